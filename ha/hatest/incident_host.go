@@ -1,7 +1,10 @@
 package hatest
 
 import (
+	"strconv"
+
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/pg"
 )
 
 // loseHistory: after a restart the server does not find what it holds on that timeline.
@@ -20,6 +23,22 @@ func (s *simulation) damage(h *host) (undo func()) {
 		return nil
 	}
 	s.destroyed[s.member(h.name)], s.damaged[s.member(h.name)] = true, true
+	return func() {}
+}
+
+// damageWAL implements "damage-wal NODE BYTES server|agent". The server crashes and loses the tail
+// of its WAL, but the host does not reboot. With "agent", the agent is killed at the same instant
+// and restarts when the incident ends.
+func (s *simulation) damageWAL(i Incident, h *host) (undo func()) {
+	size, err := strconv.ParseUint(i.Args[1], 10, 40)
+	if err != nil || h.Down || !s.mayDestroy() || s.servers.cluster.DamageWAL(h.name, pg.LSN(size)) != nil {
+		return nil
+	}
+	s.destroyed[s.member(h.name)] = true
+	if i.Args[2] == "agent" && h.Alive() {
+		h.Agent.Kill()
+		return h.Start
+	}
 	return func() {}
 }
 

@@ -162,6 +162,7 @@ func init() { //nolint:gochecknoinits // the functions of the table look into it
 		"lose-state":   {args: 1, begin: ofHost((*simulation).loseState)},
 		"set-back":     {args: 1, begin: func(s *simulation, _ Incident, h *host) func() { return s.loseTail(h, "all") }},
 		"lose-tail":    {args: 2, begin: func(s *simulation, i Incident, h *host) func() { return s.loseTail(h, i.Args[1]) }},
+		"damage-wal":   {args: 3, begin: (*simulation).damageWAL},
 		"lose-history": {args: 1, lasts: atOnce, burden: copes, begin: ofHost((*simulation).loseHistory)},
 		"damage":       {args: 1, lasts: atOnce, burden: copes, begin: ofHost((*simulation).damage)},
 		"recycle":      {args: 1, lasts: atOnce, burden: copes, begin: ofHost((*simulation).recycle)},

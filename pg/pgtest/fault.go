@@ -208,6 +208,32 @@ func (c *Cluster) SnapshotWAL(node string) (restore func() error, err error) {
 	}, err
 }
 
+// DamageWAL crashes a node's server without rebooting the host and makes the last size bytes of
+// its WAL unreadable, as a zeroed sector does. The next recovery stops at the first damaged record
+// and reports no error. The last checkpoint record and the WAL up to the minimum recovery point
+// stay intact, so the server still starts; DamageData models a server that does not.
+func (c *Cluster) DamageWAL(node string, size pg.LSN) error {
+	return c.do("WAL of "+node+" is damaged", func() error {
+		s := c.server(node)
+		if s == nil || !s.disk.present {
+			return fmt.Errorf("%s: %w", node, pg.ErrNoData)
+		}
+		if s.proc != nil {
+			s.proc.end(pg.ProcessCrashed)
+		}
+		d := &s.disk
+		intact := max(d.wal.after(d.wal.end()-min(size, d.wal.end())), d.wal.after(d.control.Checkpoint)+1, d.wal.after(d.control.Minimum))
+		if intact >= len(d.wal.records) {
+			return nil
+		}
+		d.wal.cut(d.wal.records[intact].Start)
+		for _, slot := range d.slots {
+			slot.restart = min(slot.restart, d.wal.end())
+		}
+		return nil
+	})
+}
+
 // DamageData damages a node's data: a server that runs on it goes on, and none starts on it
 // again, until a copy has taken its place.
 func (c *Cluster) DamageData(node string) error {
