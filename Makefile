@@ -1,7 +1,7 @@
 # `make demo` shows it, `make test` checks it, `make prove` has what takes longer; all install what is missing. The work is
 # done by scripts/.
 .DEFAULT_GOAL := help
-.PHONY: help demo chaos bench test prove build package release vet lint api fmt clean
+.PHONY: help demo chaos bench check test prove build package release vet lint api fmt clean
 
 # Arguments for the demo: make demo ARGS="--script kill-node --json"; for chaos: make chaos ARGS="-duration 5m -out DIR"; for bench: make bench ARGS="-systems pghad".
 ARGS ?=
@@ -18,7 +18,11 @@ demo: ## run a cluster of three nodes on this machine and watch it fail over (AR
 chaos: ## run a cluster of real processes under fire, and write a report (ARGS="-out DIR ..."; docs/chaos.md)
 	@go run ./test/chaos $(ARGS)
 
-test: ## run vet, lint and the tests, in minutes; CI adds a part of prove
+check: ## run go vet and the tests that need no server and no root
+	go vet -trimpath ./...
+	go test -trimpath -vet=off -short ./...
+
+test: ## run go vet and the tests, including those with real servers and clusters
 	@scripts/test
 
 prove: ## run what takes longer: all parts, or PART=... TIME=3m; PART=--list lists them

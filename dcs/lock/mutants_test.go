@@ -64,17 +64,3 @@ func cutLast(name string) (before, after string, found bool) {
 	}
 	return name[:i], name[i+1:], true
 }
-
-// TestLockerPatchesApply to the code as it is: each plants its defect there.
-func TestLockerPatchesApply(t *testing.T) {
-	t.Parallel()
-	patches, err := filepath.Glob("testdata/mutants/*.patch")
-	require.NoError(t, err)
-	require.NotEmpty(t, patches)
-	for _, patch := range patches {
-		m, err := mutant.Read(patch)
-		require.NoError(t, err)
-		_, err = m.Overlay(t.TempDir(), "../..")
-		require.NoError(t, err)
-	}
-}

@@ -49,6 +49,7 @@ var mutantSlots = make(chan struct{}, 2)
 // TestPatchesApply to the code as it is: each plants its defect there.
 func TestPatchesApply(t *testing.T) {
 	t.Parallel()
+	prove.Only(t, "mutants")
 	for _, patch := range mutantPatches(t) {
 		m, err := mutant.Read(patch)
 		require.NoError(t, err)

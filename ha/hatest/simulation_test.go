@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/hatest"
+	"github.com/pghad/pghad/internal/prove"
 )
 
 var (
@@ -307,7 +308,7 @@ func TestPlans(t *testing.T) {
 			require.Nil(t, r.Violation, "%s", r.Violation)
 			kind, _, _ := strings.Cut(r.Excuse, ":")
 			require.Equal(t, excuseOf(string(text)), kind, r.Excuse)
-			if n%3 == 0 && !testing.Short() || *sweep {
+			if n%3 == 0 && prove.Enabled() || *sweep {
 				require.Equal(t, r.Trace, simulate(t, p).Trace)
 			}
 		})

@@ -1,15 +1,20 @@
-// Package prove marks the tests that take long. `make test` runs all tests with -short, which
-// leaves these out; a named part of `make prove` runs them.
+// Package prove marks the tests that are too slow for `make test`. Each belongs to a named part of
+// `make prove`. To run one by hand, set PGHAD_PROVE=1.
 package prove
 
-import "testing"
+import (
+	"os"
+	"testing"
+)
 
-// Only leaves a test to a part of `make prove`. With -short it skips the test; without, as in
-// `go test` by hand, it does nothing. scripts/prove finds the tests of a part by this call: it
-// stands in the test function itself, with the name of the part as a literal.
+// Enabled reports whether the slow tests were requested.
+func Enabled() bool { return os.Getenv("PGHAD_PROVE") != "" }
+
+// Only skips the test unless the slow tests were requested. scripts/prove finds the tests of a part
+// by searching for this call, so it must be in the test function itself and part must be a literal.
 func Only(tb testing.TB, part string) {
 	tb.Helper()
-	if testing.Short() {
-		tb.Skipf("with -short this test is left to: make prove PART=%s", part)
+	if !Enabled() {
+		tb.Skipf("slow test; run it with PGHAD_PROVE=1 or with: make prove PART=%s", part)
 	}
 }

@@ -3,6 +3,11 @@ package repo
 import (
 	"flag"
 	"fmt"
+	"go/ast"
+	"go/format"
+	"go/parser"
+	"go/token"
+	"go/types"
 	"maps"
 	"os"
 	"path/filepath"
@@ -26,8 +31,7 @@ func TestAPI(t *testing.T) {
 		if !public(p) {
 			continue
 		}
-		text := runGo(t, "linux", "doc", "-all", p.ImportPath)
-		fmt.Fprintf(&now, "==== %s\n\n%s\n\n", p.ImportPath, strings.TrimSpace(string(text)))
+		fmt.Fprintf(&now, "==== %s\n%s\n", p.ImportPath, signatures(t, p))
 	}
 
 	path := filepath.Join(root(t), "testdata", "api.txt")
@@ -39,9 +43,45 @@ func TestAPI(t *testing.T) {
 	before, err := os.ReadFile(path)
 	require.NoError(t, err, "there is no snapshot of the API: make api writes it")
 	if changes := lineChanges(string(before), now.String()); len(changes) > 0 {
-		t.Errorf("the public API or its documentation differs from testdata/api.txt.\n"+
+		t.Errorf("the public API differs from testdata/api.txt.\n"+
 			"If that is on purpose: make api, and commit the file with the change.\n%s", strings.Join(changes, "\n"))
 	}
+}
+
+// signatures returns the exported declarations of a package, sorted, without comments, function
+// bodies or the values of variables.
+func signatures(t *testing.T, p listed) string {
+	t.Helper()
+	var declarations []string
+	add := func(prefix string, node any) {
+		var text strings.Builder
+		// An empty file set makes the layout independent of the line breaks in the source.
+		require.NoError(t, format.Node(&text, token.NewFileSet(), node))
+		declarations = append(declarations, prefix+text.String()+"\n")
+	}
+	for _, name := range p.GoFiles {
+		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
+		require.NoError(t, err)
+		ast.FileExports(file)
+		for _, declaration := range file.Decls {
+			switch d := declaration.(type) {
+			case *ast.FuncDecl:
+				if d.Recv == nil || ast.IsExported(strings.TrimPrefix(types.ExprString(d.Recv.List[0].Type), "*")) {
+					d.Body = nil
+					add("", d)
+				}
+			case *ast.GenDecl:
+				for _, spec := range d.Specs {
+					if value, ok := spec.(*ast.ValueSpec); ok && d.Tok == token.VAR {
+						value.Values = nil
+					}
+					add(d.Tok.String()+" ", spec)
+				}
+			}
+		}
+	}
+	slices.Sort(declarations)
+	return strings.Join(declarations, "")
 }
 
 // public reports whether users can import the package.

@@ -84,6 +84,7 @@ func StartHAProxy(tb TB, c *Cluster, poolers map[string]int) *HAProxy {
 // NeedHAProxy skips a test, or fails it with CI=true, when HAProxy is not installed.
 func NeedHAProxy(tb TB) {
 	tb.Helper()
+	SkipIfShort(tb)
 	if _, err := findHAProxy("/usr/sbin", "/usr/local/sbin"); err != nil {
 		Need(tb, "haproxy", haproxyInstall)
 	}

@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"flag"
 	"os"
 	"os/exec"
 )
@@ -10,6 +11,7 @@ import (
 // skipped otherwise; install says how to get it.
 func Need(tb TB, program, install string) string {
 	tb.Helper()
+	SkipIfShort(tb)
 	path, err := exec.LookPath(program)
 	if err == nil {
 		return path
@@ -20,4 +22,13 @@ func Need(tb TB, program, install string) string {
 	}
 	Skipf(tb, message, program, install, err)
 	return ""
+}
+
+// SkipIfShort skips a test that starts servers or other programs when go test runs with -short.
+func SkipIfShort(tb TB) {
+	tb.Helper()
+	// The flag is looked up by name because the demo links this package and must not link testing.
+	if short := flag.Lookup("test.short"); short != nil && short.Value.String() == "true" {
+		tb.Skipf("this test starts other processes; run it without -short")
+	}
 }

@@ -226,6 +226,7 @@ func runOn(ctx context.Context, on *Host, input, name string, args ...string) (o
 // missing, it fails with CI=true.
 func StartNet(tb TB) *Net {
 	tb.Helper()
+	SkipIfShort(tb)
 	if runtime.GOOS != "linux" || os.Geteuid() != 0 {
 		Skipf(tb, "only root on Linux can make networks; run the tests as root")
 	}

@@ -61,6 +61,7 @@ func major(dir string) int {
 // the test as Need does.
 func NeedPostgres(tb TB) string {
 	tb.Helper()
+	SkipIfShort(tb)
 	dir, err := PostgresBinDir()
 	if err == nil {
 		return dir

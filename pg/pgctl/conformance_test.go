@@ -17,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgtest"
@@ -79,8 +80,8 @@ func conforming(cfg *pgctl.Config) {
 // servers is the Factory of real servers.
 func (source template) servers(t *testing.T, names []string) pgtest.Servers {
 	t.Helper()
-	if testing.Short() && !slices.Contains(quickRecipes, filepath.Base(t.Name())) {
-		t.Skip("with -short this recipe is left to: make prove PART=conformance")
+	if !prove.Enabled() && !slices.Contains(quickRecipes, filepath.Base(t.Name())) {
+		t.Skip("slow recipe; run it with PGHAD_PROVE=1 or with: make prove PART=conformance")
 	}
 	s := &realServers{t: t, names: names, nodes: map[string]*node{}, links: map[string]*link{}, clients: map[string]*client{}, outcomes: map[string]pgtest.Outcome{}}
 	t.Cleanup(s.close) // after the nodes' cleanups, as they were asked for later
