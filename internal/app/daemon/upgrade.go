@@ -3,20 +3,17 @@ package daemon
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
@@ -27,14 +24,6 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
-
-// Replacing is what commands that replace the data of a cluster have in common.
-type Replacing struct {
-	By      string            // for the records
-	Say     func(line string) // progress, for people
-	Confirm func(question string) error
-	Logger  *slog.Logger
-}
 
 // UpgradeRequest asks for a new major version of PostgreSQL.
 type UpgradeRequest struct {
@@ -204,27 +193,6 @@ func upgradeWork(cfg *config.Config, node *succession.Node, now record.Cluster, 
 	return work, err
 }
 
-// newWork is a replacement of this node's data, as far as that is known before it.
-func newWork(cfg *config.Config, node *succession.Node, cause record.GenerationCause, what, by string) (work succession.Work, err error) {
-	disk, err := ha.FileDisk(cfg.Postgres.StateDir)
-	if err != nil {
-		return work, err
-	}
-	state, err := disk.Load()
-	if err != nil {
-		return work, err
-	}
-	if work.Number, err = node.Number(); err != nil {
-		return work, err
-	}
-	work.Phase = succession.Placing
-	work.Replacement = admin.Replacement{
-		Nonce: rand.Text(), Cause: cause, Member: quorum.Member{Node: cfg.Node, Incarnation: strings.ToLower(rand.Text()[:8])}, Before: state.Member(cfg.Node),
-		Promised: state.Pledge, What: what, By: by,
-	}
-	return work, nil
-}
-
 func confirmUpgrade(cfg *config.Config, now record.Cluster, r UpgradeRequest, v versions) error {
 	others := 0
 	for _, m := range now.Quorum.Value.D() {
@@ -296,146 +264,4 @@ func awaitLevel(ctx context.Context, cfg *config.Config, store dcs.Store, record
 		}
 	}
 	return nil, refused("upgrade", fmt.Sprintf("no replica has everything up to %s, so there would be no way back", end.LSN))
-}
-
-// UndoReplacement brings back the data from before an upgrade or a restore, on this node. Where that has not taken effect
-// yet, nothing is lost. Else the data takes effect when pghad is started, and what was written since is set aside.
-func UndoReplacement(ctx context.Context, cfg *config.Config, r Replacing) error {
-	at, err := addressOf(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	node, err := openSuccession(cfg, at, r.Logger)
-	if err != nil {
-		return err
-	}
-	defer node.Close()
-	work, begun, err := node.Work()
-	if err != nil {
-		return err
-	}
-	if begun {
-		r.Say("it has not taken effect yet: " + work.Replacement.What)
-		if err := r.Confirm("Bring back the data from before?"); err != nil {
-			return err
-		}
-		return node.Abandon(ctx, work)
-	}
-	kept, err := node.Former()
-	if err != nil {
-		return err
-	}
-	whole := slices.DeleteFunc(slices.Clone(kept), func(d succession.Former) bool { return d.Shared })
-	switch {
-	case len(whole) == 0 && len(kept) > 0:
-		return refused("the way back", "the old data of this node shares its files with the new: run this on another node, whose data was set aside")
-	case len(whole) == 0:
-		return refused("the way back", "this node keeps no former data")
-	}
-	store, err := OpenStore(ctx, cfg, r.Logger)
-	if err != nil {
-		return err
-	}
-	defer store.Close() //nolint:errcheck // nothing depends on it any more
-	if err := mustBeAlone(ctx, cfg, store); err != nil {
-		return err
-	}
-	back := whole[len(whole)-1]
-	r.Say(fmt.Sprintf("The cluster goes back to PostgreSQL %d as it was: %s. What was written since is set aside on each node, and is no more part of the cluster.", back.Major, back.Dir))
-	if err := r.Confirm("Go back?"); err != nil {
-		return err
-	}
-	if work, err = newWork(cfg, node, record.GenerationUndone, fmt.Sprintf("back to the data from before, of PostgreSQL %d", back.Major), r.By); err != nil {
-		return err
-	}
-	work.Back = back.Number
-	return begin(ctx, cfg, store, node, work, r)
-}
-
-// begin notes a replacement and carries it out on this node. After an error the old data is in its place again.
-func begin(ctx context.Context, cfg *config.Config, store dcs.Store, node *succession.Node, work succession.Work, r Replacing) error {
-	if err := errors.Join(node.Stop(ctx), node.Begin(work), announce(ctx, cfg, store, work.Replacement.What, r.By, r.Logger)); err != nil {
-		return err
-	}
-	if _, err := node.Proceed(ctx, work); err != nil {
-		return errors.Join(fmt.Errorf("%w; the data is what it was before", err), node.Abandon(context.WithoutCancel(ctx), work))
-	}
-	return nil
-}
-
-// mustBeAlone refuses to replace the data while another node, or the agent of this one, works.
-func mustBeAlone(ctx context.Context, cfg *config.Config, store dcs.Store) error {
-	now, err := readRecords(ctx, cfg, store)
-	if err != nil {
-		return fmt.Errorf("read the records of cluster %s: %w", cfg.Cluster, err)
-	}
-	var there []string
-	for _, h := range now.Members {
-		there = append(there, h.Name)
-	}
-	switch {
-	case now.Quorum.Value.Version == 0:
-		return refused("replacing the data", "there is no cluster "+cfg.Cluster)
-	case now.Maintenance.On():
-		return refused("replacing the data", "maintenance is on: run pghad maintenance disable, and stop pghad on every node")
-	case len(there) > 0 || now.Leader.Held():
-		return refused("replacing the data", "stop pghad on every node first, the primary last; it runs on "+cmp.Or(strings.Join(there, ", "), now.Leader.Holder))
-	}
-	return nil
-}
-
-// RestoreRequest asks for the cluster as it was at a moment.
-type RestoreRequest struct {
-	Replacing
-	Target, Value string // as backup.target and backup.value
-	Exclusive     bool
-	Timeline      string
-}
-
-// Restore replaces the data of this node by a backup, recovered to a moment, while pghad is off on every node. The data takes effect
-// when pghad is started here. The data before stays beside it.
-func Restore(ctx context.Context, cfg *config.Config, r RestoreRequest) error {
-	if len(cfg.Backup.Command) == 0 {
-		return cfg.Problem("backup.command", "is missing; write the program and its arguments that fill {dir} from the backup")
-	}
-	store, err := OpenStore(ctx, cfg, r.Logger)
-	if err != nil {
-		return err
-	}
-	defer store.Close() //nolint:errcheck // nothing depends on it any more
-	if err := mustBeAlone(ctx, cfg, store); err != nil {
-		return err
-	}
-	at, err := addressOf(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	node, err := openSuccession(cfg, at, r.Logger)
-	if err != nil {
-		return err
-	}
-	defer node.Close()
-	work, begun, err := node.Work()
-	switch {
-	case err != nil:
-		return err
-	case begun:
-		return refused("restore", "this has begun and not ended: "+work.Replacement.What+"; start pghad, which goes on with it, or run pghad "+commandOf(work)+" --undo")
-	}
-	moment := "the end of the backup's WAL"
-	if r.Target != "" {
-		moment = strings.TrimSpace(r.Target + " " + r.Value)
-	}
-	r.Say("The cluster goes back to " + moment + ". What was written since is set aside on each node, until pghad restore --finish.")
-	if err := r.Confirm("Restore the cluster " + cfg.Cluster + "?"); err != nil {
-		return err
-	}
-	if work, err = newWork(cfg, node, record.GenerationRestored, "restored to "+moment, r.By); err != nil {
-		return err
-	}
-	b := cfg.Backup
-	work.Backup = &pgctl.Backup{
-		Command: fillTarget(b.Command, r.Target, r.Value), RestoreCommand: b.RestoreCommand, Target: r.Target, Value: r.Value, Exclusive: r.Exclusive, Timeline: r.Timeline,
-	}
-	return begin(ctx, cfg, store, node, work, r.Replacing)
 }
