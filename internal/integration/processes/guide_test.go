@@ -112,7 +112,7 @@ func (g *guide) run(node, command string) (string, error) {
 // TestGuideCommands checks the reader of the pages.
 func TestGuideCommands(t *testing.T) {
 	t.Parallel()
-	g := (&cluster{t: t}).follow("upgrade.md", "## A major version")
+	g := (&cluster{t: t}).follow("upgrade.md", "## Major version upgrades")
 	require.Equal(t, []string{"sudo -u postgres pghad upgrade --check"}, g.blocks[0])
 	require.Len(t, g.blocks[1], 4)
 }

@@ -67,7 +67,7 @@ func TestCollations(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "guides")
 	c := startAs(t, testbed.ClusterConfig{}, "etcd", 3)
-	g := c.follow("upgrade.md", "## Another operating system")
+	g := c.follow("upgrade.md", "## Operating system upgrades")
 	sql, err := filepath.Abs("../../../examples/collations.sql")
 	require.NoError(t, err)
 	g.env, g.vary = c.socketOf("a"), strings.NewReplacer("/usr/share/doc/pghad/examples/collations.sql", sql)
@@ -103,7 +103,7 @@ func TestMajorUpgrade(t *testing.T) {
 	prove.Only(t, "guides")
 	before, after := programsOf(t, "15"), programsOf(t, "17")
 	c := startAs(t, testbed.ClusterConfig{BinDir: before}, "etcd", 3)
-	minor := c.follow("upgrade.md", "## A minor version")
+	minor := c.follow("upgrade.md", "## Minor version upgrades")
 	minor.next("a")
 	minor.end()
 	c.awaitWhole("a")
@@ -111,7 +111,7 @@ func TestMajorUpgrade(t *testing.T) {
 	for _, name := range c.Names() {
 		c.setPrograms(name, before, after)
 	}
-	g := c.follow("upgrade.md", "## A major version")
+	g := c.follow("upgrade.md", "## Major version upgrades")
 	g.env = c.socketOf("a")
 	conf := filepath.Join(filepath.Dir(c.configFile("a")), "data", "postgresql.conf")
 	own, err := os.ReadFile(conf)
@@ -138,7 +138,7 @@ func TestMajorUpgrade(t *testing.T) {
 	c.check("a")
 
 	c.superuser("a", "CREATE TABLE since_upgrade AS SELECT 1 AS i")
-	back := c.follow("upgrade.md", "## The way back")
+	back := c.follow("upgrade.md", "## Rolling back a major upgrade")
 	back.next("c", "b", "a")
 	for _, name := range c.Names() {
 		c.setPrograms(name, after, before)
@@ -176,7 +176,7 @@ func TestMajorUpgradeOfAll(t *testing.T) {
 	for _, name := range c.Names() {
 		c.setPrograms(name, before, after)
 	}
-	g := c.follow("upgrade.md", "## A major version")
+	g := c.follow("upgrade.md", "## Major version upgrades")
 	g.env = c.socketOf("a")
 	g.next("a")
 	g.next("a")

@@ -26,7 +26,7 @@ func TestBackToAMoment(t *testing.T) {
 		if _, err := exec.LookPath("pgbackrest"); err != nil {
 			testbed.Skipf(t, "pgBackRest: apt-get install pgbackrest")
 		}
-		backToAMoment(t, "## Taking them", func(c *cluster, dir string) (vary []string, env []string) {
+		backToAMoment(t, "## Backups with pgBackRest", func(c *cluster, dir string) (vary []string, env []string) {
 			global := "[global]\nrepo1-path=" + dir + "\nlog-path=" + dir + "\nlock-path=" + dir + "\nspool-path=" + dir + "\nbackup-standby=y\nstart-fast=y\nlog-level-console=warn\nrepo1-retention-full=4\n"
 			var text strings.Builder
 			text.WriteString(global + "[orders]\n")
@@ -47,7 +47,7 @@ func TestBackToAMoment(t *testing.T) {
 	})
 	t.Run("a plain copy", func(t *testing.T) {
 		t.Parallel()
-		backToAMoment(t, "## With a plain copy", func(c *cluster, dir string) (vary []string, env []string) {
+		backToAMoment(t, "## Backups with pg_basebackup", func(c *cluster, dir string) (vary []string, env []string) {
 			require.NoError(t, c.makeDir(filepath.Join(dir, "wal")))
 			require.NoError(t, c.makeDir(filepath.Join(dir, "monday")))
 			replica := c.Target().Nodes[1]
@@ -142,7 +142,7 @@ func backToAMoment(t *testing.T, section string, prepare func(c *cluster, dir st
 	require.NoError(t, c.writers.Stop())
 	c.writers = nil
 
-	g := c.follow("backup.md", "## Back to a moment")
+	g := c.follow("backup.md", "## Point-in-time recovery")
 	g.vary = strings.NewReplacer("2026-05-04 13:59:00+02", moment)
 	others := c.others(leader)
 	g.next(append(others, leader)...)
