@@ -76,7 +76,7 @@ func TestUnguarded(t *testing.T) {
 	w := inOffice(t, 1)
 	l := &leader{env: &env{cfg: NodeConfig{Name: "a", Postgres: server, Timing: Timing{}.Defaults(), Clock: clock.New()}}, office: &office{warrant: w.Warrant}}
 	require.NoError(t, l.setDeadline(t.Context(), l.office))
-	require.Equal(t, []string{"PostgreSQL was started by hand, and runs without its guard, which would stop it if pghad is killed: pghad restart a starts it with one"}, l.warnings())
+	require.Equal(t, []string{"PostgreSQL was started manually and is running without its guard, which would stop it if pghad is killed: pghad restart a starts it with one"}, l.warnings())
 	server.fails = nil
 	require.NoError(t, l.setDeadline(t.Context(), l.office))
 	require.Empty(t, l.warnings())

@@ -8,9 +8,8 @@ import (
 	"strings"
 )
 
-// Conninfo is a connection string of PostgreSQL: keywords of libpq and their
-// values, in the order in which they were given. Nothing is known of what the
-// keywords mean.
+// Conninfo is a parsed PostgreSQL connection string: libpq keywords and their values, in the order
+// in which they were given. It does not interpret or validate the keywords.
 type Conninfo []ConninfoItem
 
 // ConninfoItem is one keyword and its value.
@@ -19,9 +18,10 @@ type ConninfoItem struct {
 	Value   string
 }
 
-// ParseConninfo reads both forms that libpq takes: keyword = value, with values
-// quoted by ', and \ before ' or \; and URIs, "postgresql://user@host:5432/db?a=b".
-// A keyword that is given twice has its last value, in its first place.
+// ParseConninfo parses a connection string in either format that libpq accepts: keyword = value
+// pairs, where a value may be enclosed in single quotes and a backslash escapes a quote or
+// backslash, or a URI such as "postgresql://user@host:5432/db?a=b". A repeated keyword keeps its
+// first position and takes its last value.
 func ParseConninfo(text string) (Conninfo, error) {
 	for _, scheme := range []string{"postgresql://", "postgres://"} {
 		if rest, ok := strings.CutPrefix(text, scheme); ok {
@@ -44,8 +44,8 @@ func ParseConninfo(text string) (Conninfo, error) {
 
 const conninfoSpace = " \t\n\r\f\v"
 
-// nextConninfoItem reads one keyword and its value as conninfo_parse of libpq does.
-// No error repeats the text: it may hold a password.
+// nextConninfoItem parses one keyword and its value, following libpq's conninfo_parse. Errors never
+// include the full text, because it may contain a password.
 func nextConninfoItem(text string) (item ConninfoItem, rest string, err error) {
 	end := strings.IndexAny(text, "="+conninfoSpace)
 	if end < 0 {
@@ -54,10 +54,10 @@ func nextConninfoItem(text string) (item ConninfoItem, rest string, err error) {
 	item.Keyword = text[:end]
 	rest, ok := strings.CutPrefix(strings.TrimLeft(text[end:], conninfoSpace), "=")
 	if !ok {
-		return item, "", fmt.Errorf("connection string: no = after keyword %q", item.Keyword)
+		return item, "", fmt.Errorf("invalid connection string: missing \"=\" after %q", item.Keyword)
 	}
 	if !isConninfoKeyword(item.Keyword) {
-		return item, "", fmt.Errorf("connection string: %q is not a keyword", item.Keyword)
+		return item, "", fmt.Errorf("invalid connection string: invalid keyword %q", item.Keyword)
 	}
 	rest = strings.TrimLeft(rest, conninfoSpace)
 	quoted := strings.HasPrefix(rest, "'")
@@ -79,19 +79,20 @@ func nextConninfoItem(text string) (item ConninfoItem, rest string, err error) {
 		}
 	}
 	if quoted {
-		return item, "", fmt.Errorf("connection string: the quote of keyword %q is not closed", item.Keyword)
+		return item, "", fmt.Errorf("invalid connection string: unterminated quoted value for %q", item.Keyword)
 	}
 	item.Value = value.String()
 	return item, "", nil
 }
 
-// isConninfoKeyword: all of libpq's are lower-case words.
+// isConninfoKeyword reports whether s is a syntactically valid keyword. All libpq keywords are
+// lower case.
 func isConninfoKeyword(s string) bool {
 	return s != "" && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789_") == ""
 }
 
-// parseConninfoURI reads what follows the scheme of a URI. Several hosts are
-// separated by commas, as are their ports.
+// parseConninfoURI parses the part of a URI that follows the scheme. Multiple hosts and their ports
+// are returned as comma-separated lists.
 func parseConninfoURI(text string) (Conninfo, error) {
 	text, query, _ := strings.Cut(text, "?")
 	authority, database, _ := strings.Cut(text, "/")
@@ -99,7 +100,7 @@ func parseConninfoURI(text string) (Conninfo, error) {
 	add := func(keyword, escaped string) error {
 		value, err := url.PathUnescape(escaped)
 		if err != nil || strings.ContainsRune(value, 0) {
-			return fmt.Errorf("connection URI: the value of %s is not escaped correctly", keyword)
+			return fmt.Errorf("invalid connection URI: invalid percent-encoding in the value of %s", keyword)
 		}
 		if value != "" {
 			items = items.With(keyword, value)
@@ -130,24 +131,24 @@ func parseConninfoURI(text string) (Conninfo, error) {
 		pair, query, _ = strings.Cut(query, "&")
 		keyword, value, ok := strings.Cut(pair, "=")
 		if !ok || !isConninfoKeyword(keyword) || strings.Contains(value, "=") {
-			return nil, fmt.Errorf("connection URI: want keyword=value after the question mark, with %%3D for =")
+			return nil, fmt.Errorf("invalid connection URI: query parameters must have the form keyword=value; write %%3D for \"=\" in a value")
 		}
 		if value, err = url.PathUnescape(value); err != nil || strings.ContainsRune(value, 0) {
-			return nil, fmt.Errorf("connection URI: the value of %s is not escaped correctly", keyword)
+			return nil, fmt.Errorf("invalid connection URI: invalid percent-encoding in the value of %s", keyword)
 		}
 		items = items.With(keyword, value)
 	}
 	return items, nil
 }
 
-// splitHosts separates "a:1,[::1]:2,c" into hosts and ports.
+// splitHosts splits an authority such as "a:1,[::1]:2,c" into a host list and a port list.
 func splitHosts(authority string) (hosts, ports string, err error) {
 	var hostList, portList []string
 	for part := range strings.SplitSeq(authority, ",") {
 		host, port := part, ""
 		if rest, ok := strings.CutPrefix(part, "["); ok {
 			if host, port, ok = strings.Cut(rest, "]"); !ok || port != "" && port[0] != ':' {
-				return "", "", fmt.Errorf("connection URI: an address in brackets ends with ], then : and the port")
+				return "", "", fmt.Errorf("invalid connection URI: an IPv6 address must have the form [address] or [address]:port")
 			}
 			port = strings.TrimPrefix(port, ":")
 		} else if at := strings.LastIndexByte(part, ':'); at >= 0 {
@@ -162,7 +163,7 @@ func splitHosts(authority string) (hosts, ports string, err error) {
 	return hosts, ports, nil
 }
 
-// Get returns the value of a keyword, "" if it is not given.
+// Get returns the value of a keyword, or "" if the keyword is not set.
 func (c Conninfo) Get(keyword string) string {
 	for _, item := range c {
 		if item.Keyword == keyword {
@@ -172,7 +173,8 @@ func (c Conninfo) Get(keyword string) string {
 	return ""
 }
 
-// With returns c with a keyword set to a value, in its place or at the end.
+// With returns a copy of c with keyword set to value. An existing keyword keeps its position, and a
+// new keyword is appended.
 func (c Conninfo) With(keyword, value string) Conninfo {
 	i := slices.IndexFunc(c, func(item ConninfoItem) bool { return item.Keyword == keyword })
 	if i < 0 {
@@ -183,15 +185,15 @@ func (c Conninfo) With(keyword, value string) Conninfo {
 	return changed
 }
 
-// secretKeywords are those whose values are not to be shown.
+// secretKeywords lists the keywords whose values must not be displayed or logged.
 var secretKeywords = []string{"password", "sslpassword", "scram_client_key", "scram_server_key", "oauth_client_secret"}
 
-// Public returns c without passwords and keys, for logs and people.
+// Public returns a copy of c without passwords and keys, which is safe to display or log.
 func (c Conninfo) Public() Conninfo {
 	return slices.DeleteFunc(slices.Clone(c), func(item ConninfoItem) bool { return slices.Contains(secretKeywords, item.Keyword) })
 }
 
-// Address returns host and port for people, of the first host if there are several.
+// Address returns "host:port" for display. If there are several hosts, it uses the first.
 func (c Conninfo) Address() string {
 	first := func(list string) string {
 		value, _, _ := strings.Cut(list, ",")
@@ -207,8 +209,8 @@ func (c Conninfo) Address() string {
 	return net.JoinHostPort(host, port)
 }
 
-// String returns the form keyword='value', separated by spaces, as libpq reads it.
-// It holds the passwords: see Public.
+// String returns c in libpq's keyword='value' format. The result includes passwords; use
+// [Conninfo.Public] to remove them.
 func (c Conninfo) String() string {
 	parts := make([]string, len(c))
 	for i, item := range c {
@@ -217,7 +219,7 @@ func (c Conninfo) String() string {
 	return strings.Join(parts, " ")
 }
 
-// QuoteConninfo quotes a value for the keyword form of a connection string.
+// QuoteConninfo quotes a value for use in a keyword/value connection string.
 func QuoteConninfo(value string) string {
 	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"
 }

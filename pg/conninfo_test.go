@@ -40,12 +40,12 @@ func TestParseConninfo(t *testing.T) {
 	require.NotContains(t, err.Error(), "secret")
 }
 
-func TestConninfoForPeople(t *testing.T) {
+func TestConninfoAccessors(t *testing.T) {
 	t.Parallel()
 	parsed, err := pg.ParseConninfo("host=a,b port=1,2 password=secret sslpassword=x user=u")
 	require.NoError(t, err)
 	require.Equal(t, "host='a,b' port='1,2' user='u'", parsed.Public().String())
-	require.Equal(t, "secret", parsed.Get("password"), "it is unchanged")
+	require.Equal(t, "secret", parsed.Get("password"), "Public must not modify its receiver")
 	require.Equal(t, "a:1", parsed.Address())
 	require.Equal(t, "[::1]:5432", pg.Conninfo{{"hostaddr", "::1"}}.Address())
 	require.Empty(t, parsed.Get("dbname"))

@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-// Controller controls one local PostgreSQL server: the union of the small interfaces
-// below, of which each user takes only what it needs. pg/pgctl implements it for a real
-// server, pg/pgtest for a model of one.
+// Controller controls one local PostgreSQL server. It combines the small interfaces below, so that
+// each caller can depend on only the methods it needs. Package pg/pgctl implements it for a real
+// server, and package pg/pgtest for a simulated one.
 //
-// Marks like (X4) are rules of how PostgreSQL behaves; the documentation of pg/pgtest
-// lists them, and its suite holds the model and real servers to them.
+// References such as (X4) identify rules of PostgreSQL's behavior. The pg/pgtest documentation
+// lists these rules, and its conformance suite checks them against both the model and real servers.
 //
-// Every method returns when its context ends; an operation cut off by it may
-// have been carried out in part and is safe to call again. Only Stop may be
-// called while another method runs; it then wins: the other method returns an
-// error, and no process of the server is left when Stop returns nil.
+// Every method returns when its context is done. An interrupted operation may have been partly
+// carried out and is safe to retry. Stop is the only method that may be called while another method
+// is running. In that case Stop takes precedence: the other method returns an error, and no server
+// process remains once Stop returns nil.
 type Controller interface {
 	Observer
 	Starter
@@ -29,257 +29,277 @@ type Controller interface {
 	Gatekeeper
 }
 
-// Observer looks at the local server.
+// Observer reports the state of the local server.
 type Observer interface {
-	// Status asks the server once, over one kept connection. A server that does
-	// not answer is not an error: Health says so. An error means that not even
-	// the process could be looked at.
+	// Status queries the server once over a persistent connection. An unresponsive server is not an
+	// error; it is reported in the Health field. An error means that even the server process could
+	// not be inspected.
 	Status(ctx context.Context) (Status, error)
 
-	// WaitChange blocks until the generation of Status differs from seen, and
-	// returns it: a start or an end of the postmaster, noticed by the event.
+	// WaitChange blocks until Status.Generation differs from seen, which means that the postmaster
+	// has started or exited, and returns the new generation. It is event-driven and does not poll.
 	WaitChange(ctx context.Context, seen uint64) (uint64, error)
 
-	// OnDisk reads the data directory while no server runs. ErrNoData if it
-	// is empty or absent, ErrIncompleteCopy if a copy was interrupted.
+	// OnDisk inspects the data directory of a stopped server. It returns ErrNoData if the directory
+	// is empty or missing, and ErrIncompleteCopy if a rewind or clone was interrupted.
 	OnDisk(ctx context.Context) (OnDisk, error)
 
-	// SelfCheck writes something with synchronous_commit = local: proof that a
-	// primary can still write (X12). It is never cancelled: a write that ctx did not
-	// wait for goes on, and when it has succeeded the next call does, if the server
-	// gives sessions, too. So a disk that stalls time and again, but writes in between,
-	// does not look like one that has not written for all that time.
+	// SelfCheck performs a write with synchronous_commit = local to verify that a primary can still
+	// write (X12).
+	//
+	// The write is never canceled. If ctx expires first, the write continues in the background.
+	// Once it has succeeded, the next call succeeds too, provided that the server accepts
+	// connections. A disk that stalls repeatedly but completes writes in between is therefore not
+	// mistaken for a disk that has been stuck the whole time.
 	SelfCheck(ctx context.Context) error
 }
 
 // Starter starts and stops the local server.
 type Starter interface {
-	// Init makes a new data directory (initdb) with the managed settings and
-	// the replication role. It refuses one that is not empty.
+	// Init creates a data directory with initdb and sets up the managed settings and the
+	// replication role. It fails if the directory is not empty.
 	Init(ctx context.Context) error
 
-	// StartStandby starts the server as a standby of up (the zero Upstream:
-	// fenced) and returns when it admits the controller, or when it has exited
-	// (an error). Placeholder history files are removed first. Starting takes as
-	// long as recovery takes.
+	// StartStandby starts the server as a standby of up, or as a fenced standby if up is the zero
+	// Upstream. It first removes any placeholder history files. It returns once the server accepts
+	// the controller's connection, which takes as long as recovery does. It returns an error if the
+	// server exits.
 	StartStandby(ctx context.Context, up Upstream) error
 
-	// StartPrimary starts the server as a primary on the timeline that it has,
-	// with setting in force from its first moment and the gate closed. It
-	// checks the write lease (warrant) right before the server accepts writes.
+	// StartPrimary starts the server as a primary on its current timeline, with setting in effect
+	// from the start and client access closed. It checks the write lease (warrant) immediately
+	// before the server begins to accept writes.
 	StartPrimary(ctx context.Context, warrant Warrant, setting SyncSetting) error
 
-	// Stop stops the server and returns nil when no process of it is left. A
-	// fast stop that ctx cuts off leaves the server stopping. An immediate stop
-	// escalates to SIGKILL by itself. Stopping a stopped server is nil.
+	// Stop stops the server and returns nil once all of its processes have exited. If ctx expires
+	// during a fast shutdown, the shutdown continues. An immediate shutdown escalates to SIGKILL
+	// automatically. Stop returns nil if the server is already stopped.
 	Stop(ctx context.Context, mode StopMode) error
 }
 
-// Yielder stops a primary so that another server can go on where it ends.
+// Yielder shuts down a primary for a switchover, so that a standby can continue from the end of its
+// WAL.
 type Yielder interface {
-	// Yield stops a primary fast (see StopFast), having shipped all its WAL
-	// and the shutdown checkpoint to the standby that streams as to
-	// (application_name). Walsenders of other standbys that would hold it up
-	// are ended. nil means that no process of the server is left and that it
-	// was shut down cleanly; the position is the end of the shutdown checkpoint.
-	// That the standby has flushed it is for the caller to confirm: Identify.
+	// Yield performs a fast shutdown of a primary (see StopFast) and sends all WAL, including the
+	// shutdown checkpoint, to the standby whose application_name is to. It terminates the
+	// walsenders of other standbys that would delay the shutdown. A nil error means that the server
+	// shut down cleanly and that all of its processes have exited. The returned position is the end
+	// of the shutdown checkpoint. The caller must confirm with Identify that the standby has
+	// flushed up to that position.
 	//
-	// ErrNotStopped: the standby was found unfit before anything was stopped, and
-	// the primary serves on. When ctx ends later, the server is still stopping: see
-	// Stop.
+	// ErrNotStopped means that the standby was found to be unsuitable before the shutdown began,
+	// and that the primary is still serving. If ctx expires after the shutdown has begun, the
+	// shutdown continues; see Stop.
 	Yield(ctx context.Context, to string) (Position, error)
 }
 
-// Fencer stops WAL from reaching a standby, so that its position cannot change while an
-// election counts it, and reads that position.
+// Fencer stops a standby from receiving WAL and reads its WAL position. Fencing ensures that the
+// position cannot change while an election relies on it.
 type Fencer interface {
-	// Fence clears the upstream and returns nil when it is proven that no WAL
-	// comes in any more: a new session shows no upstream and no restore
-	// command, there is no walreceiver process, and the startup process waits
-	// in its retry sleep, having replayed all that is local (X1, X2). It ends a
-	// receiver, or restarts the server, where that is what it takes. A server
-	// that is not running is started as a fenced standby.
+	// Fence clears the upstream and returns nil once it has verified that no more WAL can arrive: a
+	// new session shows no upstream and no restore command, there is no walreceiver process, and
+	// the startup process has replayed all local WAL and is in its retry sleep (X1, X2). If
+	// necessary, Fence terminates the walreceiver or restarts the server. A stopped server is
+	// started as a fenced standby.
 	Fence(ctx context.Context) error
 
-	// Position is the end of the last whole record of WAL held by a fenced standby. ErrNotFenced
-	// if the server is not (or no longer) fenced: the fence is checked again.
+	// Position returns the end of the last complete WAL record on a fenced standby. It verifies the
+	// fence again and returns ErrNotFenced if the server is not fenced.
 	Position(ctx context.Context) (Position, error)
 }
 
 // Promoter promotes a fenced standby.
 type Promoter interface {
-	// DropSenders ends the walsenders that run when it is called, and returns when
-	// they are gone. A standby that is about to be promoted may have some, which
-	// have not adopted the setting that the new term needs.
+	// DropSenders terminates the walsenders that are running when it is called and waits for them
+	// to exit. A standby that is about to be promoted may have walsenders that have not yet applied
+	// the synchronous setting for the new term.
 	DropSenders(ctx context.Context) error
 
-	// Promote makes the standby the primary of timeline next, with the gate
-	// closed and all client sessions ended, unless all that it holds is known to
-	// be kept: as many others as a commit waits for hold all WAL up to kept (zero:
-	// that is not known). Then clients can see nothing that may vanish, and a gate
-	// that is open stays so, with their sessions.
+	// Promote promotes the standby to primary on timeline next.
 	//
-	// It writes a placeholder history file where one is needed for PostgreSQL to
-	// choose that number, checks the write lease (warrant) right before the
-	// promotion, and asks the server afterwards: ErrWrongTimeline (server stopped)
-	// if it is another one. Once promotion has begun ctx no longer ends it early; the
-	// controller's own outer deadline does, by stopping the server. Calling it again
-	// on a server that is the primary of timeline next already is a success.
+	// Normally it closes client access and terminates all client sessions. The exception is when
+	// all of the standby's WAL is known to be durable. The kept argument is a position up to which
+	// as many other servers as a commit waits for have all WAL, or zero if that is unknown. If kept
+	// covers the standby's WAL, clients cannot read anything that might later be lost, so open
+	// client access stays open and existing sessions continue.
+	//
+	// Promote writes a placeholder history file if PostgreSQL needs one to select the requested
+	// timeline, and checks the write lease (warrant) immediately before promoting. It then queries
+	// the resulting timeline. If that is not next, it stops the server and returns
+	// ErrWrongTimeline.
+	//
+	// Once the promotion has begun, canceling ctx no longer interrupts it. Only the controller's
+	// own timeout does, by stopping the server. Calling Promote on a server that is already the
+	// primary on timeline next succeeds.
 	Promote(ctx context.Context, warrant Warrant, next Timeline, kept Position) (Promotion, error)
 }
 
 // Follower points a standby at its upstream.
 type Follower interface {
-	// Follow points a running standby at up by a reload. It returns when a new
-	// session shows the setting, not when WAL streams.
+	// Follow points a running standby at up by reloading its configuration. It returns once a new
+	// session shows the setting and does not wait for streaming to start.
 	Follow(ctx context.Context, up Upstream) error
 
-	// Identify asks the server at up who it is, over the replication protocol.
-	// What a standby says of Flushed it has flushed.
+	// Identify queries the identity and WAL position of the server at up over the replication
+	// protocol. If that server is a standby, it has flushed its WAL at least up to the reported
+	// Flushed position.
 	Identify(ctx context.Context, up Upstream) (Remote, error)
 }
 
-// Rebuilder makes the local data a copy of another server's. Copies return the
-// floor: a position of the source read after the copy's end, below which this
-// node must not count. They leave a sentinel outside the data directory while
-// they run, so that an interrupted copy is never started.
+// Rebuilder replaces the local data with a copy of another server's data.
+//
+// Each copy operation returns the minimum recovery point (floor), which is the source's WAL
+// position read after the copy finished. The node must not vote or count toward a quorum until it
+// has reached that position. While a copy is in progress, a marker file outside the data directory
+// ensures that an interrupted copy is never started.
 type Rebuilder interface {
-	// Rewind runs pg_rewind on the data of a server that is stopped.
-	// ErrRewindImpossible if only a clone can help.
+	// Rewind runs pg_rewind on the data directory of a stopped server. It returns
+	// ErrRewindImpossible if the node must be re-cloned instead.
 	Rewind(ctx context.Context, source Upstream) (floor Position, err error)
 
-	// Clone replaces the data directory of a server that is stopped by a base
-	// backup, taken beside the old one, which is removed when the new one is
-	// complete.
+	// Clone replaces the data directory of a stopped server with a base backup. The backup is
+	// written alongside the old directory, which is removed once the backup is complete.
 	Clone(ctx context.Context, source Upstream) (floor Position, err error)
 
-	// CloneBeside puts a base backup in the place of the data directory too, and
-	// keeps the old data beside it, whole, until GiveUp or TakeBack is called. The
-	// server may run as a standby meanwhile; it is stopped when the copy is complete,
-	// before the two change places. An error, also that of a ctx that ends, leaves the
-	// old data in its place, or leaves that to TakeBack. ErrDiskFull: there is no
-	// room for both; ErrNotEmpty: a tablespace of the copy would have to lie where
-	// something else does. Rewind and Clone refuse while data is kept.
+	// CloneBeside replaces the data directory with a base backup, like Clone, but retains the old
+	// data intact until GiveUp or TakeBack is called. The server may keep running as a standby
+	// during the backup. It is stopped when the backup is complete, before the directories are
+	// swapped.
+	//
+	// After an error, including the cancellation of ctx, the old data is either still in place or
+	// can be restored with TakeBack. ErrDiskFull means that there is not enough space for both
+	// copies. ErrNotEmpty means that a tablespace location of the new copy is already in use.
+	// Rewind and Clone fail while old data is retained.
 	CloneBeside(ctx context.Context, source Upstream) (floor Position, err error)
 
-	// TakeBack ends a CloneBeside: what is kept is the data again and the copy,
-	// finished or not, is removed; a server that runs on the copy is stopped at once.
-	// nil if nothing is kept.
+	// TakeBack rolls back a CloneBeside. It restores the retained data and removes the new copy,
+	// whether or not the copy is complete. A server that is running on the new copy is shut down in
+	// immediate mode. TakeBack returns nil if no data is retained.
 	TakeBack(ctx context.Context) error
 
-	// GiveUp removes the data that CloneBeside keeps, for good. The server may run.
-	// nil if nothing is kept.
+	// GiveUp permanently deletes the data that CloneBeside retained. The server may be running.
+	// GiveUp returns nil if no data is retained.
 	GiveUp(ctx context.Context) error
 }
 
-// CopyReporter is an optional ability of a Controller: it says how far a rewind or clone is. With it ha.Node publishes
-// that while it copies data.
+// CopyReporter is an optional interface of a Controller that reports the progress of a rewind or
+// clone. If the controller implements it, ha.Node publishes the progress.
 type CopyReporter interface {
-	// Copying returns false where nothing is copied. It may be called at any time, and waits for nothing.
+	// Copying returns the progress of the current copy, or false if there is none. It may be called
+	// at any time and does not block.
 	Copying() (Copying, bool)
 }
 
-// StreamChecker is an optional ability of a Controller: it finds out why a standby
-// gets no stream from a server that is there. With it ha.Node makes a new copy of the data only
-// where it is shown that no stream can come; without it ha.Node takes the WAL for removed when
-// the server has got no stream after several restarts.
+// StreamChecker is an optional interface of a Controller that diagnoses why a standby cannot stream
+// from a reachable server. If the controller implements it, ha.Node re-clones only when streaming
+// is shown to be impossible. Otherwise ha.Node assumes that the required WAL has been removed if
+// the standby is still not streaming after several restarts.
 type StreamChecker interface {
-	// CheckStream looks for what keeps this server, which holds WAL up to own, from
-	// streaming from up. Where only another copy of the data helps the error is one of these:
-	// ErrWALRemoved if up has not got all the WAL from own on, ErrDiverged if the WAL
-	// before own is another one there, ErrNoHistory if up lacks the history file of a
-	// timeline that the standby will ask for. Any other error is a reason that goes away or
-	// that a person can remove. nil: nothing was found.
+	// CheckStream diagnoses why this server, whose WAL ends at own, cannot stream from up. The
+	// following errors mean that the node needs a new copy of the data:
+	//
+	//   - ErrWALRemoved: up no longer has all WAL from own onward.
+	//   - ErrDiverged: the WAL before own is different on up.
+	//   - ErrNoHistory: up lacks a timeline history file that the standby will request.
+	//
+	// Any other error is either temporary or can be fixed by an operator. A nil error means that no
+	// problem was found.
 	CheckStream(ctx context.Context, up Upstream, own Position) error
 }
 
-// AccessKeeper is an optional ability of a Controller: it sees to it that the servers of
-// the cluster can connect to each other, before a failover needs that. ha.Node asks for it when
-// its server becomes the primary, and about twice a minute.
+// AccessKeeper is an optional interface of a Controller that ensures that the servers of a cluster
+// can connect to each other before a failover depends on it. ha.Node uses it when its server
+// becomes the primary, and about twice a minute.
 type AccessKeeper interface {
-	// KeepAccess looks on a primary at the role by which other servers connect, and puts right
-	// what would keep them from it. An error says what is left.
+	// KeepAccess checks the replication role on a primary and repairs anything that would prevent
+	// other servers from connecting with it. The error describes any problem that remains.
 	KeepAccess(ctx context.Context) error
 
-	// TryAccess opens a connection from this node to up as a standby does, and with rewind also
-	// as a rewind does, and closes it again. It may be called while another method runs.
+	// TryAccess opens and closes a replication connection from this node to up. If rewind is true,
+	// it also tests the kind of connection that pg_rewind uses. It may be called while another
+	// method is running.
 	TryAccess(ctx context.Context, up Upstream, rewind bool) error
 }
 
-// Pinger is an optional ability of a Controller: it finds out whether another server answers. With it
-// ha.Node replaces a primary that is lost before its lease ends, see timing.Timing.Silence.
+// Pinger is an optional interface of a Controller that checks whether another server responds. If
+// the controller implements it, ha.Node can replace a failed primary before the primary's lease
+// expires; see timing.Timing.Silence.
 type Pinger interface {
-	// Ping opens a connection to up as a standby does. It returns nil if the server answers, also where it
-	// refuses; a server that starts or shuts down does not answer. It may be called while another method runs.
+	// Ping opens a replication connection to up. It returns nil if the server responds, even if the
+	// response is to reject the connection. A server that is starting up or shutting down counts as
+	// not responding. Ping may be called while another method is running.
 	Ping(ctx context.Context, up Upstream) error
 }
 
-// SyncSetter changes and shows the synchronous setting of a server.
+// SyncSetter changes and reads a server's synchronous replication setting.
 type SyncSetter interface {
-	// SetSync writes synchronous_standby_names and reloads. It returns when a
-	// new session shows the value; whether the walsenders have adopted it,
-	// SyncView shows. It works on a standby too (dormant until promotion). On
-	// a server that is not running it only writes: the value is in force from
-	// the next start on.
+	// SetSync writes synchronous_standby_names and reloads the configuration. It returns once a new
+	// session shows the value; use SyncView to find out whether the walsenders have applied it. On
+	// a standby, the value has no effect until promotion. On a stopped server, SetSync only writes
+	// the value, which takes effect at the next start.
 	SetSync(ctx context.Context, setting SyncSetting) error
 
-	// SyncView reads the setting, the flush LSN and the walsenders, in a session that
-	// shows what the postmaster has read: new ones, and new walsenders, have the same.
+	// SyncView reads the setting, the flush LSN and the walsenders. It uses a session that reflects
+	// the configuration loaded by the postmaster, so any new session or walsender has the same
+	// setting.
 	SyncView(ctx context.Context) (SyncView, error)
 
-	// Checkpoint runs one CHECKPOINT to its end: the checkpointer has re-read
-	// its configuration when the second one returns (X4, X8).
+	// Checkpoint runs one CHECKPOINT to completion. After two consecutive calls, the checkpointer
+	// is guaranteed to have reloaded its configuration (X4, X8).
 	Checkpoint(ctx context.Context) error
 }
 
-// SlotKeeper keeps replication slots.
+// SlotKeeper manages replication slots.
 type SlotKeeper interface {
-	// EnsureSlots creates the slots that are missing, reserving WAL at once, and
-	// advances unused ones to Slot.Advance (never past what this server has
-	// replayed), so that a standby's slots do not hold WAL for ever. It never removes a
-	// slot unless the configuration says after how long, and replaces one that has lost
-	// its WAL. It works on a standby too. A logical slot may still be under way when it
-	// returns: PostgreSQL waits for all transactions that run. One that is
-	// Slot.Absent is removed, unless it is in use.
+	// EnsureSlots creates missing slots, which reserve WAL immediately, and re-creates slots that
+	// have lost their WAL. It advances inactive slots to Slot.Advance, but never past this server's
+	// replay position, so that the slots on a standby do not retain WAL forever. It works on both
+	// primaries and standbys.
+	//
+	// A slot marked Slot.Absent is dropped unless it is in use. Other slots are dropped only if the
+	// configuration sets a retention period for them. A logical slot may still be in the process of
+	// creation when EnsureSlots returns, because PostgreSQL waits for all running transactions.
 	EnsureSlots(ctx context.Context, slots []Slot) error
 }
 
-// DeadlineSetter is an optional ability of a Controller: the server is in
-// the hands of a guard that outlives this process and stops it when its deadline
-// passes. ha.Node keeps that deadline at the end of its write lease.
+// DeadlineSetter is an optional interface of a Controller whose server runs under a guard. The
+// guard is a separate process that outlives the agent and stops the server when a deadline passes.
+// ha.Node keeps that deadline at the expiration of its write lease.
 type DeadlineSetter interface {
-	// SetDeadline says that the server may run writable for as long as left
-	// returns, and no longer. left is called once, after the time from which it
-	// counts was noted, so that nothing which holds the request up adds to it, and
-	// in the order in which the calls take effect; it does not block. Nothing left
-	// revokes the right: a server that runs writable is stopped at once.
+	// SetDeadline allows the server to accept writes for the duration that left returns. A duration
+	// of zero or less revokes that permission, and a writable server is stopped immediately.
 	//
-	// StartPrimary and Promote of such a controller refuse without a deadline that
-	// is ahead (ErrNoWarrant). It may be called while another method runs. An
-	// error leaves open which deadline counts, this one or the one before;
-	// errors.ErrUnsupported says that there is no guard.
+	// The left function must not block. It is called once, after the start of the duration has been
+	// recorded, so that a delay in delivering the request cannot extend the deadline. Concurrent
+	// calls invoke their left functions in the order in which the calls take effect.
+	//
+	// On such a controller, StartPrimary and Promote return ErrNoWarrant unless the deadline is in
+	// the future. SetDeadline may be called while another method is running. After an error, either
+	// the new deadline or the previous one may be in effect. errors.ErrUnsupported means that there
+	// is no guard.
 	SetDeadline(ctx context.Context, left func() time.Duration) error
 }
 
-// DeadlineShortener is an optional ability of a DeadlineSetter. Without it the TTL must not
-// be shortened while a primary runs on.
+// DeadlineShortener is an optional interface of a DeadlineSetter. Without it, the lease TTL must
+// not be reduced while a primary keeps running.
 type DeadlineShortener interface {
-	// ShortenDeadline brings the deadline of a server that runs writable forward to what
-	// left returns, if it is later than that, and does nothing else. An ha.Node that takes a
-	// running server up again calls it before the lock goes over to its own lease, which
-	// may be shorter than the one that the deadline is from. Errors as of SetDeadline.
+	// ShortenDeadline moves the deadline of a writable server forward to the duration that left
+	// returns. It does nothing if the deadline is already earlier. When an ha.Node takes over a
+	// running server, it calls ShortenDeadline before it transfers the lock to its own lease, which
+	// may be shorter than the lease that the deadline was based on. Errors have the same meaning as
+	// for SetDeadline.
 	ShortenDeadline(ctx context.Context, left func() time.Duration) error
 }
 
-// Gatekeeper opens and closes the read gate. A server started or promoted as a primary
-// admits only its controller and replication until OpenGate (for an exception see
-// Promoter); a standby that is started admits clients.
+// Gatekeeper opens and closes client access. A server that is started or promoted as a primary
+// accepts only controller and replication connections until OpenGate is called (see Promoter for an
+// exception). A server that is started as a standby accepts clients.
 type Gatekeeper interface {
-	// OpenGate returns when new sessions of clients are admitted. Opening a gate that
-	// is open is nil.
+	// OpenGate returns once the server accepts new client connections. It returns nil if client
+	// access is already open.
 	OpenGate(ctx context.Context) error
 
-	// CloseGate returns when no client is admitted any more and the sessions of all have
-	// ended. A standby whose gate is closed is promoted sooner.
+	// CloseGate returns once the server rejects new client connections and all client sessions have
+	// been terminated. A standby with client access already closed can be promoted faster.
 	CloseGate(ctx context.Context) error
 }

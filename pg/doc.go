@@ -1,27 +1,36 @@
-// Package pg is the vocabulary of PostgreSQL replication: positions (LSN,
-// Timeline, Position), lineage (Switch, History, Lineage), the synchronous
-// setting (SyncSetting), what a server says of itself (Status), where to find
-// another one (Upstream, Conninfo), the right to run writable (Warrant), what can
-// be in the way (FaultError), and the interface to one server (Controller). Package
-// pg/pgctl implements that for a real server, package ha decides what it is to do.
+// Package pg defines the basic types of PostgreSQL replication:
+//
+//   - WAL positions: [LSN], [Timeline] and [Position]
+//   - timeline history: [Switch], [History] and [Lineage]
+//   - the value of synchronous_standby_names: [SyncSetting]
+//   - the state of a server: [Status]
+//   - the address of another server: [Upstream] and [Conninfo]
+//   - the write lease, which permits a server to accept writes: [Warrant]
+//   - problems that need an operator: [FaultError]
+//   - the interface to one server: [Controller]
+//
+// Package pg/pgctl implements Controller for a real server, and package ha decides which operations
+// to run.
 //
 // # Positions
 //
-// An LSN is a position in bytes of WAL and means something only together with
-// the timeline of the WAL that is held: LSNs of different lineages are never
-// compared. Position carries both, Lineage.Contains decides whether a position
-// lies on a server's history.
+// An LSN is a byte position in the WAL and is meaningful only together with its timeline. LSNs from
+// different timeline histories must not be compared. Position holds both values, and
+// [Lineage.Contains] reports whether a position is part of a server's history.
 //
-// # Health has three values
+// # Health
 //
-// Alive, dead, unknown. "Does not answer" is not "does not write": a server
-// whose postmaster is stopped still commits on open sessions.
+// A server is alive, dead or unknown. A server that does not respond may still be writing: for
+// example, existing sessions can commit while the postmaster is suspended.
 //
-// # Units, errors, concurrency
+// # Units, errors and concurrency
 //
-// An LSN is a number of bytes, and so is the difference of two. Times are by the clock of
-// the program that has sampled them. The errors here are kinds to branch on by errors.Is;
-// what a person has to put right comes as a *FaultError, which names the place and the
-// remedy. Values are safe for use by several goroutines as values are; a Warrant is asked by
-// several at once, and has to bear that. Controller says which of its methods are.
+// LSNs and differences between LSNs are in bytes. Times come from the clock of the process that
+// sampled them.
+//
+// Test for the errors of this package with errors.Is. A problem that an operator must fix is
+// returned as a *FaultError, which includes its location and a remedy.
+//
+// The value types are safe for concurrent reads. A Warrant must be safe for concurrent use. The
+// Controller documentation states which methods may be called concurrently.
 package pg

@@ -5,84 +5,87 @@ import (
 	"strings"
 )
 
-// What can be wrong with a server's surroundings, to branch on by errors.Is. The
-// error that carries one of them is a *FaultError, which names the place and what
-// to do there. Nothing has been destroyed when one of them is returned.
+// These errors classify problems with a server's environment; test for them with errors.Is. They
+// are returned wrapped in a *FaultError, which adds the location and a remedy. An operation that
+// returns one of them has not destroyed any data.
 var (
-	// ErrBinaries says that PostgreSQL's programs are missing or do not run.
-	ErrBinaries = errors.New("PostgreSQL's programs cannot be used")
-	// ErrPermission says that a file or directory is not the server's user's, or
-	// cannot be read or written.
-	ErrPermission = errors.New("no permission")
-	// ErrDiskFull says that the file system has no room left.
+	// ErrBinaries indicates that the PostgreSQL binaries are missing or cannot be run.
+	ErrBinaries = errors.New("PostgreSQL binaries are not usable")
+	// ErrPermission indicates that a file or directory is not owned by the server's user, or cannot
+	// be read or written.
+	ErrPermission = errors.New("insufficient permissions")
+	// ErrDiskFull indicates that the file system has no free space.
 	ErrDiskFull = errors.New("disk full")
-	// ErrNotEmpty says that a directory that is to be filled holds something.
+	// ErrNotEmpty indicates that a target directory is not empty.
 	ErrNotEmpty = errors.New("directory is not empty")
-	// ErrNotData says that a directory holds something, and not PostgreSQL's data.
+	// ErrNotData indicates that a directory is not empty and is not a PostgreSQL data directory.
 	ErrNotData = errors.New("not a data directory")
-	// ErrForeign says that data belongs to another cluster.
-	ErrForeign = errors.New("data of another cluster")
-	// ErrPortInUse says that another program listens at the server's address.
+	// ErrForeign indicates that the data belongs to a different cluster.
+	ErrForeign = errors.New("data belongs to a different cluster")
+	// ErrPortInUse indicates that another process is listening on the server's address.
 	ErrPortInUse = errors.New("address in use")
-	// ErrPassword says that a server did not accept the password.
-	ErrPassword = errors.New("password not accepted")
-	// ErrRefused says that a server's pg_hba.conf does not admit us.
-	ErrRefused = errors.New("not admitted")
-	// ErrUnreachable says that no server listens at an address, or that no packet
-	// comes through.
-	ErrUnreachable = errors.New("no server answers")
-	// ErrCorrupt says that data is damaged, so that it cannot be started.
-	ErrCorrupt = errors.New("data is damaged")
-	// ErrDiverged says that data holds WAL which is no part of the timeline that it is to
-	// follow, so that it cannot be started as it is.
+	// ErrPassword indicates that a server rejected the password.
+	ErrPassword = errors.New("password rejected")
+	// ErrRefused indicates that a server's pg_hba.conf rejected the connection.
+	ErrRefused = errors.New("connection rejected")
+	// ErrUnreachable indicates that no server is listening at an address, or that the address
+	// cannot be reached.
+	ErrUnreachable = errors.New("server is unreachable")
+	// ErrCorrupt indicates that the server cannot start because its data is corrupt.
+	ErrCorrupt = errors.New("data is corrupt")
+	// ErrDiverged indicates that the server has WAL that is not part of the timeline it must
+	// follow, so it cannot start without a rewind or re-clone.
 	ErrDiverged = errors.New("data has diverged")
-	// ErrNoHistory says that the history file of a timeline is missing.
-	ErrNoHistory = errors.New("history file of a timeline is missing")
-	// ErrTooManyAttempts says that rewinds or clones have failed so often that no
-	// other is tried now.
-	ErrTooManyAttempts = errors.New("too many attempts have failed")
-	// ErrParameter says that the server does not know a setting, or not its value.
-	ErrParameter = errors.New("setting not accepted")
-	// ErrDataInUse says that another server runs on the data directory.
-	ErrDataInUse = errors.New("another server runs on this data directory")
-	// ErrResources says that the operating system refuses memory, processes or open files.
-	ErrResources = errors.New("not enough resources")
-	// ErrNotStarted says that a server has ended while it was starting, for a reason that is
-	// not known. Its data is not known to be damaged.
-	ErrNotStarted = errors.New("PostgreSQL does not start")
-	// ErrRestoreCommand says that recovery needs WAL which restore_command does not deliver.
-	ErrRestoreCommand = errors.New("restore_command does not deliver the WAL that recovery needs")
-	// ErrWALRemoved says that a server has not got the WAL any more that a standby needs next.
-	ErrWALRemoved = errors.New("the WAL that is needed next has been removed")
-	// ErrReplicationRole says that other servers cannot connect with the replication role.
-	ErrReplicationRole = errors.New("the replication role cannot be used by other servers")
+	// ErrNoHistory indicates that a timeline history file is missing.
+	ErrNoHistory = errors.New("timeline history file is missing")
+	// ErrTooManyAttempts indicates that rewinds or clones have failed so often that further
+	// attempts are suspended.
+	ErrTooManyAttempts = errors.New("too many failed attempts")
+	// ErrParameter indicates that the server does not recognize a setting or rejects its value.
+	ErrParameter = errors.New("invalid setting")
+	// ErrDataInUse indicates that another server is running on the data directory.
+	ErrDataInUse = errors.New("data directory is in use by another server")
+	// ErrResources indicates that the operating system could not provide memory, processes or file
+	// descriptors.
+	ErrResources = errors.New("insufficient system resources")
+	// ErrNotStarted indicates that the server exited during startup for an unknown reason. It does
+	// not imply that the data is corrupt.
+	ErrNotStarted = errors.New("PostgreSQL failed to start")
+	// ErrRestoreCommand indicates that restore_command could not provide WAL that recovery
+	// requires.
+	ErrRestoreCommand = errors.New("restore_command could not provide WAL required for recovery")
+	// ErrWALRemoved indicates that the upstream server no longer has the WAL that a standby needs
+	// next.
+	ErrWALRemoved = errors.New("required WAL has already been removed")
+	// ErrReplicationRole indicates that other servers cannot connect with the replication role.
+	ErrReplicationRole = errors.New("other servers cannot connect with the replication role")
 )
 
-// FaultError is something wrong with a server's surroundings that only a person can
-// put right: what it is, where, and what to do.
+// FaultError describes a problem with a server's environment that an operator must fix. It includes
+// the kind of problem, its location and a remedy.
 type FaultError struct {
 	Kind    error  // one of the errors above, or ErrUnsupported
-	Path    string // the file or directory, "" if it is not about one
-	Address string // host and port, "" if it is not about one
-	Remedy  string // what to do, in the imperative
-	Err     error  // what was seen, nil if Kind says it all
+	Path    string // the affected file or directory, if any
+	Address string // the affected host and port, if any
+	Remedy  string // how to fix the problem, in the imperative
+	Err     error  // the underlying error, if any
 }
 
-// Error returns one sentence: where, what, what was seen, what to do.
+// Error returns the location, kind, underlying error and remedy, separated by colons.
 func (e *FaultError) Error() string {
-	seen := ""
+	cause := ""
 	if e.Err != nil {
-		seen = e.Err.Error()
+		cause = e.Err.Error()
 	}
 	var parts []string
-	for _, place := range []string{e.Path, e.Address} {
-		if place != "" && !strings.Contains(seen, place) {
-			parts = append(parts, place)
+	for _, location := range []string{e.Path, e.Address} {
+		if location != "" && !strings.Contains(cause, location) {
+			parts = append(parts, location)
 		}
 	}
 	parts = append(parts, e.Kind.Error())
-	if seen != "" {
-		parts = append(parts, seen)
+	if cause != "" {
+		parts = append(parts, cause)
 	}
 	if e.Remedy != "" {
 		parts = append(parts, e.Remedy)
@@ -90,7 +93,7 @@ func (e *FaultError) Error() string {
 	return strings.Join(parts, ": ")
 }
 
-// Unwrap gives errors.Is both the kind and what was seen.
+// Unwrap returns the kind and the underlying error, so that errors.Is matches both.
 func (e *FaultError) Unwrap() []error {
 	if e.Err == nil {
 		return []error{e.Kind}

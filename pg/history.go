@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Switch is one line of a timeline history file: Timeline ended at At, where
-// the next one begins.
+// Switch is one line of a timeline history file. It records that Timeline ended at the LSN At,
+// where the next timeline begins.
 type Switch struct {
 	Timeline Timeline
 	At       LSN
@@ -18,11 +18,12 @@ type Switch struct {
 // timeline, oldest first.
 type History []Switch
 
-// ParseHistory reads a timeline history file: lines of timeline (decimal), LSN
-// and reason, separated by white space; empty lines and lines that start with
-// # are ignored. Timelines must grow. LSNs usually do; one is below its
-// predecessor's when a server was promoted that had the files of a timeline but
-// had not yet reached its beginning.
+// ParseHistory parses a timeline history file. Each line has a decimal timeline ID, an LSN and a
+// reason, separated by white space. Empty lines and lines that start with # are ignored.
+//
+// Timeline IDs must increase. LSNs usually increase too, but an LSN can be lower than the previous
+// one if a server was promoted when it had the files of a timeline but had not yet replayed up to
+// that timeline's start.
 func ParseHistory(text string) (History, error) {
 	var history History
 	for number, line := range strings.Split(text, "\n") {
@@ -32,7 +33,7 @@ func ParseHistory(text string) (History, error) {
 		}
 		fields := strings.Fields(line)
 		if len(fields) < 2 {
-			return nil, fmt.Errorf("history line %d %q: want timeline, LSN and reason", number+1, line)
+			return nil, fmt.Errorf("invalid history line %d %q: expected a timeline, an LSN and a reason", number+1, line)
 		}
 		timeline, err := ParseTimeline(fields[0])
 		if err != nil {
@@ -43,14 +44,14 @@ func ParseHistory(text string) (History, error) {
 			return nil, fmt.Errorf("history line %d: %w", number+1, err)
 		}
 		if n := len(history); n > 0 && history[n-1].Timeline >= timeline {
-			return nil, fmt.Errorf("history line %d: timeline %d does not follow timeline %d", number+1, timeline, history[n-1].Timeline)
+			return nil, fmt.Errorf("invalid history line %d: timeline %d must be greater than the preceding timeline %d", number+1, timeline, history[n-1].Timeline)
 		}
 		history = append(history, Switch{Timeline: timeline, At: at, Reason: strings.Join(fields[2:], " ")})
 	}
 	return history, nil
 }
 
-// String returns the content of a history file.
+// String returns h in the format of a timeline history file.
 func (h History) String() string {
 	var b strings.Builder
 	for _, s := range h {
@@ -64,30 +65,30 @@ func (h History) Has(timeline Timeline) bool {
 	return slices.ContainsFunc(h, func(s Switch) bool { return s.Timeline == timeline })
 }
 
-// Lineage is a timeline and how it came to be. It is what decides whether a
-// server may follow another one.
+// Lineage is a timeline together with its history. It determines whether one server can follow
+// another.
 type Lineage struct {
 	Timeline Timeline
 	History  History
 }
 
-// Contains reports whether WAL held up to p is part of this lineage: p lies on
-// the timeline itself, or on an ancestor not past the point where that
-// ancestor was left. It relies on timeline numbers being used once.
+// Contains reports whether WAL that ends at p is part of this lineage. That is the case if p is on
+// the timeline itself, or on an ancestor at or before the point where the lineage branched off.
+// Contains assumes that timeline IDs are never reused.
 func (l Lineage) Contains(p Position) bool {
 	if p.Timeline == l.Timeline {
 		return true
 	}
 	for i, s := range l.History {
 		if s.Timeline == p.Timeline {
-			return p.LSN <= l.History.left(i)
+			return p.LSN <= l.History.endOf(i)
 		}
 	}
 	return false
 }
 
-// Begin returns where a timeline of this lineage begins: zero for the first one, and for
-// one that is not part of it.
+// Begin returns the LSN at which a timeline of this lineage begins. It returns zero for the first
+// timeline and for timelines that are not part of the lineage.
 func (l Lineage) Begin(timeline Timeline) LSN {
 	for i, s := range l.History {
 		if i+1 < len(l.History) && l.History[i+1].Timeline == timeline || i+1 == len(l.History) && l.Timeline == timeline {
@@ -97,21 +98,21 @@ func (l Lineage) Begin(timeline Timeline) LSN {
 	return 0
 }
 
-// Owner returns the timeline of this lineage that wrote the last byte before
-// end: the oldest ancestor that was not left before it, else the timeline
-// itself.
+// Owner returns the timeline of this lineage that wrote the last byte before end. That is the
+// oldest ancestor whose switch point is at or after end, or the lineage's own timeline if there is
+// no such ancestor.
 func (l Lineage) Owner(end LSN) Timeline {
 	for i, s := range l.History {
-		if end <= l.History.left(i) {
+		if end <= l.History.endOf(i) {
 			return s.Timeline
 		}
 	}
 	return l.Timeline
 }
 
-// left is the end of what ancestor i contributes: where it was left, or where a
-// later ancestor was, if that is earlier.
-func (h History) left(i int) LSN {
+// endOf returns the end of the WAL that ancestor i contributes to the lineage. That is its switch
+// point, or the switch point of a later ancestor if that is lower.
+func (h History) endOf(i int) LSN {
 	at := h[i].At
 	for _, later := range h[i+1:] {
 		at = min(at, later.At)

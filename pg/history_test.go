@@ -35,7 +35,7 @@ func TestLineageContains(t *testing.T) {
 	for position, want := range map[pg.Position]bool{
 		{Timeline: 1, LSN: 100}:     true,
 		{Timeline: 1, LSN: 101}:     false,
-		{Timeline: 2, LSN: 50}:      false, // a branch that nobody took
+		{Timeline: 2, LSN: 50}:      false, // an abandoned branch
 		{Timeline: 3, LSN: 200}:     true,
 		{Timeline: 3, LSN: 201}:     false,
 		{Timeline: 4, LSN: 1 << 40}: true,
@@ -45,9 +45,10 @@ func TestLineageContains(t *testing.T) {
 	}
 }
 
-// A server that had the files of timeline 2, which begins at 100, and WAL up to
-// 80 only, was promoted to 3: its WAL is timeline 1's up to 80.
-func TestLineageOfAPromotionBelowAKnownTimeline(t *testing.T) {
+// TestLineageOfPromotionBeforeKnownTimeline covers a server that had the files of timeline 2, which
+// begins at 100, but had WAL only up to 80 when it was promoted to timeline 3. Its WAL up to 80
+// belongs to timeline 1.
+func TestLineageOfPromotionBeforeKnownTimeline(t *testing.T) {
 	t.Parallel()
 	history, err := pg.ParseHistory("1\t0/64\tx\n2\t0/50\ty\n")
 	require.NoError(t, err)
@@ -82,7 +83,7 @@ func FuzzParseHistory(f *testing.F) {
 		lineage := pg.Lineage{Timeline: 1<<32 - 1, History: history}
 		for _, s := range history {
 			owner := lineage.Owner(s.At)
-			require.True(t, lineage.Contains(pg.Position{Timeline: owner, LSN: s.At}), "the owner of a byte contains it")
+			require.True(t, lineage.Contains(pg.Position{Timeline: owner, LSN: s.At}), "the lineage must contain a position on the timeline that Owner returns")
 		}
 	})
 }

@@ -7,21 +7,21 @@ import (
 	"strings"
 )
 
-// LSN is a position in the write-ahead log, in bytes. Zero is "none": no WAL
-// record starts there.
+// LSN is a byte position in the write-ahead log. Zero means "none", because no WAL record starts
+// there.
 type LSN uint64
 
-// ParseLSN reads the text form of PostgreSQL, two hexadecimal numbers of at
-// most 32 bits: "16/B374D848".
+// ParseLSN parses an LSN in PostgreSQL's text format, which is two hexadecimal numbers of at most
+// 32 bits each, such as "16/B374D848".
 func ParseLSN(text string) (LSN, error) {
 	high, low, ok := strings.Cut(text, "/")
 	if !ok || !isHex(high) || !isHex(low) {
-		return 0, fmt.Errorf("LSN %q: want two hexadecimal numbers like 16/B374D848", text)
+		return 0, fmt.Errorf("invalid LSN %q: expected two hexadecimal numbers, such as 16/B374D848", text)
 	}
 	h, errHigh := strconv.ParseUint(high, 16, 32)
 	l, errLow := strconv.ParseUint(low, 16, 32)
 	if errHigh != nil || errLow != nil {
-		return 0, fmt.Errorf("LSN %q: each half has at most 32 bits", text)
+		return 0, fmt.Errorf("invalid LSN %q: each part must fit in 32 bits", text)
 	}
 	return LSN(h<<32 | l), nil
 }
@@ -30,15 +30,15 @@ func isHex(s string) bool {
 	return s != "" && strings.Trim(s, "0123456789abcdefABCDEF") == ""
 }
 
-// String returns the text form of PostgreSQL.
+// String returns the LSN in PostgreSQL's text format.
 func (l LSN) String() string {
-	return fmt.Sprintf("%X/%X", uint32(l>>32), uint32(l)) //nolint:gosec // the halves are meant to be cut off
+	return fmt.Sprintf("%X/%X", uint32(l>>32), uint32(l)) //nolint:gosec // truncation to 32 bits is intended
 }
 
-// MarshalText writes the text form of PostgreSQL, so that records are readable.
+// MarshalText encodes the LSN in PostgreSQL's text format, which keeps stored records readable.
 func (l LSN) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 
-// UnmarshalText reads the text form of PostgreSQL.
+// UnmarshalText decodes an LSN from PostgreSQL's text format.
 func (l *LSN) UnmarshalText(text []byte) error {
 	parsed, err := ParseLSN(string(text))
 	if err != nil {
@@ -48,14 +48,14 @@ func (l *LSN) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Timeline is PostgreSQL's timeline id. Zero is "unknown".
+// Timeline is a PostgreSQL timeline ID. Zero means "unknown".
 type Timeline uint32
 
-// ParseTimeline reads a timeline in decimal, as records hold it.
+// ParseTimeline parses a decimal timeline ID, the format used in stored records.
 func ParseTimeline(text string) (Timeline, error) {
 	n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 32)
 	if err != nil || n == 0 {
-		return 0, fmt.Errorf("timeline %q: want a decimal number from 1 to 4294967295", text)
+		return 0, fmt.Errorf("invalid timeline %q: expected a decimal number from 1 to 4294967295", text)
 	}
 	return Timeline(n), nil
 }
@@ -63,23 +63,22 @@ func ParseTimeline(text string) (Timeline, error) {
 // String returns the timeline in decimal.
 func (t Timeline) String() string { return strconv.FormatUint(uint64(t), 10) }
 
-// Hex returns the eight digits that start the name of a WAL file.
+// Hex returns the timeline as the eight hexadecimal digits that begin a WAL file name.
 func (t Timeline) Hex() string { return fmt.Sprintf("%08X", uint32(t)) }
 
-// Position is the end of the WAL that a server holds: the timeline of that WAL
-// and the LSN just past its last durable byte.
+// Position is the end of a server's WAL. It consists of the timeline of that WAL and the LSN just
+// past the last durable byte.
 type Position struct {
 	Timeline Timeline `json:"timeline"`
 	LSN      LSN      `json:"lsn"`
 }
 
-// String returns "timeline/LSN" as in "(3, 0/5000148)".
+// String formats the position as "(timeline, LSN)", for example "(3, 0/5000148)".
 func (p Position) String() string { return fmt.Sprintf("(%d, %s)", p.Timeline, p.LSN) }
 
-// Compare orders positions by timeline first, then LSN. It is the order of an
-// election (every timeline number is used once, so the newer timeline contains
-// the last recorded promotion); it does not say that one position contains the
-// other, Lineage.Contains does.
+// Compare orders positions by timeline and then by LSN. Elections use this order: timeline IDs are
+// never reused, so the higher timeline contains the last recorded promotion. The order does not
+// imply that one position contains the other; use [Lineage.Contains] for that.
 func (p Position) Compare(q Position) int {
 	if c := cmp.Compare(p.Timeline, q.Timeline); c != 0 {
 		return c
@@ -87,6 +86,6 @@ func (p Position) Compare(q Position) int {
 	return cmp.Compare(p.LSN, q.LSN)
 }
 
-// Covers reports whether WAL up to p holds all WAL up to q, as far as that can be said
-// without a history: they are on one timeline, and q is not beyond p.
+// Covers reports whether WAL that ends at p is known to include all WAL up to q without consulting
+// a timeline history. That is the case if both are on the same timeline and q is not past p.
 func (p Position) Covers(q Position) bool { return p.Timeline == q.Timeline && q.LSN <= p.LSN }

@@ -6,32 +6,32 @@ import (
 	"time"
 )
 
-// Health is what is known of a server's life. "Does not answer" is Unknown,
-// not Dead.
+// Health indicates whether a server is known to be alive. A server that does not respond is
+// HealthUnknown, not HealthDead.
 type Health string
 
 const (
-	HealthUnknown Health = "unknown" // it did not answer in time
-	HealthAlive   Health = "alive"   // it answered
-	HealthDead    Health = "dead"    // no process of it is left
+	HealthUnknown Health = "unknown" // the server did not respond in time
+	HealthAlive   Health = "alive"   // the server responded
+	HealthDead    Health = "dead"    // all server processes have exited
 )
 
-// Process is the state of the server as an operating-system process.
+// Process is the state of the server at the operating system level.
 type Process string
 
 const (
-	ProcessStopped  Process = "stopped"  // shut down, by us or cleanly
-	ProcessCrashed  Process = "crashed"  // the postmaster ended without having been asked to
-	ProcessStarting Process = "starting" // runs, does not admit connections yet (recovery)
+	ProcessStopped  Process = "stopped"  // stopped by the controller, or shut down cleanly
+	ProcessCrashed  Process = "crashed"  // the postmaster exited unexpectedly
+	ProcessStarting Process = "starting" // in recovery and not yet accepting connections
 	ProcessRunning  Process = "running"
 	ProcessStopping Process = "stopping"
 )
 
-// StartupDelays is Status.Startup of a standby that holds a commit back for
+// StartupDelays is the value of Status.Startup while a standby delays a commit because of
 // recovery_min_apply_delay.
 const StartupDelays = "RecoveryApplyDelay"
 
-// Role is what a running server is.
+// Role is the replication role of a running server.
 type Role string
 
 const (
@@ -40,95 +40,96 @@ const (
 	RoleStandby Role = "standby"
 )
 
-// StopMode is how a server is stopped.
+// StopMode is a PostgreSQL shutdown mode.
 type StopMode string
 
 const (
-	// StopFast ends sessions, ships all WAL to connected standbys and writes a
-	// shutdown checkpoint (SIGINT).
+	// StopFast terminates sessions, sends all WAL to connected standbys and writes a shutdown
+	// checkpoint (SIGINT).
 	StopFast StopMode = "fast"
-	// StopImmediate ends all processes at once, without a checkpoint (SIGQUIT,
-	// then SIGKILL).
+	// StopImmediate terminates all processes without a checkpoint (SIGQUIT, then SIGKILL).
 	StopImmediate StopMode = "immediate"
 )
 
-// Status is one look at the local server. Fields that could not be read are
-// zero; Health and Process are always set.
+// Status is a snapshot of the local server's state. Fields that could not be read are zero. Health
+// and Process are always set.
 type Status struct {
-	SampledAt  time.Time // just before the server was asked, by the controller's clock
-	AnsweredAt time.Time // when it had answered, zero if it has not
-	Generation uint64    // grows with every start and every end of a postmaster
+	SampledAt  time.Time // just before the query was sent, by the controller's clock
+	AnsweredAt time.Time // when the server responded; zero if it did not
+	Generation uint64    // increases whenever the postmaster starts or exits
 	Process    Process
 	Health     Health
-	// UnknownSince is when it was asked first of the looks in a row that it has not
-	// answered; zero unless Health is HealthUnknown.
+	// UnknownSince is the time of the first query in the current series of unanswered queries. It
+	// is zero unless Health is HealthUnknown.
 	UnknownSince time.Time
-	Err          string // why a running server could not be asked, for people
-	// DiskFull says which file system the server can hardly write to any more, "" if there is
-	// none. A primary may still answer, and refuse whatever needs room.
+	Err          string // why a running server could not be queried, for display
+	// DiskFull identifies a file system of the server that is full or nearly full, or is "" if
+	// there is none. A primary may still respond while it rejects operations that need disk space.
 	DiskFull string
-	// Recovering is the WAL file that recovery has reached, by the title of its
-	// process; "" if none is seen. It is what moves while a server starts for long.
+	// Recovering is the WAL file that recovery has reached according to the title of the startup
+	// process, or "" if that is unavailable. It shows progress during a long startup.
 	Recovering string
-	// Recovery is how far a server that starts is with the WAL that it replays before it admits
-	// clients: How is "recovery", and From is empty. Zero if that is not known.
+	// Recovery is the progress of the WAL replay that a starting server must finish before it
+	// accepts clients. Its How field is "recovery" and its From field is empty. Recovery is zero if
+	// the progress is unknown.
 	Recovery Copying
 
-	Version  int    // as server_version_num: 150018
-	SystemID string // PostgreSQL's system identifier, decimal
+	Version  int    // server_version_num, such as 150018
+	SystemID string // the system identifier, in decimal
 	Role     Role
 
-	// Timeline of the WAL held: of the last durable byte, read from the WAL
-	// itself (X12: the SQL functions for it err or lag on a standby).
+	// Timeline is the timeline of the last durable byte of WAL. It is read from the WAL itself,
+	// because on a standby the SQL functions either fail or lag behind (X12).
 	Timeline Timeline
-	// Lineage is Timeline with its history file, where there is one: two promotions that have
-	// taken the same number differ in where they began.
+	// Lineage is Timeline together with its history file, if one exists. Two promotions that used
+	// the same timeline ID can be told apart by their switch points.
 	Lineage Lineage
-	// Flushed is the last durable byte a primary has written. Zero on a standby.
+	// Flushed is the WAL flush position of a primary. It is zero on a standby.
 	Flushed LSN
-	// Received is what a standby's walreceiver has received and flushed since
-	// the server started; valid only if ReceivedValid (X6: after a restart it is
-	// unknown until streaming begins).
+	// Received is the position up to which a standby's walreceiver has received and flushed WAL
+	// since the server started. It is valid only if ReceivedValid is true: after a restart, the
+	// position is unknown until streaming begins (X6).
 	Received      LSN
 	ReceivedValid bool
-	// Replayed is how far a standby has replayed.
+	// Replayed is the replay position of a standby.
 	Replayed     LSN
 	ReplayPaused bool
 
-	Receiver *Receiver   // the walreceiver, nil if there is none that streams
-	Upstream string      // primary_conninfo as this server shows it, password removed
-	Sync     SyncSetting // synchronous_standby_names as this server shows it
-	Senders  []Walsender // connected standbys, sorted by name, then pid
+	Receiver *Receiver   // the walreceiver; nil if none is streaming
+	Upstream string      // the server's primary_conninfo, without the password
+	Sync     SyncSetting // the server's synchronous_standby_names
+	Senders  []Walsender // connected standbys, sorted by name and then PID
 	Slots    []string    // physical replication slots, sorted
-	// SlotsFrom is from where on each of them keeps WAL, zero for one that keeps none.
+	// SlotsFrom maps each slot to the oldest LSN that it retains, or to zero if it retains no WAL.
 	SlotsFrom map[string]LSN
-	GateOpen  bool     // clients are admitted (the read gate is open)
-	Pending   []string // settings that wait for a restart, sorted
-	// Overridden are managed settings that were replaced by ALTER SYSTEM or in a file,
-	// sorted. The controller puts them in force again.
+	GateOpen  bool     // whether client access is open
+	Pending   []string // settings that are pending a restart, sorted
+	// Overridden lists the managed settings that were overridden by ALTER SYSTEM or in a
+	// configuration file, sorted. The controller restores its own values.
 	Overridden []string
-	Startup    string    // what the startup process waits for, as pg_stat_activity says it
-	Postgres   int       // the postmaster's process id, 0 if none
+	Startup    string    // the startup process's wait event in pg_stat_activity
+	Postgres   int       // the postmaster's PID; 0 if there is none
 	StartedAt  time.Time // pg_postmaster_start_time()
 
-	// Boot names the boot of the machine: what a process wrote outlives the process, and may not
-	// outlive the boot. Files names the files of the data directory: those that were restored from a
-	// copy have another name. Both are "" where the system does not tell.
+	// Boot identifies the current boot of the host. Unflushed writes survive the exit of a process
+	// but may not survive a reboot. Files identifies the files of the data directory and changes
+	// when they are restored from a copy. Both are "" if the operating system does not provide the
+	// information.
 	Boot, Files string
 }
 
-// Ended reports whether no process of the server is left.
+// Ended reports whether all server processes have exited.
 func (s Status) Ended() bool { return s.Process == ProcessStopped || s.Process == ProcessCrashed }
 
-// IsPrimary reports whether the server runs, answers, and can be written to.
+// IsPrimary reports whether the server is running, responsive and not in recovery.
 func (s Status) IsPrimary() bool { return s.Health == HealthAlive && s.Role == RolePrimary }
 
-// IsStandby reports whether the server runs, answers, and replays WAL.
+// IsStandby reports whether the server is running, responsive and in recovery.
 func (s Status) IsStandby() bool { return s.Health == HealthAlive && s.Role == RoleStandby }
 
-// Held is the position of the last durable byte: what a primary has flushed;
-// on a standby the larger of received (where valid) and replayed. For a vote
-// ask the Fencer instead: only after the fence is this a position.
+// Held returns the end of the server's durable WAL. On a primary, that is the flush position. On a
+// standby, it is the greater of the received position (if valid) and the replay position. Use
+// [Fencer.Position] for a vote instead, because the position is final only after fencing.
 func (s Status) Held() Position {
 	lsn := s.Flushed
 	if s.Role != RolePrimary {
@@ -140,8 +141,8 @@ func (s Status) Held() Position {
 	return Position{Timeline: s.Timeline, LSN: lsn}
 }
 
-// Standing is the status without what changes all the time while nothing happens:
-// positions, and when they were sampled.
+// Standing returns the status without the fields that change constantly in normal operation, such
+// as WAL positions and sample times.
 func (s Status) Standing() Status {
 	s.SampledAt, s.AnsweredAt = time.Time{}, time.Time{}
 	s.Flushed, s.Received, s.Replayed, s.Startup, s.SlotsFrom = 0, 0, 0, "", nil
@@ -152,25 +153,26 @@ func (s Status) Standing() Status {
 	return s
 }
 
-// Delayed reports whether a standby holds commits back for recovery_min_apply_delay. It asks for
-// no stream before it has replayed all that it holds.
+// Delayed reports whether a standby is delaying a commit because of recovery_min_apply_delay. Such
+// a standby does not start streaming until it has replayed all of its local WAL.
 func (s Status) Delayed() bool { return s.Role == RoleStandby && s.Startup == StartupDelays }
 
-// Conflicts reports whether queries on a standby keep the next record from being replayed, as
-// max_standby_streaming_delay permits. Like a delayed standby it asks for no stream meanwhile.
+// Conflicts reports whether queries on a standby are blocking the replay of the next record, as
+// max_standby_streaming_delay allows. Like a delayed standby, it does not start streaming in the
+// meantime.
 func (s Status) Conflicts() bool {
 	switch s.Startup {
 	case "RecoveryConflictSnapshot", "RecoveryConflictTablespace",
-		"relation",                   // a lock on a table
-		"BufferPin", "BufferCleanup": // the latter from PostgreSQL 19 on
+		"relation",                   // a table lock
+		"BufferPin", "BufferCleanup": // BufferCleanup since PostgreSQL 19
 		return s.Role == RoleStandby
 	default:
 		return false
 	}
 }
 
-// Backlog is how much a standby has received and not replayed, in bytes. Zero if
-// that is not known, see ReceivedValid.
+// Backlog returns the number of bytes that a standby has received but not replayed. It returns zero
+// if that is unknown; see ReceivedValid.
 func (s Status) Backlog() LSN {
 	if !s.ReceivedValid || s.Received <= s.Replayed {
 		return 0
@@ -178,18 +180,18 @@ func (s Status) Backlog() LSN {
 	return s.Received - s.Replayed
 }
 
-// Streams reports whether a walreceiver streams.
+// Streams reports whether the walreceiver is streaming.
 func (s Status) Streams() bool { return s.Receiver != nil && s.Receiver.State == "streaming" }
 
-// StreamsFrom reports whether a walreceiver streams from the server at up. For a while
-// after a standby was pointed at another server it streams from the last one.
+// StreamsFrom reports whether the walreceiver is streaming from the server at up. After a standby
+// is pointed at a new server, it briefly keeps streaming from the previous one.
 func (s Status) StreamsFrom(up Upstream) bool {
 	return s.Streams() && s.Receiver.Host == up.Host && s.Receiver.Port == up.Port
 }
 
 // Receiver is a row of pg_stat_wal_receiver.
 type Receiver struct {
-	State    string // "streaming" and others
+	State    string // status, such as "streaming"
 	Host     string // sender_host
 	Port     int    // sender_port
 	Slot     string
@@ -201,82 +203,82 @@ type Walsender struct {
 	PID      int
 	Name     string // application_name
 	State    string // "streaming", "catchup", "backup", ...
-	Flush    LSN    // zero if not known
+	Flush    LSN    // zero if unknown
 	Replay   LSN
 	Sync     string // sync_state: "async", "potential", "sync", "quorum"
 	Priority int    // sync_priority
 }
 
-// SyncView is what a *new* session sees of synchronous replication: proof that
-// the postmaster has re-read its configuration, and what each walsender says.
+// SyncView is the state of synchronous replication as seen by a new session. It shows whether the
+// postmaster has reloaded its configuration, and includes the state of each walsender.
 type SyncView struct {
 	Setting SyncSetting
-	Flush   LSN // pg_current_wal_flush_lsn(), read in the same look; zero on a standby
+	Flush   LSN // pg_current_wal_flush_lsn() in the same sample; zero on a standby
 	Senders []Walsender
 }
 
-// OnDisk is what the data directory says when no server runs, from the control
-// file and the WAL.
+// OnDisk describes the data directory of a stopped server, based on the control file and the WAL.
 type OnDisk struct {
 	SystemID string
-	Version  string // major version: "15"
+	Version  string // major version, such as "15"
 	Clean    bool   // shut down cleanly, as a primary or in recovery
-	State    string // "shut down", "in production", ... as pg_controldata says it
+	State    string // pg_controldata's cluster state, such as "in production"
 	Standby  bool   // will start as a standby
-	// Timeline is that of the last checkpoint: the data's, if it was shut down cleanly.
+	// Timeline is the timeline of the last checkpoint. After a clean shutdown, it is also the
+	// current timeline of the data.
 	Timeline Timeline
-	// Unreplayed is how many bytes of WAL the server of a primary has to replay when it starts: none
-	// after a clean shutdown. Zero if that is not known.
+	// Unreplayed is the number of bytes of WAL that a primary must replay when it starts. It is
+	// zero after a clean shutdown, and if the amount is unknown.
 	Unreplayed uint64
-	// Kept says that this is a copy, and that the data which it has taken the place of
-	// is kept beside it.
+	// Kept indicates that this data is a copy made by CloneBeside and that the previous data is
+	// still retained.
 	Kept bool
 }
 
 // Promotion is the result of a promotion.
 type Promotion struct {
-	Timeline Timeline // as the server says after it
+	Timeline Timeline // as reported by the server after the promotion
 	SwitchAt LSN      // where the new timeline begins
-	History  History  // of the new timeline; it ends with SwitchAt
-	GateOpen bool     // clients are admitted
+	History  History  // history of the new timeline; the last entry is SwitchAt
+	GateOpen bool     // whether client access is open
 }
 
-// Remote is what another server says over the replication protocol.
+// Remote describes another server, as reported over the replication protocol.
 type Remote struct {
 	SystemID string
-	Lineage  Lineage // its timeline, and the history of it
+	Lineage  Lineage // the server's timeline and its history
 	Flushed  LSN
 	Standby  bool
-	// CheckpointTimeline is the timeline in its control file. A rewind source
-	// must have finished its first checkpoint on its timeline.
+	// CheckpointTimeline is the timeline in the server's control file. A rewind source must have
+	// completed its first checkpoint on its current timeline.
 	CheckpointTimeline Timeline
 }
 
-// Copying is a rewind or clone under way.
+// Copying is the progress of a rewind or clone.
 type Copying struct {
 	How   string    // "rewind" or "clone"; "recovery" in Status
 	From  string    // host and port of the source
-	Since time.Time // by the controller's clock
-	Done  uint64    // bytes
-	Total uint64    // bytes, as far as that is known; zero before it is
+	Since time.Time // start time, by the controller's clock
+	Done  uint64    // bytes copied
+	Total uint64    // estimated total bytes; zero until known
 }
 
-// Upstream is where a standby streams from, and as whom. The zero value is
-// "nowhere": the server is fenced.
+// Upstream identifies the server that a standby streams from and the name that the standby uses.
+// The zero value means that there is no upstream, so the standby is fenced.
 type Upstream struct {
 	Host string
 	Port int
-	Name string // application_name: node and incarnation
-	Slot string // physical slot, "" for none
-	// NoDelay has the standby replay at once, whatever recovery_min_apply_delay and
-	// max_standby_streaming_delay say. Queries that conflict with replay are canceled.
+	Name string // application_name: node name and incarnation
+	Slot string // physical slot; "" for none
+	// NoDelay makes the standby replay WAL immediately, regardless of recovery_min_apply_delay and
+	// max_standby_streaming_delay. Queries that conflict with replay are canceled.
 	NoDelay bool `json:",omitempty"`
 }
 
 // IsZero reports whether there is no upstream.
 func (u Upstream) IsZero() bool { return u == Upstream{} }
 
-// Address returns host and port for people.
+// Address returns "host:port" for display, or "nowhere" if there is no upstream.
 func (u Upstream) Address() string {
 	if u.IsZero() {
 		return "nowhere"

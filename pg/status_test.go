@@ -13,7 +13,7 @@ func TestHeld(t *testing.T) {
 	primary := pg.Status{Role: pg.RolePrimary, Timeline: 2, Flushed: 10, Replayed: 99}
 	require.Equal(t, pg.Position{Timeline: 2, LSN: 10}, primary.Held())
 	standby := pg.Status{Role: pg.RoleStandby, Timeline: 2, Received: 20, Replayed: 10}
-	require.Equal(t, pg.LSN(10), standby.Held().LSN, "what another run of the server received is not known")
+	require.Equal(t, pg.LSN(10), standby.Held().LSN, "the received position is unknown after a restart")
 	require.Zero(t, standby.Backlog())
 	standby.ReceivedValid = true
 	require.Equal(t, pg.LSN(20), standby.Held().LSN)
@@ -30,7 +30,7 @@ func TestStreams(t *testing.T) {
 	require.True(t, pg.Status{Receiver: &pg.Receiver{State: "streaming"}}.Streams())
 }
 
-func TestUpstreamForPeople(t *testing.T) {
+func TestUpstreamAddress(t *testing.T) {
 	t.Parallel()
 	require.Equal(t, "nowhere", pg.Upstream{}.Address())
 	require.True(t, pg.Upstream{}.IsZero())

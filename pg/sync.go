@@ -7,25 +7,26 @@ import (
 	"strings"
 )
 
-// SyncMethod says which standbys of a SyncSetting count.
+// SyncMethod determines how synchronous standbys are chosen from the names in a SyncSetting.
 type SyncMethod string
 
 const (
-	// SyncAny is quorum commit: any K of Names.
+	// SyncAny is quorum-based replication: commits wait for any K of Names.
 	SyncAny SyncMethod = "ANY"
-	// SyncFirst is priority commit: the first K of Names that are connected.
+	// SyncFirst is priority-based replication: commits wait for the first K of Names that are
+	// connected.
 	SyncFirst SyncMethod = "FIRST"
 )
 
-// SyncSetting is a value of synchronous_standby_names. The zero value is the
-// empty setting: no commit waits. (ANY 0 is not valid in PostgreSQL.)
+// SyncSetting is a value of synchronous_standby_names. The zero value is the empty setting, with
+// which commits do not wait for any standby. (PostgreSQL does not accept ANY 0.)
 type SyncSetting struct {
 	Method SyncMethod
 	K      int
-	Names  []string // application names; compared as PostgreSQL does, without regard to case
+	Names  []string // application names; compared case-insensitively, as in PostgreSQL
 }
 
-// Empty reports whether no commit waits.
+// Empty reports whether the setting is empty, so that commits do not wait for any standby.
 func (s SyncSetting) Empty() bool { return s.K == 0 || len(s.Names) == 0 }
 
 // Has reports whether name is listed.
@@ -33,8 +34,7 @@ func (s SyncSetting) Has(name string) bool {
 	return slices.ContainsFunc(s.Names, func(n string) bool { return strings.EqualFold(n, name) })
 }
 
-// Equal reports whether both settings mean the same: order of names matters
-// for FIRST only.
+// Equal reports whether two settings are equivalent. The order of names matters only for FIRST.
 func (s SyncSetting) Equal(t SyncSetting) bool {
 	if s.Empty() || t.Empty() {
 		return s.Empty() && t.Empty()
@@ -48,7 +48,7 @@ func (s SyncSetting) Equal(t SyncSetting) bool {
 	return !slices.ContainsFunc(s.Names, func(n string) bool { return !t.Has(n) })
 }
 
-// String returns the value as PostgreSQL reads it, names quoted.
+// String returns the setting in PostgreSQL's syntax, with all names quoted.
 func (s SyncSetting) String() string {
 	if s.Empty() {
 		return ""
@@ -60,13 +60,13 @@ func (s SyncSetting) String() string {
 	return fmt.Sprintf("%s %d (%s)", s.Method, s.K, strings.Join(quoted, ", "))
 }
 
-// ParseSyncSetting reads a value of synchronous_standby_names in every form
-// that PostgreSQL 13 to 18 accepts: "", "a, b" (FIRST 1), "2 (a, b)", "FIRST 2
-// (a, b)", "ANY 2 (a, b)". The name "*" is kept as it is.
+// ParseSyncSetting parses a value of synchronous_standby_names in any form that PostgreSQL 13 to 18
+// accepts: "", "a, b" (equivalent to FIRST 1), "2 (a, b)", "FIRST 2 (a, b)" or "ANY 2 (a, b)". The
+// name "*" is not expanded.
 func ParseSyncSetting(text string) (SyncSetting, error) {
 	tokens, err := syncTokens(text)
 	if err != nil {
-		return SyncSetting{}, fmt.Errorf("synchronous_standby_names %q: %w", text, err)
+		return SyncSetting{}, fmt.Errorf("invalid synchronous_standby_names %q: %w", text, err)
 	}
 	if len(tokens) == 0 {
 		return SyncSetting{}, nil
@@ -76,7 +76,8 @@ func ParseSyncSetting(text string) (SyncSetting, error) {
 	bare := func(i int, word string) bool {
 		return i < len(rest) && !rest[i].quoted && strings.EqualFold(rest[i].text, word)
 	}
-	// A leading keyword is one only if a count follows: a standby may be called "any".
+	// A leading ANY or FIRST is a keyword only if a count follows, because a standby may be named
+	// "any".
 	if (bare(0, "any") || bare(0, "first")) && len(rest) > 2 && rest[1].isCount() && bare(2, "(") {
 		if bare(0, "any") {
 			setting.Method = SyncAny
@@ -85,23 +86,23 @@ func ParseSyncSetting(text string) (SyncSetting, error) {
 	}
 	if rest[0].isCount() && bare(1, "(") {
 		if setting.K, err = strconv.Atoi(rest[0].text); err != nil || setting.K < 1 {
-			return SyncSetting{}, fmt.Errorf("synchronous_standby_names %q: the number of standbys must be at least 1", text)
+			return SyncSetting{}, fmt.Errorf("invalid synchronous_standby_names %q: the number of standbys must be at least 1", text)
 		}
 		if !bare(len(rest)-1, ")") {
-			return SyncSetting{}, fmt.Errorf("synchronous_standby_names %q: no closing parenthesis at the end", text)
+			return SyncSetting{}, fmt.Errorf("invalid synchronous_standby_names %q: missing closing parenthesis", text)
 		}
 		rest = rest[2 : len(rest)-1]
 	}
 	for i, token := range rest {
 		if comma := !token.quoted && token.text == ","; comma != (i%2 == 1) || (!token.quoted && strings.ContainsAny(token.text, "()")) {
-			return SyncSetting{}, fmt.Errorf("synchronous_standby_names %q: want names separated by commas", text)
+			return SyncSetting{}, fmt.Errorf("invalid synchronous_standby_names %q: expected a comma-separated list of names", text)
 		}
 		if i%2 == 0 {
 			setting.Names = append(setting.Names, token.text)
 		}
 	}
 	if len(rest)%2 == 0 {
-		return SyncSetting{}, fmt.Errorf("synchronous_standby_names %q: a name is missing", text)
+		return SyncSetting{}, fmt.Errorf("invalid synchronous_standby_names %q: missing standby name", text)
 	}
 	return setting, nil
 }
@@ -115,8 +116,8 @@ func (t syncToken) isCount() bool {
 	return !t.quoted && t.text != "" && strings.Trim(t.text, "0123456789") == ""
 }
 
-// syncTokens cuts text the way syncrep_scanner.l of PostgreSQL does: quoted
-// names with "" for a quote, the marks ( ) and comma, and words between.
+// syncTokens splits text into tokens like PostgreSQL's syncrep_scanner.l. A token is a quoted name
+// (in which "" stands for a quote), a parenthesis, a comma or an unquoted word.
 func syncTokens(text string) ([]syncToken, error) {
 	var tokens []syncToken
 	for i := 0; i < len(text); {
@@ -130,7 +131,7 @@ func syncTokens(text string) ([]syncToken, error) {
 			var name strings.Builder
 			for i++; ; i++ {
 				if i >= len(text) {
-					return nil, fmt.Errorf("a quote is not closed")
+					return nil, fmt.Errorf("unterminated quoted name")
 				}
 				if text[i] == '"' {
 					if i+1 == len(text) || text[i+1] != '"' {

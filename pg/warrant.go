@@ -5,41 +5,44 @@ import (
 	"time"
 )
 
-// Warrant is the right to run a server writable until a deadline: a lease, the
-// promises of k members, or maintenance. Start and Promote ask Check right
-// before they begin, and again before every further step that cannot be undone.
+// Warrant is a write lease: permission for a server to accept writes until a deadline. It is backed
+// by a lease in the store, by the promises of k quorum members, or by maintenance mode.
+// StartPrimary and Promote call Check immediately before they begin, and again before each
+// irreversible step.
 type Warrant interface {
-	// Check returns nil while the write lease is in force, and why not otherwise.
+	// Check returns nil while the write lease is valid. Otherwise it returns the reason why the
+	// lease is not valid.
 	Check() error
-	// Until is when the write lease ends at the latest, by the holder's clock.
+	// Until returns the latest time at which the write lease expires, by the holder's clock.
 	Until() time.Time
 }
 
-// The errors to branch on, by errors.Is.
+// These errors are returned by Controller methods; test for them with errors.Is.
 var (
-	// ErrNoData says that the data directory is empty or absent.
+	// ErrNoData indicates that the data directory is empty or missing.
 	ErrNoData = errors.New("no data directory")
-	// ErrNoWarrant says that the server may not run writable now.
+	// ErrNoWarrant indicates that the server has no valid write lease and must not accept writes.
 	ErrNoWarrant = errors.New("no write lease")
-	// ErrUnguarded says that a running server has no guard although one is configured: it was started by hand.
-	ErrUnguarded = errors.New("PostgreSQL was started by hand, and runs without its guard")
-	// ErrNotRunning says that the operation needs a running server.
+	// ErrUnguarded indicates that a guard is configured but the running server has none, because it
+	// was started manually.
+	ErrUnguarded = errors.New("PostgreSQL was started manually and is running without its guard")
+	// ErrNotRunning indicates that the operation requires a running server.
 	ErrNotRunning = errors.New("server is not running")
-	// ErrNotStopped says that a primary was not stopped, because the server that
-	// was to go on could not: it runs and serves as before.
-	ErrNotStopped = errors.New("server was not stopped and goes on")
-	// ErrNotFenced says that a position was asked of a server that may still
-	// receive WAL.
+	// ErrNotStopped indicates that a primary was not stopped because the switchover target could
+	// not take over. The primary is still serving.
+	ErrNotStopped = errors.New("server was not stopped and is still running")
+	// ErrNotFenced indicates that a position was requested from a server that may still receive
+	// WAL.
 	ErrNotFenced = errors.New("server is not fenced")
-	// ErrRewindImpossible says that pg_rewind cannot help, only a new copy.
-	ErrRewindImpossible = errors.New("rewind impossible")
-	// ErrIncompleteCopy says that a rewind or clone was interrupted: the data
-	// directory must never be started.
-	ErrIncompleteCopy = errors.New("data directory is an interrupted copy")
-	// ErrWrongTimeline says that a promotion ended on another timeline than
-	// the reserved one. The server has been stopped.
-	ErrWrongTimeline = errors.New("promoted to another timeline than reserved")
-	// ErrUnsupported says that the server's version or settings do not allow
-	// what was asked.
+	// ErrRewindImpossible indicates that pg_rewind cannot be used and that the node must be
+	// re-cloned.
+	ErrRewindImpossible = errors.New("rewind is not possible")
+	// ErrIncompleteCopy indicates that a rewind or clone was interrupted. The data directory must
+	// never be started.
+	ErrIncompleteCopy = errors.New("data directory is incomplete after an interrupted rewind or clone")
+	// ErrWrongTimeline indicates that a promotion selected a timeline other than the reserved one.
+	// The server has been stopped.
+	ErrWrongTimeline = errors.New("promotion did not select the reserved timeline")
+	// ErrUnsupported indicates that the server's version or settings do not support the operation.
 	ErrUnsupported = errors.New("not supported by this server")
 )

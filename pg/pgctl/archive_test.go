@@ -204,7 +204,7 @@ func TestArchiveOutOfOrder(t *testing.T) {
 	require.NoError(t, os.Remove(out))
 	require.NoError(t, b.OpenGate(b.ctx()))
 	place.awaitArchived(b, first)
-	require.NotContains(t, b.log(), "missing in the archive")
+	require.NotContains(t, b.log(), "missing from the archive")
 }
 
 // An archive command that hangs does not hold up a stop: the next primary archives the file.

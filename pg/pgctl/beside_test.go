@@ -180,7 +180,7 @@ func TestCloneBesideOnASmallDisk(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(b.cfg.DataDir), "taken"), make([]byte, 35<<20), 0o600))
 	_, err = b.CloneBeside(b.ctx(), a.up("b"))
 	requireFault(t, err, pg.ErrDiskFull, filepath.Dir(b.cfg.DataDir))
-	require.ErrorContains(t, err, "MB are free and a copy needs")
+	require.ErrorContains(t, err, "but the clone needs")
 	b.requireNothingKept()
 	require.Equal(t, pg.HealthAlive, b.status().Health)
 

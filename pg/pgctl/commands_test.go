@@ -108,7 +108,7 @@ func TestCommandsThatFail(t *testing.T) {
 	require.ErrorContains(t, start(func(c *pgctl.Commands) { c.Start = []string{"true"} }), "no server running")
 	require.ErrorContains(t, start(func(c *pgctl.Commands) {
 		c.Start, c.Status, c.Timeout = []string{"true"}, nil, 100*time.Millisecond
-	}), "start of the postmaster after the start command took longer than 100ms")
+	}), "wait for the postmaster after the start command took longer than 100ms")
 	require.ErrorContains(t, start(func(c *pgctl.Commands) {
 		c.Start, c.Timeout = []string{"sh", "-c", "sleep 1000 & wait"}, 100*time.Millisecond
 	}), "start command sh took longer than 100ms")

@@ -240,7 +240,7 @@ func (cfg Config) complete() (Config, error) {
 	if err := conf.CheckParameters(cfg.Parameters); err != nil {
 		return cfg, err
 	}
-	return cfg, process.CheckSight(cfg.account)
+	return cfg, process.CheckVisibility(cfg.account)
 }
 
 func (cfg *Config) defaults() {

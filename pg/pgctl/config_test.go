@@ -41,20 +41,20 @@ func TestConfigIsChecked(t *testing.T) {
 		"nobody-of-this-name":           func(c *pgctl.Config) { c.User = "nobody-of-this-name" },
 		"is managed":                    func(c *pgctl.Config) { c.Parameters = map[string]string{"Primary_ConnInfo": "x"} },
 		"use on or remote_apply":        func(c *pgctl.Config) { c.Parameters = map[string]string{"synchronous_commit": "local"} },
-		"must stay on":                  func(c *pgctl.Config) { c.Parameters = map[string]string{"fsync": "off"} },
+		"must be on":                    func(c *pgctl.Config) { c.Parameters = map[string]string{"fsync": "off"} },
 		"at least 5":                    func(c *pgctl.Config) { c.Parameters = map[string]string{"max_wal_senders": "2"} },
 		"the same setting":              func(c *pgctl.Config) { c.Parameters = map[string]string{"work_mem": "1MB", "Work_Mem": "2MB"} },
-		"not the name of a setting":     func(c *pgctl.Config) { c.Parameters = map[string]string{"a = 'b'\nc": "1"} },
-		"standbys need replica":         func(c *pgctl.Config) { c.Parameters = map[string]string{"wal_level": "minimal"} },
+		"parameter name":                func(c *pgctl.Config) { c.Parameters = map[string]string{"a = 'b'\nc": "1"} },
+		"standbys require replica":      func(c *pgctl.Config) { c.Parameters = map[string]string{"wal_level": "minimal"} },
 		"Name has at most":              func(c *pgctl.Config) { c.Name = "ä" },
 		"set it to host names":          func(c *pgctl.Config) { c.ListenHost = "a'b" },
 		"set it to a directory outside": func(c *pgctl.Config) { c.SocketDir = c.DataDir },
 		"a name has at most 63 bytes":   func(c *pgctl.Config) { c.Superuser = `a"b` },
 		"each entry is one line":        func(c *pgctl.Config) { c.Ident = []string{"a\nb"} },
-		"a value cannot hold a zero":    func(c *pgctl.Config) { c.Parameters = map[string]string{"work_mem": "\x00"} },
-		"does not run as root":          func(c *pgctl.Config) { c.User = "root" },
+		"zero byte":                     func(c *pgctl.Config) { c.Parameters = map[string]string{"work_mem": "\x00"} },
+		"cannot run as root":            func(c *pgctl.Config) { c.User = "root" },
 	} {
-		if want == "does not run as root" && os.Geteuid() != 0 {
+		if want == "cannot run as root" && os.Geteuid() != 0 {
 			continue
 		}
 		wrong := cfg

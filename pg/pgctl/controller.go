@@ -118,7 +118,7 @@ func compose(cfg Config, lock *os.File) *Controller {
 	}
 	c.observer = &observer{base: b, settings: c.settings, config: c.config, archiver: c.archiver, server: c.server, sessions: c.sessions}
 	c.selfChecks = &selfChecks{base: b, sessions: c.sessions}
-	c.server.besides = []*task.Side{&c.promoter.checkpoints, &c.slots.logical.work}
+	c.server.besides = []*task.Background{&c.promoter.checkpoints, &c.slots.logical.work}
 	return c
 }
 

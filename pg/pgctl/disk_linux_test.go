@@ -80,7 +80,7 @@ func TestFaultOfAFullDisk(t *testing.T) {
 
 	_, err = b.Clone(b.ctx(), a.up("b"))
 	requireFault(t, err, pg.ErrDiskFull, filepath.Dir(b.cfg.DataDir))
-	require.ErrorContains(t, err, "MB are free and a copy needs")
+	require.ErrorContains(t, err, "but the clone needs")
 	require.NoDirExists(t, b.cfg.DataDir+".new", "the room is given back")
 	require.NotContains(t, err.Error(), a.cfg.ReplicationPassword)
 

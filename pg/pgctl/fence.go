@@ -119,7 +119,7 @@ func (f *fencer) lookFence(ctx context.Context, before fenceLook) (fenceLook, er
 	look := fenceLook{at: f.clock.Now()}
 	if before.startup != 0 {
 		// Before the look: a sleep counted here and seen below is a later one.
-		look.slept, _, _ = process.Blockings(before.startup) // it may have ended: not fenced then
+		look.slept, _, _ = process.SleepCount(before.startup) // it may have ended: not fenced then
 	}
 	err := f.sessions.withProbe(ctx, "look at the fence", func(p *probe) error { return f.lookFenceOn(ctx, p, &look) })
 	return look, err
@@ -201,7 +201,7 @@ func (l fenceLook) fenced(before fenceLook) bool {
 // not counted: the sleep that the look saw would be taken for a later one. The next look is
 // then like the first.
 func (l *fenceLook) wake() error {
-	count, asleep, err := process.Blockings(l.startup)
+	count, asleep, err := process.SleepCount(l.startup)
 	if err != nil {
 		return err
 	}

@@ -40,7 +40,7 @@ func TestFenceCountsNoSleepThatHasNotBegun(t *testing.T) {
 	busy := look("while :; do :; done")
 	require.NoError(t, busy.wake())
 	next := busy
-	next.slept, _, _ = process.Blockings(busy.startup)
+	next.slept, _, _ = process.SleepCount(busy.startup)
 	next.slept++ // now it has gone to sleep
 	require.False(t, next.fenced(busy))
 

@@ -82,11 +82,11 @@ func TestTablespaces(t *testing.T) {
 	a.sql("CREATE TABLESPACE far LOCATION '" + space + "'")
 	a.sql("CREATE TABLE s(i int) TABLESPACE far; INSERT INTO s VALUES (1); GRANT ALL ON s TO client")
 
-	// What lies where the copy's tablespace would come to is not touched.
+	// What lies where the copy's tablespace would be copied to is not touched.
 	b := newNode(t, "b", quick, keeping)
 	_, err := b.Clone(b.ctx(), a.up("b"))
 	requireFault(t, err, pg.ErrNotEmpty, space)
-	require.ErrorContains(t, err, "the tablespace far of the server at "+a.up("b").Address()+" would come to "+space)
+	require.ErrorContains(t, err, "the tablespace far of the server at "+a.up("b").Address()+" would be copied to "+space)
 	_, err = b.OnDisk(b.ctx())
 	require.ErrorIs(t, err, pg.ErrNoData)
 	require.NoDirExists(t, b.cfg.DataDir+".new")

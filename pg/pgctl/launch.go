@@ -31,7 +31,7 @@ type launcher struct {
 	data      *data
 	swap      *swap.Replacement
 	conflicts *conflicts
-	turning   task.Side // see endTurning
+	turning   task.Background // see endTurning
 }
 
 // startStandby needs the turn.
@@ -222,7 +222,7 @@ func isRefusal(err error) bool {
 // turnedDown gives a server up that runs and does not admit the controller. A
 // primary is stopped: its state would be unknown.
 func (l *launcher) turnedDown(ctx context.Context, err error, warrant pg.Warrant) error {
-	if s, ok := diagnose.Find(err.Error(), diagnose.DiskSigns); ok {
+	if s, ok := diagnose.Find(err.Error(), diagnose.DiskPatterns); ok {
 		err = &pg.FaultError{Kind: s.Kind, Path: l.cfg.DataDir, Err: err, Remedy: s.Remedy}
 	}
 	err = fmt.Errorf("it runs and does not admit the controller: %w", err)

@@ -62,7 +62,7 @@ func TestStopWithoutASight(t *testing.T) {
 	aside := a.cfg.DataDir + ".aside"
 	require.NoError(t, os.Rename(a.cfg.DataDir, aside))
 	require.NoError(t, os.Symlink(a.cfg.DataDir, a.cfg.DataDir)) // whoever looks gets an error
-	require.ErrorContains(t, a.Stop(a.ctx(), pg.StopImmediate), "look for processes")
+	require.ErrorContains(t, a.Stop(a.ctx(), pg.StopImmediate), "list processes")
 	a.await("the postmaster is killed", func() bool { return !alive(postmaster) })
 	require.NoError(t, os.Remove(a.cfg.DataDir))
 	require.NoError(t, os.Rename(aside, a.cfg.DataDir))

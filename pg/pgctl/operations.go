@@ -293,7 +293,7 @@ func (c *Controller) TryAccess(ctx context.Context, up pg.Upstream, rewind bool)
 
 // Ping implements pg.Pinger.
 func (c *Controller) Ping(ctx context.Context, up pg.Upstream) error {
-	return diagnose.Silence(c.peers.tryRoles(ctx, up, false))
+	return diagnose.Unresponsive(c.peers.tryRoles(ctx, up, false))
 }
 
 // Fence implements pg.Fencer.

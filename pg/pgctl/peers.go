@@ -25,7 +25,7 @@ import (
 type peers struct {
 	*base
 	credentials *credentials
-	remote      client.Kept // of Identify
+	remote      client.Cache // of Identify
 }
 
 // dialServer connects to another server as the replication role. kind is the parameter

@@ -28,7 +28,7 @@ type promoter struct {
 	launcher    *launcher
 	gate        *gate
 	fencer      *fencer
-	checkpoints task.Side // the checkpoint after a promotion
+	checkpoints task.Background // the checkpoint after a promotion
 
 	slowPromotions int // promotions in a row that exceeded their deadline; guarded by the turn
 }

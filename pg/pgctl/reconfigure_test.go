@@ -15,7 +15,7 @@ import (
 func TestCheckSettings(t *testing.T) {
 	t.Parallel()
 	require.NoError(t, pgctl.CheckSettings(pgctl.Settings{Parameters: map[string]string{"work_mem": "8MB"}, HBA: []string{"host all all all scram-sha-256"}}))
-	require.ErrorContains(t, pgctl.CheckSettings(pgctl.Settings{Parameters: map[string]string{"port": "1"}}), "parameter port is managed by this software")
+	require.ErrorContains(t, pgctl.CheckSettings(pgctl.Settings{Parameters: map[string]string{"port": "1"}}), "parameter port is managed by pghad")
 	require.ErrorContains(t, pgctl.CheckSettings(pgctl.Settings{HBA: []string{"a\nb"}}), "each entry is one line")
 }
 

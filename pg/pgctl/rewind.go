@@ -95,11 +95,11 @@ func (r *rewinder) rewindCopy(ctx context.Context, plan copyPlan) error {
 		return err
 	}
 	defer r.copier.copies.begin(pg.Copying{How: copyRewind, From: plan.source.Address(), Since: r.clock.Now()})()
-	var seen diagnose.Foreseen
+	var seen diagnose.DryRun
 	if err := there.runRewind(ctx, plan.source, seen.Line, "--dry-run", "--debug"); err != nil {
 		return err
 	}
-	if seen.Needless {
+	if seen.NotRequired {
 		return errors.New("what was replayed here is not past the fork, and what was not cannot be seen") // see foresee
 	}
 	if err := there.mustBeRewindable(ctx, plan.source, seen); err != nil {
@@ -111,10 +111,10 @@ func (r *rewinder) rewindCopy(ctx context.Context, plan copyPlan) error {
 // foresee runs pg_rewind without effect. It looks only at what has been replayed: a server that
 // replays later on purpose may hold WAL past the fork, and would go on with that. It replays it
 // first.
-func (r *rewinder) foresee(ctx context.Context, source pg.Upstream) (diagnose.Foreseen, error) {
-	var seen diagnose.Foreseen
+func (r *rewinder) foresee(ctx context.Context, source pg.Upstream) (diagnose.DryRun, error) {
+	var seen diagnose.DryRun
 	err := r.runRewind(ctx, source, seen.Line, "--dry-run", "--debug")
-	if err != nil || !seen.Needless {
+	if err != nil || !seen.NotRequired {
 		return seen, err
 	}
 	if err := r.launcher.startStandby(ctx, pg.Upstream{}); err != nil {
@@ -123,7 +123,7 @@ func (r *rewinder) foresee(ctx context.Context, source pg.Upstream) (diagnose.Fo
 	if err := errors.Join(r.fencer.replayAll(ctx, nil), r.server.stopWithin(ctx, r.cfg.PromoteTimeout)); err != nil {
 		return seen, err
 	}
-	seen = diagnose.Foreseen{}
+	seen = diagnose.DryRun{}
 	return seen, r.runRewind(ctx, source, seen.Line, "--dry-run", "--debug")
 }
 
@@ -180,7 +180,7 @@ func (r *rewinder) runRewind(ctx context.Context, source pg.Upstream, line func(
 		"--no-ensure-shutdown", "--progress",
 	}, more...)
 	_, err := r.programs.Execute(ctx, process.Tool{Argv: args, Line: line})
-	if failed := (*process.ToolError)(nil); errors.As(err, &failed) && diagnose.Hopeless(failed.Output) {
+	if failed := (*process.ToolError)(nil); errors.As(err, &failed) && diagnose.RewindImpossible(failed.Output) {
 		return fmt.Errorf("%w: %w", pg.ErrRewindImpossible, diagnose.ToolFault(r.cfg.DataDir, source.Address(), err))
 	}
 	return diagnose.ToolFault(r.cfg.DataDir, source.Address(), err)
@@ -189,7 +189,7 @@ func (r *rewinder) runRewind(ctx context.Context, source pg.Upstream, line func(
 // mustBeRewindable refuses a rewind that would succeed and leave data that cannot be
 // started: because WAL that its recovery needs would be neither here nor on the source,
 // or because a tablespace would have to be made here. pg_rewind looks at neither.
-func (r *rewinder) mustBeRewindable(ctx context.Context, source pg.Upstream, seen diagnose.Foreseen) error {
+func (r *rewinder) mustBeRewindable(ctx context.Context, source pg.Upstream, seen diagnose.DryRun) error {
 	if seen.Checkpoint == "" || seen.Fork == "" {
 		return nil // there is nothing to rewind
 	}
@@ -241,7 +241,7 @@ func (r *rewinder) notRewindable(source pg.Upstream, seen error) error {
 // stayingWAL are the WAL files, by their names without the timeline, from before the
 // fork that the rewind leaves here. Newer versions of pg_rewind keep those that they
 // have read.
-func (r *rewinder) stayingWAL(geometry datadir.Geometry, fork pg.LSN, seen diagnose.Foreseen) (map[string]bool, error) {
+func (r *rewinder) stayingWAL(geometry datadir.Geometry, fork pg.LSN, seen diagnose.DryRun) (map[string]bool, error) {
 	entries, err := os.ReadDir(r.dataPath("pg_wal"))
 	if err != nil {
 		return nil, err

@@ -57,7 +57,7 @@ func (s *selfChecks) selfCheck(ctx context.Context) error {
 	if w.err != nil && client.SQLState(w.err) != client.TooManyConnections { // which is the answer of a server that lives
 		return w.err
 	}
-	return client.Knock(ctx, s.cfg.socketPath())
+	return client.Probe(ctx, s.cfg.socketPath())
 }
 
 // selfWrite returns the write that is under way, or has succeeded since it was given up,

@@ -29,8 +29,8 @@ type server struct {
 	*base
 	settings *settingsRecord
 	archiver *archiver
-	runner   process.Runner // of the server's process
-	besides  []*task.Side   // background tasks that need the server, and end before it is stopped
+	runner   process.Runner     // of the server's process
+	besides  []*task.Background // background tasks that need the server, and end before it is stopped
 
 	// Guarded by mu.
 	postmaster *postmaster   // nil if none runs
@@ -72,7 +72,7 @@ func (p *server) spawnWith(ctx context.Context, r process.Runner, writable bool)
 	}
 	collected := diagnose.Collected(p.cfg.DataDir)
 	started := p.cfg.effects.Begin("start postgres")
-	found, err := r.Start(ctx, process.Order{
+	found, err := r.Start(ctx, process.Spec{
 		Argv:     []string{filepath.Join(p.cfg.BinDir, "postgres"), "-D", p.cfg.DataDir},
 		Env:      process.ServerEnvironment(p.cfg.account),
 		Log:      logFile,
@@ -315,7 +315,7 @@ func (p *server) lastMessage(server *postmaster) string {
 	lines := strings.Split(strings.TrimSpace(p.messages(server)), "\n")
 	for _, line := range lines { // the first fatal message is the cause, later ones follow from it
 		if at := max(strings.Index(line, "FATAL:"), strings.Index(line, "PANIC:")); at >= 0 {
-			if _, session := diagnose.Find(line, diagnose.SessionSigns); !session {
+			if _, session := diagnose.Find(line, diagnose.SessionPatterns); !session {
 				return line[at:]
 			}
 		}
@@ -518,7 +518,7 @@ func (p *server) exitError(server *postmaster) error {
 		if found := datadir.FindDamage(p.cfg.DataDir); found != nil {
 			return fmt.Errorf("%w: %w", err, found)
 		}
-		s = diagnose.Sign{Kind: pg.ErrNotStarted, Remedy: "see " + p.logPlace() + "; the data stays as it is, and the start is tried again"}
+		s = diagnose.Pattern{Kind: pg.ErrNotStarted, Remedy: "see " + p.logPlace() + "; the data stays as it is, and the start is tried again"}
 	}
 	if errors.Is(s.Kind, pg.ErrParameter) {
 		if line := diagnose.Complaint(said); line != "" {
@@ -544,5 +544,5 @@ type postmaster struct {
 }
 
 func newPostmaster(p process.Process) *postmaster {
-	return &postmaster{Process: p, pid: p.Number(), gone: make(chan struct{})}
+	return &postmaster{Process: p, pid: p.PID(), gone: make(chan struct{})}
 }

@@ -207,7 +207,7 @@ func (s *sessions) with(ctx context.Context, kept *keptSession, work func(*clien
 		}
 		if _, err := session.Conn.Prepare(ctx, statusStatement, fmt.Sprintf(statusQuery, overriddenQuery()), nil); err != nil {
 			session.Close()
-			return client.Because(ctx, err)
+			return client.WithCause(ctx, err)
 		}
 		kept.session, kept.server = session, server
 	}

@@ -21,14 +21,14 @@ type slotKeeper struct {
 	archiver *archiver
 	server   *server
 	sessions *sessions
-	keeper   slots.Keeper
+	keeper   slots.Manager
 	logical  logicalSlots
 }
 
 func newSlotKeeper(b *base, archiver *archiver, server *server, sessions *sessions) *slotKeeper {
-	return &slotKeeper{base: b, archiver: archiver, server: server, sessions: sessions, keeper: slots.Keeper{
+	return &slotKeeper{base: b, archiver: archiver, server: server, sessions: sessions, keeper: slots.Manager{
 		Log: b.log, Clock: b.clock, Effects: b.cfg.effects, TTL: b.cfg.MemberSlotsTTL, Stream: sessions.stream,
-		Note: host.NewNote[slots.Asked](b.cfg.account, b.statePath("slots.json")),
+		Note: host.NewNote[slots.Requested](b.cfg.account, b.statePath("slots.json")),
 	}}
 }
 
@@ -50,11 +50,11 @@ func (k *slotKeeper) ensureSlots(ctx context.Context, asked []pg.Slot) error {
 // warnings are what the server keeps for nothing, or lacks.
 func (k *slotKeeper) warnings(ctx context.Context) (texts []string, _ error) {
 	return texts, k.sessions.with(ctx, &k.sessions.keeper, func(session *client.Session) error {
-		found, err := upkeep.Look(ctx, session)
+		found, err := upkeep.Inspect(ctx, session)
 		if err != nil {
 			return err
 		}
-		texts = append(k.logical.losses.Texts(k.clock.Now()), found.Warnings(k.clock.Now())...)
+		texts = append(k.logical.losses.Warnings(k.clock.Now()), found.Warnings(k.clock.Now())...)
 		if found.Standby || k.cfg.Archive.Command == "" {
 			return nil
 		}
@@ -111,7 +111,7 @@ func (k *slotKeeper) makeLogicalSlot(ctx context.Context, slot pg.Slot) error {
 		return s.Exec(ctx, "SELECT pg_create_logical_replication_slot("+arguments+")")
 	})
 	if err == nil {
-		if loss := k.logical.losses.Made(slot.Name, k.clock.Now()); loss != "" {
+		if loss := k.logical.losses.Created(slot.Name, k.clock.Now()); loss != "" {
 			k.log.Warn("logical slot begins anew", "problem", loss)
 		}
 	}
@@ -121,7 +121,7 @@ func (k *slotKeeper) makeLogicalSlot(ctx context.Context, slot pg.Slot) error {
 // logicalSlots makes logical slots in the background: PostgreSQL makes one only when all
 // transactions have ended that run, and a primary has other duties.
 type logicalSlots struct {
-	work task.Side
+	work task.Background
 	mu   sync.Mutex // guards what follows
 	busy bool
 	err  error // of the last attempt that has ended

@@ -31,7 +31,7 @@ func TestPermanentSlots(t *testing.T) {
 	})
 	a.await("what is wrong with the other one", func() bool { return a.EnsureSlots(a.ctx(), slots) != nil })
 	require.ErrorContains(t, a.EnsureSlots(a.ctx(), slots), `database "nowhere" does not exist`)
-	require.ErrorContains(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "barman", Database: "app", Plugin: "pgoutput"}}), "physical slot of this name")
+	require.ErrorContains(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "barman", Database: "app", Plugin: "pgoutput"}}), "physical slot with this name")
 
 	b := newStandby(t, "b", a, quick, logical)
 	slots[0].Absent, slots[1].Absent = true, true

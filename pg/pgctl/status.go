@@ -98,7 +98,7 @@ func (o *observer) askStatus(ctx context.Context) (row statusRow, err error) {
 	err = o.sessions.withWatch(ctx, func(s *client.Session) error {
 		result := s.Conn.ExecPrepared(ctx, statusStatement, nil, nil, nil).Read()
 		if result.Err != nil {
-			return client.Because(ctx, result.Err)
+			return client.WithCause(ctx, result.Err)
 		}
 		if len(result.Rows) != 1 {
 			return fmt.Errorf("status: %d rows instead of one", len(result.Rows))
@@ -129,7 +129,7 @@ func (o *observer) processStatus() pg.Status {
 		Process:    o.server.ended,
 		Health:     pg.HealthDead,
 		Boot:       host.Boot(),
-		Files:      host.Made(datadir.ControlPath(o.cfg.DataDir)), // PostgreSQL writes it in place, always
+		Files:      host.BirthTime(datadir.ControlPath(o.cfg.DataDir)), // PostgreSQL writes it in place, always
 	}
 	if o.server.postmaster == nil {
 		return status

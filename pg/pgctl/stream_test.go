@@ -22,13 +22,13 @@ func TestCheckStream(t *testing.T) {
 	up := a.up("b")
 	up.Slot = "pghad_b"
 	own := func() pg.Position { return b.status().Held() }
-	require.ErrorContains(t, b.CheckStream(b.ctx(), up, own()), "there is no replication slot pghad_b yet")
+	require.ErrorContains(t, b.CheckStream(b.ctx(), up, own()), "replication slot pghad_b does not exist yet")
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: up.Slot}}))
 	require.NoError(t, b.CheckStream(b.ctx(), up, own()))
 	require.NoError(t, b.Follow(b.ctx(), up))
 	b.await("the slot is used", func() bool { return a.sql("SELECT active FROM pg_replication_slots") == "t" })
 	err := b.CheckStream(b.ctx(), up, own())
-	require.ErrorContains(t, err, "replication slot pghad_b is in use by process")
+	require.ErrorContains(t, err, "replication slot pghad_b is in use by upstream process")
 	require.NotErrorIs(t, err, pg.ErrWALRemoved)
 
 	// The WAL that it needs next goes.

@@ -36,7 +36,7 @@ func TestTakeOver(t *testing.T) {
 	require.Equal(t, "7", before.sql("SELECT i FROM t"))
 	require.Equal(t, rules, a.read("pg_hba.conf.old"))
 
-	require.ErrorContains(t, pgctl.GiveBack(a.cfg, existing), "another controller uses it")
+	require.ErrorContains(t, pgctl.GiveBack(a.cfg, existing), "in use by another controller")
 	require.NoError(t, a.Close())
 	require.NoError(t, pgctl.GiveBack(a.cfg, existing))
 	require.NoError(t, pgctl.GiveBack(a.cfg, existing), "again")

@@ -1,5 +1,6 @@
-// Package pgremote is a PostgreSQL server that another program starts, stops and promotes, as repmgr, Patroni or an
-// operator does. Connect gives what ha/syncrep needs of it, by SQL alone.
+// Package pgremote accesses a PostgreSQL server that is started, stopped and promoted by something
+// else, such as repmgr, Patroni or an operator. It implements the operations that ha/syncrep needs
+// using only SQL.
 package pgremote
 
 import (
@@ -15,8 +16,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Server is one server, primary or standby. Each call has a session of its own: a new one runs by the configuration that
-// the postmaster has read last.
+// Server is a primary or standby server. Each method call opens a new session, so that it sees the
+// configuration that the postmaster loaded most recently.
 type Server struct {
 	cfg   *pgx.ConnConfig
 	clock clock.Clock
@@ -24,46 +25,52 @@ type Server struct {
 
 var _ pg.SyncSetter = (*Server)(nil)
 
-// Connect reads a connection string, URL or key=value, and does not connect yet. The user has to be a superuser, or, from PostgreSQL 15
-// on, a member of pg_monitor and pg_checkpoint with the right to ALTER SYSTEM SET synchronous_standby_names and to call pg_reload_conf.
+// Connect returns a Server for a connection string in URI or keyword/value format. It does not open
+// a connection.
 //
-// No other program may set synchronous_standby_names there, not on the command line either.
+// The user must be a superuser. In PostgreSQL 15 and later, it can instead be a member of
+// pg_monitor and pg_checkpoint that has permission to run ALTER SYSTEM SET
+// synchronous_standby_names and to call pg_reload_conf.
+//
+// Nothing else may set synchronous_standby_names on the server, including its command line.
 func Connect(conninfo string) (*Server, error) {
 	cfg, err := pgx.ParseConfig(conninfo)
 	if err != nil {
-		return nil, fmt.Errorf("connection string of a server: %w", err)
+		return nil, fmt.Errorf("invalid connection string: %w", err)
 	}
 	return &Server{cfg: cfg, clock: clock.New()}, nil
 }
 
-// in runs f in a new session. One that is given up with its context may be cancelled by the driver: none of the statements here waits
-// for a standby, so that no commit is acknowledged by that.
-func (s *Server) in(ctx context.Context, what string, f func(*pgx.Conn) error) error {
+// withConn runs f in a new session. The driver may cancel a running statement when ctx is done.
+// That is safe because none of the statements in this package waits for a standby, so a
+// cancellation cannot acknowledge an unreplicated commit.
+func (s *Server) withConn(ctx context.Context, op string, f func(*pgx.Conn) error) error {
 	conn, err := pgx.ConnectConfig(ctx, s.cfg.Copy())
 	if err != nil {
-		return fmt.Errorf("%s: %w", what, err)
+		return fmt.Errorf("%s: %w", op, err)
 	}
-	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }() // nothing is lost
+	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }() // a failed close loses no data
 	if err := f(conn); err != nil {
-		return fmt.Errorf("%s: %w", what, err)
+		return fmt.Errorf("%s: %w", op, err)
 	}
 	return nil
 }
 
-// Started is when the postmaster was started.
+// Started returns the postmaster's start time.
 func (s *Server) Started(ctx context.Context) (at time.Time, err error) {
-	err = s.in(ctx, "time of start", func(conn *pgx.Conn) error {
+	err = s.withConn(ctx, "query postmaster start time", func(conn *pgx.Conn) error {
 		return conn.QueryRow(ctx, "SELECT pg_postmaster_start_time()").Scan(&at)
 	})
 	return at, err
 }
 
-const pollEvery = 10 * time.Millisecond
+const pollInterval = 10 * time.Millisecond
 
-// SetSync implements pg.SyncSetter. It writes into postgresql.auto.conf, on a standby too.
+// SetSync implements pg.SyncSetter. It writes the setting to postgresql.auto.conf and also works on
+// a standby.
 func (s *Server) SetSync(ctx context.Context, setting pg.SyncSetting) error {
 	value := "'" + strings.ReplaceAll(setting.String(), "'", "''") + "'"
-	err := s.in(ctx, "set synchronous_standby_names", func(conn *pgx.Conn) error {
+	err := s.withConn(ctx, "set synchronous_standby_names", func(conn *pgx.Conn) error {
 		if _, err := conn.Exec(ctx, "ALTER SYSTEM SET synchronous_standby_names = "+value); err != nil {
 			return err
 		}
@@ -75,8 +82,8 @@ func (s *Server) SetSync(ctx context.Context, setting pg.SyncSetting) error {
 		if view, err = s.SyncView(ctx); err != nil || view.Setting.Equal(setting) {
 			return err
 		}
-		if ended := timectx.Sleep(ctx, s.clock, pollEvery); ended != nil {
-			return fmt.Errorf("synchronous_standby_names is still '%s'; is it set on the command line? %w", view.Setting, ended)
+		if ctxErr := timectx.Sleep(ctx, s.clock, pollInterval); ctxErr != nil {
+			return fmt.Errorf("synchronous_standby_names is still '%s' after the reload; check whether it is set on the command line: %w", view.Setting, ctxErr)
 		}
 	}
 	return err
@@ -84,7 +91,7 @@ func (s *Server) SetSync(ctx context.Context, setting pg.SyncSetting) error {
 
 // SyncView implements pg.SyncSetter.
 func (s *Server) SyncView(ctx context.Context) (view pg.SyncView, err error) {
-	err = s.in(ctx, "view of synchronous replication", func(conn *pgx.Conn) error {
+	err = s.withConn(ctx, "query synchronous replication state", func(conn *pgx.Conn) error {
 		var setting, flush string
 		err := conn.QueryRow(ctx, `SELECT current_setting('synchronous_standby_names'),
  CASE WHEN pg_is_in_recovery() THEN '0/0' ELSE pg_current_wal_flush_lsn()::text END`).Scan(&setting, &flush)
@@ -124,7 +131,7 @@ func senders(ctx context.Context, conn *pgx.Conn) ([]pg.Walsender, error) {
 
 // Checkpoint implements pg.SyncSetter.
 func (s *Server) Checkpoint(ctx context.Context) error {
-	return s.in(ctx, "checkpoint", func(conn *pgx.Conn) error {
+	return s.withConn(ctx, "checkpoint", func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, "CHECKPOINT")
 		return err
 	})

@@ -88,7 +88,7 @@ func TestProblems(t *testing.T) {
 		{
 			"no kind of slot", minimal,
 			[]string{"PGHAD_POSTGRES_SLOTS={barman: logical}"},
-			`PGHAD_POSTGRES_SLOTS: postgres.slots: replication slot barman: "logical" is no kind of slot; write physical, or logical DATABASE PLUGIN`,
+			`PGHAD_POSTGRES_SLOTS: postgres.slots: invalid definition of replication slot barman: "logical"; use physical, or logical DATABASE PLUGIN`,
 		},
 		{
 			"slot of a node", minimal,

@@ -126,7 +126,7 @@ func TestRecordThatDoesNotFit(t *testing.T) {
 	_, err := cfg.WithRecord(stored(t, "timing: {ttl: 9s}\n", 3))
 	require.ErrorContains(t, err, "margin 3s + 2 × renew 3s = 9s ≥ ttl 9s")
 	_, err = cfg.WithRecord(stored(t, "postgres: {parameters: {listen_addresses: \"*\"}}\n", 3))
-	require.ErrorContains(t, err, "cluster's record, version 3: postgres.parameters: listen_addresses is managed by this software")
+	require.ErrorContains(t, err, "cluster's record, version 3: postgres.parameters: listen_addresses is managed by pghad")
 	_, err = cfg.WithRecord(stored(t, "mode: semi\n", 3))
 	require.EqualError(t, err, `cluster's record, version 3: mode: "semi" is unknown; write one of quorum, sync, async`)
 	client, err := config.Load(config.Options{Client: true, Env: []string{"PGHAD_CLUSTER=x", "PGHAD_DCS_ENDPOINTS=http://127.0.0.1:1"}})

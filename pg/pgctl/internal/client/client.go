@@ -17,16 +17,17 @@ import (
 	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 )
 
-// Session is one connection of the controller. When a context ends in the
-// middle of a query the connection is closed and nothing else: a cancel request,
-// which pgx would send, makes PostgreSQL acknowledge a commit that waits for its
-// standbys.
+// Session is a controller connection to a server. If a context is done during a query, Session
+// closes the connection and does nothing else. In particular, it does not send the cancel request
+// that pgx would send, because canceling makes PostgreSQL acknowledge a commit that is still
+// waiting for its standbys.
 type Session struct{ Conn *pgconn.PgConn }
 
-// ownSettings are those of the controller's sessions, whatever the user has set for the server,
-// a database or a role: no wait for standbys, no time limits but the caller's, no names of other
-// people's schemas, nothing that a standby refuses, no noise in the log.
-var ownSettings = map[string]string{
+// sessionSettings override the user's server, database and role settings in the controller's
+// sessions. They ensure that a session does not wait for standbys, has no timeout other than the
+// caller's, does not resolve names in user schemas, uses nothing that a standby rejects, and does
+// not clutter the log.
+var sessionSettings = map[string]string{
 	"application_name":                    "pghad",
 	"synchronous_commit":                  "local",
 	"statement_timeout":                   "0",
@@ -47,25 +48,26 @@ var ownSettings = map[string]string{
 	"max_parallel_workers_per_gather":     "0",
 }
 
-// superuserSettings may be set by a superuser only.
+// superuserSettings can be set only by a superuser.
 var superuserSettings = map[string]string{
-	"log_statement": "none", "log_min_duration_statement": "-1", "session_preload_libraries": "", "session_replication_role": "replica", // no event triggers
+	"log_statement": "none", "log_min_duration_statement": "-1", "session_preload_libraries": "", "session_replication_role": "replica", // disables event triggers
 }
 
-// Options are settings as libpq's options take them.
+// Options formats settings as a value for libpq's options parameter.
 func Options(settings map[string]string) string {
 	var options []string
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
-		if name != "application_name" && name != "client_encoding" { // which libpq sets
+		if name != "application_name" && name != "client_encoding" { // libpq sets these itself
 			options = append(options, "-c "+name+"="+strings.ReplaceAll(settings[name], " ", `\ `))
 		}
 	}
 	return strings.Join(options, " ")
 }
 
-// SettingsOf are the settings of a session on a server of a version, as superuser or not.
+// SettingsOf returns the session settings for a server version and for a superuser or an ordinary
+// user.
 func SettingsOf(version int, superuser bool) map[string]string {
-	settings := maps.Clone(ownSettings)
+	settings := maps.Clone(sessionSettings)
 	if version >= 140000 {
 		settings["idle_session_timeout"] = "0"
 	}
@@ -75,22 +77,23 @@ func SettingsOf(version int, superuser bool) map[string]string {
 	if superuser {
 		maps.Copy(settings, superuserSettings)
 		if version >= 170000 {
-			settings["event_triggers"] = "off" // those of a login run before anything is asked
+			settings["event_triggers"] = "off" // login triggers would run before the first query
 		}
 	}
 	return settings
 }
 
-// Address is where and as whom to connect.
+// Address holds the address and credentials for a connection.
 type Address struct {
 	Host, User, Password, Database string
 	Port                           int
-	TLS                            TLS // the zero value is none
+	TLS                            TLS // the zero value disables TLS
 }
 
-// local is what connections without TLS have in common. To parse one looks into the
-// environment and at several files, and the local server is asked all the time.
-var local = sync.OnceValues(func() (*pgconn.Config, error) {
+// baseConfig is the shared configuration of connections without TLS. It is cached because parsing
+// reads the environment and several files, and the controller connects to the local server
+// frequently.
+var baseConfig = sync.OnceValues(func() (*pgconn.Config, error) {
 	return pgconn.ParseConfig("host=localhost user=postgres dbname=postgres sslmode=disable")
 })
 
@@ -99,12 +102,12 @@ func (to Address) config() (*pgconn.Config, error) {
 		return pgconn.ParseConfig(fmt.Sprintf("host=%s port=%d user=%s password=%s dbname=%s %s",
 			QuoteConninfo(to.Host), to.Port, QuoteConninfo(to.User), QuoteConninfo(to.Password), QuoteConninfo(to.Database), to.TLS))
 	}
-	known, err := local()
+	base, err := baseConfig()
 	if err != nil {
 		return nil, err
 	}
-	config := known.Copy()
-	config.Host, config.Port, config.User, config.Database = to.Host, uint16(to.Port), to.User, to.Database //nolint:gosec // a port
+	config := base.Copy()
+	config.Host, config.Port, config.User, config.Database = to.Host, uint16(to.Port), to.User, to.Database //nolint:gosec // a port fits in uint16
 	config.Fallbacks = nil
 	return config, nil
 }
@@ -113,9 +116,9 @@ func (to Address) config() (*pgconn.Config, error) {
 func Dial(ctx context.Context, to Address, settings map[string]string) (*pgconn.PgConn, error) {
 	config, err := to.config()
 	if err != nil {
-		return nil, fmt.Errorf("connection to %s: %w", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)), err)
+		return nil, fmt.Errorf("connect to %s: %w", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)), err)
 	}
-	// The environment of this process has no say.
+	// Override any values that came from this process's environment.
 	config.Password = to.Password
 	config.ValidateConnect = nil
 	config.RuntimeParams = settings
@@ -124,7 +127,7 @@ func Dial(ctx context.Context, to Address, settings map[string]string) (*pgconn.
 	dialNet := config.DialFunc
 	config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if connected.Load() {
-			return nil, errors.New("no cancel request is sent")
+			return nil, errors.New("cancel requests are disabled")
 		}
 		return dialNet(ctx, network, addr)
 	}
@@ -139,18 +142,18 @@ func Dial(ctx context.Context, to Address, settings map[string]string) (*pgconn.
 	return conn, nil
 }
 
-// closer ends a query whose context has ended by closing its connection.
+// closer interrupts a query whose context is done by closing its connection.
 type closer struct{ conn net.Conn }
 
-func (h closer) HandleCancel(context.Context) { _ = h.conn.Close() } // the query reports it
+func (h closer) HandleCancel(context.Context) { _ = h.conn.Close() } // the query returns the error
 
 func (h closer) HandleUnwatchAfterCancel() {}
 
-// Rows runs one statement by the simple protocol, in one round trip.
+// Rows runs one statement with the simple query protocol, in one round trip.
 func (s *Session) Rows(ctx context.Context, sql string) ([][]string, error) {
 	results, err := s.Conn.Exec(ctx, sql).ReadAll()
 	if err != nil {
-		return nil, Because(ctx, err)
+		return nil, WithCause(ctx, err)
 	}
 	return rowsOf(results), nil
 }
@@ -169,14 +172,14 @@ func rowsOf(results []*pgconn.Result) [][]string {
 	return rows
 }
 
-// Row runs a statement that returns exactly one row; NULL is "".
+// Row runs a statement that must return exactly one row. NULL is returned as "".
 func (s *Session) Row(ctx context.Context, sql string) ([]string, error) {
 	rows, err := s.Rows(ctx, sql)
 	if err != nil {
 		return nil, err
 	}
 	if len(rows) != 1 {
-		return nil, fmt.Errorf("%d rows instead of one for %s", len(rows), sql)
+		return nil, fmt.Errorf("expected one row, got %d for query %s", len(rows), sql)
 	}
 	return rows[0], nil
 }
@@ -186,34 +189,34 @@ func (s *Session) Exec(ctx context.Context, sql string) error {
 	return err
 }
 
-// Close closes the session; it does not wait for the server.
-func (s *Session) Close() { _ = s.Conn.Conn().Close() } // nothing is lost with it
+// Close closes the session without waiting for the server.
+func (s *Session) Close() { _ = s.Conn.Conn().Close() } // a failed close loses no data
 
-// Because adds why a context has ended to an error that it caused.
-func Because(ctx context.Context, err error) error {
+// WithCause adds the context's cancellation cause, if any, to err.
+func WithCause(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return fmt.Errorf("%w: %w", cause, err)
 	}
 	return err
 }
 
-// sslRequest asks a server, in its protocol's words, whether it speaks TLS.
+// sslRequest is the SSLRequest message of the PostgreSQL protocol.
 var sslRequest = []byte{0, 0, 0, 8, 4, 210, 22, 47}
 
-// Knock asks the postmaster for a process, which answers one byte, and needs no more of
-// the server than that: a postmaster that is stopped, or cannot start processes, does not
-// answer.
-func Knock(ctx context.Context, path string) error {
+// Probe checks that the postmaster can fork a backend. It sends an SSLRequest, which the new
+// backend answers with one byte without using the rest of the server. A postmaster that is
+// suspended or cannot fork does not answer.
+func Probe(ctx context.Context, path string) error {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
 	if err == nil {
-		defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // ends the exchange
+		defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // interrupts the read or write
 		if _, err = conn.Write(sslRequest); err == nil {
 			_, err = io.ReadFull(conn, make([]byte, 1))
 		}
-		_ = conn.Close() // nothing was asked for
+		_ = conn.Close() // no session was started
 	}
 	if err != nil {
-		return fmt.Errorf("the postmaster gives no process: %w", Because(ctx, err))
+		return fmt.Errorf("postmaster did not start a backend: %w", WithCause(ctx, err))
 	}
 	return nil
 }

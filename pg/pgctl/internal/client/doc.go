@@ -1,3 +1,3 @@
-// Package client holds the controller's connections to PostgreSQL servers: they never send a cancel request,
-// and run with settings of their own.
+// Package client implements the controller's connections to PostgreSQL servers. These connections
+// never send a cancel request and use their own session settings.
 package client

@@ -11,14 +11,14 @@ import (
 	"strings"
 )
 
-// verifierPrefix begins what PostgreSQL keeps of a password that is checked by SCRAM.
+// verifierPrefix is the prefix of a SCRAM verifier as stored by PostgreSQL.
 const verifierPrefix = "SCRAM-SHA-256$"
 
-// scramVerifier is what PostgreSQL keeps of a password: see RFC 5803.
+// scramVerifier computes the SCRAM verifier that PostgreSQL stores for a password; see RFC 5803.
 func scramVerifier(password string, iterations int, salt []byte) (string, error) {
 	salted, err := pbkdf2.Key(sha256.New, password, salt, iterations, sha256.Size)
 	if err != nil {
-		return "", fmt.Errorf("verifier of the replication password: %w", err)
+		return "", fmt.Errorf("compute SCRAM verifier for the replication password: %w", err)
 	}
 	sign := func(text string) []byte {
 		mac := hmac.New(sha256.New, salted)
@@ -30,7 +30,7 @@ func scramVerifier(password string, iterations int, salt []byte) (string, error)
 	return verifierPrefix + strconv.Itoa(iterations) + ":" + encode(salt) + "$" + encode(stored[:]) + ":" + encode(sign("Server Key")), nil
 }
 
-// IsVerifierOf reports whether PostgreSQL admits a password by what it keeps.
+// IsVerifierOf reports whether password matches a stored SCRAM verifier.
 func IsVerifierOf(verifier, password string) bool {
 	parameters, _, _ := strings.Cut(strings.TrimPrefix(verifier, verifierPrefix), "$")
 	count, text, _ := strings.Cut(parameters, ":")
@@ -43,9 +43,10 @@ func IsVerifierOf(verifier, password string) bool {
 	return err == nil && hmac.Equal([]byte(own), []byte(verifier))
 }
 
-// PasswordLiteral is a password for CREATE ROLE and ALTER ROLE. The server gets only its
-// verifier, so that no log and no list of statements can show the password. One that is not
-// ASCII the server has to bring into the form by which clients prove it.
+// PasswordLiteral returns the password literal for CREATE ROLE or ALTER ROLE. It normally contains
+// only the SCRAM verifier, so that the password cannot appear in logs or statement statistics. A
+// password with characters outside printable ASCII is sent as is, because the server must normalize
+// it with SASLprep.
 func PasswordLiteral(password string) string {
 	salt := make([]byte, 16)
 	_, _ = rand.Read(salt) // never fails

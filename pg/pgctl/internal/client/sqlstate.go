@@ -6,7 +6,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// SQLSTATEs that the controller tells apart.
+// These are the SQLSTATE codes that the controller handles.
 const (
 	InvalidPassword    = "28P01"
 	NotAdmitted        = "28000"
@@ -14,14 +14,14 @@ const (
 	UndefinedObject    = "42704"
 	TooManyConnections = "53300"
 	ObjectInUse        = "55006"
-	CannotConnectNow   = "57P03" // the server starts or shuts down
+	CannotConnectNow   = "57P03" // the server is starting up or shutting down
 	UndefinedFile      = "58P01"
 )
 
-// SQLState returns the SQLSTATE of an error of the server, "" for another.
+// SQLState returns the SQLSTATE of a server error, or "" for any other error.
 func SQLState(err error) string {
-	if answer := (*pgconn.PgError)(nil); errors.As(err, &answer) {
-		return answer.Code
+	if pgErr := (*pgconn.PgError)(nil); errors.As(err, &pgErr) {
+		return pgErr.Code
 	}
 	return ""
 }

@@ -2,14 +2,14 @@ package client
 
 import "strings"
 
-// TLS says how a connection to another server is secured, in the words of libpq.
+// TLS holds the libpq TLS options for a connection to another server.
 type TLS struct {
 	Mode      string // sslmode
 	RootCert  string // sslrootcert, "" for libpq's default
 	Cert, Key string // sslcert and sslkey, "" for libpq's defaults
 }
 
-// String returns the part of a connection string that says so.
+// String returns the options as part of a connection string.
 func (t TLS) String() string {
 	items := []string{"sslmode=" + t.Mode}
 	for _, item := range []struct{ keyword, value string }{{"sslrootcert", t.RootCert}, {"sslcert", t.Cert}, {"sslkey", t.Key}} {

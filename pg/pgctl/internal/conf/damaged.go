@@ -6,34 +6,36 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// damagedSuffix is what a damaged configuration file has at the end of its name, which is kept for a person to look at.
+// damagedSuffix is appended to the name of a corrupt configuration file, which is kept for
+// inspection.
 const damagedSuffix = ".damaged"
 
-// readUser reads a configuration file that has settings of the user. Zeros in it, which a power failure may leave and
-// PostgreSQL refuses, are left out with the line that they cut off; changed says so. The damaged file is kept.
+// readUser reads a configuration file that contains user settings. A power failure can leave zero
+// bytes in a file, which PostgreSQL rejects. readUser drops the lines that contain them, sets
+// changed, and saves a copy of the corrupt file.
 func (c *Files) readUser(name string) (text string, changed bool, err error) {
 	path := c.dataPath(name)
 	old, err := host.ReadIfExists(path)
 	if err != nil {
 		return "", false, err
 	}
-	there, err := host.Exists(path)
+	exists, err := host.Exists(path)
 	if err != nil {
 		return "", false, err
 	}
-	if there && old == "" && name == MainFile { // it always has the line that includes the managed settings
-		c.Logger.Warn("configuration file is empty, and parameters that stood only there are lost: set them again", "path", path)
+	if exists && old == "" && name == MainFile { // an intact file has at least the include line
+		c.Logger.Warn("configuration file is empty; parameters that were set only in this file are lost and must be set again", "path", path)
 	}
 	text = withoutZeros(old)
 	if text == old {
 		return old, false, nil
 	}
-	c.Logger.Warn("configuration file is damaged, and parameters that stood only there may be lost: compare it with the one that is kept",
+	c.Logger.Warn("configuration file is corrupt and some parameters may be lost; compare it with the saved copy",
 		"path", path, "kept", path+damagedSuffix)
 	return text, true, c.User.WriteFile(path+damagedSuffix, []byte(old))
 }
 
-// withoutZeros removes the lines of a text that have zeros in them.
+// withoutZeros removes the lines that contain zero bytes.
 func withoutZeros(text string) string {
 	if !strings.Contains(text, "\x00") {
 		return text

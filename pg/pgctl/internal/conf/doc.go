@@ -1,3 +1,3 @@
-// Package conf writes and reads the configuration files of PostgreSQL: the managed settings, which the user's
-// postgresql.conf includes as its last line, pg_hba.conf and pg_ident.conf.
+// Package conf reads and writes PostgreSQL's configuration files: pg_hba.conf, pg_ident.conf, and
+// the managed settings file, which the user's postgresql.conf includes on its last line.
 package conf

@@ -12,28 +12,30 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// formerSuffix is what the former pg_hba.conf and pg_ident.conf have at the end of their names.
+// formerSuffix is appended to the names of the saved original pg_hba.conf and pg_ident.conf.
 const formerSuffix = ".old"
 
-// KeepFormer keeps the files of the agent, or person, that ran the server so far. A configuration that
-// is not all in the data directory becomes one file there, which copies of the data bring to
-// other machines. configFile is its postgresql.conf, where that is elsewhere; others are settings to leave out.
+// KeepFormer preserves the configuration that the server had under its previous manager, whether
+// that was another agent or an operator. If part of the configuration is outside the data
+// directory, it is merged into a single file there, so that clones carry it to other hosts.
+// configFile is the path of postgresql.conf if that is outside the data directory, and others lists
+// additional settings to comment out.
 func (c *Files) KeepFormer(configFile string, others ...string) error {
-	whole, err := c.Former(configFile)
+	expanded, err := c.Former(configFile)
 	if err != nil {
 		return err
 	}
-	if whole.Leaves(c.DataDir) || whole.Value("stats_temp_directory") != "" {
-		if err := c.User.WriteFile(c.dataPath(MainFile), []byte(WithoutPlaces(whole.Text, others...))); err != nil {
+	if expanded.Leaves(c.DataDir) || expanded.Value("stats_temp_directory") != "" {
+		if err := c.User.WriteFile(c.dataPath(MainFile), []byte(WithoutPlaces(expanded.Text, others...))); err != nil {
 			return err
 		}
 	}
 	for name, setting := range map[string]string{HBAFile: "hba_file", IdentFile: "ident_file"} {
-		path := cmp.Or(whole.Value(setting), name)
+		path := cmp.Or(expanded.Value(setting), name)
 		if !filepath.IsAbs(path) {
 			path = c.dataPath(path)
 		}
-		text, err := os.ReadFile(path) //nolint:gosec // the user's configuration
+		text, err := os.ReadFile(path) //nolint:gosec // the path comes from the user's configuration
 		if errors.Is(err, fs.ErrNotExist) || err == nil && strings.HasPrefix(string(text), GeneratedBy) {
 			continue
 		}
@@ -47,49 +49,50 @@ func (c *Files) KeepFormer(configFile string, others ...string) error {
 	return nil
 }
 
-// Former is what the server has been run with. It refuses a server that archives by
-// its own configuration, which would go on doing it when it is not the primary any more.
-func (c *Files) Former(configFile string) (Whole, error) {
+// Former returns the configuration that the server was previously run with. Unless ArchiveCommand
+// is set, it rejects a configuration that has its own archive command or library, because the
+// server would keep archiving after it lost the primary role.
+func (c *Files) Former(configFile string) (Expanded, error) {
 	path := c.dataPath(MainFile)
 	main, err := host.ReadIfExists(path)
 	if err != nil {
-		return Whole{}, err
+		return Expanded{}, err
 	}
 	if configFile != "" && !strings.Contains(main, IncludeLine) {
 		path = configFile
 	}
-	whole, err := ReadWhole(path)
+	expanded, err := ReadExpanded(path)
 	if err == nil {
-		err = whole.Complete(c.dataPath(MainFile)) // which that of a service includes
+		err = expanded.Complete(c.dataPath(MainFile)) // a service's configuration file may include it
 	}
 	if err != nil || c.ArchiveCommand != "" {
-		return whole, err
+		return expanded, err
 	}
-	for _, path := range append([]string{c.dataPath(AutoFile)}, whole.Files...) {
+	for _, path := range append([]string{c.dataPath(AutoFile)}, expanded.Files...) {
 		text, err := host.ReadIfExists(path)
 		if err != nil {
-			return whole, err
+			return expanded, err
 		}
 		for line := range strings.Lines(text) {
 			name, value := SplitSetting(line)
 			if (name == "archive_command" || name == "archive_library") && value != "" {
-				return whole, &pg.FaultError{
-					Kind: pg.ErrUnsupported, Path: path, Err: errors.New("it archives WAL by " + name),
-					Remedy: "set Archive to that command, so that it archives only while it is the primary",
+				return expanded, &pg.FaultError{
+					Kind: pg.ErrUnsupported, Path: path, Err: errors.New("WAL archiving is configured with " + name),
+					Remedy: "set Archive to that command, so that the server archives only while it is the primary",
 				}
 			}
 		}
 	}
-	return whole, nil
+	return expanded, nil
 }
 
-// GiveBack undoes KeepFormer and Write. Where the former postgresql.conf is elsewhere, a server that runs reads
-// that from its next reload on.
+// GiveBack undoes KeepFormer and Write. If the original postgresql.conf is outside the data
+// directory, a running server uses it again after its next reload.
 func (c *Files) GiveBack(configFile string) error {
 	err := c.giveBackMain(configFile)
 	for _, name := range []string{HBAFile, IdentFile} {
 		if err == nil {
-			err = c.bringBack(c.dataPath(name))
+			err = c.restoreOriginal(c.dataPath(name))
 		}
 	}
 	return err
@@ -102,26 +105,28 @@ func (c *Files) giveBackMain(elsewhere string) error {
 		return err
 	}
 	if elsewhere == "" {
-		return c.User.WriteFile(path, []byte(givenBack(text)))
+		return c.User.WriteFile(path, []byte(releasedConfig(text)))
 	}
-	theirs, err := os.ReadFile(elsewhere) //nolint:gosec // the user's configuration
+	original, err := os.ReadFile(elsewhere) //nolint:gosec // the path comes from the user's configuration
 	if err != nil {
 		return host.FileFault(elsewhere, err)
 	}
-	if err := c.User.WriteFile(elsewhere, []byte(givenBack(string(theirs)))); err != nil {
+	if err := c.User.WriteFile(elsewhere, []byte(releasedConfig(string(original)))); err != nil {
 		return err
 	}
 	return c.User.WriteFile(path, []byte("include "+QuoteSetting(elsewhere)+"\n"))
 }
 
-// givenBack is the postgresql.conf of a server that another agent looks after from now on. Standbys of that agent
-// have other names than those which commits have waited for, so they wait for none until it says so.
-func givenBack(text string) string {
+// releasedConfig returns postgresql.conf for a server that is being handed over to another agent.
+// It clears synchronous_standby_names, because that agent's standbys use different names. Commits
+// do not wait for any standby until the new agent sets it.
+func releasedConfig(text string) string {
 	return withoutInclude(text) + Setting{"synchronous_standby_names", ""}.String()
 }
 
-// bringBack puts the former content of a file in its place again, if there is one of ours.
-func (c *Files) bringBack(path string) error {
+// restoreOriginal restores the saved original of a file, provided that the current file was
+// generated by pghad.
+func (c *Files) restoreOriginal(path string) error {
 	now, errNow := host.ReadIfExists(path)
 	old, errOld := host.ReadIfExists(path + formerSuffix)
 	if err := errors.Join(errNow, errOld); err != nil || old == "" || !strings.HasPrefix(now, GeneratedBy) {

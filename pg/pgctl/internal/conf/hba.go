@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// CheckHBA says what is wrong with a line of pg_hba.conf, as far as every supported version of
-// PostgreSQL refuses it: a server does not start with such a line. What depends on the version, or
-// on how it was built, is left to the server.
+// CheckHBA validates a line of pg_hba.conf. It reports only errors that prevent every supported
+// PostgreSQL version from starting. Checks that depend on the version or on build options are left
+// to the server.
 func CheckHBA(line string) error {
 	fields := splitRule(line)
 	if len(fields) == 0 {
@@ -20,16 +20,16 @@ func CheckHBA(line string) error {
 	kind := fields[0].text()
 	switch {
 	case len(fields[0]) > 1:
-		return errors.New("it names several connection types; write a line for each")
-	case slices.Contains([]string{"include", "include_if_exists", "include_dir"}, kind): // from version 16 on
+		return errors.New("multiple connection types; write one line for each")
+	case slices.Contains([]string{"include", "include_if_exists", "include_dir"}, kind): // PostgreSQL 16 and later
 		return nil
 	case !slices.Contains([]string{"local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc"}, kind):
-		return fmt.Errorf("it begins with %q; write local, host, hostssl, hostnossl, hostgssenc or hostnogssenc, then database, user, address and method", kind)
+		return fmt.Errorf("invalid connection type %q; use local, host, hostssl, hostnossl, hostgssenc or hostnogssenc, followed by database, user, address and method", kind)
 	}
 	rest := fields[1:]
-	for _, what := range []string{"a database", "a user"} {
+	for _, what := range []string{"database", "user"} {
 		if len(rest) == 0 {
-			return fmt.Errorf("it ends before %s; write type, database, user, address (not after local) and method", what)
+			return fmt.Errorf("missing %s; the fields are type, database, user, address (except for local) and method", what)
 		}
 		rest = rest[1:]
 	}
@@ -42,12 +42,12 @@ func CheckHBA(line string) error {
 	return checkMethod(kind, rest)
 }
 
-// ruleField is a field of a line of pg_hba.conf: one word, or several with commas between.
+// ruleField is a field of a pg_hba.conf line: one word or a comma-separated list.
 type ruleField []string
 
 func (f ruleField) text() string { return strings.Join(f, ",") }
 
-// splitRule reads a line as PostgreSQL does.
+// splitRule splits a line into fields as PostgreSQL does.
 func splitRule(line string) []ruleField {
 	const blank = " \t\r"
 	var fields []ruleField
@@ -63,7 +63,8 @@ func splitRule(line string) []ruleField {
 	return fields
 }
 
-// nextWord reads up to a blank, a comment or a comma, and reports whether it was a comma.
+// nextWord reads up to white space, a comment or a comma, and reports whether it stopped at a
+// comma.
 func nextWord(text string) (word, rest string, more bool) {
 	var b strings.Builder
 	quoted := false
@@ -82,60 +83,61 @@ func nextWord(text string) (word, rest string, more bool) {
 	return b.String(), "", false
 }
 
-// skipAddress checks where clients may come from: a name, an address with its mask, or both apart.
+// skipAddress validates the client address and returns the fields that follow it. The address can
+// be a host name, a CIDR address, or an IP address with a separate mask.
 func skipAddress(fields []ruleField) ([]ruleField, error) {
 	if len(fields) == 0 {
-		return nil, errors.New("it ends before an address; write one, such as 10.0.0.0/8, or all, and then the method")
+		return nil, errors.New("missing address; specify one such as 10.0.0.0/8 or all, followed by the method")
 	}
 	address, rest := fields[0].text(), fields[1:]
 	if len(fields[0]) > 1 {
-		return nil, fmt.Errorf("it has several addresses, %s; write a line for each", address)
+		return nil, fmt.Errorf("multiple addresses %s; write one line for each", address)
 	}
 	name, mask, hasMask := strings.Cut(address, "/")
 	ip, err := netip.ParseAddr(name)
 	switch {
 	case err != nil && hasMask:
-		return nil, fmt.Errorf("%q is no address with a mask; write one such as 10.0.0.0/8, or a name without /", address)
+		return nil, fmt.Errorf("invalid CIDR address %q; use an address such as 10.0.0.0/8, or a host name without a slash", address)
 	case err != nil:
-		return rest, nil //nolint:nilerr // a name, all, samehost or samenet
+		return rest, nil //nolint:nilerr // a host name, all, samehost or samenet
 	case hasMask:
 		if bits, err := strconv.Atoi(mask); err != nil || bits < 0 || bits > ip.BitLen() {
-			return nil, fmt.Errorf("the mask of %s is not a number from 0 to %d", address, ip.BitLen())
+			return nil, fmt.Errorf("invalid mask in %s: must be a number from 0 to %d", address, ip.BitLen())
 		}
 		return rest, nil
 	case len(rest) == 0:
-		return nil, fmt.Errorf("it ends after the address %s; write %s/%d for that machine alone, and then the method", address, address, ip.BitLen())
+		return nil, fmt.Errorf("missing mask and method after address %s; use %s/%d for a single host, followed by the method", address, address, ip.BitLen())
 	}
-	if apart, err := netip.ParseAddr(rest[0].text()); err != nil || apart.BitLen() != ip.BitLen() {
-		return nil, fmt.Errorf("the address %s has no mask; write %s/%d for that machine alone", address, address, ip.BitLen())
+	if separateMask, err := netip.ParseAddr(rest[0].text()); err != nil || separateMask.BitLen() != ip.BitLen() {
+		return nil, fmt.Errorf("missing mask for address %s; use %s/%d for a single host", address, address, ip.BitLen())
 	}
 	return rest[1:], nil
 }
 
-// ruleMethods are the methods of all supported versions.
+// ruleMethods lists the authentication methods of all supported PostgreSQL versions.
 var ruleMethods = []string{
 	"trust", "reject", "scram-sha-256", "md5", "password", "gss", "sspi", "ident", "peer", "ldap", "radius", "cert", "pam", "bsd", "oauth",
 }
 
 func checkMethod(kind string, fields []ruleField) error {
 	if len(fields) == 0 {
-		return errors.New("it ends before the method; write one, such as scram-sha-256")
+		return errors.New("missing authentication method; specify one such as scram-sha-256")
 	}
 	method := fields[0].text()
 	switch {
 	case !slices.Contains(ruleMethods, method):
-		return fmt.Errorf("%q is no method; write one of %s", method, strings.Join(ruleMethods, ", "))
+		return fmt.Errorf("invalid authentication method %q; use one of %s", method, strings.Join(ruleMethods, ", "))
 	case method == "peer" && kind != "local":
-		return errors.New("peer is for local connections only; write scram-sha-256, or local in place of " + kind)
+		return errors.New("peer authentication works only for local connections; use scram-sha-256, or use local instead of " + kind)
 	case method == "cert" && kind != "hostssl":
-		return errors.New("cert needs an encrypted connection; write hostssl in place of " + kind)
+		return errors.New("cert authentication requires an encrypted connection; use hostssl instead of " + kind)
 	case method == "gss" && kind == "local":
-		return errors.New("gss is not for local connections; write peer or scram-sha-256")
+		return errors.New("gss authentication does not work for local connections; use peer or scram-sha-256")
 	}
 	for _, option := range fields[1:] {
 		for _, word := range option {
 			if !strings.Contains(word, "=") {
-				return fmt.Errorf("%q stands after the method %s, where only options such as map=NAME may; remove it, or put the fields in order: "+
+				return fmt.Errorf("unexpected %q after method %s, where only options such as map=NAME are allowed; remove it, or put the fields in this order: "+
 					"type, database, user, address, method", word, method)
 			}
 		}

@@ -13,37 +13,37 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// maxIncludes is how deep PostgreSQL follows files that include each other.
+// maxIncludes is PostgreSQL's limit on the nesting depth of included files.
 const maxIncludes = 10
 
-// Whole is a configuration file of PostgreSQL together with those that it includes.
-type Whole struct {
-	Text  string   // with each included file in the place of the line that includes it
-	Files []string // that were read, the file itself first
-	dirs  []string // of include_dir, which may be empty
-	// missing are files that must be included and do not exist.
+// Expanded is a PostgreSQL configuration file with its includes expanded.
+type Expanded struct {
+	Text  string   // the content, with each include line replaced by the included file
+	Files []string // the files that were read, starting with the top-level file
+	dirs  []string // include_dir directories, including empty ones
+	// missing lists the required includes that do not exist.
 	missing []string
 }
 
-// ReadWhole reads a configuration file. One that does not exist is empty. The line that
-// includes the managed settings is left out.
-func ReadWhole(path string) (Whole, error) {
-	var whole Whole
+// ReadExpanded reads a configuration file and its includes. A missing file is treated as empty. The
+// line that includes the managed settings is omitted.
+func ReadExpanded(path string) (Expanded, error) {
+	var expanded Expanded
 	_, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return whole, nil
+		return expanded, nil
 	}
 	var b strings.Builder
-	err = whole.read(&b, path, 0)
-	whole.Text = b.String()
-	return whole, err
+	err = expanded.read(&b, path, 0)
+	expanded.Text = b.String()
+	return expanded, err
 }
 
-func (w *Whole) read(b *strings.Builder, path string, depth int) error {
+func (w *Expanded) read(b *strings.Builder, path string, depth int) error {
 	if depth > maxIncludes {
-		return &pg.FaultError{Kind: pg.ErrParameter, Path: path, Err: errors.New("files include each other too deeply"), Remedy: "remove an include"}
+		return &pg.FaultError{Kind: pg.ErrParameter, Path: path, Err: errors.New("includes are nested too deeply"), Remedy: "remove an include"}
 	}
-	text, err := os.ReadFile(path) //nolint:gosec // the user's configuration
+	text, err := os.ReadFile(path) //nolint:gosec // the path comes from the user's configuration
 	if err != nil {
 		return host.FileFault(path, err)
 	}
@@ -71,17 +71,17 @@ func (w *Whole) read(b *strings.Builder, path string, depth int) error {
 	return nil
 }
 
-// included are the files that a setting includes, nil if it is another setting. Relative
-// names begin where the file with the setting is.
-func (w *Whole) included(dir, name, value string) ([]string, error) {
+// included returns the files that an include directive refers to, or nil if the setting is not an
+// include directive. Relative paths are resolved against dir, the directory of the including file.
+func (w *Expanded) included(dir, name, value string) ([]string, error) {
 	path := value
 	if !filepath.IsAbs(path) {
 		path = filepath.Join(dir, path)
 	}
 	switch name {
 	case "include", "include_if_exists":
-		there, err := host.Exists(path)
-		if err == nil && there {
+		exists, err := host.Exists(path)
+		if err == nil && exists {
 			return []string{path}, nil
 		}
 		if name == "include" {
@@ -105,9 +105,9 @@ func (w *Whole) included(dir, name, value string) ([]string, error) {
 	return nil, nil
 }
 
-// Complete returns an error if a file that must be included does not exist. That of later may
-// be missing: it is about to be written.
-func (w *Whole) Complete(later string) error {
+// Complete returns an error if a required include does not exist. The file named by later may be
+// missing, because it is about to be written.
+func (w *Expanded) Complete(later string) error {
 	for _, path := range w.missing {
 		if path != later {
 			return &fs.PathError{Op: "include", Path: path, Err: fs.ErrNotExist}
@@ -116,8 +116,8 @@ func (w *Whole) Complete(later string) error {
 	return nil
 }
 
-// Leaves reports whether a part of the configuration is outside a directory.
-func (w *Whole) Leaves(dir string) bool {
+// Leaves reports whether any part of the configuration is outside dir.
+func (w *Expanded) Leaves(dir string) bool {
 	for _, path := range append(w.dirs, w.Files...) {
 		if !host.Within(path, dir) {
 			return true
@@ -126,8 +126,8 @@ func (w *Whole) Leaves(dir string) bool {
 	return false
 }
 
-// Value is what the last line with a setting sets it to, "" if there is none.
-func (w *Whole) Value(name string) (value string) {
+// Value returns the last value assigned to a setting, or "" if it is not set.
+func (w *Expanded) Value(name string) (value string) {
 	for line := range strings.Lines(w.Text) {
 		if found, text := SplitSetting(line); found == name {
 			value = text
@@ -136,30 +136,30 @@ func (w *Whole) Value(name string) (value string) {
 	return value
 }
 
-// placeParameters say where the files of a server are that was run by other means:
-// pghad has places of its own for them, and stats_temp_directory is one that only the scripts
-// of Debian make after each start of the machine.
-var placeParameters = []string{"data_directory", "hba_file", "ident_file", "stats_temp_directory"}
+// locationParameters specify file locations that do not apply under pghad. pghad sets the first
+// three itself, and Debian's stats_temp_directory exists only if Debian's scripts create it after
+// each boot.
+var locationParameters = []string{"data_directory", "hba_file", "ident_file", "stats_temp_directory"}
 
-// DataDirOf is the data directory that a configuration file names, "" if it names none.
+// DataDirOf returns the data_directory setting of a configuration file, or "" if it is not set.
 func DataDirOf(configFile string) (string, error) {
-	whole, err := ReadWhole(configFile)
+	expanded, err := ReadExpanded(configFile)
 	if err != nil {
-		return "", fmt.Errorf("read the configuration %s: %w", configFile, err)
+		return "", fmt.Errorf("read configuration file %s: %w", configFile, err)
 	}
-	dir := whole.Value("data_directory")
+	dir := expanded.Value("data_directory")
 	if dir == "" {
 		return "", nil
 	}
 	return filepath.Clean(dir), nil
 }
 
-// WithoutPlaces is a configuration whose placeParameters, and others, are comments.
+// WithoutLocations returns the configuration with locationParameters and others commented out.
 func WithoutPlaces(text string, others ...string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
-		if name, _ := SplitSetting(line); slices.Contains(placeParameters, name) || slices.Contains(others, name) {
-			b.WriteString("# Left out by pghad: ")
+		if name, _ := SplitSetting(line); slices.Contains(locationParameters, name) || slices.Contains(others, name) {
+			b.WriteString("# Disabled by pghad: ")
 		}
 		b.WriteString(line)
 	}

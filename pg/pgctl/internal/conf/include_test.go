@@ -11,8 +11,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestReadWhole: a configuration in several files is read as PostgreSQL does.
-func TestReadWhole(t *testing.T) {
+// TestReadExpanded verifies that includes are resolved in the same way as in PostgreSQL.
+func TestReadExpanded(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	write := func(name, text string) string {
@@ -29,31 +29,31 @@ func TestReadWhole(t *testing.T) {
 	write("etc/conf.d/readme", "broken")
 	write("etc/more/c.conf", "hba_file = '/elsewhere/hba'\n")
 	write("etc/last.conf", "port = 7\n")
-	whole, err := ReadWhole(main)
+	expanded, err := ReadExpanded(main)
 	require.NoError(t, err)
 	var settings []string
-	for line := range strings.Lines(whole.Text) {
+	for line := range strings.Lines(expanded.Text) {
 		if name, value := SplitSetting(line); name != "" {
 			settings = append(settings, name+"="+value)
 		}
 	}
 	require.Equal(t, []string{"data_directory=/data/", "work_mem=1MB", "work_mem=2MB", "hba_file=/elsewhere/hba", "work_mem=3MB", "port=7"}, settings)
-	require.Equal(t, "3MB", whole.Value("work_mem"))
-	require.False(t, whole.Leaves(filepath.Join(dir, "etc")))
-	require.True(t, whole.Leaves(filepath.Join(dir, "etc/conf.d")))
-	require.NotContains(t, WithoutPlaces(whole.Text), "\nhba_file")
+	require.Equal(t, "3MB", expanded.Value("work_mem"))
+	require.False(t, expanded.Leaves(filepath.Join(dir, "etc")))
+	require.True(t, expanded.Leaves(filepath.Join(dir, "etc/conf.d")))
+	require.NotContains(t, WithoutPlaces(expanded.Text), "\nhba_file")
 	data, err := DataDirOf(main)
 	require.NoError(t, err)
 	require.Equal(t, "/data", data)
 
-	whole, err = ReadWhole(filepath.Join(dir, "none"))
+	expanded, err = ReadExpanded(filepath.Join(dir, "none"))
 	require.NoError(t, err)
-	require.Empty(t, whole.Text)
-	whole, err = ReadWhole(write("missing.conf", "include 'none'\n"))
+	require.Empty(t, expanded.Text)
+	expanded, err = ReadExpanded(write("missing.conf", "include 'none'\n"))
 	require.NoError(t, err)
-	require.NoError(t, whole.Complete(filepath.Join(dir, "none")))
-	err = whole.Complete("")
+	require.NoError(t, expanded.Complete(filepath.Join(dir, "none")))
+	err = expanded.Complete("")
 	require.ErrorContains(t, err, filepath.Join(dir, "none"))
-	_, err = ReadWhole(write("loop.conf", "include 'loop.conf'\n"))
+	_, err = ReadExpanded(write("loop.conf", "include 'loop.conf'\n"))
 	require.ErrorIs(t, err, pg.ErrParameter)
 }

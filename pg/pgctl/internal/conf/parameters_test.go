@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOverrule(t *testing.T) {
+func TestOverride(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct{ name, value, want string }{
 		{"wal_sender_timeout", "", "8000ms"},
@@ -39,7 +39,7 @@ func TestOverrule(t *testing.T) {
 	} {
 		c := &Files{Config: Config{StreamTimeout: 8 * time.Second, Logger: slog.New(slog.DiscardHandler)}, Parameters: map[string]string{strings.ToUpper(tc.name): tc.value}}
 		written := func(file string) string {
-			for _, line := range c.overrule(file) {
+			for _, line := range c.override(file) {
 				if line.Name == tc.name {
 					return line.Value
 				}

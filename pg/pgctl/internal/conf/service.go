@@ -11,12 +11,13 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// CheckServiceFile refuses a configuration file by which a service starts the server of a data
-// directory, and which does not end with the file there: the server would not know its managed
-// settings, and a primary would accept writes that no standby has.
+// CheckServiceFile checks the configuration file that a service uses to start the server. The file
+// must be the data directory's postgresql.conf or must include it as its last setting. Otherwise
+// the server would not see the managed settings, and a primary would accept writes without
+// replicating them.
 func CheckServiceFile(file, dataDir string) error {
 	own := filepath.Join(dataDir, MainFile)
-	text, err := os.ReadFile(file) //nolint:gosec // by which a server is run
+	text, err := os.ReadFile(file) //nolint:gosec // the path comes from the server's command line
 	if err != nil {
 		return host.FileFault(file, err)
 	}
@@ -26,16 +27,17 @@ func CheckServiceFile(file, dataDir string) error {
 			last = strings.TrimSpace(line)
 		}
 	}
-	if isSame(file, own) || regexp.MustCompile(`(?i)^include\s*=?\s*'`+regexp.QuoteMeta(own)+`'`).MatchString(last) {
+	if isSameFile(file, own) || regexp.MustCompile(`(?i)^include\s*=?\s*'`+regexp.QuoteMeta(own)+`'`).MatchString(last) {
 		return nil
 	}
 	return &pg.FaultError{
-		Kind: pg.ErrParameter, Path: file, Err: errors.New("the service starts PostgreSQL with this file, and the settings that the controller manages are not in it"),
+		Kind: pg.ErrParameter, Path: file, Err: errors.New("the service starts PostgreSQL with this file, which does not include the managed settings"),
 		Remedy: "add this as its last line: include '" + own + "'",
 	}
 }
 
-// CheckArguments is CheckServiceFile for the file that the arguments of a postmaster name.
+// CheckArguments calls CheckServiceFile for the configuration file that a postmaster's command line
+// selects.
 func CheckArguments(arguments []string, dataDir string) error {
 	file := ""
 	for i, argument := range arguments {
@@ -59,13 +61,13 @@ func CheckArguments(arguments []string, dataDir string) error {
 			return CheckServiceFile(value, dataDir)
 		}
 	}
-	if file == "" { // by PGDATA, which leads to the data directory
+	if file == "" { // the server uses PGDATA, which points to the data directory
 		return nil
 	}
 	return CheckServiceFile(file, dataDir)
 }
 
-func isSame(a, b string) bool {
+func isSameFile(a, b string) bool {
 	infoA, errA := os.Stat(a)
 	infoB, errB := os.Stat(b)
 	return errA == nil && errB == nil && os.SameFile(infoA, infoB)

@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestCheckArguments: a server that a service starts must know its managed settings.
+// TestCheckArguments verifies that a server started by a service must load the managed settings.
 func TestCheckArguments(t *testing.T) {
 	t.Parallel()
 	data, etc := t.TempDir(), t.TempDir()

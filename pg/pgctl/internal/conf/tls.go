@@ -17,11 +17,11 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// authorityParameter is the file of authorities whose clients' certificates the server accepts.
-const authorityParameter = "ssl_ca_file"
+// caParameter is the parameter for the CA file that the server uses to verify client certificates.
+const caParameter = "ssl_ca_file"
 
-// peerRule is how the other servers of the cluster are admitted: the kind of a rule in
-// pg_hba.conf, and its method.
+// peerRule returns the connection type and authentication method of the pg_hba.conf rules for the
+// other servers in the cluster.
 func (cfg *Config) peerRule() (kind, method string) {
 	kind, method = "host", "scram-sha-256"
 	if cfg.RequireTLS {
@@ -33,20 +33,20 @@ func (cfg *Config) peerRule() (kind, method string) {
 	return kind, method
 }
 
-// clientCertificates reports whether other servers must show a certificate.
+// clientCertificates reports whether other servers must present a client certificate.
 func (cfg *Config) clientCertificates() bool { return cfg.RequireTLS && cfg.TLS.Cert != "" }
 
-// authority is the setting by which the server knows the certificates of the others, unless the
-// user has set it; file is the user's configuration.
-func (c *Files) authority(file string) []Setting {
-	if !c.clientCertificates() || c.wanted(authorityParameter, file) != "" {
+// caSetting returns the ssl_ca_file setting that the server needs to verify other servers' client
+// certificates, unless the user has set it. The file argument is the user's configuration.
+func (c *Files) caSetting(file string) []Setting {
+	if !c.clientCertificates() || c.wanted(caParameter, file) != "" {
 		return nil
 	}
-	return []Setting{{authorityParameter, c.TLS.RootCert}}
+	return []Setting{{caParameter, c.TLS.RootCert}}
 }
 
-// CheckTLS finds what would keep other servers from a connection to this one at an address, where
-// they demand TLS: no TLS, or a certificate that they would not accept.
+// CheckTLS checks that other servers that require TLS can connect to this server at address. It
+// returns an error if TLS is disabled or if they would reject the certificate.
 func (c *Files) CheckTLS(address string, now time.Time) error {
 	if !c.RequireTLS {
 		return nil
@@ -57,7 +57,7 @@ func (c *Files) CheckTLS(address string, now time.Time) error {
 	}
 	if path == "" {
 		return &pg.FaultError{
-			Kind: pg.ErrParameter, Err: errors.New("ssl is off, and the servers of the cluster connect to each other by TLS only"),
+			Kind: pg.ErrParameter, Err: errors.New("ssl is off, but the servers in this cluster require TLS to connect to each other"),
 			Remedy: "set ssl, ssl_cert_file and ssl_key_file in Parameters",
 		}
 	}
@@ -68,16 +68,16 @@ func (c *Files) CheckTLS(address string, now time.Time) error {
 	if err != nil {
 		return &pg.FaultError{
 			Kind: pg.ErrParameter, Path: path, Err: err,
-			Remedy: "write a certificate for " + address + " there, or the path of one into ssl_cert_file in Parameters",
+			Remedy: "install a certificate for " + address + " at this path, or point ssl_cert_file in Parameters to one",
 		}
 	}
 	return nil
 }
 
-// Certificate is the file with the certificate that the server shows, "" if ssl is off. That is not known where the
-// data comes from another server, and postgresql.conf with it.
+// Certificate returns the path of the server's certificate, or "" if ssl is off. known is false if
+// that cannot be determined yet because postgresql.conf will be cloned from another server.
 func (c *Files) Certificate() (path string, known bool, err error) {
-	whole, err := ReadWhole(c.dataPath(MainFile))
+	expanded, err := ReadExpanded(c.dataPath(MainFile))
 	if err != nil {
 		return "", false, err
 	}
@@ -85,35 +85,36 @@ func (c *Files) Certificate() (path string, known bool, err error) {
 	if err != nil {
 		return "", false, err
 	}
-	whole.Text += auto
-	on := c.wanted("ssl", whole.Text)
-	if on == "" && len(whole.Files) == 0 {
+	expanded.Text += auto
+	on := c.wanted("ssl", expanded.Text)
+	if on == "" && len(expanded.Files) == 0 {
 		return "", false, nil
 	}
 	if on == "" || isOff(on) {
 		return "", true, nil
 	}
-	path = cmp.Or(c.wanted("ssl_cert_file", whole.Text), "server.crt")
+	path = cmp.Or(c.wanted("ssl_cert_file", expanded.Text), "server.crt")
 	if !filepath.IsAbs(path) {
 		path = c.dataPath(path)
 	}
 	return path, true, nil
 }
 
-// verify looks at a certificate as another server does that connects to an address.
+// verify validates a certificate chain as another server would when it connects to address.
 func (cfg *Config) verify(chain []*x509.Certificate, address string, now time.Time) error {
 	leaf := chain[0]
 	if now.After(leaf.NotAfter) || now.Before(leaf.NotBefore) {
-		return fmt.Errorf("the certificate is valid from %s to %s", leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339))
+		return fmt.Errorf("certificate is valid only from %s to %s", leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339))
 	}
 	if cfg.TLS.Mode == "verify-full" {
 		if leaf.VerifyHostname(address) != nil {
-			return fmt.Errorf("the certificate is for %s, and other servers reach this one at %s", namesOf(leaf), address)
+			return fmt.Errorf("certificate is valid for %s, but other servers connect to this server at %s", namesOf(leaf), address)
 		}
-		// libpq compares an address with the names in a certificate until version 14.
+		// Up to version 14, libpq matches an IP address only against the DNS names and the common
+		// name.
 		named := slices.Contains(leaf.DNSNames, address) || len(leaf.DNSNames) == 0 && leaf.Subject.CommonName == address
 		if cfg.Version < 150000 && net.ParseIP(address) != nil && !named {
-			return fmt.Errorf("PostgreSQL %d knows no IP addresses in certificates, and %s is not its common name", cfg.Version/10000, address)
+			return fmt.Errorf("PostgreSQL %d does not support IP addresses in certificates, and %s is not the certificate's common name", cfg.Version/10000, address)
 		}
 	}
 	if cfg.TLS.RootCert == "" {
@@ -131,26 +132,26 @@ func (cfg *Config) verify(chain []*x509.Certificate, address string, now time.Ti
 		options.Intermediates.AddCert(other)
 	}
 	if _, err := leaf.Verify(options); err != nil {
-		return fmt.Errorf("the certificate is not accepted by those in %s: %w", cfg.TLS.RootCert, err)
+		return fmt.Errorf("certificate could not be verified against the CAs in %s: %w", cfg.TLS.RootCert, err)
 	}
 	return nil
 }
 
-// namesOf are the names and addresses of a certificate, for people.
+// namesOf returns the host names and IP addresses of a certificate for display.
 func namesOf(cert *x509.Certificate) string {
 	names := slices.Clone(cert.DNSNames)
 	for _, address := range cert.IPAddresses {
 		names = append(names, address.String())
 	}
 	if len(names) == 0 {
-		return "no name but the common name " + cert.Subject.CommonName
+		return "only the common name " + cert.Subject.CommonName
 	}
 	return strings.Join(names, ", ")
 }
 
-// readCertificates reads the certificates of a file in PEM form, of which there is at least one.
+// readCertificates reads the certificates in a PEM file. It fails if there are none.
 func readCertificates(path string) (found []*x509.Certificate, err error) {
-	text, err := os.ReadFile(path) //nolint:gosec // the user's configuration
+	text, err := os.ReadFile(path) //nolint:gosec // the path comes from the user's configuration
 	if err != nil {
 		return nil, host.FileFault(path, err)
 	}
@@ -165,7 +166,7 @@ func readCertificates(path string) (found []*x509.Certificate, err error) {
 		found = append(found, cert)
 	}
 	if len(found) == 0 {
-		return nil, fmt.Errorf("%s holds no certificate in PEM form", path)
+		return nil, fmt.Errorf("%s contains no PEM certificate", path)
 	}
 	return found, nil
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 )
 
-// TestCheckTLS: a server that others would not connect to says why.
+// TestCheckTLS verifies that CheckTLS explains why other servers would refuse to connect.
 func TestCheckTLS(t *testing.T) {
 	t.Parallel()
 	own, err := testbed.NewCertificate(t.TempDir(), netip.MustParseAddr("10.0.0.1"))
@@ -34,16 +34,16 @@ func TestCheckTLS(t *testing.T) {
 		want       string // "" for no error
 	}{
 		{"good", on, "", full, 15, "10.0.0.1", 0, ""},
-		{"good by the file", nil, "ssl = on\nssl_cert_file = '" + own.Cert + "'\n", full, 15, "10.0.0.1", 0, ""},
+		{"valid, set in postgresql.conf", nil, "ssl = on\nssl_cert_file = '" + own.Cert + "'\n", full, 15, "10.0.0.1", 0, ""},
 		{"off", nil, "port = 1\n", full, 15, "10.0.0.1", 0, "set ssl, ssl_cert_file and ssl_key_file in Parameters"},
 		{"no data yet", nil, "", full, 15, "10.0.0.1", 0, ""},
 		{"no certificate", map[string]string{"ssl": "on"}, "", full, 15, "10.0.0.1", 0, "server.crt"},
-		{"another host", on, "", full, 15, "10.0.0.2", 0, "the certificate is for 127.0.0.1, 10.0.0.1, and other servers reach this one at 10.0.0.2"},
-		{"another host, not verified", on, "", client.TLS{Mode: "verify-ca", RootCert: own.CA}, 15, "10.0.0.2", 0, ""},
-		{"another authority", on, "", client.TLS{Mode: "verify-ca", RootCert: other.CA}, 15, "10.0.0.1", 0, "is not accepted by those in " + other.CA},
-		{"expired", on, "", client.TLS{Mode: "require"}, 15, "10.0.0.1", 100 * time.Hour, "the certificate is valid from"},
-		{"address before version 15", on, "", full, 14, "10.0.0.1", 0, "PostgreSQL 14 knows no IP addresses in certificates"},
-		{"address as common name before version 15", on, "", full, 14, "127.0.0.1", 0, ""},
+		{"wrong host", on, "", full, 15, "10.0.0.2", 0, "valid for 127.0.0.1, 10.0.0.1, but other servers connect to this server at 10.0.0.2"},
+		{"wrong host with verify-ca", on, "", client.TLS{Mode: "verify-ca", RootCert: own.CA}, 15, "10.0.0.2", 0, ""},
+		{"wrong CA", on, "", client.TLS{Mode: "verify-ca", RootCert: other.CA}, 15, "10.0.0.1", 0, "against the CAs in " + other.CA},
+		{"expired", on, "", client.TLS{Mode: "require"}, 15, "10.0.0.1", 100 * time.Hour, "valid only from"},
+		{"IP address before version 15", on, "", full, 14, "10.0.0.1", 0, "PostgreSQL 14 does not support IP addresses"},
+		{"IP address as common name before version 15", on, "", full, 14, "127.0.0.1", 0, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()

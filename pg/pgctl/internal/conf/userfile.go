@@ -7,20 +7,21 @@ import (
 	"strings"
 )
 
-// ManagedFile holds what the controller answers for. The user's postgresql.conf
-// includes it as its last line.
+// ManagedFile holds the settings that the controller manages. The user's postgresql.conf includes
+// it on its last line.
 const ManagedFile = "pghad.conf"
 
-// IncludeLine ends postgresql.conf. Without the file that it names the server does not
-// start: better than a start as a primary that another program has configured.
+// IncludeLine is the last line of postgresql.conf. If the included file is missing, the server
+// refuses to start, which is safer than starting as a primary with another program's configuration.
+// Existing files are searched for this exact text, so it must not change.
 const IncludeLine = "include '" + ManagedFile + "' # by pghad: this stays the last line, so that nothing below it wins"
 
 var includesManaged = regexp.MustCompile(`(?i)^\s*include(_if_exists)?\s*=?\s*'` + regexp.QuoteMeta(ManagedFile) + `'`)
 
-// withInclude is a configuration file that ends with includeLine.
+// withInclude returns a configuration that ends with IncludeLine.
 func withInclude(text string) string { return withoutInclude(text) + IncludeLine + "\n" }
 
-// withoutInclude is a configuration file without includeLine.
+// withoutInclude returns a configuration without any line that includes ManagedFile.
 func withoutInclude(text string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
@@ -35,22 +36,23 @@ func withoutInclude(text string) string {
 	return kept
 }
 
-// userChooses are the settings among those with a standard of ours that the user's
-// file sets to a value that is good: there ours are not written. A number counts if it
-// is not below ours, with which the data may have been made: a standby does not start
-// with less. Of files that it includes nothing is known: there ours win.
-func userChooses(text string) map[string]bool {
+// userChoices returns the parameters for which the user's file has an acceptable value, so that the
+// controller does not write its own default. A numeric limit is acceptable only if it is at least
+// the controller's default, because the data may have been created with that default and a standby
+// does not start with less. Included files are not examined, so the controller's defaults override
+// them.
+func userChoices(text string) map[string]bool {
 	chosen := make(map[string]bool)
 	for line := range strings.Lines(text) {
 		name, value := SplitSetting(line)
-		if _, ours := defaultParameters[name]; ours || name == syncMethod || name == slotLimit || slices.Contains(syncingSlots, name) {
+		if _, ours := defaultParameters[name]; ours || name == syncMethod || name == slotLimit || slices.Contains(slotSyncParameters, name) {
 			chosen[name] = true
 		}
 		switch name {
 		case "synchronous_commit", "wal_level":
 			chosen[name] = boundedParameters[name].check(value) == ""
 		case "max_wal_senders", "max_replication_slots":
-			least, _ := strconv.Atoi(boundedParameters[name].standard)
+			least, _ := strconv.Atoi(boundedParameters[name].defaultValue)
 			chosen[name] = atLeast(least)(value) == ""
 		}
 	}

@@ -13,8 +13,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// Unarchived is from where on the WAL of a primary is not in its archive: the first file that waits for the archive
-// command, or the one that is being written.
+// Unarchived returns the LSN from which a primary's WAL has not been archived. That is the start of
+// the oldest segment that is waiting for the archive command, or else the start of the current
+// segment.
 func Unarchived(dataDir string, segment uint64, flushed pg.LSN) (from pg.LSN, err error) {
 	if segment == 0 {
 		return 0, nil
@@ -29,20 +30,21 @@ func Unarchived(dataDir string, segment uint64, flushed pg.LSN) (from pg.LSN, er
 	return from, err
 }
 
-// WaitingSince is when the first of the files was written that wait for the archive command, zero if none does.
+// WaitingSince returns the time at which the oldest file that is waiting for the archive command
+// became ready, or zero if no file is waiting.
 func WaitingSince(dataDir string) (since time.Time) {
 	files, err := waiting(dataDir)
 	if err != nil || len(files) == 0 {
-		return since // the server says why
+		return since // the server logs the cause of an error
 	}
 	info, err := os.Stat(filepath.Join(dataDir, archiveStatus, slices.Min(files)+".ready"))
 	if err != nil {
-		return since // it has been archived meanwhile
+		return since // the file was archived in the meantime
 	}
 	return info.ModTime()
 }
 
-// SendAgain has the server archive files, whether it has done so or not.
+// SendAgain marks files as ready for archiving, even if they have already been archived.
 func SendAgain(user host.User, dataDir string, files []string) error {
 	for _, name := range files {
 		mark := filepath.Join(dataDir, archiveStatus, name)
@@ -58,13 +60,13 @@ func SendAgain(user host.User, dataDir string, files []string) error {
 
 const archiveStatus = "pg_wal/archive_status"
 
-// waiting are the files that wait for the archive command.
+// waiting returns the names of the files that are waiting for the archive command.
 func waiting(dataDir string) (files []string, err error) {
-	directory, err := os.Open(filepath.Join(dataDir, archiveStatus)) //nolint:gosec // a directory of the data
+	directory, err := os.Open(filepath.Join(dataDir, archiveStatus)) //nolint:gosec // the path is in the data directory
 	if err != nil {
 		return nil, err
 	}
-	defer directory.Close() //nolint:errcheck // it was only read
+	defer directory.Close() //nolint:errcheck // opened read-only
 	names, err := directory.Readdirnames(-1)
 	for _, name := range names {
 		if file, ready := strings.CutSuffix(name, ".ready"); ready {
@@ -74,25 +76,28 @@ func waiting(dataDir string) (files []string, err error) {
 	return files, err
 }
 
-// Unsent is what a new primary sends to the archive in place of the former one.
+// Unsent lists the WAL that a new primary must archive on behalf of the former primary.
 type Unsent struct {
-	Files []string // complete files of its ancestors, and their histories
+	Files []string // complete segments and history files of the ancestor timelines
 	Gap   Gap
 }
 
-// Gap is WAL that is neither in the archive nor on the new primary. A backup from before it cannot be brought past it.
+// Gap is a range of WAL that is neither in the archive nor on the new primary. A backup taken
+// before the gap cannot be recovered past it.
 type Gap struct {
-	From, To pg.LSN // zero: there is none
+	From, To pg.LSN // zero if there is no gap
 	Found    time.Time
 }
 
 func (g Gap) String() string {
-	return fmt.Sprintf("the WAL from %s to %s is missing in the archive: the former primary had not archived it, and this server does not have it. "+
-		"Make a new base backup now; no older one can be restored to a time after %s", g.From, g.To, g.Found.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("WAL from %s to %s is missing from the archive: the former primary did not archive it, and this server does not have it. "+
+		"Take a new base backup now; older backups cannot be restored to any time after %s", g.From, g.To, g.Found.UTC().Format(time.RFC3339))
 }
 
-// FindUnsent finds in a directory of WAL what a lineage's ancestors have left complete: all from owed on, which the
-// former primary had not archived, and before that the newest resend bytes. Zero for owed: that is not known.
+// FindUnsent searches a WAL directory for complete segments of the lineage's ancestor timelines
+// that need archiving. It selects every segment from unarchivedFrom onward, which the former
+// primary had not archived, and adds older segments until at least the newest resend bytes are
+// covered. unarchivedFrom is zero if the position is unknown.
 func FindUnsent(directory string, lineage pg.Lineage, owed pg.LSN, resend uint64) (found Unsent, _ error) {
 	entries, err := os.ReadDir(directory)
 	if err != nil {
@@ -100,11 +105,11 @@ func FindUnsent(directory string, lineage pg.Lineage, owed pg.LSN, resend uint64
 	}
 	var segments []string
 	var size uint64
-	ends := map[pg.LSN]bool{} // of the files that are there
+	ends := map[pg.LSN]bool{} // end positions of the segments that exist
 	for _, entry := range slices.Backward(entries) {
 		info, err := entry.Info()
 		if errors.Is(err, os.ErrNotExist) {
-			continue // recycled meanwhile
+			continue // the file was recycled in the meantime
 		}
 		if err != nil {
 			return found, err
@@ -113,7 +118,7 @@ func FindUnsent(directory string, lineage pg.Lineage, owed pg.LSN, resend uint64
 		timeline, end, ok := SegmentEnd(name, uint64(max(0, info.Size())))
 		switch {
 		case ok && timeline != lineage.Timeline && lineage.Contains(pg.Position{Timeline: timeline, LSN: end}):
-			size = uint64(info.Size()) //nolint:gosec // SegmentEnd refuses zero
+			size = uint64(info.Size()) //nolint:gosec // SegmentEnd rejects a size of zero
 			ends[end] = true
 			if end > owed && owed > 0 || resend >= size {
 				resend -= min(resend, size)
@@ -132,7 +137,7 @@ func FindUnsent(directory string, lineage pg.Lineage, owed pg.LSN, resend uint64
 	return found, nil
 }
 
-// gapIn finds the first and the last file that is missing between two positions.
+// gapIn returns the range from the first to the last missing segment between two positions.
 func gapIn(ends map[pg.LSN]bool, from, to, size pg.LSN) (gap Gap) {
 	for begin := from - from%size; begin+size <= to; begin += size {
 		if ends[begin+size] {
@@ -146,17 +151,18 @@ func gapIn(ends map[pg.LSN]bool, from, to, size pg.LSN) (gap Gap) {
 	return gap
 }
 
-// CopyLabel tells copies for replicas from backups.
+// CopyLabel is the backup label of clones, which distinguishes them from real backups.
 const CopyLabel = "pghad copy"
 
-// BackedUp reports whether a base backup was begun at a position or after it, by the file that PostgreSQL leaves in
-// the WAL of the primary.
+// BackedUp reports whether a base backup started at or after the segment that contains at. It
+// relies on the backup history files that PostgreSQL leaves in the primary's WAL directory, and
+// ignores clones.
 func BackedUp(dataDir string, at pg.LSN, segment uint64) bool {
-	names, _ := filepath.Glob(filepath.Join(EscapeGlob(dataDir), "pg_wal", "*.backup")) // no other error than a bad pattern
+	names, _ := filepath.Glob(filepath.Join(EscapeGlob(dataDir), "pg_wal", "*.backup")) // Glob fails only on a malformed pattern
 	return slices.ContainsFunc(names, func(path string) bool {
 		file, _, _ := strings.Cut(filepath.Base(path), ".")
 		_, end, ok := SegmentEnd(file, segment)
-		text, err := os.ReadFile(path) //nolint:gosec // a file of the data directory
+		text, err := os.ReadFile(path) //nolint:gosec // the path is in the data directory
 		return ok && end > at && err == nil && !strings.Contains(string(text), "\nLABEL: "+CopyLabel+"\n")
 	})
 }

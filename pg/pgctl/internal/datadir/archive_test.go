@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
-// walFiles makes a data directory with WAL files of one byte's address, as many bytes each.
+// walFiles creates a data directory that contains the named WAL files, each 1024 bytes long.
 func walFiles(t *testing.T, names ...string) (dataDir string) {
 	t.Helper()
 	dataDir = t.TempDir()
@@ -27,7 +27,7 @@ func TestFindUnsent(t *testing.T) {
 	t.Parallel()
 	const size = 1024
 	one := func(n string) string { return "0000000100000000000000" + n }
-	// Timeline 2 begins within the sixth file: the fifth is the last complete one.
+	// Timeline 2 begins in the sixth segment, so the fifth is the last complete one.
 	lineage := pg.Lineage{Timeline: 2, History: pg.History{{Timeline: 1, At: 5*size + 100}}}
 	dir := walFiles(t, one("01"), one("02"), one("04"), one("05"), "000000020000000000000005", "00000002.history")
 	find := func(owed pg.LSN, resend uint64) datadir.Unsent {
@@ -35,11 +35,11 @@ func TestFindUnsent(t *testing.T) {
 		require.NoError(t, err)
 		return found
 	}
-	require.Equal(t, []string{one("04")}, find(0, size).Files, "the newest")
+	require.Equal(t, []string{one("04")}, find(0, size).Files, "only the newest segment fits in the resend limit")
 	require.Equal(t, []string{one("04"), one("02"), one("01")}, find(0, 10*size).Files)
-	require.Zero(t, find(0, 10*size).Gap, "it is not known what the former primary had archived")
+	require.Zero(t, find(0, 10*size).Gap, "no gap is reported when the former primary's archive position is unknown")
 
-	require.Equal(t, []string{one("04")}, find(4*size, 1).Files, "what is owed counts, however much that is")
+	require.Equal(t, []string{one("04")}, find(4*size, 1).Files, "unarchived segments are sent regardless of the resend limit")
 	require.Zero(t, find(4*size, 1).Gap)
 	found := find(2*size+7, 1)
 	require.Equal(t, []string{one("04"), one("02")}, found.Files)
@@ -54,7 +54,7 @@ func TestUnarchived(t *testing.T) {
 		require.NoError(t, err)
 		return at
 	}
-	require.Equal(t, pg.LSN(7*1024), from(), "the file that is being written")
+	require.Equal(t, pg.LSN(7*1024), from(), "expected the start of the current segment")
 	require.Zero(t, datadir.WaitingSince(dir))
 	for _, name := range []string{"000000010000000000000002.done", "000000010000000000000004.ready", "000000010000000000000003.ready", "00000002.history.ready"} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "pg_wal", "archive_status", name), nil, 0o600))
@@ -63,7 +63,8 @@ func TestUnarchived(t *testing.T) {
 	require.False(t, datadir.WaitingSince(dir).IsZero())
 }
 
-// TestBackedUp: a base backup ends the warning of a gap before it, a copy for a replica does not.
+// TestBackedUp verifies that a base backup clears the warning about an earlier gap and that a clone
+// does not.
 func TestBackedUp(t *testing.T) {
 	t.Parallel()
 	dir := walFiles(t)

@@ -20,27 +20,27 @@ const (
 	StateShutDownInRecovery = 2
 )
 
-// stateNames are the values of DBState as pg_controldata says them.
+// stateNames are the names that pg_controldata prints for the values of DBState.
 var stateNames = []string{
 	"starting up", "shut down", "shut down in recovery", "shutting down", "in crash recovery", "in archive recovery", "in production",
 }
 
-// Control is the beginning of global/pg_control, which is the same in all
-// supported versions.
+// Control holds the leading fields of global/pg_control, whose layout is the same in all supported
+// versions.
 type Control struct {
 	system     uint64      // system identifier
 	State      uint32      // DBState
-	checkpoint pg.LSN      // where the last checkpoint's record begins
-	Timeline   pg.Timeline // of that record
+	checkpoint pg.LSN      // start of the last checkpoint record
+	Timeline   pg.Timeline // timeline of the last checkpoint
 }
 
-// SystemID is the system identifier as PostgreSQL says it.
+// SystemID returns the system identifier in decimal, as PostgreSQL prints it.
 func (f Control) SystemID() string { return strconv.FormatUint(f.system, 10) }
 
-// Checkpoint is where the record of the last checkpoint begins.
+// Checkpoint returns the start of the last checkpoint record.
 func (f Control) Checkpoint() pg.LSN { return f.checkpoint }
 
-// Clean reports whether the server was shut down, as a primary or in recovery.
+// Clean reports whether the server shut down cleanly, either as a primary or in recovery.
 func (f Control) Clean() bool {
 	return f.State == StateShutDown || f.State == StateShutDownInRecovery
 }
@@ -52,33 +52,33 @@ func (f Control) StateName() string {
 	return "state " + strconv.FormatUint(uint64(f.State), 10)
 }
 
-// ControlPath is where the control file of a data directory is.
+// ControlPath returns the path of a data directory's control file.
 func ControlPath(dataDir string) string { return filepath.Join(dataDir, "global", "pg_control") }
 
-// ReadControl reads the control file of a data directory, which is written in one
-// piece, also while its server runs. pg.ErrCorrupt if it does not bear its checksum;
-// os.ErrNotExist if there is none.
+// ReadControl reads the control file of a data directory. PostgreSQL writes the file in a single
+// operation, so it can be read while the server is running. ReadControl returns pg.ErrCorrupt if
+// the checksum does not match and os.ErrNotExist if the file is missing.
 func ReadControl(dataDir string) (Control, error) { return ReadControlFile(ControlPath(dataDir)) }
 
-// ReadControlFile is ReadControl for a control file that bears another name.
+// ReadControlFile is like ReadControl but takes the path of the file.
 func ReadControlFile(path string) (Control, error) {
 	const (
-		stateAt      = 16 // behind the system identifier and two version numbers
-		checkpointAt = 32 // behind the time of the last change
-		timelineAt   = 48 // in the copy of the checkpoint, behind its redo pointer
+		stateAt      = 16 // after the system identifier and two version numbers
+		checkpointAt = 32 // after the time of the last update
+		timelineAt   = 48 // in the copy of the checkpoint record, after its redo pointer
 		most         = 8 << 10
 	)
-	f, err := os.Open(path) //nolint:gosec // a file of the configured directories
+	f, err := os.Open(path) //nolint:gosec // the path is in a configured directory
 	if err != nil {
 		return Control{}, host.FileFault(path, err)
 	}
-	defer f.Close() //nolint:errcheck // read only
+	defer f.Close() //nolint:errcheck // opened read-only
 	content, err := io.ReadAll(io.LimitReader(f, most))
 	if err != nil {
 		return Control{}, fmt.Errorf("read pg_control: %w", host.FileFault(path, err))
 	}
 	if !bearsChecksum(content) {
-		return Control{}, &pg.FaultError{Kind: pg.ErrCorrupt, Path: path, Err: errors.New("its checksum does not match"), Remedy: CloneRemedy}
+		return Control{}, &pg.FaultError{Kind: pg.ErrCorrupt, Path: path, Err: errors.New("checksum mismatch"), Remedy: CloneRemedy}
 	}
 	return Control{
 		system:     binary.NativeEndian.Uint64(content),
@@ -88,10 +88,10 @@ func ReadControlFile(path string) (Control, error) {
 	}, nil
 }
 
-// bearsChecksum reports whether a control file is whole. Its checksum stands behind
-// what it covers, whose length depends on the version of PostgreSQL: it is tried.
+// hasValidChecksum reports whether a control file is intact. The checksum follows the data that it
+// covers, whose length depends on the PostgreSQL version, so every plausible length is tried.
 func bearsChecksum(content []byte) bool {
-	const shortest, longest = 128, 1024 // 288 to 300 bytes in the versions 13 to 18
+	const shortest, longest = 128, 1024 // 288 to 300 bytes in PostgreSQL 13 to 18
 	for length := shortest; length <= longest && length+4 <= len(content); length += 4 {
 		if crc32.Checksum(content[:length], castagnoli) == binary.NativeEndian.Uint32(content[length:]) {
 			return true
@@ -100,16 +100,16 @@ func bearsChecksum(content []byte) bool {
 	return false
 }
 
-// ShutdownEnd is where the WAL of a server ends that was shut down as a primary:
-// the end of the shutdown checkpoint's record, which is read from the WAL and
-// checked. No process of the server may be left.
+// ShutdownEnd returns the end of the WAL of a primary that shut down cleanly, which is the end of
+// the shutdown checkpoint record. It reads the record from the WAL and validates it. All server
+// processes must have exited.
 func ShutdownEnd(dataDir string) (pg.Position, error) {
 	control, err := ReadControl(dataDir)
 	if err != nil {
 		return pg.Position{}, err
 	}
 	if control.State != StateShutDown {
-		return pg.Position{}, fmt.Errorf("it was not shut down cleanly as a primary: the state in its control file is %d", control.State)
+		return pg.Position{}, fmt.Errorf("server did not shut down cleanly as a primary (control file state %d)", control.State)
 	}
 	end, err := shutdownRecordEnd(filepath.Join(dataDir, "pg_wal"), control)
 	if err != nil {
@@ -118,22 +118,22 @@ func ShutdownEnd(dataDir string) (pg.Position, error) {
 	return pg.Position{Timeline: control.Timeline, LSN: end}, nil
 }
 
-// Of access/xlogrecord.h and access/xlog_internal.h.
+// These constants are from access/xlogrecord.h and access/xlog_internal.h.
 const (
 	recordHeaderSize    = 24
 	recordInfoAt        = 16 // xl_info, then xl_rmid
 	recordCRCAt         = 20
 	recordAlignment     = 8
 	shortPageHeaderSize = 24
-	longPageHeaderSize  = 40 // at the start of a segment: with its size and that of a page
+	longPageHeaderSize  = 40 // first page of a segment; includes the segment and page sizes
 	segmentSizeAt       = 32
 	pageSizeAt          = 36
-	blockDataShort      = 255 // XLR_BLOCK_ID_DATA_SHORT: one byte of length, then the data
+	blockDataShort      = 255 // XLR_BLOCK_ID_DATA_SHORT: a length byte followed by the data
 	infoMask            = 0xF0
 )
 
-// shutdownRecordEnd reads the record at the control file's checkpoint, and
-// returns where it ends, if it is a valid shutdown checkpoint of that timeline.
+// shutdownRecordEnd returns the end of the record at the control file's checkpoint location. It
+// fails unless the record is a valid shutdown checkpoint on the control file's timeline.
 func shutdownRecordEnd(directory string, control Control) (pg.LSN, error) {
 	geometry, err := geometryOf(directory, control)
 	if err != nil {
@@ -146,28 +146,28 @@ func shutdownRecordEnd(directory string, control Control) (pg.LSN, error) {
 	}
 	const checkpointShutdown = 0x00
 	if record.info != checkpointShutdown || record.redo != control.checkpoint || record.timeline != control.Timeline {
-		return 0, errors.New("its record is not that of a shutdown checkpoint")
+		return 0, errors.New("record is not a shutdown checkpoint")
 	}
 	return pg.LSN(r.aligned()), nil
 }
 
-// checkpointRecord is a checkpoint as WAL has it.
+// checkpointRecord holds the relevant fields of a checkpoint record in the WAL.
 type checkpointRecord struct {
-	info     byte        // of which kind
-	redo     pg.LSN      // where recovery from it begins
-	timeline pg.Timeline // of it
+	info     byte   // the kind of checkpoint
+	redo     pg.LSN // where recovery from this checkpoint starts
+	timeline pg.Timeline
 }
 
-// checkpoint reads the record of a checkpoint and checks that it is whole.
+// checkpoint reads a checkpoint record and validates it.
 func (r *recordReader) checkpoint() (found checkpointRecord, err error) {
 	header, err := r.read(recordHeaderSize)
 	if err != nil {
 		return found, err
 	}
 	length := binary.NativeEndian.Uint32(header)
-	const most = 1 << 10 // a checkpoint has about a hundred bytes
+	const most = 1 << 10 // a checkpoint record is about 100 bytes
 	if length < recordHeaderSize+2+12 || length > most {
-		return found, fmt.Errorf("its record cannot have %d bytes", length)
+		return found, fmt.Errorf("invalid record length %d", length)
 	}
 	data, err := r.read(int(length - recordHeaderSize))
 	if err != nil {
@@ -175,11 +175,11 @@ func (r *recordReader) checkpoint() (found checkpointRecord, err error) {
 	}
 	sum := crc32.Update(crc32.Checksum(data, castagnoli), castagnoli, header[:recordCRCAt])
 	if sum != binary.NativeEndian.Uint32(header[recordCRCAt:]) {
-		return found, errors.New("its record is damaged: the checksum does not match")
+		return found, errors.New("record checksum mismatch")
 	}
 	const resourceManagerXLOG = 0
 	if header[recordInfoAt+1] != resourceManagerXLOG || data[0] != blockDataShort {
-		return found, errors.New("its record is not that of a checkpoint")
+		return found, errors.New("record is not a checkpoint")
 	}
 	return checkpointRecord{
 		info: header[recordInfoAt] & infoMask, redo: pg.LSN(binary.NativeEndian.Uint64(data[2:])),
@@ -189,14 +189,14 @@ func (r *recordReader) checkpoint() (found checkpointRecord, err error) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// A WAL file's size is a power of two between these.
+// The WAL segment size is a power of two in this range.
 const (
 	smallestSegment = 1 << 20
 	largestSegment  = 1 << 30
 )
 
-// geometryOf finds out how the WAL is cut, from the header of the file that holds
-// the checkpoint. The file's name depends on the size of a segment: it is tried.
+// geometryOf reads the segment and page sizes from the header of the segment that contains the
+// checkpoint. The name of that file depends on the segment size, so every possible size is tried.
 func geometryOf(directory string, control Control) (Geometry, error) {
 	for size := uint64(smallestSegment); size <= largestSegment; size *= 2 {
 		name := Geometry{Segment: size}.FileName(control.Timeline, control.checkpoint)
@@ -213,16 +213,15 @@ func geometryOf(directory string, control Control) (Geometry, error) {
 			return Geometry{Segment: size, Page: uint64(pages)}, nil
 		}
 	}
-	return Geometry{}, errors.New("no WAL file holds it")
+	return Geometry{}, errors.New("no WAL file contains the record")
 }
 
-// recordReader reads the bytes of one record, which go around the headers of
-// pages.
+// recordReader reads the bytes of one WAL record, skipping any page headers.
 type recordReader struct {
 	directory string
 	geometry  Geometry
 	timeline  pg.Timeline
-	at        uint64 // the next byte
+	at        uint64 // position of the next byte
 }
 
 func (r *recordReader) read(n int) ([]byte, error) {
@@ -233,9 +232,9 @@ func (r *recordReader) read(n int) ([]byte, error) {
 				r.at += longPageHeaderSize - shortPageHeaderSize
 			}
 		}
-		part := make([]byte, min(uint64(n-len(data)), r.geometry.Page-r.at%r.geometry.Page)) //nolint:gosec // at least one is missing
+		part := make([]byte, min(uint64(n-len(data)), r.geometry.Page-r.at%r.geometry.Page)) //nolint:gosec // the remaining length is positive
 		path := filepath.Join(r.directory, r.geometry.FileName(r.timeline, pg.LSN(r.at)))
-		if err := ReadAt(path, part, int64(r.at%r.geometry.Segment)); err != nil { //nolint:gosec // below the segment's size
+		if err := ReadAt(path, part, int64(r.at%r.geometry.Segment)); err != nil { //nolint:gosec // less than the segment size
 			return nil, err
 		}
 		data = append(data, part...)
@@ -244,25 +243,25 @@ func (r *recordReader) read(n int) ([]byte, error) {
 	return data, nil
 }
 
-// aligned is the end of the record that was read: the next one begins there, or
-// behind the header of a page that begins there.
+// aligned returns the aligned end of the record that was read. The next record starts there, or
+// after the page header if that is a page boundary.
 func (r *recordReader) aligned() uint64 { return aligned(r.at) }
 
-// ReadAt fills data from an offset of a WAL file.
+// ReadAt fills data from the given offset of a WAL file.
 func ReadAt(path string, data []byte, offset int64) error {
-	f, err := os.Open(path) //nolint:gosec // a file of the configured directories
+	f, err := os.Open(path) //nolint:gosec // the path is in a configured directory
 	if err != nil {
 		return fmt.Errorf("read WAL: %w", err)
 	}
-	defer f.Close() //nolint:errcheck // read only
+	defer f.Close() //nolint:errcheck // opened read-only
 	if _, err := f.ReadAt(data, offset); err != nil {
 		return fmt.Errorf("read WAL: %w", err)
 	}
 	return nil
 }
 
-// SignalFile makes a server start as a standby.
+// SignalFile is the file that makes a server start as a standby.
 const SignalFile = "standby.signal"
 
-// CloneRemedy is what helps where data is damaged.
-const CloneRemedy = "keep the directory for a look at it, and make a new copy of the data from another server or a backup"
+// CloneRemedy is the remedy for corrupt data.
+const CloneRemedy = "keep the directory for analysis, and re-clone the node from another server or restore a backup"

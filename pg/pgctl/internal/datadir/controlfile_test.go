@@ -12,12 +12,11 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// logStart is where the WAL of TestShutdownRecordEnd has its checkpoint, in the
-// third segment of a megabyte.
+// logSegment is the WAL segment size used in these tests.
 const logSegment = 1 << 20
 
-// writeShutdown writes WAL files that hold nothing but a shutdown checkpoint
-// with a body of so many bytes, and returns the control file that names it.
+// writeShutdown writes WAL files that contain only a shutdown checkpoint record with a body of the
+// given length, and returns a control file that points to the record.
 func writeShutdown(t *testing.T, directory string, at pg.LSN, body int, damage func(record []byte)) Control {
 	t.Helper()
 	const timeline, pageSize = 3, 8 << 10
@@ -65,15 +64,15 @@ func writeShutdown(t *testing.T, directory string, at pg.LSN, body int, damage f
 
 func TestShutdownRecordEnd(t *testing.T) {
 	t.Parallel()
-	const body = 88 // 114 bytes with the headers, as in PostgreSQL 15
+	const body = 88 // 114 bytes including headers, as in PostgreSQL 15
 	for name, test := range map[string]struct{ at, end pg.LSN }{
-		"within a page":           {0x200100, 0x200178},
-		"up to the page's end":    {0x201F88, 0x202000},
-		"across pages":            {0x201FA0, 0x202030},
-		"header across pages":     {0x201FF8, 0x202088},
-		"across segments":         {0x2FFFA0, 0x300040},
-		"at a segment's start":    {0x200028, 0x2000A0},
-		"up to the segment's end": {0x2FFF88, 0x300000},
+		"within a page":              {0x200100, 0x200178},
+		"ends at a page boundary":    {0x201F88, 0x202000},
+		"across pages":               {0x201FA0, 0x202030},
+		"header across pages":        {0x201FF8, 0x202088},
+		"across segments":            {0x2FFFA0, 0x300040},
+		"at the start of a segment":  {0x200028, 0x2000A0},
+		"ends at a segment boundary": {0x2FFF88, 0x300000},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -81,7 +80,7 @@ func TestShutdownRecordEnd(t *testing.T) {
 			control := writeShutdown(t, directory, test.at, body, nil)
 			end, err := shutdownRecordEnd(directory, control)
 			require.NoError(t, err)
-			require.Equal(t, test.end, end, "%s instead of %s", end, test.end)
+			require.Equal(t, test.end, end, "got %s, want %s", end, test.end)
 		})
 	}
 }
@@ -96,12 +95,12 @@ func TestShutdownRecordIsNotOne(t *testing.T) {
 		damage func(record []byte)
 		want   string
 	}{
-		"zeros":            {func(r []byte) { clear(r) }, "cannot have 0 bytes"},
-		"damaged":          {func(r []byte) { r[60]++ }, "checksum"},
-		"an online one":    {func(r []byte) { r[recordInfoAt] = 0x10; resum(r) }, "not that of a shutdown checkpoint"},
-		"of another kind":  {func(r []byte) { r[recordInfoAt+1] = 1; resum(r) }, "not that of a checkpoint"},
-		"of a timeline":    {func(r []byte) { r[recordHeaderSize+10]++; resum(r) }, "not that of a shutdown checkpoint"},
-		"with redo before": {func(r []byte) { r[recordHeaderSize+2]--; resum(r) }, "not that of a shutdown checkpoint"},
+		"zeros":                {func(r []byte) { clear(r) }, "invalid record length 0"},
+		"damaged":              {func(r []byte) { r[60]++ }, "checksum"},
+		"online checkpoint":    {func(r []byte) { r[recordInfoAt] = 0x10; resum(r) }, "not a shutdown checkpoint"},
+		"other record type":    {func(r []byte) { r[recordInfoAt+1] = 1; resum(r) }, "not a checkpoint"},
+		"wrong timeline":       {func(r []byte) { r[recordHeaderSize+10]++; resum(r) }, "not a shutdown checkpoint"},
+		"earlier redo pointer": {func(r []byte) { r[recordHeaderSize+2]--; resum(r) }, "not a shutdown checkpoint"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -111,5 +110,5 @@ func TestShutdownRecordIsNotOne(t *testing.T) {
 		})
 	}
 	_, err := shutdownRecordEnd(t.TempDir(), Control{checkpoint: 0x200100, Timeline: 1})
-	require.ErrorContains(t, err, "no WAL file holds it")
+	require.ErrorContains(t, err, "no WAL file contains")
 }

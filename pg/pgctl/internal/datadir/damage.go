@@ -11,10 +11,10 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// FindDamage looks for what keeps every server from starting on the data, whatever the one that
-// did not has said, and in which language: a control file that is not there or not whole, or
-// the WAL file with the last checkpoint that is not there. nil: nothing was found, or it could
-// not be looked at.
+// FindDamage checks for corruption that would prevent any server from starting: a missing or
+// corrupt control file, or a missing WAL file for the last checkpoint. It inspects the files
+// directly, so it does not depend on the server's log messages or their language. It returns nil if
+// it finds no corruption or cannot inspect the files.
 func FindDamage(dataDir string) error {
 	corrupt := func(err error) error {
 		return &pg.FaultError{Kind: pg.ErrCorrupt, Path: dataDir, Err: err, Remedy: CloneRemedy}
@@ -26,7 +26,7 @@ func FindDamage(dataDir string) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return corrupt(err)
 	case err != nil:
-		return nil //nolint:nilerr // it could not be looked at
+		return nil //nolint:nilerr // an unreadable file does not prove corruption
 	}
 	if label, err := host.Exists(filepath.Join(dataDir, "backup_label")); err != nil || label {
 		return nil //nolint:nilerr // a base backup may get its WAL by streaming
@@ -36,9 +36,9 @@ func FindDamage(dataDir string) error {
 		return corrupt(err)
 	}
 	if err != nil {
-		return nil //nolint:nilerr // it could not be looked at
+		return nil //nolint:nilerr // an unreadable directory does not prove corruption
 	}
-	// The size of a segment is not known: a file that has the name for one of them may do.
+	// The segment size is unknown, so accept the file name for any possible size.
 	wanted := make(map[string]bool)
 	for size := uint64(smallestSegment); size <= largestSegment; size *= 2 {
 		wanted[Geometry{Segment: size}.FileName(0, control.checkpoint)[8:]] = true
@@ -48,5 +48,5 @@ func FindDamage(dataDir string) error {
 			return nil
 		}
 	}
-	return corrupt(fmt.Errorf("no WAL file holds the last checkpoint, at %s on timeline %d", control.checkpoint, control.Timeline))
+	return corrupt(fmt.Errorf("no WAL file contains the last checkpoint at %s on timeline %d", control.checkpoint, control.Timeline))
 }

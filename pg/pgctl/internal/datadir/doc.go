@@ -1,3 +1,4 @@
-// Package datadir reads what PostgreSQL 13 to 18 keep in a data directory: the control file, the WAL and
-// the history files, postmaster.pid and the version. It changes nothing.
+// Package datadir reads the files in a data directory of PostgreSQL 13 to 18: the control file, WAL
+// segments, timeline history files, postmaster.pid and PG_VERSION. Only SendAgain modifies the
+// directory.
 package datadir

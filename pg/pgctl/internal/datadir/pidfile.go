@@ -9,15 +9,15 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// PidFile is what postmaster.pid says.
+// PidFile is the parsed content of postmaster.pid.
 type PidFile struct {
-	PID    int    // of the postmaster, zero if the file is not one's
-	single int    // of a server in single-user mode, zero if the file is not one's
+	PID    int    // the postmaster's PID; zero in single-user mode
+	single int    // the PID of a single-user backend; otherwise zero
 	Status string // "starting", "stopping", "ready", "standby"
 	Memory SharedMemory
 }
 
-// Server is the process, whatever its kind; zero if there is none.
+// Server returns the PID of the postmaster or single-user backend, or zero if there is none.
 func (f PidFile) Server() int { return max(f.PID, f.single) }
 
 func (f PidFile) Kind() string {
@@ -27,15 +27,15 @@ func (f PidFile) Kind() string {
 	return "a PostgreSQL server"
 }
 
-// SharedMemory is a block of System V shared memory, by which PostgreSQL finds out whether
-// processes of a former server are left.
+// SharedMemory identifies the System V shared memory segment that PostgreSQL uses to detect
+// leftover processes of a previous server.
 type SharedMemory struct {
 	Key int32
 	ID  int
 }
 
-// ReadPidFile reads the postmaster.pid of a data directory; zero if there is none, or none
-// that a server has finished.
+// ReadPidFile reads the postmaster.pid of a data directory. It returns the zero value if the file
+// is missing or has not been written yet.
 func ReadPidFile(dataDir string) (PidFile, error) {
 	text, err := host.ReadIfExists(filepath.Join(dataDir, LockFile))
 	if err != nil {
@@ -44,13 +44,13 @@ func ReadPidFile(dataDir string) (PidFile, error) {
 	lines := strings.Split(text, "\n")
 	pid, err := strconv.Atoi(strings.TrimSpace(lines[0]))
 	if err != nil {
-		return PidFile{}, nil //nolint:nilerr // it is being written
+		return PidFile{}, nil //nolint:nilerr // the file is still being written
 	}
 	file := PidFile{PID: max(pid, 0), single: max(-pid, 0)}
 	if len(lines) > 6 {
-		var key uint64 // PostgreSQL writes a negative one as such a number
+		var key uint64 // PostgreSQL prints a negative key as an unsigned number
 		if n, _ := fmt.Sscan(lines[6], &key, &file.Memory.ID); n == 2 {
-			file.Memory.Key = int32(key) // as the kernel has it
+			file.Memory.Key = int32(key) // the kernel's representation
 		}
 	}
 	if len(lines) > 7 {
@@ -59,5 +59,5 @@ func ReadPidFile(dataDir string) (PidFile, error) {
 	return file, nil
 }
 
-// LockFile is the file by which a server keeps others from its data directory.
+// LockFile is the name of the data directory's lock file.
 const LockFile = "postmaster.pid"

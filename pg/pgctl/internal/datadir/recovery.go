@@ -7,9 +7,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// RecoveryStart is where recovery from a checkpoint begins, by its record here. Where
-// the timeline's own file has become an incomplete one for the archive, a promotion has
-// copied it to the next timeline's.
+// RecoveryStart returns the redo position of a checkpoint, read from its record in the local WAL.
+// It also searches later timelines, because a promotion renames the last segment of the old
+// timeline to .partial for archiving and copies its content to the new timeline.
 func RecoveryStart(dataDir string, checkpoint pg.LSN, timeline pg.Timeline) (geometry Geometry, redo pg.LSN, err error) {
 	control, err := ReadControl(dataDir)
 	if err != nil {

@@ -7,8 +7,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Recovery is how much WAL a server that starts has replayed when it has reached a WAL file, and how
-// much it has to replay, in bytes. Both are zero if that is not known. reached is "" before the start.
+// Recovery returns the progress of a starting server in bytes: the WAL replayed so far and the
+// total to replay. The reached argument is the WAL file that recovery has reached, or "" before the
+// server starts. Both results are zero if the progress is unknown.
 func Recovery(dataDir, reached string) (done, total uint64) {
 	directory := filepath.Join(dataDir, "pg_wal")
 	control, err := ReadControl(dataDir)
@@ -33,7 +34,7 @@ func Recovery(dataDir, reached string) (done, total uint64) {
 		if !ok || at <= newest {
 			continue
 		}
-		// Files that are kept for later use have the content of older ones.
+		// Recycled segments still contain old WAL and must not be counted.
 		state, err := pageOf(filepath.Join(directory, entry.Name()), geometry, at-pg.LSN(geometry.Segment))
 		if err == nil && state == pageWritten {
 			newest = at

@@ -7,12 +7,12 @@ import (
 	"path/filepath"
 )
 
-// Required are parameters of which a standby needs at least what its primary has: with
-// less it does not start, or stops to replay. Each standby notes in its control file
-// what the primary had last. preset is PostgreSQL's own default.
+// Required lists the parameters that must be at least as high on a standby as on its primary. With
+// a lower value, the standby fails to start or stops replaying. A standby records the primary's
+// latest values in its control file. Preset is PostgreSQL's default.
 var Required = []struct {
 	Name   string
-	at     int // in the control file, the same in the versions 13 to 18
+	at     int // offset in the control file; the same in PostgreSQL 13 to 18
 	Preset int
 }{
 	{"max_connections", 180, 100},
@@ -22,17 +22,17 @@ var Required = []struct {
 	{"max_locks_per_transaction", 196, 64},
 }
 
-// Behind the five PostgreSQL keeps a number by which it knows its own format of
-// floating-point numbers. Where it stands at its place, so do they.
+// After these five parameters, the control file has a constant that PostgreSQL uses to check the
+// floating-point format. Finding it at the expected offset confirms the offsets above.
 const (
 	floatFormatAt = 208
 	floatFormat   = 1234567.0
 )
 
-// LeastRequired reads what the primary had from the control file; nothing where that
-// cannot be read, or has another form than is known here.
+// LeastRequired returns the primary's values of the Required parameters from the control file. It
+// returns nil if the file cannot be read or has an unknown layout.
 func LeastRequired(dataDir string) map[string]int {
-	content, err := os.ReadFile(filepath.Join(dataDir, "global", "pg_control")) //nolint:gosec // a file of the configured directories
+	content, err := os.ReadFile(filepath.Join(dataDir, "global", "pg_control")) //nolint:gosec // the path is in a configured directory
 	if err != nil || len(content) < 512 || !bearsChecksum(content) {
 		return nil
 	}
@@ -41,7 +41,7 @@ func LeastRequired(dataDir string) map[string]int {
 	}
 	least := make(map[string]int, len(Required))
 	for _, r := range Required {
-		least[r.Name] = int(int32(binary.NativeEndian.Uint32(content[r.at:]))) //nolint:gosec // a C int
+		least[r.Name] = int(int32(binary.NativeEndian.Uint32(content[r.at:]))) //nolint:gosec // the field is a C int
 	}
 	return least
 }

@@ -9,9 +9,10 @@ import (
 	"path/filepath"
 )
 
-// ShortSegments returns the WAL files that are shorter than a segment, and how long one is. PostgreSQL always makes
-// whole ones, but a file system may lose the end of one in a power failure. A standby then asks for the same page for
-// ever: what its receiver writes of it ends before the page does.
+// ShortSegments returns the WAL files that are shorter than the segment size, and the segment size.
+// PostgreSQL always creates full-size segments, but a file system may truncate one in a power
+// failure. A standby then requests the same page forever, because the data that its walreceiver
+// writes ends before the page does.
 func ShortSegments(dataDir string) (short []string, segment int64, err error) {
 	dir := filepath.Join(dataDir, "pg_wal")
 	entries, err := os.ReadDir(dir)
@@ -19,7 +20,7 @@ func ShortSegments(dataDir string) (short []string, segment int64, err error) {
 		return nil, 0, nil
 	}
 	if err != nil {
-		return nil, 0, fmt.Errorf("look for damaged WAL files: %w", err)
+		return nil, 0, fmt.Errorf("check for truncated WAL files: %w", err)
 	}
 	sizes := map[string]int64{}
 	for _, entry := range entries {
@@ -32,7 +33,7 @@ func ShortSegments(dataDir string) (short []string, segment int64, err error) {
 			continue
 		}
 		if err != nil {
-			return nil, 0, fmt.Errorf("look for damaged WAL files: %w", err)
+			return nil, 0, fmt.Errorf("check for truncated WAL files: %w", err)
 		}
 		sizes[path] = info.Size()
 		if segment == 0 {
@@ -47,10 +48,11 @@ func ShortSegments(dataDir string) (short []string, segment int64, err error) {
 	return short, segment, nil
 }
 
-// segmentNameLength is the length of a WAL file's name: timeline, log and segment.
+// segmentNameLength is the length of a WAL file name: eight hexadecimal digits each for the
+// timeline, log and segment.
 const segmentNameLength = 24
 
-// segmentSizeOf is the size that a WAL file says segments have, 0 if its beginning cannot be understood.
+// segmentSizeOf returns the segment size in a WAL file's header, or 0 if the header is invalid.
 func segmentSizeOf(path string) int64 {
 	header := make([]byte, longPageHeaderSize)
 	if err := ReadAt(path, header, 0); err != nil {

@@ -11,24 +11,24 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// Major returns the content of PG_VERSION, "15". An absent or empty directory
-// is pg.ErrNoData, one that holds other things pg.ErrNotData.
+// Major returns the major version in PG_VERSION, such as "15". It returns pg.ErrNoData if the
+// directory is missing or empty, and pg.ErrNotData if the directory has other content.
 func Major(dataDir string) (string, error) {
-	text, err := os.ReadFile(filepath.Join(dataDir, "PG_VERSION")) //nolint:gosec // a file of the configured directories
+	text, err := os.ReadFile(filepath.Join(dataDir, "PG_VERSION")) //nolint:gosec // the path is in a configured directory
 	if errors.Is(err, os.ErrNotExist) {
 		empty, err := host.IsEmptyDir(dataDir)
 		if err != nil {
 			return "", fmt.Errorf("data directory %s: %w", dataDir, host.FileFault(dataDir, err))
 		}
 		if !empty {
-			return "", &pg.FaultError{Kind: pg.ErrNotData, Path: dataDir, Err: errors.New("it is not empty and has no PG_VERSION"), Remedy: notDataRemedy}
+			return "", &pg.FaultError{Kind: pg.ErrNotData, Path: dataDir, Err: errors.New("directory is not empty and has no PG_VERSION file"), Remedy: notDataRemedy}
 		}
 		return "", fmt.Errorf("data directory %s: %w", dataDir, pg.ErrNoData)
 	}
 	if err != nil {
-		return "", fmt.Errorf("read the version of data directory %s: %w", dataDir, host.FileFault(dataDir, err))
+		return "", fmt.Errorf("read version of data directory %s: %w", dataDir, host.FileFault(dataDir, err))
 	}
 	return strings.TrimSpace(string(text)), nil
 }
 
-const notDataRemedy = "set DataDir to the data directory, or move away what is there"
+const notDataRemedy = "set DataDir to the data directory, or move the existing files elsewhere"

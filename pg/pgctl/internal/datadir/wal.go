@@ -15,42 +15,43 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// Geometry is how a server's WAL is cut: bytes per file and per page.
+// Geometry holds a server's WAL segment size and page size, in bytes.
 type Geometry struct {
 	Segment uint64
 	Page    uint64
 }
 
-// FileName is the name of the WAL file that holds a byte on a timeline.
+// FileName returns the name of the WAL file that contains the given position on a timeline.
 func (g Geometry) FileName(timeline pg.Timeline, at pg.LSN) string {
 	number := uint64(at) / g.Segment
 	perID := uint64(1<<32) / g.Segment
 	return fmt.Sprintf("%s%08X%08X", timeline.Hex(), number/perID, number%perID)
 }
 
-// TimelineOf returns the timeline that the last byte before end belongs to, by
-// the WAL files in directory: the functions of SQL err or lag on a standby.
+// TimelineOf returns the timeline of the last byte before end, based on the WAL files in directory.
+// It exists because the equivalent SQL functions fail or lag behind on a standby. It returns zero
+// and no error if no file contains the byte.
 //
-// The file is that of the highest timeline whose page at that byte has been
-// written (a preallocated or recycled file has zeros or another address there);
-// where none has, that of the highest one which has zeros there after a written
-// page, as a change of segment (pg_switch_wal, the end of a base backup) leaves.
+// It selects the file with the highest timeline in which the page at that position has been
+// written. (A preallocated or recycled file has zeros or a different page address there.) If there
+// is none, it selects the highest timeline whose file has zeros there after a written page, which
+// is what a segment switch leaves behind (pg_switch_wal, or the end of a base backup).
 //
-// A file's start may be a copy of the ancestor's WAL: a standby that changes
-// timelines receives the whole segment again. A byte below the point where the
-// ancestor was left is the ancestor's, also when it stands in the newer file; a
-// server that holds no more than that must not count as one that has reached the
-// newer timeline. Nor must who has only begun one: a promotion copies the segment
-// before it writes the timeline's history file, and a server that was killed
-// between the two has a file of a timeline that recovery does not know. Such a file
-// counts where there is no other. Zero, without error, if no file has the byte.
+// The beginning of a file may be a copy of the ancestor timeline's WAL, because a standby receives
+// the whole segment again when it switches timelines. A byte before the switch point belongs to the
+// ancestor even if it is in the newer file. A server that has no WAL beyond that point must not be
+// treated as having reached the newer timeline.
+//
+// The same applies to an incomplete promotion. A promotion copies the segment before it writes the
+// history file, so a server that is killed in between has a segment of a timeline that recovery
+// does not know. Such a file is used only if there is no other.
 func TimelineOf(directory string, geometry Geometry, end pg.LSN) (pg.Timeline, error) {
 	if end == 0 || geometry.Segment == 0 || geometry.Page == 0 {
 		return 0, nil
 	}
 	entries, err := os.ReadDir(directory)
 	if err != nil {
-		return 0, fmt.Errorf("look for the WAL before %s: %w", end, err)
+		return 0, fmt.Errorf("find WAL before %s: %w", end, err)
 	}
 	known, unknown, err := fileWith(directory, entries, geometry, end-1)
 	if err != nil {
@@ -65,11 +66,12 @@ func TimelineOf(directory string, geometry Geometry, end pg.LSN) (pg.Timeline, e
 	return 0, nil
 }
 
-// fileWith finds the WAL file that has a byte, see TimelineOf: that of a timeline that recovery
-// knows, and that of one whose history file is missing.
+// fileWith finds the WAL files that contain a position, as described for TimelineOf. It returns the
+// best file among the timelines that recovery knows, and the best among those whose history file is
+// missing.
 func fileWith(directory string, entries []os.DirEntry, geometry Geometry, at pg.LSN) (known, unknown walFile, err error) {
 	suffix := geometry.FileName(0, at)[8:]
-	for _, entry := range slices.Backward(entries) { // sorted by name: the highest timeline first
+	for _, entry := range slices.Backward(entries) { // entries are sorted by name, so the highest timeline comes first
 		name := entry.Name()
 		if len(name) != 24 || name[8:] != suffix {
 			continue
@@ -95,38 +97,38 @@ func fileWith(directory string, entries []os.DirEntry, geometry Geometry, at pg.
 	return known, unknown, nil
 }
 
-// walFile is a WAL file that may have a certain byte.
+// walFile is a candidate WAL file for a position.
 type walFile struct {
-	timeline pg.Timeline // zero: none
+	timeline pg.Timeline // zero if there is no candidate
 	state    pageState
 }
 
-// pageState is what a WAL file has at a byte.
+// pageState classifies the content of a WAL file at a position.
 type pageState int
 
 const (
-	pageForeign pageState = iota // another page's content, or nothing that was written
-	pageTail                     // zeros that end a segment after a written page
+	pageForeign pageState = iota // recycled content, or never written
+	pageTail                     // zero padding after a written page
 	pageWritten
 )
 
-// pageOf looks at the page of a WAL file that holds a byte.
+// pageOf classifies the page of a WAL file that contains a position.
 func pageOf(path string, geometry Geometry, at pg.LSN) (pageState, error) {
-	f, err := os.Open(path) //nolint:gosec // a file of the configured directories
+	f, err := os.Open(path) //nolint:gosec // the path is in a configured directory
 	if errors.Is(err, fs.ErrNotExist) {
-		return pageForeign, nil // recycled meanwhile
+		return pageForeign, nil // the file was recycled in the meantime
 	}
 	if err != nil {
 		return pageForeign, fmt.Errorf("read WAL: %w", err)
 	}
-	defer f.Close() //nolint:errcheck // read only
+	defer f.Close() //nolint:errcheck // opened read-only
 	start := uint64(at) / geometry.Segment * geometry.Segment
 	page := uint64(at) / geometry.Page * geometry.Page
 	for state := pageWritten; ; state = pageTail {
-		header, err := readPageHeader(f, int64(page-start)) //nolint:gosec // below the segment's size
+		header, err := readPageHeader(f, int64(page-start)) //nolint:gosec // less than the segment size
 		switch {
 		case err != nil:
-			return pageForeign, nil // a short file does not hold the page
+			return pageForeign, nil // a truncated file does not contain the page
 		case header.is(page):
 			return state, nil
 		case header != pageHeader{} || page == start:
@@ -136,14 +138,14 @@ func pageOf(path string, geometry Geometry, at pg.LSN) (pageState, error) {
 	}
 }
 
-// pageHeader is what identifies a page of WAL.
+// pageHeader holds the header fields that identify a WAL page.
 type pageHeader struct {
 	magic   uint16
 	address uint64
 }
 
-// is reports whether the header is of the page at an address: its own, and of
-// the family of magic numbers that all supported versions use (0xD1..).
+// is reports whether the header belongs to the page at address. The page address must match, and
+// the magic number must be in the range that all supported versions use (0xD1xx).
 func (h pageHeader) is(address uint64) bool { return h.magic>>8 == 0xD1 && h.address == address }
 
 func readPageHeader(f *os.File, offset int64) (pageHeader, error) {
@@ -154,17 +156,17 @@ func readPageHeader(f *os.File, offset int64) (pageHeader, error) {
 	return pageHeader{magic: binary.NativeEndian.Uint16(header[:]), address: binary.NativeEndian.Uint64(header[8:])}, nil
 }
 
-// ParseHexTimeline reads the timeline in the name of a WAL or history file.
+// ParseHexTimeline parses the timeline ID in the name of a WAL or history file.
 func ParseHexTimeline(digits string) (pg.Timeline, error) {
 	var timeline uint32
 	if _, err := fmt.Sscanf(digits, "%08X", &timeline); err != nil {
-		return 0, fmt.Errorf("timeline %q of a WAL file: %w", digits, err)
+		return 0, fmt.Errorf("invalid timeline %q in WAL file name: %w", digits, err)
 	}
 	return pg.Timeline(timeline), nil
 }
 
-// ownerOf maps a position in a timeline's WAL to the timeline that wrote it, by
-// the history file; without one it is the timeline itself.
+// ownerOf uses a timeline's history file to find the timeline that wrote the WAL just before end.
+// Without a history file, it returns the timeline itself.
 func ownerOf(directory string, timeline pg.Timeline, end pg.LSN) (pg.Timeline, error) {
 	history, err := ReadHistory(directory, timeline)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -176,8 +178,8 @@ func ownerOf(directory string, timeline pg.Timeline, end pg.LSN) (pg.Timeline, e
 	return pg.Lineage{Timeline: timeline, History: history}.Owner(end), nil
 }
 
-// LineageOf is a timeline with its history, without one if there is no history file that can
-// be read.
+// LineageOf returns a timeline with its history. The history is nil if the history file cannot be
+// read.
 func LineageOf(directory string, timeline pg.Timeline) pg.Lineage {
 	history, err := ReadHistory(directory, timeline)
 	if err != nil {
@@ -186,43 +188,45 @@ func LineageOf(directory string, timeline pg.Timeline) pg.Lineage {
 	return pg.Lineage{Timeline: timeline, History: history}
 }
 
-// HistoryName is the name of a timeline's history file.
+// HistoryName returns the name of a timeline's history file.
 func HistoryName(timeline pg.Timeline) string { return timeline.Hex() + ".history" }
 
-// ReadHistory reads a timeline's history file; fs.ErrNotExist if there is none.
+// ReadHistory reads a timeline's history file. It returns fs.ErrNotExist if the file is missing.
 func ReadHistory(directory string, timeline pg.Timeline) (pg.History, error) {
-	text, err := os.ReadFile(filepath.Join(directory, HistoryName(timeline))) //nolint:gosec // a file of the configured directories
+	text, err := os.ReadFile(filepath.Join(directory, HistoryName(timeline))) //nolint:gosec // the path is in a configured directory
 	if err != nil {
-		return nil, fmt.Errorf("history of timeline %d: %w", timeline, err)
+		return nil, fmt.Errorf("read history of timeline %d: %w", timeline, err)
 	}
 	history, err := pg.ParseHistory(string(text))
 	if err != nil {
-		return nil, fmt.Errorf("history of timeline %d: %w", timeline, err)
+		return nil, fmt.Errorf("parse history of timeline %d: %w", timeline, err)
 	}
 	return history, nil
 }
 
-// PlaceholderReason stands in the history files that reserve a timeline number.
+// PlaceholderReason is the reason field of a placeholder history file, which only reserves a
+// timeline ID.
 const PlaceholderReason = "reserved by pghad, not a timeline"
 
-// FindPlaceholders returns the history files in pg_wal that an interrupted
-// promotion has left: they reserve a number, and there is no real timeline above
-// them. Below a real one they stay for ever: PostgreSQL probes for numbers
-// without a gap, and a standby that follows asks its upstream for every history
-// file between its own timeline and the new one.
+// FindPlaceholders returns the placeholder history files that an interrupted promotion left in
+// pg_wal, which are those with no real timeline above them.
+//
+// Placeholders below a real timeline must be kept forever. PostgreSQL finds the newest timeline by
+// probing consecutive IDs, and a standby requests every history file between its own timeline and
+// the new one from its upstream.
 func FindPlaceholders(walDir string) ([]string, error) {
 	paths, err := filepath.Glob(filepath.Join(EscapeGlob(walDir), "????????.history"))
 	if err != nil {
-		return nil, fmt.Errorf("look for placeholder history files: %w", err)
+		return nil, fmt.Errorf("find placeholder history files: %w", err)
 	}
 	var found []string
-	for _, path := range slices.Backward(paths) { // the highest timeline first
-		text, err := os.ReadFile(path) //nolint:gosec // a file of the configured directories
+	for _, path := range slices.Backward(paths) { // highest timeline first
+		text, err := os.ReadFile(path) //nolint:gosec // the path is in a configured directory
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("look for placeholder history files: %w", err)
+			return nil, fmt.Errorf("find placeholder history files: %w", err)
 		}
 		if !IsPlaceholder(string(text)) {
 			break
@@ -232,17 +236,18 @@ func FindPlaceholders(walDir string) ([]string, error) {
 	return found, nil
 }
 
-// IsPlaceholder reports whether the text of a history file only reserves a number.
+// IsPlaceholder reports whether the content of a history file only reserves a timeline ID.
 func IsPlaceholder(history string) bool {
 	return strings.Contains(history, PlaceholderReason) && !strings.Contains(strings.TrimSpace(history), "\n")
 }
 
-// EscapeGlob makes a path a pattern for filepath.Glob that matches the path alone.
+// EscapeGlob escapes a path so that filepath.Glob matches it literally.
 func EscapeGlob(path string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(path)
 }
 
-// SegmentEnd is the timeline of a complete WAL file, by its name, and where it ends.
+// SegmentEnd parses the name of a complete WAL segment of the given size and returns its timeline
+// and end position.
 func SegmentEnd(name string, size uint64) (pg.Timeline, pg.LSN, bool) {
 	if len(name) != 24 || size == 0 || strings.Trim(name, "0123456789ABCDEF") != "" {
 		return 0, 0, false

@@ -11,11 +11,11 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// A WAL directory for tests: 64 KiB segments of 8 KiB pages.
+// testGeometry uses 64 KiB segments and 8 KiB pages.
 var testGeometry = Geometry{Segment: 64 << 10, Page: 8 << 10}
 
-// writeSegment writes a WAL file of which the pages up to end, beginning at
-// from, are written, and the others zero.
+// writeSegment writes a WAL segment in which the pages from start to end are written and the rest
+// are zero.
 func writeSegment(t *testing.T, directory string, timeline pg.Timeline, start, end pg.LSN) {
 	t.Helper()
 	data := make([]byte, testGeometry.Segment)
@@ -39,27 +39,27 @@ func TestTimelineOf(t *testing.T) {
 	require.Zero(t, ask(5*segment+1), "no file")
 	writeSegment(t, directory, 1, 5*segment, 5*segment+20000)
 	require.Equal(t, pg.Timeline(1), ask(5*segment+20000))
-	require.Equal(t, pg.Timeline(1), ask(6*segment), "zeros to the end of the segment, as a change of segment leaves them")
+	require.Equal(t, pg.Timeline(1), ask(6*segment), "a segment switch leaves zeros up to the end of the segment")
 	require.Zero(t, ask(6*segment+1))
 	require.Zero(t, ask(0))
 
-	// Timeline 2 begins at +12000; this server has received its segment anew, to
-	// +9000 and then further.
+	// Timeline 2 begins at +12000. This server has received the segment again on timeline 2, first
+	// up to +9000 and later beyond the switch point.
 	require.NoError(t, os.WriteFile(filepath.Join(directory, "00000002.history"), []byte(pg.History{{Timeline: 1, At: 5*segment + 12000, Reason: "test"}}.String()), 0o600))
 	writeSegment(t, directory, 2, 5*segment, 5*segment+9000)
-	require.Equal(t, pg.Timeline(1), ask(5*segment+9000), "a copy of the ancestor's WAL is the ancestor's")
+	require.Equal(t, pg.Timeline(1), ask(5*segment+9000), "WAL copied from the ancestor belongs to the ancestor")
 	require.Equal(t, pg.Timeline(1), ask(5*segment+12000))
-	require.Equal(t, pg.Timeline(1), ask(5*segment+20000), "a page that only the older file has")
+	require.Equal(t, pg.Timeline(1), ask(5*segment+20000), "only the older file contains this page")
 	writeSegment(t, directory, 2, 5*segment, 5*segment+14000)
 	require.Equal(t, pg.Timeline(2), ask(5*segment+12001))
 
-	// A promotion that was cut off has copied the segment and left no history.
+	// An interrupted promotion copied the segment but did not write a history file.
 	writeSegment(t, directory, 4, 5*segment, 5*segment+14000)
 	require.Equal(t, pg.Timeline(2), ask(5*segment+14000))
 	writeSegment(t, directory, 4, 7*segment, 7*segment+14000)
-	require.Equal(t, pg.Timeline(4), ask(7*segment+14000), "the only file, of a copy without histories")
+	require.Equal(t, pg.Timeline(4), ask(7*segment+14000), "a file without a history file is used if it is the only one")
 
-	// A recycled file of a still higher timeline has another page there.
+	// A recycled file on an even higher timeline has a different page at that position.
 	writeSegment(t, directory, 3, 4*segment, 5*segment)
 	require.NoError(t, os.Rename(filepath.Join(directory, testGeometry.FileName(3, 4*segment)), filepath.Join(directory, testGeometry.FileName(3, 5*segment))))
 	require.Equal(t, pg.Timeline(2), ask(5*segment+14000))

@@ -10,13 +10,13 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// collectedIn names the files that the logging collector of a server writes, a line for each
-// format: "stderr log/postgresql.log".
-const collectedIn = "current_logfiles"
+// currentLogfiles is the file that lists the logging collector's current log files, one line per
+// format, such as "stderr log/postgresql.log".
+const currentLogfiles = "current_logfiles"
 
-// Collected are the files of a server's logging collector, with their sizes.
+// Collected returns the logging collector's current log files and their sizes.
 func Collected(dataDir string) map[string]int64 {
-	text, err := host.ReadIfExists(filepath.Join(dataDir, collectedIn))
+	text, err := host.ReadIfExists(filepath.Join(dataDir, currentLogfiles))
 	if err != nil {
 		return nil
 	}
@@ -36,16 +36,17 @@ func Collected(dataDir string) map[string]int64 {
 	return sizes
 }
 
-// CollectedSince is what a server has said to its logging collector since the files had these sizes.
+// CollectedSince returns the messages that the logging collector has written since the files had
+// the given sizes.
 func CollectedSince(dataDir string, sizes map[string]int64) string {
 	var b strings.Builder
 	for path := range Collected(dataDir) {
-		f, err := os.Open(path) //nolint:gosec // the server's log
+		f, err := os.Open(path) //nolint:gosec // the path is the server's log file
 		if err != nil {
 			continue
 		}
 		b.WriteString(plainMessages(process.ReadTail(f, sizes[path])))
-		_ = f.Close() // read only
+		_ = f.Close() // opened read-only
 	}
 	return b.String()
 }
@@ -55,8 +56,8 @@ var (
 	messageInJSON = regexp.MustCompile(`"error_severity":"([A-Z]+)"(?:,"state_code":"[^"]*")?,"message":"((?:[^"\\]|\\.)*)"`)
 )
 
-// plainMessages brings a log in one of the collector's other formats into that of a log on
-// standard error, without what stands in front of each message.
+// plainMessages converts a csvlog or jsonlog to the stderr format, without line prefixes. Any other
+// log is returned unchanged.
 func plainMessages(log string) string {
 	for form, unquote := range map[*regexp.Regexp]*strings.Replacer{
 		messageInCSV:  strings.NewReplacer(`""`, `"`),

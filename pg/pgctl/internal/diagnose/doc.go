@@ -1,3 +1,3 @@
-// Package diagnose finds out what a message of PostgreSQL or of its programs means for people: the kind of the
-// fault, and what to do.
+// Package diagnose maps messages from PostgreSQL and its tools to a kind of error and a remedy for
+// the operator.
 package diagnose

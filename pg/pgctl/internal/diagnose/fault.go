@@ -11,23 +11,24 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// Sign is a piece of a message of PostgreSQL and what it means.
-type Sign struct {
+// Pattern maps a substring of a PostgreSQL message to a kind of error and a remedy.
+type Pattern struct {
 	text   string
 	Kind   error
 	Remedy string
 }
 
-// DiskSigns are found in messages of the server and of its programs.
-var DiskSigns = []Sign{
-	{"No space left on device", pg.ErrDiskFull, "make room on its file system"},
-	{"Disk quota exceeded", pg.ErrDiskFull, "raise the quota of its user, or make room"},
-	{"Permission denied", pg.ErrPermission, "give the files to the server's user"},
-	{"Read-only file system", pg.ErrPermission, "mount its file system writable; the kernel's log says why it is not"},
+// DiskPatterns match disk problems in the messages of the server and its tools.
+var DiskPatterns = []Pattern{
+	{"No space left on device", pg.ErrDiskFull, "free up space on the file system"},
+	{"Disk quota exceeded", pg.ErrDiskFull, "raise the user's disk quota, or free up space"},
+	{"Permission denied", pg.ErrPermission, "make the server's user the owner of the files"},
+	{"Read-only file system", pg.ErrPermission, "remount the file system read-write; check the kernel log for the cause"},
 }
 
-// connectionSigns are found in messages of programs that connect elsewhere.
-var connectionSigns = []Sign{
+// connectionPatterns match connection failures in the messages of tools that connect to another
+// server.
+var connectionPatterns = []Pattern{
 	{"password authentication failed", pg.ErrPassword, passwordRemedy},
 	{"no password supplied", pg.ErrPassword, passwordRemedy},
 	{"pg_hba.conf", pg.ErrRefused, HBARemedy},
@@ -38,14 +39,14 @@ var connectionSigns = []Sign{
 }
 
 const (
-	passwordRemedy = "set ReplicationPassword to that of the role on all servers, or ALTER ROLE there" //nolint:gosec // advice, no password
-	HBARemedy      = "admit the replication role from this machine in the pg_hba.conf there: to replication, and to the controller's database"
-	reachRemedy    = "see whether PostgreSQL runs there, listens at this address, and no firewall is between"
-	HistoryRemedy  = "copy the file from pg_wal of another server or from the archive, or make a new copy of the data"
+	passwordRemedy = "set ReplicationPassword to the role's password on all nodes, or change the password on that server with ALTER ROLE" //nolint:gosec // not a credential
+	HBARemedy      = "in that server's pg_hba.conf, allow the replication role from this host, both for replication and for the controller's database"
+	reachRemedy    = "check that PostgreSQL is running and listening on this address, and that no firewall blocks it"
+	HistoryRemedy  = "copy the file from another server's pg_wal or from the archive, or re-clone the node"
 )
 
-// SessionSigns are fatal for a session only.
-var SessionSigns = []Sign{
+// SessionPatterns match FATAL messages that affect only one session, not the server.
+var SessionPatterns = []Pattern{
 	{text: "the database system is "},
 	{text: "terminating connection due to"},
 	{text: "archive command failed"},
@@ -54,20 +55,21 @@ var SessionSigns = []Sign{
 	{text: "pg_hba.conf rejects"},
 }
 
-// Find returns the first of signs that occurs in a text.
-func Find(text string, lists ...[]Sign) (Sign, bool) {
-	for _, signs := range lists {
-		for _, s := range signs {
+// Find returns the first pattern in lists that occurs in text.
+func Find(text string, lists ...[]Pattern) (Pattern, bool) {
+	for _, patterns := range lists {
+		for _, s := range patterns {
 			if strings.Contains(text, s.text) {
 				return s, true
 			}
 		}
 	}
-	return Sign{}, false
+	return Pattern{}, false
 }
 
-// ToolFault says what is wrong, if a program of PostgreSQL has failed for something
-// that a person can put right: with a directory of ours, or a server elsewhere.
+// ToolFault converts the failure of a PostgreSQL tool into a *pg.FaultError if an operator can fix
+// the cause, either in the local directory at path or on the server at address. It returns other
+// errors unchanged.
 func ToolFault(path, address string, err error) error {
 	failed := (*process.ToolError)(nil)
 	if !errors.As(err, &failed) {
@@ -76,37 +78,39 @@ func ToolFault(path, address string, err error) error {
 	if reason := process.LastLine(failed.Output); strings.Contains(reason, ".history\"") && strings.Contains(reason, "could not open file") {
 		return &pg.FaultError{Kind: pg.ErrNoHistory, Path: path, Err: err, Remedy: HistoryRemedy}
 	}
-	if s, ok := Find(failed.Output, connectionSigns); ok && address != "" {
+	if s, ok := Find(failed.Output, connectionPatterns); ok && address != "" {
 		return &pg.FaultError{Kind: s.Kind, Address: address, Err: err, Remedy: s.Remedy}
 	}
-	if s, ok := Find(failed.Output, DiskSigns); ok {
+	if s, ok := Find(failed.Output, DiskPatterns); ok {
 		return &pg.FaultError{Kind: s.Kind, Path: path, Err: err, Remedy: s.Remedy}
 	}
 	return err
 }
 
-// brief is an error with a shorter text.
-type brief struct {
+// shortError wraps an error with a shorter message.
+type shortError struct {
 	error
 	text string
 }
 
-func (e brief) Error() string { return e.text }
-func (e brief) Unwrap() error { return e.error }
+func (e shortError) Error() string { return e.text }
+func (e shortError) Unwrap() error { return e.error }
 
-// briefly says once why a server cannot be talked to: the driver's error repeats it for each way in which it has tried.
-func briefly(err error, operation *net.OpError) error {
-	text, _, is := strings.Cut(err.Error(), ": failed to connect to `") // after the reason for which the context has ended
-	if !is && operation != nil {
+// shorten reduces a connection error to a single cause. The driver's message repeats the cause for
+// each connection attempt.
+func shorten(err error, operation *net.OpError) error {
+	text, _, found := strings.Cut(err.Error(), ": failed to connect to `") // the text before this is the context's cancellation cause
+	if !found && operation != nil {
 		text = operation.Error()
 	}
-	if said := strings.LastIndex(text, "FATAL: "); said >= 0 { // the server's own words
-		text = text[said:]
+	if at := strings.LastIndex(text, "FATAL: "); at >= 0 { // prefer the server's own message
+		text = text[at:]
 	}
-	return brief{err, text}
+	return shortError{err, text}
 }
 
-// DialFault says why a server elsewhere cannot be talked to.
+// DialFault converts a failure to connect to another server into a *pg.FaultError if it recognizes
+// the cause.
 func DialFault(address string, err error) error {
 	fault := &pg.FaultError{Address: address, Err: err}
 	var operation *net.OpError
@@ -114,20 +118,20 @@ func DialFault(address string, err error) error {
 	case err == nil:
 		return nil
 	case state == client.InvalidPassword:
-		fault.Kind, fault.Remedy, fault.Err = pg.ErrPassword, passwordRemedy, briefly(err, nil)
+		fault.Kind, fault.Remedy, fault.Err = pg.ErrPassword, passwordRemedy, shorten(err, nil)
 	case state == client.NotAdmitted:
-		fault.Kind, fault.Remedy, fault.Err = pg.ErrRefused, HBARemedy, briefly(err, nil)
+		fault.Kind, fault.Remedy, fault.Err = pg.ErrRefused, HBARemedy, shorten(err, nil)
 	case state == "" && (errors.As(err, &operation) || errors.Is(err, context.DeadlineExceeded)):
-		fault.Kind, fault.Remedy, fault.Err = pg.ErrUnreachable, reachRemedy, briefly(err, operation)
+		fault.Kind, fault.Remedy, fault.Err = pg.ErrUnreachable, reachRemedy, shorten(err, operation)
 	default:
 		return err
 	}
 	return fault
 }
 
-// Silence returns nil for an error that shows that a server has answered, and err otherwise: no server was reached,
-// or it starts or shuts down.
-func Silence(err error) error {
+// Unresponsive returns nil if err shows that the server responded. Otherwise it returns err, which
+// means that the server was unreachable, starting up or shutting down.
+func Unresponsive(err error) error {
 	state := client.SQLState(err)
 	if state != "" && state != client.CannotConnectNow || errors.Is(err, pg.ErrPassword) || errors.Is(err, pg.ErrRefused) {
 		return nil

@@ -6,12 +6,13 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// Hopeless reports whether pg_rewind has ended by saying that it cannot help: lineages
-// without a common ancestor, local WAL that is gone, servers that do not match. What it has
-// said before is of no account: at its dry run it names every file that it receives.
-func Hopeless(output string) bool {
+// RewindImpossible reports whether pg_rewind failed for a reason that a retry cannot fix: the
+// timelines have no common ancestor, required local WAL is missing, or the servers are
+// incompatible. It examines only the final error, because a dry run logs the name of every file
+// that it receives.
+func RewindImpossible(output string) bool {
 	reason := process.LastLine(output)
-	for _, sign := range []string{
+	for _, pattern := range []string{
 		"could not find common ancestor",
 		"could not find previous WAL record",
 		"could not read WAL record",
@@ -21,7 +22,7 @@ func Hopeless(output string) bool {
 		"requested WAL segment",
 		".history\"",
 	} {
-		if strings.Contains(reason, sign) {
+		if strings.Contains(reason, pattern) {
 			return true
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Messages of PostgreSQL 13 to 18 with which a server ends while it is starting.
+// TestDiagnose covers the messages with which PostgreSQL 13 to 18 exit during startup.
 func TestDiagnose(t *testing.T) {
 	t.Parallel()
 	for message, want := range map[string]error{
@@ -32,7 +32,7 @@ func TestDiagnose(t *testing.T) {
 		`FATAL:  could not open directory "pg_tblspc/16400/PG_15_202209061": No such file or directory`:          nil,
 		`LOG:  database system is shut down`:                                                                     nil,
 		`FATAL:  konnte anonymes Shared Memory nicht mappen: Nicht genügend Hauptspeicher verfügbar`:             nil,
-		`FATAL:  something that no version has said so far`:                                                      nil,
+		`FATAL:  an unknown message`:                                                                             nil,
 		`PANIC:  could not locate a valid checkpoint record`:                                                     pg.ErrCorrupt,
 		`FATAL:  could not find redo location referenced by checkpoint record`:                                   pg.ErrCorrupt,
 		`FATAL:  incorrect checksum in control file`:                                                             pg.ErrCorrupt,
@@ -49,7 +49,8 @@ func TestDiagnose(t *testing.T) {
 		require.Equal(t, want, found.Kind, message)
 		require.Equal(t, want != nil, found.Remedy != "", message)
 	}
-	// What the details say of the surroundings outweighs what looks like damage.
+	// An environment problem in the DETAIL line takes precedence over a message that suggests
+	// corruption.
 	found, _ := Message("FATAL:  could not access status of transaction 731",
 		"FATAL:  could not access status of transaction 731\nDETAIL:  Could not open file \"pg_xact/0000\": Too many open files.\n")
 	require.ErrorIs(t, found.Kind, pg.ErrResources)

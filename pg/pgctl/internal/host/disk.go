@@ -8,28 +8,28 @@ import (
 	"syscall"
 )
 
-// FreeSpace is how much the server's user can write on the file system of a directory,
-// in bytes.
+// FreeSpace returns the number of bytes available to an unprivileged user on the file system that
+// contains dir.
 func FreeSpace(dir string) (uint64, error) {
 	var found syscall.Statfs_t
 	if err := syscall.Statfs(dir, &found); err != nil {
 		return 0, &fs.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	return found.Bavail * uint64(found.Bsize), nil //nolint:gosec // a size; its type differs between systems
+	return found.Bavail * uint64(found.Bsize), nil //nolint:gosec // the block size is positive; its type varies by platform
 }
 
-// SizeOfFileSystem is the size in bytes of the file system that a path is on, or would be
-// on once it is made.
+// SizeOfFileSystem returns the size in bytes of the file system that contains path, or that would
+// contain it once it is created.
 func SizeOfFileSystem(path string) (uint64, error) {
 	for {
 		var found syscall.Statfs_t
 		err := syscall.Statfs(path, &found)
 		if err == nil {
-			return found.Blocks * uint64(found.Bsize), nil //nolint:gosec // a size; its type differs between systems
+			return found.Blocks * uint64(found.Bsize), nil //nolint:gosec // the block size is positive; its type varies by platform
 		}
 		parent := filepath.Dir(path)
 		if !errors.Is(err, syscall.ENOENT) || parent == path {
-			return 0, fmt.Errorf("size of the file system of %s: %w", path, err)
+			return 0, fmt.Errorf("get file system size of %s: %w", path, err)
 		}
 		path = parent
 	}

@@ -1,3 +1,4 @@
-// Package host is what a controller does to its machine: it writes files that survive a crash, for
-// the operating-system user of the server, and reports each effect before and after it.
+// Package host performs the controller's file system operations. It writes files in a crash-safe
+// way and with the server's operating system user as their owner, and calls a hook before and after
+// each side effect.
 package host

@@ -1,12 +1,13 @@
 package host
 
-// Effects are called right before and after each effect on the machine, see pgctl.Effects.
+// Effects holds hooks that are called immediately before and after each side effect on the host;
+// see pgctl.Effects.
 type Effects struct {
 	Before func(name string)
 	After  func(name string)
 }
 
-// Begin marks the beginning of an effect and returns what marks its end.
+// Begin calls the Before hook and returns a function that calls the After hook.
 func (e Effects) Begin(name string) (end func()) {
 	if e.Before != nil {
 		e.Before(name)
@@ -18,7 +19,7 @@ func (e Effects) Begin(name string) (end func()) {
 	}
 }
 
-// Run carries out one effect between its two marks.
+// Run calls effect between the Before and After hooks.
 func (e Effects) Run(name string, effect func() error) error {
 	defer e.Begin(name)()
 	return effect()

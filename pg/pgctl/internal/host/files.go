@@ -15,12 +15,12 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// WriteFile replaces path by data so that after a crash it is the old file or
-// the new one: temporary file beside it, fsync, rename, fsync of the directory.
-// The file belongs to the server's user, mode 0600.
+// WriteFile atomically replaces the file at path, so that a crash leaves either the old or the new
+// content. It writes and fsyncs a temporary file, renames it, and fsyncs the directory. The file is
+// owned by the server's user and has mode 0600.
 func (u User) WriteFile(path string, data []byte) (err error) {
 	defer u.Effects.Begin("write " + filepath.Base(path))()
-	temporary := path + ".pghad.tmp" // ALTER SYSTEM writes to postgresql.auto.conf.tmp
+	temporary := path + ".pghad.tmp" // not plain .tmp, which ALTER SYSTEM uses
 	defer func() {
 		if err != nil {
 			err = errors.Join(fmt.Errorf("write %s: %w", path, FileFault(path, err)), RemoveIfExists(temporary))
@@ -29,7 +29,7 @@ func (u User) WriteFile(path string, data []byte) (err error) {
 	if err := RemoveIfExists(temporary); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // a file of the configured directories
+	f, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // the path is in a configured directory
 	if err != nil {
 		return err
 	}
@@ -49,28 +49,27 @@ func (u User) WriteFile(path string, data []byte) (err error) {
 	return SyncDir(filepath.Dir(path))
 }
 
-// MakeDir makes a directory of the server's user. One that exists is left as it
-// is.
+// MakeDir creates a directory owned by the server's user. An existing directory is left unchanged.
 func (u User) MakeDir(path string, mode fs.FileMode) error {
 	defer u.Effects.Begin("make " + filepath.Base(path))()
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // parents must be searchable by the server's user
-		return fmt.Errorf("make the parent of %s: %w", path, FileFault(filepath.Dir(path), err))
+		return fmt.Errorf("create parent directory of %s: %w", path, FileFault(filepath.Dir(path), err))
 	}
 	err := os.Mkdir(path, mode)
 	if errors.Is(err, fs.ErrExist) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("make directory %s: %w", path, FileFault(path, err))
+		return fmt.Errorf("create directory %s: %w", path, FileFault(path, err))
 	}
 	if err := u.Own(path); err != nil {
-		return fmt.Errorf("give directory %s to user %s: %w", path, u.Name, err)
+		return fmt.Errorf("change owner of directory %s to %s: %w", path, u.Name, err)
 	}
 	return nil
 }
 
-// TakeDir makes a directory, or gives one that exists to the server's user alone, as PostgreSQL
-// demands.
+// TakeDir creates a directory if necessary and gives it the owner and permissions that PostgreSQL
+// requires.
 func (u User) TakeDir(path string) error {
 	if err := u.MakeDir(path, 0o700); err != nil {
 		return err
@@ -80,19 +79,19 @@ func (u User) TakeDir(path string) error {
 		return err
 	}
 	if info.Mode().Perm()&0o027 != 0 {
-		if err := os.Chmod(path, 0o700); err != nil { //nolint:gosec // a directory
-			return fmt.Errorf("give directory %s the mode 0700: %w", path, FileFault(path, err))
+		if err := os.Chmod(path, 0o700); err != nil { //nolint:gosec // a directory needs the execute bit
+			return fmt.Errorf("change mode of directory %s to 0700: %w", path, FileFault(path, err))
 		}
 	}
 	if err := u.Own(path); err != nil {
-		return fmt.Errorf("give directory %s to user %s: %w", path, u.Name, err)
+		return fmt.Errorf("change owner of directory %s to %s: %w", path, u.Name, err)
 	}
 	return nil
 }
 
 // SyncDir makes renames and removals in a directory durable.
 func SyncDir(path string) error {
-	dir, err := os.Open(path) //nolint:gosec // a file of the configured directories
+	dir, err := os.Open(path) //nolint:gosec // the path is in a configured directory
 	if err != nil {
 		return err
 	}
@@ -102,7 +101,7 @@ func SyncDir(path string) error {
 	return nil
 }
 
-// RemoveIfExists removes a file, if there is one.
+// RemoveIfExists removes a file if it exists.
 func RemoveIfExists(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -110,7 +109,7 @@ func RemoveIfExists(path string) error {
 	return nil
 }
 
-// RemoveDurably removes a file, if there is one, and makes that durable.
+// RemoveDurably removes a file if it exists and fsyncs its directory.
 func (u User) RemoveDurably(path string) error {
 	defer u.Effects.Begin("remove " + filepath.Base(path))()
 	err := os.Remove(path)
@@ -123,7 +122,7 @@ func (u User) RemoveDurably(path string) error {
 	return SyncDir(filepath.Dir(path))
 }
 
-// Exists reports whether there is something at path; an error is "unknown".
+// Exists reports whether path exists. After an error, the answer is unknown.
 func Exists(path string) (bool, error) {
 	_, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -132,10 +131,12 @@ func Exists(path string) (bool, error) {
 	return err == nil, err
 }
 
-// BesidePrefix begins the names of directories that are kept in a data directory and are not part of the data.
+// BesidePrefix is the name prefix of the directories that pghad keeps inside a data directory but
+// that are not part of the data.
 const BesidePrefix = "pgsql_tmp.pghad."
 
-// IsEmptyDir reports whether path is absent or a directory without entries, but for data that was set aside in it.
+// IsEmptyDir reports whether path is missing or is an empty directory. It ignores former data that
+// was retained inside the directory.
 func IsEmptyDir(path string) (bool, error) {
 	entries, err := os.ReadDir(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -144,7 +145,7 @@ func IsEmptyDir(path string) (bool, error) {
 	return !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !strings.HasPrefix(e.Name(), BesidePrefix+"former-") }), err
 }
 
-// Rename moves a directory, durably if both names lie in one.
+// Rename renames a directory. The rename is durable if both paths have the same parent.
 func (u User) Rename(from, to string) error {
 	defer u.Effects.Begin("rename " + filepath.Base(from) + " to " + filepath.Base(to))()
 	if err := os.Rename(from, to); err != nil {
@@ -159,7 +160,7 @@ func (u User) RemoveAll(path string) error {
 	return os.RemoveAll(path)
 }
 
-// EmptyDir removes everything in a directory but not itself.
+// EmptyDir removes the contents of a directory but not the directory itself.
 func (u User) EmptyDir(path string) error {
 	defer u.Effects.Begin("empty " + filepath.Base(path))()
 	entries, err := os.ReadDir(path)
@@ -177,10 +178,10 @@ func (u User) EmptyDir(path string) error {
 	return SyncDir(path)
 }
 
-// CopyFile copies a small file, if it exists, with the owner and mode of
+// CopyFile copies a small file if it exists. The copy gets the same owner and mode as with
 // WriteFile.
 func (u User) CopyFile(to, from string) error {
-	data, err := os.ReadFile(from) //nolint:gosec // a file of the configured directories
+	data, err := os.ReadFile(from) //nolint:gosec // the path is in a configured directory
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -190,20 +191,19 @@ func (u User) CopyFile(to, from string) error {
 	return u.WriteFile(to, data)
 }
 
-// Note is a small JSON file of the state directory; its absence means something
-// too.
+// StateFile is a small JSON file in the state directory. Its absence can be meaningful too.
 type Note[T any] struct {
 	user   User
 	Path   string
-	Remedy string // for a damaged one, "" if it may be moved away
+	Remedy string // remedy if the file is corrupt; by default, to remove or rename it
 }
 
-// NewNote is the note at a path, which is written for the server's user.
+// NewStateFile returns the state file at path. It is written with the server's user as its owner.
 func NewNote[T any](user User, path string) Note[T] {
 	return Note[T]{user: user, Path: path}
 }
 
-// Read returns the content and whether there is one.
+// Read returns the file's content and whether the file exists.
 func (n Note[T]) Read() (value T, found bool, err error) {
 	data, err := os.ReadFile(n.Path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -213,16 +213,16 @@ func (n Note[T]) Read() (value T, found bool, err error) {
 		return value, false, err
 	}
 	if err := json.Unmarshal(data, &value); err != nil {
-		return value, false, fmt.Errorf("read %s: %w (%w): %s", n.Path, ErrDamaged, err, cmp.Or(n.Remedy, "move it away"))
+		return value, false, fmt.Errorf("read %s: %w (%w): %s", n.Path, ErrDamaged, err, cmp.Or(n.Remedy, "remove or rename it"))
 	}
 	return value, true, nil
 }
 
-// ErrDamaged says that a file is there and cannot be understood. A power failure may leave one empty or half written
-// where the disk does not keep what it was told to.
-var ErrDamaged = errors.New("the file is damaged")
+// ErrDamaged indicates that a file exists but cannot be parsed. A power failure can leave a file
+// empty or truncated on a disk that does not honor fsync.
+var ErrDamaged = errors.New("file is corrupt")
 
-// Write replaces the note, durably.
+// Write durably replaces the file.
 func (n Note[T]) Write(value T) error {
 	data, err := json.MarshalIndent(value, "", "  ")
 	if err != nil {
@@ -231,30 +231,30 @@ func (n Note[T]) Write(value T) error {
 	return n.user.WriteFile(n.Path, append(data, '\n'))
 }
 
-// Remove removes the note, durably.
+// Remove durably removes the file.
 func (n Note[T]) Remove() error { return n.user.RemoveDurably(n.Path) }
 
-// FileFault says what is wrong with a file system, if that is what an error is
-// about.
+// FileFault converts a disk-full or permission error into a *pg.FaultError. It returns other errors
+// unchanged.
 func FileFault(path string, err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		return &pg.FaultError{Kind: pg.ErrDiskFull, Path: path, Err: err, Remedy: "make room on its file system"}
+		return &pg.FaultError{Kind: pg.ErrDiskFull, Path: path, Err: err, Remedy: "free up space on the file system"}
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		return &pg.FaultError{Kind: pg.ErrPermission, Path: path, Err: err, Remedy: "let the user that this process runs as read and write it"}
+		return &pg.FaultError{Kind: pg.ErrPermission, Path: path, Err: err, Remedy: "give this process's user read and write access"}
 	}
 	return err
 }
 
-// CopyDurably copies a file that may be read by few.
+// CopyDurably copies a file to a new file with mode 0600 and fsyncs the copy.
 func CopyDurably(to, from string) error {
-	data, err := os.ReadFile(from) //nolint:gosec // a file of the configured directories
+	data, err := os.ReadFile(from) //nolint:gosec // the path is in a configured directory
 	if err != nil {
 		return err
 	}
-	f, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // a file of the configured directories
+	f, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // the path is in a configured directory
 	if err != nil {
 		return err
 	}
@@ -262,9 +262,10 @@ func CopyDurably(to, from string) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// MoveContent moves everything in a directory to another one on the same file system, one entry
-// after the other, but for the names that stay. Nothing is moved from a directory that is not there.
-func (u User) MoveContent(from, to string, stays func(name string) bool) error {
+// MoveContent moves the entries of a directory, one at a time, to another directory on the same
+// file system. It skips the entries for which keep returns true, and does nothing if the source
+// does not exist.
+func (u User) MoveContent(from, to string, keep func(name string) bool) error {
 	entries, err := os.ReadDir(from)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -273,7 +274,7 @@ func (u User) MoveContent(from, to string, stays func(name string) bool) error {
 		return err
 	}
 	for _, entry := range entries {
-		if name := entry.Name(); !stays(name) {
+		if name := entry.Name(); !keep(name) {
 			if err := u.Effects.Run("move "+name, func() error { return os.Rename(filepath.Join(from, name), filepath.Join(to, name)) }); err != nil {
 				return FileFault(from, err)
 			}
@@ -282,15 +283,15 @@ func (u User) MoveContent(from, to string, stays func(name string) bool) error {
 	return errors.Join(SyncDir(to), SyncDir(from))
 }
 
-// RemoveContent removes everything in a directory but the names that stay.
-func (u User) RemoveContent(dir string, stays func(name string) bool) error {
+// RemoveContent removes the entries of a directory, except those for which keep returns true.
+func (u User) RemoveContent(dir string, keep func(name string) bool) error {
 	defer u.Effects.Begin("empty " + filepath.Base(dir))()
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return err
 	}
 	for _, entry := range entries {
-		if !stays(entry.Name()) {
+		if !keep(entry.Name()) {
 			if err := os.RemoveAll(filepath.Join(dir, entry.Name())); err != nil {
 				return err
 			}
@@ -299,9 +300,9 @@ func (u User) RemoveContent(dir string, stays func(name string) bool) error {
 	return SyncDir(dir)
 }
 
-// ReadIfExists reads a small file; "" if there is none.
+// ReadIfExists reads a small file. It returns "" if the file does not exist.
 func ReadIfExists(path string) (string, error) {
-	text, err := os.ReadFile(path) //nolint:gosec // a file of the configured directories
+	text, err := os.ReadFile(path) //nolint:gosec // the path is in a configured directory
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("read %s: %w", path, FileFault(path, err))
 	}

@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// SyncfsReportsErrors reports whether the kernel tells the caller of syncfs that the disk has
-// failed: from 5.8 on.
+// SyncfsReportsErrors reports whether syncfs returns I/O errors, which it does in Linux 5.8 and
+// later.
 func SyncfsReportsErrors() bool {
 	var system unix.Utsname
 	if unix.Uname(&system) != nil {
@@ -16,11 +16,11 @@ func SyncfsReportsErrors() bool {
 	return isKernelSince(unix.ByteSliceToString(system.Release[:]), 5, 8)
 }
 
-// isKernelSince compares the release of a kernel, like 5.10.0-28-amd64.
+// isKernelSince reports whether a kernel release, such as 5.10.0-28-amd64, is at least major.minor.
 func isKernelSince(release string, major, minor int) bool {
-	var has struct{ major, minor int }
-	if _, err := fmt.Sscanf(release, "%d.%d", &has.major, &has.minor); err != nil {
+	var version struct{ major, minor int }
+	if _, err := fmt.Sscanf(release, "%d.%d", &version.major, &version.minor); err != nil {
 		return false
 	}
-	return has.major > major || has.major == major && has.minor >= minor
+	return version.major > major || version.major == major && version.minor >= minor
 }

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Boot names the present boot of the machine, "" if the system does not tell. A container has that
-// of its host.
+// Boot returns the host's boot ID, or "" if it is unavailable. A container has the boot ID of its
+// host.
 func Boot() string {
 	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
@@ -18,12 +18,12 @@ func Boot() string {
 	return strings.TrimSpace(string(id))
 }
 
-// Made is the time at which a file was created, as text, "" if its file system does not tell. A copy
-// of the file has another one, also where it was made with all times of the original.
-func Made(path string) string {
-	var is unix.Statx_t
-	if unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_BTIME, &is) != nil || is.Mask&unix.STATX_BTIME == 0 {
+// BirthTime returns a file's creation time as text, or "" if the file system does not record it. A
+// copy has a different creation time, even if it preserves the timestamps of the original.
+func BirthTime(path string) string {
+	var stat unix.Statx_t
+	if unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_BTIME, &stat) != nil || stat.Mask&unix.STATX_BTIME == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%d.%09d", is.Btime.Sec, is.Btime.Nsec)
+	return fmt.Sprintf("%d.%09d", stat.Btime.Sec, stat.Btime.Nsec)
 }

@@ -10,27 +10,27 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestBootStays(t *testing.T) {
+func TestBootIsStable(t *testing.T) {
 	t.Parallel()
 	boot := Boot()
 	require.NotEmpty(t, boot)
 	require.Equal(t, boot, Boot())
 }
 
-// TestMadeTellsACopy: a file that is written in place stays the same one, and a copy with all times of it
-// is another one.
-func TestMadeTellsACopy(t *testing.T) {
+// TestBirthTimeDetectsCopy verifies that the creation time stays the same when a file is
+// overwritten in place, and differs for a copy that preserves timestamps.
+func TestBirthTimeDetectsCopy(t *testing.T) {
 	t.Parallel()
 	file, copied := filepath.Join(t.TempDir(), "control"), filepath.Join(t.TempDir(), "control")
 	require.NoError(t, os.WriteFile(file, []byte("1"), 0o600))
-	made := Made(file)
-	if made == "" {
-		t.Skip("the file system of the temporary directory does not keep when a file was made")
+	created := BirthTime(file)
+	if created == "" {
+		t.Skip("the temporary directory's file system does not record creation times")
 	}
 	require.NoError(t, os.WriteFile(file, []byte("2"), 0o600))
-	require.Equal(t, made, Made(file))
-	time.Sleep(30 * time.Millisecond) // the kernel stamps files by its tick, of 10 ms at most
+	require.Equal(t, created, BirthTime(file))
+	time.Sleep(30 * time.Millisecond) // file timestamps have a granularity of up to 10 ms
 	require.NoError(t, exec.Command("cp", "-a", file, copied).Run())
-	require.NotEqual(t, made, Made(copied))
-	require.Empty(t, Made(filepath.Join(t.TempDir(), "none")))
+	require.NotEqual(t, created, BirthTime(copied))
+	require.Empty(t, BirthTime(filepath.Join(t.TempDir(), "none")))
 }

@@ -7,18 +7,17 @@ import (
 	"io/fs"
 )
 
-// MountPoints is empty where the system does not list them: the device numbers of directories
-// tell most.
+// MountPoints returns nothing on this platform. Comparing device numbers detects most mount points.
 func MountPoints() ([]string, error) { return nil, nil }
 
-// Boot is "": the system does not tell.
+// Boot returns "" because this platform has no boot ID.
 func Boot() string { return "" }
 
-// Made is "": the system does not tell.
-func Made(string) string { return "" }
+// BirthTime returns "" because creation times are not supported on this platform.
+func BirthTime(string) string { return "" }
 
-// SyncfsReportsErrors is false where PostgreSQL does not have that call.
+// SyncfsReportsErrors returns false because PostgreSQL does not use syncfs on this platform.
 func SyncfsReportsErrors() bool { return false }
 
-// ShareFile fails: it is done on Linux only.
+// ShareFile returns errors.ErrUnsupported because reflinks are supported only on Linux.
 func ShareFile(string, string, fs.FileMode) error { return errors.ErrUnsupported }

@@ -2,7 +2,7 @@ package host
 
 import "strings"
 
-// Within reports whether a path is a directory or lies in it.
+// Within reports whether path is dir or is inside dir.
 func Within(path, dir string) bool {
 	return path == dir || strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
 }

@@ -8,17 +8,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ShareFile makes a file that shares its blocks with another one, until one of the two is written.
+// ShareFile creates a reflink, which is a copy that shares its blocks with the source until either
+// file is modified.
 func ShareFile(to, from string, mode fs.FileMode) error {
-	source, err := os.Open(from) //nolint:gosec // a file of the configured directories
+	source, err := os.Open(from) //nolint:gosec // the path is in a configured directory
 	if err != nil {
 		return err
 	}
-	defer source.Close()                                                  //nolint:errcheck // only read
-	made, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode) //nolint:gosec // a file of the configured directories
+	defer source.Close()                                                     //nolint:errcheck // opened read-only
+	created, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode) //nolint:gosec // the path is in a configured directory
 	if err != nil {
 		return err
 	}
-	err = unix.IoctlFileClone(int(made.Fd()), int(source.Fd()))
-	return errors.Join(err, made.Close())
+	err = unix.IoctlFileClone(int(created.Fd()), int(source.Fd()))
+	return errors.Join(err, created.Close())
 }

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// EndArchiving ends the archive command that a postmaster's archiver waits for, and returns whether there was one. The
-// archiver then ends by itself, where the server is being stopped.
+// EndArchiving terminates the archive command that the postmaster's archiver is running, and
+// reports whether there was one. If the server is shutting down, the archiver then exits.
 func EndArchiving(postmaster int) bool {
 	children := map[int][]int{}
 	entries, err := os.ReadDir("/proc")
@@ -21,7 +21,7 @@ func EndArchiving(postmaster int) bool {
 		if err != nil {
 			continue
 		}
-		if stat, err := readStat(pid); err == nil && stat.lives {
+		if stat, err := readStat(pid); err == nil && stat.alive {
 			children[stat.parent] = append(children[stat.parent], pid)
 		}
 	}
@@ -33,11 +33,11 @@ func EndArchiving(postmaster int) bool {
 		return false
 	}
 	command := children[children[postmaster][archiver]]
-	for i := 0; i < len(command); i++ { // it grows: what a command has started ends with it
+	for i := 0; i < len(command); i++ { // the slice grows to include all descendants
 		command = append(command, children[command[i]]...)
 	}
 	for _, pid := range command {
-		_ = syscall.Kill(pid, syscall.SIGTERM) // it may be gone already
+		_ = syscall.Kill(pid, syscall.SIGTERM) // the process may already have exited
 	}
 	return len(command) > 0
 }

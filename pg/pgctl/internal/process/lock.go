@@ -12,12 +12,11 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// Lock takes a lock that ends with this process and with the programs that it
-// runs. Those of a controller that was killed end with it, but not what they have
-// started: pg_basebackup's receiver waits for its server's next word. Such orphans
-// are killed.
+// Lock acquires the controller's file lock, which is held until this process and the tools that it
+// runs have exited. If a controller is killed, its tools die with it, but their children may not.
+// For example, pg_basebackup's WAL receiver keeps waiting for its server. Lock kills such orphans.
 func Lock(path string, cfg Config) (*os.File, error) {
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600) //nolint:gosec // a file of the configured directories
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600) //nolint:gosec // the path is in a configured directory
 	if err != nil {
 		return nil, host.FileFault(path, err)
 	}
@@ -25,7 +24,8 @@ func Lock(path string, cfg Config) (*os.File, error) {
 	for {
 		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 		if err == nil {
-			// Without room for it no process is taken for an orphan, see killOrphans.
+			// If the PID cannot be written because the disk is full, killOrphans treats no process
+			// as an orphan.
 			_, _ = fmt.Fprintf(io.NewOffsetWriter(f, 0), "%10d\n", os.Getpid())
 			return f, nil
 		}
@@ -33,7 +33,7 @@ func Lock(path string, cfg Config) (*os.File, error) {
 			return nil, errors.Join(err, f.Close())
 		}
 		if !cfg.Clock.Now().Before(deadline) {
-			return nil, errors.Join(errors.New("another controller uses it: give each server a directory of its own, or stop the other program"), f.Close())
+			return nil, errors.Join(errors.New("in use by another controller; give each server its own directory, or stop the other controller"), f.Close())
 		}
 		if err := timectx.Sleep(context.Background(), cfg.Clock, cfg.Poll); err != nil {
 			return nil, errors.Join(err, f.Close())
@@ -41,11 +41,11 @@ func Lock(path string, cfg Config) (*os.File, error) {
 	}
 }
 
-// Unlock lets go of the lock also where a process that was just forked, and has not
-// yet become another program, still has the file.
+// Unlock releases the lock and closes the file. The explicit unlock is needed because a child that
+// has been forked but has not called exec yet still has the file open.
 func Unlock(f *os.File) error {
 	return errors.Join(syscall.Flock(int(f.Fd()), syscall.LOCK_UN), f.Close())
 }
 
-// ErrClosed is what a closed controller answers.
-var ErrClosed = errors.New("the controller is closed")
+// ErrClosed is returned by the operations of a closed controller.
+var ErrClosed = errors.New("controller is closed")

@@ -14,16 +14,16 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
-// Handle is a process that is not a child of this one. Where the system can
-// (Linux from 5.10 on) it stands for that one process, whatever becomes of its
-// number, and its end is an event; elsewhere it is the number, and is polled.
+// Handle refers to a process that is not a child of this process. On Linux 5.10 and later it uses a
+// pidfd, which is immune to PID reuse and signals when the process exits. Elsewhere it uses the PID
+// and polls.
 type Handle struct {
 	pid  int
-	file *os.File // a pidfd, nil where there is none
+	file *os.File // the pidfd; nil if unsupported
 }
 
-// Running returns the process ID of the PostgreSQL server that runs on a data directory, zero
-// if none does. An error says that this is not known: one may run.
+// Running returns the PID of the PostgreSQL server that is running on a data directory, or zero if
+// there is none. After an error, a server may or may not be running.
 func Running(dataDir string) (pid int, err error) {
 	file, err := datadir.ReadPidFile(dataDir)
 	if err != nil || file.PID == 0 {
@@ -35,15 +35,16 @@ func Running(dataDir string) (pid int, err error) {
 	return file.PID, nil
 }
 
-// Open opens a live process of a server on dataDir; os.ErrProcessDone
-// if there is none of that number. Another error says that there may be one.
+// Open returns a handle for a live process of the server on dataDir. It returns os.ErrProcessDone
+// if no such process has that PID. After any other error, the process may or may not exist.
 func Open(pid int, dataDir string) (*Handle, error) {
 	file, err := openPidfd(pid)
 	if err != nil {
 		return nil, fmt.Errorf("process %d: %w", pid, err)
 	}
 	h := &Handle{pid: pid, file: file}
-	// Only now: what is looked at is what was opened, unless that has ended.
+	// Check after opening the pidfd, so that the checked process is the opened one unless that has
+	// exited.
 	is, err := IsServer(pid, dataDir)
 	if err == nil && !is {
 		err = fmt.Errorf("process %d: %w", pid, os.ErrProcessDone)
@@ -55,7 +56,7 @@ func Open(pid int, dataDir string) (*Handle, error) {
 	return h, nil
 }
 
-// Signal sends a signal, except to a process that has ended.
+// Signal sends a signal to the process. It returns nil if the process has already exited.
 func (h *Handle) Signal(s syscall.Signal) error {
 	var err error
 	if h.file != nil {
@@ -69,8 +70,8 @@ func (h *Handle) Signal(s syscall.Signal) error {
 	return fmt.Errorf("send %v to process %d: %w", s, h.pid, err)
 }
 
-// Wait blocks until the process has ended, also while its parent has not reaped
-// it, or until ctx ends. Once for each handle.
+// Wait blocks until the process has exited, even if its parent has not reaped it yet, or until ctx
+// is done. It may be called only once per handle.
 func (h *Handle) Wait(ctx context.Context, clk clock.Clock, poll time.Duration, dataDir string) error {
 	if h.file != nil {
 		if err := awaitPidfd(ctx, h.file); err == nil || ctx.Err() != nil {
@@ -89,6 +90,6 @@ func (h *Handle) Wait(ctx context.Context, clk clock.Clock, poll time.Duration, 
 
 func (h *Handle) Close() {
 	if h.file != nil {
-		_ = h.file.Close() // read only
+		_ = h.file.Close() // nothing was written
 	}
 }

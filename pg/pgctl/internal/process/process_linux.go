@@ -19,25 +19,25 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
-// List returns the live processes of a server on dataDir, sorted: those that run
-// the program of PostgreSQL and have dataDir as their working directory. PostgreSQL's children
-// are leaders of sessions of their own, so neither group nor session finds them. An error says
-// that there may be others.
+// List returns the sorted PIDs of the live processes of the server on dataDir. These are the
+// processes that run the PostgreSQL binary and have dataDir as their working directory. They cannot
+// be found by process group or session, because each child of the postmaster starts its own
+// session. After an error, there may be processes that were not found.
 func List(dataDir string) ([]int, error) {
 	data, err := os.Stat(dataDir)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("look for processes of %s: %w", dataDir, err)
+		return nil, fmt.Errorf("list processes of %s: %w", dataDir, err)
 	}
 	proc, err := os.Open("/proc")
 	if err != nil {
-		return nil, fmt.Errorf("look for processes of %s: %w", dataDir, err)
+		return nil, fmt.Errorf("list processes of %s: %w", dataDir, err)
 	}
 	names, err := proc.Readdirnames(-1)
 	if err = errors.Join(err, proc.Close()); err != nil {
-		return nil, fmt.Errorf("look for processes of %s: %w", dataDir, err)
+		return nil, fmt.Errorf("list processes of %s: %w", dataDir, err)
 	}
 	var pids []int
 	for _, name := range names {
@@ -47,7 +47,7 @@ func List(dataDir string) ([]int, error) {
 		}
 		is, err := isProcessOf(pid, data)
 		if err != nil {
-			return nil, fmt.Errorf("look for processes of %s: %w", dataDir, err)
+			return nil, fmt.Errorf("list processes of %s: %w", dataDir, err)
 		}
 		if is {
 			pids = append(pids, pid)
@@ -57,26 +57,26 @@ func List(dataDir string) ([]int, error) {
 	return pids, nil
 }
 
-// IsServer reports whether pid is a live process of a server on dataDir. An error says
-// that it may be one.
+// IsServer reports whether pid is a live process of the server on dataDir. After an error, the
+// answer is unknown.
 func IsServer(pid int, dataDir string) (bool, error) {
 	data, err := os.Stat(dataDir)
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
 	}
 	if err != nil {
-		return false, fmt.Errorf("look whether process %d is one of %s: %w", pid, dataDir, err)
+		return false, fmt.Errorf("check whether process %d belongs to %s: %w", pid, dataDir, err)
 	}
 	is, err := isProcessOf(pid, data)
 	if err != nil {
-		return false, fmt.Errorf("look whether process %d is one of %s: %w", pid, dataDir, err)
+		return false, fmt.Errorf("check whether process %d belongs to %s: %w", pid, dataDir, err)
 	}
 	return is, nil
 }
 
-// isProcessOf reports whether pid is a live process of a server on a data directory.
+// isProcessOf reports whether pid is a live process of the server on the given data directory.
 func isProcessOf(pid int, data os.FileInfo) (bool, error) {
-	// PostgreSQL runs only as the user that the data belongs to.
+	// PostgreSQL runs only as the owner of the data directory.
 	owner, _ := fileUser(data)
 	stat, err := readStat(pid)
 	if errors.Is(err, os.ErrPermission) {
@@ -84,13 +84,14 @@ func isProcessOf(pid int, data os.FileInfo) (bool, error) {
 			return false, nil
 		}
 	}
-	if err != nil || !stat.lives {
+	if err != nil || !stat.alive {
 		return false, err
 	}
-	// The program first: the working directory of another one may lie on a file system that hangs.
+	// Check the executable first, because the working directory of an unrelated process may be on a
+	// hung file system.
 	if !isServerName(stat.name) {
 		program, err := readAsUser(pid, owner, "exe", os.Readlink)
-		// A server's program can be seen by its user.
+		// The server's user can always read the executable link of a server process.
 		if err != nil && !isGone(err) && !errors.Is(err, errOtherUser) && !errors.Is(err, os.ErrPermission) {
 			return false, err
 		}
@@ -104,8 +105,8 @@ func isProcessOf(pid int, data os.FileInfo) (bool, error) {
 		return false, nil
 	case errors.Is(err, os.ErrPermission):
 		return false, &pg.FaultError{
-			Kind: pg.ErrPermission, Path: procPath(pid, "cwd"), Err: fmt.Errorf("process %d, %s, may be a server on this data directory: %w", pid, stat.name, err),
-			Remedy: sightRemedy,
+			Kind: pg.ErrPermission, Path: procPath(pid, "cwd"), Err: fmt.Errorf("could not determine whether process %d (%s) is a server on this data directory: %w", pid, stat.name, err),
+			Remedy: visibilityRemedy,
 		}
 	case err != nil:
 		return false, err
@@ -113,30 +114,30 @@ func isProcessOf(pid int, data os.FileInfo) (bool, error) {
 	return os.SameFile(cwd, data), nil
 }
 
-// isServerName reports whether a program is a PostgreSQL server. Versions 13 to 15 have the
-// link postmaster too, after which the kernel names the processes; some distributions wrap the
-// program, or put a word before its name.
+// isServerName reports whether name is the executable name of a PostgreSQL server. Versions 13 to
+// 15 also install a "postmaster" symlink, which then becomes the process name. Some distributions
+// wrap the binary or add a prefix to its name.
 func isServerName(name string) bool {
 	name, _, _ = strings.Cut(strings.TrimSuffix(name, " (deleted)"), "-wrap")
 	return strings.HasSuffix(name, "postgres") || strings.HasSuffix(name, "postmaster")
 }
 
-// memoryInUse reports whether processes use the shared memory of the server that has written
-// a postmaster.pid. Each of its processes does from its beginning until it ends, whether or
-// not this one can see it.
+// memoryInUse reports whether any process is attached to the shared memory segment named in
+// postmaster.pid. Every server process is attached for its whole lifetime, even if it is not
+// visible to this process.
 func memoryInUse(file datadir.PidFile, dataDir string) (bool, error) {
 	text, err := os.ReadFile("/proc/sysvipc/shm")
 	if errors.Is(err, os.ErrNotExist) {
-		return false, nil // a kernel without it has no PostgreSQL either
+		return false, nil // PostgreSQL cannot run without System V IPC
 	}
 	if err != nil {
-		return false, fmt.Errorf("look for shared memory in use: %w", err)
+		return false, fmt.Errorf("list shared memory segments: %w", err)
 	}
 	for line := range strings.Lines(string(text)) {
 		var found datadir.SharedMemory
 		var mode, size, creator, last, users int
 		if _, err := fmt.Sscan(line, &found.Key, &found.ID, &mode, &size, &creator, &last, &users); err != nil {
-			continue // the headline
+			continue // the header line
 		}
 		// A creator outside this process's PID namespace is shown as 0.
 		if found == file.Memory && users > 0 && (creator == 0 || creator == file.Server()) {
@@ -147,8 +148,9 @@ func memoryInUse(file datadir.PidFile, dataDir string) (bool, error) {
 	return false, nil
 }
 
-// worksElsewhere reports whether a process is surely no server on dataDir, but may be one on
-// another directory: after a boot that can have the number and the memory of a former one.
+// worksElsewhere reports whether a process is definitely not a server on dataDir, although it may
+// be a server on another directory. After a reboot, such a server can have the same PID and shared
+// memory ID as the previous server on dataDir.
 func worksElsewhere(pid int, dataDir string) (bool, error) {
 	data, err := os.Stat(dataDir)
 	if err != nil || pid == 0 {
@@ -159,13 +161,13 @@ func worksElsewhere(pid int, dataDir string) (bool, error) {
 	return errors.Is(err, errOtherUser) || err == nil && !os.SameFile(cwd, data), nil
 }
 
-// Blockings is how often a process has gone to sleep by itself since it was
-// started, and whether it sleeps: then the present sleep is among them.
-func Blockings(pid int) (count uint64, asleep bool, err error) {
+// SleepCount returns the number of voluntary context switches of a process and whether the process
+// is currently sleeping. If it is, the count includes the current sleep.
+func SleepCount(pid int) (count uint64, asleep bool, err error) {
 	const field = "voluntary_ctxt_switches:"
 	text, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "status"))
 	if err != nil {
-		return 0, false, fmt.Errorf("look at process %d: %w", pid, err)
+		return 0, false, fmt.Errorf("inspect process %d: %w", pid, err)
 	}
 	for line := range strings.Lines(string(text)) {
 		asleep = asleep || strings.HasPrefix(line, "State:\tS ")
@@ -174,11 +176,11 @@ func Blockings(pid int) (count uint64, asleep bool, err error) {
 			return count, asleep, err
 		}
 	}
-	return 0, false, fmt.Errorf("look at process %d: the kernel does not say how often it slept", pid)
+	return 0, false, fmt.Errorf("inspect process %d: the kernel does not report voluntary context switches", pid)
 }
 
-// RecoveringFile is the WAL file that recovery has reached, by the title that
-// PostgreSQL gives its startup process; "" if there is none.
+// RecoveringFile returns the WAL file that recovery has reached according to the title of the
+// startup process, or "" if that is unavailable.
 func RecoveringFile(dataDir string) string {
 	pids, err := List(dataDir)
 	if err != nil {
@@ -196,7 +198,7 @@ func RecoveringFile(dataDir string) string {
 	return ""
 }
 
-// arguments are those that a process was started with, nil if they are not known.
+// arguments returns the command line of a process, or nil if it cannot be read.
 func arguments(pid int) []string {
 	line, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "cmdline"))
 	if err != nil {
@@ -205,30 +207,30 @@ func arguments(pid int) []string {
 	return strings.Split(strings.TrimRight(string(line), "\x00"), "\x00")
 }
 
-// killOrphans kills the processes of a user that hold a controller's lock since one was
-// killed that had started them. None is killed while the controller that wrote its number
-// into the lock holds it, nor one that has the lock by another descriptor than a
-// program inherits it by, nor one that runs the same program as this process.
+// killOrphans kills the processes of user uid that inherited the lock from a controller that has
+// since been killed. It kills nothing while the controller whose PID is in the lock file still
+// holds the lock. It also spares processes that have the lock on a descriptor other than
+// inheritedLock, and processes that run the same executable as this process.
 func killOrphans(lock string, uid uint32) error {
 	held, err := os.Stat(lock)
 	if err != nil {
-		return fmt.Errorf("look for who holds %s: %w", lock, err)
+		return fmt.Errorf("find holder of lock %s: %w", lock, err)
 	}
-	text, err := os.ReadFile(lock) //nolint:gosec // a file of the configured directories
+	text, err := os.ReadFile(lock) //nolint:gosec // the path is in a configured directory
 	if err != nil {
-		return fmt.Errorf("look for who holds %s: %w", lock, err)
+		return fmt.Errorf("find holder of lock %s: %w", lock, err)
 	}
 	owner, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	if err != nil || owner == os.Getpid() || holds(owner, held) {
-		return nil //nolint:nilerr // it has just been made: its controller lives
+		return nil //nolint:nilerr // the lock was just created, so its controller is alive
 	}
 	self, err := os.Stat("/proc/self/exe")
 	if err != nil {
-		return fmt.Errorf("look for who holds %s: %w", lock, err)
+		return fmt.Errorf("find holder of lock %s: %w", lock, err)
 	}
 	processes, err := os.ReadDir("/proc")
 	if err != nil {
-		return fmt.Errorf("look for who holds %s: %w", lock, err)
+		return fmt.Errorf("find holder of lock %s: %w", lock, err)
 	}
 	for _, process := range processes {
 		pid, err := strconv.Atoi(process.Name())
@@ -246,16 +248,16 @@ func killOrphans(lock string, uid uint32) error {
 	return nil
 }
 
-// holds reports whether a process has a file open, or may have.
+// holds reports whether a process has, or may have, a file open.
 func holds(pid int, file os.FileInfo) bool {
 	dir := procPath(pid, "fd")
 	names, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrPermission) {
 		uid, _, err := userOf(pid)
-		return err == nil && int(uid) == os.Geteuid() // another user cannot have it
+		return err == nil && int(uid) == os.Geteuid() // another user cannot have opened the lock
 	}
 	if err != nil {
-		return false // it has ended
+		return false // the process has exited
 	}
 	for _, name := range names {
 		if info, err := os.Stat(filepath.Join(dir, name.Name())); err == nil && os.SameFile(info, file) {
@@ -265,24 +267,24 @@ func holds(pid int, file os.FileInfo) bool {
 	return false
 }
 
-// dieWithParent makes a child end with the thread that starts it.
+// dieWithParent makes the kernel kill a child when the thread that started it exits.
 func dieWithParent(attributes *syscall.SysProcAttr) { attributes.Pdeathsig = syscall.SIGKILL }
 
-// killGroup kills a process that leads a group, and the group.
-func killGroup(pid int) { _ = syscall.Kill(-pid, syscall.SIGKILL) } // it may be gone already
+// killGroup kills the process group led by pid.
+func killGroup(pid int) { _ = syscall.Kill(-pid, syscall.SIGKILL) } // the group may already have exited
 
-// openPidfd opens a process as a file that becomes readable when it has ended;
-// nil, without error, where the kernel has no such files or cannot poll them.
+// openPidfd opens a pidfd, which becomes readable when the process exits. It returns nil and no
+// error if the kernel does not support pidfds or cannot poll them.
 func openPidfd(pid int) (*os.File, error) {
 	fd, err := unix.PidfdOpen(pid, unix.PIDFD_NONBLOCK)
 	if errors.Is(err, unix.ESRCH) {
 		return nil, os.ErrProcessDone
 	}
 	if err != nil {
-		return nil, nil //nolint:nilerr,nilnil // an old kernel, or one that does not allow it
+		return nil, nil //nolint:nilerr,nilnil // the kernel is too old or forbids the call
 	}
 	file := os.NewFile(uintptr(fd), "pidfd "+strconv.Itoa(pid))
-	if file.SetReadDeadline(time.Time{}) != nil { // it cannot be polled
+	if file.SetReadDeadline(time.Time{}) != nil { // the pidfd is not pollable
 		return nil, file.Close()
 	}
 	return file, nil
@@ -302,16 +304,16 @@ func withFd(file *os.File, use func(fd int) error) error {
 	return errors.Join(err, used)
 }
 
-// awaitPidfd blocks until the process has ended, or ctx ends.
+// awaitPidfd blocks until the process has exited or ctx is done.
 func awaitPidfd(ctx context.Context, file *os.File) error {
 	conn, err := file.SyscallConn()
 	if err != nil {
 		return err
 	}
-	stop := context.AfterFunc(ctx, func() { _ = file.SetReadDeadline(time.Unix(1, 0)) }) // long ago
+	stop := context.AfterFunc(ctx, func() { _ = file.SetReadDeadline(time.Unix(1, 0)) }) // a deadline in the past
 	defer stop()
 	err = conn.Read(func(fd uintptr) bool {
-		ready := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}} //nolint:gosec // a descriptor
+		ready := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}} //nolint:gosec // a file descriptor fits in int32
 		n, err := unix.Poll(ready, 0)
 		return err == nil && n > 0
 	})
@@ -321,26 +323,24 @@ func awaitPidfd(ctx context.Context, file *os.File) error {
 	return err
 }
 
-// IsWalsenderOf reports whether pid is a walsender and a child of postmaster: by
-// the title that PostgreSQL gives its processes, whatever update_process_title
-// says, and by its parent.
+// IsWalsenderOf reports whether pid is a walsender and a child of postmaster. It relies on the
+// process title, which includes the process type regardless of update_process_title.
 func IsWalsenderOf(pid, postmaster int) bool {
 	proc := filepath.Join("/proc", strconv.Itoa(pid))
-	title, err := os.ReadFile(filepath.Join(proc, "cmdline")) //nolint:gosec // a file of /proc
+	title, err := os.ReadFile(filepath.Join(proc, "cmdline")) //nolint:gosec // the path is in /proc
 	if err != nil || !bytes.HasPrefix(title, []byte("postgres: ")) || !bytes.Contains(title, []byte("walsender ")) {
 		return false
 	}
 	return isChildOf(pid, postmaster)
 }
 
-// isChildOf reports whether pid lives and is a child of parent.
+// isChildOf reports whether pid is alive and is a child of parent.
 func isChildOf(pid, parent int) bool {
 	stat, err := readStat(pid)
-	return err == nil && stat.lives && stat.parent == parent
+	return err == nil && stat.alive && stat.parent == parent
 }
 
-// parentName is what the kernel calls the program that is the parent of a process; "" if that
-// is not known.
+// parentName returns the kernel's name for the parent of a process, or "" if it is unknown.
 func parentName(pid int) string {
 	stat, err := readStat(pid)
 	if err == nil && stat.parent > 0 {

@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// List knows only the postmaster outside Linux, where the children
-// cannot be found without a library of the system.
+// List returns only the postmaster on this platform, where finding its children would require a
+// system library.
 func List(dataDir string) ([]int, error) {
 	pid, err := Running(dataDir)
 	if err != nil || pid == 0 {
@@ -28,47 +28,48 @@ func IsServer(pid int, _ string) (bool, error) {
 	return pid > 1 && err == nil, nil
 }
 
-// memoryInUse cannot be known without a library of the system: PostgreSQL looks itself.
+// memoryInUse is not supported on this platform. PostgreSQL performs the same check when it starts.
 func memoryInUse(datadir.PidFile, string) (bool, error) { return false, nil }
 
-// CheckSight has nothing to check where processes are known by their number.
-func CheckSight(host.User) error { return nil }
+// CheckVisibility does nothing on this platform, where processes are identified only by PID.
+func CheckVisibility(host.User) error { return nil }
 
-// Blockings cannot be known without a library of the system: time has to do.
-func Blockings(int) (count uint64, asleep bool, err error) {
-	return uint64(time.Now().UnixMilli() / (2 * 100)), true, nil //nolint:gosec // a count that grows is all that is wanted
+// SleepCount approximates the count from the current time, because this platform does not provide
+// it without a system library.
+func SleepCount(int) (count uint64, asleep bool, err error) {
+	return uint64(time.Now().UnixMilli() / (2 * 100)), true, nil //nolint:gosec // any increasing count will do
 }
 
-// RecoveringFile cannot be known without a library of the system.
+// RecoveringFile is not supported on this platform.
 func RecoveringFile(string) string { return "" }
 
-// arguments cannot be known without a library of the system.
+// arguments is not supported on this platform.
 func arguments(int) []string { return nil }
 
-// killOrphans cannot find them without a library of the system.
+// killOrphans is not supported on this platform.
 func killOrphans(string, uint32) error { return nil }
 
-// dieWithParent does nothing where the kernel does not offer it: the child holds the
-// controller's lock, and keeps the next one away until it has ended.
+// dieWithParent does nothing on this platform. The child holds the controller's lock, which blocks
+// the next controller until the child exits.
 func dieWithParent(*syscall.SysProcAttr) {}
 
-func killGroup(pid int) { _ = syscall.Kill(-pid, syscall.SIGKILL) } // it may be gone already
+func killGroup(pid int) { _ = syscall.Kill(-pid, syscall.SIGKILL) } // the group may already have exited
 
-func openPidfd(int) (*os.File, error) { return nil, nil } //nolint:nilnil // there is no such thing here
+func openPidfd(int) (*os.File, error) { return nil, nil } //nolint:nilnil // this platform has no pidfds
 
 func signalPidfd(*os.File, syscall.Signal) error { return errors.ErrUnsupported }
 
 func awaitPidfd(context.Context, *os.File) error { return errors.ErrUnsupported }
 
-// IsWalsenderOf cannot look at another process without a library of the system:
-// PostgreSQL has just called it one.
+// IsWalsenderOf checks only that the process exists, because this platform cannot inspect it
+// without a system library. PostgreSQL has just reported the PID as a walsender.
 func IsWalsenderOf(pid, _ int) bool { return syscall.Kill(pid, 0) == nil }
 
-// parentName is not needed where there are no guards.
+// parentName is not needed on this platform, which has no guard.
 func parentName(int) string { return "" }
 
-// isChildOf does as well as IsWalsenderOf.
+// isChildOf checks only that the process exists, like IsWalsenderOf.
 func isChildOf(pid, _ int) bool { return syscall.Kill(pid, 0) == nil }
 
-// EndArchiving cannot find the command without a library of the system.
+// EndArchiving is not supported on this platform.
 func EndArchiving(int) bool { return false }

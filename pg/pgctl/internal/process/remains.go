@@ -11,14 +11,16 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
-// InUse is the error about a server that is not the controller's to end.
+// InUse returns the error for a data directory that is in use by a server that the controller must
+// not stop.
 func InUse(dataDir, seen string) error {
-	return &pg.FaultError{Kind: pg.ErrDataInUse, Path: dataDir, Err: errors.New(seen), Remedy: "wait for its end, or stop it"}
+	return &pg.FaultError{Kind: pg.ErrDataInUse, Path: dataDir, Err: errors.New(seen), Remedy: "wait for that server to exit, or stop it"}
 }
 
-// Remains looks for what is left of a server: its processes, or, if there are none, what shows
-// that it has some that cannot be recognised (pg.ErrDataInUse). The memory of the last one
-// may be in use for a moment after its end.
+// Remains returns the remaining processes of the server on dataDir. If it finds none but the
+// server's shared memory is still in use, it returns a pg.ErrDataInUse error in unseen, because
+// some processes are not visible. The shared memory may stay in use briefly after the last process
+// exits.
 func Remains(dataDir string) (left []int, unseen, err error) {
 	left, err = List(dataDir)
 	if err != nil || len(left) > 0 {
@@ -30,25 +32,25 @@ func Remains(dataDir string) (left []int, unseen, err error) {
 	}
 	used, err := memoryInUse(file, dataDir)
 	if used {
-		unseen = InUse(dataDir, "the shared memory of process "+strconv.Itoa(file.Server())+" is in use, "+file.Kind()+" that is not found in /proc")
+		unseen = InUse(dataDir, "shared memory of process "+strconv.Itoa(file.Server())+" is still in use by "+file.Kind()+" that is not visible in /proc")
 	}
 	return nil, unseen, err
 }
 
-// Kill kills processes without waiting for their end.
+// Kill kills processes without waiting for them to exit.
 func Kill(pids []int) {
 	for _, pid := range pids {
-		_ = syscall.Kill(pid, syscall.SIGKILL) // it may be gone already
+		_ = syscall.Kill(pid, syscall.SIGKILL) // the process may already have exited
 	}
 }
 
-// ReadTail reads what a log says after an offset, at most its last 64 KiB.
+// ReadTail returns the contents of a log after an offset, limited to the last 64 KiB.
 func ReadTail(log *os.File, from int64) string {
-	const most = 64 << 10
+	const maxSize = 64 << 10
 	if info, err := log.Stat(); err == nil {
-		from = max(from, info.Size()-most)
+		from = max(from, info.Size()-maxSize)
 	}
-	text, err := io.ReadAll(io.NewSectionReader(log, from, most))
+	text, err := io.ReadAll(io.NewSectionReader(log, from, maxSize))
 	if err != nil {
 		return ""
 	}

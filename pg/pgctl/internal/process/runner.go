@@ -14,62 +14,63 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// Runner is how the server's process is run: as a child, by the user's commands,
-// or under a guard.
+// Runner starts the postmaster as a child process, through user-supplied commands, or under a
+// guard.
 type Runner interface {
-	// Start starts the postmaster. After an error none runs, or its end has been
-	// seen to.
-	Start(ctx context.Context, o Order) (Process, error)
-	// Adopt opens the postmaster of that number, which runs already;
-	// os.ErrProcessDone if it has ended.
+	// Start starts the postmaster. After an error, either no postmaster is running or it is being
+	// stopped.
+	Start(ctx context.Context, o Spec) (Process, error)
+	// Adopt takes over an already running postmaster. It returns os.ErrProcessDone if the
+	// postmaster has exited.
 	Adopt(ctx context.Context, pid int) (Process, error)
-	// Close ends what the runner does in the background. The server stays.
+	// Close stops the runner's background work. The server keeps running.
 	Close() error
 }
 
 // Process is a running postmaster.
 type Process interface {
-	// Number is its process id.
-	Number() int
-	// Signal sends a signal to it, never to a later process of its number; to one
-	// that has ended nothing is sent, without error.
+	// PID returns the postmaster's process ID.
+	PID() int
+	// Signal sends a signal to the postmaster, and never to a later process that reuses its PID. It
+	// returns nil if the postmaster has already exited.
 	Signal(s syscall.Signal) error
-	// Stop asks it to stop, without waiting.
+	// Stop requests a shutdown and does not wait for it.
 	Stop(mode pg.StopMode) error
-	// Wait blocks until it has ended, and says how if that is known, or until ctx
-	// ends. Once for each process.
-	Wait(ctx context.Context) (how string, err error)
-	// Close gives it up. It runs on.
+	// Wait blocks until the postmaster has exited or ctx is done. It returns a description of the
+	// exit status, if known. It may be called only once per process.
+	Wait(ctx context.Context) (exitStatus string, err error)
+	// Close releases the handle. The postmaster keeps running.
 	Close()
 }
 
-// Order is what a runner is to start.
-type Order struct {
+// Spec describes the postmaster that a runner should start.
+type Spec struct {
 	Argv     []string
 	Env      []string
-	Log      *os.File // takes standard output and error
-	Writable bool     // it accepts writes when it is up, and is not promoted first
+	Log      *os.File // receives standard output and standard error
+	Writable bool     // the server starts as a primary rather than as a standby
 }
 
-// Config says how a server's process is run.
+// Config configures how the server process is run.
 type Config struct {
 	DataDir  string
-	StateDir string // has the logs of commands and guard, and the guard's socket
+	StateDir string // holds the command and guard logs, and the guard's socket
 	User     host.User
-	Commands *Commands // of the user, which run the server; nil without
+	Commands *Commands // user-supplied commands that run the server, if any
 	Guard    *Guard
-	// Verify refuses a server that Commands have started with the wrong configuration, by the
-	// arguments of its postmaster.
+	// Verify checks the command line of a postmaster started by Commands and returns an error if it
+	// has the wrong configuration.
 	Verify func(arguments []string, dataDir string) error
-	Poll   time.Duration // between two looks at something that has no event
-	// KillAfter is how long a guard, or what is left of a server, has until it is killed.
+	Poll   time.Duration // polling interval for conditions that have no event
+	// KillAfter is how long a guard or a leftover server process may take to exit before it is
+	// killed.
 	KillAfter time.Duration
 	Effects   host.Effects
 	Clock     clock.Clock
 	Logger    *slog.Logger
 }
 
-// New makes the runner that the configuration asks for.
+// New returns the runner selected by cfg.
 func New(cfg Config) Runner {
 	switch {
 	case cfg.Commands != nil:
@@ -80,7 +81,7 @@ func New(cfg Config) Runner {
 	return NewChild(cfg)
 }
 
-// stopSignal is what a postmaster understands.
+// stopSignal returns the signal that requests the given shutdown mode from a postmaster.
 func stopSignal(mode pg.StopMode) syscall.Signal {
 	if mode == pg.StopImmediate {
 		return syscall.SIGQUIT
@@ -88,13 +89,13 @@ func stopSignal(mode pg.StopMode) syscall.Signal {
 	return syscall.SIGINT
 }
 
-// adopted is a postmaster whose parent is another process.
+// adopted is a postmaster that is not a child of this process.
 type adopted struct {
 	*Handle
 	cfg *Config
 }
 
-// adoptProcess opens a postmaster that runs on the data directory.
+// adoptProcess opens a postmaster that is already running on the data directory.
 func adoptProcess(cfg *Config, pid int) (*adopted, error) {
 	h, err := Open(pid, cfg.DataDir)
 	if err != nil {
@@ -103,7 +104,7 @@ func adoptProcess(cfg *Config, pid int) (*adopted, error) {
 	return &adopted{Handle: h, cfg: cfg}, nil
 }
 
-func (p *adopted) Number() int { return p.pid }
+func (p *adopted) PID() int { return p.pid }
 
 func (p *adopted) Stop(mode pg.StopMode) error { return p.Signal(stopSignal(mode)) }
 
@@ -111,7 +112,7 @@ func (p *adopted) Wait(ctx context.Context) (string, error) {
 	return "", p.Handle.Wait(ctx, p.cfg.Clock, 2*p.cfg.Poll, p.cfg.DataDir)
 }
 
-// signalError names the receiver of a signal that could not be sent.
+// signalError wraps the error from a failed attempt to signal the postmaster.
 func signalError(s syscall.Signal, pid int, err error) error {
 	return fmt.Errorf("send %v to postmaster %d: %w", s, pid, err)
 }

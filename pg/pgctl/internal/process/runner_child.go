@@ -14,11 +14,11 @@ import (
 // childRunner runs the server as a child of this process.
 type childRunner struct{ cfg Config }
 
-// NewChild returns a runner whose servers are children of this process.
+// NewChild returns a runner that starts servers as children of this process.
 func NewChild(cfg Config) Runner { return &childRunner{cfg: cfg} }
 
-func (r *childRunner) Start(_ context.Context, o Order) (Process, error) {
-	cmd := exec.Command(o.Argv[0], o.Argv[1:]...) //nolint:gosec // a program of the configured PostgreSQL; the server outlives any context
+func (r *childRunner) Start(_ context.Context, o Spec) (Process, error) {
+	cmd := exec.Command(o.Argv[0], o.Argv[1:]...) //nolint:gosec // runs the configured PostgreSQL binary; the server must outlive any context
 	cmd.Env = o.Env
 	cmd.Dir = "/"
 	cmd.SysProcAttr = r.cfg.User.Attributes()
@@ -27,10 +27,10 @@ func (r *childRunner) Start(_ context.Context, o Order) (Process, error) {
 		return nil, fmt.Errorf("start PostgreSQL: %w", err)
 	}
 	p := &child{cmd: cmd, ended: make(chan struct{})}
-	go func() { // its owner is the postmaster: it ends with it, see Controller.Close
+	go func() { // exits when the postmaster does; see Controller.Close
 		defer close(p.ended)
 		if err := cmd.Wait(); err != nil {
-			p.how = err.Error()
+			p.exitStatus = err.Error()
 		}
 	}()
 	return p, nil
@@ -46,18 +46,18 @@ func (r *childRunner) Adopt(_ context.Context, pid int) (Process, error) {
 
 func (*childRunner) Close() error { return nil }
 
-// child is a postmaster that this process is the parent of.
+// child is a postmaster that is a child of this process.
 type child struct {
-	cmd   *exec.Cmd
-	ended chan struct{} // closed when it has been reaped
-	how   string        // valid from then on
+	cmd        *exec.Cmd
+	ended      chan struct{} // closed when the process has been reaped
+	exitStatus string        // exit status; valid once ended is closed
 }
 
-func (p *child) Number() int { return p.cmd.Process.Pid }
+func (p *child) PID() int { return p.cmd.Process.Pid }
 
 func (p *child) Signal(s syscall.Signal) error {
 	if err := p.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		return signalError(s, p.Number(), err)
+		return signalError(s, p.PID(), err)
 	}
 	return nil
 }
@@ -67,7 +67,7 @@ func (p *child) Stop(mode pg.StopMode) error { return p.Signal(stopSignal(mode))
 func (p *child) Wait(ctx context.Context) (string, error) {
 	select {
 	case <-p.ended:
-		return p.how, nil
+		return p.exitStatus, nil
 	case <-ctx.Done():
 		return "", context.Cause(ctx)
 	}

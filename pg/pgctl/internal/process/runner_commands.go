@@ -17,15 +17,14 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
-// statusPause is the pause between two status commands. The first one that fails
-// may have been too early.
-const statusPause = time.Second
+// statusInterval is the interval between status commands. A single failure is tolerated, because
+// the command may have run too early.
+const statusInterval = time.Second
 
-// CommandLog is the file in the state directory that takes what the commands
-// say.
+// CommandLog is the file in the state directory that receives the output of the commands.
 const CommandLog = "commands.log"
 
-// Commands are the user's own commands that run the server, see pgctl.Commands.
+// Commands are the user-supplied commands that run the server; see pgctl.Commands.
 type Commands struct {
 	Start   []string
 	Stop    []string
@@ -33,20 +32,20 @@ type Commands struct {
 	Timeout time.Duration
 }
 
-// commandRunner runs the server by the user's commands.
+// commandRunner runs the server through user-supplied commands.
 type commandRunner struct {
-	cfg      Config
-	commands Commands
-	tasks    sync.WaitGroup  // commands that nothing waits for
-	lifetime context.Context // ends at close
-	end      context.CancelFunc
-	begun    *startCommand // the last one, nil before the first
+	cfg       Config
+	commands  Commands
+	tasks     sync.WaitGroup  // commands that are running in the background
+	lifetime  context.Context // canceled by Close
+	end       context.CancelFunc
+	lastStart *startCommand // the most recent start command, if any
 }
 
-// startCommand is a start command that has begun.
+// startCommand tracks one run of the start command.
 type startCommand struct {
-	ended chan struct{} // closed at its end
-	err   error         // then
+	ended chan struct{} // closed when the command exits
+	err   error         // valid once ended is closed
 }
 
 func newCommandRunner(cfg Config) *commandRunner {
@@ -58,53 +57,53 @@ func newCommandRunner(cfg Config) *commandRunner {
 	return r
 }
 
-// Start has the server started and waits for its postmaster. A start that has
-// failed, or was cut off, is undone: its outcome would not be noticed.
-func (r *commandRunner) Start(ctx context.Context, _ Order) (Process, error) {
+// Start runs the start command and waits for the postmaster to appear. A failed or interrupted
+// start is rolled back, because it could otherwise start a server that nothing tracks.
+func (r *commandRunner) Start(ctx context.Context, _ Spec) (Process, error) {
 	p, err := r.tryStart(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("start PostgreSQL: %w", err)
 	}
-	begun := r.begun
-	if err := r.cfg.Verify(arguments(p.Number()), r.cfg.DataDir); err != nil {
-		err = errors.Join(err, p.Stop(pg.StopImmediate)) // before clients find it
-		r.undo(begun.ended)
+	lastStart := r.lastStart
+	if err := r.cfg.Verify(arguments(p.PID()), r.cfg.DataDir); err != nil {
+		err = errors.Join(err, p.Stop(pg.StopImmediate)) // stop it before clients connect
+		r.undo(lastStart.ended)
 		p.Close()
 		return nil, fmt.Errorf("start PostgreSQL: %w", err)
 	}
 	r.tasks.Go(func() {
-		if <-begun.ended; begun.err != nil && r.lifetime.Err() == nil {
-			r.cfg.Logger.Warn("start command failed after it had started PostgreSQL", "error", begun.err.Error())
+		if <-lastStart.ended; lastStart.err != nil && r.lifetime.Err() == nil {
+			r.cfg.Logger.Warn("start command failed after starting PostgreSQL", "error", lastStart.err.Error())
 		}
 	})
 	return p, nil
 }
 
-// tryStart returns when there is a postmaster, also while the start command goes on: pg_ctl and
-// the services of distributions wait for the end of recovery, which may take long, and fail when
-// it takes too long.
+// tryStart returns as soon as a postmaster is running, even if the start command has not finished.
+// pg_ctl and the distributions' service scripts wait for recovery to finish, which can take a long
+// time, and fail if it takes too long.
 func (r *commandRunner) tryStart(ctx context.Context) (Process, error) {
-	if r.begun != nil { // systemd takes a second start for the one that goes on
+	if r.lastStart != nil { // systemd would merge a second start into the one in progress
 		select {
-		case <-r.begun.ended:
+		case <-r.lastStart.ended:
 		case <-ctx.Done():
 		}
 	}
 	if err := context.Cause(ctx); err != nil {
 		return nil, err
 	}
-	begun := &startCommand{ended: make(chan struct{})}
-	r.begun = begun
+	lastStart := &startCommand{ended: make(chan struct{})}
+	r.lastStart = lastStart
 	r.tasks.Go(func() {
-		defer close(begun.ended)
-		begun.err = r.Run(r.lifetime, "start", r.commands.Start)
+		defer close(lastStart.ended)
+		lastStart.err = r.Run(r.lifetime, "start", r.commands.Start)
 	})
 	for running := true; running; {
 		select {
-		case <-begun.ended:
+		case <-lastStart.ended:
 			running = false
 		case <-ctx.Done():
-			r.undo(begun.ended)
+			r.undo(lastStart.ended)
 			return nil, context.Cause(ctx)
 		case <-r.cfg.Clock.After(r.cfg.Poll):
 		}
@@ -112,7 +111,7 @@ func (r *commandRunner) tryStart(ctx context.Context) (Process, error) {
 			return p, nil
 		}
 	}
-	failed := begun.err
+	failed := lastStart.err
 	if failed == nil {
 		p, err := r.awaitPostmaster(ctx)
 		if err == nil {
@@ -120,11 +119,11 @@ func (r *commandRunner) tryStart(ctx context.Context) (Process, error) {
 		}
 		failed = err
 	}
-	r.undo(begun.ended)
+	r.undo(lastStart.ended)
 	return nil, failed
 }
 
-// postmaster is the one that runs on the data directory, nil if none does.
+// postmaster returns the postmaster that is running on the data directory, or nil if there is none.
 func (r *commandRunner) postmaster(ctx context.Context) Process {
 	file, err := datadir.ReadPidFile(r.cfg.DataDir)
 	if err != nil || file.PID == 0 {
@@ -137,12 +136,11 @@ func (r *commandRunner) postmaster(ctx context.Context) Process {
 	return p
 }
 
-// undo runs the stop command until the start command has ended, and once more.
+// undo runs the stop command repeatedly until the start command has exited, and then once more.
 //
-// A start command that was cut off is not killed, for that would not end what it
-// has begun: systemd goes on with the job, and the postmaster of pg_ctl is in a
-// session of its own and may not have its postmaster.pid yet. It would come after
-// everybody has seen that no server runs.
+// An interrupted start command is not killed, because that would not cancel the start: systemd
+// continues the job, and the postmaster started by pg_ctl is in its own session and may not have
+// written postmaster.pid yet. The server could then come up after it had been reported as stopped.
 func (r *commandRunner) undo(ended <-chan struct{}) {
 	for {
 		last := false
@@ -160,32 +158,32 @@ func (r *commandRunner) undo(ended <-chan struct{}) {
 		}
 		select {
 		case <-ended:
-		case <-r.cfg.Clock.After(statusPause):
+		case <-r.cfg.Clock.After(statusInterval):
 		}
 	}
 }
 
-// awaitPostmaster waits for the server of a start command that has succeeded.
+// awaitPostmaster waits for the postmaster to appear after the start command has succeeded.
 func (r *commandRunner) awaitPostmaster(ctx context.Context) (Process, error) {
-	ctx, cancel := timectx.With(ctx, r.cfg.Clock, r.commands.Timeout, "start of the postmaster after the start command")
+	ctx, cancel := timectx.With(ctx, r.cfg.Clock, r.commands.Timeout, "wait for the postmaster after the start command")
 	defer cancel()
-	asked, failures := r.cfg.Clock.Now(), 0
+	lastCheck, failures := r.cfg.Clock.Now(), 0
 	for {
 		if p := r.postmaster(ctx); p != nil {
 			return p, nil
 		}
-		if now := r.cfg.Clock.Now(); len(r.commands.Status) > 0 && now.Sub(asked) >= statusPause {
+		if now := r.cfg.Clock.Now(); len(r.commands.Status) > 0 && now.Sub(lastCheck) >= statusInterval {
 			err := r.Run(ctx, "status", r.commands.Status)
-			asked, failures = now, failures+1
+			lastCheck, failures = now, failures+1
 			if err == nil {
 				failures = 0
 			}
 			if failures > 1 && ctx.Err() == nil {
-				return nil, fmt.Errorf("the start command has succeeded, and no server runs on %s: %w", r.cfg.DataDir, err)
+				return nil, fmt.Errorf("start command succeeded, but no server is running on %s: %w", r.cfg.DataDir, err)
 			}
 		}
 		if err := timectx.Sleep(ctx, r.cfg.Clock, r.cfg.Poll); err != nil {
-			return nil, fmt.Errorf("no server runs on %s: %w", r.cfg.DataDir, err)
+			return nil, fmt.Errorf("no server is running on %s: %w", r.cfg.DataDir, err)
 		}
 	}
 }
@@ -204,31 +202,32 @@ func (r *commandRunner) Close() error {
 	return nil
 }
 
-// Run executes a command to its end. When ctx or its time ends, it and all that
-// it started are killed.
-func (r *commandRunner) Run(ctx context.Context, what string, command []string) error {
-	ctx, cancel := timectx.With(ctx, r.cfg.Clock, r.commands.Timeout, what+" command "+command[0])
+// Run runs a command to completion. If ctx is done or the command times out, the command's whole
+// process group is killed.
+func (r *commandRunner) Run(ctx context.Context, name string, command []string) error {
+	ctx, cancel := timectx.With(ctx, r.cfg.Clock, r.commands.Timeout, name+" command "+command[0])
 	defer cancel()
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	defer r.cfg.Effects.Begin("command " + what)()
-	// A file and no pipe: the server may go on to use its starter's output.
+	defer r.cfg.Effects.Begin("command " + name)()
+	// Use a file rather than a pipe, because the server may inherit the command's output and keep
+	// writing to it.
 	output, err := os.OpenFile(filepath.Join(r.cfg.StateDir, CommandLog), os.O_RDWR|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
-		return fmt.Errorf("output of the %s command: %w", what, err)
+		return fmt.Errorf("open log for %s command: %w", name, err)
 	}
-	defer output.Close() //nolint:errcheck // the command has its own
+	defer output.Close() //nolint:errcheck // the command has its own descriptor
 	from, err := output.Seek(0, io.SeekEnd)
 	if err != nil {
-		return fmt.Errorf("output of the %s command: %w", what, err)
+		return fmt.Errorf("open log for %s command: %w", name, err)
 	}
-	cmd := exec.Command(command[0], command[1:]...) //nolint:gosec // what the configuration says; the whole process group is killed below
+	cmd := exec.Command(command[0], command[1:]...) //nolint:gosec // runs the configured command; cancellation kills the whole process group below
 	cmd.Dir = "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Stdout, cmd.Stderr = output, output
 	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("%s command: %w", what, err)
+		return fmt.Errorf("%s command: %w", name, err)
 	}
 	stop := context.AfterFunc(ctx, func() { killGroup(cmd.Process.Pid) })
 	err = cmd.Wait()
@@ -237,28 +236,29 @@ func (r *commandRunner) Run(ctx context.Context, what string, command []string) 
 		return cause
 	}
 	if err != nil {
-		return &ToolError{tool: what + " command " + command[0], Output: ReadTail(output, from), err: err}
+		return &ToolError{tool: name + " command " + command[0], Output: ReadTail(output, from), err: err}
 	}
 	return nil
 }
 
-// commanded is a postmaster that the user's commands have started.
+// commanded is a postmaster that is managed through user-supplied commands.
 type commanded struct {
 	*adopted
 	runner *commandRunner
 }
 
-// Stop asks for a fast stop by command, so that the service manager knows that the
-// stop was intended. An immediate stop is one that cannot wait for commands.
+// Stop uses the stop command for a fast shutdown, so that the service manager knows that the
+// shutdown is intentional. An immediate shutdown cannot wait for a command and signals the
+// postmaster directly.
 func (p *commanded) Stop(mode pg.StopMode) error {
 	if mode == pg.StopImmediate {
 		return p.adopted.Stop(mode)
 	}
 	p.runner.tasks.Go(func() {
 		if err := p.runner.Run(p.runner.lifetime, "stop", p.runner.commands.Stop); err != nil {
-			p.cfg.Logger.Warn("stop command failed, signalling PostgreSQL", "error", err.Error())
+			p.cfg.Logger.Warn("stop command failed; signaling PostgreSQL directly", "error", err.Error())
 			if err := p.adopted.Stop(mode); err != nil {
-				p.cfg.Logger.Warn("PostgreSQL cannot be signalled", "error", err.Error())
+				p.cfg.Logger.Warn("could not signal PostgreSQL", "error", err.Error())
 			}
 		}
 	})

@@ -14,98 +14,99 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// Deadliner is a runner that stops the server by itself when a deadline passes.
+// Deadliner is a Runner that automatically stops the server when a deadline passes.
 type Deadliner interface {
 	Runner
-	// SetDeadline sets the deadline of the server that runs writable, or is the
-	// next to: so far ahead as left then says. It reports whether it has.
+	// SetDeadline sets the deadline for the running writable server, or for the next server to
+	// become writable, to the duration that left returns. It reports whether it set the deadline.
 	SetDeadline(ctx context.Context, left func() time.Duration) (set bool, err error)
-	// ShortenDeadline is setDeadline where a writable server has a later one.
+	// ShortenDeadline is like SetDeadline, but applies only if a writable server has a later
+	// deadline.
 	ShortenDeadline(ctx context.Context, left func() time.Duration) (set bool, err error)
-	// MustHaveDeadline refuses if there is none ahead.
+	// MustHaveDeadline returns an error unless the deadline is in the future.
 	MustHaveDeadline() error
-	// Declare declares the running server writable, which it is about to become.
+	// Declare tells the guard that the running server is about to become writable.
 	Declare(ctx context.Context) error
 }
 
 func (r *guardRunner) SetDeadline(ctx context.Context, left func() time.Duration) (set bool, err error) {
-	done, err := r.begin(ctx)
+	done, err := r.acquire(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer done()
 	at := guard.Now()
 	r.deadline = &guard.Deadline{Left: guard.Duration(left()), At: &at}
-	if !r.serves() {
+	if !r.serverRunning() {
 		return true, nil
 	}
 	if !r.served.declared {
-		// PostgreSQL removes the file when it has been promoted: this may be a
-		// primary whose owner has not declared it.
+		// PostgreSQL removes standby.signal on promotion. If the file is missing, this may be a
+		// primary that has not been declared writable.
 		standby, err := host.Exists(filepath.Join(r.cfg.DataDir, datadir.SignalFile))
 		if err != nil || standby {
 			return err == nil, err
 		}
 	}
-	return true, r.tell(ctx)
+	return true, r.sendDeadline(ctx)
 }
 
 func (r *guardRunner) ShortenDeadline(ctx context.Context, left func() time.Duration) (set bool, err error) {
-	done, err := r.begin(ctx)
+	done, err := r.acquire(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer done()
-	if !r.serves() {
+	if !r.serverRunning() {
 		return false, nil
 	}
-	known, err := r.ask(ctx)
+	known, err := r.queryStatus(ctx)
 	at := guard.Now()
 	next := guard.Deadline{Left: guard.Duration(left()), At: &at}
 	if err != nil || !known.Writable || known.Left <= next.Left {
 		return false, err
 	}
 	r.deadline = &next
-	return true, r.tell(ctx)
+	return true, r.sendDeadline(ctx)
 }
 
 func (r *guardRunner) MustHaveDeadline() error {
-	done, err := r.begin(r.lifetime)
+	done, err := r.acquire(r.lifetime)
 	if err != nil {
 		return err
 	}
 	defer done()
-	return r.deadlineAhead()
+	return r.checkDeadline()
 }
 
-// deadlineAhead needs the turn.
-func (r *guardRunner) deadlineAhead() error {
+// checkDeadline returns an error unless the deadline is in the future. The caller must hold r.sem.
+func (r *guardRunner) checkDeadline() error {
 	if r.deadline == nil {
-		return fmt.Errorf("%w: the guard has been given no deadline: set one before", pg.ErrNoWarrant)
+		return fmt.Errorf("%w: no deadline has been set for the guard", pg.ErrNoWarrant)
 	}
 	if left := r.deadline.Ahead(guard.Now()); left <= 0 {
-		return fmt.Errorf("%w: the deadline has passed %s ago", pg.ErrNoWarrant, -left.Round(time.Millisecond))
+		return fmt.Errorf("%w: the deadline passed %s ago", pg.ErrNoWarrant, -left.Round(time.Millisecond))
 	}
 	return nil
 }
 
 func (r *guardRunner) Declare(ctx context.Context) error {
-	done, err := r.begin(ctx)
+	done, err := r.acquire(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
-	if err := r.deadlineAhead(); err != nil {
+	if err := r.checkDeadline(); err != nil {
 		return err
 	}
-	if !r.serves() {
+	if !r.serverRunning() {
 		return pg.ErrNotRunning
 	}
-	return r.tell(ctx)
+	return r.sendDeadline(ctx)
 }
 
-// serves reports whether a server runs. It needs the turn.
-func (r *guardRunner) serves() bool {
+// serverRunning reports whether a server is running. The caller must hold r.sem.
+func (r *guardRunner) serverRunning() bool {
 	if r.served == nil {
 		return false
 	}
@@ -117,8 +118,9 @@ func (r *guardRunner) serves() bool {
 	}
 }
 
-// reach connects to the guard of the running server. It needs the turn.
-func (r *guardRunner) reach(ctx context.Context) error {
+// requireGuard connects to the guard of the running server and returns pg.ErrUnguarded if there is
+// none. The caller must hold r.sem.
+func (r *guardRunner) requireGuard(ctx context.Context) error {
 	err := r.connect(ctx)
 	if errors.Is(err, guard.ErrNoGuard) {
 		return fmt.Errorf("%w (process %d): %w: %w", pg.ErrUnguarded, r.served.pid, errors.ErrUnsupported, err)
@@ -126,32 +128,33 @@ func (r *guardRunner) reach(ctx context.Context) error {
 	return err
 }
 
-// ask asks the guard how it is. It needs the turn.
-func (r *guardRunner) ask(ctx context.Context) (guard.Status, error) {
-	ctx, cancel := timectx.With(ctx, r.cfg.Clock, guardAnswer, "answer of PostgreSQL's guard")
+// queryStatus returns the guard's status. The caller must hold r.sem.
+func (r *guardRunner) queryStatus(ctx context.Context) (guard.Status, error) {
+	ctx, cancel := timectx.With(ctx, r.cfg.Clock, guardRequestTimeout, "request to the guard process")
 	defer cancel()
-	if err := r.reach(ctx); err != nil {
+	if err := r.requireGuard(ctx); err != nil {
 		return guard.Status{}, err
 	}
 	return r.client.Status(ctx)
 }
 
-// tell tells the guard the deadline. It needs the turn.
-func (r *guardRunner) tell(ctx context.Context) error {
-	ctx, cancel := timectx.With(ctx, r.cfg.Clock, guardAnswer, "answer of PostgreSQL's guard")
+// sendDeadline sends the deadline to the guard. The caller must hold r.sem.
+func (r *guardRunner) sendDeadline(ctx context.Context) error {
+	ctx, cancel := timectx.With(ctx, r.cfg.Clock, guardRequestTimeout, "request to the guard process")
 	defer cancel()
-	if err := r.reach(ctx); err != nil {
+	if err := r.requireGuard(ctx); err != nil {
 		return err
 	}
 	defer r.cfg.Effects.Begin("tell guard")()
 	if !r.served.declared && r.deadline.Left <= 0 {
-		return r.client.Stop(ctx, guard.StopImmediate) // a primary that was never declared has no deadline to revoke
+		return r.client.Stop(ctx, guard.StopImmediate) // an undeclared primary has no deadline to revoke
 	}
-	// It counts as declared whatever comes of this: the guard may have heard it.
+	// Treat the server as declared even if the request fails, because the guard may have received
+	// it.
 	r.served.declared = true
 	_, err := r.client.SetDeadline(ctx, *r.deadline)
 	if errors.Is(err, guard.ErrState) {
-		return nil // it has just ended
+		return nil // the server has just exited
 	}
 	return err
 }

@@ -19,20 +19,21 @@ import (
 )
 
 const (
-	guardDir     = "guard"     // of the socket, in the state directory
-	guardLogName = "guard.log" // what the guard says, in the state directory
+	guardDir     = "guard"     // socket directory, in the state directory
+	guardLogName = "guard.log" // the guard's log, in the state directory
 
-	// guardPatience bounds the start of a guard, and the end of one whose server
-	// is gone.
-	guardPatience = 10 * time.Second
-	// guardAnswer bounds an answer of a guard that is not frozen.
-	guardAnswer = 2 * time.Second
+	// guardStartStopTimeout limits how long a guard may take to start, or to exit after its server
+	// has exited.
+	guardStartStopTimeout = 10 * time.Second
+	// guardRequestTimeout limits how long a guard may take to respond. A guard that exceeds it is
+	// assumed to be hung.
+	guardRequestTimeout = 2 * time.Second
 )
 
-// GuardSocket is the path of a guard's socket.
+// GuardSocket returns the path of the guard's socket.
 func GuardSocket(stateDir string) string { return filepath.Join(stateDir, guardDir, "socket") }
 
-// Guard are those of a guard, see pgctl.Guard.
+// Guard holds the guard's settings; see pgctl.Guard.
 type Guard struct {
 	Program         string
 	Watchdog        string
@@ -42,55 +43,55 @@ type Guard struct {
 
 // guardRunner runs the server under a guard.
 type guardRunner struct {
-	cfg  Config
-	turn chan struct{} // holds a token while server, connection or deadline change
+	cfg Config
+	sem chan struct{} // mutex that callers can wait for with a context
 
-	// What follows is changed by who has the turn.
-	deadline *guard.Deadline // the last one that was set, nil if none was
-	served   *served         // the running server, or the last one; nil if none was
-	client   *guard.Client   // the connection to its guard, nil if there is none
+	// The following three fields are protected by sem.
+	deadline *guard.Deadline // the most recent deadline, if any
+	served   *serverState    // the running or most recent server, if any
+	client   *guard.Client   // the connection to the guard, if any
 
-	watchers sync.WaitGroup  // one for each connection
-	lifetime context.Context // ends at close
+	watchers sync.WaitGroup  // one goroutine per connection
+	lifetime context.Context // canceled by Close
 	end      context.CancelFunc
 }
 
-// served is a server and what its guard says of it.
-type served struct {
-	pid      int
-	declared bool          // writable; changed by who has the turn
-	exited   chan struct{} // closed when the postmaster is known to have ended
-	how      string        // and how, by its guard; valid from then on
-	ending   sync.Once
+// serverState is the state of a server as reported by its guard.
+type serverState struct {
+	pid        int
+	declared   bool          // declared writable; protected by guardRunner.sem
+	exited     chan struct{} // closed when the postmaster is known to have exited
+	exitStatus string        // exit status from the guard; valid once exited is closed
+	exitOnce   sync.Once
 }
 
-func newServed(pid int) *served { return &served{pid: pid, exited: make(chan struct{})} }
+func newServerState(pid int) *serverState { return &serverState{pid: pid, exited: make(chan struct{})} }
 
-// ended notes how the postmaster has ended.
-func (s *served) ended(how string) {
-	s.ending.Do(func() {
-		s.how = how
+// markExited records the postmaster's exit status.
+func (s *serverState) markExited(exitStatus string) {
+	s.exitOnce.Do(func() {
+		s.exitStatus = exitStatus
 		close(s.exited)
 	})
 }
 
 func newGuardRunner(cfg Config) *guardRunner {
-	r := &guardRunner{cfg: cfg, turn: make(chan struct{}, 1)}
+	r := &guardRunner{cfg: cfg, sem: make(chan struct{}, 1)}
 	r.lifetime, r.end = context.WithCancel(context.Background())
 	return r
 }
 
-// begin waits for the turn.
-func (r *guardRunner) begin(ctx context.Context) (done func(), err error) {
+// acquire acquires r.sem and returns a function that releases it.
+func (r *guardRunner) acquire(ctx context.Context) (done func(), err error) {
 	select {
-	case r.turn <- struct{}{}:
+	case r.sem <- struct{}{}:
 		if r.lifetime.Err() != nil {
-			<-r.turn
+			<-r.sem
 			return nil, ErrClosed
 		}
-		return func() { <-r.turn }, nil
+		return func() { <-r.sem }, nil
 	case <-ctx.Done():
-		return nil, fmt.Errorf("wait for what the guard is asked already: %w", context.Cause(ctx))
+		return nil, fmt.Errorf("wait for the previous request to the guard: %w", context.Cause(ctx))
 	case <-r.lifetime.Done():
 		return nil, ErrClosed
 	}
@@ -98,8 +99,8 @@ func (r *guardRunner) begin(ctx context.Context) (done func(), err error) {
 
 func (r *guardRunner) Close() error {
 	r.end()
-	r.turn <- struct{}{}
-	defer func() { <-r.turn }()
+	r.sem <- struct{}{}
+	defer func() { <-r.sem }()
 	var err error
 	if r.client != nil {
 		err = r.client.Close()
@@ -108,55 +109,54 @@ func (r *guardRunner) Close() error {
 	return err
 }
 
-// Start starts a guard and has it start the server.
-func (r *guardRunner) Start(ctx context.Context, o Order) (Process, error) {
-	done, err := r.begin(ctx)
+// Start starts a guard and asks it to start the server.
+func (r *guardRunner) Start(ctx context.Context, o Spec) (Process, error) {
+	done, err := r.acquire(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("start PostgreSQL: %w", err)
 	}
 	defer done()
 	if o.Writable {
-		if err := r.deadlineAhead(); err != nil {
+		if err := r.checkDeadline(); err != nil {
 			return nil, fmt.Errorf("start PostgreSQL: %w", err)
 		}
 	}
-	if err := r.dismiss(ctx); err != nil {
+	if err := r.stopOldGuard(ctx); err != nil {
 		return nil, fmt.Errorf("start PostgreSQL: %w", err)
 	}
-	ctx, cancel := timectx.With(ctx, r.cfg.Clock, guardPatience, "start of PostgreSQL under its guard")
+	ctx, cancel := timectx.With(ctx, r.cfg.Clock, guardStartStopTimeout, "start of PostgreSQL under the guard")
 	defer cancel()
 	launched := r.cfg.Effects.Begin("launch guard")
 	cmd, err := r.launch(ctx)
 	launched()
 	if err != nil {
-		return nil, fmt.Errorf("start PostgreSQL's guard: %w", err)
+		return nil, fmt.Errorf("start guard process: %w", err)
 	}
 	started := r.cfg.Effects.Begin("start under guard")
 	p, err := r.startUnder(ctx, o)
 	started()
 	if err != nil {
-		// Whatever the guard has started gets its signal from the kernel.
-		_ = cmd.Process.Kill() // it may have ended
+		// The kernel signals any server that the guard has started when the guard dies.
+		_ = cmd.Process.Kill() // the guard may already have exited
 		return nil, err
 	}
 	return p, nil
 }
 
-// launch starts a guard in a session of its own and returns when it can be
-// connected to.
+// launch starts a guard in its own session and returns once the guard accepts connections.
 func (r *guardRunner) launch(ctx context.Context) (*exec.Cmd, error) {
 	log, err := os.OpenFile(filepath.Join(r.cfg.StateDir, guardLogName), os.O_RDWR|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("open its log: %w", err)
+		return nil, fmt.Errorf("open log: %w", err)
 	}
-	defer log.Close() //nolint:errcheck // the guard has its own
+	defer log.Close() //nolint:errcheck // the guard has its own descriptor
 	from, err := log.Seek(0, io.SeekEnd)
 	if err != nil {
-		return nil, fmt.Errorf("open its log: %w", err)
+		return nil, fmt.Errorf("open log: %w", err)
 	}
-	cmd := exec.Command(r.cfg.Guard.Program, r.arguments()...) //nolint:gosec // the configured guard; it outlives any context
-	// Nothing of this process's environment: the server's comes with its start.
-	// More processors than it can use would only cost it memory.
+	cmd := exec.Command(r.cfg.Guard.Program, r.arguments()...) //nolint:gosec // runs the configured guard, which must outlive any context
+	// The guard does not inherit this process's environment; the server's environment is sent with
+	// the start request. A higher GOMAXPROCS would only cost memory.
 	cmd.Env = []string{"GOMAXPROCS=2"}
 	cmd.Dir = "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -169,25 +169,25 @@ func (r *guardRunner) launch(ctx context.Context) (*exec.Cmd, error) {
 		return nil, err
 	}
 	ready := make(chan bool, 1)
-	go func() { // its owner is the guard: it ends with it
+	go func() { // exits when the guard does
 		lines := bufio.NewScanner(out)
 		ready <- lines.Scan() && lines.Text() == "ready"
-		_ = cmd.Wait() // closes the pipe; how it ends is in its log
+		_ = cmd.Wait() // closes the pipe; the guard logs why it exited
 	}()
 	select {
 	case is := <-ready:
 		if is {
 			return cmd, nil
 		}
-		err = fmt.Errorf("it has ended: %s", LastLine(ReadTail(log, from)))
+		err = fmt.Errorf("process exited: %s", LastLine(ReadTail(log, from)))
 	case <-ctx.Done():
 		err = context.Cause(ctx)
 	}
-	_ = cmd.Process.Kill() // it may have ended
+	_ = cmd.Process.Kill() // the guard may already have exited
 	return nil, err
 }
 
-// arguments are those of the guard.
+// arguments returns the guard's command-line arguments.
 func (r *guardRunner) arguments() []string {
 	g := r.cfg.Guard
 	arguments := []string{"serve", "--socket", GuardSocket(r.cfg.StateDir), "--kill-after", r.cfg.KillAfter.String()}
@@ -204,8 +204,8 @@ func (r *guardRunner) arguments() []string {
 	return arguments
 }
 
-// realPath is where an open file is: the log may be a link to where its user wants
-// it, and a guard follows none.
+// realPath returns the resolved path of an open file. The user may have made the log a symlink, and
+// the guard does not follow symlinks.
 func realPath(f *os.File) string {
 	path, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", f.Fd()))
 	if err != nil {
@@ -214,8 +214,8 @@ func realPath(f *os.File) string {
 	return path
 }
 
-// startUnder has the guard that was just started start the server.
-func (r *guardRunner) startUnder(ctx context.Context, o Order) (Process, error) {
+// startUnder asks the newly started guard to start the server.
+func (r *guardRunner) startUnder(ctx context.Context, o Spec) (Process, error) {
 	client, err := guard.Dial(ctx, GuardSocket(r.cfg.StateDir))
 	if err != nil {
 		return nil, fmt.Errorf("start PostgreSQL: %w", err)
@@ -235,51 +235,51 @@ func (r *guardRunner) startUnder(ctx context.Context, o Order) (Process, error) 
 	if err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return nil, errors.Join(err, client.Close())
 	}
-	r.served = newServed(pid)
+	r.served = newServerState(pid)
 	r.served.declared = o.Writable
-	r.connected(client)
+	r.setClient(client)
 	return &guarded{handle: h, cfg: &r.cfg, served: r.served}, nil
 }
 
-// Adopt takes over a server, and its guard if it has one. Without one it is run
-// as it is: SetDeadline says so.
+// Adopt takes over a running server and its guard, if it has one. A server without a guard is
+// adopted anyway, and SetDeadline reports that it is unguarded.
 func (r *guardRunner) Adopt(ctx context.Context, pid int) (Process, error) {
 	h, err := Open(pid, r.cfg.DataDir)
 	if err != nil {
 		return nil, err
 	}
-	done, err := r.begin(ctx)
+	done, err := r.acquire(ctx)
 	if err != nil {
 		h.Close()
 		return nil, err
 	}
 	defer done()
 	if r.served == nil || r.served.pid != pid {
-		r.served = newServed(pid)
+		r.served = newServerState(pid)
 	}
-	ctx, cancel := timectx.With(ctx, r.cfg.Clock, guardAnswer, "answer of PostgreSQL's guard")
+	ctx, cancel := timectx.With(ctx, r.cfg.Clock, guardRequestTimeout, "request to the guard process")
 	defer cancel()
-	held := r.isHeld(pid)
+	held := r.hasGuardParent(pid)
 	if err := r.connect(ctx); err != nil {
-		r.cfg.Logger.Warn("guard process of PostgreSQL does not answer", "pid", pid, "error", err.Error())
+		r.cfg.Logger.Warn("could not connect to the guard process", "pid", pid, "error", err.Error())
 		if held && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, guard.ErrNoGuard)) {
 			server := r.served
-			r.watchers.Go(func() { r.regain(server) }) // it is frozen, or has died this moment
+			r.watchers.Go(func() { r.reconnect(server) }) // the guard is hung or has just died
 		}
 	}
 	return &guarded{handle: h, cfg: &r.cfg, served: r.served}, nil
 }
 
-// isHeld reports whether the parent of a server is a guard. One that an operator has started
-// has none, and runs on without.
-func (r *guardRunner) isHeld(pid int) bool {
-	const longest = 15 // of the names that the kernel keeps
+// hasGuardParent reports whether the server's parent process is a guard. A server that an operator
+// started manually has no guard and keeps running without one.
+func (r *guardRunner) hasGuardParent(pid int) bool {
+	const longest = 15 // the kernel truncates process names to this length
 	name := filepath.Base(r.cfg.Guard.Program)
 	return parentName(pid) == name[:min(len(name), longest)]
 }
 
-// connect makes sure of a connection to the guard of the server. It needs the
-// turn.
+// connect connects to the server's guard unless there is already a connection. The caller must hold
+// r.sem.
 func (r *guardRunner) connect(ctx context.Context) error {
 	if r.client != nil {
 		select {
@@ -295,18 +295,19 @@ func (r *guardRunner) connect(ctx context.Context) error {
 	}
 	found := client.Hello().Status
 	if found.Pid != r.served.pid {
-		return errors.Join(fmt.Errorf("the guard at %s has another server, %d: %w", GuardSocket(r.cfg.StateDir), found.Pid, guard.ErrNoGuard), client.Close())
+		return errors.Join(fmt.Errorf("guard at %s supervises a different server (PID %d): %w", GuardSocket(r.cfg.StateDir), found.Pid, guard.ErrNoGuard), client.Close())
 	}
 	r.served.declared = found.Writable
 	if found.Exit != "" {
-		r.served.ended(found.Exit)
+		r.served.markExited(found.Exit)
 	}
-	r.connected(client)
+	r.setClient(client)
 	return nil
 }
 
-// dial connects to the guard. The connection of an agent that has just ended may
-// still be on its way out; and so may a guard that has no server, which hangs up.
+// dial connects to the guard. It retries while the guard is still closing the connection of an
+// agent that has just exited, or while a guard without a server is exiting and drops the
+// connection.
 func (r *guardRunner) dial(ctx context.Context) (*guard.Client, error) {
 	for {
 		client, err := guard.Dial(ctx, GuardSocket(r.cfg.StateDir))
@@ -319,75 +320,76 @@ func (r *guardRunner) dial(ctx context.Context) (*guard.Client, error) {
 	}
 }
 
-// connected keeps a connection, and listens to it. It needs the turn.
-func (r *guardRunner) connected(client *guard.Client) {
+// setClient stores a new connection and starts listening for its events. The caller must hold
+// r.sem.
+func (r *guardRunner) setClient(client *guard.Client) {
 	r.client = client
 	server := r.served
 	r.watchers.Go(func() { r.listen(client, server) })
 }
 
-// listen hears what the guard says until the connection ends.
-func (r *guardRunner) listen(client *guard.Client, server *served) {
+// listen handles events from the guard until the connection closes.
+func (r *guardRunner) listen(client *guard.Client, server *serverState) {
 	gone := false
 	for event := range client.Events() {
 		switch event.Kind {
 		case guard.EventPassed:
-			r.cfg.Logger.Error("deadline expired, the guard process stops PostgreSQL", "pid", server.pid, "guard", client.Pid())
+			r.cfg.Logger.Error("write deadline expired; the guard process is stopping PostgreSQL", "pid", server.pid, "guard", client.Pid())
 		case guard.EventExited:
-			server.ended(event.Exit)
+			server.markExited(event.Exit)
 		case guard.EventGone:
 			gone = true
 		}
 	}
 	if !gone {
-		r.regain(server)
+		r.reconnect(server)
 	}
 }
 
-// regain asks for the guard of a server until it answers, or is known to be gone. One that is
-// killed may hold its socket for a while yet: what it was there for is not given up because
-// nothing is known.
-func (r *guardRunner) regain(server *served) {
+// reconnect retries until the server's guard responds or is known to have exited. A killed guard
+// may keep its socket open for a while, and the server must not be left unguarded just because the
+// guard's state is unknown.
+func (r *guardRunner) reconnect(server *serverState) {
 	if r.lifetime.Err() != nil {
 		return
 	}
-	for err := r.lost(server); err != nil && r.lifetime.Err() == nil; err = r.lost(server) {
-		r.cfg.Logger.Error("connection to the guard process lost", "pid", server.pid, "error", err.Error())
-		if timectx.Sleep(r.lifetime, r.cfg.Clock, guardAnswer) != nil {
+	for err := r.handleDisconnect(server); err != nil && r.lifetime.Err() == nil; err = r.handleDisconnect(server) {
+		r.cfg.Logger.Error("lost connection to the guard process", "pid", server.pid, "error", err.Error())
+		if timectx.Sleep(r.lifetime, r.cfg.Clock, guardRequestTimeout) != nil {
 			return
 		}
 	}
 }
 
-// lost is what to do about a connection that has ended while the server was there:
-// connect again, or see to it that the server ends with its guard. The kernel
-// signals the postmaster only, and only once.
-func (r *guardRunner) lost(server *served) error {
-	done, err := r.begin(r.lifetime)
+// handleDisconnect handles a connection that closed while the server was running. It reconnects or,
+// if the guard has died, makes sure that all server processes exit. The kernel signals only the
+// postmaster when the guard dies, and only once.
+func (r *guardRunner) handleDisconnect(server *serverState) error {
+	done, err := r.acquire(r.lifetime)
 	if err != nil {
 		return err
 	}
 	defer done()
 	select {
 	case <-server.exited:
-		return nil // what it has left behind is waited for before the next start
+		return nil // the next start waits for any leftover processes
 	default:
 	}
-	ctx, cancel := timectx.With(r.lifetime, r.cfg.Clock, guardAnswer, "answer of PostgreSQL's guard")
+	ctx, cancel := timectx.With(r.lifetime, r.cfg.Clock, guardRequestTimeout, "request to the guard process")
 	err = r.connect(ctx)
 	cancel()
 	if !errors.Is(err, guard.ErrNoGuard) {
 		return err
 	}
-	for patience := r.cfg.Clock.Now().Add(guardAnswer); r.isHeld(server.pid); { // it lets go of its socket first
-		if !r.cfg.Clock.Now().Before(patience) {
-			return fmt.Errorf("its guard runs, but not at %s: %w", GuardSocket(r.cfg.StateDir), err)
+	for limit := r.cfg.Clock.Now().Add(guardRequestTimeout); r.hasGuardParent(server.pid); { // a dying guard closes its socket first
+		if !r.cfg.Clock.Now().Before(limit) {
+			return fmt.Errorf("guard is running but is not listening on %s: %w", GuardSocket(r.cfg.StateDir), err)
 		}
 		if err := timectx.Sleep(r.lifetime, r.cfg.Clock, r.cfg.Poll); err != nil {
 			return err
 		}
 	}
-	r.cfg.Logger.Error("guard process of PostgreSQL lost, stopping at once", "pid", server.pid)
+	r.cfg.Logger.Error("guard process has exited; stopping PostgreSQL immediately", "pid", server.pid)
 	if h, err := Open(server.pid, r.cfg.DataDir); err == nil {
 		err = h.Signal(syscall.SIGQUIT)
 		h.Close()
@@ -401,7 +403,7 @@ func (r *guardRunner) lost(server *served) error {
 			return err
 		}
 		if len(left) == 0 && unseen == nil {
-			server.ended("killed with its guard")
+			server.markExited("killed because its guard exited")
 			return nil
 		}
 		if !r.cfg.Clock.Now().Before(deadline) {
@@ -413,53 +415,52 @@ func (r *guardRunner) lost(server *served) error {
 	}
 }
 
-// dismiss sees to it that the guard of a former server has ended. No process of
-// the server that the controller knows of is left then; if the guard has one, a
-// start was cut off, and no caller waits for it any more. It needs the turn.
-func (r *guardRunner) dismiss(ctx context.Context) error {
-	ctx, cancel := timectx.With(ctx, r.cfg.Clock, guardPatience, "end of the former server's guard")
+// stopOldGuard makes sure that the guard of a previous server has exited. It is called when no
+// server process known to the controller remains. If the guard still has a server, that server
+// comes from an interrupted start that no caller is waiting for. The caller must hold r.sem.
+func (r *guardRunner) stopOldGuard(ctx context.Context) error {
+	ctx, cancel := timectx.With(ctx, r.cfg.Clock, guardStartStopTimeout, "wait for the previous guard to exit")
 	defer cancel()
 	for {
 		client, err := r.client, error(nil)
 		if client == nil {
-			patience, cancel := timectx.With(ctx, r.cfg.Clock, r.cfg.KillAfter+guardAnswer, "answer of the former server's guard")
-			client, err = r.dial(patience)
+			requestCtx, cancel := timectx.With(ctx, r.cfg.Clock, r.cfg.KillAfter+guardRequestTimeout, "request to the previous guard")
+			client, err = r.dial(requestCtx)
 			cancel()
 		}
 		if errors.Is(err, guard.ErrNoGuard) {
 			return nil
 		}
 		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-			pid, lost := guard.Holder(ctx, GuardSocket(r.cfg.StateDir))
-			if lost == nil {
-				lost = r.killGuard(pid)
+			pid, killErr := guard.Holder(ctx, GuardSocket(r.cfg.StateDir))
+			if killErr == nil {
+				killErr = r.killGuard(pid)
 			}
-			if err = lost; err == nil || errors.Is(err, guard.ErrNoGuard) {
+			if err = killErr; err == nil || errors.Is(err, guard.ErrNoGuard) {
 				continue
 			}
 		}
 		if err != nil {
-			return fmt.Errorf("%w: look at the guard in %s", err, filepath.Dir(GuardSocket(r.cfg.StateDir)))
+			return fmt.Errorf("%w: check the guard process and its socket in %s", err, filepath.Dir(GuardSocket(r.cfg.StateDir)))
 		}
 		r.client = nil
-		err = r.seeOff(ctx, client)
+		err = r.awaitGuardExit(ctx, client)
 		if err := errors.Join(err, client.Close()); err != nil {
 			return err
 		}
 	}
 }
 
-// seeOff waits for the end of a guard. One that does not end although its server
-// is gone is killed.
-func (r *guardRunner) seeOff(ctx context.Context, client *guard.Client) error {
-	patience, cancel := timectx.With(ctx, r.cfg.Clock, r.cfg.KillAfter+guardAnswer, "end of the former server's guard")
+// awaitGuardExit waits for a guard to exit, and kills it if it does not exit after its server has.
+func (r *guardRunner) awaitGuardExit(ctx context.Context, client *guard.Client) error {
+	requestCtx, cancel := timectx.With(ctx, r.cfg.Clock, r.cfg.KillAfter+guardRequestTimeout, "wait for the previous guard to exit")
 	defer cancel()
-	status, err := client.Status(patience)
+	status, err := client.Status(requestCtx)
 	switch {
 	case err == nil && status.State == guard.StateIdle:
-		return timectx.Sleep(ctx, r.cfg.Clock, r.cfg.Poll) // it ends with the connection
+		return timectx.Sleep(ctx, r.cfg.Clock, r.cfg.Poll) // an idle guard exits when the connection closes
 	case err == nil:
-		stop := func() error { return client.Stop(patience, guard.StopImmediate) }
+		stop := func() error { return client.Stop(requestCtx, guard.StopImmediate) }
 		if err := r.cfg.Effects.Run("stop former guard", stop); err != nil && !errors.Is(err, guard.ErrLost) {
 			return err
 		}
@@ -467,7 +468,7 @@ func (r *guardRunner) seeOff(ctx context.Context, client *guard.Client) error {
 	select {
 	case <-client.Done():
 		return nil
-	case <-patience.Done():
+	case <-requestCtx.Done():
 	}
 	if err := context.Cause(ctx); err != nil {
 		return err
@@ -483,9 +484,9 @@ func (r *guardRunner) seeOff(ctx context.Context, client *guard.Client) error {
 	}
 }
 
-// killGuard kills a guard that has nothing to guard any more.
+// killGuard kills a guard that no longer has a server.
 func (r *guardRunner) killGuard(pid int) error {
-	r.cfg.Logger.Warn("killing a guard process that does not end", "pid", pid)
+	r.cfg.Logger.Warn("guard process did not exit; killing it", "pid", pid)
 	process, err := os.FindProcess(pid)
 	if err != nil {
 		return err
@@ -496,14 +497,14 @@ func (r *guardRunner) killGuard(pid int) error {
 	return nil
 }
 
-// guarded is a postmaster that a guard is the parent of.
+// guarded is a postmaster that is a child of a guard.
 type guarded struct {
-	handle *Handle // nil if it had ended before it could be opened
+	handle *Handle // nil if the postmaster exited before it could be opened
 	cfg    *Config
-	served *served
+	served *serverState
 }
 
-func (p *guarded) Number() int { return p.served.pid }
+func (p *guarded) PID() int { return p.served.pid }
 
 func (p *guarded) Signal(s syscall.Signal) error {
 	if p.handle == nil {
@@ -512,44 +513,45 @@ func (p *guarded) Signal(s syscall.Signal) error {
 	return p.handle.Signal(s)
 }
 
-// Stop signals the postmaster itself: a guard that is frozen would not.
+// Stop signals the postmaster directly, because the guard might be hung.
 func (p *guarded) Stop(mode pg.StopMode) error { return p.Signal(stopSignal(mode)) }
 
-// Wait goes by what the guard says, and by the process itself in case the guard
-// says nothing any more.
+// Wait waits for the guard to report the exit. It also watches the process itself, in case the
+// guard stops responding.
 func (p *guarded) Wait(ctx context.Context) (string, error) {
-	looking, cancel := context.WithCancel(ctx)
+	watchCtx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
-	var looker sync.WaitGroup
-	defer looker.Wait()
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
 	defer cancel()
-	// By its number alone a postmaster cannot be told from what it was before.
+	// Polling by PID would not work here: a child that has not called exec yet looks like a
+	// postmaster that has exited.
 	if p.handle != nil && p.handle.file != nil {
-		looker.Go(func() {
-			if p.handle.Wait(looking, p.cfg.Clock, 2*p.cfg.Poll, p.cfg.DataDir) == nil {
+		watcher.Go(func() {
+			if p.handle.Wait(watchCtx, p.cfg.Clock, 2*p.cfg.Poll, p.cfg.DataDir) == nil {
 				close(ended)
 			}
 		})
 	}
 	select {
 	case <-p.served.exited:
-		return p.served.how, nil
+		return p.served.exitStatus, nil
 	case <-ctx.Done():
 		return "", context.Cause(ctx)
 	case <-ended:
 	}
-	// Its guard is about to say how.
-	moment, release := timectx.With(ctx, p.cfg.Clock, 4*p.cfg.Poll, "the guard's word of the end")
+	// Give the guard a moment to report the exit status.
+	graceCtx, release := timectx.With(ctx, p.cfg.Clock, 4*p.cfg.Poll, "wait for the exit status from the guard")
 	defer release()
 	select {
 	case <-p.served.exited:
-		return p.served.how, nil
-	case <-moment.Done():
+		return p.served.exitStatus, nil
+	case <-graceCtx.Done():
 	}
 	if err := context.Cause(ctx); err != nil {
 		return "", err
 	}
-	p.served.ended("") // its guard is gone, or it never had one
+	p.served.markExited("") // the guard has exited, or there never was one
 	return "", nil
 }
 
@@ -559,14 +561,14 @@ func (p *guarded) Close() {
 	}
 }
 
-// openChild opens a child of parent, which may not have become what it is to be.
+// openChild opens a child of parent that may not have executed the postmaster binary yet.
 func openChild(pid, parent int) (*Handle, error) {
 	file, err := openPidfd(pid)
 	if err != nil {
 		return nil, err
 	}
 	h := &Handle{pid: pid, file: file}
-	if !isChildOf(pid, parent) { // its number belongs to another process already
+	if !isChildOf(pid, parent) { // the PID has already been reused
 		h.Close()
 		return nil, os.ErrProcessDone
 	}

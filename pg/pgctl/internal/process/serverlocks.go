@@ -16,26 +16,28 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// noProcess is a number that no process has: Linux gives none above 4194304.
+// noProcess is a PID that cannot exist, because Linux never assigns a PID above 4194304.
 const noProcess = "4194305"
 
-// ServerLocks are the lock files of a server: that of its data directory, and that of its socket.
+// ServerLocks manages a server's two lock files: postmaster.pid and the socket lock file.
 type ServerLocks struct {
 	DataDir string
 	Socket  string
 	User    host.User
 	Logger  *slog.Logger
-	Pause   func(context.Context) error // until a file that is being written has its content
+	Pause   func(context.Context) error // waits for a newly created lock file to be written
 }
 
-// Release changes the lock files that would keep a server from starting although no server has them.
-// After a power failure they may be empty or half written, or name a process that is another program now:
-// PostgreSQL takes whatever has the number for another postmaster, and refuses an empty file.
+// Release clears stale lock files that would prevent the server from starting. After a power
+// failure, a lock file may be empty or truncated, or may name a PID that an unrelated process now
+// has. PostgreSQL refuses to start with an empty lock file, and assumes that any process with the
+// recorded PID is another postmaster.
 //
-// No process of a server on this data directory may be left that this process can see. One that it cannot
-// see, in another container for example, is found by its socket here, and by its shared memory: PostgreSQL
-// looks for that itself at each start, by the data directory and by what postmaster.pid says. So that file
-// stays where it can be read, with a number that no process has.
+// The caller must ensure that no visible server process remains on this data directory. An
+// invisible server, such as one in another container, is detected in two ways. Release checks its
+// socket, and PostgreSQL checks its shared memory at every start, using the data directory and the
+// contents of postmaster.pid. To preserve that check, a readable postmaster.pid is kept, and only
+// its PID is replaced with noProcess.
 func (l ServerLocks) Release(ctx context.Context) error {
 	ours, err := l.read(filepath.Join(l.DataDir, datadir.LockFile))
 	if err != nil {
@@ -45,7 +47,7 @@ func (l ServerLocks) Release(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if socket.number == "" && socket.there { // PostgreSQL makes the file first and writes it then
+	if socket.pidText == "" && socket.exists { // PostgreSQL creates the file before writing it
 		if err := l.Pause(ctx); err != nil {
 			return err
 		}
@@ -56,7 +58,7 @@ func (l ServerLocks) Release(ctx context.Context) error {
 	if !ours.stale && !socket.stale {
 		return nil
 	}
-	if err := l.mustBeSilent(ctx); err != nil {
+	if err := l.checkNoListener(ctx); err != nil {
 		return err
 	}
 	if ours.stale {
@@ -67,50 +69,51 @@ func (l ServerLocks) Release(ctx context.Context) error {
 	if !socket.stale {
 		return nil
 	}
-	l.Logger.Warn("removing a lock file of the socket that no server has", "path", socket.path, "pid", socket.number)
+	l.Logger.Warn("removing stale socket lock file", "path", socket.path, "pid", socket.pidText)
 	return l.User.RemoveDurably(socket.path)
 }
 
 func (l ServerLocks) releaseData(lock lockFile) error {
-	if lock.number == "" {
-		l.Logger.Warn("removing a damaged postmaster.pid", "path", lock.path)
+	if lock.pidText == "" {
+		l.Logger.Warn("removing corrupt postmaster.pid", "path", lock.path)
 		return l.User.RemoveDurably(lock.path)
 	}
-	l.Logger.Warn("postmaster.pid names a process that is not PostgreSQL on this data directory, releasing it", "pid", lock.number)
+	l.Logger.Warn("clearing stale PID in postmaster.pid: the process is not a PostgreSQL server on this data directory", "pid", lock.pidText)
 	return l.User.WriteFile(lock.path, []byte(noProcess+"\n"+lock.rest))
 }
 
-// lockFile is a file by which a server keeps others from a directory or a socket.
+// lockFile is a PostgreSQL lock file for a data directory or a socket.
 type lockFile struct {
-	path   string
-	there  bool
-	number string // of its process, "" if the file does not say
-	rest   string // what follows the first line
-	// stale: PostgreSQL refuses to start because of the file, and the process that it names is no server on the
-	// data directory that it names.
+	path    string
+	exists  bool
+	pidText string // the recorded PID; "" if missing or invalid
+	rest    string // the contents after the first line
+	// stale is true if the file would prevent PostgreSQL from starting although the recorded
+	// process is not a server on the recorded data directory.
 	stale bool
 }
 
-// read reads and judges a lock file. An error says that its server may run.
+// read reads a lock file and determines whether it is stale. After an error, the file's server may
+// still be running.
 func (l ServerLocks) read(path string) (lockFile, error) {
 	lock := lockFile{path: path}
 	var err error
-	if lock.there, err = host.Exists(path); err != nil || !lock.there {
+	if lock.exists, err = host.Exists(path); err != nil || !lock.exists {
 		return lock, err
 	}
 	text, err := host.ReadIfExists(path)
 	if err != nil {
-		return lock, fmt.Errorf("lock file: %w", err)
+		return lock, fmt.Errorf("read lock file: %w", err)
 	}
 	first, rest, _ := strings.Cut(text, "\n")
 	pid, err := strconv.Atoi(strings.TrimSpace(first))
-	if pid = max(pid, -pid); err != nil || pid == 0 { // negative: PostgreSQL in single-user mode
+	if pid = max(pid, -pid); err != nil || pid == 0 { // the PID is negative in single-user mode
 		lock.stale = true
-		return lock, nil //nolint:nilerr // the file is damaged
+		return lock, nil //nolint:nilerr // a corrupt file is stale
 	}
-	lock.number, lock.rest = strings.TrimSpace(first), rest
+	lock.pidText, lock.rest = strings.TrimSpace(first), rest
 	if errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
-		return lock, nil // PostgreSQL sees that itself
+		return lock, nil // PostgreSQL detects a dead process itself
 	}
 	data, _, _ := strings.Cut(rest, "\n")
 	if data = strings.TrimSpace(data); filepath.Base(path) == datadir.LockFile || !filepath.IsAbs(data) {
@@ -119,21 +122,21 @@ func (l ServerLocks) read(path string) (lockFile, error) {
 	is, err := IsServer(pid, data)
 	lock.stale = err == nil && !is
 	if data != l.DataDir {
-		return lock, nil // PostgreSQL judges a file that this process cannot
+		return lock, nil // leave a file that could not be checked to PostgreSQL
 	}
 	return lock, err
 }
 
-// mustBeSilent refuses to release a lock while a server listens on the socket: one that this process cannot
-// see has the socket, and maybe the data.
-func (l ServerLocks) mustBeSilent(ctx context.Context) error {
-	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", l.Socket) // which does not block
+// checkNoListener returns an error if a server is listening on the socket. Such a server is not
+// visible to this process and may be using the data directory, so the locks must not be released.
+func (l ServerLocks) checkNoListener(ctx context.Context) error {
+	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", l.Socket) // does not block
 	switch {
 	case err == nil:
 		_ = conn.Close() // nothing was sent
-		err = errors.New("a server listens on this socket that may be one on this data directory")
+		err = errors.New("a server that may be using this data directory is listening on the socket")
 	case errors.Is(err, syscall.ENOENT), errors.Is(err, syscall.ECONNREFUSED):
 		return nil
 	}
-	return &pg.FaultError{Kind: pg.ErrDataInUse, Path: l.Socket, Err: err, Remedy: "stop that server, which may run in another container, or set Port"}
+	return &pg.FaultError{Kind: pg.ErrDataInUse, Path: l.Socket, Err: err, Remedy: "stop that server (it may be in another container), or set Port to a different port"}
 }

@@ -16,21 +16,21 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// Tool is a program that works on the data directory while no server runs: one of
-// PostgreSQL's, or the user's.
+// Tool is a program that operates on the data directory while the server is stopped. It is either a
+// PostgreSQL binary or a user-supplied command.
 type Tool struct {
 	Argv  []string
 	stdin string
-	// Dir is where it runs. Default: /
+	// Dir is the working directory. The default is /.
 	Dir string
-	// Line, if set, is called with each line of output, as it comes.
+	// Line, if set, is called with each line of output as it arrives.
 	Line func(string)
 }
 
-// ToolError is a program that ended with an error.
+// ToolError is the error for a program that exited unsuccessfully.
 type ToolError struct {
 	tool   string
-	Output string // the last of its standard output and error, as printed
+	Output string // the end of its standard output and standard error
 	err    error
 }
 
@@ -43,8 +43,8 @@ func (e *ToolError) Error() string {
 
 func (e *ToolError) Unwrap() error { return e.err }
 
-// LastLine returns the last line of a tool's output that says what went wrong:
-// lines with "error:" or "fatal:" before hints and progress.
+// LastLine returns the line of a tool's output that best explains a failure. That is the last line
+// that contains "error:", "fatal:" or "panic:", or else the last nonempty line.
 func LastLine(output string) string {
 	lines := strings.FieldsFunc(output, func(r rune) bool { return r == '\n' || r == '\r' })
 	last := ""
@@ -61,28 +61,29 @@ func LastLine(output string) string {
 	return last
 }
 
-// Programs runs programs that work on the data directory.
+// Programs runs tools that operate on the data directory.
 type Programs struct {
-	BinDir  string    // has those of PostgreSQL
-	User    host.User // that they run as
-	Lock    *os.File  // of the controller, which they hold too; nil without
+	BinDir  string    // directory of the PostgreSQL binaries
+	User    host.User // user that the tools run as
+	Lock    *os.File  // the controller's lock, which the tools inherit; may be nil
 	Effects host.Effects
 }
 
-// Run executes a program of PostgreSQL, see runTool.
+// Run runs the named PostgreSQL binary; see Execute.
 func (p Programs) Run(ctx context.Context, stdin, name string, args ...string) (string, error) {
 	return p.Execute(ctx, Tool{Argv: append([]string{filepath.Join(p.BinDir, name)}, args...), stdin: stdin})
 }
 
-// Execute executes a program as the server's user and returns the last of its
-// output. When ctx ends, the program and all that it started are killed before
-// runTool returns. When this process is killed, the kernel kills the program: what
-// it writes must not meet what the next controller does. What is left all the same
-// keeps the next controller away, because it holds the lock.
+// Execute runs a tool as the server's user and returns the end of its output. If ctx is done, the
+// tool's whole process group is killed before Execute returns.
+//
+// If this process is killed, the kernel kills the tool, so that its writes cannot race with the
+// next controller. Any descendant that survives still holds the lock, which blocks the next
+// controller.
 func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 	name := filepath.Base(t.Argv[0])
 	defer p.Effects.Begin("run " + name)()
-	cmd := exec.Command(t.Argv[0], t.Argv[1:]...) //nolint:gosec // a program of the configured PostgreSQL, or of the configuration; the whole process group is killed below, not only the child
+	cmd := exec.Command(t.Argv[0], t.Argv[1:]...) //nolint:gosec // runs a configured binary or command; cancellation kills the whole process group below
 	cmd.Env = environment(p.User, "LC_ALL=C", "LANGUAGE=C")
 	cmd.Dir = cmp.Or(t.Dir, "/")
 	cmd.SysProcAttr = p.User.Attributes()
@@ -99,7 +100,7 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 	if err := context.Cause(ctx); err != nil {
 		return "", fmt.Errorf("run %s: %w", name, err)
 	}
-	runtime.LockOSThread() // the thread that starts the child is its parent for the kernel
+	runtime.LockOSThread() // the parent-death signal is tied to the thread that starts the child
 	defer runtime.UnlockOSThread()
 	if err := cmd.Start(); err != nil {
 		return "", fmt.Errorf("run %s: %w", name, err)
@@ -107,7 +108,7 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 	stop := context.AfterFunc(ctx, func() { killGroup(cmd.Process.Pid) })
 	err := cmd.Wait()
 	if !stop() || err != nil {
-		killGroup(cmd.Process.Pid) // nothing that it started may write on
+		killGroup(cmd.Process.Pid) // no descendant may keep writing
 	}
 	if cause := context.Cause(ctx); cause != nil && err != nil {
 		return output.String(), fmt.Errorf("run %s: %w", name, cause)
@@ -118,14 +119,14 @@ func (p Programs) Execute(ctx context.Context, t Tool) (string, error) {
 	return output.String(), nil
 }
 
-// inheritedLock is the descriptor by which a program holds the controller's lock.
+// inheritedLock is the file descriptor on which a tool inherits the controller's lock.
 const inheritedLock = 3
 
-// tail keeps the end of what is written to it, and hands on its lines.
+// tail is a writer that retains the end of its input and passes each complete line to a callback.
 type tail struct {
-	line   func(string)
-	kept   bytes.Buffer
-	broken bytes.Buffer // a line that has not ended
+	line    func(string)
+	kept    bytes.Buffer
+	partial bytes.Buffer // the current incomplete line
 }
 
 const tailSize = 64 << 10
@@ -142,12 +143,12 @@ func (t *tail) Write(data []byte) (int, error) {
 	for rest := data; len(rest) > 0; {
 		end := bytes.IndexAny(rest, "\r\n")
 		if end < 0 {
-			t.broken.Write(rest)
+			t.partial.Write(rest)
 			break
 		}
-		t.broken.Write(rest[:end])
-		t.line(t.broken.String())
-		t.broken.Reset()
+		t.partial.Write(rest[:end])
+		t.line(t.partial.String())
+		t.partial.Reset()
 		rest = rest[end+1:]
 	}
 	return len(data), nil
@@ -155,11 +156,11 @@ func (t *tail) Write(data []byte) (int, error) {
 
 func (t *tail) String() string { return t.kept.String() }
 
-// ServerEnvironment is the environment of a server.
+// ServerEnvironment returns the environment for a server process.
 func ServerEnvironment(user host.User) []string { return inEnglish(environment(user)) }
 
-// inEnglish has a server say in English what it says before it has read lc_messages. Its other
-// categories stay as the environment has them.
+// inEnglish adjusts env so that the server logs in English even before it has read lc_messages. The
+// other locale categories are unchanged.
 func inEnglish(env []string) []string {
 	all := ""
 	for _, entry := range env {
@@ -177,12 +178,12 @@ func inEnglish(env []string) []string {
 	return append(env, "LC_MESSAGES=C")
 }
 
-// oomVariables say how the postmaster has its children rank for the kernel when memory
-// runs out: without them all are as safe as itself, where the unit makes that so.
+// oomVariables tell the postmaster how to reset the OOM score of its children. Without them, the
+// children would inherit any OOM protection that the systemd unit gives the postmaster.
 var oomVariables = []string{"PG_OOM_ADJUST_FILE", "PG_OOM_ADJUST_VALUE"}
 
-// environment is that of a program of PostgreSQL: this process's without
-// what would lead libpq or the server elsewhere.
+// environment returns the environment for a PostgreSQL binary. It is this process's environment
+// without the variables that would redirect libpq or the server.
 func environment(user host.User, more ...string) []string {
 	var env []string
 	for _, entry := range os.Environ() {
@@ -197,6 +198,6 @@ func environment(user host.User, more ...string) []string {
 	return append(env, more...)
 }
 
-// toolPipeDelay is how long the pipes of an ended tool may stay open in
-// processes that it left behind, in which case it is not waited for any more.
+// toolPipeDelay is how long to wait, after a tool has exited, for its leftover descendants to close
+// the output pipes.
 const toolPipeDelay = 2 * time.Second

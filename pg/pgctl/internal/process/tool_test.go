@@ -8,8 +8,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// TestEnvironment: what would lead a program of PostgreSQL elsewhere is left out, and what
-// tells the postmaster how its children rank when memory runs out is not.
+// TestEnvironment verifies that variables that would redirect PostgreSQL are removed and that the
+// OOM adjustment variables are kept.
 func TestEnvironment(t *testing.T) {
 	t.Setenv("PGDATA", "/elsewhere")
 	t.Setenv("PG_OOM_ADJUST_FILE", "/proc/self/oom_score_adj")

@@ -1,3 +1,4 @@
-// Package slots keeps the replication slots of a running server: it makes those that the cluster asks for, moves on
-// what they keep while they are not in use, and drops what would keep WAL or dead rows for ever.
+// Package slots manages the replication slots of a running server. It creates the slots that the
+// cluster requests, advances inactive slots, and drops slots that would retain WAL or dead rows
+// forever.
 package slots

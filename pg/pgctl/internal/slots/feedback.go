@@ -13,76 +13,80 @@ import (
 )
 
 const (
-	// standbyKeepsRows is how long a physical slot of a standby keeps dead rows after its last use. That standby
-	// hands them on to the primary as its own, so a slot that was left by a change of roles would keep them for ever.
-	standbyKeepsRows = 10 * time.Second
-	// primaryKeepsRows is the same on a primary: a replica that was cut off for less finds the rows that its queries
-	// need. One that streams from another server by now, or is off, needs none.
-	primaryKeepsRows = 5 * time.Minute
+	// standbyXminRetention is how long an inactive physical slot on a standby may keep its xmin. A
+	// standby forwards the xmin of its slots to the primary through hot_standby_feedback, so a slot
+	// left over from a role change would otherwise block vacuum forever.
+	standbyXminRetention = 10 * time.Second
+	// primaryXminRetention is the equivalent for a slot on a primary. A replica that is
+	// disconnected for less than this still finds the rows that its queries need. A replica that is
+	// down, or now streams from another server, does not need them.
+	primaryXminRetention = 5 * time.Minute
 )
 
-// releaseRows has a physical slot that is not in use keep no dead rows any more. The WAL that it keeps stays.
-func (k *Keeper) releaseRows(ctx context.Context, name string, row row) error {
-	if !row.physical || row.active || !row.rows {
-		delete(k.unused, name)
+// releaseXmin clears the xmin of a physical slot that has been inactive for too long, so that
+// vacuum can remove dead rows. The slot still retains its WAL.
+func (k *Manager) releaseXmin(ctx context.Context, name string, row row) error {
+	if !row.physical || row.active || !row.holdsXmin {
+		delete(k.inactiveSince, name)
 		return nil
 	}
-	since, known := k.unused[name]
+	since, known := k.inactiveSince[name]
 	if !known {
-		if k.unused == nil {
-			k.unused = map[string]time.Time{}
+		if k.inactiveSince == nil {
+			k.inactiveSince = map[string]time.Time{}
 		}
 		since = k.Clock.Now()
-		k.unused[name] = since
+		k.inactiveSince[name] = since
 	}
-	limit := primaryKeepsRows
+	limit := primaryXminRetention
 	if row.standby {
-		limit = standbyKeepsRows
+		limit = standbyXminRetention
 	}
 	if k.Clock.Now().Sub(since) < limit {
 		return nil
 	}
-	delete(k.unused, name)
+	delete(k.inactiveSince, name)
 	err := k.Effects.Run("release dead rows", func() error { return k.sendFeedback(ctx, name, row.limit) })
 	switch {
 	case client.SQLState(err) == client.ObjectInUse:
-		return nil // its standby has come back meanwhile
+		return nil // the standby has reconnected
 	case err != nil:
-		return fmt.Errorf("it keeps dead rows from being removed: %w", err)
+		return fmt.Errorf("could not clear xmin, which prevents vacuum from removing dead rows: %w", err)
 	}
-	k.Log.Info("replication slot that is not in use keeps no dead rows any more", "slot", name)
+	k.Log.Info("cleared xmin of inactive replication slot", "slot", name)
 	return nil
 }
 
-// noRows is the message of a standby that needs no dead rows: 'h', the time, and two transaction ids with their
-// epochs, all zero.
-var noRows = append([]byte{'h'}, make([]byte, 24)...)
+// emptyFeedback is a hot standby feedback message that clears xmin. It consists of 'h', a timestamp
+// and two transaction IDs with their epochs, all zero.
+var emptyFeedback = append([]byte{'h'}, make([]byte, 24)...)
 
-// sendFeedback tells the server, as the standby of a slot would, that no dead rows are needed. A physical slot has no
-// other way to release them but to be dropped, with its WAL. at is a position that the server has.
-func (k *Keeper) sendFeedback(ctx context.Context, slot string, at pg.LSN) error {
+// sendFeedback connects to a slot as a standby would and sends emptyFeedback. The only other way to
+// clear the xmin of a physical slot is to drop it, which would also release its WAL. The at
+// argument must be a WAL position that the server has.
+func (k *Manager) sendFeedback(ctx context.Context, slot string, at pg.LSN) error {
 	conn, err := k.Stream(ctx)
 	if err != nil {
 		return err
 	}
-	defer conn.Conn().Close() //nolint:errcheck // nothing is lost with it
+	defer conn.Conn().Close() //nolint:errcheck // a failed close loses no data
 	conn.Frontend().Send(&pgproto3.Query{String: "START_REPLICATION SLOT " + client.QuoteIdentifier(slot) + " PHYSICAL " + at.String()})
 	if err := conn.Frontend().Flush(); err != nil {
-		return client.Because(ctx, err)
+		return client.WithCause(ctx, err)
 	}
 	for {
 		message, err := conn.ReceiveMessage(ctx)
 		if err != nil {
-			return client.Because(ctx, err)
+			return client.WithCause(ctx, err)
 		}
 		switch message := message.(type) {
 		case *pgproto3.CopyBothResponse:
-			conn.Frontend().Send(&pgproto3.CopyData{Data: noRows})
+			conn.Frontend().Send(&pgproto3.CopyData{Data: emptyFeedback})
 			conn.Frontend().Send(&pgproto3.CopyDone{})
 			if err := conn.Frontend().Flush(); err != nil {
-				return client.Because(ctx, err)
+				return client.WithCause(ctx, err)
 			}
-		case *pgproto3.ReadyForQuery: // it has read all that was sent
+		case *pgproto3.ReadyForQuery: // the server has processed the feedback
 			return nil
 		case *pgproto3.ErrorResponse:
 			return pgconn.ErrorResponseToPgError(message)

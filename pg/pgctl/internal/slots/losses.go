@@ -10,12 +10,13 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Losses knows which logical slots a new primary had to make anew, because the former one had them alone. Their consumers
-// miss what they had not read there. The zero value is ready.
+// Losses tracks the logical slots that a new primary had to re-create because they existed only on
+// the former primary. The consumers of those slots miss any changes that they had not yet read. The
+// zero value is ready to use.
 type Losses struct {
-	mu      sync.Mutex      // guards what follows
-	primary map[string]bool // slots that the primary has, and this standby must not have
-	losses  map[string]loss // of this primary
+	mu      sync.Mutex      // protects the fields below
+	primary map[string]bool // slots that exist on the primary and must be absent on this standby
+	losses  map[string]loss // slots that this server re-created as the primary
 }
 
 type loss struct {
@@ -23,11 +24,11 @@ type loss struct {
 	at   time.Time
 }
 
-// Expect takes notice of what a server is asked for.
-func (l *Losses) Expect(asked []pg.Slot) {
+// Expect records the slots that are requested on this server.
+func (l *Losses) Expect(requested []pg.Slot) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, slot := range asked {
+	for _, slot := range requested {
 		if !slot.Logical() || !slot.Absent {
 			continue
 		}
@@ -39,22 +40,24 @@ func (l *Losses) Expect(asked []pg.Slot) {
 	}
 }
 
-// Made says what is lost with a slot that was made, "" if it is the first of its name.
-func (l *Losses) Made(name string, now time.Time) string {
+// Created records that a slot was created. It returns a warning if the slot replaces one that was
+// lost, and "" otherwise.
+func (l *Losses) Created(name string, now time.Time) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.primary[name] {
 		return ""
 	}
 	delete(l.primary, name)
-	text := fmt.Sprintf("the consumer of replication slot %s misses changes: the former primary had the slot alone, and it begins anew at %s. "+
-		"Have the consumer copy its tables again. PostgreSQL 17 and later keep such slots on replicas", name, now.UTC().Format(time.RFC3339))
+	text := fmt.Sprintf("the consumer of replication slot %s may have missed changes: the slot existed only on the former primary and was re-created at %s. "+
+		"Resynchronize the consumer's tables. PostgreSQL 17 and later can synchronize logical slots to replicas", name, now.UTC().Format(time.RFC3339))
 	l.losses[name] = loss{text, now}
 	return text
 }
 
-// Texts are the losses of this primary in the last week, by the names of the slots.
-func (l *Losses) Texts(now time.Time) (texts []string) {
+// Warnings returns the warnings for the slots that this primary re-created in the last week, sorted
+// by slot name.
+func (l *Losses) Warnings(now time.Time) (texts []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(l.losses)) {

@@ -17,12 +17,12 @@ func TestLosses(t *testing.T) {
 	onStandby.Absent = true
 	var losses slots.Losses
 	losses.Expect([]pg.Slot{cdc, {Name: "barman"}})
-	require.Empty(t, losses.Made("cdc", time.Time{}), "a new cluster has lost nothing")
+	require.Empty(t, losses.Created("cdc", time.Time{}), "a new cluster has lost nothing")
 	losses.Expect([]pg.Slot{onStandby})
-	require.Empty(t, losses.Texts(time.Time{}), "the primary has it")
+	require.Empty(t, losses.Warnings(time.Time{}), "the slot still exists on the primary")
 	losses.Expect([]pg.Slot{cdc})
-	require.Contains(t, losses.Made("cdc", time.Time{}), "replication slot cdc misses changes")
-	require.Len(t, losses.Texts(time.Time{}), 1)
+	require.Contains(t, losses.Created("cdc", time.Time{}), "replication slot cdc may have missed changes")
+	require.Len(t, losses.Warnings(time.Time{}), 1)
 	losses.Expect([]pg.Slot{onStandby})
-	require.Empty(t, losses.Texts(time.Time{}), "another server is the primary")
+	require.Empty(t, losses.Warnings(time.Time{}), "the warning is cleared when this server becomes a standby")
 }

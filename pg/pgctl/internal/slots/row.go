@@ -9,16 +9,16 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 )
 
-// row is a slot that there is.
+// row is a row of pg_replication_slots.
 type row struct {
 	physical, active bool
-	kept             pg.LSN // zero: it holds nothing
-	limit            pg.LSN // how far it may be advanced
-	lost             bool   // its WAL is gone, and newer versions refuse its use
-	synced           bool   // the server keeps it like that of the primary, for the time after a promotion
-	hinders          bool   // it keeps the server from keeping others so
-	rows             bool   // it keeps dead rows: hot_standby_feedback
-	standby          bool   // the server is one
+	restartLSN       pg.LSN // restart_lsn; zero if the slot retains no WAL
+	limit            pg.LSN // the furthest LSN that the slot can be advanced to
+	lost             bool   // its WAL was removed; newer versions refuse to use it
+	synced           bool   // synchronized from the primary, for use after a promotion
+	blocksSync       bool   // its existence blocks slot synchronization
+	holdsXmin        bool   // it holds an xmin from hot_standby_feedback
+	standby          bool   // the server is a standby
 }
 
 func read(ctx context.Context, s *client.Session) (map[string]row, error) {
@@ -26,19 +26,19 @@ func read(ctx context.Context, s *client.Session) (map[string]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	there := make(map[string]row, len(found))
+	existing := make(map[string]row, len(found))
 	for _, column := range found {
-		kept, errKept := pg.ParseLSN(column[3])
+		restartLSN, errRestart := pg.ParseLSN(column[3])
 		limit, errLimit := pg.ParseLSN(column[4])
-		if err := errors.Join(errKept, errLimit); err != nil {
+		if err := errors.Join(errRestart, errLimit); err != nil {
 			return nil, fmt.Errorf("replication slot %s: %w", column[0], err)
 		}
-		there[column[0]] = row{
-			physical: column[1] == "physical", active: column[2] == "t", kept: kept, limit: limit, lost: column[5] == "lost",
-			synced: column[6] == "true", hinders: column[7] == "t", rows: column[8] == "t", standby: column[9] == "t",
+		existing[column[0]] = row{
+			physical: column[1] == "physical", active: column[2] == "t", restartLSN: restartLSN, limit: limit, lost: column[5] == "lost",
+			synced: column[6] == "true", blocksSync: column[7] == "t", holdsXmin: column[8] == "t", standby: column[9] == "t",
 		}
 	}
-	return there, nil
+	return existing, nil
 }
 
 const query = `SELECT slot_name, slot_type, active, coalesce(restart_lsn, '0/0'),

@@ -1,3 +1,4 @@
-// Package swap puts a copy in the place of the data, in steps of which a journal is kept: the next controller
-// undoes or ends what was interrupted. Files that belong to the node survive the exchange.
+// Package swap replaces the data directory with a copy. It records each step in a journal, so that
+// the next controller can roll back or complete an interrupted replacement. Node-specific files,
+// such as configuration and certificates, are preserved.
 package swap

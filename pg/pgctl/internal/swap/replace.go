@@ -17,13 +17,14 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// Replacement puts a copy in the place of the data, in steps that the next controller can undo or end.
+// Replacement replaces the data with a copy, in steps that the next controller can roll back or
+// complete.
 type Replacement struct {
 	Config
 	files *conf.Files
 }
 
-// Config says where the data is.
+// Config specifies the directories and the user of a Replacement.
 type Config struct {
 	DataDir  string
 	StateDir string
@@ -31,7 +32,7 @@ type Config struct {
 	Logger   *slog.Logger
 }
 
-// New returns the exchange of the data for a copy; files writes the configuration.
+// New returns a Replacement that uses files to write the configuration.
 func New(cfg Config, files *conf.Files) *Replacement {
 	return &Replacement{Config: cfg, files: files}
 }
@@ -42,21 +43,21 @@ func (r *Replacement) dataPath(name ...string) string {
 
 func (r *Replacement) statePath(name string) string { return filepath.Join(r.StateDir, name) }
 
-// Journal is the journal of a clone. Until phase removing the old data is what
-// counts and an interrupted clone is undone; from then on the new data is.
+// Journal records the progress of a clone. Before the Removing phase, the old data is authoritative
+// and an interrupted clone is rolled back. From that phase on, the new data is authoritative.
 type Journal struct {
 	Phase string `json:"phase"`
 	From  string `json:"from"`
-	// HadData says that there was a data directory to be replaced.
+	// HadData is true if the data directory existed before the clone.
 	HadData bool `json:"had_data"`
-	// Sites are the directories whose content the copy replaces, the data directory first. A
-	// journal of an earlier version has none: see sitesOf.
+	// Sites lists the directories whose content the copy replaces, starting with the data
+	// directory. It is empty in journals written by earlier versions; see sitesOf.
 	Sites []Site `json:"sites,omitempty"`
 }
 
-// In phase swapping the old content is moved aside, in phase placing the copy takes its place.
-// In phase keeping the new data is in its place and the old data is kept beside it,
-// until one of the two is removed.
+// These are the phases of a clone. The swapping phase moves the old content aside, and the placing
+// phase moves the copy into place. In the keeping phase, the new data is in place and the old data
+// is retained until one of the two is removed.
 const (
 	cloneCopying  = "copying"
 	cloneSwapping = "swapping"
@@ -68,27 +69,27 @@ const (
 func (r *Replacement) JournalNote() host.Note[Journal] {
 	note := host.NewNote[Journal](r.User, r.statePath("clone.json"))
 	site := Site{Dir: r.DataDir}
-	note.Remedy = fmt.Sprintf("it said whether %s, %s or %s is whole: move them and the file away, and the node gets a new copy", site.Dir, site.NewDir(), site.OldDir())
+	note.Remedy = fmt.Sprintf("it recorded which of %s, %s and %s is complete; move these directories and the file elsewhere, and the node will be re-cloned", site.Dir, site.NewDir(), site.OldDir())
 	return note
 }
 
-// Keeps reports whether data from before a copy is kept.
+// Keeps reports whether the data from before a clone is still retained.
 func (r *Replacement) Keeps() (bool, error) {
 	journal, found, err := r.JournalNote().Read()
 	return err == nil && found && journal.Phase == Keeping, err
 }
 
-// MustKeepNothing refuses to begin a copy while data is kept, of which only the caller
-// knows whether it is needed.
+// MustKeepNothing returns an error if old data is retained. A new copy must not start in that case,
+// because only the caller knows whether the old data is still needed.
 func (r *Replacement) MustKeepNothing() error {
 	journal, found, err := r.JournalNote().Read()
 	if err == nil && found && journal.Phase == Keeping {
-		err = fmt.Errorf("the data from before a copy is kept in %s: TakeBack or GiveUp it first", r.sitesOf(journal)[0].OldDir())
+		err = fmt.Errorf("data from before the last clone is retained in %s; call TakeBack or GiveUp first", r.sitesOf(journal)[0].OldDir())
 	}
 	return err
 }
 
-// sitesOf are the directories of a clone. Earlier versions renamed the data directory only.
+// sitesOf returns the directories of a clone. Earlier versions renamed only the data directory.
 func (r *Replacement) sitesOf(journal Journal) []Site {
 	if len(journal.Sites) == 0 {
 		return []Site{{Dir: r.DataDir}}
@@ -96,12 +97,12 @@ func (r *Replacement) sitesOf(journal Journal) []Site {
 	return journal.Sites
 }
 
-// Begin checks what a clone needs and writes its journal.
+// Begin checks the preconditions of a clone and writes its journal.
 func (r *Replacement) Begin(source pg.Upstream, sites []Site) (journal Journal, err error) {
 	for _, s := range sites {
 		for _, dir := range []string{s.NewDir(), s.OldDir()} {
-			if there, err := host.Exists(dir); err != nil || there {
-				return journal, errors.Join(&pg.FaultError{Kind: pg.ErrNotEmpty, Path: dir, Err: errors.New("it is in the way"), Remedy: "move it away"}, err)
+			if exists, err := host.Exists(dir); err != nil || exists {
+				return journal, errors.Join(&pg.FaultError{Kind: pg.ErrNotEmpty, Path: dir, Err: errors.New("the clone needs this path, but it already exists"), Remedy: "remove or rename it"}, err)
 			}
 		}
 	}
@@ -109,23 +110,23 @@ func (r *Replacement) Begin(source pg.Upstream, sites []Site) (journal Journal, 
 	if err != nil {
 		return journal, err
 	}
-	ofFormer, err := r.HasOwnFiles()
+	hasSaved, err := r.HasOwnFiles()
 	if err != nil {
 		return journal, err
 	}
 	if !empty {
 		err = r.SaveOwnFiles()
-	} else if !ofFormer {
+	} else if !hasSaved {
 		err = r.DropOwnFiles()
 	}
 	if err != nil {
 		return journal, err
 	}
-	there, err := host.Exists(sites[0].Dir)
+	exists, err := host.Exists(sites[0].Dir)
 	if err != nil {
 		return journal, err
 	}
-	journal = Journal{Phase: cloneCopying, From: source.Address(), HadData: there, Sites: sites}
+	journal = Journal{Phase: cloneCopying, From: source.Address(), HadData: exists, Sites: sites}
 	if err := r.JournalNote().Write(journal); err != nil {
 		return journal, err
 	}
@@ -140,7 +141,7 @@ func (r *Replacement) Begin(source pg.Upstream, sites []Site) (journal Journal, 
 	return journal, nil
 }
 
-// Exchange moves the old content aside and the copy in its place.
+// Exchange moves the old content aside and moves the copy into place.
 func (r *Replacement) Exchange(journal *Journal) error {
 	if err := r.relink(journal.Sites); err != nil {
 		return err
@@ -151,7 +152,7 @@ func (r *Replacement) Exchange(journal *Journal) error {
 	}
 	for _, s := range journal.Sites {
 		if err := r.moveOut(s, journal.HadData); err != nil {
-			return fmt.Errorf("move the old data aside: %w", err)
+			return fmt.Errorf("move old data aside: %w", err)
 		}
 	}
 	journal.Phase = Placing
@@ -160,13 +161,13 @@ func (r *Replacement) Exchange(journal *Journal) error {
 	}
 	for _, s := range journal.Sites {
 		if err := r.moveIn(s); err != nil {
-			return fmt.Errorf("put the copy in place: %w", err)
+			return fmt.Errorf("move copy into place: %w", err)
 		}
 	}
 	return nil
 }
 
-// relink has the links of a finished copy lead to where its directories will be.
+// relink points the symlinks of a finished copy to the final locations of its directories.
 func (r *Replacement) relink(sites []Site) error {
 	for _, s := range sites {
 		path := filepath.Join(sites[0].NewDir(), s.Link)
@@ -177,7 +178,7 @@ func (r *Replacement) relink(sites []Site) error {
 			return errors.Join(host.RemoveIfExists(path), os.Symlink(s.Target, path), r.User.OwnLink(path), host.SyncDir(filepath.Dir(path)))
 		})
 		if err != nil {
-			return fmt.Errorf("link to %s: %w", s.Dir, err)
+			return fmt.Errorf("create symlink to %s: %w", s.Dir, err)
 		}
 	}
 	return nil
@@ -197,7 +198,7 @@ func (r *Replacement) moveOut(s Site, hadData bool) error {
 	return r.User.Rename(s.Dir, s.OldDir())
 }
 
-// moveIn puts the copy in its place.
+// moveIn moves the copy into place.
 func (r *Replacement) moveIn(s Site) error {
 	if s.Inside {
 		return r.User.MoveContent(s.NewDir(), s.Dir, Stays)
@@ -205,54 +206,55 @@ func (r *Replacement) moveIn(s Site) error {
 	return r.User.Rename(s.NewDir(), s.Dir)
 }
 
-// moveBack puts the old content back, wherever moveOut, or an earlier call of it, has stopped.
+// moveBack restores the old content, regardless of where moveOut or an earlier moveBack was
+// interrupted.
 func (r *Replacement) moveBack(s Site, hadData bool) error {
-	there, err := host.Exists(s.OldDir())
+	exists, err := host.Exists(s.OldDir())
 	switch {
 	case err != nil:
 		return err
-	case s.Inside && there:
+	case s.Inside && exists:
 		return r.User.MoveContent(s.OldDir(), s.Dir, Stays)
 	case s.Inside:
 		return nil
-	case there || !hadData:
-		// Whatever stands there now is the copy.
+	case exists || !hadData:
+		// Anything in s.Dir at this point belongs to the copy.
 		if err := r.User.RemoveAll(s.Dir); err != nil {
 			return err
 		}
 	}
-	if there {
+	if exists {
 		return r.User.Rename(s.OldDir(), s.Dir)
 	}
 	return host.SyncDir(filepath.Dir(s.Dir))
 }
 
-// Repair brings the directories of an interrupted clone back into one of the
-// two states that count. It must run before anything that looks at the data
-// directory, with no server running.
+// Repair rolls back or completes an interrupted clone. It must be called with the server stopped,
+// before anything else inspects the data directory.
 func (r *Replacement) Repair() error {
 	journal, found, err := r.JournalNote().Read()
 	if err != nil || !found || journal.Phase == Keeping {
 		return err
 	}
-	r.Logger.Warn("cleaning up an interrupted clone", "phase", journal.Phase, "from", journal.From)
+	r.Logger.Warn("cleaning up interrupted clone", "phase", journal.Phase, "from", journal.From)
 	if journal.Phase == Removing {
 		return r.Finish()
 	}
 	if err := r.undoSwap(journal); err != nil {
-		return fmt.Errorf("undo an interrupted clone of %s: %w", journal.From, err)
+		return fmt.Errorf("roll back interrupted clone from %s: %w", journal.From, err)
 	}
 	return r.removeClone()
 }
 
-// undoSwap puts the old content back, wherever the swap has stopped. What has been moved in goes
-// first: only then does all that stands in a directory belong to the old content.
+// undoSwap restores the old content, regardless of where the swap was interrupted. It first removes
+// any part of the copy that was moved in, so that everything left in a directory belongs to the old
+// content.
 func (r *Replacement) undoSwap(journal Journal) error {
 	sites := r.sitesOf(journal)
 	if journal.Phase == Placing {
 		for _, s := range sites {
 			if !s.Inside {
-				continue // moveBack removes it as a whole
+				continue // moveBack removes the whole directory
 			}
 			if err := r.User.RemoveContent(s.Dir, Stays); err != nil {
 				return err
@@ -274,8 +276,8 @@ func (r *Replacement) undoSwap(journal Journal) error {
 	return nil
 }
 
-// Finish ends a clone whose data counts: no interrupted rewind is left, the
-// old data goes.
+// Finish completes a clone whose data is authoritative. It clears the marker of any interrupted
+// rewind and removes the old data.
 func (r *Replacement) Finish() error {
 	if err := UnfinishedNote(r.User, r.StateDir).Remove(); err != nil {
 		return err
@@ -286,8 +288,7 @@ func (r *Replacement) Finish() error {
 	return r.removeClone()
 }
 
-// removeClone removes the directories that a clone leaves beside the data, or in it, and its
-// journal last.
+// removeClone removes the temporary directories of a clone, and then its journal.
 func (r *Replacement) removeClone() error {
 	journal, found, err := r.JournalNote().Read()
 	if err != nil || !found {
@@ -297,12 +298,12 @@ func (r *Replacement) removeClone() error {
 		err = errors.Join(err, r.User.RemoveAll(s.NewDir()), r.User.RemoveAll(s.OldDir()))
 	}
 	if err != nil {
-		return fmt.Errorf("remove what a clone has left of %s: %w", r.DataDir, err)
+		return fmt.Errorf("remove temporary clone directories of %s: %w", r.DataDir, err)
 	}
 	return r.JournalNote().Remove()
 }
 
-// DataSite is the data directory as a copy finds it.
+// DataSite returns the Site for the data directory.
 func (r *Replacement) DataSite() (Site, error) {
 	dir, err := FollowLinks(r.DataDir)
 	if err != nil {
@@ -310,13 +311,13 @@ func (r *Replacement) DataSite() (Site, error) {
 	}
 	mounts, err := host.MountPoints()
 	if err != nil {
-		return Site{}, fmt.Errorf("look for mount points: %w", err)
+		return Site{}, fmt.Errorf("list mount points: %w", err)
 	}
 	for _, mount := range mounts {
 		if mount != dir && host.Within(mount, dir) {
 			return Site{}, &pg.FaultError{
-				Kind: pg.ErrUnsupported, Path: mount, Err: errors.New("it is a mount point in the data directory, of which no copy can take the place"),
-				Remedy: "mount the volume elsewhere, and make this a link to a directory on it",
+				Kind: pg.ErrUnsupported, Path: mount, Err: errors.New("cannot re-clone a data directory that contains a mount point"),
+				Remedy: "mount the volume elsewhere, and replace this directory with a symlink to a directory on that volume",
 			}
 		}
 	}
@@ -334,8 +335,8 @@ func (r *Replacement) DataSite() (Site, error) {
 	return found, nil
 }
 
-// LinkedSites are the directories that links in the data directory lead to: that of the WAL, and
-// the locations of tablespaces.
+// LinkedSites returns the directories that symlinks in the data directory point to: the WAL
+// directory and the tablespace locations.
 func (r *Replacement) LinkedSites() ([]Site, error) {
 	links, err := filepath.Glob(r.dataPath("pg_tblspc", "*"))
 	if err != nil {
@@ -356,8 +357,8 @@ func (r *Replacement) LinkedSites() ([]Site, error) {
 		}
 		if _, err := os.Stat(dir); err != nil {
 			return nil, &pg.FaultError{
-				Kind: pg.ErrIncompleteCopy, Path: path, Err: fmt.Errorf("it is a link, and what it leads to cannot be used: %w", err),
-				Remedy: "mount the volume that it leads to; if that is lost, empty the data directory, and a copy is made",
+				Kind: pg.ErrIncompleteCopy, Path: path, Err: fmt.Errorf("symlink target is not accessible: %w", err),
+				Remedy: "mount the target volume; if the volume is lost, empty the data directory and the node will be re-cloned",
 			}
 		}
 		link, err := filepath.Rel(r.DataDir, path)
@@ -369,9 +370,9 @@ func (r *Replacement) LinkedSites() ([]Site, error) {
 	return found, nil
 }
 
-// SitesFor are the directories that a copy of the source takes the place of, the data directory
-// first. A tablespace of the copy comes to where the data has the same one, else to where it is
-// on the source, if nothing else lies there.
+// SitesFor returns the directories that a copy of source will replace, starting with the data
+// directory. A tablespace that already exists locally keeps its local location. Any other
+// tablespace uses the same location as on the source, which must be unused.
 func (r *Replacement) SitesFor(spaces []Tablespace, source pg.Upstream) ([]Site, error) {
 	data, err := r.DataSite()
 	if err != nil {
@@ -383,23 +384,23 @@ func (r *Replacement) SitesFor(spaces []Tablespace, source pg.Upstream) ([]Site,
 	}
 	for _, space := range spaces {
 		if !filepath.IsAbs(space.Location) {
-			continue // in the data directory
+			continue // an in-place tablespace is inside the data directory
 		}
 		location := strings.TrimSuffix(space.Location, "/")
 		link := filepath.Join("pg_tblspc", space.OID)
 		dir, err := FollowLinks(location)
 		if err != nil {
-			return nil, fmt.Errorf("location of the tablespace %s: %w", space.Name, err)
+			return nil, fmt.Errorf("location of tablespace %s: %w", space.Name, err)
 		}
 		at := slices.IndexFunc(linked, func(s Site) bool { return s.Link == link })
-		if at < 0 { // it may have been made anew, in the same place
+		if at < 0 { // the tablespace may have been re-created at the same location
 			at = slices.IndexFunc(linked, func(s Site) bool { return s.Dir == dir && s.From == "" })
 		}
 		if at >= 0 {
 			linked[at].Link, linked[at].From = link, location
 			continue
 		}
-		if err := mustBeFree(dir, space, source); err != nil {
+		if err := checkLocationUnused(dir, space, source); err != nil {
 			return nil, err
 		}
 		linked = append(linked, Site{Dir: dir, Inside: true, Link: link, Target: location, From: location})
@@ -407,12 +408,11 @@ func (r *Replacement) SitesFor(spaces []Tablespace, source pg.Upstream) ([]Site,
 	return append([]Site{data}, linked...), nil
 }
 
-// ownFiles are configuration of this server that a copy of another one must not
-// replace.
+// ownFiles are this server's configuration files, which a copy of another server must not replace.
 var ownFiles = []string{conf.MainFile, conf.AutoFile}
 
-// serverFiles are what PostgreSQL, or the controller, keeps in a data directory. Anything else
-// there is the user's and belongs to the node, for example its certificate.
+// serverFiles are the entries that PostgreSQL or the controller creates in a data directory. Any
+// other entry is a node-specific user file, such as a certificate.
 var serverFiles = []string{
 	"PG_VERSION", "base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify", "pg_replslot", "pg_serial",
 	"pg_snapshots", "pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_tblspc", "pg_twophase", "pg_wal", "pg_xact", "log", "pg_log",
@@ -420,16 +420,16 @@ var serverFiles = []string{
 	"postmaster.pid", "postmaster.opts", "recovery.signal", datadir.SignalFile, conf.MainFile, conf.AutoFile, conf.AutoFile + ".tmp", conf.BaseFile, conf.ManagedFile, conf.HBAFile, conf.IdentFile,
 }
 
-// largestOwnFile bounds a file of the user's that is kept, in bytes.
-const largestOwnFile = 16 << 20
+// maxUserFileSize is the size limit, in bytes, for a preserved user file.
+const maxUserFileSize = 16 << 20
 
-func isUsersFile(name string) bool {
+func isUserFile(name string) bool {
 	return !slices.Contains(serverFiles, name) && !Stays(name) && !strings.HasPrefix(name, "pgsql_tmp")
 }
 
-// SaveOwnFiles keeps this server's own files, and the user's, outside the data directory while a
-// copy replaces it. What an interrupted copy has saved already is not replaced:
-// what lies in the data directory since then may be the source's.
+// SaveOwnFiles saves this server's configuration files and the user's files outside the data
+// directory before a copy replaces it. After an interrupted copy it keeps the files that were
+// already saved, because the data directory may now contain the source's files.
 func (r *Replacement) SaveOwnFiles() error {
 	if _, interrupted, err := ReadUnfinished(r.User, r.StateDir); err != nil || interrupted {
 		return err
@@ -442,7 +442,7 @@ func (r *Replacement) SaveOwnFiles() error {
 			return err
 		}
 		if err := r.User.CopyFile(r.statePath("own."+name), r.dataPath(name)); err != nil {
-			return fmt.Errorf("keep %s: %w", name, err)
+			return fmt.Errorf("save %s: %w", name, err)
 		}
 	}
 	if err := r.User.RemoveAll(r.statePath("own")); err != nil {
@@ -453,21 +453,21 @@ func (r *Replacement) SaveOwnFiles() error {
 		return err
 	}
 	for _, entry := range entries {
-		if isUsersFile(entry.Name()) {
-			if err := r.keepTree(r.statePath("own"), r.DataDir, entry.Name()); err != nil {
-				return fmt.Errorf("keep %s: %w", entry.Name(), err)
+		if isUserFile(entry.Name()) {
+			if err := r.copyTree(r.statePath("own"), r.DataDir, entry.Name()); err != nil {
+				return fmt.Errorf("save %s: %w", entry.Name(), err)
 			}
 		}
 	}
 	return nil
 }
 
-// RestoreOwnFiles puts them back. A server without its own keeps the source's,
-// whose sizes it needs to replay the source's WAL.
+// RestoreOwnFiles restores the files saved by SaveOwnFiles. A server that had no configuration of
+// its own keeps the source's, because replaying the source's WAL requires the same limits.
 func (r *Replacement) RestoreOwnFiles() error {
 	for _, name := range ownFiles {
 		if err := r.User.CopyFile(r.dataPath(name), r.statePath("own."+name)); err != nil {
-			return fmt.Errorf("put %s back: %w", name, err)
+			return fmt.Errorf("restore %s: %w", name, err)
 		}
 	}
 	entries, err := os.ReadDir(r.statePath("own"))
@@ -478,33 +478,34 @@ func (r *Replacement) RestoreOwnFiles() error {
 		if err := r.User.RemoveAll(r.dataPath(entry.Name())); err != nil {
 			return err
 		}
-		if err := r.keepTree(r.DataDir, r.statePath("own"), entry.Name()); err != nil {
-			return fmt.Errorf("put %s back: %w", entry.Name(), err)
+		if err := r.copyTree(r.DataDir, r.statePath("own"), entry.Name()); err != nil {
+			return fmt.Errorf("restore %s: %w", entry.Name(), err)
 		}
 	}
-	// An earlier version had the user's under another name, and was interrupted.
-	if there, err := host.Exists(r.statePath("own." + conf.MainFile)); err != nil || there {
+	// An interrupted copy by an earlier version saved the user's configuration as BaseFile.
+	if exists, err := host.Exists(r.statePath("own." + conf.MainFile)); err != nil || exists {
 		return err
 	}
 	return r.User.CopyFile(r.dataPath(conf.MainFile), r.statePath("own."+conf.BaseFile))
 }
 
-// KeepOwnFiles has the next copy get what SaveOwnFiles has kept, also where the data directory is empty by then.
+// KeepOwnFiles makes the next clone restore the files saved by SaveOwnFiles, even if the data
+// directory is empty by then.
 func (r *Replacement) KeepOwnFiles() error {
-	return r.User.WriteFile(r.statePath("own."+ofFormerData), nil)
+	return r.User.WriteFile(r.statePath("own."+formerDataMarker), nil)
 }
 
-// HasOwnFiles reports whether KeepOwnFiles was called since DropOwnFiles.
+// HasOwnFiles reports whether KeepOwnFiles has been called since the last DropOwnFiles.
 func (r *Replacement) HasOwnFiles() (bool, error) {
-	return host.Exists(r.statePath("own." + ofFormerData))
+	return host.Exists(r.statePath("own." + formerDataMarker))
 }
 
-// ofFormerData marks files of a server whose data was set aside.
-const ofFormerData = "former"
+// formerDataMarker is the marker for saved files that belong to data that was set aside.
+const formerDataMarker = "former"
 
-// DropOwnFiles forgets what saveOwnFiles has kept.
+// DropOwnFiles removes the files saved by SaveOwnFiles.
 func (r *Replacement) DropOwnFiles() error {
-	for _, name := range append([]string{ofFormerData, conf.BaseFile}, ownFiles...) {
+	for _, name := range append([]string{formerDataMarker, conf.BaseFile}, ownFiles...) {
 		if err := r.User.RemoveDurably(r.statePath("own." + name)); err != nil {
 			return err
 		}
@@ -512,9 +513,9 @@ func (r *Replacement) DropOwnFiles() error {
 	return r.User.RemoveAll(r.statePath("own"))
 }
 
-// keepTree copies a file, link or directory of the user's from one directory to another, with
-// owners and permissions. PostgreSQL refuses a key that others can read.
-func (r *Replacement) keepTree(to, from, name string) error {
+// copyTree copies a user's file, symlink or directory from one directory to another. It preserves
+// owners and permissions, because PostgreSQL rejects a private key that other users can read.
+func (r *Replacement) copyTree(to, from, name string) error {
 	defer r.User.Effects.Begin("copy " + name)()
 	if err := r.User.MakeDir(to, 0o700); err != nil {
 		return err
@@ -527,12 +528,12 @@ func (r *Replacement) keepTree(to, from, name string) error {
 		if err != nil {
 			return err
 		}
-		return r.keepEntry(filepath.Join(to, relative), path, entry)
+		return r.copyEntry(filepath.Join(to, relative), path, entry)
 	})
 	return errors.Join(err, host.SyncDir(to))
 }
 
-func (r *Replacement) keepEntry(to, from string, entry fs.DirEntry) error {
+func (r *Replacement) copyEntry(to, from string, entry fs.DirEntry) error {
 	info, err := entry.Info()
 	if err != nil {
 		return err
@@ -546,9 +547,9 @@ func (r *Replacement) keepEntry(to, from string, entry fs.DirEntry) error {
 			err = os.Symlink(target, to)
 		}
 	case !info.Mode().IsRegular():
-		return nil // a socket, for example, is of no use without its program
-	case info.Size() > largestOwnFile:
-		r.Logger.Warn("file in the data directory is too large to be kept by a clone: move it elsewhere", "path", from)
+		return nil // skip special files such as sockets
+	case info.Size() > maxUserFileSize:
+		r.Logger.Warn("file in the data directory is too large to preserve during a clone; move it elsewhere", "path", from)
 		return nil
 	default:
 		err = host.CopyDurably(to, from)
@@ -567,12 +568,13 @@ func (r *Replacement) keepEntry(to, from string, entry fs.DirEntry) error {
 	return os.Chmod(to, info.Mode().Perm())
 }
 
-// Unfinished says that the data directory is being made or changed in place,
-// and is not to be started until that has ended.
+// Unfinished records that the data directory is being created or modified in place. The server must
+// not be started until the operation has finished.
 type Unfinished struct {
-	Kind string `json:"kind"` // UnfinishedInit, UnfinishedRestore, UnfinishedRewind
+	Kind string `json:"kind"` // UnfinishedInit, UnfinishedRestore or UnfinishedRewind
 	From string `json:"from,omitempty"`
-	// Copied says that a rewind is complete but for its floor.
+	// Copied is true if a rewind has finished but its minimum recovery point has not been
+	// determined yet.
 	Copied bool `json:"copied,omitempty"`
 }
 
@@ -580,11 +582,11 @@ const (
 	UnfinishedInit    = "init"
 	UnfinishedRestore = "restore"
 	UnfinishedRewind  = "rewind"
-	UnfinishedUnknown = "a change of the data" // its note is damaged
+	UnfinishedUnknown = "a change of the data" // the marker file is corrupt
 )
 
-// ReadUnfinished reads the note of what is being done to the data in place. Where it is damaged something is, since
-// there is none otherwise.
+// ReadUnfinished reads the marker of an in-place operation on the data directory. A corrupt marker
+// counts as an operation of unknown kind, because the file exists only during an operation.
 func ReadUnfinished(user host.User, stateDir string) (Unfinished, bool, error) {
 	left, found, err := UnfinishedNote(user, stateDir).Read()
 	if errors.Is(err, host.ErrDamaged) {
@@ -593,7 +595,7 @@ func ReadUnfinished(user host.User, stateDir string) (Unfinished, bool, error) {
 	return left, found, err
 }
 
-// UnfinishedNote says what is being done to the data in place.
+// UnfinishedFile returns the marker file of an in-place operation on the data directory.
 func UnfinishedNote(user host.User, stateDir string) host.Note[Unfinished] {
 	return host.NewNote[Unfinished](user, filepath.Join(stateDir, "unfinished.json"))
 }

@@ -12,13 +12,13 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// CanShare returns an error where the file systems of the data cannot make a file that shares its blocks with
-// another one, as XFS and Btrfs can.
+// CanShare returns an error unless the file systems of all sites support reflinks, as XFS and Btrfs
+// do.
 func (r *Replacement) CanShare(sites []Site) error {
 	for _, s := range sites {
 		probe := filepath.Join(filepath.Dir(s.NewDir()), "pgsql_tmp.pghad.probe")
 		from := r.dataPath("PG_VERSION")
-		if s.Link != "" { // it may be on another file system
+		if s.Link != "" { // the site may be on another file system
 			from = probe + ".from"
 			if err := os.WriteFile(from, []byte("x"), 0o600); err != nil {
 				return host.FileFault(from, err)
@@ -30,17 +30,17 @@ func (r *Replacement) CanShare(sites []Site) error {
 			err = errors.Join(err, host.RemoveIfExists(from))
 		}
 		if err != nil {
-			return fmt.Errorf("files in %s cannot share their blocks: %w", s.Dir, err)
+			return fmt.Errorf("could not create a reflink in %s: %w", s.Dir, err)
 		}
 	}
 	return nil
 }
 
-// Share fills the new directories with files that share their blocks with those of the data. No server may run on it.
+// Share fills the new directories with reflinks to the existing data. The server must be stopped.
 func (r *Replacement) Share(sites []Site) error {
 	for _, s := range sites {
 		if err := r.shareTree(s, sites); err != nil {
-			return fmt.Errorf("copy %s within its file system: %w", s.Dir, err)
+			return fmt.Errorf("copy %s with reflinks: %w", s.Dir, err)
 		}
 	}
 	return nil
@@ -72,11 +72,11 @@ func (r *Replacement) shareTree(s Site, sites []Site) error {
 		case info.Mode()&fs.ModeSymlink != 0:
 			var target string
 			if target, err = os.Readlink(path); err == nil {
-				err = os.Symlink(target, to) //nolint:gosec // no other program writes to the new directory
+				err = os.Symlink(target, to) //nolint:gosec // no other process writes to the new directory
 			}
 		case info.Mode().IsRegular():
 			err = host.ShareFile(to, path, info.Mode().Perm())
-		default: // a socket, for example
+		default: // skip special files such as sockets
 			return nil
 		}
 		if stat, ok := info.Sys().(*syscall.Stat_t); ok && err == nil && r.User.Change {

@@ -17,24 +17,24 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// Site is a directory whose content gives way to that of a copy: the data directory, the
-// directory that pg_wal is a link to, and the location of each tablespace. The copy is made on
-// the same file system, in NewDir, and the old content is kept in OldDir until it is removed.
+// Site is a directory whose content a copy replaces: the data directory, the target of a pg_wal
+// symlink, or a tablespace location. The copy is created in NewDir on the same file system, and the
+// old content is kept in OldDir until it is removed.
 type Site struct {
-	Dir string `json:"dir"` // without links
-	// Inside says that both lie in Dir, and that content is moved entry by entry: Dir is a
-	// mount point, for example, or has to keep its place for others.
+	Dir string `json:"dir"` // with symlinks resolved
+	// Inside is true if NewDir and OldDir are inside Dir and the content is moved entry by entry.
+	// That is necessary if Dir cannot be renamed, for example because it is a mount point.
 	Inside bool `json:"inside,omitempty"`
-	// Link is the link in the data directory by which PostgreSQL finds Dir, and Target what it
-	// says; both are empty for the data directory.
+	// Link is the symlink in the data directory that points to Dir, and Target is the content of
+	// that symlink. Both are empty for the data directory itself.
 	Link   string `json:"link,omitempty"`
 	Target string `json:"target,omitempty"`
-	// From is the location of a tablespace on the source of the copy.
+	// From is the location of the tablespace on the source server.
 	From string `json:"from,omitempty"`
 }
 
-// InsidePrefix begins the names of directories that lie in one whose content gives way. A base backup of the server
-// leaves them out.
+// InsidePrefix is the name prefix of the temporary directories inside a Site. Base backups skip
+// names with this prefix.
 const InsidePrefix = host.BesidePrefix
 
 const (
@@ -56,18 +56,18 @@ func (s Site) OldDir() string {
 	return s.Dir + ".old"
 }
 
-// Stays are names in a directory that are not part of its content.
+// IsReserved reports whether a directory entry is not part of the data and must be left in place.
 func Stays(name string) bool { return strings.HasPrefix(name, InsidePrefix) || name == "lost+found" }
 
-// FollowLinks is the path that a link leads to, also if nothing is there. Links above it are
-// resolved if they can be.
+// FollowLinks resolves a symlink, even if its target does not exist. Symlinks in parent directories
+// are resolved where possible.
 func FollowLinks(path string) (string, error) {
 	for range 40 {
 		if parent, err := filepath.EvalSymlinks(filepath.Dir(path)); err == nil {
 			path = filepath.Join(parent, filepath.Base(path))
 		}
 		target, err := os.Readlink(path)
-		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EINVAL) { // nothing, or no link
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EINVAL) { // missing, or not a symlink
 			return path, nil
 		}
 		if err != nil {
@@ -81,8 +81,9 @@ func FollowLinks(path string) (string, error) {
 	return "", &fs.PathError{Op: "readlink", Path: path, Err: syscall.ELOOP}
 }
 
-// mustBeFree refuses to put a tablespace where something lies that is not the data's.
-func mustBeFree(dir string, space Tablespace, source pg.Upstream) error {
+// checkLocationUnused returns an error if the location for a tablespace already contains unrelated
+// files.
+func checkLocationUnused(dir string, space Tablespace, source pg.Upstream) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return host.FileFault(dir, err)
@@ -92,15 +93,15 @@ func mustBeFree(dir string, space Tablespace, source pg.Upstream) error {
 	}
 	return &pg.FaultError{
 		Kind: pg.ErrNotEmpty, Path: dir, Address: source.Address(),
-		Err:    fmt.Errorf("the tablespace %s of the server at %s would come to %s", space.Name, source.Address(), dir),
-		Remedy: "move away what is there if it is not needed, also if it is this server's own former tablespace, or set CloneCommand to a program that puts it elsewhere",
+		Err:    fmt.Errorf("tablespace %s of the server at %s would be copied to %s", space.Name, source.Address(), dir),
+		Remedy: "move the existing files elsewhere if they are not needed (they may be a former tablespace of this server), or set CloneCommand to a command that relocates the tablespace",
 	}
 }
 
-// Tablespace is one besides those that every server has.
+// Tablespace is a user-defined tablespace.
 type Tablespace struct{ OID, Name, Location string }
 
-// Tablespaces are those of a server, by name.
+// Tablespaces returns a server's user-defined tablespaces, sorted by name.
 func Tablespaces(ctx context.Context, s *client.Session) ([]Tablespace, error) {
 	const firstNormalOID = 16384
 	rows, err := s.Rows(ctx, "SELECT oid::text, spcname, pg_tablespace_location(oid) FROM pg_tablespace WHERE oid >= "+strconv.Itoa(firstNormalOID)+" ORDER BY spcname")

@@ -12,12 +12,12 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// crashed is the end of a controller before one of its effects.
+// crashed is the panic value that simulates a controller crash.
 type crashed struct{}
 
-// crashing runs work and ends it right before the effect of a number; it reports whether there
-// was one.
-func crashing(c *Replacement, at int, work func()) (died bool) {
+// crashBefore runs work and aborts it just before side effect number at. It reports whether work
+// got that far.
+func crashBefore(c *Replacement, at int, work func()) (died bool) {
 	count := 0
 	c.User.Effects = host.Effects{Before: func(string) {
 		if count++; count == at {
@@ -37,7 +37,7 @@ func crashing(c *Replacement, at int, work func()) (died bool) {
 	return false
 }
 
-// contentOf are the files below a directory; links are followed, but for what they say.
+// contentOf returns the content of each file below root. For a symlink, it returns the target path.
 func contentOf(t *testing.T, root string) map[string]string {
 	t.Helper()
 	found := map[string]string{}
@@ -46,7 +46,7 @@ func contentOf(t *testing.T, root string) map[string]string {
 		relative, err := filepath.Rel(root, path)
 		require.NoError(t, err)
 		switch {
-		case filepath.Ext(path) == ".tmp": // of a note, which the next one writes over
+		case filepath.Ext(path) == ".tmp": // temporary state file, which the next write replaces
 		case entry.Type()&fs.ModeSymlink != 0:
 			found[relative], err = os.Readlink(path)
 		case !entry.IsDir():
@@ -60,10 +60,10 @@ func contentOf(t *testing.T, root string) map[string]string {
 	return found
 }
 
-// inMemory is a directory whose files are durable at once, where the system has such a place.
-func inMemory(t *testing.T) string {
+// memoryDir returns a temporary directory, on tmpfs if available so that fsync is fast.
+func memoryDir(t *testing.T) string {
 	t.Helper()
-	root, err := os.MkdirTemp("/dev/shm", "pgctl") //nolint:usetesting // the reason is above
+	root, err := os.MkdirTemp("/dev/shm", "pgctl") //nolint:usetesting // t.TempDir is not on tmpfs
 	if err != nil {
 		return t.TempDir()
 	}
@@ -80,16 +80,16 @@ func put(t *testing.T, root string, files map[string]string) {
 	}
 }
 
-// TestExchangeThatIsInterrupted: a controller that dies before any effect of an exchange, and
-// another one that dies before any effect of the repair, leave what the next one brings back
-// to the old content, whole.
-func TestExchangeThatIsInterrupted(t *testing.T) {
+// TestInterruptedExchange crashes the controller before each side effect of an exchange, and then
+// before each side effect of the repair. It verifies that a final repair always restores the
+// complete old content.
+func TestInterruptedExchange(t *testing.T) {
 	t.Parallel()
 	for _, inside := range []bool{false, true} {
 		for first := 1; ; first++ {
 			var died bool
 			for second := 1; ; second++ {
-				root := inMemory(t)
+				root := memoryDir(t)
 				c := New(Config{
 					DataDir: filepath.Join(root, "data"), StateDir: filepath.Join(root, "state"), Logger: slog.New(slog.DiscardHandler),
 				}, nil)
@@ -116,7 +116,7 @@ func TestExchangeThatIsInterrupted(t *testing.T) {
 				put(t, sites[2].NewDir(), map[string]string{"PG_15/2": "new"})
 				require.NoError(t, os.Mkdir(filepath.Join(sites[0].NewDir(), "pg_tblspc"), 0o700))
 
-				died = crashing(c, first, func() { require.NoError(t, c.Exchange(&journal)) })
+				died = crashBefore(c, first, func() { require.NoError(t, c.Exchange(&journal)) })
 				if !died {
 					require.Equal(t, "new", contentOf(t, c.DataDir)["PG_VERSION"])
 					require.Equal(t, "new", contentOf(t, sites[2].Dir)["PG_15/2"])
@@ -129,9 +129,9 @@ func TestExchangeThatIsInterrupted(t *testing.T) {
 					}, contentOf(t, root))
 					break
 				}
-				again := crashing(c, second, func() { require.NoError(t, c.Repair()) })
+				again := crashBefore(c, second, func() { require.NoError(t, c.Repair()) })
 				require.NoError(t, c.Repair())
-				require.Equal(t, before, contentOf(t, root), "inside %t, died before %d and %d", inside, first, second)
+				require.Equal(t, before, contentOf(t, root), "inside %t, crashed before effects %d and %d", inside, first, second)
 				if !again {
 					break
 				}

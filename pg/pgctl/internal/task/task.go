@@ -1,4 +1,4 @@
-// Package task runs work beside the operations of a controller.
+// Package task runs background work alongside a controller's operations.
 package task
 
 import (
@@ -6,15 +6,16 @@ import (
 	"sync"
 )
 
-// Side is one background task; only a stop of the server and the end of the controller wait for it. The zero value is none.
-type Side struct {
+// Background runs at most one background task at a time. The controller waits for the task only
+// when it stops the server or is closed. The zero value has no task.
+type Background struct {
 	mu     sync.Mutex
 	cancel context.CancelFunc
 	done   chan struct{}
 }
 
-// Start ends the task before it and begins another one, under parent.
-func (s *Side) Start(parent context.Context, task func(context.Context)) {
+// Start stops the previous task, if any, and starts task with a context derived from parent.
+func (s *Background) Start(parent context.Context, task func(context.Context)) {
 	s.End()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -27,8 +28,8 @@ func (s *Side) Start(parent context.Context, task func(context.Context)) {
 	}()
 }
 
-// End ends the task and waits for it.
-func (s *Side) End() {
+// End cancels the task and waits for it to return.
+func (s *Background) End() {
 	s.mu.Lock()
 	cancel, done := s.cancel, s.done
 	s.cancel, s.done = nil, nil

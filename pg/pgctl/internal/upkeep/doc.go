@@ -1,3 +1,4 @@
-// Package upkeep finds what stops nothing today and hurts in weeks: WAL and dead rows that are kept for nothing, an
-// archive that does not keep up or has a gap, slots and connections for replicas that are used up.
+// Package upkeep detects problems that are harmless now but cause trouble if they persist:
+// unnecessarily retained WAL and dead rows, a lagging WAL archive or a gap in it, and exhausted
+// replication slots or walsenders.
 package upkeep

@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// Sizes returns how much the files of a server take, by tablespace: "" is the data directory.
+// Sizes returns the size of a server's files by tablespace OID. The key "" is the data directory.
 func Sizes(ctx context.Context, s *client.Session) (map[string]uint64, error) {
 	rows, err := s.Rows(ctx, sizesQuery)
 	if err != nil {
@@ -28,7 +28,7 @@ func Sizes(ctx context.Context, s *client.Session) (map[string]uint64, error) {
 	return sizes, nil
 }
 
-// sizesQuery leaves out WAL, which is not copied as it lies there.
+// sizesQuery excludes pg_wal, which a base backup does not copy as is.
 const sizesQuery = `WITH RECURSIVE found(path, isdir, size) AS (
  SELECT name, stat.isdir, stat.size FROM pg_ls_dir('.', true, false) AS name, pg_stat_file(name, true) AS stat
  UNION ALL
@@ -36,26 +36,26 @@ const sizesQuery = `WITH RECURSIVE found(path, isdir, size) AS (
  WHERE found.isdir AND path NOT IN ('pg_wal', 'pg_replslot', 'lost+found') AND path NOT LIKE '%pgsql\_tmp%'
 ) SELECT coalesce(substring(path FROM '^pg_tblspc/([0-9]+)/'), ''), sum(size) FROM found WHERE NOT isdir GROUP BY 1`
 
-// walOfCopy is the room for WAL that is written while a copy is made, at least.
-const walOfCopy = 32 << 20
+// cloneWALReserve is the minimum space to allow for WAL that is written during a clone.
+const cloneWALReserve = 32 << 20
 
-// MustHaveRoom refuses a copy for which there is no room on one of the file systems that it goes to. The old data
-// keeps its own until the copy is complete.
+// CheckSpace returns an error if any target file system lacks the space for a copy. The old data
+// continues to use its space until the copy is complete.
 func (r *Replacement) MustHaveRoom(sites []Site, sizes map[string]uint64) error {
-	type room struct {
+	type usage struct {
 		path         string
 		needed, free uint64
 	}
-	rooms := map[uint64]*room{} // by device
+	usages := map[uint64]*usage{} // by device
 	for _, to := range sites {
 		bytes := sizes[filepath.Base(to.Link)]
 		switch to.Link {
 		case "":
-			bytes = sizes[""] + walOfCopy
+			bytes = sizes[""] + cloneWALReserve
 		case "pg_wal":
-			bytes = walOfCopy
+			bytes = cloneWALReserve
 		}
-		dir := existing(to.NewDir())
+		dir := nearestExisting(to.NewDir())
 		var stat syscall.Stat_t
 		if err := syscall.Stat(dir, &stat); err != nil {
 			return &fs.PathError{Op: "stat", Path: dir, Err: err}
@@ -64,27 +64,27 @@ func (r *Replacement) MustHaveRoom(sites []Site, sizes map[string]uint64) error 
 		if err != nil {
 			return err
 		}
-		device := uint64(stat.Dev) //nolint:unconvert // its type differs between systems
-		if rooms[device] == nil {
-			rooms[device] = &room{path: dir, free: free}
+		device := uint64(stat.Dev) //nolint:unconvert // the type varies by platform
+		if usages[device] == nil {
+			usages[device] = &usage{path: dir, free: free}
 		}
-		rooms[device].needed += bytes
+		usages[device].needed += bytes
 	}
-	for _, on := range rooms {
-		r.Logger.Info("room for a copy", "path", on.path, "needed_mb", on.needed>>20, "free_mb", on.free>>20)
+	for _, on := range usages {
+		r.Logger.Info("checked disk space for clone", "path", on.path, "needed_mb", on.needed>>20, "free_mb", on.free>>20)
 		if on.free < on.needed {
 			return &pg.FaultError{
 				Kind: pg.ErrDiskFull, Path: on.path,
-				Err:    fmt.Errorf("%d MB are free and a copy needs %d MB, beside the data that it is to replace", on.free>>20, on.needed>>20),
-				Remedy: "make room on its file system",
+				Err:    fmt.Errorf("%d MB is free, but the clone needs %d MB in addition to the existing data", on.free>>20, on.needed>>20),
+				Remedy: "free up space on the file system",
 			}
 		}
 	}
 	return nil
 }
 
-// existing is the next directory above a path that exists, or the path.
-func existing(path string) string {
+// nearestExisting returns path if it exists, or else its nearest existing ancestor.
+func nearestExisting(path string) string {
 	for {
 		var stat syscall.Stat_t
 		if parent := filepath.Dir(path); syscall.Stat(path, &stat) != nil && parent != path {

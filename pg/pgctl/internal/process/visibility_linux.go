@@ -20,22 +20,22 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// The kernel shows what a process works on only to the process's user, and to processes with
-// the capability CAP_SYS_PTRACE. Root in a container does not have it by default, and runs the
-// server as another user: then this package looks as that user.
+// The kernel reveals a process's executable, working directory and open files only to the same user
+// and to processes with CAP_SYS_PTRACE. By default, root in a container lacks that capability and
+// runs the server as another user. In that case this package reads /proc as the server's user.
 
-// errOtherUser says that a process is not of the user that is asked about.
-var errOtherUser = errors.New("the process belongs to another user")
+// errOtherUser indicates that a process does not belong to the expected user.
+var errOtherUser = errors.New("process belongs to another user")
 
-const sightRemedy = "give this process the capability CAP_SYS_PTRACE, or run it as the server's user; /proc must not be mounted with hidepid=ptraceable"
+const visibilityRemedy = "grant this process CAP_SYS_PTRACE or run it as the server's user, and do not mount /proc with hidepid=ptraceable"
 
-// CheckSight refuses to control a server whose processes could not be seen, by a look at
-// another program that runs as the server's user.
-func CheckSight(user host.User) error {
+// CheckVisibility returns an error if the server's processes would not be visible to this process.
+// It tests this by starting and inspecting a shell that runs as the server's user.
+func CheckVisibility(user host.User) error {
 	if !user.Change {
 		return nil
 	}
-	cmd := exec.Command("/bin/sh", "-c", "read -r line") // until its input ends
+	cmd := exec.Command("/bin/sh", "-c", "read -r line") // runs until stdin is closed
 	cmd.Dir = "/"
 	cmd.SysProcAttr = user.Attributes()
 	input, err := cmd.StdinPipe()
@@ -43,14 +43,14 @@ func CheckSight(user host.User) error {
 		err = cmd.Start()
 	}
 	if err != nil {
-		return fmt.Errorf("run a program as the server's user %s: %w", user.Name, err)
+		return fmt.Errorf("could not run a process as server user %s: %w", user.Name, err)
 	}
 	_, err = readAsUser(cmd.Process.Pid, user.UID, "cwd", os.Stat)
 	_ = input.Close()
-	_ = cmd.Wait() // it fails without a line
+	_ = cmd.Wait() // read fails at end of input
 	if err != nil {
 		return &pg.FaultError{
-			Kind: pg.ErrPermission, Path: "/proc", Err: fmt.Errorf("processes of user %s cannot be seen: %w", user.Name, err), Remedy: sightRemedy,
+			Kind: pg.ErrPermission, Path: "/proc", Err: fmt.Errorf("could not inspect processes of user %s: %w", user.Name, err), Remedy: visibilityRemedy,
 		}
 	}
 	return nil
@@ -58,15 +58,15 @@ func CheckSight(user host.User) error {
 
 func procPath(pid int, name string) string { return filepath.Join("/proc", strconv.Itoa(pid), name) }
 
-// processStat is what everybody may know of a process.
+// processStat holds the fields of /proc/PID/stat that are needed here. Any user can read them.
 type processStat struct {
-	name   string // of its program, at most 15 bytes
-	lives  bool   // it exists and is no zombie
+	name   string // executable name, at most 15 bytes
+	alive  bool   // the process exists and is not a zombie
 	parent int
 }
 
-// readStat returns the zero value for a process that does not exist. One that exists and is
-// hidden is an error.
+// readStat reads /proc/PID/stat. It returns the zero value if the process does not exist, and an
+// error if the process exists but is hidden.
 func readStat(pid int) (processStat, error) {
 	text, err := os.ReadFile(procPath(pid, "stat"))
 	if isGone(err) {
@@ -74,13 +74,13 @@ func readStat(pid int) (processStat, error) {
 			return processStat{}, nil
 		}
 		if text, err = os.ReadFile(procPath(pid, "stat")); isGone(err) {
-			return processStat{}, &pg.FaultError{Kind: pg.ErrPermission, Path: "/proc", Err: fmt.Errorf("it does not show process %d", pid), Remedy: sightRemedy}
+			return processStat{}, &pg.FaultError{Kind: pg.ErrPermission, Path: "/proc", Err: fmt.Errorf("process %d is hidden", pid), Remedy: visibilityRemedy}
 		}
 	}
 	if err != nil {
 		return processStat{}, err
 	}
-	// pid (name) state parent ...; the name may hold anything.
+	// The format is "pid (name) state parent ...", and the name may contain any character.
 	_, rest, _ := strings.Cut(string(text), "(")
 	end := strings.LastIndexByte(rest, ')')
 	if end < 0 {
@@ -91,14 +91,14 @@ func readStat(pid int) (processStat, error) {
 		return processStat{}, fmt.Errorf("%s: %q", procPath(pid, "stat"), text)
 	}
 	parent, err := strconv.Atoi(fields[1])
-	return processStat{name: rest[:end], lives: fields[0] != "Z" && fields[0] != "X", parent: parent}, err
+	return processStat{name: rest[:end], alive: fields[0] != "Z" && fields[0] != "X", parent: parent}, err
 }
 
-// isGone reports whether a file of /proc could not be read because its process has ended.
+// isGone reports whether reading a /proc file failed because the process has exited.
 func isGone(err error) bool { return errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ESRCH) }
 
-// readAsUser reads a file that /proc has of a process of a user; errOtherUser if it is not
-// readable and the process is another one's.
+// readAsUser reads a /proc file of a process that is expected to belong to user uid. It returns
+// errOtherUser if the file is not readable and the process belongs to another user.
 func readAsUser[T any](pid int, uid uint32, name string, read func(path string) (T, error)) (T, error) {
 	path := procPath(pid, name)
 	seen, err := read(path)
@@ -127,27 +127,27 @@ func userOf(pid int) (uid, gid uint32, err error) {
 	return uid, gid, nil
 }
 
-// fileUser returns the user and the group of a file that os.Stat has looked at.
+// fileUser returns the owner and group from the result of os.Stat.
 func fileUser(info os.FileInfo) (uid, gid uint32) {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
-		return math.MaxUint32, math.MaxUint32 // nobody's
+		return math.MaxUint32, math.MaxUint32 // matches no user
 	}
 	return stat.Uid, stat.Gid
 }
 
-// asUser has the kernel take the calling thread for one of another user where it reads files.
-// It must be root's.
+// asUser calls read with the calling thread's file system user and group IDs set to uid and gid.
+// The process must be running as root.
 func asUser(uid, gid int, read func()) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	dumpable := wasDumpable()
 	var parentDeath uint32
-	known := unix.Prctl(unix.PR_GET_PDEATHSIG, uintptr(unsafe.Pointer(&parentDeath)), 0, 0, 0) == nil //nolint:gosec // the kernel writes an int there
+	known := unix.Prctl(unix.PR_GET_PDEATHSIG, uintptr(unsafe.Pointer(&parentDeath)), 0, 0, 0) == nil //nolint:gosec // the kernel writes an int to this address
 	defer func() {
 		_ = unix.Setfsuid(os.Geteuid())
 		_ = unix.Setfsgid(os.Getegid())
-		// A change of user resets both.
+		// Changing the user resets the parent-death signal and the dumpable flag.
 		if known && parentDeath != 0 {
 			_ = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(parentDeath), 0, 0, 0)
 		}
@@ -155,13 +155,13 @@ func asUser(uid, gid int, read func()) {
 			_ = unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0)
 		}
 	}()
-	_ = unix.Setfsgid(gid) // where root may not, the read is refused
+	_ = unix.Setfsgid(gid) // if this fails, the read fails with a permission error
 	_ = unix.Setfsuid(uid)
 	read()
 }
 
-// wasDumpable reports whether this process lets others of its user look at it. It is asked
-// once: asUser changes that for a moment.
+// wasDumpable reports whether this process is dumpable, which lets other processes of its user
+// inspect it. The value is read only once, because asUser temporarily changes it.
 var wasDumpable = sync.OnceValue(func() bool {
 	is, err := unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0)
 	return err == nil && is == 1
