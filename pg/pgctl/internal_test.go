@@ -99,7 +99,7 @@ func TestStopOfAServerThatHasJustEnded(t *testing.T) {
 // numbered is a postmaster of which only the number is known.
 type numbered struct{ process.Process }
 
-func (numbered) Number() int { return 2 }
+func (numbered) PID() int { return 2 }
 
 // A stop ends with its context also where no process is left and the end of the postmaster
 // does not become known.
