@@ -77,29 +77,29 @@ func TestRecordsAreRebuiltFromWhatTheNodesRemember(t *testing.T) {
 			change: func(w *world) {
 				w.store["quorum"] = record.Quorum{Format: 1, Version: 13, Nonce: "n", Config: recordedABC()}
 			},
-			refuse: "/service/test/quorum is of version 13, above version 12, which is the newest that a node remembers",
+			refuse: "/service/test/quorum has version 13, which is newer than any cached by a node (version 12)",
 		},
 		"the store shows another quorum of the same version": {
 			change: func(w *world) {
 				w.store["quorum"] = record.Quorum{Format: 1, Version: 12, Nonce: "n", Config: recordedABC()}
 			},
-			refuse: "/service/test/quorum is of version 12 and another one than the nodes remember",
+			refuse: "/service/test/quorum (version 12) differs from the nodes' cached copy",
 		},
 		"only `initialize` is gone": {
 			change: func(w *world) { w.store["quorum"] = w.said["a"].Quorum },
 			check:  func(t *testing.T, now record.Cluster) { require.Equal(t, "7301", now.Initialize.Value) },
 		},
 		"nobody remembers more": {
-			change: func(w *world) { clear(w.said) }, refuse: "no node says that it remembers more than the store shows",
+			change: func(w *world) { clear(w.said) }, refuse: "no node reports newer records",
 		},
 		"one node is not enough": {
 			change: func(w *world) { delete(w.said, "c"); delete(w.said, "b") },
-			refuse: "1 of the nodes of a.1 + ANY 1 (b.1, c.1) have said what they remember, and 2 are needed; start the agents of b, c, or name those that are off for good (pghad rebuild-records --without)",
+			refuse: "1 of quorum a.1 + ANY 1 (b.1, c.1) reported, 2 required; start the agents on b, c, or exclude nodes that are permanently down with pghad rebuild-records --without",
 		},
 		// It may have lowered k since, and acknowledged with those who are away too.
 		"the primary is silent": {
 			change: func(w *world) { delete(w.said, "a") },
-			refuse: "2 of the nodes of a.1 + ANY 1 (b.1, c.1) have said what they remember, and 3 are needed; start the agents of a, or name those that are off for good (pghad rebuild-records --without)",
+			refuse: "2 of quorum a.1 + ANY 1 (b.1, c.1) reported, 3 required; start the agents on a, or exclude nodes that are permanently down with pghad rebuild-records --without",
 		},
 		"the primary is silent, and off for good": {
 			change: func(w *world) { delete(w.said, "a"); w.req.Without = []string{"a"} },
@@ -113,7 +113,7 @@ func TestRecordsAreRebuiltFromWhatTheNodesRemember(t *testing.T) {
 				w.members["c"] = c
 				delete(w.said, "b")
 			},
-			refuse: "2 of the nodes of a.1 + ANY 1 (b.1, c.1) have said what they remember, and 3 are needed; start the agents of b, or name those that are off for good (pghad rebuild-records --without)",
+			refuse: "2 of quorum a.1 + ANY 1 (b.1, c.1) reported, 3 required; start the agents on b, or exclude nodes that are permanently down with pghad rebuild-records --without",
 		},
 		"maintenance was on": {
 			change: func(w *world) {
@@ -153,16 +153,16 @@ func TestRecordsAreRebuiltFromWhatTheNodesRemember(t *testing.T) {
 					w.members[node] = m
 				}
 			},
-			refuse: "1 of the nodes of a.1 + ANY 1 (b.1, c.1) have said",
+			refuse: "1 of quorum a.1 + ANY 1 (b.1, c.1) reported",
 		},
 		"a node of another cluster": {
-			change: func(w *world) { w.said["c"].SystemID = "7302" }, refuse: "a belongs to system 7301 and c to 7302",
+			change: func(w *world) { w.said["c"].SystemID = "7302" }, refuse: "a has system identifier 7301, but c has 7302",
 		},
 		"the store of another cluster": {
-			change: func(w *world) { w.store["initialize"] = "7302" }, refuse: "/service/test/initialize says that the store is that of system 7302",
+			change: func(w *world) { w.store["initialize"] = "7302" }, refuse: "/service/test/initialize contains 7302",
 		},
 		"different records of one version": {
-			change: func(w *world) { w.said["c"].Quorum.Nonce = "x" }, refuse: "a and c remember different records of the quorum, both version 12",
+			change: func(w *world) { w.said["c"].Quorum.Nonce = "x" }, refuse: "a and c have cached different quorum records with the same version 12",
 		},
 		"one has opened an election by the older copy": {
 			change: func(w *world) {
@@ -174,11 +174,11 @@ func TestRecordsAreRebuiltFromWhatTheNodesRemember(t *testing.T) {
 			change: func(w *world) {
 				w.said["c"].History = append(w.said["c"].History[:1:1], record.Term{ID: 10, Primary: "c", Timeline: 3, Parent: 2, SwitchAt: 0x5000000})
 			},
-			refuse: "timeline 3 was begun by a in term 9 and by c in term 10: one of them has led by an older copy of the store; stop its agent",
+			refuse: "timeline 3 was started by both a (term 9) and c (term 10)",
 		},
 		"different terms of one number": {
 			change: func(w *world) { w.said["c"].History[0].Primary = "c" },
-			refuse: "c remembers term 7 as that of c on timeline 2, and another node as that of b on timeline 2",
+			refuse: "according to c, term 7 had primary c on timeline 2, but another node has primary b on timeline 2",
 		},
 		"different terms of one number, and one of the nodes is named": {
 			change: func(w *world) { w.said["c"].History[0].Primary, w.req.Without = "c", []string{"c"} },
@@ -190,10 +190,10 @@ func TestRecordsAreRebuiltFromWhatTheNodesRemember(t *testing.T) {
 				c.Timeline = 7
 				w.members["c"] = c
 			},
-			refuse: "c is on timeline 7, and no node remembers a term that began one above 3",
+			refuse: "c is on timeline 7, but the cached histories end at timeline 3",
 		},
 		"somebody leads, and believes the store": {
-			change: func(w *world) { w.store["leader"] = "a"; delete(w.said, "a") }, refuse: "a holds `leader`",
+			change: func(w *world) { w.store["leader"] = "a"; delete(w.said, "a") }, refuse: "a holds the leader lock",
 		},
 		"somebody leads by an older copy": {
 			change: func(w *world) { w.store["leader"], w.store["leader.twin"] = "a", "a" },

@@ -50,7 +50,7 @@ func previewStandby(c record.Cluster, req SwitchoverRequest) (SwitchoverPreview,
 
 // standbyCandidates are the other nodes of a standby cluster, as they say themselves.
 func standbyCandidates(c record.Cluster) []switchover.Candidate {
-	report, _ := clusterstate.Report(c)
+	report, _ := clusterstate.LeaderReport(c)
 	var candidates []switchover.Candidate
 	for _, h := range c.Members {
 		said := h.Value

@@ -22,8 +22,8 @@ import (
 	"github.com/pghad/pghad/internal/testlog"
 )
 
-// protected runs a server that demands a password, and its log. Its clock stands, so
-// that nothing is forgiven.
+// protected starts a server that requires a password, and returns it with its log. The clock is
+// frozen, so rate limits never recover.
 func protected(t *testing.T, password string) (*Server, *testlog.Buffer) {
 	t.Helper()
 	log := new(testlog.Buffer)
@@ -44,7 +44,7 @@ func protected(t *testing.T, password string) (*Server, *testlog.Buffer) {
 	return server, log
 }
 
-// with is a request with a password.
+// requestWithPassword returns a raw promise request with the given password.
 func with(password, body string, length int) string {
 	request, _ := http.NewRequestWithContext(context.Background(), http.MethodPost, "http://b/", nil)
 	request.SetBasicAuth("pghad", password)
@@ -52,8 +52,8 @@ func with(password, body string, length int) string {
 		promisePath, request.Header.Get("Authorization"), length, body)
 }
 
-// TestWrongPasswordOften: who guesses is refused, soon without a look at the guess, and
-// is one line of the log and not one for each; the line has no password.
+// TestRepeatedWrongPassword verifies that repeated wrong passwords are denied and then rate
+// limited, that they do not flood the log, and that no password is logged.
 func TestWrongPasswordOften(t *testing.T) {
 	t.Parallel()
 	const password = "sEcReTmArK"
@@ -67,7 +67,7 @@ func TestWrongPasswordOften(t *testing.T) {
 		}
 		response, err := http.ReadResponse(reader, nil)
 		if err != nil {
-			break // it has been cut off
+			break // the server closed the connection
 		}
 		body, err := io.ReadAll(response.Body)
 		require.NoError(t, err)
@@ -81,8 +81,8 @@ func TestWrongPasswordOften(t *testing.T) {
 	require.NotContains(t, log.String(), password)
 }
 
-// TestHugeBody: of a body without end no more is read than one may have, with and
-// without a password; the connection is closed then.
+// TestHugeBody verifies that the server stops reading an oversized body and closes the connection,
+// whether or not the password is correct.
 func TestHugeBody(t *testing.T) {
 	t.Parallel()
 	const password, huge = "sEcReTmArK", 1 << 30
@@ -100,12 +100,12 @@ func TestHugeBody(t *testing.T) {
 				break
 			}
 		}
-		require.Less(t, sent, 64<<20, "what the kernel takes is not the server's")
+		require.Less(t, sent, 64<<20, "the server must not read the body; only kernel buffers may accept data")
 	}
 }
 
-// TestManySlowConnections: hundreds of connections that say half a word keep less than a
-// few of them would cost, and who has talked before goes on.
+// TestManySlowConnections verifies that hundreds of connections with incomplete requests use little
+// memory and do not disturb an established client.
 func TestManySlowConnections(t *testing.T) {
 	t.Parallel()
 	const password = "sEcReTmArK"
@@ -121,7 +121,7 @@ func TestManySlowConnections(t *testing.T) {
 	var open []net.Conn
 	for range 500 {
 		conn := dial(t, server)
-		_, _ = io.WriteString(conn, "POST /peer/pro") // it may be closed already
+		_, _ = io.WriteString(conn, "POST /peer/pro") // the server may already have closed it
 		open = append(open, conn)
 	}
 	require.Equal(t, http.StatusOK, talk())
@@ -133,7 +133,7 @@ func TestManySlowConnections(t *testing.T) {
 	require.Equal(t, http.StatusOK, talk())
 }
 
-// heap is what is in use, in bytes.
+// heap returns the live heap size in bytes.
 func heap() int64 {
 	runtime.GC()
 	var stats runtime.MemStats
@@ -141,8 +141,8 @@ func heap() int64 {
 	return int64(stats.HeapAlloc)
 }
 
-// TestSlowListener: a client that asks for events and does not take them is cut off, and those who do take
-// them notice nothing.
+// TestSlowEventClient verifies that a client that does not read its event stream is disconnected
+// and does not block the Feed.
 func TestSlowListener(t *testing.T) {
 	t.Parallel()
 	mock := clock.NewMock()
@@ -160,7 +160,7 @@ func TestSlowListener(t *testing.T) {
 	require.Len(t, handler.streams, 1)
 	seen := ha.NodeStatus{Records: &record.Cluster{}}
 	for deadline := time.Now().Add(time.Minute); len(handler.streams) > 0; mock.Add(time.Second) {
-		require.True(t, time.Now().Before(deadline), "it is not cut off")
+		require.True(t, time.Now().Before(deadline), "client was not disconnected")
 		for range 100 {
 			if seen.StoreErr == "" {
 				seen.StoreErr = strings.Repeat("x", 10<<10)

@@ -29,7 +29,7 @@ func (benched) Status() ha.NodeStatus {
 	}
 }
 
-// processorTime is what this process has used.
+// processorTime returns the CPU time that this process has used.
 func processorTime(b *testing.B) time.Duration {
 	b.Helper()
 	var used syscall.Rusage
@@ -37,8 +37,9 @@ func processorTime(b *testing.B) time.Duration {
 	return time.Duration(used.Utime.Nano() + used.Stime.Nano())
 }
 
-// BenchmarkHealthCheck is one GET /primary after another over a kept connection: the median, and how much of a processor
-// a thousand a second take, client included. PATRONI=host:port asks a Patroni that runs there, too.
+// BenchmarkHealthCheck sends sequential GET /primary requests over one connection. It reports the
+// median latency and the CPU usage at 1,000 requests per second, including the client. Set
+// PATRONI=host:port to measure a running Patroni as well.
 func BenchmarkHealthCheck(b *testing.B) {
 	server, err := Listen(b.Context(), ServerConfig{Address: "127.0.0.1:0"})
 	require.NoError(b, err)
@@ -55,8 +56,8 @@ func BenchmarkHealthCheck(b *testing.B) {
 	require.NoError(b, <-served)
 }
 
-// checkHealth asks the server at an address again and again, over one connection for as long as the server keeps it.
-// own says that it is of this process.
+// checkHealth sends health checks to address, reusing the connection while the server keeps it
+// open. Set own if the server runs in this process.
 func checkHealth(b *testing.B, address string, own bool) {
 	b.Helper()
 	var (

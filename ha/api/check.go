@@ -12,29 +12,29 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// answers are what the health checks say of a node.
+// checkResults holds the facts about a node that health checks test.
 type answers struct {
-	primary bool // clients may write here
-	replica bool // clients may read here, within the limits of the question
-	sync    bool // commits wait for this replica, in mode sync
-	quorum  bool // or, in mode quorum, for some of its kind
+	primary bool // the node accepts writes
+	replica bool // the node can serve reads within the requested limits
+	sync    bool // synchronous standby in sync mode
+	quorum  bool // quorum member in quorum mode
 	async   bool // no commit waits for this replica
-	running bool // PostgreSQL answers
-	live    bool // the agent works
-	ready   bool // clients can be sent here
-	standby bool // this node leads a standby cluster
+	running bool // PostgreSQL responds
+	live    bool // the agent is not stuck
+	ready   bool // the node is ready for clients
+	standby bool // the node is the leader of a standby cluster
 }
 
-// check is a health check: a path.
+// check defines the health check at one path.
 type check struct {
 	passes func(answers) bool
-	// untagged checks are about the primary, and pass whatever tags are asked for.
+	// untagged checks ignore tag filters in the query.
 	untagged bool
-	// bare checks are for process supervisors and have no body.
+	// bare checks are meant for process supervisors and have no response body.
 	bare bool
 }
 
-// checks are Patroni's, by path.
+// checks returns the Patroni-compatible health checks by path.
 func checks() map[string]check {
 	primary := check{untagged: true, passes: func(a answers) bool { return a.primary }}
 	standbyLeader := check{untagged: true, passes: func(a answers) bool { return a.standby }}
@@ -58,24 +58,24 @@ func checks() map[string]check {
 	}
 }
 
-// limits are what a question asks of a replica.
+// limits holds the conditions that a health check's query places on a replica.
 type limits struct {
-	lag         uint64 // in bytes
-	limited     bool   // lag was given
-	received    bool   // count what was received, not what was replayed; for /readiness alone
-	replication string // replication_state, "" for any
+	lag         uint64 // maximum lag in bytes
+	limited     bool   // the query specifies a lag
+	received    bool   // measure received instead of replayed WAL (/readiness only)
+	replication string // required replication_state; "" for any
 	tags        map[string]string
 }
 
 const tagPrefix = "tag_"
 
-// readLimits reads the query of a health check. Its error is a sentence for people.
+// readLimits parses the query of a health check. Its error is sent to the client.
 func readLimits(query url.Values) (limits, error) {
 	l := limits{replication: query.Get("replication_state"), tags: map[string]string{}}
 	if text := query.Get("lag"); text != "" {
 		lag, err := parseBytes(text)
 		if err != nil {
-			return limits{}, fmt.Errorf("lag: %w", err)
+			return limits{}, fmt.Errorf("invalid lag: %w", err)
 		}
 		l.lag, l.limited = lag, true
 	}
@@ -84,7 +84,7 @@ func readLimits(query url.Values) (limits, error) {
 	case "write":
 		l.received = true
 	default:
-		return limits{}, fmt.Errorf("mode: %.40q is not known here; write apply or write", mode)
+		return limits{}, fmt.Errorf("invalid mode %.40q: expected apply or write", mode)
 	}
 	for name, values := range query {
 		if tag, is := strings.CutPrefix(name, tagPrefix); is {
@@ -94,7 +94,7 @@ func readLimits(query url.Values) (limits, error) {
 	return l, nil
 }
 
-// parseBytes reads a size as PostgreSQL writes it, in any case: 1048576, 16kB, 10 MB.
+// parseBytes parses a size in PostgreSQL's notation, ignoring case: 1048576, 16kB, 10 MB.
 func parseBytes(text string) (uint64, error) {
 	number := strings.TrimSpace(text)
 	unit := strings.ToLower(strings.TrimLeft(number, "0123456789."))
@@ -102,12 +102,12 @@ func parseBytes(text string) (uint64, error) {
 	factor, known := map[string]float64{"": 1, "b": 1, "kb": 1 << 10, "mb": 1 << 20, "gb": 1 << 30, "tb": 1 << 40}[strings.TrimSpace(unit)]
 	size, err := strconv.ParseFloat(number, 64)
 	if !known || err != nil || size*factor >= math.MaxInt64 {
-		return 0, fmt.Errorf("%.40q is no size; write bytes, or a number with a unit, like 16kB or 10MB", text)
+		return 0, fmt.Errorf("%.40q is not a size; use a number of bytes or a number with a unit, such as 16kB or 10MB", text)
 	}
 	return uint64(size * factor), nil
 }
 
-// answer decides what a node is at a time.
+// evaluate computes the health check results at the given time.
 func (h Health) answer(now time.Time, l limits) answers {
 	s := h.Server
 	alive := s.Health == pg.HealthAlive
@@ -135,8 +135,8 @@ func (h Health) answer(now time.Time, l limits) answers {
 	return a
 }
 
-// isPrimary reports whether clients may write here: the node has the right to that, and its
-// server is a primary that admits them.
+// isPrimary reports whether the node accepts writes: its write lease is valid, and its server is a
+// primary that is open to clients.
 func (h Health) isPrimary(now time.Time) bool {
 	s := h.Server
 	switch {
@@ -144,12 +144,12 @@ func (h Health) isPrimary(now time.Time) bool {
 		return false
 	case s.Health == pg.HealthAlive:
 		return s.Role == pg.RolePrimary
-	default: // one question without an answer proves nothing
+	default: // a single failed probe does not prove that the server is down
 		return h.Admitted && s.Process == pg.ProcessRunning && !s.UnknownSince.IsZero() && now.Sub(s.UnknownSince) < h.TTL/2
 	}
 }
 
-// lag is how far a standby is behind the primary, in bytes, as far as that is known.
+// lag returns a standby's replication lag in bytes, and whether that value is reliable.
 func (h Health) lag(now time.Time, received bool) (behind uint64, known bool) {
 	s := h.Server
 	most, has := max(h.LeaderLSN, s.Replayed), s.Replayed
@@ -163,7 +163,7 @@ func (h Health) lag(now time.Time, received bool) (behind uint64, known bool) {
 	return uint64(most - has), fresh || s.Streams()
 }
 
-// replicationState is that of a standby, in Patroni's word; "" if it does not stream.
+// replicationState returns Patroni's replication_state, or "" if the server is not streaming.
 func (h Health) replicationState() string {
 	if h.Server.Role == pg.RoleStandby && h.Server.Streams() {
 		return "streaming"
@@ -171,7 +171,7 @@ func (h Health) replicationState() string {
 	return ""
 }
 
-// tagged reports whether the node has all tags that are asked for.
+// tagged reports whether the node has all of the requested tags.
 func (h Health) tagged(asked map[string]string) bool {
 	for name, want := range asked {
 		has, there := h.Tags[name]

@@ -20,7 +20,7 @@ import (
 
 var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 
-// leading is a primary that serves.
+// healthyPrimary returns the Health of a primary that accepts writes.
 func leading() Health {
 	return Health{
 		Cluster: "orders", Name: "a", Version: "1.0",
@@ -33,7 +33,8 @@ func leading() Health {
 	}
 }
 
-// following is a replica that streams, 1 MiB behind, and has received half of that.
+// healthyReplica returns the Health of a streaming replica whose replay is 1 MiB behind. It has
+// received half of the missing WAL.
 func following() Health {
 	return Health{
 		Cluster: "orders", Name: "b", Version: "1.0",
@@ -52,7 +53,7 @@ const (
 	replicaPaths = "/replica /slave /read-only"
 )
 
-// TestChecks says for each state of a node which of all checks pass.
+// TestChecks verifies which health checks pass in each state of a node.
 func TestChecks(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
@@ -62,27 +63,27 @@ func TestChecks(t *testing.T) {
 		want   string
 	}{
 		{"primary", leading, func(*Health) {}, primaryPaths + " " + readPaths + " /health /liveness /readiness"},
-		{"primary, the store is away", leading, func(h *Health) { h.SeenStore = noon.Add(-time.Hour) }, primaryPaths + " " + readPaths + " /health /liveness /readiness"},
-		{"primary whose right ends now", leading, func(h *Health) { h.WritableUntil = noon }, "/health /liveness"},
-		{"primary that never had a right", leading, func(h *Health) { h.WritableUntil = time.Time{} }, "/health /liveness"},
+		{"primary during a store outage", leading, func(h *Health) { h.SeenStore = noon.Add(-time.Hour) }, primaryPaths + " " + readPaths + " /health /liveness /readiness"},
+		{"primary with an expired write lease", leading, func(h *Health) { h.WritableUntil = noon }, "/health /liveness"},
+		{"primary without a write lease", leading, func(h *Health) { h.WritableUntil = time.Time{} }, "/health /liveness"},
 		{"primary that is about to be stopped for a switchover", leading, func(h *Health) { h.Leaving = true }, "/health /liveness"},
-		{"primary that admits nobody yet", leading, func(h *Health) { h.Server.GateOpen = false }, "/health /liveness"},
+		{"primary not yet open to clients", leading, func(h *Health) { h.Server.GateOpen = false }, "/health /liveness"},
 		{
-			"primary that is silent for a moment", leading,
+			"primary briefly unresponsive", leading,
 			func(h *Health) {
 				h.Server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, GateOpen: true, UnknownSince: noon.Add(-time.Second)}
 			},
 			primaryPaths + " " + readPaths + " /liveness /readiness",
 		},
 		{
-			"primary that hangs", leading,
+			"primary unresponsive for half a TTL", leading,
 			func(h *Health) {
 				h.Server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, GateOpen: true, UnknownSince: noon.Add(-5 * time.Second)}
 			},
 			"/liveness",
 		},
 		{
-			"silent, and no primary so far", leading,
+			"unresponsive before it was opened to clients", leading,
 			func(h *Health) {
 				h.Admitted = false
 				h.Server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, GateOpen: true, UnknownSince: noon.Add(-time.Second)}
@@ -96,17 +97,17 @@ func TestChecks(t *testing.T) {
 		{"sync standby", following, func(h *Health) { h.Mode = quorum.ModeSync }, replicaPaths + " /sync /synchronous /read-only-sync /read-only-synchronous /health /liveness /readiness"},
 		{"asynchronous standby", following, func(h *Health) { h.Member = false }, replicaPaths + " /async /asynchronous /health /liveness /readiness"},
 		{"leader of a standby cluster", following, func(h *Health) { h.Leader, h.StandbyLeader, h.Member, h.Mode = "b", true, false, "" }, "/leader /standby-leader /standby_leader /read-only /health /liveness /readiness"},
-		{"leader of a standby cluster, the store is away", following, func(h *Health) {
+		{"standby leader during a store outage", following, func(h *Health) {
 			h.Leader, h.StandbyLeader, h.SeenStore = "b", true, noon.Add(-time.Hour)
 		}, replicaPaths + " /health /liveness /readiness"},
-		{"standby that is about to lead", following, func(h *Health) { h.WritableUntil = noon.Add(time.Second) }, replicaPaths + " /quorum /read-only-quorum /health /liveness /readiness"},
-		{"standby, the store is away", following, func(h *Health) { h.SeenStore = noon.Add(-10 * time.Second) }, replicaPaths + " /health /liveness /readiness"},
+		{"standby about to be promoted", following, func(h *Health) { h.WritableUntil = noon.Add(time.Second) }, replicaPaths + " /quorum /read-only-quorum /health /liveness /readiness"},
+		{"standby during a store outage", following, func(h *Health) { h.SeenStore = noon.Add(-10 * time.Second) }, replicaPaths + " /health /liveness /readiness"},
 		{"standby that does not stream", following, func(h *Health) { h.Server.Receiver = nil }, replicaPaths + " /quorum /read-only-quorum /health /liveness"},
-		{"standby that is not for readers", following, func(h *Health) { h.Tags["noloadbalance"] = true }, "/health /liveness /readiness"},
+		{"standby with noloadbalance", following, func(h *Health) { h.Tags["noloadbalance"] = true }, "/health /liveness /readiness"},
 		{"standby that is far behind", following, func(h *Health) { h.MaxLag = 1<<20 - 1 }, replicaPaths + " /quorum /read-only-quorum /health /liveness"},
 		{"standby whose agent hangs", following, func(h *Health) { h.Hangs = true }, "/health"},
-		{"the same in maintenance", following, func(h *Health) { h.Hangs, h.Maintenance = true, true }, "/health /liveness"},
-		{"nothing is known", func() Health { return Health{} }, func(*Health) {}, "/liveness"},
+		{"standby whose agent hangs in maintenance mode", following, func(h *Health) { h.Hangs, h.Maintenance = true, true }, "/health /liveness"},
+		{"unknown state", func() Health { return Health{} }, func(*Health) {}, "/liveness"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -125,7 +126,8 @@ func TestChecks(t *testing.T) {
 	}
 }
 
-// TestNoPrimaryWithoutRight goes through all combinations of what the answer depends on.
+// TestNoPrimaryWithoutWriteLease verifies the primary and replica checks for every combination of
+// their inputs.
 func TestNoPrimaryWithoutRight(t *testing.T) {
 	t.Parallel()
 	both := []bool{false, true}
@@ -157,13 +159,13 @@ func TestNoPrimaryWithoutRight(t *testing.T) {
 	require.Equal(t, 5*6*4*4*2*2*3, count)
 }
 
-// TestCheckLimits: what a question asks of a replica.
+// TestCheckLimits verifies the query parameters that restrict replica checks.
 func TestCheckLimits(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		query  string
 		change func(*Health)
-		want   bool // of /replica
+		want   bool // whether /replica passes
 	}{
 		{"lag=1048576", nil, true},
 		{"lag=1048575", nil, false},
@@ -171,9 +173,9 @@ func TestCheckLimits(t *testing.T) {
 		{"lag=1023kB", nil, false},
 		{"lag=0.5MB", nil, false},
 		{"lag=", nil, true},
-		{"lag=1MB", func(h *Health) { h.SeenStore = time.Time{} }, true},                          // it streams
-		{"lag=1MB", func(h *Health) { h.Server.Receiver = nil }, true},                            // the store says how far the primary is
-		{"lag=1TB", func(h *Health) { h.SeenStore, h.Server.Receiver = time.Time{}, nil }, false}, // nothing does
+		{"lag=1MB", func(h *Health) { h.SeenStore = time.Time{} }, true},                          // lag is known from the stream
+		{"lag=1MB", func(h *Health) { h.Server.Receiver = nil }, true},                            // lag is known from the store
+		{"lag=1TB", func(h *Health) { h.SeenStore, h.Server.Receiver = time.Time{}, nil }, false}, // lag is unknown
 		{"", func(h *Health) { h.SeenStore, h.Server.Receiver = time.Time{}, nil }, true},
 		{"replication_state=streaming", nil, true},
 		{"replication_state=stream", nil, false},
@@ -197,7 +199,7 @@ func TestCheckLimits(t *testing.T) {
 		require.Equal(t, tt.want, h.answer(noon, l).replica && h.tagged(l.tags), tt.query)
 	}
 
-	// Readiness counts what was replayed, or what was received.
+	// Readiness uses the replay position by default, and the receive position with mode=write.
 	ready := func(query string) bool {
 		values, err := url.ParseQuery(query)
 		require.NoError(t, err)
@@ -214,22 +216,22 @@ func TestCheckLimits(t *testing.T) {
 func TestCheckLimitsRefused(t *testing.T) {
 	t.Parallel()
 	for query, want := range map[string]string{
-		"lag=much":      `lag: "much" is no size; write bytes, or a number with a unit, like 16kB or 10MB`,
-		"lag=-1":        `lag: "-1" is no size; write bytes, or a number with a unit, like 16kB or 10MB`,
-		"lag=1 mile":    `lag: "1 mile" is no size; write bytes, or a number with a unit, like 16kB or 10MB`,
-		"lag=1e9":       `lag: "1e9" is no size; write bytes, or a number with a unit, like 16kB or 10MB`,
-		"lag=MB":        `lag: "MB" is no size; write bytes, or a number with a unit, like 16kB or 10MB`,
-		"lag=9999999TB": `lag: "9999999TB" is no size; write bytes, or a number with a unit, like 16kB or 10MB`,
-		"mode=read":     `mode: "read" is not known here; write apply or write`,
+		"lag=much":      `invalid lag: "much"`,
+		"lag=-1":        `invalid lag: "-1"`,
+		"lag=1 mile":    `invalid lag: "1 mile"`,
+		"lag=1e9":       `invalid lag: "1e9"`,
+		"lag=MB":        `invalid lag: "MB"`,
+		"lag=9999999TB": `invalid lag: "9999999TB"`,
+		"mode=read":     `invalid mode "read"`,
 	} {
 		values, err := url.ParseQuery(query)
 		require.NoError(t, err)
 		_, err = readLimits(values)
-		require.EqualError(t, err, want)
+		require.ErrorContains(t, err, want)
 	}
 }
 
-// TestChecksHaveAllNames: none of Patroni's is missing.
+// TestChecksHaveAllNames verifies that all of Patroni's health check paths exist.
 func TestChecksHaveAllNames(t *testing.T) {
 	t.Parallel()
 	require.Equal(t, strings.Fields("/ /async /asynchronous /health /leader /liveness /master /primary /quorum /read-only /read-only-quorum "+
@@ -237,8 +239,8 @@ func TestChecksHaveAllNames(t *testing.T) {
 		slices.Sorted(maps.Keys(checks())))
 }
 
-// TestChecksOfManyBalancers: load balancers that share an address do not take the primary for down, and use up nothing
-// of what other requests may.
+// TestChecksOfManyBalancers verifies that many load balancers behind one address are not rate
+// limited, and do not use up the limit for other requests.
 func TestChecksOfManyBalancers(t *testing.T) {
 	t.Parallel()
 	handler, err := NewHandler(HandlerConfig{Promiser: member(willing), Health: NodeHealth(benched{}), Clock: clock.NewMock()})

@@ -29,27 +29,28 @@ const (
 	clientIdleTimeout = 30 * time.Second
 )
 
-// ClientConfig is what a Client needs. The zero value will do where nodes
-// demand nothing.
+// ClientConfig configures a Client. The zero value is sufficient for nodes that require no
+// authentication.
 type ClientConfig struct {
-	// Credentials are shown to those who are asked, and verify them.
+	// Credentials authenticate the client to other nodes and verify their certificates.
 	Credentials *Credentials
-	// Timeout bounds a question whose context does not end sooner. Default 5 s.
+	// Timeout limits a promise request or probe, unless its context expires earlier. The default is
+	// 5 seconds.
 	Timeout time.Duration
 
-	Clock clock.Clock // nil: the real one
+	Clock clock.Clock // nil means the system clock
 }
 
-// Client asks other nodes. It keeps connections for half a minute. All methods
-// may be called from several goroutines at once.
+// Client sends requests to other nodes. It keeps idle connections for 30 seconds and is safe for
+// concurrent use.
 type Client struct {
 	cfg  ClientConfig
 	http *http.Client
 
-	repeaters *repeaters // of the questions that are asked again and again
+	repeaters *repeaters // idle upgraded connections for promise renewals
 
-	mu   sync.Mutex // guards used; never held over anything that waits
-	used *material  // what the connections that are kept were made with
+	mu   sync.Mutex // guards used; never held while blocking
+	used *material  // the credentials that the idle connections were opened with
 }
 
 var (
@@ -57,7 +58,7 @@ var (
 	_ ha.PeerProber = (*Client)(nil)
 )
 
-// NewClient makes a client. It connects to nothing.
+// NewClient returns a Client. It does not open any connection.
 func NewClient(cfg ClientConfig) *Client {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = askTimeout
@@ -67,7 +68,7 @@ func NewClient(cfg ClientConfig) *Client {
 	}
 	c := &Client{cfg: cfg, repeaters: &repeaters{}, used: cfg.Credentials.version()}
 	transport := &http.Transport{
-		Proxy:                  nil, // the direct line is direct, whatever the environment says
+		Proxy:                  nil, // ignore proxy settings in the environment
 		DialContext:            c.dialer().DialContext,
 		DialTLSContext:         c.dialTLS,
 		DisableCompression:     true,
@@ -85,18 +86,19 @@ func NewClient(cfg ClientConfig) *Client {
 	return c
 }
 
-// Close closes the connections that are not in use.
+// Close closes idle connections.
 func (c *Client) Close() {
 	c.http.CloseIdleConnections()
 	c.repeaters.close(c.cfg.Clock.Now())
 }
 
-// dialer bounds each attempt to connect: it may go on after its question.
+// dialer returns a Dialer with its own timeout, because a connection attempt can outlive the
+// request that started it.
 func (c *Client) dialer() *net.Dialer {
 	return &net.Dialer{Timeout: c.cfg.Timeout, KeepAlive: keepAlive}
 }
 
-// dialTLS connects with the credentials of this moment.
+// dialTLS opens a TLS connection with the current credentials.
 func (c *Client) dialTLS(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
@@ -106,20 +108,19 @@ func (c *Client) dialTLS(ctx context.Context, network, address string) (net.Conn
 	return dialer.DialContext(ctx, network, address)
 }
 
-// AskPromise implements ha.Peers. Of the peer's APIURL only scheme and address
-// count. Its error says who was asked, where, and what happened instead of an
-// answer.
+// AskPromise implements ha.Peers. It uses only the scheme, host and port of the peer's APIURL. An
+// error names the peer, its address and the cause of the failure.
 func (c *Client) AskPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseRequest) (ha.Promise, error) {
 	promise, err := c.askPromise(ctx, peer, ask)
 	if err != nil {
-		return ha.Promise{}, fmt.Errorf("ask %s for a promise: %w", peer.Name, err)
+		return ha.Promise{}, fmt.Errorf("request promise from %s: %w", peer.Name, err)
 	}
 	return promise, nil
 }
 
-// ProbePeer implements ha.PeerProber. It sends a question that every node refuses: one
-// about a term and a member that do not exist. So nodes of every version can be probed,
-// and the whole way of a question is, from the certificate to the name of who answers.
+// ProbePeer implements ha.PeerProber. It requests a promise for a term and a member that do not
+// exist, which every node refuses. This works with nodes of any version and exercises the whole
+// request path, from the certificate to the name of the responding node.
 func (c *Client) ProbePeer(ctx context.Context, peer ha.Peer, cluster string) error {
 	nobody := quorum.Member{Node: peer.Name, Incarnation: "probe"}
 	q := newQuestion(ha.PromiseRequest{Cluster: cluster, Term: math.MaxUint64, Nonce: "probe", Primary: nobody, Member: nobody, For: 1})
@@ -132,13 +133,14 @@ func (c *Client) ProbePeer(ctx context.Context, peer ha.Peer, cluster string) er
 	})
 }
 
-// exchange has a node asked, within the time for an answer. Its error says where that was.
+// exchange calls ask with the peer's base URL and the client's timeout. It adds the URL to any
+// error.
 func (c *Client) exchange(ctx context.Context, peer ha.Peer, ask func(ctx context.Context, where string) error) error {
 	where, err := c.address(peer.APIURL)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := timectx.With(ctx, c.cfg.Clock, c.cfg.Timeout, "the answer")
+	ctx, cancel := timectx.With(ctx, c.cfg.Clock, c.cfg.Timeout, "waiting for the response")
 	defer cancel()
 	c.repeaters.close(c.cfg.Clock.Now().Add(-clientIdleTimeout))
 	if err := ask(ctx, where); err != nil {
@@ -147,29 +149,30 @@ func (c *Client) exchange(ctx context.Context, peer ha.Peer, ask func(ctx contex
 	return nil
 }
 
-// address is where a node can be asked, from what it has published. It sends
-// nothing unencrypted that this node must protect.
+// address returns the base URL for a node's published API URL. It rejects plain HTTP if this node
+// uses TLS.
 func (c *Client) address(published string) (string, error) {
 	if published == "" {
-		return "", errors.New("it has not published where it can be asked")
+		return "", errors.New("the node has not published an API URL")
 	}
 	u, err := url.Parse(published)
 	switch {
 	case err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" || u.User != nil:
-		return "", errors.New("it has published no address of the form http://host:port or https://host:port")
+		return "", errors.New("the node's published API URL is invalid: expected http://host:port or https://host:port")
 	case u.Scheme == "http" && c.cfg.Credentials.Encrypted():
-		return "", fmt.Errorf("%s://%s is not encrypted, but this node's line is: give all nodes certificates", u.Scheme, u.Host)
+		return "", fmt.Errorf("%s://%s does not use TLS, but this node does; configure certificates on all nodes", u.Scheme, u.Host)
 	}
 	return u.Scheme + "://" + u.Host, nil
 }
 
-// post sends a question, and returns the body of the answer. With it comes the connection, if the question may be repeated on it.
+// post sends a promise request and returns the response body. If the server agreed to the renewal
+// protocol, it also returns the upgraded connection.
 func (c *Client) post(ctx context.Context, where string, q question, again bool) ([]byte, *repeater, error) {
 	c.renew()
 	shown := c.cfg.Credentials.version()
 	text, err := json.Marshal(q)
 	if err != nil {
-		return nil, nil, fmt.Errorf("encode the question: %w", err)
+		return nil, nil, fmt.Errorf("encode request: %w", err)
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, where, bytes.NewReader(text))
 	if err != nil {
@@ -181,8 +184,8 @@ func (c *Client) post(ctx context.Context, where string, q question, again bool)
 		request.Header.Set("Connection", "Upgrade")
 		request.Header.Set("Upgrade", repetition)
 	}
-	// A question may arrive twice. So it is sent anew where a kept connection
-	// turns out to be closed. The entry itself is not sent.
+	// The request is idempotent, so let net/http retry it if an idle connection turns out to be
+	// closed. A header with a nil value is not sent.
 	request.Header["Idempotency-Key"] = nil
 	response, err := c.do(request)
 	if err != nil {
@@ -197,12 +200,12 @@ func (c *Client) post(ctx context.Context, where string, q question, again bool)
 		}
 		return body, kept, nil
 	}
-	defer response.Body.Close() //nolint:errcheck // read only
+	defer response.Body.Close() //nolint:errcheck // read-only
 	body, err := answerIn(ctx, response)
 	return body, nil, err
 }
 
-// answerIn is the body of a response, if that is an answer.
+// responseBody returns the body of a successful JSON response, and an error for any other response.
 func answerIn(ctx context.Context, response *http.Response) ([]byte, error) {
 	body, err := readBody(response.Body)
 	switch {
@@ -211,13 +214,13 @@ func answerIn(ctx context.Context, response *http.Response) ([]byte, error) {
 	case response.StatusCode != http.StatusOK:
 		return nil, refusal(response, body)
 	case !isJSON(response.Header.Get("Content-Type")):
-		return nil, fmt.Errorf("not an answer: Content-Type is %q", response.Header.Get("Content-Type"))
+		return nil, fmt.Errorf("unexpected response: Content-Type is %q", response.Header.Get("Content-Type"))
 	}
 	return body, nil
 }
 
-// do sends a request as each identity until one is accepted: a node may have changed its password
-// before this one or after it.
+// do sends a request with each password in turn until one is accepted. During a password rotation,
+// the other node may have switched before or after this one.
 func (c *Client) do(request *http.Request) (*http.Response, error) {
 	identities := c.cfg.Credentials.identities()
 	for i, identity := range identities {
@@ -234,12 +237,12 @@ func (c *Client) do(request *http.Request) (*http.Response, error) {
 		if err != nil || response.StatusCode != http.StatusUnauthorized || i+1 == len(identities) {
 			return response, err
 		}
-		_ = response.Body.Close() // nothing in it is needed
+		_ = response.Body.Close() // the body is not needed
 	}
 	return c.http.Do(request)
 }
 
-// renew gives up connections that were made with other credentials.
+// renew closes idle connections if the credentials have changed.
 func (c *Client) renew() {
 	now := c.cfg.Credentials.version()
 	c.mu.Lock()
@@ -251,28 +254,27 @@ func (c *Client) renew() {
 	}
 }
 
-// refusal is the error that a status means.
+// refusal converts a response with an error status into an error.
 func refusal(response *http.Response, body []byte) error {
 	status := fmt.Sprintf("status %d", response.StatusCode)
 	var said failure
 	if err := json.Unmarshal(body, &said); err != nil || said.Error == "" {
-		return fmt.Errorf("not an answer: %s (%s)", status, cmp.Or(http.StatusText(response.StatusCode), "unknown"))
+		return fmt.Errorf("unexpected response: %s (%s)", status, cmp.Or(http.StatusText(response.StatusCode), "unknown"))
 	}
-	return fmt.Errorf("not an answer: %s: %q", status, said.Error)
+	return fmt.Errorf("unexpected response: %s: %q", status, said.Error)
 }
 
-// cause is what made an exchange fail: the reason for which ctx has ended, if
-// it has, and else the error without the method and address, which the caller
-// adds.
+// cause returns the reason why a request failed: the context's cause if ctx is done, and otherwise
+// err without the method and URL, which the caller adds.
 func cause(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
-		return fmt.Errorf("no answer: %w", context.Cause(ctx))
+		return fmt.Errorf("no response: %w", context.Cause(ctx))
 	}
 	if detailed, ok := errors.AsType[*url.Error](err); ok {
 		err = detailed.Err
 	}
-	if detailed, ok := errors.AsType[*net.OpError](err); ok && detailed.Op == "remote error" { // what the other side says of a handshake
+	if detailed, ok := errors.AsType[*net.OpError](err); ok && detailed.Op == "remote error" { // a TLS alert from the server
 		err = detailed
 	}
-	return fmt.Errorf("no answer: %w", err)
+	return fmt.Errorf("no response: %w", err)
 }

@@ -15,40 +15,42 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 )
 
-// maxReply is how long an answer may be, in bytes.
+// maxReply is the maximum size of a response, in bytes.
 const maxReply = 8 << 20
 
-// StatusError is an answer that says why a request was not carried out. It is admin.ErrRefused where surely nothing
-// was changed, and dcs.ErrAmbiguous where that is not known.
+// StatusError is an error response from a node. It matches admin.ErrRefused if the request
+// definitely changed nothing, and dcs.ErrAmbiguous if the outcome is unknown.
 type StatusError struct {
-	Status int    // of HTTP
-	Text   string // what the node said
+	Status int    // the HTTP status code
+	Text   string // the node's error message
 	kind   error
 }
 
-// Error returns what the node said.
+// Error returns the status code and the node's error message.
 func (e *StatusError) Error() string { return fmt.Sprintf("status %d: %s", e.Status, e.Text) }
 
 // Unwrap returns admin.ErrRefused, dcs.ErrAmbiguous, or nil.
 func (e *StatusError) Unwrap() error { return e.kind }
 
-// Ask sends a request to a node, as OpenAPI describes it: body, if not nil, as JSON. The answer is decoded into
-// into, unless that is nil. Only ctx limits the time: some requests are answered when they have been carried out.
+// Ask sends a request to one of the endpoints described by OpenAPI. If body is not nil, it is sent
+// as JSON. If into is not nil, the response is decoded into it. Only ctx limits the duration,
+// because some endpoints do not respond until the operation has finished.
 //
 //	err := client.Ask(ctx, peer, http.MethodPost, "/restart", map[string]any{"role": "replica"}, nil)
 //
-// Its error names the address. Where the node has answered it is a *StatusError. Without an answer a request that
-// changes something may have been carried out: dcs.ErrAmbiguous.
+// Errors include the URL. An error response is returned as a *StatusError. If a request that
+// changes something gets no response, it may still have been executed, and the error matches
+// dcs.ErrAmbiguous.
 func (c *Client) Ask(ctx context.Context, peer ha.Peer, method, path string, body, into any) error {
 	where, err := c.address(peer.APIURL)
 	if err != nil {
-		return fmt.Errorf("ask %s: %w", peer.Name, err)
+		return fmt.Errorf("could not contact %s: %w", peer.Name, err)
 	}
 	response, err := c.send(ctx, method, where+path, body)
 	if err != nil {
 		return fmt.Errorf("%s %s%s: %w", method, where, path, err)
 	}
-	defer response.Body.Close() //nolint:errcheck // read only
+	defer response.Body.Close() //nolint:errcheck // read-only
 	text, err := io.ReadAll(io.LimitReader(response.Body, maxReply))
 	switch {
 	case err != nil:
@@ -70,7 +72,7 @@ func (c *Client) send(ctx context.Context, method, url string, body any) (*http.
 	if body != nil {
 		text, err := json.Marshal(body)
 		if err != nil {
-			return nil, fmt.Errorf("encode the body: %w", err)
+			return nil, fmt.Errorf("encode request body: %w", err)
 		}
 		content = bytes.NewReader(text)
 	}
@@ -89,7 +91,7 @@ func (c *Client) send(ctx context.Context, method, url string, body any) (*http.
 	return response, nil
 }
 
-// inDoubt marks the loss of an answer to a request that changes something.
+// markAmbiguous marks err as an unknown outcome, unless the request was read-only.
 func inDoubt(method string, err error) error {
 	if method == http.MethodGet || method == http.MethodHead {
 		return err
@@ -99,7 +101,7 @@ func inDoubt(method string, err error) error {
 
 func statusError(status int, text []byte) error {
 	var said failure
-	_ = json.Unmarshal(text, &said) // another program may answer there
+	_ = json.Unmarshal(text, &said) // the response may come from another program
 	e := &StatusError{Status: status, Text: cmp.Or(said.Error, http.StatusText(status), "unknown")}
 	switch outcome(said.Outcome) {
 	case outcomeRefused:
@@ -111,19 +113,20 @@ func statusError(status int, text []byte) error {
 	return e
 }
 
-// errStreamEnded is what ends Follow when the node does.
-var errStreamEnded = errors.New("the node has ended the stream")
+// errStreamEnded is returned by Follow when the node closes the stream.
+var errStreamEnded = errors.New("the node closed the event stream")
 
-// Follow hands the events of a cluster to tell, as a node sees them, those first that came after a position:
-// Event.ID of the last one that is known, "" for none. It returns when ctx ends, the connection does, or tell
-// returns an error; call it again with the last position to go on.
+// Follow streams cluster events from a node and calls tell for each one. It starts after the event
+// whose Event.ID is after; pass "" if there is no previous event. It returns when ctx is done, the
+// connection is closed, or tell returns an error. To resume, call it again with the last ID
+// received.
 func (c *Client) Follow(ctx context.Context, peer ha.Peer, after string, tell func(Event) error) error {
 	where, err := c.address(peer.APIURL)
 	if err != nil {
-		return fmt.Errorf("events of %s: %w", peer.Name, err)
+		return fmt.Errorf("could not read events from %s: %w", peer.Name, err)
 	}
 	if err = c.follow(ctx, where+"/events?"+afterQuery(after), tell); err != nil {
-		return fmt.Errorf("events of %s at %s: %w", peer.Name, where, err)
+		return fmt.Errorf("could not read events from %s at %s: %w", peer.Name, where, err)
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func TestAsk(t *testing.T) {
 		require.ErrorContains(t, err, peer.APIURL+"/restart: status 503: "+test.told.Error())
 	}
 	err = newClient(t, nil).Ask(ctx, peer, http.MethodPost, "/restart", nil, nil)
-	require.ErrorContains(t, err, "status 401: user and password are required")
+	require.ErrorContains(t, err, "status 401: user name and password are required")
 
 	feed.Note(inOffice("a", 7))
 	enough := errors.New("enough")
@@ -66,12 +66,12 @@ func TestAsk(t *testing.T) {
 	require.NoError(t, listening.Close(within(t, patience)))
 	require.NoError(t, <-served)
 	err = client.Ask(ctx, peer, http.MethodPost, "/restart", nil, nil)
-	require.ErrorIs(t, err, dcs.ErrAmbiguous, "nobody has answered")
+	require.ErrorIs(t, err, dcs.ErrAmbiguous, "a request without a response has an unknown outcome")
 	require.Error(t, client.Follow(ctx, peer, "", func(api.Event) error { return nil }))
 }
 
-// FuzzOrders: whatever the body of a request that changes something, it has an answer, and none is a fault of the
-// program.
+// FuzzCommands verifies that any body for a command gets a JSON response and never an internal
+// error.
 func FuzzOrders(f *testing.F) {
 	endpoints := []string{
 		"PATCH /config", "PUT /config", "POST /switchover", "POST /failover", "POST /restart", "POST /reinitialize", "POST /reload", "DELETE /switchover", "DELETE /restart",

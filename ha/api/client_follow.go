@@ -13,15 +13,15 @@ import (
 
 func afterQuery(position string) string { return url.Values{"after": {position}}.Encode() }
 
-// follow reads a stream of events to its end.
+// follow reads an event stream until it ends.
 func (c *Client) follow(ctx context.Context, where string, tell func(Event) error) error {
 	response, err := c.send(ctx, http.MethodGet, where, nil)
 	if err != nil {
 		return err
 	}
-	defer response.Body.Close() //nolint:errcheck // read only
+	defer response.Body.Close() //nolint:errcheck // read-only
 	if response.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(response.Body, maxBody)) // the status says enough
+		text, _ := io.ReadAll(io.LimitReader(response.Body, maxBody)) // the status is enough if this fails
 		return statusError(response.StatusCode, text)
 	}
 	lines := bufio.NewScanner(response.Body)
@@ -33,7 +33,7 @@ func (c *Client) follow(ctx context.Context, where string, tell func(Event) erro
 		}
 		var e Event
 		if err := json.Unmarshal(data, &e); err != nil {
-			return fmt.Errorf("not an event: %w", err)
+			return fmt.Errorf("invalid event: %w", err)
 		}
 		if err := tell(e); err != nil {
 			return err

@@ -32,10 +32,11 @@ func (c *Client) askPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseReq
 	return promise, err
 }
 
-// errNotRepeated says that a member has not been asked, or has not answered, on a connection that was kept for it.
-var errNotRepeated = errors.New("the whole question is to be sent")
+// errNoRenewal means that no upgraded connection was available or usable, so the caller must send a
+// full request.
+var errNotRepeated = errors.New("no usable connection for promise renewal")
 
-// repeat asks a member again for a promise that it has given.
+// repeat renews a promise over an idle upgraded connection.
 func (c *Client) repeat(ctx context.Context, key asked) (promise ha.Promise, err error) {
 	c.renew()
 	conn := c.repeaters.take(key)
@@ -49,8 +50,8 @@ func (c *Client) repeat(ctx context.Context, key asked) (promise ha.Promise, err
 		return ha.Promise{Given: true, Member: key.ask.Member}, nil
 	}
 	defer stop()
-	defer conn.Close()                                                                   //nolint:errcheck // read only
-	if ctx.Err() == nil && (err != nil || other.StatusCode == http.StatusUnauthorized) { // this node may have another password by now
+	defer conn.Close()                                                                   //nolint:errcheck // read-only
+	if ctx.Err() == nil && (err != nil || other.StatusCode == http.StatusUnauthorized) { // this node's password may have changed
 		return promise, errNotRepeated
 	}
 	if err != nil {
@@ -63,7 +64,7 @@ func (c *Client) repeat(ctx context.Context, key asked) (promise ha.Promise, err
 	return readAnswer(body, conn.question)
 }
 
-// keep keeps a connection for the next question, if it is good for that.
+// keep returns a connection to the pool if it is reusable, and closes it otherwise.
 func (c *Client) keep(key asked, conn *repeater, good bool) {
 	if !good || conn.shown != c.cfg.Credentials.version() {
 		_ = conn.Close()
@@ -73,30 +74,31 @@ func (c *Client) keep(key asked, conn *repeater, good bool) {
 	c.repeaters.put(key, conn)
 }
 
-// repeater is a client's connection on which a member repeats its answer to a question.
+// renewalConn is the client side of a connection that was upgraded to renewalProtocol.
 type repeater struct {
 	io.ReadWriteCloser
 	question question
 	answers  *bufio.Reader
-	shown    *material // what the connection was made with
+	shown    *material // the credentials that the connection was opened with
 	turn     byte
 	used     time.Time
 }
 
-// endWith closes the connection if ctx ends before stop is called.
+// closeOnDone closes the connection if ctx is done before stop is called.
 func (r *repeater) endWith(ctx context.Context) (stop func() bool) {
 	return context.AfterFunc(ctx, func() { _ = r.Close() })
 }
 
-// first reads the first answer.
+// first reads the response to the request that upgraded the connection.
 func (r *repeater) first(ctx context.Context) ([]byte, error) {
 	defer r.endWith(ctx)()
 	return r.answers.ReadSlice('\n')
 }
 
-// repeat asks again. It returns nil if the promise is given, and else what was answered. An error says that nothing was.
+// repeat sends a renewal. It returns a nil response if the promise was renewed, the server's HTTP
+// response if it was not, and an error if there was no response.
 func (r *repeater) repeat() (*http.Response, error) {
-	r.turn = (r.turn + 1) % 'A' // a response begins with a letter
+	r.turn = (r.turn + 1) % 'A' // stay below 'A', because an HTTP response starts with a letter
 	if _, err := r.Write([]byte{r.turn}); err != nil {
 		return nil, err
 	}
@@ -104,24 +106,25 @@ func (r *repeater) repeat() (*http.Response, error) {
 	if err != nil || turn == r.turn {
 		return nil, err
 	}
-	_ = r.answers.UnreadByte() // it was just read
+	_ = r.answers.UnreadByte() // cannot fail after ReadByte
 	return http.ReadResponse(r.answers, nil)
 }
 
-// repeaters are the connections that are not in use. There is more than one for a question where an answer is late: the next one does
-// not wait behind it, since TCP may take long to send again what was lost.
+// renewalPool holds idle upgraded connections. One request can have several connections: if a
+// response is late, the next renewal uses another connection instead of waiting for a slow TCP
+// retransmission.
 type repeaters struct {
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards idle
 	idle map[asked][]*repeater
 }
 
-// asked is a question to the node at an address.
+// renewalKey identifies a promise request to the node at a given URL.
 type asked struct {
 	where string
 	ask   ha.PromiseRequest
 }
 
-// take returns one that is not in use, nil if there is none.
+// take removes and returns an idle connection, or nil if there is none.
 func (r *repeaters) take(key asked) *repeater {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -134,7 +137,7 @@ func (r *repeaters) take(key asked) *repeater {
 	return idle[last]
 }
 
-// put keeps one for the next question.
+// put adds an idle connection.
 func (r *repeaters) put(key asked, c *repeater) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -144,7 +147,7 @@ func (r *repeaters) put(key asked, c *repeater) {
 	r.idle[key] = append(r.idle[key], c)
 }
 
-// close closes those that were not used since a time.
+// close closes the connections that have not been used after since.
 func (r *repeaters) close(since time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

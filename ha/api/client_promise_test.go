@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 )
 
-// counted serves a node, and counts the HTTP requests that it is sent.
+// serveCounting serves a node and counts its HTTP requests.
 func counted(t *testing.T, node member) (peer ha.Peer, requests *atomic.Int64) {
 	t.Helper()
 	handler := newHandler(t, api.HandlerConfig{Promiser: node})
@@ -26,8 +26,8 @@ func counted(t *testing.T, node member) (peer ha.Peer, requests *atomic.Int64) {
 	return peer, requests
 }
 
-// TestPromiseAgain: a promise that is asked for again and again costs one HTTP request, and the node is asked each time. One that is
-// refused says why, and can be asked for again.
+// TestPromiseRenewal verifies that renewals need only one HTTP request but still reach the node
+// every time, and that a refusal includes its reason and can be retried.
 func TestPromiseAgain(t *testing.T) {
 	t.Parallel()
 	const refused = "this node sees election 8"
@@ -43,12 +43,12 @@ func TestPromiseAgain(t *testing.T) {
 	for _, step := range []struct {
 		gives, ended bool
 		times        int
-		requests     int64 // in all
+		requests     int64 // cumulative
 	}{
-		{gives: true, times: 80, requests: 1}, // more than there are bytes for
-		{gives: false, times: 2, requests: 2}, // the first refusal comes on the connection that was kept
+		{gives: true, times: 80, requests: 1}, // enough for the renewal byte to wrap around
+		{gives: false, times: 2, requests: 2}, // the first refusal arrives on the upgraded connection
 		{gives: true, times: 5, requests: 3},
-		{gives: true, ended: true, times: 1, requests: 4}, // is said once
+		{gives: true, ended: true, times: 1, requests: 4}, // the end of a term always uses a full request
 	} {
 		gives, asked = step.gives, 0
 		for range step.times {
@@ -67,10 +67,11 @@ func TestPromiseAgain(t *testing.T) {
 	other.Term++
 	_, err := client.AskPromise(within(t, patience), peer, other)
 	require.NoError(t, err)
-	require.Equal(t, int64(5), requests.Load(), "another question is asked in full")
+	require.Equal(t, int64(5), requests.Load(), "a different promise needs a full request")
 }
 
-// TestLatePromiseHoldsUpNone: a question does not wait for the answer to the one before.
+// TestLatePromiseDoesNotBlockOthers verifies that a request does not wait for the response to the
+// previous one.
 func TestLatePromiseHoldsUpNone(t *testing.T) {
 	t.Parallel()
 	var asked atomic.Int64
@@ -99,7 +100,8 @@ func TestLatePromiseHoldsUpNone(t *testing.T) {
 	require.NoError(t, asks())
 }
 
-// TestPromiseOfOlderNode: a node that cannot repeat a promise is asked in full each time.
+// TestPromiseOfOlderNode verifies that a node without the renewal protocol gets a full request
+// every time.
 func TestPromiseOfOlderNode(t *testing.T) {
 	t.Parallel()
 	handler := newHandler(t, api.HandlerConfig{Promiser: member(willing)})
@@ -118,7 +120,8 @@ func TestPromiseOfOlderNode(t *testing.T) {
 	require.Equal(t, int64(3), requests.Load())
 }
 
-// TestPromiseAfterRestart: a connection that was kept for a node whose agent was restarted meanwhile is no reason for an error.
+// TestPromiseAfterRestart verifies that a stale connection to a restarted agent does not cause an
+// error.
 func TestPromiseAfterRestart(t *testing.T) {
 	t.Parallel()
 	var handler atomic.Pointer[api.Handler]
@@ -137,7 +140,7 @@ func TestPromiseAfterRestart(t *testing.T) {
 	handler.Load().Close()
 }
 
-// TestUnansweredPromiseEnds: the time for an answer counts on a connection that was kept, too.
+// TestRenewalTimeout verifies that the timeout also applies on an upgraded connection.
 func TestUnansweredPromiseEnds(t *testing.T) {
 	t.Parallel()
 	asked, leave := 0, make(chan struct{})
@@ -153,5 +156,5 @@ func TestUnansweredPromiseEnds(t *testing.T) {
 	require.NoError(t, err)
 	_, err = client.AskPromise(within(t, 50*time.Millisecond), peer, ask())
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	require.ErrorContains(t, err, "ask b for a promise: "+peer.APIURL+": no answer: ")
+	require.ErrorContains(t, err, "request promise from b: "+peer.APIURL+": no response: ")
 }

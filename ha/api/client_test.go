@@ -24,7 +24,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 )
 
-// TestClientAsks: what is asked arrives, and what is answered comes back.
+// TestClientRoundTrip verifies that requests and responses arrive unchanged.
 func TestClientAsks(t *testing.T) {
 	t.Parallel()
 	asked := make(chan ha.PromiseRequest, 1)
@@ -45,18 +45,18 @@ func TestClientAsks(t *testing.T) {
 		require.Equal(t, ask(), <-asked)
 	}
 	for want, given := range map[string]ha.Promise{
-		`this is the answer of member "b.3", not "b.2": "another life"`: {Given: true, Member: quorum.Member{Node: "b", Incarnation: "3"}, Why: "another life"},
-		`it does not say which member it is: "nothing here"`:            {Why: "nothing here"},
-		`this is the answer of member "", not "b.2": ""`:                {Given: true},
+		`response is from member "b.3", not "b.2": "new incarnation"`: {Given: true, Member: quorum.Member{Node: "b", Incarnation: "3"}, Why: "new incarnation"},
+		`response does not identify the member: "nothing here"`:       {Why: "nothing here"},
+		`response is from member "", not "b.2": ""`:                   {Given: true},
 	} {
 		answers <- given
 		_, err := client.AskPromise(t.Context(), peer, ask())
-		require.EqualError(t, err, "ask b for a promise: "+peer.APIURL+": "+want)
+		require.EqualError(t, err, "request promise from b: "+peer.APIURL+": "+want)
 		<-asked
 	}
 }
 
-// impostor answers with what a test says.
+// fakePeer returns a peer that is served by the given handler.
 func impostor(t *testing.T, answer http.HandlerFunc) ha.Peer {
 	t.Helper()
 	server := httptest.NewServer(answer)
@@ -64,7 +64,7 @@ func impostor(t *testing.T, answer http.HandlerFunc) ha.Peer {
 	return ha.Peer{Name: "b", APIURL: server.URL}
 }
 
-// reply is a whole answer with some fields changed.
+// reply returns a handler that sends a valid response with some fields changed.
 func reply(change map[string]any) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var q map[string]any
@@ -95,8 +95,8 @@ func text(status int, contentType, body string) http.HandlerFunc {
 	}
 }
 
-// TestClientTakesNothingElseForAnAnswer: whatever else comes is an error that
-// says what it was.
+// TestClientRejectsInvalidResponses verifies that every invalid response causes a descriptive
+// error.
 func TestClientTakesNothingElseForAnAnswer(t *testing.T) {
 	t.Parallel()
 	const kind = "application/json"
@@ -105,59 +105,59 @@ func TestClientTakesNothingElseForAnAnswer(t *testing.T) {
 		answer http.HandlerFunc
 		want   string
 	}{
-		{"another member", reply(map[string]any{"member": "c.9"}), `this is the answer of member "c.9", not "b.2": ""`},
-		{"another life", reply(map[string]any{"member": "b.3"}), `this is the answer of member "b.3", not "b.2": ""`},
-		{"no member", reply(map[string]any{"member": nil}), `this is the answer of member "", not "b.2": ""`},
-		{"another term", reply(map[string]any{"term": 8}), "this is an answer about term 8, not 7"},
-		{"no term", reply(map[string]any{"term": nil}), "this is an answer about term 0, not 7"},
-		{"another cluster", reply(map[string]any{"cluster": "/service/x/"}), `this is the answer of cluster "/service/x/"`},
-		{"another question", reply(map[string]any{"id": "old"}), "this is the answer to another question"},
-		{"no word", reply(map[string]any{"given": nil}), "not an answer: given: is missing"},
-		{"null", reply(map[string]any{"given": json.RawMessage("null")}), "not an answer: given: is missing"},
-		{"not a truth", reply(map[string]any{"given": "yes"}), "not an answer: invalid JSON: json: cannot unmarshal string into Go struct field answer.given of type bool"},
-		{"unknown field", reply(map[string]any{"unless": "it rains"}), `not an answer: invalid JSON: json: unknown field "unless"`},
-		{"later format", reply(map[string]any{"format": 2}), "not an answer: format: 2 is not known here, only 1"},
-		{"empty", text(200, kind, ""), "not an answer: invalid JSON: unexpected end of JSON input"},
-		{"nothing in it", text(200, kind, "{}"), "not an answer: format: 0 is not known here, only 1"},
-		{"page", text(200, "text/html", "<html>welcome"), `not an answer: Content-Type is "text/html"`},
-		{"no JSON", text(200, kind, "<html>welcome"), "not an answer: invalid JSON: invalid character '<' looking for beginning of value"},
-		{"no content", text(204, kind, ""), "not an answer: status 204 (No Content)"},
-		{"accepted", text(202, kind, "{}"), "not an answer: status 202 (Accepted)"},
-		{"refused", text(503, kind, `{"error":"too\nmany"}`), `not an answer: status 503: "too\nmany"`},
-		{"gateway", text(502, "text/html", "<html>bad gateway"), "not an answer: status 502 (Bad Gateway)"},
-		{"unknown status", text(599, kind, "null"), "not an answer: status 599 (unknown)"},
-		{"too long", text(200, kind, "{"+strings.Repeat(" ", 17000)+"}"), "no answer: the body is longer than 16384 bytes"},
+		{"another member", reply(map[string]any{"member": "c.9"}), `response is from member "c.9", not "b.2": ""`},
+		{"another incarnation", reply(map[string]any{"member": "b.3"}), `response is from member "b.3", not "b.2": ""`},
+		{"no member", reply(map[string]any{"member": nil}), `response is from member "", not "b.2": ""`},
+		{"another term", reply(map[string]any{"term": 8}), "response is for term 8, not 7"},
+		{"no term", reply(map[string]any{"term": nil}), "response is for term 0, not 7"},
+		{"another cluster", reply(map[string]any{"cluster": "/service/x/"}), `response is from cluster "/service/x/"`},
+		{"another request", reply(map[string]any{"id": "old"}), "response belongs to another request"},
+		{"given is missing", reply(map[string]any{"given": nil}), "unexpected response: \"given\" is missing"},
+		{"null", reply(map[string]any{"given": json.RawMessage("null")}), "unexpected response: \"given\" is missing"},
+		{"given is not a boolean", reply(map[string]any{"given": "yes"}), "unexpected response: invalid JSON: json: cannot unmarshal string into Go struct field answer.given of type bool"},
+		{"unknown field", reply(map[string]any{"unless": "it rains"}), `unexpected response: invalid JSON: json: unknown field "unless"`},
+		{"later format", reply(map[string]any{"format": 2}), "unexpected response: unsupported format 2; this node supports format 1"},
+		{"empty", text(200, kind, ""), "unexpected response: invalid JSON: unexpected end of JSON input"},
+		{"empty object", text(200, kind, "{}"), "unexpected response: unsupported format 0; this node supports format 1"},
+		{"page", text(200, "text/html", "<html>welcome"), `unexpected response: Content-Type is "text/html"`},
+		{"no JSON", text(200, kind, "<html>welcome"), "unexpected response: invalid JSON: invalid character '<' looking for beginning of value"},
+		{"no content", text(204, kind, ""), "unexpected response: status 204 (No Content)"},
+		{"accepted", text(202, kind, "{}"), "unexpected response: status 202 (Accepted)"},
+		{"refused", text(503, kind, `{"error":"too\nmany"}`), `unexpected response: status 503: "too\nmany"`},
+		{"gateway", text(502, "text/html", "<html>bad gateway"), "unexpected response: status 502 (Bad Gateway)"},
+		{"unknown status", text(599, kind, "null"), "unexpected response: status 599 (unknown)"},
+		{"too long", text(200, kind, "{"+strings.Repeat(" ", 17000)+"}"), "no response: body is larger than 16384 bytes"},
 		{"endless", func(w http.ResponseWriter, r *http.Request) {
 			for r.Context().Err() == nil {
 				_, _ = w.Write(make([]byte, 4096))
 			}
-		}, "no answer: the body is longer than 16384 bytes"},
+		}, "no response: body is larger than 16384 bytes"},
 		{"packed", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", kind)
 			w.Header().Set("Content-Encoding", "gzip")
 			_, _ = io.WriteString(gzip.NewWriter(w), "{}")
-		}, `not an answer: invalid JSON: invalid character '\x1f' looking for beginning of value`},
+		}, `unexpected response: invalid JSON: invalid character '\x1f' looking for beginning of value`},
 		{"elsewhere", func(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, "http://127.0.0.1:1/", http.StatusTemporaryRedirect)
-		}, "not an answer: status 307 (Temporary Redirect)"},
-		{"gone", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, "no answer: EOF"},
+		}, "unexpected response: status 307 (Temporary Redirect)"},
+		{"gone", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, "no response: EOF"},
 		{"half", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", kind)
 			w.Header().Set("Content-Length", "100")
 			_, _ = io.WriteString(w, "{")
 			_ = http.NewResponseController(w).Flush()
 			panic(http.ErrAbortHandler)
-		}, "no answer: unexpected EOF"},
+		}, "no response: unexpected EOF"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			peer := impostor(t, tt.answer)
 			_, err := newClient(t, nil).AskPromise(within(t, patience), peer, ask())
-			require.EqualError(t, err, "ask b for a promise: "+peer.APIURL+": "+tt.want)
+			require.EqualError(t, err, "request promise from b: "+peer.APIURL+": "+tt.want)
 		})
 	}
-	t.Run("the whole answer", func(t *testing.T) {
+	t.Run("valid response", func(t *testing.T) {
 		t.Parallel()
 		promise, err := newClient(t, nil).AskPromise(within(t, patience), impostor(t, reply(nil)), ask())
 		require.NoError(t, err)
@@ -165,7 +165,8 @@ func TestClientTakesNothingElseForAnAnswer(t *testing.T) {
 	})
 }
 
-// TestClientAgainstOtherProtocols: who speaks something else has no answer.
+// TestClientAgainstOtherProtocols verifies that a server that does not speak valid HTTP causes an
+// error.
 func TestClientAgainstOtherProtocols(t *testing.T) {
 	t.Parallel()
 	for name, greeting := range map[string]string{
@@ -191,7 +192,7 @@ func TestClientAgainstOtherProtocols(t *testing.T) {
 			})
 			t.Cleanup(func() { require.NoError(t, listener.Close()); wait.Wait() })
 			_, err = newClient(t, nil).AskPromise(within(t, patience), ha.Peer{Name: "b", APIURL: "http://" + listener.Addr().String()}, ask())
-			require.ErrorContains(t, err, "no answer: ")
+			require.ErrorContains(t, err, "no response: ")
 		})
 	}
 }
@@ -199,32 +200,32 @@ func TestClientAgainstOtherProtocols(t *testing.T) {
 func TestClientAddress(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, nil)
-	const bad = "it has published no address of the form http://host:port or https://host:port"
+	const bad = "the node's published API URL is invalid: expected http://host:port or https://host:port"
 	for url, want := range map[string]string{
-		"":                       "it has not published where it can be asked",
+		"":                       "the node has not published an API URL",
 		"10.0.0.1:8008":          bad,
 		"ftp://10.0.0.1:8008":    bad,
 		"http://":                bad,
 		"http://:8008":           bad,
 		"http://u:hunter2@b:1/":  bad,
 		"unix:///tmp/x":          bad,
-		"http://127.0.0.1:70000": "http://127.0.0.1:70000: no answer: dial tcp: address 70000: invalid port",
+		"http://127.0.0.1:70000": "http://127.0.0.1:70000: no response: dial tcp: address 70000: invalid port",
 	} {
 		_, err := client.AskPromise(within(t, patience), ha.Peer{Name: "b", APIURL: url}, ask())
-		require.EqualError(t, err, "ask b for a promise: "+want, url)
+		require.EqualError(t, err, "request promise from b: "+want, url)
 	}
 	peer := serve(t, willing, nil, nil)
 	for _, rest := range []string{"", "/", "/patroni", "/x?y#z"} {
 		_, err := client.AskPromise(within(t, patience), ha.Peer{Name: "b", APIURL: peer.APIURL + rest}, ask())
-		require.NoError(t, err, "only scheme and address count")
+		require.NoError(t, err, "the path and query must be ignored")
 	}
 	client.Close()
 	_, err := client.AskPromise(within(t, patience), peer, ask())
-	require.NoError(t, err, "a closed client has only let go of its connections")
+	require.NoError(t, err, "a client must remain usable after Close")
 }
 
-// TestClientWaitsNoLonger: a member that is silent keeps nobody waiting, and
-// another question to it is asked on a new connection.
+// TestClientTimeout verifies that a request to an unresponsive member times out, and that the next
+// request uses a new connection.
 func TestClientWaitsNoLonger(t *testing.T) {
 	t.Parallel()
 	mock := clock.NewMock()
@@ -232,7 +233,7 @@ func TestClientWaitsNoLonger(t *testing.T) {
 	peer := serve(t, func(ctx context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
 		select {
 		case arrived <- struct{}{}:
-			<-ctx.Done() // whoever has asked is gone
+			<-ctx.Done() // the client disconnected
 			close(release)
 			return ha.Promise{}, ctx.Err()
 		case <-release:
@@ -250,7 +251,7 @@ func TestClientWaitsNoLonger(t *testing.T) {
 	mock.Add(time.Second)
 	err := <-failed
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	require.EqualError(t, err, "ask b for a promise: "+peer.APIURL+": no answer: the answer took longer than 1s: context deadline exceeded")
+	require.EqualError(t, err, "request promise from b: "+peer.APIURL+": no response: waiting for the response took longer than 1s: context deadline exceeded")
 	<-release
 	_, err = client.AskPromise(t.Context(), peer, ask())
 	require.NoError(t, err)
@@ -258,11 +259,11 @@ func TestClientWaitsNoLonger(t *testing.T) {
 	ended, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("the term has ended"))
 	_, err = client.AskPromise(ended, peer, ask())
-	require.EqualError(t, err, "ask b for a promise: "+peer.APIURL+": no answer: the term has ended")
+	require.EqualError(t, err, "request promise from b: "+peer.APIURL+": no response: the term has ended")
 }
 
-// TestClientKeepsConnections: one connection serves many questions, and a node
-// that was restarted is asked on a new one without an error.
+// TestClientKeepsConnections verifies that the client reuses a connection, and reconnects without
+// an error after the server closes it.
 func TestClientKeepsConnections(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
@@ -291,7 +292,7 @@ func TestClientKeepsConnections(t *testing.T) {
 	require.Equal(t, 2, connections)
 }
 
-// TestClientUsesNoProxy: the direct line is direct.
+// TestClientUsesNoProxy verifies that the client ignores proxy settings in the environment.
 func TestClientUsesNoProxy(t *testing.T) {
 	proxied := make(chan string, 10)
 	proxy := impostor(t, func(w http.ResponseWriter, r *http.Request) {
@@ -300,14 +301,14 @@ func TestClientUsesNoProxy(t *testing.T) {
 	})
 	t.Setenv("HTTP_PROXY", proxy.APIURL)
 	t.Setenv("http_proxy", proxy.APIURL)
-	// A name that does not exist: a proxy would be asked for it.
+	// The name does not resolve, so only a proxy could return a response.
 	_, err := newClient(t, nil).AskPromise(within(t, patience), ha.Peer{Name: "b", APIURL: "http://pghad.invalid:8008"}, ask())
 	require.Error(t, err)
 	require.NotContains(t, err.Error(), fmt.Sprint(http.StatusTeapot))
 	require.Empty(t, proxied)
 }
 
-// refuser is a node that gives no promise, as ha.Node refuses a probe.
+// refuser returns a node that refuses every promise, as ha.Node does for a probe.
 func refuser(self quorum.Member) member {
 	return func(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
 		if ask.Cluster != "/service/orders/" {
@@ -317,7 +318,7 @@ func refuser(self quorum.Member) member {
 	}
 }
 
-// TestProbe: a probe finds what would keep a question from being answered, and asks for nothing.
+// TestProbe verifies that a probe detects the problems that would make a real promise request fail.
 func TestProbe(t *testing.T) {
 	t.Parallel()
 	secret := open(t, api.CredentialsConfig{Username: "pghad", Password: "hunter2"})
@@ -334,11 +335,11 @@ func TestProbe(t *testing.T) {
 	}{
 		{"right", b, secret, "/service/orders/", ""},
 		{"has given no promise yet", fresh, secret, "/service/orders/", ""},
-		{"wrong password", b, wrong, "/service/orders/", `status 401: "user or password is wrong"`},
-		{"another cluster", b, secret, "/service/invoices/", `status 503: "no answer: promise: this node belongs to another cluster"`},
-		{"another node", other, secret, "/service/orders/", "node c answers there, not b"},
-		{"no address", ha.Peer{Name: "b"}, secret, "/service/orders/", "it has not published where it can be asked"},
-		{"nothing there", ha.Peer{Name: "b", APIURL: "http://127.0.0.1:1"}, secret, "/service/orders/", "http://127.0.0.1:1: no answer: "},
+		{"wrong password", b, wrong, "/service/orders/", `status 401: "invalid user name or password"`},
+		{"another cluster", b, secret, "/service/invoices/", `status 503: "could not process promise request: promise: this node belongs to another cluster"`},
+		{"another node", other, secret, "/service/orders/", "response is from node c, not b"},
+		{"no address", ha.Peer{Name: "b"}, secret, "/service/orders/", "the node has not published an API URL"},
+		{"connection refused", ha.Peer{Name: "b", APIURL: "http://127.0.0.1:1"}, secret, "/service/orders/", "http://127.0.0.1:1: no response: "},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -14,20 +14,20 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// ConfigRules returns the values that the cluster's configuration gets from the body of a request, a
-// JSON object. For PATCH these are the present ones with the changes of the body, in which null takes a
-// value away; for PUT, where replace is true, what the body says and nothing else. The error is a
-// sentence for the client: nothing is written then.
+// ConfigRules computes the new cluster configuration from a request body, which is a JSON object.
+// For PATCH, the result is the current values merged with the body, where null removes a value. For
+// PUT, replace is true and the result contains only the values in the body. An error is sent to the
+// client, and nothing is written.
 type ConfigRules func(now record.Config, body []byte, replace bool) (map[string]json.RawMessage, error)
 
-// MergeConfig are rules that permit everything: objects are merged by name.
+// MergeConfig is a ConfigRules function that accepts any key. It merges objects recursively.
 func MergeConfig(now record.Config, body []byte, replace bool) (map[string]json.RawMessage, error) {
 	var change map[string]json.RawMessage
 	if err := json.Unmarshal(body, &change); err != nil {
 		return nil, fmt.Errorf("invalid JSON: %w", err)
 	}
 	if change == nil {
-		return nil, errors.New("the body must be a JSON object")
+		return nil, errors.New("the request body must be a JSON object")
 	}
 	if replace {
 		return merged(nil, change), nil
@@ -43,8 +43,8 @@ func merged(values, change map[string]json.RawMessage) map[string]json.RawMessag
 		switch {
 		case string(value) == "null":
 			delete(after, name)
-		case json.Unmarshal(value, &inner) == nil: // an object
-			_ = json.Unmarshal(after[name], &before) // anything else is replaced
+		case json.Unmarshal(value, &inner) == nil: // the value is an object
+			_ = json.Unmarshal(after[name], &before) // a non-object is replaced
 			after[name] = record.Encode(merged(before, inner))
 		default:
 			after[name] = value
@@ -53,13 +53,13 @@ func merged(values, change map[string]json.RawMessage) map[string]json.RawMessag
 	return after
 }
 
-// configTries is how often a change is retried after a conflict with another one.
+// configTries is the number of attempts to write a change that conflicts with concurrent changes.
 const configTries = 3
 
-// configTimeout bounds the writing of the configuration, which is a few exchanges with the store.
+// configTimeout limits a configuration write, which takes a few store requests.
 const configTimeout = 20 * time.Second
 
-// writeConfig makes the endpoint that changes or replaces the cluster's configuration.
+// writeConfig returns the handler that patches or replaces the cluster configuration.
 func (h *Handler) writeConfig(replace bool) http.HandlerFunc {
 	rules := h.cfg.ConfigRules
 	if rules == nil {
@@ -80,7 +80,7 @@ func (h *Handler) writeConfig(replace bool) http.HandlerFunc {
 			return done{}, err
 		}
 		if body.pause != nil && *body.pause != maintenance.On() {
-			return done{}, refused(http.StatusBadRequest, "%s: is %t now; change it by a PATCH that says nothing else", pauseKey, maintenance.On())
+			return done{}, refused(http.StatusBadRequest, "%s is currently %t; to change it, send a PATCH with no other keys", pauseKey, maintenance.On())
 		}
 		for try := 1; ; try++ {
 			view, err := h.cfg.Operator.Config(ctx)
@@ -88,7 +88,7 @@ func (h *Handler) writeConfig(replace bool) http.HandlerFunc {
 				return done{}, err
 			}
 			if view.Err != nil && !replace {
-				return done{}, refused(http.StatusConflict, "the present configuration cannot be read, replace it by PUT: %v", view.Err)
+				return done{}, refused(http.StatusConflict, "the current configuration is unreadable; replace it with PUT: %v", view.Err)
 			}
 			values, err := rules(view.Record.Value, body.rest, replace)
 			if err != nil {
@@ -105,7 +105,7 @@ func (h *Handler) writeConfig(replace bool) http.HandlerFunc {
 	})
 }
 
-// valuesOf are the values of a configuration; an empty one is an empty object.
+// valuesOf returns the values of a configuration as a non-nil map.
 func valuesOf(config record.Config) map[string]json.RawMessage {
 	if config.Values == nil {
 		return map[string]json.RawMessage{}
@@ -113,10 +113,11 @@ func valuesOf(config record.Config) map[string]json.RawMessage {
 	return config.Values
 }
 
-// passwordOption is an option of a line of pg_hba.conf whose value is a password: for LDAP and RADIUS.
+// passwordOption matches the pg_hba.conf options that contain an LDAP or RADIUS password.
 var passwordOption = regexp.MustCompile(`\b(ldapbindpasswd|radiussecrets)=`)
 
-// holdsPassword reports whether a configuration is not for everybody.
+// holdsPassword reports whether a configuration contains a password, so that reading it requires
+// authentication.
 func holdsPassword(config record.Config) bool {
 	for _, value := range config.Values {
 		if passwordOption.Match(value) {

@@ -19,13 +19,13 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// desk is a store with an operator, and what the store is made to do.
+// testStore is a store with an Operator and an optional override for Commit.
 type desk struct {
 	dcs.Store
 
 	keys     record.Keys
 	operator *admin.Operator
-	commit   func(context.Context, dcs.Txn) (dcs.Revision, error) // nil: that of the store
+	commit   func(context.Context, dcs.Txn) (dcs.Revision, error) // nil uses the store's Commit
 }
 
 func (d *desk) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
@@ -47,7 +47,8 @@ func newDesk(tb testing.TB) *desk {
 	return d
 }
 
-// put writes records: a text as it is, nil as a deletion, anything else as JSON.
+// put writes records. A string is written as is, nil deletes the key, and any other value is
+// encoded as JSON.
 func (d *desk) put(t *testing.T, values map[string]any) {
 	t.Helper()
 	var txn dcs.Txn
@@ -74,7 +75,7 @@ func (d *desk) records(t *testing.T) record.Cluster {
 	return now
 }
 
-// said is an answer with its status and the text of an error.
+// apiResult is a response with its error fields decoded.
 type said struct {
 	status         int
 	error, outcome string
@@ -108,20 +109,20 @@ func TestWriteConfig(t *testing.T) {
 		require.JSONEq(t, step.want, string(record.Encode(d.records(t).Config.Value.Values)))
 		require.Equal(t, "HTTP from 127.0.0.1", d.records(t).Config.Value.By)
 	}
-	for body, want := range map[string]string{"": "invalid JSON", "null": "must be a JSON object", "[]": "invalid JSON", `{"a":1}x`: "invalid JSON", `{"a":[{"b":1}],"c":{"b":1,"b":2}}`: `"b" is there twice`} {
+	for body, want := range map[string]string{"": "invalid JSON", "null": "must be a JSON object", "[]": "invalid JSON", `{"a":1}x`: "invalid JSON", `{"a":[{"b":1}],"c":{"b":1,"b":2}}`: `duplicate key "b"`} {
 		answer := send(h, http.MethodPatch, "/config", body)
 		require.Equal(t, 400, answer.status)
 		require.Contains(t, answer.error, want)
 		require.Equal(t, "refused", answer.outcome)
 	}
 	require.Equal(t, 413, send(h, http.MethodPut, "/config", `{"a":"`+strings.Repeat("x", 256<<10)+`"}`).status)
-	require.EqualValues(t, 5, d.records(t).Config.Value.Version, "nothing else was written")
+	require.EqualValues(t, 5, d.records(t).Config.Value.Version, "rejected requests must not write anything")
 
 	d.put(t, map[string]any{d.keys.Config(): "rubbish"})
-	require.Equal(t, 409, send(h, http.MethodPatch, "/config", `{}`).status, "what cannot be read is not empty")
+	require.Equal(t, 409, send(h, http.MethodPatch, "/config", `{}`).status, "an unreadable configuration must not be treated as empty")
 	require.Equal(t, 200, send(h, http.MethodPut, "/config", `{"mode":"sync"}`).status)
 	d.put(t, map[string]any{d.keys.Config(): `{"format":99}`})
-	require.Equal(t, 409, send(h, http.MethodPut, "/config", `{}`).status, "of a newer version")
+	require.Equal(t, 409, send(h, http.MethodPut, "/config", `{}`).status, "a newer format must not be overwritten")
 }
 
 func TestWriteConfigErrors(t *testing.T) {
@@ -131,8 +132,8 @@ func TestWriteConfigErrors(t *testing.T) {
 		err           error
 		status        int
 	}{
-		{"somebody else is always faster", "refused", dcs.ErrConflict, 409},
-		{"the store is away", "refused", dcs.ErrUnavailable, 503},
+		{"persistent conflict", "refused", dcs.ErrConflict, 409},
+		{"store unavailable", "refused", dcs.ErrUnavailable, 503},
 		{"the reply is lost", "unknown", dcs.ErrAmbiguous, 503},
 	} {
 		d := newDesk(t)
@@ -152,7 +153,8 @@ func TestWriteConfigErrors(t *testing.T) {
 	require.Equal(t, said{400, "mode: is wrong", "refused", `{"error":"mode: is wrong","outcome":"refused"}`}, send(h, http.MethodPut, "/config", `{"mode":1}`))
 }
 
-// TestWriteFromAnotherSite: a page that a browser on this machine has open cannot change the cluster.
+// TestWriteFromAnotherSite verifies that another site's page in a local browser cannot change the
+// cluster.
 func TestWriteFromAnotherSite(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)

@@ -26,91 +26,90 @@ import (
 
 const (
 	lookEvery = 5 * time.Second
-	soon      = 7 * 24 * time.Hour // before the end of a certificate it is warned of
+	soon      = 7 * 24 * time.Hour // how long before a certificate expires to warn
 )
 
-// CredentialsConfig says what a node shows to the others and what it demands of
-// them. The zero value is nothing of either, which is enough only where no
-// other machine can reach the Server.
+// CredentialsConfig configures how a node authenticates itself to others and what it requires from
+// them. The zero value disables both, which is allowed only if no other host can reach the Server.
 type CredentialsConfig struct {
-	// CertFile and KeyFile hold this node's certificate, the intermediate ones
-	// after it, and its private key, in PEM form. With them the line is
-	// encrypted: the Server serves https, and the Client never asks over http.
+	// CertFile and KeyFile contain this node's certificate, followed by any intermediate
+	// certificates, and its private key, in PEM format. They enable TLS: the Server serves HTTPS,
+	// and the Client never uses plain HTTP.
 	CertFile string
 	KeyFile  string
-	// CAFile holds, in PEM form, the authorities that must have signed the
-	// certificates of others. Default for servers: those of the system.
+	// CAFile contains the CA certificates, in PEM format, that verify other nodes and clients. By
+	// default, servers are verified against the system's CAs.
 	CAFile string
-	// RequireClientCertificates admits only who shows a certificate that is
-	// signed by CAFile.
+	// RequireClientCertificates accepts only clients with a certificate signed by a CA in CAFile.
 	RequireClientCertificates bool
 
-	// Username and a password, if given, are what the Client sends and what the
-	// Handler demands (HTTP basic authentication).
+	// Username enables HTTP basic authentication. The Client sends it with the password, and the
+	// Handler requires both.
 	Username string
-	// Password is fixed; PasswordFile holds it in its only line.
+	// Password is a fixed password. Alternatively, PasswordFile names a file whose only line is the
+	// password.
 	Password     string
 	PasswordFile string
-	// Overlap is how long after a change the former password of Username is accepted, and sent
-	// first: nodes may then change it one after the other. Default: not at all.
+	// Overlap is how long after a password change the previous password is still accepted and is
+	// sent first. It lets nodes change their password one at a time. The default is no overlap.
 	Overlap time.Duration
 
-	// Allow are the addresses from which others may ask, whatever they show besides;
-	// empty: all. It is no replacement for a certificate or a password: an address is
-	// what the network says it is.
+	// Allow lists the client addresses that may send requests, in addition to any other
+	// requirement. If it is empty, all addresses are allowed. It does not replace a certificate or
+	// a password, because source addresses are only as trustworthy as the network.
 	Allow []netip.Prefix
 
-	// OpenState lets a Handler answer GET /patroni, /cluster, /history, /failsafe, /config and /metrics
-	// without a password, as Patroni does. Certificates are still demanded.
+	// OpenState lets a Handler serve GET /patroni, /cluster, /history, /failsafe, /config and
+	// /metrics without a password, as Patroni does. Client certificates are still required if
+	// configured.
 	OpenState bool
 
-	// Host is what others reach this node by. With it a certificate that they
-	// would refuse is warned of. A Handler that demands no password refuses what a web page
-	// asks for under another name than Host, localhost or an IP address: any site can have its name lead here.
-	// May be empty.
+	// Host is the name or address that other nodes use to reach this node. It may be empty. If it
+	// is set, a warning is logged when the certificate is not valid for it. To prevent DNS
+	// rebinding, a Handler without authentication refuses browser requests for any host other than
+	// Host, localhost or an IP address.
 	Host string
-	// LookEvery is how often the files are read. Default 5 s.
+	// LookEvery is the interval at which the files are reloaded. The default is 5 seconds.
 	LookEvery time.Duration
 
-	Clock  clock.Clock  // nil: the real one
-	Logger *slog.Logger // nil: silent
+	Clock  clock.Clock  // nil means the system clock
+	Logger *slog.Logger // nil disables logging
 }
 
-// Credentials are what a node shows and demands at present. They follow their
-// files: what has changed there is used for every connection and every request
-// from then on, without a restart. Files that cannot be used, such as a new
-// certificate whose key has not been written yet, change nothing; that is
-// logged, and looked at again.
+// Credentials holds a node's current certificate and password and its requirements for clients.
+// Changes to the files take effect for all later connections and requests, without a restart. If
+// the files are unusable, for example because a new certificate's key has not been written yet, the
+// problem is logged, the previous credentials stay in use, and the files are read again later.
 //
-// A nil *Credentials shows and demands nothing. All methods may be called from
-// several goroutines at once.
+// A nil *Credentials provides and requires no authentication. All methods are safe for concurrent
+// use.
 type Credentials struct {
 	clock   clock.Clock
 	logger  *slog.Logger
 	every   time.Duration
 	current atomic.Pointer[material]
 
-	refresh sync.Mutex // one look at a time; guards what follows
-	fault   string     // what was last warned of
+	refresh sync.Mutex // serializes reloads and guards fault
+	fault   string     // the last warning that was logged
 
 	stop    context.CancelFunc
 	watcher sync.WaitGroup
 }
 
-// FileError says which file of a CredentialsConfig cannot be used.
+// FileError reports an unusable file in a CredentialsConfig.
 type FileError struct {
 	Field string // CertFile, CAFile or PasswordFile
-	Err   error  // names the file
+	Err   error  // includes the file name
 }
 
-// Error returns the field and what is wrong.
+// Error returns the field name and the error.
 func (e *FileError) Error() string { return e.Field + ": " + e.Err.Error() }
 
 // Unwrap returns the error without the field.
 func (e *FileError) Unwrap() error { return e.Err }
 
-// OpenCredentials reads the files and goes on reading them until Close. Its
-// error says which field is wrong, for files as a *FileError.
+// OpenCredentials loads the files and reloads them periodically until Close is called. An error
+// names the invalid field; for an unusable file, it wraps a *FileError.
 func OpenCredentials(cfg CredentialsConfig) (*Credentials, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("credentials: %w", err)
@@ -137,27 +136,27 @@ func OpenCredentials(cfg CredentialsConfig) (*Credentials, error) {
 	return c, nil
 }
 
-// validate holds the fields against each other.
+// validate checks that the fields are consistent with each other.
 func (cfg CredentialsConfig) validate() error {
 	secret := cfg.Password != "" || cfg.PasswordFile != ""
 	switch {
 	case (cfg.CertFile == "") != (cfg.KeyFile == ""):
-		return errors.New("CertFile and KeyFile belong together: give both or none")
+		return errors.New("CertFile and KeyFile must be set together")
 	case cfg.CAFile != "" && cfg.CertFile == "":
-		return errors.New("CAFile without CertFile has no use: give both")
+		return errors.New("CAFile requires CertFile")
 	case cfg.RequireClientCertificates && cfg.CAFile == "":
-		return errors.New("RequireClientCertificates needs CAFile: else nothing says whose certificates are good")
+		return errors.New("RequireClientCertificates requires CAFile to verify the certificates")
 	case cfg.Password != "" && cfg.PasswordFile != "":
-		return errors.New("two passwords, Password and PasswordFile: give one of them")
+		return errors.New("only one of Password and PasswordFile may be set")
 	case secret != (cfg.Username != ""):
-		return errors.New("a password without Username, or Username without a password: give both or none")
+		return errors.New("a password and Username must be set together")
 	case strings.Contains(cfg.Username, ":"):
-		return errors.New("a colon in Username, which ends a name in HTTP: choose another one")
+		return errors.New("invalid Username: HTTP basic authentication does not allow a colon")
 	}
 	return nil
 }
 
-// Close ends the reading of the files. The credentials stay as they are.
+// Close stops reloading the files. The credentials remain usable.
 func (c *Credentials) Close() {
 	if c != nil {
 		c.stop()
@@ -165,10 +164,10 @@ func (c *Credentials) Close() {
 	}
 }
 
-// Encrypted reports whether the line is encrypted.
+// Encrypted reports whether TLS is enabled.
 func (c *Credentials) Encrypted() bool { return c != nil && c.current.Load().cfg.encrypted() }
 
-// Protected reports whether anything is demanded of clients.
+// Protected reports whether clients must authenticate with a password or a certificate.
 func (c *Credentials) Protected() bool {
 	if c == nil {
 		return false
@@ -177,10 +176,11 @@ func (c *Credentials) Protected() bool {
 	return cfg.Username != "" || cfg.RequireClientCertificates
 }
 
-// stateIsOpen reports whether what Patroni shows without a password is shown here without one.
+// stateIsOpen reports whether CredentialsConfig.OpenState is set.
 func (c *Credentials) stateIsOpen() bool { return c != nil && c.current.Load().cfg.OpenState }
 
-// knows reports whether host, with or without a port, surely leads to this machine.
+// isOwnHost reports whether host, with or without a port, is an IP address or a known name of this
+// host.
 func (c *Credentials) knows(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
@@ -189,8 +189,8 @@ func (c *Credentials) knows(host string) bool {
 	return err == nil || host == "" || strings.EqualFold(host, "localhost") || c != nil && strings.EqualFold(host, c.current.Load().cfg.Host)
 }
 
-// ServerTLS is the configuration of a listener (tls.NewListener), nil where the
-// line is not encrypted. It follows the files.
+// ServerTLS returns the configuration for tls.NewListener, or nil if TLS is disabled. The
+// configuration picks up changes to the files.
 func (c *Credentials) ServerTLS() *tls.Config {
 	if !c.Encrypted() {
 		return nil
@@ -203,7 +203,7 @@ func (c *Credentials) ServerTLS() *tls.Config {
 	}
 }
 
-// clientTLS is the configuration of one connection to host.
+// clientTLS returns the TLS configuration for one connection to host.
 func (c *Credentials) clientTLS(host string) *tls.Config {
 	security := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: host, NextProtos: []string{"http/1.1"}}
 	if c == nil {
@@ -212,15 +212,15 @@ func (c *Credentials) clientTLS(host string) *tls.Config {
 	m := c.current.Load()
 	security.RootCAs, security.Time = m.authorities, c.clock.Now
 	if m.certificate != nil {
-		// Shown whatever authorities the server names, so that it is the server
-		// who says what is wrong with it.
+		// Send the certificate regardless of which CAs the server lists, so that the server reports
+		// why it rejects the certificate.
 		security.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return m.certificate, nil }
 	}
 	return security
 }
 
-// identities are the users and passwords to try on a node, in that order: none where it demands
-// none.
+// identities returns the user names and passwords to try, in order. It returns nil if no password
+// is configured.
 func (c *Credentials) identities() []*url.Userinfo {
 	if c == nil {
 		return nil
@@ -236,7 +236,7 @@ func (c *Credentials) identities() []*url.Userinfo {
 	return identities
 }
 
-// version is another value after every change of the files.
+// version returns a pointer that changes whenever the credentials change.
 func (c *Credentials) version() *material {
 	if c == nil {
 		return nil
@@ -244,16 +244,16 @@ func (c *Credentials) version() *material {
 	return c.current.Load()
 }
 
-// denial is why a client may not ask.
+// denial is the reason why a request was denied.
 type denial struct {
 	status   int
 	sentence string
-	expected bool // the client has another password to try: the log has no line for it
+	expected bool // not logged, because the client will retry with the new password
 }
 
-// admit says why a request is not to be answered, nil if it is. A connection
-// may be older than the authorities and the certificate that it began with, so
-// that is looked at again.
+// admit returns the reason to deny a request, or nil if it is allowed. It verifies the client
+// certificate again, because the CAs may have changed or the certificate may have expired since the
+// connection was opened.
 func (c *Credentials) admit(r *http.Request) *denial {
 	if c == nil {
 		return nil
@@ -268,30 +268,30 @@ func (c *Credentials) admit(r *http.Request) *denial {
 		}
 		chain := r.TLS.PeerCertificates
 		if err := verify(chain[0], chain[1:], m.authorities, c.clock.Now(), "", x509.ExtKeyUsageClientAuth); err != nil {
-			return &denial{status: http.StatusForbidden, sentence: "client certificate: " + err.Error()}
+			return &denial{status: http.StatusForbidden, sentence: "invalid client certificate: " + err.Error()}
 		}
 	}
 	if m.cfg.Username != "" {
 		user, password, given := r.BasicAuth()
 		switch {
 		case !given:
-			return &denial{status: http.StatusUnauthorized, sentence: "user and password are required"}
-		case !same(user, m.cfg.Username) || !m.accepts(password, c.clock.Now()): // one sentence for both
-			return &denial{http.StatusUnauthorized, "user or password is wrong", same(user, m.cfg.Username) && m.mayFollow(password, c.clock.Now())}
+			return &denial{status: http.StatusUnauthorized, sentence: "user name and password are required"}
+		case !same(user, m.cfg.Username) || !m.accepts(password, c.clock.Now()): // do not reveal which one is wrong
+			return &denial{http.StatusUnauthorized, "invalid user name or password", same(user, m.cfg.Username) && m.mayFollow(password, c.clock.Now())}
 		}
 	}
 	return nil
 }
 
-// admitAddress looks at nothing but the address that a request comes from.
+// admitAddress checks only the client's address.
 func (c *Credentials) admitAddress(r *http.Request) *denial {
 	if c == nil || c.current.Load().cfg.allows(r.RemoteAddr) {
 		return nil
 	}
-	return &denial{status: http.StatusForbidden, sentence: "this address is not one from which others may ask"}
+	return &denial{status: http.StatusForbidden, sentence: "the client address is not in the allowlist"}
 }
 
-// allows reports whether host:port is an address from which others may ask.
+// allows reports whether the client address (host:port) is allowed.
 func (cfg CredentialsConfig) allows(remote string) bool {
 	if len(cfg.Allow) == 0 {
 		return true
@@ -304,14 +304,14 @@ func (cfg CredentialsConfig) allows(remote string) bool {
 	return slices.ContainsFunc(cfg.Allow, func(network netip.Prefix) bool { return network.Contains(address) })
 }
 
-// same compares in a time that tells nothing about the texts, not even whether
-// they are equally long.
+// secureEqual compares two strings in constant time, without revealing whether their lengths
+// differ.
 func same(a, b string) bool {
 	x, y := sha256.Sum256([]byte(a)), sha256.Sum256([]byte(b))
 	return subtle.ConstantTimeCompare(x[:], y[:]) == 1
 }
 
-// verify holds a certificate against authorities.
+// verify verifies a certificate chain against the given roots.
 func verify(leaf *x509.Certificate, between []*x509.Certificate, roots *x509.CertPool, now time.Time, host string, usage x509.ExtKeyUsage) error {
 	options := x509.VerifyOptions{
 		Roots: roots, Intermediates: x509.NewCertPool(), CurrentTime: now, DNSName: host, KeyUsages: []x509.ExtKeyUsage{usage},
@@ -323,42 +323,42 @@ func verify(leaf *x509.Certificate, between []*x509.Certificate, roots *x509.Cer
 	return err
 }
 
-// watch looks at the files again and again.
+// watch reloads the files periodically.
 func (c *Credentials) watch(ctx context.Context) {
 	for timectx.Sleep(ctx, c.clock, c.every) == nil {
-		_ = c.Refresh() // has been logged
+		_ = c.Refresh() // Refresh logs its errors
 	}
 }
 
-// Refresh reads the files now. Its error says why what they hold cannot be
-// used; the credentials are then what they were. It need not be called.
+// Refresh reloads the files immediately. If they are unusable, it returns an error and keeps the
+// previous credentials. Calling it is optional.
 func (c *Credentials) Refresh() error {
 	if c == nil {
 		return nil
 	}
-	c.refresh.Lock() // held while files are read: callers wait for the result
+	c.refresh.Lock() // held while reading the files, so that callers wait for the result
 	defer c.refresh.Unlock()
 	before := c.current.Load()
 	m, err := c.read(before.cfg)
 	if err != nil {
-		c.warn("the old ones stay in use: " + err.Error())
+		c.warn("could not reload, keeping the previous credentials: " + err.Error())
 		return fmt.Errorf("credentials: %w", err)
 	}
 	if m.succeed(before, c.clock.Now()); !m.files.equal(before.files) {
 		c.current.Store(m)
-		c.logger.Info("credentials have changed")
+		c.logger.Info("reloaded changed API credentials")
 	}
 	c.warn(c.faultOf(c.current.Load()))
 	return nil
 }
 
-// ErrEncryption says that a line which is in use cannot begin, or cease, to be
-// encrypted: others know it by its URL.
-var ErrEncryption = errors.New("the line is encrypted or not for as long as it is open")
+// ErrEncryption is returned for an attempt to enable or disable TLS on credentials that are in use.
+// Other nodes know this node by a URL that includes the scheme.
+var ErrEncryption = errors.New("TLS cannot be enabled or disabled without a restart")
 
-// Replace shows and demands what cfg says from now on, for every new connection and
-// every request; LookEvery, Clock and Logger stay. Its error is that of
-// OpenCredentials, or ErrEncryption; the credentials are then what they were.
+// Replace applies cfg to all later connections and requests. It does not change LookEvery, Clock or
+// Logger. It returns the same errors as OpenCredentials, or ErrEncryption; after an error, the
+// previous credentials stay in use.
 func (c *Credentials) Replace(cfg CredentialsConfig) error {
 	if err := cfg.validate(); err != nil {
 		return fmt.Errorf("credentials: %w", err)
@@ -374,23 +374,23 @@ func (c *Credentials) Replace(cfg CredentialsConfig) error {
 	}
 	m.succeed(c.current.Load(), c.clock.Now())
 	c.current.Store(m)
-	c.logger.Info("credentials have been replaced")
+	c.logger.Info("replaced API credentials")
 	c.warn(c.faultOf(m))
 	return nil
 }
 
 func (cfg CredentialsConfig) encrypted() bool { return cfg.CertFile != "" }
 
-// warn logs what is wrong, once.
+// warn logs a problem unless it is the same as the previous one.
 func (c *Credentials) warn(fault string) {
 	if fault != "" && fault != c.fault {
-		c.logger.Warn("credentials", "problem", fault)
+		c.logger.Warn("problem with API credentials", "problem", fault)
 	}
 	c.fault = fault
 }
 
-// faultOf says for which reason others will not accept this node's certificate,
-// now or soon; "" if there is none.
+// faultOf returns the reason why other nodes reject this node's certificate or soon will, or "" if
+// there is none.
 func (c *Credentials) faultOf(m *material) string {
 	if m.certificate == nil {
 		return ""
@@ -398,9 +398,9 @@ func (c *Credentials) faultOf(m *material) string {
 	now, leaf, name := c.clock.Now(), m.certificate.Leaf, m.cfg.CertFile
 	switch end := leaf.NotAfter.UTC().Format(time.RFC3339); {
 	case now.After(leaf.NotAfter):
-		return fmt.Sprintf("the certificate in %s ended at %s: put a new one there", name, end)
-	case now.Add(min(soon, leaf.NotAfter.Sub(leaf.NotBefore)/5)).After(leaf.NotAfter): // one that lasts for days only is renewed late
-		return fmt.Sprintf("the certificate in %s ends at %s: put a new one there", name, end)
+		return fmt.Sprintf("the certificate in %s expired at %s; replace it", name, end)
+	case now.Add(min(soon, leaf.NotAfter.Sub(leaf.NotBefore)/5)).After(leaf.NotAfter): // warn later for short-lived certificates
+		return fmt.Sprintf("the certificate in %s expires at %s; replace it", name, end)
 	}
 	if err := c.verifyOwn(m); err != nil {
 		return err.Error()
@@ -408,8 +408,8 @@ func (c *Credentials) faultOf(m *material) string {
 	return ""
 }
 
-// Verify returns an error if other nodes, with the same authorities, would refuse the certificate
-// that this one shows at present.
+// Verify returns an error if other nodes with the same CAs would reject this node's current
+// certificate.
 func (c *Credentials) Verify() error {
 	if !c.Encrypted() {
 		return nil
@@ -428,13 +428,13 @@ func (c *Credentials) verifyOwn(m *material) error {
 			host = m.cfg.Host
 		}
 		if err := verify(m.certificate.Leaf, parsed(m.certificate.Certificate[1:]), m.authorities, c.clock.Now(), host, usage); err != nil {
-			return fmt.Errorf("a node with the same authorities would refuse the certificate in %s: %w", m.cfg.CertFile, err)
+			return fmt.Errorf("nodes with the same CAs would reject the certificate in %s: %w", m.cfg.CertFile, err)
 		}
 	}
 	return nil
 }
 
-// parsed are the certificates of a chain that can be read.
+// parseChain parses a certificate chain, skipping invalid certificates.
 func parsed(chain [][]byte) []*x509.Certificate {
 	var certificates []*x509.Certificate
 	for _, der := range chain {

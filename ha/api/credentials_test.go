@@ -32,10 +32,10 @@ func TestMutualTLS(t *testing.T) {
 	tests := []struct {
 		name           string
 		client, server *api.Credentials
-		asked          string // what the client hears, "" for an answer
-		served         string // what the server logs, if that says more
+		asked          string // the client's error, if any
+		served         string // the server's log message, if the server rejects the client
 	}{
-		{"both are ours", open(t, newNode(t, ours, ours).mutual()), good, "", ""},
+		{"same CA", open(t, newNode(t, ours, ours).mutual()), good, "", ""},
 		{"client of another authority", open(t, newNode(t, theirs, ours).mutual()), good, "", "x509: certificate signed by unknown authority"},
 		{"client with an expired certificate", open(t, newNode(t, ours, ours, expired).mutual()), good, "", "x509: certificate has expired or is not yet valid"},
 		{"client with a certificate for servers", open(t, newNode(t, ours, ours, serverOnly).mutual()), good, "", "x509: certificate specifies an incompatible key usage"},
@@ -53,10 +53,10 @@ func TestMutualTLS(t *testing.T) {
 			promise, err := newClient(t, tt.client).AskPromise(within(t, patience), peer, ask())
 			switch {
 			case tt.asked != "":
-				require.ErrorContains(t, err, "ask b for a promise: "+peer.APIURL+": no answer: tls: failed to verify certificate: "+tt.asked)
+				require.ErrorContains(t, err, "request promise from b: "+peer.APIURL+": no response: tls: failed to verify certificate: "+tt.asked)
 			case tt.served != "":
-				// The reason is told to the client too, but may be lost with the connection.
-				require.ErrorContains(t, err, "ask b for a promise: "+peer.APIURL+": no answer: ")
+				// The client also gets a TLS alert, but may lose it when the connection closes.
+				require.ErrorContains(t, err, "request promise from b: "+peer.APIURL+": no response: ")
 				book.await(t, "tls: failed to verify certificate: "+tt.served)
 			default:
 				require.NoError(t, err)
@@ -66,8 +66,8 @@ func TestMutualTLS(t *testing.T) {
 	}
 }
 
-// TestClientWithoutCertificate: a password alone is not enough where a
-// certificate is demanded.
+// TestClientWithoutCertificate verifies that a client without a certificate is rejected if one is
+// required.
 func TestClientWithoutCertificate(t *testing.T) {
 	t.Parallel()
 	ours := newAuthority(t, "ours")
@@ -85,7 +85,7 @@ func TestClientWithoutCertificate(t *testing.T) {
 	book.await(t, "tls: client didn't provide a certificate")
 }
 
-// TestOldTLS: nothing older than 1.2 is spoken.
+// TestOldTLS verifies that versions before TLS 1.2 are rejected.
 func TestOldTLS(t *testing.T) {
 	t.Parallel()
 	ours := newAuthority(t, "ours")
@@ -105,22 +105,22 @@ func TestOldTLS(t *testing.T) {
 	require.NoError(t, dial(tls.VersionTLS13))
 }
 
-// TestEncryptionIsNotGivenUp: a node with a certificate says nothing in the
-// clear, and a server with one hears nothing of it.
+// TestNoPlaintextFallback verifies that a node with a certificate neither sends nor accepts plain
+// HTTP.
 func TestEncryptionIsNotGivenUp(t *testing.T) {
 	t.Parallel()
 	ours := newAuthority(t, "ours")
 	secure := open(t, newNode(t, ours, ours).mutual())
 	plain := serve(t, willing, nil, nil)
 	_, err := newClient(t, secure).AskPromise(within(t, patience), plain, ask())
-	require.EqualError(t, err, "ask b for a promise: "+plain.APIURL+" is not encrypted, but this node's line is: give all nodes certificates")
+	require.EqualError(t, err, "request promise from b: "+plain.APIURL+" does not use TLS, but this node does; configure certificates on all nodes")
 
 	encrypted := serve(t, willing, secure, nil)
 	_, err = newClient(t, nil).AskPromise(within(t, patience), ha.Peer{Name: "b", APIURL: "http" + encrypted.APIURL[len("https"):]}, ask())
-	require.ErrorContains(t, err, "not an answer: status 400")
+	require.ErrorContains(t, err, "unexpected response: status 400")
 }
 
-// TestPasswordOverTLS: without client certificates the password is what counts.
+// TestPasswordOverTLS verifies password authentication over TLS without client certificates.
 func TestPasswordOverTLS(t *testing.T) {
 	t.Parallel()
 	ours := newAuthority(t, "ours")
@@ -135,15 +135,15 @@ func TestPasswordOverTLS(t *testing.T) {
 	_, err := newClient(t, with("right")).AskPromise(within(t, patience), peer, ask())
 	require.NoError(t, err)
 	for password, want := range map[string]string{
-		"wrong": `not an answer: status 401: "user or password is wrong"`,
-		"":      `not an answer: status 401: "user and password are required"`,
+		"wrong": `unexpected response: status 401: "invalid user name or password"`,
+		"":      `unexpected response: status 401: "user name and password are required"`,
 	} {
 		_, err := newClient(t, with(password)).AskPromise(within(t, patience), peer, ask())
-		require.EqualError(t, err, "ask b for a promise: "+peer.APIURL+": "+want)
+		require.EqualError(t, err, "request promise from b: "+peer.APIURL+": "+want)
 	}
 }
 
-// TestPasswordRotates on both sides, without a restart.
+// TestPasswordRotates verifies that client and server pick up a new password without a restart.
 func TestPasswordRotates(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -169,14 +169,14 @@ func TestPasswordRotates(t *testing.T) {
 
 	for _, broken := range []string{"", "\n", "two\nlines"} {
 		write(t, fileB, []byte(broken))
-		require.EqualError(t, b.Refresh(), "credentials: PasswordFile: "+fileB+" does not hold exactly one line: write the password into it and nothing else")
+		require.EqualError(t, b.Refresh(), "credentials: PasswordFile: "+fileB+" must contain exactly one line with the password")
 		_, err = client.AskPromise(within(t, patience), peer, ask())
-		require.NoError(t, err, "the old one stays in use")
+		require.NoError(t, err, "the previous password must stay in use")
 	}
 }
 
-// TestPasswordsOverlap: nodes that change their password one after the other can ask each other all
-// the time; when the time is over, the former one is refused.
+// TestPasswordsOverlap verifies that nodes stay connected while they change their passwords one at
+// a time, and that the previous password is rejected after the overlap.
 func TestPasswordsOverlap(t *testing.T) {
 	t.Parallel()
 	wait := clock.NewMock()
@@ -185,7 +185,7 @@ func TestPasswordsOverlap(t *testing.T) {
 	}
 	a, b := open(t, with("one")), open(t, with("one"))
 	peerA, peerB := serve(t, willing, a, nil), serve(t, willing, b, nil)
-	refused := func() string { // by a, what its log says of a node with the first password
+	refused := func() string { // returns what a logs when it rejects the first password
 		book := newLogbook()
 		h := newHandler(t, api.HandlerConfig{Promiser: member(willing), Credentials: a, Clock: wait, Logger: book.logger()})
 		r := request(http.MethodPost, "/peer/promise", goodBody)
@@ -203,7 +203,7 @@ func TestPasswordsOverlap(t *testing.T) {
 	restarted := open(t, with("two"))
 	require.ErrorContains(t, asked(restarted, peerB), "401")
 	require.NoError(t, b.Replace(with("two")))
-	require.NoError(t, asked(a, serve(t, willing, restarted, nil)), "it knows the new one only")
+	require.NoError(t, asked(a, serve(t, willing, restarted, nil)), "the restarted node knows only the new password")
 	require.NoError(t, asked(a, peerB))
 	require.NoError(t, asked(b, peerA))
 	former := open(t, with("one"))
@@ -212,13 +212,13 @@ func TestPasswordsOverlap(t *testing.T) {
 	require.ErrorContains(t, asked(former, peerA), "401")
 	require.NoError(t, asked(b, peerA))
 	require.NoError(t, asked(a, peerB))
-	require.Empty(t, refused(), "a node that has changed later sends the former one first")
+	require.Empty(t, refused(), "a client that is expected to retry must not be logged")
 	wait.Add(time.Minute)
-	require.Contains(t, refused(), "user or password is wrong")
+	require.Contains(t, refused(), "invalid user name or password")
 }
 
-// TestCertificatesRotate: certificates and authorities are replaced under
-// connections that are kept, without a restart.
+// TestCertificatesRotate verifies that certificates and CAs can be replaced without a restart while
+// connections are open.
 func TestCertificatesRotate(t *testing.T) {
 	t.Parallel()
 	first, second := newAuthority(t, "first"), newAuthority(t, "second")
@@ -231,40 +231,39 @@ func TestCertificatesRotate(t *testing.T) {
 	}
 	require.NoError(t, asks())
 
-	// The server trusts another authority: the connection that it has admitted
-	// before is not good any more.
+	// The server switches to another CA, which invalidates the existing connection.
 	write(t, nodeB.CAFile, second.pem)
 	require.NoError(t, b.Refresh())
-	require.ErrorContains(t, asks(), `not an answer: status 403: "client certificate: x509: certificate signed by unknown authority`)
+	require.ErrorContains(t, asks(), `unexpected response: status 403: "invalid client certificate: x509: certificate signed by unknown authority`)
 
-	// The client gets a certificate of that authority.
+	// The client gets a certificate from that CA.
 	nodeA.certify(t, second)
 	require.NoError(t, a.Refresh())
 	require.NoError(t, asks())
 
-	// The server too, which the client does not know yet. What is connected
-	// stays so.
+	// The server gets one too, but the client does not trust that CA yet. The existing connection
+	// keeps working.
 	nodeB.certify(t, second)
 	require.NoError(t, b.Refresh())
 	require.NoError(t, asks())
 	client.Close()
-	require.ErrorContains(t, asks(), "no answer: tls: failed to verify certificate: x509: certificate signed by unknown authority")
+	require.ErrorContains(t, asks(), "no response: tls: failed to verify certificate: x509: certificate signed by unknown authority")
 	write(t, nodeA.CAFile, append(append([]byte{}, first.pem...), second.pem...))
 	require.NoError(t, a.Refresh())
 	require.NoError(t, asks())
 
-	// A certificate without its key changes nothing until the key is there.
+	// A new certificate is not used until its key has been written.
 	cert, key := first.sign(t, "late")
 	write(t, nodeA.CertFile, cert)
 	require.ErrorContains(t, a.Refresh(), "credentials: CertFile: "+nodeA.CertFile+" and "+nodeA.KeyFile+": tls: private key does not match public key")
 	require.NoError(t, asks())
 	write(t, nodeA.KeyFile, key)
 	require.NoError(t, a.Refresh())
-	require.ErrorContains(t, asks(), "no answer: ", "the new one is in use, which the server does not trust any more")
+	require.ErrorContains(t, asks(), "no response: ", "the client must use the new certificate, which the server no longer trusts")
 }
 
-// TestCertificateEndsUnderConnection: a connection does not outlive what it
-// began with.
+// TestCertificateExpiresDuringConnection verifies that an open connection is rejected once its
+// client certificate has expired.
 func TestCertificateEndsUnderConnection(t *testing.T) {
 	t.Parallel()
 	mock := clock.NewMock()
@@ -281,12 +280,12 @@ func TestCertificateEndsUnderConnection(t *testing.T) {
 	require.NoError(t, err)
 	mock.Add(60 * 24 * time.Hour)
 	_, err = client.AskPromise(within(t, patience), peer, ask())
-	require.ErrorContains(t, err, `not an answer: status 403: "client certificate: x509: certificate has expired`)
+	require.ErrorContains(t, err, `unexpected response: status 403: "invalid client certificate: x509: certificate has expired`)
 	require.NoError(t, credentials.Refresh())
-	book.await(t, "the certificate in "+server.CertFile+" ended at ")
+	book.await(t, "the certificate in "+server.CertFile+" expired at ")
 }
 
-// TestCredentialsFollowTheirFiles: nobody has to say that they have changed.
+// TestCredentialsFollowTheirFiles verifies that changed files are reloaded automatically.
 func TestCredentialsFollowTheirFiles(t *testing.T) {
 	t.Parallel()
 	book := newLogbook()
@@ -301,17 +300,17 @@ func TestCredentialsFollowTheirFiles(t *testing.T) {
 	require.NoError(t, err)
 
 	require.NoError(t, os.Remove(file))
-	book.await(t, "the old ones stay in use: PasswordFile: open "+file+": no such file or directory")
+	book.await(t, "keeping the previous credentials: PasswordFile: open "+file+": no such file or directory")
 	_, err = old.AskPromise(within(t, patience), peer, ask())
 	require.NoError(t, err)
 
-	// Replaced as a whole, as a careful tool does it.
+	// Replace the file atomically.
 	write(t, file+".new", []byte("second"))
 	require.NoError(t, os.Rename(file+".new", file))
-	book.await(t, "credentials have changed")
+	book.await(t, "reloaded changed API credentials")
 	_, err = old.AskPromise(within(t, patience), peer, ask())
 	require.ErrorContains(t, err, "status 401")
-	require.Len(t, book.lines(), 2, "said once")
+	require.Len(t, book.lines(), 2, "each change must be logged once")
 	require.NotContains(t, book.lines(), "second")
 }
 
@@ -326,15 +325,15 @@ func TestCredentialsWarn(t *testing.T) {
 		name   string
 		node   node
 		mutual bool
-		want   string // "" for silence
+		want   string // "" if nothing is logged
 	}{
 		{"good", newNode(t, ours, ours), true, ""},
-		{"ended", newNode(t, ours, ours, ends(-time.Hour)), true, "the certificate in CERT ended at "},
-		{"ends soon", newNode(t, ours, ours, ends(10*time.Minute)), true, "the certificate in CERT ends at "},
-		{"another authority", newNode(t, theirs, ours), true, "a node with the same authorities would refuse the certificate in CERT: x509: certificate signed by unknown authority"},
-		{"another host", newNode(t, ours, ours, func(c *x509.Certificate) { c.IPAddresses = nil; c.DNSNames = []string{"b"} }), true, "a node with the same authorities would refuse the certificate in CERT: x509: "},
-		{"for servers", newNode(t, ours, ours, serverOnly), true, "would refuse the certificate in CERT: x509: certificate specifies an incompatible key usage"},
-		{"for servers, which is enough", newNode(t, ours, ours, serverOnly), false, ""},
+		{"expired", newNode(t, ours, ours, ends(-time.Hour)), true, "the certificate in CERT expired at "},
+		{"expires soon", newNode(t, ours, ours, ends(10*time.Minute)), true, "the certificate in CERT expires at "},
+		{"another authority", newNode(t, theirs, ours), true, "nodes with the same CAs would reject the certificate in CERT: x509: certificate signed by unknown authority"},
+		{"another host", newNode(t, ours, ours, func(c *x509.Certificate) { c.IPAddresses = nil; c.DNSNames = []string{"b"} }), true, "nodes with the same CAs would reject the certificate in CERT: x509: "},
+		{"server-only certificate", newNode(t, ours, ours, serverOnly), true, "would reject the certificate in CERT: x509: certificate specifies an incompatible key usage"},
+		{"server-only certificate without mutual TLS", newNode(t, ours, ours, serverOnly), false, ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -349,7 +348,7 @@ func TestCredentialsWarn(t *testing.T) {
 				require.Empty(t, got[0])
 				return
 			}
-			require.Contains(t, got[0], "level=WARN msg=credentials problem=")
+			require.Contains(t, got[0], `level=WARN msg="problem with API credentials" problem=`)
 			require.Contains(t, got[0], strings.Replace(tt.want, "CERT", cfg.CertFile, 1))
 		})
 	}
@@ -366,22 +365,22 @@ func TestOpenCredentialsRefuses(t *testing.T) {
 	tests := []struct {
 		name  string
 		cfg   api.CredentialsConfig
-		field string // of a *FileError
+		field string // the expected FileError.Field
 		want  string
 	}{
-		{"half a pair", api.CredentialsConfig{CertFile: n.CertFile}, "", "CertFile and KeyFile belong together: give both or none"},
-		{"authority alone", api.CredentialsConfig{CAFile: n.CAFile}, "", "CAFile without CertFile has no use: give both"},
-		{"nobody's clients", api.CredentialsConfig{CertFile: n.CertFile, KeyFile: n.KeyFile, RequireClientCertificates: true}, "", "RequireClientCertificates needs CAFile: else nothing says whose certificates are good"},
-		{"user alone", api.CredentialsConfig{Username: "pghad"}, "", "a password without Username, or Username without a password: give both or none"},
-		{"password alone", api.CredentialsConfig{Password: "x"}, "", "a password without Username, or Username without a password: give both or none"},
-		{"two passwords", api.CredentialsConfig{Username: "pghad", Password: "x", PasswordFile: junk}, "", "two passwords, Password and PasswordFile: give one of them"},
-		{"colon", api.CredentialsConfig{Username: "a:b", Password: "x"}, "", "a colon in Username, which ends a name in HTTP: choose another one"},
+		{"certificate without key", api.CredentialsConfig{CertFile: n.CertFile}, "", "CertFile and KeyFile must be set together"},
+		{"CA without certificate", api.CredentialsConfig{CAFile: n.CAFile}, "", "CAFile requires CertFile"},
+		{"client certificates without CA", api.CredentialsConfig{CertFile: n.CertFile, KeyFile: n.KeyFile, RequireClientCertificates: true}, "", "RequireClientCertificates requires CAFile to verify the certificates"},
+		{"user alone", api.CredentialsConfig{Username: "pghad"}, "", "a password and Username must be set together"},
+		{"password alone", api.CredentialsConfig{Password: "x"}, "", "a password and Username must be set together"},
+		{"two passwords", api.CredentialsConfig{Username: "pghad", Password: "x", PasswordFile: junk}, "", "only one of Password and PasswordFile may be set"},
+		{"colon", api.CredentialsConfig{Username: "a:b", Password: "x"}, "", "invalid Username: HTTP basic authentication does not allow a colon"},
 		{"no file", api.CredentialsConfig{Username: "pghad", PasswordFile: "/nowhere"}, "PasswordFile", "PasswordFile: open /nowhere: no such file or directory"},
-		{"long file", api.CredentialsConfig{Username: "pghad", PasswordFile: long}, "PasswordFile", "PasswordFile: " + long + " is longer than 1048576 bytes"},
+		{"long file", api.CredentialsConfig{Username: "pghad", PasswordFile: long}, "PasswordFile", "PasswordFile: " + long + " is larger than 1048576 bytes"},
 		{"directory", api.CredentialsConfig{Username: "pghad", PasswordFile: n.dir}, "PasswordFile", "PasswordFile: read " + n.dir + ": is a directory"},
 		{"no key", api.CredentialsConfig{CertFile: n.CertFile, KeyFile: "/nowhere"}, "KeyFile", "KeyFile: open /nowhere: no such file or directory"},
 		{"junk", api.CredentialsConfig{CertFile: junk, KeyFile: n.KeyFile}, "CertFile", "CertFile: " + junk + " and " + n.KeyFile + ": tls: failed to find any PEM data in certificate input"},
-		{"junk authority", api.CredentialsConfig{CertFile: n.CertFile, KeyFile: n.KeyFile, CAFile: junk}, "CAFile", "CAFile: " + junk + " holds no certificate in PEM form"},
+		{"invalid CA file", api.CredentialsConfig{CertFile: n.CertFile, KeyFile: n.KeyFile, CAFile: junk}, "CAFile", "CAFile: " + junk + " contains no certificate in PEM format"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -408,8 +407,8 @@ func TestNoCredentials(t *testing.T) {
 	require.Equal(t, "http://[::1]:8008", api.URL("[::1]:8008", none.Encrypted()))
 }
 
-// TestReplace: who asks and who is asked change their password without a restart;
-// what cannot be used changes nothing.
+// TestReplace verifies that client and server can replace their credentials without a restart, and
+// that invalid credentials change nothing.
 func TestReplace(t *testing.T) {
 	t.Parallel()
 	server := open(t, api.CredentialsConfig{Username: "pghad", Password: "one"})
@@ -425,10 +424,10 @@ func TestReplace(t *testing.T) {
 	require.ErrorContains(t, answered(), "401")
 
 	file := filepath.Join(t.TempDir(), "password")
-	require.Error(t, client.Replace(api.CredentialsConfig{Username: "other", PasswordFile: file}), "there is no such file")
+	require.Error(t, client.Replace(api.CredentialsConfig{Username: "other", PasswordFile: file}), "the file does not exist")
 	require.ErrorIs(t, client.Replace(api.CredentialsConfig{CertFile: file, KeyFile: file}), api.ErrEncryption)
 	require.Error(t, client.Replace(api.CredentialsConfig{Username: "a:b", Password: "two"}))
-	require.ErrorContains(t, answered(), "401", "nothing has changed")
+	require.ErrorContains(t, answered(), "401", "a failed Replace must not change the credentials")
 
 	write(t, file, []byte("two\n"))
 	require.NoError(t, client.Replace(api.CredentialsConfig{Username: "other", PasswordFile: file}))
@@ -438,8 +437,8 @@ func TestReplace(t *testing.T) {
 	require.False(t, client.Protected())
 }
 
-// TestAllow: who asks from elsewhere is refused, whatever it shows; the list changes
-// without a restart.
+// TestAllow verifies that a client outside the allowlist is denied despite a valid password, and
+// that the list can change without a restart.
 func TestAllow(t *testing.T) {
 	t.Parallel()
 	for _, allow := range []struct {
@@ -466,7 +465,7 @@ func TestAllow(t *testing.T) {
 			continue
 		}
 		require.ErrorContains(t, err, "403", allow.networks)
-		require.ErrorContains(t, err, "not one from which others may ask")
+		require.ErrorContains(t, err, "allowlist")
 		require.Contains(t, log.String(), "from=127.0.0.1:")
 	}
 }

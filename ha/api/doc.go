@@ -1,89 +1,85 @@
-// Package api answers for a node over HTTP: health checks for load balancers, and the
-// requests of other nodes. It has a Handler, a Server to run it on, and a Client that
-// asks other nodes and is an ha.Peers.
+// Package api implements a node's REST API: health checks for load balancers, endpoints for
+// operators, and requests between nodes. It provides a Handler, a Server that runs the Handler, and
+// a Client that implements ha.Peers.
 //
-// Both work without the configuration store: while the store is away, a primary stays
-// writable on the promises of its members, and load balancers still find it.
+// Health checks and requests between nodes work without the store. During a store outage, a primary
+// stays writable as long as its quorum members promise not to elect another node, and load
+// balancers can still find it.
 //
 // # Health checks
 //
-// With a HealthReporter the Handler answers GET, HEAD and OPTIONS for the paths of
-// Patroni: /primary, /replica and others, which docs/rest.md lists. The status is 200 or
-// 503, and the answer comes from memory. NodeHealth reports for an *ha.Node; an agent of
-// another kind fills in Health itself. A node whose Health.WritableUntil has passed is never
-// a primary.
+// With a HealthReporter, the Handler serves GET, HEAD and OPTIONS for Patroni's paths: /primary,
+// /replica and the others listed in docs/rest.md. The status is 200 or 503 and is computed from
+// memory. NodeHealth adapts an *ha.Node; other agents fill in Health themselves. A node is never
+// reported as the primary after its Health.WritableUntil.
 //
 // # State
 //
-// GET /patroni, and with a ClusterReporter /cluster, /history and /config, show what the
-// node has read last, as Patroni does, to those that Credentials admit. GET /metrics is
-// answered by HandlerConfig.Metrics, for example of package ha/metrics.
+// GET /patroni and, with a ClusterReporter, /cluster, /history and /config return what the node
+// last read, in Patroni's format. They are protected by Credentials. GET /metrics is served by
+// HandlerConfig.Metrics, for example from package ha/metrics.
 //
 // # Changes and events
 //
-// With an Operator, a Handler changes what clients ask for: the configuration, and who leads. With a ServerKeeper,
-// such as an *ha.Node, it restarts the node's PostgreSQL and copies its data anew. A request that was not carried out
-// is answered with {"error": …, "outcome": …}: refused, failed or unknown. GET /events streams what a Feed has noted.
-// OpenAPI describes all of it, and Client.Ask and Client.Follow use it.
+// With an Operator, the Handler lets clients change the configuration and request a switchover or
+// failover. With a ServerKeeper, such as an *ha.Node, it can restart and re-clone the node's
+// PostgreSQL server. An unsuccessful request returns {"error": …, "outcome": …}, where the outcome
+// is refused, failed or unknown. GET /events streams the events of a Feed. OpenAPI describes all
+// endpoints, and Client.Ask and Client.Follow call them.
 //
 // # Promises
 //
 //	POST /peer/promise    {"format":1,"id":…,"cluster":…,"term":…,"nonce":…,"primary":…,"member":…,"for":…}
 //	                      {"format":1,"id":…,"cluster":…,"term":…,"member":…,"given":…,"why":…}
 //
-// The fields are those of ha.PromiseRequest and ha.Promise. "format" says what
-// the rest means; a format that a node does not know is refused, not guessed.
-// "id" is drawn anew for each question and repeated by the answer, so that an
-// answer that was kept on the way is not taken for a new one. An unknown field,
-// a missing one, or anything after the object makes a body invalid.
+// The fields are those of ha.PromiseRequest and ha.Promise. "format" is the protocol version; a
+// node rejects a format that it does not know. "id" is random for each request and is echoed in the
+// response, so that a cached or delayed response cannot be mistaken for a new one. A body is
+// invalid if it has an unknown field, lacks a required one, or has data after the object.
 //
-// A primary asks the same several times in a second. So a client may send "Upgrade: pghad-promise/1" with a question. If the
-// promise is given the server answers with status 101, and with the object above in a line. From then on each byte
-// that the client sends is the same question again, and the same byte is the answer that the promise is
-// given. Any other answer is an HTTP response, after which the server closes the connection. A node that does not know of this
-// answers each question as above.
+// A primary sends the same request several times per second. To make that cheap, a client may add
+// the header "Upgrade: pghad-promise/1". If the promise is given, the server responds with status
+// 101, followed by the response object on one line. After that, each byte from the client repeats
+// the request, and the server echoes the byte if it renews the promise. Otherwise it sends an HTTP
+// response and closes the connection. A node that does not support the upgrade handles every
+// request normally.
 //
-// A promise that is refused is an answer, with status 200. Every other status
-// comes with {"error": "a sentence"} and means that there is no answer: 400 for
-// a body that is invalid, 401 and 403 for a client that may not ask, 404 for a
-// path that does not exist, 405 for another method, 413 and 415 for another
-// kind of body, 429 and 503 when too much is asked, 500 and 503 when the node
-// cannot answer.
+// A refused promise is a valid response with status 200. Every other status has the body {"error":
+// "message"} and means that the node made no decision: 400 for an invalid body, 401 and 403 for an
+// unauthorized client, 404 for an unknown path, 405 for the wrong method, 413 and 415 for a body
+// that is too large or not JSON, 429 and 503 for too many requests, and 500 and 503 if the node
+// cannot respond.
 //
-// A node probes its connections to the others all the time (ha.PeerProber), since it needs
-// them only when the store is away: with a question about a term that does not exist,
+// A node depends on its connections to other nodes only when the store or the primary fails, so it
+// probes them continuously (ha.PeerProber). A probe requests a promise for a nonexistent term,
 // which every node refuses.
 //
-// # What an answer is
+// # Response validation
 //
-// The Client takes for an answer only what came with status 200, as valid JSON,
-// within the time, and names the question, the cluster, the term and the member
-// that it was about. Silence, another status, a redirect and an answer for
-// another life of the member are errors. It uses no proxy, follows no redirect,
-// and reads no more than an answer can be long.
+// The Client accepts a response only if it arrives in time with status 200, is valid JSON, and
+// matches the request's ID, cluster, term and member. A timeout, any other status, a redirect, and
+// a response from another incarnation of the member are errors. The Client uses no proxy, follows
+// no redirects, and limits the size of a response.
 //
-// # Who may ask
+// # Authentication
 //
-// Credentials say what a node shows and what it demands: a certificate, a
-// certificate signed by its authorities, a user and password, or both. All of
-// them are read anew when the files change. A Server that other machines can
-// reach and that demands nothing does not start (ErrUnprotected), and a Handler
-// that finds itself in that place answers health checks alone. These need neither a
-// certificate of the client nor a password, unless RequireClientCertificates ends the
-// connection before; CredentialsConfig.Allow counts for them too. With CredentialsConfig.OpenState
-// the same holds for what Patroni shows without a password.
+// Credentials define how a node authenticates itself and what it requires from clients: a
+// certificate signed by its CAs, a user name and password, or both. The files are reloaded when
+// they change. A Server that is reachable from other hosts and requires no authentication refuses
+// to start (ErrUnprotected), and a Handler in that situation serves only health checks. Health
+// checks need neither a password nor a client certificate, unless RequireClientCertificates rejects
+// the connection first, but CredentialsConfig.Allow applies to them. CredentialsConfig.OpenState
+// extends the same treatment to the endpoints that Patroni serves without a password.
 //
-// A flood is turned away before it costs much: there are limits on connections
-// and on requests, for each address and for all together, on sizes and times,
-// and on questions that are answered at once.
+// To shed excess load cheaply, the package limits connections and request rates (per address and in
+// total), sizes, durations and concurrent requests.
 //
-// # The caller's duties
+// # Requirements for callers
 //
-//   - All nodes of a cluster have the same kind of Credentials. A certificate
-//     is valid for the host that others reach the node at, for servers and, where
-//     client certificates are demanded, for clients too.
-//   - Credentials and Server are closed by the program that opened them; the Server after
-//     the node has ended.
-//   - What Server is not used for (another http.Server around Handler) has the
-//     caller's own time limits.
+//   - All nodes of a cluster must use the same kind of Credentials. A node's certificate must be
+//     valid for the host name that other nodes use to reach it. It must allow server authentication
+//     and, if client certificates are required, client authentication.
+//   - The program that opens Credentials and a Server must close them. Close the Server after the
+//     node has stopped.
+//   - A program that runs the Handler in its own http.Server must set its own timeouts.
 package api

@@ -10,21 +10,21 @@ import (
 )
 
 const (
-	// maxStreams is how many clients are told events at the same time.
+	// maxStreams is the maximum number of concurrent event streams.
 	maxStreams = 32
-	// streamPause is how long a stream is silent before a comment says that it is still there.
+	// streamKeepAlive is the idle time after which a stream sends a keepalive comment.
 	streamPause = 15 * time.Second
 )
 
-// events tells a client what happens, as server-sent events, until the client goes away or does not take
-// what it is sent for writeTimeout.
+// events streams server-sent events until the client disconnects or a write blocks for
+// writeTimeout.
 func (h *Handler) events(w http.ResponseWriter, r *http.Request) {
 	select {
 	case h.streams <- struct{}{}:
 		defer func() { <-h.streams }()
 	default:
 		w.Header().Set("Retry-After", "5")
-		fail(w, http.StatusServiceUnavailable, "too many clients are told events; ask again")
+		fail(w, http.StatusServiceUnavailable, "too many event streams; retry later")
 		return
 	}
 	ctx, stop := h.patient(w, r)
@@ -41,8 +41,8 @@ func (h *Handler) events(w http.ResponseWriter, r *http.Request) {
 		events, next, news := h.cfg.Feed.since(position, h.cfg.Wall())
 		for _, e := range events {
 			data, err := json.Marshal(e)
-			if err != nil { // our own type
-				panic(fmt.Sprintf("api: encode an event: %v", err))
+			if err != nil { // an Event can always be encoded
+				panic(fmt.Sprintf("api: could not encode event: %v", err))
 			}
 			fmt.Fprintf(&text, "id: %s\nevent: %s\ndata: %s\n\n", e.ID, e.Type, data)
 		}
@@ -51,12 +51,12 @@ func (h *Handler) events(w http.ResponseWriter, r *http.Request) {
 		}
 		text.Reset()
 		if position = next; !h.awaitNews(ctx, news) {
-			text.WriteString(": nothing has happened\n\n")
+			text.WriteString(": keepalive\n\n")
 		}
 	}
 }
 
-// awaitNews waits for events, and reports false if there were none for a while.
+// awaitEvents waits for new events. It returns false if none arrive within streamKeepAlive.
 func (h *Handler) awaitNews(ctx context.Context, news <-chan struct{}) bool {
 	quiet := make(chan struct{})
 	timer := h.cfg.Clock.AfterFunc(streamPause, func() { close(quiet) })
@@ -71,16 +71,16 @@ func (h *Handler) awaitNews(ctx context.Context, news <-chan struct{}) bool {
 	}
 }
 
-// stream is an answer that is sent in pieces.
+// stream is a response that is sent incrementally.
 type stream struct {
 	handler *Handler
 	w       http.ResponseWriter
 	control *http.ResponseController
 }
 
-// send sends a piece, and gives up after writeTimeout.
+// send writes and flushes text. It fails after writeTimeout.
 func (s stream) send(text []byte) error {
-	timer := s.handler.cfg.Clock.AfterFunc(writeTimeout, func() { _ = s.control.SetWriteDeadline(time.Unix(1, 0)) }) // it has passed
+	timer := s.handler.cfg.Clock.AfterFunc(writeTimeout, func() { _ = s.control.SetWriteDeadline(time.Unix(1, 0)) }) // a deadline in the past aborts the write
 	defer timer.Stop()
 	if _, err := s.w.Write(text); err != nil {
 		return err

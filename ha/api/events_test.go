@@ -19,7 +19,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// inOffice is what a node sees of a cluster that a leads in a term.
+// statusWithLeader returns a node's view of a cluster with the given leader and term.
 func inOffice(leader string, term uint64) ha.NodeStatus {
 	winner := quorum.Member{Node: leader, Incarnation: "1"}
 	records := &record.Cluster{Leader: record.Lock{Holder: leader, Created: 1}}
@@ -31,7 +31,7 @@ func inOffice(leader string, term uint64) ha.NodeStatus {
 	return ha.NodeStatus{At: time.Unix(1000, 0).UTC(), Records: records}
 }
 
-// streamed is a client of GET /events.
+// eventClient is a client of GET /events.
 type streamed struct {
 	t      *testing.T
 	body   io.Closer
@@ -39,7 +39,7 @@ type streamed struct {
 	cancel context.CancelFunc
 }
 
-// follow asks a server for events after a position.
+// follow requests the events after the given position.
 func follow(t *testing.T, url, after string) *streamed {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -48,7 +48,7 @@ func follow(t *testing.T, url, after string) *streamed {
 	if after != "" {
 		r.Header.Set("Last-Event-ID", after)
 	}
-	response, err := http.DefaultClient.Do(r) //nolint:bodyclose // by close
+	response, err := http.DefaultClient.Do(r) //nolint:bodyclose // closed by eventClient.close
 	require.NoError(t, err)
 	require.Equal(t, 200, response.StatusCode)
 	require.Equal(t, "text/event-stream; charset=utf-8", response.Header.Get("Content-Type"))
@@ -62,7 +62,7 @@ func (s *streamed) close() {
 	_ = s.body.Close()
 }
 
-// next is the next event.
+// next returns the next event.
 func (s *streamed) next() api.Event {
 	s.t.Helper()
 	var id, kind string
@@ -87,12 +87,13 @@ func (s *streamed) next() api.Event {
 	return api.Event{}
 }
 
-// brief is what an event says, without its position and time.
+// brief formats an event without its position and time.
 func brief(e api.Event) string {
 	return strings.Join([]string{string(e.Type), e.Node, e.State, e.Text}, "|")
 }
 
-// TestEvents: a client that was cut off goes on where it was, and hears so where that is not possible.
+// TestEvents verifies that a client can resume after a disconnection, and is told if that is not
+// possible.
 func TestEvents(t *testing.T) {
 	t.Parallel()
 	feed := api.NewFeed()
@@ -104,12 +105,12 @@ func TestEvents(t *testing.T) {
 	url := api.URL(server.Addr().String(), false)
 
 	first := follow(t, url, "")
-	require.Equal(t, "state||begun|the records of the cluster have not been read yet", brief(first.next()))
+	require.Equal(t, "state||begun|the cluster records have not been read yet", brief(first.next()))
 	feed.Note(ha.NodeStatus{})
 	feed.Note(inOffice("a", 7))
 	second := follow(t, url, "")
 	start := second.next()
-	require.Equal(t, "state|a|over|a leads", brief(start))
+	require.Equal(t, "state|a|over|a is the leader", brief(start))
 	require.Equal(t, [2]uint64{7, 3}, [2]uint64{start.Term, uint64(start.Timeline)})
 
 	gone := inOffice("a", 7)
@@ -117,16 +118,16 @@ func TestEvents(t *testing.T) {
 	feed.Note(gone)
 	feed.Note(gone)
 	begun := second.next()
-	require.Equal(t, "outage|a|begun|no primary admits clients: no node holds `leader`", brief(begun))
-	require.Equal(t, begun, first.next(), "all hear the same")
+	require.Equal(t, "outage|a|begun|no primary is accepting connections: no node holds `leader`", brief(begun))
+	require.Equal(t, begun, first.next(), "all clients must get the same events")
 	second.close()
 	back := inOffice("b", 8)
 	back.At = back.At.Add(2500 * time.Millisecond)
 	feed.Note(back)
 
 	rest := []string{
-		"leader|||no node leads", "election|b|taken|election 8 is taken", "leader|b||b leads", "role|a||a is not heard of", "role|b|primary|b is primary",
-		"outage|b|over|b admits clients after 2.5s",
+		"leader|||there is no leader", "election|b|taken|election finished", "leader|b||b is the leader", "role|a||a is offline", "role|b|primary|b is primary",
+		"outage|b|over|b is accepting connections after an outage of 2.5s",
 	}
 	again := follow(t, url, begun.ID)
 	for _, want := range rest {
@@ -134,7 +135,7 @@ func TestEvents(t *testing.T) {
 		require.Equal(t, want, brief(e))
 		require.Equal(t, e, first.next())
 	}
-	require.Equal(t, "state|b|over|b leads; what has happened since \"elsewhere-7\" is not known here", brief(follow(t, url, "elsewhere-7").next()))
+	require.Equal(t, "state|b|over|b is the leader; events after \"elsewhere-7\" are not available on this node", brief(follow(t, url, "elsewhere-7").next()))
 	away := inOffice("b", 8)
 	for n := range 3000 {
 		if away.StoreErr = ""; n%2 == 0 {
@@ -142,20 +143,20 @@ func TestEvents(t *testing.T) {
 		}
 		feed.Note(away)
 	}
-	require.Contains(t, follow(t, url, begun.ID).next().Text, "is not known here", "it is too long ago")
+	require.Contains(t, follow(t, url, begun.ID).next().Text, "not available", "the position has been discarded")
 
-	require.NoError(t, server.Close(within(t, patience)), "the streams end with the server")
+	require.NoError(t, server.Close(within(t, patience)), "Close must end the streams")
 	require.NoError(t, <-served)
 }
 
-// TestEventsOfACluster: what a switchover looks like from a node that has no part in it.
+// TestEventsOfACluster verifies the events that an uninvolved node reports for a switchover.
 func TestEventsOfACluster(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(s *simulated) {
 		stream := s.begin("c", http.MethodGet, "/events", "")
 		answer := s.ask("a", http.MethodPost, "/switchover", `{"leader":"a","candidate":"b"}`)
 		require.Equal(t, 200, answer.status, answer.body)
-		s.await("the cluster is well", s.well)
+		s.await("a healthy cluster", s.well)
 		s.RunFor(5 * time.Second)
 		stream.cancel()
 		s.await("the end of the stream", stream.answered)

@@ -12,8 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 )
 
-// follower is a node that follows the primary of term 7. In earnest it is an
-// *ha.Node.
+// follower is a node that follows the primary of term 7. A real program uses an *ha.Node.
 type follower struct{ self quorum.Member }
 
 func (f follower) Promise(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
@@ -23,8 +22,8 @@ func (f follower) Promise(_ context.Context, ask ha.PromiseRequest) (ha.Promise,
 	return ha.Promise{Given: true, Member: f.self}, nil
 }
 
-// A primary asks a member for a promise. Both show and demand the same
-// password, here over a line that does not leave the machine.
+// This example shows a primary that requests a promise from a quorum member. Both use the same
+// password, here over the loopback interface.
 func Example() {
 	if err := example(); err != nil {
 		log.Fatal(err)
@@ -56,7 +55,7 @@ func example() error {
 	go func() { served <- server.Serve(handler) }()
 	peer := ha.Peer{Name: "b", APIURL: api.URL(server.Addr().String(), credentials.Encrypted())}
 
-	// The primary. In ha.NodeConfig.Peers the client is asked by the node itself.
+	// The primary. A real program sets ha.NodeConfig.Peers, and the node calls the client itself.
 	client := api.NewClient(api.ClientConfig{Credentials: credentials})
 	defer client.Close()
 	for _, term := range []uint64{7, 8} {

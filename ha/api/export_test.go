@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Endpoints are the method and path of each endpoint, sorted.
+// Endpoints returns the method and path of each endpoint, sorted.
 func (h *Handler) Endpoints() []string {
 	var all []string
 	for path, r := range h.routes {

@@ -2,7 +2,7 @@ package api
 
 import "github.com/pghad/pghad/ha/record"
 
-// failsafeOf are the nodes that are asked for promises while the store is away, and where.
+// failsafeOf returns the API URLs of the nodes that take part in promises during a store outage.
 func failsafeOf(records *record.Cluster) map[string]string {
 	nodes := map[string]string{}
 	for _, m := range records.Quorum.Value.D() {

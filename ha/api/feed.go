@@ -16,44 +16,48 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Event is something that has happened in a cluster, as a node has seen it. Its JSON is stable: fields
-// are added, never renamed or removed.
+// Event is a change in the cluster, as observed by one node. The JSON format is stable: fields may
+// be added but are never renamed or removed.
 type Event struct {
-	// ID is the position of the event: what has happened since can be asked for by it.
+	// ID is the event's position in the stream. Clients use it to resume.
 	ID   string    `json:"id"`
 	Type EventType `json:"type"`
-	At   time.Time `json:"at"` // by the clock of the node that tells it
-	// Node is the one that the event is about: the leader, the winner of an election, the target of a
-	// switchover, or the one whose role it is; "" for none.
+	At   time.Time `json:"at"` // on the reporting node's clock
+	// Node is the subject of the event: the leader, the election winner, the switchover target, or
+	// the node whose role changed. It is "" if there is none.
 	Node     string      `json:"node,omitempty"`
-	State    string      `json:"state,omitempty"`  // since now, see EventType
-	Before   string      `json:"before,omitempty"` // what State was; for EventLeader which node led
+	State    string      `json:"state,omitempty"`  // the new state; see EventType
+	Before   string      `json:"before,omitempty"` // the previous state; for EventLeader, the previous leader
 	Term     uint64      `json:"term,omitempty"`
 	Timeline pg.Timeline `json:"timeline,omitempty"`
-	Text     string      `json:"text"` // a sentence
+	Text     string      `json:"text"` // a description for display
 }
 
-// EventType says what kind of thing has happened.
+// EventType identifies the kind of an Event.
 type EventType string
 
 const (
-	// EventState comes first, where a client names no position or one that is not known any more: the
-	// leader now. State is as of EventOutage.
+	// EventState is the first event for a client that gives no position or an unknown one. Node is
+	// the current leader, and State has the same values as for EventOutage.
 	EventState EventType = "state"
-	// EventLeader: another node leads, or none. State is "".
+	// EventLeader reports that the leader changed or that there is none. State is "".
 	EventLeader EventType = "leader"
-	// EventRole: a node has another role. State is primary, replica or uninitialized; "" for a node that is not
-	// heard of any more.
+	// EventRole reports a role change. State is primary, replica or uninitialized, or "" if the
+	// node has stopped publishing its status.
 	EventRole EventType = "role"
-	// EventElection: State is fencing (votes are waited for), won or taken (the winner leads).
+	// EventElection reports the phase of an election. State is fencing (collecting votes), won, or
+	// taken (the winner is the leader).
 	EventElection EventType = "election"
-	// EventSwitchover: State is scheduled, preparing, stopping, committed, done or failed.
+	// EventSwitchover reports the phase of a switchover. State is scheduled, preparing, stopping,
+	// committed, done or failed.
 	EventSwitchover EventType = "switchover"
-	// EventOutage: State is begun while no primary is known to admit clients, and over when one is.
+	// EventOutage reports write availability. State is begun when no primary is known to accept
+	// connections, and over when one does again.
 	EventOutage EventType = "outage"
-	// EventMaintenance: State is on, leaving or off.
+	// EventMaintenance reports maintenance mode. State is on, leaving or off.
 	EventMaintenance EventType = "maintenance"
-	// EventStore: State is away while this node cannot read the store, and sees nothing else; then back.
+	// EventStore reports this node's access to the store. State is away when the node cannot read
+	// the store, during which it observes no other events, and back when it can again.
 	EventStore EventType = "store"
 )
 
@@ -62,42 +66,42 @@ const (
 	outageOver  = "over"
 )
 
-// maxEvents is how many events a Feed remembers at least, and half of how many at most.
+// maxEvents is the minimum number of events that a Feed retains. It retains at most twice as many.
 const maxEvents = 1024
 
-// Feed remembers the newest events of a cluster, as one node sees them. It has no goroutine, and is safe for
-// use by several at once.
+// Feed retains the most recent events of a cluster, as observed by one node. It starts no goroutine
+// and is safe for concurrent use.
 type Feed struct {
-	run string // tells the positions of this Feed from those of others
+	run string // random prefix that distinguishes this Feed's positions from those of others
 
-	mu     sync.Mutex // guards what follows; never held over anything that waits
-	scene  *scene     // nil: the node has not read any records yet
-	events []Event    // the newest, oldest first
-	last   uint64     // number of the last event
-	begun  time.Time  // of the outage, zero if it is not known
+	mu     sync.Mutex // guards the fields below; never held while blocking
+	scene  *scene     // nil until the node has read the records
+	events []Event    // oldest first
+	last   uint64     // sequence number of the last event
+	begun  time.Time  // start of the current outage; zero if unknown
 	news   chan struct{}
 }
 
-// NewFeed makes an empty Feed. Its Note is for ha.Events.Status.
+// NewFeed returns an empty Feed. Pass its Note method as ha.Events.Status.
 func NewFeed() *Feed {
 	return &Feed{run: rand.Text()[:8], news: make(chan struct{})}
 }
 
-// scene is what events are changes of.
+// snapshot is the cluster state that a Feed compares to detect events.
 type scene struct {
 	leader      string
-	term        record.Term // of the leader, zero if there is none
-	open        bool        // the primary admits clients
-	why         string      // it does not
+	term        record.Term // the leader's term; zero if there is no leader
+	open        bool        // the primary accepts connections
+	why         string      // the reason if open is false
 	election    record.FailoverState
 	switchover  record.Switchover
 	phase       record.SwitchoverPhase
 	maintenance record.MaintenanceMode
 	roles       map[string]string
-	away        string // why the store cannot be read, "" if it can
+	away        string // the error from reading the store, if any
 }
 
-// sceneOf is what a node sees.
+// snapshotOf extracts a snapshot from a node's status.
 func sceneOf(status ha.NodeStatus) *scene {
 	r := status.Records
 	s := &scene{
@@ -113,14 +117,14 @@ func sceneOf(status ha.NodeStatus) *scene {
 	case err != nil:
 		s.why = err.Error()
 	case said.Leader != s.leader || said.Term != term.ID:
-		s.term, s.why = term, s.leader+" has not said yet that it admits clients"
+		s.term, s.why = term, s.leader+" has not reported that it accepts connections yet"
 	default:
 		s.term, s.open, s.why = term, said.Gate == "open", said.Gate
 	}
 	return s
 }
 
-// Note takes what a node has seen. It returns at once.
+// Note records the events implied by a new node status. It does not block.
 func (f *Feed) Note(status ha.NodeStatus) {
 	if status.Records == nil {
 		return
@@ -142,7 +146,7 @@ func (f *Feed) Note(status ha.NodeStatus) {
 			e.ID, e.At = f.position(f.last), status.At
 			f.events = append(f.events, e)
 		}
-		if len(f.events) >= 2*maxEvents { // the array is left behind with the old ones
+		if len(f.events) >= 2*maxEvents { // copy, so that the old array can be freed
 			f.events = slices.Clone(f.events[len(f.events)-maxEvents:])
 		}
 		close(f.news)
@@ -152,7 +156,7 @@ func (f *Feed) Note(status ha.NodeStatus) {
 
 func (f *Feed) position(number uint64) string { return f.run + "-" + strconv.FormatUint(number, 10) }
 
-// changes are the events between two scenes.
+// changes returns the events between two snapshots.
 func (f *Feed) changes(before, now *scene, at time.Time) []Event {
 	var events []Event
 	add := func(is bool, e Event) {
@@ -161,35 +165,35 @@ func (f *Feed) changes(before, now *scene, at time.Time) []Event {
 		}
 	}
 	if was, is := before.away, now.away; (was == "") != (is == "") {
-		add(is != "", Event{Type: EventStore, State: "away", Before: "back", Text: "this node cannot read the store: " + is})
-		add(is == "", Event{Type: EventStore, State: "back", Before: "away", Text: "this node reads the store again"})
+		add(is != "", Event{Type: EventStore, State: "away", Before: "back", Text: "this node cannot reach the store: " + is})
+		add(is == "", Event{Type: EventStore, State: "back", Before: "away", Text: "this node can reach the store again"})
 	}
 	add(before.maintenance != now.maintenance, Event{
-		Type: EventMaintenance, State: maintenanceText(now.maintenance), Before: maintenanceText(before.maintenance), Text: "maintenance is " + maintenanceText(now.maintenance),
+		Type: EventMaintenance, State: maintenanceText(now.maintenance), Before: maintenanceText(before.maintenance), Text: "maintenance mode: " + maintenanceText(now.maintenance),
 	})
 	add(before.phase != now.phase || before.switchover.ID != now.switchover.ID, Event{
 		Type: EventSwitchover, Node: cmp.Or(now.switchover.Target.Node, now.switchover.Destination), State: string(now.phase), Before: string(before.phase),
-		Text: sentenceOf("the switchover is "+string(now.phase), now.switchover.Reason),
+		Text: sentenceOf("switchover "+string(now.phase), now.switchover.Reason),
 	})
 	add(before.election.ID != now.election.ID || before.election.Phase != now.election.Phase, Event{
 		Type: EventElection, Node: now.election.Winner.Node, State: string(now.election.Phase), Before: string(before.election.Phase), Term: now.election.ID,
-		Text: sentenceOf(fmt.Sprintf("election %d is %s", now.election.ID, now.election.Phase), now.election.Reason),
+		Text: sentenceOf(electionText(now.election), now.election.Reason),
 	})
-	add(before.open && !now.open, Event{Type: EventOutage, State: outageBegun, Before: outageOver, Node: before.leader, Text: "no primary admits clients: " + now.why})
+	add(before.open && !now.open, Event{Type: EventOutage, State: outageBegun, Before: outageOver, Node: before.leader, Text: "no primary is accepting connections: " + now.why})
 	add(before.leader != now.leader, Event{
-		Type: EventLeader, Node: now.leader, Before: before.leader, Term: now.term.ID, Timeline: now.term.Timeline, Text: cmp.Or(now.leader, "no node") + " leads",
+		Type: EventLeader, Node: now.leader, Before: before.leader, Term: now.term.ID, Timeline: now.term.Timeline, Text: leaderText(now.leader),
 	})
 	for _, name := range slices.Sorted(maps.Keys(merge(before.roles, now.roles))) {
 		was, is := before.roles[name], now.roles[name]
-		add(was != is, Event{Type: EventRole, Node: name, State: is, Before: was, Text: name + " is " + cmp.Or(is, "not heard of")})
+		add(was != is, Event{Type: EventRole, Node: name, State: is, Before: was, Text: name + " is " + cmp.Or(is, "offline")})
 	}
 	if before.open && !now.open {
 		f.begun = at
 	}
 	if now.open && !before.open {
-		text := now.leader + " admits clients"
+		text := now.leader + " is accepting connections"
 		if !f.begun.IsZero() && at.After(f.begun) {
-			text += " after " + at.Sub(f.begun).Round(10*time.Millisecond).String()
+			text += " after an outage of " + at.Sub(f.begun).Round(10*time.Millisecond).String()
 		}
 		add(true, Event{Type: EventOutage, State: outageOver, Before: outageBegun, Node: now.leader, Term: now.term.ID, Timeline: now.term.Timeline, Text: text})
 	}
@@ -200,6 +204,24 @@ func merge(a, b map[string]string) map[string]string {
 	all := maps.Clone(a)
 	maps.Copy(all, b)
 	return all
+}
+
+func leaderText(leader string) string {
+	if leader == "" {
+		return "there is no leader"
+	}
+	return leader + " is the leader"
+}
+
+func electionText(state record.FailoverState) string {
+	switch state.Phase {
+	case record.PhaseFencing:
+		return "election started"
+	case record.PhaseWon:
+		return "election won by " + state.Winner.Node
+	default:
+		return "election finished"
+	}
 }
 
 func maintenanceText(mode record.MaintenanceMode) string {
@@ -220,16 +242,17 @@ func sentenceOf(text, reason string) string {
 	return text + ": " + reason
 }
 
-// fromBegin asks for all that is remembered.
+// fromBegin is the position that requests all retained events.
 const fromBegin = "begin"
 
-// since returns the events after a position, which the last of them has, and what is closed by the next
-// event. Where the position is not known, or too old, they begin with how things stand: EventState.
+// since returns the events after position, the position of the last event, and a channel that is
+// closed when the next event arrives. If position is unknown or too old, it returns a single
+// EventState event instead.
 func (f *Feed) since(position string, now time.Time) (events []Event, next string, news <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	next = f.position(f.last)
-	first := f.last + 1 - uint64(len(f.events)) // the oldest that is remembered
+	first := f.last + 1 - uint64(len(f.events)) // sequence number of the oldest retained event
 	if position == fromBegin && len(f.events) > 0 {
 		return slices.Clone(f.events), next, f.news
 	}
@@ -241,19 +264,20 @@ func (f *Feed) since(position string, now time.Time) (events []Event, next strin
 	return []Event{f.state(next, position, now)}, next, f.news
 }
 
-// state is the event that says how things stand, for a client that has asked for what came after a position.
+// state returns the EventState event for a client that requested the events after the given
+// position.
 func (f *Feed) state(position, after string, now time.Time) Event {
-	e := Event{ID: position, Type: EventState, At: now, State: outageBegun, Text: "the records of the cluster have not been read yet"}
+	e := Event{ID: position, Type: EventState, At: now, State: outageBegun, Text: "the cluster records have not been read yet"}
 	if s := f.scene; s != nil {
 		e.Node, e.Term, e.Timeline = s.leader, s.term.ID, s.term.Timeline
-		if e.Text = cmp.Or(s.leader, "no node") + " leads"; s.open {
+		if e.Text = leaderText(s.leader); s.open {
 			e.State = outageOver
 		} else {
-			e.Text += ", and no primary admits clients: " + s.why
+			e.Text += ", and no primary is accepting connections: " + s.why
 		}
 	}
 	if after != "" {
-		e.Text += fmt.Sprintf("; what has happened since %.40q is not known here", after)
+		e.Text += fmt.Sprintf("; events after %.40q are not available on this node", after)
 	}
 	return e
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/pghad/pghad/ha/api"
 )
 
-// FuzzHandler: whatever is asked in which way, there is one answer with a status, and
-// neither it nor the log tells the password.
+// FuzzHandler verifies that any request gets a response, and that neither the response nor the log
+// reveals the password.
 func FuzzHandler(f *testing.F) {
 	const password = "sEcReTmArK"
 	f.Add("POST", "/peer/promise", "Content-Type", "application/json", "pghad", password, []byte(`{"format":1}`))

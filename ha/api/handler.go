@@ -20,8 +20,9 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 )
 
-// What a Handler lets pass. A member is asked about once a second. Health checks are answered from memory, and
-// many load balancers may stand behind one address: one that is refused takes the node for down.
+// Request rate limits. A quorum member gets about one request per second. Health checks have higher
+// limits: they are served from memory, many load balancers may share one address, and a load
+// balancer treats a refused check as a failed node.
 var (
 	requestsOfOne = rate{perSecond: 50, burst: 100}
 	requestsOfAll = rate{perSecond: 500, burst: 1000}
@@ -29,71 +30,77 @@ var (
 	checksOfAll   = rate{perSecond: 2000, burst: 4000}
 )
 
-// maxAtOnce is how many questions a Handler passes on at the same time.
+// maxConcurrentPromises is the maximum number of concurrent calls to the Promiser.
 const maxAtOnce = 16
 
-// Promiser gives promises for a node. *ha.Node is one.
+// Promiser gives promises on behalf of a node. *ha.Node implements it.
 type Promiser interface {
-	// Promise gives or refuses a promise. An error means that there is no
-	// answer. It is called from several goroutines at once and should not wait
-	// for anything; ctx ends when the client has disconnected.
+	// Promise gives or refuses a promise. An error means that no decision was made. It is called
+	// concurrently and should not block. The context is canceled when the client disconnects.
 	Promise(ctx context.Context, ask ha.PromiseRequest) (ha.Promise, error)
 }
 
-// HandlerConfig is what a Handler needs. Promiser is required.
+// HandlerConfig configures a Handler. Only Promiser is required.
 type HandlerConfig struct {
 	Promiser Promiser
-	// Health is asked for each health check. nil: there are no health checks.
+	// Health is called for each health check. If it is nil, there are no health checks.
 	Health HealthReporter
-	// Cluster is asked for /cluster, /history and /config. nil: there are none.
+	// Cluster provides the data for /cluster, /history and /config. If it is nil, those endpoints
+	// do not exist.
 	Cluster ClusterReporter
-	// Ping asks the PostgreSQL server at an address, host and port, whether it answers; pgctl.Ping does. GET /cluster
-	// then says at once that the primary is lost; without it when the replicas, or the store, have noticed.
+	// Ping checks whether the PostgreSQL server at address (host:port) responds; pgctl.Ping is an
+	// implementation. With Ping, GET /cluster reports a failed primary immediately. Without it, the
+	// failure shows only after the replicas or the store have detected it.
 	Ping func(ctx context.Context, address string) error
-	// Explain answers GET /why. nil: there is none.
+	// Explain serves GET /why. If it is nil, the endpoint does not exist.
 	Explain Explainer
-	// Feed tells GET /events what happens. nil: there is none.
+	// Feed provides the events for GET /events. If it is nil, the endpoint does not exist.
 	Feed *Feed
-	// Operator writes what clients ask of the cluster. nil: no request changes the cluster.
+	// Operator executes requests that change the cluster. If it is nil, those endpoints do not
+	// exist.
 	Operator *admin.Operator
-	// Server restarts the node's PostgreSQL, and copies its data anew. nil: no request does.
+	// Server restarts and re-clones the node's PostgreSQL server. If it is nil, those endpoints do
+	// not exist.
 	Server ServerKeeper
-	// Reload has the node read its configuration again. It must not wait. nil: no request does.
+	// Reload makes the node reload its configuration. It must not block. If it is nil, POST /reload
+	// does not exist.
 	Reload func()
-	// CheckReload returns why Reload would change nothing, for example that the file is not valid. nil: it is not known.
+	// CheckReload returns an error if a reload would fail, for example because the file is invalid.
+	// If it is nil, reloads are not checked in advance.
 	CheckReload func() error
-	// ConfigRules say what the cluster's configuration may hold. nil: MergeConfig.
+	// ConfigRules validates changes to the cluster configuration. The default is MergeConfig.
 	ConfigRules ConfigRules
-	// Metrics answers GET /metrics, for those that Credentials admit: see package
-	// ha/metrics. nil: there is none.
+	// Metrics serves GET /metrics, protected by Credentials; see package ha/metrics. If it is nil,
+	// the endpoint does not exist.
 	Metrics http.Handler
-	// Credentials say who may ask. nil: everybody, on this machine.
+	// Credentials authenticate clients. If it is nil, any client on the loopback interface is
+	// allowed.
 	Credentials *Credentials
 
-	Clock  clock.Clock      // nil: the real one
-	Wall   func() time.Time // the time of day, for what is to be done at a time; nil: that of Clock
-	Logger *slog.Logger     // nil: silent
+	Clock  clock.Clock      // nil means the system clock
+	Wall   func() time.Time // wall clock for scheduled operations; nil means Clock.Now
+	Logger *slog.Logger     // nil disables logging
 }
 
-// Handler answers other nodes. It may be served by a Server, or by an
-// http.Server of one's own whose TLSConfig is Credentials.ServerTLS.
+// Handler serves a node's REST API. Run it in a Server, or in your own http.Server with
+// Credentials.ServerTLS as its TLSConfig.
 type Handler struct {
 	cfg     HandlerConfig
-	routes  map[string]route // by path, which is compared as a whole
+	routes  map[string]route // by exact path
 	limiter *limiter
-	checks  map[string]check // the health checks, by path
-	checked *limiter         // of these
-	places  chan struct{}    // taken while a question is with the node
-	orders  chan struct{}    // taken while an order is waited for
-	streams chan struct{}    // taken while a client is told events
+	checks  map[string]check // health checks by path
+	checked *limiter         // rate limiter for health checks
+	places  chan struct{}    // semaphore for promise requests
+	orders  chan struct{}    // semaphore for commands
+	streams chan struct{}    // semaphore for event streams
 	origin  *http.CrossOriginProtection
 	denied  *seldom
 
-	life context.Context // ends with Close
+	life context.Context // canceled by Close
 	end  context.CancelFunc
 }
 
-// route is the endpoints of a path, by method.
+// route holds the endpoints of one path, by method.
 type route map[string]endpoint
 
 type endpoint struct {
@@ -101,16 +108,16 @@ type endpoint struct {
 	serve  http.HandlerFunc
 }
 
-// access says what a client has to show, besides an address that is allowed.
+// access is the authentication that an endpoint requires, in addition to an allowed address.
 type access int
 
 const (
-	accessProtected access = iota // what Credentials demand
-	accessState                   // the same, or nothing: CredentialsConfig.OpenState
-	accessOpen                    // nothing
+	accessProtected access = iota // requires the configured credentials
+	accessState                   // like accessProtected, unless CredentialsConfig.OpenState is set
+	accessOpen                    // requires no credentials
 )
 
-// NewHandler checks the configuration.
+// NewHandler validates cfg and returns a Handler.
 func NewHandler(cfg HandlerConfig) (*Handler, error) {
 	if cfg.Promiser == nil {
 		return nil, errors.New("handler: Promiser is required")
@@ -133,7 +140,7 @@ func NewHandler(cfg HandlerConfig) (*Handler, error) {
 		orders:  make(chan struct{}, maxOrders),
 		streams: make(chan struct{}, maxStreams),
 		origin:  http.NewCrossOriginProtection(),
-		denied:  &seldom{clock: cfg.Clock, logger: cfg.Logger, message: "a request was refused"},
+		denied:  &seldom{clock: cfg.Clock, logger: cfg.Logger, message: "API request denied"},
 	}
 	h.life, h.end = context.WithCancel(context.Background())
 	h.routes = map[string]route{
@@ -178,7 +185,7 @@ func NewHandler(cfg HandlerConfig) (*Handler, error) {
 	return h, nil
 }
 
-// add adds an endpoint that Credentials protect.
+// add registers an endpoint that requires authentication.
 func (h *Handler) add(method, path string, serve http.HandlerFunc) {
 	if _, known := h.routes[path]; !known {
 		h.routes[path] = route{}
@@ -186,7 +193,8 @@ func (h *Handler) add(method, path string, serve http.HandlerFunc) {
 	h.routes[path][method] = endpoint{accessProtected, serve}
 }
 
-// Close ends the answers that are waited for, so that a server can end. A Server does it itself.
+// Close cancels long-running requests so that the server can shut down. Server calls it
+// automatically.
 func (h *Handler) Close() { h.end() }
 
 // ServeHTTP implements http.Handler.
@@ -203,7 +211,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	at, known := h.routes[r.URL.Path]
 	if !known {
-		fail(w, http.StatusNotFound, fmt.Sprintf("there is no %q here", r.URL.Path))
+		fail(w, http.StatusNotFound, fmt.Sprintf("unknown path %q", r.URL.Path))
 		return
 	}
 	found, known := at[r.Method]
@@ -215,24 +223,25 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if !known {
 		w.Header().Set("Allow", strings.Join(slices.Sorted(maps.Keys(at)), ", "))
-		fail(w, http.StatusMethodNotAllowed, fmt.Sprintf("%q is not possible here", r.Method))
+		fail(w, http.StatusMethodNotAllowed, fmt.Sprintf("method %q is not allowed", r.Method))
 		return
 	}
 	found.serve(w, r)
 }
 
-// passes looks at the limits of requests. It answers the client if there were too many.
+// withinRateLimit reports whether a request is within the rate limit. If it is not, it sends the
+// error response.
 func passes(w http.ResponseWriter, r *http.Request, limiter *limiter) bool {
 	if limiter.allow(sourceOf(r.RemoteAddr)) {
 		return true
 	}
 	w.Header().Set("Retry-After", "1")
 	w.Header().Set("Connection", "close")
-	fail(w, http.StatusTooManyRequests, "too many requests; ask less often")
+	fail(w, http.StatusTooManyRequests, "too many requests; reduce the request rate")
 	return false
 }
 
-// admits looks at what the client has shown. It answers the client if that does not do.
+// admits reports whether a request is authorized. If it is not, it sends the error response.
 func (h *Handler) admits(w http.ResponseWriter, r *http.Request, to access) bool {
 	d := h.admit(r, to)
 	if d != nil {
@@ -241,9 +250,9 @@ func (h *Handler) admits(w http.ResponseWriter, r *http.Request, to access) bool
 	return d == nil
 }
 
-// admit says why a request is not to be answered. If other machines can connect
-// and the server requires no authentication, every request is refused: that is
-// a configuration error.
+// admit returns the reason to deny a request, or nil. If no authentication is configured, it denies
+// all requests for protected endpoints that arrive on a non-loopback address, because that is a
+// configuration error.
 func (h *Handler) admit(r *http.Request, to access) *denial {
 	credentials := h.cfg.Credentials
 	if to == accessOpen || to == accessState && credentials.stateIsOpen() {
@@ -254,8 +263,8 @@ func (h *Handler) admit(r *http.Request, to access) *denial {
 		switch {
 		case !isLoopback(local):
 			return &denial{status: http.StatusForbidden, sentence: ErrUnprotected.Error()}
-		case r.Header.Get("Origin") != "" && !credentials.knows(r.Host): // browsers send it with every request that may change something
-			return &denial{status: http.StatusForbidden, sentence: fmt.Sprintf("no password is set, and %q is not known as a name of this machine; open the page by IP address or as localhost", r.Host)}
+		case r.Header.Get("Origin") != "" && !credentials.knows(r.Host): // browsers send Origin with every request that can change state
+			return &denial{status: http.StatusForbidden, sentence: fmt.Sprintf("%q is not a known name of this host, and no password is set; open the web UI by IP address or as localhost", r.Host)}
 		}
 	}
 	return credentials.admit(r)
@@ -271,20 +280,20 @@ func (h *Handler) deny(w http.ResponseWriter, r *http.Request, d *denial) {
 	fail(w, d.status, d.sentence)
 }
 
-// survive answers for a handler that panicked. The node goes on.
+// recoverPanic logs a handler's panic and responds with status 500. The node keeps running.
 func (h *Handler) survive(w http.ResponseWriter, r *http.Request) {
 	reason := recover()
 	if reason == nil {
 		return
 	}
-	if reason == http.ErrAbortHandler { //nolint:errorlint // it is panicked with as it is
+	if reason == http.ErrAbortHandler { //nolint:errorlint // net/http panics with the unwrapped sentinel
 		panic(reason)
 	}
-	h.cfg.Logger.ErrorContext(r.Context(), "panic while a request was answered", "path", r.URL.Path, "panic", reason, "stack", string(debug.Stack()))
-	fail(w, http.StatusInternalServerError, "a fault of this program; its log says more")
+	h.cfg.Logger.ErrorContext(r.Context(), "panic in API handler", "path", r.URL.Path, "panic", reason, "stack", string(debug.Stack()))
+	fail(w, http.StatusInternalServerError, "internal error; see the agent's log")
 }
 
-// check answers a health check from what the node has in memory.
+// check serves a health check from the node's in-memory state.
 func (h *Handler) check(w http.ResponseWriter, r *http.Request, c check) {
 	l, err := readLimits(r.URL.Query())
 	if err != nil {
@@ -304,10 +313,10 @@ func (h *Handler) check(w http.ResponseWriter, r *http.Request, c check) {
 	reply(w, code, health.body(a))
 }
 
-// promise asks the node for a promise.
+// promise serves POST /peer/promise.
 func (h *Handler) promise(w http.ResponseWriter, r *http.Request) {
 	if !isJSON(r.Header.Get("Content-Type")) {
-		fail(w, http.StatusUnsupportedMediaType, "the body must be application/json")
+		fail(w, http.StatusUnsupportedMediaType, "Content-Type must be application/json")
 		return
 	}
 	body, err := readBody(r.Body)
@@ -317,7 +326,7 @@ func (h *Handler) promise(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if err != nil {
-		fail(w, http.StatusBadRequest, "the body did not arrive: "+err.Error())
+		fail(w, http.StatusBadRequest, "could not read request body: "+err.Error())
 		return
 	}
 	q, err := readQuestion(body)
@@ -332,19 +341,20 @@ func (h *Handler) promise(w http.ResponseWriter, r *http.Request) {
 	reply(w, http.StatusOK, answerTo(q, promise))
 }
 
-// askNode asks the node for a promise. It answers the client if the node does not.
+// askNode requests a promise from the node. If the node makes no decision, it sends the error
+// response.
 func (h *Handler) askNode(w http.ResponseWriter, r *http.Request, q question) (promise ha.Promise, answered bool) {
 	select {
 	case h.places <- struct{}{}:
 		defer func() { <-h.places }()
 	default:
 		w.Header().Set("Retry-After", "1")
-		fail(w, http.StatusServiceUnavailable, "too many questions at once; ask again")
+		fail(w, http.StatusServiceUnavailable, "too many concurrent promise requests; retry later")
 		return promise, false
 	}
 	promise, err := h.cfg.Promiser.Promise(r.Context(), q.PromiseRequest)
 	if err != nil {
-		fail(w, http.StatusServiceUnavailable, "no answer: "+err.Error())
+		fail(w, http.StatusServiceUnavailable, "could not process promise request: "+err.Error())
 	}
 	return promise, err == nil
 }
@@ -356,14 +366,14 @@ func fail(w http.ResponseWriter, status int, sentence string) {
 func reply(w http.ResponseWriter, status int, body any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, _ = w.Write(encode(body)) //nolint:gosec // it is JSON, and said to be; on an error the client has disconnected
+	_, _ = w.Write(encode(body)) //nolint:gosec // the body is JSON; an error means that the client disconnected
 }
 
-// encode is a line of JSON.
+// encode returns body as one line of JSON.
 func encode(body any) []byte {
 	text, err := json.Marshal(body)
-	if err != nil { // our own types
-		panic(fmt.Sprintf("api: encode %T: %v", body, err))
+	if err != nil { // response types can always be encoded
+		panic(fmt.Sprintf("api: could not encode %T: %v", body, err))
 	}
 	return append(text, '\n')
 }

@@ -10,56 +10,57 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// HealthReporter says how a node is. NodeHealth makes one of an *ha.Node; an agent of
-// another kind implements it.
+// HealthReporter provides the state of a node. NodeHealth adapts an *ha.Node to it; other agents
+// implement it directly.
 type HealthReporter interface {
-	// Health returns what is known at this moment. It is called for each health check, from
-	// several goroutines at once, and must not wait for the store or for PostgreSQL.
+	// Health returns the current state. It is called concurrently, once per health check, and must
+	// not wait for the store or for PostgreSQL.
 	Health() Health
 }
 
-// Health is what health checks are answered from. Times are by the clock of the Handler.
+// Health is the input to the health checks. Times are on the Handler's clock.
 type Health struct {
 	Cluster string
 	Name    string
-	Version string // of the agent
+	Version string // the agent's version
 
-	// Server is the last look at PostgreSQL.
+	// Server is the result of the most recent check of PostgreSQL.
 	Server pg.Status
-	// Copying says that the data of the server is being copied or rewound.
+	// Copying is true while the data directory is being cloned or rewound.
 	Copying bool
-	// WritableUntil is until when the server may be written to if nothing renews that right.
-	// Zero: it may not. A node without that right is never called a primary.
+	// WritableUntil is when the write lease expires unless it is renewed. It is zero if the node
+	// has no write lease. A node without a valid write lease is never reported as the primary.
 	WritableUntil time.Time
-	// Admitted says that clients have been admitted since the node has had that right. Then a
-	// server that leaves a question unanswered counts as the primary for another TTL/2.
+	// Admitted is true if the server has been opened to clients since the node acquired the write
+	// lease. If such a server stops responding, it is still reported as the primary for TTL/2.
 	Admitted bool
-	// Leaving says that the server is about to be stopped for a switchover. It is no primary for new clients then.
+	// Leaving is true if the server is about to be stopped for a switchover. It is then no longer
+	// reported as the primary.
 	Leaving bool
-	// Hangs says that the agent itself is stuck, and should be started anew.
+	// Hangs is true if the agent is stuck and should be restarted.
 	Hangs bool
 
 	Maintenance bool
-	// SeenStore is when the store was read last; zero: never. TTL is for how long what it said
-	// counts: after that it is not known whether commits wait for this node.
+	// SeenStore is when the store was last read, or zero if never. TTL is how long that information
+	// stays valid; after that, it is unknown whether commits wait for this node.
 	SeenStore time.Time
 	TTL       time.Duration
-	Leader    string // the node that leads, "" if none does
-	LeaderLSN pg.LSN // the position that the leader has published
-	// StandbyLeader says that the node leads a standby cluster: it streams from the other cluster. It is
-	// no replica for readers then, as with Patroni.
+	Leader    string // the leader's name; "" if there is none
+	LeaderLSN pg.LSN // the WAL position that the leader last published
+	// StandbyLeader is true if the node leads a standby cluster, that is, it streams from the
+	// source cluster. As in Patroni, it is then not reported as a replica.
 	StandbyLeader bool
-	// Mode and Member say for whom commits wait: Member is true if this node is among them.
+	// Mode is the replication mode. Member is true if commits wait for this node.
 	Mode   quorum.Mode
 	Member bool
 
-	// MaxLag is the limit of /readiness, in bytes, for a question without one.
+	// MaxLag is the default lag limit for /readiness, in bytes.
 	MaxLag uint64
-	// Tags are those of the node by name. With noloadbalance the node is no replica for readers.
+	// Tags holds the node's tags by name. A node with noloadbalance is not reported as a replica.
 	Tags map[string]any
 }
 
-// NodeHealth reports for a node: an *ha.Node, or what passes its Status on.
+// NodeHealth returns a HealthReporter for an *ha.Node, or for a wrapper that forwards its Status.
 func NodeHealth(node interface{ Status() ha.NodeStatus }) HealthReporter { return nodeHealth{node} }
 
 type nodeHealth struct {
@@ -93,7 +94,7 @@ func (n nodeHealth) Health() Health {
 	return health
 }
 
-// tagsOf are the tags of a node with those that have a field of their own.
+// tagsOf returns all tags of a node, including those that are stored in separate fields.
 func tagsOf(tags record.Tags, noFailover, noSync bool, priority int) map[string]any {
 	all := tags.Map()
 	if noFailover {

@@ -21,12 +21,12 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// watched is a node of which only the status counts.
+// statusFunc adapts a function to the Status method of a node.
 type watched func() ha.NodeStatus
 
 func (w watched) Status() ha.NodeStatus { return w() }
 
-// primaryStatus is a primary that a load balancer can send clients to.
+// primaryStatus returns the status of a primary that accepts clients.
 func primaryStatus() ha.NodeStatus {
 	return ha.NodeStatus{
 		Name: "a", Cluster: "orders", AgentVersion: "1.2", At: time.Now(), WritableUntil: time.Now().Add(time.Minute), Timing: ha.Timing{}.Defaults(),
@@ -39,7 +39,7 @@ func primaryStatus() ha.NodeStatus {
 	}
 }
 
-// standbyStatus is a replica of it, in mode sync.
+// standbyStatus returns the status of its replica in sync mode.
 func standbyStatus() ha.NodeStatus {
 	records := &record.Cluster{Leader: record.Lock{Holder: "a"}}
 	records.Status.Value.Flushed = 4096
@@ -106,7 +106,7 @@ func TestHealthOfStandby(t *testing.T) {
 	}
 }
 
-// TestHealthMethods: HEAD and OPTIONS say the same as GET, without a body.
+// TestHealthMethods verifies that HEAD and OPTIONS return the same status as GET, without a body.
 func TestHealthMethods(t *testing.T) {
 	t.Parallel()
 	h := healthOf(t, primaryStatus, nil)
@@ -127,11 +127,11 @@ func TestHealthMethods(t *testing.T) {
 	}
 	response = do(h, request(http.MethodGet, "/replica?lag=much", ""))
 	require.Equal(t, 400, response.Code)
-	require.Equal(t, `lag: "much" is no size; write bytes, or a number with a unit, like 16kB or 10MB`, sentence(t, response))
+	require.Equal(t, `invalid lag: "much" is not a size; use a number of bytes or a number with a unit, such as 16kB or 10MB`, sentence(t, response))
 }
 
-// TestHealthNeedsNoPassword: a load balancer has none. What others may ask from is limited
-// for it too, and for promises a password is still demanded.
+// TestHealthNeedsNoPassword verifies that health checks require no password but respect the
+// allowlist, while promise requests still require one.
 func TestHealthNeedsNoPassword(t *testing.T) {
 	t.Parallel()
 	h := healthOf(t, primaryStatus, open(t, api.CredentialsConfig{
@@ -147,7 +147,7 @@ func TestHealthNeedsNoPassword(t *testing.T) {
 	require.Equal(t, 401, code("10.0.0.9:1", http.MethodPost, "/peer/promise"))
 }
 
-// TestHealthAsHAProxyAsks: by HTTP/1.0, without a host.
+// TestHealthWithHAProxyRequests verifies that HTTP/1.0 requests without a Host header work.
 func TestHealthAsHAProxyAsks(t *testing.T) {
 	t.Parallel()
 	server, err := api.Listen(t.Context(), api.ServerConfig{Address: "127.0.0.1:0"})
@@ -169,13 +169,13 @@ func TestHealthAsHAProxyAsks(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, response.StatusCode, asked)
 		require.NoError(t, response.Body.Close())
-		_, err = io.Copy(io.Discard, conn) // the server closes it
+		_, err = io.Copy(io.Discard, conn) // until the server closes the connection
 		require.NoError(t, err)
 		require.NoError(t, conn.Close())
 	}
 }
 
-// TestSummary: what a node is, for those that ask in Go, is what GET /patroni shows.
+// TestSummary verifies that Health.Summary reports the same state as GET /patroni.
 func TestSummary(t *testing.T) {
 	t.Parallel()
 	lost := primaryStatus()
@@ -196,8 +196,9 @@ func TestSummary(t *testing.T) {
 	}
 }
 
-// TestStateNeedsNoPassword, as Patroni's does not, if OpenState says so: tools that were written for Patroni cannot
-// send one. What changes something needs it, and so does a configuration that holds a password.
+// TestStateNeedsNoPassword verifies that OpenState serves the state endpoints without a password,
+// which tools written for Patroni cannot send. Commands still require it, as does a configuration
+// that contains a password.
 func TestStateNeedsNoPassword(t *testing.T) {
 	t.Parallel()
 	metrics := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "up 1\n") })
@@ -231,7 +232,8 @@ func TestStateNeedsNoPassword(t *testing.T) {
 	require.Equal(t, 401, answers(api.CredentialsConfig{OpenState: true})["/config"])
 }
 
-// TestStrangeHost: a page of another site whose name leads to this machine changes nothing where no password is set.
+// TestUnknownHost verifies that, without a password, browser requests for an unknown host name are
+// denied (DNS rebinding).
 func TestStrangeHost(t *testing.T) {
 	t.Parallel()
 	h := newHandler(t, api.HandlerConfig{Promiser: member(willing), Health: api.NodeHealth(watched(primaryStatus)), Credentials: open(t, api.CredentialsConfig{Host: "db1"})})

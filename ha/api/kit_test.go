@@ -26,7 +26,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 )
 
-// patience bounds waits for what does come.
+// testTimeout limits waits for events that are expected to happen.
 const patience = 30 * time.Second
 
 func within(t *testing.T, d time.Duration) context.Context {
@@ -36,7 +36,7 @@ func within(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// ask is a question as a primary asks it.
+// promiseRequest returns a typical request from a primary.
 func ask() ha.PromiseRequest {
 	return ha.PromiseRequest{
 		Cluster: "/service/orders/", Term: 7, Nonce: "nonce",
@@ -46,19 +46,19 @@ func ask() ha.PromiseRequest {
 	}
 }
 
-// member is a node that answers.
+// member adapts a function to api.Promiser.
 type member func(context.Context, ha.PromiseRequest) (ha.Promise, error)
 
 func (m member) Promise(ctx context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
 	return m(ctx, ask)
 }
 
-// willing gives every promise.
+// alwaysPromise gives every promise.
 func willing(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
 	return ha.Promise{Given: true, Member: ask.Member}, nil
 }
 
-// serve runs a server until the test ends, and returns where it can be asked.
+// serve runs a server until the test ends, and returns it as a peer.
 func serve(t *testing.T, node member, credentials *api.Credentials, logger *slog.Logger) ha.Peer {
 	t.Helper()
 	server, err := api.Listen(t.Context(), api.ServerConfig{Address: "127.0.0.1:0", Credentials: credentials, Logger: logger})
@@ -86,7 +86,7 @@ func newClient(t *testing.T, credentials *api.Credentials) *api.Client {
 func open(t *testing.T, cfg api.CredentialsConfig) *api.Credentials {
 	t.Helper()
 	if cfg.LookEvery == 0 {
-		cfg.LookEvery = time.Hour // tests say when
+		cfg.LookEvery = time.Hour // tests call Refresh explicitly
 	}
 	credentials, err := api.OpenCredentials(cfg)
 	require.NoError(t, err)
@@ -94,7 +94,7 @@ func open(t *testing.T, cfg api.CredentialsConfig) *api.Credentials {
 	return credentials
 }
 
-// authority signs certificates.
+// authority is a test CA.
 type authority struct {
 	certificate *x509.Certificate
 	key         *ecdsa.PrivateKey
@@ -124,7 +124,8 @@ func newKey(t *testing.T) *ecdsa.PrivateKey {
 	return key
 }
 
-// template is a certificate of a node on this machine, for both purposes.
+// template returns a certificate template for 127.0.0.1, valid for server and client
+// authentication.
 func template(name string) *x509.Certificate {
 	return &x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name},
@@ -135,10 +136,10 @@ func template(name string) *x509.Certificate {
 	}
 }
 
-// expired turns a template into one that has ended.
+// expired makes a template expired.
 func expired(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }
 
-// sign returns a certificate and its key in PEM form.
+// sign returns a certificate and its key in PEM format.
 func (a *authority) sign(t *testing.T, name string, change ...func(*x509.Certificate)) (cert, key []byte) {
 	t.Helper()
 	certificate, private := template(name), newKey(t)
@@ -152,13 +153,13 @@ func (a *authority) sign(t *testing.T, name string, change ...func(*x509.Certifi
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: raw})
 }
 
-// node is where a node has its files.
+// node holds the credential files of a node.
 type node struct {
 	dir string
 	api.CredentialsConfig
 }
 
-// newNode writes the files of a node whose certificate an authority has signed.
+// newNode writes the credential files of a node with a certificate from signedBy.
 func newNode(t *testing.T, signedBy, trusts *authority, change ...func(*x509.Certificate)) node {
 	t.Helper()
 	n := node{dir: t.TempDir()}
@@ -181,17 +182,17 @@ func write(t *testing.T, path string, data []byte) {
 	require.NoError(t, os.WriteFile(path, data, 0o600))
 }
 
-// mutual is the configuration that demands client certificates.
+// mutual returns the node's configuration with client certificates required.
 func (n node) mutual() api.CredentialsConfig {
 	n.RequireClientCertificates = true
 	return n.CredentialsConfig
 }
 
-// logbook is a log that can be waited for.
+// testLog is a log whose contents a test can wait for.
 type logbook struct {
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards the fields below
 	text bytes.Buffer
-	news chan struct{} // closed by the next line
+	news chan struct{} // closed by the next write
 }
 
 func newLogbook() *logbook { return &logbook{news: make(chan struct{})} }
@@ -219,7 +220,7 @@ func (b *logbook) lines() []string {
 	return strings.Split(strings.TrimSpace(b.text.String()), "\n")
 }
 
-// await waits for a text.
+// await waits until the log contains text.
 func (b *logbook) await(t *testing.T, text string) {
 	t.Helper()
 	ctx := within(t, patience)

@@ -10,29 +10,28 @@ import (
 	"github.com/benbjohnson/clock"
 )
 
-// maxSources is how many addresses a limiter tells apart. Further ones share
-// one allowance.
+// maxSources is the number of addresses that a limiter tracks individually. Any further addresses
+// share one bucket.
 const maxSources = 1024
 
-// limiter lets so much pass per second from each address, and so much from all
-// of them together.
+// limiter is a leaky-bucket rate limiter with a limit per address and a total limit.
 type limiter struct {
 	clock clock.Clock
 	each  rate
 	all   rate
 
-	mu      sync.Mutex // guards what follows; never held over anything that waits
+	mu      sync.Mutex // guards the fields below; never held while blocking
 	sources map[netip.Addr]*bucket
-	shared  bucket // of the addresses that are not told apart
+	shared  bucket // for addresses beyond maxSources
 	whole   bucket
 }
 
-// rate is an allowance: so much per second, and so much at once after a pause.
+// rate is a sustained rate and a burst size.
 type rate struct{ perSecond, burst float64 }
 
-// bucket is what is left of an allowance.
+// bucket tracks the usage of one rate.
 type bucket struct {
-	used float64 // grows by what passes, shrinks with time
+	used float64 // increases with each request and drains over time
 	at   time.Time
 }
 
@@ -40,7 +39,7 @@ func newLimiter(clk clock.Clock, each, all rate) *limiter {
 	return &limiter{clock: clk, each: each, all: all, sources: make(map[netip.Addr]*bucket)}
 }
 
-// allow reports whether one more may pass, and counts it if so.
+// allow reports whether a request from source is within the limits, and counts it if so.
 func (l *limiter) allow(source netip.Addr) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -56,14 +55,14 @@ func (l *limiter) allow(source netip.Addr) bool {
 	return true
 }
 
-// source finds the bucket of an address.
+// source returns the bucket for an address.
 func (l *limiter) source(source netip.Addr, now time.Time) *bucket {
 	if b, known := l.sources[source]; known {
 		return b
 	}
 	if len(l.sources) >= maxSources {
 		for address, b := range l.sources {
-			if b.settle(now, l.each); b.used == 0 { // as good as unknown
+			if b.settle(now, l.each); b.used == 0 { // an empty bucket equals a new one
 				delete(l.sources, address)
 			}
 		}
@@ -76,7 +75,7 @@ func (l *limiter) source(source netip.Addr, now time.Time) *bucket {
 	return b
 }
 
-// settle lets time pass.
+// drain reduces the usage according to the elapsed time.
 func (b *bucket) settle(now time.Time, r rate) {
 	if passed := now.Sub(b.at); passed > 0 {
 		b.used = math.Max(0, b.used-passed.Seconds()*r.perSecond)
@@ -84,8 +83,8 @@ func (b *bucket) settle(now time.Time, r rate) {
 	}
 }
 
-// sourceOf is the address that limits go by. In IPv6 that is the network of 64
-// bits, of which one machine has all addresses.
+// sourceOf returns the address that limits apply to. For IPv6 that is the /64 network, because a
+// single host often controls all of its addresses.
 func sourceOf(remote string) netip.Addr {
 	host, _, err := net.SplitHostPort(remote)
 	if err != nil {

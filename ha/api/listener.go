@@ -14,33 +14,33 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// acceptPause is how long a listener waits that could not accept: the machine
-// may be short of something.
+// acceptPause is the delay after a failed accept, which usually means that the host is short of
+// resources.
 const acceptPause = 50 * time.Millisecond
 
-// What a listener lets pass. Nodes keep their connections; what checks their
-// health may connect anew each time.
+// Connection rate limits. Nodes reuse their connections, but health checkers may reconnect for
+// every check.
 var (
 	connectionsOfOne = rate{perSecond: 200, burst: 400}
 	connectionsOfAll = rate{perSecond: 500, burst: 1000}
 )
 
-// listener closes the connections that are too many: at once, in all or from
-// one address, or too soon after others. Those that have not sent a whole request yet give way to
-// new ones, the oldest first. It ends only when it is closed.
+// listener limits the number of open connections and the connection rate, per address and in total.
+// When it is full, it evicts the oldest connection that has not sent a complete request yet. Accept
+// fails only after Close.
 type listener struct {
 	net.Listener
 	most, mostOfOne int
 	limiter         *limiter
 	refused, failed *seldom
-	life            context.Context // ends with Close
+	life            context.Context // canceled by Close
 	end             context.CancelFunc
-	close           func() error // closes what is below, once
+	close           func() error // closes the underlying listener once
 
-	mu     sync.Mutex // guards what follows; never held over anything that waits
+	mu     sync.Mutex // guards the fields below; never held while blocking
 	open   map[netip.Addr]int
 	all    int
-	silent []*counted // those without a whole request, the oldest first
+	silent []*counted // connections without a complete request, oldest first
 }
 
 // Accept implements net.Listener.
@@ -53,7 +53,7 @@ func (l *listener) Accept() (net.Conn, error) {
 			}
 			return nil, net.ErrClosed
 		}
-		if err != nil { // of one connection, or of the machine: the next one may do
+		if err != nil { // the error may be transient, so retry
 			l.failed.warn(l.life, "error", err)
 			_ = timectx.Sleep(l.life, l.limiter.clock, acceptPause)
 			continue
@@ -72,13 +72,14 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener, any number of times. Connections stay open.
+// Close implements net.Listener. It is idempotent and leaves existing connections open.
 func (l *listener) Close() error {
 	l.end()
 	return l.close()
 }
 
-// enter counts a connection, if there is a place for it. former has lost its place to it, and is to be closed.
+// enter registers a connection if there is room for it. If that evicts another connection, the
+// caller must close it.
 func (l *listener) enter(c *counted) (former *counted, ok bool) {
 	if !l.limiter.allow(c.source) {
 		return nil, false
@@ -100,7 +101,7 @@ func (l *listener) enter(c *counted) (former *counted, ok bool) {
 	return former, true
 }
 
-// remove does not count a connection any more. The caller holds mu.
+// remove unregisters a connection. The caller must hold mu.
 func (l *listener) remove(c *counted) {
 	if !c.inside {
 		return
@@ -113,17 +114,17 @@ func (l *listener) remove(c *counted) {
 	}
 }
 
-// heard says that a connection has sent a whole request. The caller holds mu.
+// markActive records that a connection has sent a complete request. The caller must hold mu.
 func (l *listener) heard(c *counted) {
 	l.silent = slices.DeleteFunc(l.silent, func(s *counted) bool { return s == c })
 }
 
-// counted is a connection that is counted until it is closed.
+// trackedConn is a connection that counts against the limits until it is closed.
 type counted struct {
 	net.Conn
 	listener *listener
 	source   netip.Addr
-	inside   bool // it is counted; guarded by listener.mu
+	inside   bool // currently counted; guarded by listener.mu
 }
 
 // Close implements net.Conn.
@@ -135,10 +136,10 @@ func (c *counted) Close() error {
 	return err
 }
 
-// connectionKey is where the context of a request has its connection.
+// connectionKey is the context key for a request's connection.
 type connectionKey struct{}
 
-// withConnection is http.Server.ConnContext.
+// withConnection implements http.Server.ConnContext.
 func withConnection(ctx context.Context, conn net.Conn) context.Context {
 	if encrypted, ok := conn.(*tls.Conn); ok {
 		conn = encrypted.NetConn()
@@ -146,7 +147,7 @@ func withConnection(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, connectionKey{}, conn)
 }
 
-// hearing passes requests on, whose connections keep their places from now on.
+// trackRequests wraps next so that a connection is protected from eviction once it sends a request.
 func hearing(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c, ok := r.Context().Value(connectionKey{}).(*counted); ok {

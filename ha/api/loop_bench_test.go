@@ -28,12 +28,12 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// timedServer notes when the node's loop asks for the status of the server, with which each
-// reconcile step begins.
+// timedServer records when the node requests the server's status, which is the first action of each
+// reconcile step.
 type timedServer struct {
 	*pgctl.Controller
 
-	asked atomic.Int64 // UnixNano; 0: not in this step
+	asked atomic.Int64 // UnixNano; 0 until the first call in a step
 }
 
 func (s *timedServer) Status(ctx context.Context) (pg.Status, error) {
@@ -41,7 +41,7 @@ func (s *timedServer) Status(ctx context.Context) (pg.Status, error) {
 	return s.Controller.Status(ctx)
 }
 
-// askedNode counts the health checks of a node.
+// countingNode counts the health checks of a node.
 type askedNode struct {
 	*ha.Node
 
@@ -53,23 +53,24 @@ func (n *askedNode) Status() ha.NodeStatus {
 	return n.Node.Status()
 }
 
-// checksVariable has BenchmarkLoop send health checks to its value, until it is killed.
+// checksVariable makes BenchmarkLoop send health checks to the address in its value until the
+// process is killed.
 const checksVariable = "PGHAD_BENCH_CHECKS"
 
-// BenchmarkLoop is how long a reconcile step of a primary at rest takes, without health checks and
-// beside a thousand of them a second, by turns: the medians, and their ratio. The node and the REST
-// API share one processor, as in pghad; the checks come from another process.
+// BenchmarkLoop measures a reconcile step of an idle primary, alternately without health checks and
+// with 1,000 per second. It reports both medians and their ratio. The node and the REST API share
+// one processor, as in pghad, and the checks come from another process.
 func BenchmarkLoop(b *testing.B) {
 	if address := os.Getenv(checksVariable); address != "" {
 		checkEvery(b, address, time.Millisecond)
 	}
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	const steps = 25 // in each turn
+	const steps = 25 // per measurement
 	took := make(chan time.Duration, steps)
 	node := startPrimary(b, ha.Timing{Observe: 100 * time.Millisecond}, func(d time.Duration) {
 		select {
 		case took <- d:
-		default: // nobody measures
+		default: // no measurement is running
 		}
 	})
 	server, err := Listen(b.Context(), ServerConfig{Address: "127.0.0.1:0"})
@@ -77,7 +78,7 @@ func BenchmarkLoop(b *testing.B) {
 	asked := &askedNode{Node: node}
 	handler, err := NewHandler(HandlerConfig{Promiser: node, Health: NodeHealth(asked)})
 	require.NoError(b, err)
-	handler.limiter = newLimiter(clock.New(), rate{1e9, 1e9}, rate{1e9, 1e9}) // all are answered
+	handler.limiter = newLimiter(clock.New(), rate{1e9, 1e9}, rate{1e9, 1e9}) // disable rate limiting
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(handler) })
 	defer func() {
@@ -89,7 +90,7 @@ func BenchmarkLoop(b *testing.B) {
 		for len(took) > 0 {
 			<-took
 		}
-		<-took // it may have begun before
+		<-took // this step may have started earlier
 		for range steps {
 			into = append(into, <-took)
 		}
@@ -103,10 +104,10 @@ func BenchmarkLoop(b *testing.B) {
 
 		client := exec.Command(os.Args[0], "-test.run", "^$", "-test.bench", "^BenchmarkLoop$")
 		client.Env = append(os.Environ(), checksVariable+"="+server.Addr().String())
-		client.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // Linux shares the processor among sessions
+		client.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // Linux schedules each session as a group
 		require.NoError(b, client.Start())
 		before := asked.times.Load()
-		require.Eventually(b, func() bool { return asked.times.Load() > before }, time.Minute, time.Millisecond, "no health check comes")
+		require.Eventually(b, func() bool { return asked.times.Load() > before }, time.Minute, time.Millisecond, "no health check arrived")
 		before, began := asked.times.Load(), time.Now()
 		busy = measure(busy)
 		checks, asking = checks+asked.times.Load()-before, asking+time.Since(began)
@@ -117,15 +118,15 @@ func BenchmarkLoop(b *testing.B) {
 		slices.Sort(all)
 		return float64(all[len(all)/2].Nanoseconds()) / 1e6
 	}
-	b.ReportMetric(0, "ns/op") // that is the pause between the steps
+	b.ReportMetric(0, "ns/op") // would mostly measure the pause between steps
 	b.ReportMetric(median(quiet), "ms-without")
 	b.ReportMetric(median(busy), "ms-with-checks")
 	b.ReportMetric(median(busy)/median(quiet), "ratio")
 	b.ReportMetric(float64(checks)/asking.Seconds(), "checks/s")
 }
 
-// startPrimary starts a node with a real server, tells how long each of its steps takes, and
-// returns when it leads.
+// startPrimary starts a node with a real server and returns once it is the primary. It calls step
+// with the duration of each reconcile step.
 func startPrimary(b *testing.B, timing ha.Timing, step func(time.Duration)) *ha.Node {
 	b.Helper()
 	bin := testbed.NeedPostgres(b)
@@ -170,13 +171,13 @@ func startPrimary(b *testing.B, timing ha.Timing, step func(time.Duration)) *ha.
 	select {
 	case <-leads:
 	case err := <-done:
-		b.Fatalf("the node has ended: %v", err)
+		b.Fatalf("node exited: %v", err)
 	}
 	return node
 }
 
-// checkEvery sends a health check in each interval over a kept connection, until it is killed or the
-// server does not answer as it should. One that comes late is made up for.
+// checkEvery sends one health check per interval over one connection, until the process is killed
+// or a check fails. It catches up after a delay.
 func checkEvery(b *testing.B, address string, interval time.Duration) {
 	b.Helper()
 	line, err := net.Dial("tcp", address)

@@ -11,23 +11,23 @@ import (
 	"time"
 )
 
-// maxFile is how long a file of certificates or a secret may be, in bytes.
+// maxFile is the maximum size of a certificate, key or password file, in bytes.
 const maxFile = 1 << 20
 
-// material is what the files held at one time. It is never changed.
+// credentialSet is an immutable snapshot of the credential files.
 type material struct {
-	cfg         CredentialsConfig // by which they were read
+	cfg         CredentialsConfig // the configuration that named the files
 	files       files
-	certificate *tls.Certificate // nil: not encrypted
-	authorities *x509.CertPool   // nil: those of the system
+	certificate *tls.Certificate // nil without TLS
+	authorities *x509.CertPool   // nil means the system's CAs
 	password    string
-	server      *tls.Config // nil: not encrypted
+	server      *tls.Config // nil without TLS
 
-	former string    // password before this one
-	until  time.Time // it is good for
+	former string    // the previous password
+	until  time.Time // when the previous password expires
 }
 
-// succeed takes the former password over, for as long as Overlap says.
+// inheritPassword carries over the previous password for the duration of Overlap.
 func (m *material) succeed(before *material, now time.Time) {
 	switch {
 	case m.cfg.Username != before.cfg.Username || m.cfg.Overlap <= 0:
@@ -38,25 +38,26 @@ func (m *material) succeed(before *material, now time.Time) {
 	}
 }
 
-// accepts reports whether a password is the present one, or the former one while that is good.
+// accepts reports whether password is the current password, or the previous one before it expires.
 func (m *material) accepts(password string, now time.Time) bool {
 	return same(password, m.password) || now.Before(m.until) && same(password, m.former)
 }
 
-// mayFollow reports whether a node that sends this password may have the present one too: a node that has changed its password
-// later than this one sends the former one first for as long again.
+// mayRetry reports whether a client that sends this password will probably retry with the current
+// one. A node that changed its password later than this one keeps sending the previous password
+// first, for up to one more Overlap.
 func (m *material) mayFollow(password string, now time.Time) bool {
 	return !m.until.IsZero() && now.Before(m.until.Add(m.cfg.Overlap)) && same(password, m.former)
 }
 
-// files are the contents of the files, nil for those that are not configured.
+// files holds the contents of the credential files. Files that are not configured are nil.
 type files struct{ cert, key, ca, password []byte }
 
 func (f files) equal(o files) bool {
 	return bytes.Equal(f.cert, o.cert) && bytes.Equal(f.key, o.key) && bytes.Equal(f.ca, o.ca) && bytes.Equal(f.password, o.password)
 }
 
-// read reads the files and makes of them what is needed.
+// read loads and parses the credential files.
 func (c *Credentials) read(cfg CredentialsConfig) (*material, error) {
 	m := &material{cfg: cfg, password: cfg.Password}
 	for _, f := range []struct {
@@ -75,15 +76,15 @@ func (c *Credentials) read(cfg CredentialsConfig) (*material, error) {
 		*f.data = data
 	}
 	if cfg.PasswordFile != "" {
-		m.password = strings.TrimRight(strings.TrimPrefix(string(m.files.password), "\ufeff"), "\r\n") // editors of Windows begin a file with that mark
+		m.password = strings.TrimRight(strings.TrimPrefix(string(m.files.password), "\ufeff"), "\r\n") // Windows editors add a byte order mark
 		if m.password == "" || strings.ContainsAny(m.password, "\r\n\x00") {
-			return nil, &FileError{"PasswordFile", fmt.Errorf("%s does not hold exactly one line: write the password into it and nothing else", cfg.PasswordFile)}
+			return nil, &FileError{"PasswordFile", fmt.Errorf("%s must contain exactly one line with the password", cfg.PasswordFile)}
 		}
 	}
 	if cfg.CAFile != "" {
 		m.authorities = x509.NewCertPool()
 		if !m.authorities.AppendCertsFromPEM(m.files.ca) {
-			return nil, &FileError{"CAFile", fmt.Errorf("%s holds no certificate in PEM form", cfg.CAFile)}
+			return nil, &FileError{"CAFile", fmt.Errorf("%s contains no certificate in PEM format", cfg.CAFile)}
 		}
 	}
 	if cfg.CertFile != "" {
@@ -96,14 +97,14 @@ func (c *Credentials) read(cfg CredentialsConfig) (*material, error) {
 	return m, nil
 }
 
-// serverTLS is the configuration of the next connections to the server.
+// serverTLS returns the TLS configuration for new server connections.
 func (c *Credentials) serverTLS(cfg CredentialsConfig, certificate *tls.Certificate, authorities *x509.CertPool) *tls.Config {
 	security := &tls.Config{
 		MinVersion:   tls.VersionTLS12,
 		NextProtos:   []string{"http/1.1"},
 		Certificates: []tls.Certificate{*certificate},
 		Time:         c.clock.Now,
-		// A resumed connection would go on with what was shown before a change.
+		// A resumed session would keep using the certificates from before a change.
 		SessionTicketsDisabled: true,
 	}
 	if cfg.RequireClientCertificates {
@@ -112,22 +113,22 @@ func (c *Credentials) serverTLS(cfg CredentialsConfig, certificate *tls.Certific
 	return security
 }
 
-// readFile reads a small file; "" is none.
+// readFile reads a file of at most maxFile bytes. It returns nil if path is "".
 func readFile(path string) ([]byte, error) {
 	if path == "" {
 		return nil, nil
 	}
-	file, err := os.Open(path) //nolint:gosec // the operator names the file
+	file, err := os.Open(path) //nolint:gosec // the path comes from the operator
 	if err != nil {
 		return nil, err
 	}
-	defer file.Close() //nolint:errcheck // read only
+	defer file.Close() //nolint:errcheck // read-only
 	data, err := io.ReadAll(io.LimitReader(file, maxFile+1))
 	switch {
 	case err != nil:
 		return nil, err
 	case len(data) > maxFile:
-		return nil, fmt.Errorf("%s is longer than %d bytes", path, maxFile)
+		return nil, fmt.Errorf("%s is larger than %d bytes", path, maxFile)
 	}
 	return data, nil
 }

@@ -8,10 +8,11 @@ import (
 //go:embed openapi.json
 var openAPI []byte
 
-// OpenAPI describes all endpoints that a Handler can have, as an OpenAPI 3.1 file. GET /openapi.json returns it.
+// OpenAPI returns the OpenAPI 3.1 description of all endpoints that a Handler can serve. It is also
+// available at GET /openapi.json.
 func OpenAPI() []byte { return append([]byte(nil), openAPI...) }
 
 func serveOpenAPI(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
-	_, _ = w.Write(openAPI) // the client may be gone
+	_, _ = w.Write(openAPI) // an error means that the client disconnected
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 )
 
-// schema is as much of a JSON schema as the file uses.
+// schema is the subset of JSON Schema that openapi.json uses.
 type schema struct {
 	Ref        string            `json:"$ref"`
 	Type       any               `json:"type"`
@@ -40,7 +40,7 @@ type response struct {
 	Content content `json:"content"`
 }
 
-// description is the file.
+// description is the structure of openapi.json.
 type description struct {
 	Paths map[string]map[string]struct {
 		ID        string              `json:"operationId"`
@@ -56,7 +56,7 @@ type description struct {
 	} `json:"components"`
 }
 
-// check says where a value is not as the schema says, "" if it is.
+// check returns the first mismatch between a value and a schema, or "" if there is none.
 func (d description) check(s schema, value any, at string) string {
 	if name, is := strings.CutPrefix(s.Ref, "#/components/schemas/"); is {
 		known, there := d.Components.Schemas[name]
@@ -116,14 +116,14 @@ func (d description) check(s schema, value any, at string) string {
 	return ""
 }
 
-// server plays the part of a node that does to its server what it is asked.
+// server is a ServerKeeper that returns err for every operation.
 type server struct{ err error }
 
 func (s server) Restart(context.Context, ha.RestartRequest) error           { return s.err }
 func (s server) CancelRestart(context.Context) error                        { return s.err }
 func (s server) Reinitialize(context.Context, ha.ReinitializeRequest) error { return s.err }
 
-// whole is a handler with all endpoints.
+// fullHandler returns a Handler with all endpoints enabled.
 func whole(tb testing.TB, d *desk) *api.Handler {
 	tb.Helper()
 	node := watched(func() ha.NodeStatus {
@@ -135,7 +135,7 @@ func whole(tb testing.TB, d *desk) *api.Handler {
 	h, err := api.NewHandler(api.HandlerConfig{
 		Promiser: member(willing), Health: api.NodeHealth(node), Cluster: api.NodeCluster(node), Feed: feed, Operator: d.operator, Server: server{}, Reload: func() {},
 		Explain: func() (any, string) {
-			return map[string]any{"verdict": map[string]any{"code": "accepting", "text": "Writes are accepted."}}, "Writes are accepted.\n"
+			return map[string]any{"verdict": map[string]any{"code": "accepting", "text": "Accepting writes."}}, "Accepting writes.\n"
 		},
 		Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/plain; version=0.0.4")
@@ -146,8 +146,8 @@ func whole(tb testing.TB, d *desk) *api.Handler {
 	return h
 }
 
-// TestOpenAPI holds the file against the handler: each endpoint is in the file, and each in the file answers with a
-// status and a body that it describes, with a body that is right, one that is wrong, and none.
+// TestOpenAPI verifies that openapi.json and the Handler list the same endpoints, and that each
+// endpoint's status and body match the description for valid, invalid and empty request bodies.
 func TestOpenAPI(t *testing.T) {
 	t.Parallel()
 	var file description
@@ -158,21 +158,21 @@ func TestOpenAPI(t *testing.T) {
 	for _, path := range slices.Sorted(maps.Keys(file.Paths)) {
 		for method, operation := range file.Paths[path] {
 			described = append(described, method+" "+path)
-			require.False(t, ids[operation.ID], "operationId %s is there twice", operation.ID)
+			require.False(t, ids[operation.ID], "duplicate operationId %s", operation.ID)
 			ids[operation.ID] = true
 			for _, body := range []string{"", "{}", `{"leader":"a","candidate":"b"}`, `{"candidate":"b"}`, "[", goodBody} {
 				ctx, cancel := context.WithCancel(local("127.0.0.1"))
 				if path == "/events" {
-					cancel() // the stream would not end
+					cancel() // otherwise the stream would never end
 				}
 				r := httptest.NewRequestWithContext(ctx, strings.ToUpper(method), path, strings.NewReader(body))
-				r.RemoteAddr = fmt.Sprintf("127.0.0.%d:1", 1+len(described)%200) // none asks too often
+				r.RemoteAddr = fmt.Sprintf("127.0.0.%d:1", 1+len(described)%200) // vary the address to avoid rate limits
 				r.Header.Set("Content-Type", "application/json")
 				answer := do(h, r)
 				cancel()
 				what := fmt.Sprintf("%s %s with %q: %d %s", method, path, body, answer.Code, answer.Body)
 				said, there := operation.Responses[strconv.Itoa(answer.Code)]
-				require.True(t, there, "no such status is described: %s", what)
+				require.True(t, there, "undocumented status: %s", what)
 				if name, is := strings.CutPrefix(said.Ref, "#/components/responses/"); is {
 					said = file.Components.Responses[name]
 				}

@@ -21,23 +21,23 @@ import (
 )
 
 const (
-	maxOrder  = 16 << 10  // of the body of an order, in bytes
-	maxConfig = 256 << 10 // of a configuration, which may hold a whole pg_hba.conf
+	maxOrder  = 16 << 10  // maximum body size of a command, in bytes
+	maxConfig = 256 << 10 // maximum size of a configuration, which may include all of pg_hba.conf
 
-	// maxOrders is how many orders are waited for at the same time.
+	// maxCommands is the maximum number of concurrent commands.
 	maxOrders = 16
 )
 
-// outcome is how an order has ended that was not carried out.
+// outcome classifies an unsuccessful command.
 type outcome string
 
 const (
-	outcomeRefused outcome = "refused" // surely nothing was changed
-	outcomeFailed  outcome = "failed"  // it was begun, and did not succeed
-	outcomeUnknown outcome = "unknown" // it may have been carried out, or may be yet
+	outcomeRefused outcome = "refused" // definitely changed nothing
+	outcomeFailed  outcome = "failed"  // started, but did not succeed
+	outcomeUnknown outcome = "unknown" // may have taken effect, or may still do so
 )
 
-// orderError is why an order was not carried out, with the status for that.
+// commandError describes an unsuccessful command and its HTTP status.
 type orderError struct {
 	status  int
 	outcome outcome
@@ -49,12 +49,13 @@ func (e *orderError) Error() string { return e.text }
 
 func (e *orderError) Unwrap() error { return e.err }
 
-// refused is the error of an order that has changed nothing.
+// refused returns the error for a command that changed nothing.
 func refused(status int, format string, args ...any) error {
 	return &orderError{status: status, outcome: outcomeRefused, text: fmt.Sprintf(format, args...)}
 }
 
-// asOrderError gives an error its status: refusal is that of admin.ErrRefused.
+// asCommandError assigns an HTTP status and an outcome to err. It uses the status refusal for
+// admin.ErrRefused.
 func asOrderError(err error, refusal int) *orderError {
 	if e, ok := errors.AsType[*orderError](err); ok {
 		return e
@@ -73,38 +74,38 @@ func asOrderError(err error, refusal int) *orderError {
 	return e
 }
 
-// done is the answer to an order that was carried out, or will be.
+// commandResult is the response to a command that succeeded or was scheduled.
 type done struct {
 	status int
 	body   any
 }
 
-// message is the body of such an answer where there is nothing else to say.
+// message is a response body that contains only a message.
 type message struct {
 	Message string `json:"message"`
 }
 
-// order is a request that changes something.
+// command is a request that changes the node or the cluster.
 type order struct {
-	body []byte // a JSON object, or nothing
-	by   string // the user that requests it, for display
+	body []byte // a JSON object, or empty
+	by   string // the requesting user, for display
 }
 
-// read reads the body, in which unknown keys are errors. No body is an empty object.
+// read decodes the body and rejects unknown keys. An empty body is treated as an empty object.
 func (o order) read(into any) error {
 	body := bytes.TrimSpace(o.body)
 	if len(body) == 0 {
 		return nil
 	}
 	if body[0] != '{' {
-		return refused(http.StatusBadRequest, "the body must be a JSON object")
+		return refused(http.StatusBadRequest, "the request body must be a JSON object")
 	}
 	decoder := json.NewDecoder(bytes.NewReader(body))
 	decoder.DisallowUnknownFields()
 	err := decoder.Decode(into)
 	if err == nil {
 		if _, after := decoder.Token(); !errors.Is(after, io.EOF) {
-			err = errors.New("there is something after the object")
+			err = errors.New("unexpected data after the object")
 		}
 	}
 	if err != nil {
@@ -113,17 +114,18 @@ func (o order) read(into any) error {
 	return nil
 }
 
-// repeated returns a key that an object in a JSON text has twice, "" if there is none. Package json takes the last one.
+// duplicateKey returns a key that occurs twice in one JSON object, or "" if there is none. Package
+// json would silently use the last occurrence.
 func repeated(text []byte) string {
 	type object struct {
-		keys map[string]bool // nil: an array
-		odd  bool            // a key has been read, and its value comes next
+		keys map[string]bool // nil for an array
+		odd  bool            // a key was read, so the next token is its value
 	}
 	var open []*object
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	for {
 		token, err := decoder.Token()
-		if err != nil { // the end, or what the reader of the text reports
+		if err != nil { // end of input, or a syntax error that the decoder reports later
 			return ""
 		}
 		if token == json.Delim('}') || token == json.Delim(']') {
@@ -150,22 +152,22 @@ func repeated(text []byte) string {
 	}
 }
 
-// jsonFault says in the words of JSON what is wrong with a body.
+// describeJSONError describes a decoding error in terms of JSON types instead of Go types.
 func jsonFault(err error) string {
 	wrong, is := errors.AsType[*json.UnmarshalTypeError](err)
 	if !is {
 		return strings.TrimPrefix(err.Error(), "json: ")
 	}
-	wanted := map[reflect.Kind]string{reflect.String: "a text", reflect.Bool: "true or false", reflect.Int: "a number", reflect.Float64: "a number"}[wrong.Type.Kind()]
-	return fmt.Sprintf("%s: want %s, got %s", wrong.Field, cmp.Or(wanted, "another value"), wrong.Value)
+	wanted := map[reflect.Kind]string{reflect.String: "a string", reflect.Bool: "true or false", reflect.Int: "a number", reflect.Float64: "a number"}[wrong.Type.Kind()]
+	return fmt.Sprintf("%s: expected %s, got %s", wrong.Field, cmp.Or(wanted, "another type"), wrong.Value)
 }
 
-// orderRoute makes an endpoint of what carries out an order. The body may be as long as most. refusal
-// is the status of admin.ErrRefused.
+// commandRoute returns a handler that runs execute. The body is limited to maxSize bytes, and
+// admin.ErrRefused is reported with the status refusal.
 func (h *Handler) orderRoute(most int64, refusal int, carryOut func(context.Context, order) (done, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := h.origin.Check(r); err != nil {
-			fail(w, http.StatusForbidden, "a browser has sent this for another site: "+err.Error())
+			fail(w, http.StatusForbidden, "cross-origin request denied: "+err.Error())
 			return
 		}
 		select {
@@ -173,23 +175,23 @@ func (h *Handler) orderRoute(most int64, refusal int, carryOut func(context.Cont
 			defer func() { <-h.orders }()
 		default:
 			w.Header().Set("Retry-After", "1")
-			fail(w, http.StatusServiceUnavailable, "too many requests are waited for; ask again")
+			fail(w, http.StatusServiceUnavailable, "too many concurrent requests; retry later")
 			return
 		}
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, most))
 		if _, long := errors.AsType[*http.MaxBytesError](err); long {
-			fail(w, http.StatusRequestEntityTooLarge, fmt.Sprintf("the body is longer than %d bytes", most))
+			fail(w, http.StatusRequestEntityTooLarge, fmt.Sprintf("request body is larger than %d bytes", most))
 			return
 		}
 		if err != nil {
-			fail(w, http.StatusBadRequest, "the body did not arrive: "+err.Error())
+			fail(w, http.StatusBadRequest, "could not read request body: "+err.Error())
 			return
 		}
 		ctx, stop := h.patient(w, r)
 		defer stop()
 		var answer done
 		if name := repeated(body); name != "" {
-			err = refused(http.StatusBadRequest, "invalid JSON: %q is there twice; remove one", name)
+			err = refused(http.StatusBadRequest, "invalid JSON: duplicate key %q", name)
 		} else {
 			answer, err = carryOut(ctx, order{body: body, by: orderedBy(r)})
 		}
@@ -202,11 +204,11 @@ func (h *Handler) orderRoute(most int64, refusal int, carryOut func(context.Cont
 	}
 }
 
-// patient takes the server's limits of time from a request whose answer takes longer. Its context
-// ends with the connection and with Close.
+// longRunning removes the server's read and write deadlines from a request. The returned context is
+// canceled when the connection or the Handler is closed.
 func (h *Handler) patient(w http.ResponseWriter, r *http.Request) (context.Context, context.CancelFunc) {
 	control := http.NewResponseController(w)
-	_ = control.SetReadDeadline(time.Time{}) // where that is not possible the answer is cut off
+	_ = control.SetReadDeadline(time.Time{}) // if this is unsupported, the response may be cut off
 	_ = control.SetWriteDeadline(time.Time{})
 	ctx, cancel := context.WithCancelCause(r.Context())
 	unhook := context.AfterFunc(h.life, func() { cancel(errEnding) })
@@ -216,16 +218,16 @@ func (h *Handler) patient(w http.ResponseWriter, r *http.Request) (context.Conte
 	}
 }
 
-// errEnding is why a request is not waited for any longer.
-var errEnding = errors.New("this node ends")
+// errShuttingDown is the cause with which Close cancels long-running requests.
+var errEnding = errors.New("the agent is shutting down")
 
-// request bounds one exchange with the store that an order has begun: it does not end because the client
-// goes away.
+// request returns a context with a timeout for a command's store requests. It is not canceled when
+// the client disconnects.
 func (h *Handler) request(ctx context.Context, limit time.Duration, what string) (context.Context, context.CancelFunc) {
 	return timectx.With(context.WithoutCancel(ctx), h.cfg.Clock, limit, what)
 }
 
-// orderedBy says for people who asks.
+// requestedBy describes the client of a request, for display.
 func orderedBy(r *http.Request) string {
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
 	if address, bad := netip.ParseAddr(host); err != nil || bad != nil {
@@ -234,7 +236,7 @@ func orderedBy(r *http.Request) string {
 		host = address.Unmap().String()
 	}
 	if user, _, given := r.BasicAuth(); given {
-		return fmt.Sprintf("%.64s, by HTTP from %s", user, host)
+		return fmt.Sprintf("%.64s via HTTP from %s", user, host)
 	}
 	return "HTTP from " + host
 }

@@ -8,21 +8,20 @@ import (
 	"time"
 )
 
-// pageFiles are the page for people. It asks this node for /patroni, /cluster, /why and /events.
+// pageFiles contains the web UI, which uses this node's /patroni, /cluster, /why and /events.
 //
 //go:embed page
 var pageFiles embed.FS
 
-// pagePolicy lets the page load and ask nothing but this server, and keeps other sites from showing
-// it in a frame.
+// pagePolicy restricts the web UI to this server and prevents other sites from framing it.
 const pagePolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
-// pageRoutes are the paths of the page: /ui, and what it loads below that.
+// pageRoutes returns the handlers for the web UI at /ui and for its assets.
 func pageRoutes() map[string]http.HandlerFunc {
 	routes := map[string]http.HandlerFunc{}
 	files, err := pageFiles.ReadDir("page")
-	if err != nil { // they are part of this program
+	if err != nil { // the files are embedded, so this cannot fail
 		panic("api: " + err.Error())
 	}
 	for _, file := range files {

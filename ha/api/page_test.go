@@ -23,7 +23,7 @@ func (unread) Promise(context.Context, ha.PromiseRequest) (ha.Promise, error) {
 }
 func (unread) Cluster() (string, *record.Cluster, time.Time) { return "orders", nil, time.Time{} }
 
-// explained answers a request of a handler whose node explains itself so.
+// explained sends a GET request to a Handler with the given Explainer.
 func explained(t *testing.T, explain api.Explainer, path, accept string) (status int, header http.Header, text string) {
 	t.Helper()
 	handler, err := api.NewHandler(api.HandlerConfig{Promiser: unread{}, Cluster: unread{}, Feed: api.NewFeed(), Explain: explain})
@@ -42,7 +42,8 @@ func explained(t *testing.T, explain api.Explainer, path, accept string) (status
 	return response.StatusCode, response.Header, string(body)
 }
 
-// TestPageIsComplete: the page loads nothing from elsewhere, and may not either. What it shows of a cluster is set as text.
+// TestPageIsSelfContained verifies that the web UI loads nothing from other sites, that its policy
+// forbids doing so, and that it never inserts HTML.
 func TestPageIsComplete(t *testing.T) {
 	t.Parallel()
 	explain := func() (any, string) { return nil, "" }
@@ -67,5 +68,5 @@ func TestWhy(t *testing.T) {
 	require.JSONEq(t, `{"verdict": "a leads"}`, text)
 	status, _, text = explained(t, func() (any, string) { return nil, "" }, "/why", "*/*")
 	require.Equal(t, http.StatusServiceUnavailable, status)
-	require.Contains(t, text, "has not read the records")
+	require.Contains(t, text, "have not been read yet")
 }

@@ -11,41 +11,41 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// pauseKey is the key of /config by which Patroni's tools see and change maintenance. It is no
-// part of the cluster's configuration.
+// pauseKey is the key in /config through which Patroni's tools read and change maintenance mode. It
+// is not part of the cluster configuration.
 const pauseKey = "pause"
 
-// pauseTimeout bounds how long the answer waits until maintenance has begun or ended.
+// pauseTimeout limits how long a response waits for maintenance mode to start or end.
 const pauseTimeout = 5 * time.Second
 
 // configBody is the body of a request that changes /config.
 type configBody struct {
-	rest  []byte // without pauseKey, for the ConfigRules
-	pause *bool  // nil: it does not say
-	alone bool   // it says nothing but that
+	rest  []byte // the body without pauseKey, for the ConfigRules
+	pause *bool  // nil if the body has no pauseKey
+	alone bool   // pauseKey is the only key
 }
 
-// readConfigBody leaves it to the ConfigRules what a body may be that does not say pauseKey.
+// readConfigBody separates pauseKey from the rest of the body, which the ConfigRules validate.
 func readConfigBody(body []byte) (configBody, error) {
 	var keys map[string]json.RawMessage
 	if json.Unmarshal(body, &keys) != nil {
-		return configBody{rest: body}, nil //nolint:nilerr // the ConfigRules say what is wrong
+		return configBody{rest: body}, nil //nolint:nilerr // the ConfigRules report the error
 	}
 	value, says := keys[pauseKey]
 	if !says {
 		return configBody{rest: body}, nil
 	}
-	var on bool // null is false
+	var on bool // null means false
 	if json.Unmarshal(value, &on) != nil {
-		return configBody{}, refused(http.StatusBadRequest, "%s: want true, false or null", pauseKey)
+		return configBody{}, refused(http.StatusBadRequest, "%s: expected true, false or null", pauseKey)
 	}
 	delete(keys, pauseKey)
 	return configBody{rest: record.Encode(keys), pause: &on, alone: len(keys) == 0}, nil
 }
 
-// pause begins or ends maintenance.
+// pause turns maintenance mode on or off.
 func (h *Handler) pause(ctx context.Context, on bool, by string) (done, error) {
-	asking, cancel := h.request(ctx, configTimeout, "changing maintenance")
+	asking, cancel := h.request(ctx, configTimeout, "changing maintenance mode")
 	defer cancel()
 	var err error
 	if on {
@@ -56,8 +56,9 @@ func (h *Handler) pause(ctx context.Context, on bool, by string) (done, error) {
 	if err != nil {
 		return done{}, err
 	}
-	// It is asked for by now. A client that looks next should find it so, if that does not take long.
-	waiting, cancel := timectx.With(ctx, h.cfg.Clock, pauseTimeout, "waiting for maintenance to change")
+	// The request is stored. Wait briefly so that the client's next read is likely to see the
+	// change.
+	waiting, cancel := timectx.With(ctx, h.cfg.Clock, pauseTimeout, "waiting for maintenance mode to change")
 	defer cancel()
 	_ = h.cfg.Operator.AwaitPause(waiting, on)
 	view, err := h.cfg.Operator.Config(asking)
@@ -67,7 +68,7 @@ func (h *Handler) pause(ctx context.Context, on bool, by string) (done, error) {
 	return done{http.StatusOK, configWith(view.Record.Value, on)}, nil
 }
 
-// configWith are the values of the cluster's configuration, with maintenance where that is on.
+// configWith returns the values of the cluster configuration, adding pauseKey in maintenance mode.
 func configWith(config record.Config, maintenance bool) map[string]json.RawMessage {
 	values := valuesOf(config)
 	if maintenance {

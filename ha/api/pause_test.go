@@ -10,7 +10,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// TestPause: Patroni's tools begin and end maintenance by /config, and see it in the record of that name.
+// TestPause verifies that Patroni's tools can start and end maintenance mode through /config, and
+// see it in the config record.
 func TestPause(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(s *simulated) {
@@ -19,7 +20,7 @@ func TestPause(t *testing.T) {
 			require.JSONEq(t, config, s.ask("c", http.MethodGet, "/config", "").body)
 		}
 		now := s.records()
-		require.True(t, now.Config.Exists(), "the tools fail without a record")
+		require.True(t, now.Config.Exists(), "Patroni's tools fail if the record is missing")
 		require.Zero(t, now.Config.Value)
 		shows(`{}`)
 
@@ -29,9 +30,9 @@ func TestPause(t *testing.T) {
 		require.Equal(t, record.MaintenanceOn, now.Maintenance.Mode.Value)
 		require.Equal(t, record.Config{Pause: true}, now.Config.Value)
 		shows(`{"pause":true}`)
-		require.Equal(t, 200, s.ask("a", http.MethodPatch, "/config", `{"pause":true}`).status, "it is on")
+		require.Equal(t, 200, s.ask("a", http.MethodPatch, "/config", `{"pause":true}`).status, "pausing twice must succeed")
 
-		// What is set beside it leaves it as it is, and cannot change it.
+		// A request with other keys keeps the pause state and cannot change it.
 		answer = s.ask("b", http.MethodPut, "/config", `{"pause":true,"mode":"quorum"}`)
 		require.Equal(t, 200, answer.status, answer.body)
 		require.JSONEq(t, `{"pause":true,"mode":"quorum"}`, answer.body)
@@ -41,8 +42,8 @@ func TestPause(t *testing.T) {
 		require.EqualValues(t, 2, now.Config.Value.Version)
 		require.Empty(t, now.Config.Value.Values)
 		for body, want := range map[string]string{
-			`{"pause":null,"mode":"sync"}`: "pause: is true now; change it by a PATCH that says nothing else",
-			`{"pause":"later"}`:            "pause: want true, false or null",
+			`{"pause":null,"mode":"sync"}`: "pause is currently true; to change it, send a PATCH with no other keys",
+			`{"pause":"later"}`:            "pause: expected true, false or null",
 		} {
 			answer = s.ask("b", http.MethodPatch, "/config", body)
 			require.Equal(t, 400, answer.status)
@@ -50,9 +51,9 @@ func TestPause(t *testing.T) {
 		}
 		require.Equal(t, 400, s.ask("b", http.MethodPut, "/config", `{"pause":false}`).status)
 
-		// A record that says something else is put right.
+		// The leader repairs a record with the wrong pause state.
 		s.write(now.Config.Guard(s.keys.Config()), dcs.Op{Key: s.keys.Config(), Value: now.Config.Value.WithPause(false)})
-		s.await("the record says that maintenance is on", func() bool { return s.records().Config.Value.Pause })
+		s.await("the record to show maintenance mode", func() bool { return s.records().Config.Value.Pause })
 
 		answer = s.ask("c", http.MethodPatch, "/config", `{"pause":null}`)
 		require.Equal(t, said{status: 200, body: `{}`}, answer)
@@ -60,11 +61,11 @@ func TestPause(t *testing.T) {
 		require.False(t, now.Maintenance.On())
 		require.False(t, now.Config.Value.Pause)
 		require.EqualValues(t, 2, now.Config.Value.Version)
-		s.await("the cluster is well", s.well)
+		s.await("a healthy cluster", s.well)
 	})
 }
 
-// write changes a record past the nodes.
+// write changes a record directly in the store.
 func (s *simulated) write(guard dcs.Guard, op dcs.Op) {
 	s.t.Helper()
 	_, err := s.Store().Commit(s.t.Context(), dcs.Txn{If: []dcs.Guard{guard}, Then: []dcs.Op{op}})

@@ -17,14 +17,14 @@ import (
 
 const (
 	promisePath = "/peer/promise"
-	format      = 1 // of questions and answers; see record.Format for the rule
+	format      = 1 // protocol version; the rules of record.Format apply
 
-	maxBody = 16 << 10  // of a question or an answer, in bytes
-	maxID   = 64        // of a question's id, in bytes
-	maxFor  = time.Hour // no lease is as long
+	maxBody = 16 << 10  // maximum size of a request or response, in bytes
+	maxID   = 64        // maximum length of a request ID, in bytes
+	maxFor  = time.Hour // longer than any lease
 )
 
-// question is what travels to the node that is asked.
+// wireRequest is the body of a promise request.
 type question struct {
 	Format int    `json:"format"`
 	ID     string `json:"id"`
@@ -35,26 +35,25 @@ func newQuestion(ask ha.PromiseRequest) question {
 	return question{Format: format, ID: rand.Text(), PromiseRequest: ask}
 }
 
-// answer is what comes back.
+// wireResponse is the body of the response to a promise request.
 type answer struct {
 	Format  int           `json:"format"`
 	ID      string        `json:"id"`
 	Cluster string        `json:"cluster"`
 	Term    uint64        `json:"term"`
 	Member  quorum.Member `json:"member"`
-	Given   *bool         `json:"given"` // nil: not said, which is no answer
+	Given   *bool         `json:"given"` // nil if missing, which makes the response invalid
 	Why     string        `json:"why,omitempty"`
 }
 
-// failure is what comes back where there is no answer.
+// failure is the body of an error response.
 type failure struct {
 	Error string `json:"error"`
-	// Outcome is for requests that change something: refused, failed or unknown.
+	// Outcome is set for commands: refused, failed or unknown.
 	Outcome string `json:"outcome,omitempty"`
 }
 
-// readQuestion reads the body of a question. Its error is a sentence for the
-// client.
+// readRequest parses and validates a promise request. Its error is sent to the client.
 func readQuestion(body []byte) (question, error) {
 	var q question
 	if err := decode(body, &q); err != nil {
@@ -62,22 +61,22 @@ func readQuestion(body []byte) (question, error) {
 	}
 	switch {
 	case q.ID == "" || len(q.ID) > maxID:
-		return question{}, fmt.Errorf("id: want 1 to %d characters", maxID)
+		return question{}, fmt.Errorf("id must have 1 to %d characters", maxID)
 	case q.Cluster == "":
-		return question{}, errors.New("cluster: is missing")
+		return question{}, errors.New("cluster is required")
 	case q.Term == 0:
-		return question{}, errors.New("term: is missing")
+		return question{}, errors.New("term is required")
 	case q.Primary == quorum.Member{}:
-		return question{}, errors.New("primary: is missing")
+		return question{}, errors.New("primary is required")
 	case q.Member == quorum.Member{}:
-		return question{}, errors.New("member: is missing")
+		return question{}, errors.New("member is required")
 	case q.For <= 0 || q.For > maxFor:
-		return question{}, fmt.Errorf("for: %d is not a time in nanoseconds above zero and up to %s", q.For, maxFor)
+		return question{}, fmt.Errorf("invalid value %d for \"for\": expected a positive number of nanoseconds, at most %s", q.For, maxFor)
 	}
 	return q, nil
 }
 
-// answerTo is the answer that carries a promise.
+// responseTo returns the response that carries a promise.
 func answerTo(q question, promise ha.Promise) answer {
 	return answer{
 		Format: format, ID: q.ID, Cluster: q.Cluster, Term: q.Term,
@@ -85,52 +84,53 @@ func answerTo(q question, promise ha.Promise) answer {
 	}
 }
 
-// decodeAnswer reads the body of an answer to a question, whichever member gave it.
+// decodeResponse parses a response and checks that it belongs to q. It does not check which member
+// sent it.
 func decodeAnswer(body []byte, q question) (answer, error) {
 	var a answer
 	if err := decode(body, &a); err != nil {
-		return a, fmt.Errorf("not an answer: %w", err)
+		return a, fmt.Errorf("unexpected response: %w", err)
 	}
 	switch {
 	case a.Given == nil:
-		return a, errors.New("not an answer: given: is missing")
+		return a, errors.New("unexpected response: \"given\" is missing")
 	case a.ID != q.ID:
-		return a, errors.New("this is the answer to another question")
+		return a, errors.New("response belongs to another request")
 	case a.Cluster != q.Cluster:
-		return a, fmt.Errorf("this is the answer of cluster %q", a.Cluster)
+		return a, fmt.Errorf("response is from cluster %q", a.Cluster)
 	case a.Term != q.Term:
-		return a, fmt.Errorf("this is an answer about term %d, not %d", a.Term, q.Term)
+		return a, fmt.Errorf("response is for term %d, not %d", a.Term, q.Term)
 	}
 	return a, nil
 }
 
-// readProbe reads the answer to a probe. A node that has given no promise yet does not
-// say which member it is.
+// readProbe validates the response to a probe. A node that has not given a promise yet does not
+// identify itself.
 func readProbe(body []byte, q question, name string) error {
 	a, err := decodeAnswer(body, q)
 	if err == nil && a.Member.Node != "" && a.Member.Node != name {
-		err = fmt.Errorf("node %s answers there, not %s: each node needs an address of its own", a.Member.Node, name)
+		err = fmt.Errorf("response is from node %s, not %s; each node needs its own API address", a.Member.Node, name)
 	}
 	return err
 }
 
-// readAnswer reads the body of an answer and holds it against the question.
+// readResponse parses a response and checks that it comes from the member that q addresses.
 func readAnswer(body []byte, q question) (ha.Promise, error) {
 	a, err := decodeAnswer(body, q)
 	if err != nil {
 		return ha.Promise{}, err
 	}
 	switch {
-	case a.Member == quorum.Member{} && !*a.Given: // it has not looked at its data yet, or has none
-		return ha.Promise{}, fmt.Errorf("it does not say which member it is: %q", a.Why)
+	case a.Member == quorum.Member{} && !*a.Given: // the node has no data or has not inspected it yet
+		return ha.Promise{}, fmt.Errorf("response does not identify the member: %q", a.Why)
 	case a.Member != q.Member:
-		return ha.Promise{}, fmt.Errorf("this is the answer of member %q, not %q: %q", a.Member, q.Member, a.Why)
+		return ha.Promise{}, fmt.Errorf("response is from member %q, not %q: %q", a.Member, q.Member, a.Why)
 	}
 	return ha.Promise{Given: *a.Given, Member: a.Member, Why: a.Why}, nil
 }
 
-// decode reads one JSON object that has a format. The format is looked at
-// first: what a later one contains must not be judged by the rules of this one.
+// decode parses a versioned JSON object. It checks the format first, because the rules of this
+// version do not apply to later ones.
 func decode(body []byte, into any) error {
 	var head struct {
 		Format int `json:"format"`
@@ -139,7 +139,7 @@ func decode(body []byte, into any) error {
 		return fmt.Errorf("invalid JSON: %w", err)
 	}
 	if head.Format != format {
-		return fmt.Errorf("format: %d is not known here, only %d", head.Format, format)
+		return fmt.Errorf("unsupported format %d; this node supports format %d", head.Format, format)
 	}
 	decoder := json.NewDecoder(bytes.NewReader(body))
 	decoder.DisallowUnknownFields()
@@ -149,7 +149,7 @@ func decode(body []byte, into any) error {
 	return nil
 }
 
-// readBody reads a body to its end, but no more than maxBody.
+// readBody reads a whole body of at most maxBody bytes.
 func readBody(body io.Reader) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(body, maxBody+1))
 	switch {
@@ -161,9 +161,9 @@ func readBody(body io.Reader) ([]byte, error) {
 	return data, nil
 }
 
-var errTooLong = fmt.Errorf("the body is longer than %d bytes", maxBody)
+var errTooLong = fmt.Errorf("body is larger than %d bytes", maxBody)
 
-// isJSON reports whether a Content-Type says JSON.
+// isJSON reports whether a Content-Type denotes JSON in UTF-8.
 func isJSON(contentType string) bool {
 	kind, parameters, err := mime.ParseMediaType(contentType)
 	charset := parameters["charset"]

@@ -12,19 +12,20 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// repetition is the protocol that a connection changes to when a promise is given on it. A primary asks its members the same
-// several times in a second, and most of what an HTTP request costs is the same each time. So the client sends one byte
-// for the whole question. The server admits the client and asks its node as before; it sends the byte back if the promise is
-// given, and else an HTTP response, after which it closes the connection.
+// renewalProtocol is the protocol to which a connection is upgraded after a promise is given. A
+// primary sends its members the same request several times per second, and most of the cost of an
+// HTTP request is the same each time, so the client sends a single byte instead. The server
+// authorizes the client and calls the node as for a full request. It echoes the byte if the promise
+// is renewed; otherwise it sends an HTTP response and closes the connection.
 const repetition = "pghad-promise/1"
 
-// wantsRepetition reports whether a client can go on with that protocol.
+// wantsRenewal reports whether the client requested an upgrade to renewalProtocol.
 func wantsRepetition(r *http.Request) bool {
 	return strings.EqualFold(r.Header.Get("Connection"), "upgrade") && r.Header.Get("Upgrade") == repetition
 }
 
-// repeatPromise gives the first answer, and goes on with the protocol. It reports false, and has answered nothing, where the
-// connection cannot change to another one.
+// serveRenewals upgrades the connection, sends the first response, and then serves renewals. It
+// returns false, without having responded, if the connection cannot be upgraded.
 func (h *Handler) repeatPromise(w http.ResponseWriter, r *http.Request, q question, first ha.Promise) bool {
 	if h.life.Err() != nil {
 		return false
@@ -33,9 +34,9 @@ func (h *Handler) repeatPromise(w http.ResponseWriter, r *http.Request, q questi
 	if err != nil {
 		return false
 	}
-	defer conn.Close()                                             //nolint:errcheck // what matters was sent
-	defer context.AfterFunc(h.life, func() { _ = conn.Close() })() // ends what waits below
-	idle := timectx.AfterFunc(h.cfg.Clock, idleTimeout, "the next question", func() { _ = conn.Close() })
+	defer conn.Close()                                             //nolint:errcheck // all responses have been flushed
+	defer context.AfterFunc(h.life, func() { _ = conn.Close() })() // unblocks the read below
+	idle := timectx.AfterFunc(h.cfg.Clock, idleTimeout, "waiting for the next promise renewal", func() { _ = conn.Close() })
 	defer idle.Stop()
 	_, _ = fmt.Fprintf(buffered, "HTTP/1.1 %d %s\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n%s",
 		http.StatusSwitchingProtocols, http.StatusText(http.StatusSwitchingProtocols), repetition, encode(answerTo(q, first)))
@@ -56,7 +57,8 @@ func (h *Handler) repeatPromise(w http.ResponseWriter, r *http.Request, q questi
 	return true
 }
 
-// givesAgain reports whether the node gives the promise again. If not, w says why.
+// renewPromise reports whether the node renews the promise. If it does not, the response is written
+// to w.
 func (h *Handler) givesAgain(w http.ResponseWriter, r *http.Request, q question) bool {
 	if !passes(w, r, h.limiter) || !h.admits(w, r, accessProtected) {
 		return false
@@ -68,7 +70,7 @@ func (h *Handler) givesAgain(w http.ResponseWriter, r *http.Request, q question)
 	return answered && promise.Given
 }
 
-// response is one that is made before it is sent.
+// bufferedResponse is an http.ResponseWriter that collects a response to be sent later.
 type response struct {
 	header http.Header
 	status int

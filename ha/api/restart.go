@@ -13,26 +13,26 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// ServerKeeper does to a node's own server what clients ask for. *ha.Node is one.
+// ServerKeeper performs operations on the node's own PostgreSQL server. *ha.Node implements it.
 type ServerKeeper interface {
 	Restart(ctx context.Context, req ha.RestartRequest) error
 	CancelRestart(ctx context.Context) error
 	Reinitialize(ctx context.Context, req ha.ReinitializeRequest) error
 }
 
-// restartBody is what /restart is asked with.
+// restartBody is the request body of /restart.
 type restartBody struct {
 	Schedule string `json:"schedule"`
 	Role     string `json:"role"`
 	Version  string `json:"postgres_version"`
-	Timeout  any    `json:"timeout"` // a number of seconds, or a text with a unit
+	Timeout  any    `json:"timeout"` // a number of seconds, or a string with a unit
 	Pending  bool   `json:"restart_pending"`
 }
 
-// restartTimeout is how long a restart is waited for if the request does not say.
+// restartTimeout is the default time to wait for a restart.
 const restartTimeout = 5 * time.Minute
 
-// restart answers POST /restart.
+// restart serves POST /restart.
 func (h *Handler) restart(ctx context.Context, o order) (done, error) {
 	var body restartBody
 	if err := o.read(&body); err != nil {
@@ -40,7 +40,7 @@ func (h *Handler) restart(ctx context.Context, o order) (done, error) {
 	}
 	req := ha.RestartRequest{Role: body.Role, Pending: body.Pending}
 	if req.Role != "" && req.Role != "primary" && req.Role != "replica" {
-		return done{}, refused(http.StatusBadRequest, "role: %.40q is not known here; write primary or replica", req.Role)
+		return done{}, refused(http.StatusBadRequest, "invalid role %.40q: expected primary or replica", req.Role)
 	}
 	var err error
 	if req.OlderThan, err = readVersion(body.Version); err != nil {
@@ -68,7 +68,7 @@ func (h *Handler) restart(ctx context.Context, o order) (done, error) {
 	return done{http.StatusOK, message{"restarted successfully"}}, nil
 }
 
-// unfinished says so of what was begun and not seen to its end.
+// markUnfinished reports ha.ErrUnfinished as an unknown outcome. Other errors are unchanged.
 func unfinished(err error) error {
 	if errors.Is(err, ha.ErrUnfinished) {
 		return &orderError{status: http.StatusServiceUnavailable, outcome: outcomeUnknown, text: err.Error(), err: err}
@@ -76,9 +76,9 @@ func unfinished(err error) error {
 	return err
 }
 
-// cancelRestart answers DELETE /restart.
+// cancelRestart serves DELETE /restart.
 func (h *Handler) cancelRestart(ctx context.Context, _ order) (done, error) {
-	ctx, cancel := timectx.With(ctx, h.cfg.Clock, configTimeout, "cancelling the restart")
+	ctx, cancel := timectx.With(ctx, h.cfg.Clock, configTimeout, "canceling the restart")
 	defer cancel()
 	err := h.cfg.Server.CancelRestart(ctx)
 	if errors.Is(err, ha.ErrNoRestartScheduled) {
@@ -90,9 +90,9 @@ func (h *Handler) cancelRestart(ctx context.Context, _ order) (done, error) {
 	return done{http.StatusOK, message{"scheduled restart deleted"}}, nil
 }
 
-// readVersion reads a version of PostgreSQL as people write it, 15.18 or 9.6.24, or as the server does, 150018.
+// readVersion parses a PostgreSQL version, either dotted (15.18, 9.6.24) or numeric (150018).
 func readVersion(text string) (int, error) {
-	wrong := refused(http.StatusBadRequest, "postgres_version: %.40q is no version; write it like 15.18", text)
+	wrong := refused(http.StatusBadRequest, "invalid postgres_version %.40q; use a format like 15.18", text)
 	if text == "" {
 		return 0, nil
 	}
@@ -117,7 +117,7 @@ func readVersion(text string) (int, error) {
 	return 0, wrong
 }
 
-// readWait reads for how long a request is to be waited for.
+// readTimeoutValue parses the timeout of a restart request.
 func readWait(value any) (time.Duration, error) {
 	text := fmt.Sprint(value)
 	if value == nil {
@@ -128,24 +128,24 @@ func readWait(value any) (time.Duration, error) {
 	}
 	limit, err := time.ParseDuration(strings.ReplaceAll(text, " ", ""))
 	if err != nil || limit <= 0 || limit > 24*time.Hour {
-		return 0, refused(http.StatusBadRequest, "timeout: %.40q is no time above zero and up to a day; write seconds, or a unit like 2m", text)
+		return 0, refused(http.StatusBadRequest, "invalid timeout %.40q: expected a positive duration of at most 24h, in seconds or with a unit such as 2m", text)
 	}
 	return limit, nil
 }
 
-// reinitializeBody is what /reinitialize is asked with.
+// reinitializeBody is the request body of /reinitialize.
 type reinitializeBody struct {
-	Force      bool `json:"force"` // there is nothing to be forced: see ha.Node.Reinitialize
+	Force      bool `json:"force"` // accepted for compatibility and ignored; see ha.Node.Reinitialize
 	FromLeader bool `json:"from_leader"`
 }
 
-// reinitialize answers POST /reinitialize.
+// reinitialize serves POST /reinitialize.
 func (h *Handler) reinitialize(ctx context.Context, o order) (done, error) {
 	var body reinitializeBody
 	if err := o.read(&body); err != nil {
 		return done{}, err
 	}
-	ctx, cancel := timectx.With(ctx, h.cfg.Clock, restartTimeout, "waiting for the copy to begin")
+	ctx, cancel := timectx.With(ctx, h.cfg.Clock, restartTimeout, "waiting for the re-clone to start")
 	defer cancel()
 	if err := h.cfg.Server.Reinitialize(ctx, ha.ReinitializeRequest{FromLeader: body.FromLeader}); err != nil {
 		return done{}, unfinished(err)
@@ -153,14 +153,14 @@ func (h *Handler) reinitialize(ctx context.Context, o order) (done, error) {
 	return done{http.StatusOK, message{"reinitialize started"}}, nil
 }
 
-// reload answers POST /reload.
+// reload serves POST /reload.
 func (h *Handler) reload(_ context.Context, o order) (done, error) {
 	if err := o.read(&struct{}{}); err != nil {
 		return done{}, err
 	}
 	if h.cfg.CheckReload != nil {
 		if err := h.cfg.CheckReload(); err != nil {
-			return done{}, refused(http.StatusServiceUnavailable, "the configuration stays as it was: %v", err)
+			return done{}, refused(http.StatusServiceUnavailable, "could not reload the configuration: %v", err)
 		}
 	}
 	h.cfg.Reload()

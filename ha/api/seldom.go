@@ -10,22 +10,23 @@ import (
 	"github.com/benbjohnson/clock"
 )
 
-// Something of which there may be very much is logged once per sayEvery at first, and less
-// and less often while it goes on, down to once per saySeldom: a node whose password is
-// wrong asks for as long as it runs.
+// A frequent event is logged once per minLogInterval at first. While it continues, the interval
+// doubles up to maxLogInterval. For example, a node with the wrong password keeps sending requests
+// for as long as it runs.
 const (
 	sayEvery  = time.Minute
 	saySeldom = time.Hour
 )
 
-// seldom logs one kind of thing at once, and then seldom. The others it counts.
+// throttledLog logs the first occurrence of an event immediately and later ones at increasing
+// intervals. It counts the occurrences that it suppresses.
 type seldom struct {
 	clock   clock.Clock
 	logger  *slog.Logger
 	message string
 
-	mu      sync.Mutex // guards what follows; never held over anything that waits
-	said    time.Time  // zero: never
+	mu      sync.Mutex // guards the fields below; never held while blocking
+	said    time.Time  // zero if nothing has been logged
 	every   time.Duration
 	skipped int
 }
@@ -46,11 +47,10 @@ func (s *seldom) warn(ctx context.Context, attributes ...any) {
 	skipped := s.skipped
 	s.said, s.skipped = now, 0
 	s.mu.Unlock()
-	s.logger.WarnContext(ctx, s.message, append(attributes, "others_not_logged", skipped)...) //nolint:sloglint // a constant, see where it is made
+	s.logger.WarnContext(ctx, s.message, append(attributes, "others_not_logged", skipped)...) //nolint:sloglint // every caller sets message to a constant
 }
 
-// Write takes what an http.Server has to say of connections that came to
-// nothing.
+// Write implements io.Writer for http.Server.ErrorLog, which reports failed connections.
 func (s *seldom) Write(line []byte) (int, error) {
 	s.warn(context.Background(), "reason", string(bytes.TrimSpace(line)))
 	return len(line), nil

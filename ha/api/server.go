@@ -17,46 +17,45 @@ import (
 	"github.com/benbjohnson/clock"
 )
 
-// ErrUnprotected means that other machines could reach a server that requires
-// no authentication.
-var ErrUnprotected = errors.New("other machines can reach this server, and it requires no authentication: require client certificates or a password")
+// ErrUnprotected means that a server is reachable from other hosts but requires no authentication.
+var ErrUnprotected = errors.New("the API is reachable from other hosts but requires no authentication; require client certificates or a password")
 
-// Times and sizes of a Server. They bound what a connection can hold.
+// Timeouts and size limits of a Server. They bound the resources that one connection can use.
 const (
-	headerTimeout = 5 * time.Second // also of the TLS handshake
+	headerTimeout = 5 * time.Second // also limits the TLS handshake
 	readTimeout   = 10 * time.Second
 	writeTimeout  = 10 * time.Second
 	idleTimeout   = 90 * time.Second // longer than the Client's, so that the Client closes first
-	keepAlive     = 15 * time.Second // between probes of a silent connection
+	keepAlive     = 15 * time.Second // TCP keepalive interval
 	maxHeader     = 16 << 10
 )
 
-// ServerConfig is what a Server needs. Address is required.
+// ServerConfig configures a Server. Only Address is required.
 type ServerConfig struct {
-	// Address is host:port to listen at. Port 0 is any that is free.
+	// Address is the host:port to listen on. Port 0 selects a free port.
 	Address string
-	// Credentials encrypt the line and say who may ask. nil: not encrypted and
-	// open to everybody, which needs an address that only this machine reaches.
+	// Credentials enable TLS and authentication. If it is nil, the server uses neither, which
+	// requires a loopback address.
 	Credentials *Credentials
-	// MaxConnections is how many connections are open at once, a quarter of them
-	// at most from one address. Default 256.
+	// MaxConnections is the maximum number of open connections. One address may use at most a
+	// quarter of them. The default is 256.
 	MaxConnections int
 
-	Clock  clock.Clock  // nil: the real one
-	Logger *slog.Logger // nil: silent
+	Clock  clock.Clock  // nil means the system clock
+	Logger *slog.Logger // nil disables logging
 }
 
-// Server serves a Handler. It is for HTTP/1.1, keeps connections, and closes
-// those that are slow or too many.
+// Server serves a Handler over HTTP/1.1 with persistent connections. It closes slow connections and
+// those that exceed its limits.
 type Server struct {
 	credentials *Credentials
 	listener    *listener
 	http        *http.Server
 }
 
-// Listen takes the address, so that others can connect; they are answered from
-// Serve on. Its error wraps what the operating system said (syscall.EADDRINUSE,
-// for example), or is ErrUnprotected. The Server must be closed.
+// Listen binds the address. Clients can connect immediately, but get no response until Serve is
+// called. An error wraps either the operating system's error, such as syscall.EADDRINUSE, or
+// ErrUnprotected. The caller must close the Server.
 func Listen(ctx context.Context, cfg ServerConfig) (*Server, error) {
 	if cfg.MaxConnections <= 0 {
 		cfg.MaxConnections = 256
@@ -69,13 +68,13 @@ func Listen(ctx context.Context, cfg ServerConfig) (*Server, error) {
 	}
 	socket, err := (&net.ListenConfig{KeepAlive: keepAlive}).Listen(ctx, "tcp", cfg.Address)
 	if err != nil {
-		return nil, fmt.Errorf("listen at %s: %w", cfg.Address, err)
+		return nil, fmt.Errorf("could not listen on %s: %w", cfg.Address, err)
 	}
 	if !cfg.Credentials.Protected() && !isLoopback(socket.Addr()) { // no connection has been accepted yet
 		_ = socket.Close()
-		return nil, fmt.Errorf("listen at %s: %w", cfg.Address, ErrUnprotected)
+		return nil, fmt.Errorf("could not listen on %s: %w", cfg.Address, ErrUnprotected)
 	}
-	refused := &seldom{clock: cfg.Clock, logger: cfg.Logger, message: "a connection was refused"}
+	refused := &seldom{clock: cfg.Clock, logger: cfg.Logger, message: "API connection rejected"}
 	life, end := context.WithCancel(context.Background())
 	s := &Server{
 		credentials: cfg.Credentials,
@@ -83,7 +82,7 @@ func Listen(ctx context.Context, cfg ServerConfig) (*Server, error) {
 			Listener: socket, most: cfg.MaxConnections, mostOfOne: max(1, cfg.MaxConnections/4),
 			limiter: newLimiter(cfg.Clock, connectionsOfOne, connectionsOfAll),
 			refused: refused,
-			failed:  &seldom{clock: cfg.Clock, logger: cfg.Logger, message: "a connection could not be accepted; trying again"},
+			failed:  &seldom{clock: cfg.Clock, logger: cfg.Logger, message: "could not accept API connection; retrying"},
 			life:    life, end: end, close: sync.OnceValue(socket.Close), open: make(map[netip.Addr]int),
 		},
 		http: &http.Server{
@@ -98,14 +97,14 @@ func Listen(ctx context.Context, cfg ServerConfig) (*Server, error) {
 	return s, nil
 }
 
-// Addr is where the server listens, with the port that it was given.
+// Addr returns the address that the server listens on, including the assigned port.
 func (s *Server) Addr() *net.TCPAddr {
-	address, _ := s.listener.Addr().(*net.TCPAddr) // it listens on tcp
+	address, _ := s.listener.Addr().(*net.TCPAddr) // always a TCP listener
 	return address
 }
 
-// Serve answers until Close, and then returns nil. It must be called once at
-// most.
+// Serve handles requests until Close is called, and then returns nil. It must not be called more
+// than once.
 func (s *Server) Serve(handler *Handler) error {
 	if handler.cfg.Credentials != s.credentials {
 		return errors.New("serve: Handler and Server must have the same Credentials")
@@ -117,32 +116,32 @@ func (s *Server) Serve(handler *Handler) error {
 		accepting = tls.NewListener(accepting, security)
 	}
 	if err := s.http.Serve(accepting); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
-		return fmt.Errorf("serve at %s: %w", s.Addr(), err)
+		return fmt.Errorf("could not serve on %s: %w", s.Addr(), err)
 	}
 	return nil
 }
 
-// Close gives up the address, lets the answers under way be finished until ctx
-// ends, and closes all connections.
+// Close stops listening, waits for active requests to finish until ctx is done, and then closes all
+// connections.
 func (s *Server) Close(ctx context.Context) error {
-	err := s.listener.Close() // Serve closes it otherwise
+	err := s.listener.Close() // in case Serve was never called
 	if unfinished := s.http.Shutdown(ctx); unfinished != nil {
 		err = errors.Join(err, unfinished, s.http.Close())
 	}
 	if err != nil {
-		return fmt.Errorf("close the server at %s: %w", s.Addr(), err)
+		return fmt.Errorf("could not close the server on %s: %w", s.Addr(), err)
 	}
 	return nil
 }
 
-// isLoopback reports whether only this machine can reach an address.
+// isLoopback reports whether an address is reachable only from this host.
 func isLoopback(address net.Addr) bool {
 	tcp, ok := address.(*net.TCPAddr)
 	return ok && tcp.IP.IsLoopback()
 }
 
-// URL is what a node publishes of itself (ha.NodeConfig.APIURL): the scheme and
-// address is host:port, as others reach it.
+// URL returns the URL that a node publishes in ha.NodeConfig.APIURL. The address is the host:port
+// that other nodes use to reach it.
 func URL(address string, encrypted bool) string {
 	base := url.URL{Scheme: "http", Host: address}
 	if encrypted {

@@ -32,7 +32,7 @@ func willing(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
 	return ha.Promise{Given: true, Member: ask.Member}, nil
 }
 
-// listen makes a server of which a test may change what it likes before serve.
+// listen returns a server that a test can modify before calling serve.
 func listen(t *testing.T, cfg ServerConfig) *Server {
 	t.Helper()
 	cfg.Address = "127.0.0.1:0"
@@ -61,7 +61,7 @@ func dial(t *testing.T, server *Server) net.Conn {
 	return conn
 }
 
-// question as it is on the wire.
+// onWire returns a raw HTTP promise request with the given body.
 func onWire(body string) string {
 	return fmt.Sprintf("POST /peer/promise HTTP/1.1\r\nHost: b\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
 }
@@ -84,7 +84,7 @@ func TestListenRefuses(t *testing.T) {
 	t.Cleanup(func() { require.NoError(t, first.Close(context.Background())) })
 	_, err := Listen(t.Context(), ServerConfig{Address: first.Addr().String()})
 	require.ErrorIs(t, err, syscall.EADDRINUSE)
-	require.ErrorContains(t, err, "listen at "+first.Addr().String()+": ")
+	require.ErrorContains(t, err, "could not listen on "+first.Addr().String()+": ")
 
 	for _, address := range []string{"0.0.0.0:0", "[::]:0", ":0"} {
 		_, err = Listen(t.Context(), ServerConfig{Address: address})
@@ -102,8 +102,8 @@ func TestListenRefuses(t *testing.T) {
 	require.EqualError(t, server.Serve(handler), "serve: Handler and Server must have the same Credentials")
 }
 
-// TestServerClosesWhatIsSlow: a header, a body or a handshake that does not
-// come, and a pause that is too long, end a connection.
+// TestServerClosesSlowConnections verifies that the server closes a connection that is idle or
+// stalls in the header or the body.
 func TestServerClosesWhatIsSlow(t *testing.T) {
 	t.Parallel()
 	server := listen(t, ServerConfig{})
@@ -123,11 +123,11 @@ func TestServerClosesWhatIsSlow(t *testing.T) {
 	}
 }
 
-// TestServerLimitsConnections: what is too much is closed at once, and there is
-// room again when others have gone.
+// TestServerLimitsConnections verifies that excess connections are closed immediately, and that new
+// ones are accepted after others have closed.
 func TestServerLimitsConnections(t *testing.T) {
 	t.Parallel()
-	server := listen(t, ServerConfig{MaxConnections: 8}) // 2 from one address
+	server := listen(t, ServerConfig{MaxConnections: 8}) // 2 per address
 	serve(t, server, willing)
 	talk := func(conn net.Conn) int {
 		_, err := io.WriteString(conn, onWire(wireBody))
@@ -139,11 +139,11 @@ func TestServerLimitsConnections(t *testing.T) {
 	require.Equal(t, 200, talk(second))
 	n, err := dial(t, server).Read(make([]byte, 1))
 	require.Zero(t, n)
-	require.Error(t, err, "one too many")
-	require.Equal(t, 200, talk(first), "the others go on")
+	require.Error(t, err, "the excess connection must be closed")
+	require.Equal(t, 200, talk(first), "existing connections must keep working")
 
 	require.NoError(t, first.Close())
-	for { // the server notices in its time
+	for { // retry until the server has noticed the close
 		conn := dial(t, server)
 		if _, err := io.WriteString(conn, onWire(wireBody)); err == nil {
 			if response, err := http.ReadResponse(bufio.NewReader(conn), nil); err == nil {
@@ -156,11 +156,11 @@ func TestServerLimitsConnections(t *testing.T) {
 	}
 }
 
-// TestSilentConnectionsGiveWay: connections that have sent no request keep neither other addresses out nor their own, and
-// those that have stay.
+// TestIdleConnectionsAreEvicted verifies that connections without a complete request do not lock
+// out any address, and that connections with one are kept.
 func TestSilentConnectionsGiveWay(t *testing.T) {
 	t.Parallel()
-	server := listen(t, ServerConfig{MaxConnections: 16}) // 4 from one address
+	server := listen(t, ServerConfig{MaxConnections: 16}) // 4 per address
 	serve(t, server, willing)
 	from := func(last byte) net.Conn {
 		dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, last)}}
@@ -181,13 +181,12 @@ func TestSilentConnectionsGiveWay(t *testing.T) {
 			_, _ = io.WriteString(from(10+last), "GET /hea")
 		}
 		require.Equal(t, 200, talk(from(30)), "another address")
-		require.Equal(t, 200, talk(from(10)), "the same")
+		require.Equal(t, 200, talk(from(10)), "the same address")
 		require.Equal(t, 200, talk(good))
 	}
 }
 
-// TestServerFlood: connections that come too fast are closed before anything is
-// done for them.
+// TestServerFlood verifies that connections beyond the rate limit are closed without being served.
 func TestServerFlood(t *testing.T) {
 	t.Parallel()
 	mock := clock.NewMock()
@@ -206,7 +205,7 @@ func TestServerFlood(t *testing.T) {
 	require.Equal(t, int(connectionsOfOne.burst), served)
 }
 
-// TestServerClose lets an answer under way be finished, but not for ever.
+// TestServerClose verifies that Close waits for an active request until its context is done.
 func TestServerClose(t *testing.T) {
 	t.Parallel()
 	for name, patient := range map[string]bool{"in time": true, "too late": false} {
@@ -247,8 +246,8 @@ func TestServerClose(t *testing.T) {
 	}
 }
 
-// brokenListener fails to accept some connections, as the kernel does when the
-// machine is short of something or a network goes down.
+// brokenListener fails to accept some connections, as the kernel does when resources run out or a
+// network goes down.
 type brokenListener struct {
 	net.Listener
 	failures int
@@ -262,8 +261,7 @@ func (l *brokenListener) Accept() (net.Conn, error) {
 	return l.Listener.Accept()
 }
 
-// TestServerOutlivesErrors: the line does not die of a connection that could
-// not be accepted.
+// TestServerSurvivesAcceptErrors verifies that the server keeps running after Accept fails.
 func TestServerOutlivesErrors(t *testing.T) {
 	t.Parallel()
 	server := listen(t, ServerConfig{Logger: slog.New(slog.DiscardHandler)})
@@ -285,18 +283,18 @@ func TestLimiter(t *testing.T) {
 	}
 	require.True(t, l.allow(address(maxSources)))
 	require.True(t, l.allow(address(maxSources+1)))
-	require.False(t, l.allow(address(maxSources+2)), "those that are not told apart share an allowance")
+	require.False(t, l.allow(address(maxSources+2)), "addresses beyond maxSources must share a bucket")
 	require.True(t, l.allow(address(0)))
 	require.False(t, l.allow(address(0)))
 	mock.Add(2 * time.Second)
-	require.True(t, l.allow(address(maxSources+2)), "the table has been swept")
+	require.True(t, l.allow(address(maxSources+2)), "empty buckets must have been removed")
 	require.Len(t, l.sources, 1)
 
 	l = newLimiter(mock, rate{perSecond: 1, burst: 2}, rate{perSecond: 1, burst: 3})
 	for i, want := range []bool{true, true, true, false} {
-		require.Equal(t, want, l.allow(address(i)), "all together")
+		require.Equal(t, want, l.allow(address(i)), "total limit")
 	}
-	mock.Add(-time.Hour) // a clock that is set back gives nothing and takes nothing
+	mock.Add(-time.Hour) // setting the clock back must not affect the limit
 	require.False(t, l.allow(address(9)))
 }
 
@@ -347,7 +345,8 @@ func FuzzReadAnswer(f *testing.F) {
 
 var errNever = errors.New("never")
 
-// TestSeldomFallsSilent: what goes on for days is logged at once, and then less and less often.
+// TestThrottledLogBacksOff verifies that a persistent event is logged immediately and then at
+// increasing intervals.
 func TestSeldomFallsSilent(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
@@ -358,17 +357,17 @@ func TestSeldomFallsSilent(t *testing.T) {
 		s.warn(t.Context())
 		mock.Add(30 * time.Second)
 	}
-	require.InDelta(t, 30, lines(), 3, "a few, and then one an hour")
+	require.InDelta(t, 30, lines(), 3, "expected a few lines, then one per hour")
 	mock.Add(3 * time.Hour)
 	before := lines()
 	for range 3 {
 		s.warn(t.Context())
 		mock.Add(time.Minute)
 	}
-	require.Equal(t, before+2, lines(), "it was over, and has begun again")
+	require.Equal(t, before+2, lines(), "the interval must reset after a quiet period")
 }
 
-// TestSeldomCounts: what is not logged is counted.
+// TestThrottledLogCounts verifies that suppressed events are counted.
 func TestSeldomCounts(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder

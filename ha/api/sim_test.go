@@ -23,7 +23,7 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// simulated is a cluster of three nodes, each with a Handler, on simulated machines and servers.
+// simulated is a simulated cluster of three nodes, each with a Handler.
 type simulated struct {
 	*hatest.World
 
@@ -31,12 +31,12 @@ type simulated struct {
 	keys    record.Keys
 	reloads atomic.Int32
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	handlers map[string]*api.Handler
 	nodes    map[string]*ha.Node
 }
 
-// simulate runs a cluster until it is well, and then drive.
+// simulate runs a cluster until it is healthy, and then calls drive.
 func simulate(t *testing.T, drive func(*simulated)) {
 	t.Helper()
 	keys, err := record.NewKeys("service", "sim")
@@ -46,7 +46,7 @@ func simulate(t *testing.T, drive func(*simulated)) {
 	hatest.Run(t, cfg, func(w *hatest.World) {
 		s.World = w
 		w.Start()
-		s.await("the cluster is well", s.well)
+		s.await("a healthy cluster", s.well)
 		drive(s)
 	})
 }
@@ -82,14 +82,14 @@ func (s *simulated) agent(ctx context.Context, env hatest.Env) error {
 	return node.Run(ctx)
 }
 
-// records are those of the store, at this moment.
+// records returns the current records in the store.
 func (s *simulated) records() record.Cluster {
 	now, err := ha.ReadRecords(context.Background(), s.Store(), s.keys)
 	require.NoError(s.t, err)
 	return now
 }
 
-// well reports whether a primary admits clients and two replicas stream from it.
+// healthy reports whether the primary accepts clients and two replicas stream from it.
 func (s *simulated) well() bool {
 	now := s.records()
 	_, err := now.InOffice()
@@ -99,18 +99,18 @@ func (s *simulated) well() bool {
 			streaming++
 		}
 	}
-	copies := slices.ContainsFunc(now.Members, func(h record.Host) bool { return h.Value.Floor != nil }) // one that is not complete cannot lead
+	copies := slices.ContainsFunc(now.Members, func(h record.Host) bool { return h.Value.Floor != nil }) // a node below its minimum recovery point cannot be promoted
 	return err == nil && !copies && now.Status.Value.Gate == "open" && now.Status.Value.Leader == now.Leader.Holder && streaming == 2 && len(now.Quorum.Value.Members) == 2
 }
 
 func (s *simulated) await(what string, is func() bool) {
 	s.t.Helper()
 	if !s.RunUntil(5*time.Minute, is) {
-		require.FailNow(s.t, "waited in vain: "+what, "%+v", s.records())
+		require.FailNow(s.t, "timed out waiting for "+what, "%+v", s.records())
 	}
 }
 
-// asked is a request that is being answered.
+// pendingRequest is a request in progress.
 type asked struct {
 	mu     sync.Mutex
 	answer *said
@@ -123,7 +123,7 @@ func (a *asked) answered() bool {
 	return a.answer != nil
 }
 
-// begin sends a request to a node and does not wait.
+// begin sends a request to a node without waiting for the response.
 func (s *simulated) begin(node, method, path, body string) *asked {
 	ctx, cancel := context.WithCancel(local("127.0.0.1"))
 	a := &asked{cancel: cancel}
@@ -151,11 +151,11 @@ func (s *simulated) begin(node, method, path, body string) *asked {
 	return a
 }
 
-// ask sends a request to a node and waits for the answer.
+// ask sends a request to a node and waits for the response.
 func (s *simulated) ask(node, method, path, body string) said {
 	s.t.Helper()
 	a := s.begin(node, method, path, body)
-	s.await("an answer to "+method+" "+path, a.answered)
+	s.await("the response to "+method+" "+path, a.answered)
 	a.cancel()
 	return *a.answer
 }
@@ -164,17 +164,17 @@ func TestSwitchover(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(s *simulated) {
 		for body, want := range map[string]said{
-			``:                                {status: 400, error: "leader: is missing; name the node that leads now"},
-			`{"leader":"a","candidate":"a"}`:  {status: 400, error: "candidate: a cannot take over from itself"},
+			``:                                {status: 400, error: "leader is required; specify the current leader"},
+			`{"leader":"a","candidate":"a"}`:  {status: 400, error: "invalid candidate: a is also given as the leader"},
 			`{"leader":"b"}`:                  {status: 412, error: "switchover refused: the primary is a, not b"},
 			`{"leader":"a","candidate":"x"}`:  {status: 412, error: "switchover refused: x is no recorded member of the quorum: only one that confirms commits can take over"},
 			`{"leader":"a","to":"b"}`:         {status: 400, error: `invalid JSON: unknown field "to"`},
-			`{"leader":"a"} {}`:               {status: 400, error: "invalid JSON: there is something after the object"},
-			`[]`:                              {status: 400, error: "the body must be a JSON object"},
-			`{"leader":"a","scheduled_at":1}`: {status: 400, error: "invalid JSON: scheduled_at: want a text, got number"},
-			`{"leader":"a","scheduled_at":"2030-01-01T00:00:00"}`:  {status: 400, error: `scheduled_at: "2030-01-01T00:00:00" has no time zone; write it like 2026-01-31T03:00:00+01:00`},
+			`{"leader":"a"} {}`:               {status: 400, error: "invalid JSON: unexpected data after the object"},
+			`[]`:                              {status: 400, error: "the request body must be a JSON object"},
+			`{"leader":"a","scheduled_at":1}`: {status: 400, error: "invalid JSON: scheduled_at: expected a string, got number"},
+			`{"leader":"a","scheduled_at":"2030-01-01T00:00:00"}`:  {status: 400, error: `scheduled_at: "2030-01-01T00:00:00" has no time zone; use a format like 2026-01-31T03:00:00+01:00`},
 			`{"leader":"a","scheduled_at":"1999-01-01T00:00:00Z"}`: {status: 422},
-			`{"leader":"a","scheduled_at":"soon"}`:                 {status: 422, error: `scheduled_at: "soon" is not a time; write it like 2026-01-31T03:00:00+01:00`},
+			`{"leader":"a","scheduled_at":"soon"}`:                 {status: 422, error: `scheduled_at: invalid time "soon"; use a format like 2026-01-31T03:00:00+01:00`},
 		} {
 			answer := s.ask("b", http.MethodPost, "/switchover", body)
 			require.Equal(t, want.status, answer.status, "%s: %s", body, answer.body)
@@ -187,9 +187,9 @@ func TestSwitchover(t *testing.T) {
 		answer := s.ask("a", http.MethodPost, "/switchover", `{"leader":"a","candidate":"b"}`)
 		require.Equal(t, 200, answer.status, answer.body)
 		require.JSONEq(t, `{"message":"Successfully switched over to \"b\"","leader":"b","term":2,"timeline":2}`, answer.body)
-		s.await("the cluster is well", s.well)
+		s.await("a healthy cluster", s.well)
 		answer = s.ask("c", http.MethodPost, "/failover", `{"candidate":"a"}`)
-		require.Equal(t, 200, answer.status, "while somebody leads it is a switchover: %s", answer.body)
+		require.Equal(t, 200, answer.status, "a failover with a leader present must be a switchover: %s", answer.body)
 		require.Equal(t, "a", s.records().Leader.Holder)
 	})
 }
@@ -201,19 +201,19 @@ func TestScheduledSwitchover(t *testing.T) {
 		const tomorrow = `{"leader":"a","candidate":"c","scheduled_at":"2000-01-02 01:00+01"}`
 		answer := s.ask("b", http.MethodPost, "/switchover", tomorrow)
 		require.Equal(t, said{status: 202, body: `{"message":"Switchover scheduled"}`}, answer)
-		require.Equal(t, 412, s.ask("b", http.MethodPost, "/switchover", tomorrow).status, "there is one already")
+		require.Equal(t, 412, s.ask("b", http.MethodPost, "/switchover", tomorrow).status, "a switchover is already scheduled")
 		require.Equal(t, time.Date(2000, 1, 2, 0, 0, 0, 0, time.UTC), s.records().Switchover.Value.Due)
-		s.await("Patroni's tools see it", func() bool {
+		s.await("the record for Patroni's tools", func() bool {
 			return s.records().PatroniFailover.Value == `{"member":"c","scheduled_at":"2000-01-02T00:00:00Z"}`
 		})
 		answer = s.ask("c", http.MethodDelete, "/switchover", "")
 		require.Equal(t, said{status: 200, body: `{"message":"scheduled switchover deleted"}`}, answer)
 		require.Equal(t, 404, s.ask("c", http.MethodDelete, "/switchover", "").status)
-		s.await("they see none", func() bool { return s.records().PatroniFailover.Value == "" })
+		s.await("the record for Patroni's tools to be empty", func() bool { return s.records().PatroniFailover.Value == "" })
 
-		// What patronictl writes where it reaches no node is not carried out, and does not stay.
+		// patronictl writes to the store if it reaches no node. That request is removed, not executed.
 		s.write(s.records().PatroniFailover.Guard(s.keys.PatroniFailover()), dcs.Op{Key: s.keys.PatroniFailover(), Value: []byte(`{"leader": "a", "member": "b"}`)})
-		s.await("it is taken back", func() bool { return s.records().PatroniFailover.Value == "" })
+		s.await("the request to be removed", func() bool { return s.records().PatroniFailover.Value == "" })
 		require.Equal(t, "a", s.records().Leader.Holder)
 	})
 }
@@ -222,17 +222,17 @@ func TestFailover(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(s *simulated) {
 		for body, want := range map[string]string{
-			``: "candidate: is missing: Failover could be performed only to a specific candidate",
+			``: "candidate is required: Failover could be performed only to a specific candidate",
 			`{"candidate":"b","scheduled_at":"2030-01-01T00:00:00Z"}`: "Failover can't be scheduled: use /switchover",
 		} {
 			answer := s.ask("b", http.MethodPost, "/failover", body)
 			require.Equal(t, 400, answer.status)
 			require.Equal(t, want, answer.error)
 		}
-		// Two of three nodes are gone: nobody may decide but an operator.
+		// With two of three nodes down, only an operator can decide the election.
 		s.KillAgent("a")
 		s.KillAgent("c")
-		s.await("there is no leader", func() bool { return !s.records().Leader.Held() })
+		s.await("the leader lock to expire", func() bool { return !s.records().Leader.Held() })
 		answer := s.ask("b", http.MethodPost, "/failover", `{"candidate":"b"}`)
 		require.Equal(t, 412, answer.status, answer.body)
 		require.Contains(t, answer.error, "allow_data_loss")
@@ -241,6 +241,6 @@ func TestFailover(t *testing.T) {
 		answer = s.ask("b", http.MethodPost, "/failover", `{"candidate":"b","allow_data_loss":true}`)
 		require.Equal(t, 200, answer.status, answer.body)
 		require.Contains(t, answer.body, `{"message":"Successfully failed over to \"b\"","leader":"b"`)
-		require.NotNil(t, s.records().History.Value[len(s.records().History.Value)-1].Loss, "it is remembered")
+		require.NotNil(t, s.records().History.Value[len(s.records().History.Value)-1].Loss, "the history must record the possible loss")
 	})
 }

@@ -7,21 +7,21 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// PatroniVersion is the version of Patroni whose answers these are.
+// PatroniVersion is the Patroni version that the responses are compatible with.
 const PatroniVersion = record.PatroniVersion
 
-// Summary is what a node is, in Patroni's words.
+// Summary describes a node in Patroni's terms.
 type Summary struct {
-	State string // of PostgreSQL: running, starting, stopped, crashed, creating replica and others
-	Role  string // primary, standby_leader, replica, or demoted: a server that could be written to, and must not
-	// Streaming says that a standby streams.
+	State string // PostgreSQL's state: running, starting, stopped, crashed, creating replica, etc.
+	Role  string // primary, standby_leader, replica, or demoted (a primary that must not accept writes)
+	// Streaming is true for a standby that is streaming.
 	Streaming bool
-	// SyncStandby and QuorumStandby say that commits wait for this replica, in the mode sync or
-	// quorum.
+	// SyncStandby and QuorumStandby are true if commits wait for this replica in sync mode or
+	// quorum mode, respectively.
 	SyncStandby, QuorumStandby bool
 }
 
-// Summary returns what the node is at a time, as GET /patroni shows it.
+// Summary returns the state of the node at the given time, as shown by GET /patroni.
 func (h Health) Summary(now time.Time) Summary { return h.summary(h.answer(now, limits{})) }
 
 func (h Health) summary(a answers) Summary {
@@ -34,12 +34,12 @@ func (h Health) summary(a answers) Summary {
 	case a.standby:
 		s.Role = "standby_leader"
 	case h.Server.Role == pg.RolePrimary:
-		s.Role = "demoted" // it has lost the right, or is about to get it
+		s.Role = "demoted" // it has lost the write lease or is about to acquire it
 	}
 	return s
 }
 
-// statusBody is the body of a health check, as Patroni writes it.
+// statusBody is the response body of a health check, in Patroni's format.
 type statusBody struct {
 	State            string         `json:"state"`
 	PostmasterStart  string         `json:"postmaster_start_time,omitempty"`
@@ -74,7 +74,7 @@ type primaryXlog struct {
 type standbyXlog struct {
 	Received uint64  `json:"received_location"`
 	Replayed uint64  `json:"replayed_location"`
-	At       *string `json:"replayed_timestamp"` // not known here
+	At       *string `json:"replayed_timestamp"` // not available in pghad
 	Paused   bool    `json:"paused"`
 }
 
@@ -85,7 +85,7 @@ type replication struct {
 	Priority int    `json:"sync_priority"`
 }
 
-// body writes down what is known of a node, of which a is what was decided.
+// body builds the response body of a health check from its results.
 func (h Health) body(a answers) statusBody {
 	s, summary := h.Server, h.summary(a)
 	answer := statusBody{
@@ -113,7 +113,7 @@ func (h Health) body(a answers) statusBody {
 	return answer
 }
 
-// state is that of the server in Patroni's words.
+// state returns the server's state in Patroni's terms.
 func (h Health) state() string {
 	switch s := h.Server; {
 	case s.Health == pg.HealthAlive:

@@ -15,17 +15,17 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// switchoverBody is what /switchover and /failover are asked with.
+// switchoverBody is the request body of /switchover and /failover.
 type switchoverBody struct {
 	Leader    string `json:"leader"`
 	Candidate string `json:"candidate"`
-	Member    string `json:"member"` // an earlier name of candidate
+	Member    string `json:"member"` // Patroni's former name for candidate
 	At        string `json:"scheduled_at"`
 
 	AllowDataLoss bool `json:"allow_data_loss"`
 }
 
-// newPrimary is the answer to a switchover or failover.
+// newPrimary is the response to a successful switchover or failover.
 type newPrimary struct {
 	Message  string      `json:"message"`
 	Leader   string      `json:"leader,omitempty"`
@@ -33,16 +33,16 @@ type newPrimary struct {
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 }
 
-// switchover answers POST /switchover.
+// switchover serves POST /switchover.
 func (h *Handler) switchover(ctx context.Context, o order) (done, error) {
 	body, err := readSwitchover(o)
 	switch {
 	case err != nil:
 		return done{}, err
 	case body.Leader == "":
-		return done{}, refused(http.StatusBadRequest, "leader: is missing; name the node that leads now")
+		return done{}, refused(http.StatusBadRequest, "leader is required; specify the current leader")
 	case body.AllowDataLoss:
-		return done{}, refused(http.StatusBadRequest, "allow_data_loss: a switchover loses nothing; see /failover")
+		return done{}, refused(http.StatusBadRequest, "allow_data_loss does not apply to a switchover, which never loses data; see /failover")
 	}
 	return h.handOver(ctx, o, body)
 }
@@ -54,12 +54,12 @@ func readSwitchover(o order) (switchoverBody, error) {
 	}
 	body.Candidate = cmp.Or(body.Candidate, body.Member)
 	if body.Leader != "" && body.Leader == body.Candidate {
-		return body, refused(http.StatusBadRequest, "candidate: %s cannot take over from itself", body.Leader)
+		return body, refused(http.StatusBadRequest, "invalid candidate: %s is also given as the leader", body.Leader)
 	}
 	return body, nil
 }
 
-// handOver asks the primary to hand over, and waits for the end of that unless it is for later.
+// handOver requests a switchover and, unless it is scheduled for later, waits for it to finish.
 func (h *Handler) handOver(ctx context.Context, o order, body switchoverBody) (done, error) {
 	operator := h.cfg.Operator
 	ask := admin.SwitchoverRequest{From: body.Leader, To: body.Candidate, By: o.by}
@@ -70,7 +70,7 @@ func (h *Handler) handOver(ctx context.Context, o order, body switchoverBody) (d
 		}
 	}
 	limit := operator.SwitchoverBound()
-	asking, cancel := h.request(ctx, limit, "asking for the switchover")
+	asking, cancel := h.request(ctx, limit, "requesting the switchover")
 	defer cancel()
 	id, err := operator.ScheduleSwitchover(asking, ask)
 	if err != nil {
@@ -88,7 +88,7 @@ func (h *Handler) handOver(ctx context.Context, o order, body switchoverBody) (d
 	if !result.Done() {
 		return done{}, &orderError{
 			status: http.StatusServiceUnavailable, outcome: outcomeFailed,
-			text: fmt.Sprintf("Switchover failed: %s; %s leads", cmp.Or(result.Reason, "no reason is recorded"), cmp.Or(result.Leader, "no node")),
+			text: fmt.Sprintf("Switchover failed: %s; current leader: %s", cmp.Or(result.Reason, "no reason recorded"), cmp.Or(result.Leader, "none")),
 		}
 	}
 	return done{http.StatusOK, newPrimary{
@@ -96,7 +96,7 @@ func (h *Handler) handOver(ctx context.Context, o order, body switchoverBody) (d
 	}}, nil
 }
 
-// changed says who leads now.
+// successMessage returns Patroni's message for a successful switchover or failover.
 func changed(how, wanted, leader string) string {
 	if wanted != "" && wanted != leader {
 		return fmt.Sprintf("Successfully %s over to %q instead of %q", how, leader, wanted)
@@ -104,14 +104,15 @@ func changed(how, wanted, leader string) string {
 	return fmt.Sprintf("Successfully %s over to %q", how, leader)
 }
 
-// giveUp takes a switchover back whose end was not seen, if the primary has not begun it.
+// abandonSwitchover tries to cancel a switchover after waiting for it failed. That is possible only
+// if the primary has not started it.
 func (h *Handler) giveUp(ctx context.Context, id, by string, cause error) error {
-	ending, cancel := h.request(ctx, h.cfg.Operator.SwitchoverBound(), "cancelling the switchover")
+	ending, cancel := h.request(ctx, h.cfg.Operator.SwitchoverBound(), "canceling the switchover")
 	defer cancel()
 	if h.cfg.Operator.CancelSwitchover(ending, id, by) == nil {
 		return &orderError{
 			status: http.StatusServiceUnavailable, outcome: outcomeRefused, err: cause,
-			text: "Switchover cancelled, the primary had not begun it: " + cause.Error(),
+			text: "Switchover canceled before the primary started it: " + cause.Error(),
 		}
 	}
 	return &orderError{
@@ -120,9 +121,9 @@ func (h *Handler) giveUp(ctx context.Context, id, by string, cause error) error 
 	}
 }
 
-// cancelSwitchover answers DELETE /switchover.
+// cancelSwitchover serves DELETE /switchover.
 func (h *Handler) cancelSwitchover(ctx context.Context, o order) (done, error) {
-	ctx, cancel := h.request(ctx, h.cfg.Operator.SwitchoverBound(), "cancelling the switchover")
+	ctx, cancel := h.request(ctx, h.cfg.Operator.SwitchoverBound(), "canceling the switchover")
 	defer cancel()
 	err := h.cfg.Operator.CancelSwitchover(ctx, "", o.by)
 	if errors.Is(err, admin.ErrNoSwitchover) {
@@ -134,15 +135,15 @@ func (h *Handler) cancelSwitchover(ctx context.Context, o order) (done, error) {
 	return done{http.StatusOK, message{"scheduled switchover deleted"}}, nil
 }
 
-// failover answers POST /failover: a switchover if there is a leader, else an election that is decided
-// for the candidate.
+// failover serves POST /failover. It performs a switchover if there is a leader, and otherwise
+// decides an election in favor of the candidate.
 func (h *Handler) failover(ctx context.Context, o order) (done, error) {
 	body, err := readSwitchover(o)
 	switch {
 	case err != nil:
 		return done{}, err
 	case body.Candidate == "":
-		return done{}, refused(http.StatusBadRequest, "candidate: is missing: Failover could be performed only to a specific candidate")
+		return done{}, refused(http.StatusBadRequest, "candidate is required: Failover could be performed only to a specific candidate")
 	case body.At != "":
 		return done{}, refused(http.StatusBadRequest, "Failover can't be scheduled: use /switchover")
 	}
@@ -158,7 +159,7 @@ func (h *Handler) failover(ctx context.Context, o order) (done, error) {
 	return h.elect(ctx, o, body)
 }
 
-// elect has the candidate elected if there is no leader.
+// elect makes the candidate the winner of an election in a cluster without a leader.
 func (h *Handler) elect(ctx context.Context, o order, body switchoverBody) (done, error) {
 	operator, limit := h.cfg.Operator, h.cfg.Operator.SwitchoverBound()
 	ask := admin.FailoverRequest{Candidate: body.Candidate, By: o.by, AllowLoss: body.AllowDataLoss}
@@ -176,7 +177,7 @@ func (h *Handler) elect(ctx context.Context, o order, body switchoverBody) (done
 			return done{}, err
 		}
 		if shown.Undecided == nil && shown.Override.Lossy && !ask.AllowLoss {
-			return done{}, refused(http.StatusPreconditionFailed, "%s lacks commits that %s may have acknowledged: %s; with allow_data_loss: true they are lost, and you state that every node without a vote is off",
+			return done{}, refused(http.StatusPreconditionFailed, "%s lacks commits that %s may have acknowledged (%s); set allow_data_loss: true to accept the loss and to confirm that every node that has not voted is down",
 				shown.Override.Winner.Node, shown.Override.Of.Node, lossText(shown.Loss()))
 		}
 		if err := operator.DecideElection(ctx, shown, ask); err != nil {
@@ -186,7 +187,8 @@ func (h *Handler) elect(ctx context.Context, o order, body switchoverBody) (done
 	return h.awaitElected(ctx, body.Candidate, limit)
 }
 
-// openElection returns the id of the election that is open; the nodes may open it at the same time.
+// openElection returns the ID of the election in progress, starting one if necessary. The nodes may
+// start one concurrently.
 func (h *Handler) openElection(ctx context.Context, ask admin.FailoverRequest) (uint64, error) {
 	for try := 1; ; try++ {
 		shown, err := h.cfg.Operator.PreviewFailover(ctx, ask)
@@ -202,7 +204,7 @@ func (h *Handler) openElection(ctx context.Context, ask admin.FailoverRequest) (
 
 func lossText(loss *record.Loss) string {
 	if loss.Unknown {
-		return "how much is not known"
+		return "amount unknown"
 	}
 	return fmt.Sprintf("%d bytes of WAL up to %s", loss.Bytes, loss.Published)
 }

@@ -12,11 +12,11 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// pingTimeout is how long the answer to GET /cluster waits for a server that may be lost.
+// pingTimeout limits how long GET /cluster waits for a PostgreSQL server that may be down.
 const pingTimeout = 2 * time.Second
 
-// verdict says whether clients can write, by what this node has read last and by what it knows of
-// itself.
+// verdict determines whether clients can write, from the most recently read records and this node's
+// own state.
 func (h *Handler) verdict(ctx context.Context, records *record.Cluster, read time.Time) clusterstate.Verdict {
 	now, health := h.cfg.Clock.Now(), Health{}
 	if h.cfg.Health != nil {
@@ -29,8 +29,8 @@ func (h *Handler) verdict(ctx context.Context, records *record.Cluster, read tim
 	if health.answer(now, limits{}).primary {
 		reading.Serves = health.Name
 	}
-	ctx, cancel := timectx.With(ctx, h.cfg.Clock, pingTimeout, "asking the servers whether they answer")
+	ctx, cancel := timectx.With(ctx, h.cfg.Clock, pingTimeout, "probing the PostgreSQL servers")
 	defer cancel()
-	reading.Ask(ctx, health.Name, h.cfg.Ping)
+	reading.Probe(ctx, health.Name, h.cfg.Ping)
 	return reading.Judge()
 }

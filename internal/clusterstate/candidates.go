@@ -6,19 +6,19 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Candidates are the recorded members as possible targets of a switchover, as
-// the primary sees them stream.
+// Candidates returns the quorum members as possible switchover targets, with their replication
+// state as seen by the primary.
 func Candidates(now record.Cluster, primary pg.Status) []switchover.Candidate {
 	var all []switchover.Candidate
 	for _, m := range now.Quorum.Value.Members {
 		c := switchover.Candidate{Member: m, Unknown: true}
-		if said, ok := now.Member(m.Node); ok && said.Incarnation == m.Incarnation {
+		if info, ok := now.Member(m.Node); ok && info.Incarnation == m.Incarnation {
 			c.Unknown = false
-			c.Priority, c.NoFailover, c.BelowFloor = said.Priority, said.NoFailover, said.Floor != nil
+			c.Priority, c.NoFailover, c.BelowFloor = info.Priority, info.NoFailover, info.Floor != nil
 		}
 		for _, s := range primary.Senders {
 			if s.Name == m.String() && s.State == "streaming" {
-				c.Streams, c.Lag, c.ReplayLag = true, lacks(primary.Flushed, s.Flush), lacks(primary.Flushed, s.Replay)
+				c.Streams, c.Lag, c.ReplayLag = true, lagBytes(primary.Flushed, s.Flush), lagBytes(primary.Flushed, s.Replay)
 			}
 		}
 		all = append(all, c)
@@ -26,7 +26,7 @@ func Candidates(now record.Cluster, primary pg.Status) []switchover.Candidate {
 	return all
 }
 
-func lacks(end, have pg.LSN) uint64 {
+func lagBytes(end, have pg.LSN) uint64 {
 	if have >= end {
 		return 0
 	}

@@ -12,13 +12,14 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-func host(name string, said record.Member) record.Host {
-	return record.Host{Name: name, Rec: record.Rec[record.Member]{Value: said}}
+func host(name string, info record.Member) record.Host {
+	return record.Host{Name: name, Rec: record.Rec[record.Member]{Value: info}}
 }
 
-// A node says for a moment that the store shows less than it has seen, although the records have
-// been written anew by then: what it remembers is compared.
-func TestAhead(t *testing.T) {
+// TestNodesAheadOfStore verifies that a node's cached records are compared with the store. A node
+// keeps reporting a stale store for a short time after the records have been rebuilt, so its report
+// alone is not enough.
+func TestNodesAheadOfStore(t *testing.T) {
 	t.Parallel()
 	recorded := record.Quorum{Version: 5, Nonce: "q"}
 	same := record.Remembered{SystemID: "1", Term: 7, TermNonce: "t", Quorum: recorded}
@@ -26,13 +27,13 @@ func TestAhead(t *testing.T) {
 		change func(*record.Remembered)
 		ahead  bool
 	}{
-		"the same":                     {func(*record.Remembered) {}, false},
-		"an older one":                 {func(r *record.Remembered) { r.Term, r.Quorum.Version = 6, 4 }, false},
-		"a later election":             {func(r *record.Remembered) { r.Term = 8 }, true},
-		"another one of that number":   {func(r *record.Remembered) { r.TermNonce = "u" }, true},
-		"a later quorum":               {func(r *record.Remembered) { r.Quorum.Version = 6 }, true},
-		"another one of that version":  {func(r *record.Remembered) { r.Quorum.Nonce = "r" }, true},
-		"a later one of other servers": {func(r *record.Remembered) { r.SystemID, r.Term = "2", 8 }, false},
+		"same records":               {func(*record.Remembered) {}, false},
+		"older records":              {func(r *record.Remembered) { r.Term, r.Quorum.Version = 6, 4 }, false},
+		"later election":             {func(r *record.Remembered) { r.Term = 8 }, true},
+		"same election, other nonce": {func(r *record.Remembered) { r.TermNonce = "u" }, true},
+		"later quorum version":       {func(r *record.Remembered) { r.Quorum.Version = 6 }, true},
+		"same version, other nonce":  {func(r *record.Remembered) { r.Quorum.Nonce = "r" }, true},
+		"other system identifier":    {func(r *record.Remembered) { r.SystemID, r.Term = "2", 8 }, false},
 	} {
 		remembers := same
 		c.change(&remembers)
@@ -40,17 +41,18 @@ func TestAhead(t *testing.T) {
 		now.Initialize.Value, now.Quorum.Value = "1", recorded
 		now.Failover.Value = record.FailoverState{ID: 7, Nonce: "t"}
 		if c.ahead {
-			require.Equal(t, []string{"b"}, clusterstate.Ahead(now), name)
-			require.Contains(t, clusterstate.Stale(now), "the store is stale, b has seen newer records", name)
+			require.Equal(t, []string{"b"}, clusterstate.NodesAheadOfStore(now), name)
+			require.Contains(t, clusterstate.Stale(now), "b has seen newer records", name)
 		} else {
-			require.Empty(t, clusterstate.Ahead(now), name)
+			require.Empty(t, clusterstate.NodesAheadOfStore(now), name)
 			require.Empty(t, clusterstate.Stale(now), name)
 		}
 	}
 }
 
-// A reader counts the time of an election from when the record says that it was opened.
-func TestReaderTakesAnElectionAsANodeDoes(t *testing.T) {
+// TestReadingElection verifies that a reader measures the age of an election from the opening time
+// in the record.
+func TestReadingElection(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	a, b := quorum.Member{Node: "a", Incarnation: "1"}, quorum.Member{Node: "b", Incarnation: "2"}
@@ -61,19 +63,19 @@ func TestReaderTakesAnElectionAsANodeDoes(t *testing.T) {
 	}
 	r.History.Value = record.History{
 		{ID: 1, Primary: "a", Timeline: 1},
-		{ID: 2, Primary: "b", Timeline: 2, Parent: 1}, // was not promoted
+		{ID: 2, Primary: "b", Timeline: 2, Parent: 1}, // never promoted
 	}
 	r.Votes = []record.HeldVote{{Vote: record.Vote{ID: 3, Nonce: "n", Member: b, HasPosition: true, MayWin: true}}, {Vote: record.Vote{ID: 3, Nonce: "m", Member: a}}}
 	view := r.Election()
 	require.Equal(t, time.Minute, view.Overdue)
 	require.Equal(t, time.Second, view.Deadline)
 	require.Equal(t, uint64(5), view.MaxLag)
-	require.Len(t, view.Votes, 1, "those of another election do not count")
+	require.Len(t, view.Votes, 1, "votes of another election must not count")
 	require.Equal(t, 1, view.Votes[0].Failed)
 }
 
-// led is a cluster whose leader a reports that the others stream.
-func led(k int, others ...record.Host) record.Cluster {
+// clusterWithLeader returns a cluster whose leader, a, reports that all other nodes are streaming.
+func clusterWithLeader(k int, others ...record.Host) record.Cluster {
 	now := record.Cluster{Leader: record.Lock{Holder: "a", Created: 1}}
 	a := quorum.Member{Node: "a", Incarnation: "1"}
 	now.Members = append([]record.Host{host("a", record.Member{Role: "primary", State: "running", Timeline: 1, Incarnation: "1"})}, others...)
@@ -88,8 +90,9 @@ func led(k int, others ...record.Host) record.Cluster {
 	return now
 }
 
-// What replicas say counts as much as what the leader has said before.
-func TestVerdictIsWhatClientsFind(t *testing.T) {
+// TestVerdictCode verifies that the verdict takes the replicas' own reports into account, and not
+// only the leader's last report.
+func TestVerdictCode(t *testing.T) {
 	t.Parallel()
 	b := func(state string) record.Host { return host("b", record.Member{State: state, Incarnation: "2"}) }
 	c := func(state string) record.Host { return host("c", record.Member{State: state, Incarnation: "3"}) }
@@ -97,50 +100,51 @@ func TestVerdictIsWhatClientsFind(t *testing.T) {
 		now  record.Cluster
 		want string
 	}{
-		"both stream":                       {led(1, b("streaming"), c("streaming")), clusterstate.Accepting},
-		"one has lost its stream":           {led(1, b("running"), c("streaming")), clusterstate.Accepting},
-		"both are needed":                   {led(2, b("running"), c("streaming")), clusterstate.Stalled},
-		"both have lost it":                 {led(1, b("running"), c("running")), clusterstate.Unreachable},
-		"the only one's server is down":     {led(1, b("stopped")), clusterstate.Stalled},
-		"no commit waits, none gets WAL":    {led(0, b("running")), clusterstate.Unreachable},
-		"no commit waits, a server is down": {led(0, b("stopped")), clusterstate.Accepting},
-		"replicas do not answer agents":     {led(1, b("unknown"), c("unknown")), clusterstate.Accepting},
-		"alone":                             {led(0), clusterstate.Accepting},
+		"both replicas streaming":                   {clusterWithLeader(1, b("streaming"), c("streaming")), clusterstate.Accepting},
+		"one replica disconnected":                  {clusterWithLeader(1, b("running"), c("streaming")), clusterstate.Accepting},
+		"one of two required replicas disconnected": {clusterWithLeader(2, b("running"), c("streaming")), clusterstate.Stalled},
+		"both replicas disconnected":                {clusterWithLeader(1, b("running"), c("running")), clusterstate.Unreachable},
+		"only replica stopped":                      {clusterWithLeader(1, b("stopped")), clusterstate.Stalled},
+		"asynchronous replica disconnected":         {clusterWithLeader(0, b("running")), clusterstate.Unreachable},
+		"asynchronous replica stopped":              {clusterWithLeader(0, b("stopped")), clusterstate.Accepting},
+		"replica states unknown":                    {clusterWithLeader(1, b("unknown"), c("unknown")), clusterstate.Accepting},
+		"alone":                                     {clusterWithLeader(0), clusterstate.Accepting},
 	} {
 		require.Equal(t, tc.want, clusterstate.Reading{Cluster: tc.now}.Judge().Code, name)
 	}
-	now := led(1, b("running"), c("running"))
+	now := clusterWithLeader(1, b("running"), c("running"))
 	for host := range now.Status.Value.Nodes {
 		now.Status.Value.Nodes[host] = record.NodeStatus{Stream: "none"}
 	}
-	require.Equal(t, clusterstate.Stalled, clusterstate.Reading{Cluster: now}.Judge().Code, "the leader knows it, so it runs")
+	require.Equal(t, clusterstate.Stalled, clusterstate.Reading{Cluster: now}.Judge().Code, "a leader that reports the disconnection is still running")
 	read := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	require.Equal(t, clusterstate.Unreported, clusterstate.Reading{Cluster: led(0), Stale: read}.Judge().Code)
-	require.Equal(t, clusterstate.Accepting, clusterstate.Reading{Cluster: led(0), Stale: read, Serves: "a"}.Judge().Code)
+	require.Equal(t, clusterstate.Unreported, clusterstate.Reading{Cluster: clusterWithLeader(0), Stale: read}.Judge().Code)
+	require.Equal(t, clusterstate.Accepting, clusterstate.Reading{Cluster: clusterWithLeader(0), Stale: read, Serves: "a"}.Judge().Code)
 	for state, want := range map[string]string{"crashed": clusterstate.Closed, "unknown": clusterstate.Unreachable} {
-		now := led(0)
+		now := clusterWithLeader(0)
 		now.Members[0].Value.State = state
 		require.Equal(t, want, clusterstate.Reading{Cluster: now}.Judge().Code, state)
 	}
 }
 
-// A primary that replays WAL after a crash has lost its replicas' streams, and is not about to lose its lock.
-func TestRecoveryOfThePrimary(t *testing.T) {
+// TestVerdictDuringCrashRecovery verifies that a primary in crash recovery is not reported as
+// unreachable. Its replicas are disconnected, but it keeps the leader lock.
+func TestVerdictDuringCrashRecovery(t *testing.T) {
 	t.Parallel()
-	now := led(1, host("b", record.Member{State: "running", Incarnation: "2"}))
-	now.Members[0].Value.State, now.Members[0].Value.Why = "unknown", "219 of 539 MB are done"
+	now := clusterWithLeader(1, host("b", record.Member{State: "running", Incarnation: "2"}))
+	now.Members[0].Value.State, now.Members[0].Value.Why = "unknown", "replayed 219 of 539 MB"
 	now.Members[0].Value.Progress = &record.Progress{How: "recovery", Done: 219 << 20, Total: 539 << 20}
 	verdict := clusterstate.Reading{Cluster: now}.Judge()
 	require.Equal(t, clusterstate.Closed, verdict.Code)
-	require.Contains(t, verdict.Text, "recovers from a crash")
-	require.Contains(t, verdict.Details[0], "219 of 539 MB are done")
+	require.Contains(t, verdict.Text, "crash recovery")
+	require.Contains(t, verdict.Details[0], "replayed 219 of 539 MB")
 }
 
-// A replica that has just connected has not told the leader yet what it has. That was taken for
-// nothing, and shown as a lag of all WAL that there is.
-func TestLagOfOneThatHasJustJoined(t *testing.T) {
+// TestLagOfNewlyConnectedReplica verifies that a replica that has not yet reported a position to
+// the leader is not shown as lagging by the entire WAL.
+func TestLagOfNewlyConnectedReplica(t *testing.T) {
 	t.Parallel()
-	now := led(1, host("b", record.Member{State: "streaming", Incarnation: "2", Timeline: 1, Received: 0x3fffff0}))
+	now := clusterWithLeader(1, host("b", record.Member{State: "streaming", Incarnation: "2", Timeline: 1, Received: 0x3fffff0}))
 	now.Status.Value.Nodes["b"] = record.NodeStatus{Stream: "streaming", Lag: 0x4000000}
 	now.Replics.Value.Senders = []pg.Walsender{{Name: "b.2", State: "streaming"}}
 	lag, known := clusterstate.Lag(now, "b")

@@ -1,6 +1,6 @@
-// Package clusterstate reads the records of a cluster and interprets them: the votes of an
-// election, the nodes that have seen newer records than the store shows, whether clients can write.
-// The nodes decide with it, and commands and the REST API explain with it, so that all agree.
+// Package clusterstate reads and interprets the records of a cluster: the votes of an election,
+// which nodes have seen newer records than the store contains, and whether clients can write. Nodes
+// use it for their decisions, and the CLI and REST API use it for their output, so they all agree.
 //
-// Its functions are pure, apart from List, Read and Reading.Ask.
+// All functions are pure except List, Read and Reading.Probe.
 package clusterstate

@@ -8,12 +8,13 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// DefaultMaxLag bounds the loss of an automatic failover in mode async, in bytes of WAL.
+// DefaultMaxLag is the default limit, in bytes of WAL, on the data that an automatic failover may
+// lose in async mode.
 const DefaultMaxLag = 1 << 20
 
-// Election is the running or last election as the records show it. What they cannot show is
-// left zero, for the caller who knows it: Self, Pledge, ManagerIsMe, Promised, Overdue, TTL,
-// MaxLag, and for how long no election is opened (Held, Pause).
+// Election returns the current or most recent election according to the records. Fields that the
+// records do not contain are left zero for the caller to fill in: Self, Pledge, ManagerIsMe,
+// Promised, Overdue, TTL, MaxLag, and the delays before a new election (Held, Pause).
 func Election(now record.Cluster) election.View {
 	state := now.Failover.Value
 	view := election.View{
@@ -39,26 +40,27 @@ func Election(now record.Cluster) election.View {
 		view.Founding = now.History.Value[promoted-1].Cause == record.CausePromoted
 	}
 	for _, m := range view.Recorded.D() {
-		said, ok := now.Member(m.Node)
+		info, ok := now.Member(m.Node)
 		switch {
 		case !ok:
 			continue
-		case said.Incarnation != m.Incarnation:
+		case info.Incarnation != m.Incarnation:
 			view.Gone = append(view.Gone, m)
 			continue
-		case state.ID != 0 && said.Missing == state.ID && m != view.Recorded.Primary:
+		case state.ID != 0 && info.Missing == state.ID && m != view.Recorded.Primary:
 			view.Missed = append(view.Missed, m)
 		}
 		view.There = append(view.There, m)
 	}
-	if said, ok := now.Member(view.Recorded.Primary.Node); ok {
-		view.PrimaryEnded = said.Incarnation != view.Recorded.Primary.Incarnation ||
-			said.State == string(pg.ProcessStopped) || said.State == string(pg.ProcessCrashed)
+	if info, ok := now.Member(view.Recorded.Primary.Node); ok {
+		view.PrimaryEnded = info.Incarnation != view.Recorded.Primary.Incarnation ||
+			info.State == string(pg.ProcessStopped) || info.State == string(pg.ProcessCrashed)
 	}
 	return view
 }
 
-// Missed reports whether enough members miss the holder of `leader` to depose it.
+// Missed reports whether enough quorum members suspect that the leader has failed to replace it
+// before its lease expires.
 func Missed(now record.Cluster) bool {
 	if !now.Leader.Held() || !now.Quorum.Value.Deposable {
 		return false
@@ -66,7 +68,7 @@ func Missed(now record.Cluster) bool {
 	return Election(now).IsMissed()
 }
 
-// Votes are the valid votes of the running or last election.
+// Votes returns the valid votes of the current or most recent election.
 func Votes(now record.Cluster) []election.Vote {
 	var votes []election.Vote
 	failed := map[string]int{}
@@ -75,7 +77,7 @@ func Votes(now record.Cluster) []election.Vote {
 	}
 	for _, v := range now.ValidVotes() {
 		if !v.Whole && v.Doubt == "" && v.Member == now.Quorum.Value.Primary {
-			v.Doubt = "its version of pghad does not say whether its disk has lost something"
+			v.Doubt = "its pghad version does not report whether its disk may have lost WAL"
 		}
 		votes = append(votes, election.Vote{
 			Doubt: v.Doubt, Member: v.Member, Position: v.Position, HasPosition: v.HasPosition, Priority: v.Priority, MayWin: v.MayWin, Delayed: v.Delayed,
@@ -85,8 +87,8 @@ func Votes(now record.Cluster) []election.Vote {
 	return votes
 }
 
-// Named is the record of an election with its winner, and with the report of how it
-// came to that.
+// Named returns the election record updated with the plan's winner and a report of how the
+// winner was chosen.
 func Named(now record.Cluster, plan election.Plan) record.FailoverState {
 	state, recorded := now.Failover.Value, now.Quorum.Value.Config
 	report := &record.Report{

@@ -12,8 +12,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// Nodes are all nodes that any record names, sorted. One that is away stays among them until an
-// operator removes it.
+// Nodes returns the sorted names of all nodes that appear in any record. A node that is down stays
+// in the list until an operator removes it.
 func Nodes(now record.Cluster) []string {
 	found := map[string]bool{}
 	for _, h := range now.Members {
@@ -33,7 +33,7 @@ func Nodes(now record.Cluster) []string {
 	if now.Leader.Held() {
 		found[now.Leader.Holder] = true
 	}
-	for host := range now.Status.Value.Nodes { // also what a former leader has said last: nodes do not vanish with it
+	for host := range now.Status.Value.Nodes { // includes a former leader's last report, so that nodes outlive it
 		if !slices.Contains(now.Removed(), host) {
 			found[host] = true
 		}
@@ -41,17 +41,17 @@ func Nodes(now record.Cluster) []string {
 	return slices.Sorted(maps.Keys(found))
 }
 
-// Absence is what is known of a node whose agent publishes nothing. Its WAL takes room on the disks
-// of all others.
+// Absence describes a node whose agent is not publishing its status. The WAL retained for such a
+// node uses disk space on all other nodes.
 type Absence struct {
 	Node     string
-	Seen     time.Time // when there was a sign of life last, zero if not known
-	Said     string    // what it waited for then, "" if nothing
-	HeldWAL  uint64    // that the leader keeps for it, in bytes
-	SlotLost time.Time // when the leader gave that up, zero if it did not
+	Seen     time.Time // when the node was last seen; zero if unknown
+	Said     string    // the node's last status message, if any
+	HeldWAL  uint64    // bytes of WAL that the leader retains for the node
+	SlotLost time.Time // when the leader stopped retaining that WAL; zero if it has not
 }
 
-// Absent are the nodes whose agents publish nothing, sorted.
+// Absent returns the nodes whose agents are not publishing their status, sorted by name.
 func Absent(now record.Cluster) []Absence {
 	var absent []Absence
 	for _, node := range Nodes(now) {
@@ -62,16 +62,16 @@ func Absent(now record.Cluster) []Absence {
 	return absent
 }
 
-// AbsenceOf is that of one node; false if its agent is there.
+// AbsenceOf returns the Absence of one node, or false if its agent is publishing its status.
 func AbsenceOf(now record.Cluster, node string) (Absence, bool) {
-	if _, there := now.Member(node); there {
+	if _, present := now.Member(node); present {
 		return Absence{}, false
 	}
-	said := now.Status.Value.Nodes[node]
-	return Absence{Node: node, Seen: said.Seen, Said: said.Said, HeldWAL: said.HeldWAL, SlotLost: said.SlotLost}, true
+	info := now.Status.Value.Nodes[node]
+	return Absence{Node: node, Seen: info.Seen, Said: info.Said, HeldWAL: info.HeldWAL, SlotLost: info.SlotLost}, true
 }
 
-// String says what is known, "" if nothing is.
+// String describes the absence. It returns "" if nothing is known about the node.
 func (a Absence) String() string {
 	var parts []string
 	add := func(format string, args ...any) { parts = append(parts, fmt.Sprintf(format, args...)) }
@@ -79,21 +79,21 @@ func (a Absence) String() string {
 		add("last seen %s", Time(a.Seen))
 	}
 	if a.Said != "" {
-		add("it reported: %s", strings.TrimRight(OneLine(a.Said), "."))
+		add("last status: %s", strings.TrimRight(OneLine(a.Said), "."))
 	}
 	switch {
 	case !a.SlotLost.IsZero():
-		add("the WAL that it needs was removed at %s, and it copies the data again when it is back", Time(a.SlotLost))
+		add("required WAL was removed at %s, so it will be re-cloned when it returns", Time(a.SlotLost))
 	case a.HeldWAL > 0:
-		add("%d MB of WAL are retained for it (if it never comes back: pghad remove %s)", (a.HeldWAL+1<<20-1)>>20, a.Node)
+		add("%d MB of WAL is retained for it (if it will not return, run pghad remove %s)", (a.HeldWAL+1<<20-1)>>20, a.Node)
 	}
 	if len(parts) == 0 {
 		return ""
 	}
-	return "away: " + strings.Join(parts, "; ")
+	return "offline: " + strings.Join(parts, "; ")
 }
 
-// Time is a time as people are shown it, "" if it is not known.
+// Time formats a time for display. It returns "" for the zero time.
 func Time(at time.Time) string {
 	if at.IsZero() {
 		return ""
@@ -101,17 +101,19 @@ func Time(at time.Time) string {
 	return at.UTC().Format(time.RFC3339)
 }
 
-// OneLine keeps a text with line ends, as connection errors have, in its row.
+// OneLine collapses whitespace so that multiline text, such as a connection error, fits in one
+// table row.
 func OneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
 
-// Printable shows control characters, which could change what a terminal shows, as Go writes them. Line ends and tabs stay.
+// Printable escapes control characters, which could otherwise manipulate the terminal. Newlines and
+// tabs are kept.
 func Printable(text string) string {
-	if !strings.ContainsFunc(text, controls) {
+	if !strings.ContainsFunc(text, isControl) {
 		return text
 	}
 	var shown strings.Builder
 	for _, r := range text {
-		if controls(r) {
+		if isControl(r) {
 			fmt.Fprintf(&shown, `\x%02x`, r)
 		} else {
 			shown.WriteRune(r)
@@ -120,10 +122,10 @@ func Printable(text string) string {
 	return shown.String()
 }
 
-func controls(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '\t' }
+func isControl(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '\t' }
 
-// sentence ends a text like a sentence.
+// sentence returns text on one line, ending with a period.
 func sentence(text string) string { return strings.TrimRight(OneLine(text), ".") + "." }
 
-// or is text, or otherwise where there is none.
+// or returns text, or otherwise if text is empty.
 func or(text, otherwise string) string { return cmp.Or(text, otherwise) }

@@ -7,24 +7,24 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// Reading is the records of a cluster as a reader has them that is no node: a command, for
-// example. Where nodes go by what they have seen themselves, it goes by the times in the records.
+// Reading holds the records of a cluster as read by an outside observer, such as a CLI command. A
+// node measures durations from its own observations; a Reading uses the timestamps in the records.
 type Reading struct {
 	record.Cluster
-	At     time.Time // when they are judged, by the reader's clock
-	MaxLag uint64    // maximum_lag_on_failover of the cluster
-	// Stale is when they were read, where that is so long ago that another node may have been elected
-	// since. Zero: it is not.
+	At     time.Time // the current time on the reader's clock
+	MaxLag uint64    // the cluster's maximum_lag_on_failover
+	// Stale is the time at which the records were read, if that is so long ago that another node
+	// may have been elected since. Otherwise it is zero.
 	Stale time.Time
-	// Serves is the node that judges, where it is the primary and has the right to accept writes also
-	// without the store. It matters if Stale is set.
+	// Serves is the name of the local node if it is the primary and may accept writes without the
+	// store. It is used only if Stale is set.
 	Serves string
-	// Asked is what servers have answered at that moment: see Ask.
-	Asked Asked
+	// Probes holds the results of Probe.
+	Probes Probes
 }
 
-// Election is the running or last election, as a node with nothing of its own to consider
-// takes it.
+// Election returns the current or most recent election as a node without any local state would see
+// it.
 func (r Reading) Election() election.View {
 	view := Election(r.Cluster)
 	view.MaxLag = r.MaxLag

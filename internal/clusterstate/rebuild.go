@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Rebuild are records that are above everything that the nodes remember. The fields are those
-// of admin.RebuildProposal.
+// Rebuild is a set of records that supersedes everything the nodes have cached. Its fields match
+// those of admin.RebuildProposal.
 type Rebuild struct {
 	SystemID     string
 	Quorum       record.Quorum
@@ -23,17 +23,17 @@ type Rebuild struct {
 	Config       *record.Config
 	Said, Silent []string
 	Maintenance  bool
-	Now          record.Cluster // the records that it was made of
+	Now          record.Cluster // the store contents that the rebuild is based on
 }
 
-// rebuildLeap is how many numbers are left out where records are written anew. A node that
-// could not be heard may have seen elections, and versions of the quorum, that those who were
-// do not know of. With a number of its own again it would take the new records for older ones.
-const rebuildLeap = 1000
+// rebuildGap is the number of terms and quorum versions that a rebuild skips. A node that did not
+// report may have seen elections and quorum versions that the other nodes do not know about.
+// Without the gap, that node could mistake the new records for older ones.
+const rebuildGap = 1000
 
-// ProposeRebuild makes the records of a cluster from what its nodes remember. Those in
-// without are off for good, or have led by an older copy of the store: what they remember is
-// left out.
+// ProposeRebuild reconstructs the records of a cluster from the copies that its nodes have cached.
+// It ignores the nodes in without, which are either permanently down or have acted as the leader on
+// an outdated copy of the store.
 func ProposeRebuild(now record.Cluster, without []string) (Rebuild, error) {
 	p := Rebuild{Now: now}
 	var all []record.Remembered
@@ -45,23 +45,23 @@ func ProposeRebuild(now record.Cluster, without []string) (Rebuild, error) {
 	}
 	switch {
 	case now.Leader.Held() && !slices.Contains(p.Said, now.Leader.Holder):
-		return p, fmt.Errorf("%s holds `leader`: nothing is to be rebuilt while there is a leader", now.Leader.Holder)
+		return p, fmt.Errorf("cannot rebuild the records while %s holds the leader lock", now.Leader.Holder)
 	case len(all) == 0:
-		return p, errors.New("no node says that it remembers more than the store shows; start their agents, if they do not run")
+		return p, errors.New("no node reports newer records than the store contains; start any agents that are not running")
 	}
-	if err := agree(p.Said, all); err != nil {
+	if err := checkConsistent(p.Said, all); err != nil {
 		return p, err
 	}
 	p.SystemID = all[0].SystemID
-	if there := now.Initialize.Value; there != "" && there != p.SystemID {
-		return p, fmt.Errorf("%s says that the store is that of system %s, and the nodes belong to %s: point them at their own store, or empty this one",
-			now.Keys.Initialize(), there, p.SystemID)
+	if stored := now.Initialize.Value; stored != "" && stored != p.SystemID {
+		return p, fmt.Errorf("system identifier mismatch: %s contains %s, but the nodes belong to %s; point the nodes at their own store, or empty this one",
+			now.Keys.Initialize(), stored, p.SystemID)
 	}
 	newest := slices.MaxFunc(all, func(a, b record.Remembered) int { return cmp.Compare(a.Quorum.Version, b.Quorum.Version) }).Quorum
 	if err := newest.Validate(); err != nil || newest.Version == 0 {
-		return p, fmt.Errorf("the newest quorum that is remembered, version %d, is none: %w", newest.Version, err)
+		return p, fmt.Errorf("the newest cached quorum record (version %d) is invalid: %w", newest.Version, err)
 	}
-	if err := p.older(newest); err != nil {
+	if err := p.checkStoredQuorum(newest); err != nil {
 		return p, err
 	}
 	id, last, known := max(now.Failover.Value.ID, now.HighestPledge()), uint64(0), now.Config.Value.Version
@@ -74,30 +74,31 @@ func ProposeRebuild(now record.Cluster, without []string) (Rebuild, error) {
 			p.Config, known = r.Config, r.Config.Version
 		}
 	}
-	if err := p.heard(newest.Config, last, without); err != nil {
+	if err := p.checkEnoughReports(newest.Config, last, without); err != nil {
 		return p, err
 	}
-	p.Maintenance = p.maintained(newest.Config)
-	newest.Version += rebuildLeap
+	p.Maintenance = p.inMaintenance(newest.Config)
+	newest.Version += rebuildGap
 	p.Quorum = newest.Next("", newest.Config)
 	p.Failover = record.FailoverState{
-		Format: record.Format, ID: id + 1 + rebuildLeap, Phase: record.PhaseTaken, Electorate: newest.D(), Winner: newest.Primary,
-		Reason: "the records were rebuilt from what the nodes remember",
+		Format: record.Format, ID: id + 1 + rebuildGap, Phase: record.PhaseTaken, Electorate: newest.D(), Winner: newest.Primary,
+		Reason: "records rebuilt from the nodes' cached copies",
 	}
-	return p, p.lineage(all)
+	return p, p.mergeHistories(all)
 }
 
-// agree compares what the nodes remember: the same version means the same record. Elections
-// of one number may differ: a node that was away has opened another by the older copy. If
-// that had a winner, the histories differ, too.
-func agree(names []string, all []record.Remembered) error {
+// checkConsistent verifies that the nodes' cached records agree: equal quorum versions must be the
+// same record. Elections with the same number may differ, because a node that was down may have
+// started another election from the outdated store. If that election had a winner, the histories
+// conflict as well, which mergeHistories detects.
+func checkConsistent(names []string, all []record.Remembered) error {
 	for i, a := range all {
 		for j, b := range all[:i] {
 			switch {
 			case a.SystemID != b.SystemID:
-				return fmt.Errorf("%s belongs to system %s and %s to %s: one of them is of another cluster; stop its agent", names[j], b.SystemID, names[i], a.SystemID)
+				return fmt.Errorf("%s has system identifier %s, but %s has %s; stop the agent of the node that belongs to another cluster", names[j], b.SystemID, names[i], a.SystemID)
 			case a.Quorum.Version == b.Quorum.Version && a.Quorum.Nonce != b.Quorum.Nonce:
-				return fmt.Errorf("%s and %s remember different records of the quorum, both version %d (%s, %s)",
+				return fmt.Errorf("%s and %s have cached different quorum records with the same version %d (%s, %s)",
 					names[j], names[i], a.Quorum.Version, b.Quorum.Config, a.Quorum.Config)
 			}
 		}
@@ -105,36 +106,37 @@ func agree(names []string, all []record.Remembered) error {
 	return nil
 }
 
-// older checks that the store's own quorum is not one that the nodes have missed: it may
-// have been written just before another record was corrupted.
-func (p *Rebuild) older(newest record.Quorum) error {
-	there, key := p.Now.Quorum.Value, p.Now.Keys.Quorum()
+// checkStoredQuorum verifies that the quorum record in the store is not one that the nodes have yet
+// to see. It may have been written just before another record was corrupted.
+func (p *Rebuild) checkStoredQuorum(newest record.Quorum) error {
+	stored, key := p.Now.Quorum.Value, p.Now.Keys.Quorum()
 	switch {
-	case there.Version > newest.Version:
-		return fmt.Errorf("%s is of version %d, above version %d, which is the newest that a node remembers: it is not old; write back what was lost, "+
-			"or delete it if the cluster has never gone by it", key, there.Version, newest.Version)
-	case there.Version == newest.Version && there.Nonce != newest.Nonce:
-		return fmt.Errorf("%s is of version %d and another one than the nodes remember (%s, %s): delete it if the cluster has never gone by it",
-			key, there.Version, there.Config, newest.Config)
+	case stored.Version > newest.Version:
+		return fmt.Errorf("%s has version %d, which is newer than any cached by a node (version %d); restore the lost records manually, "+
+			"or delete this one if the cluster never used it", key, stored.Version, newest.Version)
+	case stored.Version == newest.Version && stored.Nonce != newest.Nonce:
+		return fmt.Errorf("%s (version %d) differs from the nodes' cached copy of that version (%s, %s); delete it if the cluster never used it",
+			key, stored.Version, stored.Config, newest.Config)
 	default:
 		return nil
 	}
 }
 
-// heard checks that enough recorded nodes have said what they remember: W of them meet each election
-// that was won, and R hold each commit. Only a primary changes the quorum, and none uses a record
-// that asks less before it has that on its own disk, except where a TTL was too short for it (see
-// widening.hold). With the primary among those heard, and no node that has voted since, the newest
-// quorum that anything was acknowledged by is known.
+// checkEnoughReports verifies that enough recorded nodes have reported their cached records. Any W
+// nodes include a voter of every election that was won, and any R nodes include a copy of every
+// commit. Only a primary changes the quorum, and it never uses a weaker quorum record before saving
+// that record to its own disk, unless the TTL was too short to do so. Therefore, if the primary has
+// reported and no node has voted since, the newest quorum that acknowledged any commit is known.
 //
-// Without it, or with a node that has voted in an election of which no history tells, there
-// may be a newer quorum that fewer have to acknowledge: then all must be heard, or be off.
-func (p *Rebuild) heard(recorded quorum.Config, last uint64, without []string) error {
+// If the primary has not reported, or a node has voted in an election that is in no history, there
+// may be a newer quorum that requires fewer acknowledgments. In that case every node must either
+// report or be declared down.
+func (p *Rebuild) checkEnoughReports(recorded quorum.Config, last uint64, without []string) error {
 	count, off, need := 0, 0, max(recorded.R(), recorded.W())
 	for _, m := range recorded.D() {
-		said, ok := p.Now.Member(m.Node)
-		ok = ok && said.Incarnation == m.Incarnation && slices.Contains(p.Said, m.Node)
-		if ok && said.Pledge > last || !ok && m == recorded.Primary {
+		info, ok := p.Now.Member(m.Node)
+		ok = ok && info.Incarnation == m.Incarnation && slices.Contains(p.Said, m.Node)
+		if ok && info.Pledge > last || !ok && m == recorded.Primary {
 			need = len(recorded.D())
 		}
 		if ok {
@@ -148,63 +150,64 @@ func (p *Rebuild) heard(recorded quorum.Config, last uint64, without []string) e
 	}
 	slices.Sort(p.Silent)
 	if count+off < need {
-		return fmt.Errorf("%d of the nodes of %s have said what they remember, and %d are needed; %s",
-			count, recorded, need, p.remedy(without))
+		return fmt.Errorf("not enough nodes have reported their cached records: %d of quorum %s reported, %d required; %s",
+			count, recorded, need, p.hint(without))
 	}
 	return nil
 }
 
-// remedy says what an operator can do about the nodes that are still to be heard. One whose
-// agent runs, and says what it remembers, has another incarnation: the recorded one is gone.
-func (p *Rebuild) remedy(without []string) string {
-	var off, over []string
+// hint tells the operator what to do about the nodes that have not reported. If such a node's agent
+// is running and reporting, the node has a new incarnation and the recorded one is gone.
+func (p *Rebuild) hint(without []string) string {
+	var off, recloned []string
 	for _, name := range p.Silent {
 		switch {
 		case slices.Contains(without, name):
 		case slices.Contains(p.Said, name):
-			over = append(over, name)
+			recloned = append(recloned, name)
 		default:
 			off = append(off, name)
 		}
 	}
-	var ways []string
+	var hints []string
 	if len(off) > 0 {
-		ways = append(ways, fmt.Sprintf("start the agents of %s, or name those that are off for good (pghad rebuild-records --without)", strings.Join(off, ", ")))
+		hints = append(hints, fmt.Sprintf("start the agents on %s, or exclude nodes that are permanently down with pghad rebuild-records --without", strings.Join(off, ", ")))
 	}
-	if len(over) > 0 {
-		ways = append(ways, fmt.Sprintf("the recorded data of %s is gone, since it was copied anew: if no other machine has it, name the node (pghad rebuild-records --without)", strings.Join(over, ", ")))
+	if len(recloned) > 0 {
+		hints = append(hints, fmt.Sprintf("a re-clone replaced the recorded data of %s; if no other host has that data, exclude the node with pghad rebuild-records --without", strings.Join(recloned, ", ")))
 	}
-	return strings.Join(ways, "; ")
+	return strings.Join(hints, "; ")
 }
 
-// maintained reports whether maintenance is on by what the recorded primary remembers. A node
-// that was away when it ended does not know that yet; so where the primary has not been heard,
-// it is on if the store, or another recorded node, says so.
-func (p *Rebuild) maintained(recorded quorum.Config) bool {
+// inMaintenance reports whether maintenance mode is on, according to the recorded primary's cached
+// records. Other nodes are less reliable, because a node that was down when maintenance ended still
+// believes that it is on. If the primary has not reported, maintenance mode is considered on if the
+// store or any other recorded node says so.
+func (p *Rebuild) inMaintenance(recorded quorum.Config) bool {
 	on := p.Now.Maintenance.On()
 	for _, m := range recorded.D() {
-		said, ok := p.Now.Member(m.Node)
-		if !ok || said.Incarnation != m.Incarnation || said.Remembers == nil {
+		info, ok := p.Now.Member(m.Node)
+		if !ok || info.Incarnation != m.Incarnation || info.Remembers == nil {
 			continue
 		}
 		if m == recorded.Primary {
-			return said.Remembers.Maintenance
+			return info.Remembers.Maintenance
 		}
-		on = on || said.Remembers.Maintenance
+		on = on || info.Remembers.Maintenance
 	}
 	return on
 }
 
-// lineage joins the histories that are remembered, and adds an entry for the term in
-// which the records are rebuilt.
-func (p *Rebuild) lineage(all []record.Remembered) error {
+// mergeHistories merges the nodes' cached histories and appends an entry for the term of the
+// rebuild.
+func (p *Rebuild) mergeHistories(all []record.Remembered) error {
 	terms := map[uint64]record.Term{}
 	for i, r := range all {
 		for _, t := range r.History {
 			known, ok := terms[t.ID]
 			if ok && (known.Primary != t.Primary || known.Timeline != t.Timeline || known.Parent != t.Parent) {
-				return fmt.Errorf("%s remembers term %d as that of %s on timeline %s, and another node as that of %s on timeline %s: stop the agent of the one that has led by an older copy of the store, "+
-					"and name it (pghad rebuild-records --without)",
+				return fmt.Errorf("conflicting histories: according to %s, term %d had primary %s on timeline %s, but another node has primary %s on timeline %s; stop the agent of the node that was leader on an outdated copy of the store, "+
+					"and exclude it with pghad rebuild-records --without",
 					p.Said[i], t.ID, t.Primary, t.Timeline, known.Primary, known.Timeline)
 			}
 			if !ok || known.SwitchAt == 0 {
@@ -218,7 +221,7 @@ func (p *Rebuild) lineage(all []record.Remembered) error {
 	slices.SortFunc(p.History, func(a, b record.Term) int { return cmp.Compare(a.ID, b.ID) })
 	for _, t := range p.History {
 		if first, _ := p.History.Promotion(t.Timeline); t.Parent != 0 && first.ID != t.ID {
-			return fmt.Errorf("by what the nodes remember timeline %d was begun by %s in term %d and by %s in term %d: one of them has led by an older copy of the store; stop its agent, and name it (pghad rebuild-records --without)",
+			return fmt.Errorf("conflicting histories: timeline %d was started by both %s (term %d) and %s (term %d); stop the agent of the node that was leader on an outdated copy of the store, and exclude it with pghad rebuild-records --without",
 				t.Timeline, first.Primary, first.ID, t.Primary, t.ID)
 		}
 	}
@@ -230,11 +233,11 @@ func (p *Rebuild) lineage(all []record.Remembered) error {
 		}
 	}
 	if last < 0 {
-		return fmt.Errorf("no node remembers a term of %s, the recorded primary", primary)
+		return fmt.Errorf("no cached history contains a term of the recorded primary %s", primary)
 	}
 	for _, h := range p.Now.Members {
 		if h.Value.Timeline > newest {
-			return fmt.Errorf("%s is on timeline %s, and no node remembers a term that began one above %s", h.Name, h.Value.Timeline, newest)
+			return fmt.Errorf("%s is on timeline %s, but the cached histories end at timeline %s", h.Name, h.Value.Timeline, newest)
 		}
 	}
 	p.History = p.History.With(record.Term{
@@ -243,15 +246,16 @@ func (p *Rebuild) lineage(all []record.Remembered) error {
 	return nil
 }
 
-// Sign completes the records: for which node or person they are written, when, and a nonce that no record
-// of another origin has.
+// Sign completes the records with the requesting node or user, the time, and a nonce that
+// distinguishes them from records of any other origin.
 func (p *Rebuild) Sign(by, nonce, at string) {
 	p.Quorum.Nonce, p.Failover.Nonce, p.Failover.Opened, p.Failover.Manager = nonce, nonce, at, by
 	p.History[len(p.History)-1].At = at
 }
 
-// Txn writes the records if those that it was made of still stand, and there is no leader. A
-// switchover that the store shows as under way is ended: it may be one of long ago.
+// Txn returns a transaction that writes the records, provided that the leader lock and the records
+// that the rebuild is based on have not changed. It marks any switchover in progress as failed,
+// because that switchover may be long over.
 func (p *Rebuild) Txn(keys record.Keys) dcs.Txn {
 	now := p.Now
 	timeline := pg.Timeline(0)
@@ -283,8 +287,8 @@ func (p *Rebuild) Txn(keys record.Keys) dcs.Txn {
 		},
 	}
 	if now.Leader.Held() {
-		// An older copy shows it. Its companion key stands until the holder has
-		// released it, so that no other node leads before.
+		// The leader key comes from an outdated copy of the store. Its companion key remains until
+		// the holder releases it, so no other node can become leader before then.
 		txn.Then = append(txn.Then, dcs.Op{Key: keys.Leader(), Delete: true})
 	}
 	if now.SwitchoverState.Value.Open() {

@@ -10,29 +10,30 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// TestRebuildHearsEnoughNodes: as many that one of them has seen each election, and one holds each commit. With
-// k = 1 of two members an election needs two votes, and a commit has two copies; with k = 2 one vote decides, and
-// only three nodes surely include one that knows of it.
-func TestRebuildHearsEnoughNodes(t *testing.T) {
+// TestRebuildRequiresEnoughReports verifies that the reporting nodes must include a witness of
+// every election and a copy of every commit. With k = 1 and two members, an election needs two
+// votes and a commit has two copies. With k = 2, a single vote decides an election, so only all
+// three nodes are certain to include that voter.
+func TestRebuildRequiresEnoughReports(t *testing.T) {
 	t.Parallel()
 	d := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: "1"}}
 	for _, c := range []struct {
-		k, heard int
-		enough   bool
+		k, reports int
+		enough     bool
 	}{{1, 1, false}, {1, 2, true}, {2, 1, false}, {2, 2, false}, {2, 3, true}, {0, 2, false}, {0, 3, true}} {
 		kept := record.Remembered{
 			SystemID: "1", Term: 7, TermNonce: "t", History: record.History{{ID: 7, Primary: "a", Timeline: 1}},
 			Quorum: record.Quorum{Version: 5, Nonce: "q", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: d[0], Members: d[1:], K: c.k}},
 		}
 		var now record.Cluster
-		for _, m := range d[:c.heard] {
+		for _, m := range d[:c.reports] {
 			now.Members = append(now.Members, host(m.Node, record.Member{Incarnation: m.Incarnation, Pledge: 7, Remembers: &kept}))
 		}
 		_, err := clusterstate.ProposeRebuild(now, nil)
 		if c.enough {
 			require.NoError(t, err, "%+v", c)
 		} else {
-			require.ErrorContains(t, err, "have said what they remember", "%+v", c)
+			require.ErrorContains(t, err, "not enough nodes", "%+v", c)
 		}
 	}
 }

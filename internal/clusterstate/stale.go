@@ -6,9 +6,10 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// Ahead are the nodes of the cluster that have seen newer records than the store shows, sorted: it
-// was emptied, restored from a backup, or is another store. The nodes ignore such a store.
-func Ahead(now record.Cluster) []string {
+// NodesAheadOfStore returns the sorted names of the nodes that have seen newer records than the
+// store contains. This happens if the store was emptied, restored from a backup, or replaced. The
+// nodes ignore such a store.
+func NodesAheadOfStore(now record.Cluster) []string {
 	state, recorded, system := now.Failover.Value, now.Quorum.Value, now.Initialize.Value
 	var nodes []string
 	for _, h := range now.Members {
@@ -16,7 +17,7 @@ func Ahead(now record.Cluster) []string {
 		if r == nil || system != "" && r.SystemID != system {
 			continue
 		}
-		// It goes on saying so for a moment after the records have been written anew.
+		// A node keeps reporting this for a short time after a rebuild, so compare the records.
 		if r.Term > state.ID || r.Term == state.ID && r.TermNonce != state.Nonce ||
 			r.Quorum.Version > recorded.Version || r.Quorum.Version == recorded.Version && r.Quorum.Nonce != recorded.Nonce ||
 			r.History.Forked(now.History.Value) != 0 {
@@ -26,11 +27,12 @@ func Ahead(now record.Cluster) []string {
 	return nodes
 }
 
-// Stale says in a sentence why the nodes ignore the store, "" if they do not: see Ahead.
+// Stale returns a message that explains why the nodes ignore the store, or "" if they do not. See
+// NodesAheadOfStore.
 func Stale(now record.Cluster) string {
-	nodes := Ahead(now)
+	nodes := NodesAheadOfStore(now)
 	if len(nodes) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the store is stale, %s has seen newer records: it was emptied or restored; see pghad rebuild-records", nodes[0])
+	return fmt.Sprintf("the store is stale (emptied or restored from a backup): %s has seen newer records; see pghad rebuild-records", nodes[0])
 }

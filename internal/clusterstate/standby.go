@@ -6,41 +6,41 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// Follows is the code of the Verdict on a standby cluster.
-const Follows = "standby"
+// StandbyCluster is the Verdict code of a standby cluster.
+const StandbyCluster = "standby"
 
-// Following is the verdict on a standby cluster: clients cannot write, and that is as it is to be.
+// Following returns the verdict for a standby cluster, which is read-only by design.
 func Following(now record.Cluster) Verdict {
-	v := Verdict{Code: Follows, Details: []string{}}
+	v := Verdict{Code: StandbyCluster, Details: []string{}}
 	leader, source := now.StandbyLeader.Holder, now.Status.Value.Source
-	const standby = "This is a standby cluster, which accepts no writes: "
+	const standby = "Standby cluster (read-only). "
 	switch {
 	case leader == "":
-		v.Text = standby + "no node of it streams from the other cluster."
+		v.Text = standby + "No node is streaming from the source cluster."
 	case source == nil || now.Status.Value.Leader != leader:
-		v.Text = standby + leader + " is about to stream from the other cluster."
+		v.Text = standby + leader + " is connecting to the source cluster."
 	case !source.Streams && source.Trouble != "":
-		v.Text = sentence(fmt.Sprintf("%s%s gets no WAL: %s", standby, leader, source.Trouble))
+		v.Text = sentence(fmt.Sprintf("%s%s is not receiving WAL: %s", standby, leader, source.Trouble))
 	case !source.Streams:
-		v.Text = fmt.Sprintf("%s%s gets no WAL from the other cluster%s.", standby, leader, behind(source.Address))
+		v.Text = fmt.Sprintf("%s%s is not receiving WAL from the source cluster%s.", standby, leader, lastSource(source.Address))
 	default:
-		what := "its primary"
+		what := "primary"
 		if !source.Primary {
-			what = "a standby there"
+			what = "standby"
 		}
-		v.Text = fmt.Sprintf("%s%s follows the cluster at %s (%s), timeline %s, %d bytes behind.",
+		v.Text = fmt.Sprintf("%s%s is streaming from %s (a %s in the source cluster), timeline %s, lag %d bytes.",
 			standby, leader, source.Address, what, source.Timeline, source.Lag)
 	}
-	if said, _ := now.Member(leader); said.Why != "" {
-		v.Details = append(v.Details, Reading{Cluster: now}.quote(leader))
+	if info, _ := now.Member(leader); info.Why != "" {
+		v.Details = append(v.Details, Reading{Cluster: now}.nodeStatus(leader))
 	}
-	v.Details = append(v.Details, "pghad promote-cluster makes it a cluster of its own.")
+	v.Details = append(v.Details, "To accept writes here, run pghad promote-cluster.")
 	return v
 }
 
-func behind(address string) string {
+func lastSource(address string) string {
 	if address == "" {
 		return ""
 	}
-	return ", last from " + address
+	return "; last source: " + address
 }

@@ -8,30 +8,31 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Holding is what a node holds by its own word.
+// Holding is a node's WAL position as reported by the node itself.
 type Holding struct {
 	Member   quorum.Member
 	Position pg.Position
 }
 
-// Unrecorded are the nodes that are there with complete data which has no vote, because it is not
-// recorded: a node has lost what it remembered, or its data was set back, for example. The one that
-// holds the most comes first.
+// Unrecorded returns the running nodes that have complete data but cannot vote because their
+// incarnation is not in the quorum record, for example after a node lost its local state or its
+// disk was rolled back. The node with the highest WAL position comes first.
 func Unrecorded(now record.Cluster) []Holding {
 	var found []Holding
 	for _, h := range now.Members {
-		said, m := h.Value, quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation}
-		complete := said.Incarnation != "" && said.Floor == nil && said.Timeline != 0 && said.Role != "uninitialized"
+		info, m := h.Value, quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation}
+		complete := info.Incarnation != "" && info.Floor == nil && info.Timeline != 0 && info.Role != "uninitialized"
 		if complete && !now.Quorum.Value.InD(m) {
-			found = append(found, Holding{Member: m, Position: pg.Position{Timeline: said.Timeline, LSN: pg.LSN(said.XlogLSN)}})
+			found = append(found, Holding{Member: m, Position: pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}})
 		}
 	}
 	slices.SortStableFunc(found, func(a, b Holding) int { return b.Position.Compare(a.Position) })
 	return found
 }
 
-// NoneLeft reports whether no recorded data is left: the node of each recorded copy is there, with
-// other data. No election can be decided then, except by an operator.
+// NoneLeft reports whether all recorded copies of the data are gone, that is, whether every
+// recorded node is running with a different incarnation. Only an operator can decide an election
+// then.
 func NoneLeft(now record.Cluster) bool {
 	view := Election(now)
 	return view.Recorded.Primary != (quorum.Member{}) && len(view.Gone) == len(view.Recorded.D())

@@ -13,178 +13,183 @@ import (
 	"github.com/pghad/pghad/ha/switchover"
 )
 
-// Verdict says in a sentence whether clients can write, and in further ones what the cluster waits
-// for, and what an operator has to know. Its JSON is stable.
+// Verdict summarizes whether clients can write. Text is the headline, and Details explain what the
+// cluster is waiting for and what the operator should know. The JSON format is stable.
 type Verdict struct {
 	Code string `json:"code"`
 	Text string `json:"text"`
-	// Since is when that began, RFC 3339, "" if it is not known.
+	// Since is when this state began (RFC 3339), or "" if unknown.
 	Since   string   `json:"since"`
 	Details []string `json:"details"`
 }
 
-// Codes of a Verdict.
+// Verdict codes.
 const (
-	Accepting   = "accepting"   // there is a leader, open to clients
-	Stalled     = "stalled"     // the same, but too few members stream: commits wait
-	Full        = "full"        // there is a leader, and its disk is full: writes that need room fail
-	Unreachable = "unreachable" // there is a leader, and its replicas, or its own agent, do not reach its server
-	Closed      = "closed"      // there is a leader, not open to clients yet
-	Unreported  = "unreported"  // there is a leader, which has not reported yet whether it is open to clients
-	Switching   = "switching"   // the leader stops for a switchover, or has handed over
-	Won         = "won"         // an election is won, and its winner is not the leader yet
-	Electing    = "electing"    // an election waits for votes
-	Vacant      = "nobody"      // there is no leader, and no election is open
+	Accepting   = "accepting"   // the leader accepts connections
+	Stalled     = "stalled"     // commits block because too few quorum members are streaming
+	Full        = "full"        // the leader's disk is full, so writes that need space fail
+	Unreachable = "unreachable" // the leader's server is unreachable from its replicas or its agent
+	Closed      = "closed"      // the leader does not accept connections yet
+	Unreported  = "unreported"  // it is not known whether the leader accepts connections
+	Switching   = "switching"   // the leader is stopping for a switchover, or has handed over
+	Won         = "won"         // an election has a winner that is not the leader yet
+	Electing    = "electing"    // an election is waiting for votes
+	Vacant      = "nobody"      // there is no leader and no election in progress
 	Restored    = "restored"    // the store is stale: nodes have seen newer records
 	Disagree    = "disagree"    // the records contradict each other
-	Unreadable  = "unreadable"  // records cannot be read
-	Missing     = "missing"     // there is no cluster
+	Unreadable  = "unreadable"  // some records cannot be decoded
+	Missing     = "missing"     // the cluster does not exist
 )
 
-// recovery is record.Progress.How of a server that replays WAL before it admits clients.
+// recovery is the record.Progress.How value of a server in crash recovery.
 const recovery = "recovery"
 
-// Judge says whether clients can write.
+// Judge returns the verdict on whether clients can write.
 func (r Reading) Judge() Verdict {
 	if !r.Stale.IsZero() {
 		return r.withoutStore()
 	}
 	if r.Follows() {
 		v := Following(r.Cluster)
-		v.Details = append(v.Details, r.remarks(v, true)...)
+		v.Details = append(v.Details, r.extraDetails(v, true)...)
 		return v
 	}
-	term, err := InOffice(r.Cluster)
+	term, err := CurrentTerm(r.Cluster)
 	var v Verdict
 	if err == nil {
-		v = r.inOffice(term)
+		v = r.withLeader(term)
 	} else {
-		v = r.outOfOffice(err)
+		v = r.withoutLeader(err)
 	}
-	v.Details = append(v.Details, r.remarks(v, err == nil)...)
+	v.Details = append(v.Details, r.extraDetails(v, err == nil)...)
 	if v.Details == nil {
 		v.Details = []string{}
 	}
+	names := ShortNames(r.Cluster)
+	for i, detail := range v.Details {
+		v.Details[i] = names.Replace(detail)
+	}
 	return v
 }
 
-// withoutStore is the verdict of a node that the store does not answer. Only the primary itself
-// knows whether it accepts writes.
+// withoutStore returns the verdict of a node that cannot reach the store. In that case only the
+// primary itself knows whether it accepts writes.
 func (r Reading) withoutStore() Verdict {
 	v := Verdict{
-		Code: Unreported, Since: Time(r.Stale), Text: "Whether writes are accepted is not known here: the store does not answer this node.",
-		Details: []string{fmt.Sprintf("This node has last read the store at %s.", Time(r.Stale))},
+		Code: Unreported, Since: Time(r.Stale), Text: "Write status unknown: this node cannot reach the store.",
+		Details: []string{fmt.Sprintf("This node last read the store at %s.", Time(r.Stale))},
 	}
 	if r.Serves != "" {
-		v.Code, v.Text = Accepting, fmt.Sprintf("Writes are accepted: %s serves without the store.", r.Serves)
+		v.Code, v.Text = Accepting, fmt.Sprintf("Accepting writes. Primary: %s, which is running without the store.", r.Serves)
 	}
 	return v
 }
 
-// inOffice is the verdict while there is a leader.
-func (r Reading) inOffice(term record.Term) Verdict {
-	leads := fmt.Sprintf("%s leads in term %d on timeline %s", term.Primary, term.ID, term.Timeline)
+// withLeader returns the verdict for a cluster that has a leader.
+func (r Reading) withLeader(term record.Term) Verdict {
+	primaryText := fmt.Sprintf("primary %s (timeline %s)", term.Primary, term.Timeline)
 	recorded, asked := r.Quorum.Value, r.Switchover.Value
-	report, reported := Report(r.Cluster)
-	leader, there := r.Member(term.Primary)
-	lost, since := Lost(r.Cluster)
+	report, reported := LeaderReport(r.Cluster)
+	leader, present := r.Member(term.Primary)
+	lost, since := DisconnectedReplicas(r.Cluster)
 	streaming := Streaming(r.Cluster)
 	switch {
 	case r.SwitchoverState.Value == record.SwitchoverStopping && asked.Term == term.ID:
 		return Verdict{Code: Switching, Text: fmt.Sprintf(
-			"Writes have stopped for a moment: %s hands over to %s, and goes on as before if that does not succeed.", asked.Hostname, or(asked.Target.Node, "another node"))}
-	case there && leader.State != stateRunning && leader.Progress != nil && leader.Progress.How == recovery:
+			"Writes are paused for a switchover from %s to %s. If the switchover fails, the old primary resumes.", asked.Hostname, or(asked.Target.Node, "another node"))}
+	case present && leader.State != stateRunning && leader.Progress != nil && leader.Progress.How == recovery:
 		return Verdict{
-			Code: Closed, Since: Time(leader.Since), Text: "No writes are accepted yet: " + leads + ", and its PostgreSQL recovers from a crash.",
-			Details: []string{r.quote(term.Primary)},
+			Code: Closed, Since: Time(leader.Since), Text: "Not accepting writes yet: " + primaryText + " is in crash recovery.",
+			Details: []string{r.nodeStatus(term.Primary)},
 		}
 	case len(lost) > 0:
 		v := Verdict{
-			Code: Unreachable, Since: Time(since), Text: fmt.Sprintf("Writes have probably stopped: %s, and its WAL no longer reaches %s.", leads, strings.Join(lost, ", ")),
+			Code: Unreachable, Since: Time(since), Text: fmt.Sprintf("Probably not accepting writes: %s has stopped sending WAL to %s.", primaryText, strings.Join(lost, ", ")),
 			Details: []string{r.lastReport(term.Primary)},
 		}
 		if !r.Maintenance.On() {
-			v.Details = append(v.Details, "Another node is elected when the leader lock of "+term.Primary+" expires, unless it is back before.")
+			v.Details = append(v.Details, "Unless "+term.Primary+" returns, another node will be elected when its leader lock expires.")
 		}
 		return v
 	case !reported || report.Gate == "":
-		return Verdict{Code: Unreported, Since: term.At, Text: "Whether writes are accepted is not known yet: " + leads + " and has not reported in this term."}
-	case there && leader.State == stateUnknown:
+		return Verdict{Code: Unreported, Since: term.At, Text: "Write status unknown: " + primaryText + " has not published its status yet."}
+	case present && leader.State == stateUnknown:
 		return Verdict{
-			Code: Unreachable, Since: Time(leader.Since), Text: "Whether writes are accepted is not known: " + leads + ", and its PostgreSQL does not answer its agent.",
-			Details: []string{r.quote(term.Primary)},
+			Code: Unreachable, Since: Time(leader.Since), Text: "Write status unknown: PostgreSQL on " + primaryText + " is not responding to its agent.",
+			Details: []string{r.nodeStatus(term.Primary)},
 		}
-	case report.Gate != "open", there && leader.State != "" && leader.State != stateRunning:
-		v := Verdict{Code: Closed, Since: cmp.Or(Time(leader.Since), term.At), Text: "No writes are accepted yet: " + leads + " and is not open to clients."}
+	case report.Gate != "open", present && leader.State != "" && leader.State != stateRunning:
+		v := Verdict{Code: Closed, Since: cmp.Or(Time(leader.Since), term.At), Text: "Not accepting writes yet: " + primaryText + " has not opened client access."}
 		if report.Gate == "open" {
-			v.Text = fmt.Sprintf("No writes are accepted: %s, and its PostgreSQL is %s.", leads, leader.State)
-			v.Details = []string{r.quote(term.Primary)}
+			v.Text = fmt.Sprintf("Not accepting writes: PostgreSQL on %s is %s.", primaryText, leader.State)
+			v.Details = []string{r.nodeStatus(term.Primary)}
 		} else {
-			v.Details = []string{"It reports: " + sentence(strings.TrimPrefix(report.Gate, "closed: "))}
-			v.Details = append(v.Details, r.startReplica()...)
+			v.Details = []string{"Reason: " + sentence(strings.TrimPrefix(report.Gate, "closed: "))}
+			v.Details = append(v.Details, r.startReplicaHint()...)
 		}
 		return v
-	case r.Asked.silent(term.Primary) != "" && !r.Asked.blind():
+	case r.Probes.failure(term.Primary) != "" && !r.Probes.Inconclusive():
 		return Verdict{
-			Code: Unreachable, Text: fmt.Sprintf("Whether writes are accepted is not known: %s, and its PostgreSQL does not answer %s.", leads, or(r.Asked.By, "this command")),
-			Details: []string{sentence(r.Asked.silent(term.Primary)), r.lastReport(term.Primary)},
+			Code: Unreachable, Text: fmt.Sprintf("Write status unknown: PostgreSQL on %s is not reachable from %s.", primaryText, or(r.Probes.By, "this host")),
+			Details: []string{sentence(r.Probes.failure(term.Primary)), r.lastReport(term.Primary)},
 		}
 	case recorded.Version == 0:
-		return Verdict{Code: Disagree, Text: "Writes seem to be accepted: " + leads + ", and there is no recorded quorum."}
+		return Verdict{Code: Disagree, Text: "Probably accepting writes on " + primaryText + ", but the quorum record is missing."}
 	case len(streaming) < recorded.K:
 		return Verdict{
-			Code: Stalled, Since: r.stalledSince(streaming), Text: "Commits wait: " + leads + ", and too few members stream from it.",
+			Code: Stalled, Since: r.stalledSince(streaming), Text: "Commits are blocked: " + primaryText + " has too few synchronous standbys.",
 			Details: append([]string{
-				fmt.Sprintf("Each commit must reach %s; streaming: %s. Reads are served.", anyOf(recorded.K, recorded.Members), or(Names(streaming), "none")),
-			}, r.startReplica()...),
+				fmt.Sprintf("Commits wait for %s; currently streaming: %s. Reads still work.", anyOf(recorded.K, recorded.Members), or(Names(streaming), "none")),
+			}, r.startReplicaHint()...),
 		}
 	}
-	if reached := r.reached(streaming); len(reached) < recorded.K {
+	if reachable := r.reachable(streaming); len(reachable) < recorded.K {
 		return Verdict{
-			Code: Stalled, Text: "Commits probably wait: " + leads + ", and reaches too few members.",
-			Details: []string{fmt.Sprintf("Each commit must reach %s; reached: %s.", anyOf(recorded.K, recorded.Members), or(Names(reached), "none"))},
+			Code: Stalled, Text: "Commits are probably blocked: " + primaryText + " cannot reach enough synchronous standbys.",
+			Details: []string{fmt.Sprintf("Commits wait for %s; currently reachable: %s.", anyOf(recorded.K, recorded.Members), or(Names(reachable), "none"))},
 		}
 	}
 	if leader.NoRoom {
 		return Verdict{
-			Code: Full, Since: Time(leader.Since), Text: "Writes that need room fail: " + leads + ", and its disk is full.",
-			Details: []string{r.quote(term.Primary)},
+			Code: Full, Since: Time(leader.Since), Text: "Writes that need disk space are failing: the disk of " + primaryText + " is full.",
+			Details: []string{r.nodeStatus(term.Primary)},
 		}
 	}
-	v := Verdict{Code: Accepting, Since: term.At, Text: fmt.Sprintf("Writes are accepted: %s, and each commit is on %s.", leads, Copies(recorded.Config))}
-	if r.Asked.blind() {
-		v.Text = fmt.Sprintf("Writes are accepted, as %s has reported: no PostgreSQL server answers this machine.", term.Primary)
+	v := Verdict{Code: Accepting, Since: term.At, Text: fmt.Sprintf("Accepting writes. Primary: %s (timeline %s). Commits wait for %s.", term.Primary, term.Timeline, WaitsFor(recorded.Config))}
+	if r.Probes.Inconclusive() {
+		v.Text = fmt.Sprintf("Accepting writes according to %s, but no PostgreSQL server is reachable from this host.", term.Primary)
 	}
 	if leader.Why != "" && !r.SwitchoverState.Value.Open() {
-		v.Details = append(v.Details, r.quote(term.Primary))
+		v.Details = append(v.Details, r.nodeStatus(term.Primary))
 	}
 	return v
 }
 
-// startReplica says what to do where the primary waits for replicas that are off. Those that run come back by
-// themselves, a moment after a failover for example.
-func (r Reading) startReplica() []string {
-	there, recorded := 0, r.Quorum.Value
+// startReplicaHint returns advice for a primary that is waiting for replicas that are down.
+// Replicas whose agents are running need none: they reconnect automatically, for example shortly
+// after a failover.
+func (r Reading) startReplicaHint() []string {
+	present, recorded := 0, r.Quorum.Value
 	for _, m := range recorded.Members {
 		if _, runs := r.Member(m.Node); runs {
-			there++
+			present++
 		}
 	}
-	if there >= recorded.K {
+	if present >= recorded.K {
 		return nil
 	}
-	return []string{"Start a replica. If none can come back soon: with pghad edit-config --set strict=false the primary goes on alone, and its new commits are lost if it is."}
+	return []string{"Start a replica. If none can be started soon, pghad edit-config --set strict=false lets the primary commit alone; those commits are lost if the primary is lost."}
 }
 
-// lastReport says when the leader last reported.
+// lastReport describes when the leader last published its status.
 func (r Reading) lastReport(leader string) string {
-	said, _ := r.Member(leader)
+	info, _ := r.Member(leader)
 	last := r.Replics.Value.Sampled
-	if said.Sampled.After(last) {
-		last = said.Sampled
+	if info.Sampled.After(last) {
+		last = info.Sampled
 	}
 	if last.IsZero() {
-		return leader + " has not reported."
+		return leader + " has not published its status."
 	}
 	text := fmt.Sprintf("%s last reported at %s", leader, Time(last))
 	if age := r.At.Sub(last); age > 0 {
@@ -193,7 +198,8 @@ func (r Reading) lastReport(leader string) string {
 	return text + "."
 }
 
-// stalledSince is since when too few members stream: the last one that is missing has gone then.
+// stalledSince returns the time at which commits began to block, which is when the last of the
+// missing members stopped streaming.
 func (r Reading) stalledSince(streaming []quorum.Member) string {
 	var last time.Time
 	for _, m := range r.Quorum.Value.Members {
@@ -201,8 +207,8 @@ func (r Reading) stalledSince(streaming []quorum.Member) string {
 			continue
 		}
 		gone := r.Status.Value.Nodes[m.Node].Seen
-		if said, there := r.Member(m.Node); there {
-			gone = said.Since
+		if info, present := r.Member(m.Node); present {
+			gone = info.Since
 		}
 		if gone.After(last) {
 			last = gone
@@ -211,24 +217,25 @@ func (r Reading) stalledSince(streaming []quorum.Member) string {
 	return Time(last)
 }
 
-// outOfOffice is the verdict while there is no leader, for a reason.
-func (r Reading) outOfOffice(reason error) Verdict {
+// withoutLeader returns the verdict for a cluster without a leader. The reason is the error from
+// CurrentTerm.
+func (r Reading) withoutLeader(reason error) Verdict {
 	state := r.Failover.Value
 	switch {
 	case len(r.Errs) > 0:
 		return Verdict{
-			Code: Unreadable, Text: "Whether writes are accepted is not known: records cannot be read.",
-			Details: []string{"See the problems below. Nodes that cannot read the records either change nothing."},
+			Code: Unreadable, Text: "Write status unknown: some records in the store are unreadable.",
+			Details: []string{"See the problems below. Nodes take no action while they cannot read the records."},
 		}
-	case len(Ahead(r.Cluster)) > 0:
+	case len(NodesAheadOfStore(r.Cluster)) > 0:
 		return r.restored()
 	case !r.Initialize.Exists() && !r.Quorum.Exists():
 		return Verdict{
-			Code: Missing, Text: fmt.Sprintf("There is no cluster yet: the store has no records under %s.", r.Keys.Prefix()),
-			Details: []string{"A node with bootstrap: true creates it. Is this the right namespace, and the right name?"},
+			Code: Missing, Text: fmt.Sprintf("Cluster not found: the store has no records under %s.", r.Keys.Prefix()),
+			Details: []string{"Check the namespace and the cluster name. To create the cluster, start a node with bootstrap: true."},
 		}
 	case r.Leader.Held():
-		return Verdict{Code: Disagree, Text: "Whether writes are accepted is not known: the records contradict each other.", Details: []string{sentence(reason.Error())}}
+		return Verdict{Code: Disagree, Text: "Write status unknown: the records in the store are inconsistent.", Details: []string{sentence(reason.Error())}}
 	case state.Phase == record.PhaseWon:
 		return r.awaitingWinner()
 	case state.Phase == record.PhaseFencing:
@@ -237,25 +244,25 @@ func (r Reading) outOfOffice(reason error) Verdict {
 	return r.awaitingElection()
 }
 
-// restored is the verdict while the store is stale: nodes have seen newer records. Their primary
-// may serve on without it.
+// restored returns the verdict for a stale store, that is, when nodes have seen newer records. The
+// primary may still be running without the store.
 func (r Reading) restored() Verdict {
 	v := Verdict{
-		Code: Restored, Text: "There is no leader: the store is stale, nodes have seen newer records. It was emptied or restored from a backup, or is another store.",
-		Details: []string{"The nodes ignore it until the recorded primary has recovered the records, which it does by itself; if that node is gone, or in maintenance, use pghad rebuild-records."},
+		Code: Restored, Text: "No leader: the store is stale. Nodes have seen newer records, so it was emptied, restored from a backup, or replaced.",
+		Details: []string{"The nodes ignore the store until the last primary rebuilds the records, which it does automatically. If that node is gone or maintenance mode is on, run pghad rebuild-records."},
 	}
-	if name := ServesOn(r.Cluster); name != "" {
-		v.Text = name + " serves on without the store, which is stale: nodes have seen newer records. It was emptied or restored from a backup, or is another store."
-		v.Details = append(v.Details, fmt.Sprintf("Until then %s serves as long as enough members promise not to elect another node.", name))
+	if name := PrimaryAheadOfStore(r.Cluster); name != "" {
+		v.Text = name + " is still the primary, but the store is stale. Nodes have seen newer records, so it was emptied, restored from a backup, or replaced."
+		v.Details = append(v.Details, fmt.Sprintf("Until then, %s accepts writes as long as enough standbys promise not to elect another node.", name))
 	}
 	return v
 }
 
-// ServesOn is the node that reports to be the primary although it has seen newer records than
-// the store shows; "" if there is none.
-func ServesOn(now record.Cluster) string {
-	for _, name := range Ahead(now) {
-		if said, _ := now.Member(name); said.Role == rolePrimary {
+// PrimaryAheadOfStore returns the node that reports that it is the primary although it has seen
+// newer records than the store contains, or "" if there is no such node.
+func PrimaryAheadOfStore(now record.Cluster) string {
+	for _, name := range NodesAheadOfStore(now) {
+		if info, _ := now.Member(name); info.Role == rolePrimary {
 			return name
 		}
 	}
@@ -265,39 +272,39 @@ func ServesOn(now record.Cluster) string {
 func (r Reading) awaitingWinner() Verdict {
 	state := r.Failover.Value
 	winner := state.Winner.Node
-	v := Verdict{Code: Won, Since: state.Opened, Text: fmt.Sprintf("There is no leader yet: %s has won election %d and is about to be promoted.", winner, state.ID)}
+	v := Verdict{Code: Won, Since: state.Opened, Text: fmt.Sprintf("Not accepting writes yet: %s won the election and is about to be promoted.", winner)}
 	if state.Handover != nil {
 		v.Code = Switching
-		v.Text = fmt.Sprintf("There is no leader for a moment: %s has handed over to %s, which becomes the leader in term %d.", state.Handover.From.Node, winner, state.ID)
+		v.Text = fmt.Sprintf("Writes are paused for a switchover: %s has handed over to %s, which is being promoted.", state.Handover.From.Node, winner)
 	}
-	v.Details = []string{r.quote(winner)}
+	v.Details = []string{r.nodeStatus(winner)}
 	if state.Deadline > 0 {
-		v.Details = append(v.Details, fmt.Sprintf("If it is not promoted, another election opens %s and a TTL after this one was decided.", time.Duration(state.Deadline)))
+		v.Details = append(v.Details, fmt.Sprintf("If the promotion does not finish within %s plus the TTL, a new election starts.", time.Duration(state.Deadline)))
 	}
 	return v
 }
 
 func (r Reading) awaitingVotes() Verdict {
 	state := r.Failover.Value
-	v := Verdict{Code: Electing, Since: state.Opened, Text: fmt.Sprintf("There is no leader: election %d is open.", state.ID)}
+	v := Verdict{Code: Electing, Since: state.Opened, Text: "Not accepting writes: there is no leader, and an election is in progress."}
 	if why := r.Outcome(); why != "" {
 		v.Details = append(v.Details, sentence(why))
 	}
 	missing := MissingVotes(r.Cluster)
 	for _, m := range missing {
-		v.Details = append(v.Details, r.quote(m.Node))
+		v.Details = append(v.Details, r.nodeStatus(m.Node))
 	}
-	away := slices.ContainsFunc(missing, func(m quorum.Member) bool { _, there := r.Member(m.Node); return !there })
+	away := slices.ContainsFunc(missing, func(m quorum.Member) bool { _, present := r.Member(m.Node); return !present })
 	undecided := r.Quorum.Value.Version > 0 && election.Choose(r.Election()).Action == election.Wait
 	if away && undecided {
-		v.Details = append(v.Details, "Start the missing nodes. If they are gone for good, pghad failover shows what would be lost.")
+		v.Details = append(v.Details, "Start the missing nodes. If they are permanently lost, run pghad failover to see what a forced failover would lose.")
 	}
-	v.Details = append(v.Details, r.wayOut()...)
+	v.Details = append(v.Details, r.noVotersHint()...)
 	return v
 }
 
-// wayOut is what an operator can do where no node has a vote any more.
-func (r Reading) wayOut() []string {
+// noVotersHint returns advice for a cluster in which no node can vote anymore.
+func (r Reading) noVotersHint() []string {
 	present := Unrecorded(r.Cluster)
 	if !NoneLeft(r.Cluster) || len(present) == 0 {
 		return nil
@@ -306,11 +313,12 @@ func (r Reading) wayOut() []string {
 	for _, h := range present {
 		held = append(held, fmt.Sprintf("%s up to %s", h.Member.Node, h.Position))
 	}
-	return []string{fmt.Sprintf("No node has the recorded data any more: it was set back or lost. Complete data is on %s. Bring back a disk that holds more, "+
-		"or choose a node: pghad failover --allow-data-loss --to %s.", strings.Join(held, ", "), present[0].Member.Node)}
+	return []string{fmt.Sprintf("No node has the recorded data anymore; it was lost or rolled back. Nodes with a complete data directory: %s. Restore a disk with more recent data, "+
+		"or promote a node with pghad failover --allow-data-loss --to %s.", strings.Join(held, ", "), present[0].Member.Node)}
 }
 
-// Outcome is what the votes of an open election come to, "" if none is open.
+// Outcome describes the result of the votes cast so far, or returns "" if no election is collecting
+// votes.
 func (r Reading) Outcome() string {
 	if r.Failover.Value.Phase != record.PhaseFencing || r.Quorum.Value.Version == 0 {
 		return ""
@@ -318,7 +326,7 @@ func (r Reading) Outcome() string {
 	return election.Choose(r.Election()).Why
 }
 
-// MissingVotes are those of the electorate of an open election who have not voted.
+// MissingVotes returns the eligible voters that have not voted in the election in progress.
 func MissingVotes(now record.Cluster) []quorum.Member {
 	state := now.Failover.Value
 	if !state.Open() || state.Handover != nil {
@@ -331,104 +339,101 @@ func MissingVotes(now record.Cluster) []quorum.Member {
 }
 
 func (r Reading) awaitingElection() Verdict {
-	v := Verdict{Code: Vacant, Text: "There is no leader, and no election has been opened yet."}
+	v := Verdict{Code: Vacant, Text: "Not accepting writes: there is no leader, and no election has started yet."}
 	recorded := r.Quorum.Value
 	switch {
 	case recorded.Version == 0:
-		v.Details = append(v.Details, "There is no recorded quorum: no node may open one.")
+		v.Details = append(v.Details, "No node can start an election because the quorum record is missing.")
 		return v
 	case r.Maintenance.On():
-		v.Text = "There is no leader, and no election: maintenance is on."
+		v.Text = "There is no leader, and elections are disabled because maintenance mode is on."
 	case r.LeaderTwin.Held():
-		v.Details = append(v.Details, fmt.Sprintf("The key of `leader` was deleted by hand: no node opens an election before %s, which held it, has released it, or its session ends.", r.LeaderTwin.Holder))
+		v.Details = append(v.Details, fmt.Sprintf("The leader key was deleted manually. No election starts until the former holder, %s, releases the lock or its session expires.", r.LeaderTwin.Holder))
 	case r.EpochManager.Held():
-		v.Details = append(v.Details, fmt.Sprintf("%s holds `epoch_manager` and is about to open it.", r.EpochManager.Holder))
-	case len(r.onStream()) >= max(recorded.K, 1):
+		v.Details = append(v.Details, fmt.Sprintf("%s holds the election lock (epoch_manager) and is about to start the election.", r.EpochManager.Holder))
+	case len(r.streamingFromPrimary()) >= max(recorded.K, 1):
 		primary := recorded.Primary.Node
 		return Verdict{
-			Code: Unreported, Text: fmt.Sprintf("Writes are probably accepted: %s does not reach the store, and its WAL still reaches %s.", primary, Names(r.onStream())),
+			Code: Unreported, Text: fmt.Sprintf("Probably accepting writes: primary %s cannot reach the store, but is still sending WAL to %s.", primary, Names(r.streamingFromPrimary())),
 			Details: []string{
-				fmt.Sprintf("%s serves as long as enough members promise not to elect another node. If it stops, they elect one by themselves.", primary),
-				"Repair the way from " + primary + " to the store.", r.quote(primary),
+				fmt.Sprintf("%s accepts writes as long as enough standbys promise not to elect another node. If it stops, they fail over automatically.", primary),
+				"Restore the connection from " + primary + " to the store.", r.nodeStatus(primary),
 			},
 		}
 	default:
-		v.Details = append(v.Details, fmt.Sprintf("Any of %s may open it.", Names(recorded.D())))
+		v.Details = append(v.Details, fmt.Sprintf("Any of these nodes can start the election: %s.", Names(recorded.D())))
 	}
-	var since time.Time // a replica has lost its stream when the primary was lost
+	var since time.Time // the replicas disconnected when the primary failed
 	for _, m := range recorded.D() {
-		v.Details = append(v.Details, r.quote(m.Node))
-		if said, _ := r.Member(m.Node); said.Why != "" && !said.Since.IsZero() && (since.IsZero() || said.Since.Before(since)) {
-			since = said.Since
+		v.Details = append(v.Details, r.nodeStatus(m.Node))
+		if info, _ := r.Member(m.Node); info.Why != "" && !info.Since.IsZero() && (since.IsZero() || info.Since.Before(since)) {
+			since = info.Since
 		}
 	}
 	v.Since = Time(since)
-	v.Details = append(v.Details, r.wayOut()...)
+	v.Details = append(v.Details, r.noVotersHint()...)
 	return v
 }
 
-// onStream are the recorded members that say that they stream from the recorded primary.
-func (r Reading) onStream() []quorum.Member {
+// streamingFromPrimary returns the quorum members that report that they are streaming from the
+// recorded primary.
+func (r Reading) streamingFromPrimary() []quorum.Member {
 	recorded := r.Quorum.Value
 	return slices.DeleteFunc(slices.Clone(recorded.Members), func(m quorum.Member) bool {
-		said, _ := r.Member(m.Node)
-		return said.Incarnation != m.Incarnation || said.State != stateStreaming || said.Follows != recorded.Primary.Node
+		info, _ := r.Member(m.Node)
+		return info.Incarnation != m.Incarnation || info.State != stateStreaming || info.Follows != recorded.Primary.Node
 	})
 }
 
-// quote is the status that a node reports.
-func (r Reading) quote(node string) string {
+// nodeStatus returns a sentence with the status that a node reports.
+func (r Reading) nodeStatus(node string) string {
 	if node == "" {
-		return "Which node must confirm is not recorded."
+		return "The node that must confirm is not recorded."
 	}
-	said, there := r.Member(node)
-	if !there {
+	info, present := r.Member(node)
+	if !present {
 		away, _ := AbsenceOf(r.Cluster, node)
 		last := "."
 		if !away.Seen.IsZero() {
 			last = fmt.Sprintf(", last seen at %s.", Time(away.Seen))
 		}
 		if slices.Contains(r.Alive, node) {
-			return "The agent of " + node + " does not answer; its PostgreSQL was alive when it last reported."
+			return "The agent on " + node + " is not responding; PostgreSQL was running at its last report."
 		}
-		return node + " is absent" + last
+		return node + " is offline" + last
 	}
-	if said.Why == "" {
-		return fmt.Sprintf("%s is running (%s) and waits for nothing.", node, or(said.State, stateUnknown))
+	if info.Why == "" {
+		return fmt.Sprintf("%s is online (%s) and reports no problem.", node, or(info.State, stateUnknown))
 	}
 	since := ""
-	if !said.Since.IsZero() {
-		since = ", since " + Time(said.Since)
+	if !info.Since.IsZero() {
+		since = ", since " + Time(info.Since)
 	}
-	return fmt.Sprintf("%s reports%s: %s", node, since, sentence(said.Why))
+	return fmt.Sprintf("%s reports%s: %s", node, since, sentence(info.Why))
 }
 
-// remarks are further facts for an operator, whichever node leads.
-func (r Reading) remarks(v Verdict, led bool) (texts []string) {
+// extraDetails returns details that apply whether or not there is a leader.
+func (r Reading) extraDetails(v Verdict, hasLeader bool) (texts []string) {
 	add := func(format string, args ...any) { texts = append(texts, fmt.Sprintf(format, args...)) }
 	if m := r.Maintenance; m.On() {
 		leaving := m.Mode.Value == record.MaintenanceLeaving
-		text := "Maintenance is on"
+		text := "Maintenance mode is on"
 		if leaving {
-			text = fmt.Sprintf("Maintenance is ending, and lasts until %s has confirmed", or(m.Master.Value, "its primary"))
+			text = fmt.Sprintf("Maintenance mode stays on until %s confirms its end", or(m.Master.Value, "the primary"))
 		}
-		add("%s: no node starts, stops or promotes a server by itself, and there are no elections.", text)
-		if words := r.quote(m.Master.Value); leaving && !slices.Contains(v.Details, words) {
+		add("%s: pghad does not start, stop or promote PostgreSQL, and automatic failover is disabled.", text)
+		if words := r.nodeStatus(m.Master.Value); leaving && !slices.Contains(v.Details, words) {
 			add("%s", words)
 		}
 	}
 	if r.SwitchoverState.Value.Open() && v.Code != Switching {
-		text := openSwitchover(r.SwitchoverState.Value, r.Switchover.Value)
-		if v.Code != Accepting {
-			text = strings.Replace(text, "; writes go on", "", 1)
-		}
-		add("%s", text)
+		add("%s", describeSwitchover(r.SwitchoverState.Value, r.Switchover.Value, v.Code == Accepting))
 	}
-	if nodes := boundAhead(r.Cluster); len(nodes) > 0 && v.Code != Missing {
-		add("These nodes have promised a term above %d, the last one in the store: %s.", r.Failover.Value.ID, strings.Join(nodes, ", "))
+	if nodes := promisedLaterTerm(r.Cluster); len(nodes) > 0 && v.Code != Missing {
+		add("These nodes have voted in a later election than the last one in the store (%d): %s.", r.Failover.Value.ID, strings.Join(nodes, ", "))
 	}
-	if nodes := Ahead(r.Cluster); len(nodes) > 0 && led {
-		add("The store is stale, %s have seen newer records: it was restored from a backup, and the recorded primary, or pghad rebuild-records, recovers them.", strings.Join(nodes, ", "))
+	if nodes := NodesAheadOfStore(r.Cluster); len(nodes) > 0 && hasLeader {
+		add("The store is stale (restored from a backup): %s saw newer records. The last primary rebuilds them automatically, or run pghad rebuild-records.", strings.Join(nodes, ", "))
 	}
 	for _, a := range Absent(r.Cluster) {
 		if text := a.String(); text != "" {
@@ -438,9 +443,9 @@ func (r Reading) remarks(v Verdict, led bool) (texts []string) {
 	return texts
 }
 
-// boundAhead are the nodes whose promised term is above that of the store. That is normal for a
-// node that is about to hand over.
-func boundAhead(now record.Cluster) []string {
+// promisedLaterTerm returns the nodes whose promised term is higher than the term in the store. It
+// omits a primary that is about to hand over, for which that is normal.
+func promisedLaterTerm(now record.Cluster) []string {
 	var nodes []string
 	for _, h := range now.Members {
 		handsOver := now.SwitchoverState.Value == record.SwitchoverStopping && h.Name == now.Switchover.Value.Hostname
@@ -451,20 +456,23 @@ func boundAhead(now record.Cluster) []string {
 	return nodes
 }
 
-// openSwitchover says what a switchover that is under way waits for.
-func openSwitchover(phase record.SwitchoverPhase, s record.Switchover) string {
-	to := or(or(s.Target.Node, s.Destination), "the best")
+// describeSwitchover describes a pending or running switchover.
+func describeSwitchover(phase record.SwitchoverPhase, s record.Switchover, accepting bool) string {
+	to := or(or(s.Target.Node, s.Destination), "the best candidate")
 	from := SwitchoverFrom(s.Hostname, !s.Due.IsZero())
 	var text string
 	switch {
 	case phase == record.SwitchoverScheduled && !s.Due.IsZero():
-		text = fmt.Sprintf("A switchover to %s is scheduled for %s: %s begins it, within %s", to, Time(s.Due), from, SwitchoverTolerance(s))
+		text = fmt.Sprintf("A switchover to %s is scheduled for %s; %s will start it at most %s late", to, Time(s.Due), from, SwitchoverTolerance(s))
 	case phase == record.SwitchoverScheduled:
-		text = fmt.Sprintf("A switchover from %s to %s is requested, and %s has not begun it yet", from, to, from)
+		text = fmt.Sprintf("A switchover from %s to %s was requested, but %s has not started it yet", from, to, from)
 	case phase == record.SwitchoverPreparing:
-		text = fmt.Sprintf("A switchover from %s to %s is being prepared; writes go on", from, to)
+		text = fmt.Sprintf("A switchover from %s to %s is being prepared", from, to)
+		if accepting {
+			text += " while writes continue"
+		}
 	default:
-		text = fmt.Sprintf("A switchover from %s to %s is %s", from, to, phase)
+		text = fmt.Sprintf("A switchover from %s to %s is in phase %s", from, to, phase)
 	}
 	if s.Reason != "" {
 		text += ": " + strings.TrimRight(OneLine(s.Reason), ".")
@@ -472,21 +480,21 @@ func openSwitchover(phase record.SwitchoverPhase, s record.Switchover) string {
 	return text + "."
 }
 
-// SwitchoverFrom is the node that is to hand over, in words. One that is due at a time may leave it
-// open until then.
+// SwitchoverFrom describes the node that hands over. A scheduled switchover may leave that node
+// unspecified until it is due.
 func SwitchoverFrom(host string, due bool) string {
 	if host == "" && due {
 		return "the leader at that time"
 	}
-	return or(host, "an unnamed node")
+	return or(host, "an unspecified node")
 }
 
-// SwitchoverTolerance is for how long after its time a switchover may begin.
+// SwitchoverTolerance returns how long after its scheduled time a switchover may still start.
 func SwitchoverTolerance(s record.Switchover) time.Duration {
 	return cmp.Or(time.Duration(s.Tolerance), switchover.DefaultTolerance)
 }
 
-// anyOf names the members that k of must have a commit.
+// anyOf describes k out of the given members.
 func anyOf(k int, members []quorum.Member) string {
 	if k == len(members) {
 		return Names(members)
@@ -494,18 +502,42 @@ func anyOf(k int, members []quorum.Member) string {
 	return fmt.Sprintf("%d of %s", k, Names(members))
 }
 
-// Copies names the nodes that hold each commit.
+// WaitsFor describes the standbys that must acknowledge each commit.
+func WaitsFor(c quorum.Config) string {
+	if c.K == 0 {
+		return "no standby"
+	}
+	return anyOf(c.K, c.Members)
+}
+
+// ShortNames returns a Replacer that removes the incarnation suffix from the member names in a
+// message. It keeps the suffix if a node is known under more than one incarnation.
+func ShortNames(now record.Cluster) *strings.Replacer {
+	recorded := now.Quorum.Value.D()
+	var pairs []string
+	for _, m := range recorded {
+		info, present := now.Member(m.Node)
+		twice := slices.ContainsFunc(recorded, func(other quorum.Member) bool { return other != m && other.Node == m.Node })
+		if m.Incarnation != "" && !twice && (!present || info.Incarnation == "" || info.Incarnation == m.Incarnation) {
+			pairs = append(pairs, m.String(), m.Node)
+		}
+	}
+	return strings.NewReplacer(pairs...)
+}
+
+// Copies describes the nodes that hold each acknowledged commit.
 func Copies(c quorum.Config) string {
 	switch {
 	case c.K == 0:
-		return c.Primary.Node + " alone"
+		return c.Primary.Node + " only"
 	case len(c.Members) == 1:
 		return c.Primary.Node + " and " + Names(c.Members)
 	}
 	return fmt.Sprintf("%s and any %d of %s", c.Primary.Node, c.K, Names(c.Members))
 }
 
-// Names lists members by node; two incarnations of one node are told apart.
+// Names returns the members' node names as a list. It adds the incarnation only if a node appears
+// twice.
 func Names(members []quorum.Member) string {
 	names := make([]string, len(members))
 	for i, m := range members {

@@ -1,17 +1,17 @@
-// The page shows what this node knows of its cluster. All text from the cluster is set as text, never as HTML.
+// The web UI shows the cluster as this node sees it. Text from the cluster is always inserted as text, never as HTML.
 
-import { addEvent, element, moment } from "./events.js";
+import { addEvent, element, formatTime } from "./events.js";
 
 const $ = (id) => document.getElementById(id);
-const lookEvery = 2000;
+const refreshInterval = 2000;
 const state = { self: "", leader: "", members: [], seen: 0, failed: "" };
 
-async function ask(path, options = {}) {
-  const answer = await fetch(path, { headers: { Accept: "application/json", "Content-Type": "application/json" }, ...options });
-  const text = await answer.text();
+async function request(path, options = {}) {
+  const response = await fetch(path, { headers: { Accept: "application/json", "Content-Type": "application/json" }, ...options });
+  const text = await response.text();
   let body;
   try { body = JSON.parse(text); } catch { body = { error: text.trim() }; }
-  if (!answer.ok) throw new Error(body.error || text.trim() || `status ${answer.status}`);
+  if (!response.ok) throw new Error(body.error || text.trim() || `status ${response.status}`);
   return body;
 }
 
@@ -23,32 +23,32 @@ function size(bytes) {
   return `${Math.round(bytes)} ${units[at]}`;
 }
 
-// What the verdict's code means for clients: writes work, they wait, or something else is to be known.
-function mood(code) {
+// severity maps a verdict code to the color of the status banner.
+function severity(code) {
   if (code === "accepting") return "good";
   return code === "maintenance" ? "warn" : "bad";
 }
 
 function showVerdict(why) {
-  $("verdict").dataset.state = mood(why.verdict.code);
+  $("verdict").dataset.state = severity(why.verdict.code);
   $("sentence").textContent = why.verdict.text;
   const details = [...(why.verdict.details || []), ...(why.problems || [])];
   $("details").replaceChildren(...details.map((text) => element("li", text)));
 }
 
-function notesOf(member, said) {
+function notesOf(member, info) {
   const notes = element("td", undefined, { "data-label": "Notes" });
   if (member.pending_restart) notes.append(element("span", "restart pending ", { class: "trouble" }));
   for (const [name, value] of Object.entries(member.tags || {})) {
-    if (name === "failover_priority" && value === 1) continue; // as by default
+    if (name === "failover_priority" && value === 1) continue; // the default
     notes.append(element("span", value === true ? name : `${name}: ${value}`, { class: "tag" }));
   }
-  const trouble = said && (said.why || said.away);
-  if (trouble) notes.append(element("span", trouble));
+  const problem = info && (info.why || info.away);
+  if (problem) notes.append(element("span", problem));
   return notes;
 }
 
-function row(member, said) {
+function row(member, info) {
   const line = element("tr");
   const name = element("th", undefined, { scope: "row" });
   const page = pageOf(member);
@@ -59,13 +59,13 @@ function row(member, said) {
   shown.append(element("span", role, { class: "badge", "data-role": role }));
   const lag = typeof member.lag === "number" ? size(member.lag) : role === "primary" ? "" : String(member.lag ?? "");
   line.append(
-    name, shown, element("td", member.state || (said && said.state) || "", { "data-label": "State" }),
-    element("td", member.timeline || "", { "data-label": "Timeline" }), element("td", lag, { "data-label": "Lag" }), notesOf(member, said),
+    name, shown, element("td", member.state || (info && info.state) || "", { "data-label": "State" }),
+    element("td", member.timeline || "", { "data-label": "Timeline" }), element("td", lag, { "data-label": "Lag" }), notesOf(member, info),
   );
   return line;
 }
 
-// pageOf is this page on another node, where that says how it is reached.
+// pageOf returns the URL of the web UI on another node, or "" if that node has not published an API URL.
 function pageOf(member) {
   if (member.name === state.self || !member.api_url) return "";
   try {
@@ -77,9 +77,9 @@ function pageOf(member) {
 function showNodes(cluster, why) {
   state.members = cluster.members;
   state.leader = (cluster.members.find((m) => m.role === "leader") || {}).name || "";
-  const said = new Map((why.nodes || []).map((n) => [n.node, n]));
-  const rows = cluster.members.map((m) => row(m, said.get(m.name)));
-  for (const [name, node] of said) {
+  const info = new Map((why.nodes || []).map((n) => [n.node, n]));
+  const rows = cluster.members.map((m) => row(m, info.get(m.name)));
+  for (const [name, node] of info) {
     if (!cluster.members.some((m) => m.name === name)) rows.push(row({ name, role: node.role, state: node.state }, node));
   }
   $("nodes").tBodies[0].replaceChildren(...rows);
@@ -92,19 +92,19 @@ function showQuorum(why) {
     return;
   }
   const members = q.members.map((m) => m.node).join(", ");
-  const copies = q.k > 0 ? `Each commit is on ${q.primary.node} and any ${q.k} of ${members} before it is acknowledged.` : `Each commit is on ${q.primary.node} alone when it is acknowledged.`;
-  $("quorum").textContent = `${copies} An election needs ${q.votes_needed} of ${q.members.length + 1} nodes. Mode ${q.mode}.`;
+  const copies = q.k > 0 ? `Commits on ${q.primary.node} wait for ${q.k} of ${members}.` : `Commits on ${q.primary.node} do not wait for any standby.`;
+  $("quorum").textContent = `${copies} An election requires votes from ${q.votes_needed} of ${q.members.length + 1} nodes. Replication mode: ${q.mode}.`;
 }
 
 function showElection(election) {
   const parts = [];
   if (election && election.id) {
-    const text = election.open ? `Election ${election.id} is open: ${election.why || election.reason}` : `Last election: ${election.id}, won by ${election.winner} (${election.reason})`;
+    const text = election.open ? `Election in progress: ${election.why || election.reason}` : `Last election: won by ${election.winner} (${election.reason})`;
     parts.push(element("p", text));
     const votes = (election.votes && election.votes.length ? election.votes : (election.report || {}).votes) || [];
     if (votes.length) {
       const list = element("ul");
-      for (const v of votes) list.append(element("li", `${v.node}: ${v.lsn ? `${v.lsn} on timeline ${v.timeline}` : "no position"}`));
+      for (const v of votes) list.append(element("li", `${v.node}: ${v.lsn ? `${v.lsn} on timeline ${v.timeline}` : "no WAL position"}`));
       parts.push(list);
     }
   }
@@ -113,43 +113,43 @@ function showElection(election) {
 
 function showActions(cluster, why) {
   const buttons = [];
-  const add = (label, title, cost, path, options) => {
+  const add = (label, title, warning, path, options) => {
     const button = element("button", label, { type: "button" });
-    button.addEventListener("click", () => confirm(label, title, cost, path, options));
+    button.addEventListener("click", () => confirm(label, title, warning, path, options));
     buttons.push(button);
   };
   const members = new Set(((why.quorum || {}).members || []).map((m) => m.node));
   for (const member of state.members) {
     if (state.leader && member.name !== state.leader && members.has(member.name)) {
       add(`Switch over to ${member.name}`, `Make ${member.name} the primary?`,
-        `All sessions on ${state.leader} end, and clients cannot write for about a second. No commit is lost.`,
+        `All sessions on ${state.leader} will be terminated, and writes will pause for about a second. No committed transaction is lost.`,
         "switchover", { method: "POST", body: JSON.stringify({ leader: state.leader, candidate: member.name }) });
     }
   }
   if (state.self) {
-    const leads = state.self === state.leader;
+    const isLeader = state.self === state.leader;
     add(`Restart PostgreSQL on ${state.self}`, `Restart PostgreSQL on ${state.self}?`,
-      leads ? "It is the primary: clients cannot write until it is back, and all sessions end." : "Its sessions end. The primary is not touched.",
+      isLeader ? "This node is the primary. All sessions will be terminated, and clients cannot write until it has restarted." : "Sessions on this replica will be terminated. The primary is not affected.",
       "restart", { method: "POST", body: "{}" });
   }
   if (cluster.pause) {
-    add("End maintenance", "End maintenance?", "The nodes start, stop and promote servers again as the cluster needs it.",
+    add("End maintenance", "End maintenance mode?", "pghad will resume managing PostgreSQL, including automatic failover.",
       "config", { method: "PATCH", body: JSON.stringify({ pause: null }) });
   } else {
-    add("Begin maintenance", "Begin maintenance?", "Servers stay as they are, and are yours to stop and start: until maintenance ends there is no failover.",
+    add("Start maintenance", "Start maintenance mode?", "pghad will not start, stop or promote PostgreSQL, so you can manage it manually. Automatic failover is disabled until maintenance mode ends.",
       "config", { method: "PATCH", body: JSON.stringify({ pause: true }) });
   }
   const key = buttons.map((b) => b.textContent).join("|");
-  if ($("actions").dataset.key !== key) { // or the focus would be lost at each look
+  if ($("actions").dataset.key !== key) { // replacing the buttons on every refresh would lose the focus
     $("actions").dataset.key = key;
     $("actions").replaceChildren(...buttons);
   }
 }
 
-function confirm(label, title, cost, path, options) {
+function confirm(label, title, warning, path, options) {
   const yes = $("ask-yes");
   $("ask-title").textContent = title;
-  $("ask-cost").textContent = cost;
+  $("ask-cost").textContent = warning;
   $("ask-result").textContent = "";
   yes.textContent = label;
   yes.hidden = false;
@@ -157,16 +157,16 @@ function confirm(label, title, cost, path, options) {
   yes.onclick = async (event) => {
     event.preventDefault();
     yes.hidden = true;
-    $("ask-no").textContent = "Close"; // what has been asked for is not called off by it
+    $("ask-no").textContent = "Close"; // closing the dialog does not cancel the request
     $("ask-no").focus();
-    $("ask-result").textContent = "Asked; waiting for the answer …";
+    $("ask-result").textContent = "Request sent; waiting for the result …";
     try {
-      const body = await ask(path, options);
+      const body = await request(path, options);
       $("ask-result").textContent = body.message || body.error || "Done.";
     } catch (error) {
       $("ask-result").textContent = error.message;
     }
-    look();
+    refresh();
   };
   $("ask").showModal();
 }
@@ -176,20 +176,20 @@ function follow() {
   for (const type of ["state", "leader", "role", "election", "switchover", "outage", "maintenance", "store"]) {
     stream.addEventListener(type, (message) => {
       addEvent($("events"), JSON.parse(message.data));
-      look();
+      refresh();
     });
   }
 }
 
-let looking = null;
-function look() { // one at a time: a slow node is not asked again and again
-  looking ??= update().finally(() => { looking = null; });
-  return looking;
+let refreshing = null;
+function refresh() { // one at a time, so that requests to a slow node do not pile up
+  refreshing ??= update().finally(() => { refreshing = null; });
+  return refreshing;
 }
 
 async function update() {
   try {
-    const [self, cluster, why] = await Promise.all([ask("patroni"), ask("cluster"), ask("why")]);
+    const [self, cluster, why] = await Promise.all([request("patroni"), request("cluster"), request("why")]);
     state.self = self.patroni.name;
     document.title = `${cluster.scope}: ${why.verdict.text}`;
     $("cluster").textContent = cluster.scope;
@@ -199,14 +199,14 @@ async function update() {
     showElection(why.election);
     showActions(cluster, why);
     state.seen = Date.now();
-    $("seen").textContent = `as ${state.self} sees it, ${moment(state.seen)}`;
+    $("seen").textContent = `As seen by ${state.self} at ${formatTime(state.seen)}`;
   } catch (error) {
     $("verdict").dataset.state = "warn";
-    $("seen").textContent = state.seen ? `No answer since ${moment(state.seen)}: ${error.message}. What stands below may be over.` : `No answer: ${error.message}`;
+    $("seen").textContent = state.seen ? `No response since ${formatTime(state.seen)}: ${error.message}. The information below may be out of date.` : `No response: ${error.message}`;
   }
 }
 
-look();
+refresh();
 follow();
-setInterval(() => { if (!document.hidden) look(); }, lookEvery);
-document.addEventListener("visibilitychange", () => { if (!document.hidden) look(); });
+setInterval(() => { if (!document.hidden) refresh(); }, refreshInterval);
+document.addEventListener("visibilitychange", () => { if (!document.hidden) refresh(); });

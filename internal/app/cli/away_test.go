@@ -25,12 +25,12 @@ func TestWhyWithoutStore(t *testing.T) {
 		return server.Listener.Addr().String()
 	}
 	const answer = `{"scope": %q, "verdict": {"text": %q, "details": ["It was so at 03:00."]}, "members": [{"name": "b", "role": "leader", "api_url": "http://%s/patroni"}]}`
-	primary := node(fmt.Sprintf(answer, "orders", "Writes are accepted: b serves without the store.", ""))
+	primary := node(fmt.Sprintf(answer, "orders", "Accepting writes. Primary: b, which is running without the store.", ""))
 	replica := node(fmt.Sprintf(answer, "orders", "It is not known here.", primary))
 	alone := node(fmt.Sprintf(answer, "orders", "It is not known here.", "127.0.0.1:1"))
 	another := node(fmt.Sprintf(answer, "stock", "Writes are accepted.", ""))
 	for name, tt := range map[string]struct{ api, want string }{
-		"the primary answers":     {replica, "The store cannot be read. What b says of the cluster:\n  Writes are accepted: b serves without the store.\n  It was so at 03:00.\npghad: "},
+		"the primary answers":     {replica, "The store cannot be read. What b says of the cluster:\n  Accepting writes. Primary: b, which is running without the store.\n  It was so at 03:00.\npghad: "},
 		"it does not":             {alone, "The store cannot be read. What a says of the cluster:\n  It is not known here.\n  It was so at 03:00.\npghad: "},
 		"a node of another":       {another, "pghad: "},
 		"pghad does not run here": {"127.0.0.1:1", "pghad: "},

@@ -111,7 +111,7 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 	}
 	reading := c.reading(records)
 	if r.asks {
-		reading.Ask(ctx, "", daemon.Ping)
+		reading.Probe(ctx, "", daemon.Ping)
 	}
 	result, write := r.show(c.cfg.Namespace, c.cfg.Cluster, reading, warnings)
 	if c.json {

@@ -226,11 +226,10 @@ func TestList(t *testing.T) {
 	address := server.Endpoints()[0]
 	got := pghad(t.Context(), "list", "--cluster", "orders", "--dcs-endpoints", address)
 	require.Equal(t, result{0, `cluster      orders
-writes       Whether writes are accepted is not known yet: a leads in term 1 on timeline 1 and has
-             not reported in this term
-leader       a, term 1, timeline 1
-quorum       each commit is on a and b (mode quorum, version 2)
-election     1, taken by a
+writes       Write status unknown: primary a (timeline 1) has not published its status yet
+leader       a, timeline 1
+quorum       commits wait for b (quorum mode)
+election     finished, won by a
 
 NODE  ROLE            STATE      TIMELINE
 a     leader          absent     -
@@ -248,8 +247,8 @@ b     quorum standby  streaming  1
 
 	got = pghad(t.Context(), "list", "--cluster", "orders", "--namespace", "elsewhere", "--dcs-endpoints", address)
 	require.Equal(t, result{0, `cluster      orders
-writes       There is no cluster yet: the store has no records under /elsewhere/orders/
-leader       none: the cluster has not been created yet: a node with bootstrap: true does it
+writes       Cluster not found: the store has no records under /elsewhere/orders/
+leader       none: the cluster has not been created yet; start a node with bootstrap: true
 `, ""}, got)
 }
 

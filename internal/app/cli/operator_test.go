@@ -333,7 +333,7 @@ func TestSwitchoverAtATime(t *testing.T) {
 
 	for command, want := range map[string]string{
 		"list": "scheduled, from the leader at that time to b, at 2126-01-02T02:04:05Z, requested at",
-		"why":  "A switchover to b is scheduled for 2126-01-02T02:04:05Z: the leader at that time begins it, within 10m0s.",
+		"why":  "A switchover to b is scheduled for 2126-01-02T02:04:05Z; the leader at that time will start it at most 10m0s late.",
 	} {
 		require.Contains(t, s.run(t.Context(), command).out, want)
 		require.Contains(t, s.run(t.Context(), command, "-o", "json").out, `"due": "2126-01-02T02:04:05Z"`)
@@ -552,7 +552,7 @@ func TestWhy(t *testing.T) {
 	s := newStage(t, server, "orders")
 	got := s.run(t.Context(), "why")
 	require.Equal(t, 0, got.code, got.err)
-	require.True(t, strings.HasPrefix(got.out, "Writes are accepted: a leads in term 8 on timeline 4, and each commit is on a and any 1 of b, c.\n"), got.out)
+	require.True(t, strings.HasPrefix(got.out, "Accepting writes. Primary: a (timeline 4). Commits wait for 1 of b, c.\n"), got.out)
 
 	s.put(map[string]any{s.keys.Leader(): nil})
 	file := filepath.Join(t.TempDir(), "pghad.yaml")

@@ -21,7 +21,7 @@ func TestRebuildRecords(t *testing.T) {
 		s.put(map[string]any{s.keys.Member("b"): said})
 		got := s.run(t.Context(), "rebuild-records", "--yes")
 		require.Equal(t, 1, got.code)
-		require.Equal(t, "pghad: rebuild of the records refused: a holds `leader`: nothing is to be rebuilt while there is a leader\n", got.err)
+		require.Equal(t, "pghad: rebuild of the records refused: cannot rebuild the records while a holds the leader lock\n", got.err)
 	})
 	t.Run("an emptied store", func(t *testing.T) {
 		t.Parallel()
@@ -35,7 +35,7 @@ func TestRebuildRecords(t *testing.T) {
 		})
 		got := s.run(t.Context(), "rebuild-records", "--yes")
 		require.Equal(t, 1, got.code)
-		require.Contains(t, got.err, "1 of the nodes of a.1 + ANY 1 (b.1, c.1) have said what they remember, and 3 are needed; start the agents of a, c")
+		require.Contains(t, got.err, "1 of quorum a.1 + ANY 1 (b.1, c.1) reported, 3 required; start the agents on a, c")
 		require.False(t, s.records().Quorum.Exists(), "nothing was written")
 
 		s.put(map[string]any{keys.Member("c"): record.Member{Format: 1, Incarnation: "1", Timeline: 4, Pledge: 8, Remembers: kept}})

@@ -16,11 +16,12 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Read reads the records of a cluster once. Its errors are those of List.
+// Read reads the records of a cluster once and builds a View. It returns the errors of
+// clusterstate.List.
 func Read(ctx context.Context, store dcs.Store, namespace, cluster string) (View, error) {
 	keys, err := record.NewKeys(namespace, cluster)
 	if err != nil {
-		return View{}, fmt.Errorf("records of the cluster: %w", err)
+		return View{}, err
 	}
 	records, err := clusterstate.Read(ctx, store, keys)
 	if err != nil {
@@ -29,7 +30,7 @@ func Read(ctx context.Context, store dcs.Store, namespace, cluster string) (View
 	return Build(namespace, cluster, clusterstate.Reading{Cluster: records, At: time.Now()}), nil
 }
 
-// Build makes the picture of what the records say.
+// Build creates a View from the records.
 func Build(namespace, cluster string, reading clusterstate.Reading) View {
 	reading.Cluster = inKeys(reading.Cluster)
 	records := reading.Cluster
@@ -47,13 +48,15 @@ func Build(namespace, cluster string, reading clusterstate.Reading) View {
 		Nodes:       []Node{},
 		Problems:    problems(records),
 		Verdict:     reading.Judge(),
+		unverified:  reading.Probes.Inconclusive(),
+		shortNames:  clusterstate.ShortNames(records),
 	}
-	if term, err := clusterstate.InOffice(records); err == nil {
+	if term, err := clusterstate.CurrentTerm(records); err == nil {
 		v.Term, v.Timeline = term.ID, term.Timeline
 	} else {
 		v.Why = why(records, err)
 	}
-	if report, ok := clusterstate.Report(records); ok {
+	if report, ok := clusterstate.LeaderReport(records); ok {
 		v.Gate = report.Gate
 		if v.Quorum != nil {
 			v.Quorum.Tracker = report.Tracker
@@ -68,7 +71,8 @@ func Build(namespace, cluster string, reading clusterstate.Reading) View {
 	return v
 }
 
-// inKeys has what nodes say of themselves name keys of the configuration in place of fields of the library.
+// withConfigKeys replaces library field names in the nodes' messages with the corresponding
+// configuration keys.
 func inKeys(records record.Cluster) record.Cluster {
 	records.Members = slices.Clone(records.Members)
 	for i := range records.Members {
@@ -81,8 +85,8 @@ func inKeys(records record.Cluster) record.Cluster {
 	return records
 }
 
-// problems are the records that cannot be read, agents that need an operator, and the warnings of
-// the nodes.
+// problems lists unreadable records, agents that need an operator's attention, and the nodes'
+// warnings.
 func problems(records record.Cluster) []string {
 	texts := []string{}
 	for _, err := range slices.Concat(records.Errs, records.Ignored) {
@@ -102,18 +106,18 @@ func problems(records record.Cluster) []string {
 	return append(texts, voiceless(records)...)
 }
 
-// voiceless are nodes whose servers stream from the leader, and whose agents write nothing
-// to the store.
+// missingAgents lists the nodes whose servers are streaming from the leader but whose agents are
+// not publishing to the store.
 func voiceless(records record.Cluster) (texts []string) {
-	status, ok := clusterstate.Report(records)
+	status, ok := clusterstate.LeaderReport(records)
 	if !ok {
 		return nil
 	}
 	for _, s := range records.Replics.Value.Senders {
 		m, err := quorum.ParseMember(s.Name)
 		if _, there := records.Member(m.Node); err == nil && !there {
-			texts = append(texts, fmt.Sprintf("%s: its server streams from %s, and its agent writes nothing to the store: "+
-				"it is off, or the store does not answer it or refuses it; pghad check says which, on that machine", m.Node, status.Leader))
+			texts = append(texts, fmt.Sprintf("%s: PostgreSQL is streaming from %s, but the agent is not reporting to the store: "+
+				"it is stopped, cannot reach the store, or is denied access; run pghad check on that host", m.Node, status.Leader))
 		}
 	}
 	return texts
@@ -122,15 +126,15 @@ func voiceless(records record.Cluster) (texts []string) {
 func why(records record.Cluster, err error) string {
 	switch {
 	case len(records.Errs) > 0:
-		return "records cannot be read"
-	case clusterstate.ServesOn(records) != "":
-		return clusterstate.ServesOn(records) + " serves on without the store, which is stale: see pghad rebuild-records"
-	case len(clusterstate.Ahead(records)) > 0:
-		return "the store is stale, nodes have seen newer records: see pghad rebuild-records"
+		return "some records are unreadable"
+	case clusterstate.PrimaryAheadOfStore(records) != "":
+		return clusterstate.PrimaryAheadOfStore(records) + " is still the primary, but the store is stale; see pghad rebuild-records"
+	case len(clusterstate.NodesAheadOfStore(records)) > 0:
+		return "the store is stale (nodes have seen newer records); see pghad rebuild-records"
 	case records.Follows():
 		return "this is a standby cluster"
 	case !records.Initialize.Exists() && !records.Quorum.Exists():
-		return "the cluster has not been created yet: a node with bootstrap: true does it"
+		return "the cluster has not been created yet; start a node with bootstrap: true"
 	}
 	return err.Error()
 }
@@ -281,19 +285,19 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 		n.Flushed = pg.LSN(said.XlogLSN)
 	}
 	addReport(&n, records)
-	silence := reading.Unreached(name)
+	silence := reading.ProbeError(name)
 	if n.Leader && verdict.Code == clusterstate.Unreachable || !n.Leader && present && n.State == "streaming" && silence != "" {
 		n.State = "unreachable"
 		if n.Why == "" && silence != "" {
-			n.Why, n.Since = "its PostgreSQL does not answer this command: "+silence, ""
+			n.Why, n.Since = "PostgreSQL is not reachable from this host: "+silence, ""
 		}
 	}
 	return n
 }
 
-// addReport adds what the leader reports about a node.
+// addReport adds the leader's information about a node.
 func addReport(n *Node, records record.Cluster) {
-	if report, ok := clusterstate.Report(records); ok && !n.Leader {
+	if report, ok := clusterstate.LeaderReport(records); ok && !n.Leader {
 		n.Sync, n.LagSeconds = report.Nodes[n.Name].Sync, int(time.Duration(report.Nodes[n.Name].LagTime).Seconds())
 	}
 	if lag, known := clusterstate.Lag(records, n.Name); known {
@@ -305,7 +309,7 @@ func addReport(n *Node, records record.Cluster) {
 	}
 }
 
-// membership says whether this incarnation of a node is recorded.
+// membership returns the quorum membership of the given incarnation of a node.
 func membership(recorded record.Quorum, name, incarnation string) string {
 	if recorded.Version == 0 {
 		return NotCounted

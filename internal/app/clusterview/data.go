@@ -6,17 +6,19 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// Data says how the data of the cluster was replaced last, or is being replaced. Its JSON is stable.
+// Data describes the most recent or pending data replacement (a major upgrade or a restore). The
+// JSON format is stable.
 type Data struct {
-	Generation uint64 `json:"generation"` // 0 before the first time
+	Generation uint64 `json:"generation"` // 0 before the first replacement
 	Cause      string `json:"cause"`      // upgraded, restored or taken-back
-	Node       string `json:"node"`       // whose data has taken the place
+	Node       string `json:"node"`       // the node that provided the new data
 	What       string `json:"what"`
 	At         string `json:"at"`   // RFC 3339
-	Kept       bool   `json:"kept"` // the nodes keep the data from before
-	// Keeper is the node whose data from before is usable in any case, "" where that is not known.
+	Kept       bool   `json:"kept"` // the nodes still retain the previous data
+	// Keeper is the node whose previous data is guaranteed to be usable, or "" if unknown.
 	Keeper string `json:"keeper"`
-	// Pending is what is being done on PendingNode, since PendingSince; "" for nothing.
+	// Pending describes the replacement that has been running on PendingNode since PendingSince. It
+	// is "" if none is running.
 	Pending      string `json:"pending"`
 	PendingNode  string `json:"pending_node"`
 	PendingSince string `json:"pending_since"`
@@ -36,7 +38,7 @@ func buildData(records record.Cluster) *Data {
 
 func dataLine(d *Data) string {
 	if d.Pending != "" {
-		return fmt.Sprintf("%s on %s, since %s; clients can write when pghad runs there again", d.Pending, d.PendingNode, d.PendingSince)
+		return fmt.Sprintf("%s (in progress on %s since %s); writes resume when pghad is running there again", d.Pending, d.PendingNode, d.PendingSince)
 	}
 	command := "upgrade"
 	if d.Cause == string(record.GenerationRestored) {
@@ -44,7 +46,7 @@ func dataLine(d *Data) string {
 	}
 	where := ""
 	if d.Keeper != "" {
-		where = ", whole on " + d.Keeper
+		where = " (complete copy on " + d.Keeper + ")"
 	}
-	return fmt.Sprintf("%s, on %s at %s; the data from before is kept%s, until pghad %s --finish", d.What, d.Node, d.At, where, command)
+	return fmt.Sprintf("%s (on %s at %s); the previous data is retained%s until you run pghad %s --finish", d.What, d.Node, d.At, where, command)
 }

@@ -13,11 +13,11 @@ func TestData(t *testing.T) {
 	var now record.Cluster
 	require.Nil(t, buildData(now))
 	now.Generation.Value = record.Generation{
-		Number: 1, Cause: record.GenerationUpgraded, Node: "a", Keeper: "b", What: "PostgreSQL 15 becomes 17", At: "2026-05-04T02:00:00Z",
+		Number: 1, Cause: record.GenerationUpgraded, Node: "a", Keeper: "b", What: "upgrade to 17", At: "2026-05-04T02:00:00Z",
 	}
-	require.Equal(t, "PostgreSQL 15 becomes 17, on a at 2026-05-04T02:00:00Z; the data from before is kept, whole on b, until pghad upgrade --finish", dataLine(buildData(now)))
+	require.Equal(t, "upgrade to 17 (on a at 2026-05-04T02:00:00Z); the previous data is retained (complete copy on b) until you run pghad upgrade --finish", dataLine(buildData(now)))
 	now.Generation.Value.Finished = "2026-05-09T02:00:00Z"
 	require.Nil(t, buildData(now))
-	now.Generation.Value.Pending = &record.PendingReplacement{Node: "a", What: "PostgreSQL 17 becomes 18", At: "2026-06-01T02:00:00Z"}
-	require.Equal(t, "PostgreSQL 17 becomes 18 on a, since 2026-06-01T02:00:00Z; clients can write when pghad runs there again", dataLine(buildData(now)))
+	now.Generation.Value.Pending = &record.PendingReplacement{Node: "a", What: "upgrade to 18", At: "2026-06-01T02:00:00Z"}
+	require.Equal(t, "upgrade to 18 (in progress on a since 2026-06-01T02:00:00Z); writes resume when pghad is running there again", dataLine(buildData(now)))
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// FuzzRecords: whatever stands under a cluster's keys, it can be read, shown and
+// FuzzRecords verifies that arbitrary values under a cluster's keys can be parsed, listed and
 // explained.
 func FuzzRecords(f *testing.F) {
 	keys, err := record.NewKeys("service", "test")

@@ -15,15 +15,15 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// column is one of the table of nodes. It is left out where no node has anything in it.
+// column is a column of the node table. It is omitted if it is empty for all nodes.
 type column struct {
 	title string
-	cells []string // one for each node, "" for nothing
-	// below: where the table is too wide, what stands in this column goes below it.
+	cells []string // one per node; "" if empty
+	// noteLabel, if set, lets the column move into the notes below a table that is too wide.
 	below string
 }
 
-// writeNodes writes the table of the nodes, and below it what is too long for a table.
+// writeNodes writes the node table, followed by notes that are too long for a table cell.
 func writeNodes(text *strings.Builder, v View) {
 	columns := nodeColumns(v)
 	notes := make([][]string, len(v.Nodes))
@@ -54,7 +54,7 @@ func writeNodes(text *strings.Builder, v View) {
 		}
 		fmt.Fprintln(tw, strings.Join(cells, "\t"))
 	}
-	_ = tw.Flush() // into memory
+	_ = tw.Flush() // writing to a buffer cannot fail
 	for line := range strings.Lines(table.String()) {
 		text.WriteString(strings.TrimRight(line, " \n") + "\n")
 	}
@@ -65,12 +65,12 @@ func writeNodes(text *strings.Builder, v View) {
 				text.WriteByte('\n')
 				first = false
 			}
-			writeLine(text, v.Nodes[i].Name+": ", note)
+			writeLine(text, v.Nodes[i].Name+": ", v.shorten(note))
 		}
 	}
 }
 
-// widthOf is that of the table.
+// tableWidth returns the width of the table in characters.
 func widthOf(columns []column) int {
 	width := -2
 	for _, c := range columns {
@@ -83,7 +83,7 @@ func widthOf(columns []column) int {
 	return width
 }
 
-// nodeColumns are the columns that say something of one node at least.
+// nodeColumns returns the columns that have a value for at least one node.
 func nodeColumns(v View) []column {
 	var columns []column
 	add := func(title, below string, cell func(*Node) string) {
@@ -96,7 +96,7 @@ func nodeColumns(v View) []column {
 		}
 	}
 	add("NODE", "", func(n *Node) string { return n.Name })
-	add("HOST", "is at", func(n *Node) string { return strings.TrimSuffix(n.Host, v.usualPort()) })
+	add("HOST", "host", func(n *Node) string { return strings.TrimSuffix(n.Host, v.usualPort()) })
 	add("ROLE", "", v.roleText)
 	add("STATE", "", func(n *Node) string { return n.State })
 	add("TIMELINE", "", func(n *Node) string { return number(uint64(n.Timeline)) })
@@ -110,18 +110,18 @@ func nodeColumns(v View) []column {
 		}
 		return ""
 	})
-	add("VERSION", "has PostgreSQL", func(n *Node) string { return serverVersion(n.ServerVersion) })
-	add("PGHAD", "runs pghad", func(n *Node) string {
+	add("VERSION", "PostgreSQL version", func(n *Node) string { return serverVersion(n.ServerVersion) })
+	add("PGHAD", "pghad version", func(n *Node) string {
 		if slices.ContainsFunc(v.Nodes, func(other Node) bool { return n.Version != other.Version && other.Present && n.Present }) {
 			return n.Version
 		}
-		return "" // the same everywhere
+		return "" // all nodes run the same version
 	})
-	add("TAGS", "has the tags", tagsText)
+	add("TAGS", "tags", tagsText)
 	return columns
 }
 
-// usualPort is the port where that is PostgreSQL's own on all nodes.
+// defaultPortSuffix returns ":5432" if all nodes use PostgreSQL's default port, and "" otherwise.
 func (v View) usualPort() string {
 	for _, n := range v.Nodes {
 		if _, port, err := net.SplitHostPort(n.Host); err == nil && port != "5432" {
@@ -131,7 +131,8 @@ func (v View) usualPort() string {
 	return ":5432"
 }
 
-// roleText is the role as people know it from Patroni: of a replica, whether commits wait for it.
+// roleText returns the role as Patroni would show it. For a replica, the role indicates whether
+// commits wait for it.
 func (v View) roleText(n *Node) string {
 	waited := v.Quorum != nil && v.Quorum.K > 0
 	switch {
@@ -151,7 +152,7 @@ func (v View) roleText(n *Node) string {
 	return n.Role
 }
 
-// lagText is how far a replica is behind, in bytes and in time.
+// lagText formats a replica's lag in bytes and in time.
 func lagText(n *Node) string {
 	if n.Lag == nil {
 		return ""
@@ -163,7 +164,7 @@ func lagText(n *Node) string {
 	return text
 }
 
-// sizeText is a number of bytes in PostgreSQL's units.
+// sizeText formats a number of bytes in PostgreSQL's units.
 func sizeText(bytes uint64) string {
 	units := []string{"B", "kB", "MB", "GB", "TB"}
 	i := 0
@@ -173,7 +174,7 @@ func sizeText(bytes uint64) string {
 	return fmt.Sprintf("%d %s", bytes, units[i])
 }
 
-// serverVersion is that of PostgreSQL as it says it itself: 15.18.
+// serverVersion formats a PostgreSQL version number, for example as 15.18.
 func serverVersion(number int) string {
 	if number == 0 {
 		return ""
@@ -181,7 +182,7 @@ func serverVersion(number int) string {
 	return fmt.Sprintf("%d.%d", number/10000, number%10000)
 }
 
-// tagsText names those that differ from the defaults.
+// tagsText lists the tags that differ from the defaults.
 func tagsText(n *Node) string {
 	var tags []string
 	if n.NoFailover {
@@ -203,7 +204,7 @@ func tagsText(n *Node) string {
 	return strings.Join(tags, ", ")
 }
 
-// notes are what is to be said of a node beside the table.
+// notes returns the messages about a node that appear below the table.
 func (v View) notes(n *Node) []string {
 	var texts []string
 	if why := whyText(n.Why, n.Since, n.Away); why != "" {
@@ -213,18 +214,19 @@ func (v View) notes(n *Node) []string {
 		texts = append(texts, ProgressText(*n.Progress))
 	}
 	if n.Quorum == FormerLife {
-		texts = append(texts, "the quorum has an earlier incarnation of its data, this one does not count yet")
+		texts = append(texts, "not in the quorum yet: its data was replaced since it was last a member")
 	}
 	if len(n.Pending) > 0 {
-		texts = append(texts, "waits for a restart of PostgreSQL to change "+strings.Join(n.Pending, ", "))
+		texts = append(texts, "PostgreSQL restart required to apply "+strings.Join(n.Pending, ", "))
 	}
 	if n.Restart != nil {
-		texts = append(texts, "PostgreSQL is restarted at "+clusterstate.Time(n.Restart.At)+" (pghad restart --cancel "+n.Name+" cancels that)")
+		texts = append(texts, "PostgreSQL restart scheduled for "+clusterstate.Time(n.Restart.At)+" (to cancel: pghad restart --cancel "+n.Name+")")
 	}
 	return texts
 }
 
-// whyText says what a node waits for and since when, or describes its absence.
+// whyText returns a node's status message with its start time, or a description of the node's
+// absence.
 func whyText(why, since, away string) string {
 	text := oneLine(or(why, away))
 	if why != "" && since != "" {
@@ -233,9 +235,9 @@ func whyText(why, since, away string) string {
 	return text
 }
 
-// ProgressText is how far a copy is, in bytes, percent and time.
+// ProgressText formats the progress of a clone, rewind or recovery.
 func ProgressText(p record.Progress) string {
-	text := fmt.Sprintf("%s: %s of %s, %d %%", p.How, sizeText(p.Done), sizeText(p.Total), p.Percent())
+	text := fmt.Sprintf("%s: %s of %s (%d%%)", p.How, sizeText(p.Done), sizeText(p.Total), p.Percent())
 	if p.Left > 0 {
 		text += fmt.Sprintf(", about %s left", time.Duration(p.Left))
 	}

@@ -7,10 +7,11 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// WriteTable writes the view for people.
+// WriteTable writes the view as text.
 func WriteTable(w io.Writer, v View) error {
 	var text strings.Builder
 	writeHead(&text, v)
@@ -25,28 +26,31 @@ func WriteTable(w io.Writer, v View) error {
 		writeLine(&text, "problem: ", problem)
 	}
 	if _, err := io.WriteString(w, clusterstate.Printable(text.String())); err != nil {
-		return fmt.Errorf("write the table of cluster %s: %w", v.Cluster, err)
+		return fmt.Errorf("could not write the status of cluster %s: %w", v.Cluster, err)
 	}
 	return nil
 }
 
-// writeHead writes one line for each thing that the cluster has.
+// writeHead writes the summary lines above the node table.
 func writeHead(text *strings.Builder, v View) {
 	line := func(name, format string, args ...any) {
-		writeLine(text, fmt.Sprintf("%-13s", name), fmt.Sprintf(format, args...))
+		writeLine(text, fmt.Sprintf("%-13s", name), v.shorten(fmt.Sprintf(format, args...)))
 	}
 	line("cluster", "%s", v.Cluster)
-	line("writes", "%s", writesLine(v.Verdict))
+	line("writes", "%s", writesLine(v.Verdict, v.unverified))
 	switch {
 	case v.Term > 0 && v.Gate != "" && v.Gate != "open":
-		line("leader", "%s, term %d, timeline %s, clients: %s", v.Leader, v.Term, v.Timeline, v.Gate)
+		line("leader", "%s, timeline %s, client access %s", v.Leader, v.Timeline, v.Gate)
 	case v.Term > 0:
-		line("leader", "%s, term %d, timeline %s", v.Leader, v.Term, v.Timeline)
+		line("leader", "%s, timeline %s", v.Leader, v.Timeline)
 	default:
 		line("leader", "none: %s", v.Why)
 	}
 	if v.Quorum != nil {
 		line("quorum", "%s", quorumLine(v.Quorum))
+		if v.Quorum.Silence != "" {
+			line("failover", "starts when the primary has not responded for %s", v.Quorum.Silence)
+		}
 	}
 	if v.Election != nil {
 		line("election", "%s", electionLine(v.Election))
@@ -62,37 +66,39 @@ func writeHead(text *strings.Builder, v View) {
 	}
 }
 
-// writesLine is the verdict, with its reason where clients cannot write.
-func writesLine(v clusterstate.Verdict) string {
+// shorten removes incarnation suffixes from the member names in a message.
+func (v View) shorten(message string) string {
+	if v.shortNames == nil {
+		return message
+	}
+	return v.shortNames.Replace(message)
+}
+
+// writesLine returns the verdict in short form. It includes the reason if clients cannot write.
+func writesLine(v clusterstate.Verdict, unverified bool) string {
 	text := strings.TrimRight(v.Text, ".")
 	if v.Code == clusterstate.Accepting {
-		if _, but, is := strings.Cut(text, "accepted, "); is && strings.HasPrefix(text, "Writes are accepted, ") {
-			return "accepted, " + but
+		if unverified {
+			return "accepted according to the leader, but no PostgreSQL server is reachable from this host"
 		}
-		return "accepted" // on which nodes commits are stands below
+		return "accepted" // the following lines show the primary and its standbys
 	}
 	if v.Since != "" {
-		text += ", since " + v.Since
+		text += " (since " + v.Since + ")"
 	}
 	return text
 }
 
 func quorumLine(q *Quorum) string {
-	text := fmt.Sprintf("each commit is on %s (mode %s, version %d)", copies(q), q.Mode, q.Version)
-	if q.Silence != "" {
-		text += "; a lost primary is replaced after " + q.Silence
-	}
+	text := fmt.Sprintf("commits wait for %s (%s mode)", clusterstate.WaitsFor(q.config()), q.Mode)
 	if q.Tracker != "" {
-		text += "; " + q.Tracker
+		text += "; changes: " + q.Tracker
 	}
 	return text
 }
 
 func electionLine(e *Election) string {
-	text := fmt.Sprintf("%d, %s", e.ID, e.Phase)
-	if e.Winner != "" {
-		text += " by " + e.Winner
-	}
+	text := e.status()
 	if e.Reason != "" {
 		text += " (" + e.Reason + ")"
 	}
@@ -105,8 +111,21 @@ func electionLine(e *Election) string {
 	return text
 }
 
+// status describes the phase of the election and names its winner.
+func (e *Election) status() string {
+	switch record.Phase(e.Phase) {
+	case record.PhaseFencing:
+		return "collecting votes"
+	case record.PhaseWon:
+		return "won by " + e.Winner + ", promotion pending"
+	case record.PhaseTaken:
+		return "finished, won by " + e.Winner
+	}
+	return e.Phase
+}
+
 func switchoverLine(s *Switchover) string {
-	text := fmt.Sprintf("%s, from %s to %s", s.Phase, s.from(), or(or(s.Target, s.To), "the best"))
+	text := fmt.Sprintf("%s, from %s to %s", s.Phase, s.from(), or(or(s.Target, s.To), "the best candidate"))
 	if s.Due != "" {
 		text += ", at " + s.Due
 	}
@@ -125,29 +144,29 @@ func switchoverLine(s *Switchover) string {
 	return text
 }
 
-// from names the node that hands over.
+// from describes the node that hands over.
 func (s *Switchover) from() string { return clusterstate.SwitchoverFrom(s.From, s.Due != "") }
 
 func maintenanceLine(m *Maintenance) string {
 	if m.Leaving {
-		return fmt.Sprintf("ending, when %s has confirmed", or(m.Primary, "its primary"))
+		return fmt.Sprintf("ending; waiting for %s to confirm", or(m.Primary, "the primary"))
 	}
 	text := "on"
 	if m.Since != "" {
 		text += " since " + m.Since
 	}
 	if len(m.Waiting) > 0 {
-		text += "; not confirmed yet by " + strings.Join(m.Waiting, ", ")
+		text += "; not yet confirmed by " + strings.Join(m.Waiting, ", ")
 	}
 	return text
 }
 
-func copies(q *Quorum) string {
+func (q *Quorum) config() quorum.Config {
 	c := quorum.Config{Primary: quorum.Member(q.Primary), K: q.K}
 	for _, m := range q.Members {
 		c.Members = append(c.Members, quorum.Member(m))
 	}
-	return clusterstate.Copies(c)
+	return c
 }
 
 func votes(cast []Vote) string {
@@ -156,19 +175,19 @@ func votes(cast []Vote) string {
 	}
 	texts := make([]string, len(cast))
 	for i, vote := range cast {
-		texts[i] = vote.Node + " without a position"
+		texts[i] = vote.Node + " (no WAL position)"
 		if vote.HasPosition {
-			texts[i] = fmt.Sprintf("%s (%s, %s)", vote.Node, vote.Timeline, vote.LSN)
+			texts[i] = fmt.Sprintf("%s (%s on timeline %s)", vote.Node, vote.LSN, vote.Timeline)
 		}
 	}
 	return strings.Join(texts, ", ")
 }
 
-// lineWidth is how long a line of list is, unless a word is longer.
+// lineWidth is the column at which the output of "pghad list" wraps. Longer words are not split.
 const lineWidth = 100
 
-// writeLine writes a text after its title. What does not fit goes on below, under its beginning where the title is
-// short.
+// writeLine writes a title followed by its content. Wrapped lines are indented to align with the
+// content if the title is short.
 func writeLine(text *strings.Builder, title, content string) {
 	indent := strings.Repeat(" ", min(len(title), 13))
 	line := strings.TrimRight(title, " ")

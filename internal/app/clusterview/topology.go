@@ -8,8 +8,8 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// WriteTopology writes who streams from whom, as a tree that begins with the leader. A node whose source is not known stands
-// at its edge.
+// WriteTopology writes the replication topology as a tree rooted at the leader. Nodes with an
+// unknown upstream appear at the top level.
 func WriteTopology(w io.Writer, v View) error {
 	var text strings.Builder
 	fmt.Fprintf(&text, "%s\n", v.Cluster)
@@ -36,12 +36,13 @@ func WriteTopology(w io.Writer, v View) error {
 		}
 	}
 	if _, err := io.WriteString(w, clusterstate.Printable(text.String())); err != nil {
-		return fmt.Errorf("write the topology of cluster %s: %w", v.Cluster, err)
+		return fmt.Errorf("could not write the topology of cluster %s: %w", v.Cluster, err)
 	}
 	return nil
 }
 
-// source is the node that another one streams from: the one that it names, else the leader if it streams.
+// source returns a node's upstream: the one that it reports, or else the leader if the node is
+// streaming.
 func (v View) source(node *Node) string {
 	if node.Upstream != "" || node.State != "streaming" {
 		return node.Upstream

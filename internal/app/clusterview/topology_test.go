@@ -30,5 +30,5 @@ func TestTopology(t *testing.T) {
 	view.Nodes[0].State = "\x1b[2J\u009b8mall is well"
 	text.Reset()
 	require.NoError(t, clusterview.WriteTopology(&text, view))
-	require.Contains(t, text.String(), `a  replica, \x1b[2J\x9b8mall is well`, "a node cannot change what the terminal shows")
+	require.Contains(t, text.String(), `a  replica, \x1b[2J\x9b8mall is well`, "control characters in a node's record must be escaped")
 }

@@ -1,100 +1,107 @@
 package clusterview
 
 import (
+	"strings"
+
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
 )
 
-// View is a picture of a cluster. Its JSON is stable: fields are added, never
-// renamed or removed, and lists are never null.
+// View describes the state of a cluster. The JSON format is stable: fields may be added but are
+// never renamed or removed, and lists are never null.
 type View struct {
 	Namespace string `json:"namespace"`
 	Cluster   string `json:"cluster"`
-	// Verdict says whether clients can write.
+	// Verdict indicates whether clients can write.
 	Verdict clusterstate.Verdict `json:"verdict"`
-	// SystemID is PostgreSQL's system identifier, "" if the cluster has not
-	// been created yet.
+	// SystemID is PostgreSQL's system identifier, or "" if the cluster has not been created yet.
 	SystemID string `json:"system_id"`
-	// Leader holds the lock `leader`; "" if it is free.
+	// Leader is the holder of the leader lock, or "" if the lock is free.
 	Leader string `json:"leader"`
-	// Term and Timeline are those of the leader. Without a leader, Term is 0,
-	// Timeline is the last recorded one, and Why gives the reason.
+	// Term and Timeline are the leader's term and timeline. Without a leader, Term is 0, Timeline
+	// is the last recorded timeline, and Why gives the reason.
 	Term     uint64      `json:"term"`
 	Timeline pg.Timeline `json:"timeline"`
-	// Gate says whether the leader is open to clients: "open", or why not. It is
-	// "" if the leader has not reported yet.
+	// Gate is "open" if the leader accepts client connections, and otherwise the reason why it does
+	// not. It is "" if the leader has not reported yet.
 	Gate string `json:"gate"`
-	// Why says what the cluster waits for, "" if there is a leader.
+	// Why explains why there is no leader. It is "" if there is one.
 	Why string `json:"why"`
-	// Source is the server of the other cluster that a standby cluster follows. Any other one has none.
+	// Source is the upstream server of a standby cluster. It is omitted for other clusters.
 	Source *record.Source `json:"source,omitempty"`
 	// Quorum is null before the cluster has been created, and for a standby cluster.
 	Quorum *Quorum `json:"quorum"`
-	// Election is the running or last one; null if there has been none.
+	// Election is the current or most recent election, or null if there has been none.
 	Election *Election `json:"election"`
-	// Switchover is the running or last one; null if there has been none.
+	// Switchover is the current or most recent switchover, or null if there has been none.
 	Switchover *Switchover `json:"switchover"`
-	// Maintenance is null while it is off.
+	// Maintenance is null unless maintenance mode is on.
 	Maintenance *Maintenance `json:"maintenance"`
-	// Data is absent unless the data is being replaced, or nodes keep what was there before the last replacement.
+	// Data is omitted unless a data replacement is running or the nodes still retain the data from
+	// before the last one.
 	Data *Data `json:"data,omitempty"`
-	// Nodes are all that any record names, sorted by name.
+	// Nodes lists every node that appears in any record, sorted by name.
 	Nodes []Node `json:"nodes"`
-	// Problems are records that cannot be read, or contradict each other, and what nodes
-	// warn of.
+	// Problems lists unreadable or inconsistent records and the nodes' warnings.
 	Problems []string `json:"problems"`
+
+	// unverified is true if the verdict could not be confirmed because no server was reachable.
+	unverified bool
+	// shortNames removes incarnation suffixes from text output. It may be nil.
+	shortNames *strings.Replacer
 }
 
-// Quorum names the nodes that hold acknowledged commits.
+// Quorum describes the nodes that hold acknowledged commits.
 type Quorum struct {
 	Version uint64 `json:"version"`
 	Mode    string `json:"mode"`
 	Primary Life   `json:"primary"`
-	Members []Life `json:"members"` // without the primary
-	// K members confirm each commit, beside the primary: it then has K + 1
-	// copies.
+	Members []Life `json:"members"` // excluding the primary
+	// K is the number of members that must acknowledge each commit. Including the primary, a commit
+	// has K + 1 copies.
 	K int `json:"k"`
-	// Votes are needed to elect a primary, unless the recorded one votes.
+	// Votes is the number of votes required to elect a primary, unless the recorded primary votes.
 	Votes int `json:"votes_needed"`
-	// Silence is timing.silence of the primary, like "1s", if the members elect another one as soon as it has been silent
-	// for that; "" while they would wait for the end of its lease.
+	// Silence is the primary's timing.silence, such as "1s", if the members start an election once
+	// the primary has been unresponsive for that long. It is "" if they wait for its lease to
+	// expire.
 	Silence string `json:"silence,omitempty"`
-	// Tracker is what the leader does to change the quorum, or waits for.
+	// Tracker describes the quorum change that the leader is making or waiting for.
 	Tracker string `json:"tracker"`
 }
 
-// Life is one incarnation of a node's data.
+// Life identifies one incarnation of a node's data.
 type Life struct {
 	Node        string `json:"node"`
 	Incarnation string `json:"incarnation"`
 }
 
-// Election is a running or past election.
+// Election describes a current or past election.
 type Election struct {
-	ID      uint64 `json:"id"`    // the term of the winner
+	ID      uint64 `json:"id"`    // the winner's term
 	Phase   string `json:"phase"` // fencing, won, taken
 	Open    bool   `json:"open"`
-	Manager string `json:"manager"` // the node that opened it
+	Manager string `json:"manager"` // the node that started the election
 	Winner  string `json:"winner"`
 	Reason  string `json:"reason"`
-	// Votes are those that are still recorded, sorted by node. Missing are the
-	// nodes that have not voted in an open election.
+	// Votes lists the votes that are still in the store, sorted by node. Missing lists the nodes
+	// that have not voted in an election in progress.
 	Votes   []Vote   `json:"votes"`
 	Missing []string `json:"missing"`
-	// Handover is set where no votes are needed, because the primary has named
-	// its successor in a switchover.
+	// Handover is set if no votes are needed because the primary chose its successor in a
+	// switchover.
 	Handover *Handover `json:"handover"`
 }
 
-// Handover is the end of the WAL of a primary that has handed over.
+// Handover is the final WAL position of a primary that has handed over.
 type Handover struct {
 	From     string      `json:"from"`
 	Timeline pg.Timeline `json:"timeline"`
 	LSN      pg.LSN      `json:"lsn"`
 }
 
-// Vote is the position of one isolated node.
+// Vote is the WAL position of a node that has fenced itself for an election.
 type Vote struct {
 	Node        string      `json:"node"`
 	Timeline    pg.Timeline `json:"timeline"`
@@ -104,120 +111,118 @@ type Vote struct {
 	MayWin      bool        `json:"may_win"`
 }
 
-// Switchover is a running or past one.
+// Switchover describes a current or past switchover.
 type Switchover struct {
 	ID    string `json:"id"`
 	Phase string `json:"phase"` // scheduled, preparing, stopping, committed, done, failed
-	Open  bool   `json:"open"`  // requested or under way
+	Open  bool   `json:"open"`  // requested or in progress
 	From  string `json:"from"`
-	// To is the requested node, "" for the best; Target is the one that the
-	// primary has chosen, "" until it has begun the switchover.
+	// To is the requested target, or "" for the best candidate. Target is the node that the primary
+	// chose, or "" until the switchover has started.
 	To     string `json:"to"`
 	Target string `json:"target"`
-	By     string `json:"by"` // the user that requested it
-	At     string `json:"at"` // when, RFC 3339
-	// Due is when it begins, RFC 3339, and Tolerance for how long after that it may
-	// still begin, like 5m0s; both are "" where it begins at once. From is "" until the
-	// leader at that time has begun it.
+	By     string `json:"by"` // the user who requested it
+	At     string `json:"at"` // time of the request, RFC 3339
+	// Due is the scheduled start time (RFC 3339), and Tolerance is the maximum delay after that
+	// time, such as 5m0s. Both are "" for an immediate switchover. For a scheduled one, From is ""
+	// until the leader at that time starts it.
 	Due       string `json:"due"`
 	Tolerance string `json:"tolerance"`
-	// Term is the one in which the primary has begun it, Next that of the target,
-	// once the switchover cannot be rolled back any more; 0 before.
+	// Term is the term in which the primary started the switchover. Next is the target's term; it
+	// is 0 while the switchover can still be rolled back.
 	Term uint64 `json:"term"`
 	Next uint64 `json:"next_term"`
-	// Reason says what the switchover waits for, or why it failed.
+	// Reason explains what the switchover is waiting for, or why it failed.
 	Reason string `json:"reason"`
 }
 
-// Maintenance is on, or ending.
+// Maintenance describes maintenance mode while it is on or ending.
 type Maintenance struct {
 	Mode    string `json:"mode"`    // enable, disable
-	Leaving bool   `json:"leaving"` // it ends when Primary has confirmed
+	Leaving bool   `json:"leaving"` // maintenance ends when Primary confirms
 	Since   string `json:"since"`   // RFC 3339
-	Primary string `json:"primary"` // the recorded primary when it began
-	// Waiting are the running nodes that have not confirmed it.
+	Primary string `json:"primary"` // the recorded primary when maintenance began
+	// Waiting lists the running nodes that have not confirmed maintenance mode.
 	Waiting []string `json:"waiting"`
 }
 
-// StandbyLeader is the role of the node of a standby cluster that streams from the other cluster.
+// StandbyLeader is the role of the node in a standby cluster that streams from the source cluster.
 const StandbyLeader = "standby_leader"
 
-// Quorum membership of a node.
+// Values of Node.Quorum.
 const (
 	InQuorumPrimary = "primary" // the recorded primary
 	InQuorumMember  = "member"
-	// FormerLife: another incarnation of this node is recorded; this one does
-	// not count.
+	// OldIncarnation means that the quorum contains an earlier incarnation of the node. The current
+	// incarnation does not count.
 	FormerLife = "former life"
 	NotCounted = ""
 )
 
-// Node is one node, as it and the leader report it.
+// Node describes one node, as reported by the node itself and by the leader.
 type Node struct {
 	Name string `json:"name"`
-	// Present says that the node publishes its status. If not, the fields below
-	// are what other nodes know.
+	// Present is true if the node is publishing its status. Otherwise the fields below contain only
+	// what other nodes know about it.
 	Present bool   `json:"present"`
-	Leader  bool   `json:"leader"` // it holds the lock `leader`
+	Leader  bool   `json:"leader"` // holds the leader lock
 	Role    string `json:"role"`   // primary, replica, standby_leader, uninitialized, unknown
 	State   string `json:"state"`  // running, streaming, stopped, ..., unreachable, absent
-	Alive   bool   `json:"alive"`  // it holds the lock alive/<node>: its PostgreSQL is alive
+	Alive   bool   `json:"alive"`  // holds the lock alive/<node>, so PostgreSQL is running
 
-	// Timeline is that of the WAL held, 0 if not known. Flushed is the last
-	// durable byte of a primary, Received and Replayed are those of a replica;
-	// "0/0" if not known.
+	// Timeline is the timeline of the node's WAL, or 0 if unknown. Flushed is a primary's flush
+	// position; Received and Replayed are a replica's positions. Unknown positions are "0/0".
 	Timeline pg.Timeline `json:"timeline"`
 	Flushed  pg.LSN      `json:"flushed_lsn"`
 	Received pg.LSN      `json:"received_lsn"`
 	Replayed pg.LSN      `json:"replayed_lsn"`
-	// Lag is the WAL in bytes that the leader had and the node had not; null if
-	// that is not known, or for the leader itself.
+	// Lag is the replication lag in bytes. It is null if unknown, and for the leader.
 	Lag *uint64 `json:"lag_bytes"`
-	// LagSeconds is for how long the leader has had WAL that the node has not replayed.
+	// LagSeconds is the age of the oldest WAL that the node has not replayed.
 	LagSeconds int `json:"lag_seconds"`
-	// HeldWAL is the WAL in bytes that the leader keeps for a node that does not stream from
-	// it. SlotLost is when that had reached its limit and was removed, RFC 3339, "" if it
-	// was not: the node copies its data again when it is back.
+	// HeldWAL is the amount of WAL, in bytes, that the leader retains for a node that is not
+	// streaming. SlotLost is the time (RFC 3339) at which that WAL reached its limit and was
+	// removed, or "". Such a node is re-cloned when it returns.
 	HeldWAL  uint64 `json:"held_wal_bytes"`
 	SlotLost string `json:"slot_lost"`
-	// Sync is sync_state of pg_stat_replication on the leader: quorum, async,
-	// ..., "" if not known.
+	// Sync is the node's sync_state in the leader's pg_stat_replication, such as quorum or async,
+	// or "" if unknown.
 	Sync string `json:"sync_state"`
-	// Quorum is its membership: primary, member, "former life" or "".
+	// Quorum is the node's quorum membership: "primary", "member", "former life" or "".
 	Quorum      string `json:"quorum"`
 	Incarnation string `json:"incarnation"`
-	// Pledge is the highest term that it has promised.
+	// Pledge is the highest term that the node has promised.
 	Pledge uint64 `json:"pledge"`
-	// Why says what it does or waits for.
+	// Why describes what the node is doing or waiting for.
 	Why string `json:"why"`
-	// Since is when it got into State and began to say Why, RFC 3339, "" if not known.
+	// Since is when the current State and Why began (RFC 3339), or "" if unknown.
 	Since string `json:"since"`
-	// LastSeen is the last sign of life of a node that is not Present, RFC 3339, and Away
-	// describes its absence.
+	// LastSeen is when a node that is not Present was last seen (RFC 3339). Away describes its
+	// absence.
 	LastSeen string `json:"last_seen"`
 	Away     string `json:"away"`
-	// Maintenance: it has confirmed maintenance.
+	// Maintenance is true if the node has confirmed maintenance mode.
 	Maintenance bool `json:"maintenance"`
 
 	ConnURL    string `json:"conn_url"`
-	Host       string `json:"host"` // and port of its PostgreSQL, from ConnURL
+	Host       string `json:"host"` // host and port of PostgreSQL, from ConnURL
 	APIURL     string `json:"api_url"`
 	Upstream   string `json:"upstream"`
 	Priority   int    `json:"failover_priority"`
 	NoFailover bool   `json:"nofailover"`
 	NoSync     bool   `json:"nosync"`
-	// Tags are the others that it has, by name: texts and true.
+	// Tags holds the node's remaining tags by name. Values are strings or true.
 	Tags    map[string]any `json:"tags"`
 	Pending []string       `json:"pending_restart"`
-	// Progress is how far a copy of the data to this node is, null while none is made.
+	// Progress is the progress of a running clone, rewind or recovery, or null.
 	Progress *record.Progress `json:"progress"`
-	// Restart is a restart of its PostgreSQL that is scheduled, null if there is none.
+	// Restart is the scheduled PostgreSQL restart, or null if there is none.
 	Restart       *record.ScheduledRestart `json:"scheduled_restart"`
 	ServerVersion int                      `json:"server_version"`
 	Version       string                   `json:"version"`
 }
 
-// Node returns the node of that name.
+// Node returns the node with the given name.
 func (v View) Node(name string) (Node, bool) {
 	for _, n := range v.Nodes {
 		if n.Name == name {

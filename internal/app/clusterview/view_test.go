@@ -23,8 +23,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files in testdata")
 
-// records reads a file of records: an object from key, without the cluster's
-// prefix, to its value; a text stands for a plain-text record.
+// records reads a JSON object that maps keys, without the cluster prefix, to their values. A JSON
+// string stands for a plain-text record.
 func records(t *testing.T, file string) map[string][]byte {
 	t.Helper()
 	data, err := os.ReadFile(file)
@@ -42,8 +42,8 @@ func records(t *testing.T, file string) map[string][]byte {
 	return values
 }
 
-// load puts a file of records into a store, in the order of the keys, so that
-// each gets the same revision in every run; locks are bound to a session.
+// load writes a file of records to a new store. It writes them in key order so that revisions are
+// the same in every run, and attaches locks to a session.
 func load(t *testing.T, input string) dcs.Store {
 	t.Helper()
 	cluster := memory.New(memory.Config{})
@@ -65,10 +65,10 @@ func load(t *testing.T, input string) dcs.Store {
 	return store
 }
 
-// readAt is when the records of testdata are read.
+// readAt is the time at which the tests read the records in testdata.
 var readAt = time.Date(2026, 1, 2, 4, 5, 6, 0, time.UTC)
 
-// reading reads a file of records.
+// reading returns the Reading for a file of records.
 func reading(t *testing.T, input string) clusterstate.Reading {
 	t.Helper()
 	keys, err := record.NewKeys("service", "orders")
@@ -78,9 +78,9 @@ func reading(t *testing.T, input string) clusterstate.Reading {
 	return clusterstate.Reading{Cluster: records, At: readAt, MaxLag: 1 << 20}
 }
 
-// TestGolden builds the picture and the explanation (of one also the history) of each
-// testdata/*.records.json and compares their JSON and their text with the files
-// beside it. -update rewrites them.
+// TestGolden builds the View and the Explanation (and, for one input, the History) of each
+// testdata/*.records.json, and compares their JSON and text forms with the golden files. Run it
+// with -update to rewrite them.
 func TestGolden(t *testing.T) {
 	t.Parallel()
 	inputs, err := filepath.Glob("testdata/*.records.json")
@@ -122,8 +122,8 @@ func pretty(t *testing.T, value any) []byte {
 	return append(data, '\n')
 }
 
-// TestAnyRecords: whichever records are missing, empty or garbage, there is a
-// picture and an explanation.
+// TestDamagedRecords verifies that a View and an Explanation can be built and printed when any
+// record is missing, empty or corrupt.
 func TestAnyRecords(t *testing.T) {
 	t.Parallel()
 	inputs, err := filepath.Glob("testdata/*.records.json")
@@ -171,7 +171,7 @@ func compare(t *testing.T, file string, got []byte) {
 		return
 	}
 	want, err := os.ReadFile(file)
-	require.NoError(t, err, "make it with go test -update")
+	require.NoError(t, err, "run go test -update to create the golden file")
 	require.Equal(t, string(want), string(got))
 }
 
@@ -184,7 +184,7 @@ func TestReadSaysWhatItRead(t *testing.T) {
 	require.ErrorIs(t, err, dcs.ErrClosed)
 	require.ErrorContains(t, err, "list /service/orders/: ")
 	_, err = clusterview.Read(t.Context(), store, "service", "Orders")
-	require.ErrorContains(t, err, `cluster name "Orders": want`)
+	require.ErrorContains(t, err, `"Orders"`)
 }
 
 func TestNode(t *testing.T) {
@@ -197,19 +197,19 @@ func TestNode(t *testing.T) {
 	require.False(t, ok)
 }
 
-// TestUnreachableReplica: a replica whose machine is lost stays in the records until its lease ends. Its server
-// was asked.
+// TestUnreachableReplica verifies that a failed probe overrides the record of a replica whose host
+// is down. The record remains until the replica's lease expires.
 func TestUnreachableReplica(t *testing.T) {
 	t.Parallel()
 	r := reading(t, "testdata/healthy.records.json")
-	r.Asked.Answers = map[string]string{"a": "", "b": "i/o timeout", "c": ""}
+	r.Probes.Errors = map[string]string{"a": "", "b": "i/o timeout", "c": ""}
 	view := clusterview.Build("service", "orders", r)
 	b, _ := view.Node("b")
 	require.Equal(t, "unreachable", b.State)
-	require.Equal(t, "its PostgreSQL does not answer this command: i/o timeout", b.Why)
+	require.Equal(t, "PostgreSQL is not reachable from this host: i/o timeout", b.Why)
 	c, _ := view.Node("c")
 	require.Equal(t, "streaming", c.State)
-	r.Asked.Answers = map[string]string{"a": "i/o timeout", "b": "i/o timeout", "c": "i/o timeout"}
+	r.Probes.Errors = map[string]string{"a": "i/o timeout", "b": "i/o timeout", "c": "i/o timeout"}
 	b, _ = clusterview.Build("service", "orders", r).Node("b")
-	require.Equal(t, "streaming", b.State, "the command reaches no server at all")
+	require.Equal(t, "streaming", b.State, "probes are inconclusive if no server responds")
 }

@@ -9,18 +9,18 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Explanation says why a cluster is in the state that it is in, for a person who
-// has to understand it quickly. Its JSON is stable as that of View.
+// Explanation describes why a cluster is in its current state, for an operator who needs to
+// understand it quickly. The JSON format is stable, like that of View.
 type Explanation struct {
 	Namespace string               `json:"namespace"`
 	Cluster   string               `json:"cluster"`
 	Verdict   clusterstate.Verdict `json:"verdict"`
-	// Locks are leader, epoch_manager and switchover/lock, held or not.
+	// Locks lists leader, epoch_manager and switchover/lock, whether or not they are held.
 	Locks []Lock `json:"locks"`
-	// Term is that of the leader; null if there is none.
+	// Term is the leader's term, or null if there is no leader.
 	Term *Term `json:"term"`
-	// Gate says whether the leader is open to clients: "open", or why not. It is ""
-	// if the leader has not reported yet.
+	// Gate is "open" if the leader accepts client connections, and otherwise the reason why it does
+	// not. It is "" if the leader has not reported yet.
 	Gate string `json:"gate"`
 	// Quorum is null before the cluster has been created.
 	Quorum      *Arithmetic  `json:"quorum"`
@@ -28,11 +28,11 @@ type Explanation struct {
 	Switchover  *Switchover  `json:"switchover"`
 	Maintenance *Maintenance `json:"maintenance"`
 	Data        *Data        `json:"data,omitempty"` // see View
-	Nodes       []Words      `json:"nodes"`          // all that any record names, sorted by name
+	Nodes       []Words      `json:"nodes"`          // every node in any record, sorted by name
 	Problems    []string     `json:"problems"`
 }
 
-// Lock is a lock and its holder, "" if it is free.
+// Lock describes a lock. Holder is "" if the lock is free.
 type Lock struct {
 	Name    string `json:"name"`
 	Holder  string `json:"holder"`
@@ -45,47 +45,48 @@ type Term struct {
 	ID       uint64      `json:"id"`
 	Primary  string      `json:"primary"`
 	Timeline pg.Timeline `json:"timeline"`
-	Since    string      `json:"since"` // RFC 3339, of the primary's clock
+	Since    string      `json:"since"` // RFC 3339, on the primary's clock
 }
 
-// Arithmetic is the recorded quorum, counted out.
+// QuorumDetail extends Quorum with the numbers that determine the required votes.
 type Arithmetic struct {
 	Quorum
-	Nodes  int `json:"nodes"`  // recorded ones: the members and the primary
-	Copies int `json:"copies"` // of each acknowledged commit
-	// Streaming are the members that stream from the leader, as it reports.
+	Nodes  int `json:"nodes"`  // the members plus the primary
+	Copies int `json:"copies"` // copies of each acknowledged commit
+	// Streaming lists the members that are streaming from the leader.
 	Streaming []string `json:"streaming"`
 }
 
-// Account is an election with the status of the nodes that have not voted.
+// ElectionDetail extends Election with the status of the nodes that have not voted.
 type Account struct {
 	Election
 	Needed  int     `json:"votes_needed"` // unless the recorded primary votes
-	Why     string  `json:"why"`          // the outcome of the votes
-	Waiting []Words `json:"waiting"`      // nodes of an open election that have not voted
-	Report  *Report `json:"report"`       // how the winner was chosen; null if there is none
+	Why     string  `json:"why"`          // the result of the votes so far
+	Waiting []Words `json:"waiting"`      // nodes that have yet to vote
+	Report  *Report `json:"report"`       // how the winner was chosen; null without a winner
 }
 
-// Words are the status that a node reports.
+// NodeStatus is the status that a node reports.
 type Words struct {
 	Node        string `json:"node"`
-	Present     bool   `json:"present"` // its agent publishes it now
-	Alive       bool   `json:"alive"`   // its PostgreSQL is alive
-	Leader      bool   `json:"leader"`  // it holds the lock `leader`
+	Present     bool   `json:"present"` // the agent is publishing its status
+	Alive       bool   `json:"alive"`   // PostgreSQL is running
+	Leader      bool   `json:"leader"`  // holds the leader lock
 	Role        string `json:"role"`
 	State       string `json:"state"`
 	Quorum      string `json:"quorum"` // see Node.Quorum
 	Pledge      uint64 `json:"pledge"`
 	NoFailover  bool   `json:"nofailover"`
 	NoSync      bool   `json:"nosync"`
-	Maintenance bool   `json:"maintenance"` // it has confirmed maintenance
+	Maintenance bool   `json:"maintenance"` // has confirmed maintenance mode
 	Why         string `json:"why"`
 	Since       string `json:"since"` // see Node.Since
-	// Away describes the absence of a node whose agent publishes nothing; "" for others.
+	// Away describes the absence of a node whose agent is not publishing its status. It is "" for
+	// other nodes.
 	Away string `json:"away"`
 }
 
-// Explain makes the explanation from the records alone.
+// Explain creates an Explanation from the records.
 func Explain(namespace, cluster string, reading clusterstate.Reading) Explanation {
 	reading.Cluster = inKeys(reading.Cluster)
 	records := reading.Cluster
@@ -109,9 +110,9 @@ func Explain(namespace, cluster string, reading clusterstate.Reading) Explanatio
 		e.Nodes = append(e.Nodes, buildWords(reading, name, e.Verdict))
 	}
 	e.Election = buildAccount(reading, e.Nodes)
-	if term, err := clusterstate.InOffice(records); err == nil {
+	if term, err := clusterstate.CurrentTerm(records); err == nil {
 		e.Term = &Term{ID: term.ID, Primary: term.Primary, Timeline: term.Timeline, Since: term.At}
-		if report, ok := clusterstate.Report(records); ok {
+		if report, ok := clusterstate.LeaderReport(records); ok {
 			e.Gate = report.Gate
 		}
 	}
@@ -131,7 +132,7 @@ func buildArithmetic(records record.Cluster) *Arithmetic {
 	}
 	recorded := records.Quorum.Value.Config
 	a := &Arithmetic{Quorum: *q, Nodes: len(recorded.D()), Copies: recorded.W(), Streaming: []string{}}
-	if report, ok := clusterstate.Report(records); ok {
+	if report, ok := clusterstate.LeaderReport(records); ok {
 		a.Tracker = report.Tracker
 	}
 	for _, m := range clusterstate.Streaming(records) {

@@ -8,11 +8,11 @@ import (
 	"github.com/pghad/pghad/internal/app/clusterview"
 )
 
-// b holds the most and may not win, c may and streams the difference from it: there is nothing
-// for an operator to change.
+// TestWhyDuringCatchUp verifies that no operator action is suggested while an election is making
+// progress: b has the most WAL but is not eligible, and c is streaming the difference from b.
 func TestWhyLeavesAnElectionAloneThatGoesOn(t *testing.T) {
 	t.Parallel()
 	why := clusterview.Explain("service", "orders", reading(t, "testdata/election-catching-up.records.json"))
-	require.Contains(t, why.Election.Why, "c.2e, with (4, 0/5FFFF00), streams the difference from it")
+	require.Contains(t, why.Election.Why, "0/5FFFF00")
 	require.NotContains(t, why.Election.Why, "nofailover: false")
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// WriteExplanation writes the explanation for people: the verdict first.
+// WriteExplanation writes the explanation as text, starting with the verdict.
 func WriteExplanation(w io.Writer, e Explanation) error {
 	var text strings.Builder
 	fmt.Fprintln(&text, e.Verdict.Text)
@@ -42,21 +42,21 @@ func WriteExplanation(w io.Writer, e Explanation) error {
 		}
 	}
 	if _, err := io.WriteString(w, clusterstate.Printable(text.String())); err != nil {
-		return fmt.Errorf("write the explanation of cluster %s: %w", e.Cluster, err)
+		return fmt.Errorf("could not write the explanation for cluster %s: %w", e.Cluster, err)
 	}
 	return nil
 }
 
 func heading(text *strings.Builder, title string) { fmt.Fprintf(text, "\n%s\n", title) }
 
-// columns writes rows under each other; the last column may be of any length.
+// columns writes rows with aligned columns. The last column may be of any length.
 func columns(text *strings.Builder, rows [][]string) {
 	var table bytes.Buffer
 	tw := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
 	for _, row := range rows {
 		fmt.Fprintln(tw, "  "+strings.Join(row, "\t"))
 	}
-	_ = tw.Flush() // into memory
+	_ = tw.Flush() // writing to a buffer cannot fail
 	for line := range strings.Lines(table.String()) {
 		text.WriteString(strings.TrimRight(line, " \n") + "\n")
 	}
@@ -68,13 +68,13 @@ func writeLocks(text *strings.Builder, e Explanation) {
 	for _, lock := range e.Locks {
 		holder := "free"
 		if lock.Token != 0 {
-			holder = fmt.Sprintf("%s, token %d", or(lock.Holder, "unknown holder"), lock.Token)
+			holder = fmt.Sprintf("%s, fencing token %d", or(lock.Holder, "unknown holder"), lock.Token)
 			if lock.Session != "" {
 				holder += ", session " + lock.Session
 			}
 		}
 		if lock.Name == "leader" && e.Term != nil {
-			holder += fmt.Sprintf(": term %d, timeline %s", e.Term.ID, e.Term.Timeline)
+			holder += fmt.Sprintf(", term %d, timeline %s", e.Term.ID, e.Term.Timeline)
 			if e.Term.Since != "" {
 				holder += ", since " + e.Term.Since
 			}
@@ -82,7 +82,7 @@ func writeLocks(text *strings.Builder, e Explanation) {
 		rows = append(rows, []string{lock.Name, holder})
 	}
 	if e.Term != nil {
-		rows = append(rows, []string{"clients", or(oneLine(e.Gate), "not reported yet in this term")})
+		rows = append(rows, []string{"client access", or(oneLine(e.Gate), "not reported yet")})
 	}
 	columns(text, rows)
 }
@@ -99,19 +99,19 @@ func writeArithmetic(text *strings.Builder, e Explanation) {
 		copiesOf = fmt.Sprintf("%d copies", q.Copies)
 	}
 	rows := [][]string{
-		{"recorded", fmt.Sprintf("version %d, mode %s, nodes %s", q.Version, q.Mode, strings.Join(d, ", "))},
-		{"commits", fmt.Sprintf("%s by standbys: %s of each, on %s", count(q.K, "acknowledgement"), copiesOf, copies(&q.Quorum))},
-		{"elections", fmt.Sprintf("%s - %s + 1 = %s needed, or that of %s alone", count(q.Nodes, "node"), copiesOf, count(q.Votes, "vote"), q.Primary.Node)},
+		{"record", fmt.Sprintf("%s mode, version %d, nodes %s", q.Mode, q.Version, strings.Join(d, ", "))},
+		{"commits", fmt.Sprintf("wait for %s; stored on %s (%s)", count(q.K, "standby"), clusterstate.Copies(q.config()), copiesOf)},
+		{"elections", fmt.Sprintf("require %s (%s - %s + 1), or only the vote of %s", count(q.Votes, "vote"), count(q.Nodes, "node"), copiesOf, q.Primary.Node)},
 	}
 	if e.Term != nil {
-		after := "when the leader lock of a lost primary has expired (timing.ttl)"
+		after := "when the primary's leader lock expires (timing.ttl)"
 		if q.Silence != "" {
-			after = "when the primary has been silent for " + q.Silence + " (timing.silence)"
+			after = "when the primary has not responded for " + q.Silence + " (timing.silence)"
 		}
 		rows = append(rows,
-			[]string{"successor", "elected " + after},
-			[]string{"streaming", or(strings.Join(q.Streaming, ", "), "no member")},
-			[]string{"tracker", or(oneLine(q.Tracker), "not reported yet in this term")})
+			[]string{"failover", "starts " + after},
+			[]string{"streaming", or(strings.Join(q.Streaming, ", "), "none")},
+			[]string{"changes", or(oneLine(q.Tracker), "not reported yet")})
 	}
 	columns(text, rows)
 }
@@ -125,12 +125,9 @@ func count(n int, what string) string {
 
 func writeAccount(text *strings.Builder, e Explanation) {
 	a := e.Election
-	title := fmt.Sprintf("election %d: %s", a.ID, a.Phase)
-	if a.Winner != "" {
-		title += " by " + a.Winner
-	}
+	title := fmt.Sprintf("election %d: %s", a.ID, a.status())
 	if a.Manager != "" {
-		title += ", opened by " + a.Manager
+		title += ", started by " + a.Manager
 	}
 	if a.Reason != "" {
 		title += " (" + oneLine(a.Reason) + ")"
@@ -138,17 +135,17 @@ func writeAccount(text *strings.Builder, e Explanation) {
 	heading(text, title)
 	var rows [][]string
 	if h := a.Handover; h != nil {
-		rows = append(rows, []string{h.From, fmt.Sprintf("handed over at the end of its WAL: %s on timeline %s; no votes needed", h.LSN, h.Timeline)})
+		rows = append(rows, []string{h.From, fmt.Sprintf("handed over at %s on timeline %s (end of its WAL); no votes needed", h.LSN, h.Timeline)})
 	}
 	for _, vote := range a.Votes {
 		if a.Report != nil {
-			break // which says more
+			break // the report below includes the votes
 		}
-		said := "voted without a position: counts for the quorum, cannot win"
+		said := "voted without a WAL position; the vote counts, but the node is not eligible for promotion"
 		if vote.HasPosition {
 			said = fmt.Sprintf("voted: %s on timeline %s, priority %d", vote.LSN, vote.Timeline, vote.Priority)
 			if !vote.MayWin {
-				said += ", may not win"
+				said += ", not eligible for promotion"
 			}
 		}
 		rows = append(rows, []string{vote.Node, said})
@@ -165,17 +162,17 @@ func writeAccount(text *strings.Builder, e Explanation) {
 	}
 }
 
-// inOwnWords is the status that a node reports, to follow a semicolon.
+// statusClause returns a node's status as a clause that can follow a semicolon.
 func inOwnWords(w Words) string {
 	switch {
 	case !w.Present && !w.Alive:
-		return "it is absent"
+		return "node is offline"
 	case !w.Present:
-		return "its agent does not answer"
+		return "agent is not responding"
 	case w.Why == "":
-		return "it waits for nothing"
+		return "no problem reported"
 	}
-	return "it reports: " + oneLine(w.Why)
+	return "status: " + oneLine(w.Why)
 }
 
 func writeSwitchover(text *strings.Builder, s *Switchover) {
@@ -184,7 +181,7 @@ func writeSwitchover(text *strings.Builder, s *Switchover) {
 		return
 	}
 	heading(text, "switchover: "+s.Phase)
-	rows := [][]string{{"requested", fmt.Sprintf("from %s to %s", s.from(), or(s.To, "the best"))}}
+	rows := [][]string{{"requested", fmt.Sprintf("from %s to %s", s.from(), or(s.To, "the best candidate"))}}
 	if s.By != "" {
 		rows[0][1] += ", by " + s.By
 	}
@@ -192,23 +189,23 @@ func writeSwitchover(text *strings.Builder, s *Switchover) {
 		rows[0][1] += ", at " + s.At
 	}
 	if s.Due != "" {
-		rows = append(rows, []string{"due", fmt.Sprintf("%s, within %s", s.Due, s.Tolerance)})
+		rows = append(rows, []string{"scheduled", fmt.Sprintf("%s, at most %s late", s.Due, s.Tolerance)})
 	}
 	if s.Target != "" {
 		rows = append(rows, []string{"target", s.Target})
 	}
 	switch {
 	case s.Next != 0:
-		rows = append(rows, []string{"terms", fmt.Sprintf("%d ends, %d begins", s.Term, s.Next)})
+		rows = append(rows, []string{"terms", fmt.Sprintf("%d to %d", s.Term, s.Next)})
 	case s.Term != 0:
 		rows = append(rows, []string{"term", fmt.Sprint(s.Term)})
 	}
 	meaning := meaningOf[record.SwitchoverPhase(s.Phase)]
 	if s.Due != "" && s.Phase == string(record.SwitchoverScheduled) {
-		meaning = "the leader at that time begins it; until then it can be cancelled"
+		meaning = "waiting for the scheduled time; can still be canceled"
 	}
 	if meaning != "" {
-		rows = append(rows, []string{"now", meaning})
+		rows = append(rows, []string{"status", meaning})
 	}
 	if s.Reason != "" {
 		rows = append(rows, []string{"reason", oneLine(s.Reason)})
@@ -216,12 +213,12 @@ func writeSwitchover(text *strings.Builder, s *Switchover) {
 	columns(text, rows)
 }
 
-// meaningOf says of each phase what happens in it.
+// phaseDescriptions explains each phase of a switchover in progress.
 var meaningOf = map[record.SwitchoverPhase]string{
-	record.SwitchoverScheduled: "the primary begins it in its next reconcile step; until then it can be cancelled",
-	record.SwitchoverPreparing: "the primary waits until the target is close; writes go on",
-	record.SwitchoverStopping:  "the primary stops its server; the switchover can still be rolled back",
-	record.SwitchoverCommitted: "the switchover cannot be rolled back: the target takes over, or an election decides",
+	record.SwitchoverScheduled: "waiting for the primary to start it; can still be canceled",
+	record.SwitchoverPreparing: "waiting for the target to catch up; writes continue",
+	record.SwitchoverStopping:  "stopping PostgreSQL on the primary; can still be rolled back",
+	record.SwitchoverCommitted: "promoting the target; can no longer be rolled back (if the promotion fails, an election follows)",
 }
 
 func writeMaintenance(text *strings.Builder, e Explanation) {
@@ -242,9 +239,9 @@ func writeMaintenance(text *strings.Builder, e Explanation) {
 			keeping = append(keeping, w.Node)
 		}
 	}
-	rows = append(rows, []string{"confirmed", or(strings.Join(keeping, ", "), "no node")})
+	rows = append(rows, []string{"confirmed", or(strings.Join(keeping, ", "), "none")})
 	if len(m.Waiting) > 0 {
-		rows = append(rows, []string{"not yet", strings.Join(m.Waiting, ", ")})
+		rows = append(rows, []string{"unconfirmed", strings.Join(m.Waiting, ", ")})
 	}
 	columns(text, rows)
 }
@@ -261,11 +258,11 @@ func writeWords(text *strings.Builder, e Explanation) {
 			what[0] = "leader"
 		}
 		switch {
-		case e.Verdict.Code == clusterstate.Follows: // there is none
+		case e.Verdict.Code == clusterstate.StandbyCluster: // a standby cluster has no quorum
 		case w.Quorum == NotCounted:
 			what = append(what, "not in the quorum")
 		case w.Quorum == FormerLife:
-			what = append(what, "a new incarnation of a recorded node")
+			what = append(what, "not in the quorum yet (data was replaced)")
 		}
 		if w.NoFailover {
 			what = append(what, "nofailover")

@@ -38,7 +38,7 @@ func explainer(namespace string, node interface{ Status() ha.NodeStatus }, ping 
 		if status.Admitted && status.WritableUntil.After(now) {
 			reading.Serves = status.Name
 		}
-		reading.Ask(context.Background(), status.Name, ping)
+		reading.Probe(context.Background(), status.Name, ping)
 		found := clusterview.Explain(namespace, status.Cluster, reading)
 		if status.StoreErr != "" {
 			found.Problems = append(found.Problems, "this node cannot read the store, and shows what it has read last: "+status.StoreErr)

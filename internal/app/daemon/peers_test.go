@@ -37,7 +37,7 @@ func TestCheckPeers(t *testing.T) {
 			continue
 		}
 		require.ErrorContains(t, err, want)
-		require.ErrorContains(t, err, `status 401: "user or password is wrong"`)
+		require.ErrorContains(t, err, `status 401: "invalid user name or password"`)
 	}
 	_, err = store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{
 		Key: keys.Member("c"), Value: record.Encode(record.Member{Format: record.Format, APIURL: "http://127.0.0.1:1"}),

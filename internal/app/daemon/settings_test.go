@@ -356,6 +356,6 @@ func TestLineTakesNewCredentials(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte("two\n"), 0o600))
 	withFile := load(t, dir, "PGHAD_API_LISTEN=127.0.0.1:0", "PGHAD_API_USERNAME=u", "PGHAD_API_PASSWORD_FILE="+file)
 	require.NoError(t, os.WriteFile(file, []byte("two\nlines\n"), 0o600))
-	require.ErrorContains(t, l.replace(withFile, before, false), "PGHAD_API_PASSWORD_FILE: api.password_file: "+file+" does not hold exactly one line")
+	require.ErrorContains(t, l.replace(withFile, before, false), "PGHAD_API_PASSWORD_FILE: api.password_file: "+file+" must contain exactly one line")
 	require.True(t, l.credentials.Protected(), "nothing has changed")
 }

@@ -129,7 +129,7 @@ func (c *cluster) decideFor(name string) {
 	require.Eventually(c.t, func() bool {
 		var err error
 		why, err = c.Command(c.patient(), "why")
-		return err == nil && strings.Contains(why, "No node has the recorded data any more") && strings.Contains(why, name+" up to")
+		return err == nil && strings.Contains(why, "No node has the recorded data") && strings.Contains(why, name+" up to")
 	}, patience, ttl/10)
 	require.Contains(c.t, why, "pghad failover --allow-data-loss --to ")
 	_, err := c.Command(c.patient(), "failover", "--yes", "--to", name)

@@ -36,7 +36,7 @@ func TestFailoverWithALoss(t *testing.T) {
 	why, err := c.Command(c.patient(), "why")
 	require.NoError(t, err)
 	require.Contains(t, why, "1 of the 2 votes needed")
-	require.Contains(t, why, "a is absent")
+	require.Contains(t, why, "a is offline")
 
 	t.Log("without a permission the loss is named, and nothing is decided")
 	_, err = c.Command(c.patient(), "failover", "--yes", "--timeout", "2s")

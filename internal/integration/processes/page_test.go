@@ -126,8 +126,8 @@ func TestPage(t *testing.T) {
 			require.NoError(t, b.call(http.MethodPost, "/url", map[string]string{"url": m.Value.APIURL + "/ui"}, nil))
 		}
 	}
-	b.await("Writes are accepted: a leads")
-	b.await("as c sees it")
+	b.await("Primary: a")
+	b.await("As seen by c")
 	require.NoError(t, b.run("window.loadedOnce = true", nil))
 
 	// With the keyboard alone: the first action is the switchover to b.
@@ -144,11 +144,11 @@ func TestPage(t *testing.T) {
 	}
 	keys("\ue007") // Enter
 	b.await("Make b the primary?")
-	b.await("All sessions on a end")
+	b.await("All sessions on a will be terminated")
 	keys("\ue004") // Tab, from Cancel to the action
 	keys("\ue007")
-	b.await("Writes are accepted: b leads")
-	b.await("switchover from a to b, clients waited")
+	b.await("Primary: b")
+	b.await("switchover from a to b, unavailable for")
 	b.await("Close")
 	b.picture("switchover")
 	keys("\ue007") // Enter: the focus is on Close
@@ -159,28 +159,28 @@ func TestPage(t *testing.T) {
 	press := func(label string) {
 		require.NoError(t, b.run("[...document.querySelectorAll('button')].find((b) => b.textContent === '"+label+"' && b.offsetParent).click()", nil), label)
 	}
-	for _, change := range []string{"Begin maintenance", "End maintenance"} {
+	for _, change := range []string{"Start maintenance", "End maintenance"} {
 		b.await(change)
 		press(change)
-		b.await(change + "?")
+		b.await(change + " mode?")
 		require.NoError(t, b.run("document.querySelector('#ask-yes').click()", nil))
 		b.await("Close")
 		press("Close")
 	}
-	b.await("maintenance is off")
-	b.await("Begin maintenance")
+	b.await("maintenance mode: off")
+	b.await("Start maintenance")
 
 	require.NoError(t, c.KillNode("b"))
-	b.await("no primary admits clients")
+	b.await("no primary is accepting connections")
 	leader := c.awaitLeader("b")
-	b.await("Writes are accepted: " + leader + " leads")
-	b.await("failover from b to " + leader + ", clients waited")
+	b.await("Primary: " + leader)
+	b.await("failover from b to " + leader + ", unavailable for")
 	var same bool
 	require.NoError(t, b.run("return window.loadedOnce === true", &same))
 	require.True(t, same, "the page was loaded again")
 	b.picture("")
 	require.NoError(t, b.run("document.querySelector('#events details').open = true", nil))
-	b.await(leader + " admits clients after")
+	b.await(leader + " is accepting connections after")
 	b.picture("steps")
 }
 

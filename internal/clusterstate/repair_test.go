@@ -13,8 +13,9 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// TestMend: whichever records another program deletes or overwrites, the leader writes them again, and they say what they said.
-func TestMend(t *testing.T) {
+// TestRepair verifies that the leader restores the contents of any record that another program
+// deletes or overwrites.
+func TestRepair(t *testing.T) {
 	t.Parallel()
 	keys, err := record.NewKeys("service", "orders")
 	require.NoError(t, err)
@@ -35,7 +36,7 @@ func TestMend(t *testing.T) {
 			Remembered: string(record.Encode(record.Remembered{SystemID: "7300", Term: 7, History: history})),
 		},
 	}
-	for name, harm := range map[string]func(key string) dcs.Op{
+	for name, damage := range map[string]func(key string) dcs.Op{
 		"deleted":     func(key string) dcs.Op { return dcs.Op{Key: key, Delete: true} },
 		"overwritten": func(key string) dcs.Op { return dcs.Op{Key: key, Value: []byte("{")} },
 	} {
@@ -58,9 +59,9 @@ func TestMend(t *testing.T) {
 				was := commit(txn)
 				require.Empty(t, leading.Lost(was))
 
-				now := commit(dcs.Txn{Then: []dcs.Op{harm(key)}})
+				now := commit(dcs.Txn{Then: []dcs.Op{damage(key)}})
 				lost := leading.Lost(now)
-				if len(lost) == 0 { // the next record of that kind is written in any case
+				if len(lost) == 0 { // these records are rewritten by the next term anyway
 					require.Contains(t, []string{keys.Timeline(), keys.CurrentPromotingHost()}, key)
 					return
 				}
@@ -81,9 +82,10 @@ func TestMend(t *testing.T) {
 	}
 }
 
-// TestMendOfAForgottenHistory: a leader that has not read the history in its term does not make one up.
-func TestMendOfAForgottenHistory(t *testing.T) {
+// TestRepairWithoutCachedHistory verifies that a leader that has not read the history during its
+// term does not invent one.
+func TestRepairWithoutCachedHistory(t *testing.T) {
 	t.Parallel()
 	_, err := clusterstate.Leading{Term: 7}.Mend(record.Cluster{}, []string{"history"}, "new")
-	require.ErrorContains(t, err, "write back what it was")
+	require.ErrorContains(t, err, "could not repair the history record")
 }

@@ -11,18 +11,18 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Leading is what the leader of a term knows by itself of the records. As long as its lock stands it knows better than the store
-// what was there: no other node can have changed them.
+// Leading holds the leader's own knowledge of the cluster records. While the leader holds its lock,
+// no other node can have changed those records, so this knowledge takes precedence over the store.
 type Leading struct {
 	Self     quorum.Member
 	Term     uint64
 	Nonce    string
 	Timeline pg.Timeline
-	Quorum   quorum.Config // where two records may be in force each of them is safe
+	Quorum   quorum.Config // if a write has an unknown outcome, either version is safe
 	Local    localstate.LocalState
 }
 
-// Lost are the names of the records that only the leader writes, and that were deleted, corrupted or set back.
+// Lost returns the names of the leader-owned records that were deleted, corrupted or rolled back.
 func (l Leading) Lost(now record.Cluster) []string {
 	var names []string
 	for _, name := range []string{"status", "replics_info", "timeline", "current_promoting_host"} {
@@ -46,23 +46,25 @@ func (l Leading) Lost(now record.Cluster) []string {
 	return names
 }
 
-// mendedAbove is how many versions of the quorum a leader may have written since it last noted one.
-const mendedAbove = 10
+// repairVersionGap is the number of quorum versions that a leader may have written since it last
+// saved one locally. A repaired record skips that many.
+const repairVersionGap = 10
 
-// Mend writes the lost records again, as they were when the leader read them last.
+// Mend returns a transaction that restores the named records to the values that the leader last
+// read.
 func (l Leading) Mend(now record.Cluster, names []string, nonce string) (dcs.Txn, error) {
 	var kept record.Remembered
 	if slices.Contains(names, "history") {
 		var err error
 		kept, err = record.Decode[record.Remembered]("remembered", []byte(l.Local.Remembered))
 		if _, ok := kept.History.Find(l.Term); err != nil || !ok {
-			return dcs.Txn{}, errors.New("`history` cannot be read, and this node has not read it in its term: write back what it was")
+			return dcs.Txn{}, errors.New("could not repair the history record: this node has not read it during its term; restore the record's previous value")
 		}
 	}
 	keys := now.Keys
 	state := record.FailoverState{
 		Format: record.Format, ID: l.Term, Nonce: l.Nonce, Phase: record.PhaseTaken, Manager: l.Self.Node, Winner: l.Self,
-		Electorate: l.Quorum.D(), Reason: "written again by its winner",
+		Electorate: l.Quorum.D(), Reason: "record repaired by the leader",
 	}
 	var txn dcs.Txn
 	for _, r := range []struct {
@@ -71,12 +73,12 @@ func (l Leading) Mend(now record.Cluster, names []string, nonce string) (dcs.Txn
 		value []byte
 	}{
 		{keys.Initialize(), now.Initialize.Guard, []byte(l.Local.SystemID)},
-		{keys.Quorum(), now.Quorum.Guard, record.Encode(record.Quorum{Version: l.Local.SeenQuorum + mendedAbove}.Next(nonce, l.Quorum))},
+		{keys.Quorum(), now.Quorum.Guard, record.Encode(record.Quorum{Version: l.Local.SeenQuorum + repairVersionGap}.Next(nonce, l.Quorum))},
 		{keys.FailoverState(), now.Failover.Guard, record.Encode(state)},
 		{keys.History(), now.History.Guard, record.Encode(kept.History)},
 		{keys.CurrentPromotingHost(), now.Promoting.Guard, record.Encode(record.Promoting{Host: l.Self.Node, Term: l.Term})},
 		{keys.Timeline(), now.Timeline.Guard, []byte(l.Timeline.String())},
-		{keys.Status(), now.Status.Guard, nil}, // these two are published anew in a moment
+		{keys.Status(), now.Status.Guard, nil}, // the leader republishes these two shortly
 		{keys.ReplicsInfo(), now.Replics.Guard, nil},
 	} {
 		if slices.Contains(names, r.key[len(keys.Prefix()):]) {
