@@ -120,6 +120,8 @@ func (f *follower) step(ctx context.Context, v observation, term followed, view 
 			return f.cfg.Timing.Observe, fmt.Errorf("%w: %s", ErrPledged, plan.Why)
 		case follow.Begin: // which incarnation the data had, and which term that has promised, is not known
 			return 0, f.beginNewLife(ctx, v, 0, errors.New(plan.Why))
+		case follow.Preserve:
+			return 0, f.preserve(ctx, plan.Why)
 		case follow.TakeUp:
 			return 0, f.takeUpData(ctx)
 		case follow.TakeBack:
@@ -259,7 +261,7 @@ func (f *follower) rememberTimeline(v observation) error {
 func (f *follower) passFloor() error {
 	return f.cfg.Effects.Run("rejoin/past-floor", func() error {
 		return f.memory.Update(func(s *LocalState) {
-			s.Floor, s.FloorTerm = pg.Position{}, 0
+			s.Floor, s.FloorTerm, s.Crashed, s.Ahead = pg.Position{}, 0, pg.Position{}, false
 			if s.Aside == rejoin.AsideVote {
 				s.Aside, s.Published = rejoin.AsideGivenUp, pg.Position{}
 			}
@@ -314,6 +316,9 @@ func (f *follower) pledgeTerm(term followed) error {
 		return f.memory.Update(func(s *LocalState) {
 			s.SystemID = term.system
 			s.Bind(term.ID, term.nonce)
+			if !s.BelowFloor() { // the node's own data has been compared with the primary's
+				s.Crashed = pg.Position{}
+			}
 		})
 	})
 }

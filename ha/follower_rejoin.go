@@ -146,6 +146,7 @@ func (f *follower) rebuild(ctx context.Context, v observation, term followed, to
 	}
 	err = f.memory.Update(func(s *LocalState) {
 		s.Copying, s.Floor, s.FloorTerm, s.Published, s.Strayed = false, floor, term.ID, pg.Position{}, 0
+		s.Crashed, s.Ahead = pg.Position{}, false
 	})
 	if err != nil {
 		return err
@@ -239,4 +240,18 @@ func (f *follower) tellRejoin(info RejoinInfo) {
 	if f.cfg.Events.Rejoin != nil {
 		f.cfg.Events.Rejoin(info)
 	}
+}
+
+// preserve keeps the data of a standby that is ahead of its primary from being overwritten. The data
+// becomes a new incarnation, without a vote: the primary will write different WAL at the same
+// positions, so an election could no longer compare the two.
+func (f *follower) preserve(ctx context.Context, why string) error {
+	incarnation, err := f.newIncarnation(ctx, errors.New(why))
+	if err != nil {
+		return err
+	}
+	return f.memory.Update(func(s *LocalState) {
+		s.Begin(incarnation, 0, record.FailoverState{})
+		s.Ahead = true
+	})
 }

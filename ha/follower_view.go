@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/ha/internal/follow"
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/ha/role"
@@ -30,6 +31,7 @@ func (f *follower) view(v observation, term followed, to follow.Pointed) follow.
 		Replica: f.standing(v), Now: f.cfg.Clock.Now(), Timing: f.cfg.Timing, Data: v.data,
 		Stateless: local.Incarnation == "" && v.data == role.DataPresent && !local.Creating, Untouched: f.isAsBefore(v),
 		Aside: f.aside(v, term.ID), Ordered: f.ordered(v), Floor: local.Floor, Strayed: local.Strayed,
+		Crashed: local.Crashed, Ahead: local.Ahead, Async: v.recorded().Mode == quorum.ModeAsync,
 		Term: term.ID, Leader: term.Primary, Timeline: term.Timeline, SameTimeline: known && before.Timeline == term.Timeline,
 		Promoted: term.SwitchAt != 0, Barred: local.Bars(term.ID, term.nonce),
 		Aim: to.Node, Upstream: to.Upstream,

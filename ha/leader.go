@@ -95,6 +95,12 @@ func (l *leader) lead(ctx context.Context, v observation) (time.Duration, error)
 			return 0, l.recordSwitch(leading, v.records, done)
 		case lead.StartStandby:
 			return 0, l.server.startStandby(leading, pg.Upstream{})
+		case lead.CheckRecovery:
+			checker, _ := l.cfg.Postgres.(pg.RecoveryChecker) // see View.Unverified
+			if err := l.checkRecovery(leading, checker, view.Quorum); err != nil || o.start != nil {
+				return 0, err
+			}
+			view.Check = o.check
 		case lead.StartPrimary:
 			return 0, l.startPrimary(leading, view)
 
@@ -113,6 +119,9 @@ func (l *leader) lead(ctx context.Context, v observation) (time.Duration, error)
 		case lead.GiveWay, lead.StepDown, lead.Resign:
 			if view.Lonely { // it takes no part in the next election: it could win, and be as lonely as before
 				l.forsaken = view.Now
+			}
+			if plan.Written != (pg.Position{}) {
+				l.tellUnsaved(l.memory.Update(func(s *LocalState) { s.Crashed = plan.Written }))
 			}
 			return 0, l.stepDown(ctx, v.server, ending(plan))
 		case lead.Watch:

@@ -30,7 +30,9 @@ type office struct {
 	enforced    chan struct{}  // closed when the goroutine that enforces the write lease has ended
 	stopErr     error          // of that goroutine's stop; valid once enforced is closed
 	state       lead.State
-	start       *starting.Start // of the server in place, nil if none is under way
+	start       *starting.Start     // of the server in place, nil if none is under way
+	check       *lead.RecoveryCheck // for the next restart in place; complete once start is nil
+	connURLs    map[string]string   // last published address of each node, kept for store outages
 	tracker     *QuorumTracker
 	tracked     uint64        // the server's generation that the tracker knows
 	tracking    string        // what the tracker did or waits for
@@ -45,7 +47,7 @@ type office struct {
 // stops the server when the write lease expires, whatever the loop is waiting
 // for, and another one requests follower leases while the renewal is uncertain.
 func (l *leader) enterOffice(ctx context.Context, won *Office) {
-	o := &office{Office: *won, enforced: make(chan struct{}), spares: l.newSpares(), state: lead.State{Full: l.full}}
+	o := &office{Office: *won, enforced: make(chan struct{}), connURLs: map[string]string{}, spares: l.newSpares(), state: lead.State{Full: l.full}}
 	o.warrant = writelease.New(l.locker, won.Lease, won.Recorded, l.promiseRequest(won), l.cfg.Timing.Promise())
 	o.keeper = writelease.Keeper{Warrant: o.warrant, Peers: l.cfg.Peers, Store: l.cfg.Store, Key: l.keys.Quorum(), Hangs: l.progress.check, Timing: l.cfg.Timing, Clock: l.cfg.Clock}
 	o.warrant.Seen(false, l.memory.State().Maintenance, nil) // not only from the next look on
@@ -245,7 +247,7 @@ func (l *leader) vacate(ctx context.Context, v observation) error {
 func (l *leader) mark() error {
 	o := l.office
 	mark := OfficeMark{Term: o.Term, Nonce: o.Nonce, Token: o.Lease.Token()}
-	return l.memory.Update(func(s *LocalState) { s.Office, s.Doubt = mark, "" })
+	return l.memory.Update(func(s *LocalState) { s.Office, s.Doubt, s.Crashed, s.Ahead = mark, "", pg.Position{}, false })
 }
 
 // learn takes in what the write lease of a term depends on. stuck says that the server should be
@@ -256,8 +258,12 @@ func (l *leader) learn(v observation, stuck bool) {
 	if l.office == nil {
 		return
 	}
+	if !v.server.Ended() {
+		l.office.check = nil // the server has run since
+	}
 	var peers []Peer
 	for _, h := range v.records.Members {
+		l.office.connURLs[h.Name] = h.Value.ConnURL
 		if h.Value.APIURL != "" {
 			peers = append(peers, Peer{Name: h.Name, APIURL: h.Value.APIURL})
 		}

@@ -24,6 +24,12 @@ func (l *leader) view(v observation) lead.View {
 		Quorum: recorded, Settled: settled, Kept: settled && l.observer.keeps(recorded),
 		Server: v.server, Reserved: o.Timeline, WasStandby: v.disk.Standby, Recovery: l.recovery(v),
 	}
+	if _, can := l.cfg.Postgres.(pg.RecoveryChecker); can && !v.disk.Clean {
+		view.Unverified = true
+	}
+	if o.start == nil {
+		view.Check = o.check
+	}
 	if v.storeErr != nil {
 		view.StoreErr, view.Unsaved = v.storeErr.Error(), errors.Is(v.storeErr, localstate.ErrNotSaved)
 		return view

@@ -51,6 +51,9 @@ func (o *observer) learn(v observation, leads bool) lesson {
 // remember makes a lesson durable, in one write.
 func (o *observer) remember(ctx context.Context, v observation, l lesson) error {
 	doubt, err := o.doubts.Look(o.memory, v.server, v.disk, v.records.Status.Revision)
+	if err == nil {
+		err = o.rememberCrash(v)
+	}
 	if err != nil {
 		return err
 	}

@@ -65,6 +65,15 @@ type LocalState struct {
 	Files string `json:"files,omitempty"`
 	Doubt string `json:"doubt,omitempty"`
 
+	// Crashed is set from a crash of the primary until its WAL has been compared with that of the
+	// other nodes. Its timeline is the one that the primary was writing. Its LSN is zero, unless a
+	// standby was found to hold more WAL than the primary; then it is that standby's position.
+	Crashed pg.Position `json:"crashed,omitzero"`
+
+	// Ahead means that this standby was found to hold more WAL than its primary on the same
+	// timeline. The data is kept as it is until an operator reinitializes or promotes the node.
+	Ahead bool `json:"ahead,omitempty"`
+
 	// Copying is set while a rewind or clone may have changed the data: its end
 	// is not known yet. Floor is the position below which the node does not
 	// count, zero once it is passed. FloorTerm is the term of the primary that

@@ -36,11 +36,15 @@ func (s *State) compare(v View) Plan {
 	switch {
 	case v.Isolated == nil:
 		return Plan{Action: Isolate}
+	case v.Ahead && v.Data == role.DataPresent && !v.Ordered:
+		return Plan{Action: Wait, Err: errAhead}
 	case v.RemoteErr != nil:
 		s.refuse(v, v.RemoteErr.Error())
 		return Plan{Action: Wait, Err: v.RemoteErr}
 	case v.Remote == nil:
 		return Plan{Action: Identify}
+	case v.aheadOfPrimary():
+		return Plan{Action: Preserve, Why: fmt.Sprintf("this standby has WAL up to %s, but the primary only up to %s", v.Isolated.Own, v.Remote.Flushed)}
 	case !v.Checked && s.Unusable == "" && v.Data == role.DataPresent && v.Holds().LSN > 0 && s.Stream.Suspect():
 		return Plan{Action: CheckStream}
 	}
@@ -109,6 +113,9 @@ func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 	}
 	if view.HasData {
 		view.NoStream = s.NoStream(v)
+	}
+	if view.HasData && !v.BelowFloor && lostWAL(v.Crashed, view.Own, remote) {
+		view.NoStream = fmt.Sprintf("this node lost WAL when it crashed as the primary (recovery ended at %s), so its data cannot be rewound", view.Own)
 	}
 	if v.Ordered {
 		view.NoStream = "an operator has asked for a new copy"

@@ -68,6 +68,8 @@ type View struct {
 	Aside     rejoin.AsideView // of two data directories, if there are two
 	Floor     pg.Position      // the minimum consistent position of a copy that does not count yet, zero while it is made
 	Ordered   bool             // an operator has ordered that the data is copied anew
+	Crashed   pg.Position      // see localstate.LocalState.Crashed
+	Ahead     bool             // see localstate.LocalState.Ahead
 	Strayed   pg.Timeline      // of the data, that the cluster has not begun; 0: there is none
 
 	// The term of the leader.
@@ -86,6 +88,7 @@ type View struct {
 	// The quorum.
 	Recorded     bool // this incarnation is a member: its copy may be needed
 	Counts       bool // its settings let it be one that commits wait for
+	Async        bool // the cluster is in async mode
 	CommitsWait  bool // too few other members stream
 	CanWait      bool // commits are confirmed without this node, and clients wait for the others
 	ElectionOpen bool
@@ -147,9 +150,10 @@ const (
 	Forget  Action = "forget" // that it was pointed there: the next step begins with that
 
 	// The data.
-	Begin  Action = "begin anew"     // as a new incarnation: what the data was is not known
-	TakeUp Action = "take up"        // the data from before a copy that has come to nothing
-	Count  Action = "count the copy" // which has reached its minimum consistent position
+	Begin    Action = "begin anew"     // as a new incarnation: what the data was is not known
+	TakeUp   Action = "take up"        // the data from before a copy that has come to nothing
+	Preserve Action = "preserve"       // the data of a standby that is ahead of its primary
+	Count    Action = "count the copy" // which has reached its minimum consistent position
 
 	// The data cannot follow as it is: see package rejoin.
 	Rewind = Action(rejoin.Rewind)

@@ -41,7 +41,7 @@ func TestStories(t *testing.T) {
 				Replica: replica(), Now: time.Unix(0, 0), Timing: timing.Timing{}.Defaults(), Data: role.DataPresent,
 				Term: 8, Leader: "b", Timeline: 4, Promoted: true, Aim: "b", Upstream: server("b"), Recorded: true, Counts: true,
 			},
-			remote: pg.Remote{Lineage: pg.Lineage{Timeline: 4, History: pg.History{{Timeline: 3, At: 0x140}}}, CheckpointTimeline: 4},
+			remote: pg.Remote{Lineage: pg.Lineage{Timeline: 4, History: pg.History{{Timeline: 3, At: 0x140}}}, CheckpointTimeline: 4, Flushed: 0x400},
 			own:    follow.Isolated{Own: pg.Position{Timeline: 3, LSN: 0x148}},
 		}
 		s.view.Checkable = true
@@ -96,6 +96,12 @@ func (s *story) order(words []string) (string, error) {
 		if s.found == nil && on {
 			s.found = errors.New(rest)
 		}
+	case "crashed-as-primary": // TIMELINE LSN, as in localstate.LocalState.Crashed
+		if _, err = fmt.Sscan(words[1], &v.Crashed.Timeline); err == nil {
+			v.Crashed.LSN, err = pg.ParseLSN(words[2])
+		}
+	case "async":
+		v.Async = on
 	case "removed-from-the-quorum":
 		v.Recorded = false
 	case "commits-wait":
@@ -173,6 +179,9 @@ func (s *story) step() string {
 		case follow.Restart:
 			s.state.Stream.Restarted()
 			s.view.Before = follow.Pointed{}
+			return said
+		case follow.Preserve:
+			s.view.Ahead, s.view.Recorded = true, false
 			return said
 		case follow.Count:
 			s.view.BelowFloor, s.view.Floor = false, pg.Position{}

@@ -72,7 +72,11 @@ type View struct {
 	Begun      bool        // the history says where the data of this term begins
 	Switched   bool        // and the same of the promotion to the server's timeline, if there was one
 	Recovery   Recovery    // of a server that has ended, or is being started in place
-	Refuge     string      // a member that can lead and has room on its disk, "" if there is none or no need
+	// Unverified means that the server crashed as a primary and that a RecoveryCheck is possible.
+	// Check is the result of that check, or nil before it has run.
+	Unverified bool
+	Check      *RecoveryCheck
+	Refuge     string // a member that can lead and has room on its disk, "" if there is none or no need
 
 	Answers
 }
@@ -102,10 +106,11 @@ const (
 	Resign   Action = "resign" // step down: the server cannot serve
 
 	StartStandby  Action = "start a standby"
-	StartPrimary  Action = "start the primary" // in place, on the timeline that it has
-	Promote       Action = "promote"           // the standby, to the reserved timeline
-	RecordSwitch  Action = "record the switch" // of timelines, which the end of a promotion has left unrecorded
-	Await         Action = "await the members" // which are to hold what clients would see
+	CheckRecovery Action = "check the recovery" // of a crashed primary: see RecoveryCheck
+	StartPrimary  Action = "start the primary"  // in place, on the timeline that it has
+	Promote       Action = "promote"            // the standby, to the reserved timeline
+	RecordSwitch  Action = "record the switch"  // of timelines, which the end of a promotion has left unrecorded
+	Await         Action = "await the members"  // which are to hold what clients would see
 	OpenToClients Action = "open to clients"
 	Serve         Action = "serve" // and keep the records
 
@@ -123,6 +128,9 @@ type Plan struct {
 	Action Action
 	Why    string
 	Err    error // Why as an error that callers may know, nil if it is none
+	// Written is set when the leader resigns because its WAL is damaged. It is the highest position
+	// that the primary is known to have written.
+	Written pg.Position
 }
 
 // String is for people and tests.
@@ -200,12 +208,12 @@ func (s *State) promote(v View) Plan {
 
 // start brings back a server that has ended.
 func (s *State) start(v View) Plan {
-	plan := Plan{Action: StartPrimary}
 	switch {
 	case v.WasStandby && s.failures >= MaxStarts:
 		return Plan{Action: Resign, Why: fmt.Sprintf("the server did not start before its promotion in %d attempts", s.failures)}
 	case v.WasStandby:
-		plan.Action = StartStandby
+		s.failures++
+		return Plan{Action: StartStandby}
 	case !v.Begun && !s.Promoted:
 		// Which timeline the data is on is not known, and an election can hurt nothing.
 		return Plan{Action: Resign, Why: "the server ended in the middle of its promotion"}
@@ -216,8 +224,7 @@ func (s *State) start(v View) Plan {
 	case !v.Settled:
 		return Plan{Action: Settle}
 	}
-	s.failures++
-	return plan
+	return s.startPrimary(v, "")
 }
 
 // serve is for a server that runs as a primary.
@@ -342,8 +349,7 @@ func (s *State) withoutStore(v View) Plan {
 	case v.Server.Ended() && !v.Lease && v.Lasts < leastStart:
 		return Plan{Action: Wait, Why: why + "; PostgreSQL is not started for so short a time"}
 	case v.Server.Ended() && v.Settled && s.Promoted && !v.Pledged && s.failures < MaxStarts:
-		s.failures++
-		return Plan{Action: StartPrimary, Why: why} // the record in force is known, and so is the setting
+		return s.startPrimary(v, why) // the record in force is known, and so is the setting
 	case v.Server.IsPrimary() && v.Settled && !v.Kept:
 		// Should the store come back without that record, this node would vouch for the one
 		// before, which may ask for more copies of what clients have seen.

@@ -45,6 +45,15 @@ type walScan struct {
 	entries   []os.DirEntry
 	page      []byte // the one that was loaded last
 	address   uint64 // of it
+
+	// readAhead is the number of bytes to read at once. With zero, each page is looked up separately
+	// among the files of all timelines.
+	readAhead uint64
+	buffer    []byte // consecutive pages of one file
+	buffered  uint64 // address of the first page in buffer
+
+	// missingPage is the unwritten page on which the last record read should have continued.
+	missingPage uint64
 }
 
 func (s *walScan) end(from uint64) (uint64, error) {
@@ -86,6 +95,14 @@ func (s *walScan) load(address uint64) (bool, error) {
 	if address == s.address {
 		return true, nil
 	}
+	if offset := address - s.buffered; address >= s.buffered && offset < uint64(len(s.buffer)) {
+		page := s.buffer[offset:][:s.geometry.Page]
+		header := pageHeader{magic: binary.NativeEndian.Uint16(page), address: binary.NativeEndian.Uint64(page[8:])}
+		if header.is(address) {
+			s.address, s.page = address, page
+		}
+		return header.is(address), nil
+	}
 	known, unknown, err := fileWith(s.directory, s.entries, s.geometry, pg.LSN(address))
 	if err != nil {
 		return false, err
@@ -96,12 +113,13 @@ func (s *walScan) load(address uint64) (bool, error) {
 	if known.state != pageWritten {
 		return false, nil
 	}
-	s.address, s.page = 0, make([]byte, s.geometry.Page)
+	offset := address % s.geometry.Segment
+	buffer := make([]byte, min(max(s.readAhead, s.geometry.Page), s.geometry.Segment-offset))
 	path := filepath.Join(s.directory, s.geometry.FileName(known.timeline, pg.LSN(address)))
-	if err := ReadAt(path, s.page, int64(address%s.geometry.Segment)); err != nil { //nolint:gosec // below the segment's size
+	if err := ReadAt(path, buffer, int64(offset)); err != nil { //nolint:gosec // below the segment's size
 		return false, err
 	}
-	s.address = address
+	s.address, s.page, s.buffered, s.buffer = address, buffer[:s.geometry.Page], address, buffer
 	return true, nil
 }
 
@@ -161,6 +179,9 @@ func (s *walScan) record(at, previous uint64) (begin, next uint64, err error) {
 	for uint64(len(data)) < length {
 		page += s.geometry.Page
 		if there, err := s.load(page); err != nil || !there {
+			if len(data) < recordHeaderSize || binary.NativeEndian.Uint64(data[recordPreviousAt:]) == previous {
+				s.missingPage = page
+			}
 			return 0, 0, err
 		}
 		if s.flags()&pageOverwrites != 0 {

@@ -1,0 +1,75 @@
+package lead
+
+import (
+	"fmt"
+
+	"github.com/pghad/pghad/pg"
+)
+
+// RecoveryCheck compares the WAL of a crashed primary with the WAL of its standbys. Crash recovery
+// stops at the first invalid record. If WAL is damaged, a restart in place would drop the commits
+// after that record, and the standbys would then overwrite their copies with the primary's new WAL.
+//
+// Every standby that may have received WAL must answer: the recorded members, and any other replica
+// that was streaming. Fewer would cover every acknowledged commit, but a standby that is ahead by
+// unacknowledged WAL would still diverge without a timeline switch that reveals it.
+type RecoveryCheck struct {
+	Primary  WALEnd
+	Standbys []WALEnd
+}
+
+// WALEnd is the end of one node's WAL, or the reason why it is unknown.
+type WALEnd struct {
+	Node     string
+	Position pg.Position
+	Err      error
+}
+
+// ahead returns the standby that has the most WAL on timeline, if that is more than the primary has.
+func (c *RecoveryCheck) ahead(timeline pg.Timeline) (best WALEnd, found bool) {
+	best = c.Primary
+	for _, s := range c.Standbys {
+		if c.Primary.Err == nil && s.Err == nil && s.Position.Timeline == timeline && s.Position.Compare(best.Position) > 0 {
+			best, found = s, true
+		}
+	}
+	return best, found
+}
+
+// decide returns start if the primary has all the WAL that it wrote on timeline. Otherwise the leader
+// resigns, and an election finds the most advanced copy and begins a new timeline.
+func (c *RecoveryCheck) decide(timeline pg.Timeline, start Plan) Plan {
+	resign := func(format string, args ...any) Plan {
+		return Plan{Action: Resign, Why: "cannot restart the crashed primary in place: " + fmt.Sprintf(format, args...)}
+	}
+	if s, found := c.ahead(timeline); found {
+		plan := resign("its WAL is damaged and ends at %s, but standby %s has WAL up to %s", c.Primary.Position, s.Node, s.Position)
+		plan.Written = s.Position
+		return plan
+	}
+	for _, node := range append([]WALEnd{c.Primary}, c.Standbys...) {
+		switch {
+		case node.Err != nil:
+			return resign("the WAL position of %s is unknown: %v", node.Node, node.Err)
+		case node.Position.Timeline != timeline:
+			return resign("%s is on timeline %d instead of %d", node.Node, node.Position.Timeline, timeline)
+		}
+	}
+	return start
+}
+
+// startPrimary restarts the primary in place, after a RecoveryCheck if it crashed while commits
+// waited for standbys. why is the reason to report for the start.
+func (s *State) startPrimary(v View, why string) Plan {
+	plan := Plan{Action: StartPrimary, Why: why}
+	if v.Unverified && v.Quorum.K > 0 {
+		if v.Check == nil {
+			return Plan{Action: CheckRecovery, Why: why}
+		}
+		plan = v.Check.decide(v.Reserved, plan)
+	}
+	if plan.Action == StartPrimary {
+		s.failures++
+	}
+	return plan
+}
