@@ -8,6 +8,7 @@ import (
 	"github.com/pghad/pghad/ha/internal/follow"
 	"github.com/pghad/pghad/ha/internal/retry"
 	"github.com/pghad/pghad/ha/rejoin"
+	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -20,6 +21,9 @@ import (
 func (f *follower) copyBeside(ctx context.Context, v observation, term followed, to follow.Pointed, why string) error {
 	now, err := f.askAgain(ctx, term)
 	if err != nil {
+		return err
+	}
+	if err := safeguard.Check(safeguard.Overwrite, f.facts(v, now, term)); err != nil {
 		return err
 	}
 	err = f.cfg.Effects.Run("rejoin/begin", func() error {
@@ -101,6 +105,9 @@ func (f *follower) callsOff(ctx context.Context, term followed) error {
 // takeBack makes the kept data what this life holds. That the copy does not count is
 // durable before it is touched: from then on only this can follow.
 func (f *follower) takeBack(ctx context.Context, why string) error {
+	if err := safeguard.Check(safeguard.DeleteClone, safeguard.Facts{State: f.memory.State()}); err != nil {
+		return err
+	}
 	f.server.detached()
 	f.cfg.Logger.InfoContext(ctx, "going back to the old data directory", "why", why)
 	err := f.memory.Update(func(s *LocalState) { s.Aside, s.Floor, s.FloorTerm = rejoin.AsideVote, pg.Position{}, 0 })

@@ -38,7 +38,7 @@ func (l *leader) bootstrap(ctx context.Context, v observation) (time.Duration, e
 		return 0, err
 	}
 	recorded := quorum.Config{Mode: l.cfg.Mode, Primary: self}
-	term := record.Term{ID: 1, Primary: l.cfg.Name, Timeline: timeline, At: l.cfg.Wall().UTC().Format(time.RFC3339), Cause: record.CauseCreated}
+	term := record.Term{ID: 1, Primary: l.cfg.Name, Timeline: timeline, At: l.cfg.Wall().UTC().Format(time.RFC3339), Cause: record.CauseCreated, Origin: nonce}
 	state := record.FailoverState{
 		Format: record.Format, ID: 1, Nonce: nonce, Phase: record.PhaseTaken, Manager: l.cfg.Name,
 		Electorate: []quorum.Member{self}, Winner: self, Reason: "the cluster was created",

@@ -51,9 +51,9 @@ func (n *Node) view(v observation) role.View {
 	}
 	view.InD = v.recorded().InD(local.Member(n.cfg.Name))
 	view.Deposed = view.Records && v.recorded().Primary != local.Member(n.cfg.Name)
-	view.Forgotten, view.Misled = v.forgotten, v.misled
+	view.Forgotten, view.Misled, view.Unrelated = v.forgotten, v.misled, v.foreign
 	view.Mends = len(n.leader.lost(v)) > 0
-	if !view.Mends && n.observer.remembers(v) != nil {
+	if !view.Mends && !v.foreign && n.observer.remembers(v) != nil {
 		if _, err := n.leader.rebuildable(v); err != nil {
 			view.NoRebuild = err.Error()
 		} else {

@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -36,6 +37,8 @@ type observation struct {
 	// observer.forgotten and clusterstate.Stale.
 	forgotten string
 	misled    bool // other nodes have read newer records than the store shows, and this one has not
+	// foreign is true if the records belong to a different cluster; forgotten is set as well.
+	foreign bool
 }
 
 func (v observation) recorded() quorum.Config { return v.records.Quorum.Value.Config }
@@ -63,6 +66,10 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 	if kvs, rests := o.restingRecords(idle, v.server); rests {
 		v.records, v.rested = o.cfg.Reader.Parse(kvs), true
 	} else if v.records, v.storeErr = o.read(ctx); v.storeErr != nil {
+		return v
+	}
+	if safeguard.Identify(o.cfg.Name, o.memory.State(), o.kept(), v.records) == safeguard.Foreign {
+		v.foreign, v.forgotten = true, safeguard.ForeignRecords(v.records).Error()
 		return v
 	}
 	// A node that was away may have read nothing newer than an older copy of the store, which names

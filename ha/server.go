@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/internal/retry"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/rejoin"
+	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -134,6 +135,9 @@ func (s *server) clearUp(ctx context.Context) error {
 
 // giveUp removes the data from before a copy that has passed its floor.
 func (s *server) giveUp(ctx context.Context) error {
+	if err := safeguard.Check(safeguard.DeleteSuperseded, safeguard.Facts{State: s.memory.State()}); err != nil {
+		return err
+	}
 	if err := s.cfg.Effects.Run("rejoin/give-up", func() error { return s.cfg.Postgres.GiveUp(ctx) }); err != nil {
 		return fmt.Errorf("give up the data from before the copy: %w", err)
 	}

@@ -77,7 +77,9 @@ func (s *standbyCluster) recordDemotion(ctx context.Context, now record.Cluster,
 		return err
 	}
 	keys := s.keys
-	next := now.Quorum.Value.Follow(nonce, record.Standby{Since: s.cfg.Wall().UTC().Format(time.RFC3339), By: now.Demotion.Value.By})
+	next := now.Quorum.Value.Follow(nonce, record.Standby{
+		Since: s.cfg.Wall().UTC().Format(time.RFC3339), By: now.Demotion.Value.By, Origin: record.Origin(now.History.Value, now.Quorum.Value),
+	})
 	return l.commitAsLeader(ctx, "standby/demote", dcs.Txn{
 		If: []dcs.Guard{
 			now.Quorum.Guard(keys.Quorum()), now.Failover.Guard(keys.FailoverState()), now.History.Guard(keys.History()),

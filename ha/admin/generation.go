@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/injected"
 	"github.com/pghad/pghad/pg"
 )
@@ -31,6 +32,9 @@ type Replacement struct {
 	SwitchAt pg.LSN      `json:"switch_at,omitempty"`
 	// Promised is the highest term that the node has promised.
 	Promised uint64 `json:"promised"`
+	// After is the generation of the node's old data. The new generation gets a higher number even if
+	// the store has lost the generation record.
+	After uint64 `json:"after,omitempty"`
 	// Keeper is the node whose old data is the way back: see record.Generation.
 	Keeper string `json:"keeper,omitempty"`
 	What   string `json:"what,omitempty"` // for people
@@ -113,8 +117,9 @@ func replacing(now record.Cluster, r Replacement, nonce, at string) (dcs.Txn, re
 		Manager: r.Member.Node, Electorate: next.D(), Winner: r.Member, Opened: at, Reason: "the data was replaced: " + r.What,
 	}
 	generation := record.Generation{
-		Format: record.Format, Number: now.Generation.Value.Number + 1, Nonce: r.Nonce, Cause: r.Cause, Node: r.Member.Node, Term: state.ID,
+		Format: record.Format, Number: max(now.Generation.Value.Number, r.After) + 1, Nonce: r.Nonce, Cause: r.Cause, Node: r.Member.Node, Term: state.ID,
 		Major: r.Major, Former: now.Initialize.Value, Keeper: r.Keeper, What: r.What, By: r.By, At: at,
+		Previous: abridged(now.Generation.Value, keptGenerations),
 	}
 	history := now.History.Value.Reused(r.Timeline).With(record.Term{
 		ID: state.ID, Primary: r.Member.Node, Timeline: r.Timeline, Parent: r.Parent, SwitchAt: r.SwitchAt, At: at, Cause: record.CauseReplaced,
@@ -134,6 +139,20 @@ func replacing(now record.Cluster, r Replacement, nonce, at string) (dcs.Txn, re
 			dcs.Op{Key: keys.Maintenance(), Value: []byte(record.MaintenanceOff)}, dcs.Op{Key: keys.MaintenanceTS()}, dcs.Op{Key: keys.MaintenanceMaster()})
 	}
 	return txn, generation
+}
+
+// keptGenerations limits how many earlier generations the generation record lists.
+const keptGenerations = 16
+
+// abridged returns the newest n generations in the chain that starts with g, or nil if there is none.
+func abridged(g record.Generation, n int) *record.Generation {
+	if g.Number == 0 || n == 0 {
+		return nil
+	}
+	if g.Pending = nil; g.Previous != nil {
+		g.Previous = abridged(*g.Previous, n-1)
+	}
+	return &g
 }
 
 // Announce shows people that a node's data is being replaced, or with what: "" that it is not any more.
@@ -161,7 +180,7 @@ func (o *Operator) Announce(ctx context.Context, node, what, by string) error {
 // FinishGeneration has every node delete what it keeps of the data before the last replacement, also nodes that come
 // back later. There is no way back from then on. It is nothing where that was asked for already.
 //
-// ErrRefused: the data was never replaced.
+// ErrRefused: the data was never replaced, or the store is stale.
 func (o *Operator) FinishGeneration(ctx context.Context) error {
 	at := o.now()
 	return o.commit(ctx, write{what: "give up the former data", plan: func(now record.Cluster) (dcs.Txn, error) {
@@ -171,6 +190,8 @@ func (o *Operator) FinishGeneration(ctx context.Context) error {
 			return dcs.Txn{}, fmt.Errorf("giving up former data %w: no upgrade or restore of this cluster is recorded", ErrRefused)
 		case !generation.Keeps():
 			return dcs.Txn{}, nil
+		case clusterstate.Stale(now) != "":
+			return dcs.Txn{}, fmt.Errorf("giving up former data %w: %s", ErrRefused, clusterstate.Stale(now))
 		}
 		generation.Finished = at
 		return dcs.Txn{

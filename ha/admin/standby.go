@@ -58,6 +58,7 @@ func (o *Operator) founding(now record.Cluster, nonce, by string) (dcs.Txn, erro
 		Reason: "the standby cluster was promoted by " + by,
 	}
 	term := record.Term{ID: id, Primary: first.Primary.Node, Timeline: newest + timelineLeap, At: o.now(), Cause: record.CausePromoted}
+	term.Origin = record.Origin(now.History.Value, now.Quorum.Value)
 	txn := dcs.Txn{
 		If: []dcs.Guard{
 			{Key: keys.Leader(), Absent: true},

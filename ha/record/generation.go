@@ -21,6 +21,19 @@ type Generation struct {
 	Pending *PendingReplacement `json:"pending,omitempty"`
 	// Finished is when the operator gave up the data before, RFC 3339. Until then every node keeps what it has of it.
 	Finished string `json:"finished,omitempty"`
+	// Previous is the generation that this one replaced, or nil. The chain can be incomplete: its
+	// length is limited, and earlier releases drop it when they write the record.
+	Previous *Generation `json:"previous,omitempty"`
+}
+
+// Chain returns g and the earlier generations that it lists, newest first. It is empty if the data
+// was never replaced.
+func (g Generation) Chain() []Generation {
+	var chain []Generation
+	for next := &g; next != nil && next.Number > 0; next = next.Previous {
+		chain = append(chain, *next)
+	}
+	return chain
 }
 
 // PendingReplacement is data that is being made on a node to take the place of the cluster's.

@@ -23,6 +23,8 @@ type Term struct {
 	Loss     *Loss       // what may have been lost where the term began
 	Cause    Cause       // how the term came to be; "" in entries of older versions
 	Report   *Report     // of the election, where there was one and it is not long ago
+	// Origin identifies the cluster. Only the first entry of a history has it: see [Origin].
+	Origin string
 }
 
 // Cause says how a term came to be. Stable.
@@ -83,7 +85,29 @@ func (c Cluster) Began(term Term) History {
 			return next
 		}
 	}
-	return next[max(0, len(next)-keptTerms):]
+	if len(next) > keptTerms {
+		origin := Origin(next, Quorum{})
+		next = next[len(next)-keptTerms:]
+		next[0].Origin = origin
+	}
+	return next
+}
+
+// Origin returns the value that distinguishes a cluster from other clusters with the same name and
+// system identifier. It is chosen at bootstrap and survives data replacements, demotions and
+// promotions. For records that an earlier release wrote, it is derived from the oldest record
+// available. Origin returns "" if the records that hold it are missing.
+func Origin(history History, recorded Quorum) string {
+	switch {
+	case recorded.Standby != nil:
+		return cmp.Or(recorded.Standby.Origin, recorded.Nonce)
+	case len(history) == 0:
+		return ""
+	case history[0].Origin != "":
+		return history[0].Origin
+	default:
+		return fmt.Sprintf("%d/%s/%d/%s", history[0].ID, history[0].Primary, history[0].Timeline, history[0].At)
+	}
 }
 
 // Reused is the history of a cluster whose data gives way to other data on a timeline. The terms stay, and those
@@ -105,6 +129,7 @@ type termExtra struct {
 	Loss     *Loss       `json:"loss,omitempty"`
 	Cause    Cause       `json:"cause,omitempty"`
 	Report   *Report     `json:"report,omitempty"`
+	Origin   string      `json:"origin,omitempty"`
 }
 
 // MarshalJSON writes the entry as described at History.
@@ -118,7 +143,7 @@ func (t Term) MarshalJSON() ([]byte, error) {
 	case t.Cause == CauseSwitchover:
 		reason = string(t.Cause)
 	}
-	return json.Marshal([]any{t.Parent, uint64(t.SwitchAt), reason, t.At, t.Primary, termExtra{t.ID, t.Timeline, uint64(t.Begins), t.Loss, t.Cause, t.Report}})
+	return json.Marshal([]any{t.Parent, uint64(t.SwitchAt), reason, t.At, t.Primary, termExtra{t.ID, t.Timeline, uint64(t.Begins), t.Loss, t.Cause, t.Report, t.Origin}})
 }
 
 // UnmarshalJSON reads what MarshalJSON writes.
@@ -141,7 +166,7 @@ func (t *Term) UnmarshalJSON(data []byte) error {
 		}
 	}
 	t.SwitchAt, t.ID, t.Timeline, t.Loss = pg.LSN(lsn), extra.Term, extra.Timeline, extra.Loss
-	t.Begins, t.Cause, t.Report = pg.LSN(extra.Begins), extra.Cause, extra.Report
+	t.Begins, t.Cause, t.Report, t.Origin = pg.LSN(extra.Begins), extra.Cause, extra.Report, extra.Origin
 	return nil
 }
 

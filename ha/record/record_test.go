@@ -82,6 +82,7 @@ func TestHistoryLosesItsBeginning(t *testing.T) {
 		whole, c.History.Value = append(whole, term), c.Began(term)
 	}
 	require.Len(t, c.History.Value, 250)
+	whole[50].Origin = record.Origin(whole, record.Quorum{}) // The origin moves to the first remaining entry.
 	require.Equal(t, whole[50:], c.History.Value)
 	require.Zero(t, whole.Lost(c.History.Value))
 	require.Zero(t, whole.Forked(c.History.Value))

@@ -16,6 +16,8 @@ const StandbyFormat = 2
 type Standby struct {
 	Since string `json:"since,omitempty"` // RFC 3339, for people
 	By    string `json:"by,omitempty"`    // the person or program that has asked for it
+	// Origin identifies a cluster that was demoted, and so has no history: see [Origin].
+	Origin string `json:"origin,omitempty"`
 }
 
 // Follow is the next version of the record, of a standby cluster. Its mode is the one that the

@@ -57,6 +57,7 @@ type View struct {
 	Memory    string // the system identifier that it remembers, "" if it has never belonged to a cluster
 	Forgotten string // why the store shows less than a node remembers, "" if it does not
 	Misled    bool   // other nodes have read newer records than the store now shows, and this node has not
+	Unrelated bool   // the records belong to a different cluster, and Forgotten explains that
 	// MayRebuild: by what enough nodes remember, this life is the recorded primary.
 	MayRebuild bool
 	NoRebuild  string // why not, where the store has lost what this node remembers
@@ -151,6 +152,9 @@ func Decide(v View) Plan {
 	}
 	if v.Data == DataPresent && v.SystemID != "" && v.SystemID != v.Initialized && !v.Creating {
 		return Plan{Foreign, v.foreign()}
+	}
+	if v.Unrelated {
+		return Plan{Wait, v.Forgotten}
 	}
 	if v.Forgotten != "" {
 		if v.Leader == v.Name && !v.Office && (v.stopped() || v.Role == pg.RoleStandby) {

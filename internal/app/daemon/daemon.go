@@ -82,7 +82,7 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 			return unlessEnded(ctx, err)
 		}
 		err := runOnce(ctx, base, at, remarks, store, opts)
-		if ctx.Err() != nil || !errors.Is(err, errReplaced) && (err == nil || !isBehind(ctx, base, store)) {
+		if ctx.Err() != nil || !errors.Is(err, errReplaced) && (err == nil || !isBehind(ctx, base, store, logger)) {
 			return err
 		}
 		if opts.Read != nil { // the programs of PostgreSQL may be others from now on
@@ -173,6 +173,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		return certificatesOf(now, serverCertificate(now, at, start.binDir, logger))
 	}, logger)
 	upkeep := &upkeepWatch{look: controller.Warnings, logger: logger}
+	replacements := successionWatch{cfg, store, logger}
 	node, collector, err := metrics.NewNode(ha.NodeConfig{
 		MinFailoverInterval: cfg.MinimumFailoverInterval,
 
@@ -202,6 +203,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		Logger:  logger,
 		Events:  ha.Events{Config: changes.tell, Status: line.note},
 		Effects: manager.effects(),
+		Policy:  replacements.policy(ctx),
 	})
 	if err != nil {
 		return fmt.Errorf("node %s: %w", cfg.Node, err)
@@ -228,7 +230,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		}
 		found = false
 	}
-	err = attend(ctx, node, manager, elsewhere, successionWatch{cfg, store, logger},
+	err = attend(ctx, node, manager, elsewhere, replacements,
 		func(ctx context.Context) { watch.run(ctx, node) },
 		(&healthWatch{cfg: cfg, store: store, logger: logger}).run,
 		certificates.run,

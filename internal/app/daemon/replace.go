@@ -104,7 +104,20 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, r Replacing) error
 
 // begin notes a replacement and carries it out on this node. After an error the old data is in its place again.
 func begin(ctx context.Context, cfg *config.Config, store dcs.Store, node *succession.Node, work succession.Work, r Replacing) error {
-	if err := errors.Join(node.Stop(ctx), node.Begin(work), announce(ctx, cfg, store, work.Replacement.What, r.By, r.Logger)); err != nil {
+	now, err := readRecords(ctx, cfg, store)
+	if err != nil {
+		return fmt.Errorf("could not read the records of cluster %s: %w", cfg.Cluster, err)
+	}
+	if err := node.Authorize(now); err != nil {
+		return err
+	}
+	if err := node.Stop(ctx); err != nil {
+		return err
+	}
+	if err := node.Start(now, work); err != nil {
+		return err
+	}
+	if err := announce(ctx, cfg, store, work.Replacement.What, r.By, r.Logger); err != nil {
 		return err
 	}
 	if _, err := node.Proceed(ctx, work); err != nil {

@@ -14,19 +14,21 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// errReplaced ends a node whose data was replaced by that of another one.
+// errReplaced stops a node whose data must be retired.
 var errReplaced = errors.New("the data of the cluster was replaced")
 
-// succeed goes on with a replacement of the cluster's data that was begun on this node, or follows one that another node
-// has made: see package succession. It waits for as long as a replacement that is ready cannot count.
+// succeed resumes a data replacement that was started on this node, or follows one that another node
+// has made: see package succession. It blocks until a pending replacement has taken effect.
 func succeed(ctx context.Context, cfg *config.Config, at address, store dcs.Store, logger *slog.Logger) error {
-	if !worksHere(cfg) { // a new node, which nothing is written for before all is checked
+	if !worksHere(cfg) { // Nothing is written for a new node until its configuration has been checked.
 		return nil
 	}
 	node, err := openSuccession(cfg, at, logger)
@@ -40,17 +42,17 @@ func succeed(ctx context.Context, cfg *config.Config, at address, store dcs.Stor
 	}
 	switch {
 	case err != nil:
-		return fmt.Errorf("replacement of the data: %w", err)
+		return fmt.Errorf("could not resume the data replacement: %w", err)
 	case begun && work.Phase == succession.Making:
-		logger.WarnContext(ctx, "an upgrade of this node was interrupted: its old data goes on")
+		logger.WarnContext(ctx, "an upgrade of this node was interrupted; continuing with the old data")
 		if err := node.Abandon(ctx, work); err != nil {
-			return fmt.Errorf("take back an interrupted upgrade: %w", err)
+			return fmt.Errorf("could not roll back an interrupted upgrade: %w", err)
 		}
 	case begun:
 		if work, err = node.Proceed(ctx, work); err != nil {
 			return fmt.Errorf("%s: %w; pghad %s --undo brings the old data back", work.Replacement.What, err, commandOf(work))
 		}
-		if err := awaitRecord(ctx, cfg, store, node, work, logger); err != nil {
+		if err := awaitRecord(ctx, cfg, store, node, work, logger); err != nil || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -59,18 +61,22 @@ func succeed(ctx context.Context, cfg *config.Config, at address, store dcs.Stor
 	}
 	now, err := readRecords(ctx, cfg, store)
 	if err != nil {
-		logger.DebugContext(ctx, "not known whether the data of the cluster was replaced", "error", err)
-		return nil // the node finds out later: see successionWatch
+		logger.DebugContext(ctx, "could not check whether the data of the cluster was replaced", "error", err)
+		return nil // successionWatch checks again.
 	}
-	if p := now.Generation.Value.Pending; p != nil && p.Node == cfg.Node { // it was taken back
+	step, err := node.Join(ctx, now)
+	if step.Outdated && step.Wait != nil {
+		logger.WarnContext(ctx, "could not follow a replacement of the cluster's data", "error", step.Wait)
+	}
+	if p := now.Generation.Value.Pending; p != nil && p.Node == cfg.Node && step.Wait == nil { // The replacement was abandoned.
 		if err := announce(ctx, cfg, store, "", "", logger); err != nil {
-			logger.WarnContext(ctx, "the records go on to tell of a replacement of the data", "error", err)
+			logger.WarnContext(ctx, "could not remove the notice of an abandoned data replacement", "error", err)
 		}
 	}
-	return node.Join(ctx, now)
+	return err
 }
 
-// announce shows people what becomes of the data of this node, "" for nothing.
+// announce publishes a pending replacement for operators to see. An empty what removes the notice.
 func announce(ctx context.Context, cfg *config.Config, store dcs.Store, what, by string, logger *slog.Logger) error {
 	o, err := operatorOf(cfg, store, logger)
 	if err != nil {
@@ -79,7 +85,7 @@ func announce(ctx context.Context, cfg *config.Config, store dcs.Store, what, by
 	return o.Announce(ctx, cfg.Node, what, by)
 }
 
-// upgradedByHand notes the work that remains after pg_upgrade was run by hand on the recorded primary.
+// upgradedByHand starts a replacement if an operator has run pg_upgrade on the recorded primary.
 func upgradedByHand(ctx context.Context, cfg *config.Config, store dcs.Store, node *succession.Node) (work succession.Work, is bool, err error) {
 	disk, err := ha.FileDisk(cfg.Postgres.StateDir)
 	if err != nil {
@@ -87,11 +93,11 @@ func upgradedByHand(ctx context.Context, cfg *config.Config, store dcs.Store, no
 	}
 	state, err := disk.Load()
 	if err != nil {
-		return work, false, nil //nolint:nilerr // the node says so
+		return work, false, nil //nolint:nilerr // the node reports the error
 	}
 	now, err := readRecords(ctx, cfg, store)
 	if err != nil {
-		return work, false, nil //nolint:nilerr // the node finds out later
+		return work, false, nil //nolint:nilerr // the node reports an unavailable store
 	}
 	from, to, is := node.UpgradedByHand(ctx, now, state.SystemID)
 	if !is {
@@ -101,7 +107,7 @@ func upgradedByHand(ctx context.Context, cfg *config.Config, store dcs.Store, no
 		return work, false, err
 	}
 	work.Here = true
-	return work, true, node.Begin(work)
+	return work, true, node.Start(now, work)
 }
 
 func becomes(from, to int) string { return fmt.Sprintf("PostgreSQL %d becomes %d", from, to) }
@@ -119,7 +125,8 @@ func openSuccession(cfg *config.Config, at address, logger *slog.Logger) (*succe
 	})
 }
 
-// growth is the command by which this node makes its copy of an upgraded primary out of its old data, nil where it cannot.
+// growth returns the clone command that builds a copy of an upgraded primary from the node's retired
+// data, or nil if that is not possible.
 func growth(ctx context.Context, cfg *config.Config, at address, store dcs.Store, binDir string, logger *slog.Logger) []string {
 	if !worksHere(cfg) {
 		return nil
@@ -147,25 +154,25 @@ func growth(ctx context.Context, cfg *config.Config, at address, store dcs.Store
 	}
 }
 
-// awaitRecord has the new data count, as soon as it may.
+// awaitRecord retries until the replacement has taken effect in the store or ctx is canceled.
 func awaitRecord(ctx context.Context, cfg *config.Config, store dcs.Store, node *succession.Node, work succession.Work, logger *slog.Logger) error {
 	o, err := operatorOf(cfg, store, logger)
 	if err != nil {
 		return err
 	}
-	said := ""
+	logged := ""
 	for {
-		err := node.Record(ctx, o, work)
+		err := node.Record(ctx, o, func() (record.Cluster, error) { return readRecords(ctx, cfg, store) }, work)
 		if err == nil || ctx.Err() != nil {
 			return unlessEnded(ctx, err)
 		}
-		if text := err.Error(); text != said {
-			said = text
-			logger.WarnContext(ctx, "the new data of this node waits until it may count", "what", work.Replacement.What, "waits", text,
+		if text := err.Error(); text != logged {
+			logged = text
+			logger.WarnContext(ctx, "the data replacement cannot take effect yet", "what", work.Replacement.What, "waits", text,
 				"way_back", "stop pghad, and run pghad "+commandOf(work)+" --undo")
 		}
 		if err := timectx.Pause(ctx, recordEvery); err != nil {
-			return nil //nolint:nilerr // the end of the agent
+			return nil //nolint:nilerr // the agent is shutting down
 		}
 	}
 }
@@ -180,53 +187,101 @@ func operatorOf(cfg *config.Config, store dcs.Store, logger *slog.Logger) (*admi
 	return admin.NewOperator(admin.OperatorConfig{Store: store, Keys: keys, Timing: cfg.Timing.HA(), Logger: logger})
 }
 
-// isBehind reports whether the data of the cluster was replaced, and that of this node is of before.
-func isBehind(ctx context.Context, cfg *config.Config, store dcs.Store) bool {
-	now, err := readRecords(ctx, cfg, store)
-	if err != nil {
-		return false
-	}
-	behind, err := succession.Behind(cfg.Postgres.StateDir, now.Generation.Value)
-	return err == nil && behind
+// isBehind reports whether the node has outdated data that the next start would retire.
+func isBehind(ctx context.Context, cfg *config.Config, store dcs.Store, logger *slog.Logger) bool {
+	step, err := successionWatch{cfg, store, logger}.peek(ctx)
+	return err == nil && step.Outdated && step.Wait == nil
 }
 
-// successionWatch ends the node when the data of the cluster was replaced, or given up what is kept of it, since the
-// node started. The next start does what follows.
+// successionWatch follows data replacements while the node runs. It stops the node when its data
+// must be retired, which the next start does, and it deletes retired data after --finish.
 type successionWatch struct {
 	cfg    *config.Config
 	store  dcs.Store
 	logger *slog.Logger
 }
 
+// successionRetry is the polling interval while a step has to wait, for example for a clone.
+const successionRetry = 2 * time.Second
+
 func (w successionWatch) run(ctx context.Context, end func(error)) {
 	keys, err := record.NewKeys(w.cfg.Namespace, w.cfg.Cluster)
 	if err != nil {
-		return // has been checked
+		return // The names were validated at startup.
 	}
-	var done *dcs.Revision // what was seen to
+	var (
+		handled *dcs.Revision // A watch can deliver the same revision repeatedly.
+		logged  string
+	)
 	for update := range w.store.Watch(ctx, keys.Generation()) {
-		generation := record.Parse(keys, update.KVs).Generation
-		if update.Err != nil || done != nil && *done == generation.Revision { // the same may be delivered again and again
+		revision := record.Parse(keys, update.KVs).Generation.Revision
+		if update.Err != nil || handled != nil && *handled == revision {
 			continue
 		}
-		now, behind := generation.Value, false
-		err := succession.Joined(w.cfg.Postgres.StateDir, now) // a new node, whose data is a copy of now
-		if err == nil {
-			behind, err = succession.Behind(w.cfg.Postgres.StateDir, now)
-		}
-		switch {
-		case err != nil:
-			w.logger.WarnContext(ctx, "not known whether this node has the data of the cluster", "error", err)
-		case behind:
-			end(errReplaced)
-			return
-		case now.Number > 0 && !now.Keeps():
-			if err = succession.DeleteFormer(ctx, w.cfg, now, w.logger); err != nil {
-				w.logger.WarnContext(ctx, "former data is not deleted", "error", err)
+		for {
+			step, err := w.update(ctx)
+			if err == nil && step.Action == safeguard.Retire {
+				end(errReplaced)
+				return
+			}
+			if err == nil && step.Wait == nil {
+				break
+			}
+			if err == nil && step.Outdated {
+				err = step.Wait
+			}
+			if err != nil && ctx.Err() == nil && err.Error() != logged {
+				logged = err.Error()
+				w.logger.WarnContext(ctx, "could not follow a replacement of the cluster's data", "error", err)
+			}
+			if timectx.Pause(ctx, successionRetry) != nil {
+				return
 			}
 		}
-		if err == nil {
-			done = &generation.Revision
-		}
+		handled = &revision
 	}
+}
+
+// update performs the steps that are possible while the node runs.
+func (w successionWatch) update(ctx context.Context) (safeguard.Step, error) {
+	now, err := readRecords(ctx, w.cfg, w.store)
+	if err != nil {
+		return safeguard.Step{Wait: err}, nil // The node reports an unavailable store.
+	}
+	// Take the lock only if there is work to do, so that a waiting node does not block commands.
+	if step, err := succession.Peek(w.cfg, now, w.logger); err != nil || step.Wait != nil {
+		return step, err
+	}
+	node, err := succession.Open(w.cfg, w.logger, nil)
+	if err != nil {
+		return safeguard.Step{}, err
+	}
+	defer node.Close()
+	return node.Update(ctx, now)
+}
+
+func (w successionWatch) peek(ctx context.Context) (safeguard.Step, error) {
+	now, err := readRecords(ctx, w.cfg, w.store)
+	if err != nil {
+		return safeguard.Step{}, err
+	}
+	return succession.Peek(w.cfg, now, w.logger)
+}
+
+// policy keeps the node from overwriting data that should be retired instead. The node can see a
+// replacement before the watch does, and the watch can be refused permission to retire the data.
+func (w successionWatch) policy(ctx context.Context) ha.Policy {
+	return ha.Policy{Rebuild: func(rejoin.Plan) string {
+		step, err := w.peek(ctx)
+		switch {
+		case err != nil:
+			return "could not check whether the data of the cluster was replaced: " + err.Error()
+		case !step.Outdated:
+			return ""
+		case step.Wait != nil:
+			return step.Wait.Error()
+		default:
+			return "the data predates the last upgrade or restore and is about to be retired"
+		}
+	}}
 }

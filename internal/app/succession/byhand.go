@@ -15,8 +15,8 @@ import (
 
 const endFile = "ended.json"
 
-// NoteEnd notes how the data of a primary has ended that was shut down, so that data which pg_upgrade makes of it is known
-// again. Any other end is not noted.
+// NoteEnd saves the counters from the control file of a primary that was shut down cleanly, so that
+// the result of a manual pg_upgrade can be recognized later. Otherwise, it does nothing.
 func NoteEnd(ctx context.Context, cfg *config.Config) error {
 	c, err := counters(ctx, cfg)
 	if err != nil || !c.Clean {
@@ -25,8 +25,8 @@ func NoteEnd(ctx context.Context, cfg *config.Config) error {
 	return write(filepath.Join(cfg.Postgres.StateDir, endFile), c)
 }
 
-// UpgradedByHand is the work that remains where an operator has put data in place that pg_upgrade has made of this
-// node's.
+// UpgradedByHand reports whether an operator has replaced the node's data, which had the given
+// system identifier, with the result of pg_upgrade. It returns the old and new major versions.
 func (n *Node) UpgradedByHand(ctx context.Context, now record.Cluster, system string) (from, to int, is bool) {
 	disk, err := n.keeper.Inspect()
 	if err != nil || system == "" || disk.SystemID == system || now.Initialize.Value != system {
@@ -34,12 +34,13 @@ func (n *Node) UpgradedByHand(ctx context.Context, now record.Cluster, system st
 	}
 	from, to, err = Upgraded(ctx, n.cfg)
 	if err != nil {
-		n.logger.WarnContext(ctx, "the data directory holds data of another system", "system", disk.SystemID, "reason", err)
+		n.logger.WarnContext(ctx, "the data directory has an unexpected system identifier", "system", disk.SystemID, "reason", err)
 	}
 	return from, to, err == nil
 }
 
-// ForgetEnd forgets that, since the server is about to run again. What is noted of other data than this stays.
+// ForgetEnd deletes the counters that NoteEnd saved, because the server is about to start. Counters
+// that belong to other data than the current data are kept.
 func (n *Node) ForgetEnd() error {
 	old, _, err := read[major.Counters](n.path(endFile))
 	disk, unread := n.keeper.Inspect()
@@ -49,19 +50,19 @@ func (n *Node) ForgetEnd() error {
 	return remove(n.path(endFile))
 }
 
-// Upgraded reports whether an operator has put data in place that pg_upgrade has made of this node's, from which
-// major version to which.
+// Upgraded returns the old and new major versions if the data directory holds the result of a manual
+// pg_upgrade of this node's data. Otherwise, the error explains why it does not.
 func Upgraded(ctx context.Context, cfg *config.Config) (from, to int, err error) {
 	old, noted, err := read[major.Counters](filepath.Join(cfg.Postgres.StateDir, endFile))
 	if err != nil || !noted {
-		return 0, 0, cmp.Or(err, errors.New("it is not noted how the data of this node has ended"))
+		return 0, 0, cmp.Or(err, errors.New("no clean shutdown of the previous data is recorded"))
 	}
 	now, err := counters(ctx, cfg)
 	if err != nil {
 		return 0, 0, err
 	}
 	if why := now.Continues(old); why != "" {
-		return 0, 0, fmt.Errorf("the data is not an upgrade of what was here: %s", why)
+		return 0, 0, fmt.Errorf("the data is not an upgrade of the previous data: %s", why)
 	}
 	return old.Major, now.Major, nil
 }

@@ -1,5 +1,11 @@
-// Package succession has the data of one node take the place of all other copies of a cluster: data that pg_upgrade has
-// made, that a backup had, or that was kept from before. The steps on the node are noted before they begin, so that the next
-// call, or the next start of pghad, goes on with them. One transaction in the store is the point from which the new data counts;
-// the other nodes set theirs aside then, and join with a copy.
+// Package succession implements data replacement: the data of one node takes the place of every
+// other copy in the cluster. The new data comes from pg_upgrade, from a backup, or from retired data
+// that an operator takes back.
+//
+// The node that makes the replacement records each phase on disk before it starts the phase, so the
+// next command or the next start of the agent can resume or abandon the work. The replacement takes
+// effect with a single transaction in the store. The other nodes then retire their data and clone
+// the new primary. Retired data is kept until an operator finishes the replacement.
+//
+// This package performs the file operations. Package safeguard makes the decisions.
 package succession

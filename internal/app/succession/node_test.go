@@ -1,12 +1,14 @@
 package succession_test
 
 import (
-	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
+	"hash/crc32"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strconv"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -14,20 +16,23 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/testbed"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// member is a replica with data, on which no server runs.
+// member is a stopped replica with fake data.
 type member struct {
 	t    *testing.T
 	cfg  *config.Config
 	data string
 }
 
+// newMember returns a replica of the cluster "ours" as an earlier release leaves it.
 func newMember(t *testing.T) member {
 	t.Helper()
 	dir := testbed.Dir(t)
@@ -35,22 +40,33 @@ func newMember(t *testing.T) member {
 	cfg.Postgres.DataDir, cfg.Postgres.StateDir = filepath.Join(dir, "data"), filepath.Join(dir, "state")
 	m := member{t, cfg, cfg.Postgres.DataDir}
 	m.fill("old")
-	disk, err := ha.FileDisk(cfg.Postgres.StateDir)
-	require.NoError(t, err)
-	require.NoError(t, disk.Save(localstate.LocalState{SystemID: "7", Incarnation: "1", Pledge: 8, PledgeNonce: "p", SeenTerm: 8}))
+	state := safeguard.Reset(localstate.LocalState{Pledge: 1, PledgeNonce: "ours1"}, "1", records(t, "ours", 0, ""))
+	require.NoError(t, m.disk().Save(state))
+	require.NoError(t, os.WriteFile(filepath.Join(cfg.Postgres.StateDir, "generation.json"), []byte(`{"number":0}`), 0o600))
 	return m
 }
 
-// fill puts data in place that says what it is.
-func (m member) fill(what string) {
+func (m member) disk() ha.Disk {
 	m.t.Helper()
-	require.NoError(m.t, os.MkdirAll(m.data, 0o700))
-	for name, text := range map[string]string{"PG_VERSION": "15\n", "base": what, "postgresql.conf": "work_mem = 8MB\n"} {
+	disk, err := ha.FileDisk(m.cfg.Postgres.StateDir)
+	require.NoError(m.t, err)
+	return disk
+}
+
+// fill creates data with system identifier 7 and a label that holds returns.
+func (m member) fill(label string) {
+	m.t.Helper()
+	control := make([]byte, 288)
+	binary.NativeEndian.PutUint64(control, 7)
+	binary.NativeEndian.PutUint32(control[48:], 1) // the timeline
+	control = binary.NativeEndian.AppendUint32(control, crc32.Checksum(control, crc32.MakeTable(crc32.Castagnoli)))
+	require.NoError(m.t, os.MkdirAll(filepath.Join(m.data, "global"), 0o700))
+	for name, text := range map[string]string{"PG_VERSION": "15\n", "base": label, "postgresql.conf": "work_mem = 8MB\n", "global/pg_control": string(control)} {
 		require.NoError(m.t, os.WriteFile(filepath.Join(m.data, name), []byte(text), 0o600))
 	}
 }
 
-// holds is what data is in a directory, "" for none.
+// holds returns the label of the data in a directory, or "" if there is no data.
 func holds(dir string) string {
 	text, _ := os.ReadFile(filepath.Join(dir, "base"))
 	return string(text)
@@ -63,66 +79,110 @@ func (m member) open() *succession.Node {
 	return n
 }
 
-func (m member) join(now record.Cluster) {
+// join returns the reason why the node has to wait, if any.
+func (m member) join(now record.Cluster) error {
 	m.t.Helper()
 	n := m.open()
 	defer n.Close()
-	require.NoError(m.t, n.Join(context.Background(), now))
+	step, err := n.Join(m.t.Context(), now)
+	require.NoError(m.t, err)
+	return step.Wait
 }
 
-// after is a cluster whose data was replaced so often.
-func after(number uint64, finished string) record.Cluster {
-	var now record.Cluster
-	now.Initialize = record.Rec[string]{Value: "99", Revision: 1}
-	if number > 0 {
-		now.Generation = record.Rec[record.Generation]{Value: record.Generation{Format: 1, Number: number, Node: "a", Former: "7", Finished: finished}, Revision: 2}
+// records returns the records of a cluster with system identifier 7 after a number of restores.
+func records(t *testing.T, cluster string, restores uint64, finished string) record.Cluster {
+	t.Helper()
+	keys, err := record.NewKeys("service", "shop")
+	require.NoError(t, err)
+	term := restores + 1
+	nonce := cluster + strconv.FormatUint(term, 10)
+	now := record.Cluster{Keys: keys}
+	now.Initialize.Value = "7"
+	now.Failover.Value = record.FailoverState{ID: term, Nonce: nonce}
+	now.Quorum.Value = record.Quorum{Version: term, Nonce: nonce, Config: quorum.Config{Primary: quorum.Member{Node: "a", Incarnation: nonce}}}
+	now.History.Value = record.History{{ID: 1, Primary: "a", Timeline: 1, At: cluster, Cause: record.CauseCreated}}
+	for id := uint64(2); id <= term; id++ {
+		now.History.Value = now.History.Value.With(record.Term{ID: id, Primary: "a", Timeline: 1, At: cluster, Cause: record.CauseReplaced})
+		now.Generation.Value = record.Generation{Format: 1, Number: id - 1, Term: id, Node: "a", At: cluster, Former: "7", Finished: finished}
 	}
 	return now
 }
 
-// A node keeps its data until another node's has taken the place, then keeps it aside, and deletes it when it is given up.
 func TestJoin(t *testing.T) {
 	t.Parallel()
 	m := newMember(t)
-	aside := m.data + ".former-0"
-	m.join(after(0, ""))
+	retired := m.data + ".former-0"
+	require.NoError(t, m.join(records(t, "ours", 0, "")))
 	require.Equal(t, "old", holds(m.data))
-	m.join(after(1, ""))
-	require.Equal(t, "old", holds(aside))
+	require.NoError(t, m.join(records(t, "ours", 1, "")))
+	require.Equal(t, "old", holds(retired))
 	require.Empty(t, holds(m.data))
-	disk, err := ha.FileDisk(m.cfg.Postgres.StateDir)
+	state, err := m.disk().Load()
 	require.NoError(t, err)
-	state, err := disk.Load()
-	require.NoError(t, err)
-	require.Equal(t, localstate.LocalState{Format: state.Format, SystemID: "99", Pledge: 8, PledgeNonce: "p", SeenTerm: 8}, state, "it has no vote, and is bound to what it had promised")
+	require.Empty(t, state.Incarnation, "the node has no vote")
+	require.Equal(t, "ours1", state.PledgeNonce, "the node keeps its promise")
 
+	require.ErrorIs(t, m.join(records(t, "ours", 1, "today")), safeguard.ErrNeeded)
+	require.Equal(t, "old", holds(retired), "retired data is kept until the node has the new data")
 	m.fill("copy")
-	m.join(after(1, ""))
-	m.join(after(0, "")) // the store has lost its records
+	require.NoError(t, m.join(records(t, "ours", 1, "")))
+	require.ErrorIs(t, m.join(records(t, "ours", 0, "")), safeguard.ErrStale)
+	require.ErrorIs(t, m.join(records(t, "theirs", 1, "today")), safeguard.ErrForeign)
+	require.Equal(t, "old", holds(retired))
+	require.NoError(t, m.join(records(t, "ours", 1, "today")))
 	require.Equal(t, "copy", holds(m.data))
-	require.Equal(t, "old", holds(aside))
-	m.join(after(1, "2026-05-04T00:00:00Z"))
-	require.Equal(t, "copy", holds(m.data))
-	require.NoDirExists(t, aside)
+	require.NoDirExists(t, retired)
 }
 
-// A replacement that is cut off leaves the node with its old data, whole and in its place.
+func TestJoinAfterSeveralGenerations(t *testing.T) {
+	t.Parallel()
+	m := newMember(t)
+	require.NoError(t, m.join(records(t, "ours", 3, "")))
+	require.Equal(t, "old", holds(m.data+".former-0"))
+	n := m.open()
+	defer n.Close()
+	number, err := n.Number()
+	require.NoError(t, err)
+	require.Equal(t, uint64(3), number)
+}
+
+func TestForeignRecordsChangeNothing(t *testing.T) {
+	t.Parallel()
+	m := newMember(t)
+	before, err := m.disk().Load()
+	require.NoError(t, err)
+	foreign := records(t, "theirs", 2, "today")
+	require.ErrorIs(t, m.join(foreign), safeguard.ErrForeign)
+
+	n := m.open()
+	defer n.Close()
+	work := succession.Work{Phase: succession.Placing}
+	require.ErrorIs(t, n.Start(foreign, work), admin.ErrRefused)
+	_, err = n.Proceed(t.Context(), work)
+	require.Error(t, err, "Proceed requires Start")
+	require.ErrorIs(t, n.Record(t.Context(), nil, func() (record.Cluster, error) { return foreign, nil }, work), safeguard.ErrForeign)
+
+	require.Equal(t, "old", holds(m.data))
+	after, err := m.disk().Load()
+	require.NoError(t, err)
+	require.Equal(t, before, after)
+}
+
+// An interrupted upgrade leaves the old data complete and in place.
 func TestAbandon(t *testing.T) {
 	t.Parallel()
 	for _, phase := range []succession.Phase{succession.Making, succession.Placing} {
 		m := newMember(t)
 		n := m.open()
-		made := m.data + ".made"
+		made, control := m.data+".made", filepath.Join(m.data, "global", "pg_control")
 		require.NoError(t, os.MkdirAll(made, 0o700))
 		work := succession.Work{Phase: phase, Made: made, Shared: true, Replacement: admin.Replacement{Cause: record.GenerationUpgraded}}
-		require.NoError(t, n.Begin(work))
+		require.NoError(t, n.Start(records(t, "ours", 0, ""), work))
+		require.NoError(t, os.Rename(control, control+".old")) // as pg_upgrade --link does
 		if phase == succession.Placing {
 			_, err := n.Proceed(t.Context(), work)
 			require.Error(t, err)
 			require.Equal(t, "old", holds(m.data+".former-0"))
-		} else { // pg_upgrade has made links
-			require.NoError(t, os.MkdirAll(filepath.Join(m.data, "global"), 0o700))
-			require.NoError(t, os.WriteFile(filepath.Join(m.data, "global", "pg_control.old"), nil, 0o600))
 		}
 		found, begun, err := n.Work()
 		require.NoError(t, err)
@@ -130,7 +190,7 @@ func TestAbandon(t *testing.T) {
 		require.NoError(t, n.Abandon(t.Context(), found))
 		require.Equal(t, "old", holds(m.data))
 		require.NoDirExists(t, made)
-		require.NoFileExists(t, filepath.Join(m.data, "global", "pg_control.old"))
+		require.FileExists(t, control)
 		_, begun, err = n.Work()
 		require.NoError(t, err)
 		require.False(t, begun)
@@ -138,7 +198,25 @@ func TestAbandon(t *testing.T) {
 	}
 }
 
-// Two processes never work on one node.
+// Running --undo twice without starting the agent must keep both generations.
+func TestAbandonUndo(t *testing.T) {
+	t.Parallel()
+	m := newMember(t)
+	now := records(t, "ours", 1, "")
+	require.NoError(t, m.join(now))
+	m.fill("restored")
+	n := m.open()
+	defer n.Close()
+	work := succession.Work{Phase: succession.Placing, Number: 1, Back: 0, Replacement: admin.Replacement{Cause: record.GenerationUndone}}
+	require.NoError(t, n.Start(now, work))
+	work, err := n.Proceed(t.Context(), work)
+	require.NoError(t, err)
+	require.Equal(t, "old", holds(m.data))
+	require.NoError(t, n.Abandon(t.Context(), work))
+	require.Equal(t, "restored", holds(m.data))
+	require.Equal(t, "old", holds(m.data+".former-0"))
+}
+
 func TestBusy(t *testing.T) {
 	t.Parallel()
 	m := newMember(t)
@@ -148,16 +226,19 @@ func TestBusy(t *testing.T) {
 	require.ErrorIs(t, err, succession.ErrBusy)
 }
 
-// A move that was cut off is ended by the next call.
-func TestSetAsideIsRepeated(t *testing.T) {
+// The next start completes a move that a crash has interrupted.
+func TestRetireResumes(t *testing.T) {
 	t.Parallel()
 	m := newMember(t)
 	note, err := json.Marshal(map[string]any{"number": 0, "phase": "leaving", "sites": []map[string]string{{"dir": m.data}}})
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(m.cfg.Postgres.StateDir, "former-0.json"), note, 0o600))
-	require.NoError(t, os.WriteFile(filepath.Join(m.cfg.Postgres.StateDir, "generation.json"), []byte(`{"number":0}`), 0o600))
 	require.NoError(t, os.Rename(m.data, m.data+".former-0"))
-	m.join(after(1, ""))
+	require.NoError(t, m.join(records(t, "ours", 1, "")))
 	require.Equal(t, "old", holds(m.data+".former-0"))
-	require.Empty(t, holds(m.data))
+	n := m.open()
+	defer n.Close()
+	kept, err := n.Former()
+	require.NoError(t, err)
+	require.Len(t, kept, 1)
 }

@@ -1,0 +1,301 @@
+package succession
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/pg/pgctl/former"
+	"github.com/pghad/pghad/pg/pgctl/major"
+)
+
+// Work describes a replacement that is in progress on this node.
+type Work struct {
+	Phase       Phase             `json:"phase"`
+	Replacement admin.Replacement `json:"replacement"`
+	// Number is the generation of the old data.
+	Number uint64 `json:"number"`
+	// Made is the directory in which pg_upgrade builds the new data. Shared is true if the new data
+	// consists of hard links to the old data.
+	Made   string `json:"made,omitempty"`
+	Shared bool   `json:"shared,omitempty"`
+	// Ended is the location of the old server's last checkpoint before pg_upgrade.
+	Ended pg.LSN `json:"ended,omitempty"`
+	// Backup is the source of a restore.
+	Backup *pgctl.Backup `json:"backup,omitempty"`
+	// Here is true if an operator has already put the new data in the data directory.
+	Here bool `json:"here,omitempty"`
+	// Back is the generation of the retired data that an undo takes back.
+	Back uint64 `json:"back,omitempty"`
+}
+
+// Phase is the progress of a replacement.
+type Phase string
+
+const (
+	Making  Phase = "making"  // pg_upgrade is building the new data; the old data is still in place.
+	Placing Phase = "placing" // The old data is being retired and the new data is being moved in.
+	Ready   Phase = "ready"   // The new data is in place but is not recorded in the store yet.
+)
+
+// Work returns the replacement that is in progress on this node, if there is one.
+func (n *Node) Work() (Work, bool, error) { return read[Work](n.path(workFile)) }
+
+// Authorize returns the error with which Start would refuse a replacement. Commands call it before
+// they prompt for confirmation.
+func (n *Node) Authorize(now record.Cluster) error {
+	f, err := n.facts(now)
+	if err != nil {
+		return err
+	}
+	if err := safeguard.Check(safeguard.Replace, f); err != nil {
+		return refusal{err}
+	}
+	return nil
+}
+
+// refusal is an error from package safeguard that also matches admin.ErrRefused.
+type refusal struct{ error }
+
+func (r refusal) Unwrap() []error { return []error{r.error, admin.ErrRefused} }
+
+// Begin is Start without the check of the records.
+func (n *Node) Begin(w Work) error { return write(n.path(workFile), w) }
+
+// Start records the start of a replacement, or of its next phase. It fails with admin.ErrRefused if
+// the records, which the caller has just read, are foreign or stale.
+func (n *Node) Start(now record.Cluster, w Work) error {
+	if err := n.Authorize(now); err != nil {
+		return err
+	}
+	return write(n.path(workFile), w)
+}
+
+// Abandon cancels a replacement that has not taken effect and puts the old data back.
+func (n *Node) Abandon(ctx context.Context, w Work) error {
+	f, err := n.facts(record.Cluster{})
+	if err != nil {
+		return err
+	}
+	if err := safeguard.Check(safeguard.Abandon, f); err != nil {
+		return refusal{err}
+	}
+	if w.Here { // The operator moves the old data back.
+		return errors.Join(n.keeper.Disown(), remove(n.path(workFile)))
+	}
+	data := n.cfg.Postgres.DataDir
+	if w.Phase != Making || startedByUpgrade(data) { // An interrupted recovery or pg_upgrade leaves a server running.
+		if err := n.Stop(ctx); err != nil {
+			return err
+		}
+	}
+	if w.Made != "" {
+		if err := n.stop(ctx, w.Made); err != nil {
+			return err
+		}
+	}
+	if w.Replacement.Cause == record.GenerationUndone {
+		// The "new" data of an undo is an earlier generation and may be its only copy.
+		if err := n.keeper.SetAside(former.Data{Number: w.Back}); err != nil {
+			return err
+		}
+	}
+	if w.Phase != Making {
+		if err := n.keeper.Undo(w.Number); err != nil {
+			return err
+		}
+	}
+	if w.Made != "" {
+		if err := restoreControlFile(data); err != nil {
+			return err
+		}
+		if err := os.RemoveAll(w.Made); err != nil {
+			return fmt.Errorf("could not delete the new data: %w", err)
+		}
+	}
+	return remove(n.path(workFile))
+}
+
+// startedByUpgrade reports whether the server in a data directory runs in binary upgrade mode.
+func startedByUpgrade(dir string) bool {
+	pid, err := pgctl.Running(dir)
+	if err != nil || pid == 0 {
+		return false
+	}
+	arguments, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+	return err == nil && slices.Contains(strings.Split(string(arguments), "\x00"), "-b")
+}
+
+// restoreControlFile reverts the rename with which pg_upgrade --link disables the old data. That is
+// safe as long as the new server has never been started.
+func restoreControlFile(dataDir string) error {
+	control := filepath.Join(dataDir, "global", "pg_control")
+	err := os.Rename(control+".old", control)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("could not restore the control file of the old data: %w", err)
+	}
+	return nil
+}
+
+// errNotBegun means that a caller tried to skip Start, and with it the safety check.
+var errNotBegun = errors.New("the data replacement was not started on this node")
+
+// Proceed continues a replacement that Start has recorded until the new data is in place.
+func (n *Node) Proceed(ctx context.Context, w Work) (Work, error) {
+	begun, found, err := n.Work()
+	switch {
+	case err != nil:
+		return w, err
+	case !found || begun.Replacement.Nonce != w.Replacement.Nonce:
+		return w, errNotBegun
+	case w.Phase == Ready:
+		return w, nil
+	case w.Here:
+		err = n.keeper.Disown()
+	default:
+		err = n.keeper.SetAside(former.Data{Number: w.Number, Shared: w.Shared})
+	}
+	if err != nil {
+		return w, err
+	}
+	if err := n.place(ctx, w); err != nil {
+		return w, err
+	}
+	if w.Replacement, err = n.describe(w.Replacement); err != nil {
+		return w, err
+	}
+	if w.Made != "" && w.Shared {
+		n.seed(ctx, w)
+	}
+	w.Phase = Ready
+	return w, write(n.path(workFile), w)
+}
+
+// seed saves the files that replicas need to build the upgraded data from their old data. Without
+// these files, the replicas take a full base backup.
+func (n *Node) seed(ctx context.Context, w Work) {
+	kept, err := n.keeper.List()
+	for _, d := range kept {
+		if d.Number == w.Number {
+			err = major.Seed(n.cfg.Postgres.DataDir, d.Dir, n.cfg.Postgres.OSUser, w.Ended)
+		}
+	}
+	if err != nil {
+		n.logger.WarnContext(ctx, "replicas cannot reuse their old data and will take a full base backup", "reason", err)
+	}
+}
+
+// place moves or restores the new data into the empty data directory and configures it.
+func (n *Node) place(ctx context.Context, w Work) error {
+	if w.Replacement.Cause == record.GenerationUndone {
+		err := n.keeper.TakeBack(w.Back)
+		if errors.Is(err, former.ErrNone) {
+			_, err = n.keeper.Inspect() // An earlier attempt has already moved it.
+		}
+		return err
+	}
+	if w.Made != "" {
+		if err := n.keeper.Place(w.Made); err != nil {
+			return err
+		}
+	}
+	controller, err := n.open()
+	if err != nil {
+		return fmt.Errorf("could not open the new data: %w", err)
+	}
+	defer controller.Close() //nolint:errcheck // no server is running
+	if w.Backup == nil {
+		return controller.Adopt(ctx, pgctl.Existing{})
+	}
+	if _, err := n.keeper.Inspect(); err == nil {
+		return n.keeper.Configure()
+	}
+	backup := *w.Backup
+	wal, err := n.keeper.WAL(w.Number)
+	if err != nil {
+		return err
+	}
+	if wal != "" {
+		backup.RestoreCommand = withLocalWAL(backup.RestoreCommand, wal)
+	}
+	if err := controller.Restore(ctx, backup); err != nil {
+		return err
+	}
+	return n.keeper.Configure()
+}
+
+// withLocalWAL returns a restore_command that falls back to the directory wal, because the newest
+// segments were not yet archived when the cluster stopped. An exit status above 125 is passed on,
+// since it tells PostgreSQL to abort recovery.
+func withLocalWAL(command, wal string) string {
+	local := "cp '" + strings.NewReplacer("'", `'\''`, "%", "%%").Replace(wal) + "'/%f %p"
+	if command == "" {
+		return local
+	}
+	return "(" + command + "\n); r=$?; [ $r -eq 0 ] || [ $r -gt 125 ] && exit $r; " + local
+}
+
+// describe completes r with the system identifier, version and timeline of the new data.
+func (n *Node) describe(r admin.Replacement) (admin.Replacement, error) {
+	disk, err := n.keeper.Inspect()
+	if err != nil {
+		return r, fmt.Errorf("could not inspect the new data: %w", err)
+	}
+	r.SystemID, r.Major, r.Timeline, r.Parent, r.SwitchAt = disk.SystemID, disk.Major, disk.Timeline, 0, 0
+	if disk.Timeline == 1 {
+		return r, nil
+	}
+	text, err := os.ReadFile(filepath.Join(n.cfg.Postgres.DataDir, "pg_wal", fmt.Sprintf("%08X.history", uint32(disk.Timeline))))
+	if err != nil {
+		return r, fmt.Errorf("could not read the timeline history of the new data: %w", err)
+	}
+	history, err := pg.ParseHistory(string(text))
+	if err == nil && len(history) > 0 {
+		last := history[len(history)-1]
+		r.Parent, r.SwitchAt = last.Timeline, last.At
+	}
+	return r, err
+}
+
+// Record makes a replacement take effect in the store and completes it on this node. The agent may
+// have been started with other settings than the command, so Record checks the records again. It
+// fails with admin.ErrRefused if they are foreign or stale, or if ReplaceData refuses.
+func (n *Node) Record(ctx context.Context, o *admin.Operator, records func() (record.Cluster, error), w Work) error {
+	now, err := records()
+	if err != nil {
+		return err
+	}
+	f, err := n.facts(now)
+	if err != nil {
+		return err
+	}
+	f.Data = safeguard.Data{} // The directory holds the new data, which is not at risk.
+	if err := safeguard.Check(safeguard.Replace, f); err != nil {
+		return refusal{err}
+	}
+	w.Replacement.After = w.Number
+	made, err := o.ReplaceData(ctx, w.Replacement)
+	if err != nil {
+		return err
+	}
+	if now, err = records(); err != nil {
+		return err
+	}
+	if err := n.saveState(safeguard.Reset(f.State, w.Replacement.Member.Incarnation, now)); err != nil {
+		return err
+	}
+	if err := write(n.path(generationFile), safeguard.Marker{Number: w.Number}.Joined(made, now.Keys)); err != nil {
+		return err
+	}
+	return remove(n.path(workFile))
+}

@@ -1,0 +1,255 @@
+package safeguard
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/ha/rejoin"
+	"github.com/pghad/pghad/internal/clusterstate"
+)
+
+// Action is a way to destroy data. Its value completes the sentence "refusing to ...".
+type Action string
+
+// These actions depend on the records in the store.
+const (
+	// Overwrite rewinds or re-clones the data directory, or clones alongside it.
+	Overwrite Action = "overwrite the data directory"
+	// Replace is an operator's upgrade, restore or undo on this node.
+	Replace Action = "replace the data"
+	// Retire renames the data directory because the data was replaced on another node.
+	Retire Action = "retire the data directory"
+	// ReuseRetired builds the upgraded data from hard links to retired data, which ruins the latter.
+	ReuseRetired Action = "reuse the files of retired data"
+	// DeleteRetired deletes all retired data after --finish.
+	DeleteRetired Action = "delete retired data"
+)
+
+// These actions delete one of two local copies and depend only on the node's state.
+const (
+	// DeleteSuperseded deletes the old data after a clone alongside it has caught up.
+	DeleteSuperseded Action = "delete the old data directory"
+	// DeleteClone deletes a clone that was made alongside the data and has not caught up.
+	DeleteClone Action = "delete the new clone"
+	// Abandon deletes the new data of a replacement that has not taken effect.
+	Abandon Action = "abandon the data replacement"
+)
+
+// The reasons for a refusal.
+var (
+	ErrForeign    = errors.New("the store belongs to a different cluster")
+	ErrUnproven   = errors.New("could not verify that the store belongs to this node's cluster")
+	ErrStale      = errors.New("the store is stale")
+	ErrNeeded     = errors.New("the data may still be needed")
+	ErrNotOrdered = errors.New("no operator has ordered it for this data")
+)
+
+// Data describes the contents of the data directory.
+type Data struct {
+	// Present is false if the directory is empty or holds an interrupted copy.
+	Present bool
+	// SystemID is empty if the control file is unreadable.
+	SystemID string
+}
+
+// Facts are the inputs of every decision in this package.
+type Facts struct {
+	Node    string
+	State   localstate.LocalState
+	Data    Data
+	Records record.Cluster
+
+	// Marker is the data generation of the data directory, if HasMarker is true.
+	Marker    Marker
+	HasMarker bool
+	// Replacing is the incarnation of the new data while a replacement is in progress on this node.
+	Replacing string
+	// Released is true if the primary has confirmed, in its current term, that this node may discard
+	// its copy or must clone alongside it.
+	Released bool
+}
+
+// Check returns nil if the node may perform the action. Otherwise, the error wraps one of the
+// sentinels of this package.
+func Check(action Action, f Facts) error {
+	if err := f.check(action); err != nil {
+		return fmt.Errorf("refusing to %s: %w", action, err)
+	}
+	return nil
+}
+
+func (f Facts) check(action Action) error {
+	switch action {
+	case Overwrite:
+		return f.overwrite()
+	case Replace:
+		return f.replace()
+	case Retire:
+		return f.retire()
+	case ReuseRetired:
+		return f.reuseRetired()
+	case DeleteRetired:
+		return f.deleteRetired()
+	case DeleteSuperseded:
+		return require(f.State.Aside == rejoin.AsideGivenUp, ErrNeeded, "the new clone has not reached its minimum recovery point")
+	case DeleteClone:
+		return require(f.State.Aside != rejoin.AsideGivenUp, ErrNeeded, "the clone may already have acknowledged commits")
+	case Abandon:
+		return require(f.Replacing != f.State.Incarnation || f.Replacing == "", ErrNeeded, "the replacement has already taken effect; start pghad to complete it")
+	default:
+		return ErrNotOrdered
+	}
+}
+
+// require returns nil if ok is true, and otherwise the sentinel with a detail.
+func require(ok bool, sentinel error, format string, args ...any) error {
+	if ok {
+		return nil
+	}
+	return fmt.Errorf("%w: %s", sentinel, fmt.Sprintf(format, args...))
+}
+
+// trust verifies that the records are complete, not foreign and not stale. It reports whether they
+// are proven to be the node's own, which is impossible for a node that has no state.
+func (f Facts) trust() (proven bool, err error) {
+	now, kept := f.Records, Remembered(f.State)
+	ownership := Identify(f.Node, f.State, kept, now)
+	switch {
+	case len(now.Errs) > 0:
+		return false, fmt.Errorf("%w: %w", ErrUnproven, now.Errs[0])
+	case now.Initialize.Value == "" || record.Origin(now.History.Value, now.Quorum.Value) == "" || now.Quorum.Value.Version == 0:
+		return false, fmt.Errorf("%w: the records under %s are missing or incomplete", ErrUnproven, now.Keys.Prefix())
+	case ownership == Foreign:
+		return false, ForeignRecords(now)
+	}
+	if why := Stale(f.State, kept.History, now); why != "" {
+		return false, fmt.Errorf("%w: %s", ErrStale, why)
+	}
+	if ahead := clusterstate.NodesAheadOfStore(now); len(ahead) > 0 {
+		return false, fmt.Errorf("%w: %s has seen newer records; see pghad rebuild-records", ErrStale, ahead[0])
+	}
+	return ownership == Own, nil
+}
+
+// overwrite accepts the system identifier as proof for a node without state. Such a node belongs to
+// the cluster that it is configured for; that is how a replica with existing data joins.
+func (f Facts) overwrite() error {
+	if _, err := f.trust(); err != nil {
+		return err
+	}
+	now := f.Records
+	switch {
+	case !f.Data.Present || f.State.Creating: // Data from a lost bootstrap race has never had a client.
+		return nil
+	case f.Data.SystemID != "" && f.Data.SystemID != now.Initialize.Value:
+		return f.otherSystem()
+	case now.Follows(): // The data is a copy of another cluster's data.
+		return nil
+	}
+	if _, err := now.InOffice(); err != nil {
+		return fmt.Errorf("%w: %w", ErrNeeded, err)
+	}
+	counted := now.Quorum.Value.InD(f.State.Member(f.Node)) && !f.State.BelowFloor()
+	return require(!counted || f.Released, ErrNeeded, "the primary has not confirmed that enough other nodes hold every commit")
+}
+
+// replace needs no other copies: the operator runs the command on this node, for this data.
+func (f Facts) replace() error {
+	proven, err := f.trust()
+	if err != nil {
+		return err
+	}
+	if !proven && f.Data.Present && f.Data.SystemID != "" && f.Data.SystemID != f.Records.Initialize.Value {
+		return f.otherSystem()
+	}
+	return f.sameBranch()
+}
+
+// retire requires a replacement that an operator ordered in this cluster after the node's data was
+// last known to be current.
+func (f Facts) retire() error {
+	proven, err := f.trust()
+	if err != nil {
+		return err
+	}
+	if !f.behind() {
+		return fmt.Errorf("%w: the history of the cluster shows no later data replacement", ErrNotOrdered)
+	}
+	if !f.Data.Present {
+		return nil
+	}
+	if err := f.sameBranch(); err != nil {
+		return err
+	}
+	if !proven {
+		return fmt.Errorf("%w: this node has lost its state; if it belongs to this cluster, move its data directory away", ErrUnproven)
+	}
+	if system := f.Data.SystemID; system != "" && system != Remembered(f.State).SystemID && !hadSystem(f.Records, system) {
+		return f.otherSystem()
+	}
+	return nil
+}
+
+// reuseRetired requires that another node keeps a usable copy of the old data.
+func (f Facts) reuseRetired() error {
+	if err := f.current(); err != nil {
+		return err
+	}
+	keeper := LastReplacement(f.Records).Keeper
+	return require(keeper != "" && keeper != f.Node, ErrNeeded, "no other node is known to keep the data from before the upgrade")
+}
+
+// deleteRetired requires --finish for the node's own generation, and a complete copy of the new
+// data on this node. Without that copy, the retired data could be the only data that is left.
+func (f Facts) deleteRetired() error {
+	if err := f.current(); err != nil {
+		return err
+	}
+	if LastReplacement(f.Records).Finished == "" || f.Replacing != "" {
+		return fmt.Errorf("%w: the last data replacement is not finished", ErrNotOrdered)
+	}
+	complete := f.Data.Present && f.Data.SystemID == f.Records.Initialize.Value && !f.State.BelowFloor()
+	return require(complete, ErrNeeded, "this node has no complete copy of the new data yet")
+}
+
+// current verifies that the generation record describes the generation that this node has joined.
+func (f Facts) current() error {
+	proven, err := f.trust()
+	switch {
+	case err != nil:
+		return err
+	case !proven:
+		return fmt.Errorf("%w: this node has not joined the cluster yet", ErrUnproven)
+	case f.Marker.Term == 0 || f.Marker.Term != LastReplacement(f.Records).Term:
+		return fmt.Errorf("%w: the generation record describes a different data replacement", ErrNotOrdered)
+	}
+	return f.sameBranch()
+}
+
+// sameBranch detects records that descend from a copy of the node's own records: a store that was
+// restored and then used, or a test cluster that was built from a snapshot of the store.
+func (f Facts) sameBranch() error {
+	if forked(Remembered(f.State).History, f.Records.History.Value) {
+		return fmt.Errorf("%w: its history lacks the last term that this node has seen", ErrStale)
+	}
+	prefix := f.Records.Keys.Prefix()
+	return require(f.Marker.Prefix == "" || f.Marker.Prefix == prefix, ErrUnproven,
+		"this node last used the records under %s, not %s; check the namespace setting", f.Marker.Prefix, prefix)
+}
+
+func (f Facts) otherSystem() error {
+	return fmt.Errorf("%w: the data directory has system identifier %s, but the cluster has %s",
+		ErrForeign, f.Data.SystemID, f.Records.Initialize.Value)
+}
+
+// hadSystem reports whether the data of a cluster has, or once had, the system identifier.
+func hadSystem(now record.Cluster, system string) bool {
+	for _, g := range now.Generation.Value.Chain() {
+		if g.Former == system {
+			return true
+		}
+	}
+	return now.Initialize.Value == system
+}

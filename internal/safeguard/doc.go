@@ -1,0 +1,19 @@
+// Package safeguard decides whether a node may delete, overwrite, rewind or retire a data
+// directory. Every code path that does so calls [Check] first; a test in internal/repo lists these
+// paths and fails when a new one appears.
+//
+// An action that depends on the store needs three proofs:
+//
+//  1. The records belong to the node's own cluster and lineage. Neither the cluster name nor the
+//     system identifier proves that, because a cluster that was created from a backup shares both
+//     with the original. See [Identify].
+//  2. The store is not stale: neither this node nor another has read newer records. See [Stale].
+//  3. Enough other copies exist, or an operator ordered the action for this data.
+//
+// The remaining actions delete one of two local copies, and the node's durable state proves that
+// the other copy is the one that counts.
+//
+// [Next] decides how a node follows a data replacement (an upgrade or a restore) on another node.
+//
+// All functions are pure. The caller must read the records immediately before it acts.
+package safeguard

@@ -1,0 +1,144 @@
+package safeguard
+
+import (
+	"slices"
+
+	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/ha/record"
+)
+
+// Marker records which data generation a node's data belongs to. It is stored as generation.json.
+// Earlier releases write only Number and Deleted.
+type Marker struct {
+	// Number names the directory that the data gets when it is retired. It always increases, so it
+	// can exceed the number in the store if the store has lost the generation record.
+	Number uint64 `json:"number"`
+	// Deleted is the value of Number when the node last deleted its retired data.
+	Deleted uint64 `json:"deleted,omitempty"`
+	// Term is the term in which the generation started or, if that is unknown, another term in which
+	// the data was current. A replacement in a later term supersedes the data. Terms are compared
+	// instead of numbers because terms survive the loss of the store.
+	Term uint64 `json:"term,omitempty"`
+	// Prefix is the key prefix of the records that the node last used.
+	Prefix string `json:"prefix,omitempty"`
+}
+
+// Joined returns the marker of a node whose data belongs to generation g from now on.
+func (m Marker) Joined(g record.Generation, keys record.Keys) Marker {
+	return Marker{Number: max(m.Number+1, g.Number), Deleted: m.Deleted, Term: g.Term, Prefix: keys.Prefix()}
+}
+
+// Reset returns the state of a node whose data was replaced. The node keeps its promises and its
+// knowledge of the cluster, and forgets everything about the old data.
+func Reset(state localstate.LocalState, incarnation string, now record.Cluster) localstate.LocalState {
+	kept := Remembered(state)
+	kept.SystemID, kept.Quorum, kept.History = now.Initialize.Value, now.Quorum.Value, now.History.Value
+	kept.Term, kept.TermNonce = now.Failover.Value.ID, now.Failover.Value.Nonce
+	next := localstate.LocalState{
+		SystemID: now.Initialize.Value, Incarnation: incarnation, Origin: state.Origin, Boot: state.Boot,
+		Pledge: state.Pledge, PledgeNonce: state.PledgeNonce, PledgeOwn: state.PledgeOwn, PledgeAfter: state.PledgeAfter,
+		SeenTerm: state.SeenTerm, SeenTermNonce: state.SeenTermNonce, SeenQuorum: state.SeenQuorum, SeenQuorumNonce: state.SeenQuorumNonce,
+		Promising: state.Promising,
+	}
+	next.Learn("", now, string(record.Encode(kept)))
+	return next
+}
+
+// Step is the next step of a node that follows the data replacements of its cluster. The node
+// performs Action, if there is one, and then saves Marker, if it differs from the current marker.
+// A step can be repeated after a crash.
+type Step struct {
+	Action Action // Retire, DeleteRetired or empty
+	Marker Marker
+	// Wait explains why the node cannot proceed yet. The node should decide again later.
+	Wait error
+	// Outdated is true if the data directory predates the last replacement. The data must be kept
+	// for --undo, so it must not be overwritten until it has been retired.
+	Outdated bool
+}
+
+// Next returns the next step. The node is up to date when the step has no action, no reason to wait
+// and an unchanged marker.
+func Next(f Facts) Step {
+	proven, err := f.trust()
+	if err != nil {
+		return Step{Marker: f.Marker, Wait: err}
+	}
+	now, marker := f.Records, f.Marker
+	g := LastReplacement(now)
+	// A marker from a later term than the store's is left from before the cluster was re-created.
+	if marker.Term == 0 || marker.Term > max(now.Failover.Value.ID, 1) {
+		if !proven && f.Data.Present && f.Data.SystemID != now.Initialize.Value {
+			return Step{Marker: marker, Wait: f.otherSystem()}
+		}
+		f.Marker = f.firstMarker()
+		return Step{Marker: f.Marker, Outdated: f.behind()}
+	}
+	switch {
+	case f.behind():
+		if err := Check(Retire, f); err != nil {
+			return Step{Marker: marker, Wait: err, Outdated: true}
+		}
+		return Step{Action: Retire, Marker: marker.Joined(g, now.Keys), Outdated: true}
+	case g.Term > marker.Term: // The node is a quorum member, so it has the new data already.
+		return Step{Marker: marker.Joined(g, now.Keys)}
+	case !proven:
+		return Step{Marker: marker, Wait: ErrUnproven}
+	case marker.Prefix != now.Keys.Prefix():
+		marker.Prefix = now.Keys.Prefix()
+		return Step{Marker: marker}
+	case g.Finished == "" || g.Term != marker.Term || marker.Deleted >= marker.Number:
+		return Step{Marker: marker}
+	}
+	if err := Check(DeleteRetired, f); err != nil {
+		return Step{Marker: marker, Wait: err}
+	}
+	marker.Deleted = marker.Number
+	return Step{Action: DeleteRetired, Marker: marker}
+}
+
+// firstMarker completes a marker that is missing or was written by an earlier release.
+func (f Facts) firstMarker() Marker {
+	now, marker := f.Records, f.Marker
+	g, seen := LastReplacement(now), Remembered(f.State).Term
+	missed := f.Data.Present && (seen != 0 && seen < g.Term || f.Data.SystemID != "" && f.Data.SystemID != now.Initialize.Value)
+	switch {
+	case g.Term == 0:
+		marker.Term = max(now.Failover.Value.ID, 1)
+	case missed || f.HasMarker && marker.Number < g.Number:
+		marker.Term = g.Term - 1
+	default:
+		marker.Number, marker.Term = max(marker.Number, g.Number), g.Term
+	}
+	return marker
+}
+
+// behind reports whether the cluster's data was replaced after the node's data was last current. A
+// replacement removes all other incarnations from the quorum, so a quorum member is never behind.
+func (f Facts) behind() bool {
+	return f.Marker.Term != 0 && LastReplacement(f.Records).Term > f.Marker.Term && !f.Records.Quorum.Value.InD(f.State.Member(f.Node))
+}
+
+// LastReplacement returns the most recent data replacement, or the zero value if there was none.
+//
+// A replacement writes the generation record and a history entry in one transaction, and the entry
+// takes precedence. A record without its entry was left behind by another cluster and is ignored. An
+// entry without its record remains after the records were rebuilt; it yields a generation that has
+// no number and is not finished.
+func LastReplacement(now record.Cluster) record.Generation {
+	g, history := now.Generation.Value, now.History.Value
+	for _, t := range slices.Backward(history) {
+		switch {
+		case t.Cause != record.CauseReplaced:
+		case t.ID == g.Term && t.Primary == g.Node && t.At == g.At:
+			return g
+		default:
+			return record.Generation{Term: t.ID, Node: t.Primary, At: t.At}
+		}
+	}
+	// The entry may have been trimmed, or removed by a demotion.
+	if g.Term > 1 && g.Term <= now.Failover.Value.ID && (len(history) == 0 || g.Term < history[0].ID) {
+		return g
+	}
+	return record.Generation{}
+}
