@@ -35,7 +35,8 @@ type cell struct {
 	mu      sync.Mutex
 	version uint64
 	content []byte
-	reader  *object.Store // of the oracles and of operators
+	entries map[string]entry // content, decoded once per write
+	reader  *object.Store    // of the oracles and of operators
 }
 
 // newCell makes the object, and a client that is always there, takes no time and ends no session: its clock stands still.
@@ -84,10 +85,9 @@ func (c *cell) Replace(_ context.Context, old object.Version, content []byte) (o
 	if versionOf(c.version) != old {
 		return "", fmt.Errorf("it has version %d: %w", c.version, dcs.ErrConflict)
 	}
-	before := entriesOf(c.content)
+	before, now := c.entries, entriesOf(content)
 	c.version++
-	c.content = content
-	now := entriesOf(content)
+	c.content, c.entries = content, now
 	for key, e := range now {
 		if before[key].Revision != e.Revision {
 			c.world.changed = append(c.world.changed, key)
@@ -222,10 +222,10 @@ func (y way) Read(ctx context.Context) (object.Version, []byte, error) {
 func (y way) Replace(ctx context.Context, old object.Version, content []byte) (object.Version, error) {
 	var written object.Version
 	err := y.store.do(ctx, "commit", "object", true, func(d ID) ID { return d.Bytes(content) }, func(ctx context.Context) (err error) {
-		before := entriesOf(y.cell.content)
+		before := y.cell.entries
 		written, err = y.cell.Replace(ctx, old, content)
 		if err == nil {
-			y.carriedOut(before, entriesOf(content))
+			y.carriedOut(before, y.cell.entries)
 		}
 		return y.store.agent.Host.answer(dcs.Txn{Then: []dcs.Op{{}}}, err)
 	})

@@ -155,9 +155,11 @@ func (c *Cluster) LedgerFrom(row int) []Commit {
 
 // Commit finds a row of the ledger by its client's id.
 func (c *Cluster) Commit(id string) (Commit, error) {
-	for _, row := range c.Ledger() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, row := range c.ledger {
 		if row.ID == id {
-			return row, nil
+			return *row, nil
 		}
 	}
 	return Commit{}, fmt.Errorf("no client has committed %q", id)
