@@ -98,7 +98,9 @@ func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, 
 	if state.Phase == record.PhaseFencing {
 		p.Why = election.Choose(view).Why
 	}
-	if candidate, ok := unrecorded(now, req.Candidate); ok && state.Phase != record.PhaseWon && view.LettingGo == "" {
+	// Only recorded nodes replace a winner that never takes over, and none of them may be left.
+	winnerRuns := state.Phase == record.PhaseWon && slices.Contains(view.There, state.Winner)
+	if candidate, ok := unrecorded(now, req.Candidate); ok && !winnerRuns && view.LettingGo == "" {
 		p.Unrecorded = true
 		for _, other := range clusterstate.Unrecorded(now) {
 			p.Known[other.Member] = other.Position
