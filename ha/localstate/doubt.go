@@ -24,7 +24,20 @@ func (d *Doubts) Look(m *Memory, server pg.Status, disk pg.OnDisk, status dcs.Re
 	if server.Ended() && disk.State == "" || server.Boot == "" && server.Files == "" {
 		return "", nil // there is no data, or it could not be looked at
 	}
-	err = m.Update(func(s *LocalState) { why = s.find(server, disk.Clean, !d.found) })
+	// Recovery stops at the first invalid record, so a standby that crashed may have lost WAL that it
+	// had confirmed, even without a reboot. Only a status written after the crash can clear the doubt.
+	// An immediate shutdown by this agent is not a crash; at startup the two cannot be told apart.
+	crashed := server.Ended() && (server.Process == pg.ProcessCrashed || !d.found) && disk.Standby && !disk.Clean && !m.State().BelowFloor()
+	if crashed {
+		d.stale = status
+	}
+	err = m.Update(func(s *LocalState) {
+		why = s.find(server, disk.Clean, !d.found)
+		if crashed && s.Doubt == "" {
+			why = "it crashed as a standby and has not caught up since"
+			s.Doubt = why
+		}
+	})
 	d.found = d.found || err == nil
 	return why, err
 }

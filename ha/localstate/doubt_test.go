@@ -89,3 +89,26 @@ func TestDoubtEndsWithTheStream(t *testing.T) {
 		require.Equal(t, c.doubt, memory.State().Doubt != "", "%+v", c)
 	}
 }
+
+func TestCrashedStandbyIsDoubtfulUntilItCatchesUp(t *testing.T) {
+	t.Parallel()
+	memory, err := localstate.OpenMemory(&failingDisk{saved: localstate.LocalState{Boot: "1"}})
+	require.NoError(t, err)
+	var doubts localstate.Doubts
+	look := func(process pg.Process, status dcs.Revision) {
+		_, err := doubts.Look(memory, pg.Status{Process: process, Boot: "1"}, pg.OnDisk{State: "in archive recovery", Standby: true}, status)
+		require.NoError(t, err)
+	}
+	catchUp := func(revision dcs.Revision) {
+		status := record.Rec[record.Status]{Value: record.Status{Term: 3, Flushed: 200}, Revision: revision}
+		require.NoError(t, doubts.Dispel(memory, pg.Position{Timeline: 2, LSN: 200}, record.Term{ID: 3, Timeline: 2}, status))
+	}
+	look(pg.ProcessRunning, 5)
+	look(pg.ProcessStopped, 6)
+	require.Empty(t, memory.State().Doubt, "an immediate shutdown is not a crash")
+	look(pg.ProcessCrashed, 7)
+	catchUp(7)
+	require.NotEmpty(t, memory.State().Doubt, "the status predates the crash")
+	catchUp(8)
+	require.Empty(t, memory.State().Doubt)
+}
