@@ -152,14 +152,25 @@ func behind(leader, at pg.LSN) (position, lag any) {
 	}
 }
 
-// historyOf lists the ends of timelines: the timeline, where it ended, why, when, and the
-// next primary.
+// historyOf lists the timeline switches in Patroni's format: the timeline that ended, the switch
+// LSN, the reason, the time and the new primary. If the switch may have lost commits, a sixth
+// element describes the loss. It includes losses of preceding terms that have no entry of their
+// own, such as a term whose winner was never promoted.
 func historyOf(history record.History) [][]any {
 	ends := [][]any{}
+	var losses []*record.Loss
 	for _, term := range history {
-		if term.Parent != 0 && term.SwitchAt != 0 {
-			ends = append(ends, []any{term.Parent, uint64(term.SwitchAt), cmp.Or(string(term.Cause), "unknown"), term.At, term.Primary})
+		if term.Loss != nil {
+			losses = append(losses, term.Loss)
 		}
+		if term.Parent == 0 || term.SwitchAt == 0 {
+			continue
+		}
+		end := []any{term.Parent, uint64(term.SwitchAt), cmp.Or(string(term.Cause), "unknown"), term.At, term.Primary}
+		if len(losses) > 0 {
+			end = append(end, map[string]any{"possible_loss": losses})
+		}
+		ends, losses = append(ends, end), nil
 	}
 	return ends
 }

@@ -71,11 +71,11 @@ func TestClusterState(t *testing.T) {
 				"lsn":"0/4000000","lag":16,"receive_lsn":"0/4000000","receive_lag":16,"replay_lsn":"0/3FFFFF0","replay_lag":32},
 			{"name":"c","role":"replica","state":"stopped","host":"c","port":5432,
 				"lsn":"unknown","lag":"unknown","receive_lsn":"unknown","receive_lag":"unknown","replay_lsn":"unknown","replay_lag":"unknown"}],
-			"verdict":{"code":"accepting","text":"Writes are accepted: a leads in term 3 on timeline 2, and each commit is on a and b.","since":"","details":[
-				"A switchover to b is scheduled for 2026-01-02T03:04:05Z: a begins it, within 5m0s.",
-				"d is away: last seen 2026-01-02T03:00:00Z; 7 MB of WAL are retained for it (if it never comes back: pghad remove d)."]},
+			"verdict":{"code":"accepting","text":"Accepting writes. Primary: a (timeline 2). Commits wait for b.","since":"","details":[
+				"A switchover to b is scheduled for 2026-01-02T03:04:05Z; a will start it at most 5m0s late.",
+				"d is offline: last seen 2026-01-02T03:00:00Z; 7 MB of WAL is retained for it (if it will not return, run pghad remove d)."]},
 			"absent":[{"name":"d","last_seen":"2026-01-02T03:00:00Z","held_wal_bytes":7340032,
-				"why":"away: last seen 2026-01-02T03:00:00Z; 7 MB of WAL are retained for it (if it never comes back: pghad remove d)"}]}`,
+				"why":"offline: last seen 2026-01-02T03:00:00Z; 7 MB of WAL is retained for it (if it will not return, run pghad remove d)"}]}`,
 		"/history": `[[1,4096,"failover","2026-01-01T00:00:00Z","a"]]`,
 		"/config":  `{"mode":"quorum"}`,
 	} {
@@ -110,6 +110,18 @@ func TestClusterState(t *testing.T) {
 	require.JSONEq(t, `{}`, body)
 	_, body = get("/history")
 	require.JSONEq(t, `[]`, body)
+	a := quorum.Member{Node: "a", Incarnation: "1"}
+	records.History.Value = record.History{
+		{ID: 2, Primary: "b", Timeline: 2, Parent: 1, Loss: &record.Loss{Of: a, Doubtful: []quorum.Member{a}}}, // never promoted
+		{ID: 3, Primary: "c", Timeline: 3, Parent: 1, SwitchAt: 4096},
+		{ID: 4, Primary: "b", Timeline: 4, Parent: 3, SwitchAt: 8192},
+	}
+	_, body = get("/history")
+	var switches [][]json.RawMessage
+	require.NoError(t, json.Unmarshal([]byte(body), &switches))
+	require.Len(t, switches[0], 6, "the first promotion after a lossy election reports the loss")
+	require.JSONEq(t, `{"possible_loss":[`+string(record.Encode(records.History.Value[0].Loss))+`]}`, string(switches[0][5]))
+	require.Len(t, switches[1], 5)
 	records = nil
 	code, body = get("/cluster")
 	require.Equal(t, 503, code)

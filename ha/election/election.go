@@ -164,11 +164,13 @@ type Plan struct {
 	Source     quorum.Member // of a CatchUp
 	Why        string
 	Missing    []quorum.Member
-	// Lossy: commits that were acknowledged may be lost with this winner, in mode
-	// async. Lag is what is known of that: how much less the winner holds than the
-	// recorded primary has published, in bytes of WAL.
+	// Lossy reports that the winner may lack acknowledged commits, either in async mode or because
+	// of doubtful votes. Lag is the known part of the loss: the number of WAL bytes between the
+	// winner's position and the position that the recorded primary published.
 	Lossy bool
 	Lag   uint64
+	// Doubtful lists the voters whose disks may have lost WAL, if they make the election lossy.
+	Doubtful []quorum.Member
 }
 
 // String is for people and for tests.
@@ -284,8 +286,12 @@ func decideFencing(v View) Plan {
 		return Plan{Action: CastVote, ID: v.ID}
 	}
 	choice := Choose(v).of(v.ID)
+	// A catch-up from a primary that yields has its own time limit, which a new election would reset.
+	yielded := slices.ContainsFunc(v.Votes, func(vote Vote) bool {
+		return vote.Member == choice.Source && vote.Member == v.Recorded.Primary && vote.MayWin && vote.Doubt != ""
+	})
 	switch {
-	case choice.Action == CatchUp && v.Overdue > v.Deadline+v.TTL:
+	case choice.Action == CatchUp && v.Overdue > v.Deadline+v.TTL && !yielded:
 		return open(v, CodeNotCaughtUp, fmt.Sprintf("%s, and has not done so in %s", choice.Why, v.Deadline+v.TTL))
 	case choice.Action == CatchUp && choice.Winner != v.Self:
 		return wait(choice.Code, "%s", choice.Why).of(v.ID)
@@ -408,11 +414,78 @@ func (v View) choose() Plan {
 	if !best.MayWin {
 		return behind(held, missing)
 	}
+	if v.yields(best, counted, missing) {
+		others := slices.Clone(held)
+		others[0].MayWin = false
+		if others = ranked(others); others[0].MayWin {
+			best = others[0]
+		} else if plan := behind(others, missing); plan.Action == CatchUp {
+			plan.Why = fmt.Sprintf("the former primary %s may have lost WAL that %s received, so %s catches up from it and takes over",
+				best.Member, names(missing), plan.Winner)
+			return plan
+		}
+	}
 	plan := Plan{Action: Name, Code: CodeMostAdvanced, Winner: best.Member, Missing: missing, Why: fmt.Sprintf(
 		"%s holds the most, %s, of %d votes", best.Member, best.Position, len(counted))}
 	if lossy {
 		return v.bounded(plan, best)
 	}
+	// With k = 0 and no missing vote, no other choice could have preserved more.
+	if doubtful := v.doubtful(counted, missing); len(doubtful) > 0 && (recorded.K > 0 || len(missing) > 0) {
+		return v.unproven(plan, best, doubtful)
+	}
+	return plan
+}
+
+// yields reports whether the most advanced voter should let another node win, because it is the
+// former primary, its disk may have lost WAL, and a member has not voted. That member is not
+// isolated and may be ahead. It would reconnect to the same address and report its old position,
+// which PostgreSQL counts as an acknowledgement of new commits that the member does not have.
+//
+// The former primary wins anyway if no other voter has caught up within an election timeout.
+func (v View) yields(best Vote, counted []Vote, missing []quorum.Member) bool {
+	if best.Member != v.Recorded.Primary || best.Doubt == "" || v.Recorded.K == 0 ||
+		!slices.ContainsFunc(missing, func(m quorum.Member) bool { return !slices.Contains(v.Gone, m) }) {
+		return false
+	}
+	limit := v.Deadline
+	if len(v.doubtful(counted, missing)) > 0 {
+		limit += v.Deadline + v.TTL // the longest wait for the missing votes
+	}
+	return v.Quiet <= limit
+}
+
+// doubtful returns the doubtful votes if those voters and the missing members may be the only
+// nodes that ever held some acknowledged commit. It returns nil if the other votes prove that the
+// most advanced voter holds every commit.
+func (v View) doubtful(counted []Vote, missing []quorum.Member) []Vote {
+	var votes []Vote
+	for _, vote := range counted {
+		primary := vote.Member == v.Recorded.Primary
+		if primary && vote.HasPosition && vote.Doubt == "" {
+			return nil
+		}
+		if vote.Doubt != "" && (primary || v.Recorded.K > 0) {
+			votes = append(votes, vote)
+		}
+	}
+	if len(missing)+len(votes) < v.Recorded.W() {
+		return nil
+	}
+	return votes
+}
+
+// unproven marks a plan as lossy because its winner holds every acknowledged commit only if the
+// disks of the doubtful voters kept the WAL that they had flushed.
+func (v View) unproven(plan Plan, best Vote, doubtful []Vote) Plan {
+	plan.Lossy = true
+	for _, vote := range doubtful {
+		plan.Doubtful = append(plan.Doubtful, vote.Member)
+	}
+	if v.Published.Timeline == best.Position.Timeline && v.Published.LSN > best.Position.LSN {
+		plan.Lag = uint64(v.Published.LSN - best.Position.LSN)
+	}
+	plan.Why += fmt.Sprintf("; commits may be lost if flushed WAL was lost on %s", names(plan.Doubtful))
 	return plan
 }
 
@@ -426,21 +499,15 @@ func (v View) doubted(counted []Vote, missing []quorum.Member) (Plan, bool) {
 	recorded := v.Recorded
 	awaited := slices.DeleteFunc(slices.Clone(missing), func(m quorum.Member) bool { return slices.Contains(v.Gone, m) })
 	var doubts []string
-	for _, vote := range counted {
-		primary := vote.Member == recorded.Primary
-		if primary && vote.HasPosition && vote.Doubt == "" {
-			return Plan{}, false
-		}
-		if vote.Doubt != "" && (primary || recorded.K > 0) {
-			doubts = append(doubts, fmt.Sprintf("%s (%s)", vote.Member, vote.Doubt))
-		}
+	for _, vote := range v.doubtful(counted, missing) {
+		doubts = append(doubts, fmt.Sprintf("%s (%s)", vote.Member, vote.Doubt))
 	}
 	enough := recorded.K == 0 || len(counted) >= recorded.R() && len(counted) > 1
 	patience := v.Deadline
 	if slices.ContainsFunc(awaited, func(m quorum.Member) bool { return slices.Contains(v.There, m) }) {
 		patience += v.TTL // for so long a node that is back may be bound by a promise not to vote
 	}
-	if len(awaited) == 0 || len(doubts) == 0 || len(missing)+len(doubts) < recorded.W() || enough && v.Quiet > patience {
+	if len(awaited) == 0 || len(doubts) == 0 || enough && v.Quiet > patience {
 		return Plan{}, false
 	}
 	until := "until one of them has voted"

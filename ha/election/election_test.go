@@ -346,6 +346,12 @@ func namesHolder(t *testing.T, c quorum.Config, copies, lost, voters, doubted ui
 		}
 		view.Votes = append(view.Votes, vote)
 	}
+	late := view
+	late.Quiet = time.Hour
+	if plan := election.Choose(late); plan.Action == election.Name && !holds[plan.Winner] {
+		require.True(t, plan.Lossy, "%s: copies %b, lost %b, voters %b: unreported loss: %s", c, copies, lost, voters, plan)
+		require.NotEmpty(t, plan.Doubtful)
+	}
 	plan := election.Choose(view)
 	if len(view.Votes) == len(c.D()) {
 		require.Equal(t, election.Name, plan.Action, "%s: all have voted: %s", c, plan)

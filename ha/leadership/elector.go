@@ -552,6 +552,9 @@ func (e *Elector) name(ctx context.Context, now record.Cluster, plan election.Pl
 	if plan.Lossy {
 		primary := now.Quorum.Value.Primary
 		state.Loss = &record.Loss{Of: primary, Published: now.PublishedBy(primary), Bytes: plan.Lag}
+		if len(plan.Doubtful) > 0 {
+			state.Loss.Doubtful, state.Loss.Missing, state.Loss.Unknown = plan.Doubtful, plan.Missing, plan.Lag == 0
+		}
 	}
 	txn := dcs.Txn{
 		If:   e.frozen(now),

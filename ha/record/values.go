@@ -68,23 +68,25 @@ type FailoverState struct {
 	// Handover is set where no votes were cast: the primary of the term before
 	// has named its successor, see package switchover.
 	Handover *Handover `json:"handover,omitempty"`
-	// Loss is set where the winner may lack acknowledged commits: in mode async, or
-	// where an operator has permitted it.
+	// Loss is set if the winner may lack acknowledged commits.
 	Loss *Loss `json:"loss,omitempty"`
 }
 
-// Loss is what is known of the commits that an election may have lost, in mode async
-// or because an operator has permitted it. What the primary acknowledged after it
-// had last published is not known.
+// Loss describes the commits that an election may have lost: in async mode, with an operator's
+// permission, or because it relied on doubtful votes. Commits that the primary acknowledged after
+// it last published its position are not counted.
 type Loss struct {
 	Of        quorum.Member `json:"of"`        // the primary before, or who is known to hold the most
 	Published pg.Position   `json:"published"` // by it or of it, last
 	Bytes     uint64        `json:"bytes"`     // of WAL up to there that the winner does not hold
 	// Unknown: nothing is known of what Of holds, or it is on another timeline.
 	Unknown bool `json:"unknown,omitempty"`
-	// Missing are the nodes whose votes were missing: an operator has stated that
-	// they are off.
+	// Missing lists the members that did not vote. If an operator decided the election, the
+	// operator confirmed that they were down.
 	Missing []quorum.Member `json:"missing,omitempty"`
+	// Doubtful lists the voters whose disks may have lost flushed WAL, for example in a power
+	// failure. If it is set, commits were lost only if one of those disks really lost WAL.
+	Doubtful []quorum.Member `json:"doubtful,omitempty"`
 }
 
 // Report explains a past election.

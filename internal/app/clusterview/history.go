@@ -41,7 +41,10 @@ type PastLoss struct {
 	LSN      pg.LSN      `json:"lsn"`
 	Bytes    uint64      `json:"bytes"`   // of WAL up to there that the winner did not hold
 	Unknown  bool        `json:"unknown"` // how much it was is not known at all
-	Missing  []string    `json:"missing"` // nodes of which an operator has stated that they were off
+	Missing  []string    `json:"missing"` // the nodes that did not vote
+	// Doubtful lists the voters whose disks may have lost WAL. If it is set, commits were lost only
+	// if one of those disks really lost WAL.
+	Doubtful []string `json:"doubtful,omitempty"`
 }
 
 // Report says how the winner of an election was chosen.
@@ -87,6 +90,9 @@ func buildLoss(l *record.Loss) *PastLoss {
 	}
 	for _, m := range l.Missing {
 		built.Missing = append(built.Missing, m.Node)
+	}
+	for _, m := range l.Doubtful {
+		built.Doubtful = append(built.Doubtful, m.Node)
 	}
 	return built
 }
@@ -145,6 +151,16 @@ func WritePast(w io.Writer, p Past) error {
 }
 
 func lossText(l PastLoss) string {
+	if len(l.Doubtful) > 0 {
+		text := "possible, if flushed WAL was lost on " + strings.Join(l.Doubtful, ", ")
+		if l.Bytes > 0 {
+			text += fmt.Sprintf("; the new primary was %d bytes behind %s", l.Bytes, l.Of)
+		}
+		if len(l.Missing) > 0 {
+			text += "; did not vote: " + strings.Join(l.Missing, ", ")
+		}
+		return text
+	}
 	text := fmt.Sprintf("possible, of %s: %d bytes up to %s on timeline %s, and everything that it wrote after that", l.Of, l.Bytes, l.LSN, l.Timeline)
 	if l.LSN == 0 || l.Unknown {
 		text = fmt.Sprintf("possible, of %s, amount not known", l.Of)
