@@ -67,10 +67,21 @@
 //   - when all trouble has ended, one primary, all others stream from it, the
 //     quorum is whole, no switchover is open and no maintenance on.
 //
-// A run that did not become well can be excused, by a predicate over the model
-// that has a name. Excuses are counted. One is that a store was restored to an older
-// copy, and a node has become leader by it that has never seen anything newer: that ends
-// the run, since nothing is promised from then on.
+// If the healed cluster has to wait for an operator by design, for example because too few
+// copies are left for an election, the simulator performs the documented manual procedure and
+// the cluster must then become healthy.
+//
+// A run is excused only if an acknowledged commit was really lost under one of two documented
+// exceptions, and Result.Excuse names it:
+//
+//   - A disk fault erased the commit on a voter, faults kept the other copies from voting, the
+//     election waited for its timeout, and the history reports a possible loss. The run continues
+//     under all oracles.
+//   - A node that had never seen newer records led under a restored store and acknowledged
+//     commits. The run ends if two primaries have diverged.
+//
+// A loss in async mode or with an operator's permission needs no excuse, but the history must
+// report it.
 //
 // # Faults
 //

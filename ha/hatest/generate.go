@@ -46,6 +46,7 @@ func NewPlan(seed uint64) Plan {
 	drawMeddling(&p, newRand(seed, streamMeddling))
 	drawRelapses(&p, newRand(seed, streamRelapses))
 	drawTails(&p, newRand(seed, streamTails))
+	drawWALDamage(&p, newRand(seed, streamWALDamage))
 	drawSilence(&p, newRand(seed, streamSilence))
 	p.Incidents = slices.DeleteFunc(p.Incidents, func(i Incident) bool { return p.unknown(i) != "" }) // of two nodes there is no second replica
 	return p

@@ -55,3 +55,26 @@ func drawTails(p *Plan, r *rand.Rand) {
 		}
 	}
 }
+
+// drawWALDamage crashes a server with a damaged WAL tail, without a reboot, in a quarter of the
+// plans that tolerate it. Often a standby lags or another node fails at the same time, so that few
+// intact copies of the last commits are left.
+func drawWALDamage(p *Plan, r *rand.Rand) {
+	if r.IntN(4) > 0 || len(p.Expect) > 0 {
+		return
+	}
+	at := (warmUp + time.Duration(r.Int64N(int64(25*time.Second)))).Round(time.Millisecond)
+	if r.IntN(2) == 0 {
+		lag := brief(r)
+		p.Incidents = append(p.Incidents, Incident{At: at, Verb: "part", Args: []string{"leader", replica(p, r)}, For: lag})
+		at += lag
+	}
+	p.Incidents = append(p.Incidents, Incident{
+		At: at, Verb: "damage-wal", For: brief(r),
+		Args: []string{target(p, r), pick(r, "100", "512", "2048", "8192"), pick(r, "server", "agent")},
+	})
+	if r.IntN(3) == 0 {
+		verb := pick(r, "crash", "isolate", "kill-agent", "pause-host")
+		p.Incidents = append(p.Incidents, Incident{At: at, Verb: verb, Args: []string{target(p, r)}, For: pick(r, brief(r), span(p, r))})
+	}
+}

@@ -31,7 +31,11 @@ func (s *simulation) damage(h *host) (undo func()) {
 // and restarts when the incident ends.
 func (s *simulation) damageWAL(i Incident, h *host) (undo func()) {
 	size, err := strconv.ParseUint(i.Args[1], 10, 40)
-	if err != nil || h.Down || !s.mayDestroy() || s.servers.cluster.DamageWAL(h.name, pg.LSN(size)) != nil {
+	if err != nil || h.Down || !s.mayDestroy() {
+		return nil
+	}
+	defer s.oracle.recordErasure(h.name)()
+	if s.servers.cluster.DamageWAL(h.name, pg.LSN(size)) != nil {
 		return nil
 	}
 	s.destroyed[s.member(h.name)] = true
@@ -108,6 +112,7 @@ func (s *simulation) loseTail(h *host, what string) (undo func()) {
 			return
 		}
 		start := h.Crash()
+		defer s.oracle.recordErasure(h.name)()
 		s.destroyed[h.disk.Member(h.name)] = true
 		if what == "state" || what == "all" {
 			h.disk = kept

@@ -40,6 +40,7 @@ const (
 	markStandbyAhead   = "standby ahead of the new primary"
 	markSecondTerm     = "promotion within a lease of another one"
 	markMayLose        = "commits lost in mode async"
+	markDoubtful       = "election that relied on doubtful votes"
 	markTwoWriters     = "two servers take writes"
 
 	// Of switchovers.
@@ -81,6 +82,7 @@ const (
 
 	// Of operators who decide, and stores that forget.
 	markDecided   = "election decided by an operator"
+	markUnblocked = "operator intervened in a blocked cluster"
 	markNamedLoss = "commits lost that an operator has named"
 	markForgetful = "the store was emptied or restored"
 	markRebuilt   = "records rebuilt by an operator"
@@ -121,7 +123,7 @@ var often = []string{
 func Marks() (all []string, frequent int) {
 	all = append(slices.Clone(often),
 		markAppliedSession, markSilentWatch, markTornList, markReset, markUntrue, markLockDeleted, markElectionAgain, markWinnerGone, markTie, markTakenNotServed,
-		markSecondTerm, markMayLose, markTwoWriters, markSwitchElection, markSwitchCancelled, markNoServer, markNoMachine, markClone,
+		markSecondTerm, markMayLose, markDoubtful, markUnblocked, markTwoWriters, markSwitchElection, markSwitchCancelled, markNoServer, markNoMachine, markClone,
 		markFrozenCommit, markHistoryLost, markDestroyed, markForgot, markMoreAcks, markFewerAcks, markModeChange, markPromiseNot, markLateQuestion,
 		markStep, markStood, markNamesake, markHeir, markCareless, markCarelessLost, markSkewed, markDecided, markNamedLoss, markForgetful, markRebuilt, markRewritten,
 	)

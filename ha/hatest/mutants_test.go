@@ -85,7 +85,7 @@ func TestMutants(t *testing.T) {
 			require.NoError(t, err)
 			m.namesTests(t)
 			if !slices.Contains(played, name) {
-				return
+				t.Skip("not selected; use -mutants all to run every mutant")
 			}
 			mutantSlots <- struct{}{}
 			defer func() { <-mutantSlots }()
@@ -153,7 +153,7 @@ func turns(t *testing.T) func(name string) uint64 {
 // planted is a defect in the code under test.
 type planted struct {
 	*mutant.Mutant
-	world  string      // in which it shows, see worlds
+	world  world       // the simulation that catches it
 	expect []string    // the rules by which it may be found
 	found  []lowerTier // that find it, too
 }
@@ -176,9 +176,10 @@ type quarry struct {
 func (m *planted) isFound(t *testing.T, overlay string) {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), m.Name+".test")
-	m.run(t, exec.CommandContext(t.Context(), "go", "test", "-c", "-overlay", overlay, "-o", binary, "."))
+	m.run(t, exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-overlay", overlay, "-o", binary, "."))
 	out := m.run(t, exec.CommandContext(t.Context(), binary,
-		"-test.run", "^TestHunt$", "-test.timeout", "0", "-hunt", m.Name, "-mutant-seeds", fmt.Sprint(*mutantSeeds), "-mutant-first", fmt.Sprint(*mutantFirst)))
+		"-test.run", "^TestHunt$", "-test.timeout", "0", "-hunt", m.Name, "-mutant-seeds", fmt.Sprint(*mutantSeeds), "-mutant-first", fmt.Sprint(*mutantFirst),
+		"-save", *save))
 	var found quarry
 	_, said, ok := bytes.Cut(out, []byte(quarryMark))
 	require.True(t, ok, "%s", out)
@@ -186,7 +187,7 @@ func (m *planted) isFound(t *testing.T, overlay string) {
 	require.NotEmpty(t, found.Rule, "not found in %d seeds by any of %q; other rules that were broken: %v", *mutantSeeds, m.expect, found.Others)
 	t.Logf("found by seed %d: %s (other rules broken before: %v)", found.Seed, found.Text, found.Others)
 
-	if clean := worlds[m.world](t, found.Seed); clean != nil {
+	if clean := m.world(t, found.Seed).Violation; clean != nil {
 		require.NotContains(t, m.expect, clean.Rule, "seed %d breaks the rule without the defect, too: %s", found.Seed, clean)
 	}
 }
@@ -211,7 +212,7 @@ func (m *planted) namesTests(t *testing.T) {
 func (m *planted) isFoundBelow(t *testing.T, overlay string, tiers []lowerTier) {
 	t.Helper()
 	for _, below := range tiers {
-		cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-overlay", overlay, "-run", "^("+strings.Join(below.tests, "|")+")$", below.dir)
+		cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "^("+strings.Join(below.tests, "|")+")$", below.dir)
 		cmd.Dir = moduleRoot
 		out, _ := cmd.CombinedOutput() // it fails by each of them
 		for _, name := range below.tests {
@@ -295,12 +296,16 @@ func TestHunt(t *testing.T) {
 	found := quarry{Others: map[string]int{}}
 	for n := range *mutantSeeds {
 		seed := *mutantFirst + uint64(n)
-		violation := worlds[m.world](t, seed)
+		r := m.world(t, seed)
+		violation := r.Violation
 		if violation == nil {
 			continue
 		}
 		if slices.Contains(m.expect, violation.Rule) {
 			found.Seed, found.Rule, found.Text = seed, violation.Rule, violation.String()
+			if *save != "" && n > 0 && r.Plan.Nodes > 0 {
+				saveFailureAs(t, r, m.Name)
+			}
 			break
 		}
 		found.Others[violation.Rule]++
@@ -320,9 +325,13 @@ func readMutant(t *testing.T, path string) *planted {
 	t.Helper()
 	m, err := mutant.Read(path)
 	require.NoError(t, err)
-	p := &planted{Mutant: m, world: "cluster", expect: m.Header["Expect"]}
-	if world := m.Header["World"]; len(world) > 0 {
-		p.world = world[0]
+	p := &planted{Mutant: m, world: worlds["cluster"], expect: m.Header["Expect"]}
+	if name := m.Header["World"]; len(name) > 0 {
+		p.world = worlds[name[0]]
+	}
+	if name := m.Header["Plan"]; len(name) > 0 {
+		readPlan(t, name[0])
+		p.world = stored(name[0])
 	}
 	for _, found := range m.Header["Found"] {
 		words := strings.Fields(found)
@@ -330,7 +339,7 @@ func readMutant(t *testing.T, path string) *planted {
 		p.found = append(p.found, lowerTier{words[0], words[1:]})
 	}
 	require.NotEmpty(t, p.expect, "%s does not say which rule it breaks", path)
-	require.Contains(t, worlds, p.world, "%s", path)
+	require.NotNil(t, p.world, "%s names an unknown world", path)
 	return p
 }
 

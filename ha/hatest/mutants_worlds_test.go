@@ -16,10 +16,16 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 )
 
-// worlds are the simulations in which a mutant can be hunted.
-var worlds = map[string]func(t *testing.T, seed uint64) *hatest.Violation{
-	"cluster":    drawn(hatest.NewPlan),
-	"locks":      simulateLocks,
+// world runs one seed of a simulation in which a mutant can be caught.
+type world func(t *testing.T, seed uint64) hatest.Result
+
+// worlds are the simulations that a patch can name in its "World" header.
+var worlds = map[string]world{
+	"cluster": drawn(hatest.NewPlan),
+	"locks": func(t *testing.T, seed uint64) hatest.Result {
+		t.Helper()
+		return hatest.Result{Violation: simulateLocks(t, seed)}
+	},
 	"promises":   drawn(promisesPlan),
 	"silent":     drawn(silentPlan),
 	"changes":    drawn(changesPlan),
@@ -37,19 +43,11 @@ var worlds = map[string]func(t *testing.T, seed uint64) *hatest.Violation{
 	"unready":    drawn(unreadyPlan),
 	"ahead":      drawn(aheadPlan),
 	"plans":      simulateStored,
-	"restarted": func(t *testing.T, _ uint64) *hatest.Violation {
-		t.Helper()
-		return hatest.Simulate(t, readPlan(t, "silence-agents-restart"), nil).Violation
-	},
-	"turned": func(t *testing.T, _ uint64) *hatest.Violation {
-		t.Helper()
-		return hatest.Simulate(t, readPlan(t, "row-17-one-restart-at-a-time"), nil).Violation
-	},
-	"beside": func(t *testing.T, seed uint64) *hatest.Violation {
+	"beside": func(t *testing.T, seed uint64) hatest.Result {
 		t.Helper()
 		p := readPlan(t, "primary-lost-during-a-copy-beside")
 		p.Seed, p.Expect = seed, nil
-		return hatest.Simulate(t, p, nil).Violation
+		return simulate(t, p)
 	},
 	"async": drawn(func(seed uint64) hatest.Plan {
 		p := hatest.NewPlan(seed)
@@ -58,23 +56,40 @@ var worlds = map[string]func(t *testing.T, seed uint64) *hatest.Violation{
 	}),
 }
 
-// drawn is the world of plans that are drawn from a seed.
-func drawn(plan func(seed uint64) hatest.Plan) func(t *testing.T, seed uint64) *hatest.Violation {
-	return func(t *testing.T, seed uint64) *hatest.Violation {
+// drawn returns the world of the plans that a generator draws.
+func drawn(plan func(seed uint64) hatest.Plan) world {
+	return func(t *testing.T, seed uint64) hatest.Result {
 		t.Helper()
-		return hatest.Simulate(t, plan(seed), nil).Violation
+		return simulate(t, plan(seed))
 	}
 }
 
-// simulateStored is the world of the plans that are kept: a seed is the place of one.
-func simulateStored(t *testing.T, seed uint64) *hatest.Violation {
+// stored returns the world of one stored plan. Seed 1 runs the plan as written. Later seeds vary
+// its schedule, so the plan keeps catching its mutant when unrelated changes shift the timing.
+func stored(name string) world {
+	return func(t *testing.T, seed uint64) hatest.Result {
+		t.Helper()
+		p := readPlan(t, name)
+		p.Seed += seed - 1
+		return simulate(t, p)
+	}
+}
+
+// simulateStored uses the seed as an index into the stored plans. It helps to find a plan for a
+// new mutant.
+func simulateStored(t *testing.T, seed uint64) hatest.Result {
 	t.Helper()
 	files, err := filepath.Glob("testdata/plans/*.plan")
 	require.NoError(t, err)
 	if seed == 0 || seed > uint64(len(files)) {
-		return nil
+		return hatest.Result{}
 	}
-	return hatest.Simulate(t, readPlan(t, strings.TrimSuffix(filepath.Base(files[seed-1]), ".plan")), nil).Violation
+	name := strings.TrimSuffix(filepath.Base(files[seed-1]), ".plan")
+	r := simulate(t, readPlan(t, name))
+	if r.Violation != nil {
+		r.Violation.Text += " (plan " + name + ")"
+	}
+	return r
 }
 
 // promisesPlan lets primaries live on promises, which travel slowly, until none

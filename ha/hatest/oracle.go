@@ -70,6 +70,10 @@ type oracle struct {
 	left map[string]time.Duration // when the record of a name has vanished; looked at where there are namesakes
 	heir map[string]bool          // whether a second agent has written the record of a name last
 
+	elections map[uint64]electionFacts            // by term
+	erased    map[pgtest.RecordID][]quorum.Member // the copies from which a disk fault removed each WAL record
+	stale     map[string]bool                     // commits acknowledged by the leader of a restored store, by ID
+
 	// For expectations.
 	lastAck     time.Duration // zero: there was none
 	silence     time.Duration // the longest time without one
@@ -105,6 +109,7 @@ func (o *oracle) init(s *simulation) {
 	o.left, o.heir, o.reservedBy = map[string]time.Duration{}, map[string]bool{}, map[pg.Timeline]string{}
 	o.impostors, o.emptied = map[string]int{}, map[string]bool{}
 	o.gates, o.seen = map[string]uint64{}, map[string]bool{}
+	o.elections, o.erased, o.stale = map[uint64]electionFacts{}, map[pgtest.RecordID][]quorum.Member{}, map[string]bool{}
 	o.keys, o.byLeader = protected(s.keys)
 	o.read = []string{
 		s.keys.Leader(), s.keys.Leader() + record.TwinSuffix, s.keys.Quorum(), s.keys.History(), s.keys.FailoverState(), s.keys.SwitchoverState(), s.keys.SwitchoverMaster(),
@@ -155,6 +160,9 @@ func (o *oracle) acknowledged(row pgtest.Commit) {
 		s.world.Reach(markTwoWriters)
 		return // the former primary was not stopped in time
 	}
+	if o.forks(row) {
+		return
+	}
 	o.acked = append(o.acked, row)
 	o.rise(row)
 	if o.primary != "" && o.newest > row.Timeline && !s.destroyed[o.life] && !s.servers.cluster.Contains(o.primary, row) {
@@ -169,9 +177,8 @@ func (o *oracle) meddled(row pgtest.Commit) bool {
 	if o.impostors[row.Node] > 0 || !o.emptied[row.Node] {
 		return o.impostors[row.Node] > 0
 	}
-	ledger := o.sim.servers.cluster.Ledger() // it has meanwhile what the commit was released by
-	n := slices.IndexFunc(ledger, func(now pgtest.Commit) bool { return now.ID == row.ID })
-	return n >= 0 && len(ledger[n].Released) == 0
+	now, err := o.sim.servers.cluster.Commit(row.ID) // it has meanwhile what the commit was released by
+	return err == nil && len(now.Released) == 0
 }
 
 // rise keeps the newest acknowledged commit.
@@ -373,7 +380,7 @@ func (o *oracle) check() {
 		return // no node counts on what it says
 	}
 	recorded := s.records.Quorum.Value
-	if o.top.Node == "" || recorded.Version == 0 || recorded.Mode == quorum.ModeAsync {
+	if o.top.Node == "" || o.stale[o.top.ID] || recorded.Version == 0 || recorded.Mode == quorum.ModeAsync {
 		return
 	}
 	holders := 0

@@ -14,18 +14,6 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// mayAcknowledgeByCopy reports whether so many nodes have never seen anything newer than an
-// older copy of the store that a primary of theirs could acknowledge commits.
-func (s *simulation) mayAcknowledgeByCopy() bool {
-	recorded, believing := s.records.Quorum.Value, 0
-	for _, h := range s.world.machines() {
-		if s.believes(h.name) {
-			believing++
-		}
-	}
-	return recorded.K == 0 || len(s.plan.Relaxed) > 0 || believing > recorded.K
-}
-
 // unelected reports whether a node is a primary without an election: it was promoted past its
 // agent, or has become the leader by an older copy of the store, which is all that it knows.
 func (o *oracle) unelected(node string) bool {
@@ -54,9 +42,6 @@ func (o *oracle) tookOffice(host string, txn dcs.Txn) {
 	s := o.sim
 	before := s.records
 	if s.disbelieved && s.believes(host) {
-		if s.mayAcknowledgeByCopy() {
-			s.unpromised = "restored store: " + host + " becomes leader by it, and has never seen anything newer"
-		}
 		o.byCopy[host] = true
 		return
 	}
@@ -76,7 +61,7 @@ func (o *oracle) tookOffice(host string, txn dcs.Txn) {
 	s.world.ReachIf(len(s.plan.Own) > 0 || s.plan.Next.TTL > 0, markSkewed)
 	state := before.Failover.Value
 	decided := state.Report != nil && state.Report.By != "" // by an operator
-	if state.Phase == record.PhaseWon && state.Loss != nil && before.Quorum.Value.Mode != quorum.ModeAsync && !decided {
+	if state.Phase == record.PhaseWon && state.Loss != nil && before.Quorum.Value.Mode != quorum.ModeAsync && !decided && !o.elections[state.ID].doubtful {
 		s.violatef(ruleLoss, "%s becomes leader and may lack acknowledged commits, and mode %s is recorded", host, before.Quorum.Value.Mode)
 	}
 	switch self := s.takesOffice(host, txn); {
@@ -152,6 +137,7 @@ func (o *oracle) stillPrimary(host, what string, self quorum.Member) {
 func (s *simulation) catchesUp(server pgtest.Server, winner string) bool {
 	up := s.servers.cluster.Server(server.Upstream)
 	gaveWay := slices.ContainsFunc(s.records.History.Value.Unpromoted(), func(t record.Term) bool { return t.Primary == winner })
+	gaveWay = gaveWay || winner == s.records.Quorum.Value.Primary.Node && s.world.host(winner).disk.Doubt != "" // it yielded in vain
 	return s.world.host(server.Upstream) != nil && (server.Upstream != winner || gaveWay) && !up.Receiving && !up.Writable && slices.ContainsFunc(s.records.ValidVotes(), func(v record.Vote) bool {
 		return v.Member.Node == server.Upstream
 	})
@@ -181,7 +167,6 @@ func (o *oracle) elected(host string) {
 		}
 		byPrimary = byPrimary || v.Member == recorded.Primary && v.HasPosition
 	}
-	o.loseTogether(recorded.Config)
 	s.world.ReachIf(byPrimary, markByPrimary)
 	s.world.ReachIf(!byPrimary, markByQuorum)
 	s.world.ReachIf(votes > 1 && equal > 1, markTie)
@@ -201,25 +186,6 @@ func (o *oracle) elected(host string) {
 	}
 }
 
-// loseTogether: a disk has lost what it had confirmed, and the one node that may still have it stays away until the others
-// elect without it. That is not promised, see docs/failover.md.
-func (o *oracle) loseTogether(recorded quorum.Config) {
-	s, whole, away := o.sim, 0, ""
-	for _, m := range recorded.D() {
-		voted := slices.ContainsFunc(s.records.ValidVotes(), func(v record.Vote) bool { return v.Member == m })
-		switch h := s.world.host(m.Node); {
-		case s.destroyed[m]:
-		case voted:
-			whole++
-		case !h.Alive() || slices.Contains(s.troubled, m.Node):
-			away = m.Node
-		}
-	}
-	if len(s.destroyed) > 0 && whole < recorded.R() && away != "" {
-		s.unpromised = "disk without its last commits: an election could not wait for " + away
-	}
-}
-
 // election looks at what is written into the record of elections.
 func (o *oracle) election(host string, value []byte) {
 	s := o.sim
@@ -227,6 +193,9 @@ func (o *oracle) election(host string, value []byte) {
 	if err == nil && state.Cause == string(election.CodeMissed) && state.ID > s.records.Failover.Value.ID {
 		o.deposed = s.world.Now()
 		s.world.Reach(markDeposed)
+	}
+	if err == nil {
+		o.recordElection(host, state)
 	}
 	if err == nil && state.Phase == record.PhaseTaken {
 		o.taken = max(o.taken, state.ID)

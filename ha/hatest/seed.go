@@ -29,6 +29,7 @@ const (
 	streamBudget     stream = "budget"
 	streamLosses     stream = "losses"
 	streamTails      stream = "tails"
+	streamWALDamage  stream = "wal-damage"
 	streamSchedules  stream = "schedules"
 	streamCascades   stream = "cascades"
 	streamNamesakes  stream = "namesakes"

@@ -27,10 +27,13 @@ type servers struct {
 	fired   []func(pgtest.Event) // are told of every event, after it
 	touched func()               // is told when something has changed otherwise
 	retry   time.Duration        // wal_retrieve_retry_interval
-	timeout time.Duration        // of connections
+	timeout time.Duration        // wal_sender_timeout and wal_receiver_timeout
 	cutOff  map[string]int       // hosts whose servers have no network
 	lazy    float64              // share of events that take a process long
 }
+
+// defaultStreamTimeout is the replication timeout that the daemon configures by default.
+const defaultStreamTimeout = 8 * time.Second
 
 // statusInterval is wal_receiver_status_interval.
 const statusInterval = 10 * time.Second
@@ -74,7 +77,7 @@ func waiting(plans []*pending, e pgtest.Event) *pending {
 
 // newServers puts a PostgreSQL server on each host.
 func newServers(w *world, cfg pgtest.Config, retry time.Duration) (*servers, error) {
-	s := &servers{world: w, retry: cmp.Or(retry, time.Second), timeout: 60 * time.Second, lazy: 0.005, cutOff: map[string]int{}}
+	s := &servers{world: w, retry: cmp.Or(retry, time.Second), timeout: cmp.Or(w.cfg.streamTimeout, defaultStreamTimeout), lazy: 0.005, cutOff: map[string]int{}}
 	for _, h := range w.withServers() {
 		cfg.Nodes = append(cfg.Nodes, pgtest.Node{Name: h.name})
 	}

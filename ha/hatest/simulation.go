@@ -27,7 +27,7 @@ type Result struct {
 	Plan      Plan
 	Violation *Violation   // the first one; nil if there was none
 	Unmet     []*Violation // expectations of the plan; the first is the Violation if there is no other
-	Excuse    string       // why the cluster could not be expected to recover, if it did not
+	Excuse    string       // the documented exception under which an acknowledged commit was lost, if any
 	Trace     uint64
 	Simulated time.Duration
 	Events    uint64
@@ -107,7 +107,7 @@ func simulate(t *testing.T, plan Plan, agent Agent, transcript io.Writer, carefu
 		careful: careful,
 		Seed:    plan.Seed, Hosts: plan.nodeNames(), Agent: agent, Network: plan.Network, SlowDown: plan.SlowDown,
 		Postgres: &pgtest.Config{}, Guard: plan.Guard, spare: plan.strikes("namesake"), Retry: plan.Retry, Transcript: transcript,
-		object: plan.Object,
+		object: plan.Object, streamTimeout: plan.Timing.ElectionTimeout * 4 / 5, // as the daemon derives it
 	}
 	run(t, cfg, func(w *world) error {
 		s, err := newSimulation(w, plan)
@@ -115,7 +115,6 @@ func simulate(t *testing.T, plan Plan, agent Agent, transcript io.Writer, carefu
 			return err
 		}
 		s.run()
-		s.result.Excuse = cmp.Or(s.unpromised, s.result.Excuse)
 		if s.result.Violation == nil && len(s.result.Unmet) > 0 {
 			s.result.Violation = s.result.Unmet[0]
 		}
@@ -160,13 +159,13 @@ type simulation struct {
 	// disbelieved: the store shows less than it did, and its records have not been written
 	// anew.
 	disbelieved bool
-	// unpromised says what has happened after which nothing is promised any more; the run
-	// ends there, excused.
-	unpromised string
-	gone       string // the node that was lost when all was well
-	oracle     oracle
-	spans      []*watched // expectations that are looked at now
-	result     Result
+	// forked ends the run: because of a restored store, two primaries have acknowledged commits
+	// that the other one lacks, so the oracles no longer have a single history to check.
+	forked bool
+	gone   string // the node that was lost when all was well
+	oracle oracle
+	spans  []*watched // expectations that are looked at now
+	result Result
 }
 
 func newSimulation(w *world, plan Plan) (*simulation, error) {
@@ -231,7 +230,7 @@ func (s *simulation) run() {
 	w := s.world
 	s.startClients()
 	w.Start()
-	stop := func() bool { return s.result.Violation != nil || s.unpromised != "" || w.Ambiguous }
+	stop := func() bool { return s.result.Violation != nil || s.forked || w.Ambiguous }
 	if w.RunUntil(s.plan.Length, stop) {
 		return
 	}
@@ -272,28 +271,6 @@ func (s *simulation) core() []string {
 		names = s.plan.nodeNames()
 	}
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == s.gone })
-}
-
-// recovers lets the cluster become well. It gives up early when the same excuse
-// has been there for a while.
-func (s *simulation) recovers(well func() bool) bool {
-	const look = 30 * time.Second
-	for left, same := s.recovery(), 0; left > 0; left -= look {
-		if s.world.RunUntil(min(left, look), well) {
-			s.result.Excuse = ""
-			return true
-		}
-		before := s.result.Excuse
-		if s.result.Excuse = s.excuse(); s.result.Excuse == "" || s.result.Excuse != before {
-			same = 0
-		} else if same++; same == 3 {
-			return false
-		}
-	}
-	if s.result.Excuse == "" {
-		s.violatef(ruleLiveness, "%s after the end of all trouble: %s", s.recovery(), s.unwell())
-	}
-	return false
 }
 
 // loseTheRest ends the machines that do not come back.
@@ -388,29 +365,6 @@ func (s *simulation) unwell() string {
 		return fmt.Sprintf("maintenance is %q since %s under %s", s.records.Maintenance.Mode.Value, s.records.Maintenance.Since.Value, s.records.Maintenance.Master.Value)
 	}
 	return ""
-}
-
-// excuse names why the cluster could not be expected to become well.
-func (s *simulation) excuse() string {
-	if why := s.tooFewLives(); why != "" {
-		return why
-	}
-	if why := s.lossTooLarge(); why != "" {
-		return why
-	}
-	if why := s.dividedByCopy(); why != "" {
-		return why
-	}
-	if why := s.endUnconfirmed(); why != "" {
-		return why
-	}
-	if why := s.nobodyMayWin(); why != "" {
-		return why
-	}
-	if why := s.onlyInDoubt(); why != "" {
-		return why
-	}
-	return s.historyLost()
 }
 
 // onlyInDoubt: the data of a member is damaged, so that it cannot vote, and too few votes of the others are beyond doubt: the commits

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"runtime/debug"
 	"slices"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/internal/prove"
 )
@@ -33,6 +35,7 @@ var (
 	sweep = flag.Bool("sweep", false, "TestCrashPoints, TestPairsOfCrashPoints and TestPlans: everything, not a sample")
 	with  = flag.String("with", "", "TestSimulation: leave out seeds whose plan has not got this text, like \" namesake \"")
 	kind  = flag.String("kind", "", "TestSimulation: plans with little else than this kind of trouble")
+	fast  = flag.Bool("default-silence", false, "TestPlan: use the default silence where the plan sets none")
 	plan  = flag.String("plan", "", "TestPlan: run this plan, or seed:N, once and print its transcript")
 )
 
@@ -207,7 +210,7 @@ func TestSimulation(t *testing.T) {
 		if *trace {
 			sayf("seed=%d trace=%016x\n", seed, r.Trace)
 		}
-		if r.Excuse != "" && *marks {
+		if r.Excuse != "" {
 			sayf("seed=%d excuse=%q nodes=%d core=%v leaves=%q\n", seed, r.Excuse, r.Plan.Nodes, r.Plan.Core, r.Plan.Leaves)
 		}
 		if r.Violation != nil {
@@ -231,6 +234,9 @@ func TestSimulation(t *testing.T) {
 	}
 	if sum.runs >= 100 {
 		require.NoError(t, sum.idle())
+	}
+	if sum.runs >= 2000 && *kind == "" && *with == "" {
+		require.Less(t, sum.excused*200, sum.runs, "at least 0.5%% of the runs were excused: %v", sum.excuses)
 	}
 	frequent, seldom := sum.unreached(run)
 	if len(seldom) > 0 {
@@ -277,6 +283,9 @@ func TestPlan(t *testing.T) {
 	require.NoError(t, err)
 	p, err := hatest.ParsePlan(string(text))
 	require.NoError(t, err)
+	if *fast {
+		p, _ = withDefaultSilence(p)
+	}
 	r := hatest.Simulate(t, p, os.Stdout)
 	sayf("violation=%v excuse=%q failovers=%d trace=%016x\n", r.Violation, r.Excuse, r.Failovers, r.Trace)
 	require.Nil(t, r.Violation)
@@ -289,8 +298,31 @@ func excuseOf(text string) string {
 	return kind
 }
 
-// TestPlans replays everything that was ever found, and what the documents tell. With
-// -sweep each is played twice: it must be the same run. Without -short every third one is.
+// withDefaultSilence returns the plan with fast failover enabled wherever it leaves "silence"
+// unset, and reports whether that changed anything. The plan language disables fast failover by
+// default, but the product enables it.
+func withDefaultSilence(p hatest.Plan) (hatest.Plan, bool) {
+	changed := false
+	enable := func(timing *ha.Timing) {
+		if timing.Silence < 0 {
+			timing.Silence = 0
+			*timing, changed = timing.Defaults(), true
+		}
+	}
+	p.Own = slices.Clone(p.Own)
+	enable(&p.Timing)
+	enable(&p.Next)
+	for n := range p.Own {
+		enable(&p.Own[n].Timing)
+	}
+	return p, changed
+}
+
+// slowOnly matches an expectation that is marked as valid only without fast failover.
+var slowOnly = regexp.MustCompile(`(?m)^# Only without fast failover: .*\nexpect .*$`)
+
+// TestPlans replays each stored plan as written and with the product's default silence. With
+// PGHAD_PROVE=1 every third plan is repeated to check determinism, and with -sweep every plan.
 func TestPlans(t *testing.T) {
 	files, err := filepath.Glob("testdata/plans/*.plan")
 	require.NoError(t, err)
@@ -304,41 +336,24 @@ func TestPlans(t *testing.T) {
 			again, err := hatest.ParsePlan(p.String())
 			require.NoError(t, err)
 			require.Equal(t, p, again, "a plan reads what it writes")
-			r := simulate(t, p)
-			require.Nil(t, r.Violation, "%s", r.Violation)
-			kind, _, _ := strings.Cut(r.Excuse, ":")
-			require.Equal(t, excuseOf(string(text)), kind, r.Excuse)
-			if n%3 == 0 && prove.Enabled() || *sweep {
-				require.Equal(t, r.Trace, simulate(t, p).Trace)
+			check := func(t *testing.T, p hatest.Plan) {
+				t.Helper()
+				r := simulate(t, p)
+				require.Nil(t, r.Violation, "%s", r.Violation)
+				kind, _, _ := strings.Cut(r.Excuse, ":")
+				require.Equal(t, excuseOf(string(text)), kind, r.Excuse)
+				if n%3 == 0 && prove.Enabled() || *sweep {
+					require.Equal(t, r.Trace, simulate(t, p).Trace)
+				}
+			}
+			t.Run("as-written", func(t *testing.T) { check(t, p) })
+			general, err := hatest.ParsePlan(slowOnly.ReplaceAllString(string(text), ""))
+			require.NoError(t, err)
+			if fast, changed := withDefaultSilence(general); changed {
+				t.Run("default-silence", func(t *testing.T) { check(t, fast) })
 			}
 		})
 	}
-}
-
-// TestRunIsExcused: in mode async the primary has written more than may be lost, by
-// maximum_lag_on_failover, while its standbys were cut off, and does not come back. Only an
-// operator can go on.
-func TestRunIsExcused(t *testing.T) {
-	const text = `seed 7346189601525
-nodes 4
-clients 2 every=200ms
-length 1m28s
-servers slowdown=1 retry=5s
-timing ttl=10s renew=3s margin=2s observe=1s request=2s removal=5s election=10s
-network min=200µs max=2ms tail=2ms loss=0 stale=0
-core a b d
-mode async
-
-at 27s switchover best
-at 20s cut a b for 20s
-at 1m24s fill-disk leader for 40s
-at 1m24s load leader 17825792
-`
-	p, err := hatest.ParsePlan(text)
-	require.NoError(t, err)
-	r := simulate(t, p)
-	require.Nil(t, r.Violation, "%s", r.Violation)
-	require.Contains(t, r.Excuse, "loss too large")
 }
 
 // TestNodesAtRestReadSeldom: while nothing happens but the writing of clients, a node

@@ -40,6 +40,8 @@ type Config struct {
 	// Transcript is told everything that happens, a line each; nil: nothing.
 	Transcript io.Writer
 
+	// streamTimeout is the replication timeout; zero selects defaultStreamTimeout.
+	streamTimeout time.Duration
 	// spare adds a machine on which nothing runs, and which is none of Hosts.
 	spare bool
 	// object makes the store of one object.
