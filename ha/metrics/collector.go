@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 )
 
-// Collector is a prometheus.Collector over a node. NewNode makes it.
+// Collector is a prometheus.Collector for a node. Create it with NewNode.
 type Collector struct {
 	node   interface{ Status() ha.NodeStatus }
 	clock  clock.Clock
@@ -20,8 +20,8 @@ type Collector struct {
 
 var _ prometheus.Collector = (*Collector)(nil)
 
-// NewNode is ha.NewNode, and returns a Collector over the node. The functions of cfg.Events and
-// cfg.Effects are called as without it.
+// NewNode calls ha.NewNode and also returns a Collector for the node. The callbacks in cfg.Events
+// and cfg.Effects are still called.
 func NewNode(cfg ha.NodeConfig) (*ha.Node, *Collector, error) {
 	collector := newCollector(&cfg)
 	node, err := ha.NewNode(cfg)
@@ -32,7 +32,7 @@ func NewNode(cfg ha.NodeConfig) (*ha.Node, *Collector, error) {
 	return node, collector, nil
 }
 
-// newCollector makes cfg one that tells the collector what the node does.
+// newCollector returns a Collector and modifies cfg so that the node reports to it.
 func newCollector(cfg *ha.NodeConfig) *Collector {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New()
@@ -46,7 +46,7 @@ func newCollector(cfg *ha.NodeConfig) *Collector {
 		}
 	}
 	cfg.Events, cfg.Effects = c.counts.events(cfg.Events), c.counts.effects(cfg.Effects)
-	if cfg.Store != nil { // else NewNode says so
+	if cfg.Store != nil { // ha.NewNode rejects a nil Store
 		cfg.Store = measuredStore{cfg.Store, c.counts}
 	}
 	return c
@@ -79,18 +79,18 @@ func (c *Collector) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// gauge is a metric that is read from what the node knows.
+// gauge is a metric that is computed from the node's status at scrape time.
 type gauge struct {
 	name, help string
 	labels     []string
 	counter    bool
-	// read tells each value, once for the same labels.
-	read func(v view, tell func(value float64, labels ...string))
+	// read calls emit once for each combination of labels.
+	read func(v view, emit func(value float64, labels ...string))
 
 	desc *prometheus.Desc
 }
 
-// view is what a node knows at a time.
+// view is the status of a node at the time of a scrape.
 type view struct {
 	ha.NodeStatus
 	now     time.Time
@@ -99,19 +99,19 @@ type view struct {
 }
 
 func newView(status ha.NodeStatus, now time.Time) view {
-	health := api.NodeHealth(known{status}).Health()
+	health := api.NodeHealth(fixedStatus{status}).Health()
 	return view{NodeStatus: status, now: now, health: health, summary: health.Summary(now)}
 }
 
-// known is a node whose status is known.
-type known struct{ status ha.NodeStatus }
+// fixedStatus adapts a NodeStatus to the Status method of a node.
+type fixedStatus struct{ status ha.NodeStatus }
 
-func (k known) Status() ha.NodeStatus { return k.status }
+func (k fixedStatus) Status() ha.NodeStatus { return k.status }
 
-// leads reports whether the node is the primary, and its server answers.
-func (v view) leads() bool { return v.summary.Role == "primary" && v.summary.State == "running" }
+// isPrimary reports whether the node is the primary and its server is responding.
+func (v view) isPrimary() bool { return v.summary.Role == "primary" && v.summary.State == "running" }
 
-// number makes a flag 0 or 1.
+// number converts a boolean to 0 or 1.
 func number(flag bool) float64 {
 	if flag {
 		return 1
@@ -119,7 +119,7 @@ func number(flag bool) float64 {
 	return 0
 }
 
-// epoch is a time in seconds since 1970, 0 for none.
+// epoch converts a time to seconds since the Unix epoch. The zero time becomes 0.
 func epoch(at time.Time) float64 {
 	if at.IsZero() {
 		return 0

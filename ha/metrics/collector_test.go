@@ -23,8 +23,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// released are all metrics with their types and labels, beside scope and name. Dashboards and
-// alerts of others rest on them: add to this list, and neither change nor remove what is there.
+// released lists all metrics with their types and labels, except scope and name. Users' dashboards
+// and alerts depend on them, so entries may be added but never changed or removed.
 const released = `
 patroni_cluster_unlocked gauge
 patroni_dcs_last_seen gauge
@@ -70,18 +70,18 @@ pghad_warnings gauge
 pghad_write_lease_remaining_seconds gauge
 `
 
-// reporting is a node of which only the status counts.
-type reporting func() ha.NodeStatus
+// statusFunc adapts a function to the Status method of a node.
+type statusFunc func() ha.NodeStatus
 
-func (r reporting) Status() ha.NodeStatus { return r() }
+func (r statusFunc) Status() ha.NodeStatus { return r() }
 
-// gather is what Prometheus gets from a node with a status.
+// gather returns the metrics of a node with the given status.
 func gather(t *testing.T, now time.Time, status ha.NodeStatus) []*dto.MetricFamily {
 	t.Helper()
 	clk := clock.NewMock()
 	clk.Set(now)
 	c := newCollector(&ha.NodeConfig{Cluster: status.Cluster, Name: status.Name, Clock: clk})
-	c.node = reporting(func() ha.NodeStatus { return status })
+	c.node = statusFunc(func() ha.NodeStatus { return status })
 	registry := prometheus.NewPedanticRegistry()
 	require.NoError(t, registry.Register(c))
 	families, err := registry.Gather()
@@ -89,8 +89,8 @@ func gather(t *testing.T, now time.Time, status ha.NodeStatus) []*dto.MetricFami
 	return families
 }
 
-// values are the samples, by "metric,label=value" without scope and name; of a histogram it is
-// their number.
+// values returns the samples keyed by "metric,label=value", omitting scope and name. For a
+// histogram, the value is the sample count.
 func values(families []*dto.MetricFamily) map[string]float64 {
 	all := map[string]float64{}
 	for _, family := range families {
@@ -117,7 +117,7 @@ func values(families []*dto.MetricFamily) map[string]float64 {
 
 var now = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// primary leads b, which streams, and c, which streams from b; d is away.
+// primary returns the status of primary a. Node b streams from a, c streams from b, and d is down.
 func primary() ha.NodeStatus {
 	records := &record.Cluster{Leader: record.Lock{Holder: "a"}}
 	records.Quorum.Value.Config = quorum.Config{
@@ -143,7 +143,7 @@ func primary() ha.NodeStatus {
 			Senders:   []pg.Walsender{{Name: "b.1", State: "streaming", Flush: 4000, Replay: 3996}, {Name: "pg_basebackup", State: "backup"}},
 			SlotsFrom: map[string]pg.LSN{"pghad_b": 4096, "pghad_d": 96, "lost": 0},
 		},
-		Warnings: []string{"b cannot be asked"}, Records: records, ReadAt: now,
+		Warnings: []string{"b is unreachable"}, Records: records, ReadAt: now,
 	}
 }
 
@@ -167,12 +167,12 @@ func TestPrimary(t *testing.T) {
 		require.InDelta(t, want, got[name], 0, name)
 	}
 	require.NotContains(t, got, "pghad_member_flush_lag_bytes,member=a")
-	require.NotContains(t, got, "pghad_last_change_timestamp_seconds,cause=switchover", "its time cannot be read")
+	require.NotContains(t, got, "pghad_last_change_timestamp_seconds,cause=switchover", "a term with an invalid time must be skipped")
 }
 
-// TestRightToWrite: what the primary tells alone ends with its right to accept writes, while the
-// node's last look stays what it was.
-func TestRightToWrite(t *testing.T) {
+// TestExpiredWriteLease verifies that the primary-only metrics disappear when the write lease
+// expires, even if the node's status has not been refreshed.
+func TestExpiredWriteLease(t *testing.T) {
 	t.Parallel()
 	status := primary()
 	got := values(gather(t, now.Add(8*time.Second), status))
@@ -188,8 +188,8 @@ func TestRightToWrite(t *testing.T) {
 	require.True(t, math.IsInf(values(gather(t, now, status))["pghad_write_lease_remaining_seconds"], 1))
 }
 
-// TestNodeThatHasNotLooked: a scrape can come before everything else.
-func TestNodeThatHasNotLooked(t *testing.T) {
+// TestScrapeBeforeFirstStatus verifies that a scrape works before the node has observed anything.
+func TestScrapeBeforeFirstStatus(t *testing.T) {
 	t.Parallel()
 	got := values(gather(t, now, ha.NodeStatus{}))
 	require.InDelta(t, -1, got["patroni_postgres_state"], 0)
@@ -197,8 +197,8 @@ func TestNodeThatHasNotLooked(t *testing.T) {
 	require.Zero(t, got["patroni_postmaster_start_time"])
 }
 
-// TestReleasedMetrics: the list is complete, every metric of it is in the manual, and those of
-// pghad keep to the conventions of Prometheus.
+// TestReleasedMetrics verifies that the list of released metrics is complete, that the manual
+// documents each of them, and that the pghad_* metrics follow Prometheus's conventions.
 func TestReleasedMetrics(t *testing.T) {
 	t.Parallel()
 	families := gather(t, now, primary())
@@ -231,7 +231,7 @@ func TestReleasedMetrics(t *testing.T) {
 	}
 }
 
-// TestNewNodeRefuses what ha.NewNode refuses.
+// TestNewNodeRefuses verifies that NewNode returns the errors of ha.NewNode.
 func TestNewNodeRefuses(t *testing.T) {
 	t.Parallel()
 	node, collector, err := NewNode(ha.NodeConfig{Cluster: "orders", Name: "a"})

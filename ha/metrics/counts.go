@@ -11,11 +11,11 @@ import (
 	"github.com/pghad/pghad/ha/rejoin"
 )
 
-// causeRestart is the cause of an outage that the same primary has ended, after its PostgreSQL
-// was started again.
+// causeRestart is the cause label for an outage that ended because the same primary restarted
+// PostgreSQL.
 const causeRestart = "restart"
 
-// counts are what the node has done since it was made.
+// counts holds the counters and histograms of a node.
 type counts struct {
 	clock clock.Clock
 
@@ -28,41 +28,41 @@ type counts struct {
 	storeSeconds       *prometheus.HistogramVec
 	storeErrors        *prometheus.CounterVec
 
-	// What follows belongs to the node's goroutine, which calls Events.
-	election uint64    // the last one that this node has taken part in
-	began    time.Time // when that was
-	won      uint64    // the last term that this node has won
-	cause    string    // of that
-	opened   bool      // clients have been admitted here
+	// The remaining fields are used only by the node's goroutine, which calls the Events callbacks.
+	election uint64    // the last election that this node took part in
+	began    time.Time // when it joined that election
+	won      uint64    // the last term that this node won
+	cause    string    // the cause of that term
+	opened   bool      // this node has accepted clients before
 }
 
 func newCounts(clk clock.Clock, labels prometheus.Labels) *counts {
 	counter := func(name, help string) prometheus.Counter {
 		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help, ConstLabels: labels})
 	}
-	upTo := func(name, help string, buckets ...float64) prometheus.HistogramOpts {
+	histogram := func(name, help string, buckets ...float64) prometheus.HistogramOpts {
 		return prometheus.HistogramOpts{Name: name, Help: help, ConstLabels: labels, Buckets: buckets}
 	}
 	c := &counts{
 		clock:     clk,
-		elections: counter("pghad_elections_total", "Elections that this node has opened."),
-		electionSeconds: prometheus.NewHistogram(upTo("pghad_election_duration_seconds",
-			"Time from the node's part in an election until it had won.", 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60)),
-		outageSeconds: prometheus.NewHistogramVec(upTo("pghad_outage_duration_seconds",
-			"Time without a primary that admits clients, measured by the primary that has ended it.",
+		elections: counter("pghad_elections_total", "Number of elections started by this node."),
+		electionSeconds: prometheus.NewHistogram(histogram("pghad_election_duration_seconds",
+			"Time from when this node joined an election until it won.", 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60)),
+		outageSeconds: prometheus.NewHistogramVec(histogram("pghad_outage_duration_seconds",
+			"Time during which no primary accepted connections, measured by the primary that ended the outage.",
 			0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300), []string{"cause"}),
-		switchoverFailures: counter("pghad_switchover_failures_total", "Switchovers from this node that were refused or have failed."),
-		starts:             counter("pghad_postgres_starts_total", "Attempts of this node to start PostgreSQL."),
+		switchoverFailures: counter("pghad_switchover_failures_total", "Number of switchovers from this node that were refused or failed."),
+		starts:             counter("pghad_postgres_starts_total", "Number of attempts to start PostgreSQL on this node."),
 		copies: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "pghad_data_copies_total", Help: "Rewinds and clones of this node's data, by their result.", ConstLabels: labels,
+			Name: "pghad_data_copies_total", Help: "Number of rewinds and clones of this node's data directory, by method and result.", ConstLabels: labels,
 		}, []string{"method", "result"}),
-		storeSeconds: prometheus.NewHistogramVec(upTo("pghad_store_request_duration_seconds",
-			"Time that requests to the store have taken.", 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5), []string{"operation"}),
+		storeSeconds: prometheus.NewHistogramVec(histogram("pghad_store_request_duration_seconds",
+			"Latency of requests to the store.", 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5), []string{"operation"}),
 		storeErrors: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "pghad_store_errors_total", Help: "Requests that the store has refused, or not answered in time.", ConstLabels: labels,
+			Name: "pghad_store_errors_total", Help: "Number of store requests that failed or timed out.", ConstLabels: labels,
 		}, []string{"operation"}),
 	}
-	// A series that begins with its first event would hide that event from increase().
+	// Initialize every series to zero. Otherwise increase() would miss its first event.
 	for _, cause := range []string{string(record.CauseFailover), string(record.CauseOperator), string(record.CauseSwitchover), causeRestart} {
 		c.outageSeconds.WithLabelValues(cause)
 	}
@@ -83,7 +83,7 @@ func (c *counts) all() []prometheus.Collector {
 	}
 }
 
-// events calls next, and counts.
+// events wraps next with callbacks that update the counters.
 func (c *counts) events(next ha.Events) ha.Events {
 	all := next
 	all.Election = both(c.onElection, next.Election)
@@ -93,7 +93,7 @@ func (c *counts) events(next ha.Events) ha.Events {
 	return all
 }
 
-// effects calls next, and counts.
+// effects wraps next with callbacks that update the counters.
 func (c *counts) effects(next ha.Effects) ha.Effects {
 	all := next
 	all.Before = both(func(name string) {
@@ -126,7 +126,7 @@ func (c *counts) onElection(info ha.ElectionInfo) {
 	case "taken":
 		c.won, c.cause = info.ID, string(record.CauseFailover)
 		switch {
-		case info.Report == nil: // no votes: the term was handed over
+		case info.Report == nil: // a switchover has no votes
 			c.cause = string(record.CauseSwitchover)
 			return
 		case info.Report.By != "":
@@ -144,7 +144,7 @@ func (c *counts) onGate(info ha.GateInfo) {
 		c.outageSeconds.WithLabelValues(c.cause).Observe(info.Outage.Seconds())
 	case c.opened:
 		c.outageSeconds.WithLabelValues(causeRestart).Observe(info.Outage.Seconds())
-	default: // the cluster was created, or the agent was started
+	default: // a new cluster or a restarted agent is not an outage
 	}
 	c.cause, c.opened = "", true
 }

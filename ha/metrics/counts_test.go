@@ -13,7 +13,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// TestOutagesByCause: an outage counts once, by what has ended it.
+// TestOutagesByCause verifies that each outage is counted once, labeled with the event that ended
+// it.
 func TestOutagesByCause(t *testing.T) {
 	t.Parallel()
 	gate := func(term uint64) func(ha.Events) {
@@ -27,18 +28,18 @@ func TestOutagesByCause(t *testing.T) {
 		events []func(ha.Events)
 		want   map[string]float64
 	}{
-		"the cluster is created":        {[]func(ha.Events){gate(1)}, nil},
-		"PostgreSQL is started again":   {[]func(ha.Events){gate(1), gate(1)}, map[string]float64{"restart": 1}},
-		"failover":                      {[]func(ha.Events){election(2, "voted", nil), election(2, "taken", decided), gate(2)}, map[string]float64{"failover": 1}},
-		"an operator's failover":        {[]func(ha.Events){election(2, "taken", byOperator), gate(2)}, map[string]float64{"operator": 1}},
-		"switchover":                    {[]func(ha.Events){election(2, "taken", nil), gate(2)}, map[string]float64{"switchover": 1}},
-		"failover, then a restart":      {[]func(ha.Events){election(2, "taken", decided), gate(2), gate(2)}, map[string]float64{"failover": 1, "restart": 1}},
-		"a term that never served":      {[]func(ha.Events){election(2, "taken", decided), election(3, "taken", decided), gate(3)}, map[string]float64{"failover": 1}},
-		"a lost election, then a start": {[]func(ha.Events){gate(1), election(2, "voted", nil), election(3, "returned", nil), gate(3)}, map[string]float64{"restart": 1}},
+		"the cluster is created":             {[]func(ha.Events){gate(1)}, nil},
+		"PostgreSQL restart":                 {[]func(ha.Events){gate(1), gate(1)}, map[string]float64{"restart": 1}},
+		"failover":                           {[]func(ha.Events){election(2, "voted", nil), election(2, "taken", decided), gate(2)}, map[string]float64{"failover": 1}},
+		"an operator's failover":             {[]func(ha.Events){election(2, "taken", byOperator), gate(2)}, map[string]float64{"operator": 1}},
+		"switchover":                         {[]func(ha.Events){election(2, "taken", nil), gate(2)}, map[string]float64{"switchover": 1}},
+		"failover, then a restart":           {[]func(ha.Events){election(2, "taken", decided), gate(2), gate(2)}, map[string]float64{"failover": 1, "restart": 1}},
+		"a term that never accepted clients": {[]func(ha.Events){election(2, "taken", decided), election(3, "taken", decided), gate(3)}, map[string]float64{"failover": 1}},
+		"a lost election, then a start":      {[]func(ha.Events){gate(1), election(2, "voted", nil), election(3, "returned", nil), gate(3)}, map[string]float64{"restart": 1}},
 	} {
 		counts := newCounts(clock.NewMock(), nil)
-		for _, tell := range test.events {
-			tell(counts.events(ha.Events{}))
+		for _, emit := range test.events {
+			emit(counts.events(ha.Events{}))
 		}
 		registry := prometheus.NewPedanticRegistry()
 		registry.MustRegister(counts.outageSeconds)
@@ -51,25 +52,25 @@ func TestOutagesByCause(t *testing.T) {
 	}
 }
 
-// TestCountsPassOn: what the caller wants to be told of it still is.
-func TestCountsPassOn(t *testing.T) {
+// TestCountsForwardCallbacks verifies that the caller's callbacks are still called.
+func TestCountsForwardCallbacks(t *testing.T) {
 	t.Parallel()
-	var told []string
-	tell := func(what string) { told = append(told, what) }
+	var calls []string
+	emit := func(what string) { calls = append(calls, what) }
 	counts := newCounts(clock.NewMock(), nil)
 	events := counts.events(ha.Events{
-		Plan: func(ha.PlanInfo) { tell("plan") }, Rejoin: func(info ha.RejoinInfo) { tell(info.Action) }, Switchover: func(info ha.SwitchoverInfo) { tell(info.Phase) },
+		Plan: func(ha.PlanInfo) { emit("plan") }, Rejoin: func(info ha.RejoinInfo) { emit(info.Action) }, Switchover: func(info ha.SwitchoverInfo) { emit(info.Phase) },
 	})
 	events.Plan(ha.PlanInfo{})
 	for _, info := range []ha.RejoinInfo{{Action: "follow"}, {Action: "rewind", Err: errors.New("no")}, {Action: "clone"}, {Action: "beside"}} {
 		events.Rejoin(info)
 	}
 	events.Switchover(ha.SwitchoverInfo{Phase: "failed"})
-	effects := counts.effects(ha.Effects{Before: tell})
+	effects := counts.effects(ha.Effects{Before: emit})
 	effects.Before("server/start-standby")
 	effects.Before("server/stop")
 	require.Nil(t, effects.After)
-	require.Equal(t, []string{"plan", "follow", "rewind", "clone", "beside", "failed", "server/start-standby", "server/stop"}, told)
+	require.Equal(t, []string{"plan", "follow", "rewind", "clone", "beside", "failed", "server/start-standby", "server/stop"}, calls)
 
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(counts.all()...)

@@ -1,6 +1,6 @@
-// Package metrics counts and measures what an ha.Node does, for Prometheus.
+// Package metrics exports Prometheus metrics for an ha.Node.
 //
-// NewNode is ha.NewNode with a Collector beside the node:
+// NewNode is like ha.NewNode, but also returns a Collector:
 //
 //	node, collector, err := metrics.NewNode(cfg)
 //	...
@@ -8,13 +8,13 @@
 //	registry.MustRegister(collector)
 //	handler := promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
 //
-// The handler may be api.HandlerConfig.Metrics, and then answers GET /metrics for those that
-// may ask.
+// Set the handler as api.HandlerConfig.Metrics to serve GET /metrics to authorized clients.
 //
-// The Collector answers from memory, also while the store or PostgreSQL hangs. All metrics have
-// the labels scope, the cluster, and name, the node, as Patroni's have: collectors of several
-// nodes can be registered together. The metrics patroni_* have the names and meanings of
-// Patroni; docs/monitoring.md describes all. Names, labels and meanings are stable.
+// The Collector reads only from memory, so it works while the store or PostgreSQL is unresponsive.
+// As in Patroni, all metrics have the labels scope (the cluster) and name (the node), so the
+// collectors of several nodes can share a registry. The patroni_* metrics have the same names and
+// meanings as in Patroni. All metrics are described in docs/monitoring.md, and their names, labels
+// and meanings are stable.
 //
-// A program that does not import this package links no part of Prometheus.
+// Programs that do not import this package do not link the Prometheus client.
 package metrics

@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/metrics"
 )
 
-// A failover, a switchover, and a server that crashes and is started in place.
+// changes is a plan with a failover, a switchover, and a crashed server that is restarted in place.
 const changes = `
 seed 17
 nodes 3
@@ -30,8 +30,8 @@ at 70s switchover best
 at 100s kill-server leader
 `
 
-// TestChangesAreCounted: the nodes of a simulated cluster count what happens to it, each its own
-// part.
+// TestChangesAreCounted verifies that the nodes of a simulated cluster together count each event
+// exactly once.
 func TestChangesAreCounted(t *testing.T) {
 	t.Parallel()
 	plan, err := hatest.ParsePlan(changes)

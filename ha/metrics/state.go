@@ -9,82 +9,83 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// noLimit is what a write lease that nothing but an event can end is longer than.
+// noLimit is the threshold above which a write lease is reported as unlimited. Such a lease ends
+// only through an event, not by expiring.
 const noLimit = 24 * time.Hour
 
-// stateGauges are what the node knows beyond what Patroni tells. What concerns the cluster the
-// primary tells alone.
+// stateGauges returns the gauges that Patroni does not have. Only the primary reports the quorum
+// and lag metrics.
 func stateGauges() []gauge {
-	leading := func(name, help string, value func(v view, recorded quorum.Config) int) gauge {
-		return gauge{name: name, help: help, read: func(v view, tell func(float64, ...string)) {
-			if v.leads() && v.Records != nil {
-				tell(float64(value(v, v.Records.Quorum.Value.Config)))
+	primaryOnly := func(name, help string, value func(v view, recorded quorum.Config) int) gauge {
+		return gauge{name: name, help: help, read: func(v view, emit func(float64, ...string)) {
+			if v.isPrimary() && v.Records != nil {
+				emit(float64(value(v, v.Records.Quorum.Value.Config)))
 			}
 		}}
 	}
 	return []gauge{
 		{
-			name: "pghad_build_info", help: "1, with the version of the program.", labels: []string{"version"},
-			read: func(v view, tell func(float64, ...string)) { tell(1, v.AgentVersion) },
+			name: "pghad_build_info", help: "Always 1; the version label contains the pghad version.", labels: []string{"version"},
+			read: func(v view, emit func(float64, ...string)) { emit(1, v.AgentVersion) },
 		},
 		{
-			name: "pghad_hung", help: "1 if the node's loop hangs: everything else that it tells is old.",
-			read: func(v view, tell func(float64, ...string)) { tell(number(v.Hangs != "")) },
+			name: "pghad_hung", help: "1 if the agent's main loop is stuck, in which case its other metrics are stale.",
+			read: func(v view, emit func(float64, ...string)) { emit(number(v.Hangs != "")) },
 		},
 		{
-			name: "pghad_warnings", help: "Number of things that stop nothing yet and can keep a failover from working; pghad why lists them.",
-			read: func(v view, tell func(float64, ...string)) { tell(float64(len(v.Warnings))) },
+			name: "pghad_warnings", help: "Number of problems that have no effect yet but could prevent a failover; pghad why lists them.",
+			read: func(v view, emit func(float64, ...string)) { emit(float64(len(v.Warnings))) },
 		},
 		{
-			name: "pghad_disk_full", help: "1 if PostgreSQL has no room to write.",
-			read: func(v view, tell func(float64, ...string)) { tell(number(v.Server.DiskFull != "")) },
+			name: "pghad_disk_full", help: "1 if PostgreSQL is out of disk space.",
+			read: func(v view, emit func(float64, ...string)) { emit(number(v.Server.DiskFull != "")) },
 		},
 		{
-			name: "pghad_write_lease_remaining_seconds", help: "How long this node may accept writes if nothing renews its write lease: 0 on a replica, +Inf without a limit, as in maintenance.",
+			name: "pghad_write_lease_remaining_seconds", help: "Time until this node's write lease expires unless it is renewed; 0 on a replica, +Inf if unlimited (as in maintenance mode).",
 			read: readLease,
 		},
-		leading("pghad_quorum_nodes", "Recorded nodes of the quorum, the primary among them.", func(_ view, recorded quorum.Config) int {
+		primaryOnly("pghad_quorum_nodes", "Number of nodes in the quorum, including the primary.", func(_ view, recorded quorum.Config) int {
 			return len(recorded.D())
 		}),
-		leading("pghad_quorum_acks_required", "Replicas whose acknowledgement a commit waits for.", func(_ view, recorded quorum.Config) int {
+		primaryOnly("pghad_quorum_acks_required", "Number of standby acknowledgments that each commit waits for.", func(_ view, recorded quorum.Config) int {
 			return recorded.K
 		}),
-		leading("pghad_quorum_acks_available", "Replicas that stream and can give that acknowledgement.", available),
-		leading("pghad_quorum_acks_missing", "Acknowledgements that commits wait for and no replica can give: above 0 commits hang.", func(v view, recorded quorum.Config) int {
+		primaryOnly("pghad_quorum_acks_available", "Number of quorum members that are streaming and can acknowledge commits.", available),
+		primaryOnly("pghad_quorum_acks_missing", "Number of required acknowledgments that no standby can provide; commits are blocked while this is above 0.", func(v view, recorded quorum.Config) int {
 			return max(0, recorded.K-available(v, recorded))
 		}),
 		{
-			name: "pghad_member_flush_lag_bytes", help: "WAL of the primary that a replica has not flushed.", labels: []string{"member"},
+			name: "pghad_member_flush_lag_bytes", help: "Bytes of the primary's WAL that a replica has not flushed.", labels: []string{"member"},
 			read: readLag(func(p progress) pg.LSN { return p.flushed }),
 		},
 		{
-			name: "pghad_member_replay_lag_bytes", help: "WAL of the primary that a replica has not replayed.", labels: []string{"member"},
+			name: "pghad_member_replay_lag_bytes", help: "Bytes of the primary's WAL that a replica has not replayed.", labels: []string{"member"},
 			read: readLag(func(p progress) pg.LSN { return p.replayed }),
 		},
 		{
-			name: "pghad_slot_retained_wal_bytes", help: "WAL that a physical replication slot of this node keeps.", labels: []string{"slot"},
+			name: "pghad_slot_retained_wal_bytes", help: "Bytes of WAL retained by a physical replication slot on this node.", labels: []string{"slot"},
 			read: readSlots,
 		},
 		{
-			name: "pghad_last_change_timestamp_seconds", help: "When the cluster's primary has changed last, by cause, in seconds since 1970.", labels: []string{"cause"},
+			name: "pghad_last_change_timestamp_seconds", help: "Time of the last change of primary for each cause, in seconds since the Unix epoch.", labels: []string{"cause"},
 			read: readHistory,
 		},
 	}
 }
 
-func readLease(v view, tell func(float64, ...string)) {
+func readLease(v view, emit func(float64, ...string)) {
 	left := v.WritableUntil.Sub(v.now)
 	switch {
 	case v.WritableUntil.IsZero():
-		tell(0)
+		emit(0)
 	case left > noLimit:
-		tell(math.Inf(1))
+		emit(math.Inf(1))
 	default:
-		tell(max(0, left.Seconds()))
+		emit(max(0, left.Seconds()))
 	}
 }
 
-// available are the recorded members that stream.
+// available returns the number of quorum members that are streaming.
 func available(v view, recorded quorum.Config) int {
 	streaming := 0
 	for _, m := range recorded.Members {
@@ -95,14 +96,15 @@ func available(v view, recorded quorum.Config) int {
 	return streaming
 }
 
-// progress is how far a replica is.
+// progress holds a replica's WAL positions.
 type progress struct{ flushed, replayed pg.LSN }
 
-// readLag tells how far each replica is behind the primary, as far as that is known. Of those
-// that stream from the primary it knows from PostgreSQL, of others by what they have published.
+// readLag emits the lag of each replica whose position is known. Positions come from
+// pg_stat_replication for replicas that stream from the primary, and from their published records
+// for all others.
 func readLag(of func(progress) pg.LSN) func(view, func(float64, ...string)) {
-	return func(v view, tell func(float64, ...string)) {
-		if !v.leads() || v.Records == nil {
+	return func(v view, emit func(float64, ...string)) {
+		if !v.isPrimary() || v.Records == nil {
 			return
 		}
 		for _, h := range v.Records.Members {
@@ -114,24 +116,24 @@ func readLag(of func(progress) pg.LSN) func(view, func(float64, ...string)) {
 				}
 			}
 			if has := of(at); h.Name != v.Name && has > 0 {
-				tell(float64(max(v.Server.Flushed, has)-has), h.Name)
+				emit(float64(max(v.Server.Flushed, has)-has), h.Name)
 			}
 		}
 	}
 }
 
-func readSlots(v view, tell func(float64, ...string)) {
+func readSlots(v view, emit func(float64, ...string)) {
 	end := v.Server.Held().LSN
 	for slot, from := range v.Server.SlotsFrom {
-		if from == 0 { // it keeps none
+		if from == 0 { // the slot retains no WAL
 			from = end
 		}
-		tell(float64(max(end, from)-from), slot)
+		emit(float64(max(end, from)-from), slot)
 	}
 }
 
-// readHistory tells when the last term of each cause began.
-func readHistory(v view, tell func(float64, ...string)) {
+// readHistory emits the start time of the most recent term for each cause.
+func readHistory(v view, emit func(float64, ...string)) {
 	if v.Records == nil {
 		return
 	}
@@ -142,6 +144,6 @@ func readHistory(v view, tell func(float64, ...string)) {
 		}
 	}
 	for cause, at := range last {
-		tell(epoch(at), string(cause))
+		emit(epoch(at), string(cause))
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// The requests to a store that are told apart.
+// Values of the operation label.
 const (
 	opGet    = "get"
 	opList   = "list"
@@ -20,10 +20,10 @@ const (
 
 var operations = []string{opGet, opList, opCommit, opOpen, opRenew, opClose}
 
-// request counts a request that has ended.
+// request records a completed store request.
 func (c *counts) request(ctx context.Context, operation string, sent time.Time, err error) {
 	if ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
-		return // the node did not want the answer any more
+		return // the node canceled the request
 	}
 	c.storeSeconds.WithLabelValues(operation).Observe(c.clock.Since(sent).Seconds())
 	for _, answer := range []error{nil, dcs.ErrNotFound, dcs.ErrConflict, dcs.ErrClosed} {
@@ -34,7 +34,7 @@ func (c *counts) request(ctx context.Context, operation string, sent time.Time, 
 	c.storeErrors.WithLabelValues(operation).Inc()
 }
 
-// measuredStore measures the requests of a node. Watches and Close are the store's own.
+// measuredStore measures a node's store requests. Watch and Close are passed through unmeasured.
 type measuredStore struct {
 	dcs.Store
 
@@ -96,7 +96,7 @@ func (s measuredSession) Close(ctx context.Context) error {
 	return err
 }
 
-// measuredProver is the session of a store that can renew and prove in one request.
+// measuredProver is a measuredSession that also implements dcs.Prover.
 type measuredProver struct {
 	measuredSession
 

@@ -14,50 +14,50 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// answering is a store whose answers the test chooses.
-type answering struct {
+// stubStore is a store whose results the test controls.
+type stubStore struct {
 	dcs.Store
 
 	answer func(context.Context) error
 }
 
-func (s *answering) Get(ctx context.Context, _ string) (dcs.KV, error) {
+func (s *stubStore) Get(ctx context.Context, _ string) (dcs.KV, error) {
 	return dcs.KV{}, s.answer(ctx)
 }
 
-func (s *answering) List(ctx context.Context, _ string) ([]dcs.KV, error) { return nil, s.answer(ctx) }
+func (s *stubStore) List(ctx context.Context, _ string) ([]dcs.KV, error) { return nil, s.answer(ctx) }
 
-func (s *answering) Commit(ctx context.Context, _ dcs.Txn) (dcs.Revision, error) {
+func (s *stubStore) Commit(ctx context.Context, _ dcs.Txn) (dcs.Revision, error) {
 	return 7, s.answer(ctx)
 }
 
-func (s *answering) NewSession(ctx context.Context, _ time.Duration) (dcs.Session, error) {
-	return &session{answering: s}, s.answer(ctx)
+func (s *stubStore) NewSession(ctx context.Context, _ time.Duration) (dcs.Session, error) {
+	return &session{stubStore: s}, s.answer(ctx)
 }
 
 type session struct {
 	dcs.Session
 
-	answering *answering
+	stubStore *stubStore
 }
 
-func (s *session) Renew(ctx context.Context) error { return s.answering.answer(ctx) }
-func (s *session) Close(ctx context.Context) error { return s.answering.answer(ctx) }
+func (s *session) Renew(ctx context.Context) error { return s.stubStore.answer(ctx) }
+func (s *session) Close(ctx context.Context) error { return s.stubStore.answer(ctx) }
 
 type provingSession struct{ *session }
 
 func (s provingSession) RenewIf(ctx context.Context, _ []dcs.Guard) error {
-	return s.answering.answer(ctx)
+	return s.stubStore.answer(ctx)
 }
 
-type proving struct{ *answering }
+type proving struct{ *stubStore }
 
 func (s proving) NewSession(context.Context, time.Duration) (dcs.Session, error) {
-	return provingSession{&session{answering: s.answering}}, nil
+	return provingSession{&session{stubStore: s.stubStore}}, nil
 }
 
-// TestStoreErrors: what the store refuses or does not answer in time is an error; what it
-// answers is none, and neither is a request that the node has given up.
+// TestStoreErrors verifies that failures and timeouts count as errors, but that regular results and
+// canceled requests do not.
 func TestStoreErrors(t *testing.T) {
 	t.Parallel()
 	clk := clock.NewMock()
@@ -71,17 +71,17 @@ func TestStoreErrors(t *testing.T) {
 		canceled         bool
 		requests, errors float64
 	}{
-		"an answer":         {given(nil), false, 1, 0},
-		"no such key":       {given(fmt.Errorf("get: %w", dcs.ErrNotFound)), false, 1, 0},
-		"a guard":           {given(dcs.ErrConflict), false, 1, 0},
-		"unavailable":       {given(dcs.ErrUnavailable), false, 1, 1},
-		"access denied":     {given(dcs.ErrDenied), false, 1, 1},
-		"unknown":           {given(dcs.ErrAmbiguous), false, 1, 1},
-		"no answer in time": {slow, false, 1, 1},
-		"given up":          {slow, true, 0, 0},
+		"success":       {given(nil), false, 1, 0},
+		"no such key":   {given(fmt.Errorf("get: %w", dcs.ErrNotFound)), false, 1, 0},
+		"a guard":       {given(dcs.ErrConflict), false, 1, 0},
+		"unavailable":   {given(dcs.ErrUnavailable), false, 1, 1},
+		"access denied": {given(dcs.ErrDenied), false, 1, 1},
+		"unknown":       {given(dcs.ErrAmbiguous), false, 1, 1},
+		"timeout":       {slow, false, 1, 1},
+		"canceled":      {slow, true, 0, 0},
 	} {
 		counts := newCounts(clk, nil)
-		store := measuredStore{&answering{answer: test.answer}, counts}
+		store := measuredStore{&stubStore{answer: test.answer}, counts}
 		ctx, cancel := timectx.With(t.Context(), clk, time.Second, "a request")
 		if test.canceled {
 			cancel()
@@ -104,7 +104,7 @@ func TestStoreErrors(t *testing.T) {
 		got := values(families)
 		for _, operation := range operations {
 			if session == nil && (operation == opRenew || operation == opClose) {
-				continue // there was none
+				continue // no session was opened
 			}
 			require.InDelta(t, test.requests, got["pghad_store_request_duration_seconds,operation="+operation], 0, "%s: %s", name, operation)
 			require.InDelta(t, test.errors, got["pghad_store_errors_total,operation="+operation], 0, "%s: %s", name, operation)
@@ -112,11 +112,12 @@ func TestStoreErrors(t *testing.T) {
 	}
 }
 
-// TestProverStaysOne: a session that can renew and prove at once still can.
-func TestProverStaysOne(t *testing.T) {
+// TestSessionKeepsProver verifies that a measured session implements dcs.Prover exactly if the
+// underlying session does.
+func TestSessionKeepsProver(t *testing.T) {
 	t.Parallel()
 	counts := newCounts(clock.NewMock(), nil)
-	store := &answering{answer: func(context.Context) error { return nil }}
+	store := &stubStore{answer: func(context.Context) error { return nil }}
 	plain, err := measuredStore{store, counts}.NewSession(t.Context(), time.Second)
 	require.NoError(t, err)
 	_, proves := plain.(dcs.Prover)

@@ -11,9 +11,10 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// told is what a node says of its cluster, as far as it is needed while the store is away.
+// clusterResponse is the part of a node's response to /cluster that is needed during a store
+// outage.
 type told struct {
-	Scope   string               `json:"scope"` // the cluster's name
+	Scope   string               `json:"scope"` // the cluster name
 	Verdict clusterstate.Verdict `json:"verdict"`
 	Members []struct {
 		Name   string `json:"name"`
@@ -22,8 +23,9 @@ type told struct {
 	} `json:"members"`
 }
 
-// withoutStore says what the nodes know while the store cannot be read: that of this machine, and the
-// primary, which alone knows whether it goes on. It says nothing where none answers.
+// withoutStore prints the state of the cluster when the store is unavailable. It queries the local
+// node and then the primary, which alone knows whether it still accepts writes. It prints nothing
+// if the local node does not respond.
 func (a *app) withoutStore(ctx context.Context, flags clientFlags) {
 	options := a.clientOptions(flags)
 	options.Client, options.Asks = true, true
@@ -37,7 +39,7 @@ func (a *app) withoutStore(ctx context.Context, flags clientFlags) {
 	}
 	defer asker.Close()
 	ask := func(node ha.Peer) (said told, ok bool) {
-		asked, cancel := context.WithTimeout(ctx, 2*cfg.Timing.Request) // the node asks a server itself
+		asked, cancel := context.WithTimeout(ctx, 2*cfg.Timing.Request) // the node probes a server before it responds
 		defer cancel()
 		err := asker.Ask(asked, node, http.MethodGet, "/cluster", nil, &said)
 		return said, err == nil && said.Verdict.Text != "" && said.Scope == cfg.Cluster
@@ -59,5 +61,5 @@ func (a *app) withoutStore(ctx context.Context, flags clientFlags) {
 			by, said = m.Name, known
 		}
 	}
-	a.sayf("The store cannot be read. What %s says of the cluster:\n  %s", by, strings.Join(append([]string{said.Verdict.Text}, said.Verdict.Details...), "\n  "))
+	a.sayf("The store is unavailable. Status according to %s:\n  %s", by, strings.Join(append([]string{said.Verdict.Text}, said.Verdict.Details...), "\n  "))
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestWhyWithoutStore: while the store does not answer, the nodes are asked, and in the end the primary.
+// TestWhyWithoutStore verifies that during a store outage the command queries the local node and
+// then the primary.
 func TestWhyWithoutStore(t *testing.T) {
 	t.Parallel()
 	node := func(body string) string {
@@ -30,10 +31,10 @@ func TestWhyWithoutStore(t *testing.T) {
 	alone := node(fmt.Sprintf(answer, "orders", "It is not known here.", "127.0.0.1:1"))
 	another := node(fmt.Sprintf(answer, "stock", "Writes are accepted.", ""))
 	for name, tt := range map[string]struct{ api, want string }{
-		"the primary answers":     {replica, "The store cannot be read. What b says of the cluster:\n  Accepting writes. Primary: b, which is running without the store.\n  It was so at 03:00.\npghad: "},
-		"it does not":             {alone, "The store cannot be read. What a says of the cluster:\n  It is not known here.\n  It was so at 03:00.\npghad: "},
-		"a node of another":       {another, "pghad: "},
-		"pghad does not run here": {"127.0.0.1:1", "pghad: "},
+		"primary responds":         {replica, "The store is unavailable. Status according to b:\n  Accepting writes. Primary: b, which is running without the store.\n  It was so at 03:00.\npghad: "},
+		"primary does not respond": {alone, "The store is unavailable. Status according to a:\n  It is not known here.\n  It was so at 03:00.\npghad: "},
+		"node of another cluster":  {another, "pghad: "},
+		"no local agent":           {"127.0.0.1:1", "pghad: "},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -43,7 +44,7 @@ func TestWhyWithoutStore(t *testing.T) {
 			got := pghad(t.Context(), "why", "-c", file)
 			require.Equal(t, 3, got.code)
 			require.Empty(t, got.out)
-			require.True(t, strings.HasPrefix(got.err, tt.want+"cluster orders cannot be read from the store"), got.err)
+			require.True(t, strings.HasPrefix(got.err, tt.want+"could not read cluster orders from the store"), got.err)
 		})
 	}
 }

@@ -15,20 +15,19 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// Streams is what a run of the command line has of the world.
+// Streams holds the standard streams and the environment of one invocation.
 type Streams struct {
 	In       io.Reader
 	Out, Err io.Writer
-	Env      []string // "NAME=value", as os.Environ returns it
+	Env      []string // "NAME=value", as returned by os.Environ
 }
 
-// Run carries out one command line (without the program's name) and returns
-// the exit code. What went wrong is said on Err, in one sentence per problem.
-// The end of ctx is the wish to stop.
+// Run executes a command line, given without the program name, and returns the exit code. It writes
+// errors to Err, one line per problem. Canceling ctx asks the command to stop.
 func Run(ctx context.Context, args []string, streams Streams) int {
 	app := &app{Streams: streams, usual: usualFile}
 	root := app.root()
-	if slices.Equal(args, []string{"-V"}) { // as PostgreSQL's programs have it
+	if slices.Equal(args, []string{"-V"}) { // like PostgreSQL's binaries
 		args = []string{"--version"}
 	}
 	root.SetArgs(args)
@@ -37,58 +36,59 @@ func Run(ctx context.Context, args []string, streams Streams) int {
 	root.SetErr(streams.Err)
 	command, err := root.ExecuteContextC(ctx)
 	if err != nil && !app.begun {
-		err = &usageError{misspelt(err)} // cobra's own: an unknown command, flag or argument
+		err = &usageError{misspelt(err)} // an error from cobra: unknown command, flag or argument
 	}
 	report(streams.Err, err)
 	app.answerFailure(command, err)
 	return exitCode(err)
 }
 
-// failure is what a command with -o json or yaml writes if it has failed without a result. Its JSON is stable.
+// failure is the output of a command with -o json or yaml that failed before producing a result.
+// The JSON format is stable.
 type failure struct {
 	Error string `json:"error"`
 	Exit  int    `json:"exit"` // the exit code
 }
 
-// answerFailure leaves no reader of JSON or YAML without an answer.
+// printFailure prints a failure object, so that a consumer of JSON or YAML always gets a document.
 func (a *app) answerFailure(command *cobra.Command, err error) {
 	output := command.Flags().Lookup("output")
 	if _, usage := errors.AsType[*usageError](err); usage || err == nil || a.answered || output == nil || output.Value.String() != "json" && output.Value.String() != "yaml" {
 		return
 	}
 	a.yaml = output.Value.String() == "yaml"
-	_ = a.printJSON(failure{Error: err.Error(), Exit: exitCode(err)}) // standard error has it, too
+	_ = a.printJSON(failure{Error: err.Error(), Exit: exitCode(err)}) // the error is also on standard error
 }
 
-// Command returns the tree of all commands, for the man pages. Run carries them out.
+// Command returns the command tree, for generating the man pages. Use Run to execute a command.
 func Command() *cobra.Command {
 	return (&app{usual: usualFile}).root()
 }
 
-// app holds what the commands of one run share.
+// app holds the state of one invocation.
 type app struct {
 	Streams
-	begun bool // a command has got its arguments and begun its work
-	// answered: there is a result on standard output, or a part of it.
+	begun bool // the arguments were parsed and the command has started
+	// printed is true once a result, or part of one, has been written to standard output.
 	answered bool
-	yaml     bool   // results are written as YAML where they would be as JSON
-	usual    string // configuration file that is read where none is named
+	yaml     bool   // write YAML instead of JSON
+	usual    string // the configuration file to read if none is specified
 }
 
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "pghad",
-		Short: "Highly available PostgreSQL",
-		Long: `pghad keeps a cluster of PostgreSQL servers available and loses no commit that
-was acknowledged.
+		Short: "High availability for PostgreSQL",
+		Long: `pghad keeps a PostgreSQL cluster available. In its default quorum mode, it never
+loses an acknowledged commit.
 
-A command finds its cluster by the configuration of any node: the file that -c or
-PGHAD_CONFIG names, or /etc/pghad.yaml. On a machine without one, write --dcs URL and
---cluster NAME. Commands that ask nodes themselves (restart, reload, reinit) also need
-what api demands.
+Commands locate the cluster through the configuration file of any node: the file
+given by -c or PGHAD_CONFIG, or else /etc/pghad.yaml. On a host without such a
+file, use --dcs URL and --cluster NAME. Commands that contact nodes directly
+(restart, reload, reinit) also need the REST API credentials (api.*).
 
-Exit codes: 0 done, 1 refused, 2 usage or configuration, 3 failed or
-unreachable, 4 outcome unknown.`,
+Exit codes: 0 success, 1 refused (nothing was changed), 2 usage or configuration
+error, 3 failed or unreachable, 4 outcome unknown.`,
 		SilenceErrors:     true,
 		SilenceUsage:      true,
 		Version:           programVersion(),
@@ -103,10 +103,12 @@ unreachable, 4 outcome unknown.`,
 	return root
 }
 
-// errEmpty is for a flag with a text that says nothing, mostly a variable of a script that is not set.
-var errEmpty = errors.New("is empty: write a value, or leave the flag out")
+// errEmpty is the error for a flag with an empty value, which usually comes from an unset shell
+// variable.
+var errEmpty = errors.New("must not be empty; provide a value or omit the flag")
 
-// refuseEmpty returns an error if a flag was given an empty text: what was to be limited by it, to a time or a node, would be done all the same.
+// refuseEmpty returns an error if a string flag has an empty value. Otherwise a command that was
+// meant to be restricted to one time or node would run without that restriction.
 func refuseEmpty(flags *pflag.FlagSet) error {
 	var err error
 	flags.Visit(func(f *pflag.Flag) {
@@ -117,8 +119,8 @@ func refuseEmpty(flags *pflag.FlagSet) error {
 	return err
 }
 
-// command wraps a command's work, so that its errors are told from those that
-// cobra finds in the arguments.
+// command wraps a command's function so that its errors can be distinguished from cobra's argument
+// errors.
 func (a *app) command(work func(cmd *cobra.Command) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, _ []string) error {
 		a.begun = true
@@ -126,7 +128,8 @@ func (a *app) command(work func(cmd *cobra.Command) error) func(*cobra.Command, 
 	}
 }
 
-// newLogger logs to w as the configuration says. Its least severity can be changed.
+// newLogger returns a logger that writes to w in the configured format, and the variable that
+// controls its level.
 func newLogger(w io.Writer, cfg config.Log) (*slog.Logger, *slog.LevelVar) {
 	level := &slog.LevelVar{}
 	level.Set(logLevel(cfg.Level))
@@ -137,7 +140,8 @@ func newLogger(w io.Writer, cfg config.Log) (*slog.Logger, *slog.LevelVar) {
 	return slog.New(slog.NewTextHandler(w, options)), level
 }
 
-// wordReasons has errors name keys of the configuration in place of fields of the library.
+// useConfigKeys replaces library field names in logged errors with the corresponding configuration
+// keys.
 func wordReasons(_ []string, attr slog.Attr) slog.Attr {
 	if !slices.Contains([]string{"error", "reason", "waits", "why", "because", "cause", "problem"}, attr.Key) {
 		return attr
@@ -151,7 +155,7 @@ func wordReasons(_ []string, attr slog.Attr) slog.Attr {
 	return attr
 }
 
-// logLevel is the severity that a value of log.level names.
+// logLevel converts a value of log.level to a slog level.
 func logLevel(text string) slog.Level {
 	return map[string]slog.Level{
 		"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError,

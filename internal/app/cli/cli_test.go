@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/app/cli"
 )
 
-// result is what one command line left.
+// result holds the exit code and output of one command.
 type result struct {
 	code     int
 	out, err string
@@ -43,8 +43,8 @@ func TestUsage(t *testing.T) {
 	}{
 		{"unknown command", "frobnicate", nil, result{2, "", "pghad: unknown command \"frobnicate\" for \"pghad\"; see pghad --help\n"}},
 		{"unknown flag", "run --fast", nil, result{2, "", "pghad: unknown flag: --fast; see pghad --help\n"}},
-		{"argument too many", "version now", nil, result{2, "", "pghad: unknown command \"now\" for \"pghad version\"; see pghad --help\n"}},
-		{"form of output", "list -o toml --cluster x --dcs-endpoints http://x:1", nil, result{2, "", "pghad: --output \"toml\" is unknown: write table, json or yaml; see pghad --help\n"}},
+		{"too many arguments", "version now", nil, result{2, "", "pghad: unknown command \"now\" for \"pghad version\"; see pghad --help\n"}},
+		{"invalid output format", "list -o toml --cluster x --dcs-endpoints http://x:1", nil, result{2, "", "pghad: invalid --output \"toml\": expected table, json or yaml; see pghad --help\n"}},
 		{"no such file", "run -c /nowhere/pghad.yaml", nil, result{2, "", "/nowhere/pghad.yaml: no such file\n"}},
 		{
 			"problem in the file", "run -c " + config, nil,
@@ -63,29 +63,29 @@ func TestUsage(t *testing.T) {
 			[]string{"PGHAD_DCS_ENDPOINTS=x"},
 			result{2, "", "PGHAD_DCS_ENDPOINTS: dcs.endpoints: \"x\" is not an address; write it like http://10.0.0.1:2379\n"},
 		},
-		{"unknown script", "demo --script x", nil, result{2, "", "pghad: --script \"x\" is unknown: write one of dcs-freeze, dcs-outage, freeze-agent, freeze-node, hang-agent, kill-agent, kill-node, kill-postmaster, rejoin, restart-agent, stop-each, stop-haproxy, stop-leader, stop-replica, stop-store, switchover; see pghad --help\n"}},
+		{"unknown script", "demo --script x", nil, result{2, "", "pghad: invalid --script \"x\": expected one of dcs-freeze, dcs-outage, freeze-agent, freeze-node, hang-agent, kill-agent, kill-node, kill-postmaster, rejoin, restart-agent, stop-each, stop-haproxy, stop-leader, stop-replica, stop-store, switchover; see pghad --help\n"}},
 		{
 			"unknown sabotage", "demo --script rejoin --sabotage x", nil,
-			result{2, "", "pghad: --sabotage \"x\" is unknown: write one of fail-write, lose, two-writers; see pghad --help\n"},
+			result{2, "", "pghad: invalid --sabotage \"x\": expected one of fail-write, lose, two-writers; see pghad --help\n"},
 		},
-		{"unknown store", "demo --dcs redis", nil, result{2, "", "pghad: --dcs \"redis\" is unknown: write one of embedded, etcd, zookeeper, kubernetes, consul, s3, dynamodb; see pghad --help\n"}},
-		{"two servers", "demo --dcs etcd --dcs-members 2", nil, result{2, "", "pghad: --dcs-members 2 is not possible: write 1 or 3; see pghad --help\n"}},
+		{"unknown store", "demo --dcs redis", nil, result{2, "", "pghad: invalid --dcs \"redis\": expected one of embedded, etcd, zookeeper, kubernetes, consul, s3, dynamodb; see pghad --help\n"}},
+		{"two servers", "demo --dcs etcd --dcs-members 2", nil, result{2, "", "pghad: invalid --dcs-members 2: expected 1 or 3; see pghad --help\n"}},
 		{
 			"three embedded", "demo --dcs-members 3", nil,
-			result{2, "", "pghad: --dcs-members 3 needs --dcs etcd or zookeeper: the embedded store has one member; see pghad --help\n"},
+			result{2, "", "pghad: --dcs-members 3 requires --dcs etcd or zookeeper; the embedded store always has one member; see pghad --help\n"},
 		},
 		{
 			"another kind of store", "list --cluster x --dcs-type zookeeper --dcs-endpoints http://x:1", nil,
 			result{2, "", "--dcs-endpoints: dcs.endpoints: \"http://x:1\" is not an address of ZooKeeper; write it like 10.0.0.1:2181\n"},
 		},
-		{"no HAProxy to stop", "demo --script stop-haproxy", nil, result{2, "", "pghad: --script stop-haproxy stops HAProxy: add --haproxy; see pghad --help\n"}},
-		{"time of a variable that is not set", "switchover --at= --yes", nil, result{2, "", "pghad: --at is empty: write a value, or leave the flag out; see pghad --help\n"}},
-		{"no length of time", "restart --yes --timeout soon", nil, result{2, "", "pghad: invalid argument \"soon\" for \"--timeout\" flag: no length of time: \"soon\"; write it like 90s or 5m; see pghad --help\n"}},
-		{"cluster without a name", "init --nodes n1=127.0.0.1", nil, result{2, "", "pghad: --cluster is missing; see pghad --help\n"}},
-		{"cluster without nodes", "init --cluster x", nil, result{2, "", "pghad: --nodes is missing; see pghad --help\n"}},
-		{"no bundle", "join", nil, result{2, "", "pghad: join wants one argument: write the bundle, like n2.bundle; see pghad --help\n"}},
-		{"another file", "join " + config, nil, result{2, "", "pghad: " + config + " is no bundle: pghad init and pghad bundle write them\n"}},
-		{"result without a script", "demo --json", nil, result{2, "", "pghad: --json and --sabotage need a --script; see pghad --help\n"}},
+		{"no HAProxy to stop", "demo --script stop-haproxy", nil, result{2, "", "pghad: --script stop-haproxy requires --haproxy; see pghad --help\n"}},
+		{"empty flag value", "switchover --at= --yes", nil, result{2, "", "pghad: --at must not be empty; provide a value or omit the flag; see pghad --help\n"}},
+		{"invalid duration", "restart --yes --timeout soon", nil, result{2, "", "pghad: invalid argument \"soon\" for \"--timeout\" flag: invalid duration \"soon\"; use a value like 90s or 5m; see pghad --help\n"}},
+		{"cluster without a name", "init --nodes n1=127.0.0.1", nil, result{2, "", "pghad: --cluster is required; see pghad --help\n"}},
+		{"cluster without nodes", "init --cluster x", nil, result{2, "", "pghad: --nodes is required; see pghad --help\n"}},
+		{"no bundle", "join", nil, result{2, "", "pghad: join requires one argument: the bundle file, such as n2.bundle; see pghad --help\n"}},
+		{"file is not a bundle", "join " + config, nil, result{2, "", "pghad: " + config + " is no bundle: pghad init and pghad bundle write them\n"}},
+		{"result without a script", "demo --json", nil, result{2, "", "pghad: --json and --sabotage require --script; see pghad --help\n"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -116,8 +116,8 @@ func TestVersion(t *testing.T) {
 	require.Regexp(t, `^pghad \S+ \(go1\S*, \w+/\w+\)\n$`, got.out)
 }
 
-// TestListOfUnreachableStore: nobody listens, and somebody listens who never
-// answers. Either way list gives up after the request timeout.
+// TestListOfUnreachableStore verifies that list fails after the request timeout, both if nothing
+// listens and if the server never responds.
 func TestListOfUnreachableStore(t *testing.T) {
 	t.Parallel()
 	deaf, err := net.Listen("tcp", "127.0.0.1:0")
@@ -130,15 +130,15 @@ func TestListOfUnreachableStore(t *testing.T) {
 				got := pghadEnv(t.Context(), []string{"PGHAD_TIMING_REQUEST=200ms"}, "list", "--cluster", "x", "--dcs-type", kind, "--dcs-endpoints", endpoint)
 				require.Equal(t, 3, got.code)
 				require.Empty(t, got.out)
-				require.Contains(t, got.err, "pghad: cluster x cannot be read from the store at "+endpoint+": ")
-				require.Contains(t, got.err, "; is the store running, and is dcs.endpoints right?\n")
+				require.Contains(t, got.err, "pghad: could not read cluster x from the store at "+endpoint+": ")
+				require.Contains(t, got.err, "; check that the store is running and that dcs.endpoints is correct\n")
 				require.Equal(t, 1, strings.Count(got.err, "\n"), got.err)
 			})
 		}
 	}
 }
 
-// compact removes the white space of JSON.
+// compact removes insignificant whitespace from JSON.
 func compact(t *testing.T, text string) string {
 	t.Helper()
 	var out bytes.Buffer

@@ -21,28 +21,28 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// clientFlags say which cluster a command is about, and in which form it gives
-// its result. Those that are empty leave the key to the environment and the file.
+// clientFlags select the cluster and the output format. An empty flag leaves the setting to the
+// environment and the configuration file.
 type clientFlags struct {
 	file, store, endpoints, chroot, cluster, namespace string
 	output                                             string
 }
 
-// add declares the flags on a command.
+// add registers the flags on a command.
 func (f *clientFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVarP(&f.file, "config", "c", "", "configuration `FILE` of any node of the cluster; without it PGHAD_CONFIG or "+usualFile)
-	flags.Var(&storeURL{f}, "dcs", "`URL` of the store, in place of the two below: http://10.0.0.1:2379,10.0.0.2:2379 or zookeeper://10.0.0.1:2181/chroot")
-	flags.StringVar(&f.store, "dcs-type", "", "`KIND` of the store: etcd or zookeeper (dcs.type)")
-	flags.StringVar(&f.endpoints, "dcs-endpoints", "", "`ADDRESSES` of the store, separated by commas (dcs.endpoints)")
-	flags.StringVar(&f.cluster, "cluster", "", "`NAME` of the cluster")
-	flags.StringVar(&f.namespace, "namespace", "", "first part of the cluster's keys in the store")
-	flags.StringVarP(&f.output, "output", "o", "table", "`FORM` of the result: table, json or yaml")
-	flags.StringVarP(&f.output, "format", "f", "table", "the same, as patronictl has it")
-	_ = flags.MarkHidden("format") // it is there
+	flags.StringVarP(&f.file, "config", "c", "", "configuration `FILE` of any node; defaults to PGHAD_CONFIG or "+usualFile)
+	flags.Var(&storeURL{f}, "dcs", "store `URL`, instead of --dcs-type and --dcs-endpoints: http://10.0.0.1:2379,10.0.0.2:2379 or zookeeper://10.0.0.1:2181/chroot")
+	flags.StringVar(&f.store, "dcs-type", "", "store `TYPE`, such as etcd or zookeeper (dcs.type)")
+	flags.StringVar(&f.endpoints, "dcs-endpoints", "", "comma-separated store `ADDRESSES` (dcs.endpoints)")
+	flags.StringVar(&f.cluster, "cluster", "", "cluster `NAME`")
+	flags.StringVar(&f.namespace, "namespace", "", "`PREFIX` of the cluster's keys in the store")
+	flags.StringVarP(&f.output, "output", "o", "table", "output `FORMAT`: table, json or yaml")
+	flags.StringVarP(&f.output, "format", "f", "table", "alias for --output, as in patronictl")
+	_ = flags.MarkHidden("format") // cannot fail for an existing flag
 }
 
-// overrides are the flags that were given.
+// overrides returns the flags that were set, as configuration overrides.
 func (f *clientFlags) overrides() []config.Flag {
 	var given []config.Flag
 	for _, flag := range []config.Flag{
@@ -59,16 +59,16 @@ func (f *clientFlags) overrides() []config.Flag {
 	return given
 }
 
-// clientOptions say where the configuration of a command comes from.
+// clientOptions returns the sources of a command's configuration.
 func (a *app) clientOptions(flags clientFlags) config.Options {
 	given := flags.overrides()
 	return config.Options{File: a.configFile(flags.file, given...), Env: a.Env, Flags: given}
 }
 
-// storeURL is the flag --dcs: kind, addresses and chroot of a store in one.
+// storeURL implements the --dcs flag, which combines the store's type, addresses and chroot.
 type storeURL struct{ flags *clientFlags }
 
-// Type and String are for the help text.
+// Type and String implement pflag.Value.
 func (*storeURL) Type() string   { return "url" }
 func (*storeURL) String() string { return "" }
 
@@ -93,29 +93,29 @@ func (u *storeURL) Set(text string) error {
 		}
 		return nil
 	}
-	return errors.New("write http://HOST:PORT or https://HOST:PORT for etcd, zookeeper://HOST:PORT/CHROOT for ZooKeeper, with commas between hosts")
+	return errors.New("expected http://HOST:PORT or https://HOST:PORT for etcd, or zookeeper://HOST:PORT/CHROOT for ZooKeeper; separate multiple hosts with commas")
 }
 
-// client is a command's connection to the store of its cluster.
+// client is a command's connection to the store.
 type client struct {
 	cfg   *config.Config
 	store dcs.Store
-	json  bool // the result is written as JSON, or as YAML
+	json  bool // write the result as JSON or YAML
 }
 
-// open reads the configuration. It connects to nothing yet. The caller closes
-// the client's store.
+// open loads the configuration and creates a client without connecting yet. The caller must close
+// it.
 func (a *app) open(ctx context.Context, flags clientFlags) (*client, error) {
 	return a.openFor(ctx, flags, false)
 }
 
-// openFor is open, with what nodes demand of those that ask them if asks is true.
+// openFor is like open. If useAPI is true, it also loads the REST API credentials.
 func (a *app) openFor(ctx context.Context, flags clientFlags, asks bool) (*client, error) {
 	if flags.output == "pretty" {
 		flags.output = "table"
 	}
 	if !slices.Contains([]string{"table", "json", "yaml"}, flags.output) {
-		return nil, &usageError{fmt.Errorf("--output %q is unknown: write table, json or yaml", flags.output)}
+		return nil, &usageError{fmt.Errorf("invalid --output %q: expected table, json or yaml", flags.output)}
 	}
 	a.yaml = flags.output == "yaml"
 	options := a.clientOptions(flags)
@@ -131,7 +131,8 @@ func (a *app) openFor(ctx context.Context, flags clientFlags, asks bool) (*clien
 	return &client{cfg: cfg, store: store, json: flags.output != "table"}, nil
 }
 
-// load is config.Load, which ends with ctx: the configuration may be a pipe that nothing writes to.
+// load is like config.Load, but returns when ctx is done. The file may be a pipe that never gets
+// any input.
 func load(ctx context.Context, opts config.Options) (*config.Config, error) {
 	var cfg *config.Config
 	var err error
@@ -144,11 +145,11 @@ func load(ctx context.Context, opts config.Options) (*config.Config, error) {
 	case <-read:
 		return cfg, err
 	case <-ctx.Done():
-		return nil, &outcomeError{code: ExitFailed, err: fmt.Errorf("%s has not been read to its end: %w", opts.File, context.Cause(ctx))}
+		return nil, &outcomeError{code: ExitFailed, err: fmt.Errorf("could not finish reading %s: %w", opts.File, context.Cause(ctx))}
 	}
 }
 
-// openOperator is open for a command that asks something of the cluster.
+// openOperator is like open, and also returns an Operator for commands that change the cluster.
 func (a *app) openOperator(ctx context.Context, flags clientFlags) (*client, *admin.Operator, error) {
 	c, err := a.open(ctx, flags)
 	if err != nil {
@@ -162,10 +163,11 @@ func (a *app) openOperator(ctx context.Context, flags clientFlags) (*client, *ad
 	return c, o, nil
 }
 
-func (c *client) close() { _ = c.store.Close() } // nothing depends on it any more
+func (c *client) close() { _ = c.store.Close() } // the result no longer depends on the store
 
-// records reads the cluster once. Each server of the store gets the request timeout: after one that was silent, or cannot
-// serve, the store's client asks the next.
+// records reads the cluster's records. It makes up to one attempt per store endpoint, each with the
+// request timeout, because the store client moves to the next endpoint after one times out or is
+// unavailable.
 func (c *client) records(ctx context.Context) (record.Cluster, error) {
 	keys, err := record.NewKeys(c.cfg.Namespace, c.cfg.Cluster)
 	if err != nil {
@@ -185,7 +187,7 @@ func (c *client) records(ctx context.Context) (record.Cluster, error) {
 	}
 }
 
-// reading is what was read with what its judgement depends on beside that.
+// reading combines the records with the current time and the settings that the verdict depends on.
 func (c *client) reading(records record.Cluster) clusterstate.Reading {
 	cfg := c.cfg
 	if set, err := config.DecodeRecord(records.Config.Value); err == nil {
@@ -196,20 +198,20 @@ func (c *client) reading(records record.Cluster) clusterstate.Reading {
 	return clusterstate.Reading{Cluster: records, At: time.Now(), MaxLag: uint64(max(cfg.MaximumLagOnFailover, 0))}
 }
 
-// unread says that the store cannot be read, and what to look at.
+// storeError wraps an error from reading the store with a hint for the operator.
 func (c *client) unread(err error) error {
-	place, look := c.cfg.DCS.Type, "is it running, and can this machine reach it?"
+	place, look := c.cfg.DCS.Type, "check that it is running and reachable from this host"
 	if len(c.cfg.DCS.Endpoints) > 0 {
-		place, look = "the store at "+strings.Join(c.cfg.DCS.Endpoints, ", "), "is the store running, and is dcs.endpoints right?"
+		place, look = "the store at "+strings.Join(c.cfg.DCS.Endpoints, ", "), "check that the store is running and that dcs.endpoints is correct"
 	}
-	text := fmt.Sprintf("cluster %s cannot be read from %s: %s", c.cfg.Cluster, place, reasonOf(err))
-	if !errors.Is(err, dcs.ErrDenied) { // it has answered
+	text := fmt.Sprintf("could not read cluster %s from %s: %s", c.cfg.Cluster, place, reasonOf(err))
+	if !errors.Is(err, dcs.ErrDenied) { // a store that denies access is reachable
 		text += "; " + look
 	}
 	return &brief{text: text, error: err}
 }
 
-// brief is an error with a text of its own.
+// rewordedError replaces the message of an error but keeps it available to errors.Is.
 type brief struct {
 	error
 	text string
@@ -218,7 +220,7 @@ type brief struct {
 func (e *brief) Error() string { return e.text }
 func (e *brief) Unwrap() error { return e.error }
 
-// reasonOf is what has gone wrong on the network, if the error of a store has that at its end, or the whole error.
+// reasonOf returns the dial error within a store error, or the whole message if there is none.
 func reasonOf(err error) string {
 	text := err.Error()
 	if at := strings.LastIndex(text, "dial tcp "); at >= 0 {
@@ -228,7 +230,7 @@ func reasonOf(err error) string {
 	return text
 }
 
-// operator is who writes what is asked for.
+// operator returns an Operator for the cluster.
 func (c *client) operator() (*admin.Operator, error) {
 	keys, err := record.NewKeys(c.cfg.Namespace, c.cfg.Cluster)
 	if err != nil {
@@ -237,8 +239,8 @@ func (c *client) operator() (*admin.Operator, error) {
 	return admin.NewOperator(admin.OperatorConfig{Store: c.store, Keys: keys, Timing: c.cfg.Timing.HA()})
 }
 
-// words are those of an error of the operator. A store that could not be asked
-// at all is said as by every other command.
+// explain converts an Operator error for display, so that all commands report an unreachable store
+// in the same way.
 func (c *client) words(ctx context.Context, err error) error {
 	if _, told := errors.AsType[*outcomeError](err); told {
 		return err
@@ -254,15 +256,15 @@ func (c *client) words(ctx context.Context, err error) error {
 	return err
 }
 
-// printJSON writes a result to Out.
+// printJSON writes a result to Out as JSON, or as YAML if that was requested.
 func (a *app) printJSON(result any) error {
 	data, err := json.MarshalIndent(result, "", "  ")
 	if err != nil {
-		return fmt.Errorf("encode the result: %w", err)
+		return fmt.Errorf("could not encode the result: %w", err)
 	}
 	if a.yaml {
 		if data, err = yaml.JSONToYAML(data); err != nil {
-			return fmt.Errorf("encode the result: %w", err)
+			return fmt.Errorf("could not encode the result: %w", err)
 		}
 		return a.print(string(data))
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// silentServers is a store whose first servers do not answer.
+// silentServers is a store whose first few requests time out.
 type silentServers struct {
 	dcs.Store
 	silent int
@@ -27,7 +27,8 @@ func (s *silentServers) List(ctx context.Context, prefix string) ([]dcs.KV, erro
 	return s.Store.List(ctx, prefix)
 }
 
-// TestRecordsOfTheServerThatAnswers: the cluster is read as long as one server of the store can be reached.
+// TestRecordsTriesEachEndpoint verifies that the records can be read as long as one store endpoint
+// responds.
 func TestRecordsOfTheServerThatAnswers(t *testing.T) {
 	t.Parallel()
 	cluster := memory.New(memory.Config{})
@@ -40,12 +41,13 @@ func TestRecordsOfTheServerThatAnswers(t *testing.T) {
 	require.ErrorContains(t, err, "http://n1, http://n2, http://n3")
 }
 
-// TestUnread: the reason comes first, without the way by which it was found, and only what the cluster's store has is named.
+// TestStoreError verifies that the message contains the root cause without its wrappers, and a hint
+// that fits the type of store.
 func TestUnread(t *testing.T) {
 	t.Parallel()
 	c := &client{cfg: &config.Config{Cluster: "orders", DCS: config.DCS{Type: config.StoreKubernetes}}}
 	refused := errors.New(`list /service/orders/: deadline (latest error: desc = "transport: Error while dialing: dial tcp 10.0.0.1:443: connect: connection refused")`)
-	require.EqualError(t, c.unread(refused), "cluster orders cannot be read from kubernetes: dial tcp 10.0.0.1:443: connect: connection refused; is it running, and can this machine reach it?")
+	require.EqualError(t, c.unread(refused), "could not read cluster orders from kubernetes: dial tcp 10.0.0.1:443: connect: connection refused; check that it is running and reachable from this host")
 	require.ErrorIs(t, c.unread(refused), refused)
-	require.EqualError(t, c.unread(dcs.ErrDenied), "cluster orders cannot be read from kubernetes: "+dcs.ErrDenied.Error())
+	require.EqualError(t, c.unread(dcs.ErrDenied), "could not read cluster orders from kubernetes: "+dcs.ErrDenied.Error())
 }

@@ -8,14 +8,14 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// usualFile is the configuration file of a machine that runs a node.
+// defaultConfigFile is the configuration file on a host that runs a node.
 const usualFile = "/etc/pghad.yaml"
 
-const fileHelp = "configuration `FILE`; without it PGHAD_CONFIG or " + usualFile + "; without these everything comes from the environment (pghad help config)"
+const fileHelp = "configuration `FILE`; defaults to PGHAD_CONFIG or " + usualFile + "; without a file, all settings come from the environment (see pghad help config)"
 
-// configFile is the file that a command reads: the one that was given, else that of PGHAD_CONFIG,
-// else the usual one. The last is left alone where flags or the environment name both the cluster
-// and its store: it may be another cluster's, and nothing of it is needed.
+// configFile returns the configuration file to read: the given one, else PGHAD_CONFIG, else the
+// default file. It skips the default file if flags or the environment specify both the cluster and
+// its store, because that file is not needed and may belong to another cluster.
 func (a *app) configFile(given string, flags ...config.Flag) string {
 	variable := func(name string) string {
 		for _, entry := range a.Env {

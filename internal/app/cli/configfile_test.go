@@ -16,16 +16,16 @@ func TestConfigFile(t *testing.T) {
 	with := func(env ...string) *app { return &app{usual: usual, Streams: Streams{Env: env}} }
 	bare, named := with(), with("PGHAD_CONFIG=other.yaml")
 	cluster, store := config.Flag{Key: "cluster", Text: "orders"}, config.Flag{Key: "dcs.endpoints", Text: "http://127.0.0.1:1"}
-	require.Empty(t, bare.configFile(""), "it does not exist")
+	require.Empty(t, bare.configFile(""), "the default file does not exist")
 	require.NoError(t, os.WriteFile(usual, nil, 0o600))
 	require.Equal(t, usual, bare.configFile(""))
 	require.Equal(t, "given.yaml", named.configFile("given.yaml"))
 	require.Equal(t, "other.yaml", named.configFile(""))
-	require.Equal(t, usual, bare.configFile("", cluster), "pghad list orders asks the store that the file names")
+	require.Equal(t, usual, bare.configFile("", cluster), "pghad list orders must use the store from the default file")
 	require.Equal(t, usual, with("PGHAD_CLUSTER=orders").configFile(""))
 	require.Equal(t, usual, bare.configFile("", store))
 
-	const another = "nothing of the file is needed, and it may be another cluster's"
+	const another = "the default file is not needed and may belong to another cluster"
 	require.Empty(t, bare.configFile("", cluster, store), another)
 	require.Empty(t, with("PGHAD_DCS_ENDPOINTS=http://127.0.0.1:1").configFile("", cluster), another)
 	require.Empty(t, with("PGHAD_CLUSTER=orders", "PGHAD_DCS_TYPE=kubernetes").configFile(""), another)

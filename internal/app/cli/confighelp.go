@@ -8,13 +8,13 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// configHelp is a help topic, shown by "pghad help config".
+// configHelp returns the help topic for "pghad help config".
 func configHelp() *cobra.Command {
 	var text strings.Builder
-	_ = config.WriteReference(&text) // into memory
+	_ = config.WriteReference(&text) // writing to a buffer cannot fail
 	return &cobra.Command{
 		Use:   "config",
-		Short: "Every key of the configuration, with its environment variable and default",
+		Short: "All configuration keys, with their environment variables and defaults",
 		Long:  strings.TrimSpace(text.String()),
 	}
 }

@@ -14,31 +14,31 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// sayf writes a progress line to Err: Out is for the result.
+// sayf writes a progress line to Err. Out is reserved for the result.
 func (a *app) sayf(format string, args ...any) {
 	fmt.Fprintln(a.Err, clusterstate.Printable(fmt.Sprintf(format, args...)))
 }
 
-// terminal reports whether there is a person to ask.
+// terminal reports whether standard input is a terminal.
 func (a *app) terminal() bool {
 	in, ok := a.In.(*os.File)
 	return ok && term.IsTerminal(int(in.Fd()))
 }
 
-// mayAsk returns an error that asks for --yes if there is no terminal.
+// checkCanConfirm returns an error if a confirmation is needed but there is no terminal.
 func (a *app) mayAsk(yes bool) error {
 	if yes || a.terminal() {
 		return nil
 	}
-	return &usageError{errors.New("there is no terminal to ask on: write --yes")}
+	return &usageError{errors.New("cannot prompt for confirmation without a terminal; use --yes")}
 }
 
-// confirm asks on the terminal. nil is a yes; anything else says that nothing was
-// changed.
+// confirm prompts on the terminal. It returns nil if the user confirms, and otherwise an error that
+// says that nothing was changed.
 func (a *app) confirm(ctx context.Context, question string) error {
-	fmt.Fprintf(a.Err, "%s Type yes: ", clusterstate.Printable(question))
+	fmt.Fprintf(a.Err, "%s Type yes to continue: ", clusterstate.Printable(question))
 	answer := make(chan string, 1)
-	go func() { // ends with the process: a terminal cannot be made to give up a read
+	go func() { // may run until the process exits, because a terminal read cannot be canceled
 		line, _ := bufio.NewReader(a.In).ReadString('\n')
 		answer <- line
 	}()
@@ -53,7 +53,7 @@ func (a *app) confirm(ctx context.Context, question string) error {
 	return &outcomeError{code: ExitRefused, err: errors.New("not confirmed; nothing was changed")}
 }
 
-// endOf is why a wait has ended before what was waited for came.
+// stopReason returns the reason why ctx is done: its cause, or "interrupted" if it was canceled.
 func endOf(ctx context.Context) error {
 	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
 		return cause
@@ -61,7 +61,7 @@ func endOf(ctx context.Context) error {
 	return errors.New("interrupted")
 }
 
-// by is the user and host that the records name as the author of a change.
+// by returns the user@host that is recorded as the author of a change.
 func (a *app) by() string {
 	name := ""
 	for _, variable := range a.Env {
@@ -74,5 +74,5 @@ func (a *app) by() string {
 	if err != nil {
 		host = ""
 	}
-	return cmp.Or(name, "unknown") + "@" + cmp.Or(host, "somewhere")
+	return cmp.Or(name, "unknown") + "@" + cmp.Or(host, "unknown")
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// connectFlags say which server of a cluster a client wants.
+// connectFlags select the server to connect to.
 type connectFlags struct {
 	clientFlags
 	node, role string
@@ -25,8 +25,8 @@ type connectFlags struct {
 
 func (f *connectFlags) add(cmd *cobra.Command) {
 	f.clientFlags.add(cmd)
-	cmd.Flags().StringVarP(&f.node, "node", "m", "", "`NODE` to connect to, whatever its role")
-	cmd.Flags().StringVarP(&f.role, "role", "r", "primary", "`ROLE` to connect to: primary, replica or any")
+	cmd.Flags().StringVarP(&f.node, "node", "m", "", "connect to `NODE`, regardless of its role")
+	cmd.Flags().StringVarP(&f.role, "role", "r", "primary", "connect to a node with this `ROLE`: primary, replica or any")
 }
 
 func (a *app) dsn() *cobra.Command {
@@ -36,14 +36,18 @@ func (a *app) dsn() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "dsn",
-		Short: "Print how a client connects to the cluster",
-		Long: `dsn prints a connection string for libpq and the drivers that are built on it. It names
-all nodes, and target_session_attrs has the client find the primary, also after a
-failover; connect_timeout lets it go on to the next node where a machine is gone. Where the nodes verify each other's certificates the client does, too: copy the
-file sslrootcert to its machine. User, database and password are those of the client.
+		Short: "Print a connection string for the cluster",
+		Long: `dsn prints a connection string for libpq and compatible drivers. It lists all nodes
+and sets target_session_attrs, so the client finds the primary even after a
+failover. It also sets connect_timeout, so the client skips hosts that are down.
 
-With --url it is an address. On the node that has created the cluster that one has the
-database of initdb.database in it, with its owner and password: keep it as a secret.`,
+If the nodes verify each other's certificates, the client is set up to do the same;
+copy the sslrootcert file to the client's host. The client supplies its own user,
+database and password.
+
+With --url, dsn prints a postgresql:// URL. On the node that created the cluster, the
+URL includes the database from initdb.database, its owner and the owner's password,
+so treat it as a secret.`,
 		Example: "  psql \"$(pghad dsn) dbname=orders user=app\"\n  pghad dsn --role replica\n  psql \"$(sudo pghad dsn --url)\"",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
@@ -65,28 +69,28 @@ database of initdb.database in it, with its owner and password: keep it as a sec
 		}),
 	}
 	flags.add(cmd)
-	cmd.Flags().BoolVar(&asAddress, "url", false, "print a URL, with user and password where this node has them")
+	cmd.Flags().BoolVar(&asAddress, "url", false, "print a URL, including the user and password if this node has them")
 	return cmd
 }
 
-// servers are those that a client may connect to. Its JSON is stable: fields are added, never
-// renamed or removed.
+// servers lists the servers that a client may connect to. The JSON format is stable: fields may be
+// added but are never renamed or removed.
 type servers struct {
 	Hosts   []string `json:"hosts"`
 	Ports   []int    `json:"ports"`
 	Session string   `json:"target_session_attrs"`
-	// How the client verifies the server; "" where the nodes do not verify each other.
+	// TLS settings for the client. They are empty if the nodes do not verify each other.
 	SSLMode     string `json:"sslmode,omitempty"`
 	SSLRootCert string `json:"sslrootcert,omitempty"`
 
-	own string // host:port of this machine's node, "" if it is none
+	own string // host:port of the local node, or ""
 }
 
-// findServers reads the records, and chooses.
+// findServers reads the records and selects the servers that match the flags.
 func (a *app) findServers(ctx context.Context, flags connectFlags) (*client, servers, error) {
 	session := map[string]string{"primary": "read-write", "replica": "standby", "any": "any"}[flags.role]
 	if session == "" {
-		return nil, servers{}, &usageError{fmt.Errorf("--role %q is unknown: write primary, replica or any", flags.role)}
+		return nil, servers{}, &usageError{fmt.Errorf("invalid --role %q: expected primary, replica or any", flags.role)}
 	}
 	c, err := a.open(ctx, flags.clientFlags)
 	if err != nil {
@@ -110,7 +114,8 @@ func (a *app) findServers(ctx context.Context, flags connectFlags) (*client, ser
 	return c, found, nil
 }
 
-// chooseServers are the servers of all nodes, the leader's first, or that of one node.
+// chooseServers returns the server of the given node, or else all servers, with the likely match
+// for the session type first.
 func chooseServers(records record.Cluster, node, session string) (servers, error) {
 	found := servers{Session: session}
 	var names []string
@@ -128,9 +133,9 @@ func chooseServers(records record.Cluster, node, session string) (servers, error
 	}
 	switch {
 	case node != "" && !slices.Contains(names, node):
-		return found, fmt.Errorf("there is no node %q; the nodes are %s", node, strings.Join(names, ", "))
+		return found, fmt.Errorf("unknown node %q; the nodes are %s", node, strings.Join(names, ", "))
 	case len(found.Hosts) == 0:
-		return found, errors.New("no node has said where its PostgreSQL is reached; see pghad list")
+		return found, errors.New("no node has published its PostgreSQL address; see pghad list")
 	case node != "":
 		found.Session = "any"
 	}
@@ -145,7 +150,8 @@ func (s servers) portText() string {
 	return strings.Join(ports, ",")
 }
 
-// verify has the client verify servers as the nodes do, if every user can read the authorities.
+// verify makes the client verify servers as the nodes do, provided that the CA file is
+// world-readable.
 func (s *servers) verify(nodes config.Replication) {
 	info, err := os.Stat(nodes.SSLRootCert)
 	if err != nil || info.Mode().Perm()&0o004 == 0 || !strings.HasPrefix(nodes.SSLMode, "verify-") {
@@ -154,7 +160,8 @@ func (s *servers) verify(nodes config.Replication) {
 	s.SSLMode, s.SSLRootCert = nodes.SSLMode, nodes.SSLRootCert
 }
 
-// connectTimeout is how long a client tries each node, in seconds: a machine that is gone does not refuse. libpq takes no less.
+// connectTimeout is the client's timeout per node, in seconds. It is needed because a host that is
+// down does not refuse connections. Two seconds is libpq's minimum.
 const connectTimeout = 2
 
 func (s servers) dsn() string {
@@ -165,7 +172,7 @@ func (s servers) dsn() string {
 	return text
 }
 
-// quoteConninfo quotes a value of a connection string where that is needed.
+// quoteConninfo quotes a connection string value if necessary.
 func quoteConninfo(value string) string {
 	if !strings.ContainsAny(value, ` '\\`) {
 		return value
@@ -173,7 +180,8 @@ func quoteConninfo(value string) string {
 	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"
 }
 
-// url is the connection string as an address, with the first database and its owner where the configuration has them.
+// url returns the connection string as a URL. It includes the initial database and its owner if
+// they are configured.
 func (s servers) url(first config.Initdb) (string, error) {
 	hosts := make([]string, len(s.Hosts))
 	for i, host := range s.Hosts {
@@ -189,7 +197,7 @@ func (s servers) url(first config.Initdb) (string, error) {
 		if first.PasswordFile != "" {
 			password, err := config.ReadSecretFile(first.PasswordFile)
 			if err != nil {
-				return "", fmt.Errorf("password of role %s: %w", role, err)
+				return "", fmt.Errorf("could not read the password of role %s: %w", role, err)
 			}
 			user += ":" + strings.ReplaceAll(url.QueryEscape(password.Reveal()), "+", "%20")
 		}

@@ -18,7 +18,7 @@ func TestChooseServers(t *testing.T) {
 	records.Leader.Holder = "b"
 	for i, name := range []string{"a", "b", "c", "new"} {
 		member := record.Host{Name: name}
-		if name != "new" { // it has not said yet where its server is
+		if name != "new" { // this node has not published its address yet
 			member.Value.SetAddress("10.0.0."+string(rune('1'+i)), 5432+i)
 		}
 		records.Members = append(records.Members, member)
@@ -33,12 +33,13 @@ func TestChooseServers(t *testing.T) {
 		require.Equal(t, tt.want, got.dsn())
 	}
 	_, err := chooseServers(records, "d", "any")
-	require.EqualError(t, err, `there is no node "d"; the nodes are a, b, c, new`)
+	require.EqualError(t, err, `unknown node "d"; the nodes are a, b, c, new`)
 	_, err = chooseServers(records, "new", "any")
-	require.EqualError(t, err, "no node has said where its PostgreSQL is reached; see pghad list")
+	require.EqualError(t, err, "no node has published its PostgreSQL address; see pghad list")
 }
 
-// TestPsql: psql gets its arguments and the servers, and its exit code is that of the command.
+// TestPsql verifies that psql gets its arguments and the server list, and that its exit code is
+// passed on.
 func TestPsql(t *testing.T) {
 	t.Parallel()
 	var out, errs strings.Builder
@@ -47,13 +48,13 @@ func TestPsql(t *testing.T) {
 	program := "#!/bin/sh\necho \"$PGHOST $PGPORT $PGTARGETSESSIONATTRS $PGUSER $*\"; exit 3\n"
 	require.NoError(t, os.WriteFile(dir+"/psql", []byte(program), 0o700))
 	err := a.runPsql(dir, servers{Hosts: []string{"a", "b"}, Ports: []int{1, 2}, Session: "any"}, []string{"-c", "select 1"})
-	require.EqualError(t, err, "psql has ended with 3")
+	require.EqualError(t, err, "psql exited with status 3")
 	require.Equal(t, 3, exitCode(err))
 	require.Equal(t, "a,b 1,2 any app -c select 1\n", out.String())
 }
 
-// TestAddressOfACluster: clients verify servers as nodes do, where every user can read the authorities, and the URL has the first
-// database with its owner and password.
+// TestConnectionStrings verifies that clients verify servers as the nodes do if the CA file is
+// world-readable, and that the URL includes the initial database, its owner and the password.
 func TestAddressOfACluster(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -77,10 +78,11 @@ func TestAddressOfACluster(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "postgresql://app:a%20b%2Fc%40@10.0.0.1:5432,[::1]:5433/orders?target_session_attrs=read-write&connect_timeout=2", full)
 	_, err = found.url(config.Initdb{Database: "orders", PasswordFile: dir + "/none"})
-	require.EqualError(t, err, "password of role orders: "+dir+"/none: no such file")
+	require.EqualError(t, err, "could not read the password of role orders: "+dir+"/none: no such file")
 }
 
-// TestSuperuserOfPsql: only psql as the superuser comes by the socket.
+// TestIsSuperuser verifies which psql arguments connect as the superuser, and may therefore use the
+// Unix socket.
 func TestSuperuserOfPsql(t *testing.T) {
 	t.Parallel()
 	var cfg config.Config

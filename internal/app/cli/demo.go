@@ -17,24 +17,25 @@ func (a *app) demo() *cobra.Command {
 	var options demo.Options
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Show a cluster of three nodes on this machine, with nothing to configure",
-		Long: `demo starts three PostgreSQL nodes, a configuration store and clients that write,
-and shows them live: the leader, the lag of the others, the acknowledged rows, how
-long writes were not possible. Keys kill the postmaster, the agent or the whole node
-of the leader, stop the store, and ask for a switchover.
+		Short: "Run a three-node demo cluster on this host, with no configuration",
+		Long: `demo starts three PostgreSQL nodes, a store, and clients that write continuously. A
+live display shows the leader, replication lag, acknowledged rows and write outages.
+You can press keys to kill the leader's postmaster, agent or entire node, to stop
+the store, or to request a switchover.
 
-The store is an etcd that is built in, or with --dcs one that is installed on this machine.
-On Debian etcd and zookeeper are in the packages etcd-server and zookeeper; the others are
-kube-apiserver for kubernetes, consul, minio for s3, and moto, an emulator, for dynamodb.
+By default the store is the built-in etcd. With --dcs, the demo uses a store that is
+installed on this host: etcd and zookeeper (Debian packages etcd-server and
+zookeeper), kubernetes (kube-apiserver), consul, s3 (minio), or dynamodb (the moto
+emulator).
 
-With --haproxy the clients write through HAProxy, which has to be installed. The
-scripts that are called stop-... stop a part of it all, start it again, and say what an
-application notices.
+With --haproxy, the clients connect through HAProxy, which must be installed. The
+scripts named stop-... stop and restart individual components, and report the effect
+on an application.
 
-With --script it plays one fault unattended and ends with a verdict: exit code 0
-only if no acknowledged row was lost, no two nodes wrote at one time, and the
-cluster did what it should. Everything it starts and writes is removed at the
-end.
+With --script, the demo runs one failure scenario unattended and prints a verdict.
+The exit code is 0 only if no acknowledged row was lost, no two nodes accepted writes
+at the same time, and the cluster behaved as expected. The demo stops its processes
+and removes its files when it exits.
 
 Scripts: ` + strings.Join(demo.Scripts(), ", "),
 		Example: "  pghad demo\n  pghad demo --script kill-node --json\n  pghad demo --dcs zookeeper --dcs-members 3 --script dcs-outage\n  pghad demo --haproxy --script stop-each",
@@ -44,25 +45,25 @@ Scripts: ` + strings.Join(demo.Scripts(), ", "),
 		}),
 	}
 	f := cmd.Flags()
-	f.StringVar(&options.Script, "script", "", "play the script `NAME` unattended")
-	f.BoolVar(&options.JSON, "json", false, "print the result of the script as one JSON object")
-	f.StringVar(&options.Sabotage, "sabotage", "", "plant a fault that the verdict must find: "+strings.Join(demo.Sabotages(), " or ")+" (`KIND`)")
-	f.StringVar(&options.DCS, "dcs", demo.DCSEmbedded, "`KIND` of the configuration store: "+strings.Join(demo.DCSKinds(), ", "))
-	f.IntVar(&options.DCSMembers, "dcs-members", 1, "`NUMBER` of its servers: 1, or 3 with etcd and zookeeper")
-	f.StringVar(&options.Mode, "mode", demo.ModeQuorum, "how commits are made durable: "+demo.ModeQuorum+", or "+demo.ModeAsync+", in which a failover may lose some (`MODE`)")
-	f.BoolVar(&options.HAProxy, "haproxy", false, "put HAProxy before the nodes, and the writes of the clients through it")
-	f.BoolVar(&options.Quick, "quick", false, "give the nodes short timings: a lease of 3s instead of the default of 10s")
+	f.StringVar(&options.Script, "script", "", "run the script `NAME` unattended")
+	f.BoolVar(&options.JSON, "json", false, "print the script's result as a JSON object")
+	f.StringVar(&options.Sabotage, "sabotage", "", "inject a defect that the verdict must detect: "+strings.Join(demo.Sabotages(), " or ")+" (`NAME`)")
+	f.StringVar(&options.DCS, "dcs", demo.DCSEmbedded, "store `TYPE`: "+strings.Join(demo.DCSKinds(), ", "))
+	f.IntVar(&options.DCSMembers, "dcs-members", 1, "`NUMBER` of store servers: 1, or 3 for etcd and zookeeper")
+	f.StringVar(&options.Mode, "mode", demo.ModeQuorum, "replication `MODE`: "+demo.ModeQuorum+", or "+demo.ModeAsync+", in which a failover may lose commits")
+	f.BoolVar(&options.HAProxy, "haproxy", false, "route the clients' writes through HAProxy")
+	f.BoolVar(&options.Quick, "quick", false, "use short timeouts: a lease of 3s instead of the default 10s")
 	f.BoolVar(&options.Keep, "keep", false, "keep the files if the verdict is not ok")
 	cmd.AddCommand(a.demoSweep())
 	return cmd
 }
 
-// demoSweep cleans up after a demo that was killed.
+// demoSweep returns the hidden command that cleans up after a killed demo.
 func (a *app) demoSweep() *cobra.Command {
 	var options demo.SweepOptions
 	cmd := &cobra.Command{
 		Use:    "sweep",
-		Short:  "Clean up after a demo that was killed; started by it",
+		Short:  "Clean up after a killed demo (internal)",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
@@ -70,28 +71,28 @@ func (a *app) demoSweep() *cobra.Command {
 			return demo.RunSweep(cmd.Context(), options)
 		}),
 	}
-	cmd.Flags().StringVar(&options.Dir, "dir", "", "directory of the demo")
+	cmd.Flags().StringVar(&options.Dir, "dir", "", "the demo's directory")
 	return cmd
 }
 
 func (a *app) runDemo(ctx context.Context, options demo.Options) error {
 	switch {
 	case options.Script != "" && !slices.Contains(demo.Scripts(), options.Script):
-		return &usageError{fmt.Errorf("--script %q is unknown: write one of %s", options.Script, strings.Join(demo.Scripts(), ", "))}
+		return &usageError{fmt.Errorf("invalid --script %q: expected one of %s", options.Script, strings.Join(demo.Scripts(), ", "))}
 	case options.Sabotage != "" && !slices.Contains(demo.Sabotages(), options.Sabotage):
-		return &usageError{fmt.Errorf("--sabotage %q is unknown: write one of %s", options.Sabotage, strings.Join(demo.Sabotages(), ", "))}
+		return &usageError{fmt.Errorf("invalid --sabotage %q: expected one of %s", options.Sabotage, strings.Join(demo.Sabotages(), ", "))}
 	case !slices.Contains(demo.DCSKinds(), options.DCS):
-		return &usageError{fmt.Errorf("--dcs %q is unknown: write one of %s", options.DCS, strings.Join(demo.DCSKinds(), ", "))}
+		return &usageError{fmt.Errorf("invalid --dcs %q: expected one of %s", options.DCS, strings.Join(demo.DCSKinds(), ", "))}
 	case options.DCSMembers != 1 && options.DCSMembers != 3:
-		return &usageError{fmt.Errorf("--dcs-members %d is not possible: write 1 or 3", options.DCSMembers)}
+		return &usageError{fmt.Errorf("invalid --dcs-members %d: expected 1 or 3", options.DCSMembers)}
 	case options.DCSMembers != 1 && options.DCS != demo.DCSEtcd && options.DCS != demo.DCSZooKeeper:
-		return &usageError{fmt.Errorf("--dcs-members %d needs --dcs %s or %s: the %s store has one member", options.DCSMembers, demo.DCSEtcd, demo.DCSZooKeeper, options.DCS)}
+		return &usageError{fmt.Errorf("--dcs-members %d requires --dcs %s or %s; the %s store always has one member", options.DCSMembers, demo.DCSEtcd, demo.DCSZooKeeper, options.DCS)}
 	case options.Mode != demo.ModeQuorum && options.Mode != demo.ModeAsync:
-		return &usageError{fmt.Errorf("--mode %q is unknown: write %s or %s", options.Mode, demo.ModeQuorum, demo.ModeAsync)}
+		return &usageError{fmt.Errorf("invalid --mode %q: expected %s or %s", options.Mode, demo.ModeQuorum, demo.ModeAsync)}
 	case demo.NeedsHAProxy(options.Script) && !options.HAProxy:
-		return &usageError{fmt.Errorf("--script %s stops HAProxy: add --haproxy", options.Script)}
+		return &usageError{fmt.Errorf("--script %s requires --haproxy", options.Script)}
 	case options.Script == "" && (options.JSON || options.Sabotage != ""):
-		return &usageError{errors.New("--json and --sabotage need a --script")}
+		return &usageError{errors.New("--json and --sabotage require --script")}
 	}
 	options.Stdout, options.Stderr = a.Out, a.Err
 	if terminal, ok := a.In.(*os.File); ok {
@@ -102,24 +103,24 @@ func (a *app) runDemo(ctx context.Context, options demo.Options) error {
 		return fmt.Errorf("demo: %w", err)
 	}
 	if options.Script != "" && !result.OK() {
-		return fmt.Errorf("demo: the verdict of %s is %s", options.Script, result.Verdict)
+		return fmt.Errorf("demo: script %s ended with verdict %s", options.Script, result.Verdict)
 	}
 	return nil
 }
 
-// demoEtcd is the demo's etcd, which runs as a process of its own.
+// demoEtcd returns the hidden command that runs the demo's etcd in a separate process.
 func (a *app) demoEtcd() *cobra.Command {
 	var options demo.EtcdOptions
 	cmd := &cobra.Command{
 		Use:    "demo-etcd",
-		Short:  "The etcd of a demo; started by it",
+		Short:  "Run the demo's etcd (internal)",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			return demo.RunEtcd(cmd.Context(), options)
 		}),
 	}
-	cmd.Flags().StringVar(&options.Dir, "dir", "", "directory of the demo")
-	cmd.Flags().StringVar(&options.ClientURL, "client-url", "", "where to listen")
+	cmd.Flags().StringVar(&options.Dir, "dir", "", "the demo's directory")
+	cmd.Flags().StringVar(&options.ClientURL, "client-url", "", "URL to listen on")
 	return cmd
 }

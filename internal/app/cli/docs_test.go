@@ -25,7 +25,7 @@ var (
 	written    = regexp.MustCompile("(?:^|[\\s(/\"`])" + `pghad ([a-z][^\n#|)` + "`" + `]*)`)
 )
 
-// TestCommandsOfTheDocs: each command that a page shows is there, with its flags.
+// TestCommandsInDocs verifies that every command and flag mentioned in the documentation exists.
 func TestCommandsOfTheDocs(t *testing.T) {
 	t.Parallel()
 	var pages []string
@@ -58,7 +58,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 			}
 		}
 	}
-	require.Greater(t, seen, 100, "the pages have been read")
+	require.Greater(t, seen, 100, "too few commands found in the documentation")
 }
 
 func commands() *cobra.Command {
@@ -68,7 +68,8 @@ func commands() *cobra.Command {
 	return root
 }
 
-// TestCommandsOfTheMessages: each command that a message, a log line or a help text names is there, with its flags.
+// TestCommandsInMessages verifies that every command and flag mentioned in a message, log line or
+// help text exists.
 func TestCommandsOfTheMessages(t *testing.T) {
 	t.Parallel()
 	root, seen := commands(), 0
@@ -77,7 +78,7 @@ func TestCommandsOfTheMessages(t *testing.T) {
 		for _, found := range named.FindAllStringSubmatch(text, -1) {
 			cmd, _, err := root.Find(found[1:2])
 			if err != nil || !cmd.HasParent() {
-				continue // "pghad runs", for example
+				continue // ordinary prose, such as "pghad runs"
 			}
 			seen++
 			for n, word := range strings.Fields(found[2]) {
@@ -116,5 +117,5 @@ func TestCommandsOfTheMessages(t *testing.T) {
 			return nil
 		}))
 	}
-	require.Greater(t, seen, 100, "the messages have been read")
+	require.Greater(t, seen, 100, "too few commands found in messages")
 }

@@ -9,9 +9,10 @@ import (
 	"github.com/spf13/pflag"
 )
 
-var errNoDuration = errors.New("no length of time")
+var errNoDuration = errors.New("invalid duration")
 
-// durationFlag is a flag for a length of time: 90s, or 90 for seconds, as patronictl and POST /restart have it.
+// durationFlag is a flag for a duration. It accepts a unit, as in 90s, or a plain number of
+// seconds, as patronictl and POST /restart do.
 type durationFlag struct{ value *time.Duration }
 
 func addDuration(flags *pflag.FlagSet, value *time.Duration, name string, usual time.Duration, usage string) {
@@ -21,7 +22,7 @@ func addDuration(flags *pflag.FlagSet, value *time.Duration, name string, usual 
 
 func (f durationFlag) String() string {
 	if f.value == nil || *f.value == 0 {
-		return "" // the help shows no default
+		return "" // hides the default in the help text
 	}
 	return f.value.String()
 }
@@ -43,7 +44,7 @@ func readDuration(text string) (time.Duration, error) {
 	}
 	read, err := time.ParseDuration(whole)
 	if err != nil {
-		return 0, fmt.Errorf("%w: %q; write it like 90s or 5m", errNoDuration, text)
+		return 0, fmt.Errorf("%w %q; use a value like 90s or 5m", errNoDuration, text)
 	}
 	return read, nil
 }

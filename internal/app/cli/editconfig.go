@@ -23,13 +23,13 @@ import (
 	"github.com/pghad/pghad/internal/app/daemon"
 )
 
-// editConfigFlags are the flags of edit-config.
+// editConfigFlags holds the flags of edit-config.
 type editConfigFlags struct {
 	clientFlags
 	set, unset []string
 	replace    string
 	yes, wait  bool
-	timeout    time.Duration // 0: long enough for every node that is healthy
+	timeout    time.Duration // 0 means long enough for any healthy node
 }
 
 func (a *app) editConfig() *cobra.Command {
@@ -37,18 +37,18 @@ func (a *app) editConfig() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "edit-config",
 		Short: "Change the cluster-wide configuration",
-		Long: `edit-config changes the cluster's record: the keys that are cluster-wide (pghad help
-config), which win there over the file and the environment of every node. Without
---set, --unset or --replace it opens the record in $VISUAL or $EDITOR.
+		Long: `edit-config changes the cluster-wide configuration, which is kept in the store and
+overrides each node's file and environment. See pghad help config for the keys that
+can be set. Without --set, --unset or --replace, it opens $VISUAL or $EDITOR.
 
-It validates the record like a node's file, shows the changes and asks. Running nodes
-apply it at once, except for the timings, which apply from the next start of each
-node on, and PostgreSQL's settings that need a restart of the server:
-restart the standbys first where max_connections and the like are raised, and the
-primary first where they are lowered. A node that cannot apply it keeps its settings
-and reports why: pghad show-config --record.
+The command validates the new configuration, shows the changes and asks for
+confirmation. Running nodes apply it immediately, with two exceptions: changes to
+timing.* take effect when pghad restarts, and some PostgreSQL parameters require a
+server restart. If you raise max_connections or a similar limit, restart the standbys
+first; if you lower it, restart the primary first. A node that cannot apply the
+configuration keeps its current settings; pghad show-config --record shows why.
 
-If the record has changed in the meantime, nothing is written.`,
+If someone else changes the configuration in the meantime, nothing is written.`,
 		Example: `  pghad edit-config
   pghad edit-config --cluster orders --set mode=async --set postgres.parameters.work_mem=64MB --wait
   pghad edit-config --unset postgres.parameters.work_mem --yes
@@ -57,20 +57,20 @@ If the record has changed in the meantime, nothing is written.`,
 		RunE: a.command(func(cmd *cobra.Command) error { return a.runEditConfig(cmd.Context(), flags) }),
 	}
 	flags.add(cmd)
-	cmd.Flags().StringArrayVarP(&flags.set, "set", "s", nil, "set `KEY=VALUE`; an element of a map is KEY.NAME=VALUE; can be repeated")
-	cmd.Flags().VarP(parameterFlag{&flags.set}, "pg", "p", "set `NAME=VALUE` of PostgreSQL: the same as --set postgres.parameters.NAME=VALUE")
-	cmd.Flags().StringArrayVar(&flags.unset, "unset", nil, "remove `KEY` from the record; done before --set; can be repeated")
-	cmd.Flags().StringVar(&flags.replace, "replace", "", "replace the whole record with `FILE`, - for standard input")
-	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask")
-	cmd.Flags().BoolVar(&flags.wait, "wait", false, "wait until all running nodes have applied it, or report why not")
-	addDuration(cmd.Flags(), &flags.timeout, "timeout", 0, "wait for `TIME` at most, like 1m; without it for a TTL and the election timeout")
+	cmd.Flags().StringArrayVarP(&flags.set, "set", "s", nil, "set `KEY=VALUE` (KEY.NAME=VALUE for a map entry); can be repeated")
+	cmd.Flags().VarP(parameterFlag{&flags.set}, "pg", "p", "set a PostgreSQL parameter, `NAME=VALUE`; short for --set postgres.parameters.NAME=VALUE")
+	cmd.Flags().StringArrayVar(&flags.unset, "unset", nil, "remove `KEY`, before applying any --set; can be repeated")
+	cmd.Flags().StringVar(&flags.replace, "replace", "", "replace the whole cluster-wide configuration with `FILE` (- for standard input)")
+	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&flags.wait, "wait", false, "wait until every running node has applied the change or reported an error")
+	addDuration(cmd.Flags(), &flags.timeout, "timeout", 0, "maximum `DURATION` to wait, such as 1m; defaults to the TTL plus the election timeout")
 	return cmd
 }
 
-// parameterFlag is --set for a parameter of PostgreSQL.
+// parameterFlag implements --pg, which is --set for a PostgreSQL parameter.
 type parameterFlag struct{ set *[]string }
 
-// Type and String are for the help text.
+// Type and String implement pflag.Value.
 func (parameterFlag) Type() string   { return "setting" }
 func (parameterFlag) String() string { return "" }
 
@@ -83,33 +83,33 @@ func (f parameterFlag) Set(text string) error {
 func (f *editConfigFlags) check() error {
 	switch {
 	case f.replace != "" && len(f.set)+len(f.unset) > 0:
-		return &usageError{errors.New("--replace sets everything: leave out --set and --unset")}
+		return &usageError{errors.New("--replace cannot be combined with --set or --unset")}
 	case f.timeout < 0:
-		return &usageError{fmt.Errorf("--timeout %s is not above zero", f.timeout)}
+		return &usageError{fmt.Errorf("invalid --timeout %s: must be positive", f.timeout)}
 	case f.timeout > 0 && !f.wait:
-		return &usageError{errors.New("--timeout needs --wait")}
+		return &usageError{errors.New("--timeout requires --wait")}
 	case f.replace == "-" && !f.yes:
-		return &usageError{errors.New("standard input is the record, so it cannot answer a question: write --yes")}
+		return &usageError{errors.New("--replace - requires --yes, because standard input is not available for confirmation")}
 	}
 	return nil
 }
 
-// configEdit is one run of edit-config.
+// configEdit holds the state of one edit-config command.
 type configEdit struct {
 	app      *app
 	client   *client
 	operator *admin.Operator
 	flags    editConfigFlags
-	view     admin.ConfigView // as it was read
-	before   *config.Record   // that of view
-	unread   bool             // there is one, and it cannot be read
+	view     admin.ConfigView // as read from the store
+	before   *config.Record   // decoded from view
+	unread   bool             // the record exists but cannot be decoded
 }
 
-// editResult is what edit-config -o json writes. Its JSON is stable.
+// editResult is the output of edit-config -o json. The JSON format is stable.
 type editResult struct {
-	Version uint64             `json:"version"` // of the record now
+	Version uint64             `json:"version"` // the record's new version
 	Changed []config.Change    `json:"changed"`
-	Nodes   []admin.ConfigNode `json:"nodes"` // as they stood to it last; with --wait when all had answered
+	Nodes   []admin.ConfigNode `json:"nodes"` // last known state; final with --wait
 }
 
 func (a *app) runEditConfig(ctx context.Context, flags editConfigFlags) error {
@@ -141,8 +141,8 @@ func (a *app) runEditConfig(ctx context.Context, flags editConfigFlags) error {
 	return e.write(ctx, after)
 }
 
-// read reads the record. One that this version cannot read can only be replaced, and
-// not at all if it is of a newer format.
+// read reads the configuration record. An unreadable record can only be replaced as a whole, and a
+// record in a newer format cannot be changed at all.
 func (e *configEdit) read(ctx context.Context) error {
 	var err error
 	if e.view, err = e.operator.Config(ctx); err != nil {
@@ -155,14 +155,14 @@ func (e *configEdit) read(ctx context.Context) error {
 	case errors.Is(err, record.ErrNewer):
 		return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; nothing was changed", err)}
 	case e.flags.replace == "":
-		return &outcomeError{code: ExitRefused, err: fmt.Errorf("%v; nothing was changed: write the whole record with --replace", err)} //nolint:errorlint // it is no problem of this command's own configuration
+		return &outcomeError{code: ExitRefused, err: fmt.Errorf("%v; nothing was changed; use --replace to overwrite the whole configuration", err)} //nolint:errorlint // must not be reported as an error in the local configuration
 	}
 	e.unread = true
-	e.app.sayf("The present record cannot be read, and is replaced: %v", err)
+	e.app.sayf("The current configuration is unreadable and will be replaced: %v", err)
 	return nil
 }
 
-// given is the record that the flags ask for.
+// fromFlags returns the configuration record that the flags describe.
 func (e *configEdit) given() (*config.Record, error) {
 	if e.flags.replace != "" {
 		return e.fromFile(e.flags.replace)
@@ -190,7 +190,7 @@ func (e *configEdit) fromFile(name string) (*config.Record, error) {
 		name = "standard input"
 		data, err = io.ReadAll(io.LimitReader(e.app.In, 1<<20))
 	} else {
-		data, err = os.ReadFile(name) //nolint:gosec // the operator names the file
+		data, err = os.ReadFile(name) //nolint:gosec // the path comes from the operator
 	}
 	if err != nil {
 		return nil, &usageError{fmt.Errorf("--replace: %w", err)}
@@ -198,8 +198,8 @@ func (e *configEdit) fromFile(name string) (*config.Record, error) {
 	return config.ParseRecord(name, data)
 }
 
-// fits checks a record together with what this command knows of a node, and has PostgreSQL look at its settings
-// where they change.
+// validate checks a record in combination with the local configuration. If PostgreSQL parameters
+// change, it also has PostgreSQL validate them.
 func (e *configEdit) fits(after *config.Record) error {
 	cfg, err := e.client.cfg.WithRecord(after)
 	changes := config.Changes(e.before, after)
@@ -209,36 +209,37 @@ func (e *configEdit) fits(after *config.Record) error {
 	return daemon.CheckParameters(cfg)
 }
 
-// inEditor lets a person edit the record. What that person has written is kept when
-// it is not taken.
+// inEditor opens the record in the user's editor. If the result is rejected, the edited file is
+// kept.
 func (e *configEdit) inEditor(ctx context.Context) error {
 	file, err := os.CreateTemp(e.app.env("TMPDIR"), "pghad-"+e.client.cfg.Cluster+"-*.yaml")
 	if err != nil {
-		return fmt.Errorf("file for the editor: %w", err)
+		return fmt.Errorf("could not create a temporary file for the editor: %w", err)
 	}
 	name := file.Name()
 	_, err = file.WriteString(e.text())
 	if err = errors.Join(err, file.Close()); err != nil {
-		return errors.Join(fmt.Errorf("file for the editor: %w", err), os.Remove(name))
+		return errors.Join(fmt.Errorf("could not write the temporary file for the editor: %w", err), os.Remove(name))
 	}
 	err = e.edit(ctx, name)
 	if err == nil {
 		return os.Remove(name)
 	}
-	e.app.sayf("Your text is kept in %s; apply it with --replace.", name)
+	e.app.sayf("Your changes were saved in %s; apply them with --replace.", name)
 	return err
 }
 
 func (e *configEdit) edit(ctx context.Context, name string) error {
 	editor := cmp.Or(e.app.env("VISUAL"), e.app.env("EDITOR"), "vi")
-	// Ctrl-C in a terminal reaches the editor too, which may mean something else by it.
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), "sh", "-c", editor+` "$1"`, "sh", name) //nolint:gosec // the user's own editor, as the user has it
+	// Ctrl-C also reaches the editor, which may handle it, so do not kill the editor on
+	// cancellation.
+	cmd := exec.CommandContext(context.WithoutCancel(ctx), "sh", "-c", editor+` "$1"`, "sh", name) //nolint:gosec // runs the user's own editor command
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = e.app.In, e.app.Err, e.app.Err
 	cmd.Env = config.WithoutSecrets(e.app.Env)
 	if err := cmd.Run(); err != nil {
-		return &outcomeError{code: ExitFailed, err: fmt.Errorf("editor %s: %w; nothing was changed", editor, err)}
+		return &outcomeError{code: ExitFailed, err: fmt.Errorf("editor %s failed: %w; nothing was changed", editor, err)}
 	}
-	ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), os.Interrupt, syscall.SIGTERM) // what was meant for the editor is over
+	ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), os.Interrupt, syscall.SIGTERM) // ignore signals that were sent while editing
 	defer stop()
 	after, err := e.fromFile(name)
 	if err == nil {
@@ -250,11 +251,11 @@ func (e *configEdit) edit(ctx context.Context, name string) error {
 	return e.write(ctx, after)
 }
 
-// text is the record as the editor opens it.
+// text returns the initial contents of the file to edit.
 func (e *configEdit) text() string {
 	var text strings.Builder
-	fmt.Fprintf(&text, "# Settings for all nodes of cluster %s, version %d. They override files and environment.\n", e.client.cfg.Cluster, e.before.Version())
-	text.WriteString("# Each node decides about keys that are not set here. These keys can be set:\n#\n")
+	fmt.Fprintf(&text, "# Cluster-wide configuration of %s, version %d. It overrides each node's file and environment.\n", e.client.cfg.Cluster, e.before.Version())
+	text.WriteString("# Keys that are not set here use each node's local value. The following keys can be set:\n#\n")
 	for _, key := range config.ClusterKeys() {
 		fmt.Fprintf(&text, "#   %s: %s\n", key.Name, key.Doc)
 	}
@@ -262,11 +263,11 @@ func (e *configEdit) text() string {
 	return text.String()
 }
 
-// write shows what changes, asks, and writes the record.
+// write shows the changes, asks for confirmation, and writes the record.
 func (e *configEdit) write(ctx context.Context, after *config.Record) error {
 	changes := config.Changes(e.before, after)
 	if len(changes) == 0 && !e.unread {
-		e.app.sayf("Nothing changes.")
+		e.app.sayf("No changes.")
 		return e.result(e.view.Record.Value.Version, changes, e.view)
 	}
 	e.show(changes)
@@ -288,18 +289,18 @@ func (e *configEdit) write(ctx context.Context, after *config.Record) error {
 	return e.await(ctx, wrote.Version, changes)
 }
 
-// overtaken names the author of the version that was written in the meantime.
+// conflictError returns the error for a concurrent change, naming its author if possible.
 func (e *configEdit) overtaken(ctx context.Context) error {
-	const what = "the configuration has changed in the meantime"
+	const what = "the configuration was changed concurrently"
 	now, err := e.operator.Config(ctx)
 	if err != nil || now.Err != nil || now.Record.Value.Version == 0 {
-		return errors.New(what + "; nothing was changed, look and try again")
+		return errors.New(what + "; nothing was written; review it and try again")
 	}
-	return fmt.Errorf("%s: it is version %d now, by %s; nothing was changed, look and try again",
-		what, now.Record.Value.Version, cmp.Or(now.Record.Value.By, "somebody"))
+	return fmt.Errorf("%s (now version %d, by %s); nothing was written; review it and try again",
+		what, now.Record.Value.Version, cmp.Or(now.Record.Value.By, "an unknown user"))
 }
 
-// show says what changes, for the person who is asked.
+// show prints the changes and any warnings about them.
 func (e *configEdit) show(changes []config.Change) {
 	for _, change := range changes {
 		if change.Before != "" {
@@ -312,20 +313,20 @@ func (e *configEdit) show(changes []config.Change) {
 	for _, change := range changes {
 		switch {
 		case change.Key == "mode" && change.After == "async":
-			e.app.sayf("In mode async a failover may lose commits that were acknowledged.")
+			e.app.sayf("Warning: in async mode, a failover may lose acknowledged commits.")
 		case change.Key == "mode" && change.After == "":
-			e.app.sayf("The mode stays as it is; mode: in a node's file is for a new cluster.")
+			e.app.sayf("The current mode stays in effect; the mode in a node's file applies only to a new cluster.")
 		case !change.Live:
-			e.app.sayf("%s takes effect at the next start of each pghad.", change.Key)
+			e.app.sayf("%s takes effect on each node when pghad restarts.", change.Key)
 		}
 	}
 }
 
-// await waits for the nodes.
+// await waits until the nodes have applied the given version.
 func (e *configEdit) await(ctx context.Context, version uint64, changes []config.Change) error {
 	t := e.client.cfg.Timing
 	limit := cmp.Or(e.flags.timeout, t.TTL+t.ElectionTimeout)
-	waiting, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("not complete in %s", limit))
+	waiting, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %s", limit))
 	defer cancel()
 	var last []string
 	view, err := e.operator.AwaitConfig(waiting, version, func(names []string) {
@@ -335,18 +336,18 @@ func (e *configEdit) await(ctx context.Context, version uint64, changes []config
 	})
 	if err != nil {
 		if waiting.Err() != nil {
-			err = fmt.Errorf("%w; version %d is written, and these nodes have not applied it yet: %s", endOf(waiting), version, cmp.Or(strings.Join(last, ", "), "the store could not be read"))
+			err = fmt.Errorf("%w; version %d was written, but these nodes have not applied it yet: %s", endOf(waiting), version, cmp.Or(strings.Join(last, ", "), "unknown, because the store could not be read"))
 		}
 		return &outcomeError{code: ExitFailed, err: err}
 	}
 	var refusing []string
 	for _, node := range view.Nodes {
 		if node.Version < version {
-			refusing = append(refusing, fmt.Sprintf("node %s has not applied it: %s", node.Name, node.Problem))
+			refusing = append(refusing, fmt.Sprintf("node %s could not apply it: %s", node.Name, node.Problem))
 		}
 	}
 	if len(refusing) > 0 {
-		err = &outcomeError{code: ExitFailed, err: fmt.Errorf("version %d is written, but %s", version, strings.Join(refusing, "; "))}
+		err = &outcomeError{code: ExitFailed, err: fmt.Errorf("version %d was written, but %s", version, strings.Join(refusing, "; "))}
 	}
 	return errors.Join(e.result(version, changes, view), err)
 }
@@ -359,14 +360,14 @@ func (e *configEdit) result(version uint64, changes []config.Change, view admin.
 		}
 		return e.app.printJSON(editResult{Version: version, Changed: changes, Nodes: nodes})
 	}
-	text := fmt.Sprintf("the cluster's record is version %d\n", version)
+	text := fmt.Sprintf("the cluster-wide configuration is at version %d\n", version)
 	if e.flags.wait && len(changes) > 0 {
 		text += nodeLines(view)
 	}
 	return e.app.print(text)
 }
 
-// env is a variable of the environment, "" if it is not set.
+// env returns the value of an environment variable, or "" if it is not set.
 func (a *app) env(name string) string {
 	for _, variable := range a.Env {
 		if key, value, _ := strings.Cut(variable, "="); key == name {

@@ -16,13 +16,13 @@ import (
 // Exit codes.
 const (
 	ExitDone    = 0
-	ExitRefused = 1 // asked for and not granted; nothing was changed
-	ExitUsage   = 2 // usage or configuration; nothing was changed
-	ExitFailed  = 3 // failed or unreachable
-	ExitUnknown = 4 // it may have been carried out or not
+	ExitRefused = 1 // the request was refused; nothing was changed
+	ExitUsage   = 2 // usage or configuration error; nothing was changed
+	ExitFailed  = 3 // the operation failed, or the cluster is unreachable
+	ExitUnknown = 4 // the operation may or may not have taken effect
 )
 
-// usageError is a command line that cannot be carried out as it was written.
+// usageError reports an invalid command line.
 type usageError struct{ err error }
 
 func (e *usageError) Error() string {
@@ -31,7 +31,7 @@ func (e *usageError) Error() string {
 
 func (e *usageError) Unwrap() error { return e.err }
 
-// outcomeError is how something ended that was begun, with the exit code for it.
+// outcomeError is an error with an explicit exit code.
 type outcomeError struct {
 	code int
 	err  error
@@ -41,7 +41,7 @@ func (e *outcomeError) Error() string { return e.err.Error() }
 
 func (e *outcomeError) Unwrap() error { return e.err }
 
-// exitCode is the one of the first rule that applies.
+// exitCode returns the exit code for err. The first matching rule applies.
 func exitCode(err error) int {
 	var (
 		usage   *usageError
@@ -63,8 +63,8 @@ func exitCode(err error) int {
 	return ExitFailed
 }
 
-// report says what went wrong: problems of a configuration as they are, with
-// file, line and column first, so that an editor can jump there.
+// report prints an error. Configuration errors are printed without a prefix, so that they start
+// with file, line and column, which editors can jump to.
 func report(w io.Writer, err error) {
 	if err == nil {
 		return

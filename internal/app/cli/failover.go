@@ -16,44 +16,48 @@ import (
 	"github.com/pghad/pghad/ha/election"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
 )
 
-// failoverFlags are the flags of failover.
+// failoverFlags holds the flags of failover.
 type failoverFlags struct {
 	clientFlags
 	candidate string
 	allowLoss bool
 	yes       bool
-	timeout   time.Duration // 0: the sum of the phases' limits
+	timeout   time.Duration // 0 derives the timeout from the timing settings
 }
 
 func (a *app) failover() *cobra.Command {
 	var flags failoverFlags
 	cmd := &cobra.Command{
 		Use:   "failover",
-		Short: "Elect a primary where the nodes cannot or may not do so by themselves",
-		Long: `failover is for a cluster without a leader; while there is one, use switchover. It
-opens an election if none is open, waits for the votes and shows them. Where they are
-enough the nodes decide by themselves, and nothing is lost. Where they are not, because
-nodes are missing, or where the node named by --to holds less than another one, it says what
-would be lost: whose commits, how many bytes of WAL as far as that is known, and which nodes
-are missing. With --allow-data-loss, and after a yes, that node becomes the primary.
+		Short: "Force a failover when the cluster cannot elect a primary automatically",
+		Long: `failover promotes a node in a cluster that has no leader. If the cluster has a
+leader, use switchover instead.
 
---to takes any node that is there with complete data, also where that data has no vote: all
-machines were set back to a snapshot, for example, or the node has lost its state_dir.
+The command starts an election if none is in progress, waits for the votes and shows
+them. If there are enough votes, the nodes elect a primary automatically and no data
+is lost. If votes are missing, or if the node given by --to is behind another node,
+the command shows what would be lost: whose commits, how many bytes of WAL (if known),
+and which nodes are missing. It promotes the node only if you specify
+--allow-data-loss and confirm.
 
-Before you permit a loss, make sure that the old primary and every node that is
-named as missing are off, and stay off until they can reach the store: nothing
-else keeps them from acknowledging commits. The history records the loss
-(pghad history).
+--to accepts any running node with a complete data directory, even one that cannot
+vote, for example after all hosts were reverted to a snapshot or the node lost its
+state_dir.
 
-The decision is about the election that was shown, with its votes, and never about
-another one.
+Before you accept data loss, make sure that the old primary and every node listed as
+missing are shut down, and that they stay down until they can reach the store.
+Nothing else prevents them from acknowledging commits. The loss is recorded in
+pghad history.
 
-Exit codes: 0 a primary leads, 1 refused, 2 usage or configuration, 3 failed or
-unreachable, 4 how it ended is not known.`,
-		Example: "  pghad failover\n  pghad failover --to c --allow-data-loss",
+Your confirmation applies only to the election and the votes that were shown.
+
+Exit codes: 0 the cluster has a primary, 1 refused, 2 usage or configuration error,
+3 failed or unreachable, 4 outcome unknown.`,
+		Example: "  pghad failover\n  pghad failover --to db3 --allow-data-loss",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			return a.runFailover(cmd.Context(), flags)
@@ -61,15 +65,15 @@ unreachable, 4 how it ended is not known.`,
 	}
 	flags.add(cmd)
 	f := cmd.Flags()
-	f.StringVar(&flags.candidate, "to", "", "`NODE` that is to become the primary; without it the best of those that vote")
-	f.StringVar(&flags.candidate, "candidate", "", "the same as --to `NODE`")
+	f.StringVar(&flags.candidate, "to", "", "`NODE` to promote; defaults to the best candidate among the voters")
+	f.StringVar(&flags.candidate, "candidate", "", "alias for --to `NODE`")
 	f.BoolVar(&flags.allowLoss, "allow-data-loss", false, "accept the data loss that is shown")
-	f.BoolVarP(&flags.yes, "yes", "y", false, "do not ask")
-	addDuration(f, &flags.timeout, "timeout", 0, "wait for votes for `TIME` at most, and as long for the new primary; without it for the sum of the phases' limits")
+	f.BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
+	addDuration(f, &flags.timeout, "timeout", 0, "maximum `DURATION` to wait for votes, and again for the new primary; defaults to twice the TTL plus the election timeout")
 	return cmd
 }
 
-// failoverOutcome is the result of the command. Its JSON is stable.
+// failoverOutcome is the output of failover -o json. The JSON format is stable.
 type failoverOutcome struct {
 	Outcome  string   `json:"outcome"` // done, refused, unknown, failed
 	Election uint64   `json:"election"`
@@ -84,7 +88,7 @@ type failoverOutcome struct {
 	Reason   string   `json:"reason"`
 }
 
-// failoverRun is one run of the command.
+// failoverRun holds the state of one failover command.
 type failoverRun struct {
 	app      *app
 	client   *client
@@ -98,7 +102,7 @@ type failoverRun struct {
 
 func (a *app) runFailover(ctx context.Context, flags failoverFlags) error {
 	if flags.timeout < 0 {
-		return &usageError{fmt.Errorf("--timeout %s is not above zero", flags.timeout)}
+		return &usageError{fmt.Errorf("invalid --timeout %s: must be positive", flags.timeout)}
 	}
 	c, o, err := a.openOperator(ctx, flags.clientFlags)
 	if err != nil {
@@ -123,14 +127,14 @@ func (f *failoverRun) run(ctx context.Context) error {
 	if err := f.look(ctx); err != nil {
 		return err
 	}
-	if f.shown.Unrecorded { // no vote can help it
+	if f.shown.Unrecorded { // the candidate cannot win by votes
 		return f.decide(ctx)
 	}
 	id := f.shown.Election
 	if !f.shown.Open {
-		f.app.sayf("cluster %s: there is no leader, and no election is open", f.client.cfg.Cluster)
-		f.app.sayf("  opening one isolates the nodes of %s: they stop streaming from the old primary", f.shown.Recorded)
-		if err := f.confirm(ctx, "Open an election?"); err != nil {
+		f.app.sayf("cluster %s has no leader, and no election is in progress", f.client.cfg.Cluster)
+		f.app.sayf("  an election fences %s: they stop streaming from the old primary", clusterstate.Names(f.shown.Recorded.D()))
+		if err := f.confirm(ctx, "Start an election?"); err != nil {
 			return err
 		}
 		var err error
@@ -138,7 +142,7 @@ func (f *failoverRun) run(ctx context.Context) error {
 			return f.words(ctx, err)
 		}
 	}
-	f.app.sayf("%6.1fs  election %d is open; waiting for votes, at most %s", f.since(), id, f.limit)
+	f.app.sayf("%6.1fs  election %d is in progress; waiting up to %s for votes", f.since(), id, f.limit)
 	now, err := f.operator.AwaitVotes(ctx, id, f.limit, f.progress)
 	if err != nil {
 		return f.words(ctx, err)
@@ -152,7 +156,7 @@ func (f *failoverRun) run(ctx context.Context) error {
 	return f.decide(ctx)
 }
 
-// look reads the election anew: what is decided is what was shown last.
+// refresh rereads the election. A later decision applies to exactly this state.
 func (f *failoverRun) look(ctx context.Context) error {
 	var err error
 	if f.shown, err = f.operator.PreviewFailover(ctx, f.request); err != nil {
@@ -163,7 +167,7 @@ func (f *failoverRun) look(ctx context.Context) error {
 
 func (f *failoverRun) words(ctx context.Context, err error) error {
 	if errors.Is(err, dcs.ErrConflict) {
-		return &outcomeError{code: ExitRefused, err: errors.New("the election has changed since it was shown: nothing was decided; look again")}
+		return &outcomeError{code: ExitRefused, err: errors.New("the election changed after it was shown; no node was promoted; run the command again")}
 	}
 	if ctx.Err() != nil {
 		return &outcomeError{code: ExitUnknown, err: fmt.Errorf("%w; see pghad why", endOf(ctx))}
@@ -174,14 +178,14 @@ func (f *failoverRun) words(ctx context.Context, err error) error {
 func (f *failoverRun) since() float64 { return time.Since(f.begun).Seconds() }
 
 func (f *failoverRun) progress(p admin.FailoverProgress) {
-	text := fmt.Sprintf("election %d is %s: voted %s, missing %s", p.Election, p.Phase, listText(p.Voted), listText(p.Missing))
+	text := fmt.Sprintf("election %d: voted: %s; missing: %s", p.Election, listText(p.Voted), listText(p.Missing))
 	switch {
 	case p.StoreErr != "":
-		text = "the store cannot be read: " + p.StoreErr
+		text = "could not read the store: " + p.StoreErr
 	case p.Leader != "":
-		text = p.Leader + " has become the leader"
+		text = p.Leader + " is now the leader"
 	case p.Winner != "" && p.Phase == record.PhaseWon:
-		text = p.Winner + " has won, and is about to be promoted"
+		text = p.Winner + " won the election and is about to be promoted"
 	}
 	f.app.sayf("%6.1fs  %s", f.since(), text)
 }
@@ -193,7 +197,7 @@ func listText(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// decide shows the votes and what would be lost, and names the winner after a yes.
+// decide shows the votes and the potential data loss, and names the winner after confirmation.
 func (f *failoverRun) decide(ctx context.Context) error {
 	f.announce()
 	switch {
@@ -201,11 +205,11 @@ func (f *failoverRun) decide(ctx context.Context) error {
 		return f.end(record.Cluster{}, "refused", ExitRefused, fmt.Errorf("no node can be promoted: %w", f.shown.Undecided))
 	case f.shown.Override.Lossy && !f.flags.allowLoss:
 		return f.end(record.Cluster{}, "refused", ExitRefused, errors.New(
-			"nothing was decided, and the election goes on: with --allow-data-loss this candidate becomes the primary, and the data named above is lost"))
+			"no node was promoted, and the election continues; to promote this candidate and accept the data loss shown above, use --allow-data-loss"))
 	}
-	question := fmt.Sprintf("Make %s the primary?", f.shown.Override.Winner.Node)
+	question := fmt.Sprintf("Promote %s?", f.shown.Override.Winner.Node)
 	if f.shown.Override.Lossy {
-		question = fmt.Sprintf("Accept the loss, and make %s the primary?", f.shown.Override.Winner.Node)
+		question = fmt.Sprintf("Accept the data loss and promote %s?", f.shown.Override.Winner.Node)
 	}
 	if err := f.confirm(ctx, question); err != nil {
 		return err
@@ -223,11 +227,11 @@ func (f *failoverRun) confirm(ctx context.Context, question string) error {
 	return f.app.confirm(ctx, question)
 }
 
-// announce shows each vote, and what the candidate lacks.
+// announce shows each vote and the data that the candidate lacks.
 func (f *failoverRun) announce() {
 	o := f.shown.Override
-	f.app.sayf("cluster %s, election %d over %s", f.client.cfg.Cluster, f.shown.Election, f.shown.Recorded)
-	f.app.sayf("  outcome    %s", orUnsaid(f.shown.Why))
+	f.app.sayf("cluster %s, election %d (%s)", f.client.cfg.Cluster, f.shown.Election, quorumText(f.shown.Recorded))
+	f.app.sayf("  status     %s", orUnsaid(f.shown.Why))
 	for _, b := range o.Ballots {
 		f.app.sayf("  %-9s  %s", b.Member.Node, f.ballotText(b))
 	}
@@ -237,32 +241,41 @@ func (f *failoverRun) announce() {
 	if f.shown.Unrecorded {
 		f.announceUnrecorded()
 	} else {
-		f.app.sayf("  candidate  %s with %s, by %d of the %d votes needed", o.Winner.Node, o.Position, o.Votes, o.Needed)
+		f.app.sayf("  candidate  %s at %s, with %d of %d required votes", o.Winner.Node, positionText(o.Position), o.Votes, o.Needed)
 	}
 	if !o.Lossy {
-		f.app.sayf("  loss       none: no node whose vote is needed holds more")
+		f.app.sayf("  data loss  none: no node whose vote is required has more WAL")
 		return
 	}
-	f.app.sayf("  loss       %s", f.lossText())
+	f.app.sayf("  data loss  %s", f.lossText())
 	if len(o.Missing) > 0 {
-		f.app.sayf("  off        you confirm that these are off, and stay off: %s", membersText(o.Missing))
+		f.app.sayf("  down       you confirm that these nodes are down and will stay down: %s", membersText(o.Missing))
 	}
 	if f.shown.Unrecorded {
-		f.app.sayf("  after that the other nodes copy the data of %s, or are rewound to it; until then it alone holds each commit", o.Winner.Node)
+		f.app.sayf("  afterward  the other nodes are rewound or re-cloned from %s; until then, it has the only copy of new commits", o.Winner.Node)
 		return
 	}
-	f.app.sayf("  after that commits wait for %d of the others, as before: start one, or let the primary go on alone by pghad edit-config --set strict=false", f.shown.Recorded.K)
+	f.app.sayf("  afterward  commits still wait for %d of the other nodes; start them, or let the primary commit alone with pghad edit-config --set strict=false", f.shown.Recorded.K)
 }
 
-// announceUnrecorded shows the data that is there and not recorded: the candidate's, and that of others.
+// announceUnrecorded shows the running nodes whose data is not in the quorum record, including the
+// candidate.
 func (f *failoverRun) announceUnrecorded() {
 	o := f.shown.Override
 	for _, m := range slices.SortedFunc(maps.Keys(f.shown.Known), quorum.Member.Compare) {
 		if m != o.Winner && !f.shown.Recorded.InD(m) {
-			f.app.sayf("  %-9s  is there with other data, up to %s", m.Node, f.shown.Known[m])
+			f.app.sayf("  %-9s  is running with data that is not in the quorum record, at %s", m.Node, positionText(f.shown.Known[m]))
 		}
 	}
-	f.app.sayf("  candidate  %s with %s: this data is not the recorded one, and takes its place", o.Winner.Node, o.Position)
+	f.app.sayf("  candidate  %s at %s; its data is not in the quorum record and will replace the recorded data", o.Winner.Node, positionText(o.Position))
+}
+
+func positionText(p pg.Position) string {
+	return fmt.Sprintf("%s on timeline %s", p.LSN, p.Timeline)
+}
+
+func quorumText(c quorum.Config) string {
+	return fmt.Sprintf("last primary %s; commits waited for %s", c.Primary.Node, clusterstate.WaitsFor(c))
 }
 
 func membersText(members []quorum.Member) string {
@@ -276,35 +289,35 @@ func membersText(members []quorum.Member) string {
 func (f *failoverRun) ballotText(b election.Ballot) string {
 	switch {
 	case b.Verdict == election.VerdictMissing && f.shown.Known[b.Member] == (pg.Position{}):
-		return "no vote; its position is not known"
+		return "no vote; WAL position unknown"
 	case b.Verdict == election.VerdictMissing:
-		return fmt.Sprintf("no vote; it was last known to hold %s", f.shown.Known[b.Member])
+		return fmt.Sprintf("no vote; last known position %s", positionText(f.shown.Known[b.Member]))
 	case b.Verdict == election.VerdictNoPosition:
-		return "voted without a position: its data does not count"
+		return "voted without a WAL position; not eligible for promotion"
 	}
-	return fmt.Sprintf("voted with %s: %s", b.Position, b.Verdict)
+	return fmt.Sprintf("voted at %s: %s", positionText(b.Position), b.Verdict)
 }
 
 func (f *failoverRun) lossText() string {
 	o := f.shown.Override
 	if o.Unknown {
-		return fmt.Sprintf("commits that %s has acknowledged and %s does not hold: how many is not known", o.Of.Node, o.Winner.Node)
+		return fmt.Sprintf("unknown amount: any commits that %s acknowledged and %s did not receive", o.Of.Node, o.Winner.Node)
 	}
-	text := fmt.Sprintf("%s of WAL up to %s, the last known position of %s", bytesText(o.Bytes), o.At, o.Of.Node)
+	text := fmt.Sprintf("%s of WAL up to %s, the last known position of %s", bytesText(o.Bytes), positionText(o.At), o.Of.Node)
 	if slices.Contains(o.Missing, o.Of) {
-		text += ", and everything that it wrote after that"
+		text += ", plus anything it wrote later"
 	}
 	return text
 }
 
-// await waits for a leader, and returns its name.
+// await waits for a leader and reports the result.
 func (f *failoverRun) await(ctx context.Context) error {
 	now, err := f.operator.AwaitFailover(ctx, f.limit, f.progress)
 	if err != nil {
-		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("whether it becomes the leader is not known: %w; see pghad why", err))
+		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("could not determine whether the candidate became the leader: %w; see pghad why", err))
 	}
 	if _, officeErr := now.InOffice(); officeErr != nil {
-		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("there is no leader yet after %s: %w; see pghad why", f.limit, officeErr))
+		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("there is still no leader after %s: %w; see pghad why", f.limit, officeErr))
 	}
 	return f.end(now, outcomeDone, ExitDone, nil)
 }
@@ -328,7 +341,7 @@ func (f *failoverRun) end(now record.Cluster, outcome string, code int, err erro
 		return errors.Join(err, f.app.printJSON(result))
 	}
 	if err == nil {
-		return f.app.print(fmt.Sprintf("done: %s leads in term %d on timeline %d\n", result.Leader, result.Term, result.Timeline))
+		return f.app.print(fmt.Sprintf("done: %s is the primary (timeline %d)\n", result.Leader, result.Timeline))
 	}
 	return err
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// elect takes the leader away and opens election 9, in which b alone has voted.
+// elect removes the leader and starts election 9, in which only b has voted.
 func (s *stage) elect() {
 	lives := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: "1"}}
 	s.put(map[string]any{s.keys.Leader(): nil})
@@ -30,31 +30,31 @@ func TestFailover(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
 
-	t.Run("somebody leads", func(t *testing.T) {
+	t.Run("cluster has a leader", func(t *testing.T) {
 		t.Parallel()
 		got := newStage(t, server, "leads").run(t.Context(), "failover", "--yes")
 		require.Equal(t, 1, got.code)
 		require.Equal(t, "pghad: failover refused: a holds `leader`: ask for a switchover\n", got.err)
 	})
-	t.Run("a loss that is not permitted", func(t *testing.T) {
+	t.Run("data loss  not allowed", func(t *testing.T) {
 		t.Parallel()
 		s := newStage(t, server, "notpermitted")
 		s.elect()
 		got := s.run(t.Context(), "failover", "--yes", "--timeout", "300ms", "-o", "json")
 		require.Equal(t, 1, got.code, got.err)
-		require.Contains(t, got.err, `cluster notpermitted, election 9 over a.1 + ANY 1 (b.1, c.1)
-  outcome    1 of the 2 votes needed (2 copies of every commit among 3 nodes), missing: a.1, c.1
-  a          no vote; it was last known to hold (4, 0/6000000)
-  b          voted with (4, 0/5FFF000): chosen
-  c          no vote; it was last known to hold (4, 0/5000000)
-  candidate  b with (4, 0/5FFF000), by 1 of the 2 votes needed
-  loss       4096 B of WAL up to (4, 0/6000000), the last known position of a, and everything that it wrote after that
-  off        you confirm that these are off, and stay off: a, c
+		require.Contains(t, got.err, `cluster notpermitted, election 9 (last primary a; commits waited for 1 of b, c)`)
+		require.Contains(t, got.err, `
+  a          no vote; last known position 0/6000000 on timeline 4
+  b          voted at 0/5FFF000 on timeline 4: chosen
+  c          no vote; last known position 0/5000000 on timeline 4
+  candidate  b at 0/5FFF000 on timeline 4, with 1 of 2 required votes
+  data loss  4096 B of WAL up to 0/6000000 on timeline 4, the last known position of a, plus anything it wrote later
+  down       you confirm that these nodes are down and will stay down: a, c
 `)
 		require.Contains(t, got.out, `"outcome": "refused"`)
 		require.Equal(t, record.PhaseFencing, s.records().Failover.Value.Phase, "nothing was decided")
 	})
-	t.Run("a loss that is permitted", func(t *testing.T) {
+	t.Run("data loss  allowed", func(t *testing.T) {
 		t.Parallel()
 		s := newStage(t, server, "permitted")
 		s.elect()
@@ -70,7 +70,7 @@ func TestFailover(t *testing.T) {
 		got := s.run(t.Context(), "failover", "--yes", "--timeout", "3s", "--allow-data-loss", "--candidate", "b")
 		wait()
 		require.Equal(t, 0, got.code, got.err)
-		require.Equal(t, "done: b leads in term 9 on timeline 5\n", got.out)
+		require.Equal(t, "done: b is the primary (timeline 5)\n", got.out)
 	})
 	t.Run("no recorded data is left", func(t *testing.T) {
 		t.Parallel()
@@ -84,15 +84,15 @@ func TestFailover(t *testing.T) {
 		got := s.run(t.Context(), "failover", "--yes", "--timeout", "300ms")
 		require.Equal(t, 1, got.code, got.err)
 		require.Contains(t, got.err, `
-  a          is there with other data, up to (4, 0/5000000)
-  c          is there with other data, up to (4, 0/4000000)
-  candidate  b with (4, 0/5001000): this data is not the recorded one, and takes its place
-  loss       15 MiB of WAL up to (4, 0/6000000), the last known position of a
+  a          is running with data that is not in the quorum record, at 0/5000000 on timeline 4
+  c          is running with data that is not in the quorum record, at 0/4000000 on timeline 4
+  candidate  b at 0/5001000 on timeline 4; its data is not in the quorum record and will replace the recorded data
+  data loss  15 MiB of WAL up to 0/6000000 on timeline 4, the last known position of a
 `)
 		require.Equal(t, "a.1", s.records().Quorum.Value.Primary.String(), "nothing was decided")
 
 		got = s.run(t.Context(), "failover", "--yes", "--timeout", "300ms", "--allow-data-loss", "--to", "c")
-		require.Equal(t, 4, got.code, "no node is here to lead: %s", got.err)
+		require.Equal(t, 4, got.code, "no agent is running to take over: %s", got.err)
 		now := s.records()
 		require.Equal(t, quorum.Config{Mode: quorum.ModeQuorum, Primary: quorum.Member{Node: "c", Incarnation: "2"}}, now.Quorum.Value.Config)
 		require.EqualValues(t, 13, now.Quorum.Value.Version)

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// What people type who know patronictl, and what it is here.
+// Compatibility with patronictl: aliases for its flags, and hints for commands that users may try.
 var (
 	habitualFlags = map[string]map[string]string{
 		"switchover":  {"candidate": "to", "scheduled": "at", "force": "yes", "leader": "from", "primary": "from", "master": "from"},
@@ -22,15 +22,15 @@ var (
 	habitualCommands = map[string]string{
 		"status": "pghad list, or pghad why", "members": "pghad list", "cluster": "pghad list", "leader": "pghad list", "health": "pghad why",
 		"query": "pghad psql -- -c 'select 1'", "flush": "pghad restart --cancel, or pghad switchover --cancel",
-		"start": "systemctl start pghad on that node, or pghad run", "stop": "systemctl stop pghad on that node", "promote": "pghad switchover --to NODE, or pghad failover without a primary",
+		"start": "systemctl start pghad on that node, or pghad run", "stop": "systemctl stop pghad on that node", "promote": "pghad switchover --to NODE, or pghad failover if there is no primary",
 		"config": "pghad show-config, or pghad edit-config", "configure": "pghad edit-config", "logs": "journalctl -u pghad on that node", "log": "journalctl -u pghad on that node",
 	}
-	errManyClusters = errors.New("the cluster is named twice")
+	errManyClusters = errors.New("conflicting cluster names")
 	errNoCommand    = errors.New("unknown command")
 )
 
-// addHabits lets a command be typed as patronictl has it: with the name of the cluster after it, and with
-// that program's flags.
+// addPatronictlSyntax makes a command and its subcommands accept patronictl's syntax: the cluster
+// name as an argument, and patronictl's flag names.
 func addHabits(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		addHabits(sub)
@@ -44,7 +44,7 @@ func addHabits(cmd *cobra.Command) {
 		})
 	}
 	cluster := cmd.Flags().Lookup("cluster")
-	if cluster == nil || strings.Contains(cmd.Use, " ") { // it has arguments of its own
+	if cluster == nil || strings.Contains(cmd.Use, " ") { // the command has its own arguments
 		return
 	}
 	cmd.Use += " [CLUSTER]"
@@ -54,13 +54,13 @@ func addHabits(cmd *cobra.Command) {
 		case len(args) == 0 || cluster.Value.String() == args[0]:
 			return nil
 		case cluster.Changed:
-			return fmt.Errorf("%w: %s by --cluster and %s after %s; a node is named by a flag", errManyClusters, cluster.Value, args[0], cmd.Name())
+			return fmt.Errorf("%w: %s in --cluster and %s as an argument of %s; use a flag to specify a node", errManyClusters, cluster.Value, args[0], cmd.Name())
 		}
 		return cmd.Flags().Set("cluster", args[0])
 	}
 }
 
-// misspelt says in one sentence what may have been meant by a command that there is not.
+// suggestCommand rewrites cobra's error for an unknown command as one line with a suggestion.
 func misspelt(err error) error {
 	text, similar, is := strings.Cut(err.Error(), "\n\nDid you mean this?\n")
 	rest, unknown := strings.CutPrefix(text, "unknown command ")
@@ -75,12 +75,12 @@ func misspelt(err error) error {
 	if meant == "" {
 		return err
 	}
-	return fmt.Errorf("%w %q: write %s", errNoCommand, name, meant)
+	return fmt.Errorf("%w %q; try %s", errNoCommand, name, meant)
 }
 
-// habitual is a command under the name that patronictl has for it.
+// patronictlAlias renames a maintenance subcommand to its name in patronictl.
 func habitual(cmd *cobra.Command, name string) *cobra.Command {
-	cmd.Short += ": the same as maintenance " + cmd.Name()
+	cmd.Short += "; alias for maintenance " + cmd.Name()
 	cmd.Long = name + strings.TrimPrefix(cmd.Long, cmd.Name())
 	cmd.Use = name
 	return cmd

@@ -12,13 +12,13 @@ import (
 func (a *app) history() *cobra.Command {
 	return a.reader(reader{
 		use:   "history",
-		short: "Show the terms of a cluster: its primaries, since when, and why they changed",
-		long: `history reads the records of a cluster once and shows every term that it has had:
-its primary, its timeline and where that begins, its cause, and the data that may
-have been lost. Below that it shows the elections of the last ten terms: why each
-was opened, the votes, and why every node was chosen or not.
+		short: "Show past primaries, and when and why the primary changed",
+		long: `history lists the terms of the cluster. A term is a period in which one node is the
+leader. For each term it shows the primary, the timeline and its switch point, the
+cause, and any data that may have been lost. It then shows the elections of the last
+ten terms: why each was started, the votes, and why each node won or lost.
 
-Times are those of the nodes' clocks. pghad why explains the present state.`,
+Times come from the nodes' clocks. To see the current state, use pghad why.`,
 		show: func(namespace, cluster string, reading clusterstate.Reading, _ []string) (any, func(io.Writer) error) {
 			past := clusterview.Tell(namespace, cluster, reading.Cluster)
 			return past, func(w io.Writer) error { return clusterview.WritePast(w, past) }

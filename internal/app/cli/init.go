@@ -20,39 +20,40 @@ import (
 	"github.com/pghad/pghad/internal/app/setup"
 )
 
-// placeFlags say where a new node's files are.
+// placeFlags specify the locations of a new node's files.
 type placeFlags struct{ file, dataDir string }
 
 func (f *placeFlags) add(cmd *cobra.Command) {
-	cmd.Flags().StringVarP(&f.file, "config", "c", setup.UsualFile, "configuration `FILE` to write; certificates and passwords go into a directory beside it, /etc/pghad")
-	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", "data `DIRECTORY` of PostgreSQL; without it one named after the cluster in the home of user postgres")
+	cmd.Flags().StringVarP(&f.file, "config", "c", setup.UsualFile, "configuration `FILE` to create; certificates and passwords go in a directory next to it, such as /etc/pghad")
+	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", "PostgreSQL data `DIRECTORY`; defaults to a directory named after the cluster in the home of the postgres user")
 }
 
-// initFlags are the flags of init.
+// initFlags holds the flags of init.
 type initFlags struct {
 	placeFlags
 	cluster, nodes, store, database, bundles string
 	clients                                  []string
 	storeUser                                string
-	storeFiles                               map[string]*string // path by the name that the file gets
+	storeFiles                               map[string]*string // source path by destination file name
 }
 
 func (a *app) initCluster() *cobra.Command {
 	flags := initFlags{storeFiles: map[string]*string{}}
 	cmd := &cobra.Command{
 		Use:   "init",
-		Short: "Create a new cluster, with this machine as its first node",
-		Long: `init writes all that the nodes of a new cluster need: an authority, a certificate for
-each node, passwords, and a configuration file. It starts this node, and leaves a file
-NODE.bundle for each of the others, which pghad join takes there. Copy it by a safe way,
-and delete it afterwards: it holds the node's private key and the cluster's passwords.
+		Short: "Create a new cluster with this host as its first node",
+		Long: `init generates everything that a new cluster needs: a certificate authority (CA), a
+certificate for each node, passwords, and a configuration file. It starts this node
+and writes a join bundle, NODE.bundle, for each other node. Copy each bundle to its
+host over a secure channel, run pghad join there, and then delete the bundle, because
+it contains the node's private key and the cluster's passwords.
 
-The cluster begins with a database for an application, and a role that owns it. pghad dsn
-prints how to connect.
+The cluster is created with one application database and a role that owns it.
+pghad dsn prints the connection string.
 
-What is not given by flags is asked for on the terminal. No file is ever overwritten. The
-authority's key is in /etc/pghad/authority, which only root can read: pghad bundle needs
-it for further nodes and new certificates, and no node does to run.`,
+init prompts for any required value that is not given as a flag. It never overwrites
+a file. The CA key is stored in /etc/pghad/authority, readable only by root.
+pghad bundle needs it to add nodes and renew certificates; running nodes do not.`,
 		Example: "  sudo pghad init --cluster orders --nodes n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
@@ -61,25 +62,26 @@ it for further nodes and new certificates, and no node does to run.`,
 	}
 	flags.add(cmd)
 	set := cmd.Flags()
-	set.StringVar(&flags.cluster, "cluster", "", "`NAME` of the cluster")
-	set.StringVar(&flags.nodes, "nodes", "", "`NODES` with their addresses, like n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13; one of them is this machine")
-	set.StringVar(&flags.store, "store", "", "`STORE` of the cluster's records: embedded, in which the nodes keep them themselves, or http://HOST:2379 for etcd, zookeeper://HOST:2181, consul, s3://BUCKET, dynamodb://TABLE (default embedded)")
-	set.StringVar(&flags.database, "database", "", "`NAME` of the first database and of the role that owns it; without it that of the cluster")
-	set.StringSliceVar(&flags.clients, "clients", nil, "`NETWORKS` from which applications connect, like 10.0.0.0/24; without it those that each node is in")
-	set.StringVar(&flags.bundles, "bundles", ".", "`DIRECTORY` for the bundles of the other nodes")
-	set.StringVar(&flags.storeUser, "store-username", "", "`NAME` of the user at a store that demands one")
+	set.StringVar(&flags.cluster, "cluster", "", "cluster `NAME`")
+	set.StringVar(&flags.nodes, "nodes", "", "`NODES` and their addresses, including this host, such as n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13")
+	set.StringVar(&flags.store, "store", "", "`STORE` for the cluster state: embedded (etcd run by the nodes), http://HOST:2379 (etcd), zookeeper://HOST:2181, consul, s3://BUCKET or dynamodb://TABLE (default embedded)")
+	set.StringVar(&flags.database, "database", "", "`NAME` of the initial database and its owner; defaults to the cluster name")
+	set.StringSliceVar(&flags.clients, "clients", nil, "`NETWORKS` that applications connect from, such as 10.0.0.0/24; defaults to each node's own networks")
+	set.StringVar(&flags.bundles, "bundles", ".", "`DIRECTORY` for the join bundles")
+	set.StringVar(&flags.storeUser, "store-username", "", "user `NAME` for a store that requires authentication")
 	for _, file := range []struct{ flag, name, help string }{
-		{"store-password", "store-password", "`FILE` with that user's password"},
-		{"store-ca", "store-ca.crt", "`FILE` with the authority of the store's certificate"},
-		{"store-cert", "store.crt", "`FILE` with the certificate that nodes show to the store"},
-		{"store-key", "store.key", "`FILE` with the key of that certificate"},
+		{"store-password", "store-password", "`FILE` with the store user's password"},
+		{"store-ca", "store-ca.crt", "`FILE` with the CA certificate that verifies the store"},
+		{"store-cert", "store.crt", "`FILE` with the nodes' client certificate for the store"},
+		{"store-key", "store.key", "`FILE` with the private key for --store-cert"},
 	} {
 		flags.storeFiles[file.name] = set.String(file.flag, "", file.help)
 	}
 	return cmd
 }
 
-// ask asks for what no flag has given. Without a terminal the flag is missing, unless there is a usual answer.
+// prompt asks for a value that no flag provided. Without a terminal, it uses the default, or fails
+// if there is none.
 func (a *app) ask(ctx context.Context, in *bufio.Reader, value *string, flag, question, usual string) error {
 	switch {
 	case *value != "":
@@ -88,11 +90,11 @@ func (a *app) ask(ctx context.Context, in *bufio.Reader, value *string, flag, qu
 		*value = usual
 		return nil
 	case !a.terminal():
-		return &usageError{fmt.Errorf("--%s is missing", flag)}
+		return &usageError{fmt.Errorf("--%s is required", flag)}
 	}
 	fmt.Fprint(a.Err, question+": ")
 	answer := make(chan string, 1)
-	go func() { // ends with the process: a terminal cannot be made to give up a read
+	go func() { // may run until the process exits, because a terminal read cannot be canceled
 		line, _ := in.ReadString('\n')
 		answer <- strings.TrimSpace(line)
 	}()
@@ -103,21 +105,21 @@ func (a *app) ask(ctx context.Context, in *bufio.Reader, value *string, flag, qu
 		a.sayf("")
 	}
 	if *value == "" {
-		return &outcomeError{code: ExitRefused, err: errors.New("no answer; nothing was changed")}
+		return &outcomeError{code: ExitRefused, err: errors.New("no value entered; nothing was changed")}
 	}
 	return nil
 }
 
-// plan is the cluster that the flags and answers describe.
+// plan returns the cluster that the flags and prompts describe.
 func (a *app) plan(ctx context.Context, flags initFlags) (cluster setup.Cluster, err error) {
 	in := bufio.NewReader(a.In)
-	if err := a.ask(ctx, in, &flags.cluster, "cluster", "Name of the cluster", ""); err != nil {
+	if err := a.ask(ctx, in, &flags.cluster, "cluster", "Cluster name", ""); err != nil {
 		return cluster, err
 	}
-	if err := a.ask(ctx, in, &flags.nodes, "nodes", "Nodes with their addresses, like n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13", ""); err != nil {
+	if err := a.ask(ctx, in, &flags.nodes, "nodes", "Nodes and their addresses, such as n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13", ""); err != nil {
 		return cluster, err
 	}
-	if err := a.ask(ctx, in, &flags.store, "store", "Store of its records: embedded, or the address of an etcd, ZooKeeper or other store [embedded]", config.StoreEmbedded); err != nil {
+	if err := a.ask(ctx, in, &flags.store, "store", "Store: embedded, or the URL of an etcd, ZooKeeper or other store [embedded]", config.StoreEmbedded); err != nil {
 		return cluster, err
 	}
 	cluster = setup.Cluster{Name: flags.cluster, Clients: flags.clients}
@@ -162,31 +164,31 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 	}
 	if err != nil {
 		for _, path := range bundles {
-			_ = os.Remove(path) // made a moment ago
+			_ = os.Remove(path) // created above
 		}
 		undo()
 		return err
 	}
-	a.sayf("node %s of cluster %s: %s is written, certificates and passwords are in %s", self.Name, cluster.Name, place.File, place.Dir())
+	a.sayf("configured node %s of cluster %s in %s; certificates and passwords are in %s", self.Name, cluster.Name, place.File, place.Dir())
 	if err := a.startNode(ctx, place); err != nil {
 		return err
 	}
 	err = a.print(nextSteps(place, others, bundles))
-	if err != nil || cluster.Store.Type == config.StoreEmbedded && len(others) > 0 { // it begins with the others
+	if err != nil || cluster.Store.Type == config.StoreEmbedded && len(others) > 0 { // embedded etcd cannot start until the other nodes join
 		return err
 	}
 	return a.awaitCluster(ctx, beginPatience, place, cluster, self.Name)
 }
 
-// nextSteps says how the other nodes join, and how an application connects then.
+// nextSteps returns instructions for joining the other nodes and connecting an application.
 func nextSteps(place setup.Place, others []setup.Node, bundles []string) string {
 	var text strings.Builder
 	if len(others) > 0 {
-		text.WriteString("\nThe other nodes join by their bundles:\n")
+		text.WriteString("\nTo join the other nodes, run:\n")
 	}
 	for i, node := range others {
 		host := node.Address
-		if strings.Contains(host, ":") { // scp takes what is before it for the host
+		if strings.Contains(host, ":") { // scp treats the text before a colon as the host
 			host = "[" + host + "]"
 		}
 		fmt.Fprintf(&text, "  scp %s %s: && ssh -t %s sudo pghad join %s\n", bundles[i], host, node.Address, filepath.Base(bundles[i]))
@@ -195,12 +197,13 @@ func nextSteps(place setup.Place, others []setup.Node, bundles []string) string 
 	if place.File != setup.UsualFile {
 		file = " -c " + place.File
 	}
-	fmt.Fprintf(&text, "\nThen an application connects, for example from this machine:\n  psql \"$(sudo pghad dsn --url%s)\"\n", file)
-	fmt.Fprintf(&text, "\nKeep a copy of %s in a safe place: it signs the certificates of further nodes.\n", filepath.Join(place.Dir(), "authority"))
+	fmt.Fprintf(&text, "\nThen connect to the cluster, for example from this host:\n  psql \"$(sudo pghad dsn --url%s)\"\n", file)
+	fmt.Fprintf(&text, "\nBack up %s to a safe place. It is needed to add nodes and renew certificates.\n", filepath.Join(place.Dir(), "authority"))
 	return text.String()
 }
 
-// setupError gives errors of package setup their exit code: what is there already is a refusal, all else is usage.
+// setupError assigns an exit code to an error from package setup. An existing file is a refusal;
+// anything else is a usage error.
 func setupError(err error) error {
 	if _, told := errors.AsType[*config.Error](err); told {
 		return err
@@ -210,27 +213,27 @@ func setupError(err error) error {
 	case errors.Is(err, setup.ErrExists):
 		code = ExitRefused
 	case errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0:
-		err = fmt.Errorf("%w; run the command as root, by sudo", err)
+		err = fmt.Errorf("%w; run the command as root, for example with sudo", err)
 	}
 	return &outcomeError{code: code, err: err}
 }
 
-// prepareNode finds what would keep a node from running, while its files can still be taken back. member says that it runs a part
-// of the embedded store.
+// prepareNode checks that a node can run while its files can still be removed. The member argument
+// is true if the node runs an embedded etcd member.
 func (a *app) prepareNode(ctx context.Context, place setup.Place, member bool) error {
 	stopped, err := place.MakeRoom(ctx)
 	if err != nil {
 		return &outcomeError{code: ExitRefused, err: err}
 	}
 	if stopped {
-		a.sayf("stopped and disabled the empty PostgreSQL server that its package had started: postgresql.service")
+		a.sayf("stopped and disabled postgresql.service, the empty server that the PostgreSQL package had started")
 	}
 	program, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("find the program pghad: %w", err)
+		return fmt.Errorf("could not locate the pghad binary: %w", err)
 	}
 	check := []string{program, "check", "-c", place.File}
-	if member { // the store does not run before the nodes do, and would be waited for several times
+	if member { // embedded etcd is not running yet, so do not wait long for it
 		check = slices.Insert(check, 0, "PGHAD_TIMING_REQUEST=300ms")
 	}
 	var warnings strings.Builder
@@ -243,22 +246,22 @@ func (a *app) prepareNode(ctx context.Context, place setup.Place, member bool) e
 	if ended, is := errors.AsType[*exec.ExitError](err); is {
 		code = ended.ExitCode()
 	}
-	return &outcomeError{code: code, err: errors.New("this node could not run; its files are removed again")}
+	return &outcomeError{code: code, err: errors.New("this node failed the preflight check; its new files were removed")}
 }
 
-// startNode has systemd start the node, or says what starts it.
+// startNode starts the node with systemd, or prints the command to start it manually.
 func (a *app) startNode(ctx context.Context, place setup.Place) error {
 	if !place.Managed(ctx) {
 		as := ""
 		if os.Geteuid() == 0 {
 			as = "sudo -u " + place.Owner.Name + " "
 		}
-		a.sayf("systemd does not run this node; start it by: %spghad run -c %s", as, place.File)
+		a.sayf("this node is not managed by systemd; start it with: %spghad run -c %s", as, place.File)
 		return nil
 	}
 	if err := place.Start(ctx); err != nil {
 		return err
 	}
-	a.sayf("pghad.service is enabled and started")
+	a.sayf("enabled and started pghad.service")
 	return nil
 }

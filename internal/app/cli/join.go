@@ -19,7 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// beginPatience is how long a node that was just set up is waited for.
+// defaultStartTimeout is how long to wait for a newly configured node.
 const beginPatience = 2 * time.Minute
 
 func (a *app) join() *cobra.Command {
@@ -29,26 +29,26 @@ func (a *app) join() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "join BUNDLE",
-		Short: "Make this machine a node of a cluster, by the bundle that pghad init or pghad bundle has written",
-		Long: `join writes the node's configuration, certificates and passwords, checks that it can run,
-and starts it now and at each boot. The node copies the data by itself.
+		Short: "Add this host to a cluster, using a join bundle from pghad init or pghad bundle",
+		Long: `join writes the node's configuration, certificates and passwords, checks that the node
+can run, starts it, and enables it at boot. The node clones its data automatically.
 
-Where the node is there already it gets the certificate of the bundle, if that is newer,
-and pghad takes it up without a restart. Nothing else is ever overwritten.`,
+If the node is already set up, join installs the bundle's certificate, provided that
+it is newer, and pghad loads it without a restart. No other file is ever overwritten.`,
 		Example: "  sudo pghad join n2.bundle\n  ssh 10.0.0.12 sudo pghad join - < n2.bundle",
-		Args:    oneArgument("the bundle, like n2.bundle"),
+		Args:    oneArgument("the bundle file, such as n2.bundle"),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		a.begun = true
 		return a.runJoin(cmd.Context(), flags, args[0], timeout)
 	}
 	flags.add(cmd)
-	addDuration(cmd.Flags(), &timeout, "timeout", beginPatience, "wait for `TIME` at most until the cluster accepts writes")
+	addDuration(cmd.Flags(), &timeout, "timeout", beginPatience, "maximum `DURATION` to wait for the cluster to accept writes")
 	return cmd
 }
 
 func (a *app) runJoin(ctx context.Context, flags placeFlags, path string, timeout time.Duration) error {
-	data, err := os.ReadFile(path) //nolint:gosec // the user names the file
+	data, err := os.ReadFile(path) //nolint:gosec // the path comes from the user
 	if path == "-" {
 		data, err = io.ReadAll(a.In)
 	}
@@ -70,16 +70,16 @@ func (a *app) runJoin(ctx context.Context, flags placeFlags, path string, timeou
 	node, cluster := bundle.Node, bundle.Cluster.Name
 	switch done {
 	case setup.JoinedRenewed:
-		a.sayf("node %s of cluster %s has a new certificate in %s", node, cluster, place.Dir())
+		a.sayf("installed a new certificate for node %s of cluster %s in %s", node, cluster, place.Dir())
 		return a.reloadNode(ctx, place)
 	case setup.JoinedBefore:
-		a.sayf("node %s of cluster %s is set up already, and its certificate is not older than that of %s; nothing was changed", node, cluster, path)
+		a.sayf("node %s of cluster %s is already set up, and %s does not contain a newer certificate; nothing was changed", node, cluster, path)
 	case setup.JoinedNew:
 		if err := a.prepareNode(ctx, place, slices.Contains(bundle.Cluster.Store.Members, node)); err != nil {
 			undo()
 			return err
 		}
-		a.sayf("node %s of cluster %s: %s is written, certificates and passwords are in %s", node, cluster, place.File, place.Dir())
+		a.sayf("configured node %s of cluster %s in %s; certificates and passwords are in %s", node, cluster, place.File, place.Dir())
 	}
 	if err := a.startNode(ctx, place); err != nil {
 		return err
@@ -87,44 +87,45 @@ func (a *app) runJoin(ctx context.Context, flags placeFlags, path string, timeou
 	return a.awaitCluster(ctx, timeout, place, bundle.Cluster, node)
 }
 
-// reloadNode has pghad read its certificates again.
+// reloadNode makes the agent reload its certificates.
 func (a *app) reloadNode(ctx context.Context, place setup.Place) error {
 	if !place.Managed(ctx) {
-		a.sayf("have pghad read it: send SIGHUP to pghad run")
+		a.sayf("to load it, send SIGHUP to the pghad run process")
 		return nil
 	}
 	return place.Run(ctx, false, io.Discard, "systemctl", "try-reload-or-restart", "pghad.service")
 }
 
-// awaitCluster waits until the cluster of a node that systemd has started accepts writes, or says for which nodes it waits.
+// awaitCluster waits until the cluster accepts writes, or reports which nodes have yet to join. It
+// does nothing unless systemd manages the node.
 func (a *app) awaitCluster(ctx context.Context, timeout time.Duration, place setup.Place, cluster setup.Cluster, node string) error {
 	if !place.Managed(ctx) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("not complete in %s", timeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %s", timeout))
 	defer cancel()
-	last := errors.New("the node has said nothing yet")
+	last := errors.New("the node has not reported yet")
 	for ctx.Err() == nil {
 		verdict, err := a.verdict(ctx, place)
 		switch {
 		case err != nil:
 			last = err
 		case verdict.Code == clusterstate.Accepting:
-			return a.print(fmt.Sprintf("cluster %s accepts writes; pghad list shows its nodes\n", cluster.Name))
+			return a.print(fmt.Sprintf("cluster %s is accepting writes; run pghad list to see its nodes\n", cluster.Name))
 		default:
 			last = errors.New(verdict.Text)
 		}
 		if silent := cluster.Silent(ctx, node); err != nil && len(silent) > 0 {
-			return a.print(fmt.Sprintf("cluster %s waits for %s to join\n", cluster.Name, strings.Join(silent, " and ")))
+			return a.print(fmt.Sprintf("cluster %s is waiting for %s to join\n", cluster.Name, strings.Join(silent, " and ")))
 		}
 		if timectx.Pause(ctx, time.Second/2) != nil {
 			break
 		}
 	}
-	return &outcomeError{code: ExitFailed, err: fmt.Errorf("%w; the node goes on, see pghad list and journalctl -u pghad; at last: %w", endOf(ctx), last)}
+	return &outcomeError{code: ExitFailed, err: fmt.Errorf("%w; the node keeps running (see pghad list and journalctl -u pghad); last status: %w", endOf(ctx), last)}
 }
 
-// verdict says whether clients can write to the cluster of a node.
+// verdict returns the current verdict for a node's cluster.
 func (a *app) verdict(ctx context.Context, place setup.Place) (clusterstate.Verdict, error) {
 	c, err := a.open(ctx, clientFlags{file: place.File, output: "table"})
 	if err != nil {
@@ -142,14 +143,14 @@ func (a *app) bundle() *cobra.Command {
 	var file, dir string
 	cmd := &cobra.Command{
 		Use:   "bundle NODE[=ADDRESS]",
-		Short: "Make the bundle by which a new node joins, or one that is there gets a new certificate",
-		Long: `bundle writes NODE.bundle for pghad join, with a new key and certificate. Write an address
-for a node that is new to the cluster. Run it where pghad init was run: it needs the
-authority's key in /etc/pghad/authority.
+		Short: "Create a join bundle for a new node, or renew a node's certificate",
+		Long: `bundle writes NODE.bundle, with a new key and certificate, for use with pghad join.
+For a node that is new to the cluster, also specify its address. Run the command on
+the host where you ran pghad init, because it needs the CA key in /etc/pghad/authority.
 
-A node beyond the members of an embedded store uses that as any other store.`,
-		Example: "  sudo pghad bundle n4=10.0.0.14     # a further node\n  sudo pghad bundle n2               # a new certificate for n2, or n2 on a new machine",
-		Args:    oneArgument("the node, like n2, or n4=10.0.0.14 for a new one"),
+With embedded etcd, a node that is not one of the etcd members uses it as a client.`,
+		Example: "  sudo pghad bundle n4=10.0.0.14     # add a node\n  sudo pghad bundle n2               # renew the certificate of n2, or move n2 to a new host",
+		Args:    oneArgument("the node, such as n2, or n4=10.0.0.14 for a new node"),
 	}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		a.begun = true
@@ -162,14 +163,15 @@ A node beyond the members of an embedded store uses that as any other store.`,
 		if err != nil {
 			return err
 		}
-		return a.print(paths[0] + " is written. It holds a private key: copy it to the node by a safe way, run there sudo pghad join " + filepath.Base(paths[0]) + ", and delete it\n")
+		return a.print(paths[0] + " was created. It contains a private key: copy it to the node securely, run sudo pghad join " + filepath.Base(paths[0]) + " there, and then delete it\n")
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", setup.UsualFile, "configuration `FILE` of this node")
 	cmd.Flags().StringVar(&dir, "bundles", ".", "`DIRECTORY` for the bundle")
 	return cmd
 }
 
-// writeBundles writes a file for each node, which the user who has typed sudo can copy. paths are those that were written.
+// writeBundles writes a join bundle for each node, readable by the user who ran sudo. It returns
+// the paths that it wrote, even after an error.
 func (a *app) writeBundles(place setup.Place, dir string, nodes []setup.Node) (paths []string, err error) {
 	for _, node := range nodes {
 		bundle, err := setup.NewBundle(place, node, time.Now())
@@ -185,11 +187,11 @@ func (a *app) writeBundles(place setup.Place, dir string, nodes []setup.Node) (p
 	return paths, nil
 }
 
-// oneArgument says what a command wants that has one argument.
+// oneArgument returns a validator that requires exactly one argument, described by what.
 func oneArgument(what string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) != 1 {
-			return fmt.Errorf("%s wants one argument: write %s", cmd.Name(), what)
+			return fmt.Errorf("%s requires one argument: %s", cmd.Name(), what)
 		}
 		return nil
 	}

@@ -16,24 +16,24 @@ func (a *app) list() *cobra.Command {
 	return a.reader(reader{
 		use:   "list",
 		asks:  true,
-		short: "Show the nodes of a cluster, its leader, and what each node waits for",
-		long: `list shows whether clients can write, the leader with its term and timeline, the
-quorum that confirms commits, the last election and switchover, and maintenance. Then
-comes a table of the nodes, without the columns that are empty for all of them:
+		short: "Show the nodes of a cluster with their roles, states and lag",
+		long: `list shows whether the cluster accepts writes, the leader and its timeline, the
+standbys that commits wait for, the last election and switchover, and maintenance
+mode. A table of the nodes follows; columns that are empty for all nodes are omitted.
 
-  ROLE      commits wait for a quorum standby or sync standby, and not for a replica
-  LAG       WAL of the leader that the node has not flushed, and for how long there has
-            been WAL that it has not replayed
-  RESTART   pending: settings wait for a restart of PostgreSQL (pghad restart --pending);
-            scheduled: pghad restart --at has asked for one
-  TAGS      those that differ from the default
+  ROLE      commits wait for a quorum standby or sync standby, but not for a replica
+  LAG       WAL that the node has not flushed, and the age of the oldest WAL that it
+            has not replayed
+  RESTART   pending: changed settings require a restart (pghad restart --pending)
+            scheduled: a restart was scheduled with pghad restart --at
+  TAGS      tags that differ from the defaults
 
-Below it stands what a node waits for, how far a copy of its data is, and, of a node that
-is off, when it was last seen and how much WAL is kept for it. It stays in the list until
-pghad remove.
+Notes below the table show what a node is waiting for and the progress of a clone.
+For a node that is offline, they show when it was last seen and how much WAL is
+retained for it. An offline node stays in the list until you run pghad remove.
 
-What list reads is self-reported by the nodes and some moments old. So it also asks the
-PostgreSQL servers whether they answer.`,
+The information is reported by the nodes and may be a few seconds old, so list also
+checks that the PostgreSQL servers respond.`,
 		show: func(namespace, cluster string, reading clusterstate.Reading, warnings []string) (any, func(io.Writer) error) {
 			view := clusterview.Build(namespace, cluster, reading)
 			view.Problems = append(view.Problems, warnings...)
@@ -45,8 +45,8 @@ PostgreSQL servers whether they answer.`,
 func (a *app) topology() *cobra.Command {
 	return a.reader(reader{
 		use:   "topology",
-		short: "Show which node streams from which",
-		long:  "topology shows the nodes of a cluster as a tree: below each node those that stream from it.",
+		short: "Show the replication topology",
+		long:  "topology shows the nodes as a tree, with each replica below the node that it streams from.",
 		show: func(namespace, cluster string, reading clusterstate.Reading, _ []string) (any, func(io.Writer) error) {
 			view := clusterview.Build(namespace, cluster, reading)
 			return view, func(w io.Writer) error { return clusterview.WriteTopology(w, view) }
@@ -54,12 +54,12 @@ func (a *app) topology() *cobra.Command {
 	})
 }
 
-// reader is a command that reads the records of a cluster once and shows them.
+// reader describes a command that reads the records of a cluster and displays them.
 type reader struct {
 	use, short, long string
-	asks             bool // also the PostgreSQL servers, whether they answer
-	// show returns the result as JSON has it, and how to write it for people.
-	// warnings are about the servers of the store.
+	asks             bool // also probe the PostgreSQL servers
+	// show returns the result for JSON output, and a function that writes it as text. The warnings
+	// concern the store's servers.
 	show func(namespace, cluster string, reading clusterstate.Reading, warnings []string) (any, func(io.Writer) error)
 }
 
@@ -96,7 +96,7 @@ func (a *app) read(ctx context.Context, flags readerFlags, r reader) error {
 	return a.repeat(ctx, pause, func(once *app) error { return once.readOnce(ctx, c, r, flags.clientFlags) })
 }
 
-// readOnce reads the records and shows them.
+// readOnce reads the records and displays them.
 func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFlags) error {
 	records, err := c.records(ctx)
 	if err != nil {

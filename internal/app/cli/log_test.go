@@ -10,7 +10,8 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// TestLogNamesKeys: what to set is named as the configuration has it, not as the library does.
+// TestLogUsesConfigKeys verifies that logged errors name configuration keys instead of library
+// fields.
 func TestLogNamesKeys(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer

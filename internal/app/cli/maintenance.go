@@ -17,26 +17,26 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// maintenanceFlags are the flags of the commands under maintenance.
+// maintenanceFlags holds the flags of the maintenance subcommands.
 type maintenanceFlags struct {
 	clientFlags
 	wait    bool
 	force   bool
 	yes     bool
-	timeout time.Duration // 0: long enough for every node that is healthy
+	timeout time.Duration // 0 means long enough for any healthy node
 }
 
 func (a *app) maintenance() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "maintenance",
-		Short: "Keep all nodes from changing roles while you work on them",
-		Long: `While maintenance is on, no node starts, stops, promotes or isolates a server by
-itself, and there is no election: neither when a server dies nor when the store
-does. Replication, locks and records go on. A cluster that loses its primary
-stays without one.`,
+		Short: "Turn maintenance mode on or off (suspends automatic failover)",
+		Long: `In maintenance mode, pghad does not start, stop, promote or fence PostgreSQL on its
+own, and it holds no elections, even if a server or the store fails. Replication
+continues, and the nodes keep their locks and records up to date. If the primary
+fails, the cluster stays without a primary.`,
 		Args: cobra.NoArgs,
 		RunE: a.command(func(*cobra.Command) error {
-			return &usageError{errors.New("maintenance alone does nothing: write enable, disable or show after it")}
+			return &usageError{errors.New("maintenance requires a subcommand: enable, disable or show")}
 		}),
 	}
 	cmd.AddCommand(a.maintenanceEnable(), a.maintenanceDisable(), a.maintenanceShow())
@@ -48,11 +48,11 @@ func (a *app) maintenanceEnable() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "enable",
 		Aliases: []string{"on"},
-		Short:   "Begin maintenance",
-		Long: `enable turns maintenance on in the store: until it ends there is no automatic failover,
-and no node starts or stops PostgreSQL. Each node applies it from its next reconcile
-step on; with --wait the command ends when all running nodes confirm it. If it is
-on already, nothing changes.`,
+		Short:   "Turn on maintenance mode",
+		Long: `enable turns on maintenance mode. Until it is turned off, there is no automatic
+failover, and pghad does not start or stop PostgreSQL. Each node applies the change
+at its next check; with --wait, the command returns once all running nodes have
+confirmed it. If maintenance mode is already on, nothing changes.`,
 		Args: cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			return a.runMaintenance(cmd.Context(), flags, (*maintenanceRun).enable)
@@ -68,14 +68,14 @@ func (a *app) maintenanceDisable() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "disable",
 		Aliases: []string{"off"},
-		Short:   "End maintenance",
-		Long: `disable requests the end of maintenance. It ends when the node that was the primary
-at its beginning has compared its data with the records and confirmed: until then
-no node acts, because that node's server may accept writes.
+		Short:   "Turn off maintenance mode",
+		Long: `disable requests the end of maintenance mode. Maintenance mode ends when the node that
+was the primary at its start has checked its data against the store and confirmed.
+Until then no node takes any action, because that server may still accept writes.
 
---force ends it without that node. Use it only if no PostgreSQL of that node runs
-or can start by itself: another node may be promoted the next moment. The command
-refuses it while that node is alive.`,
+--force ends maintenance mode without that confirmation. Use it only if PostgreSQL on
+that node is stopped and cannot start by itself, because another node may be promoted
+immediately. The command refuses --force while that node is running.`,
 		Args: cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			return a.runMaintenance(cmd.Context(), flags, (*maintenanceRun).disable)
@@ -83,8 +83,8 @@ refuses it while that node is alive.`,
 	}
 	flags.add(cmd)
 	flags.addWait(cmd)
-	cmd.Flags().BoolVar(&flags.force, "force", false, "end it without the node that was the primary, which must be off")
-	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask before --force")
+	cmd.Flags().BoolVar(&flags.force, "force", false, "do not wait for the last primary, which must be down")
+	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "with --force, do not ask for confirmation")
 	return cmd
 }
 
@@ -92,7 +92,7 @@ func (a *app) maintenanceShow() *cobra.Command {
 	var flags maintenanceFlags
 	cmd := &cobra.Command{
 		Use:   "show",
-		Short: "Show whether maintenance is on, and which nodes have confirmed it",
+		Short: "Show whether maintenance mode is on, and which nodes have confirmed it",
 		Args:  cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			return a.runMaintenance(cmd.Context(), flags, (*maintenanceRun).show)
@@ -103,11 +103,11 @@ func (a *app) maintenanceShow() *cobra.Command {
 }
 
 func (f *maintenanceFlags) addWait(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&f.wait, "wait", false, "wait until all running nodes confirm it")
-	addDuration(cmd.Flags(), &f.timeout, "timeout", 0, "wait for `TIME` at most, like 1m; without it for a TTL and the election timeout")
+	cmd.Flags().BoolVar(&f.wait, "wait", false, "wait until all running nodes have confirmed the change")
+	addDuration(cmd.Flags(), &f.timeout, "timeout", 0, "maximum `DURATION` to wait, such as 1m; defaults to the TTL plus the election timeout")
 }
 
-// maintenanceRun is one run of such a command.
+// maintenanceRun holds the state of one maintenance subcommand.
 type maintenanceRun struct {
 	app      *app
 	client   *client
@@ -118,11 +118,11 @@ type maintenanceRun struct {
 func (a *app) runMaintenance(ctx context.Context, flags maintenanceFlags, do func(*maintenanceRun, context.Context) error) error {
 	switch {
 	case flags.timeout < 0:
-		return &usageError{fmt.Errorf("--timeout %s is not above zero", flags.timeout)}
+		return &usageError{fmt.Errorf("invalid --timeout %s: must be positive", flags.timeout)}
 	case flags.timeout > 0 && !flags.wait:
-		return &usageError{errors.New("--timeout needs --wait")}
+		return &usageError{errors.New("--timeout requires --wait")}
 	case flags.yes && !flags.force:
-		return &usageError{errors.New("--yes needs --force")}
+		return &usageError{errors.New("--yes requires --force")}
 	}
 	c, o, err := a.openOperator(ctx, flags.clientFlags)
 	if err != nil {
@@ -158,10 +158,10 @@ func (r *maintenanceRun) force(ctx context.Context) error {
 		return r.client.words(ctx, err)
 	}
 	if state.On() && !r.flags.yes {
-		r.app.sayf("Maintenance ends without %s. No PostgreSQL of %s may run, or be able to start by itself.",
-			cmp.Or(state.Primary, "its primary"), cmp.Or(state.Primary, "that node"))
-		r.app.sayf("Otherwise two servers may accept writes at once, and the writes of the old one are lost.")
-		if err := r.app.confirm(ctx, "Is it off?"); err != nil {
+		r.app.sayf("Maintenance mode will end without confirmation from %s. PostgreSQL on %s must be stopped and unable to start by itself.",
+			cmp.Or(state.Primary, "the last primary"), cmp.Or(state.Primary, "that node"))
+		r.app.sayf("Otherwise two servers may accept writes at the same time, and the old primary's writes will be lost.")
+		if err := r.app.confirm(ctx, "Is that node down?"); err != nil {
 			return err
 		}
 	}
@@ -179,18 +179,18 @@ func (r *maintenanceRun) show(ctx context.Context) error {
 	return r.print(state)
 }
 
-// finish waits, if that was asked for, and shows how things stand.
+// finish waits for the nodes if --wait was given, and prints the resulting state.
 func (r *maintenanceRun) finish(ctx context.Context, on bool) error {
 	if !r.flags.wait {
 		state, err := r.operator.Maintenance(ctx)
 		if err != nil {
-			return &outcomeError{code: ExitFailed, err: fmt.Errorf("%w; the request stands, and the state could not be read", err)}
+			return &outcomeError{code: ExitFailed, err: fmt.Errorf("%w; the request was stored, but the current state could not be read", err)}
 		}
 		return r.print(state)
 	}
 	t := r.client.cfg.Timing
 	limit := cmp.Or(r.flags.timeout, t.TTL+t.ElectionTimeout)
-	waiting, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("not complete in %s", limit))
+	waiting, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %s", limit))
 	defer cancel()
 	last := ""
 	state, err := r.operator.AwaitMaintenance(waiting, on, func(s admin.MaintenanceState) {
@@ -200,7 +200,7 @@ func (r *maintenanceRun) finish(ctx context.Context, on bool) error {
 		}
 	})
 	if waiting.Err() != nil && err != nil {
-		err = &outcomeError{code: ExitFailed, err: fmt.Errorf("%w; the request stands: %s",
+		err = &outcomeError{code: ExitFailed, err: fmt.Errorf("%w; the request remains in effect: %s",
 			endOf(waiting), cmp.Or(waitingText(state, on), "the records could not be read"))}
 	}
 	if err != nil {
@@ -209,11 +209,11 @@ func (r *maintenanceRun) finish(ctx context.Context, on bool) error {
 	return r.print(state)
 }
 
-// waitingText names the nodes that have not confirmed yet, "" if there are none.
+// waitingText names the nodes that have not confirmed yet. It returns "" if there are none.
 func waitingText(s admin.MaintenanceState, on bool) string {
 	switch {
 	case !on && s.Mode == record.MaintenanceLeaving:
-		return fmt.Sprintf("waiting until %s has confirmed the end", cmp.Or(s.Primary, "the primary at its beginning"))
+		return fmt.Sprintf("waiting for %s to confirm the end of maintenance mode", cmp.Or(s.Primary, "the last primary"))
 	case len(s.Waiting()) > 0:
 		return "waiting for " + strings.Join(s.Waiting(), ", ")
 	}
@@ -228,14 +228,14 @@ func (r *maintenanceRun) print(s admin.MaintenanceState) error {
 	since := cmp.Or(s.Since, "an unknown time")
 	switch {
 	case s.Mode == record.MaintenanceLeaving:
-		fmt.Fprintf(&text, "maintenance is ending; it lasts until %s has confirmed\n", cmp.Or(s.Primary, "the primary at its beginning"))
+		fmt.Fprintf(&text, "maintenance mode is ending; waiting for %s to confirm\n", cmp.Or(s.Primary, "the last primary"))
 	case s.On():
-		fmt.Fprintf(&text, "maintenance is on since %s; the primary then was %s\n", since, cmp.Or(s.Primary, "not recorded"))
+		fmt.Fprintf(&text, "maintenance mode is on since %s (primary at that time: %s)\n", since, cmp.Or(s.Primary, "not recorded"))
 	default:
-		fmt.Fprintln(&text, "maintenance is off")
+		fmt.Fprintln(&text, "maintenance mode is off")
 	}
 	if !s.On() && !slices.ContainsFunc(s.Nodes, func(n admin.MaintenanceNode) bool { return n.Keeps }) {
-		return r.app.print(text.String()) // what nodes have last reported is from before the end
+		return r.app.print(text.String()) // the nodes' status messages predate the end of maintenance
 	}
 	if len(s.Nodes) > 0 {
 		fmt.Fprintln(&text)
@@ -255,7 +255,7 @@ func (r *maintenanceRun) print(s admin.MaintenanceState) error {
 		}
 		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\n", n.Name, agent, keeps, strings.Join(strings.Fields(n.Why), " "))
 	}
-	_ = tw.Flush() // into memory
+	_ = tw.Flush() // writing to a buffer cannot fail
 	for line := range strings.Lines(table.String()) {
 		text.WriteString(strings.TrimRight(line, " \n") + "\n")
 	}

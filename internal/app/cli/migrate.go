@@ -22,19 +22,19 @@ func (a *app) migrate() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "migrate",
-		Short: "Move a cluster from Patroni to pghad",
-		Long: `migrate reads Patroni's configuration of a node and writes pghad's to standard output.
-What has no equivalent, or means something else, it says on standard error, a line each.
-It changes nothing.
+		Short: "Migrate a cluster from Patroni to pghad",
+		Long: `migrate converts a node's Patroni configuration to a pghad configuration and writes it
+to standard output. Settings that have no equivalent or a different meaning are
+reported on standard error, one per line. The conversion changes nothing.
 
-Started with that configuration, pghad takes over the running server without a copy of the
-data, while Patroni is paused: first on the node of the primary, where clients wait as for a
-switchover, then on each other node. pghad check says what comes next, and what cannot be
-taken over.
+When you start pghad with that configuration while Patroni is paused, it takes over
+the running server without re-cloning it. Start with the primary, where clients see
+a short pause as in a switchover, and then continue with each replica. pghad check
+shows the next step and anything that prevents the takeover.
 
-As long as Patroni is installed there is a way back, without an interruption:
-pghad maintenance enable --wait; then on each node, the primary's first, stop pghad, run
-migrate --undo and start Patroni; at the end patronictl resume.`,
+As long as Patroni is installed, you can switch back without downtime. Run
+pghad maintenance enable --wait. Then, on each node, starting with the primary, stop
+pghad, run pghad migrate --undo, and start Patroni. Finally, run patronictl resume.`,
 		Example: `  patronictl -c /etc/patroni/config.yml pause --wait     # once
   pghad migrate --from-patroni /etc/patroni/config.yml | install -m 640 -g postgres /dev/stdin /etc/pghad.yaml
   pghad check
@@ -43,25 +43,25 @@ migrate --undo and start Patroni; at the end patronictl resume.`,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			switch {
 			case undo && from != "":
-				return &usageError{errors.New("write --from-patroni FILE or --undo, not both")}
+				return &usageError{errors.New("--from-patroni cannot be combined with --undo")}
 			case undo:
 				return a.giveBack(cmd.Context(), file)
 			case from == "":
-				return &usageError{errors.New("write --from-patroni FILE")}
+				return &usageError{errors.New("--from-patroni FILE is required")}
 			}
 			return a.translate(from)
 		}),
 	}
-	cmd.Flags().StringVar(&from, "from-patroni", "", "`FILE` that Patroni runs with, - for standard input")
-	cmd.Flags().BoolVar(&undo, "undo", false, "give this node's server back to Patroni; pghad must be stopped here")
-	cmd.Flags().StringVarP(&file, "config", "c", "", fileHelp+"; for --undo")
+	cmd.Flags().StringVar(&from, "from-patroni", "", "Patroni configuration `FILE` (- for standard input)")
+	cmd.Flags().BoolVar(&undo, "undo", false, "hand this node's server back to Patroni; pghad must be stopped on this node")
+	cmd.Flags().StringVarP(&file, "config", "c", "", fileHelp+"; used with --undo")
 	return cmd
 }
 
-// translate writes pghad's configuration from Patroni's.
+// translate converts a Patroni configuration and prints the result.
 func (a *app) translate(from string) error {
 	site := migrate.Site{Read: os.ReadFile}
-	data, err := os.ReadFile(from) //nolint:gosec // the user names the file
+	data, err := os.ReadFile(from) //nolint:gosec // the path comes from the user
 	if from == "-" {
 		data, err = io.ReadAll(a.In)
 	} else if err == nil {
@@ -84,7 +84,7 @@ func (a *app) translate(from string) error {
 	return a.print(text)
 }
 
-// giveBack lets Patroni have this node's server again.
+// undoMigration hands this node's server back to Patroni.
 func (a *app) giveBack(ctx context.Context, file string) error {
 	cfg, err := config.Load(config.Options{File: a.configFile(file), Env: a.Env})
 	if err != nil {
@@ -94,10 +94,10 @@ func (a *app) giveBack(ctx context.Context, file string) error {
 	if err != nil {
 		return err
 	}
-	state := "runs on"
+	state := "is still running"
 	if !runs {
-		state = "does not run, and Patroni starts it after patronictl resume"
+		state = "is not running (Patroni will start it after patronictl resume)"
 	}
 	return a.print("PostgreSQL " + state + "; start Patroni on this node: systemctl enable --now patroni\n" +
-		"when all nodes are back: patronictl -c " + cfg.Existing.Patroni + " resume --wait\n")
+		"when Patroni runs on all nodes: patronictl -c " + cfg.Existing.Patroni + " resume --wait\n")
 }

@@ -26,7 +26,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// patience bounds the wait for events; a healthy run needs seconds.
+// testTimeout limits waits for events. A healthy run takes seconds.
 const patience = time.Minute
 
 func openStore(t *testing.T, server *testbed.EtcdServer) dcs.Store {
@@ -37,7 +37,7 @@ func openStore(t *testing.T, server *testbed.EtcdServer) dcs.Store {
 	return store
 }
 
-// node is the configuration of one node in a directory of its own.
+// node is the configuration of one node in its own directory.
 type node struct {
 	dir    string
 	file   string
@@ -70,7 +70,7 @@ func (n node) write(t *testing.T, text string) {
 	require.NoError(t, os.WriteFile(n.file, []byte(text), 0o600))
 }
 
-// tree lists what is in the node's directory.
+// tree lists the contents of the node's directory.
 func (n node) tree(t *testing.T) []string {
 	t.Helper()
 	var paths []string
@@ -81,8 +81,8 @@ func (n node) tree(t *testing.T) []string {
 	return paths
 }
 
-// refused runs the node and expects that it ends with code 2, the sentence, and
-// nothing changed on disk.
+// refused runs the node and verifies that it exits with code 2 and the given message, without
+// changing anything on disk.
 func (n node) refused(t *testing.T, sentence string) {
 	t.Helper()
 	before := n.tree(t)
@@ -97,7 +97,7 @@ func lastLine(text string) string {
 	return lines[len(lines)-1]
 }
 
-// program writes a script that pretends to be a program of PostgreSQL.
+// fakeBinary writes a script that imitates the version output of a PostgreSQL binary.
 func program(t *testing.T, dir, name, version string) {
 	t.Helper()
 	script := "#!/bin/sh\necho \"" + name + " (PostgreSQL) " + version + "\"\n"
@@ -107,7 +107,7 @@ func program(t *testing.T, dir, name, version string) {
 func TestRunRefusesWhatDoesNotFit(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
-	const unreachable = "http://127.0.0.1:1" // refused before the store matters
+	const unreachable = "http://127.0.0.1:1" // these errors occur before the store is contacted
 
 	t.Run("old PostgreSQL", func(t *testing.T) {
 		t.Parallel()
@@ -121,7 +121,7 @@ func TestRunRefusesWhatDoesNotFit(t *testing.T) {
 	t.Run("no PostgreSQL", func(t *testing.T) {
 		t.Parallel()
 		n := newNode(t, unreachable, "  bin_dir: /nowhere\n")
-		n.refused(t, "postgres: PostgreSQL's programs cannot be used: stat /nowhere/postgres: no such file or directory: set postgres.bin_dir to the directory of PostgreSQL's programs, server and client")
+		n.refused(t, "postgres: PostgreSQL binaries are not usable: stat /nowhere/postgres: no such file or directory: set postgres.bin_dir to the directory of PostgreSQL's programs, server and client")
 	})
 	t.Run("managed parameter", func(t *testing.T) {
 		t.Parallel()
@@ -148,7 +148,7 @@ func TestRunRefusesWhatDoesNotFit(t *testing.T) {
 		got := pghad(t.Context(), "check", "-c", n.file)
 		require.Equal(t, result{2, "", n.file + sentence + "\n"}, got)
 
-		// It may become one: run waits, and ends when it is told to.
+		// The address may be assigned later, so run waits until it is stopped.
 		running, stop := context.WithCancel(t.Context())
 		defer stop()
 		log := &lineWriter{wanted: sentence, seen: make(chan struct{})}
@@ -159,7 +159,7 @@ func TestRunRefusesWhatDoesNotFit(t *testing.T) {
 		select {
 		case <-log.seen:
 		case <-ended:
-			require.FailNow(t, "the node has ended", log.text())
+			require.FailNow(t, "the node exited", log.text())
 		}
 		stop()
 		require.Equal(t, 0, <-ended, log.text())
@@ -170,19 +170,19 @@ func TestRunRefusesWhatDoesNotFit(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(n.dir, "data"), nil, 0o600))
 		n.refused(t, "FILE:6:13: postgres.data_dir: "+n.dir+"/data is not a directory; write the path of one, or of one that can be made")
 	})
-	t.Run("nowhere to make it", func(t *testing.T) {
+	t.Run("missing parent directory", func(t *testing.T) {
 		t.Parallel()
 		n := newNode(t, unreachable, "")
 		n.write(t, strings.Replace(n.config, n.dir+"/data", n.dir+"/not/there", 1))
 		n.refused(t, "FILE:6:13: postgres.data_dir: "+n.dir+"/not does not exist; make it, or write another path")
 	})
-	t.Run("data directory full of something else", func(t *testing.T) {
+	t.Run("data directory contains other files", func(t *testing.T) {
 		t.Parallel()
 		n := newNode(t, unreachable, "")
 		require.NoError(t, os.MkdirAll(filepath.Join(n.dir, "data", "photos"), 0o700))
 		n.refused(t, "FILE:6:13: postgres.data_dir: "+n.dir+"/data is not empty and holds no PostgreSQL data; empty it, or write another path")
 	})
-	t.Run("nowhere for the log", func(t *testing.T) {
+	t.Run("missing log directory", func(t *testing.T) {
 		t.Parallel()
 		n := newNode(t, unreachable, "  log: /nowhere/postgres.log\n")
 		n.refused(t, "FILE:10:8: postgres.log: /nowhere is not a directory; make it, or write another path")
@@ -252,8 +252,8 @@ leader       none: the cluster has not been created yet; start a node with boots
 `, ""}, got)
 }
 
-// TestRunOneNode: a node creates its cluster, becomes leader, and ends in order
-// when it is told to. Nothing of its server is left.
+// TestRunOneNode verifies that a node creates its cluster, becomes the leader, and shuts down
+// cleanly without leaving server processes behind.
 func TestRunOneNode(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
@@ -270,8 +270,8 @@ func TestRunOneNode(t *testing.T) {
 
 	second := pghad(t.Context(), "run", "-c", n.file)
 	require.Equal(t, 2, second.code, second.err)
-	require.Equal(t, "postgres: state directory "+n.dir+"/data.pghad: another controller uses it: "+
-		"give each server a directory of its own, or stop the other program", lastLine(second.err))
+	require.Equal(t, "postgres: state directory "+n.dir+"/data.pghad: in use by another controller; "+
+		"give each server its own directory, or stop the other controller", lastLine(second.err))
 
 	stop()
 	got := <-ended
@@ -284,7 +284,7 @@ func TestRunOneNode(t *testing.T) {
 	require.ErrorIs(t, err, dcs.ErrNotFound, "the lock was released")
 }
 
-// TestRunWhoseLogNobodyReads: a node does not wait for whoever reads its log.
+// TestRunWithBlockedLog verifies that a node does not block when its log is not being read.
 func TestRunWhoseLogNobodyReads(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
@@ -303,8 +303,8 @@ func TestRunWhoseLogNobodyReads(t *testing.T) {
 	require.NoError(t, reader.Close())
 }
 
-// TestRunWithoutStore: a node whose store cannot be reached says so, keeps
-// trying, touches no data, and ends when it is told to.
+// TestRunWithoutStore verifies that a node with an unreachable store logs the problem, keeps
+// retrying, creates no data directory, and stops on request.
 func TestRunWithoutStore(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
@@ -319,17 +319,17 @@ func TestRunWithoutStore(t *testing.T) {
 	select {
 	case <-log.seen:
 	case <-ended:
-		require.FailNow(t, "the node has ended", log.text())
+		require.FailNow(t, "the node exited", log.text())
 	}
 	stop()
 	require.Equal(t, 0, <-ended, log.text())
 	require.NoDirExists(t, filepath.Join(n.dir, "data"))
 }
 
-// lineWriter is a log that tells when it has got a text.
+// lineWriter is a log that signals when it contains a given text.
 type lineWriter struct {
 	wanted string
-	seen   chan struct{} // closed then
+	seen   chan struct{} // closed when wanted has been written
 
 	mu  sync.Mutex // guards buf
 	buf bytes.Buffer
@@ -352,7 +352,7 @@ func (w *lineWriter) text() string {
 	return w.buf.String()
 }
 
-// awaitView waits until the records show what is wanted, or the node has ended.
+// awaitView waits until good accepts the cluster's view. It fails if the node exits first.
 func awaitView(t *testing.T, store dcs.Store, ended <-chan result, good func(clusterview.View) bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -365,14 +365,14 @@ func awaitView(t *testing.T, store dcs.Store, ended <-chan result, good func(clu
 			if err == nil && good(view) {
 				return
 			}
-			require.True(t, open, "in vain until the end of patience: %+v", view)
+			require.True(t, open, "timed out; last view: %+v", view)
 		case got := <-ended:
-			require.FailNow(t, "the node has ended", got.err)
+			require.FailNow(t, "the node exited", got.err)
 		}
 	}
 }
 
-// serverProcesses are the processes that work in a data directory.
+// serverProcesses returns the processes whose working directory is inside dir.
 func serverProcesses(t *testing.T, dir string) []string {
 	t.Helper()
 	links, err := filepath.Glob("/proc/[0-9]*/cwd")

@@ -18,7 +18,7 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// nodeFlags are the flags of commands that ask nodes themselves.
+// nodeFlags holds the flags of commands that call the nodes' REST API.
 type nodeFlags struct {
 	clientFlags
 	role    string
@@ -26,31 +26,31 @@ type nodeFlags struct {
 	yes     bool
 	leader  bool
 	timeout time.Duration
-	at      string // "": at once
-	cancel  bool   // what is scheduled
+	at      string // "" means immediately
+	cancel  bool   // cancel the scheduled operation
 }
 
 func (f *nodeFlags) addCommon(cmd *cobra.Command) {
 	f.clientFlags.add(cmd)
-	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "do not ask")
-	addDuration(cmd.Flags(), &f.timeout, "timeout", 10*time.Minute, "wait for `TIME` at most")
+	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
+	addDuration(cmd.Flags(), &f.timeout, "timeout", 10*time.Minute, "maximum `DURATION` to wait")
 }
 
 func (a *app) reload() *cobra.Command {
 	var flags nodeFlags
 	cmd := &cobra.Command{
 		Use:   "reload [NODE...]",
-		Short: "Have nodes read their configuration again",
-		Long: `reload has the named nodes, or all, read their configuration files again, as systemctl
-reload pghad does there. Settings of PostgreSQL that need a restart are shown as pending
-by pghad list; keys of pghad that need one are named in the log of the node.`,
+		Short: "Reload the configuration of nodes",
+		Long: `reload makes the given nodes, or all nodes, reload their configuration files, like
+systemctl reload pghad. PostgreSQL parameters that require a restart appear as pending
+in pghad list. pghad settings that require a restart are listed in the node's log.`,
 		Example: "  pghad reload\n  pghad reload orders-2",
 		RunE: a.onNodes(&flags, func(ctx context.Context, r *nodeRun) error {
 			for _, node := range r.nodes {
 				if err := r.ask(ctx, node, "/reload", nil); err != nil {
 					return err
 				}
-				r.app.sayf("%s reads its configuration again", node.Name)
+				r.app.sayf("%s is reloading its configuration", node.Name)
 			}
 			return nil
 		}),
@@ -63,12 +63,13 @@ func (a *app) reinit() *cobra.Command {
 	var flags nodeFlags
 	cmd := &cobra.Command{
 		Use:   "reinit NODE",
-		Short: "Copy the data of a replica anew",
-		Long: `reinit deletes the data of a replica and copies it anew, and shows how far that is. It
-asks first. The node refuses where its copy is needed: without it fewer nodes would hold
-acknowledged commits than the cluster's mode promises.
+		Short: "Re-clone a replica",
+		Long: `reinit replaces the data directory of a replica with a new clone, and shows the
+progress. It asks for confirmation first. The node refuses if its data is needed, that
+is, if fewer nodes would have the acknowledged commits than the replication mode
+guarantees.
 
-When the command ends early, by --timeout or Ctrl-C, the copy goes on: see pghad list.`,
+If --timeout expires or you press Ctrl-C, the clone continues; see pghad list.`,
 		Example: "  pghad reinit orders-3",
 		RunE: a.onNodes(&flags, func(ctx context.Context, r *nodeRun) error {
 			return r.each(ctx, "reinit", true, func(node record.Host) error {
@@ -77,11 +78,11 @@ When the command ends early, by --timeout or Ctrl-C, the copy goes on: see pghad
 		}),
 	}
 	flags.addCommon(cmd)
-	cmd.Flags().BoolVar(&flags.leader, "from-leader", false, "copy from the primary, and not from a node with the tag clonefrom")
+	cmd.Flags().BoolVar(&flags.leader, "from-leader", false, "clone from the primary, even if another node has the clonefrom tag")
 	return cmd
 }
 
-// nodeRun is one run of such a command.
+// nodeRun holds the state of one reload, restart or reinit command.
 type nodeRun struct {
 	app    *app
 	client *client
@@ -90,14 +91,14 @@ type nodeRun struct {
 	begun  time.Time
 }
 
-// onNodes finds the nodes that are meant, asks for a yes, and does the work.
+// onNodes returns a command function that selects the nodes, asks for confirmation, and calls work.
 func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, names []string) error {
 		a.begun = true
 		if err := a.mayAsk(flags.yes || flags.cancel || cmd.Name() == "reload"); err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeoutCause(cmd.Context(), flags.timeout, fmt.Errorf("it was not done in %s", flags.timeout))
+		ctx, cancel := context.WithTimeoutCause(cmd.Context(), flags.timeout, fmt.Errorf("timed out after %s", flags.timeout))
 		defer cancel()
 		c, err := a.openFor(ctx, flags.clientFlags, true)
 		if err != nil {
@@ -110,10 +111,10 @@ func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) err
 		}
 		r := &nodeRun{app: a, client: c, begun: time.Now()}
 		if _, is := records.Member(c.cfg.Cluster); len(names) > 0 && names[0] == c.cfg.Cluster && !is {
-			names = names[1:] // as patronictl has it
+			names = names[1:] // patronictl takes the cluster name as the first argument
 		}
 		if cmd.Name() == "reinit" && len(names) != 1 {
-			return &usageError{errors.New("write the one node whose data is to be copied anew")}
+			return &usageError{errors.New("reinit requires exactly one node")}
 		}
 		if r.nodes, err = chooseNodes(records, names, flags.role, flags.pending); err != nil {
 			return &outcomeError{code: ExitRefused, err: err}
@@ -133,10 +134,10 @@ func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) err
 	}
 }
 
-// chooseNodes are the nodes that are meant, the leader last.
+// chooseNodes returns the nodes that match the names and filters, with the leader last.
 func chooseNodes(records record.Cluster, names []string, role string, pending bool) ([]record.Host, error) {
 	if !slices.Contains([]string{"", "primary", "replica"}, role) {
-		return nil, fmt.Errorf("role %q is unknown: write primary or replica", role)
+		return nil, fmt.Errorf("invalid role %q: expected primary or replica", role)
 	}
 	var chosen, last []record.Host
 	var known []string
@@ -154,16 +155,16 @@ func chooseNodes(records record.Cluster, names []string, role string, pending bo
 	}
 	for _, name := range names {
 		if !slices.Contains(known, name) {
-			return nil, fmt.Errorf("there is no node %q; the nodes are %s", name, strings.Join(known, ", "))
+			return nil, fmt.Errorf("unknown node %q; the nodes are %s", name, strings.Join(known, ", "))
 		}
 	}
 	if chosen = append(chosen, last...); len(chosen) == 0 {
-		return nil, errors.New("no node is as you have asked for; nothing was done")
+		return nil, errors.New("no nodes match the given filters; nothing was changed")
 	}
 	return chosen, nil
 }
 
-// names are the nodes that are meant.
+// names returns the names of the selected nodes.
 func (r *nodeRun) names() []string {
 	names := make([]string, len(r.nodes))
 	for i, node := range r.nodes {
@@ -176,13 +177,13 @@ func (r *nodeRun) question(command, leader, at string) string {
 	names := r.names()
 	switch {
 	case at != "":
-		return fmt.Sprintf("PostgreSQL is restarted on %s at %s. Sessions there end then. Go on?", strings.Join(names, ", "), at)
+		return fmt.Sprintf("PostgreSQL on %s will be restarted at %s, which terminates its sessions. Continue?", strings.Join(names, ", "), at)
 	case command == "reinit":
-		return fmt.Sprintf("The data of %s is deleted and copied anew; until then %s is missing as a copy. Go on?", names[0], names[0])
+		return fmt.Sprintf("The data directory of %s will be replaced by a new clone. Until the clone finishes, %s provides no redundancy. Continue?", names[0], names[0])
 	case slices.Contains(names, leader):
-		return fmt.Sprintf("PostgreSQL is restarted on %s. Sessions there end, and clients cannot write while %s restarts. Go on?", strings.Join(names, ", "), leader)
+		return fmt.Sprintf("PostgreSQL on %s will be restarted, which terminates its sessions. Clients cannot write while %s restarts. Continue?", strings.Join(names, ", "), leader)
 	}
-	return fmt.Sprintf("PostgreSQL is restarted on %s. Sessions there end. Go on?", strings.Join(names, ", "))
+	return fmt.Sprintf("PostgreSQL on %s will be restarted, which terminates its sessions. Continue?", strings.Join(names, ", "))
 }
 
 func (r *nodeRun) ask(ctx context.Context, node record.Host, path string, body any) error {
@@ -191,18 +192,18 @@ func (r *nodeRun) ask(ctx context.Context, node record.Host, path string, body a
 
 func (r *nodeRun) request(ctx context.Context, node record.Host, method, path string, body any) error {
 	if node.Value.APIURL == "" {
-		return fmt.Errorf("%s cannot be asked: set api.listen there", node.Name)
+		return fmt.Errorf("%s has no REST API address; set api.listen on that node", node.Name)
 	}
 	return r.send(ctx, ha.Peer{Name: node.Name, APIURL: node.Value.APIURL}, method, path, body, nil)
 }
 
-// each does something to one node after another. The next one is asked when the one before is back.
-// Data that is copied anew is another incarnation.
+// each calls do for one node at a time, and waits for the node to return to service before it
+// continues. If copies is true, it also waits for the node to have a new incarnation.
 func (r *nodeRun) each(ctx context.Context, what string, copies bool, do func(record.Host) error) error {
 	for i, node := range r.nodes {
 		r.app.sayf("%6.1fs  %s %s (%d of %d)", time.Since(r.begun).Seconds(), what, node.Name, i+1, len(r.nodes))
 		if err := do(node); err != nil {
-			return fmt.Errorf("%s: %w; the nodes after it were left alone", node.Name, err)
+			return fmt.Errorf("%s: %w; the remaining nodes were skipped", node.Name, err)
 		}
 		old := ""
 		if copies {
@@ -213,16 +214,17 @@ func (r *nodeRun) each(ctx context.Context, what string, copies bool, do func(re
 			return &outcomeError{code: ExitFailed, err: fmt.Errorf("%s: %w", node.Name, err)}
 		}
 		if err != nil {
-			return &outcomeError{code: ExitUnknown, err: fmt.Errorf("%s is not back yet: %w; see pghad list", node.Name, err)}
+			return &outcomeError{code: ExitUnknown, err: fmt.Errorf("%s has not returned to service yet: %w; see pghad list", node.Name, err)}
 		}
 	}
-	return r.app.print(fmt.Sprintf("done: %d of %d nodes, after %.1fs\n", len(r.nodes), len(r.nodes), time.Since(r.begun).Seconds()))
+	return r.app.print(fmt.Sprintf("done: %d of %d nodes in %.1fs\n", len(r.nodes), len(r.nodes), time.Since(r.begun).Seconds()))
 }
 
-// errCopyFailed is for a copy that was made and came to nothing.
-var errCopyFailed = errors.New("the copy has failed")
+// errCopyFailed is the error for a re-clone that started but failed.
+var errCopyFailed = errors.New("re-clone failed")
 
-// await waits until a node leads or streams, with another incarnation than old, and says what it does meanwhile.
+// await waits until a node is a primary that accepts clients, or streams with an incarnation other
+// than old. It prints the node's progress in the meantime.
 func (r *nodeRun) await(ctx context.Context, name, old string) error {
 	said := ""
 	for {
@@ -230,7 +232,7 @@ func (r *nodeRun) await(ctx context.Context, name, old string) error {
 		if err == nil {
 			member, _ := records.Member(name)
 			if old != "" && member.Incarnation != old && member.CopyFailed != "" {
-				return fmt.Errorf("%w: %s; the node goes on with the data that it had, and tries again with pauses that grow", errCopyFailed, member.CopyFailed)
+				return fmt.Errorf("%w: %s; the node keeps its previous data and retries with backoff", errCopyFailed, member.CopyFailed)
 			}
 			if records.Leader.Holder == name && records.Status.Value.Gate == "open" || member.State == "streaming" && member.Incarnation != old {
 				return nil

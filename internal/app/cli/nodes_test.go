@@ -8,7 +8,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// TestChooseNodes: replicas come first, in whatever order they were named, and nothing is done for a node that there is not.
+// TestChooseNodes verifies that replicas come first regardless of the argument order, and that an
+// unknown node is an error.
 func TestChooseNodes(t *testing.T) {
 	t.Parallel()
 	var records record.Cluster
@@ -32,9 +33,9 @@ func TestChooseNodes(t *testing.T) {
 		{pending: true, want: []string{"b", "a"}},
 		{role: "replica", pending: true, want: []string{"b"}},
 		{role: "primary", want: []string{"a"}},
-		{role: "master", err: `role "master" is unknown: write primary or replica`},
-		{names: []string{"d"}, err: `there is no node "d"; the nodes are a, b, c`},
-		{names: []string{"c"}, pending: true, err: "no node is as you have asked for; nothing was done"},
+		{role: "master", err: `invalid role "master": expected primary or replica`},
+		{names: []string{"d"}, err: `unknown node "d"; the nodes are a, b, c`},
+		{names: []string{"c"}, pending: true, err: "no nodes match the given filters; nothing was changed"},
 	} {
 		nodes, err := chooseNodes(records, tt.names, tt.role, tt.pending)
 		if tt.err != "" {

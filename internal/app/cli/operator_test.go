@@ -26,8 +26,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// stage is a cluster that consists of its records only: a leads in term 8, b and
-// c stream. The nodes are played by the test.
+// fakeCluster is a cluster that consists only of records: a is the leader in term 8, and b and c
+// are streaming. The test acts for the nodes.
 type stage struct {
 	t       *testing.T
 	store   dcs.Store
@@ -67,8 +67,8 @@ func newStage(t *testing.T, server *testbed.EtcdServer, name string) *stage {
 	return s
 }
 
-// put writes records in one transaction: a text as it is, nil as a deletion,
-// anything else as JSON.
+// put writes records in one transaction. A string is written as is, nil deletes the key, and any
+// other value is encoded as JSON.
 func (s *stage) put(values map[string]any) {
 	s.t.Helper()
 	var txn dcs.Txn
@@ -95,7 +95,7 @@ func (s *stage) records() record.Cluster {
 	return now
 }
 
-// when waits until the records are as wanted, and then plays a part.
+// when calls play in the background once the records satisfy wanted.
 func (s *stage) when(wanted func(record.Cluster) bool, play func()) (wait func()) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
 	done := make(chan struct{})
@@ -116,7 +116,7 @@ func scheduled(now record.Cluster) bool {
 	return now.SwitchoverState.Value == record.SwitchoverScheduled && !now.SwitchoverLock.Held()
 }
 
-// advance writes what the primary would write of the switchover that is there.
+// advance moves the current switchover to the given phase, as the primary would.
 func (s *stage) advance(phase record.SwitchoverPhase, reason string) {
 	now := s.records().Switchover.Value
 	now.Term, now.Target, now.Reason = 8, quorum.Member{Node: "b", Incarnation: "1"}, reason
@@ -137,7 +137,7 @@ func (s *stage) lead() {
 	})
 }
 
-// run runs a command of an operator on the cluster.
+// run runs a command against the cluster.
 func (s *stage) run(ctx context.Context, args ...string) result {
 	return pghadEnv(ctx, []string{"USER=jo"}, append(args, s.flags...)...)
 }
@@ -146,29 +146,29 @@ func TestSwitchoverUsage(t *testing.T) {
 	t.Parallel()
 	const where = " --cluster x --dcs-endpoints http://127.0.0.1:1"
 	for args, want := range map[string]string{
-		"switchover":                              "there is no terminal to ask on: write --yes",
-		"switchover --yes -o toml":                `--output "toml" is unknown: write table, json or yaml`,
-		"switchover --yes --timeout 5x":           `invalid argument "5x" for "--timeout" flag: no length of time: "5x"; write it like 90s or 5m`,
-		"switchover --timeout -1s":                "--timeout -1s is not above zero",
-		"switchover --cancel --to b":              "--cancel and --to contradict each other",
-		"switchover --cancel --at 03:00":          "--cancel and --at contradict each other",
-		"switchover --at 03:00 --timeout 1m":      "--timeout and --at contradict each other: nothing is waited for",
-		"switchover --at 25:00":                   `--at "25:00" is no time: write 2026-05-01T03:00:00Z or 03:00`,
-		"switchover --tolerance 1m":               "--tolerance needs --at",
-		"switchover --at 03:00 --tolerance -1m":   "--tolerance -1m0s is not above zero",
-		"switchover b":                            "the cluster is named twice: x by --cluster and b after switchover; a node is named by a flag",
-		"maintenance":                             "maintenance alone does nothing: write enable, disable or show after it",
-		"remove c":                                "there is no terminal to ask on: write --yes",
-		"remove c --yes --timeout -1s":            "--timeout -1s is not above zero",
+		"switchover":                              "cannot prompt for confirmation without a terminal; use --yes",
+		"switchover --yes -o toml":                `invalid --output "toml": expected table, json or yaml`,
+		"switchover --yes --timeout 5x":           `invalid argument "5x" for "--timeout" flag: invalid duration "5x"; use a value like 90s or 5m`,
+		"switchover --timeout -1s":                "invalid --timeout -1s: must be positive",
+		"switchover --cancel --to b":              "--cancel cannot be combined with --to",
+		"switchover --cancel --at 03:00":          "--cancel cannot be combined with --at",
+		"switchover --at 03:00 --timeout 1m":      "--timeout cannot be combined with --at, because the command does not wait for a scheduled switchover",
+		"switchover --at 25:00":                   `invalid --at "25:00": use a time like 2026-05-01T03:00:00Z or 03:00`,
+		"switchover --tolerance 1m":               "--tolerance requires --at",
+		"switchover --at 03:00 --tolerance -1m":   "invalid --tolerance -1m0s: must be positive",
+		"switchover b":                            "conflicting cluster names: x in --cluster and b as an argument of switchover; use a flag to specify a node",
+		"maintenance":                             "maintenance requires a subcommand: enable, disable or show",
+		"remove c":                                "cannot prompt for confirmation without a terminal; use --yes",
+		"remove c --yes --timeout -1s":            "invalid --timeout -1s: must be positive",
 		"maintenance begin":                       `unknown command "begin" for "pghad maintenance"`,
-		"maintenance off --yes":                   "--yes needs --force",
+		"maintenance off --yes":                   "--yes requires --force",
 		"maintenance enable --force":              "unknown flag: --force",
-		"maintenance disable --force":             "there is no terminal to ask on: write --yes",
-		"maintenance disable --yes":               "--yes needs --force",
+		"maintenance disable --force":             "cannot prompt for confirmation without a terminal; use --yes",
+		"maintenance disable --yes":               "--yes requires --force",
 		"maintenance show --wait":                 "unknown flag: --wait",
-		"maintenance enable --timeout 1s":         "--timeout needs --wait",
-		"maintenance enable --wait --timeout -1s": "--timeout -1s is not above zero",
-		"why b": "the cluster is named twice: x by --cluster and b after why; a node is named by a flag",
+		"maintenance enable --timeout 1s":         "--timeout requires --wait",
+		"maintenance enable --wait --timeout -1s": "invalid --timeout -1s: must be positive",
+		"why b": "conflicting cluster names: x in --cluster and b as an argument of why; use a flag to specify a node",
 	} {
 		if args != "maintenance" && args != "maintenance begin" {
 			args += where
@@ -178,8 +178,8 @@ func TestSwitchoverUsage(t *testing.T) {
 	}
 }
 
-// TestOperatorWithoutStore: nothing can be asked for where the store cannot be
-// reached, and the words are those of every command.
+// TestOperatorWithoutStore verifies that all commands report an unreachable store with the same
+// error.
 func TestOperatorWithoutStore(t *testing.T) {
 	t.Parallel()
 	for _, args := range []string{
@@ -191,8 +191,8 @@ func TestOperatorWithoutStore(t *testing.T) {
 				append(strings.Fields(args), "--cluster", "x", "--dcs-endpoints", "http://127.0.0.1:1")...)
 			require.Equal(t, 3, got.code, got.err)
 			require.Empty(t, got.out)
-			require.Contains(t, got.err, "pghad: cluster x cannot be read from the store at http://127.0.0.1:1: ")
-			require.Contains(t, got.err, "; is the store running, and is dcs.endpoints right?\n")
+			require.Contains(t, got.err, "pghad: could not read cluster x from the store at http://127.0.0.1:1: ")
+			require.Contains(t, got.err, "; check that the store is running and that dcs.endpoints is correct\n")
 		})
 	}
 }
@@ -214,15 +214,15 @@ func TestSwitchover(t *testing.T) {
 		got := s.run(t.Context(), "switchover", "--to", "b", "--yes")
 		wait()
 		require.Equal(t, 0, got.code, got.err)
-		require.Regexp(t, `^done: b leads in term 9 on timeline 5, after \d+\.\ds\n$`, got.out)
-		require.Contains(t, got.err, `cluster done: a hands over to b
-  from      a, which leads in term 8 on timeline 4
-  to        b: lacks 0 B of WAL, and has 256 B to replay
-  stays     c: lacks 16 MiB of WAL, and has 32 MiB to replay
-  cost      writes go on until b is close, at most 1m0s; then all sessions of a end, and no writes are possible
-            until b has taken over: mostly a second or two, at most 15s
-  otherwise a goes on as the primary; if b fails after the hand-over, an election decides
-  limit     1m25s in all
+		require.Regexp(t, `^done: b is the primary \(timeline 5\); took \d+\.\ds\n$`, got.out)
+		require.Contains(t, got.err, `cluster done: switchover from a to b
+  from      a: primary on timeline 4
+  to        b: flush lag 0 B, replay lag 256 B
+  replica   c: flush lag 16 MiB, replay lag 32 MiB
+  impact    writes continue while b catches up (at most 1m0s); then all sessions on a are terminated, and
+            writes are unavailable until b is promoted (usually a second or two, at most 15s)
+  on error  a remains the primary; if b fails after the handover, an election follows
+  timeout   1m25s
 `)
 		asked := s.records().Switchover.Value
 		require.Equal(t, "b", asked.Destination)
@@ -240,7 +240,7 @@ func TestSwitchover(t *testing.T) {
 		got := s.run(t.Context(), "switchover", "--yes", "-o", "json")
 		wait()
 		require.Equal(t, 0, got.code, got.err)
-		require.Contains(t, got.err, "  to        the best of the quorum, which is b now: ")
+		require.Contains(t, got.err, "  to        b (currently the best candidate): ")
 		text := regexp.MustCompile(`"seconds": [\d.e-]+`).ReplaceAllString(got.out, `"seconds": 1`)
 		require.JSONEq(t, `{"id": "`+s.records().Switchover.Value.ID+`", "outcome": "done", "phase": "done", "from": "a", "target": "b",
 			"leader": "b", "term": 9, "timeline": 5, "reason": "", "seconds": 1}`, text)
@@ -254,24 +254,24 @@ func TestSwitchover(t *testing.T) {
 		wait()
 		require.Equal(t, 1, got.code)
 		require.Empty(t, got.out)
-		require.Equal(t, "pghad: no switchover, a is still the primary: not ready in 10s: b does not stream", lastLine(got.err))
+		require.Equal(t, "pghad: the switchover did not happen, and a is still the primary: not ready in 10s: b does not stream", lastLine(got.err))
 	})
 
-	t.Run("failed, another leads", func(t *testing.T) {
+	t.Run("failed with another leader", func(t *testing.T) {
 		t.Parallel()
 		s := newStage(t, server, "other")
 		wait := s.when(scheduled, func() {
 			s.lead()
-			s.advance(record.SwitchoverFailed, "the primary of term 8 did not come to its end; b leads in term 9")
+			s.advance(record.SwitchoverFailed, "test reason")
 		})
 		got := s.run(t.Context(), "switchover", "--yes", "-o", "json")
 		wait()
 		require.Equal(t, 3, got.code)
 		require.Contains(t, got.out, `"outcome": "failed"`)
-		require.Equal(t, "pghad: the switchover failed, and b leads in term 9: the primary of term 8 did not come to its end; b leads in term 9", lastLine(got.err))
+		require.Equal(t, "pghad: the switchover failed, and b is the primary: test reason", lastLine(got.err))
 	})
 
-	t.Run("failed, nobody leads", func(t *testing.T) {
+	t.Run("failed without a leader", func(t *testing.T) {
 		t.Parallel()
 		s := newStage(t, server, "none")
 		wait := s.when(scheduled, func() {
@@ -281,10 +281,10 @@ func TestSwitchover(t *testing.T) {
 		got := s.run(t.Context(), "switchover", "--yes")
 		wait()
 		require.Equal(t, 3, got.code)
-		require.Equal(t, "pghad: the switchover failed, and there is no leader: no reason is recorded; see pghad why", lastLine(got.err))
+		require.Equal(t, "pghad: the switchover failed, and there is no leader: no reason recorded; see pghad why", lastLine(got.err))
 	})
 
-	t.Run("another one in its place", func(t *testing.T) {
+	t.Run("replaced by another switchover", func(t *testing.T) {
 		t.Parallel()
 		s := newStage(t, server, "replaced")
 		wait := s.when(scheduled, func() {
@@ -293,7 +293,7 @@ func TestSwitchover(t *testing.T) {
 		got := s.run(t.Context(), "switchover", "--yes")
 		wait()
 		require.Equal(t, 4, got.code)
-		require.Contains(t, lastLine(got.err), "pghad: how the switchover has ended is not known: ")
+		require.Contains(t, lastLine(got.err), "pghad: the outcome of the switchover is unknown: ")
 	})
 
 	t.Run("refused", func(t *testing.T) {
@@ -322,9 +322,9 @@ func TestSwitchoverAtATime(t *testing.T) {
 
 	got = s.run(t.Context(), "switchover", "--to", "b", "--yes", "--at", "2126-01-02T03:04:05+01:00", "--tolerance", "10m")
 	require.Equal(t, 0, got.code, got.err)
-	require.Equal(t, "scheduled: a switchover to b at 2126-01-02T02:04:05Z; pghad switchover --cancel cancels it\n", got.out)
-	require.Regexp(t, `^cluster orders: the primary at .*2126-01-02T02:04:05Z\)? hands over to b; as of now:\n`, got.err)
-	require.Contains(t, got.err, ", by the clock of the primary then, and not later than 10m0s after that\n")
+	require.Equal(t, "scheduled: switchover to b at 2126-01-02T02:04:05Z (to cancel: pghad switchover --cancel)\n", got.out)
+	require.Regexp(t, `^cluster orders: switchover at .*2126-01-02T02:04:05Z\)? to b; current state:\n`, got.err)
+	require.Contains(t, got.err, " by the primary's clock, or at most 10m0s later\n")
 	now := s.records()
 	require.Equal(t, record.SwitchoverScheduled, now.SwitchoverState.Value)
 	require.Equal(t, time.Date(2126, 1, 2, 2, 4, 5, 0, time.UTC), now.Switchover.Value.Due)
@@ -351,18 +351,19 @@ func TestSwitchoverAtATime(t *testing.T) {
 		"leader": "", "term": 0, "timeline": 0, "reason": "", "seconds": 1, "due": "2126-01-02T02:04:05Z"}`, text)
 }
 
-// TestSwitchoverGivenUp: the wait ends before the switchover does.
+// TestSwitchoverAbandoned verifies the result when the command stops waiting before the switchover
+// has finished.
 func TestSwitchoverGivenUp(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
 
-	t.Run("not taken up", func(t *testing.T) {
+	t.Run("not started", func(t *testing.T) {
 		t.Parallel()
 		s := newStage(t, server, "waiting")
 		got := s.run(t.Context(), "switchover", "--yes", "--timeout", "1s")
 		require.Equal(t, 1, got.code, got.err)
-		require.Contains(t, got.err, "requested; a has not begun it yet\n")
-		require.Equal(t, "pghad: it was not done in 1s: the switchover is cancelled, the primary had not begun it; nothing was changed", lastLine(got.err))
+		require.Contains(t, got.err, "requested; waiting for a to start the switchover\n")
+		require.Equal(t, "pghad: timed out after 1s: canceled the switchover before it started; nothing was changed", lastLine(got.err))
 		now := s.records()
 		require.Equal(t, record.SwitchoverFailed, now.SwitchoverState.Value)
 		require.Contains(t, now.Switchover.Value.Reason, "it was cancelled before the primary took it up, by jo@")
@@ -377,11 +378,11 @@ func TestSwitchoverGivenUp(t *testing.T) {
 		wait()
 		require.Equal(t, 1, got.code, got.err)
 		require.Contains(t, got.out, `"outcome": "cancelled"`)
-		require.Equal(t, "pghad: interrupted: the switchover is cancelled, the primary had not begun it; nothing was changed", lastLine(got.err))
+		require.Equal(t, "pghad: interrupted: canceled the switchover before it started; nothing was changed", lastLine(got.err))
 		require.Equal(t, record.SwitchoverFailed, s.records().SwitchoverState.Value)
 	})
 
-	t.Run("under way", func(t *testing.T) {
+	t.Run("in progress", func(t *testing.T) {
 		t.Parallel()
 		s := newStage(t, server, "underway")
 		wait := s.when(scheduled, func() { s.advance(record.SwitchoverPreparing, "b is far behind") })
@@ -390,7 +391,7 @@ func TestSwitchoverGivenUp(t *testing.T) {
 		require.Equal(t, 4, got.code, got.err)
 		require.Contains(t, got.out, `"outcome": "unknown"`)
 		require.Contains(t, got.out, `"phase": "preparing"`)
-		require.Equal(t, "pghad: it was not done in 1s: the switchover is preparing and goes on without being waited for; see pghad why", lastLine(got.err))
+		require.Equal(t, "pghad: timed out after 1s: the switchover continues in the background (phase: preparing); see pghad why", lastLine(got.err))
 		require.Equal(t, record.SwitchoverPreparing, s.records().SwitchoverState.Value)
 	})
 }
@@ -401,7 +402,7 @@ func TestSwitchoverCancel(t *testing.T) {
 	s := newStage(t, server, "orders")
 	require.Equal(t, result{1, "", "pghad: cancellation refused: there is no such switchover under way\n"}, s.run(t.Context(), "switchover", "--cancel"))
 	s.put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "b"}})
-	require.Equal(t, result{0, "cancelled: the primary had not begun it\n", ""}, s.run(t.Context(), "switchover", "--cancel"))
+	require.Equal(t, result{0, "canceled: the switchover had not started\n", ""}, s.run(t.Context(), "switchover", "--cancel"))
 	require.Equal(t, record.SwitchoverFailed, s.records().SwitchoverState.Value)
 
 	s.put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "b"}})
@@ -414,12 +415,12 @@ func TestSwitchoverCancel(t *testing.T) {
 		s.run(t.Context(), "switchover", "--cancel"))
 }
 
-// openTerminal makes a terminal: what is typed goes into keyboard.
+// openTerminal opens a pseudo-terminal. Input written to keyboard can be read from terminal.
 func openTerminal(t *testing.T) (keyboard, terminal *os.File) {
 	t.Helper()
 	keyboard, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
-		t.Skipf("SKIPPED: no terminal can be made here: %v", err)
+		t.Skipf("SKIPPED: could not open a pseudo-terminal: %v", err)
 	}
 	t.Cleanup(func() { _ = keyboard.Close() })
 	fd := int(keyboard.Fd())
@@ -432,13 +433,12 @@ func openTerminal(t *testing.T) (keyboard, terminal *os.File) {
 	return keyboard, terminal
 }
 
-// asked runs a command at a terminal and types the answer, if there is one, when
-// the question has come.
+// runInteractive runs a command on a terminal and types the answer, if any, at the prompt.
 func (s *stage) asked(ctx context.Context, answer string, args ...string) result {
 	s.t.Helper()
 	keyboard, terminal := openTerminal(s.t)
 	var out bytes.Buffer
-	errs := &lineWriter{wanted: "Type yes: ", seen: make(chan struct{})}
+	errs := &lineWriter{wanted: "Type yes to continue: ", seen: make(chan struct{})}
 	ended := make(chan int, 1)
 	go func() {
 		ended <- cli.Run(ctx, append(args, s.flags...), cli.Streams{In: terminal, Out: &out, Err: errs})
@@ -453,7 +453,7 @@ func (s *stage) asked(ctx context.Context, answer string, args ...string) result
 		return result{code, out.String(), errs.text()}
 	}
 	code := <-ended
-	if answer == "" { // lets go of the terminal
+	if answer == "" { // unblock the pending terminal read
 		_, _ = keyboard.WriteString("\n")
 	}
 	return result{code, out.String(), errs.text()}
@@ -466,7 +466,7 @@ func TestSwitchoverAsks(t *testing.T) {
 	for _, answer := range []string{"no\n", "\n", "yesterday\n"} {
 		got := s.asked(t.Context(), answer, "switchover")
 		require.Equal(t, 1, got.code, answer)
-		require.Contains(t, got.err, "Switch over? Type yes: pghad: not confirmed; nothing was changed\n")
+		require.Contains(t, got.err, "Switch over? Type yes to continue: pghad: not confirmed; nothing was changed\n")
 	}
 	ctx, interrupt := context.WithTimeout(t.Context(), time.Second)
 	defer interrupt()
@@ -475,15 +475,15 @@ func TestSwitchoverAsks(t *testing.T) {
 	require.Equal(t, "pghad: not confirmed; nothing was changed", lastLine(got.err))
 	require.False(t, s.records().SwitchoverState.Exists(), "nothing was written")
 
-	wait := s.when(scheduled, func() { s.advance(record.SwitchoverFailed, "so it is") })
+	wait := s.when(scheduled, func() { s.advance(record.SwitchoverFailed, "test reason") })
 	got = s.asked(t.Context(), "yes\n", "switchover", "--to", "c")
 	wait()
 	require.Equal(t, 1, got.code)
-	require.Contains(t, lastLine(got.err), "pghad: no switchover, a is still the primary: so it is")
+	require.Contains(t, lastLine(got.err), "pghad: the switchover did not happen, and a is still the primary: test reason")
 
 	got = s.asked(t.Context(), "yes\n", "switchover", "--to", "x")
 	require.Equal(t, 1, got.code)
-	require.NotContains(t, got.err, "Type yes", "what is not possible is not asked about")
+	require.NotContains(t, got.err, "Type yes", "an impossible request must be refused before the prompt")
 }
 
 func TestMaintenance(t *testing.T) {
@@ -496,16 +496,16 @@ func TestMaintenance(t *testing.T) {
 		}
 	}
 	s.put(map[string]any{s.keys.Member("c"): nil})
-	require.Equal(t, result{0, `maintenance is off
+	require.Equal(t, result{0, `maintenance mode is off
 `, ""}, s.run(t.Context(), "maintenance", "show"))
 
 	got := s.run(t.Context(), "maintenance", "enable")
 	require.Equal(t, 0, got.code, got.err)
-	require.Regexp(t, `^maintenance is on since 20\d\d-\d\d-\d\dT\d\d:\d\d:\d\dZ; the primary then was a\n`, got.out)
+	require.Regexp(t, `^maintenance mode is on since 20\d\d-\d\d-\d\dT\d\d:\d\d:\d\dZ \(primary at that time: a\)\n`, got.out)
 	since := s.records().Maintenance.Since.Value
 
 	got = s.run(t.Context(), "maintenance", "enable", "--wait", "--timeout", "500ms")
-	require.Equal(t, result{3, "", "waiting for a, b\npghad: not complete in 500ms; the request stands: waiting for a, b\n"}, got)
+	require.Equal(t, result{3, "", "waiting for a, b\npghad: timed out after 500ms; the request remains in effect: waiting for a, b\n"}, got)
 	wait := s.when(func(now record.Cluster) bool { return now.Maintenance.On() }, func() { keep(true, "a", "b") })
 	got = s.run(t.Context(), "maintenance", "enable", "--wait", "-o", "json")
 	wait()
@@ -520,7 +520,7 @@ func TestMaintenance(t *testing.T) {
 
 	got = s.run(t.Context(), "maintenance", "disable")
 	require.Equal(t, 0, got.code, got.err)
-	require.Contains(t, got.out, "maintenance is ending; it lasts until a has confirmed\n")
+	require.Contains(t, got.out, "maintenance mode is ending; waiting for a to confirm\n")
 	got = s.run(t.Context(), "maintenance", "disable", "--force", "--yes")
 	require.Equal(t, result{1, "", "pghad: force refused: the agent of a runs and can confirm the end; stop it and PostgreSQL there first\n"}, got)
 
@@ -531,13 +531,13 @@ func TestMaintenance(t *testing.T) {
 	got = s.run(t.Context(), "maintenance", "disable", "--wait")
 	wait()
 	require.Equal(t, 0, got.code, got.err)
-	require.True(t, strings.HasPrefix(got.out, "maintenance is off\n"), got.out)
+	require.True(t, strings.HasPrefix(got.out, "maintenance mode is off\n"), got.out)
 
 	require.Equal(t, 0, s.run(t.Context(), "maintenance", "enable").code)
 	s.put(map[string]any{s.keys.Member("a"): nil, s.keys.Alive("a"): nil})
 	got = s.asked(t.Context(), "no\n", "maintenance", "disable", "--force")
 	require.Equal(t, 1, got.code)
-	require.Contains(t, got.err, "Maintenance ends without a. No PostgreSQL of a may run, or be able to start by itself.\n")
+	require.Contains(t, got.err, "Maintenance mode will end without confirmation from a. PostgreSQL on a must be stopped and unable to start by itself.\n")
 	require.True(t, s.records().Maintenance.On())
 	got = s.asked(t.Context(), "YES\n", "maintenance", "disable", "--force")
 	require.Equal(t, 0, got.code, got.err)

@@ -23,14 +23,15 @@ func (a *app) psql() *cobra.Command {
 	var flags connectFlags
 	cmd := &cobra.Command{
 		Use:   "psql [-- ARGUMENTS]",
-		Short: "Open psql on the primary, or on another node",
-		Long: `psql runs PostgreSQL's psql on the primary, or on the node that --node or --role names.
-What follows -- goes to it. User, database and password are as psql finds them. The user
-postgres of a node needs no password: sudo -u postgres pghad psql.`,
+		Short: "Run psql on the primary or another node",
+		Long: `psql connects PostgreSQL's psql to the primary, or to the node selected by --node or
+--role. Arguments after -- are passed to psql. The user, database and password follow
+psql's usual rules. On a node, the postgres user needs no password:
+sudo -u postgres pghad psql.`,
 		Example: "  pghad psql\n  pghad psql --node orders-2 -- -U app -d orders -c 'select 1'",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
-				return errors.New("write -- before the arguments of psql")
+				return errors.New("arguments for psql must follow --")
 			}
 			return nil
 		},
@@ -50,13 +51,15 @@ postgres of a node needs no password: sudo -u postgres pghad psql.`,
 	return cmd
 }
 
-// runPsql runs psql to its end, with more variables where the environment does not have them. Signals of the terminal are for psql: the context, which they end, is left alone.
+// runPsql runs psql and waits for it to exit. It adds the variables in more unless they are already
+// set. It does not use a context, because signals from the terminal cancel the context but are
+// meant for psql.
 func (a *app) runPsql(binDir string, s servers, args []string, more ...string) error {
 	program := "psql"
 	if binDir != "" {
 		program = filepath.Join(binDir, program)
 	}
-	cmd := exec.Command(program, args...) //nolint:gosec // what the user has asked for
+	cmd := exec.Command(program, args...) //nolint:gosec // runs psql with the user's arguments
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = a.In, a.Out, a.Err
 	cmd.Env = append(config.WithoutSecrets(a.Env), "PGHOST="+strings.Join(s.Hosts, ","), "PGPORT="+s.portText(), "PGTARGETSESSIONATTRS="+s.Session)
 	for _, variable := range more {
@@ -66,15 +69,15 @@ func (a *app) runPsql(binDir string, s servers, args []string, more ...string) e
 	}
 	err := cmd.Run()
 	if ended, is := errors.AsType[*exec.ExitError](err); is {
-		return &outcomeError{code: ended.ExitCode(), err: fmt.Errorf("psql has ended with %d", ended.ExitCode())}
+		return &outcomeError{code: ended.ExitCode(), err: fmt.Errorf("psql exited with status %d", ended.ExitCode())}
 	}
 	if err != nil {
-		return fmt.Errorf("%w; install PostgreSQL's client programs, or set postgres.bin_dir", err)
+		return fmt.Errorf("%w; install the PostgreSQL client, or set postgres.bin_dir", err)
 	}
 	return nil
 }
 
-// Options of psql, with and without a value.
+// The options of psql that take a value, and those that do not.
 const (
 	psqlValues = `c/command f/file F/field-separator h/host L/log-file o/output p/port P/pset R/record-separator T/table-attr v/set`
 
@@ -82,8 +85,8 @@ const (
  t/tuples-only V/version w/no-password W/password x/expanded X/no-psqlrc z/field-separator-zero 0/record-separator-zero 1/single-transaction`
 )
 
-// isSuperuser reports whether psql with these arguments connects as the superuser, for whom the server's socket is open
-// without a password. All others come by the network.
+// isSuperuser reports whether psql would connect as the superuser with these arguments. Only the
+// superuser can use the server's Unix socket without a password; all other users connect over TCP.
 func (a *app) isSuperuser(cfg *config.Config, args []string) bool {
 	role := ""
 	if self, err := user.Current(); err == nil {
@@ -116,8 +119,8 @@ func (a *app) isSuperuser(cfg *config.Config, args []string) bool {
 	return role == cfg.Postgres.Superuser && !strings.ContainsAny(*database, "=@") && !given.Changed("host")
 }
 
-// bySocket has psql come to this machine's server by its socket, if that belongs to the user who runs it: the server admits no
-// other one without a password.
+// bySocket replaces the local server's address with its Unix socket if the current user owns the
+// socket. No other user can connect there without a password.
 func (s servers) bySocket(cfg *config.Config) servers {
 	info, err := os.Stat(filepath.Join(cfg.Postgres.SocketDir, ".s.PGSQL."+strconv.Itoa(cfg.Postgres.Port)))
 	if err != nil {
@@ -136,8 +139,9 @@ func (s servers) bySocket(cfg *config.Config) servers {
 	return s
 }
 
-// nodeCertificate are the variables by which psql shows the certificate of this machine's node, if its user may read the key:
-// servers can admit administrators on other nodes by it.
+// nodeCertificate returns the environment variables that make psql use the local node's
+// certificate, if the current user can read its key. Servers on other nodes can authenticate
+// administrators by that certificate.
 func nodeCertificate(cfg *config.Config) []string {
 	r := cfg.Postgres.Replication
 	key, err := os.Open(r.SSLKey)

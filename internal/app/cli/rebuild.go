@@ -10,9 +10,10 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// rebuildFlags are the flags of rebuild-records.
+// rebuildFlags holds the flags of rebuild-records.
 type rebuildFlags struct {
 	clientFlags
 	without []string
@@ -23,20 +24,20 @@ func (a *app) rebuildRecords() *cobra.Command {
 	var flags rebuildFlags
 	cmd := &cobra.Command{
 		Use:   "rebuild-records",
-		Short: "Recover the records of a cluster whose store was emptied or restored",
-		Long: `rebuild-records is for a cluster whose store was lost, emptied, or restored to an
-older copy. The nodes do not obey a stale store: they keep their state, report it
-(pghad why), and publish the records that they remember. From these the recorded
-primary recovers the records by itself. If it is gone too, or maintenance is on, use
-this command. It proposes records that are newer than any that a node remembers,
-shows them, and writes them after a yes, in one transaction.
+		Short: "Rebuild the cluster's records after the store was emptied or restored",
+		Long: `rebuild-records recovers a cluster whose store was lost, emptied, or restored from an
+old backup. Nodes ignore such a stale store: they keep their state, report the problem
+(see pghad why), and publish their cached copies of the records. Normally the last
+primary rebuilds the records from those copies automatically. Use this command if that
+node is gone too, or if maintenance mode is on. It proposes records that supersede all
+cached copies, shows them, and writes them in one transaction after you confirm.
 
-It refuses if the nodes contradict each other, and while too few of them are
-running: start their agents. With --without you confirm that a node is off for good.
-The command promotes no node: the recorded primary goes on, if it runs, or an
-election decides.
+The command refuses if the cached copies conflict, or if too few agents are running.
+Start the missing agents, or use --without to confirm that a node is permanently down.
+The command does not promote any node: the last primary continues if it is running,
+and otherwise the nodes hold an election.
 
-Exit codes: 0 written, 1 refused, 2 usage or configuration, 3 failed or
+Exit codes: 0 records written, 1 refused, 2 usage or configuration error, 3 failed or
 unreachable, 4 outcome unknown.`,
 		Example: "  pghad rebuild-records",
 		Args:    cobra.NoArgs,
@@ -45,12 +46,12 @@ unreachable, 4 outcome unknown.`,
 		}),
 	}
 	flags.add(cmd)
-	cmd.Flags().StringSliceVar(&flags.without, "without", nil, "`NODES` that are off for good, or became the primary from a stale store: their records are ignored")
-	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask")
+	cmd.Flags().StringSliceVar(&flags.without, "without", nil, "ignore these `NODES`, which are permanently down or became the primary on a stale store")
+	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
 	return cmd
 }
 
-// rebuildOutcome is the result of the command. Its JSON is stable.
+// rebuildOutcome is the output of rebuild-records -o json. The JSON format is stable.
 type rebuildOutcome struct {
 	SystemID string   `json:"system_id"`
 	Primary  string   `json:"primary"`
@@ -77,31 +78,31 @@ func (a *app) runRebuild(ctx context.Context, flags rebuildFlags) error {
 		return c.words(ctx, err)
 	}
 	last := p.History[len(p.History)-1]
-	a.sayf("cluster %s: the records would be", c.cfg.Cluster)
-	a.sayf("  system     %s", p.SystemID)
-	a.sayf("  quorum     version %d: %s", p.Quorum.Version, p.Quorum.Config)
-	a.sayf("  election   %d, of %s on timeline %s", p.Failover.ID, last.Primary, last.Timeline)
+	a.sayf("proposed records for cluster %s:", c.cfg.Cluster)
+	a.sayf("  system ID  %s", p.SystemID)
+	a.sayf("  quorum     version %d: commits wait for %s", p.Quorum.Version, clusterstate.WaitsFor(p.Quorum.Config))
+	a.sayf("  term       %d, primary %s, timeline %s", p.Failover.ID, last.Primary, last.Timeline)
 	a.sayf("  history    %d terms", len(p.History))
 	if p.Maintenance {
-		a.sayf("  maintenance on, as the nodes remember it")
+		a.sayf("  mode       maintenance mode is on, according to the nodes")
 	}
-	a.sayf("  from       the records that %s remember", listText(p.Said))
+	a.sayf("  source     cached records of %s", listText(p.Said))
 	if len(p.Silent) > 0 {
-		a.sayf("  no answer  %s", strings.Join(p.Silent, ", "))
+		a.sayf("  no report  %s", strings.Join(p.Silent, ", "))
 	}
 	if !flags.yes {
-		if err := a.confirm(ctx, "Write them?"); err != nil {
+		if err := a.confirm(ctx, "Write these records?"); err != nil {
 			return err
 		}
 	}
 	switch err := o.WriteRecords(ctx, p); {
 	case errors.Is(err, dcs.ErrConflict):
-		return &outcomeError{code: ExitRefused, err: fmt.Errorf("the records have changed since they were read: nothing was written; look again (%w)", err)}
+		return &outcomeError{code: ExitRefused, err: fmt.Errorf("the records changed after they were read; nothing was written; run the command again (%w)", err)}
 	case err != nil:
 		return c.words(ctx, err)
 	}
 	if !c.json {
-		return a.print(fmt.Sprintf("written: quorum version %d, election %d\n", p.Quorum.Version, p.Failover.ID))
+		return a.print(fmt.Sprintf("records rebuilt: quorum version %d, term %d\n", p.Quorum.Version, p.Failover.ID))
 	}
 	out := rebuildOutcome{
 		SystemID: p.SystemID, Primary: p.Quorum.Primary.Node, Members: []string{}, K: p.Quorum.K, Version: p.Quorum.Version,

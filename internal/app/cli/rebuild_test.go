@@ -13,7 +13,7 @@ func TestRebuildRecords(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
 
-	t.Run("somebody leads", func(t *testing.T) {
+	t.Run("cluster has a leader", func(t *testing.T) {
 		t.Parallel()
 		s := newStage(t, server, "rebuildnot")
 		now := s.records()
@@ -41,14 +41,14 @@ func TestRebuildRecords(t *testing.T) {
 		s.put(map[string]any{keys.Member("c"): record.Member{Format: 1, Incarnation: "1", Timeline: 4, Pledge: 8, Remembers: kept}})
 		got = s.run(t.Context(), "rebuild-records", "--yes", "--without", "a")
 		require.Equal(t, 0, got.code, got.err)
-		require.Equal(t, "written: quorum version 1013, election 1009\n", got.out)
-		require.Contains(t, got.err, `cluster rebuilt: the records would be
-  system     7301234567890123456
-  quorum     version 1013: a.1 + ANY 1 (b.1, c.1)
-  election   1009, of a on timeline 4
+		require.Equal(t, "records rebuilt: quorum version 1013, term 1009\n", got.out)
+		require.Contains(t, got.err, `proposed records for cluster rebuilt:
+  system ID  7301234567890123456
+  quorum     version 1013: commits wait for 1 of b, c
+  term       1009, primary a, timeline 4
   history    2 terms
-  from       the records that b, c remember
-  no answer  a
+  source     cached records of b, c
+  no report  a
 `)
 		require.Empty(t, s.records().Errs)
 	})

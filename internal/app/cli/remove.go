@@ -14,14 +14,14 @@ import (
 	"github.com/pghad/pghad/internal/app/member"
 )
 
-// removeFlags are the flags of remove.
+// removeFlags holds the flags of remove.
 type removeFlags struct {
 	clientFlags
 	yes     bool
-	timeout time.Duration // 0: long enough for a primary that is healthy
+	timeout time.Duration // 0 means long enough for a healthy primary
 }
 
-// removed is what remove prints. Its JSON is stable.
+// removed is the output of remove -o json. The JSON format is stable.
 type removed struct {
 	Node    string `json:"node"`
 	Removed bool   `json:"removed"`
@@ -32,32 +32,33 @@ func (a *app) remove() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "remove NODE",
 		Example: "  pghad remove orders-3",
-		Short:   "Remove a node that is dead or retired from the cluster",
-		Long: `remove takes a node that does not come back out of the quorum, without waiting for
-timing.removal_delay, and has every other node drop its replication slot for that
-node, which otherwise retains WAL. The primary changes the quorum in its usual
-steps, and a commit is never on fewer nodes than the mode promises: with strict, the
-last member stays until there is another one. Where the nodes run the store themselves
-its member is removed from that, too: take the node out of dcs.embedded.members and
-dcs.endpoints of the others when you next change them.
+		Short:   "Remove a dead or retired node from the cluster",
+		Long: `remove takes a node that will not return out of the quorum, without waiting for
+timing.removal_delay. The other nodes drop their replication slots for it, which
+releases the WAL retained for it. The primary changes the quorum safely, so a commit
+never has fewer copies than the replication mode guarantees. With strict, the last
+member stays in the quorum until another one joins.
 
-The command refuses to remove a node that is alive: stop pghad on it first. Its data
-stays on its disk. If pghad is started there again, the node joins again, and may
-have to copy the data again.`,
+With embedded etcd, the node's etcd member is removed too. Remove the node from
+dcs.embedded.members and dcs.endpoints on the other nodes when you next edit them.
+
+The command refuses to remove a running node, so stop pghad on it first. The node's
+data directory is not deleted. If pghad is started there again, the node rejoins the
+cluster and may need to be re-cloned.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.command(func(cmd *cobra.Command) error { return a.runRemove(cmd.Context(), flags, args[0]) })(cmd, args)
 		},
 	}
 	flags.add(cmd)
-	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask")
-	addDuration(cmd.Flags(), &flags.timeout, "timeout", 0, "wait for `TIME` at most until it is out, like 1m; without it for a TTL and the election timeout")
+	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
+	addDuration(cmd.Flags(), &flags.timeout, "timeout", 0, "maximum `DURATION` to wait for the removal, such as 1m; defaults to the TTL plus the election timeout")
 	return cmd
 }
 
 func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) error {
 	if flags.timeout < 0 {
-		return &usageError{fmt.Errorf("--timeout %s is not above zero", flags.timeout)}
+		return &usageError{fmt.Errorf("invalid --timeout %s: must be positive", flags.timeout)}
 	}
 	if err := a.mayAsk(flags.yes); err != nil {
 		return err
@@ -68,8 +69,8 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 	}
 	defer c.close()
 	if !flags.yes {
-		a.sayf("%s is removed from the cluster, and the other nodes drop their replication slots for it.", node)
-		if err := a.confirm(ctx, "Is it gone for good?"); err != nil {
+		a.sayf("%s will be removed from the cluster, and the other nodes will drop their replication slots for it.", node)
+		if err := a.confirm(ctx, "Is the node permanently down?"); err != nil {
 			return err
 		}
 	}
@@ -81,27 +82,27 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 
 func (a *app) awaitRemoval(ctx context.Context, c *client, o *admin.Operator, node string, timeout time.Duration) error {
 	limit := cmp.Or(timeout, c.cfg.Timing.TTL+c.cfg.Timing.ElectionTimeout)
-	waiting, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("not complete in %s", limit))
+	waiting, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %s", limit))
 	defer cancel()
 	said := ""
 	err := o.AwaitRemoval(waiting, node, func(tracker string) { said = tracker })
 	if err != nil && waiting.Err() != nil {
-		err = &outcomeError{code: ExitFailed, err: fmt.Errorf("%w; the request stands, and %s is still in the quorum; the primary reports: %s",
+		err = &outcomeError{code: ExitFailed, err: fmt.Errorf("%w; the request remains in effect, but %s is still in the quorum; the primary reports: %s",
 			endOf(waiting), node, cmp.Or(said, "nothing"))}
 	}
 	if err != nil {
 		return c.words(ctx, err)
 	}
 	if err := removeMember(ctx, c.cfg, node); err != nil {
-		return &outcomeError{code: ExitFailed, err: fmt.Errorf("%s is out of the quorum, and its member is still in the embedded store: %w; try pghad store remove %[1]s", node, err)}
+		return &outcomeError{code: ExitFailed, err: fmt.Errorf("removed %s from the quorum, but could not remove its embedded etcd member: %w; try pghad store remove %[1]s", node, err)}
 	}
 	if c.json {
 		return a.printJSON(removed{Node: node, Removed: true})
 	}
-	return a.print(node + " is out of the quorum; each node drops its replication slot for it\n")
+	return a.print(node + " was removed from the quorum; the other nodes will drop their replication slots for it\n")
 }
 
-// removeMember takes a node's member out of the embedded store, if the store is one and has it.
+// removeMember removes a node's embedded etcd member, if it has one.
 func removeMember(ctx context.Context, cfg *config.Config, node string) error {
 	if cfg.DCS.Type != config.StoreEmbedded {
 		return nil

@@ -24,7 +24,7 @@ func TestRemove(t *testing.T) {
 		"stop pghad on it first, and keep it from being started again\n"}, remove("c"))
 	s.put(map[string]any{s.keys.Member("c"): nil})
 	got := remove("c", "--timeout", "300ms")
-	require.Equal(t, result{3, "", "pghad: not complete in 300ms; the request stands, and c is still in the quorum; the primary reports: nothing\n"}, got)
+	require.Equal(t, result{3, "", "pghad: timed out after 300ms; the request remains in effect, but c is still in the quorum; the primary reports: nothing\n"}, got)
 
 	wait := s.when(func(now record.Cluster) bool { return len(now.Removed()) == 1 }, func() {
 		lives := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}}
@@ -34,14 +34,14 @@ func TestRemove(t *testing.T) {
 	})
 	got = remove("c")
 	wait()
-	require.Equal(t, result{0, "c is out of the quorum; each node drops its replication slot for it\n", ""}, got)
+	require.Equal(t, result{0, "c was removed from the quorum; the other nodes will drop their replication slots for it\n", ""}, got)
 	got = remove("c", "-o", "json")
 	require.Equal(t, 0, got.code, got.err)
 	require.JSONEq(t, `{"node": "c", "removed": true}`, got.out)
 }
 
-// TestRemoveWithItsMember: where the nodes run the store themselves, a node that is removed is no member of it any more, and to
-// remove that again is no error.
+// TestRemoveWithItsMember verifies that removing a node also removes its embedded etcd member, and
+// that removing the member again succeeds.
 func TestRemoveWithItsMember(t *testing.T) {
 	t.Parallel()
 	members := testbed.StartEtcdCluster(t, testbed.EtcdConfig{}, 3).Members()
@@ -59,7 +59,7 @@ func TestRemoveWithItsMember(t *testing.T) {
 	wait := s.when(func(now record.Cluster) bool { return len(now.Removed()) == 1 }, func() { s.put(quorumOf(14, "b")) })
 	got := s.run(t.Context(), "remove", "--yes", "etcd3")
 	wait()
-	require.Equal(t, result{0, "etcd3 is out of the quorum; each node drops its replication slot for it\n", ""}, got)
+	require.Equal(t, result{0, "etcd3 was removed from the quorum; the other nodes will drop their replication slots for it\n", ""}, got)
 
 	file := filepath.Join(t.TempDir(), "pghad.yaml")
 	require.NoError(t, os.WriteFile(file, fmt.Appendf(nil, "cluster: orders\ndcs: {type: embedded, endpoints: [%q]}\n", s.address), 0o600))
@@ -67,5 +67,5 @@ func TestRemoveWithItsMember(t *testing.T) {
 	require.Equal(t, 0, got.code, got.err)
 	require.Contains(t, got.out, "etcd2")
 	require.NotContains(t, got.out, "etcd3")
-	require.Equal(t, result{0, "the embedded store has no member of etcd3\n", ""}, pghad(t.Context(), "store", "remove", "--yes", "etcd3", "-c", file))
+	require.Equal(t, result{0, "embedded etcd has no member for etcd3\n", ""}, pghad(t.Context(), "store", "remove", "--yes", "etcd3", "-c", file))
 }

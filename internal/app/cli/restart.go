@@ -19,14 +19,14 @@ func (a *app) restart() *cobra.Command {
 	var flags nodeFlags
 	cmd := &cobra.Command{
 		Use:   "restart [NODE...]",
-		Short: "Restart PostgreSQL on nodes, one after another",
-		Long: `restart restarts PostgreSQL on the named nodes, or on all. The replicas come first, each
-when the one before streams again, and the primary last: it stays the primary, and
-clients cannot write for less than a second.
+		Short: "Restart PostgreSQL on nodes, one at a time",
+		Long: `restart restarts PostgreSQL on the given nodes, or on all nodes. It restarts the
+replicas first, waiting for each to resume streaming, and the primary last. The primary
+keeps its role, and writes are typically interrupted for less than a second.
 
-With --at the command does not wait: each node restarts its PostgreSQL at that time by
-its own clock, one node at a time, if it still has the --role and the --pending settings
-that were asked for. pghad list shows what is scheduled, and --cancel cancels it.`,
+With --at, the command schedules the restart and returns. Each node restarts at that
+time by its own clock, one node at a time, if it still matches --role and --pending.
+pghad list shows scheduled restarts, and --cancel cancels them.`,
 		Example: "  pghad restart --pending\n  pghad restart orders-2\n  pghad restart --pending --at 03:00\n  pghad restart --cancel",
 	}
 	run := a.onNodes(&flags, func(ctx context.Context, r *nodeRun) error {
@@ -48,20 +48,20 @@ that were asked for. pghad list shows what is scheduled, and --cancel cancels it
 		return run(cmd, names)
 	}
 	flags.addCommon(cmd)
-	cmd.Flags().StringVarP(&flags.role, "role", "r", "", "only nodes with this `ROLE`: primary or replica")
-	cmd.Flags().BoolVar(&flags.pending, "pending", false, "only nodes with settings that wait for a restart")
-	cmd.Flags().StringVar(&flags.at, "at", "", "restart at `TIME`: like 2026-05-01T03:00:00Z (RFC 3339), or 03:00, which is the next one here")
-	cmd.Flags().BoolVar(&flags.cancel, "cancel", false, "cancel the restarts that are scheduled")
+	cmd.Flags().StringVarP(&flags.role, "role", "r", "", "only restart nodes with this `ROLE`: primary or replica")
+	cmd.Flags().BoolVar(&flags.pending, "pending", false, "only restart nodes with changed settings that require a restart")
+	cmd.Flags().StringVar(&flags.at, "at", "", "schedule the restart for `TIME`, such as 2026-05-01T03:00:00Z (RFC 3339) or 03:00 (next occurrence in local time)")
+	cmd.Flags().BoolVar(&flags.cancel, "cancel", false, "cancel scheduled restarts")
 	return cmd
 }
 
-// readMoment has --at as the nodes read it.
+// normalizeAt validates --at and converts it to RFC 3339 for the REST API.
 func (f *nodeFlags) readMoment(now time.Time) error {
 	if f.at == "" {
 		return nil
 	}
 	if f.cancel {
-		return errors.New("--cancel and --at contradict each other")
+		return errors.New("--cancel cannot be combined with --at")
 	}
 	at, err := parseMoment(f.at, now)
 	if err != nil {
@@ -71,7 +71,7 @@ func (f *nodeFlags) readMoment(now time.Time) error {
 	return nil
 }
 
-// scheduleRestarts has each node remember when it restarts its server.
+// scheduleRestarts schedules a restart on each selected node.
 func (r *nodeRun) scheduleRestarts(ctx context.Context, flags *nodeFlags) error {
 	for i, node := range r.nodes {
 		body := map[string]any{"schedule": flags.at, "restart_pending": flags.pending}
@@ -79,13 +79,13 @@ func (r *nodeRun) scheduleRestarts(ctx context.Context, flags *nodeFlags) error 
 			body["role"] = flags.role
 		}
 		if err := r.ask(ctx, node, "/restart", body); err != nil {
-			return fmt.Errorf("%s: %w; scheduled before it: %s", node.Name, err, orNone(r.names()[:i]))
+			return fmt.Errorf("%s: %w; already scheduled on: %s", node.Name, err, orNone(r.names()[:i]))
 		}
 	}
-	return r.app.print(fmt.Sprintf("scheduled: PostgreSQL is restarted on %s at %s; pghad restart --cancel cancels that\n", strings.Join(r.names(), ", "), flags.at))
+	return r.app.print(fmt.Sprintf("scheduled: restart of PostgreSQL on %s at %s (to cancel: pghad restart --cancel)\n", strings.Join(r.names(), ", "), flags.at))
 }
 
-// cancelRestarts has the nodes forget it.
+// cancelRestarts cancels the scheduled restart on each selected node.
 func (r *nodeRun) cancelRestarts(ctx context.Context) error {
 	r.nodes = slices.DeleteFunc(r.nodes, func(node record.Host) bool { return node.Value.ScheduledRestart == nil })
 	if len(r.nodes) == 0 {
@@ -94,13 +94,13 @@ func (r *nodeRun) cancelRestarts(ctx context.Context) error {
 	for i, node := range r.nodes {
 		err := r.request(ctx, node, http.MethodDelete, "/restart", nil)
 		if said, is := errors.AsType[*api.StatusError](err); is && said.Status == http.StatusNotFound {
-			continue // it has begun, or was cancelled meanwhile
+			continue // the restart has started or was already canceled
 		}
 		if err != nil {
-			return fmt.Errorf("%s: %w; cancelled before it: %s", node.Name, err, orNone(r.names()[:i]))
+			return fmt.Errorf("%s: %w; already canceled on: %s", node.Name, err, orNone(r.names()[:i]))
 		}
 	}
-	return r.app.print("cancelled: the restart of PostgreSQL on " + strings.Join(r.names(), ", ") + "\n")
+	return r.app.print("canceled: restart of PostgreSQL on " + strings.Join(r.names(), ", ") + "\n")
 }
 
 func orNone(names []string) string {

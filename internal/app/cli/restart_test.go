@@ -15,14 +15,14 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// TestScheduledRestarts: each node is told when, and what is scheduled can be cancelled, also if a node has
-// forgotten it meanwhile.
+// TestScheduledRestarts verifies that each node gets the schedule, and that canceling succeeds even
+// if a node no longer has a scheduled restart.
 func TestScheduledRestarts(t *testing.T) {
 	t.Parallel()
 	flags := nodeFlags{at: "03:00", role: "replica", pending: true}
 	require.NoError(t, flags.readMoment(time.Date(2026, 1, 2, 4, 0, 0, 0, time.UTC)))
 	require.Equal(t, "2026-01-03T03:00:00Z", flags.at)
-	require.ErrorContains(t, (&nodeFlags{at: "soon"}).readMoment(time.Now()), `--at "soon" is no time`)
+	require.ErrorContains(t, (&nodeFlags{at: "soon"}).readMoment(time.Now()), `invalid --at "soon"`)
 	require.Error(t, (&nodeFlags{at: "03:00", cancel: true}).readMoment(time.Now()))
 
 	var out bytes.Buffer
@@ -41,7 +41,7 @@ func TestScheduledRestarts(t *testing.T) {
 	require.NoError(t, r.scheduleRestarts(t.Context(), &flags))
 	require.Len(t, asked, 3)
 	require.Contains(t, asked, "b POST /restart map[restart_pending:true role:replica schedule:2026-01-03T03:00:00Z]")
-	require.Contains(t, out.String(), "at 2026-01-03T03:00:00Z; pghad restart --cancel cancels that")
+	require.Contains(t, out.String(), "at 2026-01-03T03:00:00Z")
 
 	asked = nil
 	require.NoError(t, r.cancelRestarts(t.Context()))

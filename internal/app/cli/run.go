@@ -24,19 +24,20 @@ func (a *app) run() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "run",
-		Short: "Run one node of a cluster until told to stop",
-		Long: `run keeps one PostgreSQL server as a node of a cluster: it creates the cluster if
-the configuration permits that, or joins it, and then keeps its place.
+		Short: "Run the agent for one node",
+		Long: `run manages one PostgreSQL server as a node of a cluster. It creates the cluster if the
+configuration allows that, and otherwise joins it. It logs to standard error.
 
-On SIGINT or SIGTERM a primary lets another node take over, if one can; then pghad
-stops PostgreSQL, lets go of its locks and ends (see on_exit). With --keep-postgres
-it keeps both: a pghad that is started again before the lease ends goes on with them
-and no client notices; after that the guard process stops PostgreSQL. A second signal ends
-pghad at once. It logs to standard error.
+On SIGINT or SIGTERM, a primary first switches over to another node if possible. Then
+pghad stops PostgreSQL, releases its locks and exits (see on_exit). A second signal
+makes it exit immediately.
 
-On SIGHUP it reads its configuration again. Settings that can change without a restart
-take effect; the log names each of the others. An invalid configuration changes
-nothing.`,
+With --keep-postgres, pghad leaves PostgreSQL running and keeps its locks. If pghad is
+restarted before the lease expires, clients are not affected; otherwise the guard
+process stops PostgreSQL.
+
+On SIGHUP, pghad reloads its configuration. It applies the settings that can change
+without a restart and logs the others. An invalid configuration is ignored.`,
 		Example: "  pghad run -c /etc/pghad.yaml",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
@@ -44,7 +45,7 @@ nothing.`,
 		}),
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", fileHelp)
-	cmd.Flags().BoolVar(&keep, "keep-postgres", false, "leave PostgreSQL running at the end, as on_exit: keep does")
+	cmd.Flags().BoolVar(&keep, "keep-postgres", false, "leave PostgreSQL running on exit, like on_exit: keep")
 	return cmd
 }
 
@@ -62,8 +63,8 @@ func (a *app) runNode(ctx context.Context, file string, keep bool) error {
 	defer log.Close()
 	logger, level := newLogger(log, cfg.Log)
 	if os.Getenv("GOMAXPROCS") == "" {
-		// An agent waits, and computes little. To wake a second thread for each little costs
-		// a quarter of what it takes at rest; a switchover is no faster with it.
+		// The agent mostly waits. Waking a second thread for each small task accounts for a quarter
+		// of its idle CPU usage, and does not make a switchover any faster.
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	}
 	hangups, stop := hangups()
@@ -74,20 +75,20 @@ func (a *app) runNode(ctx context.Context, file string, keep bool) error {
 	})
 }
 
-// logLines is how many lines of the log are buffered for a slow reader: a node never waits
-// for it.
+// logLines is the number of log lines that are buffered for a slow reader. A node never blocks on
+// its log.
 const logLines = 1000
 
-// lostLines is the line of the log that stands in the place of others.
+// lostLines returns the log line that replaces dropped lines.
 func lostLines(cfg config.Log, lost int) string {
 	var line strings.Builder
 	logger, _ := newLogger(&line, config.Log{Format: cfg.Format})
-	logger.Warn("log lines dropped, the reader of standard error was too slow", "lines", lost)
+	logger.Warn("dropped log lines because the reader of standard error was too slow", "lines", lost)
 	return line.String()
 }
 
-// hangups has a value after each SIGHUP to this process, until stop is called; several
-// that come at once are one.
+// hangups returns a channel that receives a value after each SIGHUP, until stop is called. Signals
+// that arrive in quick succession are coalesced.
 func hangups() (_ <-chan struct{}, stop func()) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGHUP)
@@ -111,13 +112,13 @@ func hangups() (_ <-chan struct{}, stop func()) {
 	}
 }
 
-// member is this node's part of an embedded store, which runs as a process of its
-// own. Signals are not for it: it ends with the agent that has started it.
+// member returns the hidden command that runs this node's embedded etcd member in a separate
+// process. It ignores signals and exits together with the agent that started it.
 func (a *app) member() *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
 		Use:    "member",
-		Short:  "This node's member of the embedded store; started by run",
+		Short:  "Run this node's embedded etcd member (internal)",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {

@@ -21,16 +21,16 @@ func (a *app) check() *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
 		Use:   "check",
-		Short: "Check whether a node can run with its configuration",
-		Long: `check does what run does before it changes anything: it reads the configuration,
-looks at the directories, disks, ports and certificates of this machine, and asks the
-store. It also tries what the node will need of the others: to stream, copy and rewind
-from the primary, and to ask its peers. It writes nothing but a session of the store that
-it ends at once.
+		Short: "Check that a node can run with its configuration",
+		Long: `check performs the startup checks of pghad run without starting anything. It reads the
+configuration, checks this host's directories, disks, ports and certificates, and
+connects to the store. It also tests whether the node can stream, clone and rewind from
+the primary, and reach the other nodes' REST API. It writes nothing except a store
+session, which it closes immediately.
 
-It prints warnings to standard output, a line each, and exits with 0. It prints errors
-that keep a node from its work to standard error, and exits with 2; or with 3 if only
-the store cannot be asked.`,
+Warnings go to standard output, one per line, and the exit code is 0. Errors that would
+prevent the node from running go to standard error, and the exit code is 2. If the only
+error is an unreachable store, the exit code is 3.`,
 		Example: "  pghad check",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
@@ -57,7 +57,7 @@ the store cannot be asked.`,
 	return cmd
 }
 
-// showConfigFlags are the flags of show-config.
+// showConfigFlags holds the flags of show-config.
 type showConfigFlags struct {
 	clientFlags
 	explain, local, record bool
@@ -67,34 +67,36 @@ func (a *app) showConfig() *cobra.Command {
 	var flags showConfigFlags
 	cmd := &cobra.Command{
 		Use:   "show-config",
-		Short: "Show the configuration in force, from the cluster's record, file, environment and defaults",
-		Long: `show-config reads the configuration as run does and writes it as a file that means
-the same. Secrets are not shown. With --explain every key is there, with what it means
-and where its value comes from: the cluster's record, which wins, a variable of the
-environment, a line of the file, or the default; and what is not in force until a
-restart, as the running node says.
+		Short: "Show the effective configuration of a node",
+		Long: `show-config loads the configuration in the same way as pghad run and prints it as an
+equivalent configuration file. Secrets are hidden.
 
-With --record it shows the cluster's record alone, as edit-config would open it, and
-how far each node has come with it.`,
+With --explain, it lists every key with its description and the source of its value:
+the cluster-wide configuration (which takes precedence), an environment variable, a
+line in the file, or the default. It also marks the values that the running node will
+not apply until it restarts.
+
+With --record, it shows only the cluster-wide configuration, as edit-config would open
+it, and the version that each node has applied.`,
 		Example: `  pghad show-config --explain
   pghad show-config --record --cluster orders --dcs-endpoints http://10.0.0.1:2379`,
 		Args: cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			switch {
 			case flags.record && (flags.local || flags.explain):
-				return &usageError{errors.New("--record shows the cluster's record alone: leave out --local and --explain")}
+				return &usageError{errors.New("--record cannot be combined with --local or --explain")}
 			case flags.record:
 				return a.showRecord(cmd.Context(), flags.clientFlags)
 			case flags.output != "table":
-				return &usageError{errors.New("-o is for --record")}
+				return &usageError{errors.New("--output requires --record")}
 			}
 			return a.showNodeConfig(cmd.Context(), flags)
 		}),
 	}
 	flags.add(cmd)
-	cmd.Flags().BoolVar(&flags.explain, "explain", false, "show what each key means and where its value comes from")
-	cmd.Flags().BoolVar(&flags.local, "local", false, "do not ask the store: leave out what the cluster's record sets")
-	cmd.Flags().BoolVar(&flags.record, "record", false, "show the cluster-wide record, and which nodes have applied it")
+	cmd.Flags().BoolVar(&flags.explain, "explain", false, "show each key's description and the source of its value")
+	cmd.Flags().BoolVar(&flags.local, "local", false, "do not contact the store; omit the cluster-wide configuration")
+	cmd.Flags().BoolVar(&flags.record, "record", false, "show the cluster-wide configuration and which nodes have applied it")
 	return cmd
 }
 
@@ -112,12 +114,12 @@ func (a *app) showNodeConfig(ctx context.Context, flags showConfigFlags) error {
 		merged, err = withRecord(cfg, view)
 	}
 	if err != nil {
-		//nolint:errorlint // a problem of the record is none of this node's configuration
-		err = &outcomeError{code: ExitFailed, err: fmt.Errorf("the settings of the cluster's record are not shown: %v", err)}
+		//nolint:errorlint // must not be reported as an error in the local configuration
+		err = &outcomeError{code: ExitFailed, err: fmt.Errorf("could not include the cluster-wide configuration: %v", err)}
 		return errors.Join(cfg.Write(a.Out, flags.explain), err)
 	}
 	if mode := string(view.Mode); mode != "" && mode != merged.Mode {
-		a.sayf("warning: the cluster runs in mode %s, as it was created or told last; %s is for a new cluster: change the mode with pghad edit-config --set mode=%s",
+		a.sayf("warning: the cluster runs in %s mode; %s applies only to a new cluster; to change the mode, run pghad edit-config --set mode=%s",
 			mode, merged.Where("mode"), merged.Mode)
 		merged = merged.WithMode(mode)
 	}
@@ -131,13 +133,13 @@ func (a *app) showNodeConfig(ctx context.Context, flags showConfigFlags) error {
 		fmt.Fprintf(a.Out, "%s%s", recordHeader(view), nodeLines(view))
 	}
 	if own.Name != "" && (own.Version != view.Record.Value.Version || own.Problem != "") {
-		a.sayf("warning: node %s has applied version %d of the cluster's record, and the store has version %d: %s",
-			own.Name, own.Version, view.Record.Value.Version, cmp.Or(own.Problem, "it has not read it yet"))
+		a.sayf("warning: node %s has applied version %d of the cluster-wide configuration, but the current version is %d: %s",
+			own.Name, own.Version, view.Record.Value.Version, cmp.Or(own.Problem, "the node has not read it yet"))
 	}
 	return merged.Write(a.Out, flags.explain, own.Pending...)
 }
 
-// withRecord is a configuration with the record that was read.
+// withRecord returns cfg with the cluster-wide configuration applied.
 func withRecord(cfg *config.Config, view admin.ConfigView) (*config.Config, error) {
 	decoded, err := decodeRecord(view)
 	if err != nil {
@@ -146,18 +148,18 @@ func withRecord(cfg *config.Config, view admin.ConfigView) (*config.Config, erro
 	return cfg.WithRecord(decoded)
 }
 
-// decodeRecord is the record that was read, nil if there is none.
+// decodeRecord decodes the configuration record. It returns nil if there is none.
 func decodeRecord(view admin.ConfigView) (*config.Record, error) {
 	switch {
 	case view.Err != nil:
 		return nil, view.Err
 	case view.Record.Value.Version == 0:
-		return nil, nil //nolint:nilnil // none is a valid record
+		return nil, nil //nolint:nilnil // a missing record is valid
 	}
 	return config.DecodeRecord(view.Record.Value)
 }
 
-// recordOf reads the record of a node's cluster.
+// recordOf reads the configuration record of a node's cluster.
 func (a *app) recordOf(ctx context.Context, cfg *config.Config) (admin.ConfigView, error) {
 	store, err := daemon.OpenStore(ctx, cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -173,11 +175,11 @@ func (a *app) recordOf(ctx context.Context, cfg *config.Config) (admin.ConfigVie
 	return view, c.words(ctx, err)
 }
 
-// recordResult is what show-config --record -o json writes. Its JSON is stable:
-// fields are added, never renamed or removed.
+// recordResult is the output of show-config --record -o json. The JSON format is stable: fields may
+// be added but are never renamed or removed.
 type recordResult struct {
 	Cluster string                     `json:"cluster"`
-	Version uint64                     `json:"version"` // 0: there is no record
+	Version uint64                     `json:"version"` // 0 if there is no record
 	Changed string                     `json:"changed"` // RFC 3339
 	By      string                     `json:"by"`
 	Values  map[string]json.RawMessage `json:"values"`
@@ -212,16 +214,16 @@ func (a *app) showRecord(ctx context.Context, flags clientFlags) error {
 	return a.printJSON(result)
 }
 
-// recordHeader says which record it is, as a comment.
+// recordHeader describes the record's version and author as a YAML comment.
 func recordHeader(view admin.ConfigView) string {
 	got := view.Record.Value
 	if got.Version == 0 {
-		return "# The cluster has no record yet: nothing is set for all nodes.\n"
+		return "# No cluster-wide configuration has been set.\n"
 	}
-	return fmt.Sprintf("# The cluster's record: version %d, of %s, by %s.\n", got.Version, got.Changed.UTC().Format(time.RFC3339), cmp.Or(got.By, "unknown"))
+	return fmt.Sprintf("# Cluster-wide configuration: version %d, changed at %s by %s.\n", got.Version, got.Changed.UTC().Format(time.RFC3339), cmp.Or(got.By, "unknown"))
 }
 
-// nodeLines say how far each node has come with the record, as comments.
+// nodeLines describes which version each node has applied, as YAML comments.
 func nodeLines(view admin.ConfigView) string {
 	var text strings.Builder
 	for _, n := range view.Nodes {
@@ -230,10 +232,10 @@ func nodeLines(view admin.ConfigView) string {
 			fmt.Fprintf(&text, "; %s", strings.Join(strings.Fields(n.Problem), " "))
 		}
 		if len(n.Pending) > 0 {
-			fmt.Fprintf(&text, "; not in force until a restart of pghad: %s", strings.Join(n.Pending, ", "))
+			fmt.Fprintf(&text, "; pending a restart of pghad: %s", strings.Join(n.Pending, ", "))
 		}
 		if len(n.PendingRestart) > 0 {
-			fmt.Fprintf(&text, "; not in force until a restart of PostgreSQL: %s", strings.Join(n.PendingRestart, ", "))
+			fmt.Fprintf(&text, "; pending a restart of PostgreSQL: %s", strings.Join(n.PendingRestart, ", "))
 		}
 		text.WriteString("\n")
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// configFile is a configuration that only the store is missing of.
+// configFile writes a valid configuration whose store is unreachable.
 func configFile(t *testing.T) (file string, env []string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -28,7 +28,7 @@ func TestCheck(t *testing.T) {
 	require.Contains(t, done.out, ": dcs.endpoints: cannot be reached now: ")
 	require.NotContains(t, done.out, "can run")
 	require.NotContains(t, done.out+done.err, "hidden thing")
-	require.NoDirExists(t, filepath.Join(filepath.Dir(file), "data.pghad"), "it writes nothing")
+	require.NoDirExists(t, filepath.Join(filepath.Dir(file), "data.pghad"), "check must not write anything")
 
 	refused := pghadEnv(t.Context(), append(env, "PGHAD_ON_EXIT=keep"), "check", "-c", file)
 	require.Equal(t, result{2, "", "PGHAD_ON_EXIT: on_exit: keep leaves PostgreSQL to its guard, and guard.use is never; " +
@@ -51,6 +51,6 @@ func TestShowConfig(t *testing.T) {
 	away := pghadEnv(t.Context(), env, "show-config", "-c", file)
 	require.Equal(t, 3, away.code)
 	require.Equal(t, shown.out, away.out)
-	require.Contains(t, away.err, "pghad: the settings of the cluster's record are not shown: ")
+	require.Contains(t, away.err, "pghad: could not include the cluster-wide configuration: ")
 	require.Equal(t, result{2, "", "/nowhere/pghad.yaml: no such file\n"}, pghad(t.Context(), "show-config", "-c", "/nowhere/pghad.yaml"))
 }

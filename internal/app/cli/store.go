@@ -17,16 +17,16 @@ import (
 func (a *app) store() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "store",
-		Short: "Manage the members of an embedded store, or the table in DynamoDB",
-		Long: `store is for an embedded store, whose members are run by the nodes. A node whose disk was
-replaced takes its place among them by itself, and so does a new node that
-dcs.embedded.members names on all nodes.`,
+		Short: "Manage embedded etcd, or create the DynamoDB table",
+		Long: `store manages embedded etcd, whose members run on the cluster's nodes. Membership is
+mostly automatic: a node whose disk was replaced rejoins by itself, and so does a new
+node that is listed in dcs.embedded.members on all nodes.`,
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return errors.New("store needs a command: members, remove, repair, snapshot, restore or create-table")
+			return errors.New("store requires a subcommand: members, remove, repair, snapshot, restore or create-table")
 		},
 	}
-	cmd.AddGroup(&cobra.Group{ID: "embedded", Title: "An embedded store (dcs.type: embedded):"}, &cobra.Group{ID: "dynamodb", Title: "DynamoDB (dcs.type: dynamodb):"})
+	cmd.AddGroup(&cobra.Group{ID: "embedded", Title: "Embedded etcd (dcs.type: embedded):"}, &cobra.Group{ID: "dynamodb", Title: "DynamoDB (dcs.type: dynamodb):"})
 	for _, member := range []*cobra.Command{a.storeMembers(), a.storeRemove(), a.storeRepair(), a.storeSnapshot(), a.storeRestore()} {
 		member.GroupID = "embedded"
 		cmd.AddCommand(member)
@@ -37,14 +37,14 @@ dcs.embedded.members names on all nodes.`,
 	return cmd
 }
 
-// embedded reads the configuration of a cluster with an embedded store.
+// embedded loads a configuration and verifies that it uses embedded etcd.
 func embedded(opts config.Options) (*config.Config, error) {
 	cfg, err := config.Load(opts)
 	if err != nil {
 		return nil, err
 	}
 	if cfg.DCS.Type != config.StoreEmbedded {
-		return nil, cfg.Problem("dcs.type", "is "+cfg.DCS.Type+", and this command is for an embedded store; use the tools of "+cfg.DCS.Type)
+		return nil, cfg.Problem("dcs.type", "is "+cfg.DCS.Type+", but this command only works with embedded etcd; use the tools for "+cfg.DCS.Type)
 	}
 	return cfg, nil
 }
@@ -53,7 +53,7 @@ func (a *app) storeMembers() *cobra.Command {
 	var flags clientFlags
 	cmd := &cobra.Command{
 		Use:     "members",
-		Short:   "Show the members of the embedded store, their sizes and problems",
+		Short:   "List the embedded etcd members with their sizes and problems",
 		Example: "  pghad store members",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
@@ -63,7 +63,7 @@ func (a *app) storeMembers() *cobra.Command {
 			}
 			all, err := member.Members(cmd.Context(), cfg)
 			if err != nil {
-				return fmt.Errorf("%w; start the nodes that are off, or see pghad store repair --help", err)
+				return fmt.Errorf("%w; start the nodes that are down, or see pghad store repair --help", err)
 			}
 			if flags.output == "json" {
 				return a.printJSON(all)
@@ -71,8 +71,8 @@ func (a *app) storeMembers() *cobra.Command {
 			return a.print(memberTable(all))
 		}),
 	}
-	cmd.Flags().StringVarP(&flags.file, "config", "c", "", "configuration `FILE` of any node of the cluster")
-	cmd.Flags().StringVarP(&flags.output, "output", "o", "table", "`FORM` of the result: table or json")
+	cmd.Flags().StringVarP(&flags.file, "config", "c", "", "configuration `FILE` of any node")
+	cmd.Flags().StringVarP(&flags.output, "output", "o", "table", "output `FORMAT`: table or json")
 	return cmd
 }
 
@@ -83,7 +83,7 @@ func memberTable(all []member.Info) string {
 	for _, m := range all {
 		fmt.Fprintf(tw, "%s\t%s\t%.1f MiB\t%s\t%s\n", or(m.Node, m.URL), m.State, float64(m.Size)/(1<<20), or(m.Version, "-"), or(m.Problem, "-"))
 	}
-	_ = tw.Flush() // into memory
+	_ = tw.Flush() // writing to a buffer cannot fail
 	return text.String()
 }
 
@@ -101,11 +101,12 @@ func (a *app) storeRemove() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "remove NODE",
-		Short: "Remove the member of a dead or retired node from the embedded store",
-		Long: `remove takes a member out, so that a majority is counted without it. pghad remove does that
-and takes the node out of the cluster. Take the node out of
-dcs.embedded.members and dcs.endpoints of all other nodes as well: one that is started
-with its old configuration joins again.`,
+		Short: "Remove the embedded etcd member of a dead or retired node",
+		Long: `remove deletes a node's etcd member, so that it no longer counts toward the majority.
+pghad remove does this too, and also removes the node from the cluster.
+
+Also remove the node from dcs.embedded.members and dcs.endpoints on all other nodes.
+A node that is started with its old configuration joins again.`,
 		Example: "  pghad store remove db3",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -118,22 +119,22 @@ with its old configuration joins again.`,
 					return err
 				}
 				if !yes {
-					if err := a.confirm(cmd.Context(), args[0]+" is removed from the store. Is it gone for good?"); err != nil {
+					if err := a.confirm(cmd.Context(), args[0]+" will be removed from embedded etcd. Is the node permanently down?"); err != nil {
 						return err
 					}
 				}
 				switch err := member.Remove(cmd.Context(), cfg, args[0]); {
-				case errors.Is(err, member.ErrNoMember): // pghad remove has removed it
-					return a.print("the embedded store has no member of " + args[0] + "\n")
+				case errors.Is(err, member.ErrNoMember): // pghad remove may already have removed it
+					return a.print("embedded etcd has no member for " + args[0] + "\n")
 				case err != nil:
 					return err
 				}
-				return a.print(args[0] + " is removed from the embedded store\n")
+				return a.print(args[0] + " was removed from embedded etcd\n")
 			})(cmd, nil)
 		},
 	}
-	cmd.Flags().StringVarP(&file, "config", "c", "", "configuration `FILE` of any node of the cluster")
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	cmd.Flags().StringVarP(&file, "config", "c", "", "configuration `FILE` of any node")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	return cmd
 }
 
@@ -145,13 +146,15 @@ func (a *app) storeRepair() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "repair",
-		Short: "Recover the embedded store from this node after a majority of its members has lost its data",
-		Long: `repair is for an embedded store of which most members have lost their data, so that no
-majority can ever answer again. Run it on one node that has data, while pghad runs there.
-Its member goes on alone; the nodes that have lost their data join it by themselves.
+		Short: "Recover embedded etcd from this node after most members have lost their data",
+		Long: `repair recovers embedded etcd when most members have lost their data, so that it can
+never regain a majority. Run it on one node that still has its etcd data, while pghad
+is running there. That member restarts as a single-member etcd, and the nodes that
+lost their data rejoin it automatically.
 
-On a node that is off and has data, delete <dcs.embedded.data_dir> before it is started:
-several of them together would go on with their own records. PostgreSQL's data is not touched.`,
+If a node that is down still has etcd data, delete its dcs.embedded.data_dir before you
+start it. Otherwise several such nodes could form a second etcd with different records.
+PostgreSQL's data is not affected.`,
 		Example: "  pghad store repair",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
@@ -162,24 +165,24 @@ several of them together would go on with their own records. PostgreSQL's data i
 			if err := a.mayAsk(yes); err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("not complete in %s", timeout))
+			ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
 			defer cancel()
 			if err := member.NeedsRepair(ctx, cfg); err != nil {
 				return &outcomeError{code: ExitRefused, err: err}
 			}
 			if !yes {
-				if err := a.confirm(cmd.Context(), "The store goes on with the data of "+cfg.Node+" alone. Have most other members lost theirs for good?"); err != nil {
+				if err := a.confirm(cmd.Context(), "Embedded etcd will restart using only the data on "+cfg.Node+". Have most other members permanently lost their data?"); err != nil {
 					return err
 				}
 			}
 			if err := member.Repair(ctx, cfg); err != nil {
 				return err
 			}
-			return a.print("the store goes on with the data of " + cfg.Node + "; the others join it\n")
+			return a.print("embedded etcd was recovered from the data on " + cfg.Node + "; the other members will rejoin\n")
 		}),
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "configuration `FILE` of this node")
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
-	addDuration(cmd.Flags(), &timeout, "timeout", time.Minute, "wait for `TIME` at most")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
+	addDuration(cmd.Flags(), &timeout, "timeout", time.Minute, "maximum `DURATION` to wait")
 	return cmd
 }

@@ -19,9 +19,10 @@ func (a *app) storeSnapshot() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "snapshot FILE",
-		Short: "Save the records of the embedded store in a file",
-		Long: `snapshot asks one member after the other for its records, and needs no majority. The file
-is a snapshot as etcd's own tools make and read it. It has no password and no data of PostgreSQL.`,
+		Short: "Save a snapshot of embedded etcd to a file",
+		Long: `snapshot saves the contents of embedded etcd. It tries each member in turn and does not
+need a majority. The file is a standard etcd snapshot. It contains no passwords and no
+PostgreSQL data.`,
 		Example: "  pghad store snapshot /backup/store.db",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -30,18 +31,18 @@ is a snapshot as etcd's own tools make and read it. It has no password and no da
 				if err != nil {
 					return err
 				}
-				ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("not complete in %s", timeout))
+				ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
 				defer cancel()
 				found, err := member.Snapshot(ctx, cfg, args[0])
 				if err != nil {
 					return err
 				}
-				return a.print(fmt.Sprintf("%s has revision %d of the store: %d keys, %.1f MiB\n", args[0], found.Revision, found.Keys, float64(found.Size)/(1<<20)))
+				return a.print(fmt.Sprintf("saved snapshot %s: revision %d, %d keys, %.1f MiB\n", args[0], found.Revision, found.Keys, float64(found.Size)/(1<<20)))
 			})(cmd, nil)
 		},
 	}
-	cmd.Flags().StringVarP(&file, "config", "c", "", "configuration `FILE` of any node of the cluster")
-	addDuration(cmd.Flags(), &timeout, "timeout", time.Minute, "wait for `TIME` at most")
+	cmd.Flags().StringVarP(&file, "config", "c", "", "configuration `FILE` of any node")
+	addDuration(cmd.Flags(), &timeout, "timeout", time.Minute, "maximum `DURATION` to wait")
 	return cmd
 }
 
@@ -53,14 +54,15 @@ func (a *app) storeRestore() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
-		Short: "Let the embedded store go on with the records of a snapshot, after its members have lost theirs",
-		Long: `restore is for an embedded store of which no majority answers any more. Run it on one node,
-while pghad runs there. Its member goes on alone with the records of the snapshot, as a new
-store; nodes without data of the store join it by themselves.
+		Short: "Restore embedded etcd from a snapshot after its members have lost their data",
+		Long: `restore recovers embedded etcd from a snapshot when it can no longer form a majority.
+Run it on one node while pghad is running there. That member restarts as a new
+single-member etcd with the snapshot's contents, and nodes without etcd data join it
+automatically.
 
-On each other node that has data of the former store, delete <dcs.embedded.data_dir> before it is
-started: it takes no part in the new one. PostgreSQL's data is not touched, and the nodes find out
-by what they remember that the records are old.`,
+If another node still has data from the old etcd, delete its dcs.embedded.data_dir
+before you start it; otherwise it cannot join the new etcd. PostgreSQL's data is not
+affected, and the nodes use their cached records to detect that the snapshot is stale.`,
 		Example: "  pghad store restore /backup/store.db",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -76,13 +78,13 @@ by what they remember that the records are old.`,
 				if err != nil {
 					return err
 				}
-				ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("not complete in %s", timeout))
+				ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
 				defer cancel()
 				if err := member.NeedsRepair(ctx, cfg); err != nil {
 					return &outcomeError{code: ExitRefused, err: err}
 				}
 				if !yes {
-					what := fmt.Sprintf("The store goes on with revision %d of the snapshot, %d keys, on %s alone. Are the newer records lost for good?", found.Revision, found.Keys, cfg.Node)
+					what := fmt.Sprintf("Embedded etcd will restart from the snapshot (revision %d, %d keys) with %s as its only member. Is the newer data permanently lost?", found.Revision, found.Keys, cfg.Node)
 					if err := a.confirm(cmd.Context(), what); err != nil {
 						return err
 					}
@@ -94,12 +96,12 @@ by what they remember that the records are old.`,
 				if err != nil {
 					return err
 				}
-				return a.print("the store goes on with the records of " + args[0] + " on " + cfg.Node + "; nodes without data of it join\n")
+				return a.print("restored embedded etcd from " + args[0] + " on " + cfg.Node + "; nodes without etcd data will join it\n")
 			})(cmd, nil)
 		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "configuration `FILE` of this node")
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
-	addDuration(cmd.Flags(), &timeout, "timeout", time.Minute, "wait for `TIME` at most")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
+	addDuration(cmd.Flags(), &timeout, "timeout", time.Minute, "maximum `DURATION` to wait")
 	return cmd
 }

@@ -14,7 +14,7 @@ func TestStoreCommands(t *testing.T) {
 	for _, args := range [][]string{{"store", "members"}, {"store", "remove", "b", "--yes"}, {"store", "repair", "--yes"}, {"store", "snapshot", "x"}, {"store", "restore", "x", "--yes"}} {
 		got := pghadEnv(t.Context(), env, append(args, "-c", other)...)
 		require.Equal(t, 2, got.code, got.err)
-		require.Contains(t, got.err, "dcs.type: is etcd, and this command is for an embedded store; use the tools of etcd")
+		require.Contains(t, got.err, "dcs.type: is etcd, but this command only works with embedded etcd; use the tools for etcd")
 	}
 	require.Equal(t, 2, pghad(t.Context(), "store", "members", "more").code)
 
@@ -28,7 +28,7 @@ func TestStoreCommands(t *testing.T) {
 	require.Equal(t, 3, none.code, none.err)
 	require.Contains(t, none.err, "is damaged, or no snapshot of etcd")
 	unasked := pghad(t.Context(), "store", "repair", "-c", file)
-	require.Equal(t, 2, unasked.code, "there is nobody to ask")
+	require.Equal(t, 2, unasked.code, "confirmation requires a terminal")
 	empty := pghad(t.Context(), "store", "repair", "--yes", "-c", file)
 	require.Equal(t, 3, empty.code, empty.err)
 	require.Contains(t, empty.err, "has no data of it; run this on a node that has")

@@ -12,9 +12,9 @@ func (a *app) storeCreateTable() *cobra.Command {
 	var flags clientFlags
 	cmd := &cobra.Command{
 		Use:   "create-table",
-		Short: "Make the table of a store in DynamoDB, if there is none",
-		Long: `create-table makes the table that dcs.table names, paid by request, and waits until it can
-be used. One table serves any number of clusters.`,
+		Short: "Create the DynamoDB table if it does not exist",
+		Long: `create-table creates the table named by dcs.table with on-demand billing, and waits
+until it is ready. One table can serve any number of clusters.`,
 		Args: cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			c, err := a.open(cmd.Context(), flags)
@@ -24,12 +24,12 @@ be used. One table serves any number of clusters.`,
 			defer c.close()
 			table, is := c.store.(*dynamodb.Store)
 			if !is {
-				return &usageError{errors.New("dcs.type is not dynamodb")}
+				return &usageError{errors.New("create-table requires dcs.type: dynamodb")}
 			}
 			if err := table.CreateTable(cmd.Context()); err != nil {
 				return err
 			}
-			return a.print("table " + c.cfg.DCS.Table + " can be used\n")
+			return a.print("table " + c.cfg.DCS.Table + " is ready\n")
 		}),
 	}
 	flags.add(cmd)

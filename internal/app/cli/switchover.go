@@ -17,16 +17,16 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// switchoverFlags are the flags of switchover.
+// switchoverFlags holds the flags of switchover.
 type switchoverFlags struct {
 	clientFlags
 	to      string
 	from    string
 	yes     bool
 	cancel  bool
-	timeout time.Duration // 0: the sum of the phases' limits
+	timeout time.Duration // 0 means the sum of the phase timeouts
 
-	at        string // "": at once
+	at        string // "" means immediately
 	tolerance time.Duration
 }
 
@@ -34,34 +34,33 @@ func (a *app) switchover() *cobra.Command {
 	var flags switchoverFlags
 	cmd := &cobra.Command{
 		Use:   "switchover",
-		Short: "Move the primary to another node, and wait until it leads",
-		Long: `switchover asks the primary to hand over to another node of the quorum, without
-losing a commit. It shows what will happen and asks for a yes; then it waits and
-says how far it has come.
+		Short: "Move the primary role to another node without losing data",
+		Long: `switchover makes the primary hand over to another quorum member without losing any
+commits. It shows the plan, asks for confirmation, and then reports its progress.
 
-The primary goes on until the other node is close, which takes longer under load:
-at most a minute, or what --timeout leaves for it. Then it stops, at most for half of
-the election timeout, and the other node takes over. Up to that point any trouble
-leaves the cluster as it was. Without --timeout the wait is limited by the sum of
-these times: 1m25s with the default timing. When it
-ends early, by --timeout or Ctrl-C, a switchover that the primary has not begun
-yet is cancelled; any other goes on, see pghad why.
+The primary keeps accepting writes until the target has nearly caught up. This takes
+longer under load, and is limited to one minute or the time that --timeout leaves for
+it. The primary then shuts down, within half the election timeout, and the target is
+promoted. Any failure before the handover leaves the cluster unchanged. The default
+--timeout is the sum of these limits, which is 1m25s with the default timing.
 
-In a standby cluster it changes the standby leader, the node that streams from the
-other cluster. No server is stopped or promoted.
+If --timeout expires or you press Ctrl-C, the switchover is canceled if the primary has
+not started it yet. Otherwise it continues; see pghad why.
 
-With --at the command does not wait: it schedules the switchover, pghad list and why
-show it, and --cancel cancels it until it has begun. The primary of that time begins
-it, also after a failover, if the target node is still eligible; otherwise it fails,
-and the cluster stays as it is. It also fails if it could not begin within
---tolerance, for example because there was no leader. The clock of the machine
-that leads then says when the time has come: one that is wrong begins too early or
-too late.
+In a standby cluster, switchover changes the standby leader, the node that streams from
+the source cluster. No server is stopped or promoted.
 
-Exit codes: 0 the other node leads, or the switchover is scheduled, 1 refused, cancelled or taken back: the
-primary is the one that it was, 2 usage or configuration, 3 failed or
-unreachable, 4 how it ended is not known.`,
-		Example: "  pghad switchover --to b\n  pghad switchover --dcs-endpoints http://10.0.0.1:2379 --cluster orders --yes -o json\n  pghad switchover --to b --at 03:00",
+With --at, the command schedules the switchover and returns. pghad list and pghad why
+show it, and --cancel cancels it until it starts. Whichever node is the primary at that
+time starts it, even after a failover. It fails, leaving the cluster unchanged, if the
+target is no longer eligible or if it cannot start within --tolerance, for example
+because there is no leader. The primary's clock determines the start time, so a wrong
+clock makes it start early or late.
+
+Exit codes: 0 the target is the primary, or the switchover was scheduled; 1 refused,
+canceled or rolled back (the primary is unchanged); 2 usage or configuration error;
+3 failed or unreachable; 4 outcome unknown.`,
+		Example: "  pghad switchover --to db2\n  pghad switchover --dcs-endpoints http://10.0.0.1:2379 --cluster orders --yes -o json\n  pghad switchover --to db2 --at 03:00",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			return a.runSwitchover(cmd.Context(), flags)
@@ -69,40 +68,40 @@ unreachable, 4 how it ended is not known.`,
 	}
 	flags.add(cmd)
 	f := cmd.Flags()
-	f.StringVar(&flags.to, "to", "", "`NODE` that is to take over; without it the primary chooses the best")
-	f.StringVar(&flags.from, "from", "", "`NODE` that has to be the primary; where another one leads, nothing is done")
-	f.BoolVarP(&flags.yes, "yes", "y", false, "do not ask")
-	f.BoolVar(&flags.cancel, "cancel", false, "cancel a switchover that the primary has not begun yet")
-	addDuration(f, &flags.timeout, "timeout", 0, "wait for `TIME` at most, like 1m; without it for the sum of the phases' limits")
-	f.StringVar(&flags.at, "at", "", "begin at `TIME`: like 2026-05-01T03:00:00Z (RFC 3339), or 03:00, which is the next one here")
-	addDuration(f, &flags.tolerance, "tolerance", 0, "with --at: for how long after that it may still begin, as a `DURATION` like 10m; 5m without it")
+	f.StringVar(&flags.to, "to", "", "`NODE` to promote; defaults to the best candidate")
+	f.StringVar(&flags.from, "from", "", "only switch over if `NODE` is the current primary")
+	f.BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
+	f.BoolVar(&flags.cancel, "cancel", false, "cancel a switchover that has not started yet")
+	addDuration(f, &flags.timeout, "timeout", 0, "maximum `DURATION` to wait, such as 1m; defaults to the sum of the phase timeouts")
+	f.StringVar(&flags.at, "at", "", "schedule the switchover for `TIME`, such as 2026-05-01T03:00:00Z (RFC 3339) or 03:00 (next occurrence in local time)")
+	addDuration(f, &flags.tolerance, "tolerance", 0, "with --at, the maximum `DURATION` by which the start may be late; defaults to 5m")
 	return cmd
 }
 
-// check finds flags that contradict each other.
+// check rejects invalid combinations of flags.
 func (f switchoverFlags) check() error {
 	switch {
 	case f.tolerance < 0:
-		return fmt.Errorf("--tolerance %s is not above zero", f.tolerance)
+		return fmt.Errorf("invalid --tolerance %s: must be positive", f.tolerance)
 	case f.tolerance != 0 && f.at == "":
-		return errors.New("--tolerance needs --at")
+		return errors.New("--tolerance requires --at")
 	case f.at != "" && f.cancel:
-		return errors.New("--cancel and --at contradict each other")
+		return errors.New("--cancel cannot be combined with --at")
 	case f.at != "" && f.timeout != 0:
-		return errors.New("--timeout and --at contradict each other: nothing is waited for")
+		return errors.New("--timeout cannot be combined with --at, because the command does not wait for a scheduled switchover")
 	}
 	return nil
 }
 
-// parseMoment reads a time as an operator writes it: in full, or as that of a clock on
-// the wall, which means the next one after now where now is.
+// parseScheduleTime parses an RFC 3339 time or a time of day. A time of day means its next
+// occurrence after now, in now's time zone.
 func parseMoment(text string, now time.Time) (time.Time, error) {
 	if at, err := time.Parse(time.RFC3339, text); err == nil {
 		return at, nil
 	}
 	clock, err := time.Parse("15:04", text)
 	if err != nil {
-		return time.Time{}, fmt.Errorf("--at %q is no time: write 2026-05-01T03:00:00Z or 03:00", text)
+		return time.Time{}, fmt.Errorf("invalid --at %q: use a time like 2026-05-01T03:00:00Z or 03:00", text)
 	}
 	year, month, day := now.Date()
 	on := func(day int) time.Time {
@@ -127,9 +126,9 @@ func (a *app) runSwitchover(ctx context.Context, flags switchoverFlags) error {
 	}
 	switch {
 	case flags.timeout < 0:
-		return &usageError{fmt.Errorf("--timeout %s is not above zero", flags.timeout)}
+		return &usageError{fmt.Errorf("invalid --timeout %s: must be positive", flags.timeout)}
 	case flags.cancel && flags.to != "":
-		return &usageError{errors.New("--cancel and --to contradict each other")}
+		return &usageError{errors.New("--cancel cannot be combined with --to")}
 	}
 	c, o, err := a.openOperator(ctx, flags.clientFlags)
 	if err != nil {
@@ -167,10 +166,12 @@ func (a *app) runSwitchover(ctx context.Context, flags switchoverFlags) error {
 	return w.run(ctx, req)
 }
 
-// prepareFor is how long the primary may wait until the target is close, without --timeout.
+// defaultCatchUpTimeout is how long the primary waits for the target to catch up if there is no
+// --timeout.
 const prepareFor = time.Minute
 
-// previewSwitchover waits for a target that is about to stream, as replicas are for a moment after a switchover.
+// previewSwitchover returns the preview, retrying for up to limit while the target is not
+// streaming. Replicas take a moment to reconnect after a previous switchover.
 func (a *app) previewSwitchover(ctx context.Context, o *admin.Operator, req admin.SwitchoverRequest, limit time.Duration) (admin.SwitchoverPreview, error) {
 	for begun := time.Now(); ; {
 		preview, err := o.PreviewSwitchover(ctx, req)
@@ -187,51 +188,51 @@ func (a *app) cancelSwitchover(ctx context.Context, c *client, o *admin.Operator
 	if c.json {
 		return a.printJSON(switchoverOutcome{Outcome: outcomeCancelled})
 	}
-	return a.print("cancelled: the primary had not begun it\n")
+	return a.print("canceled: the switchover had not started\n")
 }
 
-// announce shows what will happen, and what it costs.
+// announce shows the plan and its impact on clients.
 func (a *app) announce(c *client, p admin.SwitchoverPreview, req admin.SwitchoverRequest, limit time.Duration) {
 	t, to := c.cfg.Timing, req.To
 	target, _ := p.Candidate(p.Target)
 	if p.Standby {
-		a.sayf("standby cluster %s: %s streams from the other cluster in place of %s, and the other nodes from %s", c.cfg.Cluster, p.Target, p.From, p.Target)
+		a.sayf("standby cluster %s: %s will replace %s as the standby leader, and the other nodes will stream from %s", c.cfg.Cluster, p.Target, p.From, p.Target)
 		a.sayf("  to        %s: %s", p.Target, lagText(target))
-		a.sayf("  cost      no new WAL arrives for a moment; sessions go on, and no server is promoted")
-		a.sayf("  limit     %s in all", limit)
+		a.sayf("  impact    replication pauses briefly; sessions are not affected, and no server is promoted")
+		a.sayf("  timeout   %s", limit)
 		return
 	}
 	if req.At.IsZero() {
-		a.sayf("cluster %s: %s hands over to %s", c.cfg.Cluster, p.From, p.Target)
+		a.sayf("cluster %s: switchover from %s to %s", c.cfg.Cluster, p.From, p.Target)
 	} else {
-		a.sayf("cluster %s: the primary at %s hands over to %s; as of now:", c.cfg.Cluster, momentText(req.At), cmp.Or(to, "the best"))
+		a.sayf("cluster %s: switchover at %s to %s; current state:", c.cfg.Cluster, momentText(req.At), cmp.Or(to, "the best candidate"))
 	}
-	a.sayf("  from      %s, which leads in term %d on timeline %s", p.From, p.Term, p.Timeline)
+	a.sayf("  from      %s: primary on timeline %s", p.From, p.Timeline)
 	if to == "" {
-		a.sayf("  to        the best of the quorum, which is %s now: %s", p.Target, lagText(target))
+		a.sayf("  to        %s (currently the best candidate): %s", p.Target, lagText(target))
 	} else {
 		a.sayf("  to        %s: %s", p.Target, lagText(target))
 	}
 	for _, other := range p.Candidates {
 		if other.Member != target.Member {
-			a.sayf("  stays     %s: %s", other.Member.Node, lagText(other))
+			a.sayf("  replica   %s: %s", other.Member.Node, lagText(other))
 		}
 	}
 	for _, cut := range p.Copies {
-		a.sayf("  cuts off  the copy of the data that %s makes from %s, %d%% of %s: it begins anew", cut.Node, p.From, cut.Progress.Percent(), bytesText(cut.Progress.Total))
+		a.sayf("  warning   the clone of %s from %s (%d%% of %s done) will be interrupted and start over", cut.Node, p.From, cut.Progress.Percent(), bytesText(cut.Progress.Total))
 	}
-	a.sayf("  cost      writes go on until %s is close, at most %s; then all sessions of %s end, and no writes are possible", p.Target, cmp.Or(req.Prepare, t.ElectionTimeout), p.From)
-	a.sayf("            until %s has taken over: mostly a second or two, at most %s", p.Target, t.ElectionTimeout/2+t.ElectionTimeout)
-	a.sayf("  otherwise %s goes on as the primary; if %s fails after the hand-over, an election decides", p.From, p.Target)
+	a.sayf("  impact    writes continue while %s catches up (at most %s); then all sessions on %s are terminated, and", p.Target, cmp.Or(req.Prepare, t.ElectionTimeout), p.From)
+	a.sayf("            writes are unavailable until %s is promoted (usually a second or two, at most %s)", p.Target, t.ElectionTimeout/2+t.ElectionTimeout)
+	a.sayf("  on error  %s remains the primary; if %s fails after the handover, an election follows", p.From, p.Target)
 	if req.At.IsZero() {
-		a.sayf("  limit     %s in all", limit)
+		a.sayf("  timeout   %s", limit)
 		return
 	}
-	a.sayf("  begins    in %s, by the clock of the primary then, and not later than %s after that", time.Until(req.At).Round(time.Second),
+	a.sayf("  starts    in %s by the primary's clock, or at most %s later", time.Until(req.At).Round(time.Second),
 		cmp.Or(req.Tolerance, switchover.DefaultTolerance))
 }
 
-// leaderText is what the node is that hands over.
+// leaderText returns the role of the node that hands over.
 func leaderText(standby bool) string {
 	if standby {
 		return "standby leader"
@@ -239,7 +240,7 @@ func leaderText(standby bool) string {
 	return "primary"
 }
 
-// momentText is a time as it is here, and as the records have it.
+// timeText formats a time in the local time zone and, if that differs, in UTC.
 func momentText(at time.Time) string {
 	here, there := at.Local().Format(time.RFC3339), at.UTC().Format(time.RFC3339)
 	if here == there {
@@ -248,17 +249,17 @@ func momentText(at time.Time) string {
 	return here + " (" + there + ")"
 }
 
-// lagText is what a candidate lacks, as the primary has published it last.
+// lagText describes a candidate's lag as last published by the primary.
 func lagText(c switchover.Candidate) string {
 	switch {
 	case c.BelowFloor:
-		return "its data is not complete yet"
+		return "not yet consistent"
 	case !c.Streams:
-		return "is not streaming"
+		return "not streaming"
 	case c.Lag == 0 && c.ReplayLag == 0:
-		return "has all WAL, and has replayed it"
+		return "fully caught up"
 	}
-	return fmt.Sprintf("lacks %s of WAL, and has %s to replay", bytesText(c.Lag), bytesText(c.ReplayLag))
+	return fmt.Sprintf("flush lag %s, replay lag %s", bytesText(c.Lag), bytesText(c.ReplayLag))
 }
 
 func bytesText(n uint64) string {
@@ -272,33 +273,33 @@ func bytesText(n uint64) string {
 	return fmt.Sprintf("%d MiB", n/kib/kib)
 }
 
-// How a switchover ended, for scripts.
+// Outcomes of a switchover in the JSON output.
 const (
 	outcomeDone       = "done"
-	outcomeScheduled  = "scheduled"   // it begins at its time
-	outcomeRolledBack = "rolled back" // the primary is the one that it was
+	outcomeScheduled  = "scheduled"   // will start at the scheduled time
+	outcomeRolledBack = "rolled back" // the primary is unchanged
 	outcomeCancelled  = "cancelled"
 	outcomeFailed     = "failed"
 	outcomeUnknown    = "unknown"
 )
 
-// switchoverOutcome is the result of the command. Its JSON is stable: fields are
-// added, never renamed or removed.
+// switchoverOutcome is the output of switchover -o json. The JSON format is stable: fields may be
+// added but are never renamed or removed.
 type switchoverOutcome struct {
 	ID       string  `json:"id"`
 	Outcome  string  `json:"outcome"`
-	Phase    string  `json:"phase"` // seen last
+	Phase    string  `json:"phase"` // last observed
 	From     string  `json:"from"`
 	Target   string  `json:"target"`
-	Leader   string  `json:"leader"` // seen last
+	Leader   string  `json:"leader"` // last observed
 	Term     uint64  `json:"term"`
 	Timeline uint64  `json:"timeline"`
 	Reason   string  `json:"reason"`
 	Seconds  float64 `json:"seconds"`
-	Due      string  `json:"due,omitempty"` // RFC 3339, if it begins at a time
+	Due      string  `json:"due,omitempty"` // RFC 3339; set for a scheduled switchover
 }
 
-// switchoverWait asks for a switchover and waits for its end.
+// switchoverWait requests a switchover and waits for it to finish.
 type switchoverWait struct {
 	app      *app
 	client   *client
@@ -306,7 +307,7 @@ type switchoverWait struct {
 	limit    time.Duration
 	begun    time.Time
 	id       string
-	due      string // when it begins, "": at once
+	due      string // the scheduled time; "" means immediately
 }
 
 func (w *switchoverWait) run(ctx context.Context, req admin.SwitchoverRequest) error {
@@ -314,13 +315,13 @@ func (w *switchoverWait) run(ctx context.Context, req admin.SwitchoverRequest) e
 	if !req.At.IsZero() {
 		w.due = req.At.UTC().Format(time.RFC3339)
 	}
-	waiting, cancel := context.WithTimeoutCause(ctx, w.limit, fmt.Errorf("it was not done in %s", w.limit))
+	waiting, cancel := context.WithTimeoutCause(ctx, w.limit, fmt.Errorf("timed out after %s", w.limit))
 	defer cancel()
 	var err error
 	w.id, err = w.operator.ScheduleSwitchover(waiting, req)
 	if errors.Is(err, dcs.ErrAmbiguous) {
 		return w.end(admin.SwitchoverResult{From: req.From}, outcomeUnknown, ExitUnknown,
-			fmt.Errorf("whether the switchover was requested is not known (%w); if so, its id is %s in pghad why", err, w.id))
+			fmt.Errorf("could not determine whether the switchover request was stored (%w); if it was, pghad why -o json shows it with ID %s", err, w.id))
 	}
 	if err != nil && waiting.Err() != nil {
 		return w.end(admin.SwitchoverResult{From: req.From}, outcomeCancelled, ExitRefused,
@@ -339,71 +340,70 @@ func (w *switchoverWait) run(ctx context.Context, req admin.SwitchoverRequest) e
 	case waiting.Err() != nil:
 		return w.giveUp(ctx, endOf(waiting), result)
 	}
-	return w.end(result, outcomeUnknown, ExitUnknown, fmt.Errorf("how the switchover has ended is not known: %w; see pghad why", err))
+	return w.end(result, outcomeUnknown, ExitUnknown, fmt.Errorf("the outcome of the switchover is unknown: %w; see pghad why", err))
 }
 
-// progress says how far it has come.
+// progress prints the current phase.
 func (w *switchoverWait) progress(p admin.SwitchoverProgress) {
 	var text string
 	switch p.Phase {
 	case record.SwitchoverScheduled:
-		text = fmt.Sprintf("requested; %s has not begun it yet", p.From)
+		text = fmt.Sprintf("requested; waiting for %s to start the switchover", p.From)
 	case record.SwitchoverPreparing:
-		text = fmt.Sprintf("%s waits until %s is close; writes go on", p.From, p.Target)
+		text = fmt.Sprintf("%s is waiting for %s to catch up; writes continue", p.From, p.Target)
 	case record.SwitchoverStopping:
-		text = fmt.Sprintf("%s stops; no writes are possible", p.From)
+		text = fmt.Sprintf("stopping PostgreSQL on %s; writes are unavailable", p.From)
 	case record.SwitchoverCommitted:
-		text = fmt.Sprintf("%s has handed over, %s takes over", p.From, p.Target)
+		text = fmt.Sprintf("%s has handed over; waiting for %s to take over", p.From, p.Target)
 		if p.Leader == p.Target && !p.Standby {
-			text = p.Target + " has taken over and promotes"
+			text = p.Target + " is the leader and is being promoted"
 		}
 	case record.SwitchoverNone, record.SwitchoverDone, record.SwitchoverFailed:
-		return // the result says it
+		return // reported with the final result
 	}
 	switch {
 	case p.StoreErr != "":
-		text = "the store cannot be read: " + p.StoreErr
+		text = "could not read the store: " + p.StoreErr
 	case p.Reason != "":
 		text += ": " + p.Reason
 	}
 	w.app.sayf("%6.1fs  %s", time.Since(w.begun).Seconds(), strings.Join(strings.Fields(text), " "))
 }
 
-// ended words the end of a switchover that is known.
+// ended reports a switchover whose outcome is known.
 func (w *switchoverWait) ended(r admin.SwitchoverResult) error {
 	switch {
 	case r.Done():
 		return w.end(r, outcomeDone, ExitDone, nil)
 	case r.RolledBack():
-		return w.end(r, outcomeRolledBack, ExitRefused, fmt.Errorf("no switchover, %s is still the %s: %s", r.Leader, leaderText(r.Standby), orUnsaid(r.Reason)))
+		return w.end(r, outcomeRolledBack, ExitRefused, fmt.Errorf("the switchover did not happen, and %s is still the %s: %s", r.Leader, leaderText(r.Standby), orUnsaid(r.Reason)))
 	case r.Standby && r.Leader != "":
 		return w.end(r, outcomeFailed, ExitFailed, fmt.Errorf("the switchover failed, and %s is the standby leader: %s", r.Leader, orUnsaid(r.Reason)))
 	case r.Term > 0:
-		return w.end(r, outcomeFailed, ExitFailed, fmt.Errorf("the switchover failed, and %s leads in term %d: %s", r.Leader, r.Term, orUnsaid(r.Reason)))
+		return w.end(r, outcomeFailed, ExitFailed, fmt.Errorf("the switchover failed, and %s is the primary: %s", r.Leader, orUnsaid(r.Reason)))
 	}
 	return w.end(r, outcomeFailed, ExitFailed, fmt.Errorf("the switchover failed, and there is no leader: %s; see pghad why", orUnsaid(r.Reason)))
 }
 
 func orUnsaid(reason string) string {
 	if reason == "" {
-		return "no reason is recorded"
+		return "no reason recorded"
 	}
 	return reason
 }
 
-// giveUp cancels what can still be cancelled when the wait has ended, and says
-// how things stand. Also after an interrupt it takes its time; a second one ends
-// the program.
+// abandon tries to cancel the switchover after a timeout or an interrupt, and reports the resulting
+// state. It runs to completion even after an interrupt; a second interrupt terminates the program.
 func (w *switchoverWait) giveUp(ctx context.Context, cause error, seen admin.SwitchoverResult) error {
-	w.app.sayf("%6.1fs  %v; cancelling if that is still possible", time.Since(w.begun).Seconds(), cause)
+	w.app.sayf("%6.1fs  %v; trying to cancel the switchover", time.Since(w.begun).Seconds(), cause)
 	t := w.client.cfg.Timing
 	ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*t.TTL+5*t.Request)
 	defer cancel()
 	err := w.operator.CancelSwitchover(ending, w.id, w.app.by())
 	if err == nil {
-		return w.end(seen, outcomeCancelled, ExitRefused, fmt.Errorf("%w: the switchover is cancelled, the primary had not begun it; nothing was changed", cause))
+		return w.end(seen, outcomeCancelled, ExitRefused, fmt.Errorf("%w: canceled the switchover before it started; nothing was changed", cause))
 	}
-	if errors.Is(err, admin.ErrRefused) { // it is under way, or over
+	if errors.Is(err, admin.ErrRefused) { // already in progress or finished
 		looking, cancel := context.WithTimeout(ending, t.Request)
 		defer cancel()
 		last, lookErr := w.operator.AwaitSwitchover(looking, w.id, nil)
@@ -414,12 +414,12 @@ func (w *switchoverWait) giveUp(ctx context.Context, cause error, seen admin.Swi
 			seen = last
 		}
 		return w.end(seen, outcomeUnknown, ExitUnknown,
-			fmt.Errorf("%w: the switchover is %s and goes on without being waited for; see pghad why", cause, seen.Phase))
+			fmt.Errorf("%w: the switchover continues in the background (phase: %s); see pghad why", cause, seen.Phase))
 	}
-	return w.end(seen, outcomeUnknown, ExitUnknown, fmt.Errorf("%w: the switchover could not be cancelled and may go on: %w; see pghad why", cause, err))
+	return w.end(seen, outcomeUnknown, ExitUnknown, fmt.Errorf("%w: could not cancel the switchover, which may still proceed: %w; see pghad why", cause, err))
 }
 
-// end writes the result, and returns the error for the exit code.
+// end prints the result and returns an error that carries the exit code.
 func (w *switchoverWait) end(r admin.SwitchoverResult, outcome string, code int, err error) error {
 	took := time.Since(w.begun)
 	if err != nil {
@@ -433,13 +433,13 @@ func (w *switchoverWait) end(r admin.SwitchoverResult, outcome string, code int,
 		return errors.Join(err, printed)
 	}
 	if outcome == outcomeScheduled {
-		return w.app.print(fmt.Sprintf("scheduled: a switchover to %s at %s; pghad switchover --cancel cancels it\n", cmp.Or(r.Target, "the best"), w.due))
+		return w.app.print(fmt.Sprintf("scheduled: switchover to %s at %s (to cancel: pghad switchover --cancel)\n", cmp.Or(r.Target, "the best candidate"), w.due))
 	}
 	if outcome == outcomeDone && r.Standby {
-		return w.app.print(fmt.Sprintf("done: %s streams from the other cluster, after %.1fs\n", r.Leader, took.Seconds()))
+		return w.app.print(fmt.Sprintf("done: %s is the standby leader; took %.1fs\n", r.Leader, took.Seconds()))
 	}
 	if outcome == outcomeDone {
-		return w.app.print(fmt.Sprintf("done: %s leads in term %d on timeline %s, after %.1fs\n", r.Leader, r.Term, r.Timeline, took.Seconds()))
+		return w.app.print(fmt.Sprintf("done: %s is the primary (timeline %s); took %.1fs\n", r.Leader, r.Timeline, took.Seconds()))
 	}
 	return err
 }

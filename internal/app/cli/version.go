@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// programVersion is the version of the module that this program was built
-// from: "v0.1.0", or "devel" for a working tree.
+// programVersion returns the module version that this binary was built from, such as "v0.1.0", or
+// "devel" for a working tree.
 func programVersion() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok || info.Main.Version == "" || info.Main.Version == "(devel)" {
@@ -27,7 +27,7 @@ func versionText() string {
 func (a *app) version() *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
-		Short: "Show the version of this program",
+		Short: "Show the pghad version",
 		Args:  cobra.NoArgs,
 		RunE: a.command(func(*cobra.Command) error {
 			return a.print(versionText())
@@ -35,11 +35,11 @@ func (a *app) version() *cobra.Command {
 	}
 }
 
-// print writes a result to Out. A result that cannot be written is an error.
+// print writes a result to Out and returns any write error.
 func (a *app) print(text string) error {
 	a.answered = true
 	if _, err := fmt.Fprint(a.Out, clusterstate.Printable(text)); err != nil {
-		return fmt.Errorf("write the result: %w", err)
+		return fmt.Errorf("could not write the result: %w", err)
 	}
 	return nil
 }

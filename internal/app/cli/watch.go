@@ -13,10 +13,10 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// watchPause is how long --watch waits between two looks.
+// watchInterval is the refresh interval of --watch.
 const watchPause = 2 * time.Second
 
-// readerFlags are the flags of a command that can look again and again.
+// readerFlags holds the flags of a command that can refresh its output periodically.
 type readerFlags struct {
 	clientFlags
 	watch bool
@@ -25,11 +25,11 @@ type readerFlags struct {
 
 func (f *readerFlags) add(cmd *cobra.Command) {
 	f.clientFlags.add(cmd)
-	cmd.Flags().BoolVarP(&f.watch, "watch", "W", false, "look again every 2s, until Ctrl-C")
-	cmd.Flags().StringVarP(&f.every, "every", "w", "", "look again after `TIME`, like 5s or 5, until Ctrl-C")
+	cmd.Flags().BoolVarP(&f.watch, "watch", "W", false, "refresh every 2s until interrupted")
+	cmd.Flags().StringVarP(&f.every, "every", "w", "", "refresh at this `INTERVAL`, such as 5s or 5, until interrupted")
 }
 
-// pause is the time between two looks, 0 for one look only.
+// pause returns the refresh interval, or 0 for a single run.
 func (f *readerFlags) pause() (time.Duration, error) {
 	if f.every == "" {
 		if f.watch {
@@ -39,13 +39,13 @@ func (f *readerFlags) pause() (time.Duration, error) {
 	}
 	pause, err := readDuration(f.every)
 	if err != nil || pause <= 0 {
-		return 0, fmt.Errorf("--every %q is no time: write 5s", f.every)
+		return 0, fmt.Errorf("invalid --every %q: use a positive duration like 5s", f.every)
 	}
 	return pause, nil
 }
 
-// repeat shows something again and again until ctx ends. A terminal shows the newest only. What goes wrong is
-// shown in its place, since the next look may succeed.
+// repeat calls show periodically until ctx is done. On a terminal, each output replaces the
+// previous one. Errors are displayed instead of returned, because the next attempt may succeed.
 func (a *app) repeat(ctx context.Context, pause time.Duration, show func(once *app) error) error {
 	clean := ""
 	if out, is := a.Out.(*os.File); is && term.IsTerminal(int(out.Fd())) {
@@ -57,13 +57,13 @@ func (a *app) repeat(ctx context.Context, pause time.Duration, show func(once *a
 		once.Out = &text
 		report(&text, show(&once))
 		if ctx.Err() != nil {
-			break // what was cut off is not shown
+			break // discard the output of an interrupted run
 		}
 		fmt.Fprint(a.Out, clean)
 		if err := a.print(text.String()); err != nil {
 			return err
 		}
-		_ = timectx.Pause(ctx, pause) // the loop sees its end
+		_ = timectx.Pause(ctx, pause) // the loop condition handles cancellation
 	}
-	return nil //nolint:nilerr // Ctrl-C is how it ends
+	return nil //nolint:nilerr // Ctrl-C is the normal way to stop
 }

@@ -22,11 +22,12 @@ func TestPauseOfWatch(t *testing.T) {
 	require.Equal(t, watchPause, got)
 	for _, every := range []string{"soon", "-1s", "0"} {
 		_, err := (&readerFlags{every: every}).pause()
-		require.ErrorContains(t, err, "write 5s")
+		require.ErrorContains(t, err, "invalid --every")
 	}
 }
 
-// TestRepeat: an error is shown where the result would be, and the next look goes on.
+// TestRepeat verifies that an error is displayed in place of the result and does not stop the
+// refresh.
 func TestRepeat(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder

@@ -13,16 +13,15 @@ func (a *app) why() *cobra.Command {
 	return a.reader(reader{
 		use:   "why",
 		asks:  true,
-		short: "Explain the state of a cluster: whether it accepts writes, and if not, why",
-		long: `why reads the records of a cluster once and explains them. First it says whether
-writes are accepted, and if not, why; then the locks and their holders, the
-quorum in numbers, the running or last election with its votes and the status of
-the nodes that have not voted, the running or last switchover, maintenance, and
-the status that each node reports.
+		short: "Explain whether the cluster accepts writes, and if not, why",
+		long: `why explains the current state of the cluster. The first line says whether the cluster
+accepts writes and, if not, why. The rest shows the locks and their holders, the quorum,
+the current or last election with its votes and missing voters, the current or last
+switchover, maintenance mode, and the status of each node.
 
-What it reads is self-reported by the nodes and some moments old. So it also asks the
-PostgreSQL servers whether they answer. The exit code
-says that the records could be read, not what they say; see "verdict" in -o json.`,
+The information is reported by the nodes and may be a few seconds old, so why also
+checks that the PostgreSQL servers respond. The exit code only indicates whether the
+store could be read. Scripts should check "verdict" in the output of -o json.`,
 		show: func(namespace, cluster string, reading clusterstate.Reading, warnings []string) (any, func(io.Writer) error) {
 			explanation := clusterview.Explain(namespace, cluster, reading)
 			explanation.Problems = append(explanation.Problems, warnings...)

@@ -133,7 +133,7 @@ func (c *cluster) decideFor(name string) {
 	}, patience, ttl/10)
 	require.Contains(c.t, why, "pghad failover --allow-data-loss --to ")
 	_, err := c.Command(c.patient(), "failover", "--yes", "--to", name)
-	require.ErrorContains(c.t, err, "with --allow-data-loss")
+	require.ErrorContains(c.t, err, "use --allow-data-loss")
 	require.ErrorContains(c.t, err, "candidate  "+name+" with ")
 	_, err = c.Command(c.patient(), "failover", "--yes", "--allow-data-loss", "--to", name)
 	require.NoError(c.t, err)

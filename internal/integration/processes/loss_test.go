@@ -43,8 +43,8 @@ func TestFailoverWithALoss(t *testing.T) {
 	var refused *exec.ExitError
 	require.ErrorAs(t, err, &refused)
 	require.Equal(t, 1, refused.ExitCode(), err)
-	require.ErrorContains(t, err, "you confirm that these are off, and stay off: a, c")
-	require.ErrorContains(t, err, "with --allow-data-loss this candidate becomes the primary, and the data named above is lost")
+	require.ErrorContains(t, err, "you confirm that these nodes are down and will stay down: a, c")
+	require.ErrorContains(t, err, "use --allow-data-loss")
 
 	out, err := c.Command(c.patient(), "failover", "--yes", "--timeout", "10s", "--candidate", "b", "--allow-data-loss", "-o", "json")
 	require.NoError(t, err)

@@ -26,7 +26,7 @@ func TestReinitFails(t *testing.T) {
 	before := c.incarnation("c")
 	require.NoError(t, os.WriteFile(broken, nil, 0o600))
 	_, err = c.Command(c.patient(), "reinit", "c", "--yes")
-	require.ErrorContains(t, err, "c: the copy has failed")
+	require.ErrorContains(t, err, "c: re-clone failed")
 	require.ErrorContains(t, err, "exit status 3")
 	c.awaitWhole("a")
 	why, err := c.Command(c.patient(), "why")

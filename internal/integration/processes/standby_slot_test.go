@@ -54,7 +54,7 @@ func TestStandbyClusterSlot(t *testing.T) {
 	for _, command := range []string{"list", "why"} {
 		out, err := site.Command(site.patient(), command)
 		require.NoError(t, err)
-		require.Contains(t, strings.Join(strings.Fields(out), " "), " gets no WAL: stream from "+c.Addresses()[0]+": replication slot site_b does not exist yet")
+		require.Contains(t, strings.Join(strings.Fields(out), " "), " is not receiving WAL: stream from "+c.Addresses()[0]+": replication slot site_b does not exist yet")
 	}
 	c.configure("postgres.slots={site_b: physical}")
 	site.awaitFollowing(2)

@@ -30,7 +30,7 @@ func TestStandbySwitchover(t *testing.T) {
 	to := site.other(leader)
 	out, err := site.Command(site.patient(), "switchover", "--to", to, "--yes")
 	require.NoError(t, err)
-	require.Contains(t, out, "done: "+to+" streams from the other cluster")
+	require.Contains(t, out, "done: "+to+" is the standby leader")
 	require.Equal(t, to, site.awaitFollowing(3))
 
 	url := ""
