@@ -3,17 +3,13 @@ package postgres_test
 import (
 	"bytes"
 	"context"
-	"fmt"
-	"net"
 	"slices"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/benbjohnson/clock"
-	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
@@ -24,57 +20,33 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// backend is a server and tables of it: a backend of dcstest.
+// backend is a dcstest backend with its own tables on a shared server.
 type backend struct {
 	server *testbed.PostgresServer
 	tables string
 
-	mu   sync.Mutex
-	ways map[string][]*testbed.Proxy // by the clients' names
-	days map[string]time.Duration    // what their clocks are ahead
+	mu           sync.Mutex
+	proxies      map[string][]*testbed.Proxy // by client name
+	clockOffsets map[string]time.Duration    // by client name
 }
-
-var tables atomic.Uint64
 
 func newBackend(t *testing.T, server *testbed.PostgresServer) *backend {
 	t.Helper()
-	b := &backend{server: server, tables: fmt.Sprintf("case_%d", tables.Add(1)), ways: map[string][]*testbed.Proxy{}, days: map[string]time.Duration{}}
-	store, err := postgres.Open(postgres.Config{Pool: pool(t, server, server.Address()), Tables: b.tables})
+	b := &backend{server: server, tables: newTables(), proxies: map[string][]*testbed.Proxy{}, clockOffsets: map[string]time.Duration{}}
+	store, err := postgres.Open(postgres.Config{ConnString: connString(server, server.Address()), Tables: b.tables})
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return store.Migrate(t.Context()) == nil }, time.Minute, 100*time.Millisecond)
-	require.NoError(t, store.Migrate(t.Context()), "again")
+	require.NoError(t, store.Migrate(t.Context()), "Migrate must be idempotent")
 	require.NoError(t, store.Close())
 	return b
 }
 
-// pool connects to a server by a way.
-func pool(tb testing.TB, server *testbed.PostgresServer, address string) *pgxpool.Pool {
-	tb.Helper()
-	host, port, err := net.SplitHostPort(address)
-	require.NoError(tb, err)
-	p, err := pgxpool.New(tb.Context(), fmt.Sprintf("host=%s port=%s user=%s password=%s dbname=postgres sslmode=disable pool_max_conns=8", host, port, server.Superuser, server.Password))
-	require.NoError(tb, err)
-	return p
-}
-
-// withPool is a store that closes its pool.
-type withPool struct {
-	*postgres.Store
-	pool *pgxpool.Pool
-	once sync.Once
-}
-
-func (s *withPool) Close() error {
-	err := s.Store.Close()
-	s.once.Do(s.pool.Close)
-	return err
-}
-
-// commits counts the answers that end a transaction: each write of a store is one.
+// commits returns a function that counts the COMMIT responses in a byte stream. Each write of a
+// store produces one.
 func commits() func([]byte) int {
 	var rest []byte
-	return func(piece []byte) int {
-		text := slices.Concat(rest, piece)
+	return func(chunk []byte) int {
+		text := slices.Concat(rest, chunk)
 		rest = bytes.Clone(text[max(0, len(text)-len(committed)+1):])
 		return bytes.Count(text, committed)
 	}
@@ -85,24 +57,23 @@ var committed = []byte("COMMIT\x00")
 // Client implements dcstest.Cluster.
 func (b *backend) Client(tb testing.TB, name string) (dcs.Store, clock.Clock) {
 	tb.Helper()
-	way, err := testbed.NewProxy(b.server.Address(), commits)
+	proxy, err := testbed.NewProxy(b.server.Address(), commits)
 	require.NoError(tb, err)
-	tb.Cleanup(func() { require.NoError(tb, way.Close()) })
+	tb.Cleanup(func() { require.NoError(tb, proxy.Close()) })
 	b.mu.Lock()
-	b.ways[name] = append(b.ways[name], way)
-	clk := dcstest.Ahead(clock.New(), b.days[name])
+	b.proxies[name] = append(b.proxies[name], proxy)
+	clk := dcstest.Ahead(clock.New(), b.clockOffsets[name])
 	b.mu.Unlock()
-	p := pool(tb, b.server, way.Address())
-	store, err := postgres.Open(postgres.Config{Pool: p, Tables: b.tables, Clock: clk})
+	store, err := postgres.Open(postgres.Config{ConnString: connString(b.server, proxy.Address()), Tables: b.tables, Clock: clk})
 	require.NoError(tb, err)
-	return &withPool{Store: store, pool: p}, clk
+	return store, clk
 }
 
 // SetDay implements dcstest.DaySetter.
 func (b *backend) SetDay(client string, ahead time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.days[client] = ahead
+	b.clockOffsets[client] = ahead
 }
 
 // True implements dcstest.Cluster.
@@ -111,8 +82,8 @@ func (b *backend) True() clock.Clock { return clock.New() }
 func (b *backend) each(client string, do func(*testbed.Proxy)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, way := range b.ways[client] {
-		do(way)
+	for _, proxy := range b.proxies[client] {
+		do(proxy)
 	}
 }
 
@@ -122,8 +93,8 @@ func (b *backend) Partition(client string) { b.each(client, (*testbed.Proxy).Cut
 // DropReplies implements dcstest.ReplyDropper.
 func (b *backend) DropReplies(client string) <-chan struct{} {
 	dropped := make(chan struct{})
-	tell := sync.OnceFunc(func() { close(dropped) })
-	b.each(client, func(way *testbed.Proxy) { way.DropAnswers(tell) })
+	signal := sync.OnceFunc(func() { close(dropped) })
+	b.each(client, func(proxy *testbed.Proxy) { proxy.DropAnswers(signal) })
 	return dropped
 }
 
@@ -136,7 +107,7 @@ func (b *backend) Pause() error { return b.server.Pause() }
 // Resume implements dcstest.Pauser.
 func (b *backend) Resume() error { return b.server.Resume() }
 
-// KillLeader implements dcstest.LeaderKiller: there is one server.
+// KillLeader implements dcstest.LeaderKiller. There is only one server, so it is restarted.
 func (b *backend) KillLeader(ctx context.Context) error {
 	if err := b.server.Kill(); err != nil {
 		return err

@@ -3,7 +3,7 @@ package postgres
 import (
 	"context"
 	"slices"
-	"strings"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,53 +12,50 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// watch is one open watch. Its channel holds one update: an unread older one is taken out first. All of it is guarded by
-// Store.mu.
-type watch struct {
-	prefix string
-	told   bool // the last update was a state
-	last   []dcs.KV
-	out    chan dcs.Update
-	forget func() bool // stops waiting for the end of the context
+// pollTimeout is the time without a response after which watches report an error.
+const pollTimeout = 5 * time.Second
+
+// watchSet holds the open watches of a store. One goroutine polls for all of them.
+type watchSet struct {
+	changed chan struct{} // requests a poll
+
+	mu       sync.Mutex
+	byPrefix map[string][]*watch // watches with an invalid prefix are stored under ""
+	polling  bool
 }
 
-// Watch implements dcs.Store.
+// watch is one open watch. All fields are guarded by watchSet.mu.
+type watch struct {
+	out     chan dcs.Update // holds only the latest update
+	current bool            // the last update was a state rather than an error
+	last    []dcs.KV
+	stop    func() bool // unregisters the watch from its context
+}
+
+// Watch implements [dcs.Store].
 func (s *Store) Watch(ctx context.Context, prefix string) <-chan dcs.Update {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	w := &watch{prefix: prefix, out: make(chan dcs.Update, 1)}
+	set := &s.watches
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	w := &watch{out: make(chan dcs.Update, 1)}
 	if s.ctx.Err() != nil {
 		close(w.out)
 		return w.out
 	}
-	s.watches = append(s.watches, w)
-	w.forget = context.AfterFunc(ctx, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if i := slices.Index(s.watches, w); i >= 0 {
-			s.watches = slices.Delete(s.watches, i, i+1)
-			w.end()
-			s.tell()
-		}
-	})
 	if err := dcs.ValidatePrefix(prefix); err != nil {
-		w.prefix = ""
+		prefix = ""
 		w.deliver(dcs.Update{Err: err})
-		return w.out
+	} else if !set.polling {
+		set.polling = true
+		s.spawn(s.pollLoop)
 	}
-	if !s.follows {
-		s.follows = true
-		s.wait.Go(s.follow)
+	if set.byPrefix == nil {
+		set.byPrefix = map[string][]*watch{}
 	}
-	s.tell()
+	set.byPrefix[prefix] = append(set.byPrefix[prefix], w)
+	w.stop = context.AfterFunc(ctx, func() { set.remove(prefix, w) })
+	set.wake()
 	return w.out
-}
-
-// end closes the watch. The caller holds mu.
-func (w *watch) end() {
-	w.forget()
-	w.drain()
-	close(w.out)
 }
 
 func (w *watch) drain() {
@@ -73,137 +70,102 @@ func (w *watch) deliver(u dcs.Update) {
 	w.out <- u
 }
 
-// tell has the follower read the tables. The caller holds mu.
-func (s *Store) tell() {
-	close(s.news)
-	s.news = make(chan struct{})
+func (w *watch) close() {
+	w.stop()
+	w.drain()
+	close(w.out)
 }
 
-// overdue are the sessions that have ended by what this client has seen.
-func (s *Store) overdue() (ids []string, renewals []int64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.sights.overdue(s.cfg.Clock.Now())
-}
-
-// follow shows the watches what the tables become, until there are none.
-func (s *Store) follow() {
-	listening, stop := context.WithCancel(s.ctx)
-	defer stop()
-	s.wait.Go(func() { s.listen(listening) })
-	s.mu.Lock()
-	s.sights = sights{away: true}
-	s.mu.Unlock()
-	for pause := firstPause; ; {
-		s.mu.Lock()
-		news, prefixes := s.news, s.prefixes()
-		if len(prefixes) == 0 || s.ctx.Err() != nil {
-			s.follows, s.sights = false, sights{}
-			s.mu.Unlock()
-			return
-		}
-		s.mu.Unlock()
-		wait, err := s.look(prefixes)
-		if err != nil {
-			wait, pause = pause, min(2*pause, s.cfg.Look)
-			news = nil // what was told of is read after the pause, too
-		} else {
-			pause = firstPause
-		}
-		timer := s.cfg.Clock.Timer(wait)
-		select {
-		case <-news:
-		case <-timer.C:
-		case <-s.ctx.Done():
-		}
-		timer.Stop()
+func (set *watchSet) remove(prefix string, w *watch) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	i := slices.Index(set.byPrefix[prefix], w)
+	if i < 0 {
+		return // closeAll came first
+	}
+	w.close()
+	if set.byPrefix[prefix] = slices.Delete(set.byPrefix[prefix], i, i+1); len(set.byPrefix[prefix]) == 0 {
+		delete(set.byPrefix, prefix)
+	}
+	if len(set.byPrefix) == 0 {
+		set.wake() // lets pollLoop exit
 	}
 }
 
-// prefixes are those that are watched. The caller holds mu.
-func (s *Store) prefixes() (all []string) {
-	for _, w := range s.watches {
-		if w.prefix != "" {
-			all = append(all, w.prefix)
+func (set *watchSet) closeAll() {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	for _, watches := range set.byPrefix {
+		for _, w := range watches {
+			w.close()
 		}
 	}
-	return all
+	set.byPrefix = nil
 }
 
-// lookTimeout is after how long without an answer a watch reports that contact is lost.
-const lookTimeout = 5 * time.Second
+// wake requests a poll.
+func (set *watchSet) wake() {
+	select {
+	case set.changed <- struct{}{}:
+	default:
+	}
+}
 
-// look reads the tables, ends the sessions that are over, and tells the watches. It returns when the next look is due.
-func (s *Store) look(prefixes []string) (time.Duration, error) {
-	ctx, cancel := timectx.With(s.ctx, s.cfg.Clock, lookTimeout, "a look at "+s.cfg.Tables)
-	defer cancel()
-	var (
-		found []dcs.KV
-		seen  []seenSession
-		sent  time.Time
-	)
-	err := s.do(ctx, call{op: "watch", on: prefixes[0]}, func(ctx context.Context, conn *pgx.Conn, _ func()) error {
-		sent = s.cfg.Clock.Now()
-		batch := &pgx.Batch{}
-		batch.Queue(s.sql.list, prefixes).Query(func(rows pgx.Rows) (err error) {
-			found, err = keysOf(rows)
-			return err
+// predictConflict reports whether a guard requires the absence of a key that a watch last saw
+// present. It also returns the number of watched prefixes.
+func (set *watchSet) predictConflict(guards []dcs.Guard) (conflicts bool, watches int) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return slices.ContainsFunc(guards, func(g dcs.Guard) bool {
+		return g.Absent && slices.ContainsFunc(set.byPrefix[g.Key], func(w *watch) bool {
+			return w.current && len(w.last) > 0 && w.last[0].Key == g.Key
 		})
-		batch.Queue(s.sql.sessions).Query(func(rows pgx.Rows) (err error) {
-			seen, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (f seenSession, err error) {
-				err = row.Scan(&f.id, &f.renewals, &f.ttl, &f.left, &f.now)
-				return f, err
-			})
-			return err
-		})
-		return conn.SendBatch(ctx, batch).Close()
-	})
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if err != nil {
-		s.sights.away = true
-		for _, w := range s.watches {
-			if w.prefix != "" && s.ctx.Err() == nil {
-				w.told = false
+	}), len(set.byPrefix)
+}
+
+// startPoll returns a read request for each watched prefix. If there is none, pollLoop must exit.
+func (s *Store) startPoll() (requests []*readRequest) {
+	set := &s.watches
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	select {
+	case <-set.changed:
+	default:
+	}
+	for prefix := range set.byPrefix {
+		if prefix != "" {
+			requests = append(requests, &readRequest{key: prefix, isPrefix: true})
+		}
+	}
+	if set.polling = len(requests) > 0; !set.polling {
+		s.expiry.reset()
+	}
+	return requests
+}
+
+// publish delivers the result of a poll that was sent at asOf to the watches whose state changed.
+func (set *watchSet) publish(requests []*readRequest, asOf time.Time, err error) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	for _, r := range requests {
+		for _, w := range set.byPrefix[r.key] {
+			switch {
+			case err != nil:
+				w.current = false
 				w.deliver(dcs.Update{Err: err})
+			case !w.current || !slices.EqualFunc(r.found, w.last, sameWrite):
+				w.current, w.last = true, r.found
+				w.deliver(dcs.Update{KVs: cloneKVs(r.found), AsOf: asOf})
 			}
 		}
-		return 0, err
 	}
-	answered := s.cfg.Clock.Now()
-	s.sights.learn(seen, s.opened, sent, answered)
-	for _, w := range s.watches {
-		now := under(found, w.prefix)
-		if same := w.told && slices.EqualFunc(now, w.last, sameWrite); same || !slices.Contains(prefixes, w.prefix) {
-			continue
-		}
-		w.told, w.last = true, now
-		w.deliver(dcs.Update{KVs: copied(now), AsOf: sent})
-	}
-	if ids, _ := s.sights.overdue(answered); len(ids) > 0 {
-		s.wait.Go(s.endSessions)
-	}
-	wait := s.cfg.Look
-	if at, some := s.sights.next(); some {
-		wait = min(wait, max(at.Sub(answered), firstPause))
-	}
-	return wait, nil
 }
 
-// under are the keys below a prefix.
-func under(all []dcs.KV, prefix string) (found []dcs.KV) {
-	for _, kv := range all {
-		if strings.HasPrefix(kv.Key, prefix) {
-			found = append(found, kv)
-		}
-	}
-	return found
+func sameWrite(a, b dcs.KV) bool {
+	return a.Key == b.Key && a.Revision == b.Revision && a.Session == b.Session
 }
 
-func sameWrite(a, b dcs.KV) bool { return a.Key == b.Key && a.Revision == b.Revision }
-
-// copied are keys whose values belong to the reader.
-func copied(kvs []dcs.KV) []dcs.KV {
+func cloneKVs(kvs []dcs.KV) []dcs.KV {
 	kvs = slices.Clone(kvs)
 	for i := range kvs {
 		kvs[i].Value = slices.Clone(kvs[i].Value)
@@ -211,25 +173,95 @@ func copied(kvs []dcs.KV) []dcs.KV {
 	return kvs
 }
 
-// endSessions ends those that are over: each write does.
-func (s *Store) endSessions() {
-	ctx, cancel := timectx.With(s.ctx, s.cfg.Clock, lookTimeout, "the end of sessions")
+// pollLoop polls the tables until the last watch is closed.
+func (s *Store) pollLoop() {
+	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
-	_, _ = s.write(ctx, call{op: "end sessions in", on: s.cfg.Tables, writes: true}, dcs.Txn{}, "") // the next look tries again
-}
-
-// listen wakes the follower whenever a client has changed the tables, until ctx ends.
-func (s *Store) listen(ctx context.Context) {
-	for pause := firstPause; ctx.Err() == nil; pause = min(2*pause, longestPause) {
-		if s.hear(ctx) { // if not, the follower looks by itself all the same
-			pause = firstPause
+	s.spawn(func() { s.listenLoop(ctx) })
+	for backoff := minBackoff; ctx.Err() == nil; {
+		requests := s.startPoll()
+		if len(requests) == 0 {
+			return
 		}
-		_ = timectx.Sleep(ctx, s.cfg.Clock, pause)
+		took, err := s.poll(requests)
+		if err != nil {
+			_ = timectx.Sleep(ctx, s.cfg.Clock, backoff)
+			backoff = min(2*backoff, s.cfg.Look)
+			continue
+		}
+		backoff = minBackoff
+		wait := s.cfg.Look
+		if at, ok := s.expiry.next(); ok {
+			untilExpiry := s.cfg.Clock.Until(at)
+			if untilExpiry <= 0 {
+				s.expireInBackground()
+			}
+			wait = min(wait, max(untilExpiry, minBackoff))
+		}
+		timer := s.cfg.Clock.Timer(wait)
+		// A steady stream of notifications must not keep a backend busy all the time.
+		_ = timectx.Sleep(ctx, s.cfg.Clock, min(took, wait))
+		select {
+		case <-s.watches.changed:
+		case <-timer.C:
+		case <-ctx.Done():
+		}
+		timer.Stop()
 	}
 }
 
-// hear listens on a connection of its own until that ends, and reports whether it could. One of the pool would be missing there.
-func (s *Store) hear(ctx context.Context) (heard bool) {
+// poll reads the watched keys and all sessions, and returns the duration of the queries.
+func (s *Store) poll(requests []*readRequest) (took time.Duration, err error) {
+	clk := s.cfg.Clock
+	ctx, cancel := timectx.With(s.ctx, clk, pollTimeout, "polling "+s.cfg.Tables)
+	defer cancel()
+	var asOf time.Time
+	attempts := 0
+	err = s.do(ctx, s.pool, call{op: "watch", object: s.cfg.Tables}, func(ctx context.Context, conn *pgx.Conn, _ func()) error {
+		if attempts++; attempts > 1 {
+			s.expiry.reset()
+		}
+		asOf = clk.Now()
+		if err := s.sendReads(ctx, conn, requests, nil); err != nil {
+			return err
+		}
+		sent := clk.Now()
+		rows, err := conn.Query(ctx, s.sql.sessions)
+		if err != nil {
+			return err
+		}
+		sessions, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (r sessionRow, err error) {
+			err = row.Scan(&r.id, &r.renewals, &r.ttl, &r.remaining, &r.now)
+			return r, err
+		})
+		if err == nil {
+			s.expiry.observe(sessions, sent, clk.Now())
+		}
+		return err
+	})
+	if err != nil {
+		s.expiry.reset()
+	}
+	if s.ctx.Err() == nil {
+		s.watches.publish(requests, asOf, err)
+	}
+	return clk.Since(asOf), err
+}
+
+// listenLoop requests a poll whenever a client changes the tables, until ctx ends. Errors are
+// ignored because pollLoop also polls periodically.
+func (s *Store) listenLoop(ctx context.Context) {
+	for backoff := minBackoff; ctx.Err() == nil; backoff = min(2*backoff, maxBackoff) {
+		if s.listen(ctx) {
+			backoff = minBackoff
+		}
+		_ = timectx.Sleep(ctx, s.cfg.Clock, backoff)
+	}
+}
+
+// listen waits for notifications on a dedicated connection until that connection fails. It reports
+// whether LISTEN succeeded.
+func (s *Store) listen(ctx context.Context) (listened bool) {
 	cfg := s.pool.Config()
 	if cfg.BeforeConnect != nil && cfg.BeforeConnect(ctx, cfg.ConnConfig) != nil {
 		return false
@@ -243,12 +275,10 @@ func (s *Store) hear(ctx context.Context) (heard bool) {
 		defer cancel()
 		_ = conn.Close(closing)
 	}()
-	_, err = conn.Exec(ctx, "LISTEN "+pgx.Identifier{s.sql.channel}.Sanitize())
+	_, err = conn.Exec(ctx, "LISTEN "+pgx.Identifier{s.cfg.Tables}.Sanitize())
 	for ; err == nil; _, err = conn.WaitForNotification(ctx) {
-		heard = true
-		s.mu.Lock()
-		s.tell() // also for what has happened before it listened
-		s.mu.Unlock()
+		listened = true
+		s.watches.wake() // the first poll covers the changes before LISTEN
 	}
-	return heard
+	return listened
 }

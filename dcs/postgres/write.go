@@ -5,133 +5,231 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/outcome"
+	"github.com/pghad/pghad/internal/timectx"
 )
 
-// errTaken says that a key is locked by a fenced transaction since it was waited for.
-var errTaken = errors.New("a fenced transaction uses the key")
+const (
+	// maxSize limits the bytes of keys and values in a transaction, and in a batch.
+	maxSize = 1 << 20
 
-// write carries out a transaction, and ends a session if one is named. All writes take turns by the row of the head. It is taken last, so that a write that waits for a
-// fenced transaction keeps no other one waiting.
-func (s *Store) write(ctx context.Context, c call, txn dcs.Txn, closes dcs.SessionID) (revision dcs.Revision, err error) {
-	for {
-		revision, err = s.tryWrite(ctx, c, txn, closes)
-		if !errors.Is(err, errTaken) {
-			return revision, err
-		}
-	}
+	// A write that finds a row locked is retried with this backoff.
+	minLockBackoff = 5 * time.Millisecond
+	maxLockBackoff = 200 * time.Millisecond
+)
+
+// errFenced indicates that a write has to wait for a fenced transaction. The write is retried
+// instead of waiting in the server, where it would block all other writes.
+var errFenced = fmt.Errorf("%w: a fenced transaction is still using the key", dcs.ErrUnavailable)
+
+// writeRequest is one transaction in a batch of writes.
+type writeRequest struct {
+	txn dcs.Txn
+
+	revision  dcs.Revision
+	err       error
+	expiryDue bool // some session has outlived its TTL
 }
 
-func (s *Store) tryWrite(ctx context.Context, c call, txn dcs.Txn, closes dcs.SessionID) (dcs.Revision, error) {
-	var (
-		w        = newWrite(txn, closes)
-		revision uint64
-	)
-	err := s.do(ctx, c, func(ctx context.Context, conn *pgx.Conn, sent func()) error {
-		ids, renewals := s.overdue()
-		batch := s.begin()
-		batch.Queue(s.sql.awaitKeys, w.removes, w.closes)
-		var (
-			known          int
-			ended, removed int
-			unused         bool
-			now            []dcs.KV
-			sessions       []string
-			decided        error
-		)
-		batch.Queue(s.sql.lock).QueryRow(func(row pgx.Row) error { return row.Scan(&revision, &known) })
-		batch.Queue(s.sql.spare, ids)
-		batch.Queue(s.sql.sweep, ids, renewals).QueryRow(func(row pgx.Row) error { return row.Scan(&ended, &removed) })
-		batch.Queue(s.sql.free, w.removes, w.closes).QueryRow(func(row pgx.Row) error { return row.Scan(&unused) })
-		batch.Queue(s.sql.checked, keysGuarded(txn.If)).Query(func(rows pgx.Rows) (err error) {
-			now, err = keysOf(rows)
-			return err
-		})
-		batch.Queue(s.sql.alive, w.binds).Query(func(rows pgx.Rows) (err error) {
-			sessions, err = pgx.CollectRows(rows, pgx.RowTo[string])
-			return err
-		})
-		if err := conn.SendBatch(ctx, batch).Close(); err != nil {
-			return err
-		}
-		switch lost := slices.IndexFunc(w.binds, func(id string) bool { return !slices.Contains(sessions, id) }); {
-		case known != format:
-			decided = fmt.Errorf("%w: the tables are of format %d, this version knows %d", dcs.ErrUnavailable, known, format)
-		case !unused:
-			decided = errTaken
-		case lost >= 0:
-			decided = fmt.Errorf("session %s: %w", w.binds[lost], dcs.ErrSessionLost)
-		default:
-			decided = holds(txn.If, now)
-		}
-		last := &pgx.Batch{}
-		if decided == nil {
-			w.queue(last, s.sql, revision)
-			sent()
-		}
-		if decided == nil || removed > 0 {
-			last.Queue(s.sql.notify, s.sql.channel)
-		}
-		last.Queue(s.sql.commit)
-		if err := conn.SendBatch(ctx, last).Close(); decided == nil {
-			return err
-		}
-		return decided
-	})
-	if err != nil || len(w.keys) == 0 {
+// Commit implements [dcs.Store]. A transaction whose guards do not hold writes nothing.
+func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
+	if err := txn.Validate(); err != nil {
 		return 0, err
 	}
-	return dcs.Revision(revision), nil
-}
-
-// begin is the beginning of a transaction.
-func (s *Store) begin() *pgx.Batch {
-	batch := &pgx.Batch{}
-	batch.Queue(s.sql.begin)
-	batch.Queue(s.sql.guardSession)
-	return batch
-}
-
-// changes are the operations of a transaction, as its statements take them.
-type changes struct {
-	keys     []string
-	values   [][]byte
-	sessions []string // of the keys, "" for none
-	binds    []string // those sessions
-	removes  []string
-	closes   *string
-}
-
-func newWrite(txn dcs.Txn, closes dcs.SessionID) changes {
-	w := changes{removes: []string{}, binds: []string{}}
-	if closes != "" {
-		id := string(closes)
-		w.closes = &id
+	c := call{op: "commit", object: outcome.Keys(txn), writes: true}
+	if size := sizeOf(txn); size > maxSize {
+		return 0, fmt.Errorf("commit %s: keys and values have %d bytes, but the limit is %d: %w", c.object, size, maxSize, dcs.ErrInvalid)
 	}
+	// A batch can outlive this call, so it must not share memory with the caller.
+	txn = dcs.Txn{If: slices.Clone(txn.If), Then: slices.Clone(txn.Then)}
+	for i, op := range txn.Then {
+		txn.Then[i].Value = append([]byte{}, op.Value...)
+	}
+	if len(txn.Then) == 0 {
+		return 0, s.check(ctx, c, txn.If)
+	}
+	if conflicts, watches := s.watches.predictConflict(txn.If); conflicts {
+		// The caller is waiting for a lock that is still held, and one query can confirm that.
+		s.alignWaiters(ctx, watches)
+		if err := s.check(ctx, c, txn.If); err != nil {
+			return 0, err
+		}
+	}
+	return s.write(ctx, c, txn)
+}
+
+// alignWaiters delays the periodic retry of a waiter until the next multiple of an interval, so that
+// thousands of waiters share a few queries. The interval grows with the number of watches.
+func (s *Store) alignWaiters(ctx context.Context, watches int) {
+	if watches < 100 {
+		return
+	}
+	interval := time.Duration(min(watches/100, 10)) * 10 * time.Millisecond
+	now := s.cfg.Clock.Now()
+	_ = timectx.Sleep(ctx, s.cfg.Clock, now.Truncate(interval).Add(interval).Sub(now)) // the next request reports the error
+}
+
+func sizeOf(txn dcs.Txn) (size int) {
 	for _, op := range txn.Then {
-		if op.Delete {
-			w.removes = append(w.removes, op.Key)
-			continue
-		}
-		w.keys, w.values, w.sessions = append(w.keys, op.Key), append(w.values, append([]byte{}, op.Value...)), append(w.sessions, string(op.Session))
-		if op.Session != "" && !slices.Contains(w.binds, string(op.Session)) {
-			w.binds = append(w.binds, string(op.Session))
-		}
+		size += len(op.Key) + len(op.Value)
 	}
-	return w
+	return size
 }
 
-func (w changes) queue(batch *pgx.Batch, sql statements, revision uint64) {
-	if len(w.removes) > 0 || w.closes != nil {
-		batch.Queue(sql.remove, w.removes, w.closes)
+// write commits txn as part of a batch.
+func (s *Store) write(ctx context.Context, c call, txn dcs.Txn) (revision dcs.Revision, err error) {
+	attempt := func() (expiryDue bool, err error) {
+		err = s.retryWhileLocked(ctx, c, func() error {
+			r := &writeRequest{txn: txn}
+			if err := s.writes.do(ctx, c, r); err != nil {
+				return err
+			}
+			revision, expiryDue = r.revision, r.expiryDue
+			return s.callError(ctx, c, r.err)
+		})
+		return expiryDue, err
 	}
-	if w.closes != nil {
-		batch.Queue(sql.endSession, *w.closes)
+	expiryDue, err := attempt()
+	switch {
+	case expiryDue && errors.Is(err, dcs.ErrConflict):
+		// The conflicting key may belong to an expired session.
+		if s.expire(ctx) {
+			_, err = attempt()
+		}
+	case expiryDue:
+		s.expireInBackground()
 	}
-	if len(w.keys) > 0 {
-		batch.Queue(sql.put, w.keys, w.values, w.sessions, revision)
+	if err != nil || !slices.ContainsFunc(txn.Then, func(op dcs.Op) bool { return !op.Delete }) {
+		return 0, err
 	}
+	return revision, nil
+}
+
+// retryWhileLocked repeats a write for as long as it is rejected because of a row lock.
+func (s *Store) retryWhileLocked(ctx context.Context, c call, write func() error) error {
+	for backoff := minLockBackoff; ; backoff = min(2*backoff, maxLockBackoff) {
+		err := write()
+		if code := sqlState(err); code != codeLockTimeout && code != codeDeadlock && !errors.Is(err, errFenced) {
+			return err
+		}
+		if timectx.Sleep(ctx, s.cfg.Clock, backoff) != nil {
+			return fmt.Errorf("%w; last attempt: %w", c.interrupted(ctx), err)
+		}
+	}
+}
+
+// independentWrites returns a batch filter that accepts a transaction only if it writes no key that
+// another one uses, and uses no key that another one writes. The transactions of a batch can then
+// be evaluated on one snapshot and share one revision.
+func independentWrites() func(*writeRequest) bool {
+	written := map[string]bool{} // false for a key that is only guarded
+	size := 0
+	return func(r *writeRequest) bool {
+		if size > 0 && size+sizeOf(r.txn) > maxSize ||
+			slices.ContainsFunc(r.txn.If, func(g dcs.Guard) bool { return written[g.Key] }) ||
+			slices.ContainsFunc(r.txn.Then, func(op dcs.Op) bool { _, used := written[op.Key]; return used }) {
+			return false
+		}
+		size += sizeOf(r.txn)
+		for _, g := range r.txn.If {
+			written[g.Key] = false
+		}
+		for _, op := range r.txn.Then {
+			written[op.Key] = true
+		}
+		return true
+	}
+}
+
+// opColumns holds the operations of a batch as array parameters. A deletion has a nil value.
+type opColumns struct {
+	requests       []int32
+	keys, sessions []string
+	values         [][]byte
+}
+
+func (c *opColumns) add(request int, ops []dcs.Op) {
+	for _, op := range ops {
+		if op.Delete {
+			op.Value = nil
+		}
+		c.requests = append(c.requests, int32(request)) //nolint:gosec // at most maxBatchRequests
+		c.keys = append(c.keys, op.Key)
+		c.values = append(c.values, op.Value)
+		c.sessions = append(c.sessions, string(op.Session))
+	}
+}
+
+// sendWrites commits a batch in one database transaction and one round trip.
+func (s *Store) sendWrites(ctx context.Context, conn *pgx.Conn, requests []*writeRequest, sent func()) error {
+	var (
+		guards guardColumns
+		ops    opColumns
+	)
+	for i, r := range requests {
+		guards.add(i, r.txn.If, &s.owned)
+		ops.add(i, r.txn.Then)
+	}
+	var (
+		format                  int
+		revision                uint64 // zero if the head row was not locked
+		expiryDue               bool
+		conflicts, lost, fenced []int
+	)
+	pipeline := newTransaction()
+	pipeline.Queue(s.sql.lockHeadIfNeeded, guards.args(len(requests))...)
+	pipeline.Queue(s.sql.write, guards.args(ops.requests, ops.keys, ops.values, ops.sessions)...).QueryRow(func(row pgx.Row) error {
+		return row.Scan(&format, &revision, &expiryDue, &conflicts, &lost, &fenced, nil)
+	})
+	sent()
+	if err := s.commitWithHead(ctx, conn, pipeline); err != nil {
+		return err
+	}
+	if err := checkFormat(format); err != nil {
+		return err
+	}
+
+	for _, r := range requests {
+		r.revision, r.expiryDue = dcs.Revision(revision), expiryDue
+		if revision == 0 { // every request had a failing guard when lockHeadIfNeeded ran
+			r.err = dcs.ErrConflict
+		}
+	}
+	for _, i := range fenced {
+		requests[i].err = errFenced
+	}
+	for _, n := range conflicts {
+		i, err := guards.conflict(n)
+		requests[i].err = err
+	}
+	for _, n := range lost {
+		requests[ops.requests[n-1]].err = fmt.Errorf("session %s: %w", ops.sessions[n-1], dcs.ErrSessionLost)
+	}
+	for _, r := range requests {
+		if r.err == nil {
+			s.owned.apply(r.txn.Then, r.revision)
+			s.watches.wake()
+		}
+	}
+	return nil
+}
+
+// commitWithHead commits a transaction that locks the head row.
+//
+// If the network fails in the middle of such a pipeline, the server keeps the lock while it waits
+// for the rest, and none of its timeouts applies. So after a lock timeout, commitWithHead
+// terminates any backend that is stuck in that state.
+func (s *Store) commitWithHead(ctx context.Context, conn *pgx.Conn, pipeline *pgx.Batch) error {
+	err := commit(ctx, conn, pipeline)
+	if sqlState(err) == codeLockTimeout {
+		if _, rollbackErr := conn.Exec(ctx, "ROLLBACK"); rollbackErr == nil {
+			s.terminate(ctx, conn, s.sql.stalledWriters, "its client stopped in the middle of a write")
+		}
+	}
+	return err
 }
