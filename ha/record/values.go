@@ -188,6 +188,10 @@ type Member struct {
 	// the node misses: its promise has run out, and the primary's server does not answer either.
 	Silence Duration `json:"silence,omitempty"`
 	Missing uint64   `json:"missing,omitempty"`
+	// Unreachable is the term whose primary's server does not respond to this node, whether or not
+	// heartbeats arrive. Reaches lists the other replicas that responded during that time.
+	Unreachable uint64   `json:"primary_unreachable,omitempty"`
+	Reaches     []string `json:"reaches,omitempty"`
 	// NoRoom: the server can hardly write, since a disk is full. Such a node is not given the
 	// lead for the sake of one that has the same trouble.
 	NoRoom bool `json:"no_room,omitempty"`
@@ -330,6 +334,11 @@ type Status struct {
 	Gate    string                `json:"gate"` // open, or why clients are not admitted
 	Tracker string                `json:"tracker"`
 	Nodes   map[string]NodeStatus `json:"nodes"`
+	// Stalled means that commits are waiting and too few members flush WAL. It prompts the replicas
+	// to probe the primary; see Member.Unreachable.
+	Stalled bool `json:"stalled,omitempty"`
+	// CannotCommit is the reason why the primary has been unable to commit for half a TTL, or "".
+	CannotCommit string `json:"cannot_commit,omitempty"`
 	// Spared answers the members that asked whether their copy is needed: host
 	// to the nonce of the question. It is given when k other members have
 	// flushed a position that was read after the question had been seen.
