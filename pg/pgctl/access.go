@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 )
 
-// replicationRole keeps the role usable by which the servers of the cluster connect to each other.
+// replicationRole maintains the role with which the servers of the cluster connect to each other.
 type replicationRole struct {
 	*base
 	settings    *settingsRecord
@@ -20,7 +20,7 @@ type replicationRole struct {
 	sessions    *sessions
 	credentials *credentials
 	peers       *peers
-	seen        roleSeen // guarded by the turn
+	seen        roleSeen // protected by the operation lock
 }
 
 func (r *replicationRole) keepAccess(ctx context.Context) error {
@@ -30,10 +30,10 @@ func (r *replicationRole) keepAccess(ctx context.Context) error {
 	return r.sessions.with(ctx, &r.sessions.keeper, func(s *client.Session) error { return r.keepRole(ctx, s) })
 }
 
-// keepRole looks again after it has put something right: a role that was made anew may lack
-// something still.
+// ensureRole repairs the replication role. It checks again after each repair, because a newly
+// created role may still have problems.
 func (r *replicationRole) keepRole(ctx context.Context, s *client.Session) error {
-	ctx, cancel := r.short(ctx, "replication role")
+	ctx, cancel := r.short(ctx, "replication role check")
 	defer cancel()
 	for {
 		flaws, err := r.roleFlaws(ctx, s)
@@ -47,7 +47,8 @@ func (r *replicationRole) keepRole(ctx context.Context, s *client.Session) error
 }
 
 func (r *replicationRole) mendRole(ctx context.Context, s *client.Session, flaws []flaw) error {
-	// An error would log the statement. A lock on the role is not waited for.
+	// Keep a failed statement out of the log, because it may contain the password. Do not wait long
+	// for a lock on the role.
 	statements := []string{
 		"BEGIN", "SET LOCAL log_min_error_statement = 'panic'", "SET LOCAL lock_timeout = '500ms'", "SET LOCAL password_encryption = 'scram-sha-256'",
 	}
@@ -58,13 +59,13 @@ func (r *replicationRole) mendRole(ctx context.Context, s *client.Session, flaws
 	if r.cfg.UnmanagedRole {
 		return &pg.FaultError{
 			Kind: pg.ErrReplicationRole, Err: fmt.Errorf("role %s: %s", r.cfg.ReplicationUser, strings.Join(found, ", ")),
-			Remedy: "put that right on the primary, by ALTER ROLE and GRANT",
+			Remedy: "fix this on the primary with ALTER ROLE and GRANT",
 		}
 	}
 	if slices.ContainsFunc(flaws, func(f flaw) bool { return !f.planned }) {
-		r.log.Warn("repairing the replication role: other servers could not connect with it", "role", r.cfg.ReplicationUser, "found", strings.Join(found, ", "))
+		r.log.Warn("repairing the replication role because other servers could not connect with it", "role", r.cfg.ReplicationUser, "found", strings.Join(found, ", "))
 	} else {
-		r.log.Info("the replication role gets its new password", "role", r.cfg.ReplicationUser)
+		r.log.Info("changing the password of the replication role", "role", r.cfg.ReplicationUser)
 	}
 	err := r.cfg.effects.Run("mend replication role", func() error { return s.Exec(ctx, strings.Join(append(statements, "COMMIT"), ";\n")) })
 	if err != nil {
@@ -77,30 +78,29 @@ func (r *replicationRole) mendRole(ctx context.Context, s *client.Session, flaws
 	return err
 }
 
-// roleQuery is what can keep the replication role from its work, as one row if it exists. A
-// role whose validity ends soon counts as one that has expired, a limit of connections that is
-// no higher than that of walsenders as one that stops standbys.
+// roleQuery returns the attributes that can make the replication role unusable, as one row if the
+// role exists. A password that expires within an hour is treated as expired. A connection limit of
+// at most max_wal_senders is treated as too low for the standbys.
 const roleQuery = `SELECT quote_ident(current_database()), rolcanlogin, rolreplication, coalesce(rolvaliduntil < now() + interval '1 hour', false),
  rolconnlimit BETWEEN 0 AND current_setting('max_wal_senders')::int, has_database_privilege(r.oid, current_database(), 'CONNECT'),
  coalesce(rolpassword, '') FROM pg_authid r WHERE rolname =`
 
-// roleSettingsQuery are the settings that the role has of its own, by database, "" for all.
+// roleSettingsQuery returns the role's own settings by database, where "" stands for all databases.
 const roleSettingsQuery = `SELECT coalesce((SELECT quote_ident(datname) FROM pg_database d WHERE d.oid = setdatabase), ''),
  (SELECT string_agg(split_part(s, '=', 1), ', ') FROM unnest(setconfig) s) FROM pg_db_role_setting
  WHERE setrole = (SELECT oid FROM pg_authid WHERE rolname =`
 
-// roleSeen is a verifier that was found to be that of a password: to find out takes some
-// milliseconds.
+// verifiedPassword caches a SCRAM verifier that is known to match a password, because the check
+// takes several milliseconds.
 type roleSeen struct{ verifier, password string }
 
-// flaw is something that keeps the replication role from its work, and the statement that
-// ends it.
+// roleProblem is a problem with the replication role, together with the statement that fixes it.
 type flaw struct {
 	what, statement string
-	planned         bool // the configuration has changed
+	planned         bool // caused by a configuration change
 }
 
-// roleFlaws looks for what is wrong with the replication role.
+// roleProblems returns the problems with the replication role.
 func (r *replicationRole) roleFlaws(ctx context.Context, s *client.Session) ([]flaw, error) {
 	role, name, password := client.QuoteIdentifier(r.cfg.ReplicationUser), client.QuoteLiteral(r.cfg.ReplicationUser), r.credentials.replicationPassword()
 	rows, err := s.Rows(ctx, roleQuery+name)
@@ -108,7 +108,7 @@ func (r *replicationRole) roleFlaws(ctx context.Context, s *client.Session) ([]f
 		return nil, err
 	}
 	if len(rows) == 0 {
-		flaws := []flaw{{what: "it does not exist", statement: strings.Join(r.roleStatements(), ";\n")}}
+		flaws := []flaw{{what: "does not exist", statement: strings.Join(r.roleStatements(), ";\n")}}
 		return flaws, nil
 	}
 	row := rows[0]
@@ -118,19 +118,19 @@ func (r *replicationRole) roleFlaws(ctx context.Context, s *client.Session) ([]f
 			flaws = append(flaws, flaw{what: what, statement: statement})
 		}
 	}
-	add(row[1] != "t", "it may not log in", "ALTER ROLE "+role+" LOGIN")
-	add(row[2] != "t", "it may not replicate", "ALTER ROLE "+role+" REPLICATION")
-	add(row[3] == "t", "its password is not valid any more, or soon", "ALTER ROLE "+role+" VALID UNTIL 'infinity'")
-	add(row[4] == "t", "its connection limit is too low", "ALTER ROLE "+role+" CONNECTION LIMIT -1")
-	add(row[5] != "t", "it may not connect to database "+row[0], "GRANT CONNECT ON DATABASE "+row[0]+" TO "+role)
+	add(row[1] != "t", "lacks LOGIN", "ALTER ROLE "+role+" LOGIN")
+	add(row[2] != "t", "lacks REPLICATION", "ALTER ROLE "+role+" REPLICATION")
+	add(row[3] == "t", "password has expired or is about to", "ALTER ROLE "+role+" VALID UNTIL 'infinity'")
+	add(row[4] == "t", "connection limit is too low", "ALTER ROLE "+role+" CONNECTION LIMIT -1")
+	add(row[5] != "t", "lacks CONNECT on database "+row[0], "GRANT CONNECT ON DATABASE "+row[0]+" TO "+role)
 	seen := roleSeen{row[6], password}
 	if r.seen != seen && client.IsVerifierOf(row[6], password) {
 		r.seen = seen
 	}
 	if r.seen != seen {
 		flaws = append(flaws, flaw{
-			what: "its password is another one than is configured here", statement: "ALTER ROLE " + role + " PASSWORD" + client.PasswordLiteral(password),
-			planned: r.seen.verifier == row[6] && row[6] != "", // it was the configured one
+			what: "password differs from the configured one", statement: "ALTER ROLE " + role + " PASSWORD" + client.PasswordLiteral(password),
+			planned: r.seen.verifier == row[6] && row[6] != "", // the role has the previously configured password
 		})
 	}
 	missing, err := missingFunctions(ctx, s, name)
@@ -138,7 +138,7 @@ func (r *replicationRole) roleFlaws(ctx context.Context, s *client.Session) ([]f
 		return nil, err
 	}
 	for _, function := range missing {
-		add(true, "it may not call "+function, grantFunction(function, role))
+		add(true, "lacks EXECUTE on "+function, grantFunction(function, role))
 	}
 	if rows, err = s.Rows(ctx, roleSettingsQuery+name+")"); err != nil {
 		return nil, err
@@ -148,12 +148,13 @@ func (r *replicationRole) roleFlaws(ctx context.Context, s *client.Session) ([]f
 		if row[0] != "" {
 			where = " IN DATABASE " + row[0]
 		}
-		add(true, "it has settings of its own ("+row[1]+")", "ALTER ROLE "+role+where+" RESET ALL")
+		add(true, "has role-level settings ("+row[1]+")", "ALTER ROLE "+role+where+" RESET ALL")
 	}
 	return flaws, nil
 }
 
-// missingFunctions are those of rewindFunctions that a role may not call; the role is a literal.
+// missingFunctions returns the rewindFunctions that a role is not allowed to execute. The role must
+// be a quoted literal.
 func missingFunctions(ctx context.Context, s *client.Session, role string) ([]string, error) {
 	var list []string
 	for _, function := range rewindFunctions {
@@ -167,8 +168,9 @@ func missingFunctions(ctx context.Context, s *client.Session, role string) ([]st
 	return missing, err
 }
 
-// changePassword takes up a new password, "" is none. A standby asks its upstream at once which
-// one is in force there, since its stream may end at any time; a primary sets the new one.
+// changePassword switches to a new replication password; "" means no change. A primary sets the new
+// password on the role. A standby immediately checks which password its upstream accepts, because
+// it may have to reconnect at any time.
 func (r *replicationRole) changePassword(ctx context.Context, password string) error {
 	if password == "" || password == r.credentials.replicationPassword() {
 		return nil
@@ -192,15 +194,16 @@ func (r *replicationRole) changePassword(ctx context.Context, password string) e
 			return r.keepRole(ctx, s)
 		})
 	}
-	if err != nil { // it is looked at again by KeepAccess and TryAccess
-		r.log.Warn("the primary does not accept the new replication password yet, going on with the former one", "error", err.Error())
+	if err != nil { // KeepAccess and TryAccess retry later
+		r.log.Warn("the primary does not accept the new replication password yet; continuing with the previous one", "error", err.Error())
 	}
 	return nil
 }
 
-// createRole lets a standalone server make the replication role: no socket, no
-// postmaster, a clean shutdown at the end of its input. Functions are granted
-// per database; one that is made here, in a new cluster, is a copy of template1.
+// createRole creates the replication role in single-user mode, which needs no socket or postmaster
+// and shuts down cleanly at the end of its input. Function privileges are per database. If a new
+// cluster needs its own database, they are granted in template1, from which that database is then
+// copied.
 func (r *replicationRole) createRole(ctx context.Context, fresh bool) error {
 	statements, database := r.roleStatements(), r.cfg.Database
 	if fresh && database != "postgres" {
@@ -226,13 +229,14 @@ func (r *replicationRole) createRole(ctx context.Context, fresh bool) error {
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		args = append(args, "-c", name+"="+parameters[name])
 	}
-	// With -j a statement ends with an empty line.
+	// With -j, an empty line terminates a statement.
 	_, err := r.programs.Run(ctx, strings.Join(statements, ";\n\n")+";\n\n", "postgres", append(args, database)...)
 	return diagnose.ToolFault(r.cfg.DataDir, "", err)
 }
 
-// roleStatements make the replication role, or give it its rights and password, and
-// the monitoring role. The password is kept as the managed pg_hba.conf demands it.
+// roleStatements returns the statements that create the replication role if necessary and set its
+// privileges and password, followed by those for the monitoring role. The password is stored as
+// SCRAM, which the managed pg_hba.conf requires.
 func (r *replicationRole) roleStatements() []string {
 	role := client.QuoteIdentifier(r.cfg.ReplicationUser)
 	statements := []string{
@@ -249,8 +253,8 @@ func (r *replicationRole) roleStatements() []string {
 	return statements
 }
 
-// rewindFunctions are what pg_rewind calls on its source, as its documentation
-// lists them, and what Identify calls.
+// rewindFunctions are the functions that pg_rewind calls on its source, as listed in its
+// documentation, and those that Identify calls.
 var rewindFunctions = []string{
 	"pg_ls_dir(text, boolean, boolean)",
 	"pg_stat_file(text, boolean)",
@@ -259,8 +263,8 @@ var rewindFunctions = []string{
 	"pg_control_checkpoint()",
 }
 
-// createMissing makes a role if there is none of that name, without an error that a
-// standalone server would end by.
+// createMissing returns a statement that creates a role unless it already exists. A plain CREATE
+// ROLE would raise an error, which terminates a single-user backend.
 func createMissing(role string) string {
 	return "DO $pghad$BEGIN IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname =" + client.QuoteLiteral(role) + ") THEN CREATE ROLE " +
 		client.QuoteIdentifier(role) + "; END IF; END$pghad$"

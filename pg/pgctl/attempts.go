@@ -11,32 +11,32 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// RejoinPolicy bounds the rewinds and clones that fail one after another: a copy
-// that fails for the tenth time costs its source as much as the first one did.
+// RejoinPolicy limits consecutive failed rewinds and clones, because every attempt puts the same
+// load on the source.
 //
-// After the second clone that fails there are pauses, which double up to a quarter of Within:
-// what ends by itself, or because an administrator has made room on a disk, does not find all
-// attempts used up. Rewinds, which have clones to give way to, have none.
+// After the second failed clone, attempts back off exponentially, up to a quarter of Within. That
+// leaves attempts available when a temporary problem ends or an administrator frees disk space.
+// Rewinds have no backoff, because they can fall back to a clone.
 type RejoinPolicy struct {
-	// Attempts is how many failed ones there may be Within. Default: 10.
+	// Attempts is the number of failures allowed during the period Within. Default: 10.
 	Attempts int
-	// Within is how long a failure counts. Default: 1 h.
+	// Within is how long a failure counts toward the limit. Default: 1 h.
 	Within time.Duration
-	// Then is what happens after that. Default: RejoinClone.
+	// Then is the action to take when the limit is reached. Default: RejoinClone.
 	Then RejoinThen
 }
 
-// RejoinThen is what is done when rewinds or clones have failed too often.
+// RejoinThen is the action to take when rewinds or clones have failed too often.
 type RejoinThen string
 
 const (
-	// RejoinClone has a rewind that has failed too often give way to a clone. Clones
-	// go on, no more than Attempts of them Within.
+	// RejoinClone falls back to a clone after too many failed rewinds. Clones continue at a rate of
+	// at most Attempts per Within.
 	RejoinClone RejoinThen = "clone"
-	// RejoinAlert goes on, no more than Attempts Within. Each one that is refused is
-	// logged as an error.
+	// RejoinAlert logs an error when the limit is reached, and continues at a rate of at most
+	// Attempts per Within.
 	RejoinAlert RejoinThen = "alert"
-	// RejoinHold does nothing more until ReleaseRejoin is called.
+	// RejoinHold makes no further attempts until ReleaseRejoin is called.
 	RejoinHold RejoinThen = "hold"
 )
 
@@ -52,24 +52,24 @@ func (p *RejoinPolicy) complete() error {
 		p.Then = RejoinClone
 	case RejoinClone, RejoinAlert, RejoinHold:
 	default:
-		return fmt.Errorf("Rejoin.Then %q: want %s, %s or %s", p.Then, RejoinClone, RejoinAlert, RejoinHold)
+		return fmt.Errorf("invalid Rejoin.Then %q: must be %s, %s or %s", p.Then, RejoinClone, RejoinAlert, RejoinHold)
 	}
 	return nil
 }
 
-// attemptLimit bounds the rewinds and clones that fail one after another.
+// attemptLimit enforces the RejoinPolicy.
 type attemptLimit struct{ *base }
 
-// attempts are the rewinds and clones that have failed or were cut off by a crash,
-// since the last one that succeeded.
+// attempts records the rewinds and clones that failed or were interrupted by a crash since the last
+// successful one.
 type attempts struct {
 	Rewind []time.Time `json:"rewind,omitempty"`
 	Clone  []time.Time `json:"clone,omitempty"`
-	// Last is why the last one has failed.
+	// Last is the error of the most recent failure.
 	Last string `json:"last,omitempty"`
-	// Told says that the log has it that there were too many.
+	// Logged is true once reaching the limit has been logged.
 	Told bool `json:"told,omitempty"`
-	// Held says that there were too many, and that an administrator has to look.
+	// Held is true if attempts are suspended until an administrator releases them.
 	Held bool `json:"held,omitempty"`
 }
 
@@ -77,7 +77,7 @@ func (c *attemptLimit) attemptsNote() host.Note[attempts] {
 	return host.NewNote[attempts](c.cfg.account, c.statePath("attempts.json"))
 }
 
-// of returns those of a kind.
+// of returns the attempts of one kind, copyRewind or copyClone.
 func (a *attempts) of(how string) *[]time.Time {
 	if how == copyRewind {
 		return &a.Rewind
@@ -85,12 +85,12 @@ func (a *attempts) of(how string) *[]time.Time {
 	return &a.Clone
 }
 
-// attempt notes that a rewind or clone begins, durably, or refuses it after too many
-// that have failed. What it returns is called with the outcome.
+// attempt durably records the start of a rewind or clone, or returns an error after too many
+// failures. The caller must pass the outcome to the returned function.
 func (c *attemptLimit) attempt(how string) (over func(ctx context.Context, err error) error, err error) {
 	before, _, err := c.attemptsNote().Read()
 	if errors.Is(err, host.ErrDamaged) {
-		c.log.Warn("failed copies are counted anew", "error", err.Error())
+		c.log.Warn("resetting the count of failed rewinds and clones", "error", err.Error())
 		before, err = attempts{}, nil
 	}
 	if err != nil {
@@ -98,7 +98,8 @@ func (c *attemptLimit) attempt(how string) (over func(ctx context.Context, err e
 	}
 	now, policy := c.clock.Now(), c.cfg.Rejoin
 	recent := before.of(how)
-	// The clock was ahead when these were noted: they would count until it says so again.
+	// Discard timestamps in the future, which were recorded while the clock was ahead and would
+	// otherwise count for too long.
 	*recent = slices.DeleteFunc(*recent, now.Before)
 	for len(*recent) > 0 && now.Sub((*recent)[0]) > policy.Within && !before.Held {
 		*recent = (*recent)[1:]
@@ -110,8 +111,8 @@ func (c *attemptLimit) attempt(how string) (over func(ctx context.Context, err e
 		next := (*recent)[failed-1].Add(policy.Within >> (policy.Attempts + 1 - failed))
 		if now.Before(next) {
 			return nil, &pg.FaultError{
-				Kind: pg.ErrTooManyAttempts, Path: c.cfg.DataDir, Err: before.because(fmt.Errorf("%d have failed one after another", failed)),
-				Remedy: "remove the cause; the next attempt comes at " + next.UTC().Format(time.RFC3339),
+				Kind: pg.ErrTooManyAttempts, Path: c.cfg.DataDir, Err: before.because(fmt.Errorf("%d consecutive clones failed", failed)),
+				Remedy: "fix the cause; the next attempt is at " + next.UTC().Format(time.RFC3339),
 			}
 		}
 	}
@@ -124,7 +125,7 @@ func (c *attemptLimit) attempt(how string) (over func(ctx context.Context, err e
 		case err == nil:
 			return c.attemptsNote().Remove()
 		case context.Cause(ctx) != nil:
-			// It was called off, which says nothing of the copy.
+			// A canceled attempt does not count as a failure.
 			*recent = (*recent)[:len(*recent)-1]
 			return c.attemptsNote().Write(before)
 		}
@@ -133,23 +134,23 @@ func (c *attemptLimit) attempt(how string) (over func(ctx context.Context, err e
 	}, nil
 }
 
-// because adds why the last one has failed, as far as that is known.
+// withLastError appends the cause of the most recent failure, if known.
 func (a *attempts) because(err error) error {
 	if a.Last == "" {
 		return err
 	}
-	return fmt.Errorf("%w, the last one: %s", err, a.Last)
+	return fmt.Errorf("%w; last error: %s", err, a.Last)
 }
 
-// tooMany says what happens now.
+// tooMany applies the policy after the limit has been reached and returns the resulting error.
 func (c *attemptLimit) tooMany(how string, before attempts) error {
 	policy, count := c.cfg.Rejoin, len(*before.of(how))
-	why := fmt.Errorf("%d attempts have failed within %s", count, policy.Within)
+	why := fmt.Errorf("%d attempts failed within %s", count, policy.Within)
 	if before.Held {
-		why = errors.New("attempts have failed before, and it is held")
+		why = errors.New("attempts are on hold after earlier failures")
 	}
 	why = before.because(why)
-	remedy := "remove the cause; the next attempt comes when the first of these is older than that"
+	remedy := "fix the cause; the next attempt is made once the oldest failure falls outside that period"
 	told := before.Told
 	if before.Told = true; !told {
 		if err := c.attemptsNote().Write(before); err != nil {
@@ -158,7 +159,7 @@ func (c *attemptLimit) tooMany(how string, before attempts) error {
 	}
 	switch {
 	case policy.Then == RejoinHold:
-		remedy = "remove the cause, then release it (ReleaseRejoin, or remove " + c.attemptsNote().Path + ")"
+		remedy = "fix the cause, then release the hold (call ReleaseRejoin, or remove " + c.attemptsNote().Path + ")"
 		if !before.Held {
 			before.Held = true
 			if err := c.attemptsNote().Write(before); err != nil {
@@ -166,11 +167,11 @@ func (c *attemptLimit) tooMany(how string, before attempts) error {
 			}
 		}
 	case policy.Then == RejoinClone && how == copyRewind:
-		c.log.Error("too many failed rewinds, cloning instead", "attempts", count, "within", policy.Within)
-		return &pg.FaultError{Kind: pg.ErrRewindImpossible, Path: c.cfg.DataDir, Err: why, Remedy: "clone it"}
+		c.log.Error("too many failed rewinds; re-cloning instead", "attempts", count, "within", policy.Within)
+		return &pg.FaultError{Kind: pg.ErrRewindImpossible, Path: c.cfg.DataDir, Err: why, Remedy: "re-clone the node"}
 	}
 	if !told {
-		c.log.Error("too many failed clones, not trying again", "how", how, "attempts", count, "within", policy.Within, "policy", string(policy.Then))
+		c.log.Error("too many failed rewinds or clones; suspending further attempts", "how", how, "attempts", count, "within", policy.Within, "policy", string(policy.Then))
 	}
 	return &pg.FaultError{Kind: pg.ErrTooManyAttempts, Path: c.cfg.DataDir, Err: why, Remedy: remedy}
 }

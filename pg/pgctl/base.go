@@ -12,28 +12,29 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// base is what the parts of a controller share.
+// base holds the state that all components of a controller share.
 type base struct {
 	cfg      Config
 	clock    clock.Clock
 	log      *slog.Logger
-	programs process.Programs // of PostgreSQL, and of the user
+	programs process.Programs // runs PostgreSQL's tools and the user's commands
 
-	// mu guards the fields of the parts that say so. It is never held while something blocks.
+	// mu protects the component fields that are documented as protected by mu. It is never held
+	// during a blocking call.
 	mu     sync.Mutex
-	closed bool // guarded by mu
+	closed bool // protected by mu
 
-	lifetime context.Context // ends at Close: of background goroutines
+	lifetime context.Context // context of background goroutines; canceled by Close
 	end      context.CancelFunc
-	tasks    sync.WaitGroup // background goroutines but those that reap children
+	tasks    sync.WaitGroup // background goroutines, except those that reap child processes
 }
 
-// pause waits until the next look at something that has no event.
+// pause sleeps for one polling interval.
 func (b *base) pause(ctx context.Context) error {
 	return timectx.Sleep(ctx, b.clock, b.cfg.Poll)
 }
 
-// short bounds a query of the controller.
+// withStatementTimeout returns a context for a short controller query.
 func (b *base) short(ctx context.Context, what string) (context.Context, context.CancelFunc) {
 	return timectx.With(ctx, b.clock, b.cfg.StatementTimeout, what)
 }

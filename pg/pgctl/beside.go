@@ -11,8 +11,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
-// besides makes a copy of another server beside the data, and keeps that until its caller knows which of the two
-// is needed.
+// besideCloner clones another server alongside the existing data, and retains the old data until
+// the caller decides which of the two to keep.
 type besides struct {
 	*base
 	server   *server
@@ -22,7 +22,7 @@ type besides struct {
 	copier   *copier
 	rewinder *rewinder
 
-	notShared error // why no copy is made from the own data any more; needs the turn
+	notShared error // why reflink copies are no longer tried; protected by the operation lock
 }
 
 func (c *besides) cloneBeside(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
@@ -41,8 +41,8 @@ func (c *besides) cloneBeside(ctx context.Context, source pg.Upstream) (floor pg
 	if err != nil {
 		return floor, err
 	}
-	// A server that runs was started on data that is in its place: of an earlier clone
-	// there is no more than what lies beside it.
+	// A running server implies that the data directory is in place, so Repair has only the
+	// temporary directories of an earlier clone to remove.
 	if err := c.swap.Repair(); err != nil {
 		return floor, err
 	}
@@ -55,7 +55,7 @@ func (c *besides) cloneBeside(ctx context.Context, source pg.Upstream) (floor pg
 	}
 	fill := c.rewindShared
 	if err := c.canShare(plan); err != nil {
-		c.log.Info("the whole data is copied from the source", "reason", err.Error())
+		c.log.Info("copying all data from the source", "reason", err.Error())
 		if err := c.copier.mustHaveRoom(ctx, plan); err != nil {
 			return floor, err
 		}
@@ -63,7 +63,7 @@ func (c *besides) cloneBeside(ctx context.Context, source pg.Upstream) (floor pg
 	}
 	return c.copier.replace(ctx, plan, fill, func(journal swap.Journal) error {
 		if !journal.HadData {
-			return errors.New("there is no data that the copy could be beside of: clone it")
+			return errors.New("there is no existing data to retain; use a regular clone")
 		}
 		if err := c.stopForCopy(ctx); err != nil {
 			return err
@@ -72,7 +72,8 @@ func (c *besides) cloneBeside(ctx context.Context, source pg.Upstream) (floor pg
 	})
 }
 
-// canShare returns why a copy has to come from the source as a whole, nil if it need not.
+// canShare returns nil if the copy can be made from reflinks to the local data. Otherwise it
+// returns the reason why a full base backup is needed.
 func (c *besides) canShare(plan copyPlan) error {
 	if len(c.cfg.CloneCommand) > 0 {
 		return errors.New("CloneCommand is set")
@@ -80,9 +81,10 @@ func (c *besides) canShare(plan copyPlan) error {
 	return cmp.Or(c.notShared, c.swap.CanShare(plan.sites))
 }
 
-// rewindShared makes the copy from this node's own data: the new files share their blocks with the old ones, and
-// pg_rewind brings them to the source's lineage. That takes as long as what has diverged, and not as the whole data.
-// The server is stopped for it. If it fails, the next copy comes from the source as a whole.
+// rewindShared creates the copy from this node's own data: it reflinks the files and then runs
+// pg_rewind on the reflinks. The time this takes depends on how much has diverged rather than on
+// the size of the data. The server is stopped first. After a failure, the next copy is a full base
+// backup.
 func (c *besides) rewindShared(ctx context.Context, plan copyPlan) error {
 	if err := c.stopForCopy(ctx); err != nil {
 		return err
@@ -92,13 +94,13 @@ func (c *besides) rewindShared(ctx context.Context, plan copyPlan) error {
 		err = c.rewinder.rewindCopy(ctx, plan)
 	}
 	if err != nil && context.Cause(ctx) == nil {
-		c.notShared = fmt.Errorf("a copy of the own data could not be rewound: %w", err)
+		c.notShared = fmt.Errorf("could not rewind a reflink copy of the local data: %w", err)
 	}
 	return err
 }
 
-// stopForCopy stops the standby that gives way to a copy; one that does not end in
-// good order within ReloadTimeout is stopped at once.
+// stopForCopy stops the standby whose data is about to be replaced. If a fast shutdown does not
+// finish within ReloadTimeout, it falls back to an immediate shutdown.
 func (c *besides) stopForCopy(ctx context.Context) error {
 	server, err := c.server.adopt()
 	if err != nil {
@@ -107,13 +109,13 @@ func (c *besides) stopForCopy(ctx context.Context) error {
 	if server == nil {
 		return c.server.drain(ctx)
 	}
-	bounded, cancel := timectx.With(ctx, c.clock, c.cfg.ReloadTimeout, "fast stop")
+	bounded, cancel := timectx.With(ctx, c.clock, c.cfg.ReloadTimeout, "fast shutdown")
 	defer cancel()
 	err = c.server.stop(bounded, pg.StopFast)
 	if err == nil || context.Cause(ctx) != nil {
 		return err
 	}
-	c.log.Warn("unclean shutdown before a clone replaces the data", "error", err.Error())
+	c.log.Warn("fast shutdown failed; stopping immediately before the clone replaces the data", "error", err.Error())
 	return c.server.stop(ctx, pg.StopImmediate)
 }
 

@@ -15,23 +15,23 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
-// minVersion is the oldest major version that is supported: 13 has the wait
-// event by which a fence is proven, and pg_rewind --no-ensure-shutdown.
+// minVersion is the oldest supported major version. PostgreSQL 13 introduced the wait event that
+// verifies a fence, and pg_rewind --no-ensure-shutdown.
 const minVersion = 13
 
-// maxVersion is the newest one: another may keep its control file and its WAL in another form.
+// maxVersion is the newest supported major version. A later one may change the format of the
+// control file or the WAL.
 const maxVersion = 18
 
-// binaries are the programs of PostgreSQL that a controller runs.
+// binaries lists the PostgreSQL binaries that a controller runs.
 var binaries = []string{"postgres", "initdb", "pg_rewind", "pg_basebackup"}
 
-// FindBinDir returns the directory of the newest PostgreSQL of this machine that is supported:
-// /usr/lib/postgresql/*/bin (Debian), /usr/pgsql-*/bin (Red Hat), or where
-// postgres is found in PATH.
+// FindBinDir returns the binary directory of the newest supported PostgreSQL on this host. It
+// searches /usr/lib/postgresql/*/bin (Debian), /usr/pgsql-*/bin (Red Hat) and PATH.
 func FindBinDir() (string, error) { return FindBinDirOf(0) }
 
-// FindBinDirOf is FindBinDir for one major version, like 15. Of minor versions it is the
-// newest.
+// FindBinDirOf is like FindBinDir for one major version, such as 15. It selects the newest minor
+// version.
 func FindBinDirOf(major int) (string, error) {
 	dirs, err := installed()
 	if err != nil {
@@ -45,18 +45,18 @@ func FindBinDirOf(major int) (string, error) {
 		which = " " + strconv.Itoa(major)
 	}
 	return "", &pg.FaultError{
-		Kind: pg.ErrBinaries, Remedy: "install a server" + strings.Replace(which, " ", " of version ", 1) + ", or set BinDir to the directory of its programs",
+		Kind: pg.ErrBinaries, Remedy: "install a server" + strings.Replace(which, " ", " of version ", 1) + ", or set BinDir to the directory of its binaries",
 		Err: fmt.Errorf("no PostgreSQL%s server found in /usr/lib/postgresql/*/bin, /usr/pgsql-*/bin or PATH", which),
 	}
 }
 
-// installed are the directories that may hold PostgreSQL's programs.
+// installed returns the directories that may contain PostgreSQL binaries.
 func installed() ([]string, error) {
 	var dirs []string
 	for _, pattern := range []string{"/usr/lib/postgresql/*/bin", "/usr/pgsql-*/bin"} {
 		found, err := filepath.Glob(pattern)
 		if err != nil {
-			return nil, fmt.Errorf("look for PostgreSQL in %s: %w", pattern, err)
+			return nil, fmt.Errorf("search for PostgreSQL in %s: %w", pattern, err)
 		}
 		dirs = append(dirs, found...)
 	}
@@ -68,15 +68,15 @@ func installed() ([]string, error) {
 	return dirs, nil
 }
 
-// newest is the directory with the newest programs of a major version, of any that is supported
-// if that is 0; "" if there are none.
+// newest returns the directory with the newest binaries of a major version, or of any supported
+// version if major is 0. It returns "" if there is none.
 func newest(dirs []string, major int) string {
 	best, bestVersion := "", 0
 	for _, dir := range dirs {
 		version, err := Version(dir)
 		found := version / 10000
 		if major == 0 && found > maxVersion {
-			version = 1 // only where there is no other: Config.complete says that it is not supported
+			version = 1 // last resort, so that Config.complete can report the unsupported version
 		}
 		if err == nil && version > bestVersion && (major == 0 || found == major) && checkBinaries(dir) == nil {
 			best, bestVersion = dir, version
@@ -85,8 +85,9 @@ func newest(dirs []string, major int) string {
 	return best
 }
 
-// findBinaries finds the programs of the version that has made the data, or a copy beside
-// it that was cut off; without data, or such programs, the newest.
+// findBinaries returns the binary directory for the version of the existing data, which may be in
+// the directories of an interrupted clone. If there is no data or no matching installation, it
+// returns the newest.
 func (cfg *Config) findBinaries() (string, error) {
 	dirs := []string{cfg.DataDir}
 	if data, err := swap.FollowLinks(cfg.DataDir); err == nil {
@@ -95,9 +96,9 @@ func (cfg *Config) findBinaries() (string, error) {
 		}
 	}
 	for _, dir := range dirs {
-		text, err := os.ReadFile(filepath.Join(dir, "PG_VERSION")) //nolint:gosec // a file of the configured directories
+		text, err := os.ReadFile(filepath.Join(dir, "PG_VERSION")) //nolint:gosec // the path is in a configured directory
 		if err != nil {
-			continue // checkData looks at it
+			continue // checkData reports problems with the data directory
 		}
 		if major, _ := leadingNumber(string(text)); major > 0 {
 			if found, err := FindBinDirOf(major); err == nil {
@@ -108,14 +109,13 @@ func (cfg *Config) findBinaries() (string, error) {
 	return FindBinDir()
 }
 
-// Version returns the version of the PostgreSQL in binDir in the form of
-// server_version_num: 150018 for 15.18. Of a development version (19devel) the
-// second part is zero.
+// Version returns the version of the PostgreSQL in binDir in the format of server_version_num, such
+// as 150018 for 15.18. The minor version of a development build (19devel) is zero.
 func Version(binDir string) (int, error) {
 	path := filepath.Join(binDir, "postgres")
-	out, err := exec.CommandContext(context.Background(), path, "--version").Output() //nolint:gosec // a program of the configured PostgreSQL
+	out, err := exec.CommandContext(context.Background(), path, "--version").Output() //nolint:gosec // runs the configured PostgreSQL binary
 	if err != nil {
-		return 0, &pg.FaultError{Kind: pg.ErrBinaries, Path: path, Err: fmt.Errorf("ask it for its version: %w", err), Remedy: binariesRemedy}
+		return 0, &pg.FaultError{Kind: pg.ErrBinaries, Path: path, Err: fmt.Errorf("run postgres --version: %w", err), Remedy: binariesRemedy}
 	}
 	version, err := parseVersion(string(out))
 	if err != nil {
@@ -124,16 +124,16 @@ func Version(binDir string) (int, error) {
 	return version, nil
 }
 
-// parseVersion reads "postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)".
+// parseVersion parses output such as "postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)".
 func parseVersion(text string) (int, error) {
 	fields := strings.Fields(text)
 	i := slices.Index(fields, "(PostgreSQL)")
 	if i < 0 || i+1 >= len(fields) {
-		return 0, fmt.Errorf("%q does not name a version of PostgreSQL", strings.TrimSpace(text))
+		return 0, fmt.Errorf("unrecognized PostgreSQL version string %q", strings.TrimSpace(text))
 	}
 	major, rest := leadingNumber(fields[i+1])
 	if major == 0 {
-		return 0, fmt.Errorf("%q does not name a version of PostgreSQL", strings.TrimSpace(text))
+		return 0, fmt.Errorf("unrecognized PostgreSQL version string %q", strings.TrimSpace(text))
 	}
 	minor := 0
 	if strings.HasPrefix(rest, ".") {
@@ -147,7 +147,7 @@ func checkBinaries(dir string) error {
 		path := filepath.Join(dir, name)
 		info, err := os.Stat(path)
 		if err == nil && (info.IsDir() || info.Mode()&0o111 == 0) {
-			err = errors.New("it is not a program")
+			err = errors.New("not an executable file")
 		}
 		if err != nil {
 			return &pg.FaultError{Kind: pg.ErrBinaries, Path: path, Err: err, Remedy: binariesRemedy}
@@ -156,7 +156,7 @@ func checkBinaries(dir string) error {
 	return nil
 }
 
-const binariesRemedy = "set BinDir to the directory of PostgreSQL's programs, server and client"
+const binariesRemedy = "set BinDir to the directory that contains the PostgreSQL server and client binaries"
 
 func leadingNumber(s string) (n int, rest string) {
 	digits := len(s) - len(strings.TrimLeft(s, "0123456789"))

@@ -5,23 +5,22 @@ import (
 	"time"
 )
 
-// Commands are the user's own commands by which the server is run, for example
-// those of a systemd unit. Each is a program and its arguments, run as this
-// process's user.
+// Commands are user-supplied commands that start and stop the server, for example through a systemd
+// unit. Each is a program and its arguments, and runs as this process's user.
 //
-// The service that runs the server must start it on Config.DataDir, as Config.User,
-// with the postgresql.conf there, or with one that includes it as its last line. It
-// must not start the server by itself: not at boot, and not again when it has ended
-// (Restart=no). An immediate stop signals the processes and runs no command.
+// The service must start the server on Config.DataDir as Config.User, using either the
+// postgresql.conf in that directory or a file that includes it on its last line. The service must
+// never start the server on its own, neither at boot nor after an exit (Restart=no). An immediate
+// shutdown signals the processes directly and runs no command.
 type Commands struct {
-	// Start starts the server. It may return before the server is up, or wait for that.
+	// Start starts the server. It may or may not wait for the server to be ready.
 	Start []string
-	// Stop begins a fast stop. It may wait for the end.
+	// Stop requests a fast shutdown. It may or may not wait for the server to exit.
 	Stop []string
-	// Status exits with 0 while the server is being started or runs. Default: only
-	// the processes are looked at.
+	// Status exits with status 0 while the server is starting or running. Default: only the
+	// processes are checked.
 	Status []string
-	// Timeout bounds each command, and the wait for the postmaster. Default: 1 min.
+	// Timeout limits each command, and the wait for the postmaster to appear. Default: 1 min.
 	Timeout time.Duration
 }
 
@@ -34,7 +33,7 @@ func (cfg *Config) checkCommands() error {
 		args []string
 	}{{"Start", cfg.Commands.Start}, {"Stop", cfg.Commands.Stop}} {
 		if len(command.args) == 0 || command.args[0] == "" {
-			return fmt.Errorf("the command %s of Commands is empty: set it to a program and its arguments", command.name)
+			return fmt.Errorf("the %s command in Commands is empty; set it to a program and its arguments", command.name)
 		}
 	}
 	return nil

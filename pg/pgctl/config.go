@@ -22,173 +22,172 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// Config says where the server is and how it is run. Zero fields mean the
-// default that their comment names.
+// Config specifies where the server's files are and how the server is run. A field with the zero
+// value uses the documented default.
 type Config struct {
-	// BinDir holds PostgreSQL's programs. Default: those of the version that has made
-	// the data, else FindBinDir.
+	// BinDir is the directory of the PostgreSQL binaries. Default: the installation that matches
+	// the data's version, or else the result of FindBinDir.
 	BinDir string
-	// DataDir is the data directory, absolute. A clone is made in DataDir.new and swapped by
-	// renames. Where DataDir is a mount point, or its parent may not be written, the clone is
-	// made in it and moved entry by entry.
+	// DataDir is the absolute path of the data directory. A clone is created in DataDir.new and
+	// swapped in by renaming. If DataDir is a mount point or its parent is not writable, the clone
+	// is created inside DataDir and moved entry by entry.
 	DataDir string
-	// StateDir holds what must survive a crash of the controller and must not be
-	// copied with the data: absolute, outside DataDir, on a disk that lasts. Two
-	// controllers never share one.
+	// StateDir holds state that must survive a crash of the controller and must not be copied with
+	// the data. It must be an absolute path outside DataDir, on persistent storage. Two controllers
+	// must not share it.
 	StateDir string
-	// SocketDir is where the server's unix socket is. Default: StateDir. The
-	// path of the socket has at most 107 bytes.
+	// SocketDir is the directory of the server's Unix socket. The full socket path is limited to
+	// 107 bytes. Default: StateDir.
 	SocketDir string
-	// ListenHost is listen_addresses: a host, or several separated by commas.
-	// Default: localhost.
+	// ListenHost is listen_addresses: one host or a comma-separated list. Default: localhost.
 	ListenHost string
-	// Port is the server's TCP port and part of its socket's name. Default: 5432.
+	// Port is the server's TCP port, which is also part of the socket name. Default: 5432.
 	Port int
-	// Name is cluster_name, which stands in process titles. Default: none.
+	// Name is cluster_name, which appears in process titles. Default: none.
 	Name string
 
-	// User is the operating-system user that the server runs as. Default: this
-	// process's own, or postgres if that is root.
+	// User is the operating system user that the server runs as. Default: this process's user, or
+	// postgres if that is root.
 	User string
-	// Superuser is the database role of the controller. Default: postgres.
+	// Superuser is the database role that the controller uses. Default: postgres.
 	Superuser string
-	// Database is what the controller connects to. Default: postgres.
+	// Database is the database that the controller connects to. Default: postgres.
 	Database string
-	// ReplicationUser and ReplicationPassword are the role by which servers of
-	// the cluster stream from each other, rewind and clone. Init creates it, and KeepAccess
-	// keeps it usable. Default of the name: replicator. The password is required.
+	// ReplicationUser and ReplicationPassword are the credentials that the servers of the cluster
+	// use for streaming, rewinds and clones. Init creates the role, and KeepAccess keeps it usable.
+	// The default user is replicator. The password is required.
 	ReplicationUser     string
 	ReplicationPassword string
-	// UnmanagedRole says that the role is managed elsewhere: KeepAccess says what it
-	// lacks, and changes nothing.
+	// UnmanagedRole indicates that the replication role is managed externally. KeepAccess then
+	// reports problems with the role but does not repair them.
 	UnmanagedRole bool
-	// MonitorUser is a database role without superuser's rights, as which Status asks:
-	// see MonitoringRole. Init creates it. It may connect locally, as this process's and
-	// the server's operating-system user, whatever the gate. Default: the superuser asks.
+	// MonitorUser is an unprivileged database role that Status uses; see MonitoringRole. Init
+	// creates it. This process's user and the server's operating system user may connect to it
+	// locally, even while client access is closed. Default: Status uses the superuser.
 	MonitorUser string
 	// SSLMode is libpq's sslmode for connections to other servers. Default: prefer.
 	SSLMode string
-	// SSLRootCert, SSLCert and SSLKey are libpq's sslrootcert, sslcert and sslkey for those
-	// connections. Default: libpq's.
+	// SSLRootCert, SSLCert and SSLKey are libpq's sslrootcert, sslcert and sslkey for connections
+	// to other servers. Default: libpq's defaults.
 	SSLRootCert, SSLCert, SSLKey string
-	// RequireSSL admits other servers of the cluster by TLS only, and, if there is an SSLCert, only
-	// with a certificate that SSLRootCert has signed. Parameters must have ssl on.
+	// RequireSSL requires TLS for connections from the other servers in the cluster. If SSLCert is
+	// set, they must also present a certificate signed by SSLRootCert. Parameters must enable ssl.
 	RequireSSL bool
 
-	// Parameters are settings of postgresql.conf by name. Managed ones are
-	// refused, see Managed.
+	// Parameters holds postgresql.conf settings by name. Managed parameters are rejected; see
+	// Managed.
 	Parameters map[string]string
-	// HBA are the lines of pg_hba.conf by which clients are admitted while the
-	// gate is open. Without any, no client is.
+	// HBA holds the pg_hba.conf lines for clients, which apply while client access is open. If it
+	// is empty, no client can connect.
 	HBA []string
-	// Ident are the user's lines of pg_ident.conf.
+	// Ident holds additional pg_ident.conf lines.
 	Ident []string
-	// InitArgs are further arguments of initdb. Default: --encoding=UTF8
-	// --locale=C --data-checksums. The argument --no-data-checksums does for every version.
+	// InitArgs holds additional initdb arguments. --no-data-checksums is accepted with every
+	// PostgreSQL version. Default: --encoding=UTF8 --locale=C --data-checksums.
 	InitArgs []string
-	// InitSQL returns statements that Init runs in the new cluster as superuser, one after
-	// another and each by itself. Default: none.
+	// InitSQL returns statements that Init runs as the superuser in the new cluster, in order and
+	// each in its own transaction. Default: none.
 	InitSQL func() ([]string, error) `json:"-"`
 
-	// Archive is how WAL is archived. Default: not at all.
+	// Archive configures WAL archiving. Default: disabled.
 	Archive Archive
-	// CloneCommand, if set, makes the copy of a clone instead of pg_basebackup: a
-	// program and its arguments, run as User, for example pgbackrest, barman or wal-g.
-	// In each argument {dir} is the directory to fill, which exists and is empty,
-	// {host}, {port}, {user}, {passfile} and {conninfo} are the server that is to be
-	// copied. What it leaves must be a base backup that can be started as a standby of
-	// that server, which must still have the WAL from the backup's start on.
+	// CloneCommand, if set, replaces pg_basebackup for clones. It is a program and its arguments,
+	// such as pgbackrest, barman or wal-g, and runs as User.
+	//
+	// In each argument, {dir} is replaced with the target directory, which exists and is empty.
+	// {host}, {port}, {user}, {passfile} and {conninfo} describe the source server. The command
+	// must produce a base backup that can start as a standby of that server, and the server must
+	// still have all WAL since the start of the backup.
 	CloneCommand []string
-	// Rejoin bounds the rewinds and clones that fail.
+	// Rejoin limits failed rewinds and clones.
 	Rejoin RejoinPolicy
 
-	// SyncSlots has a standby keep the logical replication slots of its primary, so that their consumers lose nothing
-	// by a change of the primary: sync_replication_slots and hot_standby_feedback are on, unless the user has set them.
-	// Before PostgreSQL 17 it has no effect.
+	// SyncSlots makes a standby synchronize its primary's logical replication slots, so that their
+	// consumers miss no changes after a failover or switchover. It enables sync_replication_slots
+	// and hot_standby_feedback unless the user has set them. It has no effect before PostgreSQL 17.
 	SyncSlots bool
 
-	// MemberSlotsTTL is how long EnsureSlots keeps the slot of a member that it is not
-	// asked for any more. Default: for ever.
+	// MemberSlotsTTL is how long EnsureSlots keeps a node's slot after it is no longer requested.
+	// Default: forever.
 	MemberSlotsTTL time.Duration
 
-	// StreamTimeout is the longest wal_sender_timeout and wal_receiver_timeout: how long a
-	// standby whose connection was lost without a word may be kept from streaming anew. It
-	// should be less than others wait for the standby. Default: 8 s.
+	// StreamTimeout is the upper limit for wal_sender_timeout and wal_receiver_timeout. It bounds
+	// how long a silently dropped connection can prevent a standby from streaming again, and should
+	// be shorter than the time that other nodes wait for the standby. Default: 8 s.
 	StreamTimeout time.Duration
-	// ConnectTimeout bounds one attempt to open a session. Default: 2 s.
+	// ConnectTimeout is the timeout for one connection attempt. Default: 2 s.
 	//
-	// Deprecated: The default fits every server. The field still works.
+	// Deprecated: The default is suitable for all servers. The field is still honored.
 	ConnectTimeout time.Duration
-	// StatementTimeout bounds a short query of the controller, by closing its
-	// session. Default: 2 s.
+	// StatementTimeout is the timeout for short controller queries. The session is closed when it
+	// expires. Default: 2 s.
 	//
-	// Deprecated: The default fits every server. The field still works.
+	// Deprecated: The default is suitable for all servers. The field is still honored.
 	StatementTimeout time.Duration
-	// SelfCheckTimeout bounds SelfCheck. Default: 2 s.
+	// SelfCheckTimeout is the timeout for SelfCheck. Default: 2 s.
 	SelfCheckTimeout time.Duration
-	// ReloadTimeout bounds the wait for a reloaded setting to be shown. Default: 10 s.
+	// ReloadTimeout is how long to wait for a reloaded setting to take effect. Default: 10 s.
 	//
-	// Deprecated: The default fits every server. The field still works.
+	// Deprecated: The default is suitable for all servers. The field is still honored.
 	ReloadTimeout time.Duration
-	// KillAfter is how long an immediate stop waits before it sends SIGKILL.
-	// Default: 500 ms.
+	// KillAfter is how long an immediate shutdown waits before it sends SIGKILL. Default: 500 ms.
 	//
-	// Deprecated: The default fits every server. The field still works.
+	// Deprecated: The default is suitable for all servers. The field is still honored.
 	KillAfter time.Duration
-	// FencePatience is how long Fence waits for WAL to stop by itself before it
-	// ends the receiver, and ten times that before it restarts it. Default: 200
-	// ms.
+	// FencePatience is how long Fence waits for the walreceiver to exit before terminating it.
+	// Fence restarts the server after ten times this duration without progress. Default: 200 ms.
 	FencePatience time.Duration
-	// YieldPatience is how long Yield waits for standbys that are not its target:
-	// before it stops the server, to learn which of them are fit, and again while
-	// the server stops, before it ends their walsenders. The target has five times
-	// that to show that it is fit. Default: 300 ms.
+	// YieldPatience is how long Yield waits for standbys other than the target. It waits once
+	// before the shutdown, to find out which of them are keeping up, and once more during the
+	// shutdown before it terminates their walsenders. The target has five times as long to catch
+	// up. Default: 300 ms.
 	//
-	// Deprecated: The default fits every server. The field still works.
+	// Deprecated: The default is suitable for all servers. The field is still honored.
 	YieldPatience time.Duration
-	// PromoteTimeout is the outer deadline of a promotion that has begun. It is
-	// doubled by each promotion that exceeds it. Before a promotion the clients'
-	// sessions have as long to end. Default: 1 min.
+	// PromoteTimeout is the timeout for a promotion once it has begun. It doubles after each
+	// promotion that times out. It also limits the wait for client sessions to exit before a
+	// promotion. Default: 1 min.
 	//
-	// Deprecated: The default fits every server. The field still works.
+	// Deprecated: The default is suitable for all servers. The field is still honored.
 	PromoteTimeout time.Duration
-	// SourceTimeout is how long Rewind waits for its source to finish the first
-	// checkpoint on its timeline. Default: 1 min.
+	// SourceTimeout is how long Rewind waits for its source to complete the first checkpoint on its
+	// current timeline. Default: 1 min.
 	//
-	// Deprecated: The default fits every server. The field still works.
+	// Deprecated: The default is suitable for all servers. The field is still honored.
 	SourceTimeout time.Duration
-	// Poll is the pause between two looks at something that has no event.
-	// Default: 5 ms.
+	// Poll is the polling interval for conditions that have no event. Default: 5 ms.
 	//
-	// Deprecated: The default fits every server. The field still works.
+	// Deprecated: The default is suitable for all servers. The field is still honored.
 	Poll time.Duration
 
-	// Commands, if set, run the server instead of this process, for example by a
+	// Commands, if set, start and stop the server instead of this process, for example through a
 	// systemd unit.
 	Commands *Commands
-	// Guard, if set, runs the server under pghad-guard, which stops it when the
-	// deadline passes that SetDeadline sets.
+	// Guard, if set, runs the server under pghad-guard, which stops the server when the deadline
+	// from SetDeadline passes.
 	Guard *Guard
 
-	// Effects are told what the controller does to the world outside. Default: no hook.
+	// Effects holds hooks that are called around each of the controller's side effects. Default: no
+	// hooks.
 	Effects Effects `json:"-"`
-	// Clock is the clock of all waits. Default: the real one.
+	// Clock is used for all timers and timeouts. Default: the real clock.
 	Clock clock.Clock
-	// Logger is where the controller says what it does. Default: nowhere.
+	// Logger receives the controller's log messages. Default: messages are discarded.
 	Logger *slog.Logger
 
 	account host.User    // resolved User
-	effects host.Effects // Effects
-	version int          // of BinDir, as server_version_num
+	effects host.Effects // converted from Effects
+	version int          // version of BinDir, as server_version_num
 }
 
-// maxSocketPath is the room for a unix socket's path in struct sockaddr_un,
-// without the final zero.
+// maxSocketPath is the maximum length of a Unix socket path in struct sockaddr_un, excluding the
+// terminating zero byte.
 const maxSocketPath = 107
 
 var hostName = regexp.MustCompile(`^[^\x00-\x1f']+$`)
 
-// complete fills in the defaults and checks what does not depend on the data.
+// complete applies the defaults and validates everything that does not depend on the data
+// directory.
 func (cfg Config) complete() (Config, error) {
 	cfg.defaults()
 	if cfg.BinDir == "" {
@@ -207,14 +206,14 @@ func (cfg Config) complete() (Config, error) {
 	}
 	if cfg.version/10000 < minVersion {
 		return cfg, &pg.FaultError{
-			Kind: pg.ErrUnsupported, Path: cfg.BinDir, Err: fmt.Errorf("its programs are of PostgreSQL %d", cfg.version/10000),
-			Remedy: fmt.Sprintf("version %d or later is needed, set BinDir to its programs", minVersion),
+			Kind: pg.ErrUnsupported, Path: cfg.BinDir, Err: fmt.Errorf("the binaries are PostgreSQL %d", cfg.version/10000),
+			Remedy: fmt.Sprintf("version %d or later is required; set BinDir to its binaries", minVersion),
 		}
 	}
 	if cfg.version/10000 > maxVersion {
 		return cfg, &pg.FaultError{
-			Kind: pg.ErrUnsupported, Path: cfg.BinDir, Err: fmt.Errorf("its programs are of PostgreSQL %d, which this version of pghad does not know", cfg.version/10000),
-			Remedy: fmt.Sprintf("install PostgreSQL %d to %d and set BinDir to its programs, or upgrade pghad", minVersion, maxVersion),
+			Kind: pg.ErrUnsupported, Path: cfg.BinDir, Err: fmt.Errorf("the binaries are PostgreSQL %d, which this version of pghad does not support", cfg.version/10000),
+			Remedy: fmt.Sprintf("install PostgreSQL %d to %d and set BinDir to its binaries, or upgrade pghad", minVersion, maxVersion),
 		}
 	}
 	if cfg.account, err = host.LookupUser(cfg.User); err != nil {
@@ -293,21 +292,21 @@ func (cfg *Config) defaults() {
 func (cfg *Config) checkPaths() error {
 	for name, dir := range map[string]*string{"DataDir": &cfg.DataDir, "StateDir": &cfg.StateDir, "SocketDir": &cfg.SocketDir} {
 		if !filepath.IsAbs(*dir) || strings.ContainsAny(*dir, "\n\r\x00'") {
-			return fmt.Errorf("%s %q: set it to an absolute path without quotes and line ends", name, *dir)
+			return fmt.Errorf("invalid %s %q: must be an absolute path without quotes or line breaks", name, *dir)
 		}
 		*dir = filepath.Clean(*dir)
 	}
 	if host.Within(cfg.StateDir, cfg.DataDir) || host.Within(cfg.DataDir, cfg.StateDir) {
-		return fmt.Errorf("StateDir %s and DataDir %s: one must not lie inside the other, because copies replace DataDir as a whole", cfg.StateDir, cfg.DataDir)
+		return fmt.Errorf("StateDir %s and DataDir %s must not be nested, because a clone replaces all of DataDir", cfg.StateDir, cfg.DataDir)
 	}
 	if host.Within(cfg.SocketDir, cfg.DataDir) {
-		return fmt.Errorf("SocketDir %s lies in DataDir %s: set it to a directory outside", cfg.SocketDir, cfg.DataDir)
+		return fmt.Errorf("SocketDir %s must be outside DataDir %s", cfg.SocketDir, cfg.DataDir)
 	}
 	if cfg.Port < 1 || cfg.Port > 65535 {
-		return fmt.Errorf("TCP port %d: a port is between 1 and 65535", cfg.Port)
+		return fmt.Errorf("invalid TCP port %d: must be between 1 and 65535", cfg.Port)
 	}
 	if path := cfg.socketPath(); len(path) > maxSocketPath {
-		return fmt.Errorf("the server's socket %s would have %d bytes, but a unix socket's path has at most %d: set SocketDir to a shorter path", path, len(path), maxSocketPath)
+		return fmt.Errorf("server socket path %s is too long (%d bytes, maximum %d); set SocketDir to a shorter path", path, len(path), maxSocketPath)
 	}
 	return nil
 }
@@ -317,17 +316,17 @@ func (cfg *Config) checkNames() error {
 		"Superuser": cfg.Superuser, "Database": cfg.Database, "ReplicationUser": cfg.ReplicationUser, "MonitorUser": cfg.MonitorUser,
 	} {
 		if len(value) > 63 || strings.ContainsAny(value, "\n\r\x00\"") {
-			return fmt.Errorf("%s %q: a name has at most 63 bytes and no quotes or line ends", name, value)
+			return fmt.Errorf("invalid %s %q: must be at most 63 bytes, without quotes or line breaks", name, value)
 		}
 	}
 	if strings.ContainsFunc(cfg.Name, func(r rune) bool { return r < ' ' || r > '~' }) || len(cfg.Name) > 63 {
-		return fmt.Errorf("cluster_name %q: Name has at most 63 printable ASCII characters", cfg.Name)
+		return fmt.Errorf("invalid cluster_name %q: Name must be at most 63 printable ASCII characters", cfg.Name)
 	}
 	if !hostName.MatchString(cfg.ListenHost) {
-		return fmt.Errorf("ListenHost %q: set it to host names or addresses, separated by commas", cfg.ListenHost)
+		return fmt.Errorf("invalid ListenHost %q: must be a comma-separated list of host names or addresses", cfg.ListenHost)
 	}
 	if cfg.ReplicationUser == cfg.Superuser {
-		return fmt.Errorf("ReplicationUser %q is the superuser: servers connect to each other with a role of their own, set another name", cfg.ReplicationUser)
+		return fmt.Errorf("ReplicationUser %q is the superuser; replication requires a separate role", cfg.ReplicationUser)
 	}
 	if cfg.ReplicationPassword == "" {
 		return errPassword
@@ -336,18 +335,18 @@ func (cfg *Config) checkNames() error {
 		return err
 	}
 	if cfg.Database == "template0" || cfg.Database == "template1" {
-		return fmt.Errorf("database %q: a session of the controller there would keep others from creating databases, set another one", cfg.Database)
+		return fmt.Errorf("cannot use database %q, because the controller's sessions would block CREATE DATABASE; choose another database", cfg.Database)
 	}
 	if strings.ContainsAny(cfg.Archive.Command, "\r\x00") {
-		return errors.New("Archive.Command: a command has no carriage returns or zero bytes")
+		return errors.New("invalid Archive.Command: must not contain carriage returns or zero bytes")
 	}
 	switch cfg.SSLMode {
 	case "disable", "allow", "prefer", "require", "verify-ca", "verify-full":
 	default:
-		return fmt.Errorf("SSLMode %q: want disable, allow, prefer, require, verify-ca or verify-full", cfg.SSLMode)
+		return fmt.Errorf("invalid SSLMode %q: must be disable, allow, prefer, require, verify-ca or verify-full", cfg.SSLMode)
 	}
 	if (cfg.SSLCert == "") != (cfg.SSLKey == "") || cfg.SSLCert != "" && cfg.SSLRootCert == "" {
-		return errors.New("SSLCert, SSLKey and SSLRootCert belong together: set all three, or SSLRootCert alone")
+		return errors.New("incomplete TLS settings: set all of SSLCert, SSLKey and SSLRootCert, or only SSLRootCert")
 	}
 	return cfg.checkLines()
 }
@@ -356,14 +355,14 @@ func (cfg *Config) checkLines() error {
 	for name, lines := range map[string][]string{"HBA": cfg.HBA, "Ident": cfg.Ident} {
 		for _, line := range lines {
 			if strings.ContainsAny(line, "\n\r\x00") {
-				return fmt.Errorf("%s %q: each entry is one line", name, line)
+				return fmt.Errorf("invalid %s entry %q: must be a single line", name, line)
 			}
 		}
 	}
 	return nil
 }
 
-// runner is how the server's process is run.
+// runner returns the configuration of the process runner.
 func (cfg *Config) runner() process.Config {
 	return process.Config{
 		DataDir: cfg.DataDir, StateDir: cfg.StateDir, User: cfg.account,
@@ -372,7 +371,7 @@ func (cfg *Config) runner() process.Config {
 	}
 }
 
-// files is what the server's configuration files depend on.
+// files returns the inputs of the server's configuration files.
 func (cfg *Config) files(archiveCommand string) conf.Config {
 	return conf.Config{
 		DataDir: cfg.DataDir, SocketDir: cfg.SocketDir, ListenHost: cfg.ListenHost, Port: cfg.Port, Name: cfg.Name, Version: cfg.version,
@@ -382,26 +381,27 @@ func (cfg *Config) files(archiveCommand string) conf.Config {
 	}
 }
 
-// tls is how this server connects to others.
+// tls returns the TLS options for connections to other servers.
 func (cfg *Config) tls() client.TLS {
 	return client.TLS{Mode: cfg.SSLMode, RootCert: cfg.SSLRootCert, Cert: cfg.SSLCert, Key: cfg.SSLKey}
 }
 
-// programs runs the programs that work on the data; lock is the controller's, nil without.
+// programs returns the runner for tools that operate on the data directory. lock is the
+// controller's lock, or nil.
 func (cfg *Config) programs(lock *os.File) process.Programs {
 	return process.Programs{BinDir: cfg.BinDir, User: cfg.account, Lock: lock, Effects: cfg.effects}
 }
 
-// signalFile is what makes the data a standby's.
+// signalFile returns the path of standby.signal.
 func (cfg *Config) signalFile() string { return filepath.Join(cfg.DataDir, datadir.SignalFile) }
 
-// socketPath is the path of the server's unix socket.
+// socketPath returns the path of the server's Unix socket.
 func (cfg *Config) socketPath() string {
 	return filepath.Join(cfg.SocketDir, ".s.PGSQL."+strconv.Itoa(cfg.Port))
 }
 
-// checkData refuses a data directory that this server cannot be started on. An
-// absent or empty one is fine: Init or Clone will fill it.
+// checkData returns an error if the data directory has the wrong owner, mode or version. A missing
+// or empty directory is accepted, because Init or Clone will fill it.
 func (cfg *Config) checkData() error {
 	empty, err := host.IsEmptyDir(cfg.DataDir)
 	if err != nil {
@@ -416,31 +416,31 @@ func (cfg *Config) checkData() error {
 	}
 	if stat, ok := info.Sys().(*syscall.Stat_t); ok && stat.Uid != cfg.account.UID {
 		remedy := fmt.Sprintf("chown -R %s: %s", cfg.account.Name, cfg.DataDir)
-		if stat.Uid != 0 { // PostgreSQL does not run as root
+		if stat.Uid != 0 { // PostgreSQL cannot run as root
 			remedy += ", or set User to its owner"
 		}
 		return &pg.FaultError{
 			Kind: pg.ErrPermission, Path: cfg.DataDir,
-			Err:    fmt.Errorf("it belongs to user %d, but the server runs as %s (%d)", stat.Uid, cfg.account.Name, cfg.account.UID),
+			Err:    fmt.Errorf("directory is owned by user %d, but the server runs as %s (%d)", stat.Uid, cfg.account.Name, cfg.account.UID),
 			Remedy: remedy,
 		}
 	}
 	if info.Mode().Perm()&0o027 != 0 {
 		return &pg.FaultError{
-			Kind: pg.ErrPermission, Path: cfg.DataDir, Err: fmt.Errorf("it has mode %04o", info.Mode().Perm()),
-			Remedy: "PostgreSQL wants 0700 or 0750, chmod it",
+			Kind: pg.ErrPermission, Path: cfg.DataDir, Err: fmt.Errorf("directory has mode %04o", info.Mode().Perm()),
+			Remedy: "change the mode to 0700 or 0750, as PostgreSQL requires",
 		}
 	}
 	err = cfg.checkVersion(cfg.DataDir)
 	if errors.Is(err, pg.ErrNoData) || errors.Is(err, pg.ErrNotData) {
-		// What an interrupted initdb or copy leaves, or none of ours; the operation
-		// that meets it says so.
+		// The directory holds unrelated files or the remains of an interrupted initdb or copy. The
+		// operation that needs the data reports that.
 		return nil
 	}
 	return err
 }
 
-// checkVersion refuses data of another version than the programs.
+// checkVersion returns an error if the data and the binaries have different major versions.
 func (cfg *Config) checkVersion(dir string) error {
 	major, err := datadir.Major(dir)
 	if err != nil {
@@ -449,14 +449,14 @@ func (cfg *Config) checkVersion(dir string) error {
 	if want := strconv.Itoa(cfg.version / 10000); major != want {
 		return &pg.FaultError{
 			Kind: pg.ErrUnsupported, Path: dir,
-			Err:    fmt.Errorf("it is of PostgreSQL %s, and the programs in %s are of %s", major, cfg.BinDir, want),
-			Remedy: "set BinDir to the programs of " + major + ", or upgrade the data",
+			Err:    fmt.Errorf("data is from PostgreSQL %s, but the binaries in %s are version %s", major, cfg.BinDir, want),
+			Remedy: "set BinDir to the binaries of version " + major + ", or upgrade the data",
 		}
 	}
 	return nil
 }
 
-// passfile is where libpq finds the replication role's password, so that it is
-// neither in primary_conninfo, which every member of pg_read_all_settings reads,
-// nor among a tool's arguments. It is read at each connection.
+// passfile returns the path of the file that holds the replication password. Using a file keeps the
+// password out of command lines and out of primary_conninfo, which every member of
+// pg_read_all_settings can read. libpq rereads the file for each connection.
 func (cfg *Config) passfile() string { return filepath.Join(cfg.StateDir, "passfile") }

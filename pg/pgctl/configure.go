@@ -20,7 +20,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
-// configuration puts settings in force and proves that they are.
+// configuration applies settings to the server and verifies that they have taken effect.
 type configuration struct {
 	*base
 	turns      *turns
@@ -31,13 +31,12 @@ type configuration struct {
 	sessions   *sessions
 	data       *data
 	swap       *swap.Replacement
-	overridden string // the managed settings that Status last found overridden; guarded by mu
+	overridden string // the managed settings that Status last found overridden; protected by mu
 }
 
-// change puts settings in force: it writes them and, if a server runs, reloads
-// and waits until a new session shows them. When it is cut off, or the controller
-// is killed, it is not known which are in force until the next change has ended:
-// see settle.
+// change applies a change to the settings. It writes them and, if the server is running, reloads
+// and waits until a new session shows them. If change is interrupted or the controller is killed,
+// the effective settings are unknown until the next change completes; see finishChange.
 func (c *configuration) change(ctx context.Context, edit func(*conf.State)) error {
 	s, err := c.prepare(edit)
 	if err != nil {
@@ -53,12 +52,12 @@ func (c *configuration) change(ctx context.Context, edit func(*conf.State)) erro
 	return c.awaitRevision(ctx, server, s)
 }
 
-// reload has the server read its configuration again, sometime.
+// reload signals the server to reload its configuration. It does not wait.
 func (c *configuration) reload(server *postmaster) error {
 	return c.cfg.effects.Run("reload", func() error { return server.Signal(syscall.SIGHUP) })
 }
 
-// prepare writes settings without a reload.
+// prepare writes a change to the settings without reloading.
 func (c *configuration) prepare(edit func(*conf.State)) (conf.State, error) {
 	s := c.settings.current()
 	edit(&s)
@@ -72,26 +71,26 @@ func (c *configuration) prepare(edit func(*conf.State)) (conf.State, error) {
 	return s, c.archiver.permitPrimary(c.server.serves)
 }
 
-// settle ends a change that was cut off. Until then its settings lie in the note,
-// or in the files, and would come into force by any reload or restart: behind the
-// back of who has just seen the old ones.
+// finishChange completes an interrupted change. Until then, the new settings exist only in the
+// state file or the configuration files, and any reload or restart would apply them without the
+// knowledge of a caller that has just seen the old values.
 func (c *configuration) settle(ctx context.Context) error {
-	ctx, done, err := c.turns.begin(ctx, "settle the settings")
+	ctx, done, err := c.turns.begin(ctx, "complete pending settings change")
 	if err != nil {
 		return err
 	}
 	defer done()
 	if c.showsRevision(ctx, c.settings.current()) == nil {
-		return nil // the change was only under way
+		return nil // the change was merely in progress
 	}
-	c.log.Warn("repeating an interrupted change of the settings")
+	c.log.Warn("repeating interrupted settings change")
 	return c.change(ctx, func(*conf.State) {})
 }
 
-// awaitRevision waits until the postmaster has read a configuration: new
-// sessions are its children and show what it has.
+// awaitRevision waits until the postmaster has loaded the given configuration. A new session
+// inherits the postmaster's configuration, so it shows when that has happened.
 func (c *configuration) awaitRevision(ctx context.Context, server *postmaster, want conf.State) error {
-	ctx, cancel := timectx.With(ctx, c.clock, c.cfg.ReloadTimeout, "reload of PostgreSQL's configuration")
+	ctx, cancel := timectx.With(ctx, c.clock, c.cfg.ReloadTimeout, "configuration reload")
 	defer cancel()
 	var last error
 	for {
@@ -101,23 +100,23 @@ func (c *configuration) awaitRevision(ctx context.Context, server *postmaster, w
 		}
 		select {
 		case <-server.gone:
-			return fmt.Errorf("reload the configuration: %w: %s", pg.ErrNotRunning, c.server.lastMessage(server))
+			return fmt.Errorf("reload configuration: %w: %s", pg.ErrNotRunning, c.server.lastMessage(server))
 		default:
 		}
-		if len(c.files.Altered()) > 0 { // since they were written, perhaps by what keeps new sessions away
+		if len(c.files.Altered()) > 0 { // an ALTER SYSTEM since the write may be blocking new sessions
 			if err := errors.Join(c.files.Write(want), c.reload(server)); err != nil {
-				return fmt.Errorf("reload the configuration again: %w", err)
+				return fmt.Errorf("repeat configuration reload: %w", err)
 			}
 		}
 		if err := c.pause(ctx); err != nil {
-			return errors.Join(fmt.Errorf("reload the configuration: %w (%w)", err, last), c.rejected(context.WithoutCancel(ctx)))
+			return errors.Join(fmt.Errorf("reload configuration: %w (%w)", err, last), c.rejected(context.WithoutCancel(ctx)))
 		}
 	}
 }
 
-// rejected says what the server did not take of its configuration.
+// rejected returns an error for the first setting that the server could not apply, if any.
 func (c *configuration) rejected(ctx context.Context) error {
-	ctx, cancel := c.short(ctx, "what PostgreSQL did not take")
+	ctx, cancel := c.short(ctx, "query for rejected settings")
 	defer cancel()
 	session, err := c.sessions.connect(ctx)
 	if err != nil {
@@ -128,24 +127,24 @@ func (c *configuration) rejected(ctx context.Context) error {
 	if err != nil || len(rows) == 0 {
 		return nil
 	}
-	return &pg.FaultError{Kind: pg.ErrParameter, Path: rows[0][0], Err: errors.New(rows[0][1]), Remedy: "correct it there, or in Parameters"}
+	return &pg.FaultError{Kind: pg.ErrParameter, Path: rows[0][0], Err: errors.New(rows[0][1]), Remedy: "correct the setting in that file or in Parameters"}
 }
 
-// showsRevision asks a new session whether it has the settings, and the managed
-// ones really have the values that were written.
+// showsRevision returns nil if a new session shows the wanted revision, and the upstream and
+// synchronous settings have the values that were written.
 func (c *configuration) showsRevision(ctx context.Context, want conf.State) error {
-	return c.sessions.withProbe(ctx, "look at the settings", func(p *probe) error {
+	return c.sessions.withProbe(ctx, "check settings", func(p *probe) error {
 		if p.shown != want.Shown() {
-			return fmt.Errorf("a new session shows revision %q of the configuration, not %d", p.shown, want.Revision)
+			return fmt.Errorf("a new session shows configuration revision %q instead of %d", p.shown, want.Revision)
 		}
 		row, err := p.Row(ctx, "SELECT current_setting('primary_conninfo'), current_setting('synchronous_standby_names')")
 		switch {
 		case err != nil:
 			return err
 		case row[0] != c.files.Conninfo(want.Upstream):
-			return errors.New("a new session shows another primary_conninfo than was written")
+			return errors.New("a new session shows a different primary_conninfo than was written")
 		case row[1] != want.Sync:
-			return fmt.Errorf("a new session shows synchronous_standby_names %q, not %q", row[1], want.Sync)
+			return fmt.Errorf("a new session shows synchronous_standby_names %q instead of %q", row[1], want.Sync)
 		}
 		c.settings.confirm(p.shown)
 		return nil
@@ -172,7 +171,7 @@ func (c *configuration) reconfigure(ctx context.Context, s Settings) error {
 	}
 	c.files.Parameters, c.files.HBA, c.files.SyncSlots = maps.Clone(s.Parameters), slices.Clone(s.HBA), s.SyncSlots
 	if server == nil {
-		return nil // each start writes them
+		return nil // every start writes the settings
 	}
 	err = c.change(ctx, func(*conf.State) {})
 	if err == nil {
@@ -185,22 +184,24 @@ func (c *configuration) reconfigure(ctx context.Context, s Settings) error {
 		return nil
 	}
 	c.files.Parameters, c.files.HBA, c.files.SyncSlots = before.Parameters, before.HBA, before.SyncSlots
-	// What was cut off is carried out by the next change: then with these.
-	back, cancel := timectx.With(context.WithoutCancel(ctx), c.clock, c.cfg.ReloadTimeout, "return to the former configuration")
+	// If this rollback is interrupted, the next change completes it, using the values restored
+	// above.
+	back, cancel := timectx.With(context.WithoutCancel(ctx), c.clock, c.cfg.ReloadTimeout, "rollback to the previous configuration")
 	defer cancel()
 	if backErr := c.change(back, func(*conf.State) {}); backErr != nil {
-		err = fmt.Errorf("%w; the former one comes into force with the next change (%w)", err, backErr)
+		err = fmt.Errorf("%w; the previous configuration will be restored by the next change (%w)", err, backErr)
 	}
 	return err
 }
 
-// brokenRules says which rules of pg_hba.conf the server cannot read, "" if none: it goes on
-// with the ones before, and would not start with these.
+// invalidHBARules describes the pg_hba.conf rules that the server cannot parse, or returns "" if
+// all are valid. With invalid rules, a running server keeps its previous rules and a stopped server
+// fails to start.
 func (c *configuration) brokenRules(ctx context.Context) (string, error) {
-	ctx, cancel := c.short(ctx, "rules of pg_hba.conf")
+	ctx, cancel := c.short(ctx, "pg_hba.conf check")
 	defer cancel()
 	var rows [][]string
-	err := c.sessions.withProbe(ctx, "rules of pg_hba.conf", func(p *probe) (err error) {
+	err := c.sessions.withProbe(ctx, "check pg_hba.conf", func(p *probe) (err error) {
 		rows, err = p.Rows(ctx, "SELECT line_number::text, error FROM pg_hba_file_rules WHERE error IS NOT NULL ORDER BY line_number")
 		return err
 	})
@@ -211,14 +212,13 @@ func (c *configuration) brokenRules(ctx context.Context) (string, error) {
 	return strings.Join(wrong, "; "), err
 }
 
-// tryParameters has PostgreSQL read the user's parameters, names and values: one
-// that it does not take would keep every later change from coming into force, and
-// the server from starting.
+// tryParameters has PostgreSQL validate the names and values of the user's parameters. An invalid
+// parameter would block every later reload and prevent the server from starting.
 func (c *configuration) tryParameters(parameters map[string]string) error {
 	return c.tryThem(parameters, func(dir string) error { return c.readParameters(dir, parameters) })
 }
 
-// tryNextStart refuses parameters with which the server would not start when it is next to.
+// tryNextStart returns an error if the parameters would prevent the server's next start.
 func (c *configuration) tryNextStart(parameters map[string]string) error {
 	return c.tryThem(parameters, func(dir string) error {
 		return errors.Join(c.tryStart(dir, c.cfg.DataDir, parameters), os.RemoveAll(dir))
@@ -233,12 +233,13 @@ func (c *configuration) tryThem(parameters map[string]string, try func(dir strin
 	if err == nil || errors.Is(err, pg.ErrParameter) {
 		return err
 	}
-	// A full disk, for example, is no reason not to look after a running server.
-	c.log.Warn("parameters not tested", "error", err.Error())
+	// A failure of the test itself, such as a full disk, must not prevent the controller from
+	// managing a running server.
+	c.log.Warn("could not validate parameters", "error", err.Error())
 	return nil
 }
 
-// readParameters has PostgreSQL read them in a directory that is made and removed.
+// readParameters has PostgreSQL parse the parameters in dir, which it creates and then removes.
 func (c *configuration) readParameters(dir string, parameters map[string]string) error {
 	if err := c.cfg.account.MakeDir(dir, 0o700); err != nil {
 		return err
@@ -257,9 +258,9 @@ func (c *configuration) readParameters(dir string, parameters map[string]string)
 	return errors.Join(err, os.RemoveAll(dir))
 }
 
-// reclaim puts the managed settings in force again that were overridden. It does so
-// in the background, once for each discovery: what comes back at once is beyond it.
-// What could not be done is tried again after a while.
+// restoreOverridden reapplies overridden managed settings in the background. It acts once for each
+// distinct set of names, so it does not fight an override that returns immediately. After a
+// failure, it retries after a delay.
 func (c *configuration) reclaim(names []string) {
 	found := strings.Join(names, ", ")
 	c.mu.Lock()
@@ -271,13 +272,13 @@ func (c *configuration) reclaim(names []string) {
 	if found == "" {
 		return
 	}
-	c.log.Error("managed settings were overridden, restoring them", "names", found)
+	c.log.Error("managed settings were overridden; restoring them", "names", found)
 	c.tasks.Go(func() {
-		ctx, cancel := timectx.With(c.lifetime, c.clock, 2*c.cfg.ReloadTimeout, "managed settings in force again")
+		ctx, cancel := timectx.With(c.lifetime, c.clock, 2*c.cfg.ReloadTimeout, "restore of managed settings")
 		defer cancel()
 		if err := c.putBack(ctx); err != nil && c.lifetime.Err() == nil {
-			c.log.Error("managed settings are still overridden", "names", found, "error", err.Error())
-			_ = timectx.Sleep(c.lifetime, c.clock, c.cfg.ReloadTimeout) // or until the end
+			c.log.Error("could not restore overridden managed settings", "names", found, "error", err.Error())
+			_ = timectx.Sleep(c.lifetime, c.clock, c.cfg.ReloadTimeout) // returns early on Close
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			if c.overridden == found {
@@ -288,7 +289,7 @@ func (c *configuration) reclaim(names []string) {
 }
 
 func (c *configuration) putBack(ctx context.Context) error {
-	ctx, done, err := c.turns.begin(ctx, "put managed settings in force again")
+	ctx, done, err := c.turns.begin(ctx, "restore managed settings")
 	if err != nil {
 		return err
 	}
@@ -312,14 +313,14 @@ func (c *configuration) setSync(ctx context.Context, value string) error {
 		_, err := c.prepare(edit)
 		return err
 	}
-	// Only remembered: there is no data to write it to, and each start writes it.
+	// There is no data directory to write to, so only record the value. Every start writes it.
 	s := c.settings.current()
 	edit(&s)
 	return c.settings.remember(s)
 }
 
 func (c *configuration) settledView(ctx context.Context) (pg.SyncView, error) {
-	ctx, cancel := c.short(ctx, "view of synchronous replication")
+	ctx, cancel := c.short(ctx, "synchronous replication query")
 	defer cancel()
 	view, settled, err := c.syncView(ctx)
 	if err == nil && !settled {
@@ -328,20 +329,21 @@ func (c *configuration) settledView(ctx context.Context) (pg.SyncView, error) {
 		}
 	}
 	if err != nil {
-		return pg.SyncView{}, fmt.Errorf("view of synchronous replication: %w", err)
+		return pg.SyncView{}, fmt.Errorf("query synchronous replication state: %w", err)
 	}
 	return view, nil
 }
 
-// syncView looks once, and reports whether the settings that were written last
-// are in force.
+// syncView queries the state once, and reports whether the most recently written settings are in
+// effect.
 func (c *configuration) syncView(ctx context.Context) (view pg.SyncView, settled bool, err error) {
 	var row []string
-	err = c.sessions.withProbe(ctx, "open a session", func(p *probe) (err error) {
+	err = c.sessions.withProbe(ctx, "run query", func(p *probe) (err error) {
 		row, err = p.Row(ctx, `SELECT current_setting('synchronous_standby_names'),
  CASE WHEN pg_is_in_recovery() THEN '0/0' ELSE pg_current_wal_flush_lsn() END,
  `+sendersQuery+`, current_setting('`+conf.RevisionParameter+`', true)`)
-		// Otherwise it has read a later revision meanwhile, perhaps before the postmaster.
+		// If the revisions differ, the session has since loaded a later one, possibly before the
+		// postmaster has.
 		settled = err == nil && row[3] == p.shown && c.settings.confirm(p.shown)
 		return err
 	})

@@ -11,23 +11,24 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// conflicts cancels the queries of clients that keep a standby from replaying. PostgreSQL does so
-// itself when max_standby_streaming_delay has passed, but a startup process that waits for a query
-// already does not take up a shorter one.
+// conflicts cancels client queries that block replay on a standby. PostgreSQL does that itself
+// after max_standby_streaming_delay, but a startup process that is already waiting for a query does
+// not notice when the delay is reduced.
 type conflicts struct {
 	*base
 	sessions *sessions
 
-	last time.Time // when queries were canceled; guarded by the turn
+	last time.Time // when queries were last canceled; protected by the operation lock
 }
 
-// conflictPause is longer than the startup process takes to notice that a query has ended: it looks
-// once in a second.
+// cancelInterval is the minimum time between cancellations. It exceeds the one-second interval at
+// which the startup process checks whether a conflicting query has finished.
 const conflictPause = 2 * time.Second
 
-// resolve needs the turn. It returns when replay waits for no query, and cancels those that it waits for.
+// resolve cancels conflicting queries until replay is no longer blocked. The caller must hold the
+// operation lock.
 func (c *conflicts) resolve(ctx context.Context) error {
-	ctx, cancel := timectx.With(ctx, c.clock, c.cfg.ReloadTimeout, "end of the queries that conflict with replay")
+	ctx, cancel := timectx.With(ctx, c.clock, c.cfg.ReloadTimeout, "wait for queries that conflict with replay")
 	defer cancel()
 	free := 0
 	for {
@@ -41,23 +42,23 @@ func (c *conflicts) resolve(ctx context.Context) error {
 			if err := c.cancel(ctx); err != nil {
 				return err
 			}
-		case wait != "" || free > 0: // between two looks at the query it waits for nothing
+		case wait != "" || free > 0: // require two empty samples: the wait event is briefly empty between the startup process's checks
 			return nil
 		default:
 			free++
 		}
 		if err := timectx.Sleep(ctx, c.clock, c.cfg.Poll); err != nil {
-			return fmt.Errorf("cancel the queries that conflict with replay: %w", err)
+			return fmt.Errorf("cancel queries that conflict with replay: %w", err)
 		}
 	}
 }
 
-// look returns what the startup process waits for.
+// startupWait returns the wait event of the startup process.
 func (c *conflicts) look(ctx context.Context) (wait string, err error) {
-	err = c.sessions.withProbe(ctx, "what replay waits for", func(p *probe) error {
+	err = c.sessions.withProbe(ctx, "query startup process", func(p *probe) error {
 		rows, err := p.Rows(ctx, "SELECT wait_event FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup'")
 		if err == nil && len(rows) != 1 {
-			err = errors.New("the server is no standby")
+			err = errors.New("server is not a standby")
 		}
 		if err == nil {
 			wait = rows[0][0]
@@ -67,20 +68,20 @@ func (c *conflicts) look(ctx context.Context) (wait string, err error) {
 	return wait, err
 }
 
-// isConflict reports whether a wait event of the startup process is that of a query's conflict with
-// replay.
+// isConflict reports whether a wait event of the startup process indicates a recovery conflict.
 func isConflict(wait string) bool {
 	return pg.Status{Role: pg.RoleStandby, Startup: wait}.Conflicts()
 }
 
-// cancel needs the turn. It does nothing if queries were canceled a moment ago.
+// cancel cancels the conflicting queries, unless it did so within the last cancelInterval. The
+// caller must hold the operation lock.
 func (c *conflicts) cancel(ctx context.Context) error {
 	now := c.clock.Now()
 	if now.Sub(c.last) < conflictPause {
 		return nil
 	}
 	c.last = now
-	return c.sessions.withProbe(ctx, "cancel the queries that conflict with replay", func(p *probe) error {
+	return c.sessions.withProbe(ctx, "cancel queries that conflict with replay", func(p *probe) error {
 		defer c.cfg.effects.Begin("end sessions")()
 		rows, err := p.Rows(ctx, cancelConflicts)
 		if err != nil {
@@ -95,9 +96,10 @@ func (c *conflicts) cancel(ctx context.Context) error {
 	})
 }
 
-// cancelConflicts ends what a startup process waits for: the sessions that have locked the table
-// that it wants to lock, else those with the oldest snapshot. There may be more of them, and then it
-// waits on. As PostgreSQL does, it ends a session only where there is no query to cancel.
+// cancelConflicts cancels the sessions that block the startup process: those that hold a lock on
+// the table that it needs, or else those with the oldest snapshot. If other sessions conflict too,
+// replay stays blocked until the next round. Like PostgreSQL, it terminates a session only if there
+// is no running query to cancel.
 const cancelConflicts = `WITH startup AS (
   SELECT pid, wait_event_type = 'Lock' AS locks FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup'),
  clients AS (

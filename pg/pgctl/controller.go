@@ -24,17 +24,17 @@ var (
 	_ pg.DeadlineShortener = (*Controller)(nil)
 )
 
-// Controller controls one PostgreSQL server. It satisfies pg.Controller,
-// whose comments are its contract, and its optional abilities.
+// Controller controls one PostgreSQL server. It implements pg.Controller, whose documentation is
+// its contract, and the optional interfaces of package pg.
 //
-// Operations that change the server run one at a time, a second one waits.
-// Status, WaitChange, SelfCheck, SyncView and Stop may be called at any time,
-// from any goroutine; Stop ends the operation that runs.
+// Operations that change the server run one at a time; a second call waits for the first. Status,
+// WaitChange, SelfCheck, SyncView and Stop may be called at any time from any goroutine. Stop
+// cancels the running operation.
 type Controller struct {
 	*base
-	lock *os.File // keeps other controllers away from StateDir
+	lock *os.File // prevents other controllers from using StateDir
 
-	// The parts, each of which uses only those above it.
+	// Each component depends only on those listed above it.
 	turns       *turns
 	settings    *settingsRecord
 	archiver    *archiver
@@ -63,8 +63,8 @@ type Controller struct {
 	selfChecks  *selfChecks
 }
 
-// compose makes the parts of a controller, and starts nothing. lock is that of its state directory, nil
-// for a controller that only looks.
+// assemble creates the components of a controller without starting anything. lock is the lock on
+// the state directory, or nil for a controller that only runs checks.
 func compose(cfg Config, lock *os.File) *Controller {
 	b := &base{cfg: cfg, clock: cfg.Clock, log: cfg.Logger, programs: cfg.programs(lock)}
 	b.lifetime, b.end = context.WithCancel(context.Background())
@@ -122,9 +122,9 @@ func compose(cfg Config, lock *os.File) *Controller {
 	return c
 }
 
-// New checks the configuration and the data directory, takes over a server that
-// runs on it already, and returns a controller. It changes nothing but to make
-// StateDir and SocketDir.
+// New validates the configuration and the data directory and returns a controller. If a server is
+// already running on the data directory, the controller takes it over. New creates StateDir and
+// SocketDir but does not modify the data.
 func New(config Config) (*Controller, error) {
 	cfg, err := config.complete()
 	if err != nil {
@@ -163,8 +163,8 @@ func New(config Config) (*Controller, error) {
 	return c, nil
 }
 
-// Check finds what New would refuse, and changes nothing. A controller that works
-// there already is no problem.
+// Check validates the configuration and the data directory as New does, but makes no changes. It
+// can be used while another controller is running.
 func Check(config Config) error {
 	config.Effects = Effects{}
 	cfg, err := config.complete()
@@ -179,12 +179,12 @@ func Check(config Config) error {
 	_, errData := c.swap.DataSite()
 	_, errLinked := c.swap.LinkedSites()
 	if err := errors.Join(errData, errLinked); err != nil {
-		return fmt.Errorf("no copy could take the place of the data: %w", err)
+		return fmt.Errorf("data directory layout does not support re-cloning: %w", err)
 	}
 	if len(cfg.Parameters) == 0 {
 		return nil
 	}
-	return inScratch("try the parameters", func(dir string) error {
+	return inScratch("test parameters", func(dir string) error {
 		if err := c.config.readParameters(filepath.Join(dir, "try"), cfg.Parameters); err != nil {
 			return err
 		}
@@ -195,8 +195,9 @@ func Check(config Config) error {
 	})
 }
 
-// CheckTLS finds what would keep other servers of the cluster from a connection to this one at an
-// address, if Config.RequireSSL is set: ssl that is off, or a certificate that they would refuse.
+// CheckTLS checks that the other servers in the cluster can connect to this server at address when
+// Config.RequireSSL is set. It returns an error if ssl is off or if they would reject the
+// certificate.
 func CheckTLS(config Config, address string) error {
 	config.Effects = Effects{}
 	cfg, err := config.complete()
@@ -208,8 +209,8 @@ func CheckTLS(config Config, address string) error {
 	return c.files.CheckTLS(address, cfg.Clock.Now())
 }
 
-// CertificateFile returns the file with the certificate that the server shows to clients, "" if ssl is off or
-// that is not known yet.
+// CertificateFile returns the path of the certificate that the server presents to clients. It
+// returns "" if ssl is off or the path is not known yet.
 func CertificateFile(config Config) (string, error) {
 	config.Effects = Effects{}
 	cfg, err := config.complete()
@@ -222,8 +223,9 @@ func CertificateFile(config Config) (string, error) {
 	return path, err
 }
 
-// CheckUpstream finds what would keep this server from following a running one: the connection, the
-// replication role, another version, and without data also the room for a copy.
+// CheckUpstream checks that this server could follow the running server at up. It tests the
+// connection, the replication role and the major version. If there is no local data yet, it also
+// checks the disk space for a clone.
 func CheckUpstream(ctx context.Context, config Config, up pg.Upstream) error {
 	config.Effects = Effects{}
 	cfg, err := config.complete()
@@ -246,23 +248,24 @@ func CheckUpstream(ctx context.Context, config Config, up pg.Upstream) error {
 	return nil
 }
 
-// inScratch makes a directory for a trial, to which the server's user gets, and removes it.
+// withTempDir calls try with a temporary directory that the server's user can access, and then
+// removes the directory.
 func inScratch(what string, try func(dir string) error) error {
 	dir, err := os.MkdirTemp("", "pghad-check-")
 	if err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
-	defer os.RemoveAll(dir)                      //nolint:errcheck // a directory for things that may be lost
-	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // the server's user must get to what is in it
+	defer os.RemoveAll(dir)                      //nolint:errcheck // best-effort cleanup of a temporary directory
+	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // the server's user must be able to enter the directory
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return try(dir)
 }
 
-// Close ends the controller and leaves the server as it is, and its guard: that
-// goes by the last deadline. The operations that run are ended. A goroutine that
-// waits for a postmaster or guard started by this controller stays until that one
-// ends, so that it does not become a zombie.
+// Close cancels running operations and releases the controller's resources. The server and its
+// guard keep running, and the guard still enforces the last deadline. If this controller started
+// the postmaster or the guard, one goroutine remains until that process exits, so that it does not
+// become a zombie.
 func (c *Controller) Close() error {
 	c.mu.Lock()
 	if c.closed {

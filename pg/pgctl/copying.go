@@ -8,13 +8,13 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// What makes the data a copy.
+// These are the kinds of copy, as reported in pg.Copying.How.
 const (
 	copyRewind = "rewind"
 	copyClone  = "clone"
 )
 
-// copies is the rewind or clone under way, for those who ask how far it is.
+// copyTracker tracks the progress of the current rewind or clone.
 type copies struct {
 	mu  sync.Mutex
 	now *pg.Copying // nil if there is none
@@ -39,10 +39,11 @@ func (p *copies) begin(now pg.Copying) (end func()) {
 	return func() { set(nil) }
 }
 
-// copyProgress is what pg_basebackup and pg_rewind print: "1234/5678 kB (21%) copied".
+// copyProgress matches the progress lines of pg_basebackup and pg_rewind, such as "1234/5678 kB
+// (21%) copied".
 var copyProgress = regexp.MustCompile(`^\s*(\d+)/(\d+) kB \(`)
 
-// line reads a line of a tool's output.
+// line updates the progress from one line of a tool's output.
 func (p *copies) line(text string) {
 	found := copyProgress.FindStringSubmatch(text)
 	if found == nil {

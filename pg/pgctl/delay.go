@@ -9,8 +9,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 )
 
-// replayAll has an isolated standby that replays later on purpose (recovery_min_apply_delay) replay
-// all that it holds, which takes as long as it takes. warrant may be nil.
+// replayAll makes a fenced standby replay all of its local WAL, overriding recovery_min_apply_delay
+// if necessary. It has no timeout of its own. warrant may be nil.
 func (f *fencer) replayAll(ctx context.Context, warrant pg.Warrant) error {
 	work := &fencing{c: f, since: f.clock.Now()}
 	for {
@@ -22,7 +22,7 @@ func (f *fencer) replayAll(ctx context.Context, warrant pg.Warrant) error {
 			return err
 		}
 		if fenced {
-			f.log.Info("replaying the WAL that recovery_min_apply_delay held back", "from", work.last.replayed.String())
+			f.log.Info("replaying WAL that was delayed by recovery_min_apply_delay", "from", work.last.replayed.String())
 			if err := f.config.change(ctx, func(s *conf.State) { s.NoDelay = true }); err != nil {
 				return err
 			}
@@ -30,7 +30,7 @@ func (f *fencer) replayAll(ctx context.Context, warrant pg.Warrant) error {
 			continue
 		}
 		if err := timectx.Sleep(ctx, f.clock, f.cfg.Poll); err != nil {
-			return fmt.Errorf("replay all that is held: %w; %s", err, work.obstacle())
+			return fmt.Errorf("replay all local WAL: %w; %s", err, work.obstacle())
 		}
 	}
 }

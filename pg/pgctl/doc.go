@@ -1,174 +1,171 @@
-// Package pgctl controls one real PostgreSQL server (13 or later) on this
-// machine: Controller makes its data directory, starts and stops it, points it
-// at an upstream, fences, promotes, rewinds and clones it, and says how it is.
-// It decides nothing: package ha does, through the interface pg.Controller, which
-// Controller satisfies.
+// Package pgctl controls one PostgreSQL server, version 13 to 18, on the local host. [Controller]
+// creates the data directory, starts and stops the server, points it at an upstream, fences,
+// promotes, rewinds and clones it, and reports its status. The controller makes no decisions of its
+// own. Package ha makes them and calls the controller through the pg.Controller interface.
 //
 // # Processes
 //
-// How the server's process is run is exchangeable. By default the controller is the
-// postmaster's parent: it starts the binary postgres itself and waits for it, so
-// the end of a server is an event and not the result of a poll. A server that
-// outlived its controller is found again by postmaster.pid; its end is an event too
-// (on Linux, by a pidfd; elsewhere it is polled). With Config.Commands another
-// program is the parent, for example systemd, and the controller treats every
-// server like one that it has found.
+// By default, the controller is the postmaster's parent. It runs the postgres binary directly and
+// waits for it, so it detects an exit without polling. A server that outlives its controller is
+// found again through postmaster.pid, and is then watched with a pidfd on Linux or by polling
+// elsewhere. With Config.Commands, another program such as systemd is the parent, and the
+// controller watches the server in the same way.
 //
-// With Config.Guard the parent is pghad-guard, a small program that holds the
-// deadline until which the server may run writable (SetDeadline) and stops it when
-// that passes. Guard and server outlive the controller; the next one finds both
-// and goes on. When the guard dies, the server is stopped: by the kernel, and by
-// the controller if there is one. One guard serves one life of the server and ends
-// with it.
+// With Config.Guard, the parent is pghad-guard, a small program that stops a writable server when
+// the deadline from SetDeadline passes. The guard and the server outlive the controller, and the
+// next controller takes over both. If the guard dies, the server is stopped by the kernel, and also
+// by the controller if one is running. Each guard supervises one run of the server and exits with
+// it.
 //
-// A server counts as gone when no process of it is left, because backends outlive a
-// killed postmaster by some milliseconds and can still write. Its processes are those
-// that run the program postgres, also by the name postmaster, and have the data directory
-// as their working directory, however they were started. Zombies are dead. A process that
-// cannot be looked at may be the server's: operations then fail with a *pg.FaultError and
-// change nothing.
+// A server is considered stopped only when all of its processes have exited, because backends
+// outlive a killed postmaster by a few milliseconds and can still write. The server's processes are
+// those that run the postgres (or postmaster) binary and have the data directory as their working
+// directory, regardless of how they were started. Zombies count as exited. If a process that might
+// belong to the server cannot be inspected, operations fail with a *pg.FaultError and change
+// nothing.
 //
-// A controller that runs as root needs no capability to see the processes of the server's
-// user: it looks as that user. Where that does not work, New says so.
+// A controller that runs as root needs no extra capability to see the server's processes, because
+// it inspects them as the server's user. New returns an error if that does not work.
 //
-// postmaster.pid is stale if its process is proven not to be a server on this data
-// directory. The file stays, with a number that no process has, so that PostgreSQL itself
-// looks for a server that still uses its shared memory. Where such a server exists but
-// cannot be recognised, for example in another container, operations that need a stopped
-// server return pg.ErrDataInUse, and so they do while a person works in single-user mode.
+// postmaster.pid is stale only if its process is known not to be a server on this data directory.
+// The controller then replaces the PID with one that cannot exist but keeps the file, so that
+// PostgreSQL can still detect a server that is attached to the old shared memory. If such a server
+// exists but is not visible, for example in another container, operations that need a stopped
+// server return pg.ErrDataInUse. They do the same while a single-user backend is running.
 //
 // # Configuration
 //
-// postgresql.conf is the user's. The controller adds one line to it, the last one,
-// which includes pghad.conf: the user's parameters (Config.Parameters), then the
-// managed settings, which therefore win. Whatever is added below that line, and
-// whatever file takes the place of the user's, is brought above it at the next write.
-// Sizes and defaults of ours stand back behind good ones in the user's file, but not
-// behind those in files that it includes. The other ways were worse: a file of ours
-// given by config_file leaves the user's untouched, but a server started in another
-// way, by the user's unit or by hand, would run without anything that is managed, and a
-// primary without its synchronous setting; and values on the command line win over
-// everything, but can be changed by a restart only, and have no place in a unit either.
-// A copy of the data that is taken elsewhere does not start without the file.
+// postgresql.conf belongs to the user. The controller appends one line to it, which includes
+// pghad.conf. That file contains Config.Parameters followed by the managed settings, which
+// therefore take precedence. Every write moves the include line back to the end, even if the user
+// has appended to the file or replaced it. Acceptable values in postgresql.conf take precedence
+// over the controller's defaults, but values in files that it includes do not.
 //
-// ALTER SYSTEM would win over all of them: managed names are removed from
-// postgresql.auto.conf at each write, and with them what must not be set (fsync =
-// off). What is overridden all the same while the server runs, Status shows, logs, and
-// puts in force again. pg_hba.conf and pg_ident.conf are the controller's as a whole,
-// because the gate is: rules of the user's own come from Config.HBA and Config.Ident,
-// and where they lie only a restart could change.
+// Because of the include line, a server that is started manually or by a service also gets the
+// managed settings, including synchronous_standby_names. A copy of the data directory does not
+// start without pghad.conf.
 //
-// A copy brings the files of another server: its own are kept outside the data
-// meanwhile and put back, and pghad.conf is written anew before the first start. A
-// directory whose postgresql.conf is a generated one that includes
-// postgresql.base.conf, as an earlier version had it, is converted at the first write:
-// the user's text becomes postgresql.conf again.
+// ALTER SYSTEM would take precedence over both files, so every write removes managed parameters and
+// unsafe values (such as fsync = off) from postgresql.auto.conf. If a managed setting is overridden
+// while the server is running, Status reports and logs that, and restores the setting.
 //
-// What is in force is known by a revision number that is written as a setting of its
-// own and read back in a new session, never by the success of a reload. A change that
-// was cut off, with its context or with the life of the controller, is ended by the
-// next change, and by SyncView before it says anything: no setting comes into force
-// behind the back of who has just seen another one.
+// The controller generates all of pg_hba.conf and pg_ident.conf, because it uses them to open and
+// close client access. The user's rules come from Config.HBA and Config.Ident.
 //
-// The user's parameters are tried with the server's own program when a controller is
-// made: one that PostgreSQL does not take would keep every later change from coming
-// into force.
+// A rewind or clone brings the source's configuration files. The node's own files are saved outside
+// the data directory and restored afterward, and pghad.conf is rewritten before the first start.
+// Earlier versions generated postgresql.conf and kept the user's settings in postgresql.base.conf.
+// The first write converts such a directory, so that the user's settings are in postgresql.conf
+// again.
 //
-// restore_command is always empty: a voter must not get WAL that its fence does
-// not see, and PostgreSQL 13 could not change it without a restart.
+// The controller does not assume that a reload has taken effect. It writes a revision number as a
+// custom setting and reads it back in a new session. If a change is interrupted by its context or
+// by a crash of the controller, the next change completes it, and so does SyncView before it
+// returns. A setting therefore cannot take effect unexpectedly after a caller has seen a different
+// value.
+//
+// New has the postgres binary validate the user's parameters, because an invalid parameter would
+// block every later reload.
+//
+// restore_command is always empty. A voting standby must not receive WAL that its fence does not
+// cover, and PostgreSQL 13 cannot change the setting without a restart.
 //
 // # Access
 //
-// The controller connects over the unix socket by peer authentication, mapped
-// from its operating-system user. The replication role (password, over TCP) may
-// stream from every server at any time and run pg_rewind against it. Everybody
-// else is admitted by Config.HBA, and only while the gate is open. A standby
-// started by StartStandby has its gate open: it serves reads of what it has
-// replayed. StartPrimary and Promote close it first.
+// The controller connects over the Unix socket with peer authentication, mapped from its operating
+// system user. The replication role connects over TCP with a password, and may stream from or run
+// pg_rewind against any server at any time. All other connections are governed by Config.HBA and
+// are accepted only while client access is open. StartStandby opens client access, so a standby
+// serves reads. StartPrimary and Promote close it first.
 //
-// With Config.MonitorUser Status asks as a role without superuser's rights
-// (MonitoringRole has the SQL). Sessions of the controller that are given up are
-// closed; a request to cancel is never sent, because PostgreSQL would acknowledge a
-// commit by it.
+// With Config.MonitorUser, Status uses an unprivileged role; see [MonitoringRole]. The controller
+// interrupts a query by closing its session. It never sends a cancel request, because that would
+// make PostgreSQL acknowledge a commit that is still waiting for its standbys.
 //
-// # Archive
+// # WAL archiving
 //
-// Config.Archive is the only way to archive WAL: an archive_command in the user's
-// file has no effect, and that is logged. The command runs behind a permission, a
-// file in the state directory that exists while the server is a primary whose gate is
-// open and that was not told to stop; under a guard it ends with the deadline.
-// Without permission the archiver ends, so that it holds up no shutdown, and
-// PostgreSQL starts it anew after ten seconds. After a promotion the WAL before it,
-// as far as it is still there, and the histories of the ancestors are archived again:
-// a standby takes for archived what it has received. Placeholder history files never
-// are.
+// Config.Archive is the only way to archive WAL. An archive_command in the user's file is ignored
+// with a warning.
 //
-// # How a cluster begins
+// The command runs only while a permit file exists in the state directory. That is the case while
+// the server is a primary with client access open and has not been asked to stop. Under a guard,
+// the permit also expires with the deadline. Without a permit the archiver exits, so that it cannot
+// delay a shutdown, and PostgreSQL restarts it after ten seconds.
 //
-// Init runs initdb, Restore fills the directory by the user's command and recovers it
-// to a point in time on a timeline of its own, Adopt takes in the data of a server
-// that was run without a controller. Each happens on request only, refuses a
-// directory that is not what it expects, and can be called again after a crash.
+// A standby marks the WAL that it receives as already archived. After a promotion, the controller
+// therefore queues the remaining WAL from before the promotion, and the history files of the
+// ancestor timelines, for archiving again. Placeholder history files are never archived.
 //
-// # What is in the way
+// # Bootstrap
 //
-// Errors that a person has to put right are a *pg.FaultError: they name the file or
-// the address and what to do, under one of the kinds of package pg. Nothing is
-// destroyed by an operation that returns one. A clone replaces the data of the same
-// cluster only, or an empty directory, and only after the copy has been found to be
-// of the right version and system. Rewinds and clones that fail again and again are
-// bounded by Config.Rejoin.
+// Init runs initdb. Restore fills the directory with a user-supplied command and recovers it to a
+// point in time, on a new timeline. Adopt takes over the data of a server that was run without a
+// controller. Each of these runs only on request, rejects a directory with unexpected content, and
+// can be retried after a crash.
 //
-// A rewind is refused as pg.ErrRewindImpossible while the data is whole, if the WAL that
-// its recovery would need is neither on the source nor left here by pg_rewind, or if the
-// source has a tablespace that is not here.
+// # Errors
 //
-// Clone makes a copy in DataDir.new, moves the old data to DataDir.old and the copy to
-// DataDir, and removes the old data. A DataDir that is a mount point, or whose parent may
-// not be written, stays where it is: both lie in it meanwhile, as pgsql_tmp.pghad.new and
-// pgsql_tmp.pghad.old, names that base backups leave out, and what is in it is moved entry by
-// entry. So are the directory that pg_wal is a link to, and the tablespaces. These are where
-// the data has them, or, if it has none, where they are on the source; where something else
-// lies there a clone is refused. So is one for which there is no room beside the old data.
-// Files that are not PostgreSQL's, a certificate for example, stay the node's in a clone and
-// in a rewind, up to 16 MB each.
+// A problem that an operator must fix is returned as a *pg.FaultError, which has one of the error
+// kinds of package pg, the affected path or address, and a remedy. An operation that returns such
+// an error has not destroyed any data.
 //
-// CloneBeside does the same, but keeps the old data whole until GiveUp removes it, or
-// TakeBack puts it back. Which of the two is needed only the caller
-// knows; a controller that is started in between changes nothing of it.
+// # Rewind and clone
 //
-// # What survives what
+// A clone replaces only an empty directory or data of the same cluster, and only after the copy's
+// version and system identifier have been verified. Config.Rejoin limits repeated failures of
+// rewinds and clones.
 //
-// Config.StateDir holds what must outlive a crash of the controller and must
-// not come with a copy of another server's data: the settings in force, the
-// passfile, notes of an unfinished initdb, restore, rewind, clone or promotion, whose
-// data it is, which copies have failed, which slots were asked for. The next
-// operation repairs what an interrupted one left: an unfinished clone is undone
-// (the old data is still complete), an unfinished rewind is refused with
-// pg.ErrIncompleteCopy until a clone has replaced it, a placeholder history file
-// is removed.
+// Rewind returns pg.ErrRewindImpossible, with the data still intact, if the subsequent recovery
+// would need WAL that neither the source has nor pg_rewind keeps, or if the source has a tablespace
+// that does not exist locally.
 //
-// A controller may be killed between any two of its effects (Effects): the next one
-// comes to the same end. Programs that it runs on the data, such as pg_rewind, end
-// with it on Linux; elsewhere they keep the next controller away until they have
-// ended, by the lock that they hold.
+// Clone creates the copy in DataDir.new, renames the old data to DataDir.old and the copy to
+// DataDir, and removes the old data. If DataDir is a mount point or its parent is not writable, the
+// two temporary directories are created inside it instead, and the content is moved entry by entry.
+// They are named pgsql_tmp.pghad.new and pgsql_tmp.pghad.old, which base backups skip. The same
+// method is used for tablespaces and for the target of a pg_wal symlink.
 //
-// # The caller's duties
+// A tablespace keeps its local location, or uses the source's location if it does not exist
+// locally. A clone is refused if that location is already in use, or if there is not enough space
+// for the copy in addition to the old data. Files that do not belong to PostgreSQL, such as
+// certificates, are preserved across a rewind or clone, up to 16 MB each.
 //
-//   - One controller for a data directory, and a StateDir for each. A second one that uses
-//     the same StateDir is refused, also in another process.
-//   - Close, which leaves the server as it is. To end the server, call Stop before.
-//   - Contexts with an end: an operation takes as long as recovery, a copy or a shutdown
-//     takes. What was cut off may have been carried out in part, and is safe to call again.
-//   - Which order is safe, is the caller's to know; package ha does. A warrant is checked
-//     right before a server becomes writable, and not after: its holder stops the server
-//     when it ends, by Stop, which may be called while anything else runs.
-//   - No other program starts the server, promotes it, or writes what is managed.
+// CloneBeside works like Clone, but retains the old data until GiveUp removes it or TakeBack
+// restores it. Only the caller knows which copy is needed, so a controller that starts in between
+// leaves both as they are.
+//
+// # Crash safety
+//
+// Config.StateDir holds the state that must survive a crash of the controller and must not be
+// replaced by a copy from another server: the current settings, the passfile, the system
+// identifier, the failed rewinds and clones, the requested slots, and the markers of an unfinished
+// initdb, restore, rewind, clone or promotion.
+//
+// The next operation cleans up after an interrupted one. An unfinished clone is rolled back,
+// because the old data is still complete. After an unfinished rewind, operations return
+// pg.ErrIncompleteCopy until a clone has replaced the data. Leftover placeholder history files are
+// removed.
+//
+// A controller may be killed between any two of its side effects (see [Effects]), and the next
+// controller reaches the same final state. On Linux, tools such as pg_rewind are killed along with
+// the controller. Elsewhere they hold the controller's lock, which blocks the next controller until
+// they exit.
+//
+// # Responsibilities of the caller
+//
+//   - Use one controller and one StateDir for each data directory. A second controller on the same
+//     StateDir is rejected, even in another process.
+//   - Call Close when done. Close leaves the server running; call Stop first to shut it down.
+//   - Pass contexts that can expire, because an operation takes as long as the recovery, copy or
+//     shutdown that it performs. An interrupted operation may have been partly carried out and is
+//     safe to retry.
+//   - Call operations in a safe order, as package ha does. The write lease is checked immediately
+//     before a server becomes writable, but not afterward. Its holder must call Stop when it
+//     expires. Stop may be called while any other operation is running.
+//   - Ensure that no other program starts or promotes the server or changes its managed settings.
 //
 // # Versions
 //
-// PostgreSQL 13 to 18. The tests run on 15; scripts/postgres-versions runs those of what
-// versions differ in, and with --all every one, on 13, 14, 16, 17 and 18. The pg_rewind of
-// version 13 deletes WAL from before the fork that only the target has, so that there more
-// nodes need a clone.
+// PostgreSQL 13 to 18 are supported. The pg_rewind of version 13 deletes WAL from before the
+// divergence point that only the target has, so nodes need a re-clone more often on that version.
 package pgctl

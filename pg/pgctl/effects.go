@@ -1,10 +1,11 @@
 package pgctl
 
-// Effects are called, by name, right before and after each thing that a controller
-// does to the world outside its process: a file written or removed, a directory
-// renamed, a program run, a signal sent, a statement that changes something. Between
-// any two of them the controller may be killed, and the next one continues to the
-// same end; tests do that. They may be called from several goroutines.
+// Effects holds hooks that are called with the name of each external side effect of a controller,
+// immediately before and after it. Side effects include writing or removing a file, renaming a
+// directory, running a program, sending a signal, and running a statement that modifies the server.
+// The controller may be killed between any two of them, and the next controller reaches the same
+// final state; tests use the hooks to verify that. The hooks may be called from multiple
+// goroutines.
 type Effects struct {
 	Before func(name string)
 	After  func(name string)

@@ -19,7 +19,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// fencer stops WAL from reaching a standby, and proves its position.
+// fencer stops a standby from receiving WAL and determines its final position.
 type fencer struct {
 	*base
 	settings  *settingsRecord
@@ -56,9 +56,8 @@ func (f *fencer) fence(ctx context.Context) error {
 	}
 }
 
-// deafen clears the upstream of a running server, unless it is clear already,
-// without waiting for the effect. A server that ran with a placeholder history
-// file is restarted.
+// clearUpstream clears the upstream of a running server and reloads, without waiting for the change
+// to take effect. It restarts a server that has run with a placeholder history file.
 func (f *fencer) deafen(ctx context.Context, server *postmaster) error {
 	found, err := f.data.removePlaceholders()
 	if err != nil {
@@ -70,21 +69,22 @@ func (f *fencer) deafen(ctx context.Context, server *postmaster) error {
 		}
 		return f.launcher.startStandby(ctx, pg.Upstream{})
 	}
-	// A server that this controller has not started may run with other files
-	// than the settings say.
+	// Always rewrite the files, because a server that this controller did not start may be running
+	// with files that differ from the recorded settings.
 	if _, err := f.config.prepare(func(s *conf.State) { s.Upstream = pg.Upstream{} }); err != nil {
 		return err
 	}
 	return f.config.reload(server)
 }
 
-// position needs the turn. A sleep that cannot be told from the first one after
-// a stream is looked at again.
+// position verifies the fence and returns the standby's position. It samples again if the startup
+// process may be in its first sleep since streaming stopped. The caller must hold the operation
+// lock.
 func (f *fencer) position(ctx context.Context) (pg.Position, error) {
 	if _, err := f.server.mustRun(); err != nil {
 		return pg.Position{}, fmt.Errorf("%w: %w", pg.ErrNotFenced, err)
 	}
-	ctx, cancel := f.short(ctx, "proof of the fence")
+	ctx, cancel := f.short(ctx, "fence verification")
 	defer cancel()
 	var before fenceLook
 	for {
@@ -95,9 +95,9 @@ func (f *fencer) position(ctx context.Context) (pg.Position, error) {
 		case look.fenced(before):
 			return look.position(f.cfg.DataDir)
 		case !look.standby:
-			return pg.Position{}, fmt.Errorf("%w: it runs as a primary", pg.ErrNotFenced)
+			return pg.Position{}, fmt.Errorf("%w: server is running as a primary", pg.ErrNotFenced)
 		case !look.deaf || len(look.receivers) > 0 || look.paused:
-			return pg.Position{}, fmt.Errorf("%w: upstream cleared: %t, receivers: %d, replay paused: %t",
+			return pg.Position{}, fmt.Errorf("%w: upstream cleared: %t, walreceivers: %d, replay paused: %t",
 				pg.ErrNotFenced, look.deaf, len(look.receivers), look.paused)
 		}
 		if look.asleep() {
@@ -107,21 +107,22 @@ func (f *fencer) position(ctx context.Context) (pg.Position, error) {
 		}
 		before = look
 		if err := f.pause(ctx); err != nil {
-			return pg.Position{}, fmt.Errorf("%w: the startup process waits for %q: %w", pg.ErrNotFenced, look.wait, err)
+			return pg.Position{}, fmt.Errorf("%w: startup process is waiting on %q: %w", pg.ErrNotFenced, look.wait, err)
 		}
 	}
 }
 
-// lookFence looks with a probe. It is told what the look before saw.
+// sampleFence samples the state of the fence with a probe session. before is the previous sample.
 func (f *fencer) lookFence(ctx context.Context, before fenceLook) (fenceLook, error) {
-	ctx, cancel := f.short(ctx, "look at the fence")
+	ctx, cancel := f.short(ctx, "fence query")
 	defer cancel()
 	look := fenceLook{at: f.clock.Now()}
 	if before.startup != 0 {
-		// Before the look: a sleep counted here and seen below is a later one.
-		look.slept, _, _ = process.SleepCount(before.startup) // it may have ended: not fenced then
+		// Count the sleeps before running the query, so that any sleep that the query observes is
+		// no earlier than the last one counted.
+		look.slept, _, _ = process.SleepCount(before.startup) // if the process has exited, the sample is not fenced
 	}
-	err := f.sessions.withProbe(ctx, "look at the fence", func(p *probe) error { return f.lookFenceOn(ctx, p, &look) })
+	err := f.sessions.withProbe(ctx, "check fence", func(p *probe) error { return f.lookFenceOn(ctx, p, &look) })
 	return look, err
 }
 
@@ -136,7 +137,7 @@ func (f *fencer) lookFenceOn(ctx context.Context, p *probe, look *fenceLook) err
 	for text := range strings.FieldsSeq(row[3]) {
 		pid, err := strconv.Atoi(text)
 		if err != nil {
-			return fmt.Errorf("process id of a walreceiver: %w", err)
+			return fmt.Errorf("parse walreceiver PID: %w", err)
 		}
 		look.receivers = append(look.receivers, pid)
 	}
@@ -146,7 +147,7 @@ func (f *fencer) lookFenceOn(ctx context.Context, p *probe, look *fenceLook) err
 		return nil
 	}
 	if look.startup, err = strconv.Atoi(row[5]); err != nil {
-		return fmt.Errorf("process id of the startup process: %w", err)
+		return fmt.Errorf("parse startup process PID: %w", err)
 	}
 	if row, err = p.Row(ctx, positionQuery); err != nil {
 		return err
@@ -159,27 +160,27 @@ func (f *fencer) lookFenceOn(ctx context.Context, p *probe, look *fenceLook) err
 	return errors.Join(errs[:]...)
 }
 
-// fenceLook is one look at a server that is being fenced.
+// fenceSample is one observation of a server that is being fenced.
 type fenceLook struct {
-	at        time.Time // by the controller's clock, before the look
+	at        time.Time // just before the query, by the controller's clock
 	standby   bool
-	deaf      bool  // the settings of the fence are in force
-	prompt    bool  // they include that nothing is held back
-	receivers []int // process ids
-	startup   int   // process id of the startup process
+	deaf      bool  // the settings of the fence are in effect
+	prompt    bool  // those settings also disable the apply delay
+	receivers []int // walreceiver PIDs
+	startup   int   // PID of the startup process
 	wait      string
-	slept     uint64 // how often the startup process has gone to sleep, counted before the look
+	slept     uint64 // the startup process's sleep count before the query
 	paused    bool
-	counted   uint64 // how often it had gone to sleep after the look, this time included, see wake
+	counted   uint64 // its sleep count after the query, including the current sleep; see wake
 	received  pg.LSN
 	replayed  pg.LSN
 	geometry  datadir.Geometry
 }
 
-// fenced decides by this look and the one before, whose zero value is none. A
-// receiver's end can leave WAL that the startup process reads only after its
-// sleep, or half a record, which it never will: with more received than
-// replayed it has to be seen in two different sleeps, see wake.
+// fenced reports whether the fence is complete, based on this sample and the previous one, which
+// may be zero. An exiting walreceiver can leave WAL that the startup process reads only after its
+// sleep, or a partial record that it will never read. If more was received than replayed, the
+// startup process must therefore be observed in two different sleeps; see wake.
 func (l fenceLook) fenced(before fenceLook) bool {
 	if l.delayed() {
 		return true
@@ -193,13 +194,12 @@ func (l fenceLook) fenced(before fenceLook) bool {
 	return before.asleep() && before.startup == l.startup && before.replayed == l.replayed && l.slept > before.counted
 }
 
-// wake wakes the startup process of a look that saw it asleep, so that it asks
-// for WAL once more, and counts how often it has slept so far. It re-reads its
-// configuration, which is harmless.
+// wake records the sleep count of a startup process that was observed asleep, and wakes it so that
+// it looks for WAL once more. The signal also makes it reload its configuration, which is harmless.
 //
-// A process names its wait event before it goes to sleep. One that has not got there yet is
-// not counted: the sleep that the look saw would be taken for a later one. The next look is
-// then like the first.
+// A process sets its wait event before it actually sleeps. If it is not asleep yet, the count is
+// discarded, because the observed sleep would later be mistaken for a new one. The next sample then
+// starts over.
 func (l *fenceLook) wake() error {
 	count, asleep, err := process.SleepCount(l.startup)
 	if err != nil {
@@ -210,24 +210,24 @@ func (l *fenceLook) wake() error {
 		l.counted = math.MaxUint64
 	}
 	if err := syscall.Kill(l.startup, syscall.SIGHUP); err != nil {
-		return fmt.Errorf("wake the startup process %d: %w", l.startup, err)
+		return fmt.Errorf("wake startup process %d: %w", l.startup, err)
 	}
 	return nil
 }
 
 func (l fenceLook) asleep() bool { return l.silent() && l.wait == fenceWait }
 
-// delayed reports whether the server is fenced and replays later on purpose.
+// delayed reports whether the server is fenced and is waiting because of recovery_min_apply_delay.
 func (l fenceLook) delayed() bool { return l.silent() && l.wait == pg.StartupDelays && !l.prompt }
 
 func (l fenceLook) silent() bool {
 	return l.standby && l.deaf && len(l.receivers) == 0 && !l.paused
 }
 
-// position of the last record that is whole. Of a server that is fenced that is what it has
-// replayed, unless it replays later on purpose: then the WAL says it. Half a record after it was
-// received, too, and is forgotten by a restart: a node that had counted it would take the server
-// for one that was rolled back.
+// position returns the end of the last complete WAL record. On a fenced server that is the replay
+// position, unless replay is delayed, in which case the position is read from the WAL. The received
+// position is not used, because it can include a partial record that a restart discards. A node
+// that had reported that position would then appear to have been rolled back.
 func (l fenceLook) position(dataDir string) (pg.Position, error) {
 	directory, end := filepath.Join(dataDir, "pg_wal"), l.replayed
 	if l.delayed() {
@@ -238,27 +238,27 @@ func (l fenceLook) position(dataDir string) (pg.Position, error) {
 	}
 	timeline, err := datadir.TimelineOf(directory, l.geometry, end)
 	if err == nil && timeline == 0 {
-		err = fmt.Errorf("no WAL file holds the byte before %s", end)
+		err = fmt.Errorf("no WAL file contains the byte before %s", end)
 	}
 	return pg.Position{Timeline: timeline, LSN: end}, err
 }
 
-// fencing is one Fence at work.
+// fenceRun is the state of one Fence call.
 type fencing struct {
 	c         *fencer
-	since     time.Time // begin, or the restart
+	since     time.Time // when the call began or the server was restarted
 	last      fenceLook
 	lastErr   error
 	moved     time.Time // when replay was last seen to advance
-	ended     bool      // sessions of clients have been ended
+	ended     bool      // client sessions have been terminated
 	restarted bool
 }
 
-// step looks once, and does what the look asks for.
+// step takes one sample and acts on it. It reports whether the fence is complete.
 func (f *fencing) step(ctx context.Context) (bool, error) {
 	server := f.c.server.running()
 	if server == nil {
-		return false, fmt.Errorf("%w: it has exited", pg.ErrNotRunning)
+		return false, fmt.Errorf("%w: postmaster has exited", pg.ErrNotRunning)
 	}
 	look, err := f.c.lookFence(ctx, f.last)
 	f.lastErr = err
@@ -267,13 +267,13 @@ func (f *fencing) step(ctx context.Context) (bool, error) {
 			return false, cause
 		}
 		if client.SQLState(err) == client.CannotConnectNow && f.c.server.pidFile().Status != "stopping" {
-			f.since = f.c.clock.Now() // it answers that it is in recovery: a restart would begin that anew
+			f.since = f.c.clock.Now() // the server is still in recovery; a restart would only repeat that
 			return false, nil
 		}
-		return false, f.patience(ctx, "it does not answer a new session")
+		return false, f.patience(ctx, "server does not respond to new sessions")
 	}
 	if !look.standby {
-		return false, errors.New("it runs as a primary: stop it first")
+		return false, errors.New("server is running as a primary; stop it first")
 	}
 	if look.fenced(f.last) {
 		f.last = look
@@ -295,56 +295,56 @@ func (f *fencing) step(ctx context.Context) (bool, error) {
 		f.endReceivers(look.receivers)
 	}
 	if look.wait == fenceWait {
-		return false, nil // the proof only needs the next look
+		return false, nil // only one more sample is needed
 	}
 	if look.deaf && isConflict(look.wait) {
 		if err := f.c.conflicts.cancel(ctx); err != nil {
 			return false, err
 		}
 	}
-	return false, f.patience(ctx, "its startup process does not go to sleep")
+	return false, f.patience(ctx, "startup process has not become idle")
 }
 
 func (f *fencing) waited() time.Duration { return f.c.clock.Now().Sub(f.since) }
 
-// resume ends a pause of replay, behind which the startup process does not see
-// that it has to stop the receiver.
+// resume resumes paused replay. While replay is paused, the startup process does not notice that it
+// must stop the walreceiver.
 func (f *fencing) resume(ctx context.Context) error {
-	f.c.log.Info("resuming paused replay to isolate the standby")
+	f.c.log.Info("resuming paused replay to fence the standby")
 	return f.c.sessions.withProbe(ctx, "resume replay", func(p *probe) error {
 		defer f.c.cfg.effects.Begin("resume replay")()
 		return p.Exec(ctx, "SELECT pg_wal_replay_resume()")
 	})
 }
 
-// endReceivers ends receivers by their process ids; PostgreSQL refuses to do it
-// by SQL. They do not come back, because only the startup process asks for one.
+// endReceivers terminates walreceivers with a signal, because PostgreSQL does not allow it through
+// SQL. They are not restarted, because only the startup process requests a walreceiver.
 func (f *fencing) endReceivers(pids []int) {
 	for _, pid := range pids {
 		if is, err := process.IsServer(pid, f.c.cfg.DataDir); err == nil && is {
-			f.c.log.Info("terminating the walreceiver to isolate the standby", "pid", pid)
+			f.c.log.Info("terminating walreceiver to fence the standby", "pid", pid)
 			ended := f.c.cfg.effects.Begin("end receiver")
-			_ = syscall.Kill(pid, syscall.SIGTERM) // it may have ended by itself
+			_ = syscall.Kill(pid, syscall.SIGTERM) // the process may already have exited
 			ended()
 		}
 	}
 }
 
-// patience ends what may hold up the startup process, when nothing has moved for
-// some time: first the clients' sessions, then the server, once.
+// escalate removes whatever may be blocking the startup process when there has been no progress for
+// a while. It first terminates client sessions and later restarts the server, each at most once.
 func (f *fencing) patience(ctx context.Context, why string) error {
 	now := f.c.clock.Now()
 	still := min(now.Sub(f.since), now.Sub(f.moved))
 	if !f.ended && still > 5*f.c.cfg.FencePatience && f.lastErr == nil {
 		f.ended = true
-		f.c.log.Warn("terminating sessions to isolate the standby", "reason", why)
+		f.c.log.Warn("terminating client sessions to fence the standby", "reason", why)
 		return f.c.gate.endClients(ctx, false)
 	}
 	if f.restarted || still <= 10*f.c.cfg.FencePatience {
 		return nil
 	}
 	f.restarted = true
-	f.c.log.Warn("restarting PostgreSQL to isolate the standby", "reason", why)
+	f.c.log.Warn("restarting PostgreSQL to fence the standby", "reason", why)
 	err := f.c.server.stopWithin(ctx, 10*f.c.cfg.FencePatience)
 	if err == nil {
 		err = f.c.launcher.startStandby(ctx, pg.Upstream{})
@@ -354,7 +354,7 @@ func (f *fencing) patience(ctx context.Context, why string) error {
 	return err
 }
 
-// obstacle says for people why the fence is not proven yet.
+// blocker describes why the fence is not complete yet.
 func (f *fencing) obstacle() string {
 	switch {
 	case f.lastErr != nil:
@@ -362,33 +362,32 @@ func (f *fencing) obstacle() string {
 	case !f.last.deaf:
 		return "a new session does not show the cleared upstream yet"
 	case len(f.last.receivers) > 0:
-		return fmt.Sprintf("walreceiver %v still runs", f.last.receivers)
+		return fmt.Sprintf("walreceiver %v is still running", f.last.receivers)
 	default:
-		return fmt.Sprintf("replay of local WAL is at %s, received %s, the startup process waits for %q", f.last.replayed, f.last.received, f.last.wait)
+		return fmt.Sprintf("local WAL is replayed up to %s and received up to %s; startup process is waiting on %q", f.last.replayed, f.last.received, f.last.wait)
 	}
 }
 
-// fenceWait is the wait event of the sleep in which the startup process has asked
-// for WAL and found none. The startup process has handled, or will handle on
-// waking and before it asks for a receiver, every signal sent before: so when it
-// sleeps after the postmaster has re-read the configuration, no receiver will be
-// asked for again.
+// fenceWait is the wait event of the sleep that the startup process enters when it has found no
+// more WAL. The startup process handles all pending signals when it wakes, before it requests a
+// walreceiver. If it is in this sleep after the postmaster has reloaded the configuration, it will
+// therefore not request another walreceiver.
 const fenceWait = "RecoveryRetrieveRetryInterval"
 
-// In its other sleep, pg.StartupDelays, the startup process holds a commit back for
-// recovery_min_apply_delay. After that, too, it handles signals before anything else. Until then
-// it ends no receiver by itself.
+// The other relevant sleep is pg.StartupDelays, in which the startup process delays a commit
+// because of recovery_min_apply_delay. It also handles signals first after that sleep, but it does
+// not stop the walreceiver in the meantime.
 
-// fenceQuery is what a probe sees of a fence. Not pg_stat_wal_receiver, which hides a
-// receiver that is connecting, and not the view pg_stat_activity either: to plan it costs a
-// new session more than all the rest, while a switchover waits.
+// fenceQuery reads the state of the fence. It avoids pg_stat_wal_receiver, which hides a
+// walreceiver that is still connecting. It also avoids the pg_stat_activity view, because planning
+// that view in a new session costs more than everything else here, and a switchover is waiting.
 const fenceQuery = `SELECT pg_is_in_recovery(), current_setting('primary_conninfo'), current_setting('restore_command'),
  string_agg(pid::text, ' ') FILTER (WHERE backend_type = 'walreceiver'),
  min(wait_event) FILTER (WHERE backend_type = 'startup'), min(pid) FILTER (WHERE backend_type = 'startup'),
  CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() ELSE false END
  FROM pg_stat_get_activity(NULL)`
 
-// positionQuery is asked after fenceQuery in the same session: nothing moves any
-// more if that one saw a fence.
+// positionQuery runs after fenceQuery in the same session. If fenceQuery observed a complete fence,
+// the positions can no longer change.
 const positionQuery = `SELECT coalesce(pg_last_wal_receive_lsn(), '0/0'), coalesce(pg_last_wal_replay_lsn(), '0/0'),
  pg_size_bytes(current_setting('wal_segment_size')), current_setting('wal_block_size')`

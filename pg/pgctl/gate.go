@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 )
 
-// gate admits clients, and ends their sessions.
+// gate opens and closes client access and terminates client sessions.
 type gate struct {
 	*base
 	settings *settingsRecord
@@ -20,7 +20,7 @@ type gate struct {
 	sessions *sessions
 }
 
-// openGate needs the turn.
+// openGate opens client access. The caller must hold the operation lock.
 func (g *gate) openGate(ctx context.Context) error {
 	if _, err := g.server.mustRun(); err != nil {
 		return fmt.Errorf("open client access: %w", err)
@@ -36,15 +36,16 @@ func (g *gate) openGate(ctx context.Context) error {
 		return nil
 	}
 	if err := g.config.change(ctx, func(s *conf.State) { s.GateOpen = false }); err != nil {
-		return fmt.Errorf("close client access again: %w", err)
+		return fmt.Errorf("close client access after invalid rules: %w", err)
 	}
-	return fmt.Errorf("open client access: the rules for clients are not valid, correct HBA: %s", broken)
+	return fmt.Errorf("open client access: invalid rules in HBA: %s", broken)
 }
 
-// closeGate needs the turn. Sessions may be left of a gate that is closed already. One that
-// hangs in a call that no signal ends must not hold up for ever who is to be promoted.
+// closeGate closes client access and terminates client sessions, which may exist even if access is
+// already closed. It has a timeout, so that a session that is stuck in an uninterruptible call
+// cannot block a promotion forever. The caller must hold the operation lock.
 func (g *gate) closeGate(ctx context.Context) error {
-	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.PromoteTimeout, "end of the clients' sessions")
+	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.PromoteTimeout, "wait for client sessions to exit")
 	defer cancel()
 	if s := g.settings.current(); s.GateOpen || g.config.showsRevision(ctx, s) != nil {
 		if err := g.config.change(ctx, func(s *conf.State) { s.GateOpen = false }); err != nil {
@@ -54,26 +55,25 @@ func (g *gate) closeGate(ctx context.Context) error {
 	return g.endClients(ctx, true)
 }
 
-// gateIsOpen reports whether new sessions of clients are surely admitted.
+// gateIsOpen reports whether client access is known to be open.
 func (g *gate) gateIsOpen(ctx context.Context) bool {
 	s := g.settings.current()
 	return s.GateOpen && g.config.showsRevision(ctx, s) == nil
 }
 
-// endClients ends the sessions of clients, and waits until they are gone if it
-// is told to.
+// endClients terminates client sessions. If wait is true, it waits for them to exit.
 func (g *gate) endClients(ctx context.Context, wait bool) error {
 	const clients = "SELECT pid FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend' AND application_name <> 'pghad' AND pid <> pg_backend_pid()"
-	return g.endSessions(ctx, "end the sessions of clients", clients, wait)
+	return g.endSessions(ctx, "terminate client sessions", clients, wait)
 }
 
 func (g *gate) endSenders(ctx context.Context) error {
 	const senders = "SELECT pid FROM pg_stat_get_activity(NULL) WHERE backend_type = 'walsender'"
-	return g.endSessions(ctx, "end the walsenders", senders, true)
+	return g.endSessions(ctx, "terminate walsenders", senders, true)
 }
 
-// endSessions terminates the processes that a query names, and waits until none
-// of them is left.
+// endSessions terminates the processes that a query returns. If wait is true, it waits for them to
+// exit.
 func (g *gate) endSessions(ctx context.Context, what, query string, wait bool) error {
 	return g.sessions.withProbe(ctx, what, func(p *probe) error { return g.endSessionsOn(ctx, p.Session, what, query, wait) })
 }
@@ -102,7 +102,7 @@ func (g *gate) endSessionsOn(ctx context.Context, session *client.Session, what,
 			return nil
 		}
 		if err := timectx.Sleep(ctx, g.clock, min(g.cfg.Poll, time.Millisecond)); err != nil {
-			return fmt.Errorf("%s: %d are left: %w", what, len(rows), err)
+			return fmt.Errorf("%s: %d still running: %w", what, len(rows), err)
 		}
 	}
 }

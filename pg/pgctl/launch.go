@@ -19,7 +19,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
-// launcher starts the server and waits until it admits the controller.
+// launcher starts the server and waits until it accepts the controller's connection.
 type launcher struct {
 	*base
 	turns     *turns
@@ -31,10 +31,11 @@ type launcher struct {
 	data      *data
 	swap      *swap.Replacement
 	conflicts *conflicts
-	turning   task.Background // see endTurning
+	turning   task.Background // see scheduleZeroFill
 }
 
-// startStandby needs the turn.
+// startStandby starts a standby, or points a running one at up. The caller must hold the operation
+// lock.
 func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
 	edit := func(s *conf.State) {
 		s.Upstream, s.GateOpen, s.Turning = up, true, !up.IsZero()
@@ -59,7 +60,8 @@ func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
 		if !found {
 			return l.repoint(ctx, edit, up.NoDelay)
 		}
-		// It has run with a placeholder history file and may believe in it.
+		// Restart a server that has run with a placeholder history file, because it may have cached
+		// that timeline.
 		if err := l.server.stopWithin(ctx, 10*l.cfg.FencePatience); err != nil {
 			return err
 		}
@@ -67,7 +69,8 @@ func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
 	return l.launch(ctx, edit, nil)
 }
 
-// repoint changes the upstream of a standby that runs, and has it replay at once if it is told to.
+// repoint changes the upstream of a running standby. If noDelay is true, it also cancels queries
+// that block replay.
 func (l *launcher) repoint(ctx context.Context, edit func(*conf.State), prompt bool) error {
 	if err := l.config.change(ctx, edit); err != nil || !prompt {
 		return err
@@ -75,17 +78,17 @@ func (l *launcher) repoint(ctx context.Context, edit func(*conf.State), prompt b
 	return l.conflicts.resolve(ctx)
 }
 
-// startPrimary needs the turn.
+// startPrimary starts a stopped server as a primary. The caller must hold the operation lock.
 func (l *launcher) startPrimary(ctx context.Context, warrant pg.Warrant, setting pg.SyncSetting) error {
 	server, err := l.server.adopt()
 	if err != nil {
 		return err
 	}
 	if server != nil {
-		return errors.New("it is running already: stop it first, or promote it")
+		return errors.New("server is already running; stop it first, or promote it")
 	}
 	if warrant == nil {
-		return fmt.Errorf("%w: none was given", pg.ErrNoWarrant)
+		return fmt.Errorf("%w: none was provided", pg.ErrNoWarrant)
 	}
 	if err := l.server.mustHaveDeadline(); err != nil {
 		return err
@@ -95,19 +98,19 @@ func (l *launcher) startPrimary(ctx context.Context, warrant pg.Warrant, setting
 	}, warrant)
 }
 
-// mustBeStandby refuses a server that runs as a primary.
+// requireStandby returns an error if the server is running as a primary.
 func (l *launcher) mustBeStandby(ctx context.Context) error {
-	return l.sessions.withProbe(ctx, "role of the server", func(p *probe) error {
+	return l.sessions.withProbe(ctx, "query server role", func(p *probe) error {
 		row, err := p.Row(ctx, "SELECT pg_is_in_recovery()")
 		if err == nil && row[0] != "t" {
-			err = errors.New("it runs as a primary: stop it first")
+			err = errors.New("server is running as a primary; stop it first")
 		}
 		return err
 	})
 }
 
-// launch starts the server on complete data, as a primary if there is a warrant,
-// and returns when it admits the controller.
+// launch starts the server, as a primary if warrant is not nil, and returns once it accepts the
+// controller's connection. It refuses to start incomplete data.
 func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant pg.Warrant) error {
 	if err := l.swap.Repair(); err != nil {
 		return err
@@ -153,7 +156,7 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	if err != nil {
 		return err
 	}
-	l.log.Info("PostgreSQL is started", "pid", server.pid, "standby", warrant == nil)
+	l.log.Info("started PostgreSQL", "pid", server.pid, "standby", warrant == nil)
 	return l.awaitReady(ctx, server, warrant)
 }
 
@@ -170,9 +173,9 @@ func check(warrant pg.Warrant) error {
 	return nil
 }
 
-// awaitReady waits until the server admits the controller. Starting takes as long as
-// recovery takes; but a server that is up and turns the controller down for a reason
-// that stays has ReloadTimeout to think better of it.
+// awaitReady waits until the server accepts the controller's connection. There is no timeout for
+// recovery. However, if the server is up and keeps rejecting the connection, awaitReady fails after
+// ReloadTimeout.
 func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant pg.Warrant) error {
 	var last error
 	var refused time.Time
@@ -200,40 +203,40 @@ func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant p
 		}
 		if err := l.pause(ctx); err != nil {
 			if warrant != nil {
-				// Nothing would stop the server at the end of its write lease.
+				// Stop the server, because nothing else would stop it when its write lease expires.
 				err = errors.Join(err, l.server.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 			}
 			if last != nil {
-				return fmt.Errorf("it does not admit the controller yet: %w (%w)", err, last)
+				return fmt.Errorf("server is not accepting the controller's connection yet: %w (%w)", err, last)
 			}
-			return fmt.Errorf("it is still in recovery or starting: %w", err)
+			return fmt.Errorf("server is still starting or in recovery: %w", err)
 		}
 	}
 }
 
-// isRefusal reports whether a server has turned a session down for another reason
-// than that it is starting or stopping.
+// isRefusal reports whether the server rejected a connection for a reason other than starting up or
+// shutting down.
 func isRefusal(err error) bool {
 	const operatorIntervention = "57"
 	state := client.SQLState(err)
 	return state != "" && !strings.HasPrefix(state, operatorIntervention)
 }
 
-// turnedDown gives a server up that runs and does not admit the controller. A
-// primary is stopped: its state would be unknown.
+// handleRejection returns the error for a running server that keeps rejecting the controller. It
+// stops a primary, whose state could not be monitored.
 func (l *launcher) turnedDown(ctx context.Context, err error, warrant pg.Warrant) error {
 	if s, ok := diagnose.Find(err.Error(), diagnose.DiskPatterns); ok {
 		err = &pg.FaultError{Kind: s.Kind, Path: l.cfg.DataDir, Err: err, Remedy: s.Remedy}
 	}
-	err = fmt.Errorf("it runs and does not admit the controller: %w", err)
+	err = fmt.Errorf("server is running but rejects the controller's connection: %w", err)
 	if warrant != nil {
 		err = errors.Join(err, l.server.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 	}
 	return err
 }
 
-// admits opens the kept session. On a primary it also waits for the
-// checkpointer's main loop: only then do commits wait for standbys.
+// checkReady opens the persistent superuser session. On a primary, it also checks that the
+// checkpointer has reached its main loop, because commits do not wait for standbys before then.
 func (l *launcher) admits(ctx context.Context, primary bool) error {
 	return l.sessions.withKept(ctx, func(s *client.Session) error {
 		if !primary {
@@ -244,25 +247,26 @@ func (l *launcher) admits(ctx context.Context, primary bool) error {
 			return err
 		}
 		if row[0] != "f" {
-			return errors.New("it is in recovery")
+			return errors.New("server is still in recovery")
 		}
-		// Not its wait event alone: a checkpointer that writes waits for other things.
+		// Accept any wait event, because a checkpointer that is writing is not in its main-loop
+		// wait.
 		if row[1] == "" {
-			return errors.New("the checkpointer has not begun")
+			return errors.New("checkpointer has not started yet")
 		}
 		return nil
 	})
 }
 
-// turningFor is how long a standby that was pointed at an upstream makes new WAL files
-// without filling them with zeroes. Its first file on a new timeline is always a new one,
-// and the first commits there wait for this standby: to write 16 MiB and make them durable
-// takes longer than all else that it does. Later files are filled again, so that a full disk
-// ends the receiver and not the server (C21).
+// skipZeroFillFor is how long a standby creates WAL files without zero-filling them after it is
+// pointed at an upstream. Its first segment on a new timeline is always a new file, and the first
+// commits on that timeline wait for this standby. Writing and syncing 16 MiB would take longer than
+// everything else it does. Later files are zero-filled again, so that a full disk terminates only
+// the walreceiver and not the server (C21).
 const turningFor = 10 * time.Second
 
-// endTurning has the settings of a server that turns changed back after a while, in the
-// background. It needs the turn.
+// scheduleZeroFill re-enables wal_init_zero in the background after skipZeroFillFor, if it is
+// currently disabled. The caller must hold the operation lock.
 func (l *launcher) endTurning() {
 	if !l.settings.current().Turning {
 		l.turning.End()
@@ -275,29 +279,29 @@ func (l *launcher) endTurning() {
 		if timectx.Sleep(ctx, l.clock, turningFor) != nil {
 			return
 		}
-		ctx, done, err := l.turns.begin(ctx, "fill new WAL files")
+		ctx, done, err := l.turns.begin(ctx, "restore wal_init_zero")
 		if err != nil {
-			return // it is stopped, or this controller: the next start, or controller, goes on
+			return // the server or controller is stopping; the next start reschedules this
 		}
 		defer done()
 		if err := l.config.change(ctx, func(s *conf.State) { s.Turning = false }); err != nil {
-			l.log.Warn("wal_init_zero not restored yet", "error", err.Error())
+			l.log.Warn("could not restore wal_init_zero", "error", err.Error())
 		}
 	})
 }
 
-// latched is the first version whose postmaster handles a signal in its loop, and not
-// wherever it comes.
+// minVersionPostmasterLatch is the first PostgreSQL version whose postmaster handles signals in its
+// main loop rather than in the signal handler.
 const latched = 160000
 
-// wakePostmaster keeps a standby that was pointed at another upstream from waiting 10 s for
-// its stream. The startup process ends the WAL receiver and asks for a new one, often before
-// the postmaster has seen the end of the old one. Where that is between the postmaster's look
-// at what there is to start and its sleep, it sleeps on, which happened to 2 of 100 standbys.
-// Any connection wakes it, and one that says nothing is not logged.
+// wakePostmaster prevents a standby from waiting 10 s before it streams from a new upstream. The
+// startup process stops the walreceiver and requests a new one, often before the postmaster has
+// seen the old one exit. If the exit occurs after the postmaster has checked for processes to start
+// but before it sleeps, it misses the request. That affects about 2% of upstream changes. Any
+// connection wakes the postmaster, and one that sends nothing is not logged.
 func (l *launcher) wakePostmaster(ctx context.Context) {
 	const first, last = 10 * time.Millisecond, 2 * time.Second
-	network, address := pgconn.NetworkAddress(l.cfg.SocketDir, uint16(l.cfg.Port)) //nolint:gosec // checked
+	network, address := pgconn.NetworkAddress(l.cfg.SocketDir, uint16(l.cfg.Port)) //nolint:gosec // the port has been validated
 	for wait := first; wait < last && timectx.Sleep(ctx, l.clock, wait) == nil; wait *= 2 {
 		if conn, err := (&net.Dialer{Timeout: last}).DialContext(ctx, network, address); err == nil {
 			_ = conn.Close() // nothing was sent

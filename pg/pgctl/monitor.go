@@ -4,18 +4,18 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 )
 
-// monitorFunctions are what Status calls beyond what pg_monitor may.
+// monitorFunctions are the functions that Status calls in addition to those that pg_monitor allows.
 var monitorFunctions = []string{
 	"pg_control_system()",
 	"pg_control_checkpoint()",
 }
 
-// MonitoringRole returns the statements that make a role by which a server can be
-// watched without being changed: everything that Status reads, and what exporters of
-// metrics ask for (pg_monitor). It is no superuser, may not read tables, and has no
-// password: add one, or admit it by peer or certificate in HBA.
+// MonitoringRole returns the statements that create a read-only monitoring role. The role can read
+// everything that Status needs and, as a member of pg_monitor, everything that metrics exporters
+// query. It is not a superuser, cannot read tables, and has no password. To connect as it, set a
+// password or add a peer or certificate rule to HBA.
 //
-// With Config.MonitorUser Status asks as this role, and Init and Adopt make it.
+// If Config.MonitorUser is set, Init and Adopt create this role and Status uses it.
 func MonitoringRole(name string) []string {
 	role := client.QuoteIdentifier(name)
 	statements := []string{

@@ -11,75 +11,75 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// Init implements pg.Starter. An initdb that was interrupted is begun anew.
+// Init implements pg.Starter. An interrupted initdb is restarted from scratch.
 func (c *Controller) Init(ctx context.Context) error {
-	ctx, done, err := c.turns.begin(ctx, "make a new data directory")
+	ctx, done, err := c.turns.begin(ctx, "initialize data directory")
 	if err != nil {
 		return err
 	}
 	defer done()
 	if err := c.founder.init(ctx); err != nil {
-		return fmt.Errorf("make a new data directory in %s: %w", c.cfg.DataDir, err)
+		return fmt.Errorf("initialize data directory %s: %w", c.cfg.DataDir, err)
 	}
 	return nil
 }
 
-// Restore makes a new data directory from a backup, recovered to a point in time on
-// a timeline of its own, and shuts it down: the beginning of a new cluster, on
-// explicit request only, like Init. It refuses a directory that is not empty. What
-// an interrupted one has left is made anew.
+// Restore bootstraps a new cluster from a backup. It restores the backup, recovers it to the target
+// on a new timeline, and shuts the server down. Like Init, it runs only on explicit request and
+// fails if the directory is not empty. It is safe to call again after an interruption.
 func (c *Controller) Restore(ctx context.Context, backup Backup) error {
-	ctx, done, err := c.turns.begin(ctx, "restore a backup")
+	ctx, done, err := c.turns.begin(ctx, "restore backup")
 	if err != nil {
 		return err
 	}
 	defer done()
 	if err := c.founder.restore(ctx, backup); err != nil {
-		return fmt.Errorf("restore a backup to %s: %w", c.cfg.DataDir, err)
+		return fmt.Errorf("restore backup to %s: %w", c.cfg.DataDir, err)
 	}
 	return nil
 }
 
-// Adopt makes the data of an existing primary this controller's own: the data stays,
-// its postgresql.conf gets a last line that includes the managed settings, and the
-// replication role (and the monitoring role) is made. The server must have been shut
-// down cleanly, and nothing else may start it from now on: disable its unit. It
-// starts again by StartPrimary.
+// Adopt takes over the data of an existing primary. It keeps the data, appends a line to
+// postgresql.conf that includes the managed settings, and creates the replication role and the
+// monitoring role. The server must have shut down cleanly, and nothing else may start it from now
+// on, so disable its service. Use StartPrimary to start it again.
 //
-// Users who connect over the network are admitted by Config.HBA only; its former
-// pg_hba.conf and pg_ident.conf are kept beside the new ones, with the ending .old.
-// Calling it again is a success, and so is calling it after a crash.
+// Afterward, only Config.HBA governs client connections. The previous pg_hba.conf and pg_ident.conf
+// are kept with the suffix .old. Adopt is idempotent and can be retried after a crash.
 func (c *Controller) Adopt(ctx context.Context, existing Existing) error {
-	ctx, done, err := c.turns.begin(ctx, "take over the data")
+	ctx, done, err := c.turns.begin(ctx, "take over data")
 	if err != nil {
 		return err
 	}
 	defer done()
 	if err := c.founder.takeIn(ctx, existing); err != nil {
-		return fmt.Errorf("take over the data in %s: %w", c.cfg.DataDir, err)
+		return fmt.Errorf("take over data in %s: %w", c.cfg.DataDir, err)
 	}
 	return nil
 }
 
-// TakeOver stops a server, primary or standby, that another agent has run, and keeps its configuration as Adopt
-// does. That agent must leave it alone from now on. The stop is a fast one, after a checkpoint. Then the data of a
-// primary is ready for Adopt, which takes less time after this, and that of a standby for StartStandby: nothing
-// is copied. GiveBack undoes it. Calling it again is a success, and so is calling it after a crash.
+// TakeOver stops a primary or standby that another agent was managing, and preserves its
+// configuration as Adopt does. The other agent must no longer manage the server. TakeOver runs a
+// checkpoint and then a fast shutdown.
+//
+// No data is copied. Afterward, a primary's data is ready for Adopt, which then finishes sooner,
+// and a standby's data is ready for StartStandby. GiveBack undoes TakeOver. TakeOver is idempotent
+// and can be retried after a crash.
 func (c *Controller) TakeOver(ctx context.Context, existing Existing) error {
-	ctx, done, err := c.turns.begin(ctx, "take over the server")
+	ctx, done, err := c.turns.begin(ctx, "take over server")
 	if err != nil {
 		return err
 	}
 	defer done()
 	if err := c.founder.takeOver(ctx, existing); err != nil {
-		return fmt.Errorf("take over the server in %s: %w", c.cfg.DataDir, err)
+		return fmt.Errorf("take over server in %s: %w", c.cfg.DataDir, err)
 	}
 	return nil
 }
 
-// StartStandby implements pg.Starter. On a server that already runs as a standby
-// it waits until that admits the controller and then does what Follow does.
-// Clients are admitted by Config.HBA: a standby serves reads.
+// StartStandby implements pg.Starter. If the server is already running as a standby, StartStandby
+// waits until it accepts the controller's connection and then behaves like Follow. Client access is
+// open, subject to Config.HBA, so that the standby can serve reads.
 func (c *Controller) StartStandby(ctx context.Context, up pg.Upstream) error {
 	ctx, done, err := c.turns.begin(ctx, "start PostgreSQL as a standby")
 	if err != nil {
@@ -92,9 +92,9 @@ func (c *Controller) StartStandby(ctx context.Context, up pg.Upstream) error {
 	return nil
 }
 
-// StartPrimary implements pg.Starter. The warrant is checked right before the
-// server is started and at each look until it admits the controller; a server
-// whose warrant ends meanwhile is stopped at once.
+// StartPrimary implements pg.Starter. It checks the write lease immediately before it starts the
+// server, and repeatedly until the server accepts the controller's connection. If the lease expires
+// in the meantime, it stops the server in immediate mode.
 func (c *Controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setting pg.SyncSetting) error {
 	ctx, done, err := c.turns.begin(ctx, "start PostgreSQL as a primary")
 	if err != nil {
@@ -110,10 +110,10 @@ func (c *Controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setti
 // Stop implements pg.Starter.
 func (c *Controller) Stop(ctx context.Context, mode pg.StopMode) error {
 	if mode != pg.StopFast && mode != pg.StopImmediate {
-		return fmt.Errorf("stop PostgreSQL: mode %q: want %s or %s", mode, pg.StopFast, pg.StopImmediate)
+		return fmt.Errorf("stop PostgreSQL: invalid mode %q: must be %s or %s", mode, pg.StopFast, pg.StopImmediate)
 	}
 	if mode == pg.StopImmediate {
-		// Before anything that could block: the operation that runs is given up.
+		// Signal first, before anything that could block. The running operation is abandoned.
 		if err := c.server.signalStop(mode); err != nil {
 			return fmt.Errorf("stop PostgreSQL: %w", err)
 		}
@@ -128,49 +128,50 @@ func (c *Controller) Stop(ctx context.Context, mode pg.StopMode) error {
 		return err
 	}
 	defer done()
-	if _, err := c.server.adopt(); err != nil && mode != pg.StopImmediate { // an immediate stop goes by the processes
+	if _, err := c.server.adopt(); err != nil && mode != pg.StopImmediate { // an immediate shutdown can find the processes without it
 		return fmt.Errorf("stop PostgreSQL: %w", err)
 	}
 	return c.server.stop(ctx, mode)
 }
 
-// SetDeadline says that the server may run writable for as long as left returns,
-// and no longer: the guard stops it at once when that time is over and no later
-// deadline was set, whatever has become of the controller and its process by then.
-// It is counted from before left was called, which happens once, in the order in
-// which calls take effect; left must not block. Nothing left: the right to run
-// writable is revoked, and a writable server is stopped at once.
+// SetDeadline allows the server to accept writes for the duration that left returns. If that time
+// passes without a later deadline, the guard stops the server in immediate mode, even if the
+// controller has died or hangs. A duration of zero or less revokes the permission and stops a
+// writable server at once.
 //
-// It is called before StartPrimary and Promote, which refuse without a deadline
-// that is ahead (pg.ErrNoWarrant), and then again and again, each time some
-// seconds before the last one passes. A standby has no deadline until Promote: for
-// one that runs, and while no server does, the deadline is only kept.
+// The left function must not block. It is called once, and its result is measured from just before
+// the call. Concurrent calls invoke their left functions in the order in which the calls take
+// effect.
 //
-// It may be called at any time, from any goroutine, also while another operation
-// runs, and returns when the guard has taken the deadline. An error leaves open
-// whether it has: the one before may be what counts. errors.ErrUnsupported says
-// that no guard holds this server: none is configured, or the server was started
-// without one.
+// Call SetDeadline before StartPrimary and Promote, which return pg.ErrNoWarrant unless the
+// deadline is in the future. Then call it repeatedly, a few seconds before each deadline passes.
+// While the server is a standby or is stopped, the deadline is only stored; it is enforced from the
+// next Promote or StartPrimary.
+//
+// SetDeadline may be called at any time from any goroutine, even during another operation. It
+// returns once the guard has accepted the deadline. After an error, either the new deadline or the
+// previous one may be in effect. errors.ErrUnsupported means that the server has no guard, because
+// none is configured or the server was started without one.
 func (c *Controller) SetDeadline(ctx context.Context, left func() time.Duration) error {
 	return c.moveDeadline(ctx, left, process.Deadliner.SetDeadline)
 }
 
-// ShortenDeadline brings the deadline of a server that runs writable forward to what left
-// returns, if the guard knows a later one, and changes nothing else: an agent that finds a
-// server of an earlier one does not know for how long that was to run. left and errors are
-// as for SetDeadline.
+// ShortenDeadline moves the deadline of a writable server forward to the duration that left
+// returns. It does nothing if the guard's deadline is already earlier. An agent needs this when it
+// takes over a server from a previous agent, whose deadline it does not know. The left function and
+// the errors are the same as for SetDeadline.
 func (c *Controller) ShortenDeadline(ctx context.Context, left func() time.Duration) error {
 	return c.moveDeadline(ctx, left, process.Deadliner.ShortenDeadline)
 }
 
-// moveDeadline moves the deadline by a method of the runner, and the end of the archiver's
-// permission with it.
+// moveDeadline changes the deadline with the given runner method, and updates the expiration of the
+// archive permit to match.
 func (c *Controller) moveDeadline(ctx context.Context, left func() time.Duration,
 	move func(process.Deadliner, context.Context, func() time.Duration) (set bool, err error),
 ) error {
 	d, ok := c.server.runner.(process.Deadliner)
 	if !ok {
-		return fmt.Errorf("set the deadline of PostgreSQL: no guard is configured: %w", errors.ErrUnsupported)
+		return fmt.Errorf("set write deadline: no guard is configured: %w", errors.ErrUnsupported)
 	}
 	var said time.Duration
 	set, err := move(d, ctx, func() time.Duration {
@@ -181,7 +182,7 @@ func (c *Controller) moveDeadline(ctx context.Context, left func() time.Duration
 		err = c.archiver.archiveDeadline(said)
 	}
 	if err != nil {
-		return fmt.Errorf("set the deadline of PostgreSQL: %w", err)
+		return fmt.Errorf("set write deadline: %w", err)
 	}
 	return nil
 }
@@ -196,7 +197,7 @@ func (c *Controller) WaitChange(ctx context.Context, seen uint64) (uint64, error
 
 // OnDisk implements pg.Observer.
 func (c *Controller) OnDisk(ctx context.Context) (pg.OnDisk, error) {
-	_, done, err := c.turns.begin(ctx, "look at the data directory")
+	_, done, err := c.turns.begin(ctx, "inspect data directory")
 	if err != nil {
 		return pg.OnDisk{}, err
 	}
@@ -215,13 +216,15 @@ func (c *Controller) OnDisk(ctx context.Context) (pg.OnDisk, error) {
 	return disk, err
 }
 
-// SelfCheck implements pg.Observer. The message is transactional, so it is a commit of its
-// own that waits for the local flush and for no acknowledgement of a standby. Then it asks
-// the postmaster for a process, which a stopped one does not give, and every ten seconds
-// for a new session. It has Config.SelfCheckTimeout. A write that hangs, as on a frozen
-// disk, is left to go on. Until it is over the next checks fail at once and begin no
-// others; then its success is that of the next check: a disk that stalls time and again,
-// and writes in between, is slow and not dead.
+// SelfCheck implements pg.Observer. It emits a transactional logical message, which is a commit
+// that waits for the local flush but not for any standby. It then checks that the postmaster can
+// fork, which a suspended postmaster cannot. Every ten seconds it also opens a new session. The
+// timeout is Config.SelfCheckTimeout.
+//
+// A write that hangs, for example on a frozen disk, continues in the background. Until it finishes,
+// further checks fail immediately without starting another write. If it then succeeds, it counts as
+// the write of the next check, because a disk that stalls repeatedly but still completes writes is
+// slow rather than dead.
 func (c *Controller) SelfCheck(ctx context.Context) error {
 	if err := c.selfChecks.selfCheck(ctx); err != nil {
 		return fmt.Errorf("self-check: %w", err)
@@ -229,8 +232,8 @@ func (c *Controller) SelfCheck(ctx context.Context) error {
 	return nil
 }
 
-// Follow implements pg.Follower. A server that ran with a placeholder history
-// file is restarted instead of reloaded, see pg/doc.go and the promotion.
+// Follow implements pg.Follower. A server that has run with a placeholder history file (see
+// pg.Promoter) is restarted instead of reloaded.
 func (c *Controller) Follow(ctx context.Context, up pg.Upstream) error {
 	ctx, done, err := c.turns.begin(ctx, "follow")
 	if err != nil {
@@ -246,23 +249,22 @@ func (c *Controller) Follow(ctx context.Context, up pg.Upstream) error {
 	return nil
 }
 
-// Identify implements pg.Follower. One connection does it all: a walsender that
-// is connected to a database speaks both protocols.
+// Identify implements pg.Follower. It needs only one connection, because a walsender that is
+// connected to a database accepts both replication commands and SQL.
 //
-// Position and timeline are of one answer, in which a standby says of its
-// received WAL only what is of the timeline that it replays: the functions of
-// SQL, asked one after another, could pair a timeline with a position that lies
-// on the next one.
+// The position and the timeline come from a single IDENTIFY_SYSTEM result, in which a standby
+// reports received WAL only if it is on the timeline being replayed. Separate SQL calls could pair
+// a timeline with a position on the next timeline.
 func (c *Controller) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, error) {
 	remote, err := c.peers.identify(ctx, up)
 	if err != nil {
-		return pg.Remote{}, fmt.Errorf("identify the server at %s: %w", up.Address(), err)
+		return pg.Remote{}, fmt.Errorf("identify server at %s: %w", up.Address(), err)
 	}
 	return remote, nil
 }
 
-// CheckStream implements pg.StreamChecker. It looks for the WAL, the history files and the slot
-// that the standby will ask for, over one connection to the other server.
+// CheckStream implements pg.StreamChecker. It uses one connection to the other server to check for
+// the WAL, the history files and the slot that the standby will request.
 func (c *Controller) CheckStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
 	if err := c.peers.checkStream(ctx, up, own); err != nil {
 		return fmt.Errorf("stream from %s: %w", up.Address(), err)
@@ -270,23 +272,22 @@ func (c *Controller) CheckStream(ctx context.Context, up pg.Upstream, own pg.Pos
 	return nil
 }
 
-// KeepAccess implements pg.AccessKeeper: it gives the replication role back what it needs, on a
-// primary. With Config.UnmanagedRole it only says what is missing, by an error of the
-// kind pg.ErrReplicationRole.
+// KeepAccess implements pg.AccessKeeper. It repairs the replication role on a primary. With
+// Config.UnmanagedRole, it only reports the problems, in an error of kind pg.ErrReplicationRole.
 func (c *Controller) KeepAccess(ctx context.Context) error {
-	ctx, done, err := c.turns.begin(ctx, "look after the replication role")
+	ctx, done, err := c.turns.begin(ctx, "maintain replication role")
 	if err != nil {
 		return err
 	}
 	defer done()
 	if err := c.role.keepAccess(ctx); err != nil {
-		return fmt.Errorf("look after the replication role: %w", err)
+		return fmt.Errorf("maintain replication role: %w", err)
 	}
 	return nil
 }
 
-// TryAccess implements pg.AccessKeeper. It opens a connection as a standby does, and for a
-// rewind another one as pg_rewind does, and closes them again.
+// TryAccess implements pg.AccessKeeper. It opens and closes a replication connection and, if rewind
+// is true, a regular connection like the one that pg_rewind uses.
 func (c *Controller) TryAccess(ctx context.Context, up pg.Upstream, rewind bool) error {
 	return c.peers.tryRoles(ctx, up, rewind)
 }
@@ -318,7 +319,7 @@ func (c *Controller) Position(ctx context.Context) (pg.Position, error) {
 	defer done()
 	position, err := c.fencer.position(ctx)
 	if err != nil {
-		return pg.Position{}, fmt.Errorf("position: %w", err)
+		return pg.Position{}, fmt.Errorf("read WAL position: %w", err)
 	}
 	return position, nil
 }
@@ -337,20 +338,19 @@ func (c *Controller) Promote(ctx context.Context, warrant pg.Warrant, next pg.Ti
 	return promotion, nil
 }
 
-// DropSenders implements pg.Promoter. Those are meant that run when it is
-// called; standbys may connect again, to walsenders that know the new setting.
+// DropSenders implements pg.Promoter. It terminates only the walsenders that are running when it is
+// called. Standbys may reconnect, and their new walsenders have the new setting.
 func (c *Controller) DropSenders(ctx context.Context) error {
 	return c.gate.endSenders(ctx)
 }
 
-// Yield implements pg.Yielder. Before it stops the server, while clients still
-// write, it has the standbys flush a position: an error until then, for example
-// because the target does not follow, leaves the primary as it was and wraps
-// pg.ErrNotStopped. Which of the others are frozen or cut off is known from then
-// on, and their walsenders are ended with the server's sessions, so that they
-// cost no time.
+// Yield implements pg.Yielder. Before the shutdown, while clients are still writing, it writes a
+// record and waits for the standbys to flush it. An error up to that point, for example because the
+// target is not streaming, wraps pg.ErrNotStopped and leaves the primary running. The same check
+// identifies the other standbys that are hung or disconnected. Their walsenders are terminated at
+// the start of the shutdown, so that they do not delay it.
 //
-// What takes long in a shutdown is its checkpoint: run Checkpoint right before.
+// The slow part of a shutdown is its checkpoint, so call Checkpoint immediately before Yield.
 func (c *Controller) Yield(ctx context.Context, to string) (pg.Position, error) {
 	ctx, done, err := c.turns.begin(ctx, "yield")
 	if err != nil {
@@ -359,7 +359,7 @@ func (c *Controller) Yield(ctx context.Context, to string) (pg.Position, error) 
 	defer done()
 	end, err := c.yielder.yield(ctx, to)
 	if err != nil {
-		return pg.Position{}, fmt.Errorf("yield to %s: %w", to, err)
+		return pg.Position{}, fmt.Errorf("shut down for switchover to %s: %w", to, err)
 	}
 	return end, nil
 }
@@ -377,8 +377,8 @@ func (c *Controller) CloseGate(ctx context.Context) error {
 	return c.gate.closeGate(ctx)
 }
 
-// OpenGate implements pg.Gatekeeper. A line of Config.HBA that PostgreSQL does
-// not understand is an error, and the gate stays closed for everybody.
+// OpenGate implements pg.Gatekeeper. If PostgreSQL rejects a line of Config.HBA, OpenGate returns
+// an error and client access stays closed.
 func (c *Controller) OpenGate(ctx context.Context) error {
 	ctx, done, err := c.turns.begin(ctx, "open client access")
 	if err != nil {
@@ -388,8 +388,8 @@ func (c *Controller) OpenGate(ctx context.Context) error {
 	return c.gate.openGate(ctx)
 }
 
-// SetSync implements pg.SyncSetter. The value is kept across restarts of the
-// server and of the controller, and across rewinds and clones.
+// SetSync implements pg.SyncSetter. The value persists across restarts of the server and the
+// controller, and across rewinds and clones.
 func (c *Controller) SetSync(ctx context.Context, setting pg.SyncSetting) error {
 	ctx, done, err := c.turns.begin(ctx, "set synchronous_standby_names")
 	if err != nil {
@@ -402,9 +402,9 @@ func (c *Controller) SetSync(ctx context.Context, setting pg.SyncSetting) error 
 	return nil
 }
 
-// SyncView implements pg.SyncSetter. It first ends a change of the settings that
-// was cut off, with this controller's context or with the life of the one before
-// it: what it shows stays in force until the next SetSync.
+// SyncView implements pg.SyncSetter. It first completes any settings change that was interrupted by
+// a canceled context or by a crash of the previous controller. The setting that it returns
+// therefore stays in effect until the next SetSync.
 func (c *Controller) SyncView(ctx context.Context) (pg.SyncView, error) {
 	return c.config.settledView(ctx)
 }
@@ -412,54 +412,55 @@ func (c *Controller) SyncView(ctx context.Context) (pg.SyncView, error) {
 // Checkpoint implements pg.SyncSetter.
 func (c *Controller) Checkpoint(ctx context.Context) error { return c.sessions.checkpoint(ctx) }
 
-// EnsureSlots implements pg.SlotKeeper. A slot whose WAL is gone
-// (max_slot_wal_keep_size) is made anew when it is not in use: its standby needs
-// a copy, and then the slot.
+// EnsureSlots implements pg.SlotKeeper. An inactive slot that has lost its WAL (see
+// max_slot_wal_keep_size) is re-created, because its standby will need the slot after it has been
+// re-cloned.
 //
-// With Config.MemberSlotsTTL a slot that was asked for once, and for so long was
-// not, is dropped when it is not in use. A slot that was never asked for belongs
-// to another program and stays.
+// With Config.MemberSlotsTTL, an inactive slot that was once requested is dropped after it has not
+// been requested for that long. A slot that was never requested belongs to another program and is
+// left alone.
 func (c *Controller) EnsureSlots(ctx context.Context, slots []pg.Slot) error {
 	if len(slots) == 0 {
 		return nil
 	}
-	ctx, done, err := c.turns.begin(ctx, "keep replication slots")
+	ctx, done, err := c.turns.begin(ctx, "maintain replication slots")
 	if err != nil {
 		return err
 	}
 	defer done()
 	if err := c.slots.ensureSlots(ctx, slots); err != nil {
-		return fmt.Errorf("keep replication slots: %w", err)
+		return fmt.Errorf("maintain replication slots: %w", err)
 	}
 	return nil
 }
 
-// Warnings looks for what stops nothing today and hurts in weeks, in one sentence each: replication slots and prepared
-// transactions that keep WAL or dead rows for nothing, slots that are used up, an archive that does not keep up or has a
-// gap. It returns nothing while no server runs. ha.NodeConfig.Warnings can show them to people.
+// Warnings returns one message for each problem that is harmless now but causes trouble if it
+// persists: replication slots or prepared transactions that unnecessarily retain WAL or dead rows,
+// exhausted slots, and a lagging WAL archive or a gap in it. It returns nothing while the server is
+// stopped. ha.NodeConfig.Warnings can publish the messages.
 func (c *Controller) Warnings(ctx context.Context) ([]string, error) {
 	if c.server.running() == nil {
 		return nil, nil
 	}
 	texts, err := c.slots.warnings(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("look for what PostgreSQL keeps for nothing: %w", err)
+		return nil, fmt.Errorf("check for maintenance warnings: %w", err)
 	}
 	return texts, nil
 }
 
-// Reconfigure replaces the user's parameters and rules of pg_hba.conf. A server
-// that runs reads them at once; what it can take only at its next start, Status
-// shows as Pending. Without a server they are in force from the next start on.
+// Reconfigure replaces the user's parameters and pg_hba.conf rules. A running server reloads them
+// immediately, and Status lists the parameters that need a restart in Pending. On a stopped server,
+// they take effect at the next start.
 //
-// An error says that the former ones are in force, or will be with the next
-// change: pg.ErrParameter if PostgreSQL does not take the new ones. It waits for
-// the operation that runs and is ended by Stop.
+// After an error, the previous settings are either still in effect or will be restored by the next
+// change. pg.ErrParameter means that PostgreSQL rejected the new settings. Reconfigure waits for
+// any running operation and is canceled by Stop.
 func (c *Controller) Reconfigure(ctx context.Context, s Settings) error {
 	if err := CheckSettings(s); err != nil {
-		return fmt.Errorf("change the configuration: %w", err)
+		return fmt.Errorf("change configuration: %w", err)
 	}
-	ctx, done, err := c.turns.begin(ctx, "change the configuration")
+	ctx, done, err := c.turns.begin(ctx, "change configuration")
 	if err != nil {
 		return err
 	}
@@ -469,15 +470,15 @@ func (c *Controller) Reconfigure(ctx context.Context, s Settings) error {
 		err = c.role.changePassword(ctx, s.ReplicationPassword)
 	}
 	if err != nil {
-		return fmt.Errorf("change the configuration: %w", err)
+		return fmt.Errorf("change configuration: %w", err)
 	}
 	return nil
 }
 
-// Rewind implements pg.Rebuilder. The data must have been shut down cleanly
-// (start it as a standby and stop it fast): pg_rewind is not allowed to run
-// recovery by itself, which would finish it on the old timeline. Nothing is
-// changed before a dry run has passed.
+// Rewind implements pg.Rebuilder. The server must have shut down cleanly; if it has not, start it
+// as a standby and stop it with a fast shutdown. pg_rewind is not allowed to run crash recovery
+// itself, because that would finish recovery on the old timeline. Nothing is changed until a dry
+// run has succeeded.
 func (c *Controller) Rewind(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	ctx, done, err := c.turns.begin(ctx, "rewind")
 	if err != nil {
@@ -491,9 +492,8 @@ func (c *Controller) Rewind(ctx context.Context, source pg.Upstream) (pg.Positio
 	return floor, nil
 }
 
-// Clone implements pg.Rebuilder. The old data stays in place until the copy is
-// complete; a clone that is interrupted before that is undone at the next
-// operation.
+// Clone implements pg.Rebuilder. The old data stays in place until the copy is complete. If the
+// clone is interrupted before then, the next operation rolls it back.
 func (c *Controller) Clone(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	ctx, done, err := c.turns.begin(ctx, "clone")
 	if err != nil {
@@ -507,59 +507,58 @@ func (c *Controller) Clone(ctx context.Context, source pg.Upstream) (pg.Position
 	return floor, nil
 }
 
-// CloneBeside implements pg.Rebuilder. There has to be as much room on the file system
-// of the data directory as the data takes now, and some to spare: the copy is of the
-// same databases. Where the user's own command goes is his affair.
+// CloneBeside implements pg.Rebuilder. The data directory's file system needs enough free space for
+// a second copy of the data, plus a margin. The space is not checked for a CloneCommand.
 func (c *Controller) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	ctx, done, err := c.turns.begin(ctx, "clone beside the data")
+	ctx, done, err := c.turns.begin(ctx, "clone alongside existing data")
 	if err != nil {
 		return pg.Position{}, err
 	}
 	defer done()
 	floor, err := c.besides.cloneBeside(ctx, source)
 	if err != nil {
-		return pg.Position{}, fmt.Errorf("clone %s beside the data: %w", source.Address(), err)
+		return pg.Position{}, fmt.Errorf("clone %s alongside existing data: %w", source.Address(), err)
 	}
 	return floor, nil
 }
 
 // TakeBack implements pg.Rebuilder.
 func (c *Controller) TakeBack(ctx context.Context) error {
-	ctx, done, err := c.turns.begin(ctx, "take back the data from before a copy")
+	ctx, done, err := c.turns.begin(ctx, "restore retained data")
 	if err != nil {
 		return err
 	}
 	defer done()
 	if err := c.besides.takeBack(ctx); err != nil {
-		return fmt.Errorf("take back the data from before a copy: %w", err)
+		return fmt.Errorf("restore retained data: %w", err)
 	}
 	return nil
 }
 
 // GiveUp implements pg.Rebuilder.
 func (c *Controller) GiveUp(ctx context.Context) error {
-	_, done, err := c.turns.begin(ctx, "give up the data from before a copy")
+	_, done, err := c.turns.begin(ctx, "discard retained data")
 	if err != nil {
 		return err
 	}
 	defer done()
 	if err := c.besides.giveUp(); err != nil {
-		return fmt.Errorf("give up the data from before a copy: %w", err)
+		return fmt.Errorf("discard retained data: %w", err)
 	}
 	return nil
 }
 
-// Copying says how far the rewind or clone is that runs, false if none does. It may
-// be called at any time. A clone by the user's own command counts what that prints
-// as pg_basebackup does.
+// Copying returns the progress of the current rewind or clone, or false if there is none. It may be
+// called at any time. A CloneCommand reports progress only if it prints it in the format of
+// pg_basebackup.
 func (c *Controller) Copying() (pg.Copying, bool) {
 	return c.copier.copies.current()
 }
 
-// ReleaseRejoin forgets the rewinds and clones that have failed, so that they are
-// tried again: for a person who has removed the cause.
+// ReleaseRejoin resets the count of failed rewinds and clones, so that they are attempted again. It
+// is meant for an operator who has fixed the cause.
 func (c *Controller) ReleaseRejoin(ctx context.Context) error {
-	_, done, err := c.turns.begin(ctx, "release rewinds and clones")
+	_, done, err := c.turns.begin(ctx, "reset failed rewinds and clones")
 	if err != nil {
 		return err
 	}

@@ -9,29 +9,31 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// passwords are those of the replication role. A password is changed on one node after the
-// other: until the primary has set the new one, its servers go on with the one before.
+// passwords holds the known passwords of the replication role. A password change is rolled out one
+// node at a time, so a node keeps using the previous password until the primary has set the new
+// one.
 type passwords struct {
-	mu     sync.Mutex // guards what follows, and the passfile
-	wanted string     // as configured
-	before string     // what was configured before, "" if that is not known
-	used   string     // in the passfile
+	mu     sync.Mutex // protects the fields below and the passfile
+	wanted string     // the configured password
+	before string     // the previously configured password; "" if unknown
+	used   string     // the password in the passfile
 }
 
-// credentials are the passwords of the replication role, and the file by which libpq finds the one in use.
+// credentials manages the replication role's passwords and the passfile from which libpq reads the
+// current one.
 type credentials struct {
 	*base
 	passwords passwords
 }
 
-// replicationPassword is the configured one.
+// replicationPassword returns the configured password.
 func (c *credentials) replicationPassword() string {
 	c.passwords.mu.Lock()
 	defer c.passwords.mu.Unlock()
 	return c.passwords.wanted
 }
 
-// candidates are the passwords to try, the one that has worked last first.
+// candidates returns the passwords to try, starting with the one that worked most recently.
 func (c *credentials) candidates() []string {
 	p := &c.passwords
 	p.mu.Lock()
@@ -45,8 +47,9 @@ func (c *credentials) candidates() []string {
 	return list
 }
 
-// mustBeInForce returns an error if a server that was asked accepts the former password and not the configured
-// one. This node would give the role that one as the primary, and the others could not follow it.
+// checkPasswordCurrent returns an error if the server that was just contacted accepts the previous
+// password instead of the configured one. If this node became the primary, it would set its
+// configured password on the role, and the other nodes could not follow it.
 func (c *credentials) mustBeInForce(up pg.Upstream) error {
 	c.passwords.mu.Lock()
 	defer c.passwords.mu.Unlock()
@@ -54,18 +57,17 @@ func (c *credentials) mustBeInForce(up pg.Upstream) error {
 		return nil
 	}
 	return &pg.FaultError{
-		Kind: pg.ErrPassword, Address: up.Address(), Err: errors.New("the server accepts the former replication password, and not the one that is configured here"),
-		Remedy: "set ReplicationPassword to the same on all servers",
+		Kind: pg.ErrPassword, Address: up.Address(), Err: errors.New("server accepts the previous replication password but not the one configured on this node"),
+		Remedy: "set ReplicationPassword to the same value on all nodes",
 	}
 }
 
-// setPassword has the server use a password from its next connection on. It is the configured
-// one from now on.
+// setPassword makes password the configured password. The server uses it for its next connection.
 func (c *credentials) setPassword(password string) error {
 	p := &c.passwords
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.used == "" { // a controller that begins
+	if p.used == "" { // first call in this controller
 		p.used = c.readPassfile()
 		p.wanted = p.used
 	}
@@ -75,7 +77,7 @@ func (c *credentials) setPassword(password string) error {
 	return c.usePassword(password)
 }
 
-// usePassword writes the passfile. It needs passwords.mu.
+// usePassword writes the passfile. The caller must hold passwords.mu.
 func (c *credentials) usePassword(password string) error {
 	line := c.passfilePrefix() + escapePassfile(password) + "\n"
 	if old, err := os.ReadFile(c.cfg.passfile()); err != nil || string(old) != line {
@@ -91,7 +93,8 @@ func (c *credentials) passfilePrefix() string {
 	return "*:*:*:" + escapePassfile(c.cfg.ReplicationUser) + ":"
 }
 
-// readPassfile is the password that an earlier controller has left, "" if there is none.
+// readPassfile returns the password that a previous controller left in the passfile, or "" if there
+// is none.
 func (c *credentials) readPassfile() string {
 	text, err := os.ReadFile(c.cfg.passfile())
 	if err != nil {
@@ -104,7 +107,7 @@ func (c *credentials) readPassfile() string {
 	return strings.NewReplacer(`\\`, `\`, `\:`, `:`).Replace(password)
 }
 
-var errPassword = errors.New("ReplicationPassword: set it to a password in one line, the same on all servers of the cluster")
+var errPassword = errors.New("invalid ReplicationPassword: must be a single nonempty line, and the same on all nodes")
 
 func checkPassword(password string) error {
 	if strings.ContainsAny(password, "\n\r\x00") {

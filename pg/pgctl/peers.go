@@ -21,19 +21,20 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// peers connects to the other servers of the cluster.
+// peers connects to the other servers in the cluster.
 type peers struct {
 	*base
 	credentials *credentials
-	remote      client.Cache // of Identify
+	remote      client.Cache // cached connection for Identify
 }
 
-// dialServer connects to another server as the replication role. kind is the parameter
-// `replication`: "true" for a stream, "database" for one that speaks SQL, too, "" for an
-// ordinary session. The servers of this node then use the password that was accepted.
+// dialServer connects to another server as the replication role. kind is the value of the
+// replication connection parameter: "true" for physical replication, "database" for a replication
+// connection that also accepts SQL, or "" for a regular session. The password that the server
+// accepts is written to the passfile for the local server to use.
 func (p *peers) dialServer(ctx context.Context, up pg.Upstream, kind string) (*pgconn.PgConn, error) {
 	if up.IsZero() {
-		return nil, errors.New("no address was given")
+		return nil, errors.New("no server address specified")
 	}
 	ctx, cancel := timectx.With(ctx, p.clock, p.cfg.ConnectTimeout, "connection to "+up.Address())
 	defer cancel()
@@ -53,10 +54,10 @@ func (p *peers) dialServer(ctx context.Context, up pg.Upstream, kind string) (*p
 			err := p.credentials.usePassword(password)
 			p.credentials.passwords.mu.Unlock()
 			if err != nil {
-				_ = conn.Conn().Close() // nothing was asked
+				_ = conn.Conn().Close() // no query was sent
 				return nil, err
 			}
-			p.log.Info("the primary accepts another replication password than before, using that", "server", up.Address())
+			p.log.Info("switching to the replication password that the primary accepts", "server", up.Address())
 			return conn, nil
 		case err == nil:
 			return conn, nil
@@ -69,8 +70,8 @@ func (p *peers) dialServer(ctx context.Context, up pg.Upstream, kind string) (*p
 	return nil, diagnose.DialFault(up.Address(), refused)
 }
 
-// greet opens a replication connection to another server and asks for its
-// system, timeline and position.
+// openReplication opens a replication connection to another server and queries its system
+// identifier, timeline and position.
 func (p *peers) greet(ctx context.Context, up pg.Upstream) (_ *client.Session, remote pg.Remote, err error) {
 	conn, err := p.dialServer(ctx, up, "database")
 	if err != nil {
@@ -86,11 +87,11 @@ func (p *peers) greet(ctx context.Context, up pg.Upstream) (_ *client.Session, r
 	return s, remote, nil
 }
 
-// greetAgain is greet, on the connection of the last Identify if that was to the
-// same address and still works. It reports whether the connection is a new one.
+// reuseReplication is like openReplication, but reuses the connection of the last Identify if it is
+// to the same address and still works. It reports whether the connection is new.
 func (p *peers) greetAgain(ctx context.Context, up pg.Upstream) (s *client.Session, remote pg.Remote, fresh bool, err error) {
 	if s = p.remote.Take(up.Address()); s != nil {
-		short, cancel := p.short(ctx, "answer on a kept connection")
+		short, cancel := p.short(ctx, "query on a cached connection")
 		err = askSystem(short, s, &remote)
 		cancel()
 		if err == nil {
@@ -127,8 +128,8 @@ func (p *peers) identify(ctx context.Context, up pg.Upstream) (remote pg.Remote,
 		return remote, err
 	}
 	if remote.Standby = row[0] == "t"; !remote.Standby {
-		// It may have been promoted since it said its timeline; once a primary it
-		// stays one. A standby has been one then, too.
+		// The server may have been promoted since it reported its timeline, so ask again. A primary
+		// stays a primary, and a server that is a standby now was also one for the first query.
 		if err := askSystem(ctx, s, &remote); err != nil {
 			return remote, err
 		}
@@ -144,12 +145,12 @@ func (p *peers) identify(ctx context.Context, up pg.Upstream) (remote pg.Remote,
 		return remote, err
 	}
 	if remote.Lineage.History, err = pg.ParseHistory(text); err != nil {
-		return remote, fmt.Errorf("history of timeline %d: %w", remote.Lineage.Timeline, err)
+		return remote, fmt.Errorf("parse history of timeline %d: %w", remote.Lineage.Timeline, err)
 	}
 	return remote, nil
 }
 
-// identifyQuery is what the replication protocol does not say.
+// identifyQuery reads the values that the replication protocol does not provide.
 const identifyQuery = `SELECT pg_is_in_recovery(), (SELECT timeline_id FROM pg_control_checkpoint())`
 
 func askSystem(ctx context.Context, s *client.Session, remote *pg.Remote) error {
@@ -158,7 +159,7 @@ func askSystem(ctx context.Context, s *client.Session, remote *pg.Remote) error 
 		return err
 	}
 	if len(row) < 3 {
-		return fmt.Errorf("IDENTIFY_SYSTEM answered %d columns", len(row))
+		return fmt.Errorf("IDENTIFY_SYSTEM returned only %d columns", len(row))
 	}
 	remote.SystemID = row[0]
 	if remote.Lineage.Timeline, err = pg.ParseTimeline(row[1]); err != nil {
@@ -172,16 +173,16 @@ func askSystem(ctx context.Context, s *client.Session, remote *pg.Remote) error 
 func historyText(ctx context.Context, s *client.Session, timeline pg.Timeline) (string, error) {
 	row, err := s.Row(ctx, "TIMELINE_HISTORY "+timeline.String())
 	if err != nil {
-		return "", fmt.Errorf("history of timeline %d: %w", timeline, err)
+		return "", fmt.Errorf("fetch history of timeline %d: %w", timeline, err)
 	}
 	if len(row) < 2 {
-		return "", fmt.Errorf("history of timeline %d: %d columns", timeline, len(row))
+		return "", fmt.Errorf("TIMELINE_HISTORY %d returned only %d columns", timeline, len(row))
 	}
 	return row[1], nil
 }
 
-// mustBeOurVersion refuses a server of another major version: nothing of it could be
-// started here.
+// checkSameVersion returns an error if the server has a different major version, because a copy of
+// its data could not be started here.
 func (p *peers) mustBeOurVersion(s *client.Session, source pg.Upstream) error {
 	there, _ := leadingNumber(s.Conn.ParameterStatus("server_version"))
 	if there == 0 || there == p.cfg.version/10000 {
@@ -190,8 +191,8 @@ func (p *peers) mustBeOurVersion(s *client.Session, source pg.Upstream) error {
 	return p.otherVersion(source, strconv.Itoa(there))
 }
 
-// olderThere says that a server is of an older version, which has refused a setting of the
-// session that it does not know; nil if that is not why it has refused.
+// olderVersionError returns a version mismatch error if the server rejected the connection because
+// of an unrecognized session setting, which indicates an older version. Otherwise it returns nil.
 func (p *peers) olderThere(refusal error, source pg.Upstream) error {
 	const undefinedObject = "42704"
 	if answer, ok := errors.AsType[*pgconn.PgError](refusal); !ok || answer.Code != undefinedObject {
@@ -203,12 +204,12 @@ func (p *peers) olderThere(refusal error, source pg.Upstream) error {
 func (p *peers) otherVersion(source pg.Upstream, there string) error {
 	return &pg.FaultError{
 		Kind: pg.ErrUnsupported, Path: p.cfg.BinDir, Address: source.Address(),
-		Err:    fmt.Errorf("the programs in %s are of PostgreSQL %d, and the server at %s is of %s", p.cfg.BinDir, p.cfg.version/10000, source.Address(), there),
-		Remedy: "install the version of the cluster, and set BinDir to its programs",
+		Err:    fmt.Errorf("the binaries in %s are PostgreSQL %d, but the server at %s runs %s", p.cfg.BinDir, p.cfg.version/10000, source.Address(), there),
+		Remedy: "install the cluster's PostgreSQL version, and set BinDir to its binaries",
 	}
 }
 
-// sourceConninfo is the source as libpq reads it, for a tool.
+// sourceConninfo returns the libpq connection string that a tool uses to connect to source.
 func (p *peers) sourceConninfo(source pg.Upstream, database string) string {
 	text := fmt.Sprintf("host=%s port=%d user=%s passfile=%s %s connect_timeout=%d application_name='pghad copy'",
 		client.QuoteConninfo(source.Host), source.Port, client.QuoteConninfo(p.cfg.ReplicationUser), client.QuoteConninfo(p.cfg.passfile()),
@@ -232,7 +233,7 @@ func (p *peers) tryRoles(ctx context.Context, up pg.Upstream, rewind bool) error
 	err = p.tryAccess(ctx, up, "", func(ctx context.Context, s *client.Session) error {
 		missing, err := missingFunctions(ctx, s, client.QuoteLiteral(p.cfg.ReplicationUser))
 		if err == nil && len(missing) > 0 {
-			err = errors.New("the replication role may not call " + strings.Join(missing, ", ") + " there")
+			err = errors.New("replication role lacks EXECUTE on " + strings.Join(missing, ", "))
 		}
 		return err
 	})
@@ -249,7 +250,7 @@ func (p *peers) tryAccess(ctx context.Context, up pg.Upstream, kind string, ask 
 	}
 	s := &client.Session{Conn: conn}
 	defer s.Close()
-	ctx, cancel := p.short(ctx, "answer of "+up.Address())
+	ctx, cancel := p.short(ctx, "query on "+up.Address())
 	defer cancel()
 	return ask(ctx, s)
 }
@@ -260,7 +261,7 @@ func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position
 		return err
 	}
 	defer s.Close()
-	ctx, cancel := p.short(ctx, "look for the WAL that is needed")
+	ctx, cancel := p.short(ctx, "check for required WAL")
 	defer cancel()
 	if err := p.mustHaveHistories(ctx, s, up, max(2, own.Timeline), remote.Lineage.Timeline); err != nil {
 		return err
@@ -274,7 +275,7 @@ func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position
 	geometry.Segment, errSegment = strconv.ParseUint(row[0], 10, 64)
 	geometry.Page, errPage = strconv.ParseUint(row[1], 10, 64)
 	if err := errors.Join(errSegment, errPage); err != nil {
-		return fmt.Errorf("size of WAL files: %w", err)
+		return fmt.Errorf("parse WAL segment size: %w", err)
 	}
 	missing, err := diagnose.FirstMissingWAL(ctx, s, geometry, map[string]bool{}, own.LSN, remote.Flushed)
 	if err != nil {
@@ -283,7 +284,7 @@ func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position
 	if missing != "" {
 		return &pg.FaultError{
 			Kind: pg.ErrWALRemoved, Address: up.Address(), Remedy: datadir.CloneRemedy,
-			Err: fmt.Errorf("the data here ends at %s, and the server there has not got the WAL file ........%s any more", own.LSN, missing),
+			Err: fmt.Errorf("local WAL ends at %s, and the upstream no longer has WAL file ........%s", own.LSN, missing),
 		}
 	}
 	if own.LSN <= remote.Flushed {
@@ -294,8 +295,8 @@ func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position
 	return diagnose.SlotIsFree(ctx, s, up.Slot)
 }
 
-// mustHaveHistories looks for the history files that a standby asks for before it streams: each
-// that it has not got itself.
+// checkHistories checks that the upstream has the history files that a standby requests before it
+// streams, which are all those that it does not have locally.
 func (p *peers) mustHaveHistories(ctx context.Context, s *client.Session, up pg.Upstream, from, to pg.Timeline) error {
 	for timeline := from; timeline <= to; timeline++ {
 		there, err := host.Exists(p.dataPath("pg_wal", datadir.HistoryName(timeline)))
@@ -316,12 +317,13 @@ func (p *peers) mustHaveHistories(ctx context.Context, s *client.Session, up pg.
 	return nil
 }
 
-// mustBeSameWAL compares the last WAL before a position with what the other server has there.
-// Timelines have numbers, and two that were begun apart may have the same one. A segment in which
-// a timeline ends lies in the files of several, of which one may not be complete: the WAL is
-// another one only if no file here is like any there.
+// checkSameWAL compares the last local WAL before a position with the other server's WAL. Comparing
+// timeline IDs is not enough, because two independent promotions can use the same ID. The segment
+// that contains a switch point exists on several timelines, and one of those files may be
+// incomplete. The WAL is therefore considered different only if no local file matches any remote
+// file.
 func (p *peers) mustBeSameWAL(ctx context.Context, s *client.Session, up pg.Upstream, geometry datadir.Geometry, end pg.LSN) error {
-	const enough = 16 << 20 // a switch to the next file leaves zeros, which are the same everywhere
+	const enough = 16 << 20 // must cover the zero padding after a segment switch, which is identical everywhere
 	if end == 0 {
 		return nil
 	}
@@ -339,10 +341,10 @@ func (p *peers) mustBeSameWAL(ctx context.Context, s *client.Session, up pg.Upst
 		return err
 	}
 	if len(here) == 0 || len(rows) == 0 {
-		return nil // it lies in a file that is not needed any more
+		return nil // the segment has been removed and is no longer needed
 	}
 	for _, path := range here {
-		if err := datadir.ReadAt(path, data, int64(offset)); err != nil { //nolint:gosec // below the segment's size
+		if err := datadir.ReadAt(path, data, int64(offset)); err != nil { //nolint:gosec // less than the segment size
 			return err
 		}
 		sum := sha256.Sum256(data)
@@ -354,6 +356,6 @@ func (p *peers) mustBeSameWAL(ctx context.Context, s *client.Session, up pg.Upst
 	}
 	return &pg.FaultError{
 		Kind: pg.ErrDiverged, Address: up.Address(), Remedy: datadir.CloneRemedy,
-		Err: fmt.Errorf("the WAL before %s is not the same here and there", end),
+		Err: fmt.Errorf("local WAL before %s differs from the upstream's WAL", end),
 	}
 }

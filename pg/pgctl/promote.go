@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
-// promoter makes a fenced standby the primary of a timeline.
+// promoter promotes a fenced standby to primary on a given timeline.
 type promoter struct {
 	*base
 	turns       *turns
@@ -28,14 +28,14 @@ type promoter struct {
 	launcher    *launcher
 	gate        *gate
 	fencer      *fencer
-	checkpoints task.Background // the checkpoint after a promotion
+	checkpoints task.Background // runs the checkpoint after a promotion
 
-	slowPromotions int // promotions in a row that exceeded their deadline; guarded by the turn
+	slowPromotions int // consecutive promotions that timed out; protected by the operation lock
 }
 
 func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Timeline, kept pg.Position) (pg.Promotion, error) {
 	if warrant == nil {
-		return pg.Promotion{}, fmt.Errorf("%w: none was given", pg.ErrNoWarrant)
+		return pg.Promotion{}, fmt.Errorf("%w: none was provided", pg.ErrNoWarrant)
 	}
 	if _, err := p.server.mustRun(); err != nil {
 		return pg.Promotion{}, err
@@ -46,7 +46,7 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 	}
 	if now.primary {
 		if now.timeline != next {
-			return pg.Promotion{}, fmt.Errorf("it is a primary of timeline %d already: stop it and start it as a standby first", now.timeline)
+			return pg.Promotion{}, fmt.Errorf("server is already a primary on timeline %d; stop it and start it as a standby first", now.timeline)
 		}
 		if err := p.server.declare(ctx); err != nil {
 			return pg.Promotion{}, err
@@ -56,7 +56,8 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 	if err := p.server.mustHaveDeadline(); err != nil {
 		return pg.Promotion{}, err
 	}
-	// A standby that was not isolated is refused. Only one that was is made to replay the rest.
+	// Verify the fence first, so that only an already fenced standby is made to replay its
+	// remaining WAL.
 	if _, err := p.fencer.position(ctx); err != nil {
 		return pg.Promotion{}, err
 	}
@@ -68,7 +69,7 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 		return pg.Promotion{}, err
 	}
 	if next <= held.Timeline {
-		return pg.Promotion{}, fmt.Errorf("it holds WAL of timeline %d: the next one must be above", held.Timeline)
+		return pg.Promotion{}, fmt.Errorf("server has WAL on timeline %d; the new timeline must be higher", held.Timeline)
 	}
 	if err := p.forgetFuture(ctx, held, next); err != nil {
 		return pg.Promotion{}, err
@@ -92,7 +93,8 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 		err = context.Cause(ctx)
 	}
 	if err == nil {
-		// The last thing: what is declared writable either becomes it, or is stopped.
+		// Declare last, because a server that has been declared writable must either become
+		// writable or be stopped.
 		err = p.server.declare(ctx)
 		reserved = reserved || err != nil && !errors.Is(err, pg.ErrNoWarrant)
 	}
@@ -102,14 +104,17 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 	return p.carryOut(ctx, next)
 }
 
-// forgetFuture keeps a promotion from beginning on a timeline that this server has
-// heard of and never reached. A standby fetches the history of its upstream before
-// WAL, and is set on that timeline from then on: its promotion would name that as the
-// parent, with switch points that go down. A standby that then asks for the timeline
-// that the server really comes from is sent WAL up to the switch that this server has
-// not seen: bytes that are not there, which are flushed and acknowledged. So such
-// histories are removed, and the server is restarted, fenced as it was, before it is
-// promoted.
+// removeUnreachedHistories prevents a promotion from branching off a timeline that this server
+// knows about but has never reached.
+//
+// A standby fetches its upstream's history files before the WAL, and targets that timeline from
+// then on. A promotion would name that timeline as its parent, producing a history with decreasing
+// switch points. Another standby that then requested the timeline that this server was really on
+// would be sent WAL up to a switch point that this server never reached. It would flush and
+// acknowledge bytes that do not exist.
+//
+// Such history files are therefore removed, and the server is restarted as a fenced standby before
+// it is promoted.
 func (p *promoter) forgetFuture(ctx context.Context, held pg.Position, next pg.Timeline) error {
 	var future []string
 	for timeline := held.Timeline + 1; timeline < next; timeline++ {
@@ -125,13 +130,13 @@ func (p *promoter) forgetFuture(ctx context.Context, held pg.Position, next pg.T
 	if len(future) == 0 {
 		return nil
 	}
-	p.log.Info("restarting without the history files of timelines that the data has not reached", "holds", held.String(), "files", len(future))
+	p.log.Info("restarting without the history files of timelines that this server has not reached", "holds", held.String(), "files", len(future))
 	if err := p.server.stopWithin(ctx, p.cfg.PromoteTimeout); err != nil {
 		return err
 	}
 	for _, path := range future {
 		if err := p.cfg.effects.Run("remove history", func() error { return host.RemoveIfExists(path) }); err != nil {
-			return fmt.Errorf("remove a history file: %w", err)
+			return fmt.Errorf("remove history file: %w", err)
 		}
 	}
 	if err := host.SyncDir(p.dataPath("pg_wal")); err != nil {
@@ -142,20 +147,19 @@ func (p *promoter) forgetFuture(ctx context.Context, held pg.Position, next pg.T
 	}
 	now, err := p.fencer.position(ctx)
 	if err == nil && now != held {
-		err = fmt.Errorf("after a restart it holds %s, and %s before", now, held)
+		err = fmt.Errorf("WAL position is %s after the restart, but was %s before", now, held)
 	}
 	return err
 }
 
-// placeholderLSN is below every WAL that there is: initdb leaves the first
-// segment's number for "none".
+// placeholderLSN is lower than any real LSN, because initdb skips the first segment so that zero
+// can mean "none".
 const placeholderLSN pg.LSN = 1
 
-// reserve makes PostgreSQL choose next: it takes the number after the highest
-// in an unbroken row of history files above its own timeline. The placeholders
-// say that their timeline left ours at the very beginning of WAL, so a server
-// that meets one does not take it for its own future. It reports whether there
-// are any.
+// reserve creates the placeholder history files that make PostgreSQL choose timeline next, and
+// reports whether it created any. PostgreSQL chooses the ID after the last of the consecutive
+// history files above its own timeline. Each placeholder claims to have branched off at the very
+// beginning of the WAL, so no server tries to follow it.
 func (p *promoter) reserve(held pg.Position, next pg.Timeline) (bool, error) {
 	directory := p.dataPath("pg_wal")
 	var missing []string
@@ -171,7 +175,7 @@ func (p *promoter) reserve(held pg.Position, next pg.Timeline) (bool, error) {
 	if there, err := host.Exists(filepath.Join(directory, datadir.HistoryName(next))); err != nil {
 		return false, err
 	} else if there {
-		return false, fmt.Errorf("there is a history file of timeline %d already: its number has been used: %w", next, pg.ErrWrongTimeline)
+		return false, fmt.Errorf("timeline %d has already been used: its history file exists: %w", next, pg.ErrWrongTimeline)
 	}
 	if len(missing) == 0 {
 		return false, nil
@@ -188,9 +192,9 @@ func (p *promoter) reserve(held pg.Position, next pg.Timeline) (bool, error) {
 	return true, nil
 }
 
-// unreserve takes the placeholders back on a path that does not promote, and
-// restarts the server that has seen them, fenced as it was. So it does with one
-// that may count as writable for its guard, but is not.
+// unreserve cleans up after an abandoned promotion. It removes the placeholders and restarts the
+// server as a fenced standby, because the server may have seen them. It also restarts a standby
+// that the guard may already consider writable.
 func (p *promoter) unreserve(ctx context.Context, reserved bool) error {
 	if !reserved {
 		return nil
@@ -204,11 +208,11 @@ func (p *promoter) unreserve(ctx context.Context, reserved bool) error {
 	if ctx.Err() == nil {
 		return p.launcher.startStandby(ctx, pg.Upstream{})
 	}
-	return nil // it starts as a standby when it is next needed
+	return nil // the server is started as a standby when it is next needed
 }
 
-// carryOut promotes. From here on the caller's context does not end it; Stop, the
-// server's end and the outer deadline do, and the latter stops the server.
+// runPromotion performs the promotion. From here on, the caller's context cannot interrupt it. Only
+// Stop, an exit of the server or the promotion timeout can, and the timeout stops the server.
 func (p *promoter) carryOut(ctx context.Context, next pg.Timeline) (pg.Promotion, error) {
 	ctx, release := p.turns.untilStop(ctx)
 	defer release()
@@ -221,18 +225,19 @@ func (p *promoter) carryOut(ctx context.Context, next pg.Timeline) (pg.Promotion
 		if ctx.Err() == nil && wait.Err() != nil {
 			p.slowPromotions++
 		}
-		// How far it has come is not known: it must not become writable later.
+		// The progress of the promotion is unknown, so stop the server to keep it from becoming
+		// writable later.
 		return pg.Promotion{}, errors.Join(err, p.server.stopNow(context.WithoutCancel(ctx)))
 	}
 	p.slowPromotions = 0
 	if reached != next {
-		return pg.Promotion{}, errors.Join(fmt.Errorf("%w: it took %d", pg.ErrWrongTimeline, reached),
+		return pg.Promotion{}, errors.Join(fmt.Errorf("%w: got timeline %d", pg.ErrWrongTimeline, reached),
 			p.server.stopNow(context.WithoutCancel(ctx)))
 	}
 	return p.promoted(next)
 }
 
-// awaitPromotion asks for the promotion and polls until the server is a primary.
+// awaitPromotion requests the promotion and polls until the server is a primary.
 func (p *promoter) awaitPromotion(ctx context.Context) (pg.Timeline, error) {
 	server := p.server.running()
 	if server == nil {
@@ -260,7 +265,7 @@ func (p *promoter) awaitPromotion(ctx context.Context) (pg.Timeline, error) {
 		}
 		select {
 		case <-server.gone:
-			return 0, fmt.Errorf("it has exited: %s", p.server.lastMessage(server))
+			return 0, fmt.Errorf("postmaster exited: %s", p.server.lastMessage(server))
 		default:
 		}
 		if pause := p.pause(ctx); pause != nil {
@@ -278,7 +283,7 @@ type promotionLook struct {
 }
 
 func (p *promoter) lookPromotion(ctx context.Context) (look promotionLook, err error) {
-	ctx, cancel := p.short(ctx, "role of the local PostgreSQL")
+	ctx, cancel := p.short(ctx, "role query on the local server")
 	defer cancel()
 	err = p.sessions.withKept(ctx, func(s *client.Session) (err error) {
 		look, err = promotionOf(ctx, s)
@@ -287,8 +292,8 @@ func (p *promoter) lookPromotion(ctx context.Context) (look promotionLook, err e
 	return look, err
 }
 
-// promotionOf asks two things in two queries: between them a standby may become
-// a primary, not the other way round.
+// roleOf reads the server's role and then, on a primary, its timeline. Using two queries is safe,
+// because a standby can become a primary between them but not the reverse.
 func promotionOf(ctx context.Context, s *client.Session) (look promotionLook, err error) {
 	row, err := s.Row(ctx, "SELECT pg_is_in_recovery()")
 	if err != nil || row[0] == "t" {
@@ -302,9 +307,9 @@ func promotionOf(ctx context.Context, s *client.Session) (look promotionLook, er
 	return look, err
 }
 
-// promoted finishes a promotion that has happened: the placeholders are no longer
-// an intention (they stay, see findPlaceholders), the switch point is read, and a
-// checkpoint is begun, before which no other server can rewind from this one.
+// finishPromotion completes a successful promotion. It reads the switch point and removes the
+// record of pending placeholders; the files themselves stay (see datadir.FindPlaceholders). It also
+// starts a checkpoint, because no other server can rewind from this one until that completes.
 func (p *promoter) promoted(next pg.Timeline) (pg.Promotion, error) {
 	history, err := datadir.ReadHistory(p.dataPath("pg_wal"), next)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -322,13 +327,13 @@ func (p *promoter) promoted(next pg.Timeline) (pg.Promotion, error) {
 	}
 	promotion.GateOpen = p.settings.current().GateOpen
 	if server := p.server.running(); server != nil && promotion.GateOpen && p.cfg.Archive.Command != "" {
-		if err := errors.Join(p.archiver.permitPrimary(p.server.serves), p.config.reload(server)); err != nil { // see permitPrimary
+		if err := errors.Join(p.archiver.permitPrimary(p.server.serves), p.config.reload(server)); err != nil { // the reload wakes the archiver
 			return pg.Promotion{}, err
 		}
 	}
 	p.checkpoints.Start(p.lifetime, func(ctx context.Context) {
 		if err := p.sessions.checkpoint(ctx); err != nil && ctx.Err() == nil {
-			p.log.Warn("checkpoint after the promotion not finished: pg_rewind from this server has to wait", "error", err.Error())
+			p.log.Warn("could not complete the checkpoint after promotion; pg_rewind from this server must wait for the next one", "error", err.Error())
 		}
 	})
 	return promotion, nil

@@ -6,22 +6,22 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 )
 
-// Settings are what a controller can be given anew while it works.
+// Settings holds the configuration that can be changed while a controller is running.
 type Settings struct {
-	Parameters map[string]string // as Config.Parameters
-	HBA        []string          // as Config.HBA
-	SyncSlots  bool              // as Config.SyncSlots
-	// ReplicationPassword is as Config.ReplicationPassword; "" leaves that as it is. Until the
-	// primary has set it, by KeepAccess, this server goes on with the one before.
+	Parameters map[string]string // see Config.Parameters
+	HBA        []string          // see Config.HBA
+	SyncSlots  bool              // see Config.SyncSlots
+	// ReplicationPassword replaces Config.ReplicationPassword, unless it is "". This server keeps
+	// using the previous password until the primary has set the new one in KeepAccess.
 	ReplicationPassword string
-	// Reload has a running server read its files again, also where nothing else has changed:
-	// certificates may have.
+	// Reload makes a running server reload its files even if no setting has changed, for example to
+	// pick up renewed certificates.
 	Reload bool
 }
 
-// CheckSettings says what of the settings is refused whatever the server is:
-// managed parameters, names that are none, lines that are several. Whether
-// PostgreSQL takes the values only a server knows: see Controller.Reconfigure.
+// CheckSettings performs the validation that does not need a server. It rejects managed parameters,
+// invalid parameter names and entries that span multiple lines. Only PostgreSQL can validate the
+// parameter values; see Controller.Reconfigure.
 func CheckSettings(s Settings) error {
 	cfg := Config{Parameters: s.Parameters, HBA: s.HBA}
 	return errors.Join(conf.CheckParameters(s.Parameters), cfg.checkLines(), checkPassword(s.ReplicationPassword))

@@ -17,7 +17,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
-// rewinder rewinds the data to the lineage of another server.
+// rewinder rewinds the data to another server's timeline history.
 type rewinder struct {
 	*base
 	server   *server
@@ -37,14 +37,14 @@ func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (_ pg.Positio
 	if left, found, err := r.data.unfinished(); err != nil {
 		return pg.Position{}, err
 	} else if found && left.Copied && left.From == source.Address() {
-		return r.finishRewind(ctx, source) // only the floor was missing
+		return r.finishRewind(ctx, source) // only the minimum recovery point is still missing
 	}
 	disk, err := r.beginRebuild(ctx)
 	if err != nil {
 		return pg.Position{}, err
 	}
 	if !disk.Clean {
-		return pg.Position{}, fmt.Errorf("the data was not shut down cleanly (%s): start it as a standby and stop it fast first", disk.State)
+		return pg.Position{}, fmt.Errorf("server did not shut down cleanly (%s); start it as a standby and stop it with a fast shutdown first", disk.State)
 	}
 	remote, err := r.awaitSource(ctx, source)
 	if err != nil {
@@ -86,7 +86,7 @@ func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (_ pg.Positio
 	return r.finishRewind(ctx, source)
 }
 
-// rewindCopy rewinds a copy of the data that was shut down cleanly, and on which no server runs.
+// rewindCopy rewinds a copy of cleanly shut down data. No server may be running on the copy.
 func (r *rewinder) rewindCopy(ctx context.Context, plan copyPlan) error {
 	cfg := r.cfg
 	cfg.DataDir = plan.dir()
@@ -100,7 +100,7 @@ func (r *rewinder) rewindCopy(ctx context.Context, plan copyPlan) error {
 		return err
 	}
 	if seen.NotRequired {
-		return errors.New("what was replayed here is not past the fork, and what was not cannot be seen") // see foresee
+		return errors.New("replayed WAL has not diverged, and pg_rewind cannot inspect unreplayed WAL") // see dryRun
 	}
 	if err := there.mustBeRewindable(ctx, plan.source, seen); err != nil {
 		return err
@@ -108,9 +108,9 @@ func (r *rewinder) rewindCopy(ctx context.Context, plan copyPlan) error {
 	return there.runRewind(ctx, plan.source, r.copier.copies.line)
 }
 
-// foresee runs pg_rewind without effect. It looks only at what has been replayed: a server that
-// replays later on purpose may hold WAL past the fork, and would go on with that. It replays it
-// first.
+// dryRun runs pg_rewind --dry-run. pg_rewind considers only WAL that has been replayed, but a
+// delayed standby may have unreplayed WAL past the divergence point and would replay it later. If
+// no rewind appears to be required, dryRun therefore replays all local WAL and checks again.
 func (r *rewinder) foresee(ctx context.Context, source pg.Upstream) (diagnose.DryRun, error) {
 	var seen diagnose.DryRun
 	err := r.runRewind(ctx, source, seen.Line, "--dry-run", "--debug")
@@ -127,7 +127,7 @@ func (r *rewinder) foresee(ctx context.Context, source pg.Upstream) (diagnose.Dr
 	return seen, r.runRewind(ctx, source, seen.Line, "--dry-run", "--debug")
 }
 
-// finishRewind reads the floor and lifts the ban on starting.
+// finishRewind reads the minimum recovery point and removes the marker that prevents a start.
 func (r *rewinder) finishRewind(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	floor, err := r.copier.floor(ctx, source)
 	if err != nil {
@@ -139,7 +139,7 @@ func (r *rewinder) finishRewind(ctx context.Context, source pg.Upstream) (pg.Pos
 	return floor, r.swap.DropOwnFiles()
 }
 
-// beginRebuild checks that there is complete data that no server uses.
+// beginRebuild checks that the data is complete and that no server is using it.
 func (r *rewinder) beginRebuild(ctx context.Context) (pg.OnDisk, error) {
 	if err := r.server.mustBeUnused(ctx, "stop it first"); err != nil {
 		return pg.OnDisk{}, err
@@ -153,10 +153,10 @@ func (r *rewinder) beginRebuild(ctx context.Context) (pg.OnDisk, error) {
 	return r.data.onDisk()
 }
 
-// awaitSource waits until the source has finished a checkpoint on its timeline.
-// Before, its control file names the old one and pg_rewind sees nothing to do.
+// awaitSource waits until the source has completed a checkpoint on its current timeline. Until
+// then, its control file names the old timeline and pg_rewind concludes that no rewind is required.
 func (r *rewinder) awaitSource(ctx context.Context, source pg.Upstream) (pg.Remote, error) {
-	ctx, cancel := timectx.With(ctx, r.clock, r.cfg.SourceTimeout, "first checkpoint of the source on its timeline")
+	ctx, cancel := timectx.With(ctx, r.clock, r.cfg.SourceTimeout, "wait for the source's first checkpoint on its timeline")
 	defer cancel()
 	for {
 		remote, err := r.peers.identify(ctx, source)
@@ -164,15 +164,15 @@ func (r *rewinder) awaitSource(ctx context.Context, source pg.Upstream) (pg.Remo
 			return remote, err
 		}
 		if err := timectx.Sleep(ctx, r.clock, 4*r.cfg.Poll); err != nil {
-			return remote, fmt.Errorf("the source is on timeline %d and its last checkpoint on %d: try again when it has finished one: %w",
+			return remote, fmt.Errorf("source is on timeline %d, but its last checkpoint is on timeline %d; retry after its next checkpoint: %w",
 				remote.Lineage.Timeline, remote.CheckpointTimeline, err)
 		}
 	}
 }
 
-// runRewind runs pg_rewind; line is called with each line that it says. Its query for
-// the list of files is estimated to be so expensive that the source would compile it,
-// which takes it twenty times as long as the answer.
+// runRewind runs pg_rewind and calls line with each line of output. The session settings disable
+// JIT. The planner overestimates the cost of pg_rewind's file list query, and compiling it takes
+// about twenty times as long as running it.
 func (r *rewinder) runRewind(ctx context.Context, source pg.Upstream, line func(string), more ...string) error {
 	conninfo := r.peers.sourceConninfo(source, r.cfg.Database) + " options=" + client.QuoteConninfo(client.Options(client.SettingsOf(r.cfg.version, false)))
 	args := append([]string{
@@ -186,9 +186,9 @@ func (r *rewinder) runRewind(ctx context.Context, source pg.Upstream, line func(
 	return diagnose.ToolFault(r.cfg.DataDir, source.Address(), err)
 }
 
-// mustBeRewindable refuses a rewind that would succeed and leave data that cannot be
-// started: because WAL that its recovery needs would be neither here nor on the source,
-// or because a tablespace would have to be made here. pg_rewind looks at neither.
+// checkRewindable rejects a rewind that would succeed but leave data that cannot be started. That
+// happens if recovery would need WAL that exists neither locally nor on the source, or if a
+// tablespace is missing locally. pg_rewind checks neither.
 func (r *rewinder) mustBeRewindable(ctx context.Context, source pg.Upstream, seen diagnose.DryRun) error {
 	if seen.Checkpoint == "" || seen.Fork == "" {
 		return nil // there is nothing to rewind
@@ -197,50 +197,50 @@ func (r *rewinder) mustBeRewindable(ctx context.Context, source pg.Upstream, see
 	fork, errFork := pg.ParseLSN(seen.Fork)
 	timeline, errTimeline := pg.ParseTimeline(seen.Timeline)
 	if err := errors.Join(errCheckpoint, errFork, errTimeline); err != nil {
-		return fmt.Errorf("read what pg_rewind says: %w", err)
+		return fmt.Errorf("parse pg_rewind output: %w", err)
 	}
 	s, remote, err := r.peers.greet(ctx, source)
 	if err != nil {
 		return err
 	}
 	defer s.Close()
-	ctx, cancel := r.short(ctx, "look at the WAL of "+source.Address())
+	ctx, cancel := r.short(ctx, "WAL check on "+source.Address())
 	defer cancel()
 	geometry, redo, err := datadir.RecoveryStart(r.cfg.DataDir, checkpoint, timeline)
 	if err != nil {
-		return fmt.Errorf("checkpoint at %s on timeline %s from which recovery would begin: %w", checkpoint, timeline, err)
+		return fmt.Errorf("read last common checkpoint at %s on timeline %s: %w", checkpoint, timeline, err)
 	}
 	stays, err := r.stayingWAL(geometry, fork, seen)
 	if err != nil {
-		return fmt.Errorf("look at the WAL here: %w", err)
+		return fmt.Errorf("list local WAL: %w", err)
 	}
 	missing, err := diagnose.FirstMissingWAL(ctx, s, geometry, stays, redo, remote.Flushed)
 	if err != nil {
-		return fmt.Errorf("look at the WAL of %s: %w", source.Address(), err)
+		return fmt.Errorf("list WAL of %s: %w", source.Address(), err)
 	}
 	if missing != "" {
-		return r.notRewindable(source, fmt.Errorf("recovery would begin at %s and needs the WAL file ........%s, which the server at %s does not have any more", redo, missing, source.Address()))
+		return r.notRewindable(source, fmt.Errorf("recovery would start at %s and needs WAL file ........%s, which the server at %s no longer has", redo, missing, source.Address()))
 	}
 	spaces, err := swap.Tablespaces(ctx, s)
 	if err != nil {
-		return fmt.Errorf("look at the tablespaces of %s: %w", source.Address(), err)
+		return fmt.Errorf("list tablespaces of %s: %w", source.Address(), err)
 	}
 	for _, space := range spaces {
 		if there, err := host.Exists(r.dataPath("pg_tblspc", space.OID)); err != nil || !there {
-			return errors.Join(err, r.notRewindable(source, fmt.Errorf("the tablespace %s in %s is not here", space.Name, space.Location)))
+			return errors.Join(err, r.notRewindable(source, fmt.Errorf("tablespace %s at %s does not exist on this node", space.Name, space.Location)))
 		}
 	}
 	return nil
 }
 
-// notRewindable says that only a clone helps.
+// notRewindable returns the error for a node that must be re-cloned instead of rewound.
 func (r *rewinder) notRewindable(source pg.Upstream, seen error) error {
-	return &pg.FaultError{Kind: pg.ErrRewindImpossible, Path: r.cfg.DataDir, Address: source.Address(), Err: seen, Remedy: "clone it"}
+	return &pg.FaultError{Kind: pg.ErrRewindImpossible, Path: r.cfg.DataDir, Address: source.Address(), Err: seen, Remedy: "re-clone the node"}
 }
 
-// stayingWAL are the WAL files, by their names without the timeline, from before the
-// fork that the rewind leaves here. Newer versions of pg_rewind keep those that they
-// have read.
+// survivingWAL returns the local WAL segments from before the divergence point that the rewind will
+// keep, identified by file name without the timeline. Newer versions of pg_rewind keep the segments
+// that they have read.
 func (r *rewinder) stayingWAL(geometry datadir.Geometry, fork pg.LSN, seen diagnose.DryRun) (map[string]bool, error) {
 	entries, err := os.ReadDir(r.dataPath("pg_wal"))
 	if err != nil {

@@ -10,19 +10,19 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// selfChecks proves that the server can write.
+// selfChecks verifies that the server can write.
 type selfChecks struct {
 	*base
 	sessions *sessions
-	writing  *selfWrite // the write of the check under way, or of one that was given up; guarded by mu
+	writing  *selfWrite // the write of the current or a timed-out check; protected by mu
 }
 
 // selfWrite is the write of a self-check.
 type selfWrite struct {
 	since time.Time
-	late  bool          // a check has given it up; guarded by Controller.mu
-	done  chan struct{} // closed at its end
-	err   error         // then
+	late  bool          // a check timed out waiting for it; protected by Controller.mu
+	done  chan struct{} // closed when the write finishes
+	err   error         // valid once done is closed
 }
 
 func (w *selfWrite) over() bool {
@@ -35,7 +35,7 @@ func (w *selfWrite) over() bool {
 }
 
 func (s *selfChecks) selfCheck(ctx context.Context) error {
-	ctx, cancel := timectx.With(ctx, s.clock, s.cfg.SelfCheckTimeout, "write of the local PostgreSQL")
+	ctx, cancel := timectx.With(ctx, s.clock, s.cfg.SelfCheckTimeout, "test write on the local server")
 	defer cancel()
 	w, err := s.selfWrite()
 	if err != nil {
@@ -54,14 +54,14 @@ func (s *selfChecks) selfCheck(ctx context.Context) error {
 		s.writing = nil
 	}
 	s.mu.Unlock()
-	if w.err != nil && client.SQLState(w.err) != client.TooManyConnections { // which is the answer of a server that lives
+	if w.err != nil && client.SQLState(w.err) != client.TooManyConnections { // a server that reports too many connections is alive
 		return w.err
 	}
 	return client.Probe(ctx, s.cfg.socketPath())
 }
 
-// selfWrite returns the write that is under way, or has succeeded since it was given up,
-// or a new one.
+// selfWrite returns the write to wait for: the one in progress, one that succeeded after its check
+// timed out, or a new one.
 func (s *selfChecks) selfWrite() (*selfWrite, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,7 +70,7 @@ func (s *selfChecks) selfWrite() (*selfWrite, error) {
 	case s.closed:
 		return nil, process.ErrClosed
 	case w != nil && w.late && !w.over():
-		return nil, fmt.Errorf("the write that began at %s has not come back", w.since.Format(time.RFC3339))
+		return nil, fmt.Errorf("the write that started at %s has not finished", w.since.Format(time.RFC3339))
 	case w != nil && (!w.late || w.err == nil):
 		return w, nil
 	}

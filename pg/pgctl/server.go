@@ -23,52 +23,51 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
-// server is the PostgreSQL server of the data directory: its postmaster, if one runs, and what is left of
-// the last one.
+// server tracks the processes of the PostgreSQL server on the data directory: the running
+// postmaster, if any, and the leftover processes of the previous one.
 type server struct {
 	*base
 	settings *settingsRecord
 	archiver *archiver
-	runner   process.Runner     // of the server's process
-	besides  []*task.Background // background tasks that need the server, and end before it is stopped
+	runner   process.Runner     // starts and adopts the postmaster
+	besides  []*task.Background // tasks that use the server and are canceled before it stops
 
-	// Guarded by mu.
-	postmaster *postmaster   // nil if none runs
-	ended      pg.Process    // how the last one ended
-	generation uint64        // grows with each start and end of a postmaster
-	changed    chan struct{} // closed and replaced when generation grows
+	// The fields below are protected by mu.
+	postmaster *postmaster   // nil if none is running
+	ended      pg.Process    // how the previous postmaster exited
+	generation uint64        // increases whenever the postmaster starts or exits
+	changed    chan struct{} // closed and replaced when generation increases
 }
 
-// running returns the server, nil if none runs.
+// running returns the postmaster, or nil if none is running.
 func (p *server) running() *postmaster {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.postmaster
 }
 
-// serves reports whether a server runs that was not told to stop.
+// serving reports whether a server is running and has not been asked to stop.
 func (p *server) serves() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.postmaster != nil && !p.postmaster.asked
 }
 
-// spawn starts the postmaster; writable says that it will accept writes without
-// having been promoted.
+// spawn starts the postmaster. writable is true if it starts as a primary.
 func (p *server) spawn(ctx context.Context, writable bool) (*postmaster, error) {
 	return p.spawnWith(ctx, p.runner, writable)
 }
 
-// spawnWith starts it by a runner.
+// spawnWith starts the postmaster with the given runner.
 func (p *server) spawnWith(ctx context.Context, r process.Runner, writable bool) (*postmaster, error) {
 	logFile, err := p.openLog()
 	if err != nil {
 		return nil, err
 	}
-	defer logFile.Close() //nolint:errcheck // the server has its own
+	defer logFile.Close() //nolint:errcheck // the server has its own descriptor
 	size, err := logFile.Seek(0, io.SeekEnd)
 	if err != nil {
-		return nil, fmt.Errorf("open PostgreSQL's log: %w", err)
+		return nil, fmt.Errorf("open PostgreSQL log: %w", err)
 	}
 	collected := diagnose.Collected(p.cfg.DataDir)
 	started := p.cfg.effects.Begin("start postgres")
@@ -87,13 +86,13 @@ func (p *server) spawnWith(ctx context.Context, r process.Runner, writable bool)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.arrive(server)
-	p.settings.confirmLocked(p.settings.wanted.Shown()) // it reads what was written for it
+	p.settings.confirmLocked(p.settings.wanted.Shown()) // a new server loads the settings that were just written
 	return server, nil
 }
 
-// adopt takes over a server that runs on the data directory without being
-// known: the controller was restarted, or an operator started it. It returns nil
-// if none runs; an error says that one may.
+// adopt returns the running postmaster. It takes over one that this controller does not know yet,
+// which happens if the controller was restarted or an operator started the server. It returns nil
+// if no server is running. After an error, a server may or may not be running.
 func (p *server) adopt() (*postmaster, error) {
 	if server := p.running(); server != nil {
 		return server, nil
@@ -104,7 +103,7 @@ func (p *server) adopt() (*postmaster, error) {
 	}
 	found, err := p.runner.Adopt(p.lifetime, file.PID)
 	if errors.Is(err, os.ErrProcessDone) {
-		return nil, nil //nolint:nilnil // there is none
+		return nil, nil //nolint:nilnil // nil means that no server is running
 	}
 	if err != nil {
 		return nil, err
@@ -115,13 +114,13 @@ func (p *server) adopt() (*postmaster, error) {
 		found.Close()
 		return p.postmaster, nil
 	}
-	p.log.Info("found PostgreSQL running, taking control", "pid", file.PID)
+	p.log.Info("found a running PostgreSQL server; taking control", "pid", file.PID)
 	server := newPostmaster(found)
 	p.arrive(server)
 	return server, nil
 }
 
-// mustRun is adopt where a server is needed: pg.ErrNotRunning without one.
+// requireRunning is like adopt, but returns pg.ErrNotRunning if no server is running.
 func (p *server) mustRun() (*postmaster, error) {
 	server, err := p.adopt()
 	if err == nil && server == nil {
@@ -130,15 +129,15 @@ func (p *server) mustRun() (*postmaster, error) {
 	return server, err
 }
 
-// mustBeUnused refuses a data directory on which PostgreSQL runs; remedy says what to do
-// then. Backends that a dead postmaster has left are waited for, as by drain.
+// requireUnused returns an error that includes remedy if PostgreSQL is running on the data
+// directory. Like drain, it waits for the backends of a dead postmaster to exit.
 func (p *server) mustBeUnused(ctx context.Context, remedy string) error {
 	server, err := p.adopt()
 	if err != nil {
 		return err
 	}
 	if server != nil {
-		return errors.New("the server runs: " + remedy)
+		return errors.New("server is running; " + remedy)
 	}
 	return p.awaitEnd(ctx, func(left []int) error {
 		file, err := datadir.ReadPidFile(p.cfg.DataDir)
@@ -153,7 +152,7 @@ func (p *server) mustBeUnused(ctx context.Context, remedy string) error {
 	})
 }
 
-// arrive makes a server the running one until it ends. It needs c.mu.
+// register makes server the current postmaster and watches for its exit. The caller must hold mu.
 func (p *server) arrive(server *postmaster) {
 	p.postmaster = server
 	p.grow()
@@ -165,7 +164,7 @@ func (p *server) arrive(server *postmaster) {
 	})
 }
 
-// grow needs c.mu.
+// bumpGeneration increments the generation and wakes its waiters. The caller must hold mu.
 func (p *server) grow() {
 	p.generation++
 	close(p.changed)
@@ -178,9 +177,9 @@ func (p *server) departed(server *postmaster, reason string) {
 	p.mu.Unlock()
 	how := p.howEnded(asked)
 	if how == pg.ProcessCrashed {
-		p.log.Error("PostgreSQL has ended unexpectedly", "pid", server.pid, "reason", reason)
+		p.log.Error("PostgreSQL exited unexpectedly", "pid", server.pid, "reason", reason)
 	} else {
-		p.log.Info("PostgreSQL has ended", "pid", server.pid, "reason", reason)
+		p.log.Info("PostgreSQL exited", "pid", server.pid, "reason", reason)
 	}
 	p.mu.Lock()
 	if p.postmaster == server {
@@ -192,8 +191,8 @@ func (p *server) departed(server *postmaster, reason string) {
 	close(server.gone)
 }
 
-// howEnded is what an absent server is: stopped if that was asked for or the
-// control file says that it was shut down, else crashed.
+// exitState classifies a server that is not running. It is stopped if a shutdown was requested or
+// the control file shows a clean shutdown, and crashed otherwise.
 func (p *server) howEnded(asked bool) pg.Process {
 	if asked {
 		return pg.ProcessStopped
@@ -205,7 +204,7 @@ func (p *server) howEnded(asked bool) pg.Process {
 	return pg.ProcessCrashed
 }
 
-// waitChange waits for a start or end of the postmaster after the one that was seen.
+// waitChange waits until the generation differs from seen.
 func (p *server) waitChange(ctx context.Context, seen uint64) (uint64, error) {
 	for {
 		p.mu.Lock()
@@ -215,19 +214,19 @@ func (p *server) waitChange(ctx context.Context, seen uint64) (uint64, error) {
 			return generation, nil
 		}
 		if closed {
-			return generation, fmt.Errorf("wait for a start or end of PostgreSQL: %w", process.ErrClosed)
+			return generation, fmt.Errorf("wait for PostgreSQL to start or exit: %w", process.ErrClosed)
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return generation, fmt.Errorf("wait for a start or end of PostgreSQL: %w", context.Cause(ctx))
+			return generation, fmt.Errorf("wait for PostgreSQL to start or exit: %w", context.Cause(ctx))
 		case <-p.lifetime.Done():
-			return generation, fmt.Errorf("wait for a start or end of PostgreSQL: %w", process.ErrClosed)
+			return generation, fmt.Errorf("wait for PostgreSQL to start or exit: %w", process.ErrClosed)
 		}
 	}
 }
 
-// pidFile is what the file says of a server that is known to run.
+// pidFile reads the postmaster.pid of a running server. It returns the zero value after an error.
 func (p *server) pidFile() datadir.PidFile {
 	file, err := datadir.ReadPidFile(p.cfg.DataDir)
 	if err != nil {
@@ -236,15 +235,14 @@ func (p *server) pidFile() datadir.PidFile {
 	return file
 }
 
-// releaseLocks releases the lock files that no server has. No process of a server may be left.
+// releaseLocks clears stale lock files. All server processes must have exited.
 func (p *server) releaseLocks(ctx context.Context) error {
 	locks := process.ServerLocks{DataDir: p.cfg.DataDir, Socket: p.cfg.socketPath(), User: p.cfg.account, Logger: p.log, Pause: p.pause}
 	return locks.Release(ctx)
 }
 
-// drain waits until no process of the server is left. Backends notice the end
-// of their postmaster by themselves within milliseconds; what is left after
-// KillAfter is killed.
+// drain waits until all server processes have exited. Backends notice the death of their postmaster
+// within milliseconds. Any that remain after KillAfter are killed.
 func (p *server) drain(ctx context.Context) error {
 	return p.awaitEnd(ctx, func(left []int) error {
 		process.Kill(left)
@@ -252,8 +250,8 @@ func (p *server) drain(ctx context.Context) error {
 	})
 }
 
-// awaitEnd waits until no process of a server is left. After KillAfter each look calls late
-// with those that are.
+// awaitExit waits until all server processes have exited. After KillAfter, it calls late with the
+// remaining processes on every poll.
 func (p *server) awaitEnd(ctx context.Context, late func(left []int) error) error {
 	deadline := p.clock.Now().Add(p.cfg.KillAfter)
 	for {
@@ -270,50 +268,50 @@ func (p *server) awaitEnd(ctx context.Context, late func(left []int) error) erro
 			}
 		}
 		if err := p.pause(ctx); err != nil {
-			return fmt.Errorf("wait for the processes of PostgreSQL to end: %w", errors.Join(err, unseen))
+			return fmt.Errorf("wait for PostgreSQL processes to exit: %w", errors.Join(err, unseen))
 		}
 	}
 }
 
-// logName is the file in the state directory that takes the server's standard
-// output and error, unless its logging collector takes them. It is opened for
-// appending, so it may be rotated by copying and truncating.
+// logName is the file in the state directory that receives the server's standard output and
+// standard error, unless the logging collector is enabled. It is opened in append mode, so it can
+// be rotated with copytruncate.
 const logName = "postgresql.log"
 
-// logPlace says for people where the server has its log.
+// logLocation describes where an operator can find the server's log.
 func (p *server) logPlace() string {
 	if p.cfg.Commands != nil {
-		return p.statePath(process.CommandLog) + " and the log of the service that runs it"
+		return p.statePath(process.CommandLog) + " and the service's log"
 	}
-	return "its log in " + p.statePath(logName)
+	return "the server log in " + p.statePath(logName)
 }
 
 func (p *server) openLog() (*os.File, error) {
 	f, err := os.OpenFile(p.statePath(logName), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("open PostgreSQL's log: %w", err)
+		return nil, fmt.Errorf("open PostgreSQL log: %w", err)
 	}
 	if err := p.cfg.account.Own(f.Name()); err != nil {
-		return nil, errors.Join(fmt.Errorf("give PostgreSQL's log to its user: %w", err), f.Close())
+		return nil, errors.Join(fmt.Errorf("change owner of PostgreSQL log: %w", err), f.Close())
 	}
 	return f, nil
 }
 
-// messages is what a server has said since it was started.
+// messages returns the end of what the server has logged since it was started.
 func (p *server) messages(server *postmaster) string {
 	f, err := os.Open(p.statePath(logName))
 	if err != nil {
 		return ""
 	}
-	defer f.Close() //nolint:errcheck // read only
+	defer f.Close() //nolint:errcheck // opened read-only
 	return process.ReadTail(f, server.log) + diagnose.CollectedSince(p.cfg.DataDir, server.collected)
 }
 
-// lastMessage is what a server said last that explains its end, without the time and the process
-// in front of it: what is said twice is recognised.
+// lastMessage returns the log message that best explains a server's exit. It strips the timestamp
+// and PID prefix from a fatal message, so that repeated failures produce identical errors.
 func (p *server) lastMessage(server *postmaster) string {
 	lines := strings.Split(strings.TrimSpace(p.messages(server)), "\n")
-	for _, line := range lines { // the first fatal message is the cause, later ones follow from it
+	for _, line := range lines { // the first fatal message is the cause; later ones are consequences
 		if at := max(strings.Index(line, "FATAL:"), strings.Index(line, "PANIC:")); at >= 0 {
 			if _, session := diagnose.Find(line, diagnose.SessionPatterns); !session {
 				return line[at:]
@@ -323,8 +321,7 @@ func (p *server) lastMessage(server *postmaster) string {
 	return lines[len(lines)-1]
 }
 
-// mustHaveDeadline refuses where the server would run writable under a guard that
-// does not know for how long.
+// requireDeadline returns an error if the server has a guard but no deadline in the future.
 func (p *server) mustHaveDeadline() error {
 	if d, ok := p.runner.(process.Deadliner); ok {
 		return d.MustHaveDeadline()
@@ -332,8 +329,7 @@ func (p *server) mustHaveDeadline() error {
 	return nil
 }
 
-// declare has the guard, if there is one, know that the server becomes writable
-// now.
+// declare tells the guard, if there is one, that the server is about to become writable.
 func (p *server) declare(ctx context.Context) error {
 	if d, ok := p.runner.(process.Deadliner); ok {
 		return d.Declare(ctx)
@@ -341,7 +337,7 @@ func (p *server) declare(ctx context.Context) error {
 	return nil
 }
 
-// signalStop asks the postmaster to stop.
+// signalStop requests a shutdown without waiting for it.
 func (p *server) signalStop(mode pg.StopMode) error {
 	p.mu.Lock()
 	server := p.postmaster
@@ -359,17 +355,17 @@ func (p *server) signalStop(mode pg.StopMode) error {
 	err := p.cfg.effects.Run("stop "+string(mode), func() error { return server.Stop(mode) })
 	select {
 	case <-server.gone:
-		return nil // it was quicker, and is given up
+		return nil // the server has already exited and its handle is closed
 	default:
 		return err
 	}
 }
 
-// archivePatience is how long an archive command may hold up a stop.
+// archiveStopTimeout is how long an archive command may delay a shutdown.
 const archivePatience = 500 * time.Millisecond
 
-// endArchiving ends an archive command for which a stop would wait, as one that hangs. The file stays in line: the next
-// primary archives it.
+// endArchiving terminates any archive command that delays a shutdown, such as one that hangs. The
+// WAL file remains unarchived, and the next primary archives it.
 func (p *server) endArchiving(server *postmaster) {
 	if p.cfg.Archive.Command == "" {
 		return
@@ -382,7 +378,7 @@ func (p *server) endArchiving(server *postmaster) {
 			case <-p.lifetime.Done():
 			case <-timer.C:
 				if process.EndArchiving(server.pid) {
-					p.log.Warn("ending the archive command, which holds up the stop of PostgreSQL", "after", archivePatience, "command", p.cfg.Archive.Command)
+					p.log.Warn("terminating archive command that is delaying the shutdown", "after", archivePatience, "command", p.cfg.Archive.Command)
 				}
 				continue
 			}
@@ -392,12 +388,13 @@ func (p *server) endArchiving(server *postmaster) {
 	})
 }
 
-// stop needs the turn.
+// stop stops the server and waits for its processes to exit. The caller must hold the operation
+// lock.
 func (p *server) stop(ctx context.Context, mode pg.StopMode) error {
 	p.endSideWork()
 	server := p.running()
 	if server != nil {
-		p.log.Info("PostgreSQL is being stopped", "mode", string(mode), "pid", server.pid)
+		p.log.Info("stopping PostgreSQL", "mode", string(mode), "pid", server.pid)
 	}
 	if err := p.signalStop(mode); err != nil {
 		return fmt.Errorf("stop PostgreSQL: %w", err)
@@ -408,9 +405,9 @@ func (p *server) stop(ctx context.Context, mode pg.StopMode) error {
 	if server != nil {
 		select {
 		case <-server.gone:
-		case <-p.lifetime.Done(): // the process is not watched any more
+		case <-p.lifetime.Done(): // the process is no longer being watched
 		case <-ctx.Done():
-			return fmt.Errorf("stop PostgreSQL: it is still stopping: %w", context.Cause(ctx))
+			return fmt.Errorf("stop PostgreSQL: shutdown is still in progress: %w", context.Cause(ctx))
 		}
 	}
 	if err := p.drain(ctx); err != nil {
@@ -419,17 +416,18 @@ func (p *server) stop(ctx context.Context, mode pg.StopMode) error {
 	return nil
 }
 
-// endSideWork ends the background tasks on the server, which would hold up its stop.
+// stopBackgroundTasks cancels the background tasks that use the server, because they would delay
+// its shutdown.
 func (p *server) endSideWork() {
 	for _, work := range p.besides {
 		work.End()
 	}
 }
 
-// stopWithin stops fast, and at once what has not ended by then: a session may hang in a
-// call that no signal ends. It needs the turn.
+// stopWithin performs a fast shutdown and falls back to an immediate shutdown after limit, because
+// a session may be stuck in an uninterruptible call. The caller must hold the operation lock.
 func (p *server) stopWithin(ctx context.Context, limit time.Duration) error {
-	quick, cancel := timectx.With(ctx, p.clock, limit, "fast stop")
+	quick, cancel := timectx.With(ctx, p.clock, limit, "fast shutdown")
 	err := p.stop(quick, pg.StopFast)
 	cancel()
 	if err != nil && ctx.Err() == nil {
@@ -438,21 +436,20 @@ func (p *server) stopWithin(ctx context.Context, limit time.Duration) error {
 	return err
 }
 
-// hungFor is how long killed processes may take to end. One that hangs in the kernel, on a dead
-// disk, does not: a controller that waited for it for ever would keep other nodes from taking
-// over.
+// killTimeout is how long killed processes may take to exit. A process that is stuck in the kernel,
+// for example on a dead disk, never exits. Waiting for it forever would prevent other nodes from
+// taking over.
 const hungFor = 10 * time.Second
 
-// stopNow stops at once. It needs the turn.
+// stopNow performs an immediate shutdown. The caller must hold the operation lock.
 func (p *server) stopNow(ctx context.Context) error {
-	ctx, cancel := timectx.With(ctx, p.clock, hungFor, "end of killed processes")
+	ctx, cancel := timectx.With(ctx, p.clock, hungFor, "wait for killed processes to exit")
 	defer cancel()
 	return p.stop(ctx, pg.StopImmediate)
 }
 
-// awaitKilled waits until no process is left, with SIGKILL after KillAfter or
-// when ctx ends: an immediate stop that is cut off must not leave a server that
-// no signal has ended.
+// awaitKilled waits until all server processes have exited. It sends SIGKILL after KillAfter, and
+// also when ctx is done, so that an interrupted immediate shutdown never leaves a server running.
 func (p *server) awaitKilled(ctx context.Context, server *postmaster) error {
 	deadline := p.clock.Now().Add(p.cfg.KillAfter)
 	for {
@@ -462,7 +459,7 @@ func (p *server) awaitKilled(ctx context.Context, server *postmaster) error {
 				continue
 			}
 			err = fmt.Errorf("stop PostgreSQL: %w", err)
-			if server != nil { // other processes may be left
+			if server != nil { // kill at least the postmaster; other processes may remain
 				err = errors.Join(err, server.Signal(syscall.SIGKILL))
 			}
 			return err
@@ -471,17 +468,17 @@ func (p *server) awaitKilled(ctx context.Context, server *postmaster) error {
 			return p.awaitGone(ctx, server)
 		}
 		if ctx.Err() != nil || !p.clock.Now().Before(deadline) {
-			p.log.Warn("killing processes of PostgreSQL", "pids", left)
+			p.log.Warn("killing PostgreSQL processes", "pids", left)
 			process.Kill(left)
 		}
 		if err := p.pause(ctx); err != nil {
-			return fmt.Errorf("stop PostgreSQL: wait for %d killed processes to end: %w", len(left), err)
+			return fmt.Errorf("stop PostgreSQL: wait for %d killed processes to exit: %w", len(left), err)
 		}
 	}
 }
 
-// awaitGone waits until the controller knows that a server has ended of which no process is
-// left: its parent only has to look.
+// awaitGone waits until the controller has registered the exit of a server whose processes are all
+// gone. Only the parent's wait is still outstanding at that point.
 func (p *server) awaitGone(ctx context.Context, server *postmaster) error {
 	if server == nil {
 		return nil
@@ -491,34 +488,34 @@ func (p *server) awaitGone(ctx context.Context, server *postmaster) error {
 		select {
 		case <-server.gone:
 			return nil
-		case <-p.lifetime.Done(): // the process is not watched any more
+		case <-p.lifetime.Done(): // the process is no longer being watched
 			return nil
 		case <-ended:
-			ended, late = nil, p.clock.After(p.cfg.KillAfter) // it may be about to look
+			ended, late = nil, p.clock.After(p.cfg.KillAfter) // give the parent a moment to report the exit
 		case <-late:
-			return fmt.Errorf("stop PostgreSQL: the end of postmaster %d is not known, although no process is left: %w", server.pid, context.Cause(ctx))
+			return fmt.Errorf("stop PostgreSQL: no process remains, but the exit of postmaster %d has not been reported: %w", server.pid, context.Cause(ctx))
 		}
 	}
 }
 
-// killAll kills every process of the server without waiting.
+// killAll kills all server processes without waiting for them.
 func (p *server) killAll() {
 	if left, err := process.List(p.cfg.DataDir); err == nil {
 		process.Kill(left)
 	}
 }
 
-// exitError says why a server has ended that was to run. It calls data damaged only where
-// the server has said so, or the controller finds it to be.
+// exitError explains why a server exited unexpectedly. It reports corruption only if the server's
+// log or an inspection of the data shows it.
 func (p *server) exitError(server *postmaster) error {
 	message, said := p.lastMessage(server), p.messages(server)
-	err := fmt.Errorf("it has exited: %s", cmp.Or(message, "without a word"))
+	err := fmt.Errorf("postmaster exited: %s", cmp.Or(message, "no log output"))
 	s, ok := diagnose.Message(message, said)
 	if !ok {
 		if found := datadir.FindDamage(p.cfg.DataDir); found != nil {
 			return fmt.Errorf("%w: %w", err, found)
 		}
-		s = diagnose.Pattern{Kind: pg.ErrNotStarted, Remedy: "see " + p.logPlace() + "; the data stays as it is, and the start is tried again"}
+		s = diagnose.Pattern{Kind: pg.ErrNotStarted, Remedy: "see " + p.logPlace() + "; the data is unchanged, and the start will be retried"}
 	}
 	if errors.Is(s.Kind, pg.ErrParameter) {
 		if line := diagnose.Complaint(said); line != "" {
@@ -532,15 +529,15 @@ func (p *server) exitError(server *postmaster) error {
 	return fault
 }
 
-// postmaster is a running server, started by this controller or found running.
+// postmaster is a running server that this controller started or adopted.
 type postmaster struct {
 	process.Process
 	pid  int
-	gone chan struct{} // closed when the postmaster has ended and the controller knows
-	log  int64         // where its messages begin in the log file
-	// collected are the files of the logging collector before the start, with their sizes.
+	gone chan struct{} // closed once the controller has registered the exit
+	log  int64         // offset of this server's first message in the log file
+	// collected holds the logging collector's files and their sizes from before the start.
 	collected map[string]int64
-	asked     bool // Stop was called; guarded by mu
+	asked     bool // Stop was called; protected by mu
 }
 
 func newPostmaster(p process.Process) *postmaster {

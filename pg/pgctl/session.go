@@ -17,20 +17,19 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// sessions are the controller's connections to the local server.
+// sessions manages the controller's connections to the local server.
 type sessions struct {
 	*base
 	settings *settingsRecord
 	server   *server
-	kept     keptSession // of the superuser
-	watch    keptSession // of MonitorUser, for Status; unused without one
-	keeper   keptSession // for the slots, which may be long at work
+	kept     keptSession // the superuser's session
+	watch    keptSession // MonitorUser's session, for Status; unused if that is not set
+	keeper   keptSession // for slot and role maintenance, which can be slow
 	probes   probes
-	unwatch  *postmaster // a server that does not admit MonitorUser; guarded by mu
+	unwatch  *postmaster // a server that rejected MonitorUser; protected by mu
 }
 
-// connect opens a new session on the local server, as superuser over the unix
-// socket.
+// connect opens a new superuser session on the local server over the Unix socket.
 func (s *sessions) connect(ctx context.Context) (*client.Session, error) {
 	return s.connectAs(ctx, s.cfg.Superuser)
 }
@@ -47,7 +46,7 @@ func (s *sessions) connectTo(ctx context.Context, user, database string) (*clien
 	return &client.Session{Conn: conn}, nil
 }
 
-// stream opens a connection that speaks the replication protocol, too.
+// stream opens a local connection that also accepts replication commands.
 func (s *sessions) stream(ctx context.Context) (*pgconn.PgConn, error) {
 	settings := client.SettingsOf(s.cfg.version, true)
 	settings["replication"] = "database"
@@ -64,18 +63,18 @@ func (s *sessions) dial(ctx context.Context, user, database string, settings map
 	return conn, nil
 }
 
-// localFault says why the local server does not admit the controller.
+// localFault adds a remedy to the error if the local server's pg_hba.conf rejected the controller.
 func (s *sessions) localFault(err error) error {
 	if client.SQLState(err) != client.NotAdmitted {
 		return err
 	}
 	return &pg.FaultError{
 		Kind: pg.ErrRefused, Path: s.dataPath(conf.HBAFile), Err: err,
-		Remedy: "it runs with other files than the controller writes: stop it and have the controller start it",
+		Remedy: "the server is not using the controller's configuration files; stop it and let the controller start it",
 	}
 }
 
-// checkpoint makes the server write a checkpoint, and waits for it.
+// checkpoint runs a checkpoint and waits for it to complete.
 func (s *sessions) checkpoint(ctx context.Context) error {
 	if _, err := s.server.mustRun(); err != nil {
 		return fmt.Errorf("checkpoint: %w", err)
@@ -91,8 +90,9 @@ func (s *sessions) checkpoint(ctx context.Context) error {
 	return nil
 }
 
-// withProbe runs work on a session that has shown the current settings, or on a new
-// one: which settings that shows is for work to judge. pg.ErrNotRunning without a server.
+// withProbe runs work on a cached probe that showed the current settings, or else on a new one. A
+// new probe may show any revision, so work must check it if that matters. withProbe returns
+// pg.ErrNotRunning if no server is running.
 func (s *sessions) withProbe(ctx context.Context, what string, work func(*probe) error) error {
 	if _, err := s.server.mustRun(); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
@@ -107,7 +107,7 @@ func (s *sessions) withProbe(ctx context.Context, what string, work func(*probe)
 			}
 			p = next
 		case p != nil && client.SQLState(err) == client.TooManyConnections && s.stillProves(p, math.MaxInt64):
-			// The server lives, and has no room: the session that there is will do.
+			// The server is alive but has no free connections, so keep using the old probe.
 		default:
 			if p != nil {
 				p.Close()
@@ -123,7 +123,8 @@ func (s *sessions) withProbe(ctx context.Context, what string, work func(*probe)
 	return nil
 }
 
-// stillProves reports whether a probe that is no older than that can be asked again.
+// reusable reports whether a probe is still open, shows the current settings, and is younger than
+// limit.
 func (s *sessions) stillProves(p *probe, limit time.Duration) bool {
 	return p.server == s.server.running() && p.shown == s.settings.current().Shown() &&
 		s.clock.Now().Sub(p.opened) < limit && !p.Conn.IsClosed()
@@ -144,14 +145,14 @@ func (s *sessions) newProbe(ctx context.Context) (*probe, error) {
 	return p, nil
 }
 
-// withKept runs work on the superuser's kept session.
+// withSuperuser runs work on the superuser's persistent session.
 func (s *sessions) withKept(ctx context.Context, work func(*client.Session) error) error {
 	return s.with(ctx, &s.kept, work)
 }
 
-// withWatch runs work on the kept session of Config.MonitorUser. While the server
-// does not admit that role, or has not granted it what Status reads, it is the
-// superuser's: a server that is well must not look as if it were not.
+// withMonitor runs work on the persistent session of Config.MonitorUser. If the server rejects that
+// role or the role lacks the privileges that Status needs, it falls back to the superuser, so that
+// a healthy server does not appear to be unhealthy.
 func (s *sessions) withWatch(ctx context.Context, work func(*client.Session) error) error {
 	if s.watch.user == "" {
 		return s.withKept(ctx, work)
@@ -163,29 +164,29 @@ func (s *sessions) withWatch(ctx context.Context, work func(*client.Session) err
 	err := s.with(ctx, &s.watch, work)
 	_, unconnected := errors.AsType[*pgconn.ConnectError](err)
 	switch state := client.SQLState(err); {
-	case state == client.TooManyConnections: // some are reserved for superusers
+	case state == client.TooManyConnections: // some connections are reserved for superusers
 		return s.withKept(ctx, work)
 	case state == client.NotAdmitted, state == client.NotGranted:
-	case unconnected && isRefusal(err): // a setting of the role, or a login trigger that fails
+	case unconnected && isRefusal(err): // an invalid role setting or a failing login trigger
 	default:
 		return err
 	}
 	s.mu.Lock()
 	s.unwatch = server
 	s.mu.Unlock()
-	s.log.Warn("monitoring role not usable, using the superuser: run the statements of MonitoringRole",
+	s.log.Warn("monitoring role is not usable; using the superuser instead; run the statements from MonitoringRole to fix the role",
 		"role", s.watch.user, "error", err.Error())
 	return s.withKept(ctx, work)
 }
 
-// unwatched reports whether a server has turned the monitoring role down.
+// monitorRejected reports whether a server has rejected the monitoring role.
 func (s *sessions) unwatched(server *postmaster) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return server != nil && s.unwatch == server
 }
 
-// with runs work on a kept session.
+// with runs work on a persistent session.
 func (s *sessions) with(ctx context.Context, kept *keptSession, work func(*client.Session) error) error {
 	select {
 	case kept.turn <- struct{}{}:
@@ -218,20 +219,20 @@ func (s *sessions) with(ctx context.Context, kept *keptSession, work func(*clien
 	return err
 }
 
-// keptSession is a session that is kept from one question to the next, opened when
-// needed and dropped at the first error. Status asks in one round trip on it.
+// persistentSession is a session that is reused across queries. It is opened on demand and closed
+// after any error. The status query is prepared on it, so that Status needs only one round trip.
 type keptSession struct {
 	user    string
-	turn    chan struct{} // holds a token while the session is used
+	turn    chan struct{} // held while the session is in use
 	session *client.Session
-	server  *postmaster // whose it is
+	server  *postmaster // the postmaster that the session belongs to
 }
 
 func newKeptSession(user string) keptSession {
 	return keptSession{user: user, turn: make(chan struct{}, 1)}
 }
 
-// drop needs the turn.
+// drop closes the session. The caller must hold k.sem.
 func (k *keptSession) drop() {
 	if k.session != nil {
 		k.session.Close()
@@ -245,28 +246,29 @@ func (k *keptSession) close() {
 	<-k.turn
 }
 
-// probe is a session that shows what the postmaster has read: new sessions are its
-// children. A session that is older than a reload reads the files itself, perhaps before
-// the postmaster does, and shows nothing by that. So what counts is its first answer.
+// probe is a session that shows which configuration the postmaster has loaded, because a new
+// session inherits it from the postmaster. After a reload, an existing session rereads the files
+// itself, possibly before the postmaster does. Only the revision that the session showed when it
+// was opened is therefore meaningful.
 type probe struct {
 	*client.Session
-	server *postmaster // whose it is
+	server *postmaster // the postmaster that the session belongs to
 	opened time.Time   // by the controller's clock
-	shown  string      // the revision of the settings in its first answer
+	shown  string      // the revision that the session showed when it was opened
 }
 
-// probeFor is how long a probe is asked again. That new sessions are given at all is
-// then seen, too.
+// probeMaxAge is how long a probe is reused. Replacing it regularly also verifies that the server
+// still accepts new sessions.
 const probeFor = 10 * time.Second
 
-// probes keeps a probe from one question to the next: a new session costs both
-// sides far more than what is asked. A question that finds none opens one.
+// probeCache caches one probe between queries, because opening a session costs far more than the
+// queries do. A caller that finds no probe opens a new one.
 type probes struct {
-	mu   sync.Mutex // guards kept
+	mu   sync.Mutex // protects the field below
 	kept *probe
 }
 
-// leave keeps p, which may be nil, instead of the one before.
+// put caches p, which may be nil, and closes the previously cached probe.
 func (k *probes) leave(p *probe) {
 	k.mu.Lock()
 	p, k.kept = k.kept, p

@@ -9,23 +9,23 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// settingsRecord keeps the settings that the controller was told to put in force, in memory and in the
-// state directory.
+// settingsRecord holds the settings that the controller has been told to apply, both in memory and
+// in the state directory.
 type settingsRecord struct {
 	*base
 
-	// Guarded by mu.
-	wanted    conf.State // in force, or to be in force at the next start, or on their way
-	confirmed conf.State // those that the server was last seen to have in force
+	// The fields below are protected by mu.
+	wanted    conf.State // in effect, being applied, or to be applied at the next start
+	confirmed conf.State // the settings that the server was last seen to have in effect
 }
 
 func (r *settingsRecord) settingsNote() host.Note[conf.State] {
 	return host.NewNote[conf.State](r.cfg.account, r.statePath("settings.json"))
 }
 
-// load reads the settings that an earlier controller has left. Where its note is damaged they are taken from the file
-// that it has written for the server, under a new revision: so what a running server has in force is settled
-// before anything is built on it.
+// load reads the settings that a previous controller saved. If the state file is corrupt, it
+// reconstructs them from the managed configuration file under a new revision. The new revision
+// forces the settings to be reapplied to a running server before anything relies on them.
 func (r *settingsRecord) load() (conf.State, error) {
 	noted, _, err := r.settingsNote().Read()
 	if !errors.Is(err, host.ErrDamaged) {
@@ -37,9 +37,9 @@ func (r *settingsRecord) load() (conf.State, error) {
 	}
 	state, complete := conf.StateOf(text)
 	if running, unknown := process.Running(r.cfg.DataDir); !complete && (running != 0 || unknown != nil) {
-		return state, fmt.Errorf("%w, and stop PostgreSQL: what it was told to wait for is not known", err)
+		return state, fmt.Errorf("%w, and stop PostgreSQL, because its synchronous_standby_names cannot be determined", err)
 	}
-	r.log.Warn("settings of the server are taken from its configuration", "error", err.Error())
+	r.log.Warn("recovering the server's settings from its configuration file", "error", err.Error())
 	return state, nil
 }
 
@@ -49,15 +49,15 @@ func (r *settingsRecord) current() conf.State {
 	return r.wanted
 }
 
-// confirm notes that the server has shown a revision of the settings, and
-// reports whether it is that of the current ones.
+// confirm records that the server has shown a settings revision, and reports whether that is the
+// current revision.
 func (r *settingsRecord) confirm(revision string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.confirmLocked(revision)
 }
 
-// confirmLocked needs c.mu.
+// confirmLocked is like confirm. The caller must hold mu.
 func (r *settingsRecord) confirmLocked(revision string) bool {
 	if revision != r.wanted.Shown() {
 		return false
@@ -66,10 +66,9 @@ func (r *settingsRecord) confirmLocked(revision string) bool {
 	return true
 }
 
-// gateOf says whether clients are admitted by a server that shows a revision of
-// the settings. Of one that this controller has not written, in its life or in
-// the note of the one before it, this is not known: then they count as locked
-// out, and OpenGate settles it.
+// gateOf reports whether client access is open on a server that shows the given revision. For an
+// unknown revision, which neither this controller nor the previous one recorded, it assumes that
+// access is closed. OpenGate then establishes a known state.
 func (r *settingsRecord) gateOf(revision string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -82,7 +81,7 @@ func (r *settingsRecord) gateOf(revision string) bool {
 	return false
 }
 
-// remember makes settings the current ones, durably first.
+// remember saves s durably and then makes it the current settings.
 func (r *settingsRecord) remember(s conf.State) error {
 	if err := r.settingsNote().Write(s); err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/upkeep"
 )
 
-// slotKeeper keeps the replication slots that the cluster asks for.
+// slotKeeper maintains the replication slots that the cluster requests.
 type slotKeeper struct {
 	*base
 	archiver *archiver
@@ -47,7 +47,7 @@ func (k *slotKeeper) ensureSlots(ctx context.Context, asked []pg.Slot) error {
 	})
 }
 
-// warnings are what the server keeps for nothing, or lacks.
+// warnings returns the maintenance warnings for the server; see Controller.Warnings.
 func (k *slotKeeper) warnings(ctx context.Context) (texts []string, _ error) {
 	return texts, k.sessions.with(ctx, &k.sessions.keeper, func(session *client.Session) error {
 		found, err := upkeep.Inspect(ctx, session)
@@ -64,8 +64,8 @@ func (k *slotKeeper) warnings(ctx context.Context) (texts []string, _ error) {
 	})
 }
 
-// ensureLogical begins to make slots, unless it is doing so already. Its error is that
-// of the last attempt that has ended, as long as there is anything to make.
+// ensureLogical starts creating the missing logical slots in the background, unless that is already
+// in progress. While any slot is missing, it returns the error of the last completed attempt.
 func (k *slotKeeper) ensureLogical(slots []pg.Slot) error {
 	l := &k.logical
 	l.mu.Lock()
@@ -112,19 +112,19 @@ func (k *slotKeeper) makeLogicalSlot(ctx context.Context, slot pg.Slot) error {
 	})
 	if err == nil {
 		if loss := k.logical.losses.Created(slot.Name, k.clock.Now()); loss != "" {
-			k.log.Warn("logical slot begins anew", "problem", loss)
+			k.log.Warn("logical replication slot was re-created", "problem", loss)
 		}
 	}
 	return err
 }
 
-// logicalSlots makes logical slots in the background: PostgreSQL makes one only when all
-// transactions have ended that run, and a primary has other duties.
+// logicalSlots creates logical slots in the background. PostgreSQL must wait for all running
+// transactions to create one, and that must not block other operations on the primary.
 type logicalSlots struct {
 	work task.Background
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // protects the fields below
 	busy bool
-	err  error // of the last attempt that has ended
+	err  error // result of the last completed attempt
 
 	losses slots.Losses
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// observer says how the server is.
+// observer reports the status of the server.
 type observer struct {
 	*base
 	settings *settingsRecord
@@ -29,9 +29,9 @@ type observer struct {
 	archiver *archiver
 	server   *server
 	sessions *sessions
-	silence  silence // of the server; guarded by mu
-	// recovering is since when the postmaster of a generation replays WAL before it admits
-	// clients; guarded by mu.
+	silence  silence // protected by mu
+	// recovering records when the postmaster of a generation was first seen replaying WAL during
+	// startup. It is protected by mu.
 	recovering struct {
 		generation uint64
 		since      time.Time
@@ -55,7 +55,7 @@ func (o *observer) status(ctx context.Context) (found pg.Status, _ error) {
 	}
 	if err != nil {
 		if o.server.running() != server {
-			return o.absentStatus(ctx, o.processStatus()) // it has ended meanwhile
+			return o.absentStatus(ctx, o.processStatus()) // the server exited in the meantime
 		}
 		o.silent(&status, server)
 		status.Err = err.Error()
@@ -75,7 +75,7 @@ func (o *observer) status(ctx context.Context) (found pg.Status, _ error) {
 	return status, o.fill(&status, row)
 }
 
-// recovery is how far a server that starts is with its WAL.
+// recovery returns the WAL replay progress of a starting server.
 func (o *observer) recovery(status pg.Status) pg.Copying {
 	if status.Process != pg.ProcessStarting || status.Recovering == "" {
 		return pg.Copying{}
@@ -93,7 +93,7 @@ func (o *observer) recovery(status pg.Status) pg.Copying {
 }
 
 func (o *observer) askStatus(ctx context.Context) (row statusRow, err error) {
-	ctx, cancel := o.short(ctx, "status of the local PostgreSQL")
+	ctx, cancel := o.short(ctx, "status query on the local server")
 	defer cancel()
 	err = o.sessions.withWatch(ctx, func(s *client.Session) error {
 		result := s.Conn.ExecPrepared(ctx, statusStatement, nil, nil, nil).Read()
@@ -101,24 +101,25 @@ func (o *observer) askStatus(ctx context.Context) (row statusRow, err error) {
 			return client.WithCause(ctx, result.Err)
 		}
 		if len(result.Rows) != 1 {
-			return fmt.Errorf("status: %d rows instead of one", len(result.Rows))
+			return fmt.Errorf("status query returned %d rows instead of one", len(result.Rows))
 		}
 		if err := json.Unmarshal(result.Rows[0][0], &row); err != nil {
-			return fmt.Errorf("status: %w", err)
+			return fmt.Errorf("parse status: %w", err)
 		}
 		return nil
 	})
 	return row, err
 }
 
-// mayAskAgain: a kept session may have ended with an earlier server or by an
-// administrator, and a promotion in the middle of the query makes a function
-// fail. A new session settles both. A timeout is not asked twice.
+// shouldRetry reports whether a failed status query is worth retrying in a new session. The
+// persistent session may belong to an earlier server or may have been terminated by an
+// administrator, and a promotion during the query makes some functions fail. A timeout is not
+// retried.
 func (o *observer) mayAskAgain(err error) bool {
 	return !errors.Is(err, context.DeadlineExceeded) && client.SQLState(err) != client.CannotConnectNow
 }
 
-// processStatus is what is known without asking the server.
+// processStatus returns the part of the status that needs no query.
 func (o *observer) processStatus() pg.Status {
 	file := o.server.pidFile()
 	o.mu.Lock()
@@ -129,7 +130,7 @@ func (o *observer) processStatus() pg.Status {
 		Process:    o.server.ended,
 		Health:     pg.HealthDead,
 		Boot:       host.Boot(),
-		Files:      host.BirthTime(datadir.ControlPath(o.cfg.DataDir)), // PostgreSQL writes it in place, always
+		Files:      host.BirthTime(datadir.ControlPath(o.cfg.DataDir)), // PostgreSQL always overwrites this file in place
 	}
 	if o.server.postmaster == nil {
 		return status
@@ -151,11 +152,12 @@ func (o *observer) processStatus() pg.Status {
 	return status
 }
 
-// absentStatus is the status without a postmaster. Dead means that no process
-// is left; the last backends of a killed postmaster are waited for, which takes
-// milliseconds, so that who was woken by its end sees it dead at once.
+// absentStatus returns the status when there is no postmaster. The server is dead only once all of
+// its processes have exited. The backends of a killed postmaster take a few milliseconds to exit,
+// so absentStatus waits for them. A caller that was woken by the postmaster's exit then sees
+// HealthDead right away.
 func (o *observer) absentStatus(ctx context.Context, status pg.Status) (pg.Status, error) {
-	wait, cancel := timectx.With(ctx, o.clock, o.cfg.KillAfter, "end of PostgreSQL's processes")
+	wait, cancel := timectx.With(ctx, o.clock, o.cfg.KillAfter, "wait for PostgreSQL processes to exit")
 	defer cancel()
 	for {
 		left, unseen, err := process.Remains(o.cfg.DataDir)
@@ -168,7 +170,7 @@ func (o *observer) absentStatus(ctx context.Context, status pg.Status) (pg.Statu
 		}
 		if o.pause(wait) != nil {
 			o.silent(&status, nil)
-			status.Err = fmt.Sprintf("the postmaster has ended, %d of its processes have not", len(left))
+			status.Err = fmt.Sprintf("postmaster has exited, but %d of its child processes are still running", len(left))
 			if unseen != nil {
 				status.Err = unseen.Error()
 			}
@@ -200,7 +202,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	status.StartedAt = row.Started
 	var err error
 	if status.Sync, err = pg.ParseSyncSetting(row.Sync); err != nil {
-		return fmt.Errorf("status: %w", err)
+		return fmt.Errorf("parse status: %w", err)
 	}
 	if !row.Recovery {
 		status.Role = pg.RolePrimary
@@ -224,24 +226,25 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	return err
 }
 
-// diskFull says where there is no room left for the data or the WAL, in words that do not change
-// while that lasts; "" also where it cannot be found out.
+// diskFull returns a message if the file system of the data or the WAL is nearly full. The text
+// stays the same while the condition lasts. It returns "" if there is enough space or the free
+// space is unknown.
 func (o *observer) diskFull() string {
 	for _, dir := range []string{o.cfg.DataDir, o.dataPath("pg_wal")} {
 		if free, err := host.FreeSpace(dir); err == nil && free < leastFree {
-			return fmt.Sprintf("the disk is full: less than %d MB are free for PostgreSQL in %s, make room on its file system", leastFree>>20, dir)
+			return fmt.Sprintf("the disk is full: less than %d MB is available to PostgreSQL in %s; free up space on the file system", leastFree>>20, dir)
 		}
 	}
 	return ""
 }
 
-// silence is when a server was asked first that has not answered since.
+// unresponsive records when a server first failed to respond to a status query.
 type silence struct {
-	server *postmaster // nil with since set: what is left of one without a postmaster
+	server *postmaster // nil if only leftover processes remain
 	since  time.Time
 }
 
-// silent notes that a server has not answered, and since when.
+// markUnresponsive records that a server did not respond, and sets the health fields of status.
 func (o *observer) silent(status *pg.Status, server *postmaster) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -251,19 +254,18 @@ func (o *observer) silent(status *pg.Status, server *postmaster) {
 	status.Health, status.UnknownSince = pg.HealthUnknown, o.silence.since
 }
 
-// answered ends a silence.
+// clearUnresponsive records that the server's state is known again.
 func (o *observer) answered() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.silence = silence{}
 }
 
-// statusStatement is the name under which the kept session has statusQuery
-// prepared.
+// statusStatement is the name of the prepared statusQuery in a persistent session.
 const statusStatement = "status"
 
-// statusQuery reads everything that Status says, in one row of JSON. It works
-// on versions 13 to 18, on primaries and standbys; the verb is overriddenQuery.
+// statusQuery reads everything that Status reports, as one JSON row. It works on primaries and
+// standbys of versions 13 to 18. Its format verb is replaced with overriddenQuery.
 const statusQuery = `
 SELECT json_build_object(
  'version', current_setting('server_version_num')::int,
@@ -289,9 +291,9 @@ SELECT json_build_object(
    'overridden', %s) FROM pg_settings)
 )::text FROM (SELECT pg_is_in_recovery() AS recovery) r`
 
-// overriddenQuery reads which managed settings are in force from another file than
-// ours, by ALTER SYSTEM or an edit and a reload. Those that only a start changes are
-// left out: before each start they are written anew.
+// overriddenQuery returns the SQL expression that lists the managed settings whose effective value
+// comes from another file, through ALTER SYSTEM or an edit and a reload. It excludes settings that
+// require a restart, because every start rewrites those.
 func overriddenQuery() string {
 	var names []string
 	for _, name := range conf.FixedParameters {
@@ -301,7 +303,7 @@ func overriddenQuery() string {
    AND (name IN (` + strings.Join(names, ", ") + `) OR name IN ('fsync', 'full_page_writes') AND setting <> 'on'))`
 }
 
-// statusRow is the answer to statusQuery.
+// statusRow is the result of statusQuery.
 type statusRow struct {
 	Version  int               `json:"version"`
 	System   string            `json:"system"`
@@ -324,13 +326,13 @@ type statusRow struct {
 	Settings settingsRow       `json:"settings"`
 }
 
-// settingsRow is what statusQuery says of the server's settings.
+// settingsRow is the settings part of statusRow.
 type settingsRow struct {
 	Pending    []string `json:"pending"`
 	Overridden []string `json:"overridden"`
 }
 
-// receiverRow is pg.Receiver as statusQuery names its fields.
+// receiverRow is pg.Receiver with the JSON keys of statusQuery.
 type receiverRow struct {
 	State    string      `json:"state"`
 	Host     string      `json:"host"`
@@ -339,13 +341,13 @@ type receiverRow struct {
 	Timeline pg.Timeline `json:"timeline"`
 }
 
-// sendersQuery reads the walsenders as one value of JSON, a senderRows. Those of
-// controllers that only ask something are left out.
+// sendersQuery reads the walsenders as one JSON value, which decodes into senderRows. It excludes
+// the connections that other controllers use only for queries.
 const sendersQuery = `(SELECT json_agg(json_build_object('pid', pid, 'name', application_name, 'state', state, 'flush', flush_lsn,
  'replay', replay_lsn, 'sync', sync_state, 'priority', sync_priority))
  FROM pg_stat_replication WHERE NOT (application_name = 'pghad' AND state = 'startup'))`
 
-// senderRow is pg.Walsender as sendersQuery names its fields.
+// senderRow is pg.Walsender with the JSON keys of sendersQuery.
 type senderRow struct {
 	PID      int    `json:"pid"`
 	Name     string `json:"name"`
@@ -358,7 +360,7 @@ type senderRow struct {
 
 type senderRows []senderRow
 
-// sorted returns the walsenders by name, then process id.
+// sorted returns the walsenders sorted by name and then PID.
 func (rows senderRows) sorted() []pg.Walsender {
 	var senders []pg.Walsender
 	for _, row := range rows {
@@ -376,5 +378,5 @@ func withoutPassword(conninfo string) string {
 	return strings.TrimSpace(passwordInConninfo.ReplaceAllString(conninfo, ""))
 }
 
-// leastFree is the room of one WAL file. Below it PostgreSQL is about to fail.
+// minFreeSpace is the size of one WAL segment. With less free space, PostgreSQL is about to fail.
 const leastFree = 16 << 20

@@ -18,7 +18,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// CheckTakeOver finds what TakeOver would refuse, and changes nothing.
+// CheckTakeOver returns the error that TakeOver would return for the data and its configuration. It
+// makes no changes.
 func CheckTakeOver(config Config, existing Existing) error {
 	config.Effects = Effects{}
 	cfg, err := config.complete()
@@ -31,13 +32,14 @@ func CheckTakeOver(config Config, existing Existing) error {
 	c := compose(cfg, nil)
 	defer c.end()
 	if _, err := c.data.onDisk(); err != nil {
-		return fmt.Errorf("take over the data in %s: %w", cfg.DataDir, err)
+		return fmt.Errorf("take over data in %s: %w", cfg.DataDir, err)
 	}
 	_, err = c.files.Former(existing.ConfigFile)
 	return err
 }
 
-// takeOver stops a server that another agent has started. What takes long is done before.
+// takeOver stops a server that another agent started. It does the slow work before the shutdown, to
+// keep the downtime short.
 func (f *founder) takeOver(ctx context.Context, existing Existing) error {
 	server, err := f.server.adopt()
 	if err != nil {
@@ -45,21 +47,21 @@ func (f *founder) takeOver(ctx context.Context, existing Existing) error {
 	}
 	if server != nil {
 		if err := f.prepareStop(ctx); err != nil {
-			f.log.Info("no checkpoint before the stop, which may take longer", "reason", err.Error())
+			f.log.Info("could not run a checkpoint before the shutdown, which may therefore take longer", "reason", err.Error())
 		}
 		if err := f.server.stop(ctx, pg.StopFast); err != nil {
 			return err
 		}
 	}
-	// It says how the other agent has started the server: from now on that would not be so.
+	// postmaster.opts records the other agent's command line, which no longer applies.
 	if err := f.cfg.account.RemoveDurably(f.dataPath("postmaster.opts")); err != nil {
 		return err
 	}
 	return f.keepFormer(existing)
 }
 
-// prepareStop makes the roles on a primary, which takeIn then need not do, and a checkpoint. It needs a
-// server that admits the superuser over its socket.
+// prepareStop runs a checkpoint. On a primary it first creates the roles, so that adoptData does
+// not have to. The server must accept the superuser over its socket.
 func (f *founder) prepareStop(ctx context.Context) error {
 	session, err := f.sessions.connect(ctx)
 	if err != nil {
@@ -77,18 +79,19 @@ func (f *founder) prepareStop(ctx context.Context) error {
 		asked, cancel := f.short(ctx, "roles")
 		defer cancel()
 		if err := session.Exec(asked, strings.Join(f.role.roleStatements(), ";\n")); err != nil {
-			return fmt.Errorf("make the roles: %w", err)
+			return fmt.Errorf("create roles: %w", err)
 		}
 		f.roles = true
 	}
 	return session.Exec(ctx, "CHECKPOINT")
 }
 
-// formerSlotEvery is the pause between two looks of dropFormerSlot.
+// formerSlotInterval is the polling interval of dropFormerSlot.
 const formerSlotEvery = 5 * time.Second
 
-// dropFormerSlot drops the slot that another agent has had for this standby at its primary, when the standby
-// streams by another one: it would keep WAL that nothing needs.
+// dropFormerSlot drops the slot that the previous agent used for this standby on the primary, once
+// the standby is streaming through its new slot. The old slot would otherwise retain WAL that
+// nothing needs.
 func (f *founder) dropFormerSlot(name string) {
 	for timectx.Sleep(f.lifetime, f.clock, formerSlotEvery) == nil {
 		up := f.settings.current().Upstream
@@ -108,16 +111,17 @@ func (f *founder) dropFormerSlot(name string) {
 			return err
 		})
 		if err == nil && !left {
-			f.log.Info("replication slot of the former agent dropped", "slot", name, "server", up.Address())
+			f.log.Info("dropped the previous agent's replication slot", "slot", name, "server", up.Address())
 			return
 		}
 	}
 }
 
-// GiveBack undoes TakeOver, for the agent that had the server before: its pg_hba.conf, pg_ident.conf and
-// postgresql.conf count again, also for a server that runs, and what a controller has noted about the server is
-// deleted. No commit waits for standbys until that agent says so. It refuses while a controller uses the state
-// directory. Calling it again is a success.
+// GiveBack undoes TakeOver so that the previous agent can manage the server again. It restores the
+// original pg_hba.conf, pg_ident.conf and postgresql.conf, reloads a running server, and deletes
+// the controller's state files. Commits do not wait for any standby until the other agent
+// configures that. GiveBack fails while a controller is using the state directory. It is
+// idempotent.
 func GiveBack(config Config, existing Existing) error {
 	cfg, err := config.complete()
 	if err != nil {
@@ -128,7 +132,7 @@ func GiveBack(config Config, existing Existing) error {
 	}
 	lock, err := process.Lock(filepath.Join(cfg.StateDir, "lock"), cfg.runner())
 	if err != nil {
-		return fmt.Errorf("give back the server in %s: %w", cfg.DataDir, err)
+		return fmt.Errorf("hand back server in %s: %w", cfg.DataDir, err)
 	}
 	return errors.Join(giveBack(cfg, existing), process.Unlock(lock))
 }
@@ -144,7 +148,7 @@ func giveBack(cfg Config, existing Existing) error {
 	}
 	if pid != 0 {
 		if err := syscall.Kill(pid, syscall.SIGHUP); err != nil && !errors.Is(err, syscall.ESRCH) {
-			return fmt.Errorf("reload the configuration of PostgreSQL: %w", err)
+			return fmt.Errorf("reload PostgreSQL configuration: %w", err)
 		}
 	}
 	notes, err := filepath.Glob(filepath.Join(cfg.StateDir, "*.json"))

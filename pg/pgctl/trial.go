@@ -13,15 +13,17 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// trialVersion is the first that computes a setting as far as a start goes, without starting:
-// shared_memory_size, for which it reads the control file and loads libraries.
+// trialVersion is the first PostgreSQL version that supports postgres -C shared_memory_size. That
+// command performs most of a start, including reading the control file and loading libraries,
+// without starting the server.
 const trialVersion = 150000
 
-// tryStart finds parameters that are good each by itself, and with which a server would not
-// start: pg.ErrParameter. It goes by the control file of a data directory, and works in another
-// one, which it makes and leaves behind. A fault that may be the trial's own is none.
+// tryStart returns pg.ErrParameter if parameters that are individually valid would still prevent
+// the server from starting. It copies the control file from the data directory named by like, and
+// works in dir, which it creates and does not remove. It ignores failures that the trial itself may
+// have caused.
 func (c *configuration) tryStart(dir, like string, parameters map[string]string) error {
-	control, err := os.ReadFile(filepath.Join(like, "global", "pg_control")) //nolint:gosec // a file of the configured directories
+	control, err := os.ReadFile(filepath.Join(like, "global", "pg_control")) //nolint:gosec // the path is in a configured directory
 	if c.cfg.version < trialVersion || errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
@@ -51,14 +53,15 @@ func (c *configuration) tryStart(dir, like string, parameters map[string]string)
 	return &pg.FaultError{Kind: pg.ErrParameter, Path: c.cfg.BinDir, Err: errors.New("PostgreSQL would not start: " + strings.TrimPrefix(message, "postgres: ")), Remedy: s.Remedy}
 }
 
-// tryNewServer is tryStart for a node without data: of the server that initdb would make.
+// tryNewServer is like tryStart for a node without data. It runs initdb in a temporary directory
+// first.
 func (f *founder) tryNewServer(dir string, parameters map[string]string) error {
 	data := filepath.Join(dir, "data")
 	if err := f.cfg.account.MakeDir(data, 0o700); err != nil {
 		return err
 	}
 	if _, err := f.programs.Run(f.lifetime, "", "initdb", append(f.initArgs(data), "--no-sync")...); err != nil {
-		return nil //nolint:nilerr // CheckInit says so
+		return nil //nolint:nilerr // CheckInit reports this error
 	}
 	return f.config.tryStart(filepath.Join(dir, "start"), data, parameters)
 }

@@ -8,26 +8,26 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// errStopRequested is why an operation ends when Stop is called meanwhile.
-var errStopRequested = errors.New("the server is being stopped")
+// errStopRequested is the cause with which Stop cancels a running operation.
+var errStopRequested = errors.New("server is being stopped")
 
-// turns has the operations that change the server run one at a time.
+// opLock is the operation lock. It serializes the operations that change the server.
 type turns struct {
 	*base
-	turn chan struct{} // holds a token while an operation runs
+	turn chan struct{} // held while an operation is running
 
-	// Guarded by mu.
-	cancelTurn context.CancelCauseFunc // of the operation that runs, nil if none may be ended
-	stops      int                     // Stop calls under way
+	// The fields below are protected by mu.
+	cancelTurn context.CancelCauseFunc // cancels the running operation; nil if there is none
+	stops      int                     // number of Stop calls in progress
 }
 
-// begin waits for the controller's turn. The returned context ends with ctx,
-// when Stop is called, and at Close; done must be called.
+// begin acquires the operation lock. The returned context is canceled with ctx, and also by Stop
+// and Close. The caller must call done.
 func (t *turns) begin(ctx context.Context, what string) (_ context.Context, done func(), err error) {
 	select {
 	case t.turn <- struct{}{}:
 	case <-ctx.Done():
-		return nil, nil, fmt.Errorf("%s: wait for the operation before it: %w", what, context.Cause(ctx))
+		return nil, nil, fmt.Errorf("%s: wait for the previous operation: %w", what, context.Cause(ctx))
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	t.mu.Lock()
@@ -52,8 +52,8 @@ func (t *turns) begin(ctx context.Context, what string) (_ context.Context, done
 	return nil, nil, fmt.Errorf("%s: %w", what, err)
 }
 
-// beginStop ends the operation that runs and takes its place. Until done is
-// called no other operation but a Stop begins.
+// beginStop cancels the running operation and acquires the operation lock. Until done is called,
+// only another Stop can begin.
 func (t *turns) beginStop(ctx context.Context) (_ context.Context, done func(), err error) {
 	t.mu.Lock()
 	t.stops++
@@ -70,11 +70,11 @@ func (t *turns) beginStop(ctx context.Context) (_ context.Context, done func(), 
 	case t.turn <- struct{}{}:
 	case <-ctx.Done():
 		leave()
-		return nil, nil, fmt.Errorf("stop PostgreSQL: wait for the operation before it: %w", context.Cause(ctx))
+		return nil, nil, fmt.Errorf("stop PostgreSQL: wait for the previous operation: %w", context.Cause(ctx))
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	t.mu.Lock()
-	t.cancelTurn = cancel // another Stop, perhaps a harder one, takes over
+	t.cancelTurn = cancel // a later Stop, possibly in immediate mode, can take over
 	t.mu.Unlock()
 	return ctx, func() {
 		t.mu.Lock()
@@ -86,8 +86,8 @@ func (t *turns) beginStop(ctx context.Context) (_ context.Context, done func(), 
 	}, nil
 }
 
-// untilStop is a context that does not end with the caller's, only with a Stop
-// or Close of this controller.
+// untilStop returns a context that ignores the cancellation of ctx and is canceled only by Stop or
+// Close.
 func (t *turns) untilStop(ctx context.Context) (context.Context, context.CancelFunc) {
 	detached, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	t.mu.Lock()

@@ -15,14 +15,15 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// yielder stops a primary so that a standby has all of its WAL.
+// yielder shuts down a primary for a switchover, making sure that the target standby receives all
+// WAL.
 type yielder struct {
 	*base
 	server   *server
 	sessions *sessions
 }
 
-// yield needs the turn.
+// yield implements Controller.Yield. The caller must hold the operation lock.
 func (y *yielder) yield(ctx context.Context, to string) (pg.Position, error) {
 	server, err := y.server.mustRun()
 	if err != nil {
@@ -44,19 +45,19 @@ func (y *yielder) yield(ctx context.Context, to string) (pg.Position, error) {
 	return end, nil
 }
 
-// yielding is one Yield at work.
+// yieldRun is the state of one Yield call.
 type yielding struct {
 	c       *yielder
 	server  *postmaster
 	to      string
-	mark    pg.LSN    // what a standby that is fit has flushed
-	senders []*sender // those of the last look
+	mark    pg.LSN    // the position that a standby must flush to count as caught up
+	senders []*sender // the walsenders in the latest sample
 }
 
-// prepare writes a record and waits until the target has flushed it, and the
-// others have, or have not for some time. Nothing is stopped by it.
+// prepare writes a record and waits until the target has flushed it. It waits up to YieldPatience
+// for the other standbys to do the same. It does not stop anything.
 func (y *yielding) prepare(ctx context.Context) error {
-	return y.c.sessions.withProbe(ctx, "look at the standbys", func(p *probe) error { return y.prepareOn(ctx, p.Session) })
+	return y.c.sessions.withProbe(ctx, "check standbys", func(p *probe) error { return y.prepareOn(ctx, p.Session) })
 }
 
 func (y *yielding) prepareOn(ctx context.Context, session *client.Session) error {
@@ -66,7 +67,7 @@ func (y *yielding) prepareOn(ctx context.Context, session *client.Session) error
 	begin := y.c.clock.Now()
 	for {
 		if err := y.look(ctx, session); err != nil {
-			return fmt.Errorf("look at the standbys: %w", err)
+			return fmt.Errorf("check standbys: %w", err)
 		}
 		waited := y.c.clock.Now().Sub(begin)
 		fit, missing := y.fit(), y.missing()
@@ -74,36 +75,36 @@ func (y *yielding) prepareOn(ctx context.Context, session *client.Session) error
 		case fit && (missing == 0 || waited >= y.c.cfg.YieldPatience):
 			return nil
 		case !y.follows() && waited >= y.c.cfg.YieldPatience:
-			return errors.New("this standby does not stream from here")
+			return errors.New("target standby is not streaming from this server")
 		case !fit && waited >= 5*y.c.cfg.YieldPatience:
-			return fmt.Errorf("the standby has not flushed %s within %s", y.mark, waited.Round(time.Millisecond))
+			return fmt.Errorf("target standby did not flush %s within %s", y.mark, waited.Round(time.Millisecond))
 		}
 		if err := timectx.Sleep(ctx, y.c.clock, min(y.c.cfg.Poll, time.Millisecond)); err != nil {
-			return fmt.Errorf("wait until the standby has flushed %s: %w", y.mark, err)
+			return fmt.Errorf("wait for target standby to flush %s: %w", y.mark, err)
 		}
 	}
 }
 
-// write commits the record behind which a standby that is fit comes at once.
+// write commits a marker record, which a healthy standby flushes almost immediately.
 func (y *yielding) write(ctx context.Context, session *client.Session) error {
-	ctx, cancel := y.c.short(ctx, "write for the standbys")
+	ctx, cancel := y.c.short(ctx, "write of the switchover marker")
 	defer cancel()
 	row, err := session.Row(ctx, "SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_logical_emit_message(true, 'pghad', 'yield') END")
 	if err != nil {
-		return fmt.Errorf("write for the standbys: %w", err)
+		return fmt.Errorf("write switchover marker: %w", err)
 	}
 	if row[0] == "" {
-		return errors.New("it is not a primary")
+		return errors.New("server is not a primary")
 	}
 	y.mark, err = pg.ParseLSN(row[0])
 	return err
 }
 
-// look reads the walsenders and opens the processes of those that are new. One
-// that is seen with its number and its start before and after that is surely the
-// process that was opened.
+// sample reads the walsenders and opens a process handle for each new one. If a walsender has the
+// same PID and start time before and after its handle was opened, the handle is known to refer to
+// that process.
 func (y *yielding) look(ctx context.Context, session *client.Session) error {
-	ctx, cancel := y.c.short(ctx, "look at the standbys")
+	ctx, cancel := y.c.short(ctx, "walsender query")
 	defer cancel()
 	rows, err := session.Rows(ctx, yieldQuery)
 	if err != nil {
@@ -137,7 +138,7 @@ func (y *yielding) look(ctx context.Context, session *client.Session) error {
 	return nil
 }
 
-// follows reports whether the target streams from here.
+// follows reports whether the target is streaming from this server.
 func (y *yielding) follows() bool {
 	for _, s := range y.senders {
 		if s.name == y.to && s.streams {
@@ -147,11 +148,11 @@ func (y *yielding) follows() bool {
 	return false
 }
 
-// fit reports whether the target has flushed the mark.
+// targetCaughtUp reports whether the target has flushed the mark.
 func (y *yielding) fit() bool { return y.target() != nil }
 
-// target is the walsender that serves the target: of several with its name, of
-// which some may be left from a connection that has broken, one that is fit.
+// target returns a caught-up walsender of the target standby, or nil if there is none. Several
+// walsenders can have the target's name if some are left over from broken connections.
 func (y *yielding) target() *sender {
 	for _, s := range y.senders {
 		if s.name == y.to && s.streams && s.flush >= y.mark && s.proven {
@@ -161,8 +162,8 @@ func (y *yielding) target() *sender {
 	return nil
 }
 
-// missing is how many of the others have not flushed the mark, or are not known
-// well enough to be ended.
+// missing returns the number of other standbys that have not flushed the mark or whose process
+// handle is not verified yet.
 func (y *yielding) missing() int {
 	n, target := 0, y.target()
 	for _, s := range y.senders {
@@ -173,21 +174,21 @@ func (y *yielding) missing() int {
 	return n
 }
 
-// stop stops the server, and returns when no process of it is left. A walsender
-// whose standby does not take what is sent holds it up until wal_sender_timeout:
-// in the end, because it waits for the standby's flush, and before the shutdown
-// checkpoint already if its connection is full.
+// stop performs the shutdown and returns once all server processes have exited. It terminates the
+// walsenders of unresponsive standbys, which would otherwise delay the shutdown until
+// wal_sender_timeout. Such a walsender blocks at the end while it waits for the standby's flush, or
+// even before the shutdown checkpoint if its send buffer is full.
 func (y *yielding) stop(ctx context.Context) error {
 	c, target := y.c, y.target()
 	c.server.endSideWork()
-	c.log.Info("PostgreSQL is being stopped", "mode", string(pg.StopFast), "pid", y.server.pid, "to", y.to)
+	c.log.Info("stopping PostgreSQL", "mode", string(pg.StopFast), "pid", y.server.pid, "to", y.to)
 	if err := c.server.signalStop(pg.StopFast); err != nil {
 		return err
 	}
 	served, release := y.watch(ctx, target)
 	defer release()
 	unfit := func(s *sender) bool { return s.streams && s.flush < y.mark }
-	ending := y.end(unfit, "its standby was not fit before the stop")
+	ending := y.end(unfit, "standby was not caught up before the shutdown")
 	for until := c.clock.Now().Add(c.cfg.YieldPatience); ; {
 		timer := c.clock.Timer(y.pause(until, ending))
 		select {
@@ -196,23 +197,22 @@ func (y *yielding) stop(ctx context.Context) error {
 			return c.server.drain(ctx)
 		case <-ctx.Done():
 			timer.Stop()
-			return fmt.Errorf("it is still stopping: %w", context.Cause(ctx))
+			return fmt.Errorf("shutdown is still in progress: %w", context.Cause(ctx))
 		case <-served:
-			served = nil // the target has everything: the others get a moment for the rest
+			served = nil // the target has all WAL; give the others a moment to finish
 			until = c.clock.Now().Add(c.cfg.YieldPatience / 6)
 		case <-timer.C:
 			if !c.clock.Now().Before(until) {
 				unfit = func(*sender) bool { return true }
 			}
-			ending = y.end(unfit, "its standby holds up the shutdown")
+			ending = y.end(unfit, "standby is delaying the shutdown")
 		}
 		timer.Stop()
 	}
 }
 
-// pause is how long to wait for the end of walsenders. One that has been told to
-// end while its connection is full waits with its last words, and takes a second
-// signal.
+// pause returns how long to wait before checking the walsenders again. A terminated walsender whose
+// send buffer is full blocks while sending its final error message, and needs a second signal.
 func (y *yielding) pause(until time.Time, ending int) time.Duration {
 	left := until.Sub(y.c.clock.Now())
 	if ending > 0 || left <= 0 {
@@ -221,7 +221,7 @@ func (y *yielding) pause(until time.Time, ending int) time.Duration {
 	return left
 }
 
-// watch says when a walsender has ended.
+// watch returns a channel that is closed when a walsender exits.
 func (y *yielding) watch(ctx context.Context, s *sender) (served <-chan struct{}, end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	closed, done := make(chan struct{}), make(chan struct{})
@@ -237,7 +237,7 @@ func (y *yielding) watch(ctx context.Context, s *sender) (served <-chan struct{}
 	}
 }
 
-// end ends walsenders, but not the target's, and returns how many it has found.
+// end terminates the selected walsenders, except the target's, and returns how many it signaled.
 func (y *yielding) end(which func(*sender) bool, why string) int {
 	target, found := y.target(), 0
 	for _, s := range y.senders {
@@ -246,11 +246,11 @@ func (y *yielding) end(which func(*sender) bool, why string) int {
 		}
 		found++
 		if !s.ending {
-			y.c.log.Warn("terminating a walsender", "pid", s.pid, "standby", s.name, "reason", why)
+			y.c.log.Warn("terminating walsender", "pid", s.pid, "standby", s.name, "reason", why)
 		}
 		s.ending = true
 		if err := s.process.Signal(syscall.SIGTERM); err != nil {
-			y.c.log.Warn("walsender cannot be terminated", "pid", s.pid, "standby", s.name, "error", err.Error())
+			y.c.log.Warn("could not terminate walsender", "pid", s.pid, "standby", s.name, "error", err.Error())
 		}
 	}
 	return found
@@ -258,16 +258,16 @@ func (y *yielding) end(which func(*sender) bool, why string) int {
 
 func (y *yielding) close() { closeSenders(y.senders) }
 
-// sender is a walsender that was looked at.
+// sender is a walsender from a sample.
 type sender struct {
 	pid     int
 	name    string
-	started string // by which a later process of this number is told apart
-	streams bool   // it ships WAL; a copy or a mere question ends with the sessions
+	started string // start time, which detects PID reuse
+	streams bool   // it streams WAL; other walsenders exit with the client sessions
 	flush   pg.LSN
-	process *process.Handle // nil if it had ended before it could be opened
-	proven  bool            // it was seen again after that
-	ending  bool            // it has been told to end
+	process *process.Handle // nil if the process exited before it could be opened
+	proven  bool            // it was seen again after the handle was opened
+	ending  bool            // it has been sent SIGTERM
 }
 
 const yieldQuery = `SELECT pid, application_name, coalesce(flush_lsn, '0/0'), extract(epoch FROM backend_start), state IN ('catchup', 'streaming')
