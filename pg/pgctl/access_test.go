@@ -14,7 +14,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// Whatever is done to the replication role, a primary gives it back what other servers need.
+// TestReplicationRoleIsRepaired verifies that a primary restores whatever other servers need from
+// the replication role.
 func TestReplicationRoleIsKept(t *testing.T) {
 	t.Parallel()
 	var log testlog.Buffer
@@ -22,9 +23,9 @@ func TestReplicationRoleIsKept(t *testing.T) {
 	a := newPrimary(t, "a", logged)
 	b := newStandby(t, "b", a)
 	require.NoError(t, b.TryAccess(b.ctx(), a.up("b"), true))
-	require.NoError(t, a.TryAccess(a.ctx(), b.up("a"), false), "a standby is tried, too")
+	require.NoError(t, a.TryAccess(a.ctx(), b.up("a"), false), "TryAccess must also work against a standby")
 	require.NoError(t, a.KeepAccess(a.ctx()))
-	require.NotContains(t, log.String(), "replication role", "nothing was wrong")
+	require.NotContains(t, log.String(), "replication role", "a healthy role needs no repair")
 
 	for _, damage := range []string{
 		"ALTER ROLE replicator NOLOGIN",
@@ -42,18 +43,19 @@ func TestReplicationRoleIsKept(t *testing.T) {
 	} {
 		a.sql(damage)
 		if err := b.TryAccess(b.ctx(), a.up("b"), true); err == nil {
-			t.Logf("does no harm yet: %s", damage)
+			t.Logf("connections still work after: %s", damage)
 		}
 		require.NoError(t, a.KeepAccess(a.ctx()), damage)
 		require.NoError(t, b.TryAccess(b.ctx(), a.up("b"), true), damage)
 		mended := log.String()
 		require.NoError(t, a.KeepAccess(a.ctx()), damage)
-		require.Equal(t, mended, log.String(), "nothing is left to do after %s", damage)
+		require.Equal(t, mended, log.String(), "a second call must not repair anything after %s", damage)
 	}
 	require.NotContains(t, a.log(), "ALTER ROLE replicator PASSWORD E")
 }
 
-// A site that manages the role hears what it lacks.
+// TestUnmanagedRoleIsLeftAlone verifies that problems with an externally managed role are reported
+// but not repaired.
 func TestUnmanagedRoleIsLeftAlone(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.UnmanagedRole = true })
@@ -61,11 +63,12 @@ func TestUnmanagedRoleIsLeftAlone(t *testing.T) {
 	a.sql("ALTER ROLE replicator NOLOGIN VALID UNTIL '2001-01-01'")
 	err := a.KeepAccess(a.ctx())
 	require.ErrorIs(t, err, pg.ErrReplicationRole)
-	require.ErrorContains(t, err, "role replicator: it may not log in, its password is not valid any more, or soon")
+	require.ErrorContains(t, err, "role replicator: lacks LOGIN, password has expired")
 	require.Equal(t, "f", a.sql("SELECT rolcanlogin FROM pg_roles WHERE rolname = 'replicator'"))
 }
 
-// Nodes get a new password one after the other, in any order, and go on meanwhile.
+// TestReplicationPasswordIsChanged verifies that nodes can receive a new password one at a time, in
+// any order, without interrupting replication.
 func TestReplicationPasswordIsChanged(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
@@ -81,27 +84,27 @@ func TestReplicationPasswordIsChanged(t *testing.T) {
 		b.awaitStreaming(a)
 	}
 	const second, third = `n3w: p%sw"o\rd # é`, "third"
-	change(b, second) // before the primary
+	change(b, second) // change the standby before the primary
 	reconnect()
 	change(a, second)
-	require.Contains(t, log.String(), "the replication role gets its new password")
+	require.Contains(t, log.String(), "changing the password of the replication role")
 	require.NotContains(t, log.String(), "WARN")
 	require.NoError(t, b.TryAccess(b.ctx(), a.up("b"), true))
 	reconnect()
 	passfile, err := os.ReadFile(filepath.Join(b.cfg.StateDir, "passfile"))
 	require.NoError(t, err)
-	require.True(t, bytes.Contains(passfile, []byte(`n3w\: p%sw"o\\rd # é`)), "the former one is not used any more")
+	require.True(t, bytes.Contains(passfile, []byte(`n3w\: p%sw"o\\rd # é`)), "the passfile must contain the new password")
 
-	// A controller that begins with a new password knows the one before.
+	// A controller that starts with a new password still knows the previous one.
 	require.NoError(t, b.Close())
 	b.cfg.ReplicationPassword = third
 	b.open()
 	err = b.TryAccess(b.ctx(), a.up("b"), true)
-	require.ErrorIs(t, err, pg.ErrPassword, "as the primary it would give the role another password than the others have")
-	require.ErrorContains(t, err, "accepts the former replication password, and not the one that is configured here")
+	require.ErrorIs(t, err, pg.ErrPassword, "as the primary, this node would set a password that the other nodes do not have")
+	require.ErrorContains(t, err, "accepts the previous replication password")
 	reconnect()
 
-	change(a, third) // the role's is another one now; the standby comes with its next question
+	change(a, third) // the role changes now; the standby notices on its next connection
 	require.NoError(t, b.TryAccess(b.ctx(), a.up("b"), true))
 	reconnect()
 	require.Error(t, b.Reconfigure(b.ctx(), pgctl.Settings{ReplicationPassword: "two\nlines"}))

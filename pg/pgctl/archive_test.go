@@ -14,19 +14,20 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// archive is a directory that takes WAL, once per file.
+// archive is a directory that serves as a WAL archive and never overwrites a file.
 type archive string
 
 func newArchive(t *testing.T) archive {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "archive") //nolint:usetesting // the server's user must get through
+	dir, err := os.MkdirTemp("", "archive") //nolint:usetesting // the server's user needs access to the directory
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 	require.NoError(t, os.Chmod(dir, 0o777))
 	return archive(dir)
 }
 
-// command archives a file unless it is there with the same content.
+// command configures an archive command that copies a file, or succeeds if an identical file
+// exists.
 func (a archive) command(cfg *pgctl.Config) {
 	to := string(a) + "/%f"
 	cfg.Archive.Command = "if [ -e " + to + " ]; then cmp -s %p " + to + "; else cp %p " + to + ".tmp && mv " + to + ".tmp " + to + "; fi # 100%%"
@@ -43,8 +44,8 @@ func (a archive) files(t *testing.T) []string {
 	return names
 }
 
-// awaitArchived waits until the archive has files whose names contain all of parts. New
-// sessions wake the postmaster, which starts an archiver anew that has ended.
+// awaitArchived waits until, for each of parts, the archive has a file whose name contains it. It
+// calls SelfCheck to wake the postmaster, which then restarts an archiver that has exited.
 func (a archive) awaitArchived(n *node, parts ...string) {
 	n.tb.Helper()
 	n.await(strings.Join(parts, ", ")+" in the archive", func() bool {
@@ -57,15 +58,15 @@ func (a archive) awaitArchived(n *node, parts ...string) {
 	})
 }
 
-// switchSegment completes a segment and returns its name.
+// switchSegment completes the current WAL segment and returns its name.
 func (n *node) switchSegment() string {
 	n.tb.Helper()
 	n.sql("INSERT INTO t VALUES (1)")
 	return n.sql("SELECT pg_walfile_name(pg_switch_wal())")
 }
 
-// A server archives while its gate is open. What the former primary did not get to
-// the archive the winner sends.
+// TestArchive verifies that a server archives only while client access is open, and that a new
+// primary archives the WAL that the former primary did not.
 func TestArchive(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
@@ -74,14 +75,15 @@ func TestArchive(t *testing.T) {
 	first := a.switchSegment()
 	place.awaitArchived(a, first)
 
-	// It is doomed: whatever it completes from now on stays with it, also while it stops.
+	// Restart with client access closed. From now on, a must not archive anything, even during its
+	// shutdown.
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	before := place.files(t)
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 	b.awaitStreaming(a)
 	second := a.switchSegment()
 	b.awaitStreaming(a)
-	a.await("the archiver has refused it", func() bool { return strings.Contains(a.log(), "exit code 130") })
+	a.await("the archive command is denied", func() bool { return strings.Contains(a.log(), "exit code 130") })
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.Equal(t, before, place.files(t))
 
@@ -89,16 +91,17 @@ func TestArchive(t *testing.T) {
 	_, err := b.Promote(b.ctx(), warrant{}, 4, pg.Position{})
 	require.NoError(t, err)
 	require.NoError(t, b.SetSync(b.ctx(), pg.SyncSetting{}))
-	require.Equal(t, before, place.files(t), "the gate is closed")
+	require.Equal(t, before, place.files(t), "nothing may be archived while client access is closed")
 	require.NoError(t, b.OpenGate(b.ctx()))
 	place.awaitArchived(b, second, "00000004.history", ".partial")
 	for _, name := range place.files(t) {
-		require.NotContains(t, []string{"00000002.history", "00000003.history"}, name, "a placeholder is no history")
+		require.NotContains(t, []string{"00000002.history", "00000003.history"}, name, "placeholder history files must not be archived")
 	}
 	place.awaitArchived(b, b.switchSegment())
 }
 
-// A standby that goes on admitting clients while it is promoted archives from then on.
+// TestArchiveAfterAPromotionWithClients verifies that a standby that keeps client access open
+// during its promotion starts archiving afterward.
 func TestArchiveAfterAPromotionWithClients(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
@@ -116,11 +119,11 @@ func TestArchiveAfterAPromotionWithClients(t *testing.T) {
 	require.NoError(t, b.SetSync(b.ctx(), pg.SyncSetting{}))
 	place.awaitArchived(b, "00000002.history", b.switchSegment())
 	_, err = client.Exec(b.ctx(), "SELECT 1").ReadAll()
-	require.NoError(t, err, "its session goes on")
+	require.NoError(t, err, "the client session must survive the promotion")
 	require.NoError(t, client.Close(b.ctx()))
 }
 
-// A permission that the guard has bounded ends by itself.
+// TestArchivePermitExpires verifies that archiving stops when the time in the permit has passed.
 func TestArchivePermissionEnds(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
@@ -129,13 +132,13 @@ func TestArchivePermissionEnds(t *testing.T) {
 	require.FileExists(t, permit)
 	a.place(permit, "1")
 	refused := a.switchSegment()
-	a.await("the archiver has ended", func() bool { return strings.Contains(a.log(), "exit code 130") })
+	a.await("the archiver exits", func() bool { return strings.Contains(a.log(), "exit code 130") })
 	require.NotContains(t, place.files(t), refused)
 	a.place(permit, "9999999999")
 	place.awaitArchived(a, refused)
 }
 
-// Under a guard the permission ends with the deadline, and moves with it.
+// TestArchivePermitUnderGuard verifies that the permit's expiration follows the guard's deadline.
 func TestArchivePermissionUnderAGuard(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
@@ -144,7 +147,7 @@ func TestArchivePermissionUnderAGuard(t *testing.T) {
 	left := func() time.Duration { return time.Minute }
 	require.NoError(t, a.SetDeadline(a.ctx(), left))
 	permit := filepath.Join(a.cfg.StateDir, "archive.permit")
-	require.NoFileExists(t, permit, "nothing is permitted before the gate is open")
+	require.NoFileExists(t, permit, "there must be no permit before client access is open")
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 	require.NoFileExists(t, permit)
 	require.NoError(t, a.OpenGate(a.ctx()))
@@ -163,8 +166,8 @@ func TestArchivePermissionUnderAGuard(t *testing.T) {
 	require.NoFileExists(t, permit)
 }
 
-// What was not archived when the primary changed the new one archives, however long ago it was written: it has kept it. Where it
-// could not, that is said, until there is a new base backup.
+// TestArchiveOutage verifies that a new primary retains and archives all WAL that the former
+// primary had not archived, regardless of its age, and reports no gap.
 func TestArchiveOutOfOrder(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
@@ -207,7 +210,7 @@ func TestArchiveOutOfOrder(t *testing.T) {
 	require.NotContains(t, b.log(), "missing from the archive")
 }
 
-// An archive command that hangs does not hold up a stop: the next primary archives the file.
+// TestArchiveHangs verifies that a hanging archive command does not block a shutdown.
 func TestArchiveHangs(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
@@ -216,8 +219,8 @@ func TestArchiveHangs(t *testing.T) {
 		cfg.Archive.Command = "touch " + begun + "; sleep 600; exit 1"
 	})
 	a.switchSegment()
-	a.await("an archive command that hangs", func() bool {
-		require.NoError(t, a.SelfCheck(a.ctx())) // wakes the postmaster, which starts the archiver anew
+	a.await("the archive command starts", func() bool {
+		require.NoError(t, a.SelfCheck(a.ctx())) // wakes the postmaster, which restarts the archiver
 		return slices.Contains(place.files(t), "begun")
 	})
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))

@@ -11,8 +11,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// BenchmarkOperations prints what the main operations cost on a small server:
-// go test -bench Operations -benchtime 10x ./pg/pgctl.
+// BenchmarkOperations measures the main operations on a small server. Run it with:
+//
+//	go test -bench Operations -benchtime 10x ./pg/pgctl
 func BenchmarkOperations(b *testing.B) {
 	b.Run("start", func(b *testing.B) {
 		n := newPrimary(b, "a")
@@ -92,9 +93,8 @@ func BenchmarkOperations(b *testing.B) {
 	b.Run("standby", benchmarkStandby)
 }
 
-// benchmarkExitKnown is the time from the signal that kills the postmaster to the end
-// of WaitChange, which is more than the time since its exit: "median-ms" is to be
-// below 20.
+// benchmarkExitKnown measures the time from killing the postmaster until WaitChange returns, which
+// includes the time that the process takes to exit. The target for "median-ms" is below 20.
 func benchmarkExitKnown(b *testing.B) {
 	n := newPrimary(b, "a", quick)
 	var took []time.Duration
@@ -112,8 +112,8 @@ func benchmarkExitKnown(b *testing.B) {
 	b.ReportMetric(median(took), "median-ms")
 }
 
-// benchmarkPromoteReturns is the time from the first answer by which the server is a
-// primary to the end of Promote: "median-ms" is to be at most 150.
+// benchmarkPromoteReturns measures the time from the first query that sees a primary until Promote
+// returns. The target for "median-ms" is at most 150.
 func benchmarkPromoteReturns(b *testing.B) {
 	n := newPrimary(b, "a", quick)
 	next := pg.Timeline(1)
@@ -124,7 +124,7 @@ func benchmarkPromoteReturns(b *testing.B) {
 		next++
 		observer, err := n.connect("postgres")
 		require.NoError(b, err)
-		_, err = observer.Exec(n.ctx(), "SET application_name = 'pghad'").ReadAll() // it is not ended as a client
+		_, err = observer.Exec(n.ctx(), "SET application_name = 'pghad'").ReadAll() // keeps Promote from terminating this session
 		require.NoError(b, err)
 		primary := make(chan time.Time, 1)
 		go func() {
@@ -151,7 +151,7 @@ func benchmarkPromoteReturns(b *testing.B) {
 	b.ReportMetric(median(took), "median-ms")
 }
 
-// median in milliseconds.
+// median returns the median in milliseconds.
 func median(took []time.Duration) float64 {
 	slices.Sort(took)
 	return float64(took[len(took)/2]) / float64(time.Millisecond)

@@ -14,11 +14,11 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// onXFS mounts a file system whose files can share their blocks.
+// onXFS mounts a file system that supports reflinks at path.
 func onXFS(t *testing.T, path string) {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		testbed.Skipf(t, "only root may mount XFS")
+		testbed.Skipf(t, "mounting XFS requires root")
 	}
 	image := filepath.Join(t.TempDir(), "image")
 	require.NoError(t, os.WriteFile(image, nil, 0o600))
@@ -26,7 +26,7 @@ func onXFS(t *testing.T, path string) {
 	require.NoError(t, os.MkdirAll(path, 0o755))
 	for _, argv := range [][]string{{"mkfs.xfs", "-q", "-m", "reflink=1", image}, {"mount", "-o", "loop", image, path}} {
 		if out, err := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput(); err != nil {
-			testbed.Skipf(t, "XFS cannot be mounted here: %s: %v %s", argv[0], err, out)
+			testbed.Skipf(t, "could not mount XFS: %s: %v %s", argv[0], err, out)
 		}
 	}
 	t.Cleanup(func() {
@@ -35,8 +35,8 @@ func onXFS(t *testing.T, path string) {
 	})
 }
 
-// TestCloneBesideOfOwnFiles: where files can share their blocks, a copy beside the data takes neither the time nor the
-// room of the whole data, and the old data stays as it was. The WAL lies elsewhere, behind a link.
+// TestCloneBesideWithReflinks verifies that, with reflinks, CloneBeside does not need space for a
+// full copy and leaves the old data unchanged. pg_wal is a symlink in this test.
 func TestCloneBesideOfOwnFiles(t *testing.T) {
 	t.Parallel()
 	disk := ""

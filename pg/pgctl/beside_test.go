@@ -17,14 +17,14 @@ func TestCloneBeside(t *testing.T) {
 	t.Parallel()
 	a, b := diverge(t, quick, keeping)
 	_, err := a.CloneBeside(a.ctx(), b.up("a"))
-	require.ErrorContains(t, err, "stop it first", "it is a primary")
+	require.ErrorContains(t, err, "stop it first", "a running primary must be rejected")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
-	require.NoError(t, a.TakeBack(a.ctx()), "nothing is kept")
-	require.NoError(t, a.GiveUp(a.ctx()), "nothing is kept")
+	require.NoError(t, a.TakeBack(a.ctx()), "TakeBack must succeed when no data is retained")
+	require.NoError(t, a.GiveUp(a.ctx()), "GiveUp must succeed when no data is retained")
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 
 	floor, err := a.CloneBeside(a.ctx(), b.up("a"))
-	require.NoError(t, err, "while it runs as a standby")
+	require.NoError(t, err, "CloneBeside must work on a running standby")
 	require.Equal(t, pg.Timeline(2), floor.Timeline)
 	require.LessOrEqual(t, floor.LSN, b.status().Flushed)
 	disk, err := a.OnDisk(a.ctx())
@@ -32,16 +32,16 @@ func TestCloneBeside(t *testing.T) {
 	require.True(t, disk.Kept)
 	require.True(t, disk.Standby)
 	_, err = a.Rewind(a.ctx(), b.up("a"))
-	require.ErrorContains(t, err, "is kept")
+	require.ErrorContains(t, err, "is retained")
 	_, err = a.Clone(a.ctx(), b.up("a"))
-	require.ErrorContains(t, err, "is kept")
+	require.ErrorContains(t, err, "is retained")
 	_, err = a.CloneBeside(a.ctx(), b.up("a"))
-	require.ErrorContains(t, err, "is kept")
+	require.ErrorContains(t, err, "is retained")
 	require.NoError(t, a.StartStandby(a.ctx(), b.up("a")))
 	a.awaitStreaming(b)
 	require.Equal(t, "1", a.sql("SELECT count(*) FROM t"))
 
-	require.NoError(t, a.TakeBack(a.ctx()), "while the copy runs")
+	require.NoError(t, a.TakeBack(a.ctx()), "TakeBack must work while the server is running on the copy")
 	a.requireNothingKept()
 	disk, err = a.OnDisk(a.ctx())
 	require.NoError(t, err)
@@ -51,16 +51,17 @@ func TestCloneBeside(t *testing.T) {
 	require.NoError(t, a.Fence(a.ctx()))
 	own, err := a.Position(a.ctx())
 	require.NoError(t, err)
-	require.Equal(t, pg.Timeline(1), own.Timeline, "it votes with what it had")
+	require.Equal(t, pg.Timeline(1), own.Timeline, "the node must vote with its original data")
 
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	_, err = a.CloneBeside(a.ctx(), b.up("a"))
-	require.NoError(t, err, "while it is stopped")
+	require.NoError(t, err, "CloneBeside must work on a stopped server")
 	a.settles(b)
 	require.Equal(t, "a", a.sql("SHOW cluster_name"))
 }
 
-// A copy beside the data that is called off, or fails, leaves a server that runs.
+// TestCloneBesideThatFails verifies that a failed or canceled CloneBeside leaves the server
+// running.
 func TestCloneBesideThatFails(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
@@ -78,17 +79,17 @@ func TestCloneBesideThatFails(t *testing.T) {
 		_, err := b.CloneBeside(ctx, a.up("b"))
 		done <- err
 	}()
-	b.await("the copy has begun", func() bool { _, ok := b.Copying(); return ok })
+	b.await("the copy starts", func() bool { _, ok := b.Copying(); return ok })
 	cancel()
 	require.ErrorIs(t, <-done, context.Canceled)
 	b.requireNothingKept()
 	require.Equal(t, process, b.status().Postgres)
 	_, err = b.Position(b.ctx())
-	require.NoError(t, err, "it is fenced as before")
+	require.NoError(t, err, "the standby must still be fenced")
 }
 
-// TestCopiesOnVolumes: the data directory is a mount point; WAL, a tablespace and a certificate
-// are where a person has put them, and stay there in a copy, beside the data or in its place.
+// TestCopiesOnVolumes verifies that Clone and CloneBeside preserve a custom layout: a data
+// directory that is a mount point, relocated WAL, a relocated tablespace and a certificate.
 func TestCopiesOnVolumes(t *testing.T) {
 	t.Parallel()
 	if !mayMount(t) {
@@ -160,7 +161,8 @@ func TestCopiesOnVolumes(t *testing.T) {
 	follows()
 }
 
-// There is no room for two.
+// TestCloneBesideOnASmallDisk verifies that CloneBeside fails cleanly if there is no space for two
+// copies.
 func TestCloneBesideOnASmallDisk(t *testing.T) {
 	t.Parallel()
 	if !mayMount(t) {
@@ -185,8 +187,8 @@ func TestCloneBesideOnASmallDisk(t *testing.T) {
 	require.Equal(t, pg.HealthAlive, b.status().Health)
 
 	full := filepath.Join(filepath.Dir(b.cfg.DataDir), "full")
-	require.Error(t, os.WriteFile(full, make([]byte, 100<<20), 0o600), "as far as it goes")
-	require.Contains(t, b.status().DiskFull, "less than 16 MB are free for PostgreSQL in "+b.cfg.DataDir)
+	require.Error(t, os.WriteFile(full, make([]byte, 100<<20), 0o600), "the write must fill the disk")
+	require.Contains(t, b.status().DiskFull, "less than 16 MB is available to PostgreSQL in "+b.cfg.DataDir)
 	require.NoError(t, os.Remove(full))
 	require.NoError(t, os.Remove(filepath.Join(filepath.Dir(b.cfg.DataDir), "taken")))
 	require.Empty(t, b.status().DiskFull)

@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// fakeBinaries is a directory of programs that say they are of a version.
+// fakeBinaries returns a directory of scripts that report the given PostgreSQL version.
 func fakeBinaries(t *testing.T, version string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -29,15 +29,15 @@ func TestNewest(t *testing.T) {
 	client := fakeBinaries(t, "17.1")
 	require.NoError(t, os.Remove(filepath.Join(client, "initdb")))
 	dirs := []string{old, fifteen, sixteen, client, "/nowhere"}
-	require.Equal(t, sixteen, newest(dirs, 0), "what has no server does not count")
+	require.Equal(t, sixteen, newest(dirs, 0), "a client-only installation must be ignored")
 	require.Equal(t, fifteen, newest(dirs, 15))
 	require.Empty(t, newest(dirs, 14))
 	later := fakeBinaries(t, "19.1")
-	require.Equal(t, sixteen, newest(append(dirs, later), 0), "what is supported comes first")
+	require.Equal(t, sixteen, newest(append(dirs, later), 0), "a supported version must be preferred")
 	require.Equal(t, later, newest([]string{later}, 0))
 }
 
-// TestLaterVersion: a server whose files may have another form is refused before it is touched.
+// TestLaterVersion verifies that a newer major version, whose file formats may differ, is rejected.
 func TestLaterVersion(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -46,11 +46,11 @@ func TestLaterVersion(t *testing.T) {
 		Name: "a", ReplicationPassword: "secret",
 	})
 	require.ErrorIs(t, err, pg.ErrUnsupported)
-	require.ErrorContains(t, err, "PostgreSQL 19, which this version of pghad does not know")
+	require.ErrorContains(t, err, "PostgreSQL 19, which this version of pghad does not support")
 }
 
-// TestFindBinaries: the programs are those of the version that has made the data, whatever
-// else is installed.
+// TestFindBinaries verifies that the binaries matching the data's version are selected, even if a
+// newer version is installed.
 func TestFindBinaries(t *testing.T) {
 	dir, installed := t.TempDir(), testbed.NeedPostgres(t)
 	version, err := Version(installed)
@@ -65,14 +65,14 @@ func TestFindBinaries(t *testing.T) {
 		require.NoError(t, err)
 		return version / 10000
 	}
-	require.Equal(t, 18, found(), "the newest for new data")
+	require.Equal(t, 18, found(), "without data, the newest version must be selected")
 	_, err = FindBinDirOf(98)
 	require.ErrorIs(t, err, pg.ErrBinaries)
 	require.ErrorContains(t, err, "no PostgreSQL 98 server found")
 
 	installed, err = FindBinDirOf(major)
 	require.NoError(t, err)
-	for _, name := range []string{"data.old", "data"} { // a copy that was cut off between two renames, and data
+	for _, name := range []string{"data.old", "data"} { // a clone interrupted between its renames, and normal data
 		require.NoError(t, os.Mkdir(filepath.Join(dir, name), 0o700))
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name, "PG_VERSION"), []byte(strconv.Itoa(major)+"\n"), 0o600))
 		bin, err := cfg.findBinaries()

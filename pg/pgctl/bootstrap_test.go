@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// copied is a base backup of a server, where its user can read it.
+// baseBackup takes a base backup that the server's user can read, and returns its path.
 func (n *node) copied() string {
 	n.tb.Helper()
 	dir, err := os.MkdirTemp("", "backup")
@@ -37,7 +37,8 @@ func (n *node) copied() string {
 	return backup
 }
 
-// A cluster begins with a backup, recovered to a point in time from the archive.
+// TestRestoreToAPointInTime verifies that a cluster can be bootstrapped by point-in-time recovery
+// from a backup and an archive.
 func TestRestoreToAPointInTime(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
@@ -50,7 +51,7 @@ func TestRestoreToAPointInTime(t *testing.T) {
 
 	b := newNode(t, "b", quick, func(cfg *pgctl.Config) {
 		cfg.ReplicationPassword = "another"
-		cfg.Parameters["password_encryption"] = "md5" // the default of version 13
+		cfg.Parameters["password_encryption"] = "md5" // the default in PostgreSQL 13
 	})
 	from := pgctl.Backup{
 		Command:        []string{"cp", "-a", backup + "/.", "{dir}"},
@@ -83,10 +84,11 @@ func TestRestoreToAPointInTime(t *testing.T) {
 	require.Equal(t, "off", b.sql("SHOW archive_mode"))
 	c := newNode(t, "c", quick, func(cfg *pgctl.Config) { cfg.ReplicationPassword = "another" })
 	_, err = c.Clone(c.ctx(), b.up("c"))
-	require.NoError(t, err, "the replication role has this cluster's password")
+	require.NoError(t, err, "the replication role must have the new cluster's password")
 }
 
-// A restore_command that fails is named by its own words, and what the backup's command has restored is kept for it.
+// TestRestoreCommandFails verifies that the error includes the output of a failing restore_command,
+// and that the restored files are kept for the next attempt.
 func TestRestoreCommandFails(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
@@ -102,9 +104,9 @@ func TestRestoreCommandFails(t *testing.T) {
 	mark := filepath.Join(b.cfg.DataDir, "mark")
 	b.place(mark, "")
 	for command, want := range map[string]string{
-		"echo 'Permission denied (publickey)' >&2; false": "needs: Permission denied (publickey) (FATAL",
+		"echo 'Permission denied (publickey)' >&2; false": "recovery: Permission denied (publickey) (FATAL",
 		"/none/fetch %f": "/none/fetch",
-		"false":          "needs: FATAL",
+		"false":          "recovery: FATAL",
 	} {
 		from.RestoreCommand = command
 		err := b.Restore(b.ctx(), from)
@@ -114,7 +116,7 @@ func TestRestoreCommandFails(t *testing.T) {
 	}
 	from.RestoreCommand = "cp " + string(place) + "/%f %p"
 	require.NoError(t, b.Restore(b.ctx(), from))
-	require.FileExists(t, mark, "the backup was restored once")
+	require.FileExists(t, mark, "the backup must be restored only once")
 	require.NoError(t, b.StartPrimary(b.ctx(), warrant{}, pg.SyncSetting{}))
 	require.Equal(t, a.sql("SELECT count(*) FROM t"), b.sql("SELECT count(*) FROM t"))
 }
@@ -130,9 +132,9 @@ func TestAgentKilledInRestore(t *testing.T) {
 		b := newNode(t, "b", quick)
 		b.runBy(by)
 		killed{n: b, by: by, order: order{Work: "restore", Backup: from}, finish: func() {
-			require.Equal(t, pg.HealthDead, b.status().Health, "no server in recovery is left")
+			require.Equal(t, pg.HealthDead, b.status().Health, "the recovering server must have been stopped")
 			if _, err := b.OnDisk(b.ctx()); err != nil {
-				require.Error(t, b.StartStandby(b.ctx(), pg.Upstream{}), "it is not started half-made")
+				require.Error(t, b.StartStandby(b.ctx(), pg.Upstream{}), "an incomplete restore must not be started")
 				require.NoError(t, b.Restore(b.ctx(), from))
 			}
 			b.lead(pg.SyncSetting{})
@@ -141,7 +143,8 @@ func TestAgentKilledInRestore(t *testing.T) {
 	})
 }
 
-// A server that somebody else has made and run becomes a node.
+// TestAdoptAnExistingServer verifies that a server that was created and run without pghad can
+// become a node.
 func TestAdoptAnExistingServer(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", quick, func(cfg *pgctl.Config) { cfg.MonitorUser = "watcher" })
@@ -150,7 +153,7 @@ func TestAdoptAnExistingServer(t *testing.T) {
 	require.NoError(t, before.StartPrimary(before.ctx(), warrant{}, pg.SyncSetting{}))
 	before.sql("CREATE TABLE t(i int); INSERT INTO t VALUES (7)")
 
-	// As an administrator has it: plain files, of which one lies elsewhere.
+	// Simulate a manually managed server, with its configuration outside the data directory.
 	require.NoError(t, before.Stop(before.ctx(), pg.StopFast))
 	require.NoError(t, os.Rename(before.cfg.DataDir, a.cfg.DataDir))
 	elsewhere := filepath.Join(filepath.Dir(a.cfg.DataDir), "postgresql.conf")
@@ -177,7 +180,7 @@ func TestAdoptAnExistingServer(t *testing.T) {
 	old, err := os.ReadFile(filepath.Join(a.cfg.DataDir, "pg_hba.conf.old"))
 	require.NoError(t, err)
 	require.Equal(t, "host all all all md5\n", string(old))
-	require.ErrorContains(t, a.Adopt(a.ctx(), existing), "the server runs")
+	require.ErrorContains(t, a.Adopt(a.ctx(), existing), "server is running")
 	b := newNode(t, "b", quick)
 	_, err = b.Clone(b.ctx(), a.up("b"))
 	require.NoError(t, err)
@@ -207,8 +210,8 @@ func (n *node) read(name string) string {
 	return string(text)
 }
 
-// TestCheckInit: what initdb would refuse is known before anything is made, and what it is
-// told counts.
+// TestCheckInit verifies that CheckInit detects invalid initdb arguments without creating anything,
+// and that Init applies valid ones.
 func TestCheckInit(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "n", quick, func(cfg *pgctl.Config) {
@@ -230,7 +233,8 @@ func TestCheckInit(t *testing.T) {
 	require.Equal(t, "É|off|1MB", n.sql("SELECT upper('é') || '|' || current_setting('data_checksums') || '|' || current_setting('wal_segment_size')"))
 }
 
-// TestInitSQL: a new cluster has what its statements make, and one of them that fails leaves no cluster that could be started.
+// TestInitSQL verifies that Init runs the InitSQL statements, and that a failing statement leaves
+// no cluster that can be started.
 func TestInitSQL(t *testing.T) {
 	t.Parallel()
 	statements := []string{"CREATE ROLE app LOGIN", "CREATE DATABASE orders OWNER nobody"}
@@ -240,7 +244,7 @@ func TestInitSQL(t *testing.T) {
 	require.ErrorContains(t, n.Init(n.ctx()), `role "nobody" does not exist`)
 	require.Error(t, n.StartPrimary(n.ctx(), warrant{}, pg.SyncSetting{}))
 	statements[1] = "CREATE DATABASE orders OWNER app"
-	require.NoError(t, n.Init(n.ctx()), "it can be repeated")
+	require.NoError(t, n.Init(n.ctx()), "Init must be retryable")
 	require.NoError(t, n.StartPrimary(n.ctx(), warrant{}, pg.SyncSetting{}))
 	require.Equal(t, "app", n.sql("SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = 'orders'"))
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// TestCertificateIsReplaced: a running server shows a new certificate once it is told to read its
-// files again.
+// TestCertificateIsReplaced verifies that a running server presents a new certificate after a
+// reload.
 func TestCertificateIsReplaced(t *testing.T) {
 	t.Parallel()
 	account, err := testbed.ServerAccount()
@@ -44,7 +44,7 @@ func TestCertificateIsReplaced(t *testing.T) {
 			return err
 		}
 		_, err = pgconn.ConnectConfig(a.ctx(), config)
-		require.ErrorContains(t, err, "pg_hba.conf", "no rule admits a client there")
+		require.ErrorContains(t, err, "pg_hba.conf", "no pg_hba.conf rule allows this client")
 		return serial
 	}
 	first := shown()
@@ -54,5 +54,5 @@ func TestCertificateIsReplaced(t *testing.T) {
 	require.Equal(t, first, shown())
 	settings.Reload = true
 	require.NoError(t, a.Reconfigure(a.ctx(), settings))
-	a.await("the new certificate", func() bool { return shown() != first })
+	a.await("the server presents the new certificate", func() bool { return shown() != first })
 }

@@ -21,23 +21,24 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// patience bounds every wait of these tests; it is reached only by a failure.
+// testTimeout limits every wait in these tests. Only a failing test reaches it.
 const patience = 90 * time.Second
 
-// needPostgres is testbed.NeedPostgres, and as root needs a user for the servers, too.
+// needPostgres is like testbed.NeedPostgres, but when run as root it also requires the postgres
+// user.
 func needPostgres(tb testing.TB) string {
 	tb.Helper()
 	dir := testbed.NeedPostgres(tb)
 	if _, err := user.Lookup("postgres"); os.Geteuid() == 0 && err != nil {
 		if os.Getenv("CI") == "true" {
-			tb.Fatalf("as root these tests need the user postgres: %v", err)
+			tb.Fatalf("running these tests as root requires the postgres user: %v", err)
 		}
-		testbed.Skipf(tb, "as root these tests need the user postgres: %v", err)
+		testbed.Skipf(tb, "running these tests as root requires the postgres user: %v", err)
 	}
 	return dir
 }
 
-// node is one server of a test and its controller.
+// node is a test server and its controller.
 type node struct {
 	*pgctl.Controller
 	tb   testing.TB
@@ -45,12 +46,12 @@ type node struct {
 	name string
 }
 
-// newNode makes a controller with directories and a port of its own; the server
-// is stopped and everything removed at the end of the test.
+// newNode creates a controller with its own directories and port. At the end of the test, the
+// server is stopped and the directories are removed.
 func newNode(tb testing.TB, name string, edit ...func(*pgctl.Config)) *node {
 	tb.Helper()
 	bin := needPostgres(tb)
-	root, err := os.MkdirTemp("", "pgctl") //nolint:usetesting // the server's user must get through, and its socket's path is short
+	root, err := os.MkdirTemp("", "pgctl") //nolint:usetesting // the server's user needs access, and the socket path must be short
 	require.NoError(tb, err)
 	tb.Cleanup(func() { require.NoError(tb, testbed.RemoveAll(root)) })
 	require.NoError(tb, os.Chmod(root, 0o755))
@@ -84,7 +85,7 @@ func newNode(tb testing.TB, name string, edit ...func(*pgctl.Config)) *node {
 	return n
 }
 
-// open makes a (new) controller, as a restarted agent does.
+// open creates a new controller, as a restarted agent does.
 func (n *node) open() {
 	n.tb.Helper()
 	controller, err := pgctl.New(n.cfg)
@@ -92,8 +93,8 @@ func (n *node) open() {
 	n.Controller = controller
 }
 
-// freePort finds a port below those that the system gives to clients, so that
-// no connection of a test running beside takes it before the server listens.
+// freePort returns a port below the ephemeral range, so that an outgoing connection of a parallel
+// test cannot take it before the server listens.
 func freePort(tb testing.TB) int {
 	tb.Helper()
 	ports, err := testbed.FreePorts(1)
@@ -115,12 +116,12 @@ func (n *node) ctx() context.Context {
 	return ctx
 }
 
-// up is this node as an upstream, for a standby of that name.
+// up returns this node as the upstream for the named standby.
 func (n *node) up(standby string) pg.Upstream {
 	return pg.Upstream{Host: "127.0.0.1", Port: n.cfg.Port, Name: standby}
 }
 
-// connect opens a session of a client.
+// connect opens a client session as user.
 func (n *node) connect(user string) (*pgconn.PgConn, error) {
 	return pgconn.Connect(n.ctx(), fmt.Sprintf("host=%s port=%d user=%s dbname=postgres sslmode=disable", n.cfg.StateDir, n.cfg.Port, user))
 }
@@ -133,8 +134,8 @@ func (n *node) sql(statement string) string {
 	return value
 }
 
-// replayIsPaused reports whether nothing is replayed. Version 13 says only that it was
-// told to pause; from then on it replays nothing more.
+// replayIsPaused reports whether replay is paused. PostgreSQL 13 reports only that a pause was
+// requested, but it replays nothing further after that.
 func (n *node) replayIsPaused() bool {
 	n.tb.Helper()
 	version, err := pgctl.Version(n.cfg.BinDir)
@@ -150,7 +151,7 @@ func (n *node) trySQL(statement string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer conn.Close(n.ctx()) //nolint:errcheck // nothing is lost
+	defer conn.Close(n.ctx()) //nolint:errcheck // a failed close loses no data
 	results, err := conn.Exec(n.ctx(), statement).ReadAll()
 	if err != nil {
 		return "", err
@@ -169,13 +170,14 @@ func (n *node) status() pg.Status {
 	return status
 }
 
-// await polls until ok; the wait is for an event that only the server knows.
+// await polls until ok returns true. It is for conditions that have no event.
 func (n *node) await(what string, ok func() bool) {
 	n.tb.Helper()
 	require.Eventually(n.tb, ok, patience, 5*time.Millisecond, what)
 }
 
-// awaitStreaming waits until the standby has flushed what the primary has.
+// awaitStreaming waits until the standby is streaming and has replayed everything that the primary
+// has flushed.
 func (n *node) awaitStreaming(primary *node) {
 	n.tb.Helper()
 	target, err := pg.ParseLSN(primary.sql("SELECT pg_current_wal_flush_lsn()"))
@@ -186,7 +188,7 @@ func (n *node) awaitStreaming(primary *node) {
 	})
 }
 
-// kill9 kills the postmaster as a crash does.
+// kill9 sends SIGKILL to the postmaster and returns its PID.
 func (n *node) kill9() int {
 	n.tb.Helper()
 	pid := n.status().Postgres
@@ -195,7 +197,7 @@ func (n *node) kill9() int {
 	return pid
 }
 
-// crash is kill9, noticed.
+// crash kills the postmaster and waits until the controller notices.
 func (n *node) crash() {
 	n.tb.Helper()
 	seen := n.status().Generation
@@ -204,13 +206,13 @@ func (n *node) crash() {
 	require.NoError(n.tb, err)
 }
 
-// warrant is in force while err is nil.
+// warrant is a write lease that is valid while err is nil.
 type warrant struct{ err error }
 
 func (w warrant) Check() error     { return w.err }
 func (w warrant) Until() time.Time { return time.Now().Add(time.Hour) }
 
-// newPrimary makes a running primary with a table t and the role client.
+// newPrimary returns a running primary that has a table t and a role named client.
 func newPrimary(tb testing.TB, name string, edit ...func(*pgctl.Config)) *node {
 	tb.Helper()
 	n := newNode(tb, name, edit...)
@@ -221,7 +223,7 @@ func newPrimary(tb testing.TB, name string, edit ...func(*pgctl.Config)) *node {
 	return n
 }
 
-// newStandby makes a standby that streams from a primary, as name.
+// newStandby returns a standby that streams from primary with the given application name.
 func newStandby(tb testing.TB, name string, primary *node, edit ...func(*pgctl.Config)) *node {
 	tb.Helper()
 	n := newNode(tb, name, edit...)

@@ -16,12 +16,12 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// byCommands runs a node's server by pg_ctl, which stands for whoever runs the
-// user's servers. It notes each start and stop.
+// byCommands makes a node run its server with pg_ctl, which stands in for a service manager. The
+// commands record each start and stop.
 func byCommands(tb testing.TB) func(*pgctl.Config) {
 	tb.Helper()
 	if _, err := exec.LookPath("runuser"); err != nil && os.Geteuid() == 0 {
-		testbed.Skipf(tb, "as root this needs runuser of util-linux")
+		testbed.Skipf(tb, "running this test as root requires runuser from util-linux")
 	}
 	return func(cfg *pgctl.Config) {
 		as := ""
@@ -39,10 +39,10 @@ func byCommands(tb testing.TB) func(*pgctl.Config) {
 	}
 }
 
-// notes is the file in which the commands note what they do.
+// commandLogPath returns the file in which the commands record their calls.
 func (n *node) notes() string { return filepath.Join(filepath.Dir(n.cfg.DataDir), "noted") }
 
-// noted is what the commands have noted.
+// commandLog returns the calls that the commands have recorded.
 func (n *node) noted() string {
 	n.tb.Helper()
 	text, err := os.ReadFile(n.notes())
@@ -58,14 +58,14 @@ func TestServerRunByCommands(t *testing.T) {
 	require.Equal(t, pg.ProcessRunning, status.Process)
 	require.NotEqual(t, os.Getpid(), a.parentOf(status.Postgres))
 
-	// The controller is made anew, the server stays.
+	// The server keeps running when the controller is restarted.
 	require.NoError(t, a.Close())
 	a.open()
 	require.Equal(t, status.Postgres, a.status().Postgres)
 	require.NoError(t, a.SetSync(a.ctx(), anyOf(1, "b")))
 	a.sql("INSERT INTO t VALUES (1)")
 
-	// Its end is an event, and so is the next start.
+	// The controller detects the exit, and can start the server again.
 	seen := a.status().Generation
 	a.kill9()
 	_, err := a.WaitChange(a.ctx(), seen)
@@ -84,7 +84,7 @@ func TestServerRunByCommands(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, b.Stop(b.ctx(), pg.StopImmediate))
 	require.Equal(t, pg.HealthDead, b.status().Health)
-	require.Equal(t, "start\n", b.noted(), "an immediate stop waits for no command")
+	require.Equal(t, "start\n", b.noted(), "an immediate shutdown must not run a command")
 }
 
 func TestCommandsThatFail(t *testing.T) {
@@ -114,28 +114,29 @@ func TestCommandsThatFail(t *testing.T) {
 	}), "start command sh took longer than 100ms")
 	require.Equal(t, pg.HealthDead, a.status().Health)
 
-	// A stop command that fails does not keep the server from being stopped.
+	// The server is stopped even if the stop command fails.
 	require.NoError(t, start(func(c *pgctl.Commands) { c.Stop = []string{"false"} }))
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.Equal(t, pg.ProcessStopped, a.status().Process)
 
-	// A start that is cut off is undone.
+	// An interrupted start is rolled back.
 	require.NoError(t, start(func(*pgctl.Commands) {}))
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	short, cancel := context.WithCancel(a.ctx())
 	started := make(chan error, 1)
 	go func() { started <- a.StartStandby(short, pg.Upstream{}) }()
-	a.await("the server is being started", func() bool { return a.serverRuns() })
+	a.await("the server process appears", func() bool { return a.serverRuns() })
 	cancel()
 	if err := <-started; err != nil {
 		require.ErrorIs(t, err, context.Canceled)
 	}
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
-	a.await("no server is left", func() bool { return !a.serverRuns() }) // pg_ctl waits for the end of its postmaster.pid only
+	a.await("the server exits", func() bool { return !a.serverRuns() }) // pg_ctl waits only for postmaster.pid to disappear
 }
 
-// pg_ctl puts the postmaster into a session of its own, and systemctl leaves it to
-// systemd: the death of the start command does not end what it has begun.
+// TestStartCommandInterruptedEarly interrupts a start command before its postmaster exists. Killing
+// the command would not cancel the start, because pg_ctl runs the postmaster in its own session and
+// systemctl leaves the job to systemd.
 func TestStartCommandCutOffBeforeItsPostmaster(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", byCommands(t))
@@ -151,7 +152,7 @@ func TestStartCommandCutOffBeforeItsPostmaster(t *testing.T) {
 	short, cancel := context.WithCancel(a.ctx())
 	started := make(chan error, 1)
 	go func() { started <- a.StartStandby(short, pg.Upstream{}) }()
-	a.await("the start command runs", func() bool { _, err := os.Stat(begun); return err == nil })
+	a.await("the start command is running", func() bool { _, err := os.Stat(begun); return err == nil })
 	cancel()
 	a.await("the stop command has been run", func() bool {
 		text, err := os.ReadFile(a.notes())
@@ -160,7 +161,7 @@ func TestStartCommandCutOffBeforeItsPostmaster(t *testing.T) {
 	require.NoError(t, os.WriteFile(proceed, nil, 0o600))
 	require.ErrorIs(t, <-started, context.Canceled)
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
-	// It is told so again and again until the start command has ended.
-	require.Regexp(t, `^(stop\n)+start\n(stop\n)+$`, a.noted(), "the server that came is stopped")
+	// The stop command is repeated until the start command has exited.
+	require.Regexp(t, `^(stop\n)+start\n(stop\n)+$`, a.noted(), "the server must be stopped after its late start")
 	require.False(t, a.serverRuns())
 }

@@ -15,7 +15,7 @@ import (
 func validConfig(t *testing.T) pgctl.Config {
 	t.Helper()
 	bin := needPostgres(t)
-	root, err := os.MkdirTemp("", "pgctl") //nolint:usetesting // the server's user must get through, and its socket's path is short
+	root, err := os.MkdirTemp("", "pgctl") //nolint:usetesting // the server's user needs access, and the socket path must be short
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(root)) })
 	return pgctl.Config{
@@ -27,32 +27,32 @@ func TestConfigIsChecked(t *testing.T) {
 	t.Parallel()
 	cfg := validConfig(t)
 	for want, edit := range map[string]func(*pgctl.Config){
-		"set BinDir":                    func(c *pgctl.Config) { c.BinDir = "/nowhere" },
-		`DataDir "data"`:                func(c *pgctl.Config) { c.DataDir = "data" },
-		`StateDir ""`:                   func(c *pgctl.Config) { c.StateDir, c.SocketDir = "", "/tmp" },
-		"one must not lie inside":       func(c *pgctl.Config) { c.StateDir = filepath.Join(c.DataDir, "state") },
-		"a unix socket's path":          func(c *pgctl.Config) { c.SocketDir = "/tmp/" + strings.Repeat("x", 100) },
-		"TCP port 70000":                func(c *pgctl.Config) { c.Port = 70000 },
-		"ReplicationPassword":           func(c *pgctl.Config) { c.ReplicationPassword = "" },
-		"is the superuser":              func(c *pgctl.Config) { c.ReplicationUser = "postgres" },
-		"SSLMode":                       func(c *pgctl.Config) { c.SSLMode = "maybe" },
-		"database \"template1\"":        func(c *pgctl.Config) { c.Database = "template1" },
-		"HBA":                           func(c *pgctl.Config) { c.HBA = []string{"local all all trust\nhost all all all trust"} },
-		"nobody-of-this-name":           func(c *pgctl.Config) { c.User = "nobody-of-this-name" },
-		"is managed":                    func(c *pgctl.Config) { c.Parameters = map[string]string{"Primary_ConnInfo": "x"} },
-		"use on or remote_apply":        func(c *pgctl.Config) { c.Parameters = map[string]string{"synchronous_commit": "local"} },
-		"must be on":                    func(c *pgctl.Config) { c.Parameters = map[string]string{"fsync": "off"} },
-		"at least 5":                    func(c *pgctl.Config) { c.Parameters = map[string]string{"max_wal_senders": "2"} },
-		"the same setting":              func(c *pgctl.Config) { c.Parameters = map[string]string{"work_mem": "1MB", "Work_Mem": "2MB"} },
-		"parameter name":                func(c *pgctl.Config) { c.Parameters = map[string]string{"a = 'b'\nc": "1"} },
-		"standbys require replica":      func(c *pgctl.Config) { c.Parameters = map[string]string{"wal_level": "minimal"} },
-		"Name has at most":              func(c *pgctl.Config) { c.Name = "ä" },
-		"set it to host names":          func(c *pgctl.Config) { c.ListenHost = "a'b" },
-		"set it to a directory outside": func(c *pgctl.Config) { c.SocketDir = c.DataDir },
-		"a name has at most 63 bytes":   func(c *pgctl.Config) { c.Superuser = `a"b` },
-		"each entry is one line":        func(c *pgctl.Config) { c.Ident = []string{"a\nb"} },
-		"zero byte":                     func(c *pgctl.Config) { c.Parameters = map[string]string{"work_mem": "\x00"} },
-		"cannot run as root":            func(c *pgctl.Config) { c.User = "root" },
+		"set BinDir":               func(c *pgctl.Config) { c.BinDir = "/nowhere" },
+		`DataDir "data"`:           func(c *pgctl.Config) { c.DataDir = "data" },
+		`StateDir ""`:              func(c *pgctl.Config) { c.StateDir, c.SocketDir = "", "/tmp" },
+		"must not be nested":       func(c *pgctl.Config) { c.StateDir = filepath.Join(c.DataDir, "state") },
+		"is too long":              func(c *pgctl.Config) { c.SocketDir = "/tmp/" + strings.Repeat("x", 100) },
+		"TCP port 70000":           func(c *pgctl.Config) { c.Port = 70000 },
+		"ReplicationPassword":      func(c *pgctl.Config) { c.ReplicationPassword = "" },
+		"is the superuser":         func(c *pgctl.Config) { c.ReplicationUser = "postgres" },
+		"SSLMode":                  func(c *pgctl.Config) { c.SSLMode = "maybe" },
+		"database \"template1\"":   func(c *pgctl.Config) { c.Database = "template1" },
+		"HBA":                      func(c *pgctl.Config) { c.HBA = []string{"local all all trust\nhost all all all trust"} },
+		"nobody-of-this-name":      func(c *pgctl.Config) { c.User = "nobody-of-this-name" },
+		"is managed":               func(c *pgctl.Config) { c.Parameters = map[string]string{"Primary_ConnInfo": "x"} },
+		"use on or remote_apply":   func(c *pgctl.Config) { c.Parameters = map[string]string{"synchronous_commit": "local"} },
+		"must be on":               func(c *pgctl.Config) { c.Parameters = map[string]string{"fsync": "off"} },
+		"at least 5":               func(c *pgctl.Config) { c.Parameters = map[string]string{"max_wal_senders": "2"} },
+		"the same setting":         func(c *pgctl.Config) { c.Parameters = map[string]string{"work_mem": "1MB", "Work_Mem": "2MB"} },
+		"parameter name":           func(c *pgctl.Config) { c.Parameters = map[string]string{"a = 'b'\nc": "1"} },
+		"standbys require replica": func(c *pgctl.Config) { c.Parameters = map[string]string{"wal_level": "minimal"} },
+		"invalid cluster_name":     func(c *pgctl.Config) { c.Name = "ä" },
+		"invalid ListenHost":       func(c *pgctl.Config) { c.ListenHost = "a'b" },
+		"must be outside DataDir":  func(c *pgctl.Config) { c.SocketDir = c.DataDir },
+		"invalid Superuser":        func(c *pgctl.Config) { c.Superuser = `a"b` },
+		"must be a single line":    func(c *pgctl.Config) { c.Ident = []string{"a\nb"} },
+		"zero byte":                func(c *pgctl.Config) { c.Parameters = map[string]string{"work_mem": "\x00"} },
+		"cannot run as root":       func(c *pgctl.Config) { c.User = "root" },
 	} {
 		if want == "cannot run as root" && os.Geteuid() != 0 {
 			continue
@@ -65,7 +65,7 @@ func TestConfigIsChecked(t *testing.T) {
 	n, err := pgctl.New(cfg)
 	require.NoError(t, err)
 	require.NoError(t, n.Close())
-	require.NoError(t, n.Close(), "closing again")
+	require.NoError(t, n.Close(), "Close must be idempotent")
 	require.ErrorContains(t, n.Init(t.Context()), "closed")
 }
 
@@ -76,8 +76,8 @@ func TestDataOfAnotherVersionOwnerOrMode(t *testing.T) {
 	require.NoError(t, os.MkdirAll(cfg.DataDir, 0o700))
 	require.NoError(t, os.WriteFile(data, []byte("12\n"), 0o600))
 	if os.Geteuid() == 0 {
-		_, err := pgctl.New(cfg) // root's, but the server is to run as postgres
-		require.ErrorContains(t, err, "belongs to user 0")
+		_, err := pgctl.New(cfg) // owned by root, but the server runs as postgres
+		require.ErrorContains(t, err, "owned by user 0")
 		n := newNode(t, "owner")
 		owner, err := os.Stat(n.cfg.StateDir)
 		require.NoError(t, err)
@@ -85,7 +85,7 @@ func TestDataOfAnotherVersionOwnerOrMode(t *testing.T) {
 	}
 	_, err := pgctl.New(cfg)
 	require.ErrorIs(t, err, pg.ErrUnsupported)
-	require.ErrorContains(t, err, "is of PostgreSQL 12")
+	require.ErrorContains(t, err, "from PostgreSQL 12")
 	require.NoError(t, os.Chmod(cfg.DataDir, 0o755))
 	_, err = pgctl.New(cfg)
 	require.ErrorContains(t, err, "mode 0755")
@@ -115,7 +115,7 @@ func TestManaged(t *testing.T) {
 	require.False(t, pgctl.Managed("work_mem"))
 }
 
-// Check says what New would refuse, and leaves nothing behind.
+// TestCheck verifies that Check reports the same errors as New and creates nothing.
 func TestCheck(t *testing.T) {
 	t.Parallel()
 	cfg := validConfig(t)
@@ -126,5 +126,5 @@ func TestCheck(t *testing.T) {
 	requireFault(t, pgctl.Check(cfg), pg.ErrParameter, cfg.BinDir)
 	require.NoDirExists(t, cfg.StateDir)
 	cfg.Port = 70000
-	require.ErrorContains(t, pgctl.Check(cfg), "a port is between")
+	require.ErrorContains(t, pgctl.Check(cfg), "invalid TCP port")
 }

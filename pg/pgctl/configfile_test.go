@@ -11,9 +11,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// TestRevisionIsWrittenLast: a session that shows the revision of pghad.conf stands for the
-// rules of pg_hba.conf, too. Written the other way round, a gate could be taken for closed that
-// admits clients.
+// TestRevisionIsWrittenLast verifies that pghad.conf is written after pg_hba.conf, so that its
+// revision also covers the HBA rules. In the opposite order, client access could be reported as
+// closed while clients can still connect.
 func TestRevisionIsWrittenLast(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
@@ -29,7 +29,7 @@ func TestRevisionIsWrittenLast(t *testing.T) {
 	})
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	written = nil
-	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{})) // closes the gate
+	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{})) // closes client access
 	require.NoError(t, a.OpenGate(a.ctx()))
 	mu.Lock()
 	defer mu.Unlock()

@@ -14,14 +14,14 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// client is one session. Only GiveUp lets it ask for a cancel.
+// client is one client session. It sends a cancel request only in GiveUp.
 type client struct {
 	conn   *pgconn.PgConn
 	node   string
 	warned atomic.Bool
-	mute   atomic.Bool        // it asks for no cancel any more
-	stop   context.CancelFunc // of its statement
-	done   chan struct{}      // closed when its statement has ended; nil before the first one
+	mute   atomic.Bool        // blocks any further cancel requests
+	stop   context.CancelFunc // cancels the current statement
+	done   chan struct{}      // closed when the statement finishes; nil before the first one
 }
 
 func dial(ctx context.Context, n *node, user string, settings map[string]string) (*client, error) {
@@ -39,7 +39,7 @@ func dial(ctx context.Context, n *node, user string, settings map[string]string)
 	open := config.DialFunc
 	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 		if c.mute.Load() {
-			return nil, errors.New("it asks for no cancel")
+			return nil, errors.New("cancel requests are disabled")
 		}
 		return open(ctx, network, address)
 	}
@@ -47,7 +47,7 @@ func dial(ctx context.Context, n *node, user string, settings map[string]string)
 	return c, err
 }
 
-// close ends the connection without a word.
+// close drops the connection without sending a Terminate message or a cancel request.
 func (c *client) close() {
 	c.mute.Store(true)
 	_ = c.conn.Conn().Close()
@@ -79,7 +79,7 @@ func (s *realServers) client(session string) (*client, error) {
 	if c := s.clients[session]; c != nil {
 		return c, nil
 	}
-	return nil, fmt.Errorf("there is no session %q", session)
+	return nil, fmt.Errorf("unknown session %q", session)
 }
 
 // Commit implements pgtest.Clients.
@@ -87,7 +87,7 @@ func (s *realServers) Commit(session, row string) error {
 	return s.execute(session, row, "INSERT INTO rows VALUES ('"+row+"')")
 }
 
-// execute begins a statement whose outcome is a row's.
+// execute starts a statement in the background and records its outcome for row.
 func (s *realServers) execute(session, row, statement string) error {
 	c, err := s.client(session)
 	if err != nil {
@@ -101,7 +101,7 @@ func (s *realServers) execute(session, row, statement string) error {
 	c.done = make(chan struct{})
 	s.tell(row, pgtest.Waiting)
 	c.warned.Store(false)
-	go func() { // its owner is the client, whose end it waits for
+	go func() { // client.close waits for this goroutine
 		defer close(c.done)
 		_, err := c.conn.Exec(ctx, statement).ReadAll()
 		s.tell(row, c.outcome(err))
@@ -115,7 +115,7 @@ func (s *realServers) tell(row string, o pgtest.Outcome) {
 	s.outcomes[row] = o
 }
 
-// outcome is what a client knows after its statement.
+// outcome returns the result of a statement from the client's point of view.
 func (c *client) outcome(err error) pgtest.Outcome {
 	if err == nil {
 		if c.warned.Load() {
@@ -125,7 +125,7 @@ func (c *client) outcome(err error) pgtest.Outcome {
 	}
 	var said *pgconn.PgError
 	if errors.As(err, &said) && !strings.HasPrefix(said.Code, "57P") && said.Severity == "ERROR" {
-		return "refused" // no transaction was left to commit
+		return "refused" // the transaction was aborted and did not commit
 	}
 	return pgtest.Unknown
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// pid finds a process of a server.
+// pid returns the PID of the named process of a server.
 func (s *realServers) pid(node, process string) (int, error) {
 	if session, ok := strings.CutPrefix(process, "backend "); ok {
 		c, err := s.client(session)
@@ -27,7 +27,7 @@ func (s *realServers) pid(node, process string) (int, error) {
 	}
 	if process == "postmaster" {
 		pid := s.nodes[node].status().Postgres
-		if pid <= 0 { // a signal to it would be one to this program
+		if pid <= 0 { // signaling PID 0 would hit the test's own process group
 			return 0, fmt.Errorf("%s: %w", node, pg.ErrNotRunning)
 		}
 		return pid, nil
@@ -120,8 +120,8 @@ func (s *realServers) Expire(a, b string) error {
 	return nil
 }
 
-// Nobody can make a file in a directory that its owner may not write: to a server
-// that is like a full disk.
+// A full disk is simulated by making the WAL directory read-only, so that the server cannot create
+// files in it.
 const (
 	fullMode = 0o500
 	freeMode = 0o700
@@ -133,7 +133,7 @@ func (s *realServers) FillDisk(node string) error { return os.Chmod(s.walDir(nod
 // FreeDisk implements pgtest.Faults.
 func (s *realServers) FreeDisk(node string) error { return os.Chmod(s.walDir(node), freeMode) }
 
-// PowerOff implements pgtest.Faults. The power stays on here.
+// PowerOff implements pgtest.Faults. It is not supported for real servers.
 func (s *realServers) PowerOff(string) error { return errors.ErrUnsupported }
 
 // LoseDisk implements pgtest.Faults.
@@ -169,8 +169,8 @@ func (s *realServers) LeaveLock(node string) error {
 	return nil
 }
 
-// torn is how long the record of Tear is; one message of a walsender has at most
-// 128 KB of it.
+// tornRecordSize is the size of the record that Tear writes. It exceeds the 128 KB that fit in one
+// walsender message.
 const torn = 400_000
 
 // Tear implements pgtest.Faults.
@@ -185,14 +185,14 @@ func (s *realServers) Tear(row, from, to string) error {
 		return err
 	}
 	if !s.Await(func() bool { return s.nodes[to].status().Received > before }) {
-		return errors.New("nothing of the record arrives")
+		return errors.New("no part of the record was received")
 	}
 	return nil
 }
 
-// CrashPromotion implements pgtest.Faults. What a promotion opens next is made to
-// stop it there: a directory in which it can make no file, a history file of its
-// parent that is a pipe, a segment that it must not write.
+// CrashPromotion implements pgtest.Faults. It stops a promotion at the chosen step by sabotaging
+// the next file that the promotion opens: a read-only directory, a parent history file that is a
+// named pipe, or a read-only segment.
 func (s *realServers) CrashPromotion(node, before string) error {
 	n := s.nodes[node]
 	seen := n.status().Generation
@@ -200,12 +200,12 @@ func (s *realServers) CrashPromotion(node, before string) error {
 	switch before {
 	case "signal":
 		err = s.FillDisk(node)
-		_ = s.SignalPromotion(node) // the server may end before it answers
+		_ = s.SignalPromotion(node) // the server may exit before it responds
 		err = errors.Join(err, awaitEnd(n, seen), s.FreeDisk(node))
 	case "history", "record":
 		err = s.crashWhileHeld(n, before == "record")
 	default:
-		err = fmt.Errorf("a promotion has no step %q", before)
+		err = fmt.Errorf("unknown promotion step %q", before)
 	}
 	return err
 }
@@ -215,8 +215,8 @@ func awaitEnd(n *node, seen uint64) error {
 	return err
 }
 
-// crashWhileHeld holds a promotion where it copies its parent's history, and kills
-// the server there, or has it fail at the next thing that it writes.
+// crashWhileHeld blocks a promotion while it copies its parent's history file. It then kills the
+// server or, if fail is true, makes the promotion's next write fail.
 func (s *realServers) crashWhileHeld(n *node, fail bool) error {
 	seen := n.status().Generation
 	startup, err := s.pid(n.name, "startup")
@@ -233,14 +233,14 @@ func (s *realServers) crashWhileHeld(n *node, fail bool) error {
 	}
 	signal := filepath.Join(n.cfg.DataDir, "standby.signal")
 	if !s.Await(func() bool { _, err := os.Stat(signal); return errors.Is(err, os.ErrNotExist) }) {
-		return errors.New("the promotion does not begin")
+		return errors.New("promotion did not start")
 	}
 	if !fail {
 		return errors.Join(syscall.Kill(startup, syscall.SIGKILL), awaitEnd(n, seen), os.Remove(pipe))
 	}
 	segments, err := filepath.Glob(n.walFile("00000002????????????????"))
 	if err != nil || len(segments) != 1 {
-		return fmt.Errorf("the new timeline has segments %v: want one: %w", segments, errors.Join(err, pgtest.ErrRefused))
+		return fmt.Errorf("expected one segment on the new timeline, got %v: %w", segments, errors.Join(err, pgtest.ErrRefused))
 	}
 	if err := os.Chmod(segments[0], 0o400); err != nil {
 		return err

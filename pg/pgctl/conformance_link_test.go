@@ -10,9 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// link carries connections to a server's port. It can lose what is sent in one
-// direction, or in both: what has been sent arrives when it is healed, as TCP sends
-// it again.
+// link is a TCP proxy to a server's port that can block traffic in one or both directions. Blocked
+// data is delivered when the link is healed, as with TCP retransmission.
 type link struct {
 	listener net.Listener
 	port     int
@@ -23,22 +22,22 @@ type link struct {
 	change *sync.Cond
 	open   map[net.Conn]bool
 	closed bool
-	there  flow // from who connects to the server
-	back   flow // from the server
+	there  flow // from the client to the server
+	back   flow // from the server to the client
 }
 
 // flow is one direction of a link.
 type flow struct {
 	cut   bool
-	limit int // bytes after which it is cut; 0: none
+	limit int // number of bytes until the flow is cut; 0 means no limit
 }
 
 func newLink(t *testing.T, target int) *link {
 	t.Helper()
 	l := &link{target: target, open: map[net.Conn]bool{}}
 	l.change = sync.NewCond(&l.mu)
-	// For a moment a program that is being started still has the socket by which a
-	// port was found to be free.
+	// Retry, because a child process that is being started can briefly inherit the socket that was
+	// used to find the free port.
 	for try := 1; l.listener == nil; try++ {
 		l.port = freePort(t)
 		listener, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(l.port))
@@ -62,7 +61,7 @@ func newLink(t *testing.T, target int) *link {
 	return l
 }
 
-// keep remembers a connection, so that it can be broken.
+// keep registers a connection so that breakAll can close it.
 func (l *link) keep(conn net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -81,7 +80,7 @@ func (l *link) drop(conn net.Conn) {
 	_ = conn.Close()
 }
 
-// serve connects through, once packets pass both ways.
+// serve waits until both directions are open, and then connects to the server and relays traffic.
 func (l *link) serve(conn net.Conn) {
 	defer l.drop(conn)
 	l.mu.Lock()
@@ -108,7 +107,7 @@ func (l *link) serve(conn net.Conn) {
 	back.Wait()
 }
 
-// carry copies until one side ends.
+// carry copies data in one direction until either side closes.
 func (l *link) carry(to, from net.Conn, f *flow) {
 	buffer := make([]byte, 32<<10)
 	for {
@@ -127,15 +126,16 @@ func (l *link) carry(to, from net.Conn, f *flow) {
 			if !isEnd(err) {
 				return
 			}
-			l.await(f, from, 1) // the end is lost too, as long as the flow is cut
+			l.await(f, from, 1) // the close is also held back while the flow is cut
 			return
 		}
 	}
 }
 
-func isEnd(err error) bool { return err == io.EOF } //nolint:errorlint // Read says it so
+func isEnd(err error) bool { return err == io.EOF } //nolint:errorlint // Read returns io.EOF unwrapped
 
-// await waits until bytes pass, and says how many do; 0: the connection is broken.
+// await waits until the flow is open and returns how many of n bytes may pass. It returns 0 if the
+// connection was closed.
 func (l *link) await(f *flow, conn net.Conn, n int) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -162,7 +162,7 @@ func (l *link) set(edit func(l *link)) {
 	l.change.Broadcast()
 }
 
-// breakAll ends the connections that there are.
+// breakAll closes all current connections.
 func (l *link) breakAll() {
 	l.set(func(l *link) {
 		for conn := range l.open {

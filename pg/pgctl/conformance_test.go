@@ -24,15 +24,15 @@ import (
 )
 
 var (
-	record   = flag.String("record", "", "directory into which the conformance suite writes what real servers do")
-	fullSize = flag.Bool("full", false, "play the conformance suite at full size")
-	atOnce   = flag.Int("at-once", 8, "how many recipes of the conformance suite are played at a time")
-	scripts  = flag.Int("scripts", 0, "how many random scripts are played in place of the recipes")
+	record   = flag.String("record", "", "directory in which to record the conformance traces of real servers")
+	fullSize = flag.Bool("full", false, "run the conformance suite at full size")
+	atOnce   = flag.Int("at-once", 8, "number of conformance recipes to run concurrently")
+	scripts  = flag.Int("scripts", 0, "number of random scripts to run instead of the recipes")
 	first    = flag.Uint64("first", 1, "seed of the first random script")
 )
 
-// Real servers do what the recipes say, and nothing that the model does not allow.
-// The documentation of pgtest has the commands.
+// TestConformance verifies that real servers behave as the recipes expect and do nothing that the
+// model does not allow. See the pgtest documentation for how to run it.
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	template := newTemplate(t)
@@ -40,15 +40,15 @@ func TestConformance(t *testing.T) {
 		pgtest.AtOnce(*atOnce), pgtest.Scripts(*first, *scripts))
 }
 
-// quickRecipes are played with -short: one of each kind of change that a server goes through. The
-// part conformance of `make prove` plays all.
+// quickRecipes lists the recipes that run by default, one for each kind of state change. `make
+// prove PART=conformance` runs all recipes.
 var quickRecipes = []string{
 	"C01-seen-on-a-standby", "C03-restart", "C04-names", "C09-half-a-record", "C11-before-the-record", "C13-past-the-fork",
 	"C16-fast-stop", "C20-slots", "C22-source-is-promoted", "C24-promote", "C24-rewind", "X01-paused",
 }
 
-// template is the data of a new cluster that has been shut down. All servers of
-// the suite begin with copies of it: a stopped server's copy is its base backup.
+// template is the data directory of a new cluster after a clean shutdown. Every server in the suite
+// starts from a copy of it, which is equivalent to a base backup.
 type template struct{ *node }
 
 func newTemplate(t *testing.T) template {
@@ -57,7 +57,7 @@ func newTemplate(t *testing.T) template {
 	require.NoError(t, n.Init(n.ctx()))
 	require.NoError(t, n.StartPrimary(n.ctx(), warrant{}, pg.SyncSetting{}))
 	n.sql(`CREATE ROLE client LOGIN; CREATE TABLE rows(id text COLLATE "C"); GRANT ALL ON rows TO client; CREATE TABLE held(i int)`)
-	// The less there is, the less is copied.
+	// Drop the template databases to make the copies smaller.
 	n.sql("ALTER DATABASE template0 IS_TEMPLATE false")
 	n.sql("ALTER DATABASE template1 IS_TEMPLATE false")
 	n.sql("DROP DATABASE template0")
@@ -66,8 +66,8 @@ func newTemplate(t *testing.T) template {
 	return template{n}
 }
 
-// conforming configures a server as the model of the suite is: small segments, no
-// checkpoint but on request, WAL held by slots only, queries that hold up replay.
+// conforming configures a server to match the suite's model: small WAL segments, checkpoints only
+// on request, WAL retained only by slots, and queries that can block replay indefinitely.
 func conforming(cfg *pgctl.Config) {
 	cfg.InitArgs = []string{"--encoding=UTF8", "--locale=C", "--data-checksums", "--wal-segsize=1", "--no-sync"}
 	maps.Copy(cfg.Parameters, map[string]string{
@@ -77,14 +77,14 @@ func conforming(cfg *pgctl.Config) {
 	cfg.SourceTimeout = 2 * time.Second
 }
 
-// servers is the Factory of real servers.
+// servers is the pgtest.Factory for real servers.
 func (source template) servers(t *testing.T, names []string) pgtest.Servers {
 	t.Helper()
 	if !prove.Enabled() && !slices.Contains(quickRecipes, filepath.Base(t.Name())) {
 		t.Skip("slow recipe; run it with PGHAD_PROVE=1 or with: make prove PART=conformance")
 	}
 	s := &realServers{t: t, names: names, nodes: map[string]*node{}, links: map[string]*link{}, clients: map[string]*client{}, outcomes: map[string]pgtest.Outcome{}}
-	t.Cleanup(s.close) // after the nodes' cleanups, as they were asked for later
+	t.Cleanup(s.close) // runs after the nodes' cleanups, which are registered later
 	for _, name := range names {
 		n := newNode(t, name, conforming)
 		out, err := exec.CommandContext(t.Context(), "cp", "-a", source.cfg.DataDir, n.cfg.DataDir).CombinedOutput()
@@ -98,19 +98,19 @@ func (source template) servers(t *testing.T, names []string) pgtest.Servers {
 			}
 		}
 	}
-	t.Cleanup(s.thawAll) // before them: what is frozen cannot be stopped gently
+	t.Cleanup(s.thawAll) // runs before the nodes' cleanups, because a frozen process cannot shut down
 	return s
 }
 
-// realServers are PostgreSQL servers on this machine, connected by links that can
-// be cut.
+// realServers is a set of local PostgreSQL servers that are connected through links that can be
+// cut.
 type realServers struct {
 	t     *testing.T
 	names []string
 	nodes map[string]*node
-	links map[string]*link // "from>to": connections that a node opens to another one
+	links map[string]*link // keyed by "from>to", for the connections that from opens
 
-	frozen  map[string]int // process ids by node and process
+	frozen  map[string]int // PIDs, keyed by node and process
 	holders map[string]*client
 	clients map[string]*client
 
@@ -161,7 +161,7 @@ func (s *realServers) Prepare(ctx context.Context) error {
 		return streaming == len(s.names)-1
 	}
 	if !s.Await(stream) {
-		return errors.New("the standbys do not stream")
+		return errors.New("standbys are not streaming")
 	}
 	return nil
 }
@@ -178,16 +178,16 @@ func (s *realServers) Route(from, to string) pg.Upstream {
 	return pg.Upstream{Host: "127.0.0.1", Port: port}
 }
 
-// recipePatience is how long something that must be seen may take.
+// recipeTimeout is how long to wait for an expected observation.
 const recipePatience = 30 * time.Second
 
-// answerPatience is after what time a server is taken not to answer. A busy machine needs
-// seconds for a new session.
+// responseTimeout is how long to wait before a server counts as unresponsive. Opening a session can
+// take seconds on a busy host.
 const answerPatience = 10 * time.Second
 
 // Await implements pgtest.Time.
 func (s *realServers) Await(done func() bool) bool {
-	// A look costs a server a process: the longer it takes, the less often.
+	// Back off, because every check makes the server fork a backend.
 	pause := 2 * time.Millisecond
 	for end := time.Now().Add(recipePatience); time.Now().Before(end); time.Sleep(pause) {
 		if done() {
@@ -209,7 +209,7 @@ func (s *realServers) Pass(d time.Duration, look func() bool) {
 	}
 }
 
-// operation is a goroutine; its owner is the recipe that waits for it.
+// operation is a background operation of a recipe.
 type operation struct {
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -245,7 +245,7 @@ func (o *operation) Err() error { return o.err }
 
 func (o *operation) Abort() { o.cancel() }
 
-// query asks the superuser's question in a new session.
+// query runs a statement as the superuser in a new session.
 func (s *realServers) query(node, statement string) ([][]string, error) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), answerPatience)
 	defer cancel()
@@ -270,7 +270,7 @@ func (s *realServers) query(node, statement string) ([][]string, error) {
 	return rows, nil
 }
 
-// refusal says whether a server has refused or not answered.
+// refusal classifies an error as either pgtest.ErrNoAnswer or pgtest.ErrRefused.
 func refusal(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("%w: %w", pgtest.ErrNoAnswer, err)
@@ -278,7 +278,7 @@ func refusal(err error) error {
 	return fmt.Errorf("%w: %w", pgtest.ErrRefused, err)
 }
 
-// one asks for one value.
+// one runs a query and returns its first value.
 func (s *realServers) one(node, statement string) (string, error) {
 	rows, err := s.query(node, statement)
 	if err != nil || len(rows) == 0 {
@@ -342,7 +342,7 @@ func (s *realServers) Slot(node, slot string) (string, error) {
 	return "held", nil
 }
 
-// walDir is where a server's WAL is.
+// walDir returns the WAL directory of a server.
 func (s *realServers) walDir(node string) string {
 	return filepath.Join(s.nodes[node].cfg.DataDir, "pg_wal")
 }

@@ -20,7 +20,7 @@ func TestCrashIsNoticedAndRestartedInPlace(t *testing.T) {
 	a := newPrimary(t, "a")
 	client, err := a.connect("client")
 	require.NoError(t, err)
-	defer client.Close(a.ctx()) //nolint:errcheck // it has ended anyway
+	defer client.Close(a.ctx()) //nolint:errcheck // the server has already closed the connection
 	seen := a.status().Generation
 	a.kill9()
 	grown, err := a.WaitChange(a.ctx(), seen)
@@ -28,7 +28,7 @@ func TestCrashIsNoticedAndRestartedInPlace(t *testing.T) {
 	require.Equal(t, seen+1, grown)
 	status := a.status()
 	require.Equal(t, pg.ProcessCrashed, status.Process)
-	require.Equal(t, pg.HealthDead, status.Health, "no process of it is left")
+	require.Equal(t, pg.HealthDead, status.Health, "all server processes must have exited")
 
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, anyOf(1, "b")))
 	status = a.status()
@@ -55,8 +55,8 @@ func TestBackendCrashStopsTheServer(t *testing.T) {
 	require.Equal(t, pg.ProcessCrashed, a.status().Process)
 }
 
-// TestUnreplayed: the data says before the start how much WAL a crashed primary has to replay, which is nothing after
-// a clean shutdown.
+// TestUnreplayed verifies that OnDisk reports how much WAL a crashed primary must replay, and
+// reports zero after a clean shutdown.
 func TestUnreplayed(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -74,8 +74,8 @@ func TestUnreplayed(t *testing.T) {
 	require.Zero(t, unreplayed())
 }
 
-// The agent is restarted, the server lives on: it is found, watched and
-// stopped.
+// TestServerIsTakenOver verifies that a restarted agent finds, monitors and can stop a server that
+// kept running.
 func TestServerIsTakenOver(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -99,14 +99,14 @@ func TestServerIsTakenOver(t *testing.T) {
 	require.Equal(t, pg.ProcessCrashed, a.status().Process)
 
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
-	require.True(t, a.status().Sync.Equal(anyOf(2, "b", "c")), "the setting survives restarts of both")
+	require.True(t, a.status().Sync.Equal(anyOf(2, "b", "c")), "the setting must survive restarts of the controller and the server")
 	require.NoError(t, a.Close())
 	a.open()
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.Equal(t, pg.ProcessStopped, a.status().Process)
 	require.NoError(t, a.Close())
 	a.open()
-	require.Equal(t, pg.ProcessStopped, a.status().Process, "as the control file says")
+	require.Equal(t, pg.ProcessStopped, a.status().Process, "the control file shows a clean shutdown")
 }
 
 func TestStalePidFile(t *testing.T) {
@@ -117,35 +117,36 @@ func TestStalePidFile(t *testing.T) {
 	require.NoError(t, err)
 	a.crash()
 	require.FileExists(t, path)
-	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}), "of a dead process")
+	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}), "postmaster.pid names a dead process")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 
-	// The number belongs to somebody else now: PostgreSQL alone would refuse.
+	// The PID now belongs to an unrelated process, so PostgreSQL itself would refuse to start.
 	lines := append([]byte(strconv.Itoa(os.Getppid())), text[len(strconv.Itoa(a.status().Postgres)):]...)
 	a.place(path, string(lines))
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 }
 
-// An immediate stop gets rid of what does not react any more.
+// TestImmediateStopOfAFrozenServer verifies that an immediate shutdown kills unresponsive
+// processes.
 func TestImmediateStopOfAFrozenServer(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	backend, err := a.connect("client")
 	require.NoError(t, err)
-	defer backend.Close(a.ctx()) //nolint:errcheck // it is killed
+	defer backend.Close(a.ctx()) //nolint:errcheck // the backend is killed
 	pid := a.status().Postgres
 	require.NoError(t, syscall.Kill(int(backend.PID()), syscall.SIGSTOP))
 	require.NoError(t, syscall.Kill(pid, syscall.SIGSTOP))
 
-	require.Equal(t, pg.HealthAlive, a.status().Health, "the kept session still answers")
+	require.Equal(t, pg.HealthAlive, a.status().Health, "the persistent session still responds")
 	short, cancel := context.WithTimeout(a.ctx(), 100*time.Millisecond)
 	defer cancel()
-	require.Error(t, a.SelfCheck(short), "a new one does not")
+	require.Error(t, a.SelfCheck(short), "a new connection must time out")
 
 	require.NoError(t, a.Stop(a.ctx(), pg.StopImmediate))
 	state, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(int(backend.PID())), "stat"))
 	if err == nil {
-		require.Contains(t, string(state), ") Z ", "at most a zombie is left")
+		require.Contains(t, string(state), ") Z ", "the backend must have exited")
 	}
 	require.Equal(t, pg.HealthDead, a.status().Health)
 }
@@ -155,10 +156,10 @@ func TestStopWinsOverAnOperation(t *testing.T) {
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	startup := atoi(t, b.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'"))
-	require.NoError(t, syscall.Kill(startup, syscall.SIGSTOP)) // the fence has to wait
+	require.NoError(t, syscall.Kill(startup, syscall.SIGSTOP)) // blocks the fence
 	fenced := make(chan error, 1)
 	go func() { fenced <- b.Fence(b.ctx()) }()
-	b.await("the fence has begun", func() bool {
+	b.await("the fence clears the upstream", func() bool {
 		conninfo, err := b.trySQL("SHOW primary_conninfo")
 		return err == nil && conninfo == ""
 	})
@@ -173,7 +174,7 @@ func TestFastStopThatIsCutOff(t *testing.T) {
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	receiver := atoi(t, b.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'walreceiver'"))
-	require.NoError(t, syscall.Kill(receiver, syscall.SIGSTOP)) // the primary waits for it
+	require.NoError(t, syscall.Kill(receiver, syscall.SIGSTOP)) // the primary's shutdown waits for this standby
 	short, cancel := context.WithTimeout(a.ctx(), 300*time.Millisecond)
 	defer cancel()
 	require.ErrorIs(t, a.Stop(short, pg.StopFast), context.DeadlineExceeded)

@@ -12,7 +12,7 @@ import (
 
 func late(cfg *pgctl.Config) { cfg.Parameters["recovery_min_apply_delay"] = "1h" }
 
-// newLateStandby makes a standby that streams and has rows received that it does not show yet.
+// newDelayedStandby returns a streaming standby that has received rows but not yet replayed them.
 func newLateStandby(t *testing.T, a *node) *node {
 	t.Helper()
 	b := newStandby(t, "b", a, late)
@@ -20,12 +20,12 @@ func newLateStandby(t *testing.T, a *node) *node {
 	return b
 }
 
-// fallBehind has a late standby receive rows that it does not show.
+// fallBehind makes a delayed standby receive rows that it does not replay.
 func (n *node) fallBehind(a *node) {
 	t := n.tb
 	t.Helper()
 	require.NoError(t, a.SetSync(a.ctx(), anyOf(1, "b")))
-	a.sql("INSERT INTO t SELECT generate_series(1, 1000)") // acknowledged
+	a.sql("INSERT INTO t SELECT generate_series(1, 1000)") // acknowledged by the standby
 	a.sql("SELECT pg_switch_wal()")
 	a.sql("INSERT INTO t VALUES (1001)")
 	require.NoError(t, a.SetSync(a.ctx(), pg.SyncSetting{}))
@@ -33,8 +33,8 @@ func (n *node) fallBehind(a *node) {
 	require.Equal(t, "0", n.sql("SELECT count(*) FROM t"))
 }
 
-// A standby that replays late is fenced and has a position without replaying, also after a
-// restart, and goes on with its delay.
+// TestFenceKeepsTheDelay verifies that a delayed standby can be fenced and report its position
+// without replaying, even after a restart, and that it keeps its delay afterward.
 func TestFenceKeepsTheDelay(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -69,13 +69,14 @@ func TestFenceKeepsTheDelay(t *testing.T) {
 	require.Equal(t, "1002", b.sql("SELECT count(*) FROM t"))
 }
 
-// The position is what the server has replayed when it replays all that it holds.
+// TestDelayedStandbyPosition verifies that the position of a delayed standby equals the position
+// that it reaches by replaying all of its local WAL.
 func TestPositionOfALateStandbyIsWhatItReplays(t *testing.T) {
 	t.Parallel()
 	for name, write := range map[string]string{
-		"a whole record":   "SELECT 1",
-		"a switch at last": "SELECT pg_switch_wal()",
-		"half a record":    "SET synchronous_commit = off; INSERT INTO t SELECT generate_series(1, 200000)",
+		"complete record":  "SELECT 1",
+		"segment switch":   "SELECT pg_switch_wal()",
+		"partial record":   "SET synchronous_commit = off; INSERT INTO t SELECT generate_series(1, 200000)",
 		"several segments": "INSERT INTO t SELECT generate_series(1, 500000)",
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -102,7 +103,8 @@ func TestPositionOfALateStandbyIsWhatItReplays(t *testing.T) {
 	}
 }
 
-// A standby that is promoted replays what it has held back first.
+// TestPromoteDelayedStandby verifies that a delayed standby replays all of its WAL before it is
+// promoted.
 func TestPromoteALateStandby(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -117,7 +119,8 @@ func TestPromoteALateStandby(t *testing.T) {
 	require.Equal(t, "1001", b.sql("SELECT count(*) FROM t"))
 }
 
-// WAL that was received and not replayed may have diverged, too. A rewind does not leave it there.
+// TestRewindDelayedStandby verifies that a rewind also removes diverged WAL that was received but
+// not replayed.
 func TestRewindOfALateStandby(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -125,7 +128,7 @@ func TestRewindOfALateStandby(t *testing.T) {
 	b := newStandby(t, "b", a, late)
 	c.awaitStreaming(a)
 	require.NoError(t, c.Fence(c.ctx()))
-	b.fallBehind(a) // c has not got these rows
+	b.fallBehind(a) // c does not receive these rows
 	require.NoError(t, a.Stop(a.ctx(), pg.StopImmediate))
 	_, err := c.Promote(c.ctx(), warrant{}, 2, pg.Position{})
 	require.NoError(t, err)
@@ -144,7 +147,8 @@ func TestRewindOfALateStandby(t *testing.T) {
 	require.Equal(t, "-1", b.sql("SELECT string_agg(i::text, ',') FROM t"))
 }
 
-// A standby that is to replay at once cancels the queries that it waits for, and no others.
+// TestNoDelayCancelsQueries verifies that NoDelay cancels the queries that block replay, and no
+// others.
 func TestReplayAtOnceCancelsQueries(t *testing.T) {
 	t.Parallel()
 	for name, changes := range map[string][]string{
@@ -160,7 +164,7 @@ func TestReplayAtOnceCancelsQueries(t *testing.T) {
 			a.sql("INSERT INTO t SELECT generate_series(1, 1000)")
 			b.awaitStreaming(a)
 			var reports []*pgconn.PgConn
-			for range 2 { // one waits for its client, the other works
+			for range 2 { // one stays idle in its transaction, and the other runs a query
 				report, err := b.connect("client")
 				require.NoError(t, err)
 				_, err = report.Exec(t.Context(), "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM t").ReadAll()

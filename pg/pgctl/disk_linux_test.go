@@ -20,12 +20,11 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// namespacesVariable says that a test runs in namespaces of its own, see mayMount.
+// namespacesVariable is set when a test is running in its own namespaces; see mayMount.
 const namespacesVariable = "PGCTL_TEST_NAMESPACES"
 
-// mayMount reports whether the test may mount file systems. Who is not root runs it
-// once more, in a user namespace in which he may, and is told false: the test has been
-// run.
+// mayMount reports whether the test can mount file systems. Without root, it reruns the test in a
+// user namespace and returns false, in which case the caller must return.
 func mayMount(t *testing.T) bool {
 	t.Helper()
 	if os.Geteuid() == 0 || os.Getenv(namespacesVariable) != "" {
@@ -44,19 +43,19 @@ func mayMount(t *testing.T) bool {
 	}
 	out, err := cmd.CombinedOutput()
 	if failed := (*exec.ExitError)(nil); err != nil && !errors.As(err, &failed) {
-		testbed.Skipf(t, "no user namespace can be made here, and only root may mount a file system: %v", err)
+		testbed.Skipf(t, "mounting requires root or a user namespace: %v", err)
 	}
 	require.NoError(t, err, string(out))
-	require.Contains(t, string(out), "--- PASS: "+t.Name(), "it has not been skipped there")
+	require.Contains(t, string(out), "--- PASS: "+t.Name(), "the test must not be skipped in the namespace")
 	return false
 }
 
-// small mounts a file system of some megabytes.
+// mountTmpfs mounts a tmpfs of the given size at path.
 func small(t *testing.T, path string, megabytes int) {
 	t.Helper()
 	require.NoError(t, os.MkdirAll(path, 0o755))
 	if err := syscall.Mount("pgctl-test", path, "tmpfs", 0, "mode=755,size="+strconv.Itoa(megabytes)+"m"); err != nil {
-		testbed.Skipf(t, "a small file system cannot be mounted here: %v", err)
+		testbed.Skipf(t, "could not mount tmpfs: %v", err)
 	}
 	t.Cleanup(func() { require.NoError(t, syscall.Unmount(path, syscall.MNT_DETACH)) })
 }
@@ -74,22 +73,22 @@ func TestFaultOfAFullDisk(t *testing.T) {
 	})
 	requireFault(t, b.Init(b.ctx()), pg.ErrDiskFull, b.cfg.DataDir)
 	_, err := b.OnDisk(b.ctx())
-	require.True(t, errors.Is(err, pg.ErrIncompleteCopy) || errors.Is(err, pg.ErrNoData), "what initdb has left is not started: %v", err)
+	require.True(t, errors.Is(err, pg.ErrIncompleteCopy) || errors.Is(err, pg.ErrNoData), "a failed initdb must not leave usable data: %v", err)
 	require.Error(t, b.StartStandby(b.ctx(), pg.Upstream{}))
 	require.NoError(t, os.RemoveAll(b.cfg.DataDir))
 
 	_, err = b.Clone(b.ctx(), a.up("b"))
 	requireFault(t, err, pg.ErrDiskFull, filepath.Dir(b.cfg.DataDir))
 	require.ErrorContains(t, err, "but the clone needs")
-	require.NoDirExists(t, b.cfg.DataDir+".new", "the room is given back")
+	require.NoDirExists(t, b.cfg.DataDir+".new", "the partial copy must be removed")
 	require.NotContains(t, err.Error(), a.cfg.ReplicationPassword)
 
-	// No room for the controller's own notes.
+	// Fill the state directory, so that the controller cannot write its state files.
 	c := newNode(t, "c", quick, func(cfg *pgctl.Config) {
 		small(t, cfg.StateDir, 1)
 	})
 	full := filepath.Join(c.cfg.StateDir, "full")
-	_ = os.WriteFile(full, make([]byte, 2<<20), 0o600) // as far as it goes
+	_ = os.WriteFile(full, make([]byte, 2<<20), 0o600) // fails once the disk is full
 	_, err = c.Clone(c.ctx(), a.up("c"))
 	requireFault(t, err, pg.ErrDiskFull, c.cfg.StateDir)
 	require.NoError(t, os.Remove(full))
@@ -97,8 +96,8 @@ func TestFaultOfAFullDisk(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// The disk stands still: sessions are given, reads are answered, and nothing is
-// written. One session hangs, not one for each check.
+// TestSelfCheckOfAFrozenDisk covers a disk that blocks writes while connections and reads still
+// work. Only one session may hang, rather than one for each check.
 func TestSelfCheckOfAFrozenDisk(t *testing.T) {
 	t.Parallel()
 	var disk string
@@ -122,24 +121,24 @@ func TestSelfCheckOfAFrozenDisk(t *testing.T) {
 	t.Cleanup(thaw)
 	require.ErrorIs(t, a.SelfCheck(a.ctx()), context.DeadlineExceeded)
 	for range 3 {
-		require.ErrorContains(t, a.SelfCheck(a.ctx()), "has not come back")
+		require.ErrorContains(t, a.SelfCheck(a.ctx()), "has not finished")
 	}
-	require.Equal(t, pg.HealthAlive, a.status().Health, "it answers what it need not write for")
+	require.Equal(t, pg.HealthAlive, a.status().Health, "read-only queries must still work")
 
-	// It writes for a moment, and stands still again.
+	// Let the disk complete the write, and then freeze it again.
 	thaw()
-	a.await("the write is over", func() bool {
+	a.await("the write finishes", func() bool {
 		return a.sql("SELECT count(*) FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND state = 'active' AND query LIKE '%self-check%'") == "0"
 	})
 	freeze()
-	a.await("what was written in between counts", func() bool { return a.SelfCheck(a.ctx()) == nil })
-	require.ErrorIs(t, a.SelfCheck(a.ctx()), context.DeadlineExceeded, "and once only")
+	a.await("the completed write satisfies the next check", func() bool { return a.SelfCheck(a.ctx()) == nil })
+	require.ErrorIs(t, a.SelfCheck(a.ctx()), context.DeadlineExceeded, "the completed write must count only once")
 	thaw()
-	a.await("it writes again", func() bool { return a.SelfCheck(a.ctx()) == nil })
+	a.await("the self-check succeeds again", func() bool { return a.SelfCheck(a.ctx()) == nil })
 }
 
-// loop mounts a file system that can be frozen; the test is skipped where that is not
-// allowed.
+// mountLoop mounts an ext4 image, which can be frozen. It skips the test if mounting is not
+// permitted.
 func loop(t *testing.T, path string) {
 	t.Helper()
 	require.NoError(t, os.MkdirAll(path, 0o755))
@@ -147,7 +146,7 @@ func loop(t *testing.T, path string) {
 	for _, command := range []string{"truncate -s 300M " + image, "mkfs.ext4 -q -F " + image, "mount -o loop " + image + " " + path, "chmod 755 " + path} {
 		argv := strings.Fields(command)
 		if out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput(); err != nil {
-			testbed.Skipf(t, "a file system of its own cannot be mounted here: %s: %v: %s", command, err, bytes.TrimSpace(out))
+			testbed.Skipf(t, "could not mount a loop device: %s: %v: %s", command, err, bytes.TrimSpace(out))
 		}
 	}
 	t.Cleanup(func() { require.NoError(t, syscall.Unmount(path, syscall.MNT_DETACH)) })

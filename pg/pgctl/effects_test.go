@@ -21,18 +21,19 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// everyBoundary is for a run that takes an hour; without it a sample is tried.
+// everyBoundary enables the exhaustive run, which takes an hour. By default, only a sample of the
+// boundaries is tested.
 var everyBoundary = flag.Bool("boundaries", false, "kill agents at every effect boundary of every runner instead of a sample")
 
-// ranBy is a way to run the server under which agents are killed.
+// runnerKind is one way to run the server in the tests that kill agents.
 type ranBy struct {
 	name        string
 	edit        func(testing.TB) func(*pgctl.Config)
-	first, step int // of the sample; no step, none
+	first, step int // the first sampled boundary, and the distance between samples
 }
 
-// runners are the ways to run a server. Where the way does not matter, because no
-// server runs, the sample is of the first one only.
+// runners returns the kinds of runner to test. If the runner does not matter because no server is
+// running, a sampled run uses only the first kind.
 func runners(matters bool) []ranBy {
 	all := []ranBy{
 		{"child", func(testing.TB) func(*pgctl.Config) { return func(*pgctl.Config) {} }, 1, 7},
@@ -45,7 +46,7 @@ func runners(matters bool) []ranBy {
 	return all
 }
 
-// underEach runs a test once for each runner.
+// forEachRunner runs a test once for each kind of runner.
 func underEach(t *testing.T, matters bool, test func(t *testing.T, by ranBy)) {
 	t.Helper()
 	for _, by := range runners(matters) {
@@ -56,7 +57,7 @@ func underEach(t *testing.T, matters bool, test func(t *testing.T, by ranBy)) {
 	}
 }
 
-// runBy stops the server, and has it run in another way from now on.
+// useRunner stops the server and switches the node to another kind of runner.
 func (n *node) runBy(by ranBy) {
 	n.tb.Helper()
 	require.NoError(n.tb, n.Stop(n.ctx(), pg.StopFast))
@@ -65,7 +66,7 @@ func (n *node) runBy(by ranBy) {
 	n.open()
 }
 
-// permit lets the server run writable under a guard.
+// permit sets a distant deadline if the server runs under a guard.
 func permit(ctx context.Context, c *pgctl.Controller, cfg pgctl.Config) error {
 	if cfg.Guard == nil {
 		return nil
@@ -80,8 +81,8 @@ func (n *node) lead(setting pg.SyncSetting) {
 	require.NoError(n.tb, n.StartPrimary(n.ctx(), warrant{}, setting))
 }
 
-// deadly makes effects that kill their process right before the effect of that
-// number, or a pause after the first program was started.
+// killingEffects returns hooks that kill this process just before side effect number at. If pause
+// is positive, they instead kill it that long after the first tool is started.
 func deadly(at int, pause time.Duration) (effects pgctl.Effects, armed *atomic.Bool) {
 	armed = new(atomic.Bool)
 	var count atomic.Int64
@@ -99,13 +100,13 @@ func deadly(at int, pause time.Duration) (effects pgctl.Effects, armed *atomic.B
 	}}, armed
 }
 
-// image is a copy of a node's directories while nothing of it runs.
+// image is a snapshot of a stopped node's directories.
 type image struct {
 	n    *node
 	path string
 }
 
-// image closes the controller and copies what there is.
+// image stops the server, closes the controller and takes a snapshot.
 func (n *node) image() image {
 	n.tb.Helper()
 	require.NoError(n.tb, n.Stop(n.ctx(), pg.StopImmediate))
@@ -128,7 +129,7 @@ func (i image) copy(from, to string) {
 	}
 }
 
-// back brings the node back to the image, with an open controller.
+// restore restores the snapshot and opens a new controller.
 func (i image) back() {
 	i.n.tb.Helper()
 	root := filepath.Dir(i.n.cfg.DataDir)
@@ -139,17 +140,17 @@ func (i image) back() {
 	i.n.open()
 }
 
-// killed is one operation whose agent is killed at its boundaries.
+// killTest kills an agent at the side effect boundaries of one operation.
 type killed struct {
 	n      *node
 	by     ranBy
 	order  order
-	before func() // brings the node into the state in which the operation begins; nil: the image
-	finish func() // the next caller's way to the same end
+	before func() // prepares the operation's initial state; nil uses the snapshot as is
+	finish func() // how the next agent reaches the same final state
 }
 
-// everywhere kills an agent at one boundary after the other, and has the next caller
-// come to the end. It needs a node whose state is to be begun from.
+// run kills an agent at one boundary after another, and calls finish after each kill. Every round
+// starts from the node's current state.
 func (k killed) everywhere(t *testing.T) {
 	t.Helper()
 	start := k.n.image()
@@ -166,7 +167,7 @@ func (k killed) everywhere(t *testing.T) {
 		k.order.KillAt = at
 		agent := k.n.startAgent(k.order)
 		point := agent.dies()
-		agent.kill() // if it has come to the end
+		agent.kill() // in case the agent finished its work
 		k.n.open()
 		k.n.requireNoTools()
 		if point == "" {
@@ -184,7 +185,8 @@ func (k killed) everywhere(t *testing.T) {
 	t.Logf("%s, %s: %d boundaries", k.order.Work, k.by.name, boundaries)
 }
 
-// dies reads how the agent has ended: before which effect, "" if it has done its work.
+// awaitDeath returns the side effect before which the agent killed itself, or "" if it finished its
+// work.
 func (a *agent) dies() string {
 	a.tb.Helper()
 	point := ""
@@ -198,12 +200,13 @@ func (a *agent) dies() string {
 			require.NotContains(a.tb, line, "error:")
 		}
 	}
-	_ = a.cmd.Wait() // it was killed
-	require.NotEmpty(a.tb, point, "the agent has ended in another way")
+	_ = a.cmd.Wait() // fails because the agent was killed
+	require.NotEmpty(a.tb, point, "the agent exited unexpectedly")
 	return point
 }
 
-// requireNoTools checks that no program that a killed agent has run works on the data.
+// requireNoTools checks that no tool started by a killed agent is still running on the data
+// directory.
 func (n *node) requireNoTools() {
 	n.tb.Helper()
 	names, err := os.ReadDir("/proc")
@@ -221,13 +224,14 @@ func (n *node) requireNoTools() {
 	}
 }
 
-// keeping keeps all WAL: each copy ends a segment of its source.
+// keepWAL makes a server retain all WAL. Tests need that because every clone switches the source to
+// a new segment.
 func keeping(cfg *pgctl.Config) { cfg.Parameters["wal_keep_size"] = "8GB" }
 
-// quick has initdb not wait for the disk. All nodes begin with it.
+// quick disables fsync in initdb. newNode applies it to every node.
 func quick(cfg *pgctl.Config) {
 	cfg.InitArgs = []string{"--encoding=UTF8", "--locale=C", "--data-checksums", "--no-sync"}
-	cfg.ConnectTimeout = patience / 3 // how long a busy machine takes for it is not what is tested
+	cfg.ConnectTimeout = patience / 3 // connecting can be slow on a busy host
 }
 
 func TestAgentKilledInInit(t *testing.T) {
@@ -238,7 +242,7 @@ func TestAgentKilledInInit(t *testing.T) {
 		killed{n: a, by: by, order: order{Work: "init"}, finish: func() {
 			if disk, err := a.OnDisk(a.ctx()); err != nil {
 				require.True(t, errors.Is(err, pg.ErrNoData) || errors.Is(err, pg.ErrIncompleteCopy), err.Error())
-				require.Error(t, a.StartStandby(a.ctx(), pg.Upstream{}), "it is not started half-made")
+				require.Error(t, a.StartStandby(a.ctx(), pg.Upstream{}), "incomplete data must not be started")
 				require.NoError(t, a.Init(a.ctx()))
 			} else {
 				require.True(t, disk.Clean)
@@ -271,7 +275,7 @@ func TestAgentKilledInStartAndStop(t *testing.T) {
 		a.lead(anyOf(1, "b"))
 		require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 		require.NoError(t, os.RemoveAll(filepath.Dir(a.cfg.DataDir)+"/image"))
-		by.first = 1 // it has few
+		by.first = 1 // a stop has only a few boundaries
 		killed{n: a, by: by, order: order{Work: "stop"}, before: func() { a.lead(anyOf(1, "b")) }, finish: func() {
 			require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 			disk, err := a.OnDisk(a.ctx())
@@ -315,7 +319,7 @@ func TestAgentKilledInPromote(t *testing.T) {
 		b.runBy(by)
 		killed{n: b, by: by, order: order{Work: "promote", Next: 4}, before: func() { require.NoError(t, b.Fence(b.ctx())) }, finish: func() {
 			require.NoError(t, permit(b.ctx(), b.Controller, b.cfg))
-			b.await("the promotion has ended", func() bool {
+			b.await("the promotion completes", func() bool {
 				promotion, err := b.Promote(b.ctx(), warrant{}, 4, pg.Position{})
 				if errors.Is(err, pg.ErrNotFenced) || errors.Is(err, pg.ErrNotRunning) {
 					require.NoError(t, b.Fence(b.ctx()))
@@ -328,8 +332,8 @@ func TestAgentKilledInPromote(t *testing.T) {
 	})
 }
 
-// startsWhole starts a standby whose copy may have been cut off: it is refused, or
-// shows all of the old rows, or all of the new ones.
+// requireOldOrNew starts a standby after a possibly interrupted copy. Either the start must be
+// refused, or the standby must have exactly the old rows or exactly the new rows.
 func (n *node) startsWhole(source *node, old, made string) {
 	n.tb.Helper()
 	err := n.StartStandby(n.ctx(), source.up(n.name))
@@ -341,7 +345,7 @@ func (n *node) startsWhole(source *node, old, made string) {
 	require.NoError(n.tb, n.Stop(n.ctx(), pg.StopFast))
 }
 
-// rejoin is what the next caller does after a rewind or clone that was cut off.
+// rejoin recovers from an interrupted rewind or clone as the next agent would.
 func (n *node) rejoin(source *node) {
 	n.tb.Helper()
 	_, err := n.Rewind(n.ctx(), source.up(n.name))
@@ -370,8 +374,8 @@ func TestAgentKilledInClone(t *testing.T) {
 	underEach(t, false, func(t *testing.T, by ranBy) { killedInCopy(t, by, "clone") })
 }
 
-// A copy beside the data is the data when that was noted by its caller, and not before:
-// who comes after a crash takes the old data back, and begins anew.
+// TestAgentKilledInCloneBeside verifies that the old data stays recoverable until the caller gives
+// it up. After a crash, the next agent restores the old data and starts over.
 func TestAgentKilledInCloneBeside(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
@@ -380,7 +384,7 @@ func TestAgentKilledInCloneBeside(t *testing.T) {
 		a.runBy(by)
 		again := func() {
 			_, err := a.OnDisk(a.ctx())
-			require.NoError(t, err, "there is whole data at any time")
+			require.NoError(t, err, "complete data must exist at all times")
 			require.NoError(t, a.TakeBack(a.ctx()))
 			require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 			require.Equal(t, "1000", a.sql("SELECT count(*) FROM t"))
@@ -415,7 +419,7 @@ func TestAgentKilledInTakeBack(t *testing.T) {
 	})
 }
 
-// settles gives up the data from before a copy, and follows with that.
+// commitCopy follows source with the new copy and then discards the retained data.
 func (n *node) settles(source *node) {
 	n.tb.Helper()
 	require.NoError(n.tb, n.StartStandby(n.ctx(), source.up(n.name)))
@@ -443,8 +447,8 @@ func killedInCopy(t *testing.T, by ranBy, work string) {
 	}}.everywhere(t)
 }
 
-// The agent is killed while a program works on the data: the program ends with it,
-// before the next controller can begin.
+// TestAgentKilledWhileToolRuns verifies that a tool that is working on the data dies with its
+// agent, before the next controller can start.
 func TestAgentKilledWhileItsProgramsRun(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
@@ -456,7 +460,7 @@ func TestAgentKilledWhileItsProgramsRun(t *testing.T) {
 		for _, pause := range []time.Duration{20 * time.Millisecond, 60 * time.Millisecond, 150 * time.Millisecond} {
 			start.back()
 			agent := a.startAgent(order{Work: work, Up: b.up("a"), KillRun: pause})
-			t.Logf("%s: killed %s after a program was started: %q", work, pause, agent.dies())
+			t.Logf("%s: killed %s after a tool was started: %q", work, pause, agent.dies())
 			agent.kill()
 			a.open()
 			a.requireNoTools()
@@ -470,8 +474,8 @@ func TestAgentKilledWhileItsProgramsRun(t *testing.T) {
 	start.back()
 }
 
-// What a program has started may outlive it and the agent, with the lock: the next
-// controller ends it, and leaves living controllers alone.
+// TestOrphanedToolChildrenAreKilled covers a tool's child that outlives both the tool and the agent
+// and still holds the lock. The next controller must kill it, but not while its agent is alive.
 func TestOrphansOfAProgramAreKilled(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
@@ -481,7 +485,7 @@ func TestOrphansOfAProgramAreKilled(t *testing.T) {
 	agent := b.startAgent(order{Work: "clone", Up: a.up("b")})
 	note := filepath.Join(b.cfg.DataDir+".new", "pid")
 	var pid int
-	b.await("the clone has begun", func() bool {
+	b.await("the clone starts", func() bool {
 		text, err := os.ReadFile(note)
 		if err == nil && strings.HasSuffix(string(text), "\n") {
 			pid = atoi(t, string(text))
@@ -490,10 +494,10 @@ func TestOrphansOfAProgramAreKilled(t *testing.T) {
 	})
 	_, err := pgctl.New(b.cfg)
 	require.ErrorContains(t, err, "another controller")
-	require.NoError(t, syscall.Kill(pid, 0), "its agent lives")
+	require.NoError(t, syscall.Kill(pid, 0), "the process must survive while its agent is alive")
 	agent.kill()
 	b.open()
-	b.await("the orphan has ended", func() bool {
+	b.await("the orphan exits", func() bool {
 		state, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
 		return err != nil || strings.Contains(string(state), ") Z ")
 	})

@@ -9,9 +9,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// A standby of a running primary, from nothing: clone, name what its own
-// synchronous setting will be should it ever be promoted, start.
-func ExampleController_Clone() { //nolint:testableexamples // it needs a primary elsewhere
+// This example creates a standby of a running primary. It clones the primary, sets the synchronous
+// standbys that will apply if this server is promoted, and starts the server.
+func ExampleController_Clone() { //nolint:testableexamples // requires a running primary
 	ctx := context.Background()
 	server, err := pgctl.New(pgctl.Config{
 		DataDir:             "/var/lib/postgresql/pghad/data",
@@ -23,14 +23,14 @@ func ExampleController_Clone() { //nolint:testableexamples // it needs a primary
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer server.Close() //nolint:errcheck // nothing is lost
+	defer server.Close() //nolint:errcheck // error handling is omitted for brevity
 
 	primary := pg.Upstream{Host: "10.0.0.1", Port: 5432, Name: "node2.1"}
 	floor, err := server.Clone(ctx, primary)
 	if err != nil {
-		log.Fatal(err) //nolint:gocritic // an example ends here
+		log.Fatal(err) //nolint:gocritic // the example exits here
 	}
-	fmt.Println("this copy counts from", floor)
+	fmt.Println("minimum recovery point:", floor)
 	if err := server.SetSync(ctx, pg.SyncSetting{Method: pg.SyncAny, K: 1, Names: []string{"node1.1", "node3.1"}}); err != nil {
 		log.Fatal(err)
 	}
@@ -39,9 +39,9 @@ func ExampleController_Clone() { //nolint:testableexamples // it needs a primary
 	}
 }
 
-// A server that has never been part of a cluster, from nothing to a primary that admits
-// clients, and to its end. Package ha does this, and knows when.
-func ExampleController() { //nolint:testableexamples // it needs PostgreSQL's programs
+// This example initializes a new server, starts it as a primary, opens client access and stops it
+// again. In a real cluster, package ha makes these calls.
+func ExampleController() { //nolint:testableexamples // requires the PostgreSQL binaries
 	ctx := context.Background()
 	server, err := pgctl.New(pgctl.Config{
 		DataDir:             "/var/lib/postgresql/pghad/data",
@@ -53,9 +53,9 @@ func ExampleController() { //nolint:testableexamples // it needs PostgreSQL's pr
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer server.Close() //nolint:errcheck // nothing is lost
+	defer server.Close() //nolint:errcheck // error handling is omitted for brevity
 
-	run := func(warrant pg.Warrant) error { // an *lock.Lease, for example
+	run := func(warrant pg.Warrant) error { // such as a *lock.Lease
 		if err := server.Init(ctx); err != nil {
 			return err
 		}
@@ -72,13 +72,13 @@ func ExampleController() { //nolint:testableexamples // it needs PostgreSQL's pr
 	_ = run
 }
 
-// The end of a server is an event, not the result of a poll.
-func ExampleController_WaitChange() { //nolint:testableexamples // it needs a server
+// This example waits for the server to crash, without polling.
+func ExampleController_WaitChange() { //nolint:testableexamples // requires a running server
 	watch := func(ctx context.Context, server *pgctl.Controller) error {
 		status, err := server.Status(ctx)
 		for err == nil {
 			if status.Process == pg.ProcessCrashed {
-				return fmt.Errorf("PostgreSQL has crashed, %s", status.Err)
+				return fmt.Errorf("PostgreSQL crashed: %s", status.Err)
 			}
 			if _, err = server.WaitChange(ctx, status.Generation); err == nil {
 				status, err = server.Status(ctx)

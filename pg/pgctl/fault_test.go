@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// requireFault checks that an error is of a kind, names a place, and says what to do.
+// requireFault checks that err is a *pg.FaultError of the given kind, with a location and a remedy.
 func requireFault(tb testing.TB, err, kind error, place string) {
 	tb.Helper()
 	require.ErrorIs(tb, err, kind)
@@ -63,7 +63,8 @@ func TestFaultOfTheParameters(t *testing.T) {
 	require.ErrorContains(t, err, "set Archive instead")
 }
 
-// Directories that hold something else than this cluster's data are never replaced.
+// TestDirectoryFaults verifies that a directory that holds anything other than this cluster's data
+// is never replaced.
 func TestFaultOfTheDirectory(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
@@ -84,7 +85,7 @@ func TestFaultOfTheDirectory(t *testing.T) {
 	require.FileExists(t, letter)
 	require.NoError(t, os.RemoveAll(b.cfg.DataDir))
 
-	// Another cluster's.
+	// The directory holds another cluster's data.
 	require.NoError(t, b.Init(b.ctx()))
 	own, err := b.OnDisk(b.ctx())
 	require.NoError(t, err)
@@ -97,7 +98,7 @@ func TestFaultOfTheDirectory(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, own, still)
 
-	// Ours, in the place of which somebody has put another cluster's.
+	// This node's data was replaced with another cluster's.
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.NoError(t, os.Rename(a.cfg.DataDir, a.cfg.DataDir+".away"))
 	require.NoError(t, os.Rename(b.cfg.DataDir, a.cfg.DataDir))
@@ -129,7 +130,7 @@ func TestFaultOfTheControlFile(t *testing.T) {
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 
-	// The checkpoint that it names is gone.
+	// The WAL that contains the last checkpoint is missing.
 	segments, err := filepath.Glob(a.walFile("0000*"))
 	require.NoError(t, err)
 	for _, segment := range segments {
@@ -156,7 +157,7 @@ func TestFaultOfTheAddress(t *testing.T) {
 	_, err = b.Clone(b.ctx(), nobody)
 	requireFault(t, err, pg.ErrUnreachable, nobody.Address())
 
-	// One that has known the right password would go on with that.
+	// Use a new node, because a node that once had the right password would fall back to it.
 	c := newNode(t, "c", quick, func(cfg *pgctl.Config) { cfg.ReplicationPassword = "wrong" })
 	_, err = c.Identify(c.ctx(), a.up("c"))
 	requireFault(t, err, pg.ErrPassword, address)
@@ -173,15 +174,15 @@ func TestFaultOfTheAddress(t *testing.T) {
 	_, err = b.Clone(b.ctx(), a.up("b"))
 	requireFault(t, err, pg.ErrRefused, address)
 	_, err = b.OnDisk(b.ctx())
-	require.ErrorIs(t, err, pg.ErrNoData, "nothing has been begun")
+	require.ErrorIs(t, err, pg.ErrNoData, "no data must have been created")
 }
 
-// TestOtherVersion: nothing is copied from a server of another major version.
+// TestOtherVersion verifies that a server with a different major version is not cloned.
 func TestOtherVersion(t *testing.T) {
 	t.Parallel()
 	a, b := newPrimary(t, "a", quick), newNode(t, "b", quick)
 	programs := a.cfg.BinDir
-	for _, version := range []string{"13.1", "18.99"} { // a newer one sets what an older server does not know
+	for _, version := range []string{"13.1", "18.99"} { // a newer client uses settings that an older server rejects
 		dir := t.TempDir()
 		for _, name := range []string{"initdb", "pg_rewind", "pg_basebackup"} {
 			require.NoError(t, os.Symlink(filepath.Join(programs, name), filepath.Join(dir, name)))
@@ -194,7 +195,7 @@ func TestOtherVersion(t *testing.T) {
 		_, err := b.Clone(b.ctx(), a.up("b"))
 		requireFault(t, err, pg.ErrUnsupported, a.up("b").Address())
 		_, err = b.OnDisk(b.ctx())
-		require.ErrorIs(t, err, pg.ErrNoData, "nothing has been begun")
+		require.ErrorIs(t, err, pg.ErrNoData, "no data must have been created")
 	}
 }
 
@@ -208,7 +209,7 @@ func TestFaultOfAHistory(t *testing.T) {
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	_, err = a.Rewind(a.ctx(), b.up("a"))
 	requireFault(t, err, pg.ErrNoHistory, "00000002.history")
-	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}), "nothing was destroyed")
+	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}), "the data must be intact")
 	require.Equal(t, "1000", a.sql("SELECT count(*) FROM t"))
 }
 
@@ -218,7 +219,8 @@ func TestFaultOfPermissions(t *testing.T) {
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	owner, err := os.Stat(a.cfg.DataDir)
 	require.NoError(t, err)
-	// Without the first the server does not start, without the second it admits nobody.
+	// Without access to pg_xact the server does not start. Without access to base it rejects all
+	// connections.
 	for _, name := range []string{"pg_xact", "base"} {
 		path := filepath.Join(a.cfg.DataDir, name)
 		require.NoError(t, os.Chmod(path, 0))

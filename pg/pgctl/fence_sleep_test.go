@@ -13,20 +13,20 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// TestFenceCountsNoSleepThatHasNotBegun: a startup process that names its wait event, and has
-// not gone to sleep yet, sleeps once after the look. That is no second sleep.
+// TestFenceIgnoresSleepNotYetStarted covers a startup process that has set its wait event but is
+// not asleep yet. The sleep that follows the sample must not be counted as a second sleep.
 func TestFenceCountsNoSleepThatHasNotBegun(t *testing.T) {
 	t.Parallel()
 	look := func(script string) fenceLook {
 		cmd := exec.CommandContext(t.Context(), "sh", "-c", `trap "" HUP; echo ready; `+script)
-		_, err := cmd.StdinPipe() // from which nothing comes
+		_, err := cmd.StdinPipe() // keeps stdin open without input
 		require.NoError(t, err)
 		out, err := cmd.StdoutPipe()
 		require.NoError(t, err)
 		require.NoError(t, cmd.Start())
 		t.Cleanup(func() {
 			_ = cmd.Process.Kill()
-			_ = cmd.Wait() // it was killed
+			_ = cmd.Wait() // fails because the process was killed
 		})
 		_, err = bufio.NewReader(out).ReadString('\n')
 		require.NoError(t, err)
@@ -41,11 +41,11 @@ func TestFenceCountsNoSleepThatHasNotBegun(t *testing.T) {
 	require.NoError(t, busy.wake())
 	next := busy
 	next.slept, _, _ = process.SleepCount(busy.startup)
-	next.slept++ // now it has gone to sleep
+	next.slept++ // simulate the start of the sleep
 	require.False(t, next.fenced(busy))
 
 	idle := look("read nothing")
 	require.Eventually(t, func() bool {
 		return idle.wake() == nil && after(idle).fenced(idle)
-	}, time.Minute, time.Millisecond, "a sleep after one that was counted is another one")
+	}, time.Minute, time.Millisecond, "a sleep after the counted one must complete the fence")
 }

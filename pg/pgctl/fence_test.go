@@ -27,9 +27,9 @@ func TestFenceWhileStreaming(t *testing.T) {
 	writer.Go(func() {
 		conn, err := a.connect("client")
 		if err != nil {
-			return // the assertions below see that nothing was written
+			return // the test fails below because nothing is written
 		}
-		defer conn.Close(a.ctx()) //nolint:errcheck // nothing is lost
+		defer conn.Close(a.ctx()) //nolint:errcheck // a failed close loses no data
 		for {
 			select {
 			case <-stop:
@@ -41,7 +41,7 @@ func TestFenceWhileStreaming(t *testing.T) {
 	})
 	a.await("writes", func() bool { return a.sql("SELECT count(*) > 500 FROM t") == "t" })
 	require.NoError(t, b.Fence(b.ctx()))
-	require.NoError(t, b.Fence(b.ctx()), "fencing again")
+	require.NoError(t, b.Fence(b.ctx()), "Fence must be idempotent")
 	first, err := b.Position(b.ctx())
 	require.NoError(t, err)
 	written := a.sql("SELECT count(*) FROM t")
@@ -50,7 +50,7 @@ func TestFenceWhileStreaming(t *testing.T) {
 	require.NoError(t, err)
 	close(stop)
 	writer.Wait()
-	require.Equal(t, first, second, "a fenced standby holds no more than before")
+	require.Equal(t, first, second, "the position of a fenced standby must not change")
 	require.Equal(t, pg.Timeline(1), first.Timeline)
 
 	// Only Follow lifts the fence.
@@ -60,8 +60,8 @@ func TestFenceWhileStreaming(t *testing.T) {
 	require.ErrorIs(t, err, pg.ErrNotFenced)
 }
 
-// X1: a standby whose replay is paused keeps acknowledging after its upstream is
-// cleared, because only the startup process ends the receiver.
+// TestFenceWithReplayPaused covers rule X1: a standby with paused replay keeps acknowledging WAL
+// after its upstream is cleared, because only the startup process stops the walreceiver.
 func TestFenceWithReplayPaused(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -73,27 +73,27 @@ func TestFenceWithReplayPaused(t *testing.T) {
 	a.sql("INSERT INTO t VALUES (1)") // acknowledged while replay is paused
 	require.NoError(t, b.Fence(b.ctx()))
 	require.Equal(t, "0", b.sql("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'walreceiver'"))
-	require.Equal(t, "1", b.sql("SELECT count(*) FROM t"), "everything local is replayed")
+	require.Equal(t, "1", b.sql("SELECT count(*) FROM t"), "all local WAL must be replayed")
 	position, err := b.Position(b.ctx())
 	require.NoError(t, err)
 	require.NotZero(t, position)
 	require.NoError(t, a.SetSync(a.ctx(), pg.SyncSetting{}))
 }
 
-// X2: a receiver that is still connecting is not in pg_stat_wal_receiver, and
-// its connection can still complete.
+// TestFenceWhileReceiverConnects covers rule X2: a walreceiver that is still connecting does not
+// appear in pg_stat_wal_receiver, but its connection can still succeed.
 func TestFenceWhileReceiverConnects(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 
-	listener, err := net.Listen("tcp", "127.0.0.1:0") // accepts, and never says a word
+	listener, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections but never responds
 	require.NoError(t, err)
-	defer listener.Close() //nolint:errcheck // nothing is lost
+	defer listener.Close() //nolint:errcheck // a failed close loses no data
 	_, port, err := net.SplitHostPort(listener.Addr().String())
 	require.NoError(t, err)
 	require.NoError(t, b.Follow(b.ctx(), pg.Upstream{Host: "127.0.0.1", Port: atoi(t, port), Name: "b"}))
-	b.await("connecting receiver", func() bool {
+	b.await("the walreceiver is connecting", func() bool {
 		return b.sql("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'walreceiver'") == "1" && b.status().Receiver == nil
 	})
 	require.NoError(t, b.Fence(b.ctx()))
@@ -102,8 +102,8 @@ func TestFenceWhileReceiverConnects(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// A startup process that does not run at all (a stalled disk) is proof of
-// nothing: the server is restarted.
+// TestFenceWithFrozenStartupProcess verifies that Fence restarts the server if the startup process
+// is stuck, for example on a stalled disk, because the fence cannot be verified then.
 func TestFenceWithFrozenStartupProcess(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -114,12 +114,12 @@ func TestFenceWithFrozenStartupProcess(t *testing.T) {
 	a.sql("INSERT INTO t VALUES (1)")
 	require.NoError(t, b.Fence(b.ctx()))
 	require.NotEqual(t, strconv.Itoa(startup), b.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'"))
-	require.Equal(t, "1", b.sql("SELECT count(*) FROM t"), "what was acknowledged has been replayed from disk")
+	require.Equal(t, "1", b.sql("SELECT count(*) FROM t"), "the acknowledged row must be replayed from local WAL")
 	require.NoError(t, a.SetSync(a.ctx(), pg.SyncSetting{}))
 }
 
-// A server that was told to end when its sessions have waits for the controller's own,
-// too, and answers nobody new.
+// TestFenceDuringSmartShutdown covers a server in a smart shutdown, which rejects new connections
+// and waits for existing sessions, including the controller's.
 func TestFenceOfAServerThatShutsDown(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -128,7 +128,7 @@ func TestFenceOfAServerThatShutsDown(t *testing.T) {
 	b.await("new sessions are refused", func() bool {
 		client, err := b.connect("postgres")
 		if err == nil {
-			_ = client.Close(b.ctx()) // it was quicker
+			_ = client.Close(b.ctx()) // the shutdown has not begun yet
 		}
 		return err != nil
 	})
@@ -137,8 +137,8 @@ func TestFenceOfAServerThatShutsDown(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// X6: after a restart nothing is known as received; the position is where local
-// replay has ended, not below what was acknowledged before.
+// TestPositionAfterRestart covers rule X6: after a restart, the received position is unknown. The
+// position is then the end of local replay, and must not be below anything that was acknowledged.
 func TestPositionAfterRestart(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -151,7 +151,7 @@ func TestPositionAfterRestart(t *testing.T) {
 	require.GreaterOrEqual(t, b.status().Received, acknowledged)
 	require.NoError(t, b.Stop(b.ctx(), pg.StopImmediate))
 
-	require.NoError(t, b.Fence(b.ctx()), "a server that does not run is started fenced")
+	require.NoError(t, b.Fence(b.ctx()), "Fence must start a stopped server")
 	require.False(t, b.status().ReceivedValid)
 	position, err := b.Position(b.ctx())
 	require.NoError(t, err)
@@ -160,8 +160,8 @@ func TestPositionAfterRestart(t *testing.T) {
 	require.NoError(t, a.SetSync(a.ctx(), pg.SyncSetting{}))
 }
 
-// A receiver that dies in the middle of a record leaves more received than can
-// ever be replayed, and that is no part of the position.
+// TestFenceAfterPartialRecord covers a stream that ends in the middle of a record. The partial
+// record can never be replayed and must not count toward the position.
 func TestFenceAfterHalfARecord(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -186,15 +186,15 @@ func TestFenceRefusesPrimaryAndEndsWithContext(t *testing.T) {
 	require.WithinDuration(t, time.Now(), a.status().StartedAt, time.Hour)
 }
 
-// A standby of a standby streams, is fenced while its upstream goes on, and follows
-// the primary afterwards.
+// TestCascade verifies that a cascading standby can stream, can be fenced while its upstream keeps
+// streaming, and can then follow the primary.
 func TestCascade(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
 	b := newStandby(t, "b", a)
 	c := newNode(t, "c")
 	_, err := c.Clone(c.ctx(), b.up("c"))
-	require.NoError(t, err, "a standby can be copied")
+	require.NoError(t, err, "a standby must work as a clone source")
 	require.NoError(t, c.SetSync(c.ctx(), anyOf(1, "nobody")))
 	require.NoError(t, c.StartStandby(c.ctx(), b.up("c")))
 	a.sql("INSERT INTO t SELECT generate_series(1, 100)")

@@ -9,8 +9,8 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// A standby that turns to an upstream makes new WAL files without filling them, and soon
-// fills them again, whatever becomes of the controller.
+// TestZeroFillIsRestored verifies that wal_init_zero is disabled when a standby is pointed at an
+// upstream and is re-enabled soon afterward, even if the controller restarts.
 func TestTurningEnds(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -19,12 +19,13 @@ func TestTurningEnds(t *testing.T) {
 	require.Equal(t, "on", a.sql("SHOW wal_init_zero"))
 	require.NoError(t, b.Close())
 	b.open()
-	b.await("new files are filled again", func() bool { return b.sql("SHOW wal_init_zero") == "on" })
+	b.await("wal_init_zero is re-enabled", func() bool { return b.sql("SHOW wal_init_zero") == "on" })
 	b.awaitStreaming(a)
 }
 
-// Whose upstream changes streams from the new one at once, each time. Before version 16 the
-// postmaster slept through 2 of 100 requests for a new WAL receiver.
+// TestFollowRepeatedly verifies that a standby streams promptly after every change of its upstream.
+// Before PostgreSQL 16, the postmaster misses about 2% of the requests for a new walreceiver unless
+// it is woken.
 func TestFollowAgainAndAgain(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
@@ -33,9 +34,9 @@ func TestFollowAgainAndAgain(t *testing.T) {
 	for i := range 150 {
 		up := a.up(fmt.Sprint("b", i))
 		require.NoError(t, b.Follow(b.ctx(), up))
-		a.await("stream of "+up.Name, func() bool {
+		a.await("walsender for "+up.Name, func() bool {
 			return a.sql("SELECT count(*) FROM pg_stat_replication WHERE application_name = '"+up.Name+"'") == "1"
 		})
-		require.Equal(t, "off", b.sql("SHOW wal_init_zero"), "it streams before the turning ends, whose reload wakes the postmaster, too")
+		require.Equal(t, "off", b.sql("SHOW wal_init_zero"), "streaming must start before the reload that restores wal_init_zero, which would also wake the postmaster")
 	}
 }

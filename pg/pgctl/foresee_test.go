@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// keptData are the checksums of what a refused operation must not touch.
+// dataChecksums returns the checksums of all files in the data directory.
 func (n *node) keptData() map[string]string {
 	n.tb.Helper()
 	kept := make(map[string]string)
@@ -28,8 +28,8 @@ func (n *node) keptData() map[string]string {
 	return kept
 }
 
-// A rewind after which recovery would lack WAL that the source has removed is refused
-// while the data is whole.
+// TestRewindNeedsRemovedWAL verifies that a rewind is refused, with the data intact, if the
+// subsequent recovery would need WAL that the source has removed.
 func TestRewindNeedsWALThatIsGone(t *testing.T) {
 	t.Parallel()
 	a, b := diverge(t, quick, func(cfg *pgctl.Config) {
@@ -40,7 +40,7 @@ func TestRewindNeedsWALThatIsGone(t *testing.T) {
 		return b.sql("SELECT min(substr(name, 9)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'")
 	}
 	first := oldest()
-	b.await("the WAL before the fork is gone", func() bool {
+	b.await("the WAL from before the divergence is removed", func() bool {
 		for range 3 {
 			b.sql("INSERT INTO t VALUES (-1)")
 			b.sql("SELECT pg_switch_wal()")
@@ -54,7 +54,7 @@ func TestRewindNeedsWALThatIsGone(t *testing.T) {
 	require.ErrorIs(t, err, pg.ErrRewindImpossible)
 	require.NotErrorIs(t, err, pg.ErrIncompleteCopy)
 	requireFault(t, err, pg.ErrRewindImpossible, a.cfg.DataDir)
-	require.ErrorContains(t, err, "needs the WAL file ........"+first+", which the server at "+b.up("a").Address()+" does not have any more")
+	require.ErrorContains(t, err, "needs WAL file ........"+first+", which the server at "+b.up("a").Address()+" no longer has")
 	for path, text := range a.keptData() {
 		require.Equal(t, before[path], text, path)
 	}
@@ -64,7 +64,7 @@ func TestRewindNeedsWALThatIsGone(t *testing.T) {
 	a.awaitStreaming(b)
 }
 
-// spaceOf is a directory for a tablespace of a node.
+// tablespaceDir creates a directory for a tablespace of a node.
 func (n *node) spaceOf(name string) string {
 	n.tb.Helper()
 	path := filepath.Join(filepath.Dir(n.cfg.DataDir), name)
@@ -82,17 +82,17 @@ func TestTablespaces(t *testing.T) {
 	a.sql("CREATE TABLESPACE far LOCATION '" + space + "'")
 	a.sql("CREATE TABLE s(i int) TABLESPACE far; INSERT INTO s VALUES (1); GRANT ALL ON s TO client")
 
-	// What lies where the copy's tablespace would be copied to is not touched.
+	// A clone must not overwrite a tablespace location that is in use.
 	b := newNode(t, "b", quick, keeping)
 	_, err := b.Clone(b.ctx(), a.up("b"))
 	requireFault(t, err, pg.ErrNotEmpty, space)
-	require.ErrorContains(t, err, "the tablespace far of the server at "+a.up("b").Address()+" would be copied to "+space)
+	require.ErrorContains(t, err, "tablespace far of the server at "+a.up("b").Address()+" would be copied to "+space)
 	_, err = b.OnDisk(b.ctx())
 	require.ErrorIs(t, err, pg.ErrNoData)
 	require.NoDirExists(t, b.cfg.DataDir+".new")
 	require.Equal(t, "1", a.sql("SELECT i FROM s"))
 
-	// A command of the user's puts it elsewhere; both are rewound in place.
+	// A CloneCommand can relocate the tablespace, and a rewind keeps each node's location.
 	mapped := filepath.Join(filepath.Dir(b.cfg.DataDir), "mapped")
 	require.NoError(t, b.Close())
 	b.cfg.CloneCommand = []string{
@@ -121,8 +121,8 @@ func TestTablespaces(t *testing.T) {
 	require.Equal(t, mapped, b.sql("SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE spcname = 'far'"))
 }
 
-// A tablespace that was made after the fork cannot be made by pg_rewind: that is known
-// before it begins.
+// TestRewindWithANewTablespace verifies that a rewind is refused before it starts if the source has
+// a tablespace that was created after the divergence, because pg_rewind cannot create it.
 func TestRewindWithANewTablespace(t *testing.T) {
 	t.Parallel()
 	a, b := diverge(t, quick, keeping)
@@ -131,7 +131,7 @@ func TestRewindWithANewTablespace(t *testing.T) {
 	before := a.keptData()
 	_, err := a.Rewind(a.ctx(), b.up("a"))
 	requireFault(t, err, pg.ErrRewindImpossible, a.cfg.DataDir)
-	require.ErrorContains(t, err, "the tablespace made in ")
+	require.ErrorContains(t, err, "tablespace made at ")
 	for path, text := range a.keptData() {
 		require.Equal(t, before[path], text, path)
 	}

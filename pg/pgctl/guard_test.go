@@ -25,14 +25,14 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// heldFor is the deadline that the agents of these tests give: long enough for a
-// busy machine to move it on, short enough to wait for.
+// shortDeadline is the deadline that the test agents set. It is long enough for a busy host to
+// extend it in time, and short enough to wait for.
 const heldFor = 3 * time.Second
 
-// builtGuard is where buildGuard has built, if it has.
+// builtGuard is the directory that buildGuard created, if any.
 var builtGuard atomic.Pointer[string]
 
-// buildGuard builds pghad-guard as it is released, once.
+// buildGuard builds pghad-guard once, with the release settings.
 var buildGuard = sync.OnceValues(func() (string, error) {
 	dir, err := os.MkdirTemp("", "pgctl-guard")
 	if err != nil {
@@ -48,58 +48,59 @@ var buildGuard = sync.OnceValues(func() (string, error) {
 	return program, nil
 })
 
-// removeGuard removes what buildGuard has built.
+// removeGuard removes the binary that buildGuard built.
 func removeGuard() {
 	if dir := builtGuard.Load(); dir != nil {
-		_ = os.RemoveAll(*dir) // a temporary directory
+		_ = os.RemoveAll(*dir) // best-effort cleanup
 	}
 }
 
-// needGuard is the path of pghad-guard.
+// needGuard returns the path of pghad-guard.
 func needGuard(tb testing.TB) string {
 	tb.Helper()
 	if runtime.GOOS != "linux" {
-		testbed.Skipf(tb, "a guard needs Linux")
+		testbed.Skipf(tb, "the guard requires Linux")
 	}
 	program, err := buildGuard()
 	require.NoError(tb, err)
 	return program
 }
 
-// underGuard runs a node's server under a guard, which has to end with it.
+// underGuard runs a node's server under a guard, and checks at the end of the test that the guard
+// has exited.
 func underGuard(tb testing.TB) func(*pgctl.Config) {
 	tb.Helper()
 	program := needGuard(tb)
 	return func(cfg *pgctl.Config) {
 		cfg.Guard = &pgctl.Guard{Program: program}
 		socket := filepath.Join(cfg.StateDir, "guard", "socket")
-		tb.Cleanup(func() { // after the server has been stopped, before the directory is removed
+		tb.Cleanup(func() { // runs after the server is stopped and before its directory is removed
 			require.Eventually(tb, func() bool {
 				_, err := guard.Dial(context.Background(), socket)
 				return errors.Is(err, guard.ErrNoGuard)
-			}, patience, 5*time.Millisecond, "the guard ends with its server")
+			}, patience, 5*time.Millisecond, "the guard must exit with its server")
 			if tb.Failed() {
 				log, _ := os.ReadFile(filepath.Join(cfg.StateDir, "guard.log"))
-				tb.Logf("log of the guard:\n%s", log)
+				tb.Logf("guard log:\n%s", log)
 			}
 		})
 	}
 }
 
-// newHeld makes a running primary under a guard with a distant deadline.
+// newGuardedPrimary returns a running primary under a guard, with a distant deadline.
 func newHeld(tb testing.TB, name string) *node {
 	tb.Helper()
-	n := newNode(tb, name, underGuard(tb), func(cfg *pgctl.Config) { cfg.ConnectTimeout = 2 * time.Second }) // tests freeze it
+	n := newNode(tb, name, underGuard(tb), func(cfg *pgctl.Config) { cfg.ConnectTimeout = 2 * time.Second }) // some tests freeze the server
 	require.NoError(tb, n.Init(n.ctx()))
 	require.NoError(tb, n.SetDeadline(n.ctx(), lasting(time.Hour)))
 	require.NoError(tb, n.StartPrimary(n.ctx(), warrant{}, pg.SyncSetting{}))
 	return n
 }
 
-// lasting is a time that is always left.
+// lasting returns a function for SetDeadline that always returns d.
 func lasting(d time.Duration) func() time.Duration { return func() time.Duration { return d } }
 
-// guardOf is the process id of the server's guard.
+// guardOf returns the PID of the server's guard.
 func (n *node) guardOf() int {
 	n.tb.Helper()
 	return n.parentOf(n.status().Postgres)
@@ -113,14 +114,13 @@ func (n *node) parentOf(pid int) int {
 	return atoi(n.tb, string(out))
 }
 
-// awaitDead waits until the controller knows that no process of the server is
-// left.
+// awaitDead waits until the controller reports that all server processes have exited.
 func (n *node) awaitDead() {
 	n.tb.Helper()
-	n.await("no process of the server is left", func() bool { return n.status().Health == pg.HealthDead })
+	n.await("all server processes exit", func() bool { return n.status().Health == pg.HealthDead })
 }
 
-// hold is the work of an agent that holds a primary by short deadlines.
+// hold is the agent task that starts a primary and keeps extending a short deadline.
 func hold(ctx context.Context, c *pgctl.Controller, o order) error {
 	if err := leadHeld(ctx, c, o); err != nil {
 		return err
@@ -133,7 +133,7 @@ func hold(ctx context.Context, c *pgctl.Controller, o order) error {
 	}
 }
 
-// leadHeld is the work of an agent that starts a primary with a distant deadline.
+// leadGuarded is the agent task that starts a primary with a distant deadline.
 func leadHeld(ctx context.Context, c *pgctl.Controller, _ order) error {
 	if err := c.SetDeadline(ctx, lasting(time.Hour)); err != nil {
 		return err
@@ -169,9 +169,9 @@ func TestGuardedPrimary(t *testing.T) {
 	disk, err := a.OnDisk(a.ctx())
 	require.NoError(t, err)
 	require.True(t, disk.Clean)
-	a.await("the guard has ended", func() bool { return !alive(keeper) })
+	a.await("the guard exits", func() bool { return !alive(keeper) })
 
-	// A standby needs no deadline, and loses nothing when one is revoked.
+	// A standby needs no deadline and is not affected when the deadline is revoked.
 	require.NoError(t, a.SetDeadline(a.ctx(), lasting(0)))
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 	pid := a.status().Postgres
@@ -180,7 +180,7 @@ func TestGuardedPrimary(t *testing.T) {
 	require.Equal(t, pid, a.status().Postgres)
 	require.Equal(t, pg.HealthAlive, a.status().Health)
 
-	// It ends by itself: an event, as for a child.
+	// A crash is detected without polling, as it is for a child process.
 	seen := a.status().Generation
 	a.kill9()
 	_, err = a.WaitChange(a.ctx(), seen)
@@ -189,7 +189,8 @@ func TestGuardedPrimary(t *testing.T) {
 	require.Equal(t, pg.HealthDead, a.status().Health)
 }
 
-// An agent that finds a running server may bring its deadline forward, and never moves it on.
+// TestShortenDeadline verifies that ShortenDeadline can move a deadline forward but never extends
+// it.
 func TestShortenDeadline(t *testing.T) {
 	t.Parallel()
 	for name, known := range map[string]time.Duration{"later": time.Hour, "sooner": 2 * time.Second} {
@@ -197,7 +198,7 @@ func TestShortenDeadline(t *testing.T) {
 			t.Parallel()
 			a := newNode(t, "a", underGuard(t))
 			require.NoError(t, a.Init(a.ctx()))
-			require.NoError(t, a.ShortenDeadline(a.ctx(), lasting(time.Hour)), "nothing runs")
+			require.NoError(t, a.ShortenDeadline(a.ctx(), lasting(time.Hour)), "ShortenDeadline must succeed on a stopped server")
 			require.NoError(t, a.SetDeadline(a.ctx(), lasting(time.Hour)))
 			require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 			seen := a.status().Generation
@@ -209,13 +210,13 @@ func TestShortenDeadline(t *testing.T) {
 			}
 			_, err := a.WaitChange(a.ctx(), seen)
 			require.NoError(t, err)
-			require.Equal(t, pg.HealthDead, a.status().Health, "its guard has stopped it")
+			require.Equal(t, pg.HealthDead, a.status().Health, "the guard must have stopped the server")
 		})
 	}
 }
 
-// A guard that was launched for nothing hangs up while it ends: its controller was
-// killed before it asked for a server. The next one waits for its end.
+// TestExitingGuard covers a guard whose controller was killed before it requested a server. That
+// guard drops connections while it exits, and the next controller must wait for it.
 func TestGuardThatEnds(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", quick, underGuard(t))
@@ -238,7 +239,7 @@ func TestGuardThatEnds(t *testing.T) {
 	require.NotEqual(t, os.Getpid(), a.guardOf())
 }
 
-// alive reports whether there is a process that is no zombie.
+// alive reports whether a process exists and is not a zombie.
 func alive(pid int) bool {
 	out, err := exec.Command("ps", "-o", "stat=", "-p", strconv.Itoa(pid)).Output()
 	return err == nil && len(out) > 0 && out[0] != 'Z'
@@ -255,7 +256,7 @@ func TestGuardedPromotion(t *testing.T) {
 	_, err = b.Promote(b.ctx(), warrant{}, 3, pg.Position{})
 	require.ErrorIs(t, err, pg.ErrNoWarrant)
 	_, err = b.Position(b.ctx())
-	require.NoError(t, err, "it is a fenced standby, and its deadline that has passed is nothing to it")
+	require.NoError(t, err, "an expired deadline must not affect a fenced standby")
 
 	require.NoError(t, b.SetDeadline(b.ctx(), lasting(time.Hour)))
 	promotion, err := b.Promote(b.ctx(), warrant{}, 3, pg.Position{})
@@ -269,10 +270,11 @@ func TestGuardedPromotion(t *testing.T) {
 	require.NoError(t, err)
 	b.awaitDead()
 	require.Equal(t, pg.ProcessCrashed, b.status().Process)
-	require.NoError(t, b.SetDeadline(b.ctx(), lasting(0)), "there is nothing left to stop")
+	require.NoError(t, b.SetDeadline(b.ctx(), lasting(0)), "revoking the deadline of a stopped server must succeed")
 }
 
-// A primary whose agent is killed or frozen is gone when its deadline has passed.
+// TestGuardStopsPrimaryOfFailedAgent verifies that the guard stops a primary when the deadline
+// passes after its agent was killed or frozen.
 func TestGuardStopsThePrimaryOfAnAgentThatFails(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(*agent){
@@ -290,13 +292,13 @@ func TestGuardStopsThePrimaryOfAnAgentThatFails(t *testing.T) {
 			client, err := a.connect("postgres")
 			require.NoError(t, err)
 			pid := int(client.PID())
-			defer client.Close(a.ctx()) //nolint:errcheck // the server ends it
+			defer client.Close(a.ctx()) //nolint:errcheck // the server closes the connection
 			fail(first)
-			a.await("the server has ended the session", func() bool {
+			a.await("the server terminates the session", func() bool {
 				_, err := client.Exec(a.ctx(), "SELECT 1").ReadAll()
 				return err != nil
 			})
-			a.await("no process is left", func() bool { return !alive(pid) && !a.serverRuns() })
+			a.await("all server processes exit", func() bool { return !alive(pid) && !a.serverRuns() })
 			if name == "frozen" {
 				first.thaw()
 			}
@@ -309,8 +311,7 @@ func TestGuardStopsThePrimaryOfAnAgentThatFails(t *testing.T) {
 	}
 }
 
-// serverRuns reports whether there is a process of the server, by its port's lock
-// and by the process table.
+// serverRuns reports whether the process table contains a postmaster for the data directory.
 func (n *node) serverRuns() bool {
 	out, err := exec.Command("pgrep", "-f", "postgres.* -D "+n.cfg.DataDir).Output()
 	return err == nil && len(out) > 0
@@ -326,7 +327,7 @@ func (a *agent) thaw() {
 	require.NoError(a.tb, a.cmd.Process.Signal(syscall.SIGCONT))
 }
 
-// Agents come and go: the server stays.
+// TestGuardedServerOutlivesItsAgents verifies that the server and its guard survive agent restarts.
 func TestGuardedServerOutlivesItsAgents(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", underGuard(t))
@@ -347,7 +348,7 @@ func TestGuardedServerOutlivesItsAgents(t *testing.T) {
 		require.Equal(t, status.Postgres, a.status().Postgres)
 		require.Equal(t, keeper, a.guardOf())
 	}
-	// The deadline that the first agent gave is still in force, and so is the next.
+	// The guard that the first agent started enforces a deadline from a later agent.
 	seen := a.status().Generation
 	require.NoError(t, a.SetDeadline(a.ctx(), lasting(time.Millisecond)))
 	_, err := a.WaitChange(a.ctx(), seen)
@@ -356,29 +357,29 @@ func TestGuardedServerOutlivesItsAgents(t *testing.T) {
 	require.False(t, a.serverRuns())
 }
 
-// The end of the guard is the end of the server, even of one that the kernel's
-// signal does not reach.
+// TestGuardDies verifies that the server is stopped when its guard dies, even if the postmaster
+// cannot act on the kernel's signal.
 func TestGuardDies(t *testing.T) {
 	t.Parallel()
-	const slowly = "slowly, and the postmaster is frozen"
-	for name, freeze := range map[string]bool{"": false, "and the postmaster is frozen": true, slowly: true} {
+	const slowly = "frozen postmaster and lingering socket"
+	for name, freeze := range map[string]bool{"": false, "frozen postmaster": true, slowly: true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			a := newHeld(t, "a")
 			client, err := a.connect("postgres")
 			require.NoError(t, err)
-			defer client.Close(a.ctx()) //nolint:errcheck // the server ends it
+			defer client.Close(a.ctx()) //nolint:errcheck // the server closes the connection
 			status := a.status()
 			keeper := a.guardOf()
 			if freeze {
 				require.NoError(t, syscall.Kill(status.Postgres, syscall.SIGSTOP))
 			}
-			if name == slowly { // whoever connects is not answered for longer than is waited for
+			if name == slowly { // keep the socket unresponsive for longer than the request timeout
 				socket := filepath.Join(a.cfg.StateDir, "guard", "socket")
 				require.NoError(t, os.Remove(socket))
 				held, err := net.Listen("unix", socket)
 				require.NoError(t, err)
-				time.AfterFunc(3*time.Second, func() { _ = held.Close() }) // which removes the socket
+				time.AfterFunc(3*time.Second, func() { _ = held.Close() }) // Close removes the socket
 			}
 			require.NoError(t, syscall.Kill(keeper, syscall.SIGKILL))
 			_, err = a.WaitChange(a.ctx(), status.Generation)
@@ -386,25 +387,25 @@ func TestGuardDies(t *testing.T) {
 			a.awaitDead()
 			require.Equal(t, pg.ProcessCrashed, a.status().Process)
 			require.False(t, a.serverRuns())
-			require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}), "under the next guard, by the deadline that is still ahead")
+			require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}), "the server must start under a new guard, using the unexpired deadline")
 			require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 		})
 	}
 }
 
-// The next agent finds a guard that does not answer, and asks on: the guard's end is the
-// end of the server also when nobody has spoken with it.
+// TestGuardDiesBeforeFirstContact covers a new agent that finds an unresponsive guard. It must keep
+// retrying, and must stop the server when that guard dies.
 func TestGuardDiesUnheard(t *testing.T) {
 	t.Parallel()
 	for _, meanwhile := range []bool{false, true} {
-		t.Run(map[bool]string{false: "after the agent has found it", true: "while the agent asks it"}[meanwhile], func(t *testing.T) {
+		t.Run(map[bool]string{false: "after the agent has started", true: "while the agent is connecting"}[meanwhile], func(t *testing.T) {
 			t.Parallel()
 			a := newHeld(t, "a")
 			keeper, postmaster := a.guardOf(), a.status().Postgres
 			require.NoError(t, a.Close())
 			require.NoError(t, syscall.Kill(keeper, syscall.SIGSTOP))
 			die := func() {
-				_ = syscall.Kill(postmaster, syscall.SIGSTOP) // both are there, or the test fails below
+				_ = syscall.Kill(postmaster, syscall.SIGSTOP) // if either process is missing, the test fails below
 				_ = syscall.Kill(keeper, syscall.SIGKILL)
 			}
 			if meanwhile {
@@ -421,8 +422,8 @@ func TestGuardDiesUnheard(t *testing.T) {
 	}
 }
 
-// Nobody has a connection to this guard, and its server is gone: the next start puts an end
-// to it.
+// TestFrozenGuardOfAnEarlierAgent verifies that the next start kills a frozen guard that has no
+// server and no connection.
 func TestFrozenGuardOfAnEarlierAgent(t *testing.T) {
 	t.Parallel()
 	a := newHeld(t, "a")
@@ -435,7 +436,8 @@ func TestFrozenGuardOfAnEarlierAgent(t *testing.T) {
 	require.False(t, alive(keeper))
 }
 
-// A frozen guard takes no deadline, and holds nothing up.
+// TestGuardIsFrozen verifies that SetDeadline times out on a frozen guard, and that the server can
+// still be stopped and started.
 func TestGuardIsFrozen(t *testing.T) {
 	t.Parallel()
 	a := newHeld(t, "a")
@@ -448,12 +450,12 @@ func TestGuardIsFrozen(t *testing.T) {
 	require.Equal(t, pg.ProcessStopped, a.status().Process)
 	require.True(t, alive(keeper))
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
-	require.False(t, alive(keeper), "the next start has put an end to it")
+	require.False(t, alive(keeper), "the next start must kill the frozen guard")
 	require.NotEqual(t, keeper, a.guardOf())
 }
 
-// The machine stands still, guard and agent: what runs on is stopped as soon as
-// the guard can.
+// TestGuardAndAgentAreFrozen verifies that the guard stops the server as soon as it resumes after a
+// freeze that outlasted the deadline.
 func TestGuardAndAgentAreFrozen(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", underGuard(t))
@@ -465,17 +467,17 @@ func TestGuardAndAgentAreFrozen(t *testing.T) {
 	first.freeze()
 	require.NoError(t, syscall.Kill(keeper, syscall.SIGSTOP))
 	passes := guard.Now().Add(heldFor)
-	a.await("the deadline has passed", func() bool { return passes.Reached(guard.Now()) })
+	a.await("the deadline passes", func() bool { return passes.Reached(guard.Now()) })
 	require.True(t, alive(postmaster))
 	first.thaw()
 	require.NoError(t, syscall.Kill(keeper, syscall.SIGCONT))
-	a.await("the server is gone", func() bool { return !a.serverRuns() })
+	a.await("the server exits", func() bool { return !a.serverRuns() })
 	first.kill()
 	a.open()
 	require.Equal(t, pg.ProcessCrashed, a.status().Process)
 }
 
-// postmaster is what postmaster.pid says.
+// postmaster returns the PID in postmaster.pid.
 func (n *node) postmaster() int {
 	n.tb.Helper()
 	text, err := os.ReadFile(filepath.Join(n.cfg.DataDir, "postmaster.pid"))
@@ -484,7 +486,8 @@ func (n *node) postmaster() int {
 	return atoi(n.tb, pid)
 }
 
-// Agents are killed in the middle of a start: the next one can start again.
+// TestAgentsKilledInGuardedStarts verifies that the next agent can start the server after an agent
+// was killed in the middle of a start.
 func TestAgentsKilledInGuardedStarts(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", underGuard(t))
@@ -498,7 +501,7 @@ func TestAgentsKilledInGuardedStarts(t *testing.T) {
 	} {
 		require.NoError(t, os.RemoveAll(guardLog))
 		first := a.startAgent(order{Work: "lead-held"})
-		a.await("the agent has come so far", moment)
+		a.await("the agent reaches the kill point", moment)
 		first.kill()
 		a.open()
 		t.Logf("round %d: the next agent finds %s", round, a.status().Process)
@@ -510,7 +513,7 @@ func TestAgentsKilledInGuardedStarts(t *testing.T) {
 			stopPrimary()
 		}
 		if err := a.StartStandby(a.ctx(), pg.Upstream{}); err != nil {
-			require.ErrorContains(t, err, "runs as a primary", "the guard has done since what the first agent had asked for")
+			require.ErrorContains(t, err, "running as a primary", "the guard may have completed the first agent's start request in the meantime")
 			stopPrimary()
 			require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 		}
@@ -518,7 +521,8 @@ func TestAgentsKilledInGuardedStarts(t *testing.T) {
 	}
 }
 
-// A server that was started without a guard runs on without one.
+// TestServerWithoutItsGuard verifies that a server that was started without a guard keeps running
+// without one.
 func TestServerWithoutItsGuard(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -532,12 +536,12 @@ func TestServerWithoutItsGuard(t *testing.T) {
 		require.Equal(t, pg.HealthAlive, n.status().Health)
 	}
 	require.ErrorIs(t, a.SetDeadline(a.ctx(), lasting(time.Hour)), errors.ErrUnsupported)
-	require.NoError(t, b.SetDeadline(b.ctx(), lasting(time.Hour)), "a standby has none")
+	require.NoError(t, b.SetDeadline(b.ctx(), lasting(time.Hour)), "a standby needs no deadline")
 	require.NoError(t, b.Fence(b.ctx()))
 	_, err := b.Promote(b.ctx(), warrant{}, 2, pg.Position{})
 	require.ErrorIs(t, err, pg.ErrUnguarded)
 	_, err = b.Position(b.ctx())
-	require.NoError(t, err, "it was not promoted")
+	require.NoError(t, err, "the standby must not have been promoted")
 	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))
 	require.NoError(t, b.StartStandby(b.ctx(), a.up("b")))
 	require.NoError(t, b.Fence(b.ctx()))
@@ -545,7 +549,7 @@ func TestServerWithoutItsGuard(t *testing.T) {
 	require.NoError(t, err)
 
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
-	require.NoError(t, a.SetDeadline(a.ctx(), lasting(time.Hour)), "the server that had none has ended")
+	require.NoError(t, a.SetDeadline(a.ctx(), lasting(time.Hour)), "the unguarded server has stopped")
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 	require.NoError(t, a.SetDeadline(a.ctx(), lasting(2*time.Hour)))
 }
@@ -556,7 +560,7 @@ func TestGuardThatDoesNotComeUp(t *testing.T) {
 	require.NoError(t, a.Init(a.ctx()))
 	require.NoError(t, os.MkdirAll(filepath.Join(a.cfg.StateDir, "guard"), 0o755))
 	require.NoError(t, os.Chmod(filepath.Join(a.cfg.StateDir, "guard"), 0o755))
-	require.ErrorContains(t, a.StartStandby(a.ctx(), pg.Upstream{}), "chmod it to 0700")
+	require.ErrorContains(t, a.StartStandby(a.ctx(), pg.Upstream{}), "0700")
 	require.NoError(t, os.Chmod(filepath.Join(a.cfg.StateDir, "guard"), 0o700))
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
@@ -564,7 +568,7 @@ func TestGuardThatDoesNotComeUp(t *testing.T) {
 	a.cfg.HBA = []string{"local all all nonsense"}
 	require.NoError(t, a.Close())
 	a.open()
-	require.ErrorContains(t, a.StartStandby(a.ctx(), pg.Upstream{}), "pg_hba.conf", "the server says why it has ended")
+	require.ErrorContains(t, a.StartStandby(a.ctx(), pg.Upstream{}), "pg_hba.conf", "the error must include the server's message")
 }
 
 func TestGuardConfigIsChecked(t *testing.T) {
@@ -572,11 +576,11 @@ func TestGuardConfigIsChecked(t *testing.T) {
 	needGuard(t)
 	cfg := validConfig(t)
 	for want, edit := range map[string]func(*pgctl.Config){
-		"no such file":    func(c *pgctl.Config) { c.Guard.Program = "/nowhere/pghad-guard" },
-		"absolute path":   func(c *pgctl.Config) { c.Guard.Program = "." },
-		"whole seconds":   func(c *pgctl.Config) { c.Guard.WatchdogTimeout = time.Millisecond },
-		"not by both":     func(c *pgctl.Config) { c.Commands = &pgctl.Commands{Start: []string{"a"}, Stop: []string{"b"}} },
-		"a unix socket's": func(c *pgctl.Config) { c.SocketDir = c.StateDir; c.StateDir += "/" + longName },
+		"no such file":            func(c *pgctl.Config) { c.Guard.Program = "/nowhere/pghad-guard" },
+		"absolute path":           func(c *pgctl.Config) { c.Guard.Program = "." },
+		"whole number of seconds": func(c *pgctl.Config) { c.Guard.WatchdogTimeout = time.Millisecond },
+		"cannot be used together": func(c *pgctl.Config) { c.Commands = &pgctl.Commands{Start: []string{"a"}, Stop: []string{"b"}} },
+		"is too long":             func(c *pgctl.Config) { c.SocketDir = c.StateDir; c.StateDir += "/" + longName },
 	} {
 		wrong := cfg
 		wrong.Guard = &pgctl.Guard{Program: "/bin/true"}
@@ -585,8 +589,8 @@ func TestGuardConfigIsChecked(t *testing.T) {
 		require.ErrorContains(t, err, want, want)
 	}
 	for want, commands := range map[string]pgctl.Commands{
-		"command Start": {Stop: []string{"a"}},
-		"command Stop":  {Start: []string{"a"}, Stop: []string{""}},
+		"Start command": {Stop: []string{"a"}},
+		"Stop command":  {Start: []string{"a"}, Stop: []string{""}},
 	} {
 		wrong := cfg
 		wrong.Commands = &commands
@@ -597,7 +601,8 @@ func TestGuardConfigIsChecked(t *testing.T) {
 
 const longName = "a-name-that-is-far-too-long-for-the-path-of-a-socket-and-that-nobody-would-give-to-a-directory"
 
-// The user may want the server's log elsewhere, and has made a link.
+// TestGuardedServerWithSymlinkedLog verifies that the server log can be a symlink to another
+// location.
 func TestGuardedServerWhoseLogIsALink(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", underGuard(t))

@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// rules are lines of pg_hba.conf and what is said of each, "" for a good one.
+// rules maps pg_hba.conf lines to a substring of the expected error, or to "" if the line is valid.
 var rules = map[string]string{
 	"":                                     "",
 	"# a comment":                          "",
@@ -60,7 +60,7 @@ func TestCheckHBA(t *testing.T) {
 	}
 }
 
-// What is refused here PostgreSQL refuses too, and the other way round.
+// TestCheckHBAMatchesPostgreSQL verifies that CheckHBA and PostgreSQL reject the same test lines.
 func TestCheckHBAAsPostgreSQLDoes(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")

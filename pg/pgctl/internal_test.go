@@ -68,25 +68,25 @@ func TestFenceLooks(t *testing.T) {
 	}
 	half := asleep
 	half.received, half.at = 120, time.Time{}
-	require.False(t, half.fenced(fenceLook{}), "it may be the sleep before the rest is read")
+	require.False(t, half.fenced(fenceLook{}), "the first sleep may precede reading the remaining WAL")
 	before := half
 	before.counted = 40
 	half.slept = 40
-	require.False(t, half.fenced(before), "the same sleep")
+	require.False(t, half.fenced(before), "the same sleep must not count twice")
 	half.slept = 41
 	require.True(t, half.fenced(before))
 	before.replayed = 90
-	require.False(t, half.fenced(before), "replay has gone on")
+	require.False(t, half.fenced(before), "replay advanced between the samples")
 	before.replayed, before.startup = 100, 8
-	require.False(t, half.fenced(before), "another process")
+	require.False(t, half.fenced(before), "the startup process changed between the samples")
 }
 
-// givenUp is a server that was given up when it had ended.
+// closedProcess is a postmaster whose handle was closed after it exited.
 type givenUp struct{ process.Process }
 
 func (givenUp) Stop(pg.StopMode) error { return os.ErrClosed }
 
-// The stop of a server that ends at that moment succeeds.
+// TestStopOfJustExitedServer verifies that a stop succeeds if the server exits at the same moment.
 func TestStopOfAServerThatHasJustEnded(t *testing.T) {
 	t.Parallel()
 	server := compose(Config{}, nil).server
@@ -96,13 +96,13 @@ func TestStopOfAServerThatHasJustEnded(t *testing.T) {
 	require.NoError(t, server.signalStop(pg.StopImmediate))
 }
 
-// numbered is a postmaster of which only the number is known.
+// pidOnlyProcess is a postmaster that implements only PID.
 type numbered struct{ process.Process }
 
 func (numbered) PID() int { return 2 }
 
-// A stop ends with its context also where no process is left and the end of the postmaster
-// does not become known.
+// TestStopHonorsContext verifies that a stop returns when its context is done, even if no process
+// remains and the postmaster's exit is never reported.
 func TestStopHeedsItsContext(t *testing.T) {
 	t.Parallel()
 	server := compose(Config{DataDir: filepath.Join(t.TempDir(), "none"), KillAfter: time.Millisecond, Clock: clock.New()}, nil).server

@@ -43,17 +43,18 @@ func TestInitStartStatusStop(t *testing.T) {
 	require.True(t, status.Sync.Equal(anyOf(1, "b", "c")))
 	require.False(t, status.GateOpen)
 	require.Empty(t, status.Pending)
-	require.NoError(t, n.SelfCheck(n.ctx()), "a local commit needs no acknowledgement")
+	require.NoError(t, n.SelfCheck(n.ctx()), "a local commit must not wait for a standby")
 
 	require.NoError(t, n.Stop(n.ctx(), pg.StopFast))
-	require.NoError(t, n.Stop(n.ctx(), pg.StopFast), "stopping a stopped server")
+	require.NoError(t, n.Stop(n.ctx(), pg.StopFast), "Stop must succeed on a stopped server")
 	status = n.status()
 	require.Equal(t, pg.ProcessStopped, status.Process)
 	require.Equal(t, pg.HealthDead, status.Health)
 	require.ErrorIs(t, n.SelfCheck(n.ctx()), pg.ErrNotRunning)
 }
 
-// Not to know which processes there are is no reason to let them live.
+// TestStopWhenProcessListFails verifies that an immediate shutdown kills the postmaster even if the
+// server's processes cannot be listed.
 func TestStopWithoutASight(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -61,7 +62,7 @@ func TestStopWithoutASight(t *testing.T) {
 	a.freeze(postmaster)
 	aside := a.cfg.DataDir + ".aside"
 	require.NoError(t, os.Rename(a.cfg.DataDir, aside))
-	require.NoError(t, os.Symlink(a.cfg.DataDir, a.cfg.DataDir)) // whoever looks gets an error
+	require.NoError(t, os.Symlink(a.cfg.DataDir, a.cfg.DataDir)) // a symlink loop makes every access fail
 	require.ErrorContains(t, a.Stop(a.ctx(), pg.StopImmediate), "list processes")
 	a.await("the postmaster is killed", func() bool { return !alive(postmaster) })
 	require.NoError(t, os.Remove(a.cfg.DataDir))
@@ -93,7 +94,7 @@ func TestStandbyPromoteFollowRewind(t *testing.T) {
 	c.awaitStreaming(b)
 	require.Equal(t, pg.Timeline(5), c.status().Timeline)
 
-	// The former primary comes back, diverges, and is rewound.
+	// The former primary restarts, diverges, and is rewound.
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 	a.sql("INSERT INTO t SELECT generate_series(1, 1000)")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
@@ -105,7 +106,8 @@ func TestStandbyPromoteFollowRewind(t *testing.T) {
 	require.Equal(t, "1", a.sql("SELECT count(*) FROM t"))
 }
 
-// A standby whose gate is closed goes on streaming, and a promotion leaves it closed.
+// TestCloseGate verifies that a standby keeps streaming while client access is closed, and that a
+// promotion leaves client access closed.
 func TestCloseGate(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -115,7 +117,7 @@ func TestCloseGate(t *testing.T) {
 	require.NoError(t, b.CloseGate(b.ctx()))
 	require.False(t, b.status().GateOpen)
 	_, err = reader.Exec(b.ctx(), "SELECT 1").ReadAll()
-	require.Error(t, err, "its session has ended")
+	require.Error(t, err, "the client session must have been terminated")
 	_, err = b.connect("client")
 	require.ErrorContains(t, err, "pg_hba.conf")
 	require.NotNil(t, b.status().Receiver)

@@ -20,27 +20,27 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// agentVariable makes the test binary an agent, which is killed in the middle of
-// its work. It holds an order.
+// agentVariable makes the test binary run as an agent, which the test can kill in the middle of its
+// work. The value is an agentJob in JSON.
 const agentVariable = "PGCTL_TEST_AGENT"
 
-// order is what an agent does with its controller.
+// agentJob tells an agent what to do with its controller.
 type order struct {
 	Config pgctl.Config `json:"config"`
-	Work   string       `json:"work"` // a key of works
+	Work   string       `json:"work"` // a key of agentTasks
 	Up     pg.Upstream  `json:"up"`
 	Next   pg.Timeline  `json:"next"`
 	Backup pgctl.Backup `json:"backup"`
-	// KillAt, if set, is the effect before which the agent kills itself.
+	// KillAt, if set, is the number of the side effect before which the agent kills itself.
 	KillAt int `json:"kill_at"`
-	// KillRun, if set, is how long the first program runs before it does.
+	// KillRun, if set, is how long after starting its first tool the agent kills itself.
 	KillRun time.Duration `json:"kill_run"`
 }
 
-// say tells the parent how far the agent has come.
-func say(words ...any) { _, _ = fmt.Fprintln(os.Stdout, words...) } // the parent may have gone
+// report writes a progress line to the parent process.
+func say(words ...any) { _, _ = fmt.Fprintln(os.Stdout, words...) } // the parent may have exited
 
-// works are what agents do until they are killed.
+// agentTasks are the tasks that an agent can perform.
 var works = map[string]func(context.Context, *pgctl.Controller, order) error{
 	"lead": func(ctx context.Context, c *pgctl.Controller, o order) error {
 		if err := permit(ctx, c, o.Config); err != nil {
@@ -100,10 +100,10 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// beAgent works until its parent kills it or ends.
+// runAgent performs a job and then blocks until its parent kills it or exits.
 func beAgent(text string) {
 	var o order
-	err := json.Unmarshal([]byte(text), &o) //nolint:musttag // a test's own way to pass a Config
+	err := json.Unmarshal([]byte(text), &o) //nolint:musttag // the JSON is only passed between test processes
 	if err == nil {
 		var c *pgctl.Controller
 		effects, armed := deadly(o.KillAt, o.KillRun)
@@ -122,20 +122,20 @@ func beAgent(text string) {
 	_, _ = bufio.NewReader(os.Stdin).ReadByte() // the parent never writes
 }
 
-// agent is a running agent.
+// agent is a running agent process.
 type agent struct {
 	tb    testing.TB
 	cmd   *exec.Cmd
 	lines *bufio.Scanner
 }
 
-// startAgent closes the node's controller and has another process do something.
+// startAgent closes the node's controller and starts an agent process that performs a job.
 func (n *node) startAgent(o order) *agent {
 	n.tb.Helper()
 	require.NoError(n.tb, n.Close())
 	o.Config = n.cfg
 	o.Config.Logger = nil
-	text, err := json.Marshal(o) //nolint:musttag // a test's own way to pass a Config
+	text, err := json.Marshal(o) //nolint:musttag // the JSON is only passed between test processes
 	require.NoError(n.tb, err)
 	self, err := os.Executable()
 	require.NoError(n.tb, err)
@@ -153,7 +153,7 @@ func (n *node) startAgent(o order) *agent {
 	return a
 }
 
-// await reads the agent's output up to a line.
+// await reads the agent's output up to the first line with the given prefix.
 func (a *agent) await(prefix string) {
 	a.tb.Helper()
 	for a.lines.Scan() {
@@ -162,13 +162,13 @@ func (a *agent) await(prefix string) {
 		}
 		require.NotContains(a.tb, a.lines.Text(), "error:")
 	}
-	a.tb.Fatalf("the agent has ended and not said %q: %v", prefix, a.lines.Err())
+	a.tb.Fatalf("agent exited without printing %q: %v", prefix, a.lines.Err())
 }
 
 func (a *agent) kill() {
 	if a.cmd.ProcessState == nil {
 		_ = a.cmd.Process.Kill()
-		_ = a.cmd.Wait() // it was killed
+		_ = a.cmd.Wait() // fails because the agent was killed
 	}
 }
 
@@ -193,7 +193,7 @@ func TestOrphanIsTakenOver(t *testing.T) {
 	require.True(t, view.Setting.Equal(anyOf(1, "b")))
 	require.Equal(t, "f", a.sql("SELECT pg_is_in_recovery()"))
 
-	// Its end is an event, long before process 1 has reaped it.
+	// The exit is detected without waiting for init to reap the postmaster.
 	a.kill9()
 	_, err = a.WaitChange(a.ctx(), status.Generation)
 	require.NoError(t, err)
@@ -229,7 +229,7 @@ func TestOrphanIsStopped(t *testing.T) {
 	}
 }
 
-// requireGone checks that at most a zombie is left of a process.
+// requireGone checks that a process has exited, although it may still be a zombie.
 func requireGone(tb testing.TB, pid int) {
 	tb.Helper()
 	state, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
@@ -238,14 +238,15 @@ func requireGone(tb testing.TB, pid int) {
 	}
 }
 
-// The next agent meets a server that cannot be asked yet.
+// TestOrphanThatStarts covers a new agent that finds a server that does not accept connections yet.
 func TestOrphanThatStarts(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newNode(t, "b")
 	_, err := b.Clone(b.ctx(), a.up("b"))
 	require.NoError(t, err)
-	// Without the WAL of its end a copy is not consistent, and admits nobody.
+	// Without the WAL up to the end of the backup, the copy never becomes consistent and rejects
+	// connections.
 	segments, err := filepath.Glob(filepath.Join(b.cfg.DataDir, "pg_wal", "0*"))
 	require.NoError(t, err)
 	require.NotEmpty(t, segments)
@@ -253,7 +254,7 @@ func TestOrphanThatStarts(t *testing.T) {
 		require.NoError(t, os.Remove(path))
 	}
 	up := a.up("b")
-	up.Port = freePort(t) // nobody is there
+	up.Port = freePort(t) // nothing listens on this port
 	first := b.startAgent(order{Work: "follow", Up: up})
 	started := func() bool {
 		text, err := os.ReadFile(filepath.Join(b.cfg.DataDir, "postmaster.pid"))
@@ -274,7 +275,7 @@ func TestOrphanThatStarts(t *testing.T) {
 	require.Equal(t, pg.HealthDead, b.status().Health)
 }
 
-// The agent was killed while it stopped the server, which a standby holds up.
+// TestOrphanThatStops covers an agent that was killed during a shutdown that a standby is delaying.
 func TestOrphanThatStops(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", slowly)
@@ -295,11 +296,12 @@ func TestOrphanThatStops(t *testing.T) {
 	_, err := a.WaitChange(a.ctx(), status.Generation)
 	require.NoError(t, err)
 	status = a.status()
-	require.Equal(t, pg.ProcessStopped, status.Process, "as the control file says")
+	require.Equal(t, pg.ProcessStopped, status.Process, "the control file shows a clean shutdown")
 	require.Equal(t, pg.HealthDead, status.Health)
 }
 
-// The agent was killed while it promoted the server; the next one finishes that.
+// TestOrphanThatIsPromoted verifies that the next agent completes a promotion during which the
+// previous agent was killed.
 func TestOrphanThatIsPromoted(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -309,7 +311,7 @@ func TestOrphanThatIsPromoted(t *testing.T) {
 	startup := atoi(t, b.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'"))
 	thaw := b.freeze(startup)
 	first := b.startAgent(order{Work: "promote", Next: 4})
-	b.await("the promotion is asked for", func() bool {
+	b.await("the promotion is requested", func() bool {
 		_, err := os.Stat(filepath.Join(b.cfg.DataDir, "promote"))
 		return err == nil
 	})
@@ -321,7 +323,7 @@ func TestOrphanThatIsPromoted(t *testing.T) {
 	require.Equal(t, pg.RoleStandby, status.Role)
 	require.False(t, status.GateOpen)
 	thaw()
-	b.await("the promotion has ended", func() bool {
+	b.await("the promotion completes", func() bool {
 		promotion, err := b.Promote(b.ctx(), warrant{}, 4, pg.Position{})
 		return err == nil && promotion.Timeline == 4
 	})
@@ -330,8 +332,8 @@ func TestOrphanThatIsPromoted(t *testing.T) {
 	require.Equal(t, pg.Timeline(4), status.Timeline)
 }
 
-// Agents are killed at any moment of a change of the settings: what the next one
-// sees is in force, and stays in force.
+// TestAgentsKilledInChanges kills agents at arbitrary points in a settings change. It verifies that
+// the setting that the next agent sees is in effect and stays in effect.
 func TestAgentsKilledInChanges(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
@@ -352,8 +354,8 @@ func TestAgentsKilledInChanges(t *testing.T) {
 	}
 }
 
-// requireSettled checks that no other setting than a view's is on its way into
-// force: by a reload, or by a restart.
+// requireSettled checks that the server, its configuration files and the state file all have the
+// view's setting, so that neither a reload nor a restart would change it.
 func (n *node) requireSettled(view pg.SyncView) {
 	n.tb.Helper()
 	require.Equal(n.tb, view.Setting.String(), n.sql("SHOW synchronous_standby_names"))
@@ -367,18 +369,18 @@ func (n *node) requireSettled(view pg.SyncView) {
 	require.Equal(n.tb, view.Setting.String(), note.Sync)
 }
 
-// The points at which a change can be cut off: the note, then pg_hba.conf, then
-// postgresql.conf are written, then the server reads them.
+// TestInterruptedChange interrupts a settings change after each of its writes: the state file,
+// pg_hba.conf and pghad.conf. The server has not reloaded in any of these cases.
 func TestChangeIsCutOff(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	files := []string{"settings.json", "pg_hba.conf", "pghad.conf"}
 	for written := 1; written <= len(files); written++ {
 		for _, opens := range []bool{false, true} {
-			t.Logf("cut off after %s, the gate opens: %t", files[written-1], opens)
+			t.Logf("interrupted after %s, opening client access: %t", files[written-1], opens)
 			require.NoError(t, a.SetSync(a.ctx(), anyOf(1, "old")))
 			if opens {
-				// A primary whose gate is closed.
+				// Restart the primary with client access closed.
 				require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 				require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, anyOf(1, "old")))
 			}
@@ -386,11 +388,11 @@ func TestChangeIsCutOff(t *testing.T) {
 			a.open()
 
 			status := a.status()
-			require.True(t, status.Sync.Equal(anyOf(1, "old")), "what is in force")
-			require.False(t, status.GateOpen, "nobody knows, or it is closed")
+			require.True(t, status.Sync.Equal(anyOf(1, "old")), "Status must show the setting that is in effect")
+			require.False(t, status.GateOpen, "client access must be reported as closed while it is closed or unknown")
 			view, err := a.SyncView(a.ctx())
 			require.NoError(t, err)
-			require.True(t, view.Setting.Equal(anyOf(1, "new")), "the change has ended before anything is built on it")
+			require.True(t, view.Setting.Equal(anyOf(1, "new")), "SyncView must complete the interrupted change")
 			a.requireSettled(view)
 			require.Equal(t, opens, a.status().GateOpen)
 			require.Equal(t, opens, a.admitsClients())
@@ -415,8 +417,8 @@ func (n *node) admitsClients() bool {
 	return true
 }
 
-// cutOff leaves the traces of an agent that was killed while it changed the
-// setting to "new" and the gate: only the given files are written.
+// simulateInterruptedChange leaves the state of an agent that was killed while changing the
+// synchronous setting to "new" and client access to gateOpen. Only the given files are written.
 func (n *node) cutOff(files []string, gateOpen bool) {
 	n.tb.Helper()
 	require.NoError(n.tb, n.Close())
@@ -455,8 +457,7 @@ func (n *node) cutOff(files []string, gateOpen bool) {
 	}
 }
 
-// A change that was cut off by its context comes to its end before its effect is
-// looked at.
+// TestChangeInterruptedByContext verifies that SyncView completes a change whose context expired.
 func TestChangeIsCutOffByItsContext(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")

@@ -16,17 +16,17 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// tattler makes programs of PostgreSQL that write down with what arguments and
-// environment they are run, and then are what they are.
+// recordingBinaries creates wrappers for the PostgreSQL binaries that record their arguments and
+// environment in a file before they run the real binary.
 func tattler(t *testing.T, bin string) (dir, told string) {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "pgbin") //nolint:usetesting // the server's user must get through
+	dir, err := os.MkdirTemp("", "pgbin") //nolint:usetesting // the server's user needs access to the directory
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 	require.NoError(t, os.Chmod(dir, 0o755))
 	told = filepath.Join(dir, "told")
 	require.NoError(t, os.WriteFile(told, nil, 0o666))
-	require.NoError(t, os.Chmod(told, 0o666)) // whatever the umask
+	require.NoError(t, os.Chmod(told, 0o666)) // override the umask
 	for _, name := range []string{"postgres", "initdb", "pg_rewind", "pg_basebackup"} {
 		script := fmt.Sprintf("#!/bin/sh\n{ echo \"$0 $*\"; env; } >> %s\nexec %s \"$@\"\n", told, filepath.Join(bin, name))
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(script), 0o755))
@@ -34,9 +34,9 @@ func tattler(t *testing.T, bin string) (dir, told string) {
 	return dir, told
 }
 
-// The password is in the passfile and nowhere else: not on a command line or in an
-// environment, not in a log, neither the controller's nor the server's, which here
-// logs every statement, and in no other file.
+// TestPasswordStaysInThePassfile verifies that the replication password appears only in the
+// passfile. It must not be in a command line, an environment, any other file, the controller's log,
+// or the server's log, even with statement logging enabled.
 func TestPasswordStaysInThePassfile(t *testing.T) {
 	t.Parallel()
 	const password = "tohuwabohu"
@@ -58,24 +58,24 @@ func TestPasswordStaysInThePassfile(t *testing.T) {
 	require.NoError(t, a.StartStandby(a.ctx(), b.up("a")))
 	a.awaitStreaming(b)
 
-	// Its statements are run by a server that others have configured, too.
+	// Restore and Adopt create the role on a server that has an existing configuration.
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	c := newNode(t, "c", edit)
 	require.NoError(t, c.Restore(c.ctx(), pgctl.Backup{Command: []string{"cp", "-a", a.cfg.DataDir + "/.", "{dir}"}}))
 	require.NoError(t, c.Adopt(c.ctx(), pgctl.Existing{}))
 
-	// And in no error.
+	// The password must not appear in errors either.
 	wrong := newNode(t, "wrong", edit)
 	require.NoError(t, wrong.Close())
 	wrong.cfg.ReplicationPassword = password + "!"
-	require.NoError(t, os.Remove(filepath.Join(wrong.cfg.StateDir, "passfile"))) // the former password is tried, too
+	require.NoError(t, os.Remove(filepath.Join(wrong.cfg.StateDir, "passfile"))) // otherwise the previous password would be tried too
 	wrong.open()
 	_, err = wrong.Clone(wrong.ctx(), b.up("wrong"))
 	require.ErrorIs(t, err, pg.ErrPassword)
 	require.NotContains(t, err.Error(), password)
 
 	require.NotContains(t, log.String(), password)
-	require.Contains(t, log.String(), "PostgreSQL is started")
+	require.Contains(t, log.String(), "started PostgreSQL")
 	commands, err := os.ReadFile(told)
 	require.NoError(t, err)
 	for line := range strings.Lines(string(commands)) {
@@ -86,7 +86,7 @@ func TestPasswordStaysInThePassfile(t *testing.T) {
 		root := filepath.Dir(n.cfg.DataDir)
 		require.NoError(t, filepath.WalkDir(root, func(path string, entry os.DirEntry, err error) error {
 			if err != nil || !entry.Type().IsRegular() || filepath.Base(path) == "passfile" {
-				return nil //nolint:nilerr // a file that has just gone
+				return nil //nolint:nilerr // the file may have just been removed
 			}
 			if text, err := os.ReadFile(path); err == nil {
 				require.False(t, bytes.Contains(text, []byte(password)), path)
@@ -96,8 +96,8 @@ func TestPasswordStaysInThePassfile(t *testing.T) {
 	}
 }
 
-// TestCheckUpstream: what would keep a server from following another one is found without a
-// controller, and nothing is written.
+// TestCheckUpstream verifies that CheckUpstream detects problems without a controller and writes
+// nothing.
 func TestCheckUpstream(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)

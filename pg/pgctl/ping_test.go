@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// A postmaster that hangs still has its connections accepted, by the kernel.
+// TestPing includes the case of a hung postmaster, whose connections the kernel still accepts.
 func TestPing(t *testing.T) {
 	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -34,7 +34,7 @@ func TestPing(t *testing.T) {
 	answers <- "HTTP/1.1 400 Bad Request"
 	require.ErrorContains(t, pgctl.Ping(t.Context(), address), "is not PostgreSQL")
 	answers <- ""
-	require.ErrorContains(t, pgctl.Ping(t.Context(), address), "does not answer")
+	require.ErrorContains(t, pgctl.Ping(t.Context(), address), "did not respond")
 	close(answers)
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()

@@ -14,8 +14,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestPowerFailure: whatever a power failure has left of a file that is written while a server runs, the server starts again
-// with its data and the parameters of its configuration.
+// TestPowerFailure damages each file that is written while a server runs, as a power failure could.
+// It verifies that the server starts again with its data and its configured parameters.
 func TestPowerFailure(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -29,7 +29,7 @@ func TestPowerFailure(t *testing.T) {
 	}
 	damages := map[string]func(string) string{
 		"empty":      func(string) string { return "" },
-		"cut off":    func(old string) string { return old[:len(old)/2] },
+		"truncated":  func(old string) string { return old[:len(old)/2] },
 		"only zeros": func(old string) string { return strings.Repeat("\x00", len(old)) },
 		"ends in zeros": func(old string) string {
 			return old[:len(old)/2] + strings.Repeat("\x00", len(old)-len(old)/2)
@@ -58,22 +58,23 @@ func TestPowerFailure(t *testing.T) {
 	}
 }
 
-// otherProgram starts a program of the server's user, and returns its process number.
+// otherProgram starts an unrelated process as the server's user and returns its PID.
 func otherProgram(tb testing.TB) string {
 	tb.Helper()
-	cmd := exec.Command("cat") // waits for the end of its input
+	cmd := exec.Command("cat") // runs until stdin is closed
 	asServer(tb, cmd)
 	input, err := cmd.StdinPipe()
 	require.NoError(tb, err)
 	require.NoError(tb, cmd.Start())
 	tb.Cleanup(func() {
 		_ = input.Close()
-		_ = cmd.Wait() // it has nothing to say
+		_ = cmd.Wait() // the exit status is irrelevant
 	})
 	return strconv.Itoa(cmd.Process.Pid)
 }
 
-// The process numbers of the lock files belong to other programs after a boot, also those of a server that ran on other data.
+// TestLockFilesWithReusedPID covers lock files whose PID belongs to an unrelated process after a
+// reboot, including those of a server that used another data directory.
 func TestLockFilesNameOtherPrograms(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -94,7 +95,8 @@ func TestLockFilesNameOtherPrograms(t *testing.T) {
 	}
 }
 
-// A server that is not seen in /proc listens on the socket: no lock file is touched, however damaged.
+// TestLockFilesOfAHiddenServer verifies that no lock file is modified, even a corrupt one, while a
+// server that is not visible in /proc is listening on the socket.
 func TestLockFilesOfAHiddenServer(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -120,7 +122,8 @@ func TestLockFilesOfAHiddenServer(t *testing.T) {
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 }
 
-// An interrupted copy is refused also where its note is damaged, and another copy takes its place.
+// TestCorruptUnfinishedMarker verifies that an interrupted copy is not started even if its marker
+// file is corrupt, and that a clone replaces it.
 func TestDamagedNoteOfACopy(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -133,12 +136,13 @@ func TestDamagedNoteOfACopy(t *testing.T) {
 	require.NoError(t, b.StartStandby(b.ctx(), a.up("b")))
 }
 
-// The WAL of a standby ends in zeros, or in the middle of a record: it streams the rest again.
+// TestStandbyWithoutItsLastWAL verifies that a standby whose last WAL is zeroed, truncated or
+// missing streams that WAL again.
 func TestStandbyWithoutItsLastWAL(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
-	for i, damage := range []string{"zeros", "cut off", "missing", "all missing"} {
+	for i, damage := range []string{"zeros", "truncated", "missing", "all missing"} {
 		a.sql("INSERT INTO t SELECT generate_series(1, 1000)")
 		b.awaitStreaming(a)
 		b.crash()
@@ -158,7 +162,7 @@ func TestStandbyWithoutItsLastWAL(t *testing.T) {
 		switch damage {
 		case "zeros":
 			b.place(last, string(text[:end-5000])+strings.Repeat("\x00", len(text)-end+5000))
-		case "cut off":
+		case "truncated":
 			b.place(last, string(text[:end-100]))
 		case "missing":
 			require.NoError(t, os.Remove(last))
@@ -168,7 +172,7 @@ func TestStandbyWithoutItsLastWAL(t *testing.T) {
 			}
 		}
 		require.NoError(t, b.StartStandby(b.ctx(), a.up("b")), damage)
-		b.await("all rows "+damage, func() bool {
+		b.await("all rows are replayed after damage: "+damage, func() bool {
 			rows, err := b.trySQL("SELECT count(*) FROM t")
 			return err == nil && rows == strconv.Itoa(1000*(i+1))
 		})

@@ -18,9 +18,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// withoutPtrace takes the capability CAP_SYS_PTRACE from these tests and all that they start:
-// root in a container does not have it by default, and must see its servers all the same. The
-// process begins anew, because only so all its threads are without it.
+// withoutPtrace drops CAP_SYS_PTRACE from the test process and its children. Root in a container
+// lacks that capability by default and must still see its servers. The process re-executes itself,
+// which is the only way to drop the capability from all threads.
 func withoutPtrace() {
 	has, err := unix.PrctlRetInt(unix.PR_CAPBSET_READ, unix.CAP_SYS_PTRACE, 0, 0, 0)
 	if os.Geteuid() != 0 || err != nil || has == 0 {
@@ -34,10 +34,10 @@ func withoutPtrace() {
 	if err == nil {
 		err = syscall.Exec(self, os.Args, os.Environ())
 	}
-	panic(fmt.Sprintf("begin anew without CAP_SYS_PTRACE: %v", err))
+	panic(fmt.Sprintf("could not re-execute without CAP_SYS_PTRACE: %v", err))
 }
 
-// asServer makes a program run as the user that servers run as.
+// asServer makes cmd run as the server's user.
 func asServer(tb testing.TB, cmd *exec.Cmd) {
 	tb.Helper()
 	if os.Geteuid() != 0 {
@@ -50,8 +50,9 @@ func asServer(tb testing.TB, cmd *exec.Cmd) {
 	}}
 }
 
-// TestRunning: a server is a living program of PostgreSQL that works in the data directory,
-// however both are called, and not whatever has the number in postmaster.pid.
+// TestRunning verifies that Running recognizes only a live PostgreSQL process whose working
+// directory is the data directory, under any of their names. An unrelated process with the PID from
+// postmaster.pid is not a server.
 func TestRunning(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a")
@@ -71,7 +72,7 @@ func TestRunning(t *testing.T) {
 		a.place(filepath.Join(data, "postmaster.pid"), text)
 		require.Zero(t, running(data), text)
 	}
-	program, err := exec.LookPath("cat") // waits for the end of its input
+	program, err := exec.LookPath("cat") // runs until stdin is closed
 	require.NoError(t, err)
 	for _, test := range []struct {
 		name, dir string
@@ -101,7 +102,7 @@ func TestRunning(t *testing.T) {
 		require.Equal(t, want, running(data), test)
 		require.Equal(t, want, running(link), test)
 		require.NoError(t, input.Close())
-		a.await("it is a zombie", func() bool {
+		a.await("the process becomes a zombie", func() bool {
 			stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
 			require.NoError(t, err)
 			return string(stat[len(fmt.Sprintf("%d (%s) ", pid, test.name))]) == "Z"
@@ -112,15 +113,15 @@ func TestRunning(t *testing.T) {
 	require.NoError(t, os.Remove(filepath.Join(data, "postmaster.pid")))
 }
 
-// startByHand starts a server that the controller knows nothing of, by a program of any name.
+// startManually starts a server with the given binary, without the controller's knowledge.
 func (n *node) startByHand(program string) int {
 	n.tb.Helper()
 	server := exec.Command(program, "-D", n.cfg.DataDir)
 	server.Dir = "/"
-	server.Env = append(os.Environ(), "LD_LIBRARY_PATH="+filepath.Join(n.cfg.BinDir, "..", "lib")) // for a copy of the program
+	server.Env = append(os.Environ(), "LD_LIBRARY_PATH="+filepath.Join(n.cfg.BinDir, "..", "lib")) // needed if the binary is a copy
 	asServer(n.tb, server)
 	require.NoError(n.tb, server.Start())
-	go func() { _ = server.Wait() }() // it ends when it is stopped
+	go func() { _ = server.Wait() }() // returns when the server is stopped
 	n.await("the server is ready", func() bool {
 		one, err := n.trySQL("SELECT 1")
 		return err == nil && one == "1"
@@ -128,7 +129,8 @@ func (n *node) startByHand(program string) int {
 	return server.Process.Pid
 }
 
-// PostgreSQL 13 to 15 have the link postmaster, by which some units start it.
+// TestServerCalledPostmaster covers a server started through the "postmaster" symlink of PostgreSQL
+// 13 to 15, which some systemd units use.
 func TestServerCalledPostmaster(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -139,7 +141,7 @@ func TestServerCalledPostmaster(t *testing.T) {
 		pid := a.startByHand(program)
 		if os.Geteuid() == 0 {
 			_, err := os.Stat(filepath.Join("/proc", strconv.Itoa(pid), "cwd"))
-			require.ErrorIs(t, err, os.ErrPermission, "these tests are to run without CAP_SYS_PTRACE")
+			require.ErrorIs(t, err, os.ErrPermission, "these tests must run without CAP_SYS_PTRACE")
 		}
 		if anew {
 			require.NoError(t, a.Close())
@@ -149,9 +151,9 @@ func TestServerCalledPostmaster(t *testing.T) {
 		require.Equal(t, pid, status.Postgres)
 		require.Equal(t, pg.ProcessRunning, status.Process)
 		require.Equal(t, pg.RolePrimary, status.Role)
-		require.ErrorContains(t, a.StartStandby(a.ctx(), pg.Upstream{}), "it runs as a primary")
+		require.ErrorContains(t, a.StartStandby(a.ctx(), pg.Upstream{}), "running as a primary")
 		_, err := a.Clone(a.ctx(), a.up("b"))
-		require.ErrorContains(t, err, "the server runs")
+		require.ErrorContains(t, err, "server is running")
 		a.sql("INSERT INTO t VALUES (1)")
 		require.NoError(t, a.Stop(a.ctx(), pg.StopImmediate))
 		require.Equal(t, pg.HealthDead, a.status().Health)
@@ -159,8 +161,8 @@ func TestServerCalledPostmaster(t *testing.T) {
 	}
 }
 
-// Nothing is done to the data of a server that is not recognised: its shared memory shows that
-// there is one.
+// TestUnrecognizedServer verifies that the data is left untouched if the shared memory shows that a
+// server is running, although its processes are not recognized.
 func TestServerThatIsNotRecognised(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -184,18 +186,18 @@ func TestServerThatIsNotRecognised(t *testing.T) {
 	a.sql("INSERT INTO t VALUES (1)")
 
 	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
-	a.await("it has ended", func() bool { return !alive(pid) })
-	a.await("the server starts on what a crash has left", func() bool {
+	a.await("the postmaster exits", func() bool { return !alive(pid) })
+	a.await("the server starts after the crash", func() bool {
 		err := a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{})
 		if err != nil {
-			require.ErrorIs(t, err, pg.ErrDataInUse, "its last processes are ending")
+			require.ErrorIs(t, err, pg.ErrDataInUse, "the last backends may still be exiting")
 		}
 		return err == nil
 	})
 	require.Equal(t, "1", a.sql("SELECT count(*) FROM t"))
 }
 
-// Work of a person in single-user mode is waited for, and not killed by a start.
+// TestSingleUserMode verifies that a start does not kill an operator's single-user backend.
 func TestSingleUserMode(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a")
@@ -206,7 +208,7 @@ func TestSingleUserMode(t *testing.T) {
 	input, err := single.StdinPipe()
 	require.NoError(t, err)
 	require.NoError(t, single.Start())
-	a.await("it works", func() bool {
+	a.await("the single-user backend starts", func() bool {
 		text, err := os.ReadFile(filepath.Join(a.cfg.DataDir, "postmaster.pid"))
 		return err == nil && len(text) > 0 && text[0] == '-'
 	})

@@ -18,7 +18,7 @@ const placeholder = "1\t0/1\treserved by pghad, not a timeline\n"
 
 func (n *node) walFile(name string) string { return filepath.Join(n.cfg.DataDir, "pg_wal", name) }
 
-// place writes a file as the server's user does.
+// place writes a file that is owned by the server's user.
 func (n *node) place(path, content string) {
 	n.tb.Helper()
 	data, err := os.Stat(filepath.Join(n.cfg.DataDir, "PG_VERSION"))
@@ -27,7 +27,8 @@ func (n *node) place(path, content string) {
 	require.NoError(n.tb, chownLike(path, data))
 }
 
-// X5: a reserved number is taken, with the gap filled for those who follow.
+// TestPromoteToReservedTimeline covers rule X5: a promotion uses the reserved timeline ID, and
+// placeholders fill the gap for the standbys that follow.
 func TestPromoteToReservedTimeline(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -44,7 +45,7 @@ func TestPromoteToReservedTimeline(t *testing.T) {
 	require.Error(t, err)
 
 	client, err := b.connect("client")
-	require.NoError(t, err, "a standby serves reads")
+	require.NoError(t, err, "a standby must accept clients")
 	position, err := b.Position(b.ctx())
 	require.NoError(t, err)
 	promotion, err := b.Promote(b.ctx(), warrant{}, 4, pg.Position{})
@@ -52,12 +53,12 @@ func TestPromoteToReservedTimeline(t *testing.T) {
 	require.Equal(t, pg.Timeline(4), promotion.Timeline)
 	require.LessOrEqual(t, promotion.SwitchAt, position.LSN)
 	_, err = client.Exec(b.ctx(), "SELECT 1").ReadAll()
-	require.Error(t, err, "client sessions are ended")
+	require.Error(t, err, "client sessions must be terminated")
 	_, err = b.connect("client")
-	require.ErrorContains(t, err, "pg_hba", "the gate is closed")
+	require.ErrorContains(t, err, "pg_hba", "client access must be closed")
 
 	again, err := b.Promote(b.ctx(), warrant{}, 4, pg.Position{})
-	require.NoError(t, err, "the same promotion again")
+	require.NoError(t, err, "Promote must be idempotent")
 	require.Equal(t, promotion, again)
 	_, err = b.Promote(b.ctx(), warrant{}, 5, pg.Position{})
 	require.Error(t, err)
@@ -65,7 +66,7 @@ func TestPromoteToReservedTimeline(t *testing.T) {
 	status := b.status()
 	require.Equal(t, pg.RolePrimary, status.Role)
 	require.Equal(t, pg.Timeline(4), status.Timeline)
-	require.True(t, status.Sync.Equal(anyOf(1, "nobody")), "the setting that it had as a standby is in force")
+	require.True(t, status.Sync.Equal(anyOf(1, "nobody")), "the setting from before the promotion must be in effect")
 	remote, err := c.Identify(c.ctx(), b.up("c"))
 	require.NoError(t, err)
 	require.Equal(t, pg.Timeline(4), remote.Lineage.Timeline)
@@ -77,7 +78,7 @@ func TestPromoteToReservedTimeline(t *testing.T) {
 	c.awaitStreaming(b)
 	require.Equal(t, pg.Timeline(4), c.status().Timeline)
 
-	// Those that fill the gap stay through restarts, here and on who followed.
+	// The placeholders in the gap survive restarts, on both the primary and the standby.
 	for _, n := range []*node{b, c} {
 		require.NoError(t, n.Stop(n.ctx(), pg.StopFast))
 		require.NoError(t, n.StartStandby(n.ctx(), pg.Upstream{}))
@@ -86,7 +87,7 @@ func TestPromoteToReservedTimeline(t *testing.T) {
 	}
 }
 
-// countedWarrant is a warrant that ends at a chosen check.
+// countedWarrant is a write lease that expires after a given number of checks.
 type countedWarrant struct {
 	warrant
 	checks *int
@@ -96,7 +97,7 @@ type countedWarrant struct {
 func (w countedWarrant) Check() error {
 	*w.checks++
 	if *w.checks > w.until {
-		return errors.New("the lease has ended")
+		return errors.New("lease expired")
 	}
 	return nil
 }
@@ -111,16 +112,17 @@ func TestPromoteChecksTheWarrantBeforeTheIrreversible(t *testing.T) {
 		_, err := b.Promote(b.ctx(), countedWarrant{checks: &checks, until: until}, 3, pg.Position{})
 		require.ErrorIs(t, err, pg.ErrNoWarrant)
 		require.Equal(t, pg.RoleStandby, b.status().Role)
-		require.NoFileExists(t, b.walFile("00000002.history"), "the placeholder is taken back")
+		require.NoFileExists(t, b.walFile("00000002.history"), "the placeholder must be removed")
 		_, err = b.Position(b.ctx())
-		require.NoError(t, err, "it is fenced as before")
+		require.NoError(t, err, "the standby must still be fenced")
 	}
 	require.NoError(t, b.Follow(b.ctx(), a.up("b")))
 	b.awaitStreaming(a)
 }
 
-// A session that cannot be ended, because what it has called hangs, holds a promotion up
-// for a while and not for ever: the lock is renewed meanwhile, and nobody else promotes.
+// TestPromotionWithAStuckSession verifies that a session that cannot be terminated delays a
+// promotion only until a timeout. Otherwise the node would keep renewing the leader lock, and no
+// other node could be promoted.
 func TestPromotionWithAStuckSession(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -132,19 +134,20 @@ func TestPromotionWithAStuckSession(t *testing.T) {
 	ctx := b.ctx()
 	_, err = b.Promote(ctx, warrant{}, 3, pg.Position{})
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	require.NoError(t, ctx.Err(), "the limit is its own")
+	require.NoError(t, ctx.Err(), "the timeout must come from the controller, not from the caller")
 	require.Equal(t, pg.RoleStandby, b.status().Role)
 }
 
-// X13, X14: a placeholder that an interrupted take-over has left keeps a standby
-// from starting, or lets it follow a timeline that does not exist.
+// TestLeftOverPlaceholderIsRemoved covers rules X13 and X14: a placeholder left by an interrupted
+// promotion either prevents a standby from starting or makes it follow a timeline that does not
+// exist.
 func TestLeftOverPlaceholderIsRemoved(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	note := filepath.Join(b.cfg.StateDir, "placeholders.json")
 
-	// The agent has died after writing the file, the server lives.
+	// The agent died after writing the placeholder, and the server is still running.
 	require.NoError(t, b.Fence(b.ctx()))
 	require.NoError(t, b.Close())
 	b.place(b.walFile("00000002.history"), placeholder)
@@ -154,17 +157,17 @@ func TestLeftOverPlaceholderIsRemoved(t *testing.T) {
 	require.NoError(t, b.Follow(b.ctx(), a.up("b")))
 	require.NoFileExists(t, b.walFile("00000002.history"))
 	require.NoFileExists(t, note)
-	require.NotEqual(t, pid, b.status().Postgres, "a server that ran with it is restarted")
+	require.NotEqual(t, pid, b.status().Postgres, "a server that ran with the placeholder must be restarted")
 	b.awaitStreaming(a)
 
-	// The machine has died.
+	// The whole host went down.
 	require.NoError(t, b.Stop(b.ctx(), pg.StopImmediate))
 	b.place(b.walFile("00000002.history"), placeholder)
 	require.NoError(t, b.StartStandby(b.ctx(), a.up("b")))
 	require.NoFileExists(t, b.walFile("00000002.history"))
 	b.awaitStreaming(a)
 
-	// A promotion to the number that was reserved comes after all.
+	// The promotion to the reserved timeline still works later.
 	require.NoError(t, b.Fence(b.ctx()))
 	promotion, err := b.Promote(b.ctx(), warrant{}, 3, pg.Position{})
 	require.NoError(t, err)
@@ -184,10 +187,10 @@ func TestPromoteRefusesAUsedNumber(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// A standby fetches the history of its upstream before it asks for WAL. One that was
-// cut off in between has never reached that timeline, and must not begin there: the
-// switch points of the new history would go down, and whoever asks for the timeline
-// between would be sent WAL that is not there.
+// TestPromoteIgnoresUnreachedTimeline covers a standby that fetched its upstream's history file but
+// was disconnected before it received that timeline's WAL. It must not branch off that timeline.
+// Otherwise the new history would have decreasing switch points, and a standby that requested the
+// intermediate timeline would be sent WAL that does not exist.
 func TestPromoteBeginsWhereTheServerIs(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -215,7 +218,7 @@ func TestPromoteBeginsWhereTheServerIs(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, history, 1, "%s", history)
 	require.Equal(t, pg.Timeline(1), history[0].Timeline)
-	require.Contains(t, c.read("pg_wal/00000002.history"), "reserved", "the number is taken all the same")
+	require.Contains(t, c.read("pg_wal/00000002.history"), "reserved", "the timeline ID must still be reserved")
 
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))

@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// chownLike gives a file to the owner of another one.
+// chownLike gives a file the same owner as another file.
 func chownLike(path string, like os.FileInfo) error {
 	stat, ok := like.Sys().(*syscall.Stat_t)
 	if !ok {
@@ -22,7 +22,7 @@ func chownLike(path string, like os.FileInfo) error {
 	return os.Chown(path, int(stat.Uid), int(stat.Gid))
 }
 
-// diverge makes a primary and a promoted standby with different rows.
+// diverge returns a primary and a promoted standby whose data has diverged.
 func diverge(t *testing.T, edit ...func(*pgctl.Config)) (old, promoted *node) {
 	t.Helper()
 	a := newPrimary(t, "a", edit...)
@@ -61,7 +61,7 @@ func TestRewindOfADivergedPrimary(t *testing.T) {
 	a.awaitStreaming(b)
 	require.Equal(t, "-1", a.sql("SELECT string_agg(i::text, ',') FROM t"))
 	status := a.status()
-	require.True(t, status.Sync.Equal(anyOf(1, "b")), "its own setting, not the source's")
+	require.True(t, status.Sync.Equal(anyOf(1, "b")), "the node must keep its own setting rather than the source's")
 	require.Equal(t, "a", a.sql("SHOW cluster_name"))
 	require.NotContains(t, status.Upstream, "password")
 	require.Contains(t, status.Upstream, "application_name='a'")
@@ -73,19 +73,18 @@ func TestRewindImpossible(t *testing.T) {
 	other := newPrimary(t, "other")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	_, err := a.Rewind(a.ctx(), other.up("a"))
-	require.ErrorIs(t, err, pg.ErrRewindImpossible, "another system")
+	require.ErrorIs(t, err, pg.ErrRewindImpossible, "the system identifiers differ")
 	_, err = a.Rewind(a.ctx(), pg.Upstream{Host: "127.0.0.1", Port: freePort(t), Name: "a"})
 	require.Error(t, err)
-	require.NotErrorIs(t, err, pg.ErrRewindImpossible, "nobody there")
+	require.NotErrorIs(t, err, pg.ErrRewindImpossible, "an unreachable source is a temporary failure")
 	_, err = a.OnDisk(a.ctx())
-	require.NoError(t, err, "nothing was changed")
+	require.NoError(t, err, "the data must be unchanged")
 }
 
 func TestRewindWithoutTheNeededWAL(t *testing.T) {
 	t.Parallel()
 	a, b := diverge(t)
-	// Go past some segments and checkpoints, so that the WAL from before the
-	// divergence is gone.
+	// Remove the local WAL from before the divergence.
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	names, err := filepath.Glob(a.walFile("00000001*"))
 	require.NoError(t, err)
@@ -105,7 +104,7 @@ func TestIncompleteCopyIsRefused(t *testing.T) {
 	t.Parallel()
 	a, b := diverge(t)
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
-	// The agent died in the middle of a rewind.
+	// Simulate an agent that died in the middle of a rewind.
 	a.place(filepath.Join(a.cfg.StateDir, "unfinished.json"), `{"kind":"rewind","from":"b"}`)
 	_, err := a.OnDisk(a.ctx())
 	require.ErrorIs(t, err, pg.ErrIncompleteCopy)
@@ -142,7 +141,7 @@ func TestCloneKeepsWhatIsOwn(t *testing.T) {
 	require.Equal(t, "b", status.Receiver.Slot)
 	require.Equal(t, a.cfg.Port, status.Receiver.Port)
 	require.Equal(t, "5MB", b.sql("SHOW work_mem"))
-	a.await("the walsender says what it hears", func() bool {
+	a.await("the walsender reports a flush position", func() bool {
 		senders := a.status().Senders
 		require.Len(t, senders, 1)
 		require.Equal(t, "b.1", senders[0].Name)
@@ -151,7 +150,7 @@ func TestCloneKeepsWhatIsOwn(t *testing.T) {
 	require.NoDirExists(t, b.cfg.DataDir+".new")
 	require.NoDirExists(t, b.cfg.DataDir+".old")
 
-	// Its own configuration survives the next copy.
+	// The node's own configuration survives the next clone.
 	b.sql("ALTER SYSTEM SET work_mem = '7MB'")
 	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))
 	_, err = b.Clone(b.ctx(), a.up("b"))
@@ -161,7 +160,8 @@ func TestCloneKeepsWhatIsOwn(t *testing.T) {
 	require.Equal(t, "7MB", b.sql("SHOW work_mem"))
 }
 
-// An interrupted clone is undone: the old data is the node's vote.
+// TestInterruptedCloneIsUndone verifies that an interrupted clone is rolled back, because the node
+// needs its old data to vote.
 func TestInterruptedCloneIsUndone(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -175,7 +175,7 @@ func TestInterruptedCloneIsUndone(t *testing.T) {
 	_, err = b.OnDisk(b.ctx())
 	require.NoError(t, err)
 
-	// The agent died between the renames, and before the first.
+	// Simulate an agent that died between the two renames, and one that died before the first.
 	journal := filepath.Join(b.cfg.StateDir, "clone.json")
 	for _, moved := range []bool{true, false} {
 		b.place(journal, `{"phase":"swapping","from":"a","had_data":true}`)
@@ -198,8 +198,8 @@ func TestCloneOntoDirectoriesInTheWay(t *testing.T) {
 	b := newNode(t, "b")
 	require.NoError(t, os.Mkdir(b.cfg.DataDir+".old", 0o700))
 	_, err := b.Clone(b.ctx(), a.up("b"))
-	require.ErrorContains(t, err, "in the way")
-	require.DirExists(t, b.cfg.DataDir+".old", "somebody else's")
+	require.ErrorContains(t, err, "already exists")
+	require.DirExists(t, b.cfg.DataDir+".old", "a directory that the controller did not create must be left alone")
 	require.NoError(t, os.Remove(b.cfg.DataDir+".old"))
 	_, err = a.Clone(a.ctx(), b.up("a"))
 	require.ErrorContains(t, err, "stop it first")

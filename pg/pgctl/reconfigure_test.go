@@ -16,11 +16,11 @@ func TestCheckSettings(t *testing.T) {
 	t.Parallel()
 	require.NoError(t, pgctl.CheckSettings(pgctl.Settings{Parameters: map[string]string{"work_mem": "8MB"}, HBA: []string{"host all all all scram-sha-256"}}))
 	require.ErrorContains(t, pgctl.CheckSettings(pgctl.Settings{Parameters: map[string]string{"port": "1"}}), "parameter port is managed by pghad")
-	require.ErrorContains(t, pgctl.CheckSettings(pgctl.Settings{HBA: []string{"a\nb"}}), "each entry is one line")
+	require.ErrorContains(t, pgctl.CheckSettings(pgctl.Settings{HBA: []string{"a\nb"}}), "must be a single line")
 }
 
-// TestReconfigure: a running server takes up what it can, says what it cannot, and
-// keeps what it has where the new settings are refused.
+// TestReconfigure verifies that a running server applies reloadable settings, reports those that
+// need a restart, and keeps its settings if the new ones are rejected.
 func TestReconfigure(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
@@ -45,9 +45,9 @@ func TestReconfigure(t *testing.T) {
 	require.Equal(t, []string{"max_connections"}, a.status().Pending)
 
 	for name, wrong := range map[string]pgctl.Settings{
-		"managed":     with(map[string]string{"listen_addresses": "*"}),
-		"not a value": with(map[string]string{"work_mem": "much"}),
-		"not a rule":  with(map[string]string{"work_mem": "9MB"}, "host all"),
+		"managed":       with(map[string]string{"listen_addresses": "*"}),
+		"invalid value": with(map[string]string{"work_mem": "much"}),
+		"invalid rule":  with(map[string]string{"work_mem": "9MB"}, "host all"),
 	} {
 		require.Error(t, a.Reconfigure(a.ctx(), wrong), name)
 		require.Equal(t, "8MB", shown("work_mem"), name)
@@ -61,6 +61,6 @@ func TestReconfigure(t *testing.T) {
 	require.NoError(t, a.Reconfigure(a.ctx(), with(map[string]string{"work_mem": "10MB", "max_connections": "33"})))
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 	require.Equal(t, "10MB", shown("work_mem"))
-	require.Equal(t, "33", shown("max_connections"), "the start has taken up what waited for it")
+	require.Equal(t, "33", shown("max_connections"), "the restart must apply the pending setting")
 	require.Empty(t, a.status().Pending)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// failing makes every clone fail.
+// failingClone makes every clone fail.
 func failing(cfg *pgctl.Config) { cfg.CloneCommand = []string{"false"} }
 
 func TestTooManyClonesFail(t *testing.T) {
@@ -39,17 +39,17 @@ func TestTooManyClonesFail(t *testing.T) {
 			b.cfg.CloneCommand = nil
 			b.open()
 			_, err := b.Clone(b.ctx(), a.up("b"))
-			require.ErrorIs(t, err, pg.ErrTooManyAttempts, "also for the next controller")
+			require.ErrorIs(t, err, pg.ErrTooManyAttempts, "the limit must survive a restart of the controller")
 			require.NoError(t, b.ReleaseRejoin(b.ctx()))
 			_, err = b.Clone(b.ctx(), a.up("b"))
 			require.NoError(t, err)
-			require.NoFileExists(t, filepath.Join(b.cfg.StateDir, "attempts.json"), "a success forgets the failures")
+			require.NoFileExists(t, filepath.Join(b.cfg.StateDir, "attempts.json"), "a success must reset the failure count")
 		})
 	}
 }
 
-// Between clones that fail there are pauses: trouble that ends by itself does not use up
-// all attempts.
+// TestCloneBackoff verifies that failed clones back off, so that a temporary problem does not use
+// up all attempts.
 func TestPausesBetweenClonesThatFail(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
@@ -61,28 +61,29 @@ func TestPausesBetweenClonesThatFail(t *testing.T) {
 		}
 		text, err := json.Marshal(map[string]any{"clone": at})
 		require.NoError(t, err)
-		require.NoError(t, os.WriteFile(filepath.Join(b.cfg.StateDir, "attempts.json"), text, 0o600)) // it is there
+		require.NoError(t, os.WriteFile(filepath.Join(b.cfg.StateDir, "attempts.json"), text, 0o600)) // overwrites the existing file and keeps its owner
 		_, err = b.Clone(b.ctx(), a.up("b"))
 		return err
 	}
 	for range 2 {
 		_, err := b.Clone(b.ctx(), a.up("b"))
-		require.ErrorContains(t, err, "false", "the second one comes at once")
+		require.ErrorContains(t, err, "false", "the second attempt must not be delayed")
 	}
 	requireFault(t, failed(time.Hour/2, 0), pg.ErrTooManyAttempts, b.cfg.DataDir)
-	require.ErrorContains(t, failed(time.Hour/2, time.Second), "the next attempt comes at ")
+	require.ErrorContains(t, failed(time.Hour/2, time.Second), "the next attempt is at ")
 	require.NotErrorIs(t, failed(time.Hour/2, 8*time.Second), pg.ErrTooManyAttempts)
-	require.NotErrorIs(t, failed(-9000*time.Hour, -9001*time.Hour), pg.ErrTooManyAttempts, "noted while the clock was ahead")
+	require.NotErrorIs(t, failed(-9000*time.Hour, -9001*time.Hour), pg.ErrTooManyAttempts, "timestamps in the future must be ignored")
 	nine := []time.Duration{0: 50 * time.Minute, 8: 14 * time.Minute}
 	for i := 1; i < 8; i++ {
 		nine[i] = nine[0] - time.Duration(i)*time.Minute
 	}
 	require.ErrorIs(t, failed(nine...), pg.ErrTooManyAttempts)
 	nine[8] = 16 * time.Minute
-	require.NotErrorIs(t, failed(nine...), pg.ErrTooManyAttempts, "the last one of the hour")
+	require.NotErrorIs(t, failed(nine...), pg.ErrTooManyAttempts, "the last attempt of the hour must be allowed after its backoff")
 }
 
-// Failures count for a time only, unless somebody is to look.
+// TestFailedClonesExpire verifies that failures stop counting after Within, unless attempts are on
+// hold.
 func TestFailedClonesAreForgotten(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
@@ -102,10 +103,10 @@ func TestFailedClonesAreForgotten(t *testing.T) {
 			b.cfg.Rejoin.Within = 10 * time.Millisecond
 			b.open()
 			_, err = b.Clone(b.ctx(), a.up("b"))
-			require.ErrorIs(t, err, pg.ErrTooManyAttempts, "it is held")
+			require.ErrorIs(t, err, pg.ErrTooManyAttempts, "attempts must stay on hold")
 			continue
 		}
-		b.await("it is tried again", func() bool {
+		b.await("the clone is retried", func() bool {
 			_, err = b.Clone(b.ctx(), a.up("b"))
 			require.Error(t, err)
 			return !errors.Is(err, pg.ErrTooManyAttempts)
@@ -113,7 +114,7 @@ func TestFailedClonesAreForgotten(t *testing.T) {
 	}
 }
 
-// A clone that is called off is no failure.
+// TestCanceledClonesDoNotCount verifies that a canceled clone does not count as a failure.
 func TestClonesThatAreCalledOffDoNotCount(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
@@ -128,7 +129,7 @@ func TestClonesThatAreCalledOffDoNotCount(t *testing.T) {
 			_, err := b.Clone(ctx, a.up("b"))
 			done <- err
 		}()
-		b.await("the clone has begun", func() bool {
+		b.await("the clone starts", func() bool {
 			copying, ok := b.Copying()
 			return ok && copying.How == "clone" && copying.From == a.up("b").Address()
 		})
@@ -139,7 +140,7 @@ func TestClonesThatAreCalledOffDoNotCount(t *testing.T) {
 	require.False(t, ok)
 }
 
-// Rewinds that fail give way to a clone.
+// TestTooManyRewindsFail verifies the fallback to a clone after too many failed rewinds.
 func TestTooManyRewindsFail(t *testing.T) {
 	t.Parallel()
 	a, b := diverge(t, quick, func(cfg *pgctl.Config) { cfg.Rejoin.Attempts = 1 })
@@ -153,8 +154,8 @@ func TestTooManyRewindsFail(t *testing.T) {
 	a.awaitStreaming(b)
 }
 
-// The user's own command makes the copy; what it leaves is looked at before the old
-// data gives way.
+// TestCloneCommand verifies that a CloneCommand creates the copy, and that its result is checked
+// before the old data is replaced.
 func TestCloneByTheUsersCommand(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
@@ -166,7 +167,7 @@ func TestCloneByTheUsersCommand(t *testing.T) {
 		require.NoError(t, b.Close())
 		b.cfg.CloneCommand = command
 		b.open()
-		require.NoError(t, b.ReleaseRejoin(b.ctx()), "the command is another one")
+		require.NoError(t, b.ReleaseRejoin(b.ctx()), "reset the failures of the previous command")
 	}
 	use("sh", "-c", "echo 15 > {dir}/PG_VERSION")
 	_, err := b.Clone(b.ctx(), a.up("b"))
@@ -176,7 +177,7 @@ func TestCloneByTheUsersCommand(t *testing.T) {
 	require.ErrorIs(t, err, pg.ErrUnsupported)
 	disk, err := b.OnDisk(b.ctx())
 	require.NoError(t, err)
-	require.True(t, disk.Clean, "the old data has stayed")
+	require.True(t, disk.Clean, "the old data must be intact")
 
 	use("sh", "-c", `test -r {passfile} && test {host}:{port} = `+a.up("b").Address()+` && echo "10/20 kB (50%), 0/1 tablespace" && cp -a `+backup+"/. {dir}")
 	_, err = b.Clone(b.ctx(), a.up("b"))
@@ -186,7 +187,7 @@ func TestCloneByTheUsersCommand(t *testing.T) {
 	require.Equal(t, "1", b.sql("SELECT count(*) FROM t"))
 }
 
-// A clone says how far it is.
+// TestCloneReportsProgress verifies that Copying reports the progress of a clone.
 func TestCloneSaysHowFarItIs(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
@@ -220,22 +221,22 @@ func TestMemberSlotsAreDroppedAfterATime(t *testing.T) {
 	a.sql("SELECT pg_create_physical_replication_slot('somebody', true)")
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "x"}, {Name: "y"}}))
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "x"}}))
-	require.Equal(t, []string{"somebody", "x", "y"}, a.status().Slots, "y's member is absent for a short time")
+	require.Equal(t, []string{"somebody", "x", "y"}, a.status().Slots, "slot y must be kept until its TTL expires")
 
 	note := filepath.Join(a.cfg.StateDir, "slots.json")
 	long := time.Now().Add(-2 * time.Hour).Format(time.RFC3339)
 	a.place(note, `{"x":"`+long+`","y":"`+long+`"}`)
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "x"}}))
-	require.Equal(t, []string{"somebody", "x"}, a.status().Slots, "who was never asked for is not ours")
+	require.Equal(t, []string{"somebody", "x"}, a.status().Slots, "a slot that was never requested must be left alone")
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "x"}, {Name: "y"}}))
 	require.Equal(t, []string{"somebody", "x", "y"}, a.status().Slots)
 
-	// Whose node was taken out need not wait for that.
+	// The slot of a removed node is dropped without waiting for the TTL.
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "x"}, {Name: "y", Absent: true}, {Name: "never", Absent: true}}))
 	require.Equal(t, []string{"somebody", "x"}, a.status().Slots)
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "y"}}))
 
-	// A slot in use is nobody's to drop.
+	// An active slot is never dropped.
 	b := newStandby(t, "b", a, quick)
 	require.NoError(t, b.Follow(b.ctx(), pg.Upstream{Host: "127.0.0.1", Port: a.cfg.Port, Name: "b", Slot: "y"}))
 	a.await("slot in use", func() bool { return a.sql("SELECT active FROM pg_replication_slots WHERE slot_name = 'y'") == "t" })
@@ -244,7 +245,8 @@ func TestMemberSlotsAreDroppedAfterATime(t *testing.T) {
 	require.Equal(t, []string{"somebody", "x", "y"}, a.status().Slots)
 }
 
-// A slot that has lost its WAL holds nothing, and newer versions let nobody use it.
+// TestLostSlotIsRecreated verifies that a slot that has lost its WAL is re-created. Such a slot
+// retains nothing, and newer PostgreSQL versions refuse to use it.
 func TestLostSlotIsMadeAnew(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) {
@@ -257,7 +259,7 @@ func TestLostSlotIsMadeAnew(t *testing.T) {
 	slots := []pg.Slot{{Name: "x"}}
 	require.NoError(t, a.EnsureSlots(a.ctx(), slots))
 	state := func() string { return a.sql("SELECT wal_status FROM pg_replication_slots") }
-	a.await("the slot has lost its WAL", func() bool {
+	a.await("the slot loses its WAL", func() bool {
 		a.sql("INSERT INTO t SELECT generate_series(1, 20000)")
 		require.NoError(t, a.Checkpoint(a.ctx()))
 		return state() == "lost"

@@ -9,13 +9,14 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// questions is how many connections of controllers a server has that ask
-// something over the replication protocol.
+// controllerWalsenders returns the number of replication connections that controllers have open to
+// this server.
 func (n *node) questions() string {
 	return n.sql("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'walsender' AND application_name = 'pghad'")
 }
 
-// The connection of one Identify serves one more, and is not taken for a standby.
+// TestIdentifyAgain verifies that the connection of one Identify is reused once, and is not
+// reported as a standby.
 func TestIdentifyAgain(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -28,9 +29,9 @@ func TestIdentifyAgain(t *testing.T) {
 	second, err := b.Identify(b.ctx(), a.up("b"))
 	require.NoError(t, err)
 	require.Greater(t, second.Flushed, first.Flushed)
-	a.await("the connection has been closed", func() bool { return a.questions() == "0" })
+	a.await("the connection is closed", func() bool { return a.questions() == "0" })
 
-	// A server that was restarted is asked on a new one.
+	// After a server restart, Identify uses a new connection.
 	_, err = b.Identify(b.ctx(), a.up("b"))
 	require.NoError(t, err)
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
@@ -42,13 +43,13 @@ func TestIdentifyAgain(t *testing.T) {
 	require.True(t, third.Standby)
 	require.GreaterOrEqual(t, third.Flushed, second.Flushed)
 
-	// An unused one is closed after a while.
+	// An idle connection is closed after a while.
 	require.Equal(t, "1", a.questions())
-	a.await("the connection has been closed", func() bool { return a.questions() == "0" })
+	a.await("the connection is closed", func() bool { return a.questions() == "0" })
 }
 
-// What a standby says of itself is never more than it holds, and of one timeline,
-// while its upstream writes and is changed.
+// TestIdentifyIsNeverTooHigh verifies that a standby never reports more WAL than exists on the
+// reported timeline, even during writes and a switchover.
 func TestIdentifyIsNeverTooHigh(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
@@ -60,7 +61,7 @@ func TestIdentifyIsNeverTooHigh(t *testing.T) {
 		defer close(done)
 		for range 200 {
 			if _, err := a.trySQL("INSERT INTO t SELECT generate_series(1, 500)"); err != nil {
-				return // the primary has ended
+				return // the primary has stopped
 			}
 		}
 	}()
@@ -78,7 +79,7 @@ func TestIdentifyIsNeverTooHigh(t *testing.T) {
 	for range 50 {
 		remote := look()
 		require.Equal(t, pg.Timeline(1), remote.Lineage.Timeline)
-		require.LessOrEqual(t, remote.Flushed, written(), "no more than there is")
+		require.LessOrEqual(t, remote.Flushed, written(), "the standby must not report more than the primary has written")
 	}
 	<-done
 	end, err := a.Yield(a.ctx(), "b")
@@ -90,7 +91,7 @@ func TestIdentifyIsNeverTooHigh(t *testing.T) {
 	for {
 		remote := look()
 		if remote.Lineage.Timeline == 1 {
-			require.LessOrEqual(t, remote.Flushed, end.LSN, "timeline 1 ends here")
+			require.LessOrEqual(t, remote.Flushed, end.LSN, "the position must not be past the end of timeline 1")
 			continue
 		}
 		require.Equal(t, pg.Timeline(2), remote.Lineage.Timeline)

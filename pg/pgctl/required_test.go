@@ -10,9 +10,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// TestStandbyKeepsWhatItsPrimaryNeeds: a value that was lowered for all servers comes
-// into force on a standby once the primary has it, and does not keep the standby from
-// starting before.
+// TestStandbyKeepsRequiredParameters verifies that a parameter that is lowered on all servers takes
+// effect on a standby only after the primary has applied it, and does not prevent the standby from
+// starting before then.
 func TestStandbyKeepsWhatItsPrimaryNeeds(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) {
@@ -22,7 +22,7 @@ func TestStandbyKeepsWhatItsPrimaryNeeds(t *testing.T) {
 		cfg.Parameters["max_prepared_transactions"] = "3"
 		cfg.Parameters["max_locks_per_transaction"] = "70"
 	})
-	b := newStandby(t, "b", a, quick) // has 30, and defaults
+	b := newStandby(t, "b", a, quick) // configured with max_connections = 30 and the defaults
 	for name, want := range map[string]string{
 		"max_connections": "45", "max_worker_processes": "11", "max_wal_senders": "17",
 		"max_prepared_transactions": "3", "max_locks_per_transaction": "70",
@@ -42,18 +42,18 @@ func TestStandbyKeepsWhatItsPrimaryNeeds(t *testing.T) {
 	require.NoError(t, b.Reconfigure(b.ctx(), lower))
 	restart(b, true)
 	require.Equal(t, "45", b.sql("SHOW max_connections"))
-	require.NotContains(t, b.status().Pending, "max_connections", "a restart would change nothing")
+	require.NotContains(t, b.status().Pending, "max_connections", "a restart would not change the value yet")
 
 	require.NoError(t, a.Reconfigure(a.ctx(), lower))
 	restart(a, false)
 	require.Equal(t, "30", a.sql("SHOW max_connections"))
 	b.awaitStreaming(a)
-	b.await("the standby has noted it", func() bool { return slices.Contains(b.status().Pending, "max_connections") })
+	b.await("the standby reports a pending restart", func() bool { return slices.Contains(b.status().Pending, "max_connections") })
 	restart(b, true)
 	require.Equal(t, "30", b.sql("SHOW max_connections"))
 	require.Empty(t, b.status().Pending)
 
-	// What is raised is not held back: it goes to the standby first.
+	// A higher value is not held back, so it can be applied to the standby first.
 	require.NoError(t, b.Reconfigure(b.ctx(), higher))
 	restart(b, true)
 	require.Equal(t, "60", b.sql("SHOW max_connections"))

@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// What a user sets for all sessions is not meant for the controller's: a standby refuses
-// serializable transactions, for example.
+// TestSessionsIgnoreUserSettings verifies that the user's defaults do not affect the controller's
+// sessions. For example, a standby rejects serializable transactions.
 func TestSessionsDoNotDependOnTheUsersSettings(t *testing.T) {
 	t.Parallel()
 	a, b := diverge(t, quick, keeping, func(cfg *pgctl.Config) {
@@ -21,7 +21,7 @@ func TestSessionsDoNotDependOnTheUsersSettings(t *testing.T) {
 		cfg.Parameters["lc_messages"] = "POSIX"
 		cfg.Parameters["wal_sender_timeout"] = "1min"
 		cfg.Parameters["post_auth_delay"] = "30min"
-		cfg.Parameters["geqo_threshold"] = "2" // these let a planner and a join ask for more memory than there is
+		cfg.Parameters["geqo_threshold"] = "2" // with these, planning or joining would run out of memory
 		cfg.Parameters["geqo_pool_size"] = "2147483647"
 		cfg.Parameters["work_mem"] = "2147483647"
 		cfg.Parameters["hash_mem_multiplier"] = "1000"
@@ -34,11 +34,12 @@ func TestSessionsDoNotDependOnTheUsersSettings(t *testing.T) {
 	require.NoError(t, a.StartStandby(a.ctx(), b.up("a")))
 	a.awaitStreaming(b)
 	remote, err := b.Identify(b.ctx(), a.up("b"))
-	require.NoError(t, err, "a standby is asked, too")
+	require.NoError(t, err, "Identify must also work against a standby")
 	require.True(t, remote.Standby)
 }
 
-// A server that has no connection left lives: it says so.
+// TestNoConnectionLeft verifies that a server with no free connection slots is still reported as
+// alive.
 func TestNoConnectionLeft(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) {

@@ -9,9 +9,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// TestPermanentSlots: a logical slot is made in its own database, in the background,
-// and what keeps it from being made is said the next time; a physical one beside it is
-// there at once, and follows on a standby; what a former primary cannot use goes.
+// TestPermanentSlots verifies that a logical slot is created in the background in its own database,
+// and that a failure is reported by the next call. A physical slot is created immediately and is
+// advanced on a standby. A logical slot that a former primary cannot use is dropped.
 func TestPermanentSlots(t *testing.T) {
 	t.Parallel()
 	logical := func(cfg *pgctl.Config) { cfg.Parameters["wal_level"] = "logical" }
@@ -29,7 +29,7 @@ func TestPermanentSlots(t *testing.T) {
 	a.await("logical slot", func() bool {
 		return a.sql("SELECT database FROM pg_replication_slots WHERE slot_name = 'cdc' AND NOT active AND confirmed_flush_lsn IS NOT NULL") == "app"
 	})
-	a.await("what is wrong with the other one", func() bool { return a.EnsureSlots(a.ctx(), slots) != nil })
+	a.await("the failure of the other slot is reported", func() bool { return a.EnsureSlots(a.ctx(), slots) != nil })
 	require.ErrorContains(t, a.EnsureSlots(a.ctx(), slots), `database "nowhere" does not exist`)
 	require.ErrorContains(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "barman", Database: "app", Plugin: "pgoutput"}}), "physical slot with this name")
 
@@ -44,8 +44,8 @@ func TestPermanentSlots(t *testing.T) {
 	require.NoError(t, b.EnsureSlots(b.ctx(), slots))
 	require.Greater(t, b.status().SlotsFrom["barman"], before)
 
-	// The slot cannot be used on a standby, where it would keep WAL for ever.
-	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "barman", Database: "app", Plugin: "pgoutput", Absent: true}}), "that is another one")
+	// The logical slot is unusable on a standby and would retain WAL forever.
+	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "barman", Database: "app", Plugin: "pgoutput", Absent: true}}), "a physical slot with the same name must be left alone")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 	require.Equal(t, "barman cdc", a.sql("SELECT string_agg(slot_name, ' ' ORDER BY slot_name) FROM pg_replication_slots"))
@@ -53,8 +53,8 @@ func TestPermanentSlots(t *testing.T) {
 	require.Equal(t, "barman", a.sql("SELECT string_agg(slot_name, ' ' ORDER BY slot_name) FROM pg_replication_slots"))
 }
 
-// TestSyncedSlots: from PostgreSQL 17 on a standby can keep the logical slots of its primary. They
-// are left there, and subscribers go on with them after a promotion.
+// TestSyncedSlots verifies that, in PostgreSQL 17 and later, EnsureSlots keeps the logical slots
+// that a standby synchronizes from its primary, so that subscribers can use them after a promotion.
 func TestSyncedSlots(t *testing.T) {
 	t.Parallel()
 	parameters := func(cfg *pgctl.Config) {
@@ -63,7 +63,7 @@ func TestSyncedSlots(t *testing.T) {
 	version, err := pgctl.Version(needPostgres(t))
 	require.NoError(t, err)
 	if version < 170000 {
-		t.Skip("PostgreSQL before 17 keeps no logical slots on standbys")
+		t.Skip("slot synchronization requires PostgreSQL 17")
 	}
 	a := newPrimary(t, "a", quick, parameters)
 	slot := pg.Slot{Name: "cdc", Database: "postgres", Plugin: "pgoutput"}
@@ -77,8 +77,9 @@ func TestSyncedSlots(t *testing.T) {
 		return a.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'cdc' AND failover") == "1"
 	})
 	slot.Absent = true
-	b.await("the slot on the standby", func() bool {
-		// As a subscriber does that keeps up. While the slot is made it is in use.
+	b.await("the slot is synchronized to the standby", func() bool {
+		// Advance the slot like an active subscriber. This fails while the slot is still being
+		// created.
 		_, _ = a.trySQL("SELECT pg_log_standby_snapshot(); SELECT pg_replication_slot_advance('cdc', pg_current_wal_flush_lsn())")
 		require.NoError(t, b.EnsureSlots(b.ctx(), []pg.Slot{slot}))
 		return b.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'cdc' AND synced AND NOT temporary") == "1"
@@ -87,8 +88,8 @@ func TestSyncedSlots(t *testing.T) {
 	require.Equal(t, "1", b.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'cdc'"))
 }
 
-// TestUnusedSlotKeepsNoRows: a replica that was connected tells its primary which dead rows it needs. Its slot must not
-// keep them for ever when it streams from another server, and keeps its WAL meanwhile.
+// TestInactiveSlotReleasesXmin verifies that a slot does not keep the xmin from
+// hot_standby_feedback forever after its replica has left, and that it still retains its WAL.
 func TestUnusedSlotKeepsNoRows(t *testing.T) {
 	t.Parallel()
 	feedback := func(cfg *pgctl.Config) { cfg.Parameters["hot_standby_feedback"] = "on" }
@@ -105,21 +106,21 @@ func TestUnusedSlotKeepsNoRows(t *testing.T) {
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 	kept := a.sql("SELECT restart_lsn FROM pg_replication_slots WHERE xmin IS NOT NULL")
 	require.NotEmpty(t, kept)
-	a.await("rows that are released", func() bool {
+	a.await("xmin is cleared", func() bool {
 		require.NoError(t, a.EnsureSlots(a.ctx(), slots))
 		return a.sql("SELECT count(coalesce(xmin, catalog_xmin)) FROM pg_replication_slots") == "0"
 	})
 	require.Equal(t, kept, a.sql("SELECT restart_lsn FROM pg_replication_slots"))
 }
 
-// TestSlotOfAFormerPrimary: a subscription's slot with failover that a former primary has made itself would end the
-// synchronisation of all slots there.
+// TestSlotOfAFormerPrimary verifies that a failover slot that a server created while it was the
+// primary is dropped on the standby, where it would block all slot synchronization.
 func TestSlotOfAFormerPrimary(t *testing.T) {
 	t.Parallel()
 	version, err := pgctl.Version(needPostgres(t))
 	require.NoError(t, err)
 	if version < 170000 {
-		t.Skip("PostgreSQL before 17 keeps no logical slots on standbys")
+		t.Skip("slot synchronization requires PostgreSQL 17")
 	}
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) { cfg.Parameters["wal_level"], cfg.SyncSlots = "logical", true })
 	require.Equal(t, "on on", a.sql("SELECT current_setting('hot_standby_feedback') || ' ' || current_setting('sync_replication_slots')"))

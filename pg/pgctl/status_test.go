@@ -21,16 +21,16 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 )
 
-// wiretap stands between a controller and its server's socket, and counts.
+// wiretap is a proxy between a controller and its server's socket that counts traffic.
 type wiretap struct {
 	mu          sync.Mutex
 	connections int
-	cancels     int // requests to cancel a query
-	flights     int // from the client, each begun behind an answer
+	cancels     int // cancel requests
+	flights     int // round trips: client messages that follow a server response
 	open        []net.Conn
 }
 
-// tap puts a wiretap in the place of a running server's socket.
+// tap replaces a running server's socket with a wiretap.
 func (n *node) tap() *wiretap {
 	n.tb.Helper()
 	socket := filepath.Join(n.cfg.StateDir, fmt.Sprintf(".s.PGSQL.%d", n.cfg.Port))
@@ -38,7 +38,7 @@ func (n *node) tap() *wiretap {
 	require.NoError(n.tb, os.Rename(socket, behind))
 	listener, err := net.Listen("unix", socket)
 	require.NoError(n.tb, err)
-	listener.(*net.UnixListener).SetUnlinkOnClose(false) //nolint:errcheck // what Listen returns for a unix socket
+	listener.(*net.UnixListener).SetUnlinkOnClose(false) //nolint:errcheck // Listen returns this type for a Unix socket
 	require.NoError(n.tb, os.Chmod(socket, 0o777))
 	w := &wiretap{}
 	var tasks sync.WaitGroup
@@ -55,7 +55,7 @@ func (n *node) tap() *wiretap {
 		require.NoError(n.tb, listener.Close())
 		w.mu.Lock()
 		for _, conn := range w.open {
-			_ = conn.Close() // it may have ended
+			_ = conn.Close() // it may already be closed
 		}
 		w.mu.Unlock()
 		tasks.Wait()
@@ -64,15 +64,15 @@ func (n *node) tap() *wiretap {
 	return w
 }
 
-// serve relays one connection. The server sees this process's user, as whom the
-// controller runs too.
+// serve relays one connection. Peer authentication still works, because the proxy runs as the same
+// user as the controller.
 func (w *wiretap) serve(conn net.Conn, behind string) {
-	defer conn.Close() //nolint:errcheck // relayed to its end
+	defer conn.Close() //nolint:errcheck // relaying has finished
 	server, err := net.Dial("unix", behind)
 	if err != nil {
 		return
 	}
-	defer server.Close() //nolint:errcheck // relayed to its end
+	defer server.Close() //nolint:errcheck // relaying has finished
 	w.mu.Lock()
 	w.connections++
 	w.open = append(w.open, conn, server)
@@ -80,7 +80,7 @@ func (w *wiretap) serve(conn net.Conn, behind string) {
 	const cancelRequest = 80877102
 	answered, first := true, true
 	go func() {
-		defer conn.Close() //nolint:errcheck // relayed to its end
+		defer conn.Close() //nolint:errcheck // relaying has finished
 		buffer := make([]byte, 64<<10)
 		for {
 			n, err := server.Read(buffer)
@@ -125,7 +125,7 @@ func (w *wiretap) counts() (connections, flights, cancels int) {
 	return w.connections, w.flights, w.cancels
 }
 
-// Status costs one round trip on the connection of the one before.
+// TestStatusIsOneRoundTrip verifies that Status reuses its connection and needs one round trip.
 func TestStatusIsOneRoundTrip(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
@@ -142,13 +142,14 @@ func TestStatusIsOneRoundTrip(t *testing.T) {
 	}
 }
 
-// A question that is given up is not cancelled: its connection is closed.
+// TestSessionsAreClosedNeverCanceled verifies that an interrupted query closes its connection
+// instead of sending a cancel request.
 func TestSessionsAreClosedNeverCancelled(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
 	blocker, err := a.connect("postgres")
 	require.NoError(t, err)
-	defer blocker.Close(a.ctx()) //nolint:errcheck // nothing is lost
+	defer blocker.Close(a.ctx()) //nolint:errcheck // a failed close loses no data
 	_, err = blocker.Exec(a.ctx(), "BEGIN; LOCK pg_catalog.pg_replication_origin, pg_catalog.pg_authid IN ACCESS EXCLUSIVE MODE").ReadAll()
 	require.NoError(t, err)
 	w := a.tap()
@@ -158,13 +159,14 @@ func TestSessionsAreClosedNeverCancelled(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, pg.HealthUnknown, status.Health)
 	require.NoError(t, blocker.Close(a.ctx()))
-	a.await("it answers again", func() bool { return a.status().Health == pg.HealthAlive })
+	a.await("the server responds again", func() bool { return a.status().Health == pg.HealthAlive })
 	_, _, cancels := w.counts()
 	require.Zero(t, cancels)
 	require.NotContains(t, a.log(), "canceling statement")
 }
 
-// Who does not answer is unknown, since the first time that it did not.
+// TestStatusUnknownSince verifies that an unresponsive server is reported as unknown since the
+// first unanswered query.
 func TestStatusSaysSinceWhen(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) { cfg.StatementTimeout = 200 * time.Millisecond })
@@ -173,7 +175,7 @@ func TestStatusSaysSinceWhen(t *testing.T) {
 	require.False(t, status.AnsweredAt.Before(status.SampledAt))
 	thaw := a.freeze(status.Postgres)
 	require.NoError(t, a.Close())
-	a.open() // who has no session gets none
+	a.open() // a new controller has no session and cannot open one
 	first := a.status()
 	require.Equal(t, pg.HealthUnknown, first.Health)
 	require.Equal(t, first.SampledAt, first.UnknownSince)
@@ -183,10 +185,10 @@ func TestStatusSaysSinceWhen(t *testing.T) {
 	require.Equal(t, first.UnknownSince, second.UnknownSince)
 	require.True(t, second.SampledAt.After(first.SampledAt))
 	thaw()
-	a.await("it answers", func() bool { return a.status().Health == pg.HealthAlive })
+	a.await("the server responds", func() bool { return a.status().Health == pg.HealthAlive })
 	require.Zero(t, a.status().UnknownSince)
 	a.crash()
-	require.Zero(t, a.status().UnknownSince, "dead is not unknown")
+	require.Zero(t, a.status().UnknownSince, "UnknownSince must be zero for a dead server")
 }
 
 func TestStatusSaysWhatWaitsForARestart(t *testing.T) {
@@ -203,8 +205,8 @@ func TestStatusSaysWhatWaitsForARestart(t *testing.T) {
 	require.Empty(t, a.status().Pending)
 }
 
-// TestRecoveryProgress: of the WAL since the last checkpoint it is known how much is replayed when
-// recovery has reached a file. Files that are kept for later use do not count.
+// TestRecoveryProgress verifies the progress that is computed from the WAL file that recovery has
+// reached. Recycled segments must not count toward the total.
 func TestRecoveryProgress(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
@@ -229,7 +231,7 @@ func TestRecoveryProgress(t *testing.T) {
 	require.Zero(t, done+total)
 }
 
-// A long recovery can be seen to move.
+// TestStatusOfARecovery verifies that Status shows the current WAL file during a long recovery.
 func TestStatusOfARecovery(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
@@ -242,7 +244,7 @@ func TestStatusOfARecovery(t *testing.T) {
 	for _, segment := range segments[1:] {
 		require.NoError(t, os.Remove(segment))
 	}
-	require.NoError(t, os.Truncate(segments[0], 0)) // it waits for the first record
+	require.NoError(t, os.Truncate(segments[0], 0)) // recovery waits for its first record
 	ctx, cancel := context.WithCancel(b.ctx())
 	defer cancel()
 	started := make(chan error, 1)
@@ -256,19 +258,21 @@ func TestStatusOfARecovery(t *testing.T) {
 	require.Equal(t, filepath.Base(segments[0]), status.Recovering)
 }
 
-// The postmaster stands still: old sessions would still write, a new one is not given.
+// TestSelfCheckOfAStoppedPostmaster verifies that SelfCheck fails if the postmaster is suspended,
+// although existing sessions can still write.
 func TestSelfCheckOfAStoppedPostmaster(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) { cfg.SelfCheckTimeout = 300 * time.Millisecond })
 	require.NoError(t, a.SelfCheck(a.ctx()))
 	thaw := a.freeze(a.status().Postgres)
 	require.ErrorIs(t, a.SelfCheck(a.ctx()), context.DeadlineExceeded)
-	require.Equal(t, pg.HealthAlive, a.status().Health, "its kept session answers")
+	require.Equal(t, pg.HealthAlive, a.status().Health, "the persistent session still responds")
 	thaw()
-	a.await("it writes again", func() bool { return a.SelfCheck(a.ctx()) == nil })
+	a.await("the self-check succeeds again", func() bool { return a.SelfCheck(a.ctx()) == nil })
 }
 
-// The monitoring role reads all of a status, and cannot change anything.
+// TestStatusWithMonitoringRole verifies that the monitoring role can read the full status but has
+// no other privileges.
 func TestStatusByTheMonitoringRole(t *testing.T) {
 	t.Parallel()
 	monitored := func(cfg *pgctl.Config) { cfg.MonitorUser = "watcher" }
@@ -290,7 +294,7 @@ func TestStatusByTheMonitoringRole(t *testing.T) {
 	require.ErrorContains(t, err, "permission denied")
 	require.NoError(t, watcher.Close(a.ctx()))
 
-	// A server that does not have the role is watched by the superuser.
+	// If the role does not exist, Status falls back to the superuser.
 	require.NoError(t, a.Close())
 	a.cfg.MonitorUser = "nobody"
 	a.open()
@@ -304,7 +308,7 @@ func TestStatusByTheMonitoringRole(t *testing.T) {
 	require.Equal(t, pg.HealthAlive, a.status().Health)
 	require.Equal(t, "1", a.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'nobody'"))
 
-	// So is one whose settings for the role keep it out, as a login trigger can.
+	// It also falls back if a role setting blocks the login, as a login trigger can.
 	a.sql("ALTER ROLE nobody SET session_preload_libraries = 'missing'")
 	_, err = a.connect("nobody")
 	require.ErrorContains(t, err, "58P01")

@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// TestCheckStream: what keeps a stream away is told apart, and only what shows that the data is
-// useless is said to.
+// TestCheckStream verifies that CheckStream distinguishes the reasons why a standby cannot stream,
+// and requests a new copy only if the data is known to be unusable.
 func TestCheckStream(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) {
@@ -26,20 +26,20 @@ func TestCheckStream(t *testing.T) {
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: up.Slot}}))
 	require.NoError(t, b.CheckStream(b.ctx(), up, own()))
 	require.NoError(t, b.Follow(b.ctx(), up))
-	b.await("the slot is used", func() bool { return a.sql("SELECT active FROM pg_replication_slots") == "t" })
+	b.await("the slot is active", func() bool { return a.sql("SELECT active FROM pg_replication_slots") == "t" })
 	err := b.CheckStream(b.ctx(), up, own())
 	require.ErrorContains(t, err, "replication slot pghad_b is in use by upstream process")
 	require.NotErrorIs(t, err, pg.ErrWALRemoved)
 
-	// The WAL that it needs next goes.
+	// Remove the WAL that the standby needs next.
 	require.NoError(t, b.Fence(b.ctx()))
 	held, err := b.Position(b.ctx())
 	require.NoError(t, err)
 	a.sql("INSERT INTO t VALUES (1)")
-	a.await("the slot is free", func() bool { return a.sql("SELECT active FROM pg_replication_slots") == "f" })
+	a.await("the slot is inactive", func() bool { return a.sql("SELECT active FROM pg_replication_slots") == "f" })
 	require.NoError(t, b.CheckStream(b.ctx(), up, held))
 	a.sql("SELECT pg_drop_replication_slot('pghad_b')")
-	a.await("the WAL is gone", func() bool {
+	a.await("the WAL is removed", func() bool {
 		a.sql("SELECT pg_switch_wal()")
 		a.sql("INSERT INTO t VALUES (1)")
 		a.sql("CHECKPOINT")
@@ -49,7 +49,8 @@ func TestCheckStream(t *testing.T) {
 	requireFault(t, err, pg.ErrWALRemoved, up.Address())
 }
 
-// TestCheckStreamOfTwins: two servers have begun a timeline of the same number.
+// TestCheckStreamWithDuplicateTimeline covers two servers that were promoted to the same timeline
+// ID.
 func TestCheckStreamOfTwins(t *testing.T) {
 	t.Parallel()
 	a, b := diverge(t, quick, keeping)
@@ -63,14 +64,14 @@ func TestCheckStreamOfTwins(t *testing.T) {
 	_, err = a.Promote(a.ctx(), warrant{}, 2, pg.Position{})
 	require.NoError(t, err)
 	require.NoError(t, a.SetSync(a.ctx(), pg.SyncSetting{}))
-	a.await("it has written more than the standby holds", func() bool {
+	a.await("the primary is ahead of the standby", func() bool {
 		a.sql("INSERT INTO t SELECT generate_series(1, 1000)")
 		a.sql("SELECT pg_switch_wal()")
 		return a.status().Flushed > held.LSN+16<<20
 	})
 	requireFault(t, c.CheckStream(c.ctx(), a.up("c"), held), pg.ErrDiverged, a.up("c").Address())
 
-	// A history file that the standby will ask for is not there.
+	// A history file that the standby will request is missing.
 	require.NoError(t, os.Remove(a.walFile("00000002.history")))
 	require.NoError(t, os.Remove(c.walFile("00000002.history")))
 	requireFault(t, c.CheckStream(c.ctx(), a.up("c"), held), pg.ErrNoHistory, "00000002.history")

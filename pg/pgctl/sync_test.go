@@ -30,7 +30,7 @@ func TestSyncSettingAndView(t *testing.T) {
 	require.Zero(t, view.Flush)
 	require.Empty(t, view.Senders)
 
-	// Somebody's ALTER SYSTEM does not survive the next change.
+	// The next change overrides an ALTER SYSTEM.
 	a.sql("ALTER SYSTEM SET synchronous_standby_names = ''")
 	require.NoError(t, a.SetSync(a.ctx(), anyOf(1, "b.1")))
 	require.Equal(t, `ANY 1 ("b.1")`, a.sql("SHOW synchronous_standby_names"))
@@ -41,7 +41,7 @@ func TestSyncSettingAndView(t *testing.T) {
 		return len(senders) == 1 && senders[0].PID != before
 	})
 	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))
-	require.NoError(t, b.SetSync(b.ctx(), anyOf(1, "z")), "only written")
+	require.NoError(t, b.SetSync(b.ctx(), anyOf(1, "z")), "SetSync must work on a stopped server")
 	_, err = b.SyncView(b.ctx())
 	require.ErrorIs(t, err, pg.ErrNotRunning)
 	require.NoError(t, b.StartStandby(b.ctx(), a.up("b.1")))
@@ -61,7 +61,7 @@ func TestSlots(t *testing.T) {
 	}
 	require.NoError(t, a.EnsureSlots(a.ctx(), nil))
 
-	// An unused slot is advanced, never past what is replayed.
+	// An inactive slot is advanced, but never past the replay position.
 	a.sql("INSERT INTO t SELECT generate_series(1, 1000)")
 	b.awaitStreaming(a)
 	held := b.status().Replayed
@@ -76,9 +76,9 @@ func TestSlots(t *testing.T) {
 	require.GreaterOrEqual(t, kept("y"), held)
 	slots[0].Advance = 1
 	require.NoError(t, b.EnsureSlots(b.ctx(), slots))
-	require.Equal(t, held-100, kept("x"), "never back")
+	require.Equal(t, held-100, kept("x"), "a slot must never move backward")
 
-	// A slot in use is left alone.
+	// An active slot is left alone.
 	require.NoError(t, b.Follow(b.ctx(), pg.Upstream{Host: "127.0.0.1", Port: a.cfg.Port, Name: "b", Slot: "x"}))
 	a.await("slot in use", func() bool { return a.sql("SELECT active FROM pg_replication_slots WHERE slot_name = 'x'") == "t" })
 	require.NoError(t, a.EnsureSlots(a.ctx(), []pg.Slot{{Name: "x", Advance: held}}))

@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// TestTakeOver: a server that another agent has left running goes on with its data under a controller, and that
-// agent can have it back while it runs.
+// TestTakeOver verifies that a controller can take over a server that another agent left running,
+// and can hand it back without stopping it.
 func TestTakeOver(t *testing.T) {
 	t.Parallel()
 	before := newNode(t, "before", quick)
@@ -42,7 +42,7 @@ func TestTakeOver(t *testing.T) {
 	require.NoError(t, pgctl.GiveBack(a.cfg, existing), "again")
 	require.Equal(t, rules, a.read("pg_hba.conf"))
 	require.NotContains(t, a.read("postgresql.conf"), "pghad.conf")
-	before.await("the server to read its former configuration", func() bool {
+	before.await("the server reloads its original configuration", func() bool {
 		return before.sql("SELECT coalesce(current_setting('pghad.revision', true), '')") == ""
 	})
 	require.Equal(t, "7", before.sql("SELECT i FROM t"))

@@ -11,7 +11,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// unfitting are parameters that PostgreSQL takes each by itself, and does not start with.
+// unstartableParameters are parameters that are individually valid but prevent PostgreSQL from
+// starting.
 var unfitting = []struct {
 	parameters map[string]string
 	want       string
@@ -23,13 +24,13 @@ var unfitting = []struct {
 	{map[string]string{"ssl": "on", "ssl_cert_file": "/none/cert.pem"}, "check the ssl_* parameters"},
 }
 
-// TestParametersThatDoNotStart are refused before a server is started with them: by Check, also
-// where there is no data yet, and by Reconfigure.
+// TestParametersThatDoNotStart verifies that both Check, even without data, and Reconfigure reject
+// such parameters before a server is started with them.
 func TestParametersThatDoNotStart(t *testing.T) {
 	t.Parallel()
 	cfg := validConfig(t)
 	if version, err := pgctl.Version(cfg.BinDir); err != nil || version < 150000 {
-		testbed.Skipf(t, "PostgreSQL %s does not try them", strconv.Itoa(version))
+		testbed.Skipf(t, "PostgreSQL %s does not support a trial start", strconv.Itoa(version))
 	}
 	for _, tc := range unfitting {
 		cfg.Parameters = tc.parameters
@@ -38,7 +39,7 @@ func TestParametersThatDoNotStart(t *testing.T) {
 		require.ErrorContains(t, err, tc.want)
 	}
 	cfg.Parameters = map[string]string{"ssl": "on", "shared_preload_libraries": "auto_explain", "session_preload_libraries": "auto_explain"}
-	require.NoError(t, pgctl.Check(cfg), "a certificate in the data directory comes with that")
+	require.NoError(t, pgctl.Check(cfg), "a certificate with a relative path may arrive with the data")
 
 	a := newPrimary(t, "a", quick)
 	for _, tc := range unfitting {

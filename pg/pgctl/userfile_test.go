@@ -18,14 +18,14 @@ import (
 
 const lastLineOfUser = "include 'pghad.conf' # by pghad: this stays the last line, so that nothing below it wins\n"
 
-// append adds lines to a file of the data directory, as an administrator does.
+// append appends lines to a file in the data directory, as an administrator would.
 func (n *node) append(name, lines string) {
 	n.tb.Helper()
 	n.place(filepath.Join(n.cfg.DataDir, name), n.read(name)+lines)
 }
 
-// What an administrator configures stays his, also where he writes below our line;
-// what is managed wins.
+// TestUserFileIsKept verifies that an administrator's settings are preserved, even below the
+// include line, and that managed settings take precedence.
 func TestUserFileIsKept(t *testing.T) {
 	t.Parallel()
 	told := &testlog.Buffer{}
@@ -36,7 +36,7 @@ func TestUserFileIsKept(t *testing.T) {
 	require.NoError(t, n.Init(n.ctx()))
 	written := n.read("postgresql.conf")
 	require.True(t, strings.HasSuffix(written, lastLineOfUser))
-	require.Contains(t, written, "#work_mem = 4MB", "it is initdb's")
+	require.Contains(t, written, "#work_mem = 4MB", "the file must be the one from initdb")
 	n.append("postgresql.conf", "work_mem = 5MB\nmaintenance_work_mem = 77MB\nport = 1\nfsync = off\nrecovery_target_name = 'x'\n"+
 		"archive_mode = on\narchive_command = 'cp %p /nowhere'\n"+
 		"max_wal_senders = 17 # enough\nwal_keep_size = '64MB'\nmax_replication_slots = 1\nwal_level = logical")
@@ -50,12 +50,12 @@ func TestUserFileIsKept(t *testing.T) {
 	}
 	require.Equal(t, "0", n.sql("SELECT count(*) FROM pg_file_settings WHERE error IS NOT NULL"))
 	require.Empty(t, n.status().Overridden)
-	require.Equal(t, 1, strings.Count(told.String(), "name=archive_command"), "it is said once that it has no effect")
+	require.Equal(t, 1, strings.Count(told.String(), "name=archive_command"), "the ignored setting must be logged once")
 	written = n.read("postgresql.conf")
 	require.True(t, strings.HasSuffix(written, "wal_level = logical\n"+lastLineOfUser))
 	require.Equal(t, 1, strings.Count(written, "pghad.conf"))
 
-	// It replaces the file as a whole while the server runs.
+	// The administrator replaces the whole file while the server is running.
 	n.place(filepath.Join(n.cfg.DataDir, "postgresql.conf"), "maintenance_work_mem = 78MB\n")
 	require.NoError(t, n.SetSync(n.ctx(), anyOf(1, "b")))
 	require.Equal(t, "78MB", n.sql("SHOW maintenance_work_mem"))
@@ -68,8 +68,8 @@ func TestUserFileIsKept(t *testing.T) {
 	}
 }
 
-// Whoever overrides a managed setting of a running server, by ALTER SYSTEM or in a
-// file, has it for a moment, and it is said.
+// TestOverriddenSettingsAreRestored verifies that a managed setting that is overridden on a running
+// server, with ALTER SYSTEM or in a file, is reported and then restored.
 func TestOverriddenSettingsAreReclaimed(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
@@ -81,16 +81,16 @@ func TestOverriddenSettingsAreReclaimed(t *testing.T) {
 			a.sql("ALTER SYSTEM SET synchronous_commit = off")
 			a.sql("ALTER SYSTEM SET work_mem = '9MB'")
 		},
-		"below our line": func() { a.append("postgresql.conf", "restart_after_crash = on\nfsync = off\nwork_mem = 9MB\n") },
+		"below the include line": func() { a.append("postgresql.conf", "restart_after_crash = on\nfsync = off\nwork_mem = 9MB\n") },
 		"instead": func() {
 			a.place(filepath.Join(a.cfg.DataDir, "postgresql.conf"), "restart_after_crash = on\nfsync = off\nwork_mem = 9MB\n")
 		},
 	} {
 		override()
 		a.sql("SELECT pg_reload_conf()")
-		a.await(name+": it is in force", func() bool { return a.sql("SHOW fsync") == "off" })
+		a.await(name+": the override takes effect", func() bool { return a.sql("SHOW fsync") == "off" })
 		seen := false
-		a.await(name+": it is taken back", func() bool {
+		a.await(name+": the override is reverted", func() bool {
 			status := a.status()
 			seen = seen || strings.HasPrefix(strings.Join(status.Overridden, " "), "fsync restart_after_crash") || len(status.Overridden) > 3
 			return seen && len(status.Overridden) == 0
@@ -101,23 +101,25 @@ func TestOverriddenSettingsAreReclaimed(t *testing.T) {
 	}
 }
 
-// What keeps them from being taken back may pass.
+// TestOverriddenSettingsAreRestoredLater verifies that a failed restore is retried.
 func TestOverriddenSettingsAreReclaimedLater(t *testing.T) {
 	t.Parallel()
 	told := &testlog.Buffer{}
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) { cfg.Logger = slog.New(slog.NewTextHandler(told, nil)) })
 	settings := filepath.Join(a.cfg.StateDir, "settings.json")
 	require.NoError(t, os.Rename(settings, settings+".kept"))
-	require.NoError(t, os.MkdirAll(filepath.Join(settings, "in the way"), 0o700))
+	require.NoError(t, os.MkdirAll(filepath.Join(settings, "blocker"), 0o700))
 	a.sql("ALTER SYSTEM SET fsync = off")
 	a.sql("SELECT pg_reload_conf()")
-	a.await("they cannot be taken back", func() bool { return a.status().Postgres != 0 && strings.Contains(told.String(), "still overridden") })
+	a.await("the restore fails", func() bool {
+		return a.status().Postgres != 0 && strings.Contains(told.String(), "could not restore overridden")
+	})
 	require.NoError(t, os.RemoveAll(settings))
 	require.NoError(t, os.Rename(settings+".kept", settings))
-	a.await("they are taken back", func() bool { return len(a.status().Overridden) == 0 && a.sql("SHOW fsync") == "on" })
+	a.await("the settings are restored", func() bool { return len(a.status().Overridden) == 0 && a.sql("SHOW fsync") == "on" })
 }
 
-// former gives a data directory the files that the version before had.
+// useLegacyLayout converts the configuration files to the layout of earlier pghad versions.
 func (n *node) former() {
 	n.tb.Helper()
 	user := strings.TrimSuffix(n.read("postgresql.conf"), lastLineOfUser)
@@ -128,8 +130,8 @@ func (n *node) former() {
 	n.place(filepath.Join(n.cfg.DataDir, "postgresql.conf"), head+"\n\ninclude_if_exists = 'postgresql.base.conf'\n\n"+rest)
 }
 
-// A directory of the version before, with or without a running server, is taken
-// over without loss.
+// TestLegacyFilesAreConverted verifies that the configuration layout of earlier versions is
+// converted without loss, whether or not the server is running.
 func TestFormerFilesAreConverted(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
@@ -141,17 +143,17 @@ func TestFormerFilesAreConverted(t *testing.T) {
 		require.True(t, strings.HasSuffix(a.read("postgresql.conf"), "maintenance_work_mem = 79MB\n"+lastLineOfUser))
 		require.NoFileExists(t, filepath.Join(a.cfg.DataDir, "postgresql.base.conf"))
 		require.Equal(t, "79MB", a.sql("SHOW maintenance_work_mem"))
-		require.Equal(t, "30", a.sql("SHOW max_connections"), "of Parameters")
+		require.Equal(t, "30", a.sql("SHOW max_connections"), "the value must come from Parameters")
 		require.Empty(t, a.status().Overridden)
 	}
 	converted()
 
-	// The server runs on the former files when the new version takes it over.
+	// The server is running with the legacy files when the new version takes over.
 	require.NoError(t, a.Close())
 	a.former()
 	a.sql("SELECT pg_reload_conf()")
 	a.open()
-	a.await("the first look converts them", func() bool {
+	a.await("the first Status call converts the files", func() bool {
 		_ = a.status()
 		_, err := os.Stat(filepath.Join(a.cfg.DataDir, "postgresql.base.conf"))
 		return os.IsNotExist(err) && len(a.status().Overridden) == 0
@@ -162,8 +164,8 @@ func TestFormerFilesAreConverted(t *testing.T) {
 	require.Equal(t, "79MB", a.sql("SHOW maintenance_work_mem"))
 }
 
-// A rewind that the version before has begun, and that was cut off, ends with this
-// server's own file.
+// TestInterruptedLegacyRewind verifies that the node's own configuration is restored after a rewind
+// by an earlier version was interrupted.
 func TestFormerRewindThatWasCutOff(t *testing.T) {
 	t.Parallel()
 	a, b := diverge(t, quick, keeping)
@@ -181,8 +183,8 @@ func TestFormerRewindThatWasCutOff(t *testing.T) {
 	require.NoFileExists(t, filepath.Join(a.cfg.StateDir, "own.postgresql.base.conf"))
 }
 
-// What is overridden while a change comes into force is put back with it, also where new sessions
-// hang for that.
+// TestOverriddenDuringAChange verifies that a setting that is overridden in the middle of a change
+// is restored by that change, even if the override makes new sessions hang.
 func TestOverriddenDuringAChange(t *testing.T) {
 	t.Parallel()
 	var armed atomic.Bool
@@ -202,7 +204,7 @@ func TestOverriddenDuringAChange(t *testing.T) {
 			_, err := client.Exec(t.Context(), statement).ReadAll()
 			require.NoError(t, err)
 		}
-		a.await("the postmaster has read it", func() bool {
+		a.await("the postmaster reloads the override", func() bool {
 			results, err := client.Exec(t.Context(), "SHOW pre_auth_delay").ReadAll()
 			return err == nil && string(results[0].Rows[0][0]) == "1min"
 		})

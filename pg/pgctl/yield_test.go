@@ -17,21 +17,21 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// receiver is the process id of a standby's walreceiver.
+// receiver returns the PID of a standby's walreceiver.
 func (n *node) receiver() int {
 	return atoi(n.tb, n.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'walreceiver'"))
 }
 
-// freeze stops a process until the end of the test, or until it is thawed.
+// freeze suspends a process until thaw is called or the test ends.
 func (n *node) freeze(pid int) (thaw func()) {
 	n.tb.Helper()
 	require.NoError(n.tb, syscall.Kill(pid, syscall.SIGSTOP))
-	thaw = func() { _ = syscall.Kill(pid, syscall.SIGCONT) } // it may have ended
+	thaw = func() { _ = syscall.Kill(pid, syscall.SIGCONT) } // the process may have exited
 	n.tb.Cleanup(thaw)
 	return thaw
 }
 
-// requireFlushed checks that another server has flushed a position.
+// requireFlushed checks that another server has flushed exactly up to a position.
 func (n *node) requireFlushed(end pg.Position, by *node) {
 	n.tb.Helper()
 	remote, err := n.Identify(n.ctx(), by.up("x"))
@@ -41,7 +41,7 @@ func (n *node) requireFlushed(end pg.Position, by *node) {
 	require.Equal(n.tb, end, held)
 }
 
-// slowly makes a server whose walsenders never give up by themselves.
+// noStreamTimeout keeps a server's walsenders from timing out.
 func slowly(cfg *pgctl.Config) { cfg.StreamTimeout = time.Hour }
 
 func TestYield(t *testing.T) {
@@ -50,7 +50,7 @@ func TestYield(t *testing.T) {
 	b := newStandby(t, "b", a)
 	client, err := a.connect("client")
 	require.NoError(t, err)
-	defer client.Close(a.ctx()) //nolint:errcheck // the server ends it
+	defer client.Close(a.ctx()) //nolint:errcheck // the server closes the connection
 	a.sql("INSERT INTO t VALUES (1)")
 	require.NoError(t, a.Checkpoint(a.ctx()))
 	seen := a.status().Generation
@@ -66,7 +66,7 @@ func TestYield(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "shut down", disk.State)
 
-	// The way back: the same term goes on, on the same timeline.
+	// Abort the switchover: the primary restarts on the same timeline.
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 	status = a.status()
 	require.Equal(t, pg.Timeline(1), status.Timeline)
@@ -83,7 +83,7 @@ func TestYieldWantsAPrimaryAndAStandby(t *testing.T) {
 	require.ErrorContains(t, err, "not a primary")
 	require.ErrorIs(t, err, pg.ErrNotStopped)
 	_, err = a.Yield(a.ctx(), "c")
-	require.ErrorContains(t, err, "does not stream")
+	require.ErrorContains(t, err, "is not streaming")
 
 	thaw := a.freeze(b.receiver())
 	_, err = a.Yield(a.ctx(), "b")
@@ -98,8 +98,8 @@ func TestYieldWantsAPrimaryAndAStandby(t *testing.T) {
 	require.ErrorIs(t, err, pg.ErrNotRunning)
 }
 
-// A standby that is frozen, with a full connection or an empty one, does not
-// hold up the move to another one.
+// TestYieldWithFrozenStandbys verifies that a frozen standby does not delay a switchover to another
+// standby, whether or not its connection's buffer is full.
 func TestYieldWithFrozenStandbys(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", slowly)
@@ -123,13 +123,13 @@ func TestYieldWithFrozenStandbys(t *testing.T) {
 	}
 }
 
-// A standby that freezes in the middle of the shutdown does not hold it up for
-// long either.
+// TestYieldWithAStandbyThatFreezesLate verifies that a standby that freezes during the shutdown
+// does not delay it for long.
 func TestYieldWithAStandbyThatFreezesLate(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", slowly, func(cfg *pgctl.Config) { cfg.YieldPatience = time.Second })
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
-	// Yield waits for the target, until the other one is known as fit.
+	// Keep Yield waiting for the target until the other standby has caught up.
 	thaw := b.freeze(b.receiver())
 	receiver := c.receiver()
 	flushed := func() string {
@@ -143,24 +143,23 @@ func TestYieldWithAStandbyThatFreezesLate(t *testing.T) {
 		end, err = a.Yield(a.ctx(), "b")
 		yielded <- err
 	}()
-	a.await("c has flushed what Yield writes", func() bool { return flushed() != before })
+	a.await("c flushes the marker record", func() bool { return flushed() != before })
 	c.freeze(receiver)
 	thaw()
 	require.NoError(t, <-yielded)
 	a.requireFlushed(end, b)
 }
 
-// A target that hangs ends with the context; the server is still stopping, and
-// an immediate stop ends that.
+// TestYieldToATargetThatHangs verifies that Yield returns when its context is done if the target
+// hangs. The shutdown stays in progress until an immediate shutdown ends it.
 func TestYieldToATargetThatHangs(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", slowly)
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
-	// A session that ignores the signal keeps the server from going on while the
-	// target is frozen.
+	// Use a frozen session to hold up the shutdown until the target has been frozen too.
 	client, err := a.connect("client")
 	require.NoError(t, err)
-	defer client.Close(a.ctx()) //nolint:errcheck // the server ends it
+	defer client.Close(a.ctx()) //nolint:errcheck // the server closes the connection
 	thaw := a.freeze(int(client.PID()))
 	ctx, cancel := context.WithCancel(a.ctx())
 	defer cancel()
@@ -187,8 +186,9 @@ func TestYieldToATargetThatHangs(t *testing.T) {
 	c.awaitStreaming(a)
 }
 
-// Three servers change their roles in a row, with one of them frozen each time:
-// nobody needs a rewind, whenever and how the old primary becomes a standby.
+// TestSwitchoversInARow runs consecutive switchovers among three servers, one of which is frozen
+// each time. No server may need a rewind, regardless of when and how the old primary becomes a
+// standby.
 func TestSwitchoversInARow(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
@@ -205,9 +205,9 @@ func TestSwitchoversInARow(t *testing.T) {
 
 		up := target.up(primary.name)
 		switch next {
-		case 3: // fenced, before the target is promoted
+		case 3: // start as a fenced standby before the target is promoted
 			require.NoError(t, primary.StartStandby(primary.ctx(), pg.Upstream{}))
-		case 4: // as a standby of the target, before that is promoted
+		case 4: // start as a standby of the target before it is promoted
 			require.NoError(t, primary.StartStandby(primary.ctx(), up))
 		}
 		require.NoError(t, target.SetSync(target.ctx(), pg.SyncSetting{}))
@@ -235,14 +235,14 @@ func TestSwitchoversInARow(t *testing.T) {
 	}
 }
 
-// An immediate stop wins over a Yield that cannot go on.
+// TestStopWinsOverYield verifies that an immediate shutdown interrupts a blocked Yield.
 func TestStopWinsOverYield(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", slowly)
 	b := newStandby(t, "b", a)
 	client, err := a.connect("client")
 	require.NoError(t, err)
-	defer client.Close(a.ctx()) //nolint:errcheck // the server ends it
+	defer client.Close(a.ctx()) //nolint:errcheck // the server closes the connection
 	a.freeze(int(client.PID()))
 	yielded := make(chan error, 1)
 	go func() {
@@ -255,7 +255,7 @@ func TestStopWinsOverYield(t *testing.T) {
 	require.Equal(t, pg.HealthDead, a.status().Health)
 }
 
-// controlState is the state in the control file.
+// controlState returns the state in the control file.
 func (n *node) controlState() (uint32, error) {
 	content, err := os.ReadFile(filepath.Join(n.cfg.DataDir, "global", "pg_control"))
 	if err != nil {
