@@ -20,40 +20,40 @@ type replicationRole struct {
 	sessions    *sessions
 	credentials *credentials
 	peers       *peers
-	seen        roleSeen // protected by the operation lock
+	seen        verifiedPassword // protected by the operation lock
 }
 
 func (r *replicationRole) keepAccess(ctx context.Context) error {
-	if _, err := r.server.mustRun(); err != nil {
+	if _, err := r.server.requireRunning(); err != nil {
 		return err
 	}
-	return r.sessions.with(ctx, &r.sessions.keeper, func(s *client.Session) error { return r.keepRole(ctx, s) })
+	return r.sessions.with(ctx, &r.sessions.maintenance, func(s *client.Session) error { return r.ensureRole(ctx, s) })
 }
 
 // ensureRole repairs the replication role. It checks again after each repair, because a newly
 // created role may still have problems.
-func (r *replicationRole) keepRole(ctx context.Context, s *client.Session) error {
-	ctx, cancel := r.short(ctx, "replication role check")
+func (r *replicationRole) ensureRole(ctx context.Context, s *client.Session) error {
+	ctx, cancel := r.withStatementTimeout(ctx, "replication role check")
 	defer cancel()
 	for {
-		flaws, err := r.roleFlaws(ctx, s)
-		if err != nil || len(flaws) == 0 {
+		problems, err := r.roleProblems(ctx, s)
+		if err != nil || len(problems) == 0 {
 			return err
 		}
-		if err := r.mendRole(ctx, s, flaws); err != nil {
+		if err := r.repairRole(ctx, s, problems); err != nil {
 			return err
 		}
 	}
 }
 
-func (r *replicationRole) mendRole(ctx context.Context, s *client.Session, flaws []flaw) error {
+func (r *replicationRole) repairRole(ctx context.Context, s *client.Session, problems []roleProblem) error {
 	// Keep a failed statement out of the log, because it may contain the password. Do not wait long
 	// for a lock on the role.
 	statements := []string{
 		"BEGIN", "SET LOCAL log_min_error_statement = 'panic'", "SET LOCAL lock_timeout = '500ms'", "SET LOCAL password_encryption = 'scram-sha-256'",
 	}
 	var found []string
-	for _, f := range flaws {
+	for _, f := range problems {
 		found, statements = append(found, f.what), append(statements, f.statement)
 	}
 	if r.cfg.UnmanagedRole {
@@ -62,7 +62,7 @@ func (r *replicationRole) mendRole(ctx context.Context, s *client.Session, flaws
 			Remedy: "fix this on the primary with ALTER ROLE and GRANT",
 		}
 	}
-	if slices.ContainsFunc(flaws, func(f flaw) bool { return !f.planned }) {
+	if slices.ContainsFunc(problems, func(f roleProblem) bool { return !f.planned }) {
 		r.log.Warn("repairing the replication role because other servers could not connect with it", "role", r.cfg.ReplicationUser, "found", strings.Join(found, ", "))
 	} else {
 		r.log.Info("changing the password of the replication role", "role", r.cfg.ReplicationUser)
@@ -73,7 +73,7 @@ func (r *replicationRole) mendRole(ctx context.Context, s *client.Session, flaws
 	}
 	row, err := s.Row(ctx, "SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname ="+client.QuoteLiteral(r.cfg.ReplicationUser))
 	if err == nil {
-		r.seen = roleSeen{row[0], r.credentials.replicationPassword()}
+		r.seen = verifiedPassword{row[0], r.credentials.replicationPassword()}
 	}
 	return err
 }
@@ -92,30 +92,30 @@ const roleSettingsQuery = `SELECT coalesce((SELECT quote_ident(datname) FROM pg_
 
 // verifiedPassword caches a SCRAM verifier that is known to match a password, because the check
 // takes several milliseconds.
-type roleSeen struct{ verifier, password string }
+type verifiedPassword struct{ verifier, password string }
 
 // roleProblem is a problem with the replication role, together with the statement that fixes it.
-type flaw struct {
+type roleProblem struct {
 	what, statement string
 	planned         bool // caused by a configuration change
 }
 
 // roleProblems returns the problems with the replication role.
-func (r *replicationRole) roleFlaws(ctx context.Context, s *client.Session) ([]flaw, error) {
+func (r *replicationRole) roleProblems(ctx context.Context, s *client.Session) ([]roleProblem, error) {
 	role, name, password := client.QuoteIdentifier(r.cfg.ReplicationUser), client.QuoteLiteral(r.cfg.ReplicationUser), r.credentials.replicationPassword()
 	rows, err := s.Rows(ctx, roleQuery+name)
 	if err != nil {
 		return nil, err
 	}
 	if len(rows) == 0 {
-		flaws := []flaw{{what: "does not exist", statement: strings.Join(r.roleStatements(), ";\n")}}
-		return flaws, nil
+		problems := []roleProblem{{what: "does not exist", statement: strings.Join(r.roleStatements(), ";\n")}}
+		return problems, nil
 	}
 	row := rows[0]
-	var flaws []flaw
+	var problems []roleProblem
 	add := func(wrong bool, what, statement string) {
 		if wrong {
-			flaws = append(flaws, flaw{what: what, statement: statement})
+			problems = append(problems, roleProblem{what: what, statement: statement})
 		}
 	}
 	add(row[1] != "t", "lacks LOGIN", "ALTER ROLE "+role+" LOGIN")
@@ -123,12 +123,12 @@ func (r *replicationRole) roleFlaws(ctx context.Context, s *client.Session) ([]f
 	add(row[3] == "t", "password has expired or is about to", "ALTER ROLE "+role+" VALID UNTIL 'infinity'")
 	add(row[4] == "t", "connection limit is too low", "ALTER ROLE "+role+" CONNECTION LIMIT -1")
 	add(row[5] != "t", "lacks CONNECT on database "+row[0], "GRANT CONNECT ON DATABASE "+row[0]+" TO "+role)
-	seen := roleSeen{row[6], password}
+	seen := verifiedPassword{row[6], password}
 	if r.seen != seen && client.IsVerifierOf(row[6], password) {
 		r.seen = seen
 	}
 	if r.seen != seen {
-		flaws = append(flaws, flaw{
+		problems = append(problems, roleProblem{
 			what: "password differs from the configured one", statement: "ALTER ROLE " + role + " PASSWORD" + client.PasswordLiteral(password),
 			planned: r.seen.verifier == row[6] && row[6] != "", // the role has the previously configured password
 		})
@@ -150,7 +150,7 @@ func (r *replicationRole) roleFlaws(ctx context.Context, s *client.Session) ([]f
 		}
 		add(true, "has role-level settings ("+row[1]+")", "ALTER ROLE "+role+where+" RESET ALL")
 	}
-	return flaws, nil
+	return problems, nil
 }
 
 // missingFunctions returns the rewindFunctions that a role is not allowed to execute. The role must
@@ -186,12 +186,12 @@ func (r *replicationRole) changePassword(ctx context.Context, password string) e
 	if up := r.settings.current().Upstream; !up.IsZero() {
 		err = r.peers.tryAccess(ctx, up, "true", func(context.Context, *client.Session) error { return nil })
 	} else {
-		err = r.sessions.with(ctx, &r.sessions.keeper, func(s *client.Session) error {
+		err = r.sessions.with(ctx, &r.sessions.maintenance, func(s *client.Session) error {
 			row, err := s.Row(ctx, "SELECT pg_is_in_recovery()")
 			if err != nil || row[0] == "t" {
 				return err
 			}
-			return r.keepRole(ctx, s)
+			return r.ensureRole(ctx, s)
 		})
 	}
 	if err != nil { // KeepAccess and TryAccess retry later

@@ -16,7 +16,7 @@ import (
 
 // TestReplicationRoleIsRepaired verifies that a primary restores whatever other servers need from
 // the replication role.
-func TestReplicationRoleIsKept(t *testing.T) {
+func TestReplicationRoleIsRepaired(t *testing.T) {
 	t.Parallel()
 	var log testlog.Buffer
 	logged := func(cfg *pgctl.Config) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) }
@@ -47,9 +47,9 @@ func TestReplicationRoleIsKept(t *testing.T) {
 		}
 		require.NoError(t, a.KeepAccess(a.ctx()), damage)
 		require.NoError(t, b.TryAccess(b.ctx(), a.up("b"), true), damage)
-		mended := log.String()
+		logBefore := log.String()
 		require.NoError(t, a.KeepAccess(a.ctx()), damage)
-		require.Equal(t, mended, log.String(), "a second call must not repair anything after %s", damage)
+		require.Equal(t, logBefore, log.String(), "a second call must not repair anything after %s", damage)
 	}
 	require.NotContains(t, a.log(), "ALTER ROLE replicator PASSWORD E")
 }

@@ -31,16 +31,16 @@ type Archive struct {
 	Resend uint64
 }
 
-// standardResend is as much as wal_keep_size and some checkpoints leave.
-const standardResend = 1 << 30
+// defaultResend is as much as wal_keep_size and some checkpoints leave.
+const defaultResend = 1 << 30
 
 // archiver gives the server its permission to archive WAL, and takes it back.
 type archiver struct {
 	*base
 	archived time.Time // until when the guard lets the server archive, zero without a guard; guarded by mu
 	// unarchived is from where on the WAL of this primary is not in the archive yet; guarded by mu.
-	unarchived pg.LSN
-	owed       pg.LSN // the same of the primary that this standby follows, zero if that is not known; needs the turn
+	unarchived         pg.LSN
+	upstreamUnarchived pg.LSN // the same of the primary that this standby follows, zero if that is not known; needs the turn
 }
 
 // noteUnarchived looks at what waits for the archive on a primary, and returns from where on WAL does, zero if that
@@ -73,7 +73,7 @@ func (a *archiver) archiveCommand() string {
 }
 
 // permitPrimary lets a primary with an open gate archive, if it serves. The reload that follows wakes its archiver.
-func (a *archiver) permitPrimary(serves func() bool) error {
+func (a *archiver) permitPrimary(serving func() bool) error {
 	if a.cfg.Archive.Command == "" {
 		return nil
 	}
@@ -81,7 +81,7 @@ func (a *archiver) permitPrimary(serves func() bool) error {
 	if err != nil || standby {
 		return err
 	}
-	if !serves() {
+	if !serving() {
 		return nil
 	}
 	a.mu.Lock()
@@ -102,8 +102,8 @@ func (a *archiver) forbidArchiving() error {
 	return nil
 }
 
-// forbidSoon is forbidArchiving for a stop, which no file system may hold up.
-func (a *archiver) forbidSoon() {
+// forbidArchivingQuickly is forbidArchiving for a stop, which no file system may hold up.
+func (a *archiver) forbidArchivingQuickly() {
 	if a.cfg.Archive.Command == "" {
 		return
 	}
@@ -114,7 +114,7 @@ func (a *archiver) forbidSoon() {
 			a.log.Warn("stopped server may still archive WAL", "error", err.Error())
 		}
 	})
-	timer := a.clock.Timer(forbidPatience)
+	timer := a.clock.Timer(forbidTimeout)
 	defer timer.Stop()
 	select {
 	case <-done:
@@ -154,14 +154,14 @@ func (a *archiver) resendArchive(timeline pg.Timeline, history pg.History) error
 	if a.cfg.Archive.Command == "" {
 		return nil
 	}
-	unsent, err := datadir.FindUnsent(a.dataPath("pg_wal"), pg.Lineage{Timeline: timeline, History: history}, a.owed, a.cfg.Archive.Resend)
+	unsent, err := datadir.FindUnsent(a.dataPath("pg_wal"), pg.Lineage{Timeline: timeline, History: history}, a.upstreamUnarchived, a.cfg.Archive.Resend)
 	if err != nil {
 		return fmt.Errorf("archive the WAL before the promotion: %w", err)
 	}
 	if unsent.Gap.To > 0 {
 		unsent.Gap.Found = a.clock.Now()
 		a.log.Error("archive has a gap", "problem", unsent.Gap.String())
-		if err := a.gapNote().Write(unsent.Gap); err != nil {
+		if err := a.gapFile().Write(unsent.Gap); err != nil {
 			return fmt.Errorf("archive the WAL before the promotion: %w", err)
 		}
 	}
@@ -172,7 +172,7 @@ func (a *archiver) resendArchive(timeline pg.Timeline, history pg.History) error
 	return nil
 }
 
-func (a *archiver) gapNote() host.Note[datadir.Gap] {
+func (a *archiver) gapFile() host.Note[datadir.Gap] {
 	return host.NewNote[datadir.Gap](a.cfg.account, a.statePath("archive-gap.json"))
 }
 
@@ -190,7 +190,7 @@ func (a *archiver) withSlot(asked []pg.Slot) ([]pg.Slot, error) {
 	}
 	for _, slot := range asked {
 		if slot.Name == pg.ArchiveSlot {
-			a.owed = slot.Advance
+			a.upstreamUnarchived = slot.Advance
 		}
 	}
 	return asked, nil
@@ -211,5 +211,5 @@ func permitText(until time.Time) string {
 	return strconv.FormatInt(until.Unix(), 10)
 }
 
-// forbidPatience is how long a stop waits for a file to be removed.
-const forbidPatience = 100 * time.Millisecond
+// forbidTimeout is how long a stop waits for a file to be removed.
+const forbidTimeout = 100 * time.Millisecond

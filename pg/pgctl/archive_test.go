@@ -124,7 +124,7 @@ func TestArchiveAfterAPromotionWithClients(t *testing.T) {
 }
 
 // TestArchivePermitExpires verifies that archiving stops when the time in the permit has passed.
-func TestArchivePermissionEnds(t *testing.T) {
+func TestArchivePermitExpires(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
 	a := newPrimary(t, "a", quick, place.command)
@@ -139,7 +139,7 @@ func TestArchivePermissionEnds(t *testing.T) {
 }
 
 // TestArchivePermitUnderGuard verifies that the permit's expiration follows the guard's deadline.
-func TestArchivePermissionUnderAGuard(t *testing.T) {
+func TestArchivePermitUnderGuard(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
 	a := newNode(t, "a", quick, place.command, underGuard(t))
@@ -168,7 +168,7 @@ func TestArchivePermissionUnderAGuard(t *testing.T) {
 
 // TestArchiveOutage verifies that a new primary retains and archives all WAL that the former
 // primary had not archived, regardless of its age, and reports no gap.
-func TestArchiveOutOfOrder(t *testing.T) {
+func TestArchiveOutage(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
 	out := filepath.Join(string(place), "out-of-order")

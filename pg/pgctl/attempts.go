@@ -68,12 +68,12 @@ type attempts struct {
 	// Last is the error of the most recent failure.
 	Last string `json:"last,omitempty"`
 	// Logged is true once reaching the limit has been logged.
-	Told bool `json:"told,omitempty"`
+	Logged bool `json:"told,omitempty"`
 	// Held is true if attempts are suspended until an administrator releases them.
 	Held bool `json:"held,omitempty"`
 }
 
-func (c *attemptLimit) attemptsNote() host.Note[attempts] {
+func (c *attemptLimit) attemptsFile() host.Note[attempts] {
 	return host.NewNote[attempts](c.cfg.account, c.statePath("attempts.json"))
 }
 
@@ -87,8 +87,8 @@ func (a *attempts) of(how string) *[]time.Time {
 
 // attempt durably records the start of a rewind or clone, or returns an error after too many
 // failures. The caller must pass the outcome to the returned function.
-func (c *attemptLimit) attempt(how string) (over func(ctx context.Context, err error) error, err error) {
-	before, _, err := c.attemptsNote().Read()
+func (c *attemptLimit) attempt(how string) (finish func(ctx context.Context, err error) error, err error) {
+	before, _, err := c.attemptsFile().Read()
 	if errors.Is(err, host.ErrDamaged) {
 		c.log.Warn("resetting the count of failed rewinds and clones", "error", err.Error())
 		before, err = attempts{}, nil
@@ -111,31 +111,31 @@ func (c *attemptLimit) attempt(how string) (over func(ctx context.Context, err e
 		next := (*recent)[failed-1].Add(policy.Within >> (policy.Attempts + 1 - failed))
 		if now.Before(next) {
 			return nil, &pg.FaultError{
-				Kind: pg.ErrTooManyAttempts, Path: c.cfg.DataDir, Err: before.because(fmt.Errorf("%d consecutive clones failed", failed)),
+				Kind: pg.ErrTooManyAttempts, Path: c.cfg.DataDir, Err: before.withLastError(fmt.Errorf("%d consecutive clones failed", failed)),
 				Remedy: "fix the cause; the next attempt is at " + next.UTC().Format(time.RFC3339),
 			}
 		}
 	}
 	*recent = append(*recent, now)
-	if err := c.attemptsNote().Write(before); err != nil {
+	if err := c.attemptsFile().Write(before); err != nil {
 		return nil, err
 	}
 	return func(ctx context.Context, err error) error {
 		switch {
 		case err == nil:
-			return c.attemptsNote().Remove()
+			return c.attemptsFile().Remove()
 		case context.Cause(ctx) != nil:
 			// A canceled attempt does not count as a failure.
 			*recent = (*recent)[:len(*recent)-1]
-			return c.attemptsNote().Write(before)
+			return c.attemptsFile().Write(before)
 		}
 		before.Last = err.Error()
-		return c.attemptsNote().Write(before)
+		return c.attemptsFile().Write(before)
 	}, nil
 }
 
 // withLastError appends the cause of the most recent failure, if known.
-func (a *attempts) because(err error) error {
+func (a *attempts) withLastError(err error) error {
 	if a.Last == "" {
 		return err
 	}
@@ -149,20 +149,20 @@ func (c *attemptLimit) tooMany(how string, before attempts) error {
 	if before.Held {
 		why = errors.New("attempts are on hold after earlier failures")
 	}
-	why = before.because(why)
+	why = before.withLastError(why)
 	remedy := "fix the cause; the next attempt is made once the oldest failure falls outside that period"
-	told := before.Told
-	if before.Told = true; !told {
-		if err := c.attemptsNote().Write(before); err != nil {
+	logged := before.Logged
+	if before.Logged = true; !logged {
+		if err := c.attemptsFile().Write(before); err != nil {
 			return err
 		}
 	}
 	switch {
 	case policy.Then == RejoinHold:
-		remedy = "fix the cause, then release the hold (call ReleaseRejoin, or remove " + c.attemptsNote().Path + ")"
+		remedy = "fix the cause, then release the hold (call ReleaseRejoin, or remove " + c.attemptsFile().Path + ")"
 		if !before.Held {
 			before.Held = true
-			if err := c.attemptsNote().Write(before); err != nil {
+			if err := c.attemptsFile().Write(before); err != nil {
 				return err
 			}
 		}
@@ -170,7 +170,7 @@ func (c *attemptLimit) tooMany(how string, before attempts) error {
 		c.log.Error("too many failed rewinds; re-cloning instead", "attempts", count, "within", policy.Within)
 		return &pg.FaultError{Kind: pg.ErrRewindImpossible, Path: c.cfg.DataDir, Err: why, Remedy: "re-clone the node"}
 	}
-	if !told {
+	if !logged {
 		c.log.Error("too many failed rewinds or clones; suspending further attempts", "how", how, "attempts", count, "within", policy.Within, "policy", string(policy.Then))
 	}
 	return &pg.FaultError{Kind: pg.ErrTooManyAttempts, Path: c.cfg.DataDir, Err: why, Remedy: remedy}

@@ -35,7 +35,7 @@ func (b *base) pause(ctx context.Context) error {
 }
 
 // withStatementTimeout returns a context for a short controller query.
-func (b *base) short(ctx context.Context, what string) (context.Context, context.CancelFunc) {
+func (b *base) withStatementTimeout(ctx context.Context, what string) (context.Context, context.CancelFunc) {
 	return timectx.With(ctx, b.clock, b.cfg.StatementTimeout, what)
 }
 

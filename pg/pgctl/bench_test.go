@@ -103,10 +103,10 @@ func benchmarkExitKnown(b *testing.B) {
 			require.NoError(b, n.StartPrimary(n.ctx(), warrant{}, pg.SyncSetting{}))
 		}
 		seen := n.status()
-		killed := time.Now()
+		killTest := time.Now()
 		require.NoError(b, syscall.Kill(seen.Postgres, syscall.SIGKILL))
 		_, err := n.WaitChange(n.ctx(), seen.Generation)
-		took = append(took, time.Since(killed))
+		took = append(took, time.Since(killTest))
 		require.NoError(b, err)
 	}
 	b.ReportMetric(median(took), "median-ms")

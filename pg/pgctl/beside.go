@@ -13,7 +13,7 @@ import (
 
 // besideCloner clones another server alongside the existing data, and retains the old data until
 // the caller decides which of the two to keep.
-type besides struct {
+type besideCloner struct {
 	*base
 	server   *server
 	launcher *launcher
@@ -22,10 +22,10 @@ type besides struct {
 	copier   *copier
 	rewinder *rewinder
 
-	notShared error // why reflink copies are no longer tried; protected by the operation lock
+	reflinkErr error // why reflink copies are no longer tried; protected by the operation lock
 }
 
-func (c *besides) cloneBeside(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
+func (c *besideCloner) cloneBeside(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
 	if err := c.swap.MustKeepNothing(); err != nil {
 		return floor, err
 	}
@@ -34,9 +34,9 @@ func (c *besides) cloneBeside(ctx context.Context, source pg.Upstream) (floor pg
 		return floor, err
 	}
 	if server != nil {
-		err = c.launcher.mustBeStandby(ctx)
+		err = c.launcher.requireStandby(ctx)
 	} else {
-		err = c.server.mustBeUnused(ctx, "stop it first")
+		err = c.server.requireUnused(ctx, "stop it first")
 	}
 	if err != nil {
 		return floor, err
@@ -46,7 +46,7 @@ func (c *besides) cloneBeside(ctx context.Context, source pg.Upstream) (floor pg
 	if err := c.swap.Repair(); err != nil {
 		return floor, err
 	}
-	if err := c.data.mustBeWhole(); err != nil {
+	if err := c.data.checkNotInterrupted(); err != nil {
 		return floor, err
 	}
 	plan, err := c.copier.plan(ctx, source)
@@ -56,7 +56,7 @@ func (c *besides) cloneBeside(ctx context.Context, source pg.Upstream) (floor pg
 	fill := c.rewindShared
 	if err := c.canShare(plan); err != nil {
 		c.log.Info("copying all data from the source", "reason", err.Error())
-		if err := c.copier.mustHaveRoom(ctx, plan); err != nil {
+		if err := c.copier.checkSpace(ctx, plan); err != nil {
 			return floor, err
 		}
 		fill = c.copier.copyBase
@@ -74,18 +74,18 @@ func (c *besides) cloneBeside(ctx context.Context, source pg.Upstream) (floor pg
 
 // canShare returns nil if the copy can be made from reflinks to the local data. Otherwise it
 // returns the reason why a full base backup is needed.
-func (c *besides) canShare(plan copyPlan) error {
+func (c *besideCloner) canShare(plan copyPlan) error {
 	if len(c.cfg.CloneCommand) > 0 {
 		return errors.New("CloneCommand is set")
 	}
-	return cmp.Or(c.notShared, c.swap.CanShare(plan.sites))
+	return cmp.Or(c.reflinkErr, c.swap.CanShare(plan.sites))
 }
 
 // rewindShared creates the copy from this node's own data: it reflinks the files and then runs
 // pg_rewind on the reflinks. The time this takes depends on how much has diverged rather than on
 // the size of the data. The server is stopped first. After a failure, the next copy is a full base
 // backup.
-func (c *besides) rewindShared(ctx context.Context, plan copyPlan) error {
+func (c *besideCloner) rewindShared(ctx context.Context, plan copyPlan) error {
 	if err := c.stopForCopy(ctx); err != nil {
 		return err
 	}
@@ -94,14 +94,14 @@ func (c *besides) rewindShared(ctx context.Context, plan copyPlan) error {
 		err = c.rewinder.rewindCopy(ctx, plan)
 	}
 	if err != nil && context.Cause(ctx) == nil {
-		c.notShared = fmt.Errorf("could not rewind a reflink copy of the local data: %w", err)
+		c.reflinkErr = fmt.Errorf("could not rewind a reflink copy of the local data: %w", err)
 	}
 	return err
 }
 
 // stopForCopy stops the standby whose data is about to be replaced. If a fast shutdown does not
 // finish within ReloadTimeout, it falls back to an immediate shutdown.
-func (c *besides) stopForCopy(ctx context.Context) error {
+func (c *besideCloner) stopForCopy(ctx context.Context) error {
 	server, err := c.server.adopt()
 	if err != nil {
 		return err
@@ -119,7 +119,7 @@ func (c *besides) stopForCopy(ctx context.Context) error {
 	return c.server.stop(ctx, pg.StopImmediate)
 }
 
-func (c *besides) takeBack(ctx context.Context) error {
+func (c *besideCloner) takeBack(ctx context.Context) error {
 	journal, found, err := c.swap.JournalNote().Read()
 	if err != nil || !found {
 		return err
@@ -149,7 +149,7 @@ func (c *besides) takeBack(ctx context.Context) error {
 	return c.swap.DropOwnFiles()
 }
 
-func (c *besides) giveUp() error {
+func (c *besideCloner) giveUp() error {
 	journal, found, err := c.swap.JournalNote().Read()
 	if err == nil && found && journal.Phase == swap.Keeping {
 		journal.Phase = swap.Removing

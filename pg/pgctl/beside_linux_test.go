@@ -37,10 +37,10 @@ func onXFS(t *testing.T, path string) {
 
 // TestCloneBesideWithReflinks verifies that, with reflinks, CloneBeside does not need space for a
 // full copy and leaves the old data unchanged. pg_wal is a symlink in this test.
-func TestCloneBesideOfOwnFiles(t *testing.T) {
+func TestCloneBesideWithReflinks(t *testing.T) {
 	t.Parallel()
 	disk := ""
-	a, b := diverge(t, quick, keeping, func(cfg *pgctl.Config) {
+	a, b := diverge(t, quick, keepWAL, func(cfg *pgctl.Config) {
 		if cfg.Name == "a" {
 			disk = filepath.Join(filepath.Dir(cfg.DataDir), "disk")
 			onXFS(t, disk)

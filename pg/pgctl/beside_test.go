@@ -15,7 +15,7 @@ import (
 
 func TestCloneBeside(t *testing.T) {
 	t.Parallel()
-	a, b := diverge(t, quick, keeping)
+	a, b := diverge(t, quick, keepWAL)
 	_, err := a.CloneBeside(a.ctx(), b.up("a"))
 	require.ErrorContains(t, err, "stop it first", "a running primary must be rejected")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
@@ -56,7 +56,7 @@ func TestCloneBeside(t *testing.T) {
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	_, err = a.CloneBeside(a.ctx(), b.up("a"))
 	require.NoError(t, err, "CloneBeside must work on a stopped server")
-	a.settles(b)
+	a.commitCopy(b)
 	require.Equal(t, "a", a.sql("SHOW cluster_name"))
 }
 
@@ -95,21 +95,21 @@ func TestCopiesOnVolumes(t *testing.T) {
 	if !mayMount(t) {
 		return
 	}
-	a := newPrimary(t, "a", quick, keeping)
-	space := a.spaceOf("space")
+	a := newPrimary(t, "a", quick, keepWAL)
+	space := a.tablespaceDir("space")
 	a.sql("CREATE TABLESPACE far LOCATION '" + space + "'")
 	a.sql("CREATE TABLE s(i int) TABLESPACE far; INSERT INTO s VALUES (1); GRANT ALL ON s TO client")
-	b := newNode(t, "b", quick, keeping, func(cfg *pgctl.Config) {
-		small(t, cfg.DataDir, 400)
+	b := newNode(t, "b", quick, keepWAL, func(cfg *pgctl.Config) {
+		mountTmpfs(t, cfg.DataDir, 400)
 		cfg.CloneCommand = []string{
 			filepath.Join(cfg.BinDir, "pg_basebackup"), "-D", "{dir}", "-d", "{conninfo}", "-X", "stream", "-c", "fast", "-w",
 			"--tablespace-mapping=" + space + "=" + filepath.Join(filepath.Dir(cfg.DataDir), "mapped"),
 		}
 	})
-	mapped := b.spaceOf("mapped")
+	mapped := b.tablespaceDir("mapped")
 	_, err := b.Clone(b.ctx(), a.up("b"))
 	require.NoError(t, err)
-	wal := b.spaceOf("wal")
+	wal := b.tablespaceDir("wal")
 	link := filepath.Join(b.cfg.DataDir, "pg_wal")
 	require.NoError(t, os.Remove(wal))
 	out, err := exec.CommandContext(b.ctx(), "mv", link, wal).CombinedOutput()
@@ -171,7 +171,7 @@ func TestCloneBesideOnASmallDisk(t *testing.T) {
 	a := newPrimary(t, "a", quick)
 	b := newNode(t, "b", quick, func(cfg *pgctl.Config) {
 		root := filepath.Join(filepath.Dir(cfg.DataDir), "disk")
-		small(t, root, 100)
+		mountTmpfs(t, root, 100)
 		cfg.DataDir = filepath.Join(root, "data")
 	})
 	_, err := b.Clone(b.ctx(), a.up("b"))

@@ -123,14 +123,14 @@ func (f *founder) mustBeIdle(ctx context.Context) error {
 	return f.swap.Repair()
 }
 
-func (f *founder) takeIn(ctx context.Context, existing Existing) error {
-	if err := f.server.mustBeUnused(ctx, "stop it first, fast, and make sure that nothing starts it again"); err != nil {
+func (f *founder) adoptData(ctx context.Context, existing Existing) error {
+	if err := f.server.requireUnused(ctx, "stop it first, fast, and make sure that nothing starts it again"); err != nil {
 		return err
 	}
 	if err := f.swap.Repair(); err != nil {
 		return err
 	}
-	disk, err := f.data.mayBeTakenIn()
+	disk, err := f.data.checkAdoptable()
 	if err != nil {
 		return err
 	}
@@ -165,8 +165,8 @@ func CheckInit(config Config) error {
 	if err != nil {
 		return err
 	}
-	return inScratch("try the arguments of initdb", func(dir string) error {
-		c := compose(cfg, nil)
+	return withTempDir("try the arguments of initdb", func(dir string) error {
+		c := assemble(cfg, nil)
 		defer c.end()
 		// A directory that is not empty is what initdb refuses last, before it writes anything.
 		full := filepath.Join(dir, "full")
@@ -210,9 +210,9 @@ func CheckExisting(config Config, existing Existing) error {
 	if err := cfg.checkData(); err != nil {
 		return err
 	}
-	c := compose(cfg, nil)
+	c := assemble(cfg, nil)
 	defer c.end()
-	if _, err := c.data.mayBeTakenIn(); err != nil {
+	if _, err := c.data.checkAdoptable(); err != nil {
 		return fmt.Errorf("take over the data in %s: %w", cfg.DataDir, err)
 	}
 	_, err = c.files.Former(existing.ConfigFile)

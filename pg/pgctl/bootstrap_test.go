@@ -15,7 +15,7 @@ import (
 )
 
 // baseBackup takes a base backup that the server's user can read, and returns its path.
-func (n *node) copied() string {
+func (n *node) baseBackup() string {
 	n.tb.Helper()
 	dir, err := os.MkdirTemp("", "backup")
 	require.NoError(n.tb, err)
@@ -43,7 +43,7 @@ func TestRestoreToAPointInTime(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
 	a := newPrimary(t, "a", quick, place.command)
-	backup := a.copied()
+	backup := a.baseBackup()
 	a.sql("INSERT INTO t SELECT generate_series(1, 10)")
 	a.sql("SELECT pg_create_restore_point('before the mistake')")
 	a.sql("DELETE FROM t")
@@ -93,7 +93,7 @@ func TestRestoreCommandFails(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)
 	a := newPrimary(t, "a", quick, place.command)
-	backup := a.copied()
+	backup := a.baseBackup()
 	a.sql("INSERT INTO t SELECT generate_series(1, 10)")
 	place.awaitArchived(a, a.switchSegment())
 	bare := []string{"sh", "-c", `cp -a "$0/." "$1" && rm "$1"/pg_wal/0*`, backup, "{dir}"}
@@ -124,14 +124,14 @@ func TestRestoreCommandFails(t *testing.T) {
 func TestAgentKilledInRestore(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
-	underEach(t, false, func(t *testing.T, by ranBy) {
+	forEachRunner(t, false, func(t *testing.T, by runnerKind) {
 		a := newPrimary(t, "a", quick)
 		a.sql("INSERT INTO t SELECT generate_series(1, 10)")
 		require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 		from := pgctl.Backup{Command: []string{"cp", "-a", a.cfg.DataDir + "/.", "{dir}"}}
 		b := newNode(t, "b", quick)
-		b.runBy(by)
-		killed{n: b, by: by, order: order{Work: "restore", Backup: from}, finish: func() {
+		b.useRunner(by)
+		killTest{n: b, by: by, agentJob: agentJob{Work: "restore", Backup: from}, finish: func() {
 			require.Equal(t, pg.HealthDead, b.status().Health, "the recovering server must have been stopped")
 			if _, err := b.OnDisk(b.ctx()); err != nil {
 				require.Error(t, b.StartStandby(b.ctx(), pg.Upstream{}), "an incomplete restore must not be started")
@@ -139,7 +139,7 @@ func TestAgentKilledInRestore(t *testing.T) {
 			}
 			b.lead(pg.SyncSetting{})
 			require.Equal(t, "10", b.sql("SELECT count(*) FROM t"))
-		}}.everywhere(t)
+		}}.run(t)
 	})
 }
 
@@ -187,7 +187,7 @@ func TestAdoptAnExistingServer(t *testing.T) {
 	require.ErrorContains(t, b.Adopt(b.ctx(), pgctl.Existing{}), "a standby's")
 }
 
-func TestAdoptRefusesWhatArchivesByItself(t *testing.T) {
+func TestAdoptRejectsExistingArchiveCommand(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", quick)
 	require.NoError(t, a.Init(a.ctx()))

@@ -29,11 +29,11 @@ type copier struct {
 	data     *data
 	swap     *swap.Replacement
 	attempts *attemptLimit
-	copies   copies // the rewind or clone under way
+	copies   copyTracker // the rewind or clone under way
 }
 
 func (c *copier) clone(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
-	if err := c.server.mustBeUnused(ctx, "stop it first"); err != nil {
+	if err := c.server.requireUnused(ctx, "stop it first"); err != nil {
 		return floor, err
 	}
 	if err := c.swap.Repair(); err != nil {
@@ -46,7 +46,7 @@ func (c *copier) clone(ctx context.Context, source pg.Upstream) (floor pg.Positi
 	if err != nil {
 		return floor, err
 	}
-	if err := c.mustHaveRoom(ctx, plan); err != nil {
+	if err := c.checkSpace(ctx, plan); err != nil {
 		return floor, err
 	}
 	floor, err = c.replace(ctx, plan, c.copyBase, func(journal swap.Journal) error {
@@ -79,7 +79,7 @@ func (c *copier) plan(ctx context.Context, source pg.Upstream) (copyPlan, error)
 	if err != nil {
 		return copyPlan{}, err
 	}
-	if err := c.mayBeReplaced(remote.SystemID, source); err != nil {
+	if err := c.checkReplaceable(remote.SystemID, source); err != nil {
 		return copyPlan{}, err
 	}
 	plan := copyPlan{source: source, systemID: remote.SystemID}
@@ -88,12 +88,12 @@ func (c *copier) plan(ctx context.Context, source pg.Upstream) (copyPlan, error)
 		plan.sites = []swap.Site{data}
 		return plan, err
 	}
-	s, _, err := c.peers.greet(ctx, source)
+	s, _, err := c.peers.openReplication(ctx, source)
 	if err != nil {
 		return copyPlan{}, err
 	}
 	defer s.Close()
-	asked, cancel := c.short(ctx, "look at the tablespaces of "+source.Address())
+	asked, cancel := c.withStatementTimeout(ctx, "look at the tablespaces of "+source.Address())
 	defer cancel()
 	spaces, err := swap.Tablespaces(asked, s)
 	if err != nil {
@@ -106,11 +106,11 @@ func (c *copier) plan(ctx context.Context, source pg.Upstream) (copyPlan, error)
 // replace has a complete copy of the source made beside the data, and has it replace that. On an error the
 // data is what it was.
 func (c *copier) replace(ctx context.Context, plan copyPlan, fill func(context.Context, copyPlan) error, swapIn func(swap.Journal) error) (floor pg.Position, err error) {
-	over, err := c.attempts.attempt(copyClone)
+	finish, err := c.attempts.attempt(copyClone)
 	if err != nil {
 		return floor, err
 	}
-	defer func() { err = errors.Join(err, over(ctx, err)) }()
+	defer func() { err = errors.Join(err, finish(ctx, err)) }()
 	journal, err := c.swap.Begin(plan.source, plan.sites)
 	if err != nil {
 		return floor, err
@@ -135,9 +135,9 @@ func (c *copier) replace(ctx context.Context, plan copyPlan, fill func(context.C
 	return floor, swapIn(journal)
 }
 
-// mayBeReplaced refuses to replace what is not a copy of this cluster's data, or the
+// checkReplaceable refuses to replace what is not a copy of this cluster's data, or the
 // beginning of one: other files, or another cluster's data.
-func (c *copier) mayBeReplaced(systemID string, source pg.Upstream) error {
+func (c *copier) checkReplaceable(systemID string, source pg.Upstream) error {
 	known, found, err := c.data.known()
 	if err != nil {
 		return err
@@ -173,12 +173,12 @@ func (c *copier) foreign(here, there string, source pg.Upstream) error {
 	}
 }
 
-// mustHaveRoom refuses a copy for which there is no room. Where the user's own command copies to is not known.
-func (c *copier) mustHaveRoom(ctx context.Context, plan copyPlan) error {
+// checkSpace refuses a copy for which there is no room. Where the user's own command copies to is not known.
+func (c *copier) checkSpace(ctx context.Context, plan copyPlan) error {
 	if len(c.cfg.CloneCommand) > 0 {
 		return nil
 	}
-	s, _, err := c.peers.greet(ctx, plan.source)
+	s, _, err := c.peers.openReplication(ctx, plan.source)
 	if err != nil {
 		return err
 	}
@@ -254,7 +254,7 @@ func (c *copier) checkCopy(plan copyPlan) error {
 // leaves out: a standby on an older timeline that will follow this server asks
 // for each between its own and the newest.
 func (c *copier) copyHistories(ctx context.Context, plan copyPlan) error {
-	s, newest, err := c.peers.greet(ctx, plan.source)
+	s, newest, err := c.peers.openReplication(ctx, plan.source)
 	if err != nil {
 		return fmt.Errorf("fetch the histories of timelines: %w", err)
 	}
@@ -287,7 +287,7 @@ func (c *copier) putInPlace(journal swap.Journal, end string) error {
 	if err := c.swap.Exchange(&journal); err != nil {
 		return err
 	}
-	if err := c.takePossession(); err != nil {
+	if err := c.configureCopy(); err != nil {
 		return err
 	}
 	control, err := datadir.ReadControl(c.cfg.DataDir)
@@ -301,10 +301,10 @@ func (c *copier) putInPlace(journal swap.Journal, end string) error {
 	return c.swap.JournalNote().Write(journal)
 }
 
-// takePossession turns the copy in the data directory into this server's own,
+// configureCopy turns the copy in the data directory into this server's own,
 // before the note that keeps it from being started goes: its own files, the
 // managed settings, nothing of the source's roles, always a standby.
-func (c *copier) takePossession() error {
+func (c *copier) configureCopy() error {
 	if err := c.swap.RestoreOwnFiles(); err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ import (
 )
 
 // testTimeout limits every wait in these tests. Only a failing test reaches it.
-const patience = 90 * time.Second
+const testTimeout = 90 * time.Second
 
 // needPostgres is like testbed.NeedPostgres, but when run as root it also requires the postgres
 // user.
@@ -74,7 +74,7 @@ func newNode(tb testing.TB, name string, edit ...func(*pgctl.Config)) *node {
 	n := &node{tb: tb, cfg: cfg, name: name}
 	n.open()
 	tb.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		require.NoError(tb, n.Stop(ctx, pg.StopImmediate))
 		require.NoError(tb, n.Close())
@@ -111,7 +111,7 @@ func (n *node) log() string {
 }
 
 func (n *node) ctx() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	n.tb.Cleanup(cancel)
 	return ctx
 }
@@ -173,7 +173,7 @@ func (n *node) status() pg.Status {
 // await polls until ok returns true. It is for conditions that have no event.
 func (n *node) await(what string, ok func() bool) {
 	n.tb.Helper()
-	require.Eventually(n.tb, ok, patience, 5*time.Millisecond, what)
+	require.Eventually(n.tb, ok, testTimeout, 5*time.Millisecond, what)
 }
 
 // awaitStreaming waits until the standby is streaming and has replayed everything that the primary

@@ -29,23 +29,23 @@ func byCommands(tb testing.TB) func(*pgctl.Config) {
 			as = "runuser -u postgres -- "
 		}
 		ctl := as + filepath.Join(cfg.BinDir, "pg_ctl") + " -D " + cfg.DataDir
-		noted := filepath.Join(filepath.Dir(cfg.DataDir), "noted")
+		commandLog := filepath.Join(filepath.Dir(cfg.DataDir), "noted")
 		cfg.Commands = &pgctl.Commands{
-			Start:   []string{"sh", "-c", "echo start >> " + noted + "; exec " + ctl + " -w start"},
-			Stop:    []string{"sh", "-c", "echo stop >> " + noted + "; exec " + ctl + " -m fast stop"},
+			Start:   []string{"sh", "-c", "echo start >> " + commandLog + "; exec " + ctl + " -w start"},
+			Stop:    []string{"sh", "-c", "echo stop >> " + commandLog + "; exec " + ctl + " -m fast stop"},
 			Status:  []string{"sh", "-c", "exec " + ctl + " status"},
-			Timeout: patience,
+			Timeout: testTimeout,
 		}
 	}
 }
 
 // commandLogPath returns the file in which the commands record their calls.
-func (n *node) notes() string { return filepath.Join(filepath.Dir(n.cfg.DataDir), "noted") }
+func (n *node) commandLogPath() string { return filepath.Join(filepath.Dir(n.cfg.DataDir), "noted") }
 
 // commandLog returns the calls that the commands have recorded.
-func (n *node) noted() string {
+func (n *node) commandLog() string {
 	n.tb.Helper()
-	text, err := os.ReadFile(n.notes())
+	text, err := os.ReadFile(n.commandLogPath())
 	require.NoError(n.tb, err)
 	return string(text)
 }
@@ -77,14 +77,14 @@ func TestServerRunByCommands(t *testing.T) {
 	disk, err := a.OnDisk(a.ctx())
 	require.NoError(t, err)
 	require.True(t, disk.Clean)
-	require.Equal(t, "start\nstart\nstop\n", a.noted())
+	require.Equal(t, "start\nstart\nstop\n", a.commandLog())
 
 	require.NoError(t, b.Fence(b.ctx()))
 	_, err = b.Promote(b.ctx(), warrant{}, 2, pg.Position{})
 	require.NoError(t, err)
 	require.NoError(t, b.Stop(b.ctx(), pg.StopImmediate))
 	require.Equal(t, pg.HealthDead, b.status().Health)
-	require.Equal(t, "start\n", b.noted(), "an immediate shutdown must not run a command")
+	require.Equal(t, "start\n", b.commandLog(), "an immediate shutdown must not run a command")
 }
 
 func TestCommandsThatFail(t *testing.T) {
@@ -94,9 +94,9 @@ func TestCommandsThatFail(t *testing.T) {
 	start := func(edit func(*pgctl.Commands)) error {
 		commands := *a.cfg.Commands
 		edit(&commands)
-		whole := a.cfg.Commands
+		original := a.cfg.Commands
 		a.cfg.Commands = &commands
-		defer func() { a.cfg.Commands = whole }()
+		defer func() { a.cfg.Commands = original }()
 		require.NoError(t, a.Close())
 		a.open()
 		return a.StartStandby(a.ctx(), pg.Upstream{})
@@ -137,15 +137,15 @@ func TestCommandsThatFail(t *testing.T) {
 // TestStartCommandInterruptedEarly interrupts a start command before its postmaster exists. Killing
 // the command would not cancel the start, because pg_ctl runs the postmaster in its own session and
 // systemctl leaves the job to systemd.
-func TestStartCommandCutOffBeforeItsPostmaster(t *testing.T) {
+func TestStartCommandInterruptedEarly(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", byCommands(t))
 	require.NoError(t, a.Init(a.ctx()))
 	begun, proceed := filepath.Join(t.TempDir(), "begun"), filepath.Join(t.TempDir(), "proceed")
-	whole := a.cfg.Commands.Start
+	original := a.cfg.Commands.Start
 	a.cfg.Commands.Start = []string{"sh", "-c", "touch " + begun +
 		"; setsid sh -c 'until test -e " + proceed + "; do sleep 0.01; done; exec \"$@\"' - \"$@\" & wait", "-"}
-	a.cfg.Commands.Start = append(a.cfg.Commands.Start, whole...)
+	a.cfg.Commands.Start = append(a.cfg.Commands.Start, original...)
 	require.NoError(t, a.Close())
 	a.open()
 
@@ -155,13 +155,13 @@ func TestStartCommandCutOffBeforeItsPostmaster(t *testing.T) {
 	a.await("the start command is running", func() bool { _, err := os.Stat(begun); return err == nil })
 	cancel()
 	a.await("the stop command has been run", func() bool {
-		text, err := os.ReadFile(a.notes())
+		text, err := os.ReadFile(a.commandLogPath())
 		return err == nil && strings.Contains(string(text), "stop")
 	})
 	require.NoError(t, os.WriteFile(proceed, nil, 0o600))
 	require.ErrorIs(t, <-started, context.Canceled)
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	// The stop command is repeated until the start command has exited.
-	require.Regexp(t, `^(stop\n)+start\n(stop\n)+$`, a.noted(), "the server must be stopped after its late start")
+	require.Regexp(t, `^(stop\n)+start\n(stop\n)+$`, a.commandLog(), "the server must be stopped after its late start")
 	require.False(t, a.serverRuns())
 }

@@ -276,7 +276,7 @@ func (cfg *Config) defaults() {
 		cfg.Port = 5432
 	}
 	if cfg.Archive.Resend == 0 {
-		cfg.Archive.Resend = standardResend
+		cfg.Archive.Resend = defaultResend
 	}
 	if cfg.InitArgs == nil {
 		cfg.InitArgs = []string{"--encoding=UTF8", "--locale=C", "--data-checksums"}

@@ -23,7 +23,7 @@ import (
 // configuration applies settings to the server and verifies that they have taken effect.
 type configuration struct {
 	*base
-	turns      *turns
+	opLock     *opLock
 	settings   *settingsRecord
 	files      *conf.Files
 	archiver   *archiver
@@ -68,14 +68,14 @@ func (c *configuration) prepare(edit func(*conf.State)) (conf.State, error) {
 	if err := c.files.Write(s); err != nil || !s.GateOpen {
 		return s, err
 	}
-	return s, c.archiver.permitPrimary(c.server.serves)
+	return s, c.archiver.permitPrimary(c.server.serving)
 }
 
 // finishChange completes an interrupted change. Until then, the new settings exist only in the
 // state file or the configuration files, and any reload or restart would apply them without the
 // knowledge of a caller that has just seen the old values.
-func (c *configuration) settle(ctx context.Context) error {
-	ctx, done, err := c.turns.begin(ctx, "complete pending settings change")
+func (c *configuration) finishChange(ctx context.Context) error {
+	ctx, done, err := c.opLock.begin(ctx, "complete pending settings change")
 	if err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (c *configuration) awaitRevision(ctx context.Context, server *postmaster, w
 
 // rejected returns an error for the first setting that the server could not apply, if any.
 func (c *configuration) rejected(ctx context.Context) error {
-	ctx, cancel := c.short(ctx, "query for rejected settings")
+	ctx, cancel := c.withStatementTimeout(ctx, "query for rejected settings")
 	defer cancel()
 	session, err := c.sessions.connect(ctx)
 	if err != nil {
@@ -176,7 +176,7 @@ func (c *configuration) reconfigure(ctx context.Context, s Settings) error {
 	err = c.change(ctx, func(*conf.State) {})
 	if err == nil {
 		var broken string
-		if broken, err = c.brokenRules(ctx); broken != "" {
+		if broken, err = c.invalidHBARules(ctx); broken != "" {
 			err = &pg.FaultError{Kind: pg.ErrParameter, Path: c.dataPath(conf.HBAFile), Err: errors.New(broken), Remedy: "correct HBA"}
 		}
 	}
@@ -197,8 +197,8 @@ func (c *configuration) reconfigure(ctx context.Context, s Settings) error {
 // invalidHBARules describes the pg_hba.conf rules that the server cannot parse, or returns "" if
 // all are valid. With invalid rules, a running server keeps its previous rules and a stopped server
 // fails to start.
-func (c *configuration) brokenRules(ctx context.Context) (string, error) {
-	ctx, cancel := c.short(ctx, "pg_hba.conf check")
+func (c *configuration) invalidHBARules(ctx context.Context) (string, error) {
+	ctx, cancel := c.withStatementTimeout(ctx, "pg_hba.conf check")
 	defer cancel()
 	var rows [][]string
 	err := c.sessions.withProbe(ctx, "check pg_hba.conf", func(p *probe) (err error) {
@@ -215,17 +215,17 @@ func (c *configuration) brokenRules(ctx context.Context) (string, error) {
 // tryParameters has PostgreSQL validate the names and values of the user's parameters. An invalid
 // parameter would block every later reload and prevent the server from starting.
 func (c *configuration) tryParameters(parameters map[string]string) error {
-	return c.tryThem(parameters, func(dir string) error { return c.readParameters(dir, parameters) })
+	return c.runTrial(parameters, func(dir string) error { return c.readParameters(dir, parameters) })
 }
 
 // tryNextStart returns an error if the parameters would prevent the server's next start.
 func (c *configuration) tryNextStart(parameters map[string]string) error {
-	return c.tryThem(parameters, func(dir string) error {
+	return c.runTrial(parameters, func(dir string) error {
 		return errors.Join(c.tryStart(dir, c.cfg.DataDir, parameters), os.RemoveAll(dir))
 	})
 }
 
-func (c *configuration) tryThem(parameters map[string]string, try func(dir string) error) error {
+func (c *configuration) runTrial(parameters map[string]string, try func(dir string) error) error {
 	if len(parameters) == 0 {
 		return nil
 	}
@@ -261,7 +261,7 @@ func (c *configuration) readParameters(dir string, parameters map[string]string)
 // restoreOverridden reapplies overridden managed settings in the background. It acts once for each
 // distinct set of names, so it does not fight an override that returns immediately. After a
 // failure, it retries after a delay.
-func (c *configuration) reclaim(names []string) {
+func (c *configuration) restoreOverridden(names []string) {
 	found := strings.Join(names, ", ")
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -276,7 +276,7 @@ func (c *configuration) reclaim(names []string) {
 	c.tasks.Go(func() {
 		ctx, cancel := timectx.With(c.lifetime, c.clock, 2*c.cfg.ReloadTimeout, "restore of managed settings")
 		defer cancel()
-		if err := c.putBack(ctx); err != nil && c.lifetime.Err() == nil {
+		if err := c.reapply(ctx); err != nil && c.lifetime.Err() == nil {
 			c.log.Error("could not restore overridden managed settings", "names", found, "error", err.Error())
 			_ = timectx.Sleep(c.lifetime, c.clock, c.cfg.ReloadTimeout) // returns early on Close
 			c.mu.Lock()
@@ -288,8 +288,8 @@ func (c *configuration) reclaim(names []string) {
 	})
 }
 
-func (c *configuration) putBack(ctx context.Context) error {
-	ctx, done, err := c.turns.begin(ctx, "restore managed settings")
+func (c *configuration) reapply(ctx context.Context) error {
+	ctx, done, err := c.opLock.begin(ctx, "restore managed settings")
 	if err != nil {
 		return err
 	}
@@ -319,12 +319,12 @@ func (c *configuration) setSync(ctx context.Context, value string) error {
 	return c.settings.remember(s)
 }
 
-func (c *configuration) settledView(ctx context.Context) (pg.SyncView, error) {
-	ctx, cancel := c.short(ctx, "synchronous replication query")
+func (c *configuration) currentSyncView(ctx context.Context) (pg.SyncView, error) {
+	ctx, cancel := c.withStatementTimeout(ctx, "synchronous replication query")
 	defer cancel()
 	view, settled, err := c.syncView(ctx)
 	if err == nil && !settled {
-		if err = c.settle(ctx); err == nil {
+		if err = c.finishChange(ctx); err == nil {
 			view, _, err = c.syncView(ctx)
 		}
 	}

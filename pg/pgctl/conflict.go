@@ -23,7 +23,7 @@ type conflicts struct {
 
 // cancelInterval is the minimum time between cancellations. It exceeds the one-second interval at
 // which the startup process checks whether a conflicting query has finished.
-const conflictPause = 2 * time.Second
+const cancelInterval = 2 * time.Second
 
 // resolve cancels conflicting queries until replay is no longer blocked. The caller must hold the
 // operation lock.
@@ -32,7 +32,7 @@ func (c *conflicts) resolve(ctx context.Context) error {
 	defer cancel()
 	free := 0
 	for {
-		wait, err := c.look(ctx)
+		wait, err := c.startupWait(ctx)
 		if err != nil {
 			return err
 		}
@@ -54,7 +54,7 @@ func (c *conflicts) resolve(ctx context.Context) error {
 }
 
 // startupWait returns the wait event of the startup process.
-func (c *conflicts) look(ctx context.Context) (wait string, err error) {
+func (c *conflicts) startupWait(ctx context.Context) (wait string, err error) {
 	err = c.sessions.withProbe(ctx, "query startup process", func(p *probe) error {
 		rows, err := p.Rows(ctx, "SELECT wait_event FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup'")
 		if err == nil && len(rows) != 1 {
@@ -77,7 +77,7 @@ func isConflict(wait string) bool {
 // caller must hold the operation lock.
 func (c *conflicts) cancel(ctx context.Context) error {
 	now := c.clock.Now()
-	if now.Sub(c.last) < conflictPause {
+	if now.Sub(c.last) < cancelInterval {
 		return nil
 	}
 	c.last = now

@@ -65,7 +65,7 @@ func (s *realServers) Connect(session, node string, o pgtest.SessionOptions) err
 	if o.Timeout > 0 {
 		settings["statement_timeout"] = strconv.FormatInt(o.Timeout.Milliseconds(), 10)
 	}
-	ctx, cancel := context.WithTimeout(s.t.Context(), answerPatience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), responseTimeout)
 	defer cancel()
 	c, err := dial(ctx, s.nodes[node], "client", settings)
 	if err != nil {
@@ -176,7 +176,7 @@ func (s *realServers) GiveUp(session string) error {
 
 // Admits implements pgtest.Witness.
 func (s *realServers) Admits(node string) error {
-	ctx, cancel := context.WithTimeout(s.t.Context(), answerPatience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), responseTimeout)
 	defer cancel()
 	c, err := dial(ctx, s.nodes[node], "client", nil)
 	if err != nil {

@@ -93,14 +93,14 @@ func (s *realServers) Kill(node, process string) error {
 
 // Cut implements pgtest.Faults.
 func (s *realServers) Cut(from, to string) error {
-	s.links[from+">"+to].set(func(l *link) { l.there.cut = true })
+	s.links[from+">"+to].set(func(l *link) { l.forward.cut = true })
 	s.links[to+">"+from].set(func(l *link) { l.back.cut = true })
 	return nil
 }
 
 // CutAfter implements pgtest.Faults.
 func (s *realServers) CutAfter(from, to string, size pg.LSN) error {
-	s.links[from+">"+to].set(func(l *link) { l.there.limit = int(size) })
+	s.links[from+">"+to].set(func(l *link) { l.forward.limit = int(size) })
 	s.links[to+">"+from].set(func(l *link) { l.back.limit = int(size) })
 	return nil
 }
@@ -108,7 +108,7 @@ func (s *realServers) CutAfter(from, to string, size pg.LSN) error {
 // Heal implements pgtest.Faults.
 func (s *realServers) Heal() error {
 	for _, l := range s.links {
-		l.set(func(l *link) { l.there, l.back = flow{}, flow{} })
+		l.set(func(l *link) { l.forward, l.back = flow{}, flow{} })
 	}
 	return nil
 }
@@ -171,16 +171,16 @@ func (s *realServers) LeaveLock(node string) error {
 
 // tornRecordSize is the size of the record that Tear writes. It exceeds the 128 KB that fit in one
 // walsender message.
-const torn = 400_000
+const tornRecordSize = 400_000
 
 // Tear implements pgtest.Faults.
 func (s *realServers) Tear(row, from, to string) error {
 	before := s.nodes[to].status().Received
-	err := errors.Join(s.CutAfter(from, to, torn/2), s.Connect(row, from, pgtest.SessionOptions{}))
+	err := errors.Join(s.CutAfter(from, to, tornRecordSize/2), s.Connect(row, from, pgtest.SessionOptions{}))
 	if err != nil {
 		return err
 	}
-	err = s.execute(row, row, fmt.Sprintf("BEGIN; SELECT pg_logical_emit_message(true, 'torn', repeat('x', %d)); INSERT INTO rows VALUES ('%s'); COMMIT", torn, row))
+	err = s.execute(row, row, fmt.Sprintf("BEGIN; SELECT pg_logical_emit_message(true, 'torn', repeat('x', %d)); INSERT INTO rows VALUES ('%s'); COMMIT", tornRecordSize, row))
 	if err != nil {
 		return err
 	}
@@ -201,7 +201,7 @@ func (s *realServers) CrashPromotion(node, before string) error {
 	case "signal":
 		err = s.FillDisk(node)
 		_ = s.SignalPromotion(node) // the server may exit before it responds
-		err = errors.Join(err, awaitEnd(n, seen), s.FreeDisk(node))
+		err = errors.Join(err, awaitExit(n, seen), s.FreeDisk(node))
 	case "history", "record":
 		err = s.crashWhileHeld(n, before == "record")
 	default:
@@ -210,7 +210,7 @@ func (s *realServers) CrashPromotion(node, before string) error {
 	return err
 }
 
-func awaitEnd(n *node, seen uint64) error {
+func awaitExit(n *node, seen uint64) error {
 	_, err := n.WaitChange(n.ctx(), seen)
 	return err
 }
@@ -236,7 +236,7 @@ func (s *realServers) crashWhileHeld(n *node, fail bool) error {
 		return errors.New("promotion did not start")
 	}
 	if !fail {
-		return errors.Join(syscall.Kill(startup, syscall.SIGKILL), awaitEnd(n, seen), os.Remove(pipe))
+		return errors.Join(syscall.Kill(startup, syscall.SIGKILL), awaitExit(n, seen), os.Remove(pipe))
 	}
 	segments, err := filepath.Glob(n.walFile("00000002????????????????"))
 	if err != nil || len(segments) != 1 {
@@ -249,7 +249,7 @@ func (s *realServers) crashWhileHeld(n *node, fail bool) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(release.Close(), awaitEnd(n, seen), os.Chmod(segments[0], 0o600), os.Remove(pipe))
+	return errors.Join(release.Close(), awaitExit(n, seen), os.Chmod(segments[0], 0o600), os.Remove(pipe))
 }
 
 // SignalPromotion implements pgtest.Operator.
@@ -300,7 +300,7 @@ func (s *realServers) ResumeReplay(node string) error {
 
 // HoldReplay implements pgtest.Operator.
 func (s *realServers) HoldReplay(node, primary string) error {
-	ctx, cancel := context.WithTimeout(s.t.Context(), recipePatience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), recipeTimeout)
 	defer cancel()
 	c, err := dial(ctx, s.nodes[node], "postgres", nil)
 	if err != nil {

@@ -18,12 +18,12 @@ type link struct {
 	target   int
 	tasks    sync.WaitGroup
 
-	mu     sync.Mutex
-	change *sync.Cond
-	open   map[net.Conn]bool
-	closed bool
-	there  flow // from the client to the server
-	back   flow // from the server to the client
+	mu      sync.Mutex
+	change  *sync.Cond
+	open    map[net.Conn]bool
+	closed  bool
+	forward flow // from the client to the server
+	back    flow // from the server to the client
 }
 
 // flow is one direction of a link.
@@ -84,7 +84,7 @@ func (l *link) drop(conn net.Conn) {
 func (l *link) serve(conn net.Conn) {
 	defer l.drop(conn)
 	l.mu.Lock()
-	for (l.there.cut || l.back.cut) && l.open[conn] {
+	for (l.forward.cut || l.back.cut) && l.open[conn] {
 		l.change.Wait()
 	}
 	alive := l.open[conn]
@@ -102,7 +102,7 @@ func (l *link) serve(conn net.Conn) {
 		l.carry(conn, server, &l.back)
 		l.drop(conn)
 	})
-	l.carry(server, conn, &l.there)
+	l.carry(server, conn, &l.forward)
 	l.drop(server)
 	back.Wait()
 }

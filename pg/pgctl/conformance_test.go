@@ -179,17 +179,17 @@ func (s *realServers) Route(from, to string) pg.Upstream {
 }
 
 // recipeTimeout is how long to wait for an expected observation.
-const recipePatience = 30 * time.Second
+const recipeTimeout = 30 * time.Second
 
 // responseTimeout is how long to wait before a server counts as unresponsive. Opening a session can
 // take seconds on a busy host.
-const answerPatience = 10 * time.Second
+const responseTimeout = 10 * time.Second
 
 // Await implements pgtest.Time.
 func (s *realServers) Await(done func() bool) bool {
 	// Back off, because every check makes the server fork a backend.
 	pause := 2 * time.Millisecond
-	for end := time.Now().Add(recipePatience); time.Now().Before(end); time.Sleep(pause) {
+	for end := time.Now().Add(recipeTimeout); time.Now().Before(end); time.Sleep(pause) {
 		if done() {
 			return true
 		}
@@ -247,7 +247,7 @@ func (o *operation) Abort() { o.cancel() }
 
 // query runs a statement as the superuser in a new session.
 func (s *realServers) query(node, statement string) ([][]string, error) {
-	ctx, cancel := context.WithTimeout(s.t.Context(), answerPatience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), responseTimeout)
 	defer cancel()
 	n := s.nodes[node]
 	c, err := dial(ctx, n, "postgres", map[string]string{"synchronous_commit": "local"})

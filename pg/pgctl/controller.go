@@ -35,53 +35,53 @@ type Controller struct {
 	lock *os.File // prevents other controllers from using StateDir
 
 	// Each component depends only on those listed above it.
-	turns       *turns
-	settings    *settingsRecord
-	archiver    *archiver
-	server      *server
-	sessions    *sessions
-	files       *conf.Files
-	data        *data
-	swap        *swap.Replacement
-	config      *configuration
-	credentials *credentials
-	peers       *peers
-	role        *replicationRole
-	slots       *slotKeeper
-	conflicts   *conflicts
-	launcher    *launcher
-	gate        *gate
-	fencer      *fencer
-	promoter    *promoter
-	yielder     *yielder
-	attempts    *attemptLimit
-	copier      *copier
-	rewinder    *rewinder
-	besides     *besides
-	founder     *founder
-	observer    *observer
-	selfChecks  *selfChecks
+	opLock       *opLock
+	settings     *settingsRecord
+	archiver     *archiver
+	server       *server
+	sessions     *sessions
+	files        *conf.Files
+	data         *data
+	swap         *swap.Replacement
+	config       *configuration
+	credentials  *credentials
+	peers        *peers
+	role         *replicationRole
+	slots        *slotKeeper
+	conflicts    *conflicts
+	launcher     *launcher
+	gate         *gate
+	fencer       *fencer
+	promoter     *promoter
+	yielder      *yielder
+	attempts     *attemptLimit
+	copier       *copier
+	rewinder     *rewinder
+	besideCloner *besideCloner
+	founder      *founder
+	observer     *observer
+	selfChecks   *selfChecks
 }
 
 // assemble creates the components of a controller without starting anything. lock is the lock on
 // the state directory, or nil for a controller that only runs checks.
-func compose(cfg Config, lock *os.File) *Controller {
+func assemble(cfg Config, lock *os.File) *Controller {
 	b := &base{cfg: cfg, clock: cfg.Clock, log: cfg.Logger, programs: cfg.programs(lock)}
 	b.lifetime, b.end = context.WithCancel(context.Background())
 	c := &Controller{base: b, lock: lock}
-	c.turns = &turns{base: b, turn: make(chan struct{}, 1)}
+	c.opLock = &opLock{base: b, sem: make(chan struct{}, 1)}
 	c.settings = &settingsRecord{base: b}
 	c.archiver = &archiver{base: b}
 	c.server = &server{base: b, settings: c.settings, archiver: c.archiver, ended: pg.ProcessStopped, generation: 1, changed: make(chan struct{})}
 	c.sessions = &sessions{
 		base: b, settings: c.settings, server: c.server,
-		kept: newKeptSession(cfg.Superuser), watch: newKeptSession(cfg.MonitorUser), keeper: newKeptSession(cfg.Superuser),
+		superuser: newPersistentSession(cfg.Superuser), monitor: newPersistentSession(cfg.MonitorUser), maintenance: newPersistentSession(cfg.Superuser),
 	}
 	c.files = &conf.Files{Config: cfg.files(c.archiver.archiveCommand()), Parameters: cfg.Parameters, HBA: cfg.HBA, SyncSlots: cfg.SyncSlots}
 	c.data = &data{base: b}
 	c.swap = swap.New(swap.Config{DataDir: cfg.DataDir, StateDir: cfg.StateDir, User: cfg.account, Logger: cfg.Logger}, c.files)
 	c.config = &configuration{
-		base: b, turns: c.turns, settings: c.settings, files: c.files, archiver: c.archiver, server: c.server, sessions: c.sessions,
+		base: b, opLock: c.opLock, settings: c.settings, files: c.files, archiver: c.archiver, server: c.server, sessions: c.sessions,
 		data: c.data, swap: c.swap,
 	}
 	c.credentials = &credentials{base: b}
@@ -90,7 +90,7 @@ func compose(cfg Config, lock *os.File) *Controller {
 	c.slots = newSlotKeeper(b, c.archiver, c.server, c.sessions)
 	c.conflicts = &conflicts{base: b, sessions: c.sessions}
 	c.launcher = &launcher{
-		base: b, turns: c.turns, settings: c.settings, config: c.config, archiver: c.archiver, server: c.server, sessions: c.sessions,
+		base: b, opLock: c.opLock, settings: c.settings, config: c.config, archiver: c.archiver, server: c.server, sessions: c.sessions,
 		data: c.data, swap: c.swap, conflicts: c.conflicts,
 	}
 	c.gate = &gate{base: b, settings: c.settings, config: c.config, server: c.server, sessions: c.sessions}
@@ -99,7 +99,7 @@ func compose(cfg Config, lock *os.File) *Controller {
 		conflicts: c.conflicts,
 	}
 	c.promoter = &promoter{
-		base: b, turns: c.turns, settings: c.settings, config: c.config, archiver: c.archiver, server: c.server, sessions: c.sessions,
+		base: b, opLock: c.opLock, settings: c.settings, config: c.config, archiver: c.archiver, server: c.server, sessions: c.sessions,
 		data: c.data, launcher: c.launcher, gate: c.gate, fencer: c.fencer,
 	}
 	c.yielder = &yielder{base: b, server: c.server, sessions: c.sessions}
@@ -111,14 +111,14 @@ func compose(cfg Config, lock *os.File) *Controller {
 		base: b, server: c.server, peers: c.peers, data: c.data, swap: c.swap, attempts: c.attempts, copier: c.copier,
 		launcher: c.launcher, fencer: c.fencer,
 	}
-	c.besides = &besides{base: b, server: c.server, launcher: c.launcher, data: c.data, swap: c.swap, copier: c.copier, rewinder: c.rewinder}
+	c.besideCloner = &besideCloner{base: b, server: c.server, launcher: c.launcher, data: c.data, swap: c.swap, copier: c.copier, rewinder: c.rewinder}
 	c.founder = &founder{
 		base: b, settings: c.settings, files: c.files, config: c.config, server: c.server, sessions: c.sessions, launcher: c.launcher, peers: c.peers, role: c.role,
 		data: c.data, swap: c.swap,
 	}
 	c.observer = &observer{base: b, settings: c.settings, config: c.config, archiver: c.archiver, server: c.server, sessions: c.sessions}
 	c.selfChecks = &selfChecks{base: b, sessions: c.sessions}
-	c.server.besides = []*task.Background{&c.promoter.checkpoints, &c.slots.logical.work}
+	c.server.background = []*task.Background{&c.promoter.checkpoints, &c.slots.logical.work}
 	return c
 }
 
@@ -143,7 +143,7 @@ func New(config Config) (*Controller, error) {
 	if err != nil {
 		return nil, fmt.Errorf("state directory %s: %w", cfg.StateDir, err)
 	}
-	c := compose(cfg, lock)
+	c := assemble(cfg, lock)
 	c.server.runner = process.New(cfg.runner())
 	if c.settings.wanted, err = c.settings.load(); err == nil {
 		err = errors.Join(c.credentials.setPassword(cfg.ReplicationPassword), c.config.tryParameters(cfg.Parameters))
@@ -152,14 +152,14 @@ func New(config Config) (*Controller, error) {
 		c.end()
 		return nil, errors.Join(err, c.server.runner.Close(), process.Unlock(lock))
 	}
-	c.server.ended = c.server.howEnded(false)
+	c.server.ended = c.server.exitState(false)
 	if _, err = c.server.adopt(); err == nil {
 		err = c.founder.endRecovery()
 	}
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	c.launcher.endTurning()
+	c.launcher.scheduleZeroFill()
 	return c, nil
 }
 
@@ -174,7 +174,7 @@ func Check(config Config) error {
 	if err := cfg.checkData(); err != nil {
 		return err
 	}
-	c := compose(cfg, nil)
+	c := assemble(cfg, nil)
 	defer c.end()
 	_, errData := c.swap.DataSite()
 	_, errLinked := c.swap.LinkedSites()
@@ -184,7 +184,7 @@ func Check(config Config) error {
 	if len(cfg.Parameters) == 0 {
 		return nil
 	}
-	return inScratch("test parameters", func(dir string) error {
+	return withTempDir("test parameters", func(dir string) error {
 		if err := c.config.readParameters(filepath.Join(dir, "try"), cfg.Parameters); err != nil {
 			return err
 		}
@@ -204,7 +204,7 @@ func CheckTLS(config Config, address string) error {
 	if err != nil {
 		return err
 	}
-	c := compose(cfg, nil)
+	c := assemble(cfg, nil)
 	defer c.end()
 	return c.files.CheckTLS(address, cfg.Clock.Now())
 }
@@ -217,7 +217,7 @@ func CertificateFile(config Config) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	c := compose(cfg, nil)
+	c := assemble(cfg, nil)
 	defer c.end()
 	path, _, err := c.files.Certificate()
 	return path, err
@@ -232,7 +232,7 @@ func CheckUpstream(ctx context.Context, config Config, up pg.Upstream) error {
 	if err != nil {
 		return err
 	}
-	c := compose(cfg, nil)
+	c := assemble(cfg, nil)
 	defer c.end()
 	c.credentials.passwords.wanted, c.credentials.passwords.used = cfg.ReplicationPassword, cfg.ReplicationPassword
 	if err := c.peers.tryRoles(ctx, up, true); err != nil {
@@ -243,14 +243,14 @@ func CheckUpstream(ctx context.Context, config Config, up pg.Upstream) error {
 		if err != nil {
 			return err
 		}
-		return c.copier.mustHaveRoom(ctx, plan)
+		return c.copier.checkSpace(ctx, plan)
 	}
 	return nil
 }
 
 // withTempDir calls try with a temporary directory that the server's user can access, and then
 // removes the directory.
-func inScratch(what string, try func(dir string) error) error {
+func withTempDir(what string, try func(dir string) error) error {
 	dir, err := os.MkdirTemp("", "pghad-check-")
 	if err != nil {
 		return fmt.Errorf("%s: %w", what, err)
@@ -273,20 +273,20 @@ func (c *Controller) Close() error {
 		return nil
 	}
 	c.closed = true
-	if c.turns.cancelTurn != nil {
-		c.turns.cancelTurn(process.ErrClosed)
+	if c.opLock.cancelOp != nil {
+		c.opLock.cancelOp(process.ErrClosed)
 	}
 	c.mu.Unlock()
-	c.turns.turn <- struct{}{}
-	defer func() { <-c.turns.turn }()
+	c.opLock.sem <- struct{}{}
+	defer func() { <-c.opLock.sem }()
 	c.end()
-	c.sessions.kept.close()
-	c.sessions.watch.close()
-	c.sessions.keeper.close()
-	c.sessions.probes.leave(nil)
+	c.sessions.superuser.close()
+	c.sessions.monitor.close()
+	c.sessions.maintenance.close()
+	c.sessions.probes.put(nil)
 	c.peers.remote.Close()
 	c.promoter.checkpoints.End()
-	c.launcher.turning.End()
+	c.launcher.zeroFill.End()
 	c.slots.logical.work.End()
 	c.tasks.Wait()
 	return errors.Join(c.server.runner.Close(), process.Unlock(c.lock))

@@ -15,12 +15,12 @@ const (
 )
 
 // copyTracker tracks the progress of the current rewind or clone.
-type copies struct {
+type copyTracker struct {
 	mu  sync.Mutex
 	now *pg.Copying // nil if there is none
 }
 
-func (p *copies) current() (pg.Copying, bool) {
+func (p *copyTracker) current() (pg.Copying, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.now == nil {
@@ -29,7 +29,7 @@ func (p *copies) current() (pg.Copying, bool) {
 	return *p.now, true
 }
 
-func (p *copies) begin(now pg.Copying) (end func()) {
+func (p *copyTracker) begin(now pg.Copying) (end func()) {
 	set := func(now *pg.Copying) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -44,7 +44,7 @@ func (p *copies) begin(now pg.Copying) (end func()) {
 var copyProgress = regexp.MustCompile(`^\s*(\d+)/(\d+) kB \(`)
 
 // line updates the progress from one line of a tool's output.
-func (p *copies) line(text string) {
+func (p *copyTracker) line(text string) {
 	found := copyProgress.FindStringSubmatch(text)
 	if found == nil {
 		return

@@ -169,7 +169,7 @@ func TestStopWinsOverAnOperation(t *testing.T) {
 	require.Equal(t, pg.ProcessStopped, b.status().Process)
 }
 
-func TestFastStopThatIsCutOff(t *testing.T) {
+func TestInterruptedFastStop(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
@@ -186,7 +186,7 @@ func TestFastStopThatIsCutOff(t *testing.T) {
 	require.True(t, disk.Clean)
 }
 
-func TestStartThatFailsSaysWhy(t *testing.T) {
+func TestFailedStartReportsCause(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", func(cfg *pgctl.Config) { cfg.HBA = []string{"local all client nonsense"} })
 	require.NoError(t, a.Init(a.ctx()))
@@ -196,7 +196,7 @@ func TestStartThatFailsSaysWhy(t *testing.T) {
 	require.False(t, a.status().GateOpen)
 }
 
-func TestStartPrimaryNeedsAWarrant(t *testing.T) {
+func TestStartPrimaryRequiresWriteLease(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a")
 	require.NoError(t, a.Init(a.ctx()))

@@ -27,7 +27,7 @@ type placeholders struct {
 	Files []string    `json:"files"`
 }
 
-func (d *data) identityNote() host.Note[identity] {
+func (d *data) identityFile() host.Note[identity] {
 	return host.NewNote[identity](d.cfg.account, d.statePath("identity.json"))
 }
 
@@ -35,14 +35,14 @@ func (d *data) unfinishedNote() host.Note[swap.Unfinished] {
 	return swap.UnfinishedNote(d.cfg.account, d.cfg.StateDir)
 }
 
-func (d *data) placeholderNote() host.Note[placeholders] {
+func (d *data) placeholderFile() host.Note[placeholders] {
 	return host.NewNote[placeholders](d.cfg.account, d.statePath("placeholders.json"))
 }
 
 // known is the system whose data this state directory belongs to. Where the note is damaged the data directory
 // tells, if it can.
 func (d *data) known() (systemID string, found bool, err error) {
-	noted, found, err := d.identityNote().Read()
+	noted, found, err := d.identityFile().Read()
 	if !errors.Is(err, host.ErrDamaged) {
 		return noted.SystemID, found, err
 	}
@@ -60,29 +60,29 @@ func (d *data) unfinished() (swap.Unfinished, bool, error) {
 	return swap.ReadUnfinished(d.cfg.account, d.cfg.StateDir)
 }
 
-// mustBeOurs refuses a system that is not the one that this state directory was
+// checkSystemID refuses a system that is not the one that this state directory was
 // used for before.
-func (d *data) mustBeOurs(systemID, place string) error {
+func (d *data) checkSystemID(systemID, place string) error {
 	known, found, err := d.known()
 	if err != nil || !found || known == systemID {
 		return err
 	}
 	return &pg.FaultError{
 		Kind: pg.ErrForeign, Path: place, Err: fmt.Errorf("it is of system %s, and the data here was of %s", systemID, known),
-		Remedy: "set DataDir and StateDir to those of one server, or remove " + d.identityNote().Path + " if the change is meant",
+		Remedy: "set DataDir and StateDir to those of one server, or remove " + d.identityFile().Path + " if the change is meant",
 	}
 }
 
 // belong notes whose data this is from now on.
 func (d *data) belong(systemID string) error {
-	if known, found, err := d.identityNote().Read(); err == nil && found && known.SystemID == systemID {
+	if known, found, err := d.identityFile().Read(); err == nil && found && known.SystemID == systemID {
 		return nil
 	}
-	return d.identityNote().Write(identity{SystemID: systemID})
+	return d.identityFile().Write(identity{SystemID: systemID})
 }
 
-// mustBeWhole refuses to keep what a copy or an init has left half-made.
-func (d *data) mustBeWhole() error {
+// checkNotInterrupted refuses to keep what a copy or an init has left half-made.
+func (d *data) checkNotInterrupted() error {
 	left, found, err := d.unfinished()
 	if err == nil && found {
 		err = &pg.FaultError{Kind: pg.ErrIncompleteCopy, Path: d.cfg.DataDir, Err: errors.New(left.Kind + " was interrupted"), Remedy: "clone it in its place"}
@@ -112,7 +112,7 @@ func (d *data) checkComplete() error {
 	if err != nil {
 		return nil //nolint:nilerr // the function that needs it reports what is wrong with it
 	}
-	return d.mustBeOurs(control.SystemID(), d.cfg.DataDir)
+	return d.checkSystemID(control.SystemID(), d.cfg.DataDir)
 }
 
 // onDisk is OnDisk without Kept.
@@ -138,8 +138,8 @@ func (d *data) onDisk() (pg.OnDisk, error) {
 	return disk, err
 }
 
-// mayBeTakenIn refuses data that is not a primary's that was shut down.
-func (d *data) mayBeTakenIn() (pg.OnDisk, error) {
+// checkAdoptable refuses data that is not a primary's that was shut down.
+func (d *data) checkAdoptable() (pg.OnDisk, error) {
 	disk, err := d.onDisk()
 	switch {
 	case err != nil:
@@ -177,8 +177,8 @@ func (d *data) placeSignal(standby bool) error {
 	if !standby {
 		return d.cfg.account.RemoveDurably(path)
 	}
-	there, err := host.Exists(path)
-	if err != nil || there {
+	exists, err := host.Exists(path)
+	if err != nil || exists {
 		return err
 	}
 	return d.cfg.account.WriteFile(path, nil)
@@ -188,7 +188,7 @@ func (d *data) placeSignal(standby bool) error {
 // promotion and their note, and reports whether there was either: a server that
 // ran with them has to be restarted.
 func (d *data) removePlaceholders() (bool, error) {
-	_, noted, err := d.placeholderNote().Read()
+	_, noted, err := d.placeholderFile().Read()
 	if errors.Is(err, host.ErrDamaged) {
 		noted, err = true, nil // the files are found without it
 	}
@@ -213,14 +213,14 @@ func (d *data) removePlaceholders() (bool, error) {
 			return true, err
 		}
 	}
-	return true, d.placeholderNote().Remove()
+	return true, d.placeholderFile().Remove()
 }
 
 // removePlaceholdersIfAny is removePlaceholders for a directory that may have no
 // data yet.
 func (d *data) removePlaceholdersIfAny() error {
-	there, err := host.Exists(d.dataPath("pg_wal"))
-	if err != nil || !there {
+	exists, err := host.Exists(d.dataPath("pg_wal"))
+	if err != nil || !exists {
 		return err
 	}
 	_, err = d.removePlaceholders()

@@ -12,9 +12,9 @@ import (
 // replayAll makes a fenced standby replay all of its local WAL, overriding recovery_min_apply_delay
 // if necessary. It has no timeout of its own. warrant may be nil.
 func (f *fencer) replayAll(ctx context.Context, warrant pg.Warrant) error {
-	work := &fencing{c: f, since: f.clock.Now()}
+	work := &fenceRun{c: f, since: f.clock.Now()}
 	for {
-		if err := check(warrant); err != nil {
+		if err := checkWarrant(warrant); err != nil {
 			return err
 		}
 		fenced, err := work.step(ctx)
@@ -26,11 +26,11 @@ func (f *fencer) replayAll(ctx context.Context, warrant pg.Warrant) error {
 			if err := f.config.change(ctx, func(s *conf.State) { s.NoDelay = true }); err != nil {
 				return err
 			}
-			work = &fencing{c: f, since: f.clock.Now()}
+			work = &fenceRun{c: f, since: f.clock.Now()}
 			continue
 		}
 		if err := timectx.Sleep(ctx, f.clock, f.cfg.Poll); err != nil {
-			return fmt.Errorf("replay all local WAL: %w; %s", err, work.obstacle())
+			return fmt.Errorf("replay all local WAL: %w; %s", err, work.blocker())
 		}
 	}
 }

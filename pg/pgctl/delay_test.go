@@ -10,12 +10,12 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-func late(cfg *pgctl.Config) { cfg.Parameters["recovery_min_apply_delay"] = "1h" }
+func delayed(cfg *pgctl.Config) { cfg.Parameters["recovery_min_apply_delay"] = "1h" }
 
 // newDelayedStandby returns a streaming standby that has received rows but not yet replayed them.
-func newLateStandby(t *testing.T, a *node) *node {
+func newDelayedStandby(t *testing.T, a *node) *node {
 	t.Helper()
-	b := newStandby(t, "b", a, late)
+	b := newStandby(t, "b", a, delayed)
 	b.fallBehind(a)
 	return b
 }
@@ -38,7 +38,7 @@ func (n *node) fallBehind(a *node) {
 func TestFenceKeepsTheDelay(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
-	b := newLateStandby(t, a)
+	b := newDelayedStandby(t, a)
 	acknowledged, err := pg.ParseLSN(a.sql("SELECT pg_current_wal_flush_lsn()"))
 	require.NoError(t, err)
 
@@ -71,7 +71,7 @@ func TestFenceKeepsTheDelay(t *testing.T) {
 
 // TestDelayedStandbyPosition verifies that the position of a delayed standby equals the position
 // that it reaches by replaying all of its local WAL.
-func TestPositionOfALateStandbyIsWhatItReplays(t *testing.T) {
+func TestDelayedStandbyPosition(t *testing.T) {
 	t.Parallel()
 	for name, write := range map[string]string{
 		"complete record":  "SELECT 1",
@@ -82,11 +82,11 @@ func TestPositionOfALateStandbyIsWhatItReplays(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			a := newPrimary(t, "a")
-			b := newLateStandby(t, a)
+			b := newDelayedStandby(t, a)
 			a.sql(write)
 			a.kill9()
 			require.NoError(t, b.Fence(b.ctx()))
-			late, err := b.Position(b.ctx())
+			delayed, err := b.Position(b.ctx())
 			require.NoError(t, err)
 			require.Equal(t, "0", b.sql("SELECT count(*) FROM t"))
 			b.cfg.Parameters["recovery_min_apply_delay"] = "0"
@@ -94,21 +94,21 @@ func TestPositionOfALateStandbyIsWhatItReplays(t *testing.T) {
 			require.NoError(t, b.Close())
 			b.open()
 			require.NoError(t, b.Fence(b.ctx()))
-			prompt, err := b.Position(b.ctx())
+			noDelay, err := b.Position(b.ctx())
 			require.NoError(t, err)
 			require.NotEqual(t, "0", b.sql("SELECT count(*) FROM t"))
-			require.Equal(t, prompt, late)
-			require.Equal(t, b.status().Replayed, late.LSN)
+			require.Equal(t, noDelay, delayed)
+			require.Equal(t, b.status().Replayed, delayed.LSN)
 		})
 	}
 }
 
 // TestPromoteDelayedStandby verifies that a delayed standby replays all of its WAL before it is
 // promoted.
-func TestPromoteALateStandby(t *testing.T) {
+func TestPromoteDelayedStandby(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
-	b := newLateStandby(t, a)
+	b := newDelayedStandby(t, a)
 	a.kill9()
 	require.NoError(t, b.Fence(b.ctx()))
 	held, err := b.Position(b.ctx())
@@ -121,11 +121,11 @@ func TestPromoteALateStandby(t *testing.T) {
 
 // TestRewindDelayedStandby verifies that a rewind also removes diverged WAL that was received but
 // not replayed.
-func TestRewindOfALateStandby(t *testing.T) {
+func TestRewindDelayedStandby(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	c := newStandby(t, "c", a)
-	b := newStandby(t, "b", a, late)
+	b := newStandby(t, "b", a, delayed)
 	c.awaitStreaming(a)
 	require.NoError(t, c.Fence(c.ctx()))
 	b.fallBehind(a) // c does not receive these rows
@@ -149,7 +149,7 @@ func TestRewindOfALateStandby(t *testing.T) {
 
 // TestNoDelayCancelsQueries verifies that NoDelay cancels the queries that block replay, and no
 // others.
-func TestReplayAtOnceCancelsQueries(t *testing.T) {
+func TestNoDelayCancelsQueries(t *testing.T) {
 	t.Parallel()
 	for name, changes := range map[string][]string{
 		"snapshot": {"DELETE FROM t", "VACUUM t"},

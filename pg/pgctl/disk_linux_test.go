@@ -51,7 +51,7 @@ func mayMount(t *testing.T) bool {
 }
 
 // mountTmpfs mounts a tmpfs of the given size at path.
-func small(t *testing.T, path string, megabytes int) {
+func mountTmpfs(t *testing.T, path string, megabytes int) {
 	t.Helper()
 	require.NoError(t, os.MkdirAll(path, 0o755))
 	if err := syscall.Mount("pgctl-test", path, "tmpfs", 0, "mode=755,size="+strconv.Itoa(megabytes)+"m"); err != nil {
@@ -60,7 +60,7 @@ func small(t *testing.T, path string, megabytes int) {
 	t.Cleanup(func() { require.NoError(t, syscall.Unmount(path, syscall.MNT_DETACH)) })
 }
 
-func TestFaultOfAFullDisk(t *testing.T) {
+func TestDiskFullFault(t *testing.T) {
 	t.Parallel()
 	if !mayMount(t) {
 		return
@@ -68,7 +68,7 @@ func TestFaultOfAFullDisk(t *testing.T) {
 	a := newPrimary(t, "a", quick)
 	b := newNode(t, "b", quick, func(cfg *pgctl.Config) {
 		disk := filepath.Join(filepath.Dir(cfg.DataDir), "disk")
-		small(t, disk, 12)
+		mountTmpfs(t, disk, 12)
 		cfg.DataDir = filepath.Join(disk, "data")
 	})
 	requireFault(t, b.Init(b.ctx()), pg.ErrDiskFull, b.cfg.DataDir)
@@ -85,7 +85,7 @@ func TestFaultOfAFullDisk(t *testing.T) {
 
 	// Fill the state directory, so that the controller cannot write its state files.
 	c := newNode(t, "c", quick, func(cfg *pgctl.Config) {
-		small(t, cfg.StateDir, 1)
+		mountTmpfs(t, cfg.StateDir, 1)
 	})
 	full := filepath.Join(c.cfg.StateDir, "full")
 	_ = os.WriteFile(full, make([]byte, 2<<20), 0o600) // fails once the disk is full
@@ -103,7 +103,7 @@ func TestSelfCheckOfAFrozenDisk(t *testing.T) {
 	var disk string
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) {
 		disk = filepath.Join(filepath.Dir(cfg.DataDir), "disk")
-		loop(t, disk)
+		mountLoop(t, disk)
 		cfg.DataDir = filepath.Join(disk, "data")
 		cfg.SelfCheckTimeout = 300 * time.Millisecond
 	})
@@ -139,7 +139,7 @@ func TestSelfCheckOfAFrozenDisk(t *testing.T) {
 
 // mountLoop mounts an ext4 image, which can be frozen. It skips the test if mounting is not
 // permitted.
-func loop(t *testing.T, path string) {
+func mountLoop(t *testing.T, path string) {
 	t.Helper()
 	require.NoError(t, os.MkdirAll(path, 0o755))
 	image := path + ".img"

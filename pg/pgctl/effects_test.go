@@ -26,7 +26,7 @@ import (
 var everyBoundary = flag.Bool("boundaries", false, "kill agents at every effect boundary of every runner instead of a sample")
 
 // runnerKind is one way to run the server in the tests that kill agents.
-type ranBy struct {
+type runnerKind struct {
 	name        string
 	edit        func(testing.TB) func(*pgctl.Config)
 	first, step int // the first sampled boundary, and the distance between samples
@@ -34,8 +34,8 @@ type ranBy struct {
 
 // runners returns the kinds of runner to test. If the runner does not matter because no server is
 // running, a sampled run uses only the first kind.
-func runners(matters bool) []ranBy {
-	all := []ranBy{
+func runners(matters bool) []runnerKind {
+	all := []runnerKind{
 		{"child", func(testing.TB) func(*pgctl.Config) { return func(*pgctl.Config) {} }, 1, 7},
 		{"guard", underGuard, 3, 17},
 		{"commands", byCommands, 2, 17},
@@ -47,7 +47,7 @@ func runners(matters bool) []ranBy {
 }
 
 // forEachRunner runs a test once for each kind of runner.
-func underEach(t *testing.T, matters bool, test func(t *testing.T, by ranBy)) {
+func forEachRunner(t *testing.T, matters bool, test func(t *testing.T, by runnerKind)) {
 	t.Helper()
 	for _, by := range runners(matters) {
 		t.Run(by.name, func(t *testing.T) {
@@ -58,7 +58,7 @@ func underEach(t *testing.T, matters bool, test func(t *testing.T, by ranBy)) {
 }
 
 // useRunner stops the server and switches the node to another kind of runner.
-func (n *node) runBy(by ranBy) {
+func (n *node) useRunner(by runnerKind) {
 	n.tb.Helper()
 	require.NoError(n.tb, n.Stop(n.ctx(), pg.StopFast))
 	require.NoError(n.tb, n.Close())
@@ -83,17 +83,17 @@ func (n *node) lead(setting pg.SyncSetting) {
 
 // killingEffects returns hooks that kill this process just before side effect number at. If pause
 // is positive, they instead kill it that long after the first tool is started.
-func deadly(at int, pause time.Duration) (effects pgctl.Effects, armed *atomic.Bool) {
+func killingEffects(at int, pause time.Duration) (effects pgctl.Effects, armed *atomic.Bool) {
 	armed = new(atomic.Bool)
 	var count atomic.Int64
 	return pgctl.Effects{Before: func(name string) {
 		switch {
 		case !armed.Load():
 		case pause > 0 && strings.HasPrefix(name, "run ") && count.Add(1) == 1:
-			say("dies", name)
+			report("dies", name)
 			time.AfterFunc(pause, func() { _ = syscall.Kill(os.Getpid(), syscall.SIGKILL) })
 		case pause == 0 && int(count.Add(1)) == at:
-			say("dies", name)
+			report("dies", name)
 			_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 			select {}
 		}
@@ -130,7 +130,7 @@ func (i image) copy(from, to string) {
 }
 
 // restore restores the snapshot and opens a new controller.
-func (i image) back() {
+func (i image) restore() {
 	i.n.tb.Helper()
 	root := filepath.Dir(i.n.cfg.DataDir)
 	for _, rest := range []string{".new", ".old"} {
@@ -141,17 +141,17 @@ func (i image) back() {
 }
 
 // killTest kills an agent at the side effect boundaries of one operation.
-type killed struct {
-	n      *node
-	by     ranBy
-	order  order
-	before func() // prepares the operation's initial state; nil uses the snapshot as is
-	finish func() // how the next agent reaches the same final state
+type killTest struct {
+	n        *node
+	by       runnerKind
+	agentJob agentJob
+	before   func() // prepares the operation's initial state; nil uses the snapshot as is
+	finish   func() // how the next agent reaches the same final state
 }
 
 // run kills an agent at one boundary after another, and calls finish after each kill. Every round
 // starts from the node's current state.
-func (k killed) everywhere(t *testing.T) {
+func (k killTest) run(t *testing.T) {
 	t.Helper()
 	start := k.n.image()
 	first, step := k.by.first, k.by.step
@@ -160,13 +160,13 @@ func (k killed) everywhere(t *testing.T) {
 	}
 	boundaries := 0
 	for at := first; ; at += step {
-		start.back()
+		start.restore()
 		if k.before != nil {
 			k.before()
 		}
-		k.order.KillAt = at
-		agent := k.n.startAgent(k.order)
-		point := agent.dies()
+		k.agentJob.KillAt = at
+		agent := k.n.startAgent(k.agentJob)
+		point := agent.awaitDeath()
 		agent.kill() // in case the agent finished its work
 		k.n.open()
 		k.n.requireNoTools()
@@ -176,18 +176,18 @@ func (k killed) everywhere(t *testing.T) {
 			break
 		}
 		boundaries++
-		t.Logf("%s, %s: killed at %d, before %q", k.order.Work, k.by.name, at, point)
+		t.Logf("%s, %s: killed at %d, before %q", k.agentJob.Work, k.by.name, at, point)
 		k.finish()
 		require.NoError(t, k.n.Stop(k.n.ctx(), pg.StopImmediate))
 		require.NoError(t, k.n.Close())
 	}
 	require.NotZero(t, boundaries)
-	t.Logf("%s, %s: %d boundaries", k.order.Work, k.by.name, boundaries)
+	t.Logf("%s, %s: %d boundaries", k.agentJob.Work, k.by.name, boundaries)
 }
 
 // awaitDeath returns the side effect before which the agent killed itself, or "" if it finished its
 // work.
-func (a *agent) dies() string {
+func (a *agent) awaitDeath() string {
 	a.tb.Helper()
 	point := ""
 	for a.lines.Scan() {
@@ -226,20 +226,20 @@ func (n *node) requireNoTools() {
 
 // keepWAL makes a server retain all WAL. Tests need that because every clone switches the source to
 // a new segment.
-func keeping(cfg *pgctl.Config) { cfg.Parameters["wal_keep_size"] = "8GB" }
+func keepWAL(cfg *pgctl.Config) { cfg.Parameters["wal_keep_size"] = "8GB" }
 
 // quick disables fsync in initdb. newNode applies it to every node.
 func quick(cfg *pgctl.Config) {
 	cfg.InitArgs = []string{"--encoding=UTF8", "--locale=C", "--data-checksums", "--no-sync"}
-	cfg.ConnectTimeout = patience / 3 // connecting can be slow on a busy host
+	cfg.ConnectTimeout = testTimeout / 3 // connecting can be slow on a busy host
 }
 
 func TestAgentKilledInInit(t *testing.T) {
 	t.Parallel()
-	underEach(t, false, func(t *testing.T, by ranBy) {
+	forEachRunner(t, false, func(t *testing.T, by runnerKind) {
 		a := newNode(t, "a", quick)
-		a.runBy(by)
-		killed{n: a, by: by, order: order{Work: "init"}, finish: func() {
+		a.useRunner(by)
+		killTest{n: a, by: by, agentJob: agentJob{Work: "init"}, finish: func() {
 			if disk, err := a.OnDisk(a.ctx()); err != nil {
 				require.True(t, errors.Is(err, pg.ErrNoData) || errors.Is(err, pg.ErrIncompleteCopy), err.Error())
 				require.Error(t, a.StartStandby(a.ctx(), pg.Upstream{}), "incomplete data must not be started")
@@ -249,16 +249,16 @@ func TestAgentKilledInInit(t *testing.T) {
 			}
 			a.lead(pg.SyncSetting{})
 			require.Equal(t, "1", a.sql("SELECT count(*) FROM pg_roles WHERE rolreplication AND rolname = 'replicator'"))
-		}}.everywhere(t)
+		}}.run(t)
 	})
 }
 
 func TestAgentKilledInStartAndStop(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
-	underEach(t, true, func(t *testing.T, by ranBy) {
+	forEachRunner(t, true, func(t *testing.T, by runnerKind) {
 		a := newPrimary(t, "a", quick)
-		a.runBy(by)
+		a.useRunner(by)
 		lead := func() {
 			if a.status().Role != pg.RolePrimary {
 				if a.status().Process == pg.ProcessStarting {
@@ -271,53 +271,53 @@ func TestAgentKilledInStartAndStop(t *testing.T) {
 			require.True(t, status.GateOpen)
 			require.True(t, status.Sync.Equal(anyOf(1, "b")))
 		}
-		killed{n: a, by: by, order: order{Work: "lead"}, finish: lead}.everywhere(t)
+		killTest{n: a, by: by, agentJob: agentJob{Work: "lead"}, finish: lead}.run(t)
 		a.lead(anyOf(1, "b"))
 		require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 		require.NoError(t, os.RemoveAll(filepath.Dir(a.cfg.DataDir)+"/image"))
 		by.first = 1 // a stop has only a few boundaries
-		killed{n: a, by: by, order: order{Work: "stop"}, before: func() { a.lead(anyOf(1, "b")) }, finish: func() {
+		killTest{n: a, by: by, agentJob: agentJob{Work: "stop"}, before: func() { a.lead(anyOf(1, "b")) }, finish: func() {
 			require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 			disk, err := a.OnDisk(a.ctx())
 			require.NoError(t, err)
 			require.True(t, disk.Clean)
-		}}.everywhere(t)
+		}}.run(t)
 	})
 }
 
 func TestAgentKilledInFenceAndFollow(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
-	underEach(t, true, func(t *testing.T, by ranBy) {
+	forEachRunner(t, true, func(t *testing.T, by runnerKind) {
 		a := newPrimary(t, "a", quick)
 		b := newStandby(t, "b", a)
-		b.runBy(by)
+		b.useRunner(by)
 		follow := func() { require.NoError(t, b.StartStandby(b.ctx(), a.up("b"))) }
-		killed{n: b, by: by, order: order{Work: "fence"}, before: func() {
+		killTest{n: b, by: by, agentJob: agentJob{Work: "fence"}, before: func() {
 			follow()
 			b.awaitStreaming(a)
 		}, finish: func() {
 			require.NoError(t, b.Fence(b.ctx()))
 			_, err := b.Position(b.ctx())
 			require.NoError(t, err)
-		}}.everywhere(t)
+		}}.run(t)
 		require.NoError(t, os.RemoveAll(filepath.Dir(b.cfg.DataDir)+"/image"))
-		killed{n: b, by: by, order: order{Work: "follow", Up: a.up("b")}, before: func() { require.NoError(t, b.Fence(b.ctx())) }, finish: func() {
+		killTest{n: b, by: by, agentJob: agentJob{Work: "follow", Up: a.up("b")}, before: func() { require.NoError(t, b.Fence(b.ctx())) }, finish: func() {
 			follow()
 			b.awaitStreaming(a)
-		}}.everywhere(t)
+		}}.run(t)
 	})
 }
 
 func TestAgentKilledInPromote(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
-	underEach(t, true, func(t *testing.T, by ranBy) {
+	forEachRunner(t, true, func(t *testing.T, by runnerKind) {
 		a := newPrimary(t, "a", quick)
 		b := newStandby(t, "b", a)
 		require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
-		b.runBy(by)
-		killed{n: b, by: by, order: order{Work: "promote", Next: 4}, before: func() { require.NoError(t, b.Fence(b.ctx())) }, finish: func() {
+		b.useRunner(by)
+		killTest{n: b, by: by, agentJob: agentJob{Work: "promote", Next: 4}, before: func() { require.NoError(t, b.Fence(b.ctx())) }, finish: func() {
 			require.NoError(t, permit(b.ctx(), b.Controller, b.cfg))
 			b.await("the promotion completes", func() bool {
 				promotion, err := b.Promote(b.ctx(), warrant{}, 4, pg.Position{})
@@ -328,13 +328,13 @@ func TestAgentKilledInPromote(t *testing.T) {
 			})
 			require.Equal(t, pg.Timeline(4), b.status().Timeline)
 			require.NoFileExists(t, filepath.Join(b.cfg.StateDir, "placeholders.json"))
-		}}.everywhere(t)
+		}}.run(t)
 	})
 }
 
 // requireOldOrNew starts a standby after a possibly interrupted copy. Either the start must be
 // refused, or the standby must have exactly the old rows or exactly the new rows.
-func (n *node) startsWhole(source *node, old, made string) {
+func (n *node) requireOldOrNew(source *node, old, made string) {
 	n.tb.Helper()
 	err := n.StartStandby(n.ctx(), source.up(n.name))
 	if err != nil {
@@ -365,13 +365,13 @@ func (n *node) rejoin(source *node) {
 func TestAgentKilledInRewind(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
-	underEach(t, false, func(t *testing.T, by ranBy) { killedInCopy(t, by, "rewind") })
+	forEachRunner(t, false, func(t *testing.T, by runnerKind) { killedInCopy(t, by, "rewind") })
 }
 
 func TestAgentKilledInClone(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
-	underEach(t, false, func(t *testing.T, by ranBy) { killedInCopy(t, by, "clone") })
+	forEachRunner(t, false, func(t *testing.T, by runnerKind) { killedInCopy(t, by, "clone") })
 }
 
 // TestAgentKilledInCloneBeside verifies that the old data stays recoverable until the caller gives
@@ -379,9 +379,9 @@ func TestAgentKilledInClone(t *testing.T) {
 func TestAgentKilledInCloneBeside(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
-	underEach(t, false, func(t *testing.T, by ranBy) {
-		a, b := diverge(t, quick, keeping)
-		a.runBy(by)
+	forEachRunner(t, false, func(t *testing.T, by runnerKind) {
+		a, b := diverge(t, quick, keepWAL)
+		a.useRunner(by)
 		again := func() {
 			_, err := a.OnDisk(a.ctx())
 			require.NoError(t, err, "complete data must exist at all times")
@@ -390,37 +390,37 @@ func TestAgentKilledInCloneBeside(t *testing.T) {
 			require.Equal(t, "1000", a.sql("SELECT count(*) FROM t"))
 			_, err = a.CloneBeside(a.ctx(), b.up("a"))
 			require.NoError(t, err)
-			a.settles(b)
+			a.commitCopy(b)
 		}
-		killed{n: a, by: by, order: order{Work: "beside", Up: b.up("a")}, finish: again}.everywhere(t)
+		killTest{n: a, by: by, agentJob: agentJob{Work: "beside", Up: b.up("a")}, finish: again}.run(t)
 		require.NoError(t, os.RemoveAll(filepath.Dir(a.cfg.DataDir)+"/image"))
 
 		_, err := a.CloneBeside(a.ctx(), b.up("a"))
 		require.NoError(t, err)
-		killed{n: a, by: by, order: order{Work: "give-up"}, finish: func() { a.settles(b) }}.everywhere(t)
+		killTest{n: a, by: by, agentJob: agentJob{Work: "give-up"}, finish: func() { a.commitCopy(b) }}.run(t)
 	})
 }
 
 func TestAgentKilledInTakeBack(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
-	underEach(t, false, func(t *testing.T, by ranBy) {
-		a, b := diverge(t, quick, keeping)
-		a.runBy(by)
+	forEachRunner(t, false, func(t *testing.T, by runnerKind) {
+		a, b := diverge(t, quick, keepWAL)
+		a.useRunner(by)
 		_, err := a.CloneBeside(a.ctx(), b.up("a"))
 		require.NoError(t, err)
 		by.first = 1
-		killed{n: a, by: by, order: order{Work: "take-back"}, finish: func() {
+		killTest{n: a, by: by, agentJob: agentJob{Work: "take-back"}, finish: func() {
 			require.NoError(t, a.TakeBack(a.ctx()))
 			a.requireNothingKept()
 			require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 			require.Equal(t, "1000", a.sql("SELECT count(*) FROM t"))
-		}}.everywhere(t)
+		}}.run(t)
 	})
 }
 
 // commitCopy follows source with the new copy and then discards the retained data.
-func (n *node) settles(source *node) {
+func (n *node) commitCopy(source *node) {
 	n.tb.Helper()
 	require.NoError(n.tb, n.StartStandby(n.ctx(), source.up(n.name)))
 	n.awaitStreaming(source)
@@ -437,52 +437,52 @@ func (n *node) requireNothingKept() {
 	require.NoFileExists(n.tb, filepath.Join(n.cfg.StateDir, "clone.json"))
 }
 
-func killedInCopy(t *testing.T, by ranBy, work string) {
+func killedInCopy(t *testing.T, by runnerKind, work string) {
 	t.Helper()
-	a, b := diverge(t, quick, keeping)
-	a.runBy(by)
-	killed{n: a, by: by, order: order{Work: work, Up: b.up("a")}, finish: func() {
-		a.startsWhole(b, "1000", "1")
+	a, b := diverge(t, quick, keepWAL)
+	a.useRunner(by)
+	killTest{n: a, by: by, agentJob: agentJob{Work: work, Up: b.up("a")}, finish: func() {
+		a.requireOldOrNew(b, "1000", "1")
 		a.rejoin(b)
-	}}.everywhere(t)
+	}}.run(t)
 }
 
 // TestAgentKilledWhileToolRuns verifies that a tool that is working on the data dies with its
 // agent, before the next controller can start.
-func TestAgentKilledWhileItsProgramsRun(t *testing.T) {
+func TestAgentKilledWhileToolRuns(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
-	a, b := diverge(t, quick, keeping)
+	a, b := diverge(t, quick, keepWAL)
 	b.sql("CREATE TABLE big AS SELECT generate_series(1, 300000) i")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	start := a.image()
 	for _, work := range []string{"rewind", "clone"} {
 		for _, pause := range []time.Duration{20 * time.Millisecond, 60 * time.Millisecond, 150 * time.Millisecond} {
-			start.back()
-			agent := a.startAgent(order{Work: work, Up: b.up("a"), KillRun: pause})
-			t.Logf("%s: killed %s after a tool was started: %q", work, pause, agent.dies())
+			start.restore()
+			agent := a.startAgent(agentJob{Work: work, Up: b.up("a"), KillRun: pause})
+			t.Logf("%s: killed %s after a tool was started: %q", work, pause, agent.awaitDeath())
 			agent.kill()
 			a.open()
 			a.requireNoTools()
-			a.startsWhole(b, "1000", "1")
+			a.requireOldOrNew(b, "1000", "1")
 			a.rejoin(b)
 			require.Equal(t, "300000", a.sql("SELECT count(*) FROM big"))
 			require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 			require.NoError(t, a.Close())
 		}
 	}
-	start.back()
+	start.restore()
 }
 
 // TestOrphanedToolChildrenAreKilled covers a tool's child that outlives both the tool and the agent
 // and still holds the lock. The next controller must kill it, but not while its agent is alive.
-func TestOrphansOfAProgramAreKilled(t *testing.T) {
+func TestOrphanedToolChildrenAreKilled(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
 	b := newNode(t, "b", quick, func(cfg *pgctl.Config) {
 		cfg.CloneCommand = []string{"sh", "-c", "setsid sleep 3600 & echo $! > {dir}/pid; wait"}
 	})
-	agent := b.startAgent(order{Work: "clone", Up: a.up("b")})
+	agent := b.startAgent(agentJob{Work: "clone", Up: a.up("b")})
 	note := filepath.Join(b.cfg.DataDir+".new", "pid")
 	var pid int
 	b.await("the clone starts", func() bool {

@@ -26,7 +26,7 @@ func requireFault(tb testing.TB, err, kind error, place string) {
 	require.Contains(tb, err.Error(), place)
 }
 
-func TestFaultOfTheBinaries(t *testing.T) {
+func TestBinaryFaults(t *testing.T) {
 	t.Parallel()
 	cfg := validConfig(t)
 	cfg.BinDir = "/nowhere"
@@ -47,7 +47,7 @@ func TestFaultOfTheBinaries(t *testing.T) {
 	requireFault(t, err, pg.ErrBinaries, "initdb")
 }
 
-func TestFaultOfTheParameters(t *testing.T) {
+func TestParameterFaults(t *testing.T) {
 	t.Parallel()
 	for name, value := range map[string]string{"no_such_setting": "1", "work_mem": "much", "shared_buffers": "-7"} {
 		cfg := validConfig(t)
@@ -65,7 +65,7 @@ func TestFaultOfTheParameters(t *testing.T) {
 
 // TestDirectoryFaults verifies that a directory that holds anything other than this cluster's data
 // is never replaced.
-func TestFaultOfTheDirectory(t *testing.T) {
+func TestDirectoryFaults(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
 	b := newNode(t, "b", quick)
@@ -107,7 +107,7 @@ func TestFaultOfTheDirectory(t *testing.T) {
 	requireFault(t, err, pg.ErrForeign, a.cfg.DataDir)
 }
 
-func TestFaultOfTheControlFile(t *testing.T) {
+func TestControlFileFaults(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", quick)
 	require.NoError(t, a.Init(a.ctx()))
@@ -139,7 +139,7 @@ func TestFaultOfTheControlFile(t *testing.T) {
 	requireFault(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}), pg.ErrCorrupt, a.cfg.DataDir)
 }
 
-func TestFaultOfTheAddress(t *testing.T) {
+func TestConnectionFaults(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", quick)
 	require.NoError(t, a.Init(a.ctx()))
@@ -199,7 +199,7 @@ func TestOtherVersion(t *testing.T) {
 	}
 }
 
-func TestFaultOfAHistory(t *testing.T) {
+func TestMissingHistoryFault(t *testing.T) {
 	t.Parallel()
 	a, b := diverge(t, quick)
 	require.NoError(t, os.Remove(b.walFile("00000002.history")))
@@ -213,7 +213,7 @@ func TestFaultOfAHistory(t *testing.T) {
 	require.Equal(t, "1000", a.sql("SELECT count(*) FROM t"))
 }
 
-func TestFaultOfPermissions(t *testing.T) {
+func TestPermissionFaults(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) { cfg.ReloadTimeout = 200 * time.Millisecond })
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))

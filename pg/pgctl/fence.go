@@ -41,24 +41,24 @@ func (f *fencer) fence(ctx context.Context) error {
 		if err := f.launcher.startStandby(ctx, pg.Upstream{}); err != nil {
 			return err
 		}
-	} else if err := f.deafen(ctx, server); err != nil {
+	} else if err := f.clearUpstream(ctx, server); err != nil {
 		return err
 	}
-	work := &fencing{c: f, since: f.clock.Now()}
+	work := &fenceRun{c: f, since: f.clock.Now()}
 	for {
 		fenced, err := work.step(ctx)
 		if err != nil || fenced {
 			return err
 		}
 		if err := timectx.Sleep(ctx, f.clock, f.cfg.Poll); err != nil {
-			return fmt.Errorf("%w; %s", err, work.obstacle())
+			return fmt.Errorf("%w; %s", err, work.blocker())
 		}
 	}
 }
 
 // clearUpstream clears the upstream of a running server and reloads, without waiting for the change
 // to take effect. It restarts a server that has run with a placeholder history file.
-func (f *fencer) deafen(ctx context.Context, server *postmaster) error {
+func (f *fencer) clearUpstream(ctx context.Context, server *postmaster) error {
 	found, err := f.data.removePlaceholders()
 	if err != nil {
 		return err
@@ -81,107 +81,107 @@ func (f *fencer) deafen(ctx context.Context, server *postmaster) error {
 // process may be in its first sleep since streaming stopped. The caller must hold the operation
 // lock.
 func (f *fencer) position(ctx context.Context) (pg.Position, error) {
-	if _, err := f.server.mustRun(); err != nil {
+	if _, err := f.server.requireRunning(); err != nil {
 		return pg.Position{}, fmt.Errorf("%w: %w", pg.ErrNotFenced, err)
 	}
-	ctx, cancel := f.short(ctx, "fence verification")
+	ctx, cancel := f.withStatementTimeout(ctx, "fence verification")
 	defer cancel()
-	var before fenceLook
+	var before fenceSample
 	for {
-		look, err := f.lookFence(ctx, before)
+		sample, err := f.sampleFence(ctx, before)
 		switch {
 		case err != nil:
 			return pg.Position{}, err
-		case look.fenced(before):
-			return look.position(f.cfg.DataDir)
-		case !look.standby:
+		case sample.fenced(before):
+			return sample.position(f.cfg.DataDir)
+		case !sample.standby:
 			return pg.Position{}, fmt.Errorf("%w: server is running as a primary", pg.ErrNotFenced)
-		case !look.deaf || len(look.receivers) > 0 || look.paused:
+		case !sample.upstreamCleared || len(sample.receivers) > 0 || sample.paused:
 			return pg.Position{}, fmt.Errorf("%w: upstream cleared: %t, walreceivers: %d, replay paused: %t",
-				pg.ErrNotFenced, look.deaf, len(look.receivers), look.paused)
+				pg.ErrNotFenced, sample.upstreamCleared, len(sample.receivers), sample.paused)
 		}
-		if look.asleep() {
-			if err := look.wake(); err != nil {
+		if sample.asleep() {
+			if err := sample.wake(); err != nil {
 				return pg.Position{}, err
 			}
 		}
-		before = look
+		before = sample
 		if err := f.pause(ctx); err != nil {
-			return pg.Position{}, fmt.Errorf("%w: startup process is waiting on %q: %w", pg.ErrNotFenced, look.wait, err)
+			return pg.Position{}, fmt.Errorf("%w: startup process is waiting on %q: %w", pg.ErrNotFenced, sample.wait, err)
 		}
 	}
 }
 
 // sampleFence samples the state of the fence with a probe session. before is the previous sample.
-func (f *fencer) lookFence(ctx context.Context, before fenceLook) (fenceLook, error) {
-	ctx, cancel := f.short(ctx, "fence query")
+func (f *fencer) sampleFence(ctx context.Context, before fenceSample) (fenceSample, error) {
+	ctx, cancel := f.withStatementTimeout(ctx, "fence query")
 	defer cancel()
-	look := fenceLook{at: f.clock.Now()}
+	sample := fenceSample{at: f.clock.Now()}
 	if before.startup != 0 {
 		// Count the sleeps before running the query, so that any sleep that the query observes is
 		// no earlier than the last one counted.
-		look.slept, _, _ = process.SleepCount(before.startup) // if the process has exited, the sample is not fenced
+		sample.slept, _, _ = process.SleepCount(before.startup) // if the process has exited, the sample is not fenced
 	}
-	err := f.sessions.withProbe(ctx, "check fence", func(p *probe) error { return f.lookFenceOn(ctx, p, &look) })
-	return look, err
+	err := f.sessions.withProbe(ctx, "check fence", func(p *probe) error { return f.sampleFenceOn(ctx, p, &sample) })
+	return sample, err
 }
 
-func (f *fencer) lookFenceOn(ctx context.Context, p *probe, look *fenceLook) error {
+func (f *fencer) sampleFenceOn(ctx context.Context, p *probe, sample *fenceSample) error {
 	row, err := p.Row(ctx, fenceQuery)
 	if err != nil {
 		return err
 	}
-	look.standby = row[0] == "t"
-	look.deaf = f.settings.confirm(p.shown) && f.settings.current().Upstream.IsZero() && row[1] == "" && row[2] == ""
-	look.prompt = f.settings.current().NoDelay
+	sample.standby = row[0] == "t"
+	sample.upstreamCleared = f.settings.confirm(p.shown) && f.settings.current().Upstream.IsZero() && row[1] == "" && row[2] == ""
+	sample.noDelay = f.settings.current().NoDelay
 	for text := range strings.FieldsSeq(row[3]) {
 		pid, err := strconv.Atoi(text)
 		if err != nil {
 			return fmt.Errorf("parse walreceiver PID: %w", err)
 		}
-		look.receivers = append(look.receivers, pid)
+		sample.receivers = append(sample.receivers, pid)
 	}
-	look.wait = row[4]
-	look.paused = row[6] == "t"
-	if !look.standby {
+	sample.wait = row[4]
+	sample.paused = row[6] == "t"
+	if !sample.standby {
 		return nil
 	}
-	if look.startup, err = strconv.Atoi(row[5]); err != nil {
+	if sample.startup, err = strconv.Atoi(row[5]); err != nil {
 		return fmt.Errorf("parse startup process PID: %w", err)
 	}
 	if row, err = p.Row(ctx, positionQuery); err != nil {
 		return err
 	}
 	var errs [4]error
-	look.received, errs[0] = pg.ParseLSN(row[0])
-	look.replayed, errs[1] = pg.ParseLSN(row[1])
-	look.geometry.Segment, errs[2] = strconv.ParseUint(row[2], 10, 64)
-	look.geometry.Page, errs[3] = strconv.ParseUint(row[3], 10, 64)
+	sample.received, errs[0] = pg.ParseLSN(row[0])
+	sample.replayed, errs[1] = pg.ParseLSN(row[1])
+	sample.geometry.Segment, errs[2] = strconv.ParseUint(row[2], 10, 64)
+	sample.geometry.Page, errs[3] = strconv.ParseUint(row[3], 10, 64)
 	return errors.Join(errs[:]...)
 }
 
 // fenceSample is one observation of a server that is being fenced.
-type fenceLook struct {
-	at        time.Time // just before the query, by the controller's clock
-	standby   bool
-	deaf      bool  // the settings of the fence are in effect
-	prompt    bool  // those settings also disable the apply delay
-	receivers []int // walreceiver PIDs
-	startup   int   // PID of the startup process
-	wait      string
-	slept     uint64 // the startup process's sleep count before the query
-	paused    bool
-	counted   uint64 // its sleep count after the query, including the current sleep; see wake
-	received  pg.LSN
-	replayed  pg.LSN
-	geometry  datadir.Geometry
+type fenceSample struct {
+	at              time.Time // just before the query, by the controller's clock
+	standby         bool
+	upstreamCleared bool  // the settings of the fence are in effect
+	noDelay         bool  // those settings also disable the apply delay
+	receivers       []int // walreceiver PIDs
+	startup         int   // PID of the startup process
+	wait            string
+	slept           uint64 // the startup process's sleep count before the query
+	paused          bool
+	counted         uint64 // its sleep count after the query, including the current sleep; see wake
+	received        pg.LSN
+	replayed        pg.LSN
+	geometry        datadir.Geometry
 }
 
 // fenced reports whether the fence is complete, based on this sample and the previous one, which
 // may be zero. An exiting walreceiver can leave WAL that the startup process reads only after its
 // sleep, or a partial record that it will never read. If more was received than replayed, the
 // startup process must therefore be observed in two different sleeps; see wake.
-func (l fenceLook) fenced(before fenceLook) bool {
+func (l fenceSample) fenced(before fenceSample) bool {
 	if l.delayed() {
 		return true
 	}
@@ -200,7 +200,7 @@ func (l fenceLook) fenced(before fenceLook) bool {
 // A process sets its wait event before it actually sleeps. If it is not asleep yet, the count is
 // discarded, because the observed sleep would later be mistaken for a new one. The next sample then
 // starts over.
-func (l *fenceLook) wake() error {
+func (l *fenceSample) wake() error {
 	count, asleep, err := process.SleepCount(l.startup)
 	if err != nil {
 		return err
@@ -215,20 +215,20 @@ func (l *fenceLook) wake() error {
 	return nil
 }
 
-func (l fenceLook) asleep() bool { return l.silent() && l.wait == fenceWait }
+func (l fenceSample) asleep() bool { return l.isolated() && l.wait == fenceWait }
 
 // delayed reports whether the server is fenced and is waiting because of recovery_min_apply_delay.
-func (l fenceLook) delayed() bool { return l.silent() && l.wait == pg.StartupDelays && !l.prompt }
+func (l fenceSample) delayed() bool { return l.isolated() && l.wait == pg.StartupDelays && !l.noDelay }
 
-func (l fenceLook) silent() bool {
-	return l.standby && l.deaf && len(l.receivers) == 0 && !l.paused
+func (l fenceSample) isolated() bool {
+	return l.standby && l.upstreamCleared && len(l.receivers) == 0 && !l.paused
 }
 
 // position returns the end of the last complete WAL record. On a fenced server that is the replay
 // position, unless replay is delayed, in which case the position is read from the WAL. The received
 // position is not used, because it can include a partial record that a restart discards. A node
 // that had reported that position would then appear to have been rolled back.
-func (l fenceLook) position(dataDir string) (pg.Position, error) {
+func (l fenceSample) position(dataDir string) (pg.Position, error) {
 	directory, end := filepath.Join(dataDir, "pg_wal"), l.replayed
 	if l.delayed() {
 		var err error
@@ -244,10 +244,10 @@ func (l fenceLook) position(dataDir string) (pg.Position, error) {
 }
 
 // fenceRun is the state of one Fence call.
-type fencing struct {
+type fenceRun struct {
 	c         *fencer
 	since     time.Time // when the call began or the server was restarted
-	last      fenceLook
+	last      fenceSample
 	lastErr   error
 	moved     time.Time // when replay was last seen to advance
 	ended     bool      // client sessions have been terminated
@@ -255,12 +255,12 @@ type fencing struct {
 }
 
 // step takes one sample and acts on it. It reports whether the fence is complete.
-func (f *fencing) step(ctx context.Context) (bool, error) {
+func (f *fenceRun) step(ctx context.Context) (bool, error) {
 	server := f.c.server.running()
 	if server == nil {
 		return false, fmt.Errorf("%w: postmaster has exited", pg.ErrNotRunning)
 	}
-	look, err := f.c.lookFence(ctx, f.last)
+	sample, err := f.c.sampleFence(ctx, f.last)
 	f.lastErr = err
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil {
@@ -270,46 +270,46 @@ func (f *fencing) step(ctx context.Context) (bool, error) {
 			f.since = f.c.clock.Now() // the server is still in recovery; a restart would only repeat that
 			return false, nil
 		}
-		return false, f.patience(ctx, "server does not respond to new sessions")
+		return false, f.escalate(ctx, "server does not respond to new sessions")
 	}
-	if !look.standby {
+	if !sample.standby {
 		return false, errors.New("server is running as a primary; stop it first")
 	}
-	if look.fenced(f.last) {
-		f.last = look
+	if sample.fenced(f.last) {
+		f.last = sample
 		return true, nil
 	}
-	if look.asleep() {
-		if err := look.wake(); err != nil {
+	if sample.asleep() {
+		if err := sample.wake(); err != nil {
 			return false, err
 		}
 	}
-	if look.replayed != f.last.replayed || look.received != f.last.received {
-		f.moved = look.at
+	if sample.replayed != f.last.replayed || sample.received != f.last.received {
+		f.moved = sample.at
 	}
-	f.last = look
-	if look.paused {
+	f.last = sample
+	if sample.paused {
 		return false, f.resume(ctx)
 	}
-	if len(look.receivers) > 0 && look.deaf && (look.wait == pg.StartupDelays || f.waited() > f.c.cfg.FencePatience) {
-		f.endReceivers(look.receivers)
+	if len(sample.receivers) > 0 && sample.upstreamCleared && (sample.wait == pg.StartupDelays || f.waited() > f.c.cfg.FencePatience) {
+		f.endReceivers(sample.receivers)
 	}
-	if look.wait == fenceWait {
+	if sample.wait == fenceWait {
 		return false, nil // only one more sample is needed
 	}
-	if look.deaf && isConflict(look.wait) {
+	if sample.upstreamCleared && isConflict(sample.wait) {
 		if err := f.c.conflicts.cancel(ctx); err != nil {
 			return false, err
 		}
 	}
-	return false, f.patience(ctx, "startup process has not become idle")
+	return false, f.escalate(ctx, "startup process has not become idle")
 }
 
-func (f *fencing) waited() time.Duration { return f.c.clock.Now().Sub(f.since) }
+func (f *fenceRun) waited() time.Duration { return f.c.clock.Now().Sub(f.since) }
 
 // resume resumes paused replay. While replay is paused, the startup process does not notice that it
 // must stop the walreceiver.
-func (f *fencing) resume(ctx context.Context) error {
+func (f *fenceRun) resume(ctx context.Context) error {
 	f.c.log.Info("resuming paused replay to fence the standby")
 	return f.c.sessions.withProbe(ctx, "resume replay", func(p *probe) error {
 		defer f.c.cfg.effects.Begin("resume replay")()
@@ -319,7 +319,7 @@ func (f *fencing) resume(ctx context.Context) error {
 
 // endReceivers terminates walreceivers with a signal, because PostgreSQL does not allow it through
 // SQL. They are not restarted, because only the startup process requests a walreceiver.
-func (f *fencing) endReceivers(pids []int) {
+func (f *fenceRun) endReceivers(pids []int) {
 	for _, pid := range pids {
 		if is, err := process.IsServer(pid, f.c.cfg.DataDir); err == nil && is {
 			f.c.log.Info("terminating walreceiver to fence the standby", "pid", pid)
@@ -332,7 +332,7 @@ func (f *fencing) endReceivers(pids []int) {
 
 // escalate removes whatever may be blocking the startup process when there has been no progress for
 // a while. It first terminates client sessions and later restarts the server, each at most once.
-func (f *fencing) patience(ctx context.Context, why string) error {
+func (f *fenceRun) escalate(ctx context.Context, why string) error {
 	now := f.c.clock.Now()
 	still := min(now.Sub(f.since), now.Sub(f.moved))
 	if !f.ended && still > 5*f.c.cfg.FencePatience && f.lastErr == nil {
@@ -350,16 +350,16 @@ func (f *fencing) patience(ctx context.Context, why string) error {
 		err = f.c.launcher.startStandby(ctx, pg.Upstream{})
 	}
 	f.since = f.c.clock.Now()
-	f.last = fenceLook{}
+	f.last = fenceSample{}
 	return err
 }
 
 // blocker describes why the fence is not complete yet.
-func (f *fencing) obstacle() string {
+func (f *fenceRun) blocker() string {
 	switch {
 	case f.lastErr != nil:
 		return f.lastErr.Error()
-	case !f.last.deaf:
+	case !f.last.upstreamCleared:
 		return "a new session does not show the cleared upstream yet"
 	case len(f.last.receivers) > 0:
 		return fmt.Sprintf("walreceiver %v is still running", f.last.receivers)

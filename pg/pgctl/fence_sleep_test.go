@@ -15,9 +15,9 @@ import (
 
 // TestFenceIgnoresSleepNotYetStarted covers a startup process that has set its wait event but is
 // not asleep yet. The sleep that follows the sample must not be counted as a second sleep.
-func TestFenceCountsNoSleepThatHasNotBegun(t *testing.T) {
+func TestFenceIgnoresSleepNotYetStarted(t *testing.T) {
 	t.Parallel()
-	look := func(script string) fenceLook {
+	look := func(script string) fenceSample {
 		cmd := exec.CommandContext(t.Context(), "sh", "-c", `trap "" HUP; echo ready; `+script)
 		_, err := cmd.StdinPipe() // keeps stdin open without input
 		require.NoError(t, err)
@@ -30,9 +30,9 @@ func TestFenceCountsNoSleepThatHasNotBegun(t *testing.T) {
 		})
 		_, err = bufio.NewReader(out).ReadString('\n')
 		require.NoError(t, err)
-		return fenceLook{standby: true, deaf: true, startup: cmd.Process.Pid, wait: fenceWait, received: 2, replayed: 1}
+		return fenceSample{standby: true, upstreamCleared: true, startup: cmd.Process.Pid, wait: fenceWait, received: 2, replayed: 1}
 	}
-	after := func(before fenceLook) fenceLook {
+	after := func(before fenceSample) fenceSample {
 		next := before
 		next.slept = before.counted + 1
 		return next

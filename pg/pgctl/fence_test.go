@@ -120,7 +120,7 @@ func TestFenceWithFrozenStartupProcess(t *testing.T) {
 
 // TestFenceDuringSmartShutdown covers a server in a smart shutdown, which rejects new connections
 // and waits for existing sessions, including the controller's.
-func TestFenceOfAServerThatShutsDown(t *testing.T) {
+func TestFenceDuringSmartShutdown(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
@@ -162,7 +162,7 @@ func TestPositionAfterRestart(t *testing.T) {
 
 // TestFenceAfterPartialRecord covers a stream that ends in the middle of a record. The partial
 // record can never be replayed and must not count toward the position.
-func TestFenceAfterHalfARecord(t *testing.T) {
+func TestFenceAfterPartialRecord(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
@@ -175,7 +175,7 @@ func TestFenceAfterHalfARecord(t *testing.T) {
 	require.Equal(t, status.Replayed, position.LSN)
 }
 
-func TestFenceRefusesPrimaryAndEndsWithContext(t *testing.T) {
+func TestFenceRejectsPrimary(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	require.ErrorContains(t, a.Fence(a.ctx()), "primary")

@@ -11,7 +11,7 @@ import (
 
 // TestZeroFillIsRestored verifies that wal_init_zero is disabled when a standby is pointed at an
 // upstream and is re-enabled soon afterward, even if the controller restarts.
-func TestTurningEnds(t *testing.T) {
+func TestZeroFillIsRestored(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
@@ -26,7 +26,7 @@ func TestTurningEnds(t *testing.T) {
 // TestFollowRepeatedly verifies that a standby streams promptly after every change of its upstream.
 // Before PostgreSQL 16, the postmaster misses about 2% of the requests for a new walreceiver unless
 // it is woken.
-func TestFollowAgainAndAgain(t *testing.T) {
+func TestFollowRepeatedly(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
 	a := newPrimary(t, "a")

@@ -22,13 +22,13 @@ type gate struct {
 
 // openGate opens client access. The caller must hold the operation lock.
 func (g *gate) openGate(ctx context.Context) error {
-	if _, err := g.server.mustRun(); err != nil {
+	if _, err := g.server.requireRunning(); err != nil {
 		return fmt.Errorf("open client access: %w", err)
 	}
 	if err := g.config.change(ctx, func(s *conf.State) { s.GateOpen = true }); err != nil {
 		return fmt.Errorf("open client access: %w", err)
 	}
-	broken, err := g.config.brokenRules(ctx)
+	broken, err := g.config.invalidHBARules(ctx)
 	if err != nil {
 		return fmt.Errorf("open client access: %w", err)
 	}

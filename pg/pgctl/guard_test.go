@@ -27,7 +27,7 @@ import (
 
 // shortDeadline is the deadline that the test agents set. It is long enough for a busy host to
 // extend it in time, and short enough to wait for.
-const heldFor = 3 * time.Second
+const shortDeadline = 3 * time.Second
 
 // builtGuard is the directory that buildGuard created, if any.
 var builtGuard atomic.Pointer[string]
@@ -78,7 +78,7 @@ func underGuard(tb testing.TB) func(*pgctl.Config) {
 			require.Eventually(tb, func() bool {
 				_, err := guard.Dial(context.Background(), socket)
 				return errors.Is(err, guard.ErrNoGuard)
-			}, patience, 5*time.Millisecond, "the guard must exit with its server")
+			}, testTimeout, 5*time.Millisecond, "the guard must exit with its server")
 			if tb.Failed() {
 				log, _ := os.ReadFile(filepath.Join(cfg.StateDir, "guard.log"))
 				tb.Logf("guard log:\n%s", log)
@@ -88,7 +88,7 @@ func underGuard(tb testing.TB) func(*pgctl.Config) {
 }
 
 // newGuardedPrimary returns a running primary under a guard, with a distant deadline.
-func newHeld(tb testing.TB, name string) *node {
+func newGuardedPrimary(tb testing.TB, name string) *node {
 	tb.Helper()
 	n := newNode(tb, name, underGuard(tb), func(cfg *pgctl.Config) { cfg.ConnectTimeout = 2 * time.Second }) // some tests freeze the server
 	require.NoError(tb, n.Init(n.ctx()))
@@ -121,20 +121,20 @@ func (n *node) awaitDead() {
 }
 
 // hold is the agent task that starts a primary and keeps extending a short deadline.
-func hold(ctx context.Context, c *pgctl.Controller, o order) error {
-	if err := leadHeld(ctx, c, o); err != nil {
+func hold(ctx context.Context, c *pgctl.Controller, o agentJob) error {
+	if err := leadGuarded(ctx, c, o); err != nil {
 		return err
 	}
-	for pause := time.NewTicker(heldFor / 30); ; <-pause.C {
-		if err := c.SetDeadline(ctx, lasting(heldFor)); err != nil {
+	for pause := time.NewTicker(shortDeadline / 30); ; <-pause.C {
+		if err := c.SetDeadline(ctx, lasting(shortDeadline)); err != nil {
 			return err
 		}
-		say("moved")
+		report("moved")
 	}
 }
 
 // leadGuarded is the agent task that starts a primary with a distant deadline.
-func leadHeld(ctx context.Context, c *pgctl.Controller, _ order) error {
+func leadGuarded(ctx context.Context, c *pgctl.Controller, _ agentJob) error {
 	if err := c.SetDeadline(ctx, lasting(time.Hour)); err != nil {
 		return err
 	}
@@ -158,9 +158,9 @@ func TestGuardedPrimary(t *testing.T) {
 	require.Equal(t, pg.RolePrimary, status.Role)
 	require.Equal(t, pg.HealthAlive, status.Health)
 	require.Equal(t, pg.ProcessRunning, status.Process)
-	keeper := a.guardOf()
-	require.NotEqual(t, os.Getpid(), keeper)
-	require.Equal(t, os.Getpid(), a.parentOf(keeper))
+	guardPID := a.guardOf()
+	require.NotEqual(t, os.Getpid(), guardPID)
+	require.Equal(t, os.Getpid(), a.parentOf(guardPID))
 	require.NoError(t, a.SetDeadline(a.ctx(), lasting(2*time.Hour)))
 	require.NoError(t, a.OpenGate(a.ctx()))
 
@@ -169,7 +169,7 @@ func TestGuardedPrimary(t *testing.T) {
 	disk, err := a.OnDisk(a.ctx())
 	require.NoError(t, err)
 	require.True(t, disk.Clean)
-	a.await("the guard exits", func() bool { return !alive(keeper) })
+	a.await("the guard exits", func() bool { return !alive(guardPID) })
 
 	// A standby needs no deadline and is not affected when the deadline is revoked.
 	require.NoError(t, a.SetDeadline(a.ctx(), lasting(0)))
@@ -217,7 +217,7 @@ func TestShortenDeadline(t *testing.T) {
 
 // TestExitingGuard covers a guard whose controller was killed before it requested a server. That
 // guard drops connections while it exits, and the next controller must wait for it.
-func TestGuardThatEnds(t *testing.T) {
+func TestExitingGuard(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", quick, underGuard(t))
 	require.NoError(t, a.Init(a.ctx()))
@@ -275,7 +275,7 @@ func TestGuardedPromotion(t *testing.T) {
 
 // TestGuardStopsPrimaryOfFailedAgent verifies that the guard stops a primary when the deadline
 // passes after its agent was killed or frozen.
-func TestGuardStopsThePrimaryOfAnAgentThatFails(t *testing.T) {
+func TestGuardStopsPrimaryOfFailedAgent(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(*agent){
 		"killed": (*agent).kill,
@@ -285,7 +285,7 @@ func TestGuardStopsThePrimaryOfAnAgentThatFails(t *testing.T) {
 			t.Parallel()
 			a := newNode(t, "a", underGuard(t))
 			require.NoError(t, a.Init(a.ctx()))
-			first := a.startAgent(order{Work: "hold"})
+			first := a.startAgent(agentJob{Work: "hold"})
 			for range 35 { // longer than one deadline
 				first.await("moved")
 			}
@@ -332,13 +332,13 @@ func TestGuardedServerOutlivesItsAgents(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", underGuard(t))
 	require.NoError(t, a.Init(a.ctx()))
-	first := a.startAgent(order{Work: "lead-held"})
+	first := a.startAgent(agentJob{Work: "lead-held"})
 	first.await("done")
 	first.kill()
 	a.open()
 	status := a.status()
 	require.Equal(t, pg.RolePrimary, status.Role)
-	keeper := a.guardOf()
+	guardPID := a.guardOf()
 	for range 3 {
 		require.NoError(t, a.SetDeadline(a.ctx(), lasting(time.Hour)))
 		require.NoError(t, a.SelfCheck(a.ctx()))
@@ -346,7 +346,7 @@ func TestGuardedServerOutlivesItsAgents(t *testing.T) {
 		require.ErrorContains(t, a.SetDeadline(a.ctx(), lasting(time.Hour)), "closed")
 		a.open()
 		require.Equal(t, status.Postgres, a.status().Postgres)
-		require.Equal(t, keeper, a.guardOf())
+		require.Equal(t, guardPID, a.guardOf())
 	}
 	// The guard that the first agent started enforces a deadline from a later agent.
 	seen := a.status().Generation
@@ -361,27 +361,27 @@ func TestGuardedServerOutlivesItsAgents(t *testing.T) {
 // cannot act on the kernel's signal.
 func TestGuardDies(t *testing.T) {
 	t.Parallel()
-	const slowly = "frozen postmaster and lingering socket"
-	for name, freeze := range map[string]bool{"": false, "frozen postmaster": true, slowly: true} {
+	const lingering = "frozen postmaster and lingering socket"
+	for name, freeze := range map[string]bool{"": false, "frozen postmaster": true, lingering: true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			a := newHeld(t, "a")
+			a := newGuardedPrimary(t, "a")
 			client, err := a.connect("postgres")
 			require.NoError(t, err)
 			defer client.Close(a.ctx()) //nolint:errcheck // the server closes the connection
 			status := a.status()
-			keeper := a.guardOf()
+			guardPID := a.guardOf()
 			if freeze {
 				require.NoError(t, syscall.Kill(status.Postgres, syscall.SIGSTOP))
 			}
-			if name == slowly { // keep the socket unresponsive for longer than the request timeout
+			if name == lingering { // keep the socket unresponsive for longer than the request timeout
 				socket := filepath.Join(a.cfg.StateDir, "guard", "socket")
 				require.NoError(t, os.Remove(socket))
 				held, err := net.Listen("unix", socket)
 				require.NoError(t, err)
 				time.AfterFunc(3*time.Second, func() { _ = held.Close() }) // Close removes the socket
 			}
-			require.NoError(t, syscall.Kill(keeper, syscall.SIGKILL))
+			require.NoError(t, syscall.Kill(guardPID, syscall.SIGKILL))
 			_, err = a.WaitChange(a.ctx(), status.Generation)
 			require.NoError(t, err)
 			a.awaitDead()
@@ -395,18 +395,18 @@ func TestGuardDies(t *testing.T) {
 
 // TestGuardDiesBeforeFirstContact covers a new agent that finds an unresponsive guard. It must keep
 // retrying, and must stop the server when that guard dies.
-func TestGuardDiesUnheard(t *testing.T) {
+func TestGuardDiesBeforeFirstContact(t *testing.T) {
 	t.Parallel()
 	for _, meanwhile := range []bool{false, true} {
 		t.Run(map[bool]string{false: "after the agent has started", true: "while the agent is connecting"}[meanwhile], func(t *testing.T) {
 			t.Parallel()
-			a := newHeld(t, "a")
-			keeper, postmaster := a.guardOf(), a.status().Postgres
+			a := newGuardedPrimary(t, "a")
+			guardPID, postmaster := a.guardOf(), a.status().Postgres
 			require.NoError(t, a.Close())
-			require.NoError(t, syscall.Kill(keeper, syscall.SIGSTOP))
+			require.NoError(t, syscall.Kill(guardPID, syscall.SIGSTOP))
 			die := func() {
 				_ = syscall.Kill(postmaster, syscall.SIGSTOP) // if either process is missing, the test fails below
-				_ = syscall.Kill(keeper, syscall.SIGKILL)
+				_ = syscall.Kill(guardPID, syscall.SIGKILL)
 			}
 			if meanwhile {
 				time.AfterFunc(500*time.Millisecond, die)
@@ -426,32 +426,32 @@ func TestGuardDiesUnheard(t *testing.T) {
 // server and no connection.
 func TestFrozenGuardOfAnEarlierAgent(t *testing.T) {
 	t.Parallel()
-	a := newHeld(t, "a")
-	keeper := a.guardOf()
+	a := newGuardedPrimary(t, "a")
+	guardPID := a.guardOf()
 	require.NoError(t, a.Close())
-	require.NoError(t, syscall.Kill(keeper, syscall.SIGSTOP))
+	require.NoError(t, syscall.Kill(guardPID, syscall.SIGSTOP))
 	a.open()
 	require.NoError(t, a.Stop(a.ctx(), pg.StopImmediate))
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
-	require.False(t, alive(keeper))
+	require.False(t, alive(guardPID))
 }
 
 // TestGuardIsFrozen verifies that SetDeadline times out on a frozen guard, and that the server can
 // still be stopped and started.
 func TestGuardIsFrozen(t *testing.T) {
 	t.Parallel()
-	a := newHeld(t, "a")
-	keeper := a.guardOf()
-	require.NoError(t, syscall.Kill(keeper, syscall.SIGSTOP))
+	a := newGuardedPrimary(t, "a")
+	guardPID := a.guardOf()
+	require.NoError(t, syscall.Kill(guardPID, syscall.SIGSTOP))
 	short, cancel := context.WithTimeout(a.ctx(), 50*time.Millisecond)
 	defer cancel()
 	require.ErrorIs(t, a.SetDeadline(short, lasting(time.Hour)), context.DeadlineExceeded)
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.Equal(t, pg.ProcessStopped, a.status().Process)
-	require.True(t, alive(keeper))
+	require.True(t, alive(guardPID))
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
-	require.False(t, alive(keeper), "the next start must kill the frozen guard")
-	require.NotEqual(t, keeper, a.guardOf())
+	require.False(t, alive(guardPID), "the next start must kill the frozen guard")
+	require.NotEqual(t, guardPID, a.guardOf())
 }
 
 // TestGuardAndAgentAreFrozen verifies that the guard stops the server as soon as it resumes after a
@@ -460,17 +460,17 @@ func TestGuardAndAgentAreFrozen(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", underGuard(t))
 	require.NoError(t, a.Init(a.ctx()))
-	first := a.startAgent(order{Work: "hold"})
+	first := a.startAgent(agentJob{Work: "hold"})
 	first.await("moved")
 	postmaster := a.postmaster()
-	keeper := a.parentOf(postmaster)
+	guardPID := a.parentOf(postmaster)
 	first.freeze()
-	require.NoError(t, syscall.Kill(keeper, syscall.SIGSTOP))
-	passes := guard.Now().Add(heldFor)
+	require.NoError(t, syscall.Kill(guardPID, syscall.SIGSTOP))
+	passes := guard.Now().Add(shortDeadline)
 	a.await("the deadline passes", func() bool { return passes.Reached(guard.Now()) })
 	require.True(t, alive(postmaster))
 	first.thaw()
-	require.NoError(t, syscall.Kill(keeper, syscall.SIGCONT))
+	require.NoError(t, syscall.Kill(guardPID, syscall.SIGCONT))
 	a.await("the server exits", func() bool { return !a.serverRuns() })
 	first.kill()
 	a.open()
@@ -500,7 +500,7 @@ func TestAgentsKilledInGuardedStarts(t *testing.T) {
 		func() bool { _, err := os.Stat(filepath.Join(a.cfg.DataDir, "postmaster.pid")); return err == nil },
 	} {
 		require.NoError(t, os.RemoveAll(guardLog))
-		first := a.startAgent(order{Work: "lead-held"})
+		first := a.startAgent(agentJob{Work: "lead-held"})
 		a.await("the agent reaches the kill point", moment)
 		first.kill()
 		a.open()
@@ -554,7 +554,7 @@ func TestServerWithoutItsGuard(t *testing.T) {
 	require.NoError(t, a.SetDeadline(a.ctx(), lasting(2*time.Hour)))
 }
 
-func TestGuardThatDoesNotComeUp(t *testing.T) {
+func TestGuardedStartFailures(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", underGuard(t))
 	require.NoError(t, a.Init(a.ctx()))
@@ -603,7 +603,7 @@ const longName = "a-name-that-is-far-too-long-for-the-path-of-a-socket-and-that-
 
 // TestGuardedServerWithSymlinkedLog verifies that the server log can be a symlink to another
 // location.
-func TestGuardedServerWhoseLogIsALink(t *testing.T) {
+func TestGuardedServerWithSymlinkedLog(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", underGuard(t))
 	require.NoError(t, a.Init(a.ctx()))

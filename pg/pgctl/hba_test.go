@@ -61,7 +61,7 @@ func TestCheckHBA(t *testing.T) {
 }
 
 // TestCheckHBAMatchesPostgreSQL verifies that CheckHBA and PostgreSQL reject the same test lines.
-func TestCheckHBAAsPostgreSQLDoes(t *testing.T) {
+func TestCheckHBAMatchesPostgreSQL(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	path := filepath.Join(a.cfg.DataDir, "pg_hba.conf")

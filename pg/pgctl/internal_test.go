@@ -50,25 +50,25 @@ func TestWithoutPassword(t *testing.T) {
 	require.Equal(t, "host=a passfile='/x'", withoutPassword(`host=a passfile='/x' sslpassword = x`))
 }
 
-func TestFenceLooks(t *testing.T) {
+func TestFenceSamples(t *testing.T) {
 	t.Parallel()
-	asleep := fenceLook{standby: true, deaf: true, wait: fenceWait, startup: 7, received: 100, replayed: 100}
-	require.True(t, asleep.fenced(fenceLook{}))
-	for name, spoil := range map[string]func(*fenceLook){
-		"primary":  func(l *fenceLook) { l.standby = false },
-		"upstream": func(l *fenceLook) { l.deaf = false },
-		"receiver": func(l *fenceLook) { l.receivers = []int{9} },
-		"awake":    func(l *fenceLook) { l.wait = "" },
-		"stream":   func(l *fenceLook) { l.wait = "RecoveryWalStream" },
-		"paused":   func(l *fenceLook) { l.paused = true },
+	asleep := fenceSample{standby: true, upstreamCleared: true, wait: fenceWait, startup: 7, received: 100, replayed: 100}
+	require.True(t, asleep.fenced(fenceSample{}))
+	for name, breakFence := range map[string]func(*fenceSample){
+		"primary":  func(l *fenceSample) { l.standby = false },
+		"upstream": func(l *fenceSample) { l.upstreamCleared = false },
+		"receiver": func(l *fenceSample) { l.receivers = []int{9} },
+		"awake":    func(l *fenceSample) { l.wait = "" },
+		"stream":   func(l *fenceSample) { l.wait = "RecoveryWalStream" },
+		"paused":   func(l *fenceSample) { l.paused = true },
 	} {
 		look := asleep
-		spoil(&look)
+		breakFence(&look)
 		require.False(t, look.fenced(asleep), name)
 	}
 	half := asleep
 	half.received, half.at = 120, time.Time{}
-	require.False(t, half.fenced(fenceLook{}), "the first sleep may precede reading the remaining WAL")
+	require.False(t, half.fenced(fenceSample{}), "the first sleep may precede reading the remaining WAL")
 	before := half
 	before.counted = 40
 	half.slept = 40
@@ -82,31 +82,31 @@ func TestFenceLooks(t *testing.T) {
 }
 
 // closedProcess is a postmaster whose handle was closed after it exited.
-type givenUp struct{ process.Process }
+type closedProcess struct{ process.Process }
 
-func (givenUp) Stop(pg.StopMode) error { return os.ErrClosed }
+func (closedProcess) Stop(pg.StopMode) error { return os.ErrClosed }
 
 // TestStopOfJustExitedServer verifies that a stop succeeds if the server exits at the same moment.
-func TestStopOfAServerThatHasJustEnded(t *testing.T) {
+func TestStopOfJustExitedServer(t *testing.T) {
 	t.Parallel()
-	server := compose(Config{}, nil).server
-	server.postmaster = &postmaster{Process: givenUp{}, gone: make(chan struct{})}
+	server := assemble(Config{}, nil).server
+	server.postmaster = &postmaster{Process: closedProcess{}, gone: make(chan struct{})}
 	require.ErrorIs(t, server.signalStop(pg.StopImmediate), os.ErrClosed)
 	close(server.postmaster.gone)
 	require.NoError(t, server.signalStop(pg.StopImmediate))
 }
 
 // pidOnlyProcess is a postmaster that implements only PID.
-type numbered struct{ process.Process }
+type pidOnlyProcess struct{ process.Process }
 
-func (numbered) PID() int { return 2 }
+func (pidOnlyProcess) PID() int { return 2 }
 
 // TestStopHonorsContext verifies that a stop returns when its context is done, even if no process
 // remains and the postmaster's exit is never reported.
-func TestStopHeedsItsContext(t *testing.T) {
+func TestStopHonorsContext(t *testing.T) {
 	t.Parallel()
-	server := compose(Config{DataDir: filepath.Join(t.TempDir(), "none"), KillAfter: time.Millisecond, Clock: clock.New()}, nil).server
-	last := newPostmaster(numbered{})
+	server := assemble(Config{DataDir: filepath.Join(t.TempDir(), "none"), KillAfter: time.Millisecond, Clock: clock.New()}, nil).server
+	last := newPostmaster(pidOnlyProcess{})
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	require.ErrorIs(t, server.awaitKilled(ctx, last), context.Canceled)

@@ -22,7 +22,7 @@ import (
 // launcher starts the server and waits until it accepts the controller's connection.
 type launcher struct {
 	*base
-	turns     *turns
+	opLock    *opLock
 	settings  *settingsRecord
 	config    *configuration
 	archiver  *archiver
@@ -31,17 +31,17 @@ type launcher struct {
 	data      *data
 	swap      *swap.Replacement
 	conflicts *conflicts
-	turning   task.Background // see scheduleZeroFill
+	zeroFill  task.Background // see scheduleZeroFill
 }
 
 // startStandby starts a standby, or points a running one at up. The caller must hold the operation
 // lock.
 func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
 	edit := func(s *conf.State) {
-		s.Upstream, s.GateOpen, s.Turning = up, true, !up.IsZero()
+		s.Upstream, s.GateOpen, s.SkipZeroFill = up, true, !up.IsZero()
 		s.NoDelay = up.NoDelay || up.IsZero() && s.NoDelay
 	}
-	defer l.endTurning()
+	defer l.scheduleZeroFill()
 	server, err := l.server.adopt()
 	if err != nil {
 		return err
@@ -50,7 +50,7 @@ func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
 		if err := l.awaitReady(ctx, server, nil); err != nil {
 			return err
 		}
-		if err := l.mustBeStandby(ctx); err != nil {
+		if err := l.requireStandby(ctx); err != nil {
 			return err
 		}
 		found, err := l.data.removePlaceholders()
@@ -71,8 +71,8 @@ func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
 
 // repoint changes the upstream of a running standby. If noDelay is true, it also cancels queries
 // that block replay.
-func (l *launcher) repoint(ctx context.Context, edit func(*conf.State), prompt bool) error {
-	if err := l.config.change(ctx, edit); err != nil || !prompt {
+func (l *launcher) repoint(ctx context.Context, edit func(*conf.State), noDelay bool) error {
+	if err := l.config.change(ctx, edit); err != nil || !noDelay {
 		return err
 	}
 	return l.conflicts.resolve(ctx)
@@ -90,16 +90,16 @@ func (l *launcher) startPrimary(ctx context.Context, warrant pg.Warrant, setting
 	if warrant == nil {
 		return fmt.Errorf("%w: none was provided", pg.ErrNoWarrant)
 	}
-	if err := l.server.mustHaveDeadline(); err != nil {
+	if err := l.server.requireDeadline(); err != nil {
 		return err
 	}
 	return l.launch(ctx, func(s *conf.State) {
-		s.Upstream, s.GateOpen, s.Turning, s.Sync = pg.Upstream{}, false, false, setting.String()
+		s.Upstream, s.GateOpen, s.SkipZeroFill, s.Sync = pg.Upstream{}, false, false, setting.String()
 	}, warrant)
 }
 
 // requireStandby returns an error if the server is running as a primary.
-func (l *launcher) mustBeStandby(ctx context.Context) error {
+func (l *launcher) requireStandby(ctx context.Context) error {
 	return l.sessions.withProbe(ctx, "query server role", func(p *probe) error {
 		row, err := p.Row(ctx, "SELECT pg_is_in_recovery()")
 		if err == nil && row[0] != "t" {
@@ -125,7 +125,7 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	if err := l.data.belong(disk.SystemID); err != nil {
 		return err
 	}
-	if err := l.server.mustBeUnused(ctx, "stop it first"); err != nil {
+	if err := l.server.requireUnused(ctx, "stop it first"); err != nil {
 		return err
 	}
 	if err := l.server.releaseLocks(ctx); err != nil {
@@ -149,7 +149,7 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	if err := check(warrant); err != nil {
+	if err := checkWarrant(warrant); err != nil {
 		return err
 	}
 	server, err := l.server.spawn(ctx, warrant != nil)
@@ -160,7 +160,7 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	return l.awaitReady(ctx, server, warrant)
 }
 
-func check(warrant pg.Warrant) error {
+func checkWarrant(warrant pg.Warrant) error {
 	if warrant == nil {
 		return nil
 	}
@@ -180,7 +180,7 @@ func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant p
 	var last error
 	var refused time.Time
 	for {
-		if err := check(warrant); err != nil {
+		if err := checkWarrant(warrant); err != nil {
 			return errors.Join(err, l.server.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 		}
 		if file := l.server.pidFile(); file.PID == server.pid && file.Status == "ready" {
@@ -193,7 +193,7 @@ func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant p
 			case refused.IsZero():
 				refused = now
 			case now.Sub(refused) >= l.cfg.ReloadTimeout:
-				return l.turnedDown(ctx, last, warrant)
+				return l.handleRejection(ctx, last, warrant)
 			}
 		}
 		select {
@@ -224,7 +224,7 @@ func isRefusal(err error) bool {
 
 // handleRejection returns the error for a running server that keeps rejecting the controller. It
 // stops a primary, whose state could not be monitored.
-func (l *launcher) turnedDown(ctx context.Context, err error, warrant pg.Warrant) error {
+func (l *launcher) handleRejection(ctx context.Context, err error, warrant pg.Warrant) error {
 	if s, ok := diagnose.Find(err.Error(), diagnose.DiskPatterns); ok {
 		err = &pg.FaultError{Kind: s.Kind, Path: l.cfg.DataDir, Err: err, Remedy: s.Remedy}
 	}
@@ -238,7 +238,7 @@ func (l *launcher) turnedDown(ctx context.Context, err error, warrant pg.Warrant
 // checkReady opens the persistent superuser session. On a primary, it also checks that the
 // checkpointer has reached its main loop, because commits do not wait for standbys before then.
 func (l *launcher) admits(ctx context.Context, primary bool) error {
-	return l.sessions.withKept(ctx, func(s *client.Session) error {
+	return l.sessions.withSuperuser(ctx, func(s *client.Session) error {
 		if !primary {
 			return s.Exec(ctx, "SELECT 1")
 		}
@@ -263,28 +263,28 @@ func (l *launcher) admits(ctx context.Context, primary bool) error {
 // commits on that timeline wait for this standby. Writing and syncing 16 MiB would take longer than
 // everything else it does. Later files are zero-filled again, so that a full disk terminates only
 // the walreceiver and not the server (C21).
-const turningFor = 10 * time.Second
+const skipZeroFillFor = 10 * time.Second
 
 // scheduleZeroFill re-enables wal_init_zero in the background after skipZeroFillFor, if it is
 // currently disabled. The caller must hold the operation lock.
-func (l *launcher) endTurning() {
-	if !l.settings.current().Turning {
-		l.turning.End()
+func (l *launcher) scheduleZeroFill() {
+	if !l.settings.current().SkipZeroFill {
+		l.zeroFill.End()
 		return
 	}
-	l.turning.Start(l.lifetime, func(ctx context.Context) {
-		if l.cfg.version < latched {
+	l.zeroFill.Start(l.lifetime, func(ctx context.Context) {
+		if l.cfg.version < minVersionPostmasterLatch {
 			l.wakePostmaster(ctx)
 		}
-		if timectx.Sleep(ctx, l.clock, turningFor) != nil {
+		if timectx.Sleep(ctx, l.clock, skipZeroFillFor) != nil {
 			return
 		}
-		ctx, done, err := l.turns.begin(ctx, "restore wal_init_zero")
+		ctx, done, err := l.opLock.begin(ctx, "restore wal_init_zero")
 		if err != nil {
 			return // the server or controller is stopping; the next start reschedules this
 		}
 		defer done()
-		if err := l.config.change(ctx, func(s *conf.State) { s.Turning = false }); err != nil {
+		if err := l.config.change(ctx, func(s *conf.State) { s.SkipZeroFill = false }); err != nil {
 			l.log.Warn("could not restore wal_init_zero", "error", err.Error())
 		}
 	})
@@ -292,7 +292,7 @@ func (l *launcher) endTurning() {
 
 // minVersionPostmasterLatch is the first PostgreSQL version whose postmaster handles signals in its
 // main loop rather than in the signal handler.
-const latched = 160000
+const minVersionPostmasterLatch = 160000
 
 // wakePostmaster prevents a standby from waiting 10 s before it streams from a new upstream. The
 // startup process stops the walreceiver and requests a new one, often before the postmaster has

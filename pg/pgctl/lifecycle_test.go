@@ -55,7 +55,7 @@ func TestInitStartStatusStop(t *testing.T) {
 
 // TestStopWhenProcessListFails verifies that an immediate shutdown kills the postmaster even if the
 // server's processes cannot be listed.
-func TestStopWithoutASight(t *testing.T) {
+func TestStopWhenProcessListFails(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	postmaster := a.status().Postgres

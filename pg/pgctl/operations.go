@@ -13,7 +13,7 @@ import (
 
 // Init implements pg.Starter. An interrupted initdb is restarted from scratch.
 func (c *Controller) Init(ctx context.Context) error {
-	ctx, done, err := c.turns.begin(ctx, "initialize data directory")
+	ctx, done, err := c.opLock.begin(ctx, "initialize data directory")
 	if err != nil {
 		return err
 	}
@@ -28,7 +28,7 @@ func (c *Controller) Init(ctx context.Context) error {
 // on a new timeline, and shuts the server down. Like Init, it runs only on explicit request and
 // fails if the directory is not empty. It is safe to call again after an interruption.
 func (c *Controller) Restore(ctx context.Context, backup Backup) error {
-	ctx, done, err := c.turns.begin(ctx, "restore backup")
+	ctx, done, err := c.opLock.begin(ctx, "restore backup")
 	if err != nil {
 		return err
 	}
@@ -47,12 +47,12 @@ func (c *Controller) Restore(ctx context.Context, backup Backup) error {
 // Afterward, only Config.HBA governs client connections. The previous pg_hba.conf and pg_ident.conf
 // are kept with the suffix .old. Adopt is idempotent and can be retried after a crash.
 func (c *Controller) Adopt(ctx context.Context, existing Existing) error {
-	ctx, done, err := c.turns.begin(ctx, "take over data")
+	ctx, done, err := c.opLock.begin(ctx, "take over data")
 	if err != nil {
 		return err
 	}
 	defer done()
-	if err := c.founder.takeIn(ctx, existing); err != nil {
+	if err := c.founder.adoptData(ctx, existing); err != nil {
 		return fmt.Errorf("take over data in %s: %w", c.cfg.DataDir, err)
 	}
 	return nil
@@ -66,7 +66,7 @@ func (c *Controller) Adopt(ctx context.Context, existing Existing) error {
 // and a standby's data is ready for StartStandby. GiveBack undoes TakeOver. TakeOver is idempotent
 // and can be retried after a crash.
 func (c *Controller) TakeOver(ctx context.Context, existing Existing) error {
-	ctx, done, err := c.turns.begin(ctx, "take over server")
+	ctx, done, err := c.opLock.begin(ctx, "take over server")
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func (c *Controller) TakeOver(ctx context.Context, existing Existing) error {
 // waits until it accepts the controller's connection and then behaves like Follow. Client access is
 // open, subject to Config.HBA, so that the standby can serve reads.
 func (c *Controller) StartStandby(ctx context.Context, up pg.Upstream) error {
-	ctx, done, err := c.turns.begin(ctx, "start PostgreSQL as a standby")
+	ctx, done, err := c.opLock.begin(ctx, "start PostgreSQL as a standby")
 	if err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func (c *Controller) StartStandby(ctx context.Context, up pg.Upstream) error {
 // server, and repeatedly until the server accepts the controller's connection. If the lease expires
 // in the meantime, it stops the server in immediate mode.
 func (c *Controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setting pg.SyncSetting) error {
-	ctx, done, err := c.turns.begin(ctx, "start PostgreSQL as a primary")
+	ctx, done, err := c.opLock.begin(ctx, "start PostgreSQL as a primary")
 	if err != nil {
 		return err
 	}
@@ -117,10 +117,10 @@ func (c *Controller) Stop(ctx context.Context, mode pg.StopMode) error {
 		if err := c.server.signalStop(mode); err != nil {
 			return fmt.Errorf("stop PostgreSQL: %w", err)
 		}
-		harder := c.clock.AfterFunc(c.cfg.KillAfter, c.server.killAll)
-		defer harder.Stop()
+		killTimer := c.clock.AfterFunc(c.cfg.KillAfter, c.server.killAll)
+		defer killTimer.Stop()
 	}
-	ctx, done, err := c.turns.beginStop(ctx)
+	ctx, done, err := c.opLock.beginStop(ctx)
 	if err != nil {
 		if mode == pg.StopImmediate {
 			c.server.killAll()
@@ -173,13 +173,13 @@ func (c *Controller) moveDeadline(ctx context.Context, left func() time.Duration
 	if !ok {
 		return fmt.Errorf("set write deadline: no guard is configured: %w", errors.ErrUnsupported)
 	}
-	var said time.Duration
+	var remaining time.Duration
 	set, err := move(d, ctx, func() time.Duration {
-		said = left()
-		return said
+		remaining = left()
+		return remaining
 	})
 	if err == nil && set {
-		err = c.archiver.archiveDeadline(said)
+		err = c.archiver.archiveDeadline(remaining)
 	}
 	if err != nil {
 		return fmt.Errorf("set write deadline: %w", err)
@@ -197,7 +197,7 @@ func (c *Controller) WaitChange(ctx context.Context, seen uint64) (uint64, error
 
 // OnDisk implements pg.Observer.
 func (c *Controller) OnDisk(ctx context.Context) (pg.OnDisk, error) {
-	_, done, err := c.turns.begin(ctx, "inspect data directory")
+	_, done, err := c.opLock.begin(ctx, "inspect data directory")
 	if err != nil {
 		return pg.OnDisk{}, err
 	}
@@ -235,12 +235,12 @@ func (c *Controller) SelfCheck(ctx context.Context) error {
 // Follow implements pg.Follower. A server that has run with a placeholder history file (see
 // pg.Promoter) is restarted instead of reloaded.
 func (c *Controller) Follow(ctx context.Context, up pg.Upstream) error {
-	ctx, done, err := c.turns.begin(ctx, "follow")
+	ctx, done, err := c.opLock.begin(ctx, "follow")
 	if err != nil {
 		return err
 	}
 	defer done()
-	if _, err := c.server.mustRun(); err != nil {
+	if _, err := c.server.requireRunning(); err != nil {
 		return fmt.Errorf("follow %s: %w", up.Address(), err)
 	}
 	if err := c.launcher.startStandby(ctx, up); err != nil {
@@ -275,7 +275,7 @@ func (c *Controller) CheckStream(ctx context.Context, up pg.Upstream, own pg.Pos
 // KeepAccess implements pg.AccessKeeper. It repairs the replication role on a primary. With
 // Config.UnmanagedRole, it only reports the problems, in an error of kind pg.ErrReplicationRole.
 func (c *Controller) KeepAccess(ctx context.Context) error {
-	ctx, done, err := c.turns.begin(ctx, "maintain replication role")
+	ctx, done, err := c.opLock.begin(ctx, "maintain replication role")
 	if err != nil {
 		return err
 	}
@@ -299,7 +299,7 @@ func (c *Controller) Ping(ctx context.Context, up pg.Upstream) error {
 
 // Fence implements pg.Fencer.
 func (c *Controller) Fence(ctx context.Context) error {
-	ctx, done, err := c.turns.begin(ctx, "fence PostgreSQL")
+	ctx, done, err := c.opLock.begin(ctx, "fence PostgreSQL")
 	if err != nil {
 		return err
 	}
@@ -312,7 +312,7 @@ func (c *Controller) Fence(ctx context.Context) error {
 
 // Position implements pg.Fencer.
 func (c *Controller) Position(ctx context.Context) (pg.Position, error) {
-	ctx, done, err := c.turns.begin(ctx, "position")
+	ctx, done, err := c.opLock.begin(ctx, "position")
 	if err != nil {
 		return pg.Position{}, err
 	}
@@ -326,7 +326,7 @@ func (c *Controller) Position(ctx context.Context) (pg.Position, error) {
 
 // Promote implements pg.Promoter.
 func (c *Controller) Promote(ctx context.Context, warrant pg.Warrant, next pg.Timeline, kept pg.Position) (pg.Promotion, error) {
-	ctx, done, err := c.turns.begin(ctx, "promote PostgreSQL")
+	ctx, done, err := c.opLock.begin(ctx, "promote PostgreSQL")
 	if err != nil {
 		return pg.Promotion{}, err
 	}
@@ -352,7 +352,7 @@ func (c *Controller) DropSenders(ctx context.Context) error {
 //
 // The slow part of a shutdown is its checkpoint, so call Checkpoint immediately before Yield.
 func (c *Controller) Yield(ctx context.Context, to string) (pg.Position, error) {
-	ctx, done, err := c.turns.begin(ctx, "yield")
+	ctx, done, err := c.opLock.begin(ctx, "yield")
 	if err != nil {
 		return pg.Position{}, err
 	}
@@ -366,12 +366,12 @@ func (c *Controller) Yield(ctx context.Context, to string) (pg.Position, error) 
 
 // CloseGate implements pg.Gatekeeper.
 func (c *Controller) CloseGate(ctx context.Context) error {
-	ctx, done, err := c.turns.begin(ctx, "close client access")
+	ctx, done, err := c.opLock.begin(ctx, "close client access")
 	if err != nil {
 		return err
 	}
 	defer done()
-	if _, err := c.server.mustRun(); err != nil {
+	if _, err := c.server.requireRunning(); err != nil {
 		return fmt.Errorf("close client access: %w", err)
 	}
 	return c.gate.closeGate(ctx)
@@ -380,7 +380,7 @@ func (c *Controller) CloseGate(ctx context.Context) error {
 // OpenGate implements pg.Gatekeeper. If PostgreSQL rejects a line of Config.HBA, OpenGate returns
 // an error and client access stays closed.
 func (c *Controller) OpenGate(ctx context.Context) error {
-	ctx, done, err := c.turns.begin(ctx, "open client access")
+	ctx, done, err := c.opLock.begin(ctx, "open client access")
 	if err != nil {
 		return err
 	}
@@ -391,7 +391,7 @@ func (c *Controller) OpenGate(ctx context.Context) error {
 // SetSync implements pg.SyncSetter. The value persists across restarts of the server and the
 // controller, and across rewinds and clones.
 func (c *Controller) SetSync(ctx context.Context, setting pg.SyncSetting) error {
-	ctx, done, err := c.turns.begin(ctx, "set synchronous_standby_names")
+	ctx, done, err := c.opLock.begin(ctx, "set synchronous_standby_names")
 	if err != nil {
 		return err
 	}
@@ -406,7 +406,7 @@ func (c *Controller) SetSync(ctx context.Context, setting pg.SyncSetting) error 
 // a canceled context or by a crash of the previous controller. The setting that it returns
 // therefore stays in effect until the next SetSync.
 func (c *Controller) SyncView(ctx context.Context) (pg.SyncView, error) {
-	return c.config.settledView(ctx)
+	return c.config.currentSyncView(ctx)
 }
 
 // Checkpoint implements pg.SyncSetter.
@@ -423,7 +423,7 @@ func (c *Controller) EnsureSlots(ctx context.Context, slots []pg.Slot) error {
 	if len(slots) == 0 {
 		return nil
 	}
-	ctx, done, err := c.turns.begin(ctx, "maintain replication slots")
+	ctx, done, err := c.opLock.begin(ctx, "maintain replication slots")
 	if err != nil {
 		return err
 	}
@@ -460,7 +460,7 @@ func (c *Controller) Reconfigure(ctx context.Context, s Settings) error {
 	if err := CheckSettings(s); err != nil {
 		return fmt.Errorf("change configuration: %w", err)
 	}
-	ctx, done, err := c.turns.begin(ctx, "change configuration")
+	ctx, done, err := c.opLock.begin(ctx, "change configuration")
 	if err != nil {
 		return err
 	}
@@ -480,7 +480,7 @@ func (c *Controller) Reconfigure(ctx context.Context, s Settings) error {
 // itself, because that would finish recovery on the old timeline. Nothing is changed until a dry
 // run has succeeded.
 func (c *Controller) Rewind(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	ctx, done, err := c.turns.begin(ctx, "rewind")
+	ctx, done, err := c.opLock.begin(ctx, "rewind")
 	if err != nil {
 		return pg.Position{}, err
 	}
@@ -495,7 +495,7 @@ func (c *Controller) Rewind(ctx context.Context, source pg.Upstream) (pg.Positio
 // Clone implements pg.Rebuilder. The old data stays in place until the copy is complete. If the
 // clone is interrupted before then, the next operation rolls it back.
 func (c *Controller) Clone(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	ctx, done, err := c.turns.begin(ctx, "clone")
+	ctx, done, err := c.opLock.begin(ctx, "clone")
 	if err != nil {
 		return pg.Position{}, err
 	}
@@ -510,12 +510,12 @@ func (c *Controller) Clone(ctx context.Context, source pg.Upstream) (pg.Position
 // CloneBeside implements pg.Rebuilder. The data directory's file system needs enough free space for
 // a second copy of the data, plus a margin. The space is not checked for a CloneCommand.
 func (c *Controller) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	ctx, done, err := c.turns.begin(ctx, "clone alongside existing data")
+	ctx, done, err := c.opLock.begin(ctx, "clone alongside existing data")
 	if err != nil {
 		return pg.Position{}, err
 	}
 	defer done()
-	floor, err := c.besides.cloneBeside(ctx, source)
+	floor, err := c.besideCloner.cloneBeside(ctx, source)
 	if err != nil {
 		return pg.Position{}, fmt.Errorf("clone %s alongside existing data: %w", source.Address(), err)
 	}
@@ -524,12 +524,12 @@ func (c *Controller) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Po
 
 // TakeBack implements pg.Rebuilder.
 func (c *Controller) TakeBack(ctx context.Context) error {
-	ctx, done, err := c.turns.begin(ctx, "restore retained data")
+	ctx, done, err := c.opLock.begin(ctx, "restore retained data")
 	if err != nil {
 		return err
 	}
 	defer done()
-	if err := c.besides.takeBack(ctx); err != nil {
+	if err := c.besideCloner.takeBack(ctx); err != nil {
 		return fmt.Errorf("restore retained data: %w", err)
 	}
 	return nil
@@ -537,12 +537,12 @@ func (c *Controller) TakeBack(ctx context.Context) error {
 
 // GiveUp implements pg.Rebuilder.
 func (c *Controller) GiveUp(ctx context.Context) error {
-	_, done, err := c.turns.begin(ctx, "discard retained data")
+	_, done, err := c.opLock.begin(ctx, "discard retained data")
 	if err != nil {
 		return err
 	}
 	defer done()
-	if err := c.besides.giveUp(); err != nil {
+	if err := c.besideCloner.giveUp(); err != nil {
 		return fmt.Errorf("discard retained data: %w", err)
 	}
 	return nil
@@ -558,10 +558,10 @@ func (c *Controller) Copying() (pg.Copying, bool) {
 // ReleaseRejoin resets the count of failed rewinds and clones, so that they are attempted again. It
 // is meant for an operator who has fixed the cause.
 func (c *Controller) ReleaseRejoin(ctx context.Context) error {
-	_, done, err := c.turns.begin(ctx, "reset failed rewinds and clones")
+	_, done, err := c.opLock.begin(ctx, "reset failed rewinds and clones")
 	if err != nil {
 		return err
 	}
 	defer done()
-	return c.attempts.attemptsNote().Remove()
+	return c.attempts.attemptsFile().Remove()
 }

@@ -25,7 +25,7 @@ import (
 const agentVariable = "PGCTL_TEST_AGENT"
 
 // agentJob tells an agent what to do with its controller.
-type order struct {
+type agentJob struct {
 	Config pgctl.Config `json:"config"`
 	Work   string       `json:"work"` // a key of agentTasks
 	Up     pg.Upstream  `json:"up"`
@@ -38,11 +38,11 @@ type order struct {
 }
 
 // report writes a progress line to the parent process.
-func say(words ...any) { _, _ = fmt.Fprintln(os.Stdout, words...) } // the parent may have exited
+func report(words ...any) { _, _ = fmt.Fprintln(os.Stdout, words...) } // the parent may have exited
 
 // agentTasks are the tasks that an agent can perform.
-var works = map[string]func(context.Context, *pgctl.Controller, order) error{
-	"lead": func(ctx context.Context, c *pgctl.Controller, o order) error {
+var agentTasks = map[string]func(context.Context, *pgctl.Controller, agentJob) error{
+	"lead": func(ctx context.Context, c *pgctl.Controller, o agentJob) error {
 		if err := permit(ctx, c, o.Config); err != nil {
 			return err
 		}
@@ -51,40 +51,40 @@ var works = map[string]func(context.Context, *pgctl.Controller, order) error{
 		}
 		return c.OpenGate(ctx)
 	},
-	"follow": func(ctx context.Context, c *pgctl.Controller, o order) error { return c.StartStandby(ctx, o.Up) },
-	"stop":   func(ctx context.Context, c *pgctl.Controller, _ order) error { return c.Stop(ctx, pg.StopFast) },
-	"promote": func(ctx context.Context, c *pgctl.Controller, o order) error {
+	"follow": func(ctx context.Context, c *pgctl.Controller, o agentJob) error { return c.StartStandby(ctx, o.Up) },
+	"stop":   func(ctx context.Context, c *pgctl.Controller, _ agentJob) error { return c.Stop(ctx, pg.StopFast) },
+	"promote": func(ctx context.Context, c *pgctl.Controller, o agentJob) error {
 		if err := permit(ctx, c, o.Config); err != nil {
 			return err
 		}
 		_, err := c.Promote(ctx, warrant{}, o.Next, pg.Position{})
 		return err
 	},
-	"init":  func(ctx context.Context, c *pgctl.Controller, _ order) error { return c.Init(ctx) },
-	"fence": func(ctx context.Context, c *pgctl.Controller, _ order) error { return c.Fence(ctx) },
-	"rewind": func(ctx context.Context, c *pgctl.Controller, o order) error {
+	"init":  func(ctx context.Context, c *pgctl.Controller, _ agentJob) error { return c.Init(ctx) },
+	"fence": func(ctx context.Context, c *pgctl.Controller, _ agentJob) error { return c.Fence(ctx) },
+	"rewind": func(ctx context.Context, c *pgctl.Controller, o agentJob) error {
 		_, err := c.Rewind(ctx, o.Up)
 		return err
 	},
-	"clone": func(ctx context.Context, c *pgctl.Controller, o order) error {
+	"clone": func(ctx context.Context, c *pgctl.Controller, o agentJob) error {
 		_, err := c.Clone(ctx, o.Up)
 		return err
 	},
-	"beside": func(ctx context.Context, c *pgctl.Controller, o order) error {
+	"beside": func(ctx context.Context, c *pgctl.Controller, o agentJob) error {
 		_, err := c.CloneBeside(ctx, o.Up)
 		return err
 	},
-	"take-back": func(ctx context.Context, c *pgctl.Controller, _ order) error { return c.TakeBack(ctx) },
-	"give-up":   func(ctx context.Context, c *pgctl.Controller, _ order) error { return c.GiveUp(ctx) },
-	"restore":   func(ctx context.Context, c *pgctl.Controller, o order) error { return c.Restore(ctx, o.Backup) },
+	"take-back": func(ctx context.Context, c *pgctl.Controller, _ agentJob) error { return c.TakeBack(ctx) },
+	"give-up":   func(ctx context.Context, c *pgctl.Controller, _ agentJob) error { return c.GiveUp(ctx) },
+	"restore":   func(ctx context.Context, c *pgctl.Controller, o agentJob) error { return c.Restore(ctx, o.Backup) },
 	"hold":      hold,
-	"lead-held": leadHeld,
-	"change": func(ctx context.Context, c *pgctl.Controller, _ order) error {
+	"lead-held": leadGuarded,
+	"change": func(ctx context.Context, c *pgctl.Controller, _ agentJob) error {
 		for i := 0; ; i++ {
 			if err := c.SetSync(ctx, anyOf(1, "b"+strconv.Itoa(i))); err != nil {
 				return err
 			}
-			say("changed", i)
+			report("changed", i)
 		}
 	},
 }
@@ -92,7 +92,7 @@ var works = map[string]func(context.Context, *pgctl.Controller, order) error{
 func TestMain(m *testing.M) {
 	withoutPtrace()
 	if text := os.Getenv(agentVariable); text != "" {
-		beAgent(text)
+		runAgent(text)
 		os.Exit(0)
 	}
 	code := m.Run()
@@ -101,23 +101,23 @@ func TestMain(m *testing.M) {
 }
 
 // runAgent performs a job and then blocks until its parent kills it or exits.
-func beAgent(text string) {
-	var o order
+func runAgent(text string) {
+	var o agentJob
 	err := json.Unmarshal([]byte(text), &o) //nolint:musttag // the JSON is only passed between test processes
 	if err == nil {
 		var c *pgctl.Controller
-		effects, armed := deadly(o.KillAt, o.KillRun)
+		effects, armed := killingEffects(o.KillAt, o.KillRun)
 		o.Config.Effects = effects
 		if c, err = pgctl.New(o.Config); err == nil {
 			armed.Store(true)
-			say("begun")
-			err = works[o.Work](context.Background(), c, o)
+			report("begun")
+			err = agentTasks[o.Work](context.Background(), c, o)
 		}
 	}
 	if err != nil {
-		say("error:", err)
+		report("error:", err)
 	} else {
-		say("done")
+		report("done")
 	}
 	_, _ = bufio.NewReader(os.Stdin).ReadByte() // the parent never writes
 }
@@ -130,7 +130,7 @@ type agent struct {
 }
 
 // startAgent closes the node's controller and starts an agent process that performs a job.
-func (n *node) startAgent(o order) *agent {
+func (n *node) startAgent(o agentJob) *agent {
 	n.tb.Helper()
 	require.NoError(n.tb, n.Close())
 	o.Config = n.cfg
@@ -176,7 +176,7 @@ func TestOrphanIsTakenOver(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a")
 	require.NoError(t, a.Init(a.ctx()))
-	first := a.startAgent(order{Work: "lead"})
+	first := a.startAgent(agentJob{Work: "lead"})
 	first.await("done")
 	first.kill()
 
@@ -210,7 +210,7 @@ func TestOrphanIsStopped(t *testing.T) {
 			t.Parallel()
 			a := newNode(t, "a")
 			require.NoError(t, a.Init(a.ctx()))
-			first := a.startAgent(order{Work: "lead"})
+			first := a.startAgent(agentJob{Work: "lead"})
 			first.await("done")
 			first.kill()
 			a.open()
@@ -255,7 +255,7 @@ func TestOrphanThatStarts(t *testing.T) {
 	}
 	up := a.up("b")
 	up.Port = freePort(t) // nothing listens on this port
-	first := b.startAgent(order{Work: "follow", Up: up})
+	first := b.startAgent(agentJob{Work: "follow", Up: up})
 	started := func() bool {
 		text, err := os.ReadFile(filepath.Join(b.cfg.DataDir, "postmaster.pid"))
 		return err == nil && strings.Contains(string(text), "starting")
@@ -278,10 +278,10 @@ func TestOrphanThatStarts(t *testing.T) {
 // TestOrphanThatStops covers an agent that was killed during a shutdown that a standby is delaying.
 func TestOrphanThatStops(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", slowly)
+	a := newPrimary(t, "a", noStreamTimeout)
 	b := newStandby(t, "b", a)
 	thaw := b.freeze(b.receiver())
-	first := a.startAgent(order{Work: "stop"})
+	first := a.startAgent(agentJob{Work: "stop"})
 	a.await("the server is stopping", func() bool {
 		text, err := os.ReadFile(filepath.Join(a.cfg.DataDir, "postmaster.pid"))
 		return err == nil && strings.Contains(string(text), "stopping")
@@ -310,7 +310,7 @@ func TestOrphanThatIsPromoted(t *testing.T) {
 	require.NoError(t, b.Fence(b.ctx()))
 	startup := atoi(t, b.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'"))
 	thaw := b.freeze(startup)
-	first := b.startAgent(order{Work: "promote", Next: 4})
+	first := b.startAgent(agentJob{Work: "promote", Next: 4})
 	b.await("the promotion is requested", func() bool {
 		_, err := os.Stat(filepath.Join(b.cfg.DataDir, "promote"))
 		return err == nil
@@ -340,7 +340,7 @@ func TestAgentsKilledInChanges(t *testing.T) {
 	a := newPrimary(t, "a")
 	require.NoError(t, a.Checkpoint(a.ctx()))
 	for round := range 8 {
-		first := a.startAgent(order{Work: "change"})
+		first := a.startAgent(agentJob{Work: "change"})
 		for range round {
 			first.await("changed")
 		}
@@ -371,7 +371,7 @@ func (n *node) requireSettled(view pg.SyncView) {
 
 // TestInterruptedChange interrupts a settings change after each of its writes: the state file,
 // pg_hba.conf and pghad.conf. The server has not reloaded in any of these cases.
-func TestChangeIsCutOff(t *testing.T) {
+func TestInterruptedChange(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	files := []string{"settings.json", "pg_hba.conf", "pghad.conf"}
@@ -384,7 +384,7 @@ func TestChangeIsCutOff(t *testing.T) {
 				require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 				require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, anyOf(1, "old")))
 			}
-			a.cutOff(files[:written], opens)
+			a.simulateInterruptedChange(files[:written], opens)
 			a.open()
 
 			status := a.status()
@@ -419,7 +419,7 @@ func (n *node) admitsClients() bool {
 
 // simulateInterruptedChange leaves the state of an agent that was killed while changing the
 // synchronous setting to "new" and client access to gateOpen. Only the given files are written.
-func (n *node) cutOff(files []string, gateOpen bool) {
+func (n *node) simulateInterruptedChange(files []string, gateOpen bool) {
 	n.tb.Helper()
 	require.NoError(n.tb, n.Close())
 	for _, name := range files {
@@ -458,7 +458,7 @@ func (n *node) cutOff(files []string, gateOpen bool) {
 }
 
 // TestChangeInterruptedByContext verifies that SyncView completes a change whose context expired.
-func TestChangeIsCutOffByItsContext(t *testing.T) {
+func TestChangeInterruptedByContext(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	require.NoError(t, a.SetSync(a.ctx(), anyOf(1, "old")))

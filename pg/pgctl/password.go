@@ -50,7 +50,7 @@ func (c *credentials) candidates() []string {
 // checkPasswordCurrent returns an error if the server that was just contacted accepts the previous
 // password instead of the configured one. If this node became the primary, it would set its
 // configured password on the role, and the other nodes could not follow it.
-func (c *credentials) mustBeInForce(up pg.Upstream) error {
+func (c *credentials) checkPasswordCurrent(up pg.Upstream) error {
 	c.passwords.mu.Lock()
 	defer c.passwords.mu.Unlock()
 	if c.passwords.used == c.passwords.wanted {

@@ -18,20 +18,20 @@ import (
 
 // recordingBinaries creates wrappers for the PostgreSQL binaries that record their arguments and
 // environment in a file before they run the real binary.
-func tattler(t *testing.T, bin string) (dir, told string) {
+func recordingBinaries(t *testing.T, bin string) (dir, logged string) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "pgbin") //nolint:usetesting // the server's user needs access to the directory
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 	require.NoError(t, os.Chmod(dir, 0o755))
-	told = filepath.Join(dir, "told")
-	require.NoError(t, os.WriteFile(told, nil, 0o666))
-	require.NoError(t, os.Chmod(told, 0o666)) // override the umask
+	logged = filepath.Join(dir, "told")
+	require.NoError(t, os.WriteFile(logged, nil, 0o666))
+	require.NoError(t, os.Chmod(logged, 0o666)) // override the umask
 	for _, name := range []string{"postgres", "initdb", "pg_rewind", "pg_basebackup"} {
-		script := fmt.Sprintf("#!/bin/sh\n{ echo \"$0 $*\"; env; } >> %s\nexec %s \"$@\"\n", told, filepath.Join(bin, name))
+		script := fmt.Sprintf("#!/bin/sh\n{ echo \"$0 $*\"; env; } >> %s\nexec %s \"$@\"\n", logged, filepath.Join(bin, name))
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(script), 0o755))
 	}
-	return dir, told
+	return dir, logged
 }
 
 // TestPasswordStaysInThePassfile verifies that the replication password appears only in the
@@ -40,11 +40,11 @@ func tattler(t *testing.T, bin string) (dir, told string) {
 func TestPasswordStaysInThePassfile(t *testing.T) {
 	t.Parallel()
 	const password = "tohuwabohu"
-	bin, told := tattler(t, needPostgres(t))
+	bin, logged := recordingBinaries(t, needPostgres(t))
 	var log testlog.Buffer
 	edit := func(cfg *pgctl.Config) {
 		quick(cfg)
-		keeping(cfg)
+		keepWAL(cfg)
 		cfg.BinDir = bin
 		cfg.ReplicationPassword = password
 		cfg.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
@@ -76,7 +76,7 @@ func TestPasswordStaysInThePassfile(t *testing.T) {
 
 	require.NotContains(t, log.String(), password)
 	require.Contains(t, log.String(), "started PostgreSQL")
-	commands, err := os.ReadFile(told)
+	commands, err := os.ReadFile(logged)
 	require.NoError(t, err)
 	for line := range strings.Lines(string(commands)) {
 		require.NotContains(t, line, password)

@@ -72,15 +72,15 @@ func (p *peers) dialServer(ctx context.Context, up pg.Upstream, kind string) (*p
 
 // openReplication opens a replication connection to another server and queries its system
 // identifier, timeline and position.
-func (p *peers) greet(ctx context.Context, up pg.Upstream) (_ *client.Session, remote pg.Remote, err error) {
+func (p *peers) openReplication(ctx context.Context, up pg.Upstream) (_ *client.Session, remote pg.Remote, err error) {
 	conn, err := p.dialServer(ctx, up, "database")
 	if err != nil {
-		return nil, remote, cmp.Or(p.olderThere(err, up), err)
+		return nil, remote, cmp.Or(p.olderVersionError(err, up), err)
 	}
-	ctx, cancel := p.short(ctx, "identification of "+up.Address())
+	ctx, cancel := p.withStatementTimeout(ctx, "identification of "+up.Address())
 	defer cancel()
 	s := &client.Session{Conn: conn}
-	if err := errors.Join(p.mustBeOurVersion(s, up), askSystem(ctx, s, &remote)); err != nil {
+	if err := errors.Join(p.checkSameVersion(s, up), identifySystem(ctx, s, &remote)); err != nil {
 		s.Close()
 		return nil, remote, err
 	}
@@ -89,10 +89,10 @@ func (p *peers) greet(ctx context.Context, up pg.Upstream) (_ *client.Session, r
 
 // reuseReplication is like openReplication, but reuses the connection of the last Identify if it is
 // to the same address and still works. It reports whether the connection is new.
-func (p *peers) greetAgain(ctx context.Context, up pg.Upstream) (s *client.Session, remote pg.Remote, fresh bool, err error) {
+func (p *peers) reuseReplication(ctx context.Context, up pg.Upstream) (s *client.Session, remote pg.Remote, fresh bool, err error) {
 	if s = p.remote.Take(up.Address()); s != nil {
-		short, cancel := p.short(ctx, "query on a cached connection")
-		err = askSystem(short, s, &remote)
+		short, cancel := p.withStatementTimeout(ctx, "query on a cached connection")
+		err = identifySystem(short, s, &remote)
 		cancel()
 		if err == nil {
 			return s, remote, false, nil
@@ -102,12 +102,12 @@ func (p *peers) greetAgain(ctx context.Context, up pg.Upstream) (s *client.Sessi
 			return nil, remote, false, err
 		}
 	}
-	s, remote, err = p.greet(ctx, up)
+	s, remote, err = p.openReplication(ctx, up)
 	return s, remote, true, err
 }
 
 func (p *peers) identify(ctx context.Context, up pg.Upstream) (remote pg.Remote, err error) {
-	s, remote, fresh, err := p.greetAgain(ctx, up)
+	s, remote, fresh, err := p.reuseReplication(ctx, up)
 	if err != nil {
 		return remote, err
 	}
@@ -118,7 +118,7 @@ func (p *peers) identify(ctx context.Context, up pg.Upstream) (remote pg.Remote,
 		}
 		p.remote.Keep(s, up.Address(), p.clock)
 	}()
-	ctx, cancel := p.short(ctx, "identification of "+up.Address())
+	ctx, cancel := p.withStatementTimeout(ctx, "identification of "+up.Address())
 	defer cancel()
 	row, err := s.Row(ctx, identifyQuery)
 	if err != nil {
@@ -130,7 +130,7 @@ func (p *peers) identify(ctx context.Context, up pg.Upstream) (remote pg.Remote,
 	if remote.Standby = row[0] == "t"; !remote.Standby {
 		// The server may have been promoted since it reported its timeline, so ask again. A primary
 		// stays a primary, and a server that is a standby now was also one for the first query.
-		if err := askSystem(ctx, s, &remote); err != nil {
+		if err := identifySystem(ctx, s, &remote); err != nil {
 			return remote, err
 		}
 	}
@@ -153,7 +153,7 @@ func (p *peers) identify(ctx context.Context, up pg.Upstream) (remote pg.Remote,
 // identifyQuery reads the values that the replication protocol does not provide.
 const identifyQuery = `SELECT pg_is_in_recovery(), (SELECT timeline_id FROM pg_control_checkpoint())`
 
-func askSystem(ctx context.Context, s *client.Session, remote *pg.Remote) error {
+func identifySystem(ctx context.Context, s *client.Session, remote *pg.Remote) error {
 	row, err := s.Row(ctx, "IDENTIFY_SYSTEM")
 	if err != nil {
 		return err
@@ -183,7 +183,7 @@ func historyText(ctx context.Context, s *client.Session, timeline pg.Timeline) (
 
 // checkSameVersion returns an error if the server has a different major version, because a copy of
 // its data could not be started here.
-func (p *peers) mustBeOurVersion(s *client.Session, source pg.Upstream) error {
+func (p *peers) checkSameVersion(s *client.Session, source pg.Upstream) error {
 	there, _ := leadingNumber(s.Conn.ParameterStatus("server_version"))
 	if there == 0 || there == p.cfg.version/10000 {
 		return nil
@@ -193,7 +193,7 @@ func (p *peers) mustBeOurVersion(s *client.Session, source pg.Upstream) error {
 
 // olderVersionError returns a version mismatch error if the server rejected the connection because
 // of an unrecognized session setting, which indicates an older version. Otherwise it returns nil.
-func (p *peers) olderThere(refusal error, source pg.Upstream) error {
+func (p *peers) olderVersionError(refusal error, source pg.Upstream) error {
 	const undefinedObject = "42704"
 	if answer, ok := errors.AsType[*pgconn.PgError](refusal); !ok || answer.Code != undefinedObject {
 		return nil
@@ -222,7 +222,7 @@ func (p *peers) sourceConninfo(source pg.Upstream, database string) string {
 
 func (p *peers) tryRoles(ctx context.Context, up pg.Upstream, rewind bool) error {
 	err := p.tryAccess(ctx, up, "true", func(ctx context.Context, s *client.Session) error {
-		return askSystem(ctx, s, new(pg.Remote))
+		return identifySystem(ctx, s, new(pg.Remote))
 	})
 	if err != nil {
 		return fmt.Errorf("connect to %s as a standby: %w", up.Address(), err)
@@ -240,7 +240,7 @@ func (p *peers) tryRoles(ctx context.Context, up pg.Upstream, rewind bool) error
 	if err != nil {
 		return fmt.Errorf("connect to %s for a rewind: %w", up.Address(), err)
 	}
-	return p.credentials.mustBeInForce(up)
+	return p.credentials.checkPasswordCurrent(up)
 }
 
 func (p *peers) tryAccess(ctx context.Context, up pg.Upstream, kind string, ask func(context.Context, *client.Session) error) error {
@@ -250,20 +250,20 @@ func (p *peers) tryAccess(ctx context.Context, up pg.Upstream, kind string, ask 
 	}
 	s := &client.Session{Conn: conn}
 	defer s.Close()
-	ctx, cancel := p.short(ctx, "query on "+up.Address())
+	ctx, cancel := p.withStatementTimeout(ctx, "query on "+up.Address())
 	defer cancel()
 	return ask(ctx, s)
 }
 
 func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
-	s, remote, err := p.greet(ctx, up)
+	s, remote, err := p.openReplication(ctx, up)
 	if err != nil {
 		return err
 	}
 	defer s.Close()
-	ctx, cancel := p.short(ctx, "check for required WAL")
+	ctx, cancel := p.withStatementTimeout(ctx, "check for required WAL")
 	defer cancel()
-	if err := p.mustHaveHistories(ctx, s, up, max(2, own.Timeline), remote.Lineage.Timeline); err != nil {
+	if err := p.checkHistories(ctx, s, up, max(2, own.Timeline), remote.Lineage.Timeline); err != nil {
 		return err
 	}
 	row, err := s.Row(ctx, "SELECT pg_size_bytes(current_setting('wal_segment_size')), current_setting('wal_block_size')")
@@ -288,7 +288,7 @@ func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position
 		}
 	}
 	if own.LSN <= remote.Flushed {
-		if err := p.mustBeSameWAL(ctx, s, up, geometry, own.LSN); err != nil {
+		if err := p.checkSameWAL(ctx, s, up, geometry, own.LSN); err != nil {
 			return err
 		}
 	}
@@ -297,7 +297,7 @@ func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position
 
 // checkHistories checks that the upstream has the history files that a standby requests before it
 // streams, which are all those that it does not have locally.
-func (p *peers) mustHaveHistories(ctx context.Context, s *client.Session, up pg.Upstream, from, to pg.Timeline) error {
+func (p *peers) checkHistories(ctx context.Context, s *client.Session, up pg.Upstream, from, to pg.Timeline) error {
 	for timeline := from; timeline <= to; timeline++ {
 		there, err := host.Exists(p.dataPath("pg_wal", datadir.HistoryName(timeline)))
 		if err != nil {
@@ -322,7 +322,7 @@ func (p *peers) mustHaveHistories(ctx context.Context, s *client.Session, up pg.
 // that contains a switch point exists on several timelines, and one of those files may be
 // incomplete. The WAL is therefore considered different only if no local file matches any remote
 // file.
-func (p *peers) mustBeSameWAL(ctx context.Context, s *client.Session, up pg.Upstream, geometry datadir.Geometry, end pg.LSN) error {
+func (p *peers) checkSameWAL(ctx context.Context, s *client.Session, up pg.Upstream, geometry datadir.Geometry, end pg.LSN) error {
 	const enough = 16 << 20 // must cover the zero padding after a segment switch, which is identical everywhere
 	if end == 0 {
 		return nil

@@ -75,7 +75,7 @@ func otherProgram(tb testing.TB) string {
 
 // TestLockFilesWithReusedPID covers lock files whose PID belongs to an unrelated process after a
 // reboot, including those of a server that used another data directory.
-func TestLockFilesNameOtherPrograms(t *testing.T) {
+func TestLockFilesWithReusedPID(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	paths := []string{filepath.Join(a.cfg.DataDir, "postmaster.pid"), filepath.Join(a.cfg.StateDir, ".s.PGSQL."+strconv.Itoa(a.cfg.Port)+".lock")}
@@ -124,7 +124,7 @@ func TestLockFilesOfAHiddenServer(t *testing.T) {
 
 // TestCorruptUnfinishedMarker verifies that an interrupted copy is not started even if its marker
 // file is corrupt, and that a clone replaces it.
-func TestDamagedNoteOfACopy(t *testing.T) {
+func TestCorruptUnfinishedMarker(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)

@@ -114,7 +114,7 @@ func TestRunning(t *testing.T) {
 }
 
 // startManually starts a server with the given binary, without the controller's knowledge.
-func (n *node) startByHand(program string) int {
+func (n *node) startManually(program string) int {
 	n.tb.Helper()
 	server := exec.Command(program, "-D", n.cfg.DataDir)
 	server.Dir = "/"
@@ -137,13 +137,13 @@ func TestServerCalledPostmaster(t *testing.T) {
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	program := filepath.Join(filepath.Dir(a.cfg.DataDir), "postmaster")
 	require.NoError(t, os.Symlink(filepath.Join(a.cfg.BinDir, "postgres"), program))
-	for _, anew := range []bool{false, true} {
-		pid := a.startByHand(program)
+	for _, restartController := range []bool{false, true} {
+		pid := a.startManually(program)
 		if os.Geteuid() == 0 {
 			_, err := os.Stat(filepath.Join("/proc", strconv.Itoa(pid), "cwd"))
 			require.ErrorIs(t, err, os.ErrPermission, "these tests must run without CAP_SYS_PTRACE")
 		}
-		if anew {
+		if restartController {
 			require.NoError(t, a.Close())
 			a.open()
 		}
@@ -163,7 +163,7 @@ func TestServerCalledPostmaster(t *testing.T) {
 
 // TestUnrecognizedServer verifies that the data is left untouched if the shared memory shows that a
 // server is running, although its processes are not recognized.
-func TestServerThatIsNotRecognised(t *testing.T) {
+func TestUnrecognizedServer(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
@@ -171,7 +171,7 @@ func TestServerThatIsNotRecognised(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(a.cfg.BinDir, "postgres"))
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(program, text, 0o755))
-	pid := a.startByHand(program)
+	pid := a.startManually(program)
 
 	status := a.status()
 	require.Equal(t, pg.HealthUnknown, status.Health)

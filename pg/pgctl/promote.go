@@ -18,7 +18,7 @@ import (
 // promoter promotes a fenced standby to primary on a given timeline.
 type promoter struct {
 	*base
-	turns       *turns
+	opLock      *opLock
 	settings    *settingsRecord
 	config      *configuration
 	archiver    *archiver
@@ -37,10 +37,10 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 	if warrant == nil {
 		return pg.Promotion{}, fmt.Errorf("%w: none was provided", pg.ErrNoWarrant)
 	}
-	if _, err := p.server.mustRun(); err != nil {
+	if _, err := p.server.requireRunning(); err != nil {
 		return pg.Promotion{}, err
 	}
-	now, err := p.lookPromotion(ctx)
+	now, err := p.queryRole(ctx)
 	if err != nil {
 		return pg.Promotion{}, err
 	}
@@ -51,9 +51,9 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 		if err := p.server.declare(ctx); err != nil {
 			return pg.Promotion{}, err
 		}
-		return p.promoted(next)
+		return p.finishPromotion(next)
 	}
-	if err := p.server.mustHaveDeadline(); err != nil {
+	if err := p.server.requireDeadline(); err != nil {
 		return pg.Promotion{}, err
 	}
 	// Verify the fence first, so that only an already fenced standby is made to replay its
@@ -71,7 +71,7 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 	if next <= held.Timeline {
 		return pg.Promotion{}, fmt.Errorf("server has WAL on timeline %d; the new timeline must be higher", held.Timeline)
 	}
-	if err := p.forgetFuture(ctx, held, next); err != nil {
+	if err := p.removeUnreachedHistories(ctx, held, next); err != nil {
 		return pg.Promotion{}, err
 	}
 	if err := p.archiver.forbidArchiving(); err != nil {
@@ -82,12 +82,12 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 			return pg.Promotion{}, err
 		}
 	}
-	if err := check(warrant); err != nil {
+	if err := checkWarrant(warrant); err != nil {
 		return pg.Promotion{}, err
 	}
 	reserved, err := p.reserve(held, next)
 	if err == nil {
-		err = check(warrant)
+		err = checkWarrant(warrant)
 	}
 	if err == nil {
 		err = context.Cause(ctx)
@@ -101,7 +101,7 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 	if err != nil {
 		return pg.Promotion{}, errors.Join(err, p.unreserve(ctx, reserved))
 	}
-	return p.carryOut(ctx, next)
+	return p.runPromotion(ctx, next)
 }
 
 // removeUnreachedHistories prevents a promotion from branching off a timeline that this server
@@ -115,7 +115,7 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 //
 // Such history files are therefore removed, and the server is restarted as a fenced standby before
 // it is promoted.
-func (p *promoter) forgetFuture(ctx context.Context, held pg.Position, next pg.Timeline) error {
+func (p *promoter) removeUnreachedHistories(ctx context.Context, held pg.Position, next pg.Timeline) error {
 	var future []string
 	for timeline := held.Timeline + 1; timeline < next; timeline++ {
 		path := p.dataPath("pg_wal", datadir.HistoryName(timeline))
@@ -164,23 +164,23 @@ func (p *promoter) reserve(held pg.Position, next pg.Timeline) (bool, error) {
 	directory := p.dataPath("pg_wal")
 	var missing []string
 	for timeline := held.Timeline + 1; timeline < next; timeline++ {
-		there, err := host.Exists(filepath.Join(directory, datadir.HistoryName(timeline)))
+		exists, err := host.Exists(filepath.Join(directory, datadir.HistoryName(timeline)))
 		if err != nil {
 			return false, err
 		}
-		if !there {
+		if !exists {
 			missing = append(missing, datadir.HistoryName(timeline))
 		}
 	}
-	if there, err := host.Exists(filepath.Join(directory, datadir.HistoryName(next))); err != nil {
+	if exists, err := host.Exists(filepath.Join(directory, datadir.HistoryName(next))); err != nil {
 		return false, err
-	} else if there {
+	} else if exists {
 		return false, fmt.Errorf("timeline %d has already been used: its history file exists: %w", next, pg.ErrWrongTimeline)
 	}
 	if len(missing) == 0 {
 		return false, nil
 	}
-	if err := p.data.placeholderNote().Write(placeholders{Next: next, Files: missing}); err != nil {
+	if err := p.data.placeholderFile().Write(placeholders{Next: next, Files: missing}); err != nil {
 		return false, err
 	}
 	content := pg.History{{Timeline: held.Timeline, At: placeholderLSN, Reason: datadir.PlaceholderReason}}.String()
@@ -213,8 +213,8 @@ func (p *promoter) unreserve(ctx context.Context, reserved bool) error {
 
 // runPromotion performs the promotion. From here on, the caller's context cannot interrupt it. Only
 // Stop, an exit of the server or the promotion timeout can, and the timeout stops the server.
-func (p *promoter) carryOut(ctx context.Context, next pg.Timeline) (pg.Promotion, error) {
-	ctx, release := p.turns.untilStop(ctx)
+func (p *promoter) runPromotion(ctx context.Context, next pg.Timeline) (pg.Promotion, error) {
+	ctx, release := p.opLock.untilStop(ctx)
 	defer release()
 	deadline := p.cfg.PromoteTimeout << min(p.slowPromotions, 16)
 	p.log.Info("promoting PostgreSQL", "timeline", uint32(next), "deadline", deadline)
@@ -234,7 +234,7 @@ func (p *promoter) carryOut(ctx context.Context, next pg.Timeline) (pg.Promotion
 		return pg.Promotion{}, errors.Join(fmt.Errorf("%w: got timeline %d", pg.ErrWrongTimeline, reached),
 			p.server.stopNow(context.WithoutCancel(ctx)))
 	}
-	return p.promoted(next)
+	return p.finishPromotion(next)
 }
 
 // awaitPromotion requests the promotion and polls until the server is a primary.
@@ -243,24 +243,24 @@ func (p *promoter) awaitPromotion(ctx context.Context) (pg.Timeline, error) {
 	if server == nil {
 		return 0, pg.ErrNotRunning
 	}
-	asked := false
+	requested := false
 	for {
-		var look promotionLook
-		err := p.sessions.withKept(ctx, func(s *client.Session) (err error) {
-			if !asked {
+		var sample roleSample
+		err := p.sessions.withSuperuser(ctx, func(s *client.Session) (err error) {
+			if !requested {
 				ask := func() error { return s.Exec(ctx, "SELECT pg_promote(wait => false)") }
 				if err := p.cfg.effects.Run("promote", ask); err != nil {
 					return err
 				}
-				asked = true
+				requested = true
 			}
-			look, err = promotionOf(ctx, s)
+			sample, err = roleOf(ctx, s)
 			return err
 		})
-		if err == nil && look.primary {
-			return look.timeline, nil
+		if err == nil && sample.primary {
+			return sample.timeline, nil
 		}
-		if err != nil && !asked {
+		if err != nil && !requested {
 			return 0, err
 		}
 		select {
@@ -277,40 +277,40 @@ func (p *promoter) awaitPromotion(ctx context.Context) (pg.Timeline, error) {
 	}
 }
 
-type promotionLook struct {
+type roleSample struct {
 	primary  bool
 	timeline pg.Timeline
 }
 
-func (p *promoter) lookPromotion(ctx context.Context) (look promotionLook, err error) {
-	ctx, cancel := p.short(ctx, "role query on the local server")
+func (p *promoter) queryRole(ctx context.Context) (sample roleSample, err error) {
+	ctx, cancel := p.withStatementTimeout(ctx, "role query on the local server")
 	defer cancel()
-	err = p.sessions.withKept(ctx, func(s *client.Session) (err error) {
-		look, err = promotionOf(ctx, s)
+	err = p.sessions.withSuperuser(ctx, func(s *client.Session) (err error) {
+		sample, err = roleOf(ctx, s)
 		return err
 	})
-	return look, err
+	return sample, err
 }
 
 // roleOf reads the server's role and then, on a primary, its timeline. Using two queries is safe,
 // because a standby can become a primary between them but not the reverse.
-func promotionOf(ctx context.Context, s *client.Session) (look promotionLook, err error) {
+func roleOf(ctx context.Context, s *client.Session) (sample roleSample, err error) {
 	row, err := s.Row(ctx, "SELECT pg_is_in_recovery()")
 	if err != nil || row[0] == "t" {
-		return look, err
+		return sample, err
 	}
-	look.primary = true
+	sample.primary = true
 	if row, err = s.Row(ctx, "SELECT substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8)"); err != nil {
-		return look, err
+		return sample, err
 	}
-	look.timeline, err = datadir.ParseHexTimeline(row[0])
-	return look, err
+	sample.timeline, err = datadir.ParseHexTimeline(row[0])
+	return sample, err
 }
 
 // finishPromotion completes a successful promotion. It reads the switch point and removes the
 // record of pending placeholders; the files themselves stay (see datadir.FindPlaceholders). It also
 // starts a checkpoint, because no other server can rewind from this one until that completes.
-func (p *promoter) promoted(next pg.Timeline) (pg.Promotion, error) {
+func (p *promoter) finishPromotion(next pg.Timeline) (pg.Promotion, error) {
 	history, err := datadir.ReadHistory(p.dataPath("pg_wal"), next)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return pg.Promotion{}, err
@@ -319,7 +319,7 @@ func (p *promoter) promoted(next pg.Timeline) (pg.Promotion, error) {
 	if len(history) > 0 {
 		promotion.SwitchAt = history[len(history)-1].At
 	}
-	if err := p.data.placeholderNote().Remove(); err != nil {
+	if err := p.data.placeholderFile().Remove(); err != nil {
 		return pg.Promotion{}, err
 	}
 	if err := p.archiver.resendArchive(next, history); err != nil {
@@ -327,7 +327,7 @@ func (p *promoter) promoted(next pg.Timeline) (pg.Promotion, error) {
 	}
 	promotion.GateOpen = p.settings.current().GateOpen
 	if server := p.server.running(); server != nil && promotion.GateOpen && p.cfg.Archive.Command != "" {
-		if err := errors.Join(p.archiver.permitPrimary(p.server.serves), p.config.reload(server)); err != nil { // the reload wakes the archiver
+		if err := errors.Join(p.archiver.permitPrimary(p.server.serving), p.config.reload(server)); err != nil { // the reload wakes the archiver
 			return pg.Promotion{}, err
 		}
 	}

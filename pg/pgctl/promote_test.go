@@ -102,7 +102,7 @@ func (w countedWarrant) Check() error {
 	return nil
 }
 
-func TestPromoteChecksTheWarrantBeforeTheIrreversible(t *testing.T) {
+func TestPromoteRechecksWriteLease(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
@@ -174,7 +174,7 @@ func TestLeftOverPlaceholderIsRemoved(t *testing.T) {
 	require.Equal(t, pg.Timeline(3), promotion.Timeline)
 }
 
-func TestPromoteRefusesAUsedNumber(t *testing.T) {
+func TestPromoteRejectsUsedTimeline(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
@@ -191,7 +191,7 @@ func TestPromoteRefusesAUsedNumber(t *testing.T) {
 // was disconnected before it received that timeline's WAL. It must not branch off that timeline.
 // Otherwise the new history would have decreasing switch points, and a standby that requested the
 // intermediate timeline would be sent WAL that does not exist.
-func TestPromoteBeginsWhereTheServerIs(t *testing.T) {
+func TestPromoteIgnoresUnreachedTimeline(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)

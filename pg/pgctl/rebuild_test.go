@@ -122,7 +122,7 @@ func TestIncompleteCopyIsRefused(t *testing.T) {
 	require.Equal(t, "-1", a.sql("SELECT string_agg(i::text, ',') FROM t"))
 }
 
-func TestCloneKeepsWhatIsOwn(t *testing.T) {
+func TestCloneKeepsLocalConfiguration(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	a.sql("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (x)'")
@@ -192,7 +192,7 @@ func TestInterruptedCloneIsUndone(t *testing.T) {
 	b.awaitStreaming(a)
 }
 
-func TestCloneOntoDirectoriesInTheWay(t *testing.T) {
+func TestCloneRejectsExistingDirectories(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newNode(t, "b")
@@ -205,7 +205,7 @@ func TestCloneOntoDirectoriesInTheWay(t *testing.T) {
 	require.ErrorContains(t, err, "stop it first")
 }
 
-func TestWrongPasswordIsSaid(t *testing.T) {
+func TestWrongPasswordIsReported(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newNode(t, "b", func(cfg *pgctl.Config) { cfg.ReplicationPassword = "wrong" })

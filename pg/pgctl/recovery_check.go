@@ -27,12 +27,12 @@ const standbyEndQuery = `SELECT pg_is_in_recovery(), pg_last_wal_receive_lsn() I
 
 // StandbyEnd implements pg.RecoveryChecker.
 func (c *Controller) StandbyEnd(ctx context.Context, up pg.Upstream) (pg.Position, error) {
-	session, remote, err := c.peers.greet(ctx, up)
+	session, remote, err := c.peers.openReplication(ctx, up)
 	if err != nil {
 		return pg.Position{}, err
 	}
 	defer session.Close()
-	if err := c.data.mustBeOurs(remote.SystemID, up.Address()); err != nil {
+	if err := c.data.checkSystemID(remote.SystemID, up.Address()); err != nil {
 		return pg.Position{}, err
 	}
 	row, err := session.Row(ctx, standbyEndQuery)
@@ -47,7 +47,7 @@ func (c *Controller) StandbyEnd(ctx context.Context, up pg.Upstream) (pg.Positio
 		return pg.Position{}, errors.New("the standby is still connected to an upstream")
 	}
 	// The position in the greeting was read before it was known to be final.
-	if err := askSystem(ctx, session, &remote); err != nil {
+	if err := identifySystem(ctx, session, &remote); err != nil {
 		return pg.Position{}, err
 	}
 	return pg.Position{Timeline: remote.Lineage.Timeline, LSN: remote.Flushed}, nil

@@ -16,7 +16,7 @@ import (
 )
 
 // failingClone makes every clone fail.
-func failing(cfg *pgctl.Config) { cfg.CloneCommand = []string{"false"} }
+func failingClone(cfg *pgctl.Config) { cfg.CloneCommand = []string{"false"} }
 
 func TestTooManyClonesFail(t *testing.T) {
 	t.Parallel()
@@ -24,7 +24,7 @@ func TestTooManyClonesFail(t *testing.T) {
 	for _, then := range []pgctl.RejoinThen{pgctl.RejoinAlert, pgctl.RejoinClone, pgctl.RejoinHold} {
 		t.Run(string(then), func(t *testing.T) {
 			t.Parallel()
-			b := newNode(t, "b", failing, func(cfg *pgctl.Config) {
+			b := newNode(t, "b", failingClone, func(cfg *pgctl.Config) {
 				cfg.Rejoin = pgctl.RejoinPolicy{Attempts: 2, Within: time.Hour, Then: then}
 			})
 			for range 2 {
@@ -50,10 +50,10 @@ func TestTooManyClonesFail(t *testing.T) {
 
 // TestCloneBackoff verifies that failed clones back off, so that a temporary problem does not use
 // up all attempts.
-func TestPausesBetweenClonesThatFail(t *testing.T) {
+func TestCloneBackoff(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
-	b := newNode(t, "b", failing)
+	b := newNode(t, "b", failingClone)
 	failed := func(ago ...time.Duration) error {
 		var at []time.Time
 		for _, d := range ago {
@@ -84,11 +84,11 @@ func TestPausesBetweenClonesThatFail(t *testing.T) {
 
 // TestFailedClonesExpire verifies that failures stop counting after Within, unless attempts are on
 // hold.
-func TestFailedClonesAreForgotten(t *testing.T) {
+func TestFailedClonesExpire(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
 	for _, then := range []pgctl.RejoinThen{pgctl.RejoinAlert, pgctl.RejoinHold} {
-		b := newNode(t, "b", failing, func(cfg *pgctl.Config) {
+		b := newNode(t, "b", failingClone, func(cfg *pgctl.Config) {
 			cfg.Rejoin = pgctl.RejoinPolicy{Attempts: 1, Within: 10 * time.Millisecond, Then: then}
 		})
 		_, err := b.Clone(b.ctx(), a.up("b"))
@@ -115,7 +115,7 @@ func TestFailedClonesAreForgotten(t *testing.T) {
 }
 
 // TestCanceledClonesDoNotCount verifies that a canceled clone does not count as a failure.
-func TestClonesThatAreCalledOffDoNotCount(t *testing.T) {
+func TestCanceledClonesDoNotCount(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
 	b := newNode(t, "b", func(cfg *pgctl.Config) {
@@ -156,10 +156,10 @@ func TestTooManyRewindsFail(t *testing.T) {
 
 // TestCloneCommand verifies that a CloneCommand creates the copy, and that its result is checked
 // before the old data is replaced.
-func TestCloneByTheUsersCommand(t *testing.T) {
+func TestCloneCommand(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
-	backup := a.copied()
+	backup := a.baseBackup()
 	a.sql("INSERT INTO t VALUES (1)")
 	b := newStandby(t, "b", a, quick)
 	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))
@@ -188,7 +188,7 @@ func TestCloneByTheUsersCommand(t *testing.T) {
 }
 
 // TestCloneReportsProgress verifies that Copying reports the progress of a clone.
-func TestCloneSaysHowFarItIs(t *testing.T) {
+func TestCloneReportsProgress(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
 	b := newNode(t, "b", quick)
@@ -215,7 +215,7 @@ func TestCloneSaysHowFarItIs(t *testing.T) {
 	require.NotZero(t, most.Done)
 }
 
-func TestMemberSlotsAreDroppedAfterATime(t *testing.T) {
+func TestMemberSlotsTTL(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) { cfg.MemberSlotsTTL = time.Hour })
 	a.sql("SELECT pg_create_physical_replication_slot('somebody', true)")
@@ -247,7 +247,7 @@ func TestMemberSlotsAreDroppedAfterATime(t *testing.T) {
 
 // TestLostSlotIsRecreated verifies that a slot that has lost its WAL is re-created. Such a slot
 // retains nothing, and newer PostgreSQL versions refuse to use it.
-func TestLostSlotIsMadeAnew(t *testing.T) {
+func TestLostSlotIsRecreated(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) {
 		cfg.InitArgs = append(cfg.InitArgs, "--wal-segsize=1")

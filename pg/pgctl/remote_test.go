@@ -11,7 +11,7 @@ import (
 
 // controllerWalsenders returns the number of replication connections that controllers have open to
 // this server.
-func (n *node) questions() string {
+func (n *node) controllerWalsenders() string {
 	return n.sql("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'walsender' AND application_name = 'pghad'")
 }
 
@@ -23,13 +23,13 @@ func TestIdentifyAgain(t *testing.T) {
 	b := newNode(t, "b")
 	first, err := b.Identify(b.ctx(), a.up("b"))
 	require.NoError(t, err)
-	require.Equal(t, "1", a.questions())
+	require.Equal(t, "1", a.controllerWalsenders())
 	require.Empty(t, a.status().Senders)
 	a.sql("INSERT INTO t VALUES (1)")
 	second, err := b.Identify(b.ctx(), a.up("b"))
 	require.NoError(t, err)
 	require.Greater(t, second.Flushed, first.Flushed)
-	a.await("the connection is closed", func() bool { return a.questions() == "0" })
+	a.await("the connection is closed", func() bool { return a.controllerWalsenders() == "0" })
 
 	// After a server restart, Identify uses a new connection.
 	_, err = b.Identify(b.ctx(), a.up("b"))
@@ -44,8 +44,8 @@ func TestIdentifyAgain(t *testing.T) {
 	require.GreaterOrEqual(t, third.Flushed, second.Flushed)
 
 	// An idle connection is closed after a while.
-	require.Equal(t, "1", a.questions())
-	a.await("the connection is closed", func() bool { return a.questions() == "0" })
+	require.Equal(t, "1", a.controllerWalsenders())
+	a.await("the connection is closed", func() bool { return a.controllerWalsenders() == "0" })
 }
 
 // TestIdentifyIsNeverTooHigh verifies that a standby never reports more WAL than exists on the

@@ -13,7 +13,7 @@ import (
 // TestStandbyKeepsRequiredParameters verifies that a parameter that is lowered on all servers takes
 // effect on a standby only after the primary has applied it, and does not prevent the standby from
 // starting before then.
-func TestStandbyKeepsWhatItsPrimaryNeeds(t *testing.T) {
+func TestStandbyKeepsRequiredParameters(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) {
 		cfg.Parameters["max_connections"] = "45"

@@ -53,17 +53,17 @@ func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (_ pg.Positio
 	if remote.SystemID != disk.SystemID {
 		return pg.Position{}, fmt.Errorf("%w: %w", pg.ErrRewindImpossible, r.copier.foreign(disk.SystemID, remote.SystemID, source))
 	}
-	over, err := r.attempts.attempt(copyRewind)
+	finish, err := r.attempts.attempt(copyRewind)
 	if err != nil {
 		return pg.Position{}, err
 	}
-	defer func() { err = errors.Join(err, over(ctx, err)) }()
+	defer func() { err = errors.Join(err, finish(ctx, err)) }()
 	defer r.copier.copies.begin(pg.Copying{How: copyRewind, From: source.Address(), Since: r.clock.Now()})()
-	seen, err := r.foresee(ctx, source)
+	seen, err := r.dryRun(ctx, source)
 	if err != nil {
 		return pg.Position{}, err
 	}
-	if err := r.mustBeRewindable(ctx, source, seen); err != nil {
+	if err := r.checkRewindable(ctx, source, seen); err != nil {
 		return pg.Position{}, err
 	}
 	if err := r.swap.SaveOwnFiles(); err != nil {
@@ -76,7 +76,7 @@ func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (_ pg.Positio
 	if err := r.runRewind(ctx, source, r.copier.copies.line); err != nil {
 		return pg.Position{}, fmt.Errorf("%w: %w", pg.ErrIncompleteCopy, err)
 	}
-	if err := r.copier.takePossession(); err != nil {
+	if err := r.copier.configureCopy(); err != nil {
 		return pg.Position{}, err
 	}
 	progress.Copied = true
@@ -102,7 +102,7 @@ func (r *rewinder) rewindCopy(ctx context.Context, plan copyPlan) error {
 	if seen.NotRequired {
 		return errors.New("replayed WAL has not diverged, and pg_rewind cannot inspect unreplayed WAL") // see dryRun
 	}
-	if err := there.mustBeRewindable(ctx, plan.source, seen); err != nil {
+	if err := there.checkRewindable(ctx, plan.source, seen); err != nil {
 		return err
 	}
 	return there.runRewind(ctx, plan.source, r.copier.copies.line)
@@ -111,7 +111,7 @@ func (r *rewinder) rewindCopy(ctx context.Context, plan copyPlan) error {
 // dryRun runs pg_rewind --dry-run. pg_rewind considers only WAL that has been replayed, but a
 // delayed standby may have unreplayed WAL past the divergence point and would replay it later. If
 // no rewind appears to be required, dryRun therefore replays all local WAL and checks again.
-func (r *rewinder) foresee(ctx context.Context, source pg.Upstream) (diagnose.DryRun, error) {
+func (r *rewinder) dryRun(ctx context.Context, source pg.Upstream) (diagnose.DryRun, error) {
 	var seen diagnose.DryRun
 	err := r.runRewind(ctx, source, seen.Line, "--dry-run", "--debug")
 	if err != nil || !seen.NotRequired {
@@ -141,7 +141,7 @@ func (r *rewinder) finishRewind(ctx context.Context, source pg.Upstream) (pg.Pos
 
 // beginRebuild checks that the data is complete and that no server is using it.
 func (r *rewinder) beginRebuild(ctx context.Context) (pg.OnDisk, error) {
-	if err := r.server.mustBeUnused(ctx, "stop it first"); err != nil {
+	if err := r.server.requireUnused(ctx, "stop it first"); err != nil {
 		return pg.OnDisk{}, err
 	}
 	if err := r.swap.Repair(); err != nil {
@@ -189,7 +189,7 @@ func (r *rewinder) runRewind(ctx context.Context, source pg.Upstream, line func(
 // checkRewindable rejects a rewind that would succeed but leave data that cannot be started. That
 // happens if recovery would need WAL that exists neither locally nor on the source, or if a
 // tablespace is missing locally. pg_rewind checks neither.
-func (r *rewinder) mustBeRewindable(ctx context.Context, source pg.Upstream, seen diagnose.DryRun) error {
+func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, seen diagnose.DryRun) error {
 	if seen.Checkpoint == "" || seen.Fork == "" {
 		return nil // there is nothing to rewind
 	}
@@ -199,18 +199,18 @@ func (r *rewinder) mustBeRewindable(ctx context.Context, source pg.Upstream, see
 	if err := errors.Join(errCheckpoint, errFork, errTimeline); err != nil {
 		return fmt.Errorf("parse pg_rewind output: %w", err)
 	}
-	s, remote, err := r.peers.greet(ctx, source)
+	s, remote, err := r.peers.openReplication(ctx, source)
 	if err != nil {
 		return err
 	}
 	defer s.Close()
-	ctx, cancel := r.short(ctx, "WAL check on "+source.Address())
+	ctx, cancel := r.withStatementTimeout(ctx, "WAL check on "+source.Address())
 	defer cancel()
 	geometry, redo, err := datadir.RecoveryStart(r.cfg.DataDir, checkpoint, timeline)
 	if err != nil {
 		return fmt.Errorf("read last common checkpoint at %s on timeline %s: %w", checkpoint, timeline, err)
 	}
-	stays, err := r.stayingWAL(geometry, fork, seen)
+	stays, err := r.survivingWAL(geometry, fork, seen)
 	if err != nil {
 		return fmt.Errorf("list local WAL: %w", err)
 	}
@@ -241,7 +241,7 @@ func (r *rewinder) notRewindable(source pg.Upstream, seen error) error {
 // survivingWAL returns the local WAL segments from before the divergence point that the rewind will
 // keep, identified by file name without the timeline. Newer versions of pg_rewind keep the segments
 // that they have read.
-func (r *rewinder) stayingWAL(geometry datadir.Geometry, fork pg.LSN, seen diagnose.DryRun) (map[string]bool, error) {
+func (r *rewinder) survivingWAL(geometry datadir.Geometry, fork pg.LSN, seen diagnose.DryRun) (map[string]bool, error) {
 	entries, err := os.ReadDir(r.dataPath("pg_wal"))
 	if err != nil {
 		return nil, err

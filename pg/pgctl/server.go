@@ -27,10 +27,10 @@ import (
 // postmaster, if any, and the leftover processes of the previous one.
 type server struct {
 	*base
-	settings *settingsRecord
-	archiver *archiver
-	runner   process.Runner     // starts and adopts the postmaster
-	besides  []*task.Background // tasks that use the server and are canceled before it stops
+	settings   *settingsRecord
+	archiver   *archiver
+	runner     process.Runner     // starts and adopts the postmaster
+	background []*task.Background // tasks that use the server and are canceled before it stops
 
 	// The fields below are protected by mu.
 	postmaster *postmaster   // nil if none is running
@@ -47,10 +47,10 @@ func (p *server) running() *postmaster {
 }
 
 // serving reports whether a server is running and has not been asked to stop.
-func (p *server) serves() bool {
+func (p *server) serving() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.postmaster != nil && !p.postmaster.asked
+	return p.postmaster != nil && !p.postmaster.stopRequested
 }
 
 // spawn starts the postmaster. writable is true if it starts as a primary.
@@ -85,7 +85,7 @@ func (p *server) spawnWith(ctx context.Context, r process.Runner, writable bool)
 	server.log, server.collected = size, collected
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.arrive(server)
+	p.register(server)
 	p.settings.confirmLocked(p.settings.wanted.Shown()) // a new server loads the settings that were just written
 	return server, nil
 }
@@ -116,12 +116,12 @@ func (p *server) adopt() (*postmaster, error) {
 	}
 	p.log.Info("found a running PostgreSQL server; taking control", "pid", file.PID)
 	server := newPostmaster(found)
-	p.arrive(server)
+	p.register(server)
 	return server, nil
 }
 
 // requireRunning is like adopt, but returns pg.ErrNotRunning if no server is running.
-func (p *server) mustRun() (*postmaster, error) {
+func (p *server) requireRunning() (*postmaster, error) {
 	server, err := p.adopt()
 	if err == nil && server == nil {
 		err = pg.ErrNotRunning
@@ -131,7 +131,7 @@ func (p *server) mustRun() (*postmaster, error) {
 
 // requireUnused returns an error that includes remedy if PostgreSQL is running on the data
 // directory. Like drain, it waits for the backends of a dead postmaster to exit.
-func (p *server) mustBeUnused(ctx context.Context, remedy string) error {
+func (p *server) requireUnused(ctx context.Context, remedy string) error {
 	server, err := p.adopt()
 	if err != nil {
 		return err
@@ -139,7 +139,7 @@ func (p *server) mustBeUnused(ctx context.Context, remedy string) error {
 	if server != nil {
 		return errors.New("server is running; " + remedy)
 	}
-	return p.awaitEnd(ctx, func(left []int) error {
+	return p.awaitExit(ctx, func(left []int) error {
 		file, err := datadir.ReadPidFile(p.cfg.DataDir)
 		if err != nil {
 			return err
@@ -153,29 +153,29 @@ func (p *server) mustBeUnused(ctx context.Context, remedy string) error {
 }
 
 // register makes server the current postmaster and watches for its exit. The caller must hold mu.
-func (p *server) arrive(server *postmaster) {
+func (p *server) register(server *postmaster) {
 	p.postmaster = server
-	p.grow()
+	p.bumpGeneration()
 	p.tasks.Go(func() {
 		defer server.Close()
 		if how, err := server.Wait(p.lifetime); err == nil {
-			p.departed(server, how)
+			p.recordExit(server, how)
 		}
 	})
 }
 
 // bumpGeneration increments the generation and wakes its waiters. The caller must hold mu.
-func (p *server) grow() {
+func (p *server) bumpGeneration() {
 	p.generation++
 	close(p.changed)
 	p.changed = make(chan struct{})
 }
 
-func (p *server) departed(server *postmaster, reason string) {
+func (p *server) recordExit(server *postmaster, reason string) {
 	p.mu.Lock()
-	asked := server.asked
+	stopRequested := server.stopRequested
 	p.mu.Unlock()
-	how := p.howEnded(asked)
+	how := p.exitState(stopRequested)
 	if how == pg.ProcessCrashed {
 		p.log.Error("PostgreSQL exited unexpectedly", "pid", server.pid, "reason", reason)
 	} else {
@@ -185,7 +185,7 @@ func (p *server) departed(server *postmaster, reason string) {
 	if p.postmaster == server {
 		p.postmaster = nil
 		p.ended = how
-		p.grow()
+		p.bumpGeneration()
 	}
 	p.mu.Unlock()
 	close(server.gone)
@@ -193,8 +193,8 @@ func (p *server) departed(server *postmaster, reason string) {
 
 // exitState classifies a server that is not running. It is stopped if a shutdown was requested or
 // the control file shows a clean shutdown, and crashed otherwise.
-func (p *server) howEnded(asked bool) pg.Process {
-	if asked {
+func (p *server) exitState(stopRequested bool) pg.Process {
+	if stopRequested {
 		return pg.ProcessStopped
 	}
 	control, err := datadir.ReadControl(p.cfg.DataDir)
@@ -244,7 +244,7 @@ func (p *server) releaseLocks(ctx context.Context) error {
 // drain waits until all server processes have exited. Backends notice the death of their postmaster
 // within milliseconds. Any that remain after KillAfter are killed.
 func (p *server) drain(ctx context.Context) error {
-	return p.awaitEnd(ctx, func(left []int) error {
+	return p.awaitExit(ctx, func(left []int) error {
 		process.Kill(left)
 		return nil
 	})
@@ -252,7 +252,7 @@ func (p *server) drain(ctx context.Context) error {
 
 // awaitExit waits until all server processes have exited. After KillAfter, it calls late with the
 // remaining processes on every poll.
-func (p *server) awaitEnd(ctx context.Context, late func(left []int) error) error {
+func (p *server) awaitExit(ctx context.Context, late func(left []int) error) error {
 	deadline := p.clock.Now().Add(p.cfg.KillAfter)
 	for {
 		left, unseen, err := process.Remains(p.cfg.DataDir)
@@ -279,7 +279,7 @@ func (p *server) awaitEnd(ctx context.Context, late func(left []int) error) erro
 const logName = "postgresql.log"
 
 // logLocation describes where an operator can find the server's log.
-func (p *server) logPlace() string {
+func (p *server) logLocation() string {
 	if p.cfg.Commands != nil {
 		return p.statePath(process.CommandLog) + " and the service's log"
 	}
@@ -322,7 +322,7 @@ func (p *server) lastMessage(server *postmaster) string {
 }
 
 // requireDeadline returns an error if the server has a guard but no deadline in the future.
-func (p *server) mustHaveDeadline() error {
+func (p *server) requireDeadline() error {
 	if d, ok := p.runner.(process.Deadliner); ok {
 		return d.MustHaveDeadline()
 	}
@@ -342,14 +342,14 @@ func (p *server) signalStop(mode pg.StopMode) error {
 	p.mu.Lock()
 	server := p.postmaster
 	if server != nil {
-		server.asked = true
+		server.stopRequested = true
 	}
 	p.mu.Unlock()
 	if server == nil {
 		return nil
 	}
 	if mode == pg.StopFast {
-		p.archiver.forbidSoon()
+		p.archiver.forbidArchivingQuickly()
 		p.endArchiving(server)
 	}
 	err := p.cfg.effects.Run("stop "+string(mode), func() error { return server.Stop(mode) })
@@ -362,7 +362,7 @@ func (p *server) signalStop(mode pg.StopMode) error {
 }
 
 // archiveStopTimeout is how long an archive command may delay a shutdown.
-const archivePatience = 500 * time.Millisecond
+const archiveStopTimeout = 500 * time.Millisecond
 
 // endArchiving terminates any archive command that delays a shutdown, such as one that hangs. The
 // WAL file remains unarchived, and the next primary archives it.
@@ -372,13 +372,13 @@ func (p *server) endArchiving(server *postmaster) {
 	}
 	p.tasks.Go(func() {
 		for {
-			timer := p.clock.Timer(archivePatience)
+			timer := p.clock.Timer(archiveStopTimeout)
 			select {
 			case <-server.gone:
 			case <-p.lifetime.Done():
 			case <-timer.C:
 				if process.EndArchiving(server.pid) {
-					p.log.Warn("terminating archive command that is delaying the shutdown", "after", archivePatience, "command", p.cfg.Archive.Command)
+					p.log.Warn("terminating archive command that is delaying the shutdown", "after", archiveStopTimeout, "command", p.cfg.Archive.Command)
 				}
 				continue
 			}
@@ -391,7 +391,7 @@ func (p *server) endArchiving(server *postmaster) {
 // stop stops the server and waits for its processes to exit. The caller must hold the operation
 // lock.
 func (p *server) stop(ctx context.Context, mode pg.StopMode) error {
-	p.endSideWork()
+	p.stopBackgroundTasks()
 	server := p.running()
 	if server != nil {
 		p.log.Info("stopping PostgreSQL", "mode", string(mode), "pid", server.pid)
@@ -418,8 +418,8 @@ func (p *server) stop(ctx context.Context, mode pg.StopMode) error {
 
 // stopBackgroundTasks cancels the background tasks that use the server, because they would delay
 // its shutdown.
-func (p *server) endSideWork() {
-	for _, work := range p.besides {
+func (p *server) stopBackgroundTasks() {
+	for _, work := range p.background {
 		work.End()
 	}
 }
@@ -439,11 +439,11 @@ func (p *server) stopWithin(ctx context.Context, limit time.Duration) error {
 // killTimeout is how long killed processes may take to exit. A process that is stuck in the kernel,
 // for example on a dead disk, never exits. Waiting for it forever would prevent other nodes from
 // taking over.
-const hungFor = 10 * time.Second
+const killTimeout = 10 * time.Second
 
 // stopNow performs an immediate shutdown. The caller must hold the operation lock.
 func (p *server) stopNow(ctx context.Context) error {
-	ctx, cancel := timectx.With(ctx, p.clock, hungFor, "wait for killed processes to exit")
+	ctx, cancel := timectx.With(ctx, p.clock, killTimeout, "wait for killed processes to exit")
 	defer cancel()
 	return p.stop(ctx, pg.StopImmediate)
 }
@@ -508,17 +508,17 @@ func (p *server) killAll() {
 // exitError explains why a server exited unexpectedly. It reports corruption only if the server's
 // log or an inspection of the data shows it.
 func (p *server) exitError(server *postmaster) error {
-	message, said := p.lastMessage(server), p.messages(server)
+	message, serverLog := p.lastMessage(server), p.messages(server)
 	err := fmt.Errorf("postmaster exited: %s", cmp.Or(message, "no log output"))
-	s, ok := diagnose.Message(message, said)
+	s, ok := diagnose.Message(message, serverLog)
 	if !ok {
 		if found := datadir.FindDamage(p.cfg.DataDir); found != nil {
 			return fmt.Errorf("%w: %w", err, found)
 		}
-		s = diagnose.Pattern{Kind: pg.ErrNotStarted, Remedy: "see " + p.logPlace() + "; the data is unchanged, and the start will be retried"}
+		s = diagnose.Pattern{Kind: pg.ErrNotStarted, Remedy: "see " + p.logLocation() + "; the data is unchanged, and the start will be retried"}
 	}
 	if errors.Is(s.Kind, pg.ErrParameter) {
-		if line := diagnose.Complaint(said); line != "" {
+		if line := diagnose.Complaint(serverLog); line != "" {
 			err = fmt.Errorf("%w (%s)", err, line)
 		}
 	}
@@ -536,8 +536,8 @@ type postmaster struct {
 	gone chan struct{} // closed once the controller has registered the exit
 	log  int64         // offset of this server's first message in the log file
 	// collected holds the logging collector's files and their sizes from before the start.
-	collected map[string]int64
-	asked     bool // Stop was called; protected by mu
+	collected     map[string]int64
+	stopRequested bool // Stop was called; protected by mu
 }
 
 func newPostmaster(p process.Process) *postmaster {

@@ -20,13 +20,13 @@ import (
 // sessions manages the controller's connections to the local server.
 type sessions struct {
 	*base
-	settings *settingsRecord
-	server   *server
-	kept     keptSession // the superuser's session
-	watch    keptSession // MonitorUser's session, for Status; unused if that is not set
-	keeper   keptSession // for slot and role maintenance, which can be slow
-	probes   probes
-	unwatch  *postmaster // a server that rejected MonitorUser; protected by mu
+	settings       *settingsRecord
+	server         *server
+	superuser      persistentSession // the superuser's session
+	monitor        persistentSession // MonitorUser's session, for Status; unused if that is not set
+	maintenance    persistentSession // for slot and role maintenance, which can be slow
+	probes         probeCache
+	rejectsMonitor *postmaster // a server that rejected MonitorUser; protected by mu
 }
 
 // connect opens a new superuser session on the local server over the Unix socket.
@@ -76,7 +76,7 @@ func (s *sessions) localFault(err error) error {
 
 // checkpoint runs a checkpoint and waits for it to complete.
 func (s *sessions) checkpoint(ctx context.Context) error {
-	if _, err := s.server.mustRun(); err != nil {
+	if _, err := s.server.requireRunning(); err != nil {
 		return fmt.Errorf("checkpoint: %w", err)
 	}
 	session, err := s.connect(ctx)
@@ -94,11 +94,11 @@ func (s *sessions) checkpoint(ctx context.Context) error {
 // new probe may show any revision, so work must check it if that matters. withProbe returns
 // pg.ErrNotRunning if no server is running.
 func (s *sessions) withProbe(ctx context.Context, what string, work func(*probe) error) error {
-	if _, err := s.server.mustRun(); err != nil {
+	if _, err := s.server.requireRunning(); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	p := s.probes.take()
-	if p == nil || !s.stillProves(p, probeFor) {
+	if p == nil || !s.reusable(p, probeMaxAge) {
 		next, err := s.newProbe(ctx)
 		switch {
 		case err == nil:
@@ -106,7 +106,7 @@ func (s *sessions) withProbe(ctx context.Context, what string, work func(*probe)
 				p.Close()
 			}
 			p = next
-		case p != nil && client.SQLState(err) == client.TooManyConnections && s.stillProves(p, math.MaxInt64):
+		case p != nil && client.SQLState(err) == client.TooManyConnections && s.reusable(p, math.MaxInt64):
 			// The server is alive but has no free connections, so keep using the old probe.
 		default:
 			if p != nil {
@@ -119,13 +119,13 @@ func (s *sessions) withProbe(ctx context.Context, what string, work func(*probe)
 		p.Close()
 		return err
 	}
-	s.probes.leave(p)
+	s.probes.put(p)
 	return nil
 }
 
 // reusable reports whether a probe is still open, shows the current settings, and is younger than
 // limit.
-func (s *sessions) stillProves(p *probe, limit time.Duration) bool {
+func (s *sessions) reusable(p *probe, limit time.Duration) bool {
 	return p.server == s.server.running() && p.shown == s.settings.current().Shown() &&
 		s.clock.Now().Sub(p.opened) < limit && !p.Conn.IsClosed()
 }
@@ -146,54 +146,54 @@ func (s *sessions) newProbe(ctx context.Context) (*probe, error) {
 }
 
 // withSuperuser runs work on the superuser's persistent session.
-func (s *sessions) withKept(ctx context.Context, work func(*client.Session) error) error {
-	return s.with(ctx, &s.kept, work)
+func (s *sessions) withSuperuser(ctx context.Context, work func(*client.Session) error) error {
+	return s.with(ctx, &s.superuser, work)
 }
 
 // withMonitor runs work on the persistent session of Config.MonitorUser. If the server rejects that
 // role or the role lacks the privileges that Status needs, it falls back to the superuser, so that
 // a healthy server does not appear to be unhealthy.
-func (s *sessions) withWatch(ctx context.Context, work func(*client.Session) error) error {
-	if s.watch.user == "" {
-		return s.withKept(ctx, work)
+func (s *sessions) withMonitor(ctx context.Context, work func(*client.Session) error) error {
+	if s.monitor.user == "" {
+		return s.withSuperuser(ctx, work)
 	}
 	server := s.server.running()
-	if s.unwatched(server) {
-		return s.withKept(ctx, work)
+	if s.monitorRejected(server) {
+		return s.withSuperuser(ctx, work)
 	}
-	err := s.with(ctx, &s.watch, work)
+	err := s.with(ctx, &s.monitor, work)
 	_, unconnected := errors.AsType[*pgconn.ConnectError](err)
 	switch state := client.SQLState(err); {
 	case state == client.TooManyConnections: // some connections are reserved for superusers
-		return s.withKept(ctx, work)
+		return s.withSuperuser(ctx, work)
 	case state == client.NotAdmitted, state == client.NotGranted:
 	case unconnected && isRefusal(err): // an invalid role setting or a failing login trigger
 	default:
 		return err
 	}
 	s.mu.Lock()
-	s.unwatch = server
+	s.rejectsMonitor = server
 	s.mu.Unlock()
 	s.log.Warn("monitoring role is not usable; using the superuser instead; run the statements from MonitoringRole to fix the role",
-		"role", s.watch.user, "error", err.Error())
-	return s.withKept(ctx, work)
+		"role", s.monitor.user, "error", err.Error())
+	return s.withSuperuser(ctx, work)
 }
 
 // monitorRejected reports whether a server has rejected the monitoring role.
-func (s *sessions) unwatched(server *postmaster) bool {
+func (s *sessions) monitorRejected(server *postmaster) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return server != nil && s.unwatch == server
+	return server != nil && s.rejectsMonitor == server
 }
 
 // with runs work on a persistent session.
-func (s *sessions) with(ctx context.Context, kept *keptSession, work func(*client.Session) error) error {
+func (s *sessions) with(ctx context.Context, kept *persistentSession, work func(*client.Session) error) error {
 	select {
-	case kept.turn <- struct{}{}:
+	case kept.sem <- struct{}{}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	defer func() { <-kept.turn }()
+	defer func() { <-kept.sem }()
 	if s.lifetime.Err() != nil {
 		return process.ErrClosed
 	}
@@ -221,29 +221,29 @@ func (s *sessions) with(ctx context.Context, kept *keptSession, work func(*clien
 
 // persistentSession is a session that is reused across queries. It is opened on demand and closed
 // after any error. The status query is prepared on it, so that Status needs only one round trip.
-type keptSession struct {
+type persistentSession struct {
 	user    string
-	turn    chan struct{} // held while the session is in use
+	sem     chan struct{} // held while the session is in use
 	session *client.Session
 	server  *postmaster // the postmaster that the session belongs to
 }
 
-func newKeptSession(user string) keptSession {
-	return keptSession{user: user, turn: make(chan struct{}, 1)}
+func newPersistentSession(user string) persistentSession {
+	return persistentSession{user: user, sem: make(chan struct{}, 1)}
 }
 
 // drop closes the session. The caller must hold k.sem.
-func (k *keptSession) drop() {
+func (k *persistentSession) drop() {
 	if k.session != nil {
 		k.session.Close()
 		k.session = nil
 	}
 }
 
-func (k *keptSession) close() {
-	k.turn <- struct{}{}
+func (k *persistentSession) close() {
+	k.sem <- struct{}{}
 	k.drop()
-	<-k.turn
+	<-k.sem
 }
 
 // probe is a session that shows which configuration the postmaster has loaded, because a new
@@ -259,17 +259,17 @@ type probe struct {
 
 // probeMaxAge is how long a probe is reused. Replacing it regularly also verifies that the server
 // still accepts new sessions.
-const probeFor = 10 * time.Second
+const probeMaxAge = 10 * time.Second
 
 // probeCache caches one probe between queries, because opening a session costs far more than the
 // queries do. A caller that finds no probe opens a new one.
-type probes struct {
+type probeCache struct {
 	mu   sync.Mutex // protects the field below
 	kept *probe
 }
 
 // put caches p, which may be nil, and closes the previously cached probe.
-func (k *probes) leave(p *probe) {
+func (k *probeCache) put(p *probe) {
 	k.mu.Lock()
 	p, k.kept = k.kept, p
 	k.mu.Unlock()
@@ -278,7 +278,7 @@ func (k *probes) leave(p *probe) {
 	}
 }
 
-func (k *probes) take() *probe {
+func (k *probeCache) take() *probe {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	p := k.kept

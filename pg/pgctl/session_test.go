@@ -12,9 +12,9 @@ import (
 
 // TestSessionsIgnoreUserSettings verifies that the user's defaults do not affect the controller's
 // sessions. For example, a standby rejects serializable transactions.
-func TestSessionsDoNotDependOnTheUsersSettings(t *testing.T) {
+func TestSessionsIgnoreUserSettings(t *testing.T) {
 	t.Parallel()
-	a, b := diverge(t, quick, keeping, func(cfg *pgctl.Config) {
+	a, b := diverge(t, quick, keepWAL, func(cfg *pgctl.Config) {
 		cfg.Parameters["default_transaction_isolation"] = "serializable"
 		cfg.Parameters["default_transaction_read_only"] = "off"
 		cfg.Parameters["row_security"] = "off"

@@ -19,7 +19,7 @@ type settingsRecord struct {
 	confirmed conf.State // the settings that the server was last seen to have in effect
 }
 
-func (r *settingsRecord) settingsNote() host.Note[conf.State] {
+func (r *settingsRecord) settingsFile() host.Note[conf.State] {
 	return host.NewNote[conf.State](r.cfg.account, r.statePath("settings.json"))
 }
 
@@ -27,7 +27,7 @@ func (r *settingsRecord) settingsNote() host.Note[conf.State] {
 // reconstructs them from the managed configuration file under a new revision. The new revision
 // forces the settings to be reapplied to a running server before anything relies on them.
 func (r *settingsRecord) load() (conf.State, error) {
-	noted, _, err := r.settingsNote().Read()
+	noted, _, err := r.settingsFile().Read()
 	if !errors.Is(err, host.ErrDamaged) {
 		return noted, err
 	}
@@ -83,7 +83,7 @@ func (r *settingsRecord) gateOf(revision string) bool {
 
 // remember saves s durably and then makes it the current settings.
 func (r *settingsRecord) remember(s conf.State) error {
-	if err := r.settingsNote().Write(s); err != nil {
+	if err := r.settingsFile().Write(s); err != nil {
 		return err
 	}
 	r.mu.Lock()

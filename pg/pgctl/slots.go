@@ -33,7 +33,7 @@ func newSlotKeeper(b *base, archiver *archiver, server *server, sessions *sessio
 }
 
 func (k *slotKeeper) ensureSlots(ctx context.Context, asked []pg.Slot) error {
-	if _, err := k.server.mustRun(); err != nil {
+	if _, err := k.server.requireRunning(); err != nil {
 		return err
 	}
 	asked, err := k.archiver.withSlot(asked)
@@ -41,7 +41,7 @@ func (k *slotKeeper) ensureSlots(ctx context.Context, asked []pg.Slot) error {
 		return err
 	}
 	k.logical.losses.Expect(asked)
-	return k.sessions.with(ctx, &k.sessions.keeper, func(session *client.Session) error {
+	return k.sessions.with(ctx, &k.sessions.maintenance, func(session *client.Session) error {
 		missing, err := k.keeper.Ensure(ctx, session, asked)
 		return errors.Join(err, k.ensureLogical(missing))
 	})
@@ -49,7 +49,7 @@ func (k *slotKeeper) ensureSlots(ctx context.Context, asked []pg.Slot) error {
 
 // warnings returns the maintenance warnings for the server; see Controller.Warnings.
 func (k *slotKeeper) warnings(ctx context.Context) (texts []string, _ error) {
-	return texts, k.sessions.with(ctx, &k.sessions.keeper, func(session *client.Session) error {
+	return texts, k.sessions.with(ctx, &k.sessions.maintenance, func(session *client.Session) error {
 		found, err := upkeep.Inspect(ctx, session)
 		if err != nil {
 			return err
@@ -58,7 +58,7 @@ func (k *slotKeeper) warnings(ctx context.Context) (texts []string, _ error) {
 		if found.Standby || k.cfg.Archive.Command == "" {
 			return nil
 		}
-		archive, err := upkeep.Archive(k.cfg.DataDir, k.clock.Now(), found.Segment, k.archiver.gapNote())
+		archive, err := upkeep.Archive(k.cfg.DataDir, k.clock.Now(), found.Segment, k.archiver.gapFile())
 		texts = append(archive, texts...)
 		return err
 	})

@@ -90,7 +90,7 @@ func TestSyncedSlots(t *testing.T) {
 
 // TestInactiveSlotReleasesXmin verifies that a slot does not keep the xmin from
 // hot_standby_feedback forever after its replica has left, and that it still retains its WAL.
-func TestUnusedSlotKeepsNoRows(t *testing.T) {
+func TestInactiveSlotReleasesXmin(t *testing.T) {
 	t.Parallel()
 	feedback := func(cfg *pgctl.Config) { cfg.Parameters["hot_standby_feedback"] = "on" }
 	a := newPrimary(t, "a", quick, feedback)

@@ -24,12 +24,12 @@ import (
 // observer reports the status of the server.
 type observer struct {
 	*base
-	settings *settingsRecord
-	config   *configuration
-	archiver *archiver
-	server   *server
-	sessions *sessions
-	silence  silence // protected by mu
+	settings     *settingsRecord
+	config       *configuration
+	archiver     *archiver
+	server       *server
+	sessions     *sessions
+	unresponsive unresponsive // protected by mu
 	// recovering records when the postmaster of a generation was first seen replaying WAL during
 	// startup. It is protected by mu.
 	recovering struct {
@@ -49,15 +49,15 @@ func (o *observer) status(ctx context.Context) (found pg.Status, _ error) {
 	if server == nil {
 		return o.absentStatus(ctx, status)
 	}
-	row, err := o.askStatus(ctx)
-	if err != nil && ctx.Err() == nil && o.server.running() == server && o.mayAskAgain(err) {
-		row, err = o.askStatus(ctx)
+	row, err := o.queryStatus(ctx)
+	if err != nil && ctx.Err() == nil && o.server.running() == server && o.shouldRetry(err) {
+		row, err = o.queryStatus(ctx)
 	}
 	if err != nil {
 		if o.server.running() != server {
 			return o.absentStatus(ctx, o.processStatus()) // the server exited in the meantime
 		}
-		o.silent(&status, server)
+		o.markUnresponsive(&status, server)
 		status.Err = err.Error()
 		if client.SQLState(err) == client.CannotConnectNow && status.Process == pg.ProcessRunning {
 			status.Process = pg.ProcessStarting
@@ -67,7 +67,7 @@ func (o *observer) status(ctx context.Context) (found pg.Status, _ error) {
 		return status, nil
 	}
 	status.AnsweredAt = o.clock.Now()
-	o.answered()
+	o.clearUnresponsive()
 	status.Health = pg.HealthAlive
 	if status.Process == pg.ProcessStarting {
 		status.Process = pg.ProcessRunning
@@ -92,10 +92,10 @@ func (o *observer) recovery(status pg.Status) pg.Copying {
 	return pg.Copying{How: "recovery", Since: o.recovering.since, Done: done, Total: total}
 }
 
-func (o *observer) askStatus(ctx context.Context) (row statusRow, err error) {
-	ctx, cancel := o.short(ctx, "status query on the local server")
+func (o *observer) queryStatus(ctx context.Context) (row statusRow, err error) {
+	ctx, cancel := o.withStatementTimeout(ctx, "status query on the local server")
 	defer cancel()
-	err = o.sessions.withWatch(ctx, func(s *client.Session) error {
+	err = o.sessions.withMonitor(ctx, func(s *client.Session) error {
 		result := s.Conn.ExecPrepared(ctx, statusStatement, nil, nil, nil).Read()
 		if result.Err != nil {
 			return client.WithCause(ctx, result.Err)
@@ -115,7 +115,7 @@ func (o *observer) askStatus(ctx context.Context) (row statusRow, err error) {
 // persistent session may belong to an earlier server or may have been terminated by an
 // administrator, and a promotion during the query makes some functions fail. A timeout is not
 // retried.
-func (o *observer) mayAskAgain(err error) bool {
+func (o *observer) shouldRetry(err error) bool {
 	return !errors.Is(err, context.DeadlineExceeded) && client.SQLState(err) != client.CannotConnectNow
 }
 
@@ -146,7 +146,7 @@ func (o *observer) processStatus() pg.Status {
 			status.Process = pg.ProcessStopping
 		}
 	}
-	if o.server.postmaster.asked {
+	if o.server.postmaster.stopRequested {
 		status.Process = pg.ProcessStopping
 	}
 	return status
@@ -165,11 +165,11 @@ func (o *observer) absentStatus(ctx context.Context, status pg.Status) (pg.Statu
 			return status, err
 		}
 		if len(left) == 0 && unseen == nil {
-			o.answered()
+			o.clearUnresponsive()
 			return status, nil
 		}
 		if o.pause(wait) != nil {
-			o.silent(&status, nil)
+			o.markUnresponsive(&status, nil)
 			status.Err = fmt.Sprintf("postmaster has exited, but %d of its child processes are still running", len(left))
 			if unseen != nil {
 				status.Err = unseen.Error()
@@ -197,7 +197,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	status.Overridden = slices.Concat(row.Settings.Overridden, o.config.files.Altered())
 	slices.Sort(status.Overridden)
 	status.Overridden = slices.Compact(status.Overridden)
-	o.config.reclaim(status.Overridden)
+	o.config.restoreOverridden(status.Overridden)
 	status.Startup = row.Startup
 	status.StartedAt = row.Started
 	var err error
@@ -209,7 +209,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 		status.Flushed = row.Flushed
 		status.Timeline, err = datadir.ParseHexTimeline(row.File[:min(8, len(row.File))])
 		status.Lineage = datadir.LineageOf(o.dataPath("pg_wal"), status.Timeline)
-		if _, there := status.SlotsFrom[pg.ArchiveSlot]; there {
+		if _, exists := status.SlotsFrom[pg.ArchiveSlot]; exists {
 			if from := o.archiver.noteUnarchived(row.Segment, status.Flushed); from > 0 {
 				status.SlotsFrom[pg.ArchiveSlot] = from
 			}
@@ -231,34 +231,34 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 // space is unknown.
 func (o *observer) diskFull() string {
 	for _, dir := range []string{o.cfg.DataDir, o.dataPath("pg_wal")} {
-		if free, err := host.FreeSpace(dir); err == nil && free < leastFree {
-			return fmt.Sprintf("the disk is full: less than %d MB is available to PostgreSQL in %s; free up space on the file system", leastFree>>20, dir)
+		if free, err := host.FreeSpace(dir); err == nil && free < minFreeSpace {
+			return fmt.Sprintf("the disk is full: less than %d MB is available to PostgreSQL in %s; free up space on the file system", minFreeSpace>>20, dir)
 		}
 	}
 	return ""
 }
 
 // unresponsive records when a server first failed to respond to a status query.
-type silence struct {
+type unresponsive struct {
 	server *postmaster // nil if only leftover processes remain
 	since  time.Time
 }
 
 // markUnresponsive records that a server did not respond, and sets the health fields of status.
-func (o *observer) silent(status *pg.Status, server *postmaster) {
+func (o *observer) markUnresponsive(status *pg.Status, server *postmaster) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.silence.server != server || o.silence.since.IsZero() {
-		o.silence = silence{server, status.SampledAt}
+	if o.unresponsive.server != server || o.unresponsive.since.IsZero() {
+		o.unresponsive = unresponsive{server, status.SampledAt}
 	}
-	status.Health, status.UnknownSince = pg.HealthUnknown, o.silence.since
+	status.Health, status.UnknownSince = pg.HealthUnknown, o.unresponsive.since
 }
 
 // clearUnresponsive records that the server's state is known again.
-func (o *observer) answered() {
+func (o *observer) clearUnresponsive() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.silence = silence{}
+	o.unresponsive = unresponsive{}
 }
 
 // statusStatement is the name of the prepared statusQuery in a persistent session.
@@ -379,4 +379,4 @@ func withoutPassword(conninfo string) string {
 }
 
 // minFreeSpace is the size of one WAL segment. With less free space, PostgreSQL is about to fail.
-const leastFree = 16 << 20
+const minFreeSpace = 16 << 20

@@ -144,7 +144,7 @@ func TestStatusIsOneRoundTrip(t *testing.T) {
 
 // TestSessionsAreClosedNeverCanceled verifies that an interrupted query closes its connection
 // instead of sending a cancel request.
-func TestSessionsAreClosedNeverCancelled(t *testing.T) {
+func TestSessionsAreClosedNeverCanceled(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
 	blocker, err := a.connect("postgres")
@@ -167,7 +167,7 @@ func TestSessionsAreClosedNeverCancelled(t *testing.T) {
 
 // TestStatusUnknownSince verifies that an unresponsive server is reported as unknown since the
 // first unanswered query.
-func TestStatusSaysSinceWhen(t *testing.T) {
+func TestStatusUnknownSince(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) { cfg.StatementTimeout = 200 * time.Millisecond })
 	status := a.status()
@@ -191,7 +191,7 @@ func TestStatusSaysSinceWhen(t *testing.T) {
 	require.Zero(t, a.status().UnknownSince, "UnknownSince must be zero for a dead server")
 }
 
-func TestStatusSaysWhatWaitsForARestart(t *testing.T) {
+func TestStatusPendingRestart(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
 	require.Empty(t, a.status().Pending)
@@ -235,7 +235,7 @@ func TestRecoveryProgress(t *testing.T) {
 func TestStatusOfARecovery(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
-	backup := a.copied()
+	backup := a.baseBackup()
 	b := newNode(t, "b", quick)
 	out, err := exec.CommandContext(b.ctx(), "cp", "-a", backup, b.cfg.DataDir).CombinedOutput()
 	require.NoError(t, err, string(out))
@@ -273,7 +273,7 @@ func TestSelfCheckOfAStoppedPostmaster(t *testing.T) {
 
 // TestStatusWithMonitoringRole verifies that the monitoring role can read the full status but has
 // no other privileges.
-func TestStatusByTheMonitoringRole(t *testing.T) {
+func TestStatusWithMonitoringRole(t *testing.T) {
 	t.Parallel()
 	monitored := func(cfg *pgctl.Config) { cfg.MonitorUser = "watcher" }
 	a := newPrimary(t, "a", quick, monitored)

@@ -51,10 +51,10 @@ func TestCheckStream(t *testing.T) {
 
 // TestCheckStreamWithDuplicateTimeline covers two servers that were promoted to the same timeline
 // ID.
-func TestCheckStreamOfTwins(t *testing.T) {
+func TestCheckStreamWithDuplicateTimeline(t *testing.T) {
 	t.Parallel()
-	a, b := diverge(t, quick, keeping)
-	c := newStandby(t, "c", b, quick, keeping)
+	a, b := diverge(t, quick, keepWAL)
+	c := newStandby(t, "c", b, quick, keepWAL)
 	require.NoError(t, c.Fence(c.ctx()))
 	held, err := c.Position(c.ctx())
 	require.NoError(t, err)

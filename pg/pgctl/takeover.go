@@ -29,7 +29,7 @@ func CheckTakeOver(config Config, existing Existing) error {
 	if err := cfg.checkData(); err != nil {
 		return err
 	}
-	c := compose(cfg, nil)
+	c := assemble(cfg, nil)
 	defer c.end()
 	if _, err := c.data.onDisk(); err != nil {
 		return fmt.Errorf("take over data in %s: %w", cfg.DataDir, err)
@@ -76,7 +76,7 @@ func (f *founder) prepareStop(ctx context.Context) error {
 		f.tasks.Go(func() { f.dropFormerSlot(row[1]) })
 	}
 	if row[0] == "f" {
-		asked, cancel := f.short(ctx, "roles")
+		asked, cancel := f.withStatementTimeout(ctx, "roles")
 		defer cancel()
 		if err := session.Exec(asked, strings.Join(f.role.roleStatements(), ";\n")); err != nil {
 			return fmt.Errorf("create roles: %w", err)
@@ -87,13 +87,13 @@ func (f *founder) prepareStop(ctx context.Context) error {
 }
 
 // formerSlotInterval is the polling interval of dropFormerSlot.
-const formerSlotEvery = 5 * time.Second
+const formerSlotInterval = 5 * time.Second
 
 // dropFormerSlot drops the slot that the previous agent used for this standby on the primary, once
 // the standby is streaming through its new slot. The old slot would otherwise retain WAL that
 // nothing needs.
 func (f *founder) dropFormerSlot(name string) {
-	for timectx.Sleep(f.lifetime, f.clock, formerSlotEvery) == nil {
+	for timectx.Sleep(f.lifetime, f.clock, formerSlotInterval) == nil {
 		up := f.settings.current().Upstream
 		if up.IsZero() || up.Slot == "" || up.Slot == name {
 			continue
@@ -127,7 +127,7 @@ func GiveBack(config Config, existing Existing) error {
 	if err != nil {
 		return err
 	}
-	if there, err := host.Exists(cfg.StateDir); err != nil || !there {
+	if exists, err := host.Exists(cfg.StateDir); err != nil || !exists {
 		return err
 	}
 	lock, err := process.Lock(filepath.Join(cfg.StateDir, "lock"), cfg.runner())

@@ -13,7 +13,7 @@ import (
 
 // unstartableParameters are parameters that are individually valid but prevent PostgreSQL from
 // starting.
-var unfitting = []struct {
+var unstartableParameters = []struct {
 	parameters map[string]string
 	want       string
 }{
@@ -32,7 +32,7 @@ func TestParametersThatDoNotStart(t *testing.T) {
 	if version, err := pgctl.Version(cfg.BinDir); err != nil || version < 150000 {
 		testbed.Skipf(t, "PostgreSQL %s does not support a trial start", strconv.Itoa(version))
 	}
-	for _, tc := range unfitting {
+	for _, tc := range unstartableParameters {
 		cfg.Parameters = tc.parameters
 		err := pgctl.Check(cfg)
 		requireFault(t, err, pg.ErrParameter, cfg.BinDir)
@@ -42,7 +42,7 @@ func TestParametersThatDoNotStart(t *testing.T) {
 	require.NoError(t, pgctl.Check(cfg), "a certificate with a relative path may arrive with the data")
 
 	a := newPrimary(t, "a", quick)
-	for _, tc := range unfitting {
+	for _, tc := range unstartableParameters {
 		err := a.Reconfigure(a.ctx(), pgctl.Settings{Parameters: tc.parameters})
 		require.ErrorIs(t, err, pg.ErrParameter)
 		require.ErrorContains(t, err, tc.want)

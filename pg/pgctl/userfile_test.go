@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-const lastLineOfUser = "include 'pghad.conf' # by pghad: this stays the last line, so that nothing below it wins\n"
+const includeLine = "include 'pghad.conf' # by pghad: this stays the last line, so that nothing below it wins\n"
 
 // append appends lines to a file in the data directory, as an administrator would.
 func (n *node) append(name, lines string) {
@@ -28,14 +28,14 @@ func (n *node) append(name, lines string) {
 // include line, and that managed settings take precedence.
 func TestUserFileIsKept(t *testing.T) {
 	t.Parallel()
-	told := &testlog.Buffer{}
+	logged := &testlog.Buffer{}
 	n := newNode(t, "a", quick, func(cfg *pgctl.Config) {
 		cfg.Parameters["work_mem"] = "6MB"
-		cfg.Logger = slog.New(slog.NewTextHandler(told, nil))
+		cfg.Logger = slog.New(slog.NewTextHandler(logged, nil))
 	})
 	require.NoError(t, n.Init(n.ctx()))
 	written := n.read("postgresql.conf")
-	require.True(t, strings.HasSuffix(written, lastLineOfUser))
+	require.True(t, strings.HasSuffix(written, includeLine))
 	require.Contains(t, written, "#work_mem = 4MB", "the file must be the one from initdb")
 	n.append("postgresql.conf", "work_mem = 5MB\nmaintenance_work_mem = 77MB\nport = 1\nfsync = off\nrecovery_target_name = 'x'\n"+
 		"archive_mode = on\narchive_command = 'cp %p /nowhere'\n"+
@@ -50,9 +50,9 @@ func TestUserFileIsKept(t *testing.T) {
 	}
 	require.Equal(t, "0", n.sql("SELECT count(*) FROM pg_file_settings WHERE error IS NOT NULL"))
 	require.Empty(t, n.status().Overridden)
-	require.Equal(t, 1, strings.Count(told.String(), "name=archive_command"), "the ignored setting must be logged once")
+	require.Equal(t, 1, strings.Count(logged.String(), "name=archive_command"), "the ignored setting must be logged once")
 	written = n.read("postgresql.conf")
-	require.True(t, strings.HasSuffix(written, "wal_level = logical\n"+lastLineOfUser))
+	require.True(t, strings.HasSuffix(written, "wal_level = logical\n"+includeLine))
 	require.Equal(t, 1, strings.Count(written, "pghad.conf"))
 
 	// The administrator replaces the whole file while the server is running.
@@ -70,7 +70,7 @@ func TestUserFileIsKept(t *testing.T) {
 
 // TestOverriddenSettingsAreRestored verifies that a managed setting that is overridden on a running
 // server, with ALTER SYSTEM or in a file, is reported and then restored.
-func TestOverriddenSettingsAreReclaimed(t *testing.T) {
+func TestOverriddenSettingsAreRestored(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
 	require.NoError(t, a.SetSync(a.ctx(), anyOf(0)))
@@ -102,17 +102,17 @@ func TestOverriddenSettingsAreReclaimed(t *testing.T) {
 }
 
 // TestOverriddenSettingsAreRestoredLater verifies that a failed restore is retried.
-func TestOverriddenSettingsAreReclaimedLater(t *testing.T) {
+func TestOverriddenSettingsAreRestoredLater(t *testing.T) {
 	t.Parallel()
-	told := &testlog.Buffer{}
-	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) { cfg.Logger = slog.New(slog.NewTextHandler(told, nil)) })
+	logged := &testlog.Buffer{}
+	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) { cfg.Logger = slog.New(slog.NewTextHandler(logged, nil)) })
 	settings := filepath.Join(a.cfg.StateDir, "settings.json")
 	require.NoError(t, os.Rename(settings, settings+".kept"))
 	require.NoError(t, os.MkdirAll(filepath.Join(settings, "blocker"), 0o700))
 	a.sql("ALTER SYSTEM SET fsync = off")
 	a.sql("SELECT pg_reload_conf()")
 	a.await("the restore fails", func() bool {
-		return a.status().Postgres != 0 && strings.Contains(told.String(), "could not restore overridden")
+		return a.status().Postgres != 0 && strings.Contains(logged.String(), "could not restore overridden")
 	})
 	require.NoError(t, os.RemoveAll(settings))
 	require.NoError(t, os.Rename(settings+".kept", settings))
@@ -120,9 +120,9 @@ func TestOverriddenSettingsAreReclaimedLater(t *testing.T) {
 }
 
 // useLegacyLayout converts the configuration files to the layout of earlier pghad versions.
-func (n *node) former() {
+func (n *node) useLegacyLayout() {
 	n.tb.Helper()
-	user := strings.TrimSuffix(n.read("postgresql.conf"), lastLineOfUser)
+	user := strings.TrimSuffix(n.read("postgresql.conf"), includeLine)
 	managed := n.read("pghad.conf")
 	require.NoError(n.tb, os.Remove(filepath.Join(n.cfg.DataDir, "pghad.conf")))
 	n.place(filepath.Join(n.cfg.DataDir, "postgresql.base.conf"), user+"maintenance_work_mem = 79MB\n")
@@ -132,15 +132,15 @@ func (n *node) former() {
 
 // TestLegacyFilesAreConverted verifies that the configuration layout of earlier versions is
 // converted without loss, whether or not the server is running.
-func TestFormerFilesAreConverted(t *testing.T) {
+func TestLegacyFilesAreConverted(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
-	a.former()
+	a.useLegacyLayout()
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 	converted := func() {
 		t.Helper()
-		require.True(t, strings.HasSuffix(a.read("postgresql.conf"), "maintenance_work_mem = 79MB\n"+lastLineOfUser))
+		require.True(t, strings.HasSuffix(a.read("postgresql.conf"), "maintenance_work_mem = 79MB\n"+includeLine))
 		require.NoFileExists(t, filepath.Join(a.cfg.DataDir, "postgresql.base.conf"))
 		require.Equal(t, "79MB", a.sql("SHOW maintenance_work_mem"))
 		require.Equal(t, "30", a.sql("SHOW max_connections"), "the value must come from Parameters")
@@ -150,7 +150,7 @@ func TestFormerFilesAreConverted(t *testing.T) {
 
 	// The server is running with the legacy files when the new version takes over.
 	require.NoError(t, a.Close())
-	a.former()
+	a.useLegacyLayout()
 	a.sql("SELECT pg_reload_conf()")
 	a.open()
 	a.await("the first Status call converts the files", func() bool {
@@ -158,7 +158,7 @@ func TestFormerFilesAreConverted(t *testing.T) {
 		_, err := os.Stat(filepath.Join(a.cfg.DataDir, "postgresql.base.conf"))
 		return os.IsNotExist(err) && len(a.status().Overridden) == 0
 	})
-	require.Contains(t, a.read("postgresql.conf"), lastLineOfUser)
+	require.Contains(t, a.read("postgresql.conf"), includeLine)
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 	require.Equal(t, "79MB", a.sql("SHOW maintenance_work_mem"))
@@ -166,14 +166,14 @@ func TestFormerFilesAreConverted(t *testing.T) {
 
 // TestInterruptedLegacyRewind verifies that the node's own configuration is restored after a rewind
 // by an earlier version was interrupted.
-func TestFormerRewindThatWasCutOff(t *testing.T) {
+func TestInterruptedLegacyRewind(t *testing.T) {
 	t.Parallel()
-	a, b := diverge(t, quick, keeping)
+	a, b := diverge(t, quick, keepWAL)
 	b.append("postgresql.conf", "work_mem = 11MB\n")
 	require.NoError(t, b.SetSync(b.ctx(), pg.SyncSetting{}))
 	a.append("postgresql.conf", "work_mem = 7MB\n")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
-	a.former()
+	a.useLegacyLayout()
 	a.place(filepath.Join(a.cfg.StateDir, "own.postgresql.base.conf"), a.read("postgresql.base.conf"))
 	a.place(filepath.Join(a.cfg.StateDir, "unfinished.json"), `{"kind": "rewind", "from": "elsewhere:1"}`)
 	_, err := a.Clone(a.ctx(), b.up("a"))
@@ -190,7 +190,7 @@ func TestOverriddenDuringAChange(t *testing.T) {
 	var armed atomic.Bool
 	var override func()
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
-		cfg.ConnectTimeout, cfg.ReloadTimeout = 2*time.Second, patience/2
+		cfg.ConnectTimeout, cfg.ReloadTimeout = 2*time.Second, testTimeout/2
 		cfg.Effects.After = func(name string) {
 			if name == "reload" && armed.Swap(false) {
 				override()

@@ -25,11 +25,11 @@ type yielder struct {
 
 // yield implements Controller.Yield. The caller must hold the operation lock.
 func (y *yielder) yield(ctx context.Context, to string) (pg.Position, error) {
-	server, err := y.server.mustRun()
+	server, err := y.server.requireRunning()
 	if err != nil {
 		return pg.Position{}, err
 	}
-	work := &yielding{c: y, server: server, to: to}
+	work := &yieldRun{c: y, server: server, to: to}
 	defer work.close()
 	if err := work.prepare(ctx); err != nil {
 		return pg.Position{}, fmt.Errorf("%w: %w", pg.ErrNotStopped, err)
@@ -46,7 +46,7 @@ func (y *yielder) yield(ctx context.Context, to string) (pg.Position, error) {
 }
 
 // yieldRun is the state of one Yield call.
-type yielding struct {
+type yieldRun struct {
 	c       *yielder
 	server  *postmaster
 	to      string
@@ -56,27 +56,27 @@ type yielding struct {
 
 // prepare writes a record and waits until the target has flushed it. It waits up to YieldPatience
 // for the other standbys to do the same. It does not stop anything.
-func (y *yielding) prepare(ctx context.Context) error {
+func (y *yieldRun) prepare(ctx context.Context) error {
 	return y.c.sessions.withProbe(ctx, "check standbys", func(p *probe) error { return y.prepareOn(ctx, p.Session) })
 }
 
-func (y *yielding) prepareOn(ctx context.Context, session *client.Session) error {
+func (y *yieldRun) prepareOn(ctx context.Context, session *client.Session) error {
 	if err := y.write(ctx, session); err != nil {
 		return err
 	}
 	begin := y.c.clock.Now()
 	for {
-		if err := y.look(ctx, session); err != nil {
+		if err := y.sample(ctx, session); err != nil {
 			return fmt.Errorf("check standbys: %w", err)
 		}
 		waited := y.c.clock.Now().Sub(begin)
-		fit, missing := y.fit(), y.missing()
+		targetCaughtUp, missing := y.targetCaughtUp(), y.missing()
 		switch {
-		case fit && (missing == 0 || waited >= y.c.cfg.YieldPatience):
+		case targetCaughtUp && (missing == 0 || waited >= y.c.cfg.YieldPatience):
 			return nil
 		case !y.follows() && waited >= y.c.cfg.YieldPatience:
 			return errors.New("target standby is not streaming from this server")
-		case !fit && waited >= 5*y.c.cfg.YieldPatience:
+		case !targetCaughtUp && waited >= 5*y.c.cfg.YieldPatience:
 			return fmt.Errorf("target standby did not flush %s within %s", y.mark, waited.Round(time.Millisecond))
 		}
 		if err := timectx.Sleep(ctx, y.c.clock, min(y.c.cfg.Poll, time.Millisecond)); err != nil {
@@ -86,8 +86,8 @@ func (y *yielding) prepareOn(ctx context.Context, session *client.Session) error
 }
 
 // write commits a marker record, which a healthy standby flushes almost immediately.
-func (y *yielding) write(ctx context.Context, session *client.Session) error {
-	ctx, cancel := y.c.short(ctx, "write of the switchover marker")
+func (y *yieldRun) write(ctx context.Context, session *client.Session) error {
+	ctx, cancel := y.c.withStatementTimeout(ctx, "write of the switchover marker")
 	defer cancel()
 	row, err := session.Row(ctx, "SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_logical_emit_message(true, 'pghad', 'yield') END")
 	if err != nil {
@@ -103,8 +103,8 @@ func (y *yielding) write(ctx context.Context, session *client.Session) error {
 // sample reads the walsenders and opens a process handle for each new one. If a walsender has the
 // same PID and start time before and after its handle was opened, the handle is known to refer to
 // that process.
-func (y *yielding) look(ctx context.Context, session *client.Session) error {
-	ctx, cancel := y.c.short(ctx, "walsender query")
+func (y *yieldRun) sample(ctx context.Context, session *client.Session) error {
+	ctx, cancel := y.c.withStatementTimeout(ctx, "walsender query")
 	defer cancel()
 	rows, err := session.Rows(ctx, yieldQuery)
 	if err != nil {
@@ -139,7 +139,7 @@ func (y *yielding) look(ctx context.Context, session *client.Session) error {
 }
 
 // follows reports whether the target is streaming from this server.
-func (y *yielding) follows() bool {
+func (y *yieldRun) follows() bool {
 	for _, s := range y.senders {
 		if s.name == y.to && s.streams {
 			return true
@@ -149,11 +149,11 @@ func (y *yielding) follows() bool {
 }
 
 // targetCaughtUp reports whether the target has flushed the mark.
-func (y *yielding) fit() bool { return y.target() != nil }
+func (y *yieldRun) targetCaughtUp() bool { return y.target() != nil }
 
 // target returns a caught-up walsender of the target standby, or nil if there is none. Several
 // walsenders can have the target's name if some are left over from broken connections.
-func (y *yielding) target() *sender {
+func (y *yieldRun) target() *sender {
 	for _, s := range y.senders {
 		if s.name == y.to && s.streams && s.flush >= y.mark && s.proven {
 			return s
@@ -164,7 +164,7 @@ func (y *yielding) target() *sender {
 
 // missing returns the number of other standbys that have not flushed the mark or whose process
 // handle is not verified yet.
-func (y *yielding) missing() int {
+func (y *yieldRun) missing() int {
 	n, target := 0, y.target()
 	for _, s := range y.senders {
 		if s != target && s.streams && (s.flush < y.mark || !s.proven) {
@@ -178,17 +178,17 @@ func (y *yielding) missing() int {
 // walsenders of unresponsive standbys, which would otherwise delay the shutdown until
 // wal_sender_timeout. Such a walsender blocks at the end while it waits for the standby's flush, or
 // even before the shutdown checkpoint if its send buffer is full.
-func (y *yielding) stop(ctx context.Context) error {
+func (y *yieldRun) stop(ctx context.Context) error {
 	c, target := y.c, y.target()
-	c.server.endSideWork()
+	c.server.stopBackgroundTasks()
 	c.log.Info("stopping PostgreSQL", "mode", string(pg.StopFast), "pid", y.server.pid, "to", y.to)
 	if err := c.server.signalStop(pg.StopFast); err != nil {
 		return err
 	}
 	served, release := y.watch(ctx, target)
 	defer release()
-	unfit := func(s *sender) bool { return s.streams && s.flush < y.mark }
-	ending := y.end(unfit, "standby was not caught up before the shutdown")
+	lagging := func(s *sender) bool { return s.streams && s.flush < y.mark }
+	ending := y.end(lagging, "standby was not caught up before the shutdown")
 	for until := c.clock.Now().Add(c.cfg.YieldPatience); ; {
 		timer := c.clock.Timer(y.pause(until, ending))
 		select {
@@ -203,9 +203,9 @@ func (y *yielding) stop(ctx context.Context) error {
 			until = c.clock.Now().Add(c.cfg.YieldPatience / 6)
 		case <-timer.C:
 			if !c.clock.Now().Before(until) {
-				unfit = func(*sender) bool { return true }
+				lagging = func(*sender) bool { return true }
 			}
-			ending = y.end(unfit, "standby is delaying the shutdown")
+			ending = y.end(lagging, "standby is delaying the shutdown")
 		}
 		timer.Stop()
 	}
@@ -213,7 +213,7 @@ func (y *yielding) stop(ctx context.Context) error {
 
 // pause returns how long to wait before checking the walsenders again. A terminated walsender whose
 // send buffer is full blocks while sending its final error message, and needs a second signal.
-func (y *yielding) pause(until time.Time, ending int) time.Duration {
+func (y *yieldRun) pause(until time.Time, ending int) time.Duration {
 	left := until.Sub(y.c.clock.Now())
 	if ending > 0 || left <= 0 {
 		return 2 * y.c.cfg.Poll
@@ -222,7 +222,7 @@ func (y *yielding) pause(until time.Time, ending int) time.Duration {
 }
 
 // watch returns a channel that is closed when a walsender exits.
-func (y *yielding) watch(ctx context.Context, s *sender) (served <-chan struct{}, end func()) {
+func (y *yieldRun) watch(ctx context.Context, s *sender) (served <-chan struct{}, end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	closed, done := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -238,7 +238,7 @@ func (y *yielding) watch(ctx context.Context, s *sender) (served <-chan struct{}
 }
 
 // end terminates the selected walsenders, except the target's, and returns how many it signaled.
-func (y *yielding) end(which func(*sender) bool, why string) int {
+func (y *yieldRun) end(which func(*sender) bool, why string) int {
 	target, found := y.target(), 0
 	for _, s := range y.senders {
 		if s == target || !s.proven || !which(s) || !process.IsWalsenderOf(s.pid, y.server.pid) {
@@ -256,7 +256,7 @@ func (y *yielding) end(which func(*sender) bool, why string) int {
 	return found
 }
 
-func (y *yielding) close() { closeSenders(y.senders) }
+func (y *yieldRun) close() { closeSenders(y.senders) }
 
 // sender is a walsender from a sample.
 type sender struct {

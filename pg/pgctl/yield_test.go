@@ -42,7 +42,7 @@ func (n *node) requireFlushed(end pg.Position, by *node) {
 }
 
 // noStreamTimeout keeps a server's walsenders from timing out.
-func slowly(cfg *pgctl.Config) { cfg.StreamTimeout = time.Hour }
+func noStreamTimeout(cfg *pgctl.Config) { cfg.StreamTimeout = time.Hour }
 
 func TestYield(t *testing.T) {
 	t.Parallel()
@@ -75,7 +75,7 @@ func TestYield(t *testing.T) {
 	require.Equal(t, "1", a.sql("SELECT count(*) FROM t"))
 }
 
-func TestYieldWantsAPrimaryAndAStandby(t *testing.T) {
+func TestYieldRequiresPrimaryAndStandby(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.YieldPatience = 20 * time.Millisecond })
 	b := newStandby(t, "b", a)
@@ -102,7 +102,7 @@ func TestYieldWantsAPrimaryAndAStandby(t *testing.T) {
 // standby, whether or not its connection's buffer is full.
 func TestYieldWithFrozenStandbys(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", slowly)
+	a := newPrimary(t, "a", noStreamTimeout)
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
 	for _, load := range []string{
 		"SELECT 1",
@@ -127,7 +127,7 @@ func TestYieldWithFrozenStandbys(t *testing.T) {
 // does not delay it for long.
 func TestYieldWithAStandbyThatFreezesLate(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", slowly, func(cfg *pgctl.Config) { cfg.YieldPatience = time.Second })
+	a := newPrimary(t, "a", noStreamTimeout, func(cfg *pgctl.Config) { cfg.YieldPatience = time.Second })
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
 	// Keep Yield waiting for the target until the other standby has caught up.
 	thaw := b.freeze(b.receiver())
@@ -154,7 +154,7 @@ func TestYieldWithAStandbyThatFreezesLate(t *testing.T) {
 // hangs. The shutdown stays in progress until an immediate shutdown ends it.
 func TestYieldToATargetThatHangs(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", slowly)
+	a := newPrimary(t, "a", noStreamTimeout)
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
 	// Use a frozen session to hold up the shutdown until the target has been frozen too.
 	client, err := a.connect("client")
@@ -192,8 +192,8 @@ func TestYieldToATargetThatHangs(t *testing.T) {
 func TestSwitchoversInARow(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
-	a := newPrimary(t, "a", slowly)
-	primary, target, third := a, newStandby(t, "b", a, slowly), newStandby(t, "c", a, slowly)
+	a := newPrimary(t, "a", noStreamTimeout)
+	primary, target, third := a, newStandby(t, "b", a, noStreamTimeout), newStandby(t, "c", a, noStreamTimeout)
 	for next := pg.Timeline(2); next <= 5; next++ {
 		primary.sql("INSERT INTO t VALUES (" + strconv.Itoa(int(next)) + ")")
 		target.awaitStreaming(primary)
@@ -238,7 +238,7 @@ func TestSwitchoversInARow(t *testing.T) {
 // TestStopWinsOverYield verifies that an immediate shutdown interrupts a blocked Yield.
 func TestStopWinsOverYield(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", slowly)
+	a := newPrimary(t, "a", noStreamTimeout)
 	b := newStandby(t, "b", a)
 	client, err := a.connect("client")
 	require.NoError(t, err)

@@ -158,7 +158,7 @@ func (c *Files) managed(s State, chosen map[string]bool) []Setting {
 	if s.NoDelay {
 		lines = append(lines, Setting{"recovery_min_apply_delay", "0"})
 	}
-	if s.Turning && !c.userSets(initZero) && !chosen[initZero] {
+	if s.SkipZeroFill && !c.userSets(initZero) && !chosen[initZero] {
 		lines = append(lines, Setting{initZero, "off"})
 	}
 	for _, name := range slices.Sorted(maps.Keys(boundedParameters)) {
@@ -491,9 +491,9 @@ type State struct {
 	Sync     string      `json:"synchronous_standby_names"`
 	Upstream pg.Upstream `json:"upstream"`
 	GateOpen bool        `json:"gate_open"`
-	// Turning is true for a short time after the server is pointed at a new upstream. It disables
+	// SkipZeroFill is true for a short time after the server is pointed at a new upstream. It disables
 	// wal_init_zero.
-	Turning bool `json:"turning,omitempty"`
+	SkipZeroFill bool `json:"turning,omitempty"`
 	// NoDelay makes the server replay WAL immediately, regardless of recovery_min_apply_delay and
 	// max_standby_streaming_delay, until it is next pointed at an upstream.
 	NoDelay bool `json:"no_delay,omitempty"`

@@ -155,7 +155,7 @@ func QuoteSetting(value string) string {
 	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `''`, "\n", `\n`, "\r", `\r`).Replace(value) + "'"
 }
 
-// initZero is the parameter that is disabled while State.Turning is set.
+// initZero is the parameter that is disabled while State.SkipZeroFill is set.
 const initZero = "wal_init_zero"
 
 // SyncedSlotsVersion is the first PostgreSQL version that can synchronize logical slots to

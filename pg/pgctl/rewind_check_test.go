@@ -14,7 +14,7 @@ import (
 )
 
 // dataChecksums returns the checksums of all files in the data directory.
-func (n *node) keptData() map[string]string {
+func (n *node) dataChecksums() map[string]string {
 	n.tb.Helper()
 	kept := make(map[string]string)
 	require.NoError(n.tb, filepath.WalkDir(n.cfg.DataDir, func(path string, entry os.DirEntry, err error) error {
@@ -30,7 +30,7 @@ func (n *node) keptData() map[string]string {
 
 // TestRewindNeedsRemovedWAL verifies that a rewind is refused, with the data intact, if the
 // subsequent recovery would need WAL that the source has removed.
-func TestRewindNeedsWALThatIsGone(t *testing.T) {
+func TestRewindNeedsRemovedWAL(t *testing.T) {
 	t.Parallel()
 	a, b := diverge(t, quick, func(cfg *pgctl.Config) {
 		cfg.Parameters["wal_keep_size"] = "0"
@@ -49,13 +49,13 @@ func TestRewindNeedsWALThatIsGone(t *testing.T) {
 		return oldest() > first
 	})
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
-	before := a.keptData()
+	before := a.dataChecksums()
 	_, err := a.Rewind(a.ctx(), b.up("a"))
 	require.ErrorIs(t, err, pg.ErrRewindImpossible)
 	require.NotErrorIs(t, err, pg.ErrIncompleteCopy)
 	requireFault(t, err, pg.ErrRewindImpossible, a.cfg.DataDir)
 	require.ErrorContains(t, err, "needs WAL file ........"+first+", which the server at "+b.up("a").Address()+" no longer has")
-	for path, text := range a.keptData() {
+	for path, text := range a.dataChecksums() {
 		require.Equal(t, before[path], text, path)
 	}
 	_, err = a.Clone(a.ctx(), b.up("a"))
@@ -65,7 +65,7 @@ func TestRewindNeedsWALThatIsGone(t *testing.T) {
 }
 
 // tablespaceDir creates a directory for a tablespace of a node.
-func (n *node) spaceOf(name string) string {
+func (n *node) tablespaceDir(name string) string {
 	n.tb.Helper()
 	path := filepath.Join(filepath.Dir(n.cfg.DataDir), name)
 	require.NoError(n.tb, os.Mkdir(path, 0o700))
@@ -77,13 +77,13 @@ func (n *node) spaceOf(name string) string {
 
 func TestTablespaces(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", quick, keeping)
-	space := a.spaceOf("space")
+	a := newPrimary(t, "a", quick, keepWAL)
+	space := a.tablespaceDir("space")
 	a.sql("CREATE TABLESPACE far LOCATION '" + space + "'")
 	a.sql("CREATE TABLE s(i int) TABLESPACE far; INSERT INTO s VALUES (1); GRANT ALL ON s TO client")
 
 	// A clone must not overwrite a tablespace location that is in use.
-	b := newNode(t, "b", quick, keeping)
+	b := newNode(t, "b", quick, keepWAL)
 	_, err := b.Clone(b.ctx(), a.up("b"))
 	requireFault(t, err, pg.ErrNotEmpty, space)
 	require.ErrorContains(t, err, "tablespace far of the server at "+a.up("b").Address()+" would be copied to "+space)
@@ -97,7 +97,7 @@ func TestTablespaces(t *testing.T) {
 	require.NoError(t, b.Close())
 	b.cfg.CloneCommand = []string{
 		filepath.Join(b.cfg.BinDir, "pg_basebackup"), "-D", "{dir}", "-d", "{conninfo}", "-X", "stream", "-c", "fast", "-w",
-		"--tablespace-mapping=" + space + "=" + b.spaceOf("mapped"),
+		"--tablespace-mapping=" + space + "=" + b.tablespaceDir("mapped"),
 	}
 	b.open()
 	_, err = b.Clone(b.ctx(), a.up("b"))
@@ -125,14 +125,14 @@ func TestTablespaces(t *testing.T) {
 // a tablespace that was created after the divergence, because pg_rewind cannot create it.
 func TestRewindWithANewTablespace(t *testing.T) {
 	t.Parallel()
-	a, b := diverge(t, quick, keeping)
-	b.sql("CREATE TABLESPACE made LOCATION '" + b.spaceOf("made") + "'")
+	a, b := diverge(t, quick, keepWAL)
+	b.sql("CREATE TABLESPACE made LOCATION '" + b.tablespaceDir("made") + "'")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
-	before := a.keptData()
+	before := a.dataChecksums()
 	_, err := a.Rewind(a.ctx(), b.up("a"))
 	requireFault(t, err, pg.ErrRewindImpossible, a.cfg.DataDir)
 	require.ErrorContains(t, err, "tablespace made at ")
-	for path, text := range a.keptData() {
+	for path, text := range a.dataChecksums() {
 		require.Equal(t, before[path], text, path)
 	}
 }

@@ -12,20 +12,20 @@ import (
 var errStopRequested = errors.New("server is being stopped")
 
 // opLock is the operation lock. It serializes the operations that change the server.
-type turns struct {
+type opLock struct {
 	*base
-	turn chan struct{} // held while an operation is running
+	sem chan struct{} // held while an operation is running
 
 	// The fields below are protected by mu.
-	cancelTurn context.CancelCauseFunc // cancels the running operation; nil if there is none
-	stops      int                     // number of Stop calls in progress
+	cancelOp context.CancelCauseFunc // cancels the running operation; nil if there is none
+	stops    int                     // number of Stop calls in progress
 }
 
 // begin acquires the operation lock. The returned context is canceled with ctx, and also by Stop
 // and Close. The caller must call done.
-func (t *turns) begin(ctx context.Context, what string) (_ context.Context, done func(), err error) {
+func (t *opLock) begin(ctx context.Context, what string) (_ context.Context, done func(), err error) {
 	select {
-	case t.turn <- struct{}{}:
+	case t.sem <- struct{}{}:
 	case <-ctx.Done():
 		return nil, nil, fmt.Errorf("%s: wait for the previous operation: %w", what, context.Cause(ctx))
 	}
@@ -38,27 +38,27 @@ func (t *turns) begin(ctx context.Context, what string) (_ context.Context, done
 	case t.stops > 0:
 		err = errStopRequested
 	default:
-		t.cancelTurn = cancel
+		t.cancelOp = cancel
 		return ctx, func() {
 			t.mu.Lock()
-			t.cancelTurn = nil
+			t.cancelOp = nil
 			t.mu.Unlock()
 			cancel(nil)
-			<-t.turn
+			<-t.sem
 		}, nil
 	}
 	cancel(nil)
-	<-t.turn
+	<-t.sem
 	return nil, nil, fmt.Errorf("%s: %w", what, err)
 }
 
 // beginStop cancels the running operation and acquires the operation lock. Until done is called,
 // only another Stop can begin.
-func (t *turns) beginStop(ctx context.Context) (_ context.Context, done func(), err error) {
+func (t *opLock) beginStop(ctx context.Context) (_ context.Context, done func(), err error) {
 	t.mu.Lock()
 	t.stops++
-	if t.cancelTurn != nil {
-		t.cancelTurn(errStopRequested)
+	if t.cancelOp != nil {
+		t.cancelOp(errStopRequested)
 	}
 	t.mu.Unlock()
 	leave := func() {
@@ -67,28 +67,28 @@ func (t *turns) beginStop(ctx context.Context) (_ context.Context, done func(), 
 		t.mu.Unlock()
 	}
 	select {
-	case t.turn <- struct{}{}:
+	case t.sem <- struct{}{}:
 	case <-ctx.Done():
 		leave()
 		return nil, nil, fmt.Errorf("stop PostgreSQL: wait for the previous operation: %w", context.Cause(ctx))
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	t.mu.Lock()
-	t.cancelTurn = cancel // a later Stop, possibly in immediate mode, can take over
+	t.cancelOp = cancel // a later Stop, possibly in immediate mode, can take over
 	t.mu.Unlock()
 	return ctx, func() {
 		t.mu.Lock()
-		t.cancelTurn = nil
+		t.cancelOp = nil
 		t.mu.Unlock()
 		leave()
 		cancel(nil)
-		<-t.turn
+		<-t.sem
 	}, nil
 }
 
 // untilStop returns a context that ignores the cancellation of ctx and is canceled only by Stop or
 // Close.
-func (t *turns) untilStop(ctx context.Context) (context.Context, context.CancelFunc) {
+func (t *opLock) untilStop(ctx context.Context) (context.Context, context.CancelFunc) {
 	detached, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,7 +98,7 @@ func (t *turns) untilStop(ctx context.Context) (context.Context, context.CancelF
 	case t.closed:
 		cancel(process.ErrClosed)
 	default:
-		t.cancelTurn = cancel
+		t.cancelOp = cancel
 	}
 	return detached, func() { cancel(nil) }
 }
