@@ -9,9 +9,9 @@ import (
 	"github.com/pghad/pghad/internal/leasing"
 )
 
-func init() { //nolint:gochecknoinits // package leasing cannot name the types of this one
-	leasing.LeaseOf = func(lease any) leasing.Lease { return leaseAccess{lease.(*Lease)} }       //nolint:forcetypeassert,errcheck // as documented there
-	leasing.LockerOf = func(locker any) leasing.Locker { return lockerAccess{locker.(*Locker)} } //nolint:forcetypeassert,errcheck // as documented there
+func init() { //nolint:gochecknoinits // package leasing cannot import this package
+	leasing.LeaseOf = func(lease any) leasing.Lease { return leaseAccess{lease.(*Lease)} }       //nolint:forcetypeassert,errcheck // the type is documented in leasing
+	leasing.LockerOf = func(locker any) leasing.Locker { return lockerAccess{locker.(*Locker)} } //nolint:forcetypeassert,errcheck // the type is documented in leasing
 }
 
 // leaseAccess implements leasing.Lease.

@@ -11,35 +11,34 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// acquisition is one attempt of a Locker to take one lock.
+// acquisition is one attempt by a Locker to acquire a lock.
 //
-// When the outcome of its transaction is unknown, the same transaction is sent
-// again. If that succeeds, the first cannot land while this lock is held. If it
-// conflicts and the key stands under this Locker's session, only this
-// acquisition can have written it, unless an earlier one on the same key ended
-// in doubt too. What could land later is remembered as a leak of the
-// session.
+// If the outcome of the transaction is unknown, the same transaction is sent again. If the retry
+// succeeds, the first transaction cannot be applied while the lock is held. If the retry conflicts
+// and the key is bound to this Locker's session, then this acquisition must have written it, unless
+// an earlier acquisition of the same key also had an unknown outcome. A write that could still be
+// applied later is recorded as a leak in the session.
 //
-// A refusal is not believed for ever either. A key that stands under this session, and that no
-// lease and no other acquisition uses, is what a write has left that the store, or a gateway in
-// front of it, had answered with a refusal or with a conflict: it is deleted, and the lock is free.
+// Rejections are not fully trusted either, because the store or a gateway in front of it may report
+// an error or a conflict for a write that was applied. A key that is bound to this session but is
+// not used by a lease or another acquisition is left over from such a write. It is deleted, which
+// frees the lock.
 type acquisition struct {
 	locker *Locker
 	key    string
 	value  []byte
 	with   dcs.Txn
 
-	session *lockerSession
-	doubted bool // an earlier acquisition of the key under this session ended in doubt
-	unknown int  // how many of our transactions may have landed, or may land yet
-	sent    bool // the store was asked for at least one
-	// companion is the revision of a companion key under our session that stands without its key,
-	// and without work: what a holding of this Locker has left whose key was
-	// deleted by hand. Zero: there must be none.
+	session   *lockerSession
+	uncertain bool // an earlier acquisition of the key in this session had an unknown outcome
+	unknown   int  // number of our transactions that may have been or may still be applied
+	sent      bool // at least one transaction was sent
+	// companion is the revision of an unused companion key in our session, left over from a lease
+	// whose lock key was deleted manually. Zero requires the companion key to be absent.
 	companion dcs.Revision
 }
 
-// txn is the transaction that takes the lock under a session.
+// txn returns the transaction that acquires the lock in the given session.
 func (a *acquisition) txn(id dcs.SessionID) dcs.Txn {
 	companion := dcs.Guard{Key: a.key + TwinSuffix, Absent: a.companion == 0, Revision: a.companion}
 	return dcs.Txn{
@@ -48,7 +47,7 @@ func (a *acquisition) txn(id dcs.SessionID) dcs.Txn {
 	}
 }
 
-// writes puts the lock's key and its companion key under a session.
+// writes returns the operations that bind the lock key and its companion key to a session.
 func (a *acquisition) writes(id dcs.SessionID) []dcs.Op {
 	return []dcs.Op{
 		{Key: a.key, Value: a.value, Session: id},
@@ -73,46 +72,46 @@ func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 		}
 	}
 	if err != nil {
-		return nil, a.lose(err)
+		return nil, a.fail(err)
 	}
-	return a.win(ctx, token)
+	return a.succeed(ctx, token)
 }
 
-// join finds the session in force, or opens one, and claims the key in it.
+// join claims the key in the current session, opening a session if necessary.
 func (a *acquisition) join(ctx context.Context) error {
 	return a.locker.inSession(ctx, func(s *lockerSession) error {
-		if held := a.locker.stillWorks(a.key); held != nil {
+		if held := a.locker.blockedByWork(a.key); held != nil {
 			return held
 		}
 		return a.claim(s)
 	})
 }
 
-// pause gives the store a moment before the same transaction is sent again.
+// pause sleeps briefly before the transaction is retried.
 func (a *acquisition) pause(ctx context.Context, try int) error {
 	l := a.locker
 	return timectx.Sleep(ctx, l.cfg.Clock, l.jittered(l.timing.Request/4, a.key, try))
 }
 
-// claim keeps other acquisitions of the key under s out. The caller holds mu.
+// claim excludes other acquisitions of the key in s. The caller must hold mu.
 func (a *acquisition) claim(s *lockerSession) error {
 	if held := s.user(a.key); held != nil {
 		return held
 	}
 	a.session = s
-	a.doubted = s.doubted(a.key)
+	a.uncertain = s.uncertain(a.key)
 	s.claims = append(s.claims, a)
 	return nil
 }
 
-// unclaim is the opposite of claim. The caller holds mu.
+// unclaim reverses claim. The caller must hold mu.
 func (a *acquisition) unclaim() {
 	s := a.session
 	s.claims = slices.DeleteFunc(s.claims, func(other *acquisition) bool { return other == a })
 }
 
-// attempt sends the transaction once. It returns the lock's token, or why there
-// is none and whether another attempt may find out more.
+// attempt sends the transaction once and returns the fencing token. On error, again reports whether
+// a retry may resolve it.
 func (a *acquisition) attempt(ctx context.Context) (token dcs.Revision, again bool, err error) {
 	err = a.session.call(ctx, "taking "+a.key, func(ctx context.Context) (err error) {
 		a.sent = true
@@ -134,14 +133,14 @@ func (a *acquisition) attempt(ctx context.Context) (token dcs.Revision, again bo
 	return 0, a.unknown > 0, err
 }
 
-// afterConflict finds out which holding the key belongs to that was in the way.
+// afterConflict reads the lock key after a conflict to determine who owns it.
 func (a *acquisition) afterConflict(ctx context.Context, conflict error) (token dcs.Revision, again bool, err error) {
 	kv, err := a.session.get(ctx, a.key)
 	switch {
 	case errors.Is(err, dcs.ErrNotFound):
 		return a.afterCompanion(ctx, conflict)
 	case err != nil:
-		return 0, a.unknown > 0, fmt.Errorf("a guard did not hold, and the lock could not be read: %w", err)
+		return 0, a.unknown > 0, fmt.Errorf("read lock key after conflict: %w", err)
 	case kv.Session != a.session.id:
 		return 0, false, &HeldError{Key: a.key, Holder: kv}
 	case a.ours(kv):
@@ -154,82 +153,81 @@ func (a *acquisition) afterConflict(ctx context.Context, conflict error) (token 
 		companion, err := a.session.get(ctx, a.key+TwinSuffix)
 		switch {
 		case err != nil && !errors.Is(err, dcs.ErrNotFound):
-			return 0, a.unknown > 0, fmt.Errorf("a guard did not hold, and the lock's companion key could not be read: %w", err)
-		case err != nil || companion.Session != a.session.id: // no Locker has written it
+			return 0, a.unknown > 0, fmt.Errorf("read companion key after conflict: %w", err)
+		case err != nil || companion.Session != a.session.id: // the key was not written by a Locker
 			return 0, false, &HeldError{Key: a.key, Holder: kv}
 		}
-		// The store has said of the write that it was not carried out. It may have been this
-		// acquisition's, with all of its operations.
-		a.unknown, a.doubted = a.unknown+1, true
+		// The key comes from a write that the store reported as rejected. That write may have been
+		// this acquisition's, including its additional operations.
+		a.unknown, a.uncertain = a.unknown+1, true
 	}
 	if err := a.session.deleteKey(ctx, kv, nil); err != nil {
-		return 0, false, fmt.Errorf("a leftover of an earlier holding is in the way: %w", err)
+		return 0, false, fmt.Errorf("delete leftover key of an earlier lease: %w", err)
 	}
 	return 0, true, conflict
 }
 
-// afterCompanion finds out which holding the companion key belongs to that was in the way while the key itself
-// is not there. It returns conflict if another attempt may do.
+// afterCompanion handles a conflict when the lock key is absent, by determining who owns the
+// companion key. It returns conflict if a retry may succeed.
 func (a *acquisition) afterCompanion(ctx context.Context, conflict error) (token dcs.Revision, again bool, err error) {
 	kv, err := a.session.get(ctx, a.key+TwinSuffix)
 	switch {
 	case errors.Is(err, dcs.ErrNotFound):
 		a.companion = 0
 	case err != nil:
-		return 0, a.unknown > 0, fmt.Errorf("a guard did not hold, and the lock's companion key could not be read: %w", err)
+		return 0, a.unknown > 0, fmt.Errorf("read companion key after conflict: %w", err)
 	case kv.Session != a.session.id:
 		return 0, false, &HeldError{Key: a.key, Holder: kv}
-	default: // no lease under our session needs it, else claim would have refused
+	default: // no lease in our session uses it, or claim would have failed
 		a.companion = kv.Revision
 	}
 	return 0, true, conflict
 }
 
-// ours reports whether a key under our session was written by this acquisition:
-// one of its writes may have landed, and no other write can be the one.
+// ours reports whether this acquisition wrote kv, a key in our session. That is the case if one of
+// its writes may have been applied and no other write can explain the key.
 func (a *acquisition) ours(kv dcs.KV) bool {
 	a.locker.mu.Lock()
 	defer a.locker.unlock()
-	return a.unknown > 0 && !a.doubted && !slices.Contains(a.session.leaks, leak{key: a.key, token: kv.Created})
+	return a.unknown > 0 && !a.uncertain && !slices.Contains(a.session.leaks, leak{key: a.key, token: kv.Created})
 }
 
-// mayBeAdopted reports whether the key is kept for an adoption that may be repeated.
+// mayBeAdopted reports whether the key is being retained for an adoption that may be retried.
 func (a *acquisition) mayBeAdopted() bool {
 	a.locker.mu.Lock()
 	defer a.locker.unlock()
 	return a.session.adopting(a.key, 0)
 }
 
-// leftover reports whether a key under our session, which is not ours, is known to be
-// what an earlier holding or acquisition by this Locker has left behind.
+// leftover reports whether kv, a key in our session that this acquisition did not write, is known
+// to be left over from an earlier lease or acquisition of this Locker.
 func (a *acquisition) leftover(kv dcs.KV) bool {
 	a.locker.mu.Lock()
 	defer a.locker.unlock()
-	return a.doubted || slices.Contains(a.session.leaks, leak{key: a.key, token: kv.Created})
+	return a.uncertain || slices.Contains(a.session.leaks, leak{key: a.key, token: kv.Created})
 }
 
-// win makes the lease, or gives the lock back if the time has run out on the
-// way.
-func (a *acquisition) win(ctx context.Context, token dcs.Revision) (*Lease, error) {
+// succeed creates the lease. If the session expired in the meantime, it releases the lock instead.
+func (a *acquisition) succeed(ctx context.Context, token dcs.Revision) (*Lease, error) {
 	l, s := a.locker, a.session
 	l.mu.Lock()
 	a.unclaim()
 	if a.unknown > 0 {
-		s.doubt(leak{key: a.key})
+		s.addLeak(leak{key: a.key})
 	}
 	if s.expireIfDue() <= 0 {
 		l.unlock()
-		return nil, a.giveBack(ctx, token)
+		return nil, a.releaseLate(ctx, token)
 	}
 	defer l.unlock()
-	l.note(func(log *slog.Logger) {
+	l.logLater(func(log *slog.Logger) {
 		log.Debug("lock acquired", "key", a.key, "token", uint64(token), "session", s.id)
 	})
 	return a.lease(ctx, token, token), nil
 }
 
-// lease makes the lease, in the place of one that has made way for it. The caller
-// holds mu, and the session is in force.
+// lease creates the lease, replacing an earlier lease on the key that has yielded. The caller must
+// hold mu, and the session must be valid.
 func (a *acquisition) lease(ctx context.Context, token, revision dcs.Revision) *Lease {
 	for _, old := range slices.Clone(a.session.leases) {
 		if old.key == a.key {
@@ -245,33 +243,34 @@ func (a *acquisition) lease(ctx context.Context, token, revision dcs.Revision) *
 	return ls
 }
 
-// giveBack deletes a lock that was taken too late. The session has ended, so
-// that the key vanishes with it if it cannot be deleted.
-func (a *acquisition) giveBack(ctx context.Context, token dcs.Revision) error {
+// releaseLate deletes a lock that was acquired too late. The session has already ended, so the key
+// expires with it if the deletion fails.
+func (a *acquisition) releaseLate(ctx context.Context, token dcs.Revision) error {
 	cause := context.Cause(a.session.ctx)
 	kv := dcs.KV{Key: a.key, Created: token, Revision: token, Session: a.session.id}
 	if err := a.session.deleteKey(context.WithoutCancel(ctx), kv, nil); err != nil {
-		a.locker.log.Warn("lock taken too late and not given back, it expires", "key", a.key, "error", err)
+		a.locker.log.Warn("could not release a lock that was acquired too late; it will expire", "key", a.key, "error", err)
 	}
 	if len(a.with.Then) > 0 {
-		return fmt.Errorf("%w: the reply came when the time was up, and the lock was given back: %w", dcs.ErrAmbiguous, cause)
+		return fmt.Errorf("%w: the session expired before the response arrived, so the lock was released: %w", dcs.ErrAmbiguous, cause)
 	}
-	return fmt.Errorf("the reply came when the time was up: %w", cause)
+	return fmt.Errorf("the session expired before the response arrived: %w", cause)
 }
 
-// lose leaves nothing behind that could harm, and words the error.
-func (a *acquisition) lose(err error) error {
+// fail records any keys that the failed acquisition may have leaked, and returns the error for the
+// caller.
+func (a *acquisition) fail(err error) error {
 	l, s := a.locker, a.session
 	l.mu.Lock()
 	defer l.unlock()
 	a.unclaim()
 	switch {
 	case a.unknown > 0:
-		s.doubt(leak{key: a.key})
-	case a.sent && !errors.Is(err, dcs.ErrConflict) && !errors.Is(err, ErrHeld): // after those the key was read
+		s.addLeak(leak{key: a.key})
+	case a.sent && !errors.Is(err, dcs.ErrConflict) && !errors.Is(err, ErrHeld): // after these errors the key has been read
 		s.suspect(a.key, refusalSweeps)
 	}
-	s.endIfInDoubt()
+	s.abandonIfLeaky()
 
 	alone := len(a.with.If) == 0
 	held := errors.Is(err, ErrHeld) || errors.Is(err, dcs.ErrSessionLost)
@@ -280,7 +279,7 @@ func (a *acquisition) lose(err error) error {
 		if errors.Is(err, dcs.ErrAmbiguous) {
 			return err
 		}
-		return fmt.Errorf("%w: %v", dcs.ErrAmbiguous, err) //nolint:errorlint // an unknown outcome is nothing else
+		return fmt.Errorf("%w: %v", dcs.ErrAmbiguous, err) //nolint:errorlint // ErrAmbiguous must not wrap other sentinels
 	case alone && errors.Is(err, dcs.ErrConflict):
 		return &HeldError{Key: a.key}
 	}

@@ -11,41 +11,40 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Adopt takes over a holding that this same holder has under an earlier
-// session: of an agent that was restarted, or of a lease that ended while the
-// store was away. The holding is named by its token, never by the name in its
-// value. In one transaction the key is written under the Locker's present
-// session, with value, and the operations of with are carried out, if the key
-// still is that holding and all guards of with hold; else nothing is. From then
-// on the key does not vanish with the earlier session.
+// Adopt takes over a lock that the same holder acquired in an earlier session, for example before a
+// restart or before its lease expired during a store outage. The lock is identified by its fencing
+// token, never by its value. A single transaction binds the key to the Locker's current session,
+// sets its value and applies the operations in with. The transaction requires that the key still
+// has that token and that all guards in with hold. Afterwards, the key no longer expires with the
+// earlier session.
 //
-// The caller sees to it that no work goes on under the earlier session,
-// and that writes of its own to the lock's key are guarded by the revision of
-// that key: one that got lost, and is guarded by the token alone, can land
-// after the adoption, and take the key back into the earlier session.
+// The caller must ensure that no work is still running under the earlier session. It must also
+// guard its own writes to the lock key by the key's revision. A delayed write that is guarded only
+// by the token could be applied after the adoption and move the key back to the earlier session.
 //
-// The token of the new lease is never smaller than token. It is the same where
-// the store keeps it through a write under another session, and greater where
-// it does not: then the old one is worth nothing any more.
+// The new lease's token is never smaller than token. It is equal on stores that preserve the token
+// when a key moves to another session. On other stores it is greater, and the old token becomes
+// invalid.
 //
-// A lease that this Locker had on the key is forgotten: its Release does
-// nothing. A function that Hold runs under it goes on under the new one, and keeps
-// this Locker from taking the key anew until it has returned. What was lost of this or of an earlier attempt cannot land once the
-// new lease is in force, nor when that has been released.
+// Any earlier lease of this Locker on the key is forgotten, and its Release does nothing. A
+// function that Hold is running under that lease continues under the new one, and this Locker
+// cannot acquire the key again until the function returns. Delayed requests from this or an earlier
+// attempt cannot be applied once the new lease is valid, nor after it is released.
 //
-// Errors: ErrHeld if a lease of this Locker on the key is in force, or is being
-// acquired or released; ErrLockLost if the key is gone or is another holding;
-// ErrReleased if this Locker has released the holding under its present
-// session and could not delete the key yet; dcs.ErrConflict if a guard of with
-// did not hold; ErrUnhealthy; ErrClosed; those of dcs.
+// Adopt returns the errors of package dcs and the following:
+//   - ErrHeld if this Locker has a valid lease on the key, or is acquiring or releasing one
+//   - ErrLockLost if the key was deleted or has a different token
+//   - ErrReleased if this Locker released the lock in its current session but has not yet deleted
+//     the key
+//   - dcs.ErrConflict if a guard in with failed
+//   - ErrUnhealthy or ErrClosed
 //
-// dcs.ErrAmbiguous says that the move and the operations of with may have been
-// carried out, or may be yet. If it comes with ErrLockLost the holding is lost, and
-// only what became of the operations is unknown. Otherwise Adopt may be called
-// again with the same token; unless it is, the Locker deletes the key within
-// a few renewals, or it expires. After every other error nothing was carried
-// out, unless with was empty: then the key may have been moved before it was
-// lost with ErrLockLost or dcs.ErrSessionLost.
+// dcs.ErrAmbiguous means that the transaction may have been applied, or may still be. If the error
+// also wraps ErrLockLost, the lock is lost and only the outcome of the operations in with is
+// unknown. Otherwise Adopt can be retried with the same token; without a retry, the Locker deletes
+// the key within a few renewals, or the key expires. After any other error nothing was applied,
+// with one exception: if with is empty, the key may have been moved before it was lost with
+// ErrLockLost or dcs.ErrSessionLost.
 func (l *Locker) Adopt(ctx context.Context, key string, token dcs.Revision, value []byte, with dcs.Txn) (*Lease, error) {
 	a := &adoption{
 		acquisition: acquisition{locker: l, key: key, value: slices.Clone(value), with: with},
@@ -54,28 +53,25 @@ func (l *Locker) Adopt(ctx context.Context, key string, token dcs.Revision, valu
 	return l.take(ctx, "adopt "+key, a.txn(dcs.Held(key, token), ""), a.run)
 }
 
-// adoption is one attempt of a Locker to move one holding of its own into its
-// present session.
+// adoption is one attempt by a Locker to move one of its own locks into its current session.
 //
-// Each of its transactions is guarded by the revision of the key as it was read
-// before. So at most one of them lands, none can land once anything else was
-// written to the key, and in particular none once the adoption has succeeded.
-// When the key stands under this session, at another revision than was read,
-// only this adoption can have written it, unless an earlier one ended in
-// doubt.
+// Each transaction is guarded by the key's revision as just read. Therefore at most one of them is
+// applied, and none can be applied after any other write to the key, in particular after the
+// adoption has succeeded. If the key is bound to this session at a newer revision than was read,
+// then this adoption must have written it, unless an earlier one had an unknown outcome.
 type adoption struct {
 	acquisition
-	token dcs.Revision // of the holding, under the earlier session
+	token dcs.Revision // fencing token in the earlier session
 
-	repeated bool // an earlier adoption of the holding under this session ended in doubt
+	repeated bool // an earlier adoption of this token in this session had an unknown outcome
 
-	from    dcs.Revision // what the key was when the last transaction was sent
-	written dcs.Revision // the revision of a transaction that has surely landed
-	refused error        // the conflict of a transaction that was sent at from
+	from    dcs.Revision // the key's revision when the last transaction was sent
+	written dcs.Revision // revision of a transaction that was definitely applied
+	refused error        // conflict returned for the transaction sent at revision from
 }
 
-// txn is the transaction that moves the key, as g says it is, and its companion key under a
-// session. As long as the key is there no other holding has a companion key.
+// txn returns the transaction that moves the key and its companion key to a session, provided that
+// g holds. While the key exists, the companion key cannot belong to another holder.
 func (a *adoption) txn(g dcs.Guard, id dcs.SessionID) dcs.Txn {
 	return dcs.Txn{
 		If:   append([]dcs.Guard{g}, a.with.If...),
@@ -90,19 +86,18 @@ func (a *adoption) run(ctx context.Context) (*Lease, error) {
 	for try := 1; ; try++ {
 		kv, again, err := a.attempt(ctx)
 		if err == nil {
-			return a.win(ctx, kv)
+			return a.succeed(ctx, kv)
 		}
 		if !again || try == attempts {
-			return nil, a.lose(ctx, err)
+			return nil, a.fail(ctx, err)
 		}
 		if a.unknown > 0 && a.session.ctx.Err() == nil && a.pause(ctx, try) != nil {
-			return nil, a.lose(ctx, err)
+			return nil, a.fail(ctx, err)
 		}
 	}
 }
 
-// claim refuses what is in use, and what is about to be deleted. The caller
-// holds mu.
+// claim fails if the key is in use or about to be deleted. The caller must hold mu.
 func (a *adoption) claim(s *lockerSession) error {
 	if err := a.acquisition.claim(s); err != nil {
 		return err
@@ -115,26 +110,25 @@ func (a *adoption) claim(s *lockerSession) error {
 	return nil
 }
 
-// mark remembers the adoption as one in doubt, from before it is sent: should
-// the session end meanwhile it is not closed.
-func (a *adoption) mark() {
+// markUncertain records the adoption as having an unknown outcome before it is sent, so that the
+// session is not closed if it ends in the meantime.
+func (a *adoption) markUncertain() {
 	a.locker.mu.Lock()
 	defer a.locker.unlock()
 	if !a.session.ended && !a.session.adopting(a.key, a.token) {
-		a.session.doubt(leak{key: a.key, adopted: a.token})
+		a.session.addLeak(leak{key: a.key, adopted: a.token})
 	}
 }
 
-// attempt reads the key and moves it, unless an earlier attempt has done so. It
-// returns the key under our session, or why it is not there and whether another
-// attempt may find out more.
+// attempt reads the key and moves it, unless an earlier attempt already did. It returns the key as
+// bound to our session. On error, again reports whether a retry may resolve it.
 func (a *adoption) attempt(ctx context.Context) (kv dcs.KV, again bool, err error) {
-	kv, again, err = a.look(ctx)
+	kv, again, err = a.readKey(ctx)
 	if err != nil || a.moved(kv) {
 		return kv, again, err
 	}
 	a.from, a.refused = kv.Revision, nil
-	a.mark()
+	a.markUncertain()
 	err = a.session.call(ctx, "adopting "+a.key, func(ctx context.Context) error {
 		a.sent = true
 		guard := dcs.Guard{Key: a.key, Created: kv.Created, Revision: kv.Revision}
@@ -144,8 +138,8 @@ func (a *adoption) attempt(ctx context.Context) (kv dcs.KV, again bool, err erro
 	})
 	switch {
 	case err == nil:
-		a.unknown++ // until it has been read
-		return a.look(ctx)
+		a.unknown++ // until a read confirms the move
+		return a.readKey(ctx)
 	case errors.Is(err, dcs.ErrAmbiguous) || !dcs.SurelyNotDone(err):
 		a.unknown++
 		return kv, true, err
@@ -159,37 +153,37 @@ func (a *adoption) attempt(ctx context.Context) (kv dcs.KV, again bool, err erro
 	return kv, a.unknown > 0, err
 }
 
-// look reads the key, which is this holding, moved already or not, if the error
-// is nil.
-func (a *adoption) look(ctx context.Context) (kv dcs.KV, again bool, err error) {
+// readKey reads the lock key. A nil error means that it is the lock to be adopted, whether or not
+// it has been moved yet.
+func (a *adoption) readKey(ctx context.Context) (kv dcs.KV, again bool, err error) {
 	kv, err = a.session.get(ctx, a.key)
 	switch {
 	case errors.Is(err, dcs.ErrNotFound):
-		return kv, false, fmt.Errorf("its key is gone: %w", ErrLockLost)
+		return kv, false, fmt.Errorf("the key was deleted: %w", ErrLockLost)
 	case err != nil:
-		return kv, a.unknown > 0 || a.refused != nil, unread(err)
+		return kv, a.unknown > 0 || a.refused != nil, readError(err)
 	case a.moved(kv):
 		return kv, false, nil
 	case a.written != 0:
-		return kv, false, fmt.Errorf("its key was taken out of session %s: %w", a.session.id, ErrLockLost)
-	case !a.isHolding(kv):
-		return kv, false, fmt.Errorf("its key was created again, at %d: %w", kv.Created, ErrLockLost)
+		return kv, false, fmt.Errorf("the key was moved out of session %s: %w", a.session.id, ErrLockLost)
+	case !a.isTarget(kv):
+		return kv, false, fmt.Errorf("the key was recreated at revision %d: %w", kv.Created, ErrLockLost)
 	case a.refused != nil && kv.Revision == a.from:
-		return kv, false, a.refused // it was so all the time: another guard is to blame
+		return kv, false, a.refused // the key is unchanged, so another guard failed
 	}
 	return kv, false, nil
 }
 
-// unread is the error of a read that failed. It may be the context's own, which
-// would say nothing to a caller that has asked for a write.
-func unread(err error) error {
+// readError wraps the error of a failed read. A bare context error would not tell the caller of a
+// write whether anything was applied, so it is reported as ErrUnavailable.
+func readError(err error) error {
 	if errors.Is(err, dcs.ErrUnavailable) || errors.Is(err, dcs.ErrClosed) || errors.Is(err, dcs.ErrInvalid) {
-		return fmt.Errorf("its key could not be read: %w", err)
+		return fmt.Errorf("read lock key: %w", err)
 	}
-	return fmt.Errorf("its key could not be read: %w: %w", dcs.ErrUnavailable, err)
+	return fmt.Errorf("read lock key: %w: %w", dcs.ErrUnavailable, err)
 }
 
-// moved reports whether the key was brought under our session by this adoption.
+// moved reports whether this adoption moved the key to our session.
 func (a *adoption) moved(kv dcs.KV) bool {
 	switch {
 	case a.unknown == 0 || kv.Session != a.session.id || kv.Created < a.token:
@@ -197,13 +191,12 @@ func (a *adoption) moved(kv dcs.KV) bool {
 	case a.written != 0:
 		return kv.Revision >= a.written
 	}
-	return kv.Revision > a.from && !a.doubted
+	return kv.Revision > a.from && !a.uncertain
 }
 
-// isHolding reports whether the key is the holding that is to be moved: by its
-// token, or because an earlier adoption has moved it, to a greater token, and
-// does not know.
-func (a *adoption) isHolding(kv dcs.KV) bool {
+// isTarget reports whether kv is the lock to be adopted. Either its token matches, or an earlier
+// adoption with an unknown outcome moved it and gave it a greater token.
+func (a *adoption) isTarget(kv dcs.KV) bool {
 	l := a.locker
 	l.mu.Lock()
 	defer l.unlock()
@@ -212,25 +205,25 @@ func (a *adoption) isHolding(kv dcs.KV) bool {
 	})
 }
 
-// win makes the lease, and forgets the earlier ones.
-func (a *adoption) win(ctx context.Context, kv dcs.KV) (*Lease, error) {
+// succeed creates the lease and forgets earlier leases on the key.
+func (a *adoption) succeed(ctx context.Context, kv dcs.KV) (*Lease, error) {
 	l, s := a.locker, a.session
 	l.mu.Lock()
 	a.unclaim()
 	if s.expireIfDue() <= 0 {
-		s.doubt(leak{key: a.key, adopted: a.token})
+		s.addLeak(leak{key: a.key, adopted: a.token})
 		cause := context.Cause(s.ctx)
 		l.unlock()
-		return nil, fmt.Errorf("%w: it was moved to session %s, whose time was up when the reply came: %w", dcs.ErrAmbiguous, s.id, cause)
+		return nil, fmt.Errorf("%w: the lock was moved to session %s, which expired before the response arrived: %w", dcs.ErrAmbiguous, s.id, cause)
 	}
 	ls := a.lease(ctx, kv.Created, kv.Revision)
 	idle := l.forget(s, a.key)
-	for _, old := range slices.Clone(l.winding) {
+	for _, old := range slices.Clone(l.stopping) {
 		if old.key == a.key {
-			old.stopped() // what it protected goes on under the new lease
+			old.stopped() // its work continues under the new lease
 		}
 	}
-	l.note(func(log *slog.Logger) {
+	l.logLater(func(log *slog.Logger) {
 		log.Info("lock moved to a new session", "key", a.key, "token", uint64(kv.Created), "before", uint64(a.token), "session", s.id)
 	})
 	l.unlock()
@@ -238,9 +231,8 @@ func (a *adoption) win(ctx context.Context, kv dcs.KV) (*Lease, error) {
 	return ls, nil
 }
 
-// forget drops what is left of earlier holdings of the key, which has been moved
-// to s. It returns the sessions that the caller has to close, since nothing else
-// is unreleased under them. The caller holds mu.
+// forget drops all state about earlier leases on a key that was moved to s. It returns the sessions
+// that have nothing left to release, which the caller must close. The caller must hold mu.
 func (l *Locker) forget(s *lockerSession, key string) (idle []*lockerSession) {
 	for _, other := range l.sessions {
 		left := len(other.leases) + len(other.leaks)
@@ -261,9 +253,9 @@ func (l *Locker) forget(s *lockerSession, key string) (idle []*lockerSession) {
 	return idle
 }
 
-// giveUp drops what adoptions of a holding have left that is no more. It returns
-// the sessions that the caller has to close. The caller holds mu.
-func (l *Locker) giveUp(key string, token dcs.Revision) (idle []*lockerSession) {
+// dropAdoptions drops the pending adoptions of a lock that was lost. It returns the sessions that
+// the caller must close. The caller must hold mu.
+func (l *Locker) dropAdoptions(key string, token dcs.Revision) (idle []*lockerSession) {
 	for _, s := range l.sessions {
 		left := len(s.leaks)
 		s.forgetAdoptions(key, token)
@@ -274,33 +266,34 @@ func (l *Locker) giveUp(key string, token dcs.Revision) (idle []*lockerSession) 
 	return idle
 }
 
-// closeIdle closes sessions under which nothing is left, so that nothing that
-// was lost can land there. It does not insist: they are not renewed any more,
-// and the lease that was won should not wait.
+// closeIdle closes empty sessions, so that no delayed write can be applied in them. It waits for at
+// most one request timeout: the sessions are no longer renewed anyway, and the new lease should not
+// be held up.
 func (l *Locker) closeIdle(ctx context.Context, idle []*lockerSession) {
 	ctx, cancel := timectx.With(ctx, l.cfg.Clock, l.timing.Request, "closing earlier sessions")
 	defer cancel()
 	for _, s := range idle {
 		if err := s.finish(ctx); err != nil {
-			l.log.Warn("session not closed, it expires", "session", s.id, "error", err)
+			l.log.Warn("could not close session; it will expire", "session", s.id, "error", err)
 		}
 	}
 }
 
-// lose leaves nothing behind that could harm, and words the error.
-func (a *adoption) lose(ctx context.Context, err error) error {
+// fail records any keys that the failed adoption may have leaked, and returns the error for the
+// caller.
+func (a *adoption) fail(ctx context.Context, err error) error {
 	l, s := a.locker, a.session
-	fenced := errors.Is(err, ErrLockLost) // nothing can land any more
+	fenced := errors.Is(err, ErrLockLost) // no delayed write can be applied anymore
 	sure := fenced || errors.Is(err, dcs.ErrSessionLost)
 	var idle []*lockerSession
 	l.mu.Lock()
 	a.unclaim()
 	switch {
 	case fenced:
-		idle = l.giveUp(a.key, a.token)
+		idle = l.dropAdoptions(a.key, a.token)
 	case a.unknown > 0 && !sure:
-		s.forgetAdoptions(a.key, 0) // the next sweep skips it again
-		s.doubt(leak{key: a.key, adopted: a.token})
+		s.forgetAdoptions(a.key, 0) // reset, so that the next sweep skips the key again
+		s.addLeak(leak{key: a.key, adopted: a.token})
 	case !a.repeated:
 		s.forgetAdoptions(a.key, a.token)
 		if s.claimFinish() {
@@ -310,7 +303,7 @@ func (a *adoption) lose(ctx context.Context, err error) error {
 	if a.sent && a.unknown == 0 {
 		s.suspect(a.key, refusalSweeps)
 	}
-	s.endIfInDoubt()
+	s.abandonIfLeaky()
 	l.unlock()
 	l.closeIdle(ctx, idle)
 
@@ -320,5 +313,5 @@ func (a *adoption) lose(ctx context.Context, err error) error {
 	case fenced:
 		return fmt.Errorf("%w: %w", dcs.ErrAmbiguous, err)
 	}
-	return fmt.Errorf("%w: %v", dcs.ErrAmbiguous, err) //nolint:errorlint // an unknown outcome is nothing else
+	return fmt.Errorf("%w: %v", dcs.ErrAmbiguous, err) //nolint:errorlint // ErrAmbiguous must not wrap other sentinels
 }

@@ -20,8 +20,8 @@ import (
 	"github.com/pghad/pghad/internal/storefault"
 )
 
-// adopter is a node that holds the lock as long as it can: it adopts what it
-// has lost, also in its next life, and now and then lets go.
+// adopter is a node that holds the lock for as long as it can. It adopts the lock after losing its
+// lease or restarting, and occasionally releases it.
 type adopter struct {
 	w    *lockWorld
 	name string
@@ -30,14 +30,14 @@ type adopter struct {
 	locker *lock.Locker
 	store  *storefault.Store
 	rule   func(storefault.Call) storefault.Fault
-	former []*lock.Lease // of this life, not all released
+	former []*lock.Lease // leases of this incarnation, not all of them released
 
 	mu      sync.Mutex
-	lease   *lock.Lease // that the node relies on
+	lease   *lock.Lease // the lease that the node relies on
 	adopted int
 }
 
-// live starts another life. What the one before has sent may still land.
+// restart starts a new incarnation. Requests from the previous one may still be applied.
 func (a *adopter) live() {
 	ended, cancel := context.WithCancel(background)
 	cancel()
@@ -51,7 +51,7 @@ func (a *adopter) live() {
 	a.store.SetRule(a.rule)
 }
 
-// badNetwork makes a rule by which three calls in ten go wrong.
+// badNetwork returns a rule that injects a fault into 30% of calls.
 func badNetwork(random *rand.Rand) func(storefault.Call) storefault.Fault {
 	delay := func(most time.Duration) time.Duration { return 1 + time.Duration(random.Int64N(int64(most))) }
 	return func(storefault.Call) storefault.Fault {
@@ -83,17 +83,17 @@ func (a *adopter) setLease(ls *lock.Lease, adopted int) {
 	}
 }
 
-// run lives on until ctx ends.
+// run competes for the lock until ctx is done.
 func (a *adopter) run(ctx context.Context) {
 	a.live()
-	var token dcs.Revision // of the holding that is there to be adopted, or zero
+	var token dcs.Revision // token of the lock to adopt, or zero
 	for ctx.Err() == nil {
 		time.Sleep(time.Duration(1+a.rand.IntN(1000)) * time.Millisecond)
 		if a.rand.IntN(5) == 0 {
 			a.setLease(nil, 0)
 			a.live()
 		}
-		if n := len(a.former); n > 0 && a.rand.IntN(4) == 0 { // perhaps once more
+		if n := len(a.former); n > 0 && a.rand.IntN(4) == 0 { // possibly a repeated release
 			_ = a.former[a.rand.IntN(n)].Release(ctx)
 		}
 		var lease *lock.Lease
@@ -129,7 +129,7 @@ func (a *adopter) run(ctx context.Context) {
 	}
 }
 
-// count is a transaction that writes a record as it was read, or nothing.
+// count randomly returns either an empty transaction or a compare-and-swap of a record.
 func (a *adopter) count(ctx context.Context) dcs.Txn {
 	if a.rand.IntN(2) == 0 {
 		return dcs.Txn{}
@@ -144,7 +144,7 @@ func (a *adopter) count(ctx context.Context) dcs.Txn {
 	}
 }
 
-// check requires that a lease in force is what the store shows.
+// check asserts that the node's lease, if valid, matches the key in the store.
 func (a *adopter) check() (inForce bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -153,13 +153,13 @@ func (a *adopter) check() (inForce bool) {
 	}
 	kv := a.w.key(lockKey)
 	require.Equal(a.w.t, a.lease.Session(), kv.Session, "%s relies on a key of another session", a.name)
-	require.Equal(a.w.t, a.lease.Token(), kv.Created, "%s relies on another token", a.name)
+	require.Equal(a.w.t, a.lease.Token(), kv.Created, "%s relies on a stale token", a.name)
 	return true
 }
 
-// TestAdoptUnderFaults lets nodes compete over a bad network, adopt what they
-// have lost, live anew and release more than once. A lease that is in force is
-// always one that the store would show, so that there are never two.
+// TestAdoptUnderFaults has nodes compete over a faulty network while they adopt lost locks, restart
+// and release repeatedly. It verifies that a valid lease always matches the store, which implies
+// that there are never two.
 func TestAdoptUnderFaults(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex

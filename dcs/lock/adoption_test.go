@@ -21,8 +21,8 @@ import (
 
 const recordKey = "/service/test/quorum"
 
-// adoptionTest runs a body in a bubble, over a store that keeps the token of a
-// key that is moved, and over one that does not.
+// adoptionTest runs body in a synctest bubble twice: against a store that preserves the token of a
+// moved key, and against one that does not.
 func adoptionTest(t *testing.T, body func(t *testing.T, w *lockWorld)) {
 	t.Helper()
 	for _, creates := range []bool{false, true} {
@@ -37,8 +37,8 @@ func adoptionTest(t *testing.T, body func(t *testing.T, w *lockWorld)) {
 	}
 }
 
-// loseHolding makes a lease of l that has ended while the store was away, with
-// its key still there. The store is back.
+// expiredLease returns a lease of l that expired during a store outage. The store is reachable
+// again and the key still exists.
 func (w *lockWorld) loseHolding(l *lock.Locker, f *storefault.Store) *lock.Lease {
 	w.t.Helper()
 	lease, err := l.TryAcquire(background, lockKey, []byte("before"))
@@ -47,7 +47,7 @@ func (w *lockWorld) loseHolding(l *lock.Locker, f *storefault.Store) *lock.Lease
 	return lease
 }
 
-// loseContact ends a lease by keeping the store's replies from its holder.
+// loseContact drops the store's replies until the lease expires.
 func (w *lockWorld) loseContact(f *storefault.Store, lease *lock.Lease) {
 	w.t.Helper()
 	f.SetRule(storefault.HalfOpen)
@@ -65,7 +65,7 @@ func (w *lockWorld) key(key string) dcs.KV {
 	return kv
 }
 
-// recording is what an adoption carries: a record that must be as it is now.
+// recording returns a compare-and-swap of recordKey to pass to Adopt.
 func (w *lockWorld) recording(value string) dcs.Txn {
 	w.t.Helper()
 	kv, err := w.admin.Get(background, recordKey)
@@ -78,8 +78,8 @@ func (w *lockWorld) recording(value string) dcs.Txn {
 	}
 }
 
-// requireInForce fails unless the lease is what the store shows, and stays so
-// for longer than any session lives that is not renewed.
+// requireValid asserts that the lease matches the store, and still does after any unrenewed session
+// would have expired.
 func (w *lockWorld) requireInForce(lease *lock.Lease) {
 	w.t.Helper()
 	for range 2 {
@@ -91,8 +91,8 @@ func (w *lockWorld) requireInForce(lease *lock.Lease) {
 	}
 }
 
-// requireFree fails unless another node gets the lock, and keeps it whatever
-// lands yet.
+// requireFree asserts that another node can acquire the lock and keep it despite any delayed
+// writes.
 func (w *lockWorld) requireFree(other *lock.Locker, above dcs.Revision) {
 	w.t.Helper()
 	next, err := other.TryAcquire(background, lockKey, []byte("next"))
@@ -117,21 +117,21 @@ func TestAdoptAfterTheStoreWasAway(t *testing.T) {
 		require.Equal(t, "after", string(w.key(lockKey).Value))
 		require.Equal(t, "1", string(w.key(recordKey).Value))
 
-		require.False(t, w.cluster.Expire(old.Session()), "the old session was closed")
+		require.False(t, w.cluster.Expire(old.Session()), "the old session must be closed")
 		calls := f.Count(storefault.Commit)
 		require.NoError(t, old.Release(background))
 		require.Equal(t, calls, f.Count(storefault.Commit), "nothing to release")
 		w.requireInForce(lease)
 		require.NoError(t, old.Release(background))
-		require.ErrorIs(t, old.Check(), lock.ErrExpired, "an ended lease stays so")
+		require.ErrorIs(t, old.Check(), lock.ErrExpired, "an expired lease stays expired")
 
 		require.NoError(t, lease.Release(background))
 		w.requireFree(b, lease.Token())
 	})
 }
 
-// TestAdoptAfterARestart: another process, which knows nothing but the token;
-// the former one is still about, and does all that a process does at its end.
+// TestAdoptAfterRestart verifies that a new process can adopt a lock from its token alone, and
+// keeps it while the old process shuts down.
 func TestAdoptAfterARestart(t *testing.T) {
 	t.Parallel()
 	for _, end := range []string{"release", "close", "expiry"} {
@@ -159,8 +159,8 @@ func TestAdoptAfterARestart(t *testing.T) {
 	}
 }
 
-// TestAdoptAgainAndAgain: each life takes the holding over from the one before,
-// and all that is left of the earlier ones is given up at last.
+// TestAdoptRepeatedly verifies that a lock can be adopted several times in a row, and that
+// releasing the earlier leases does not affect it.
 func TestAdoptAgainAndAgain(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
@@ -181,12 +181,12 @@ func TestAdoptAgainAndAgain(t *testing.T) {
 		}
 		w.requireInForce(last)
 		require.NoError(t, l.Close(background))
-		require.False(t, w.exists(lockKey), "what was adopted is released like any other lock")
+		require.False(t, w.exists(lockKey), "Close must release an adopted lock")
 	})
 }
 
-// TestAdoptBesideOtherLocks: the old session stays open for a lock that is not
-// released yet, and is closed with that.
+// TestAdoptWithOtherLocks verifies that the old session stays open until its other lock is
+// released.
 func TestAdoptBesideOtherLocks(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
@@ -196,7 +196,7 @@ func TestAdoptBesideOtherLocks(t *testing.T) {
 		old := w.loseHolding(l, f)
 		lease, err := l.Adopt(background, lockKey, old.Token(), nil, dcs.Txn{})
 		require.NoError(t, err)
-		require.True(t, w.exists(other.Key()), "its work may go on")
+		require.True(t, w.exists(other.Key()), "work under the other lock may still be running")
 		require.NoError(t, other.Release(background))
 		require.False(t, w.cluster.Expire(old.Session()))
 		w.requireInForce(lease)
@@ -218,11 +218,11 @@ func TestAdoptRefused(t *testing.T) {
 		}
 		lease, err := l.TryAcquire(background, lockKey, []byte("before"))
 		require.NoError(t, err)
-		require.ErrorIs(t, adopt(lease.Token(), dcs.Txn{}), lock.ErrHeld, "in force")
+		require.ErrorIs(t, adopt(lease.Token(), dcs.Txn{}), lock.ErrHeld, "the lease is still valid")
 		w.loseContact(f, lease)
 		before := w.key(lockKey)
 
-		require.ErrorIs(t, adopt(0, dcs.Txn{}), dcs.ErrInvalid, "by name, never")
+		require.ErrorIs(t, adopt(0, dcs.Txn{}), dcs.ErrInvalid, "a token is required")
 		require.ErrorIs(t, adopt(lease.Token(), dcs.Txn{Then: []dcs.Op{{Key: lockKey}}}), dcs.ErrInvalid)
 		require.ErrorIs(t, adopt(lease.Token()+1, w.recording("1")), lock.ErrLockLost)
 		err = adopt(lease.Token(), dcs.Txn{If: []dcs.Guard{dcs.At(recordKey, 1)}, Then: w.recording("1").Then})
@@ -240,15 +240,15 @@ func TestAdoptRefused(t *testing.T) {
 		require.NotErrorIs(t, err, dcs.ErrAmbiguous)
 		_, err = b.TryAcquire(background, lockKey, nil)
 		require.NoError(t, err)
-		require.ErrorIs(t, adopt(lease.Token(), dcs.Txn{}), lock.ErrLockLost, "somebody else's")
+		require.ErrorIs(t, adopt(lease.Token(), dcs.Txn{}), lock.ErrLockLost, "another node holds the lock")
 		require.NoError(t, l.Close(background))
 		require.ErrorIs(t, adopt(lease.Token(), dcs.Txn{}), lock.ErrClosed)
 		require.False(t, w.exists(recordKey))
 	})
 }
 
-// TestAdoptWhatIsBeingReleased: a holding is not adopted while its release is
-// under way, nor while the Locker goes on trying.
+// TestAdoptRejectsReleasedLock verifies that a lock cannot be adopted while its release is in
+// progress or being retried.
 func TestAdoptWhatIsBeingReleased(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
@@ -278,25 +278,25 @@ func TestAdoptAmbiguous(t *testing.T) {
 		name   string
 		what   storefault.Fault
 		times  int
-		solved bool // by the adoption itself, since it can read what became of it
+		solved bool // Adopt can determine the outcome by reading the key
 	}{
-		{"landed", storefault.Fault{Fail: true}, 1, true},
-		{"not landed", storefault.Fault{Fail: true, Lost: true}, 1, true},
-		{"landed, reply lost", storefault.Fault{Mute: true}, 1, true},
-		{"not landed, reply lost", storefault.Fault{Lost: true}, 1, true},
-		{"landed every time", storefault.Fault{Fail: true}, 9, true},
-		{"twice not landed", storefault.Fault{Fail: true, Lost: true}, 2, true},
-		{"lands before the repetition", storefault.Fault{Fail: true, Late: time.Millisecond}, 1, true},
-		{"lands after the repetition", storefault.Fault{Fail: true, Late: 20 * time.Second}, 1, true},
-		{"never landed", storefault.Fault{Fail: true, Lost: true}, 9, false},
-		{"lands after a while", storefault.Fault{Fail: true, Late: 2 * time.Second}, 9, false},
-		{"lands late", storefault.Fault{Fail: true, Late: 5 * time.Second}, 9, false},
-		{"lands when all is over", storefault.Fault{Fail: true, Late: time.Minute}, 9, false},
+		{"applied", storefault.Fault{Fail: true}, 1, true},
+		{"not applied", storefault.Fault{Fail: true, Lost: true}, 1, true},
+		{"applied, reply lost", storefault.Fault{Mute: true}, 1, true},
+		{"not applied, reply lost", storefault.Fault{Lost: true}, 1, true},
+		{"applied every time", storefault.Fault{Fail: true}, 9, true},
+		{"not applied twice", storefault.Fault{Fail: true, Lost: true}, 2, true},
+		{"applied before the retry", storefault.Fault{Fail: true, Late: time.Millisecond}, 1, true},
+		{"applied after the retry", storefault.Fault{Fail: true, Late: 20 * time.Second}, 1, true},
+		{"never applied", storefault.Fault{Fail: true, Lost: true}, 9, false},
+		{"applied after a short delay", storefault.Fault{Fail: true, Late: 2 * time.Second}, 9, false},
+		{"applied late", storefault.Fault{Fail: true, Late: 5 * time.Second}, 9, false},
+		{"applied after everything else", storefault.Fault{Fail: true, Late: time.Minute}, 9, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			for _, again := range []time.Duration{never, 0, 3 * time.Second} {
-				t.Run(fmt.Sprintf("again after %s", again), func(t *testing.T) {
+				t.Run(fmt.Sprintf("retry after %s", again), func(t *testing.T) {
 					t.Parallel()
 					adoptionTest(t, func(t *testing.T, w *lockWorld) {
 						adoptAmbiguous(t, w, storefault.First(tc.times, adopting, tc.what), tc.solved, again)
@@ -306,7 +306,7 @@ func TestAdoptAmbiguous(t *testing.T) {
 		})
 	}
 	for _, again := range []time.Duration{never, 0, 3 * time.Second} {
-		t.Run(fmt.Sprintf("landed, and then nothing can be read, again after %s", again), func(t *testing.T) {
+		t.Run(fmt.Sprintf("applied but reads fail, retry after %s", again), func(t *testing.T) {
 			t.Parallel()
 			adoptionTest(t, func(t *testing.T, w *lockWorld) {
 				blind := false
@@ -322,8 +322,8 @@ func TestAdoptAmbiguous(t *testing.T) {
 	}
 }
 
-// adoptAmbiguous adopts under a rule, which is lifted when that has returned,
-// and once more, unless again is negative.
+// adoptAmbiguous calls Adopt under a fault rule and then removes the rule. If the outcome is
+// unknown, it retries after the delay again, unless that is negative.
 func adoptAmbiguous(t *testing.T, w *lockWorld, rule func(storefault.Call) storefault.Fault, solved bool, again time.Duration) {
 	t.Helper()
 	l, f := w.node("a")
@@ -337,7 +337,7 @@ func adoptAmbiguous(t *testing.T, w *lockWorld, rule func(storefault.Call) store
 		require.NotErrorIs(t, err, lock.ErrLockLost)
 		if again < 0 {
 			time.Sleep(20 * time.Second)
-			require.False(t, w.exists(lockKey), "the key is let go")
+			require.False(t, w.exists(lockKey), "the key must be deleted")
 			require.NoError(t, old.Release(background))
 			w.requireFree(b, old.Token())
 			return
@@ -347,16 +347,17 @@ func adoptAmbiguous(t *testing.T, w *lockWorld, rule func(storefault.Call) store
 	}
 	require.NoError(t, err)
 	record := w.key(recordKey)
-	require.Equal(t, record.Revision, w.key(lockKey).Revision, "the operations were carried out with the move")
+	require.Equal(t, record.Revision, w.key(lockKey).Revision, "the operations must be applied together with the move")
 	require.NoError(t, old.Release(background))
 	w.requireInForce(lease)
 	require.NoError(t, lease.Release(background))
 	w.requireFree(b, lease.Token())
-	require.Equal(t, record, w.key(recordKey), "nothing has landed since")
+	require.Equal(t, record, w.key(recordKey), "no delayed write may be applied")
 }
 
-// TestAdoptIsNotMistaken: an earlier adoption that ended in doubt lands while a
-// later one is in doubt. What the later one carries was not carried out.
+// TestAdoptDistinguishesEarlierAttempt verifies that an adoption with an unknown outcome does not
+// report success when it was an earlier, delayed adoption that moved the key. The later adoption's
+// operations were not applied.
 func TestAdoptIsNotMistaken(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
@@ -391,12 +392,12 @@ func TestAdoptIsNotMistaken(t *testing.T) {
 	})
 }
 
-// TestAdoptLandsAfterTheRelease: of two attempts the first lands when the lease
-// that the second has got was released, and somebody else holds the lock.
+// TestDelayedAdoptAfterRelease verifies that a delayed first attempt has no effect after the lease
+// from the retry was released, whether or not another node holds the lock by then.
 func TestAdoptLandsAfterTheRelease(t *testing.T) {
 	t.Parallel()
 	for _, taken := range []bool{false, true} {
-		t.Run(fmt.Sprintf("taken by another %t", taken), func(t *testing.T) {
+		t.Run(fmt.Sprintf("acquired by another node %t", taken), func(t *testing.T) {
 			t.Parallel()
 			adoptionTest(t, func(t *testing.T, w *lockWorld) {
 				l, f := w.node("a")
@@ -419,8 +420,8 @@ func TestAdoptLandsAfterTheRelease(t *testing.T) {
 	}
 }
 
-// TestAdoptDuringALostRelease: what the former life has sent to delete its key
-// lands after the adoption, and finds another revision.
+// TestAdoptDuringDelayedRelease verifies that a delayed deletion from the previous holder fails
+// after the adoption, because the revision has changed.
 func TestAdoptDuringALostRelease(t *testing.T) {
 	t.Parallel()
 	for _, same := range []bool{true, false} {
@@ -454,8 +455,8 @@ func TestAdoptDuringALostRelease(t *testing.T) {
 	}
 }
 
-// TestAdoptWhileBeingReleased: the release of the former life is under way; who
-// comes first at the store has it.
+// TestAdoptRacesWithRelease verifies that when an adoption races with the previous holder's
+// release, the first request to reach the store wins.
 func TestAdoptWhileBeingReleased(t *testing.T) {
 	t.Parallel()
 	for _, late := range []time.Duration{0, time.Second} {
@@ -470,7 +471,7 @@ func TestAdoptWhileBeingReleased(t *testing.T) {
 				synctest.Wait()
 				time.Sleep(time.Second / 2)
 				lease, err := l.Adopt(background, lockKey, old.Token(), nil, dcs.Txn{})
-				require.NoError(t, <-released, "the key is not the old lease's any more")
+				require.NoError(t, <-released, "the key no longer belongs to the old lease")
 				if late == 0 {
 					require.ErrorIs(t, err, lock.ErrLockLost)
 					require.False(t, w.exists(lockKey))
@@ -483,8 +484,8 @@ func TestAdoptWhileBeingReleased(t *testing.T) {
 	}
 }
 
-// TestAdoptWhatAnAttemptHasLeft: an acquisition that ended in doubt has brought
-// the key under the present session. Its sweep was on the way.
+// TestAdoptLeakedKey verifies that a key leaked by an acquisition with an unknown outcome can be
+// adopted, and survives the deletion that the sweep had already sent.
 func TestAdoptWhatAnAttemptHasLeft(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
@@ -503,8 +504,8 @@ func TestAdoptWhatAnAttemptHasLeft(t *testing.T) {
 	})
 }
 
-// TestAdoptTooLate: the machine sleeps while a reply is on its way. What was
-// moved may be moved again while its session lives.
+// TestAdoptTooLate suspends the host while a reply is in flight. It verifies that the moved key can
+// be adopted again while its session is alive.
 func TestAdoptTooLate(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{storefault.Commit, storefault.Get} {
@@ -531,15 +532,15 @@ func TestAdoptTooLate(t *testing.T) {
 				require.NotEqual(t, old.Session(), between)
 				lease, err := l.Adopt(background, lockKey, old.Token(), nil, dcs.Txn{})
 				require.NoError(t, err)
-				require.False(t, w.cluster.Expire(between), "it was closed")
+				require.False(t, w.cluster.Expire(between), "the intermediate session must be closed")
 				w.requireInForce(lease)
 			})
 		})
 	}
 }
 
-// TestAdoptInterrupted: the store goes away while a holding is adopted, for
-// longer than the new session lasts. When it is back the holding is still there.
+// TestAdoptInterrupted cuts off the store during an adoption until the new session has expired
+// locally. It verifies that the lock still exists afterwards and can be adopted or released.
 func TestAdoptInterrupted(t *testing.T) {
 	t.Parallel()
 	for _, end := range []string{"again", "close", "lost"} {
@@ -563,7 +564,7 @@ func TestAdoptInterrupted(t *testing.T) {
 				case "again":
 					lease, err := l.Adopt(background, lockKey, old.Token(), nil, w.recording("2"))
 					require.NoError(t, err)
-					require.False(t, w.cluster.Expire(between.Session), "it was closed")
+					require.False(t, w.cluster.Expire(between.Session), "the intermediate session must be closed")
 					w.requireInForce(lease)
 				case "close":
 					require.NoError(t, l.Close(background))
@@ -575,15 +576,15 @@ func TestAdoptInterrupted(t *testing.T) {
 					require.NotErrorIs(t, err, dcs.ErrAmbiguous)
 					ends := f.Count(storefault.End)
 					require.NoError(t, l.Close(background))
-					require.LessOrEqual(t, f.Count(storefault.End)-ends, 2, "nothing is left of the one in between")
+					require.LessOrEqual(t, f.Count(storefault.End)-ends, 2, "the intermediate session must be forgotten")
 				}
 			})
 		})
 	}
 }
 
-// TestAdoptLosesAtOnce: the transaction has landed, and before its token is known
-// the key is deleted, or taken into another session.
+// TestAdoptLostImmediately verifies the error when the transaction is applied, but the key is
+// deleted or moved to another session before its token is read.
 func TestAdoptLosesAtOnce(t *testing.T) {
 	t.Parallel()
 	for _, deleted := range []bool{true, false} {
@@ -621,8 +622,8 @@ func TestAdoptLosesAtOnce(t *testing.T) {
 	}
 }
 
-// TestAdoptIsBounded: an adoption waits neither for a context that has ended,
-// nor for the old session to be closed.
+// TestAdoptIsBounded verifies that Adopt returns when its context is canceled, and does not wait
+// indefinitely for the old session to close.
 func TestAdoptIsBounded(t *testing.T) {
 	t.Parallel()
 	t.Run("context", func(t *testing.T) {
@@ -653,13 +654,13 @@ func TestAdoptIsBounded(t *testing.T) {
 			require.LessOrEqual(t, time.Since(start), leasing.DefaultRequest+10*time.Millisecond)
 			require.NoError(t, old.Release(background))
 			w.requireInForce(lease)
-			require.False(t, w.cluster.Expire(old.Session()), "it has expired")
+			require.False(t, w.cluster.Expire(old.Session()), "the old session must have expired")
 		})
 	})
 }
 
-// TestAdoptSessionLost: the new session is lost on the way; the key is still
-// under the old one.
+// TestAdoptSessionLost verifies that the key stays in the old session if the new session is lost
+// during the adoption.
 func TestAdoptSessionLost(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
@@ -678,7 +679,8 @@ func TestAdoptSessionLost(t *testing.T) {
 	})
 }
 
-// TestAdoptFencedInDoubt: the outcome is unknown, and then the key is gone.
+// TestAdoptAmbiguousThenDeleted verifies the error when the outcome is unknown and the key is then
+// deleted.
 func TestAdoptFencedInDoubt(t *testing.T) {
 	t.Parallel()
 	for _, with := range []bool{false, true} {
@@ -709,8 +711,8 @@ func TestAdoptFencedInDoubt(t *testing.T) {
 	}
 }
 
-// TestAdoptRewrittenMeanwhile: a late write of the former life changes the value
-// between reading and moving.
+// TestAdoptConcurrentWrite verifies that Adopt retries when a delayed write from the previous
+// holder changes the key between the read and the move.
 func TestAdoptRewrittenMeanwhile(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
@@ -732,8 +734,8 @@ func TestAdoptRewrittenMeanwhile(t *testing.T) {
 	})
 }
 
-// TestAdoptUnderWork: the work of the lost lease goes on under the new one, and
-// returns at its own pace.
+// TestAdoptWithRunningWork verifies that work started under the expired lease can return later
+// without affecting the new lease.
 func TestAdoptUnderWork(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
@@ -758,8 +760,8 @@ func TestAdoptUnderWork(t *testing.T) {
 	})
 }
 
-// TestAdoptEndsTheFormerLife: a former life that is not over, against what Adopt
-// asks of its caller, loses its lease with the next renewal.
+// TestAdoptEndsPreviousLease verifies that a previous holder that is still running, which violates
+// the contract of Adopt, loses its lease at the next renewal.
 func TestAdoptEndsTheFormerLife(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {

@@ -14,12 +14,11 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// BenchmarkLocker measures locks beside those of etcd's own package, on one etcd.
-// The round trips of one operation are counted on the way through a proxy, and
-// the time is taken without it. Those of a hand-over include the other's beginning
-// to wait, its time does not.
+// BenchmarkLocker compares Locker with etcd's concurrency package on a single etcd server. Round
+// trips are counted through a proxy, and time is measured without it. For a handover, the round
+// trips include the waiter starting to wait, but the time does not.
 //
-//	go test ./ha -run '^$' -bench Locker
+//	go test ./dcs/lock -run '^$' -bench Locker
 func BenchmarkLocker(b *testing.B) {
 	server := testbed.StartEtcd(b)
 	counter := startRPCCounter(b, server)
@@ -82,7 +81,7 @@ func theirSession(b *testing.B, c *clientv3.Client) *concurrency.Session {
 	b.Helper()
 	session, err := concurrency.NewSession(c, concurrency.WithTTL(concurrencyTTL))
 	require.NoError(b, err)
-	b.Cleanup(func() { _ = session.Close() }) // the client may be closed before
+	b.Cleanup(func() { _ = session.Close() }) // the client may already be closed
 	return session
 }
 
@@ -98,8 +97,8 @@ func ourLock(b *testing.B, endpoint string) func(string) error {
 	}
 }
 
-// handOver lets two holders hand a lock to each other. It measures from one's
-// release until the other, who has waited, has the lock.
+// handOver passes a lock back and forth between two holders. It measures the time from the release
+// until the waiter has the lock.
 func handOver(b *testing.B, lock [2]func(ctx context.Context, key string) (unlock func() error, err error)) func(string) error {
 	b.Helper()
 	type held struct {
@@ -123,7 +122,7 @@ func handOver(b *testing.B, lock [2]func(ctx context.Context, key string) (unloc
 			next <- held{unlock, err}
 		}(turn)
 		b.StopTimer()
-		time.Sleep(20 * time.Millisecond) // so that it waits
+		time.Sleep(20 * time.Millisecond) // let the waiter start waiting
 		b.StartTimer()
 		if err := present(); err != nil {
 			return err
@@ -164,8 +163,8 @@ func ourHandOver(b *testing.B, endpoint string) func(string) error {
 	return handOver(b, lock)
 }
 
-// BenchmarkLockerRenewal is what one renewal takes: alone, and in a store that is
-// full of others.
+// BenchmarkLockerRenewal measures one renewal, in an empty store and in a store with many other
+// sessions and keys.
 func BenchmarkLockerRenewal(b *testing.B) {
 	server := testbed.StartEtcd(b)
 	endpoint := server.Endpoints()[0]

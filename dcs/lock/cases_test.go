@@ -20,30 +20,30 @@ import (
 )
 
 var lockCases = append([]lockCase{
-	{"OneHolder", "two nodes hold one lock at once.", lockOneHolder},
-	{"TokenGrows", "a late write of an earlier holder passes the guard of a later one.", lockTokenGrows},
-	{"GuardFences", "a former holder overwrites what the present one has written.", lockGuardFences},
-	{"CountedFromSending", "with slow replies a node believes that it holds the lock when the store has given it to another.", lockCountedFromSending},
-	{"ManyLocksOneSession", "each lock costs a session of its own, or losing one loses another.", lockManyLocksOneSession},
-	{"IdleCost", "holders that do nothing load the store.", lockIdleCost},
-	{"WaiterIsWoken", "a lock that was let go on purpose stays unused for as long as a look around takes.", lockWaiterIsWoken},
-	{"HoldReleasesAfterWork", "the next holder starts while the work of the last one still runs.", lockHoldReleasesAfterWork},
-	{"HeldByName", "a restarted node takes its former life's lock for its own, and loses it unnoticed.", lockHeldByName},
-	{"KeyDeleted", "a holder whose lock an operator has deleted goes on for ever.", lockKeyDeleted},
-	{"KeyDeletedNobodyKnows", "a lock that an operator has deleted is another's while its holder still works.", lockKeyDeletedNobodyKnows},
-	{"KeyDeletedUnreleased", "a lock that an operator has deleted is another's before the work under it has stopped, or is nobody's for ever.", lockKeyDeletedUnreleased},
-	{"TwinDeleted", "what protects a lock from being deleted is gone for good once it was deleted itself.", lockTwinDeleted},
-	{"ReleaseAfterLoss", "the late release of a former holder frees the present holder's lock.", lockReleaseAfterLoss},
-	{"SessionEnded", "a holder whose session the store has ended goes on.", lockSessionEnded},
-	{"PausedHolder", "a process that stood still goes on as the holder of a lock that is another's by now.", lockPausedHolder},
-	{"WallClockStep", "a machine that has slept believes that no time has passed, or a clock that was set back prolongs a lease.", lockWallClockStep},
-	{"GateCloses", "a node that is not fit to lead keeps the lock.", lockGateCloses},
-	{"CarriesATransaction", "a lock is taken, and what belongs to it is not written, or the other way round.", lockCarriesATransaction},
-	{"Adopt", "a restarted node loses the lock that it had, or two processes rely on one holding.", lockAdopt},
-	{"CancelWhileWinning", "a lock is held by nobody who knows of it, and blocks everybody.", lockCancelWhileWinning},
-	{"CloseReleasesAll", "a program that ends in order blocks others as if it had crashed.", lockCloseReleasesAll},
-	{"BadInput", "a mistake in the caller's program looks like an outage, or is waited for.", lockBadInput},
-	{"StoreClosed", "a program waits for a store that it has closed.", lockStoreClosed},
+	{"OneHolder", "two nodes can hold the same lock at once.", lockOneHolder},
+	{"TokenGrows", "a delayed write from an earlier holder can pass the guard of a later holder.", lockTokenGrows},
+	{"GuardFences", "a former holder can overwrite the current holder's data.", lockGuardFences},
+	{"CountedFromSending", "with slow replies, a node can believe that it holds a lock that the store has granted to another node.", lockCountedFromSending},
+	{"ManyLocksOneSession", "each lock needs its own session, or losing one lock affects another.", lockManyLocksOneSession},
+	{"IdleCost", "idle holders put unnecessary load on the store.", lockIdleCost},
+	{"WaiterIsWoken", "a released lock stays unused until the waiter's next poll.", lockWaiterIsWoken},
+	{"HoldReleasesAfterWork", "the next holder can start while the previous holder's work is still running.", lockHoldReleasesAfterWork},
+	{"HeldByName", "a restarted node mistakes its predecessor's lock for its own, and can lose it without noticing.", lockHeldByName},
+	{"KeyDeleted", "a holder never notices that an operator deleted its lock.", lockKeyDeleted},
+	{"KeyDeletedUnnoticed", "after an operator deletes a lock, another node can acquire it while the holder is still working.", lockKeyDeletedNobodyKnows},
+	{"KeyDeletedUnreleased", "after an operator deletes a lock, it is granted before the holder's work has stopped, or is never granted again.", lockKeyDeletedUnreleased},
+	{"TwinDeleted", "a deleted companion key is not restored, which leaves the lock unprotected against deletion.", lockTwinDeleted},
+	{"ReleaseAfterLoss", "a late release by a former holder frees the current holder's lock.", lockReleaseAfterLoss},
+	{"SessionEnded", "a holder continues after the store has ended its session.", lockSessionEnded},
+	{"PausedHolder", "a paused process resumes as the holder of a lock that another node has acquired.", lockPausedHolder},
+	{"WallClockStep", "a suspended host does not notice the elapsed time, or setting the clock back extends a lease.", lockWallClockStep},
+	{"HealthCheckFails", "an unhealthy node keeps the lock.", lockGateCloses},
+	{"CarriesATransaction", "acquiring a lock and applying the accompanying operations is not atomic.", lockCarriesATransaction},
+	{"Adopt", "a restarted node loses its lock, or two processes rely on the same lock.", lockAdopt},
+	{"CancelDuringAcquire", "a lock can be held without its owner knowing, which blocks all other nodes.", lockCancelWhileWinning},
+	{"CloseReleasesAll", "a clean shutdown blocks other nodes as long as a crash does.", lockCloseReleasesAll},
+	{"BadInput", "a programming error is reported as an outage, or is retried indefinitely.", lockBadInput},
+	{"StoreClosed", "a program keeps waiting for a store that it has closed.", lockStoreClosed},
 }, slices.Concat(unknownOutcomes(), refusals(), overlaps())...)
 
 func lockOneHolder(b *lockBench) {
@@ -54,8 +54,8 @@ func lockOneHolder(b *lockBench) {
 	require.NoError(t, lease.Check())
 	require.Equal(t, b.key, lease.Key())
 	b.shows(lease)
-	for _, l := range []*lock.Locker{a, other} { // the holder itself included
-		held := b.refused(l)
+	for _, l := range []*lock.Locker{a, other} { // including the holder itself
+		held := b.requireHeld(l)
 		require.Equal(t, b.key, held.Key)
 		require.Equal(t, "a", string(held.Holder.Value))
 		require.Equal(t, lease.Token(), held.Holder.Created)
@@ -69,7 +69,7 @@ func lockOneHolder(b *lockBench) {
 	require.NoError(t, lease.Release(b.ctx))
 	require.ErrorIs(t, lease.Check(), lock.ErrReleased)
 	require.ErrorIs(t, context.Cause(lease.Context()), lock.ErrReleased)
-	require.NoError(t, lease.Release(b.ctx), "once more is nothing")
+	require.NoError(t, lease.Release(b.ctx), "a second release is a no-op")
 	_, err = other.Holder(b.ctx, b.key)
 	require.ErrorIs(t, err, dcs.ErrNotFound)
 	require.NoError(t, b.acquire(other, "other").Check())
@@ -84,7 +84,7 @@ func lockTokenGrows(b *lockBench) {
 	}{
 		{"release", func(ls *lock.Lease) { require.NoError(t, ls.Release(b.ctx)) }},
 		{"deletion", func(ls *lock.Lease) { b.deleteKey(ls.Key()) }},
-		{"end of the session", func(*lock.Lease) { require.NoError(t, f.Session().Close(b.ctx)) }},
+		{"session closed", func(*lock.Lease) { require.NoError(t, f.Session().Close(b.ctx)) }},
 		{"expiry", func(ls *lock.Lease) {
 			f.SetRule(storefault.Partitioned)
 			require.Error(t, b.ended(ls))
@@ -118,7 +118,7 @@ func lockGuardFences(b *lockBench) {
 	b.fenced(old)
 	require.NoError(t, b.write(lease))
 
-	// A lock's value may be rewritten by its holder, and stays guarded as before.
+	// The holder may rewrite the lock's value without invalidating the guard.
 	_, err := f.Commit(b.ctx, dcs.Txn{
 		If: []dcs.Guard{lease.Guard()}, Then: []dcs.Op{{Key: b.key, Value: []byte("b too"), Session: lease.Session()}},
 	})
@@ -129,8 +129,8 @@ func lockGuardFences(b *lockBench) {
 	b.shows(lease)
 }
 
-// lockCountedFromSending delays replies: a lease may be worth no more than its
-// TTL from the moment at which the renewal was handed to the store.
+// lockCountedFromSending delays replies and verifies that the lease deadline is measured from when
+// the renewal was sent.
 func lockCountedFromSending(b *lockBench) {
 	t := b.t
 	const delay = 700 * time.Millisecond
@@ -190,7 +190,7 @@ func lockManyLocksOneSession(b *lockBench) {
 	}
 }
 
-// lockIdleCost counts what a holder of many locks sends while it does nothing.
+// lockIdleCost counts the requests of an idle holder of many locks.
 func lockIdleCost(b *lockBench) {
 	t := b.t
 	l, f := b.node(patient)
@@ -222,7 +222,7 @@ func lockIdleCost(b *lockBench) {
 	require.LessOrEqual(t, calls[storefault.Commit], calls[storefault.Renew], "%v", sent)
 }
 
-// lockWaiterIsWoken: by its own clock the waiter would look again after minutes.
+// lockWaiterIsWoken verifies that a release wakes a waiter whose next poll is minutes away.
 func lockWaiterIsWoken(b *lockBench) {
 	t := b.t
 	a, _ := b.node(patient)
@@ -240,16 +240,15 @@ func lockWaiterIsWoken(b *lockBench) {
 	require.Greater(t, got.Token(), lease.Token())
 }
 
-// lockHoldReleasesAfterWork lets work take its time after it was told to stop:
-// until the lease was renewed twice more, or is lost by a release that should
-// have waited.
+// lockHoldReleasesAfterWork verifies that Hold keeps the lock while canceled work shuts down. The
+// work continues until the lease has been renewed twice more, or is lost by a premature release.
 func lockHoldReleasesAfterWork(b *lockBench) {
 	t := b.t
 	a, f := b.node(patient)
 	other, _ := b.node(patient)
 	ctx, cancel := context.WithCancel(b.ctx)
 	returned := make(chan error, 1)
-	tired := errors.New("tired")
+	tired := errors.New("work failed")
 	begun, stopping := make(chan *lock.Lease, 1), make(chan struct{})
 	finish, finishWork := context.WithCancel(b.ctx)
 	defer finishWork()
@@ -270,9 +269,9 @@ func lockHoldReleasesAfterWork(b *lockBench) {
 	b.until("the lease is renewed twice, or lost", func() bool {
 		return f.Count(storefault.Renew) >= renewals+2 || lease.Check() != nil
 	})
-	require.NoError(t, lease.Check(), "the lock was let go while the work runs")
+	require.NoError(t, lease.Check(), "the lock was released while the work was running")
 	b.shows(lease)
-	require.Equal(t, lease.Token(), b.refused(other).Holder.Created)
+	require.Equal(t, lease.Token(), b.requireHeld(other).Holder.Created)
 	finishWork()
 	require.ErrorIs(t, <-returned, tired)
 	_, exists := b.read(b.key)
@@ -280,8 +279,8 @@ func lockHoldReleasesAfterWork(b *lockBench) {
 	require.Greater(t, b.acquire(other, "b").Token(), lease.Token())
 }
 
-// lockHeldByName: the former life of a node is not over for the store. Neither
-// its name nor anything else in the lock's value makes the lock this life's.
+// lockHeldByName verifies that a restarted node does not treat a lock as its own just because the
+// value contains its name. The previous incarnation's session is still alive.
 func lockHeldByName(b *lockBench) {
 	t := b.t
 	former, _ := b.node(lazy)
@@ -292,7 +291,7 @@ func lockHeldByName(b *lockBench) {
 	b.shows(lease)
 	require.NoError(t, lease.Release(b.ctx))
 
-	_, err = dcs.Create(b.ctx, b.admin, b.key, []byte("a"), "") // by hand
+	_, err = dcs.Create(b.ctx, b.admin, b.key, []byte("a"), "") // created manually
 	require.NoError(t, err)
 	_, err = again.TryAcquire(b.ctx, b.key, []byte("a"))
 	require.ErrorIs(t, err, lock.ErrHeld)
@@ -316,25 +315,25 @@ func lockKeyDeleted(b *lockBench) {
 	b.renewed(next, 1)
 	b.shows(next)
 	require.NoError(t, next.Release(b.ctx))
-	require.Equal(t, kept.Session(), b.acquire(a, "a").Session(), "the session is as good as before")
+	require.Equal(t, kept.Session(), b.acquire(a, "a").Session(), "the session must still be usable")
 }
 
-// lockKeyDeletedNobodyKnows: nobody else gets the lock before its holder has
-// noticed, and has let go of it; another lock of the same session lives on.
-func lockKeyDeletedNobodyKnows(b *lockBench) {
+// lockKeyDeletedUnnoticed verifies that no other node can acquire a lock whose key was deleted
+// until the holder has released it.
+func lockKeyDeletedUnnoticed(b *lockBench) {
 	t := b.t
 	a, _ := b.node(lazy)
 	other, _ := b.node(patient)
 	held := b.acquire(a, "a")
 	b.deleteKey(b.key)
 	for _, l := range []*lock.Locker{a, other} {
-		_ = b.refused(l)
+		_ = b.requireHeld(l)
 	}
-	require.Equal(t, b.key+lock.TwinSuffix, b.refused(other).Holder.Key)
+	require.Equal(t, b.key+lock.TwinSuffix, b.requireHeld(other).Holder.Key)
 	holder, err := other.Holder(b.ctx, b.key)
 	require.NoError(t, err)
 	require.Equal(t, held.Session(), holder.Session)
-	require.NoError(t, held.Check(), "it cannot know")
+	require.NoError(t, held.Check(), "the holder cannot have noticed yet")
 	require.NoError(t, held.Release(b.ctx))
 	next := b.acquire(other, "b")
 	require.Greater(t, next.Token(), held.Token())
@@ -342,8 +341,8 @@ func lockKeyDeletedNobodyKnows(b *lockBench) {
 	b.shows(next)
 }
 
-// lockKeyDeletedUnreleased: the holder of a lock that was deleted does not release
-// it. Somebody else gets it when everything that it protects must have stopped.
+// lockKeyDeletedUnreleased verifies that if the holder never releases a deleted lock, another node
+// acquires it once the holder's work must have stopped.
 func lockKeyDeletedUnreleased(b *lockBench) {
 	t := b.t
 	a, _ := b.node(brief)
@@ -355,35 +354,36 @@ func lockKeyDeletedUnreleased(b *lockBench) {
 	next := b.acquire(other, "b")
 	over := lost.Until().Add(brief.Margin)
 	require.ErrorIs(t, lost.Check(), lock.ErrLockLost)
-	require.False(t, time.Now().Before(over), "its work may go on until %s", over)
+	require.False(t, time.Now().Before(over), "the previous holder's work may run until %s", over)
 	require.NoError(t, lost.Release(b.ctx))
 	b.renewed(next, 1)
 	b.shows(next)
 	require.NoError(t, kept.Check())
 }
 
-// lockTwinDeleted: it is written again, and does what it is there for.
+// lockTwinDeleted verifies that a deleted companion key is restored and protects the lock again.
 func lockTwinDeleted(b *lockBench) {
 	t := b.t
 	a, _ := b.node(patient)
 	other, _ := b.node(patient)
 	lease := b.acquire(a, "a")
 	b.deleteKey(b.key + lock.TwinSuffix)
-	b.until("the twin is there again", func() bool {
+	b.until("the companion key is restored", func() bool {
 		kv, exists := b.read(b.key + lock.TwinSuffix)
 		return exists && kv.Session == lease.Session()
 	})
 	b.renewed(lease, 2)
 	b.shows(lease)
 	b.deleteKey(b.key)
-	_ = b.refused(other)
+	_ = b.requireHeld(other)
 	require.ErrorIs(t, b.ended(lease), lock.ErrLockLost)
 	require.NoError(t, lease.Release(b.ctx))
 	b.gone(b.key + lock.TwinSuffix)
 	require.NoError(t, b.acquire(other, "b").Check())
 }
 
-// lockReleaseAfterLoss: the holder does not know yet that the lock is another's.
+// lockReleaseAfterLoss releases a lease whose holder has not yet noticed that another node holds
+// the lock.
 func lockReleaseAfterLoss(b *lockBench) {
 	t := b.t
 	a, _ := b.node(lazy)
@@ -392,7 +392,7 @@ func lockReleaseAfterLoss(b *lockBench) {
 	b.deleteKey(b.key)
 	b.deleteKey(b.key + lock.TwinSuffix)
 	next := b.acquire(other, "b")
-	require.NoError(t, lost.Check(), "it cannot know")
+	require.NoError(t, lost.Check(), "the holder cannot have noticed yet")
 	require.NoError(t, lost.Release(b.ctx))
 	b.shows(next)
 	b.renewed(next, 1)
@@ -408,7 +408,7 @@ func lockSessionEnded(b *lockBench) {
 	leases = append(leases, second)
 	require.NoError(t, f.Session().Close(b.ctx))
 	for _, lease := range leases {
-		// It is fenced if the session ends between its renewal and the proof.
+		// The cause is ErrLockLost if the session ends between the renewal and the key check.
 		cause := b.ended(lease)
 		require.True(t, errors.Is(cause, dcs.ErrSessionLost) || errors.Is(cause, lock.ErrLockLost), "%v", cause)
 		require.NoError(t, lease.Release(b.ctx))
@@ -420,7 +420,7 @@ func lockSessionEnded(b *lockBench) {
 	require.Equal(t, 2, f.Count(storefault.Open))
 }
 
-// lockPausedHolder: no timer of the holder fires for longer than the TTL.
+// lockPausedHolder simulates a holder whose timers do not fire for longer than the TTL.
 func lockPausedHolder(b *lockBench) {
 	t := b.t
 	a, _ := b.node(brief, func(cfg *lock.LockerConfig) {
@@ -432,9 +432,9 @@ func lockPausedHolder(b *lockBench) {
 	require.NoError(t, err)
 	next := b.acquire(other, "b")
 
-	require.ErrorIs(t, paused.Check(), lock.ErrExpired, "the first question after the pause")
+	require.ErrorIs(t, paused.Check(), lock.ErrExpired, "the first check after the pause must fail")
 	b.fenced(paused)
-	require.Equal(t, next.Token(), b.refused(a).Holder.Created)
+	require.Equal(t, next.Token(), b.requireHeld(a).Holder.Created)
 	require.NoError(t, paused.Release(b.ctx))
 	b.shows(next)
 	b.renewed(next, 1)
@@ -449,7 +449,7 @@ func lockWallClockStep(b *lockBench) {
 	require.ErrorIs(t, lease.Check(), lock.ErrExpired)
 	require.Error(t, lease.Context().Err())
 	wall.step(-time.Hour)
-	require.ErrorIs(t, lease.Check(), lock.ErrExpired, "and for good")
+	require.ErrorIs(t, lease.Check(), lock.ErrExpired, "expiry is permanent")
 	require.NoError(t, lease.Release(b.ctx))
 
 	again := b.acquire(l, "a")
@@ -457,7 +457,7 @@ func lockWallClockStep(b *lockBench) {
 	wall.step(-time.Hour)
 	b.renewed(again, 1)
 	f.SetRule(storefault.Partitioned)
-	require.ErrorIs(t, b.ended(again), lock.ErrExpired, "the other clock goes on")
+	require.ErrorIs(t, b.ended(again), lock.ErrExpired, "the monotonic clock must still expire the lease")
 }
 
 func lockGateCloses(b *lockBench) {
@@ -483,7 +483,7 @@ func lockGateCloses(b *lockBench) {
 	cause := b.ended(lease)
 	require.ErrorIs(t, cause, lock.ErrUnhealthy)
 	require.ErrorIs(t, cause, unfit)
-	require.LessOrEqual(t, f.Count(storefault.Renew), renewals+1, "one may have been under way")
+	require.LessOrEqual(t, f.Count(storefault.Renew), renewals+1, "at most one renewal may have been in flight")
 	require.NoError(t, lease.Release(b.ctx))
 	_, err := l.TryAcquire(b.ctx, b.key, nil)
 	require.ErrorIs(t, err, lock.ErrUnhealthy)
@@ -518,8 +518,7 @@ func lockCarriesATransaction(b *lockBench) {
 	require.Equal(t, "2", string(kv.Value))
 }
 
-// lockAdopt takes a holding along from a process that is gone, which the store
-// does not know yet.
+// lockAdopt adopts the lock of a dead process whose session has not expired yet.
 func lockAdopt(b *lockBench) {
 	t := b.t
 	former, f := b.node(lazy)
@@ -527,11 +526,11 @@ func lockAdopt(b *lockBench) {
 	f.SetRule(storefault.Partitioned)
 	again, _ := b.node(patient)
 	_, err := again.Adopt(b.ctx, b.key, 0, []byte("a"), dcs.Txn{})
-	require.ErrorIs(t, err, dcs.ErrInvalid, "by name, never")
-	for err = dcs.ErrUnavailable; errors.Is(err, dcs.ErrUnavailable) && b.ctx.Err() == nil; { // a busy store may not answer in time
+	require.ErrorIs(t, err, dcs.ErrInvalid, "a token is required")
+	for err = dcs.ErrUnavailable; errors.Is(err, dcs.ErrUnavailable) && b.ctx.Err() == nil; { // a busy store may time out
 		_, err = again.Adopt(b.ctx, b.key, old.Token()+1, []byte("a"), dcs.Txn{})
 	}
-	require.ErrorIs(t, err, lock.ErrLockLost, "another token is another holding")
+	require.ErrorIs(t, err, lock.ErrLockLost, "a different token identifies a different lock")
 	record := dcs.Txn{If: []dcs.Guard{dcs.At(b.key+"-record", 0)}, Then: []dcs.Op{{Key: b.key + "-record", Value: []byte("1")}}}
 	lease, err := again.Adopt(b.ctx, b.key, old.Token(), []byte("a"), record)
 	require.NoError(t, err)
@@ -540,12 +539,12 @@ func lockAdopt(b *lockBench) {
 	kv, _ := b.read(b.key + "-record")
 	require.Equal(t, "1", string(kv.Value))
 
-	require.NoError(t, f.Session().Close(b.ctx), "the former session ends")
+	require.NoError(t, f.Session().Close(b.ctx), "closing the old session")
 	b.renewed(lease, 1)
 	b.shows(lease)
 	require.NoError(t, b.write(lease))
 	f.SetRule(nil)
-	require.NoError(t, old.Release(b.ctx), "of the former life, late")
+	require.NoError(t, old.Release(b.ctx), "late release by the previous holder")
 	b.shows(lease)
 	require.NoError(t, lease.Release(b.ctx))
 	_, exists := b.read(b.key)
@@ -554,7 +553,7 @@ func lockAdopt(b *lockBench) {
 	require.ErrorIs(t, err, lock.ErrLockLost)
 }
 
-// lockCancelWhileWinning: the caller gives up while its request is on the way.
+// lockCancelDuringAcquire cancels the context while the acquisition is in flight.
 func lockCancelWhileWinning(b *lockBench) {
 	t := b.t
 	a, f := b.node(patient)
@@ -570,7 +569,7 @@ func lockCancelWhileWinning(b *lockBench) {
 	_, err := a.TryAcquire(ctx, b.key, []byte("a"))
 	require.ErrorIs(t, err, dcs.ErrAmbiguous)
 	f.SetRule(nil)
-	b.until("the request has landed", func() bool { return f.Answered() >= 2 })
+	b.until("the request has been applied", func() bool { return f.Answered() >= 2 })
 	b.acquire(other, "b")
 }
 
@@ -595,9 +594,9 @@ func lockCloseReleasesAll(b *lockBench) {
 	closed := make(chan error, 1)
 	go func() { closed <- l.Close(b.ctx) }()
 	renewals := f.Count(storefault.Renew)
-	b.until("all is renewed while work goes on", func() bool { return f.Count(storefault.Renew) > renewals })
+	b.until("the session is renewed while the work is running", func() bool { return f.Count(storefault.Renew) > renewals })
 	finishWork()
-	require.EqualError(t, <-returned, lock.ErrClosed.Error(), "both were in force until the work had returned")
+	require.EqualError(t, <-returned, lock.ErrClosed.Error(), "both leases must be valid until the work returns")
 	require.NoError(t, <-closed)
 	require.ErrorIs(t, plain.Check(), lock.ErrReleased)
 	for _, key := range []string{b.key, plain.Key()} {
@@ -611,7 +610,7 @@ func lockCloseReleasesAll(b *lockBench) {
 	require.NoError(t, l.Close(b.ctx), "idempotent")
 }
 
-// lockCalls are the calls that take a key and a value.
+// lockCalls lists the Locker methods that take a key and a value.
 var lockCalls = map[string]func(ctx context.Context, l *lock.Locker, key string, value []byte) error{
 	"TryAcquire": func(ctx context.Context, l *lock.Locker, key string, value []byte) error {
 		_, err := l.TryAcquire(ctx, key, value)
@@ -622,7 +621,7 @@ var lockCalls = map[string]func(ctx context.Context, l *lock.Locker, key string,
 		return err
 	},
 	"Hold": func(ctx context.Context, l *lock.Locker, key string, value []byte) error {
-		return l.Hold(ctx, key, value, func(context.Context, *lock.Lease) error { return errors.New("the work began") })
+		return l.Hold(ctx, key, value, func(context.Context, *lock.Lease) error { return errors.New("the work must not start") })
 	},
 }
 
@@ -660,14 +659,14 @@ func lockBadInput(b *lockBench) {
 		_, err := lock.NewLocker(cfg)
 		require.ErrorIs(t, err, dcs.ErrInvalid)
 	}
-	b.acquire(l, "a") // and all is well
+	b.acquire(l, "a") // the Locker is still usable
 }
 
 func longKey(begin string) string {
 	return begin + strings.Repeat("k", dcs.MaxKeyLen+1-len(begin))
 }
 
-// lockStoreClosed: the store is closed under a Locker that is in use.
+// lockStoreClosed closes the store while a Locker is using it.
 func lockStoreClosed(b *lockBench) {
 	t := b.t
 	store := b.open()
@@ -681,7 +680,7 @@ func lockStoreClosed(b *lockBench) {
 	go func() {
 		_, err := l.Acquire(b.ctx, b.key+"-2", nil)
 		if err == nil {
-			_, err = l.Acquire(b.ctx, b.key+"-2", nil) // it waits for itself
+			_, err = l.Acquire(b.ctx, b.key+"-2", nil) // waits for its own lock
 		}
 		waiting <- err
 	}()
@@ -692,7 +691,7 @@ func lockStoreClosed(b *lockBench) {
 		require.ErrorIs(t, err, dcs.ErrClosed, name)
 	}
 	require.ErrorIs(t, b.ended(lease), lock.ErrExpired)
-	require.Error(t, lease.Release(b.ctx), "it expires")
-	_ = l.Close(b.ctx) // returns, and perhaps says so once more
+	require.Error(t, lease.Release(b.ctx), "the lock can only expire now")
+	_ = l.Close(b.ctx) // must return, possibly with the same error
 	b.acquire(other, "b")
 }

@@ -21,25 +21,25 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// lockConnect opens a connection to one store.
+// lockConnect opens a connection to a store.
 type lockConnect func(ctx context.Context) (dcs.Store, error)
 
-// lockBackend is an implementation of dcs under the Locker.
+// lockBackend is a dcs implementation to test the Locker against.
 type lockBackend struct {
 	name string
-	// start readies the backend. What it returns is called once for each case,
-	// inside leaf; cases may share a store, each has a key of its own.
+	// start starts the backend. The returned function is called once per case, inside leaf. Cases
+	// may share a store, because each uses its own key.
 	start func(t *testing.T) func(t *testing.T) lockConnect
 	// leaf runs the body of one case.
 	leaf func(t *testing.T, body func(*testing.T))
-	// nowhere is a connection to an address at which nobody listens; nil where
-	// there is no such thing.
+	// unreachable connects to an address where nothing is listening. It is nil for in-memory
+	// backends.
 	nowhere lockConnect
 }
 
 var lockBackends = []lockBackend{
 	memoryBackend("memory", memory.Config{}, false),
-	memoryBackend("memory-proves", memory.Config{MaxTxn: 64}, true), // fewer than the locks of a case
+	memoryBackend("memory-proves", memory.Config{MaxTxn: 64}, true), // MaxTxn is below the number of locks in some cases
 	memoryBackend("memory-move-creates", memory.Config{MoveCreates: true}, false),
 	{
 		name:    "etcd",
@@ -65,7 +65,7 @@ var lockBackends = []lockBackend{
 	},
 }
 
-// memoryBackend is a store in memory, whose sessions may prove guards.
+// memoryBackend returns an in-memory backend. If proves is set, its sessions implement dcs.Prover.
 func memoryBackend(name string, cfg memory.Config, proves bool) lockBackend {
 	return lockBackend{
 		name: name,
@@ -108,17 +108,16 @@ func openZooKeeper(ctx context.Context, servers ...string) (dcs.Store, error) {
 	return s, nil
 }
 
-// lockCase is one clause of what a Locker promises.
+// lockCase tests one guarantee of the Locker.
 type lockCase struct {
 	name string
-	// meaning says what a failure means for whoever relies on a lock.
+	// meaning describes the consequence of a failure for users of the lock.
 	meaning string
 	run     func(b *lockBench)
 }
 
-// TestLockerConformance holds the Locker to its promises over every backend. The
-// cases of a backend run all at once, whatever -parallel says: they hardly do
-// anything but wait.
+// TestLockerConformance verifies the Locker's guarantees against every backend. The cases of a
+// backend all run concurrently regardless of -parallel, because they mostly wait.
 func TestLockerConformance(t *testing.T) {
 	t.Parallel()
 	for _, backend := range lockBackends {
@@ -138,7 +137,7 @@ func (backend lockBackend) run(t *testing.T, store func(*testing.T) lockConnect,
 	t.Helper()
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("what this failure means: %s", c.meaning)
+			t.Logf("consequence of this failure: %s", c.meaning)
 		}
 	})
 	backend.leaf(t, func(t *testing.T) {
@@ -147,16 +146,16 @@ func (backend lockBackend) run(t *testing.T, store func(*testing.T) lockConnect,
 	})
 }
 
-// casePatience bounds a case, so that what hangs fails.
+// caseTimeout makes a hanging case fail.
 const casePatience = 3 * time.Minute
 
-// lockBench is what a case works with.
+// lockBench is the fixture of a case.
 type lockBench struct {
 	t       *testing.T
-	ctx     context.Context // bounded by casePatience
+	ctx     context.Context // expires after caseTimeout
 	connect lockConnect
 	admin   dcs.Store
-	key     string // of the case's lock; other keys of the case begin with it
+	key     string // the case's lock key, and the prefix of its other keys
 }
 
 func newLockBench(t *testing.T, connect lockConnect, name string) *lockBench {
@@ -177,16 +176,16 @@ func (b *lockBench) open() dcs.Store {
 	return s
 }
 
-// The timings of cases: one in which leases hardly ever expire, one in which
-// they do so soon, and one in which nothing is renewed while a case runs.
+// Timing presets: with longTTL leases rarely expire, with shortTTL they expire quickly, and with
+// noRenewal nothing is renewed during a case.
 var (
 	patient = lock.LockerConfig{TTL: time.Minute, RenewEvery: 5 * time.Second, Margin: 2 * time.Second, Request: 5 * time.Second}
 	brief   = lock.LockerConfig{TTL: 15 * time.Second, RenewEvery: 3750 * time.Millisecond, Margin: 2500 * time.Millisecond, Request: 2500 * time.Millisecond}
 	lazy    = lock.LockerConfig{TTL: time.Hour, RenewEvery: 20 * time.Minute, Margin: 2 * time.Minute, Request: 5 * time.Second}
 )
 
-// node makes a Locker with a connection of its own, through rules. It is closed
-// at the end of the case, over a store that works again.
+// node returns a Locker with its own fault-injecting connection. At the end of the case, the faults
+// are removed and the Locker is closed.
 func (b *lockBench) node(timing lock.LockerConfig, change ...func(*lock.LockerConfig)) (*lock.Locker, *storefault.Store) {
 	b.t.Helper()
 	store := storefault.New(b.open())
@@ -206,7 +205,7 @@ func (b *lockBench) node(timing lock.LockerConfig, change ...func(*lock.LockerCo
 	return l, store
 }
 
-// until waits until something is so.
+// until waits until the condition is true.
 func (b *lockBench) until(what string, is func() bool) {
 	b.t.Helper()
 	for !is() {
@@ -214,7 +213,7 @@ func (b *lockBench) until(what string, is func() bool) {
 		select {
 		case <-timer.C:
 		case <-b.ctx.Done():
-			require.FailNow(b.t, "waited in vain until "+what)
+			require.FailNow(b.t, "timed out waiting until "+what)
 		}
 	}
 }
@@ -225,12 +224,12 @@ func (b *lockBench) ended(lease *lock.Lease) error {
 	select {
 	case <-lease.Context().Done():
 	case <-b.ctx.Done():
-		require.FailNow(b.t, "the lease does not end")
+		require.FailNow(b.t, "the lease did not end")
 	}
 	return context.Cause(lease.Context())
 }
 
-// renewed waits until the lease's time has moved forward n times.
+// renewed waits until the lease has been extended n times.
 func (b *lockBench) renewed(lease *lock.Lease, n int) {
 	b.t.Helper()
 	for range n {
@@ -243,7 +242,7 @@ func (b *lockBench) renewed(lease *lock.Lease, n int) {
 	require.NoError(b.t, lease.Check())
 }
 
-// acquire takes the lock of the case.
+// acquire acquires the case's lock.
 func (b *lockBench) acquire(l *lock.Locker, value string) *lock.Lease {
 	b.t.Helper()
 	lease, err := l.Acquire(b.ctx, b.key, []byte(value))
@@ -251,15 +250,15 @@ func (b *lockBench) acquire(l *lock.Locker, value string) *lock.Lease {
 	return lease
 }
 
-// refused requires that a Locker cannot have the lock, since it is held.
-func (b *lockBench) refused(l *lock.Locker) *lock.HeldError {
+// requireHeld asserts that l cannot acquire the lock because it is held.
+func (b *lockBench) requireHeld(l *lock.Locker) *lock.HeldError {
 	b.t.Helper()
 	for {
 		_, err := l.TryAcquire(b.ctx, b.key, []byte("intruder"))
 		if held := (*lock.HeldError)(nil); errors.As(err, &held) {
 			return held
 		}
-		require.Error(b.t, err, "the lock was taken although it is held")
+		require.Error(b.t, err, "acquired a lock that is already held")
 		require.False(b.t, errors.Is(err, lock.ErrClosed) || b.ctx.Err() != nil, "%v", err)
 	}
 }
@@ -275,11 +274,11 @@ func (b *lockBench) read(key string) (dcs.KV, bool) {
 	return kv, true
 }
 
-// shows requires that the lock is in the store as the lease says.
+// requireStored asserts that the lock key in the store matches the lease.
 func (b *lockBench) shows(lease *lock.Lease) {
 	b.t.Helper()
 	kv, exists := b.read(lease.Key())
-	require.True(b.t, exists, "the lock's key is gone")
+	require.True(b.t, exists, "the lock key does not exist")
 	require.Equal(b.t, lease.Token(), kv.Created)
 	require.Equal(b.t, lease.Session(), kv.Session)
 }
@@ -287,13 +286,13 @@ func (b *lockBench) shows(lease *lock.Lease) {
 // gone waits until a key does not exist.
 func (b *lockBench) gone(key string) {
 	b.t.Helper()
-	b.until(key+" is gone", func() bool {
+	b.until(key+" is deleted", func() bool {
 		_, exists := b.read(key)
 		return !exists
 	})
 }
 
-// deleteKey deletes a key as an operator does.
+// deleteKey deletes a key directly, as an operator would.
 func (b *lockBench) deleteKey(key string) {
 	b.t.Helper()
 	_, err := b.admin.Commit(b.ctx, dcs.Txn{Then: []dcs.Op{{Key: key, Delete: true}}})
@@ -309,8 +308,7 @@ func (b *lockBench) write(lease *lock.Lease) error {
 	return err
 }
 
-// fenced requires that nothing can be written any more under the guard of a
-// lease.
+// fenced asserts that the store rejects writes under the lease's guard.
 func (b *lockBench) fenced(lease *lock.Lease) {
 	b.t.Helper()
 	require.ErrorIs(b.t, b.write(lease), dcs.ErrConflict)

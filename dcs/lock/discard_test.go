@@ -14,8 +14,8 @@ import (
 	"github.com/pghad/pghad/dcs/memory"
 )
 
-// A node whose leases end again and again keeps none of their sessions; one under which
-// something is unreleased stays until that is released.
+// TestDiscardedLeasesLeaveNoSession verifies that sessions do not accumulate when leases repeatedly
+// expire and are discarded. A session with an unreleased lease stays until that lease is released.
 func TestDiscardedLeasesLeaveNoSession(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -24,7 +24,7 @@ func TestDiscardedLeasesLeaveNoSession(t *testing.T) {
 		var ill atomic.Bool
 		l, err := NewLocker(LockerConfig{Store: store, HealthCheck: func(context.Context) error {
 			if ill.Load() {
-				return errors.New("ill")
+				return errors.New("unhealthy")
 			}
 			return nil
 		}})
@@ -47,7 +47,7 @@ func TestDiscardedLeasesLeaveNoSession(t *testing.T) {
 			<-led.Context().Done()
 			ill.Store(false)
 			shown.discard()
-			require.Equal(t, 1, sessions(), "the server may still be written to under the other lock")
+			require.Equal(t, 1, sessions(), "work under the other lock may still be running")
 			_, err = store.Get(t.Context(), "/led")
 			require.NoError(t, err)
 			require.NoError(t, led.Release(t.Context()))

@@ -1,27 +1,26 @@
-// Package lock holds named locks in a distributed configuration store, with fencing
-// tokens and local deadlines.
+// Package lock implements named locks with fencing tokens and local deadlines on top of a
+// distributed configuration store.
 //
-//   - [Locker] takes, renews and releases locks, all under one session. [Locker.Run] runs work on one holder at a
-//     time, [Locker.Observe] tells who that is, and [Locker.Hold] runs a function
-//     while a lock is held. Acquire waits for a lock, and TryAcquire does not: both return the Lease.
-//   - Lease is one holding of one lock: a context that ends in time, and a guard for
-//     transactions that only the holder may carry out.
+//   - [Locker] acquires, renews and releases locks within a single session. [Locker.Run] runs a job
+//     on one holder at a time, [Locker.Observe] reports the current holder, and [Locker.Hold] runs
+//     a function while a lock is held. Acquire waits for a lock and TryAcquire does not; both
+//     return a Lease.
+//   - [Lease] represents a held lock. It provides a context that is canceled before the lock can
+//     pass to another holder, and a guard for transactions that only the holder may commit.
 //
-// The store is any dcs.Store; this package imports no implementation of one.
+// The store can be any dcs.Store. This package does not import an implementation.
 //
-// # The caller's duties
+// # Caller responsibilities
 //
-//   - Work under a lease stops within LockerConfig.Margin of the lease's end.
-//   - A lock is released when everything that it protects has stopped, never before.
-//   - A write that only the holder may make has Lease.Guard among the conditions of its transaction:
-//     the store then refuses it from a former holder, whatever the clocks show.
+//   - Stop all work under a lease within LockerConfig.Margin after the lease ends.
+//   - Release a lock only after everything that it protects has stopped.
+//   - Include Lease.Guard in every transaction that only the holder may commit. The store then
+//     rejects writes from a former holder, regardless of clocks.
 //
-// Locker and Lease may be used by several goroutines at once. Locker.Close waits for the
-// goroutines that a Locker has started.
+// Locker and Lease are safe for concurrent use. Locker.Close waits for the Locker's goroutines.
 //
 // # Reading order
 //
-// lease.go and locker.go show a lock as its holder sees it. How that is kept when replies
-// are lost is in session.go (one session: renewing, proving, cleaning up), acquisition.go
-// and adoption.go (one attempt each).
+// lease.go and locker.go define the API. The handling of lost replies is in session.go (renewal,
+// key verification and cleanup), acquisition.go and adoption.go.
 package lock

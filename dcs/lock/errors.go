@@ -7,56 +7,54 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// The errors of locks and leases to branch on, by errors.Is. Those from
-// ErrExpired to ErrReleased, and dcs.ErrSessionLost, are also the causes with
-// which a lease's context ends.
+// Sentinel errors for use with errors.Is. ErrExpired, ErrLockLost, ErrUnhealthy, ErrReleased and
+// dcs.ErrSessionLost are also the possible causes of a lease's context.
 var (
-	// ErrHeld says that the lock is held by another Lease. It comes as a *HeldError,
-	// which names the holder.
+	// ErrHeld indicates that another Lease holds the lock. It is wrapped in a *HeldError that
+	// identifies the holder.
 	ErrHeld = errors.New("lock is held")
-	// ErrExpired says that the time which the last renewal bought is used up.
+	// ErrExpired indicates that the lease was not renewed in time.
 	ErrExpired = errors.New("lease expired")
-	// ErrLockLost says that the lock's key is gone, is another incarnation, or was
-	// taken to another session: another process may hold the lock already.
-	ErrLockLost = errors.New("lock was taken away")
-	// ErrUnhealthy says that LockerConfig.HealthCheck has failed: the holder is not fit to lead.
+	// ErrLockLost indicates that the lock key was deleted, recreated or moved to another session.
+	// Another process may already hold the lock.
+	ErrLockLost = errors.New("lock was lost")
+	// ErrUnhealthy indicates that LockerConfig.HealthCheck failed.
 	ErrUnhealthy = errors.New("holder is not healthy")
-	// ErrReleased says that the lease was released on purpose.
+	// ErrReleased indicates that the lease was released deliberately.
 	ErrReleased = errors.New("lease released")
-	// ErrOverrun says that work went on after its lease had ended and the
-	// margin had passed: it may run beside another holder's, and has to be ended
-	// by force. The Locker does not take the lock again before it has returned.
+	// ErrOverrun indicates that work was still running after its lease ended and the margin
+	// elapsed. It may overlap with the next holder's work and must be stopped forcibly. The Locker
+	// does not acquire the lock again until the work returns.
 	ErrOverrun = errors.New("work outlived its lease")
-	// ErrClosed says that the piece was closed and takes no more orders.
+	// ErrClosed indicates that the component has been closed.
 	ErrClosed = errors.New("closed")
 )
 
-// HeldError is the ErrHeld of one attempt, with what was read of the holder.
+// HeldError reports that a lock is held, and by whom. It wraps ErrHeld.
 type HeldError struct {
 	Key string
-	// Holder is the lock's key, or its companion key, as it was read after the attempt. It is a hint:
-	// it may be gone by now. Its Revision is zero if the lock changed hands so
-	// fast that no holder was seen, or if this Locker is itself acquiring it.
+	// Holder is the lock key or its companion key, as read after the attempt. It is only a hint and
+	// may be outdated. Its Revision is zero if the lock changed hands too quickly for a holder to
+	// be seen, or if this Locker is itself acquiring the lock.
 	Holder dcs.KV
-	// Returned is not nil if the lock is refused because a function that was given to
-	// this Locker's Hold, under an earlier lease that has ended, still runs. It is
-	// closed when that function has returned.
+	// Returned is non-nil if a function that this Locker's Hold started under an earlier, ended
+	// lease is still running. The channel is closed when that function returns.
 	Returned <-chan struct{}
 }
 
 func (e *HeldError) Error() string {
 	if e.Returned != nil {
-		return fmt.Sprintf("lock %s is not taken again before the work under its earlier lease, with token %d, has returned", e.Key, e.Holder.Created)
+		return fmt.Sprintf("lock %s cannot be acquired until the work under its previous lease (token %d) returns", e.Key, e.Holder.Created)
 	}
 	if e.Holder.Revision == 0 {
 		return fmt.Sprintf("lock %s is held", e.Key)
 	}
 	if e.Holder.Key == e.Key+TwinSuffix {
-		return fmt.Sprintf("lock %s is held until %.100q in session %s has noticed that its key was deleted, or %s is deleted too",
+		return fmt.Sprintf("lock %s is held until its holder %.100q (session %s) notices that the key was deleted, or until %s is also deleted",
 			e.Key, e.Holder.Value, e.Holder.Session, e.Holder.Key)
 	}
 	return fmt.Sprintf("lock %s is held by %.100q in session %s", e.Key, e.Holder.Value, e.Holder.Session)
 }
 
-// Unwrap makes errors.Is(err, ErrHeld) true.
+// Unwrap returns ErrHeld.
 func (e *HeldError) Unwrap() error { return ErrHeld }

@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// etcdNode makes a Locker with a short timing on a real store.
+// etcdNode returns a Locker with a short TTL on a real etcd server.
 func etcdNode(ctx context.Context, t *testing.T, server *testbed.EtcdServer, name string, change ...func(*lock.LockerConfig)) (*lock.Locker, dcs.Store) {
 	t.Helper()
 	store, err := etcd.Open(ctx, etcd.Config{Endpoints: server.Endpoints()})
@@ -35,8 +35,8 @@ func etcdNode(ctx context.Context, t *testing.T, server *testbed.EtcdServer, nam
 	return l, store
 }
 
-// TestLockerOnEtcd sees one lock through its life on a real store: held, waited
-// for, handed over, taken away, and expired because the store stood still.
+// TestLockerOnEtcd follows a lock on a real etcd server as it is acquired, awaited, handed over,
+// deleted, and finally expires while the server is paused.
 func TestLockerOnEtcd(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
@@ -62,7 +62,7 @@ func TestLockerOnEtcd(t *testing.T) {
 	require.Greater(t, second.Token(), lease.Token())
 
 	_, err = store.Commit(ctx, dcs.Txn{If: []dcs.Guard{lease.Guard()}})
-	require.ErrorIs(t, err, dcs.ErrConflict, "the old token is worth nothing")
+	require.ErrorIs(t, err, dcs.ErrConflict, "the old token must be rejected")
 	_, err = store.Commit(ctx, dcs.Txn{Then: []dcs.Op{{Key: lockKey, Delete: true}}})
 	require.NoError(t, err)
 	<-second.Context().Done()
@@ -81,8 +81,8 @@ func TestLockerOnEtcd(t *testing.T) {
 	require.Greater(t, fourth.Token(), third.Token())
 }
 
-// TestAdoptOnEtcd takes a holding along through three sessions of two processes
-// on a real store: when the machine has slept, and when the process has ended.
+// TestAdoptOnEtcd moves a lock through three sessions of two Lockers on a real etcd server: first
+// after a host suspend, then after a process restart.
 func TestAdoptOnEtcd(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
@@ -90,7 +90,7 @@ func TestAdoptOnEtcd(t *testing.T) {
 	defer cancel()
 	wall := &steppedWall{}
 	former, store := etcdNode(ctx, t, server, "a", func(cfg *lock.LockerConfig) {
-		cfg.TTL, cfg.Wall = 20*time.Second, wall.now // a loaded machine must not be too late to adopt
+		cfg.TTL, cfg.Wall = 20*time.Second, wall.now // leave time to adopt on a busy host
 	})
 	first, err := former.TryAcquire(ctx, lockKey, []byte("a"))
 	require.NoError(t, err)
@@ -99,7 +99,7 @@ func TestAdoptOnEtcd(t *testing.T) {
 	record := dcs.Txn{If: []dcs.Guard{dcs.At(recordKey, 0)}, Then: []dcs.Op{{Key: recordKey, Value: []byte("1")}}}
 	second, err := former.Adopt(ctx, lockKey, first.Token(), []byte("a"), record)
 	require.NoError(t, err)
-	require.Equal(t, first.Token(), second.Token(), "etcd keeps it")
+	require.Equal(t, first.Token(), second.Token(), "etcd preserves the token")
 	require.NoError(t, first.Release(ctx))
 
 	l, _ := etcdNode(ctx, t, server, "a")
@@ -109,8 +109,8 @@ func TestAdoptOnEtcd(t *testing.T) {
 	third, err = l.Adopt(ctx, lockKey, second.Token(), []byte("a"), dcs.Txn{})
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return errors.Is(second.Check(), lock.ErrLockLost) }, 30*time.Second, 20*time.Millisecond,
-		"the former process notices")
-	require.NoError(t, former.Close(ctx), "its session is revoked")
+		"the previous holder must notice the loss")
+	require.NoError(t, former.Close(ctx), "closing the previous holder's session")
 	kv, err := store.Get(ctx, lockKey)
 	require.NoError(t, err)
 	require.Equal(t, third.Session(), kv.Session)
@@ -123,8 +123,8 @@ func TestAdoptOnEtcd(t *testing.T) {
 	require.ErrorIs(t, err, dcs.ErrNotFound)
 }
 
-// TestLockerOnEtcdHoldsMany: what proves the locks at a renewal stays within the
-// limits of a transaction.
+// TestLockerOnEtcdHoldsMany verifies that checking many locks during a renewal stays within etcd's
+// transaction size limit.
 func TestLockerOnEtcdHoldsMany(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)

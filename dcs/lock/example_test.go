@@ -11,11 +11,10 @@ import (
 	"github.com/pghad/pghad/dcs/memory"
 )
 
-// Two nodes want the same lock. The holder writes under its fencing token, so
-// that its write cannot land any more when somebody else holds the lock,
-// whatever its clock says.
+// Two nodes compete for the same lock. The holder guards its writes with the fencing token, so the
+// store rejects them once another node holds the lock, regardless of clocks.
 func ExampleLocker() {
-	cluster := memory.New(memory.Config{}) // package dcs/etcd or dcs/zk in earnest
+	cluster := memory.New(memory.Config{}) // use dcs/etcd or dcs/zk in production
 	defer cluster.Close()
 	ctx := context.Background()
 
@@ -27,8 +26,8 @@ func ExampleLocker() {
 		return l
 	}
 	a, b := locker("a"), locker("b")
-	defer a.Close(ctx) //nolint:errcheck // an example
-	defer b.Close(ctx) //nolint:errcheck // an example
+	defer a.Close(ctx) //nolint:errcheck // example code
+	defer b.Close(ctx) //nolint:errcheck // example code
 
 	lease, err := a.TryAcquire(ctx, "/service/demo/leader", []byte("a"))
 	fmt.Println("a:", err)
@@ -38,7 +37,7 @@ func ExampleLocker() {
 	fmt.Println("b:", errors.As(err, &held), "the holder is", string(held.Holder.Value))
 
 	write := func(ls *lock.Lease, value string) error {
-		if err := ls.Check(); err != nil { // ask right before the step
+		if err := ls.Check(); err != nil { // check immediately before acting
 			return err
 		}
 		_, err := cluster.Client("any").Commit(ctx, dcs.Txn{
@@ -62,8 +61,8 @@ func ExampleLocker() {
 	// a writes: lock /service/demo/leader: lease released
 }
 
-// Hold runs work for as long as the lock is held, and never lets go of the lock
-// before the work has returned.
+// Hold runs a function while the lock is held, and releases the lock only after the function
+// returns.
 func ExampleLocker_Hold() {
 	cluster := memory.New(memory.Config{})
 	l, err := lock.NewLocker(lock.LockerConfig{Store: cluster.Client("a")})
@@ -71,12 +70,12 @@ func ExampleLocker_Hold() {
 		log.Fatal(err)
 	}
 	defer cluster.Close()
-	defer l.Close(context.Background()) //nolint:errcheck // an example
+	defer l.Close(context.Background()) //nolint:errcheck // example code
 
 	ctx, cancel := context.WithCancel(context.Background())
 	err = l.Hold(ctx, "/service/demo/leader", []byte("a"), func(ctx context.Context, ls *lock.Lease) error {
 		fmt.Println("leading")
-		cancel() // somebody wants it to stop
+		cancel() // request a shutdown
 		<-ctx.Done()
 		fmt.Println("still held:", ls.Check() == nil)
 		return nil
@@ -90,7 +89,8 @@ func ExampleLocker_Hold() {
 	// <nil> and free: true
 }
 
-// Run keeps a job running on one replica of a service at a time. It ends with its context, or when the job is done.
+// Run keeps a job running on one instance of a service at a time. It returns when its context is
+// canceled or the job finishes.
 func ExampleLocker_Run() {
 	cluster := memory.New(memory.Config{})
 	l, err := lock.New(lock.Config{Store: cluster.Client("a")})
@@ -98,7 +98,7 @@ func ExampleLocker_Run() {
 		log.Fatal(err)
 	}
 	defer cluster.Close()
-	defer l.Close(context.Background()) //nolint:errcheck // an example
+	defer l.Close(context.Background()) //nolint:errcheck // example code
 
 	err = l.Run(context.Background(), "/jobs/nightly", []byte("a"), func(_ context.Context, lease *lock.Lease) error {
 		fmt.Println("working with a token:", lease.Token() > 0)

@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/internal/storefault"
 )
 
-// ratedClock runs at another rate than true time. Waits are rounded up: one
-// that is rounded to nothing would never end.
+// ratedClock runs faster or slower than real time. Waits are rounded up, because a loop of waits
+// that round to zero would never finish.
 type ratedClock struct {
 	clock.Clock
 	start time.Time
@@ -42,7 +42,7 @@ func (c *ratedClock) AfterFunc(d time.Duration, f func()) *clock.Timer {
 	return c.Clock.AfterFunc(c.real(d), f)
 }
 
-// lockWorld is a store in a bubble, and the nodes that use it.
+// lockWorld is an in-memory store in a synctest bubble, shared by the nodes of a test.
 type lockWorld struct {
 	t       *testing.T
 	cluster *memory.Cluster
@@ -59,8 +59,8 @@ func newLockWorld(t *testing.T, change ...func(*memory.Config)) *lockWorld {
 	return &lockWorld{t: t, cluster: cluster, admin: cluster.Client("admin")}
 }
 
-// node makes a Locker with the default timing that talks to the store through
-// a rule. It is closed at the end of the test, over a store that works again.
+// node returns a Locker with default timing and a fault-injecting connection. At the end of the
+// test, the faults are removed and the Locker is closed.
 func (w *lockWorld) node(name string, change ...func(*lock.LockerConfig)) (*lock.Locker, *storefault.Store) {
 	w.t.Helper()
 	store := storefault.New(w.cluster.Client(name))
@@ -87,7 +87,7 @@ func (w *lockWorld) exists(key string) bool {
 	return err == nil
 }
 
-// term is one period of work under a lock, in true time.
+// term is one period of work under a lock, in real time.
 type term struct {
 	node       string
 	token      dcs.Revision
@@ -100,20 +100,20 @@ type ledger struct {
 	terms []term
 }
 
-// requireOrder fails if two terms overlap or if a token did not grow.
+// requireOrder fails the test if two terms overlap or the token did not increase.
 func (b *ledger) requireOrder(t *testing.T) {
 	t.Helper()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i := 1; i < len(b.terms); i++ {
 		before, after := b.terms[i-1], b.terms[i]
-		require.Falsef(t, after.begin.Before(before.end), "%s began %s before %s had ended", after.node, before.end.Sub(after.begin), before.node)
+		require.Falsef(t, after.begin.Before(before.end), "%s started %s before %s finished", after.node, before.end.Sub(after.begin), before.node)
 		require.Greater(t, after.token, before.token)
 	}
 }
 
-// compete makes a node hold the lock again and again until ctx ends. Its work
-// takes stop, by the node's clock, to end.
+// compete holds the lock repeatedly until ctx is done. After losing a lease, the work takes stop to
+// shut down, measured on the node's clock.
 func (b *ledger) compete(ctx context.Context, l *lock.Locker, name, key string, clk clock.Clock, stop time.Duration) {
 	for ctx.Err() == nil {
 		_ = l.Hold(ctx, key, []byte(name), func(ctx context.Context, ls *lock.Lease) error {
@@ -122,7 +122,7 @@ func (b *ledger) compete(ctx context.Context, l *lock.Locker, name, key string, 
 			b.terms = append(b.terms, term{node: name, token: ls.Token(), begin: time.Now(), end: time.Now().Add(1000 * time.Hour)})
 			b.mu.Unlock()
 			<-ctx.Done()
-			if ls.Context().Err() != nil { // lost: the work needs its time to stop
+			if ls.Context().Err() != nil { // the lease was lost; simulate a slow shutdown
 				timer := clk.Timer(stop)
 				<-timer.C
 			}
@@ -134,7 +134,7 @@ func (b *ledger) compete(ctx context.Context, l *lock.Locker, name, key string, 
 	}
 }
 
-// terms returns how many terms there were.
+// count returns the number of terms.
 func (b *ledger) count() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()

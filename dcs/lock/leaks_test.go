@@ -15,9 +15,9 @@ import (
 	"github.com/pghad/pghad/internal/storefault"
 )
 
-// TestLockerLeavesNoGoroutine uses Lockers and stores in all ways that end, also
-// badly, and looks at what is left. It is not parallel: nothing else runs. Over the
-// memory store the bubbles of all other tests prove the same.
+// TestLockerLeavesNoGoroutine verifies that Lockers and real stores leak no goroutines, including
+// on error paths. It is not parallel, so that no other test starts goroutines. For the in-memory
+// store, the synctest bubbles of the other tests perform the same check.
 func TestLockerLeavesNoGoroutine(t *testing.T) {
 	for _, backend := range lockBackends {
 		if backend.nowhere == nil {
@@ -27,7 +27,7 @@ func TestLockerLeavesNoGoroutine(t *testing.T) {
 			connect := backend.start(t)(t)
 			leavesNoGoroutine(t, connect, useAndClose)
 		})
-		t.Run(backend.name+" that cannot be reached", func(t *testing.T) {
+		t.Run(backend.name+" unreachable", func(t *testing.T) {
 			leavesNoGoroutine(t, backend.nowhere, useUnreachable)
 		})
 	}
@@ -41,7 +41,7 @@ func leavesNoGoroutine(t *testing.T, connect lockConnect, use func(*lockBench)) 
 	b := &lockBench{t: t, ctx: ctx, connect: connect, key: "/locks/leaks/lock"}
 	use(b)
 	var left []string
-	b.until("all goroutines have ended", func() bool {
+	b.until("all goroutines have exited", func() bool {
 		left = left[:0]
 		for id, stack := range goroutines() {
 			if _, was := before[id]; !was {
@@ -50,10 +50,10 @@ func leavesNoGoroutine(t *testing.T, connect lockConnect, use func(*lockBench)) 
 		}
 		return len(left) == 0 || ctx.Err() != nil
 	})
-	require.Empty(t, left, "goroutines are left")
+	require.Empty(t, left, "goroutines leaked")
 }
 
-// goroutines are the stacks of all goroutines, by the number of each.
+// goroutines returns the stacks of all goroutines, keyed by goroutine ID.
 func goroutines() map[string]string {
 	buf := make([]byte, 1<<20)
 	for {
@@ -72,8 +72,7 @@ func goroutines() map[string]string {
 	return stacks
 }
 
-// useAndClose ends with a lease that nobody has released, and with a write that
-// nobody waits for.
+// useAndClose closes a Locker that has an unreleased lease and an abandoned write.
 func useAndClose(b *lockBench) {
 	t := b.t
 	inner, err := b.connect(b.ctx)
@@ -104,7 +103,7 @@ func useAndClose(b *lockBench) {
 	require.ErrorIs(t, lease.Check(), lock.ErrReleased)
 }
 
-// useUnreachable asks where nobody answers. Every call says so, in time.
+// useUnreachable verifies that every call to an unreachable store fails in time.
 func useUnreachable(b *lockBench) {
 	t := b.t
 	store, err := b.connect(b.ctx)
@@ -120,15 +119,15 @@ func useUnreachable(b *lockBench) {
 	}
 	_, err = l.Holder(b.ctx, b.key)
 	require.Error(t, err)
-	require.NotErrorIs(t, err, dcs.ErrNotFound, "an error is never \"nobody\"")
+	require.NotErrorIs(t, err, dcs.ErrNotFound, "a store error must not be reported as a free lock")
 	ctx, cancel := context.WithTimeout(b.ctx, 2*time.Second)
 	defer cancel()
 	err = l.Hold(ctx, b.key, nil, func(context.Context, *lock.Lease) error {
-		assert.Fail(t, "the work began")
+		assert.Fail(t, "the work must not start")
 		return nil
 	})
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	require.ErrorContains(t, err, "the last attempt")
+	require.ErrorContains(t, err, "last attempt")
 	require.NoError(t, l.Close(b.ctx))
 	require.NoError(t, store.Close())
 }

@@ -12,14 +12,14 @@ import (
 	"github.com/pghad/pghad/internal/leasing"
 )
 
-// Lease is one holding of one lock. It ends once and for all. To get a lost
-// lock back, acquire it again: that is another Lease, with a greater token. While the key
-// of the old holding still stands, Locker.Adopt can take that over.
+// Lease represents a held lock. Once a lease has ended it never becomes valid again. Acquiring the
+// lock again returns a new Lease with a greater token. While the old key still exists, Locker.Adopt
+// can take it over instead.
 //
-// A lease that has ended must be released too, when everything that it
-// protected has stopped: its key, or the companion key, may still be there.
+// A lease must be released even if it has ended, once everything that it protected has stopped,
+// because its key or companion key may still exist.
 //
-// All methods are safe for use by several goroutines at once.
+// A Lease is safe for concurrent use.
 type Lease struct {
 	locker  *Locker
 	session *lockerSession
@@ -30,55 +30,54 @@ type Lease struct {
 	cancel  context.CancelCauseFunc
 
 	// Guarded by locker.mu.
-	revision  dcs.Revision // of the last write of the key that this Locker knows of
-	companion dcs.Revision // of the last write of its companion key
-	yields    bool         // the next lease of the Locker on the key need not wait for it
+	revision  dcs.Revision // last known revision of the key
+	companion dcs.Revision // last known revision of the companion key
+	yields    bool         // the Locker's next lease on the key need not wait for this one
 	ended     bool
-	sent      leasing.Instant // of the last renewal, once ended
-	gone      bool            // proven: the key is not this lease's any more
-	renewed   func()          // is told of each renewal; does not wait; may be nil
-	// working is closed when the function that Hold runs under the lease has returned;
-	// nil if none runs.
+	sent      leasing.Instant // send time of the last renewal; set when the lease ends
+	gone      bool            // the key is known to no longer belong to this lease
+	renewed   func()          // called after each renewal; must not block; may be nil
+	// working is closed when the function that Hold runs under the lease returns. It is nil if no
+	// function is running.
 	working <-chan struct{}
 }
 
-// Key is the name of the lock.
+// Key returns the name of the lock.
 func (ls *Lease) Key() string { return ls.key }
 
-// Token is the fencing token: the revision at which the lock's key was created,
-// greater than that of every earlier holding of the same key. A holding that
-// was adopted has the same token as before, or a greater one.
+// Token returns the fencing token, which is the revision at which the lock key was created. It is
+// greater than the token of every earlier acquisition of the key. After Adopt, the token is equal
+// to or greater than the previous one.
 func (ls *Lease) Token() dcs.Revision { return ls.token }
 
-// Guard is the guard to put into a transaction that only the holder of the lock
-// may carry out. It needs no clock. What the transaction writes should lie in the
-// lock's folder, /namespace/cluster/: some stores refuse anything else.
+// Guard returns the condition to include in transactions that only the lock holder may commit. It
+// does not depend on clocks. The transaction should write only keys in the lock's directory
+// (/namespace/cluster/), because some stores reject other keys.
 func (ls *Lease) Guard() dcs.Guard { return dcs.Held(ls.key, ls.token) }
 
-// Session is the session to which the lock is bound, for further keys that
-// should vanish with it, and for writing the lock's own value.
+// Session returns the session that the lock is bound to. Use it for additional keys that should
+// expire with the lock, and when rewriting the lock's value.
 func (ls *Lease) Session() dcs.SessionID { return ls.session.id }
 
-// Context ends when the lease does, at Until at the latest. Its cause wraps
-// ErrExpired, ErrLockLost, ErrUnhealthy, ErrReleased or dcs.ErrSessionLost. It has
-// the values, but not the end, of the context that acquired the lease.
+// Context returns a context that is canceled when the lease ends, no later than Until. Its cause
+// wraps ErrExpired, ErrLockLost, ErrUnhealthy, ErrReleased or dcs.ErrSessionLost. It inherits the
+// values, but not the cancellation, of the context that acquired the lease.
 //
-// It is no deadline for a call to the store: a call whose answer is lost waits
-// as long as the lease is renewed. Give each call a timeout of its own.
+// Do not rely on it as a deadline for store calls: a call whose reply is lost would block for as
+// long as the lease is renewed. Give each call its own timeout.
 func (ls *Lease) Context() context.Context { return ls.ctx }
 
-// Until is when the lease ends if it is not renewed any more, by the Locker's
-// clock; it moves forward with each renewal. LockerConfig.Margin later
-// everything that the lease protects must have stopped.
+// Until returns the time on the Locker's clock at which the lease expires unless it is renewed.
+// Each renewal extends it. Everything that the lease protects must have stopped within
+// LockerConfig.Margin after that time.
 func (ls *Lease) Until() time.Time {
 	ls.locker.mu.Lock()
 	defer ls.locker.unlock()
 	return ls.lastSent().Add(ls.session.window)
 }
 
-// Check returns nil while the lease is in force by both clocks. It is to be
-// asked right before each step that cannot be undone. The error is the cause of
-// Context. Check does no I/O.
+// Check returns nil if the lease is valid according to both clocks, and the cause of Context
+// otherwise. Call it immediately before each irreversible step. It performs no I/O.
 func (ls *Lease) Check() error {
 	ls.locker.mu.Lock()
 	defer ls.locker.unlock()
@@ -88,14 +87,13 @@ func (ls *Lease) Check() error {
 	return context.Cause(ls.ctx)
 }
 
-// Release ends the lease and then deletes the lock's key, if it still is this
-// holding's. Everything that the lease protects must have stopped. It takes a
-// context that is alive, not the lease's own, and returns after a few requests'
-// deadlines at the latest.
+// Release ends the lease and deletes the lock key if it still belongs to this lease. Everything
+// that the lease protects must have stopped. Pass a live context, not the lease's own. Release
+// returns within a few request timeouts.
 //
-// Nil proves that the key is not held by this lease any more. After an error
-// the Locker goes on trying while its session lasts, and the key vanishes with
-// that; Release may be called again. Releasing a released lease is nil.
+// A nil error guarantees that this lease no longer holds the key. After an error, the Locker keeps
+// retrying while its session lasts, and the key is deleted when the session ends. Release may be
+// called again; releasing an already released lease returns nil.
 func (ls *Lease) Release(ctx context.Context) error {
 	l := ls.locker
 	l.mu.Lock()
@@ -107,14 +105,13 @@ func (ls *Lease) Release(ctx context.Context) error {
 		return nil
 	}
 	if err := ls.session.release(ctx, ls); err != nil {
-		return fmt.Errorf("release %s: it is free when its session ends at the store: %w", ls.key, err)
+		return fmt.Errorf("could not release lock %s (it will expire with its session): %w", ls.key, err)
 	}
 	return nil
 }
 
-// discard is for a lease that has ended, and that protects nothing any more: it is not
-// released, which would wait for the store, but its session is closed when no other
-// lease is left under it.
+// discard abandons a lease that has ended and no longer protects anything. Unlike Release, it does
+// not wait for the store. The session is closed once it has no other leases.
 func (ls *Lease) discard() {
 	l, s := ls.locker, ls.session
 	l.mu.Lock()
@@ -126,9 +123,9 @@ func (ls *Lease) discard() {
 	}
 	s.drop(ls)
 	if !l.workers.join() {
-		return // Close has come, and finishes all sessions
+		return // Close is running and closes all sessions
 	}
-	if !s.claimFinish() { // now, and not in the goroutine: Abandon may come at the same moment
+	if !s.claimFinish() { // claim outside the goroutine, which could race with Abandon
 		l.workers.leave()
 		return
 	}
@@ -138,45 +135,45 @@ func (ls *Lease) discard() {
 	}()
 }
 
-// end ends the lease unless it has ended. The caller holds locker.mu.
+// end ends the lease if it has not ended yet. The caller must hold locker.mu.
 func (ls *Lease) end(cause error) {
 	if ls.ended {
 		return
 	}
 	ls.sent = ls.session.sent
 	ls.ended = true
-	ls.locker.winding = append(ls.locker.winding, ls)
+	ls.locker.stopping = append(ls.locker.stopping, ls)
 	ls.cancel(fmt.Errorf("lock %s: %w", ls.key, cause))
 	level := slog.LevelInfo
 	if errors.Is(cause, ErrReleased) {
 		level = slog.LevelDebug
 	}
-	ls.locker.note(func(log *slog.Logger) {
+	ls.locker.logLater(func(log *slog.Logger) {
 		log.Log(context.Background(), level, "lease ended", "key", ls.key, "token", uint64(ls.token), "cause", cause)
 	})
 }
 
-// stopped notes that everything that the lease protects has stopped, if that is so: work
-// that Hold runs says so by itself. The caller holds locker.mu.
+// stopped records that everything the lease protects has stopped. It does nothing while Hold is
+// running work, which calls stopped again when it returns. The caller must hold locker.mu.
 func (ls *Lease) stopped() {
 	if ls.working == nil {
-		ls.locker.winding = slices.DeleteFunc(ls.locker.winding, func(other *Lease) bool { return other == ls })
+		ls.locker.stopping = slices.DeleteFunc(ls.locker.stopping, func(other *Lease) bool { return other == ls })
 	}
 }
 
-// over reports whether the lease has ended and everything under it must have stopped. The
-// caller holds locker.mu.
+// over reports whether the lease has ended and its work must have stopped. The caller must hold
+// locker.mu.
 func (ls *Lease) over() bool {
 	return ls.ended && ls.working == nil && ls.left()+ls.locker.timing.Margin <= 0
 }
 
-// holder is the lock's key as the lease has written it.
+// holder returns the lock key as this lease wrote it.
 func (ls *Lease) holder() dcs.KV {
 	return dcs.KV{Key: ls.key, Value: slices.Clone(ls.value), Revision: ls.token, Created: ls.token, Session: ls.session.id}
 }
 
-// lastSent is when the renewal that the lease lives on was sent. The caller
-// holds locker.mu.
+// lastSent returns the send time of the renewal that determines the lease's deadline. The caller
+// must hold locker.mu.
 func (ls *Lease) lastSent() leasing.Instant {
 	if ls.ended {
 		return ls.sent
@@ -184,8 +181,8 @@ func (ls *Lease) lastSent() leasing.Instant {
 	return ls.session.sent
 }
 
-// left is the time to Until, negative when that has passed. The caller holds
-// locker.mu.
+// left returns the time remaining to Until, which is negative once that has passed. The caller must
+// hold locker.mu.
 func (ls *Lease) left() time.Duration {
 	return ls.session.window - ls.locker.clocks.Since(ls.lastSent())
 }

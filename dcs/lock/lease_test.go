@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/internal/storefault"
 )
 
-// TestLeaseGuardFencesByItself: the token keeps an old holder out without any
-// clock, also when the same node holds the lock again.
+// TestLeaseGuardFences verifies that the token rejects writes under an old lease without relying on
+// clocks, even if the same node holds the lock again.
 func TestLeaseGuardFencesByItself(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -40,8 +40,7 @@ func TestLeaseGuardFencesByItself(t *testing.T) {
 	})
 }
 
-// TestLeaseValueRewritten: a holder may rewrite its lock's value; token and
-// session stay.
+// TestLeaseValueRewritten verifies that the holder can rewrite the lock's value and keep its lease.
 func TestLeaseValueRewritten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -61,8 +60,8 @@ func TestLeaseValueRewritten(t *testing.T) {
 	})
 }
 
-// TestLeaseRewrittenByHand: what somebody writes to the key of a lock, and
-// thereby unbinds it, does not end the lease, nor keep it from being released.
+// TestLeaseRewrittenManually verifies that an external write to the lock key neither ends the lease
+// nor prevents its release, even if it detaches the key from the session.
 func TestLeaseRewrittenByHand(t *testing.T) {
 	t.Parallel()
 	for _, wait := range []time.Duration{0, time.Minute} {
@@ -92,8 +91,8 @@ func TestLeaseRewrittenByHand(t *testing.T) {
 	}
 }
 
-// TestLeaseReleaseUnreadable: after an unknown outcome it cannot be read whether
-// the key is gone.
+// TestLeaseReleaseUnreadable verifies that Release fails if its outcome is unknown and the key
+// cannot be read.
 func TestLeaseReleaseUnreadable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -113,8 +112,8 @@ func TestLeaseReleaseUnreadable(t *testing.T) {
 	})
 }
 
-// TestLeaseReleaseWithOwnEndedContext: releasing needs a context that is alive,
-// and says so.
+// TestLeaseReleaseWithOwnEndedContext verifies that Release fails when it is passed the lease's own
+// canceled context.
 func TestLeaseReleaseWithOwnEndedContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -151,9 +150,9 @@ func TestNewLockerRefuses(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{}).Client("a")
 	_, err := lock.NewLocker(lock.LockerConfig{})
-	require.ErrorContains(t, err, "no Store")
+	require.ErrorContains(t, err, "Store is required")
 	_, err = lock.NewLocker(lock.LockerConfig{Store: store, Margin: 5 * time.Second})
 	require.ErrorContains(t, err, "margin 5s + 2 × renew 3s = 11s ≥ ttl 10s")
 	_, err = lock.NewLocker(lock.LockerConfig{Store: store, RenewEvery: -1})
-	require.ErrorContains(t, err, "renew -1ns is not positive")
+	require.ErrorContains(t, err, "renew must be positive, got -1ns")
 }

@@ -18,129 +18,123 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// TwinSuffix, after the name of a lock, is the name of its second key: see Locker.
+// TwinSuffix is appended to a lock's name to form the name of its companion key. See Locker.
 const TwinSuffix = leasing.TwinSuffix // .twin
 
-// attempts is how often a call with an unknown outcome is repeated to resolve
-// it, before it is left to the session's end or to the next renewals.
+// attempts is the maximum number of tries for a call with an unknown outcome. After that, cleanup
+// is left to later renewals or to the end of the session.
 const attempts = 3
 
-// LockerConfig configures a Locker. Only Store is required; zero means the
-// default.
+// LockerConfig configures a Locker. Only Store is required. Zero values select the defaults.
 //
-// A lease is in force until
+// A lease is valid until
 //
 //	sent + TTL·(1−MaxDrift)/(1+MaxDrift) − Margin
 //
-// where sent is the moment before its last renewal was sent.
+// where sent is the time just before its last renewal was sent.
 type LockerConfig struct {
-	// Store keeps the locks. The Locker does not close it.
+	// Store holds the locks. The Locker does not close it.
 	Store dcs.Store
 
 	TTL        time.Duration // default 10 s; the store may grant more
-	RenewEvery time.Duration // default 3 s, or less where only a short TTL is given
-	Margin     time.Duration // default 2 s, likewise
+	RenewEvery time.Duration // default 3 s; scaled down if only a shorter TTL is set
+	Margin     time.Duration // default 2 s; scaled down like RenewEvery
 	Request    time.Duration // default 2 s, or RenewEvery if that is shorter
 	MaxDrift   float64       // default 0.01
 
-	// ReleaseTimeout is how long Hold, TryHold and Run try to release the lock once the work has returned. After that the
-	// Locker goes on trying while its session lasts, and the lock expires at the latest. Default: a few requests.
+	// ReleaseTimeout limits how long Hold, TryHold and Run try to release the lock after the work
+	// returns. The Locker then keeps retrying while its session lasts, and the lock eventually
+	// expires. The default is a few request timeouts.
 	ReleaseTimeout time.Duration
 
-	// HealthCheck is asked before every acquisition and every renewal. While it
-	// returns an error nothing is acquired or renewed, and all leases end when
-	// their time is up, with ErrUnhealthy as the cause. It must return when its
-	// context ends. Nil means always healthy.
+	// HealthCheck is called before every acquisition and renewal. While it returns an error,
+	// nothing is acquired or renewed, and leases expire with ErrUnhealthy as the cause. It must
+	// return when its context is done. If it is nil, the holder is always considered healthy.
 	HealthCheck func(context.Context) error
 
-	// Clock is the time by which leases end; nil means the real one, which
-	// stands still while the machine sleeps.
+	// Clock measures lease durations. The default is the real monotonic clock, which does not
+	// advance while the host is suspended.
 	Clock clock.Clock
-	// Wall is the time of day, without which a machine that has slept would
-	// not know. Each clock alone can end a lease. Nil means that of Clock.
+	// Wall returns the wall-clock time, which is needed to detect that the host was suspended.
+	// Either clock alone can expire a lease. The default is Clock.Now.
 	Wall func() time.Time
 
-	// Logger is told of sessions and leases that begin and end, and of
-	// renewals that go wrong. A call that logs waits for it, also one that asks
-	// whether a lease is in force: it must not block. Nil discards.
+	// Logger records the start and end of sessions and leases, and failed renewals. It must not
+	// block, because it is called synchronously, even from Lease.Check. If it is nil, logs are
+	// discarded.
 	Logger *slog.Logger
 
-	// OnEvent is told what becomes of locks under Acquire, Hold, TryHold and Run, for metrics for example. It must not
-	// block. May be nil.
+	// OnEvent, if set, receives the lock events of Acquire, Hold, TryHold and Run, for example to
+	// update metrics. It must not block.
 	OnEvent func(Event)
 }
 
-// Locker holds named locks in a distributed configuration store, all under one
-// session.
+// Locker holds named locks in a distributed configuration store, all within one session.
 //
-// # Promise
+// # Guarantees
 //
-// Of all Lockers that use the same store, at most one holds a Lease on a key
-// that is in force at any instant of true time, as long as no clock's rate is
-// wrong by more than MaxDrift, no operator deletes both keys of a lock or ends its
-// session, and no other process adopts the lock of a holder that is alive; and work that ends
-// within Margin of its lease's end never runs beside that of the next holder.
+// Among all Lockers that use the same store, at most one has a valid Lease on a key at any instant
+// of real time. Work that stops within Margin after its lease ends never overlaps with the next
+// holder's work. This assumes that no clock drifts by more than MaxDrift, that no operator deletes
+// both keys of a lock or ends its session, and that no other process adopts the lock of a live
+// holder.
 //
-// Within one Locker the next work for a key waits until the last has stopped, however
-// long that takes. After a lease has ended the Locker takes the key again when
-//   - the function that was given to Hold has returned;
-//   - a lease from Acquire or TryAcquire was released, or LockerConfig.Margin has
-//     passed since its Until, by when everything under it must have stopped.
+// Within one Locker, new work on a key waits until the previous work has stopped, however long that
+// takes. After a lease ends, the Locker can acquire the key again
+//   - for Hold, once the function has returned;
+//   - for Acquire and TryAcquire, once the lease is released or LockerConfig.Margin has elapsed
+//     since Until, by which time its work must have stopped.
 //
-// Until then Acquire and Hold wait, and TryAcquire returns a *HeldError whose
-// Returned tells when that function has returned. Adopt does not wait: it continues
-// the earlier work under a new lease. Other Lockers, also those of the same process,
-// know nothing of that work.
+// Until then, Acquire and Hold wait, and TryAcquire returns a *HeldError whose Returned channel
+// signals when the function returns. Adopt does not wait, because it continues the earlier work
+// under a new lease. Other Lockers, even in the same process, are unaware of that work.
 //
-// A transaction that may not rely on clocks at all has Lease.Guard as a condition: the
-// fencing token of each holding is greater than that of every earlier one.
+// A transaction that must not depend on clocks can include Lease.Guard as a condition, because the
+// fencing token increases with every acquisition.
 //
-// Each lock has a companion key, named with TwinSuffix, that is written, moved and
-// deleted with it. If an operator deletes the lock's key, the holder's lease ends with the
-// next renewal; the companion key keeps the lock from the next holder until the last one
-// has released it, or must have stopped. A companion key that is deleted is written again.
-// The store's user needs the same rights on both, and a list of a folder of locks has both.
+// Each lock has a companion key, named with TwinSuffix, that is written, moved and deleted together
+// with the lock key. If an operator deletes the lock key, the holder's lease ends at the next
+// renewal. The companion key then blocks the next holder until the previous one has released the
+// lock or must have stopped. A deleted companion key is restored. The store user needs the same
+// permissions on both keys, and both appear in listings.
 //
 // # Cost
 //
-// A holder that does nothing costs one renewal of the session and one guarded
-// transaction per RenewEvery, however many locks it holds. Where the store limits
-// the conditions of a transaction (etcd to 128 by default), and one does not
-// suffice, it is a few.
+// An idle holder costs one session renewal and one guarded transaction per RenewEvery, regardless
+// of the number of locks. It needs several transactions if the locks exceed the store's limit on
+// conditions per transaction (128 by default in etcd).
 //
-// The session is opened by the first acquisition, and is renewed until Close
-// even while no lock is held. When it is lost all leases end, and the next
-// acquisition opens another.
+// The first acquisition opens the session, which is renewed until Close even if no lock is held. If
+// the session is lost, all leases end and the next acquisition opens a new one.
 //
-// A Locker is safe for use by several goroutines at once. Close must be called.
+// A Locker is safe for concurrent use. It must be closed.
 type Locker struct {
 	cfg    LockerConfig
 	timing leasing.Timing
 	clocks leasing.Clocks
 	log    *slog.Logger
 
-	closing context.Context // ends with ErrClosed when Close is called
+	closing context.Context // canceled with ErrClosed by Close
 	close   context.CancelCauseFunc
 
-	workers crew // watchdogs and renewers
-	holds   crew // calls of Hold and their work
+	workers taskGroup // expiry and renewal goroutines
+	holds   taskGroup // Hold calls in progress
 
-	// mu is never held across I/O, a wait, or code of the caller other than its
-	// clocks. It guards the fields below, and the state of all sessions and
-	// leases. It is released by unlock.
-	mu       sync.Mutex
-	session  *lockerSession       // in force, or nil
-	sessions []*lockerSession     // all that are in force or not yet finished
-	opening  chan struct{}        // closed when the opening under way has ended; nil if none is
-	winding  []*Lease             // have ended, and what they protect may not have stopped yet
-	notes    []func(*slog.Logger) // to be logged when mu is free
+	// mu guards the fields below and the state of all sessions and leases. It is never held during
+	// I/O, waits or caller-supplied code other than the clocks. Release it with unlock.
+	mu          sync.Mutex
+	session     *lockerSession       // the valid session, or nil
+	sessions    []*lockerSession     // all sessions that have not been closed yet
+	opening     chan struct{}        // closed when the pending open finishes; nil if there is none
+	stopping    []*Lease             // ended leases whose work may still be running
+	pendingLogs []func(*slog.Logger) // log calls to run after mu is released
 }
 
-// NewLocker checks cfg. It does not talk to the store. An error wraps
-// dcs.ErrInvalid, names the fields that are wrong, and shows the arithmetic.
+// NewLocker validates cfg and returns a Locker. It does not contact the store. A validation error
+// wraps dcs.ErrInvalid, names the invalid fields and shows the violated constraint.
 func NewLocker(cfg LockerConfig) (*Locker, error) {
 	if cfg.Store == nil {
-		return nil, fmt.Errorf("locker: no Store: %w", dcs.ErrInvalid)
+		return nil, fmt.Errorf("locker: Store is required: %w", dcs.ErrInvalid)
 	}
 	if cfg.TTL > 0 && cfg.TTL < leasing.DefaultTTL && cfg.RenewEvery == 0 && cfg.Margin == 0 {
 		cfg.RenewEvery, cfg.Margin = cfg.TTL*3/10, cfg.TTL/5
@@ -170,32 +164,30 @@ func NewLocker(cfg LockerConfig) (*Locker, error) {
 	}, nil
 }
 
-// TryAcquire takes the lock if it is free, with value as what others see of
-// its holder. It blocks for as long as a few calls to the store take.
+// TryAcquire acquires the lock if it is free. Other clients can read value to identify the holder.
+// TryAcquire blocks for at most a few store calls.
 //
-// Errors: ErrHeld (a *HeldError) if it is held, also by this Locker, or if
-// work under an earlier lease of this Locker has not stopped (HeldError.Returned);
-// ErrUnhealthy; ErrClosed; those of dcs. dcs.ErrAmbiguous says that the attempt may
-// have landed or may land yet: the Locker deletes such a key later.
-// After every other error the lock surely has not been taken.
+// It returns a *HeldError if the lock is held, even by this Locker, or if work under an earlier
+// lease of this Locker has not stopped (see HeldError.Returned). It can also return ErrUnhealthy,
+// ErrClosed and the errors of package dcs. dcs.ErrAmbiguous means that the key may have been
+// written, or may still be; the Locker deletes such a key later. After any other error, the lock
+// was definitely not acquired.
 func (l *Locker) TryAcquire(ctx context.Context, key string, value []byte) (*Lease, error) {
 	return l.TryAcquireWith(ctx, key, value, dcs.Txn{})
 }
 
-// TryAcquireWith is TryAcquire inside a larger transaction: the lock is taken,
-// and the operations of with are carried out, if the lock is free and all
-// guards of with hold; else nothing is.
+// TryAcquireWith is like TryAcquire, but atomically applies the operations in with. The transaction
+// succeeds only if the lock is free and all guards in with hold.
 //
-// The errors are those of TryAcquire, and dcs.ErrConflict if a guard of with
-// did not hold. After dcs.ErrAmbiguous the operations of with may have been
-// carried out, or may be yet, as after any write whose outcome is unknown.
+// In addition to the errors of TryAcquire, it returns dcs.ErrConflict if a guard in with failed.
+// After dcs.ErrAmbiguous, the operations in with may have been applied, or may still be.
 func (l *Locker) TryAcquireWith(ctx context.Context, key string, value []byte, with dcs.Txn) (*Lease, error) {
 	a := &acquisition{locker: l, key: key, value: slices.Clone(value), with: with}
 	return l.take(ctx, "acquire "+key, a.txn(""), a.run)
 }
 
-// take lets run take or adopt a lock, if this Locker may, and says in its error what
-// that was. A *HeldError says so itself.
+// take checks that the Locker may acquire or adopt a lock, and then calls run. It prefixes errors
+// with what, except for a *HeldError, which already names the lock.
 func (l *Locker) take(ctx context.Context, what string, txn dcs.Txn, run func(context.Context) (*Lease, error)) (*Lease, error) {
 	err := txn.Validate()
 	if err == nil && l.closing.Err() != nil {
@@ -214,11 +206,12 @@ func (l *Locker) take(ctx context.Context, what string, txn dcs.Txn, run func(co
 	return nil, fmt.Errorf("%s: %w", what, err)
 }
 
-// Acquire takes the lock as soon as it is free: it waits while it is
-// held, while earlier work of this Locker for the key has not stopped, while
-// HealthCheck fails and while the store cannot be used. Waiters are
-// not queued. Its errors are the cause of ctx, with what the last attempt has
-// come to, ErrClosed, dcs.ErrClosed and dcs.ErrInvalid.
+// Acquire waits until it can acquire the lock. It retries while the lock is held, while this
+// Locker's earlier work on the key is running, while HealthCheck fails and while the store is
+// unavailable. Waiters are not served in order.
+//
+// It returns ErrClosed, dcs.ErrClosed, dcs.ErrInvalid, or the cause of ctx along with the error of
+// the last attempt.
 func (l *Locker) Acquire(ctx context.Context, key string, value []byte) (*Lease, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(context.Canceled)
@@ -226,16 +219,16 @@ func (l *Locker) Acquire(ctx context.Context, key string, value []byte) (*Lease,
 
 	var updates <-chan dcs.Update
 	var reason error
-	waits := waiting{locker: l, key: key}
+	waits := waitReporter{locker: l, key: key}
 	for try := 1; ; try++ {
 		switch cause := context.Cause(ctx); {
 		case cause != nil && reason != nil:
-			return nil, fmt.Errorf("acquire %s: %w; the last attempt: %v", key, cause, reason) //nolint:errorlint // the cause is the error
+			return nil, fmt.Errorf("acquire %s: %w; last attempt: %v", key, cause, reason) //nolint:errorlint // only the cause is meant to be matched
 		case cause != nil:
 			return nil, fmt.Errorf("acquire %s: %w", key, cause)
 		}
 		lease, err := l.TryAcquire(ctx, key, value)
-		if waits.note(ctx, lease, err); err == nil || permanent(err) {
+		if waits.report(ctx, lease, err); err == nil || permanent(err) {
 			return lease, err
 		}
 		if context.Cause(ctx) == nil || reason == nil {
@@ -262,16 +255,15 @@ func (l *Locker) Acquire(ctx context.Context, key string, value []byte) (*Lease,
 	}
 }
 
-// permanent reports whether waiting cannot help.
+// permanent reports whether retrying after err is pointless.
 func permanent(err error) bool {
 	return errors.Is(err, ErrClosed) || errors.Is(err, dcs.ErrClosed) || errors.Is(err, dcs.ErrInvalid)
 }
 
-// awaitFree waits until the watch shows that the key is absent, or pause has
-// passed, or ctx ends. It returns the watch, or nil if that has ended. Which of
-// several things that happen at one leasing.Instant comes first makes no difference:
-// the caller looks at ctx, and then at the lock, in any case, and nothing that
-// has been delivered until then stays unread.
+// awaitFree waits until the watch reports that the key is absent, pause elapses or ctx is done. It
+// returns the watch, or nil if the watch was closed. The order of simultaneous events does not
+// matter: the caller always checks ctx and then the lock, and an update that was already delivered
+// is always consumed.
 func (l *Locker) awaitFree(ctx context.Context, key string, updates <-chan dcs.Update, pause time.Duration) <-chan dcs.Update {
 	timer := l.cfg.Clock.Timer(pause)
 	defer timer.Stop()
@@ -299,29 +291,29 @@ func (l *Locker) awaitFree(ctx context.Context, key string, updates <-chan dcs.U
 	}
 }
 
-// Hold acquires the lock, runs work with a context that ends when the lease or
-// ctx does or the Locker is closed, waits until work has returned, and only
-// then releases the lock. While work winds down after the end of ctx the lease
-// is still renewed.
+// Hold acquires the lock, runs work, and releases the lock after work returns. The context passed
+// to work is canceled when the lease ends, ctx is done or the Locker is closed. The lease is still
+// renewed while work shuts down after ctx is done.
 //
-// It returns the error of work, joined with the cause of the lease's end if
-// that came first. If work has not returned when the lease has ended and Margin
-// has passed since Lease.Until, Hold returns ErrOverrun without releasing
-// anything; the work is still running then, and its goroutine with it. Another
-// process may take the lock, but this Locker does not take it again, and the next
-// Hold for the key waits, until that work has returned.
+// Hold returns the error from work, joined with the lease's cause if the lease ended first. If the
+// lease has ended and work is still running Margin after Lease.Until, Hold returns ErrOverrun
+// without releasing the lock, and the work's goroutine keeps running. Another process may then
+// acquire the lock. This Locker does not, and the next Hold for the key waits, until the work
+// returns.
 //
-// Work does not begin if the lease has ended before it could.
+// Work is not started if the lease has already ended.
 //
-// A panic in work ends the process, as in any other goroutine: its caller cannot recover it.
+// Work runs on its own goroutine, so a panic in it terminates the process and cannot be recovered
+// by the caller.
 func (l *Locker) Hold(ctx context.Context, key string, value []byte, work func(context.Context, *Lease) error) error {
 	return l.hold(ctx, key, value, work, l.Acquire, l.cfg.ReleaseTimeout)
 }
 
-// errGoexit is the error of work that has not returned and is over.
-var errGoexit = errors.New("the work has ended its goroutine (runtime.Goexit) and not returned")
+// errGoexit is the result of work that exited its goroutine without returning.
+var errGoexit = errors.New("the work called runtime.Goexit instead of returning")
 
-// hold is Hold with a way to get the lease. release is how long it tries to release it, 0 for a few requests.
+// hold implements Hold with the given acquire function. release is the release timeout; zero means
+// a few request timeouts.
 func (l *Locker) hold(
 	ctx context.Context, key string, value []byte, work func(context.Context, *Lease) error,
 	acquire func(context.Context, string, []byte) (*Lease, error), release time.Duration,
@@ -340,24 +332,24 @@ func (l *Locker) hold(
 	defer context.AfterFunc(l.closing, func() { cancel(ErrClosed) })()
 
 	workErr := errGoexit
-	done, err := l.begin(lease, func() { workErr = work(workCtx, lease) })
+	done, err := l.startWork(lease, func() { workErr = work(workCtx, lease) })
 	if err != nil {
-		return errors.Join(fmt.Errorf("hold %s: the work did not begin: %w", key, err), l.letGo(ctx, lease, err, release))
+		return errors.Join(fmt.Errorf("hold %s: the work was not started: %w", key, err), l.releaseAfterWork(ctx, lease, err, release))
 	}
 	if !l.awaitWork(lease, done) {
-		l.log.Error("work outlived its lease; this process does not take the lock again before the work has returned",
+		l.log.Error("work outlived its lease; this process will not reacquire the lock until the work returns",
 			"key", key, "token", uint64(lease.token), "until", lease.Until(), "margin", l.timing.Margin)
 		l.discardAfter(done, lease)
-		return fmt.Errorf("hold %s: not released, since its work had not returned %s after the lease's end at %s: %w: %w",
+		return fmt.Errorf("hold %s: lock not released because the work was still running %s after the lease ended at %s: %w: %w",
 			key, l.timing.Margin, lease.Until(), ErrOverrun, context.Cause(lease.Context()))
 	}
-	return errors.Join(workErr, l.letGo(ctx, lease, workErr, release))
+	return errors.Join(workErr, l.releaseAfterWork(ctx, lease, workErr, release))
 }
 
-// begin runs work on a goroutine of its own, unless the Locker's goroutines have
-// been waited for already, or the lease has ended: then the Locker may have given the
-// key to other work. While work runs the lease is not released.
-func (l *Locker) begin(lease *Lease, work func()) (<-chan struct{}, error) {
+// startWork runs work on a new goroutine, during which the lease is not released. It fails if the
+// Locker has shut down, or if the lease has ended, because the Locker may then have granted the key
+// to other work.
+func (l *Locker) startWork(lease *Lease, work func()) (<-chan struct{}, error) {
 	if !l.workers.join() {
 		return nil, ErrClosed
 	}
@@ -386,8 +378,7 @@ func (l *Locker) begin(lease *Lease, work func()) (<-chan struct{}, error) {
 	return done, nil
 }
 
-// discardAfter gives up the lease of work that Hold has stopped waiting for, when the work
-// has returned.
+// discardAfter discards the lease once overrunning work, which Hold no longer waits for, returns.
 func (l *Locker) discardAfter(done <-chan struct{}, lease *Lease) {
 	if !l.workers.join() {
 		return
@@ -399,11 +390,11 @@ func (l *Locker) discardAfter(done <-chan struct{}, lease *Lease) {
 	}()
 }
 
-// stillWorks is the error for an acquisition of a key for which earlier work of this Locker
-// may not have stopped, nil if there is none. The caller holds mu.
-func (l *Locker) stillWorks(key string) *HeldError {
-	l.winding = slices.DeleteFunc(l.winding, (*Lease).over)
-	for _, ls := range l.winding {
+// blockedByWork returns an error if this Locker's earlier work on key may still be running. The
+// caller must hold mu.
+func (l *Locker) blockedByWork(key string) *HeldError {
+	l.stopping = slices.DeleteFunc(l.stopping, (*Lease).over)
+	for _, ls := range l.stopping {
 		if ls.key == key && (ls.working != nil || !ls.yields) {
 			return &HeldError{Key: key, Holder: ls.holder(), Returned: ls.working}
 		}
@@ -411,11 +402,10 @@ func (l *Locker) stillWorks(key string) *HeldError {
 	return nil
 }
 
-// leastWait is how long work has to return when its lease has ended, however late that was noticed.
-const leastWait = 10 * time.Millisecond
+// minStopTime is the minimum time that work gets to return after the end of its lease is noticed.
+const minStopTime = 10 * time.Millisecond
 
-// awaitWork waits until done, and reports false if that had not come when the
-// lease had ended and the margin had passed.
+// awaitWork waits for done. It returns false if the lease ends and the margin elapses first.
 func (l *Locker) awaitWork(lease *Lease, done <-chan struct{}) bool {
 	select {
 	case <-done:
@@ -425,8 +415,9 @@ func (l *Locker) awaitWork(lease *Lease, done <-chan struct{}) bool {
 	l.mu.Lock()
 	left := lease.left() + l.timing.Margin
 	l.unlock()
-	// A process that was stopped finds the margin passed with its first look at the clock: its work has a moment to return.
-	timer := l.cfg.Clock.Timer(max(left, leastWait))
+	// A process that resumes from a pause finds that the margin has already elapsed. Give its work
+	// a brief chance to return.
+	timer := l.cfg.Clock.Timer(max(left, minStopTime))
 	defer timer.Stop()
 	select {
 	case <-done:
@@ -441,9 +432,9 @@ func (l *Locker) awaitWork(lease *Lease, done <-chan struct{}) bool {
 	}
 }
 
-// letGo releases the lease of work that has returned, also when ctx has ended,
-// and says what the work's own error does not say yet.
-func (l *Locker) letGo(ctx context.Context, lease *Lease, workErr error, release time.Duration) error {
+// releaseAfterWork releases the lease after its work has returned, even if ctx is done. It returns
+// the errors that workErr does not already include.
+func (l *Locker) releaseAfterWork(ctx context.Context, lease *Lease, workErr error, release time.Duration) error {
 	lost := context.Cause(lease.Context())
 	if errors.Is(lost, ErrReleased) || lost != nil && errors.Is(workErr, lost) {
 		lost = nil
@@ -451,7 +442,7 @@ func (l *Locker) letGo(ctx context.Context, lease *Lease, workErr error, release
 	if lost != nil {
 		lost = fmt.Errorf("hold %s: %w", lease.key, lost)
 	}
-	l.tell(Event{Kind: EventEnded, Key: lease.key, Lease: lease, Err: lost})
+	l.emit(Event{Kind: EventEnded, Key: lease.key, Lease: lease, Err: lost})
 	ctx = context.WithoutCancel(ctx)
 	if release > 0 {
 		var cancel context.CancelFunc
@@ -461,9 +452,9 @@ func (l *Locker) letGo(ctx context.Context, lease *Lease, workErr error, release
 	return errors.Join(lost, lease.Release(ctx))
 }
 
-// Session is the session in force, opened if there is none: for keys that are
-// to vanish with it without being locks. It may be lost the next moment; a
-// write under it then fails with dcs.ErrSessionLost.
+// Session returns the current session, opening one if necessary. Use it for keys that are not locks
+// but should expire with the session. The session can be lost at any time, after which writes in it
+// fail with dcs.ErrSessionLost.
 func (l *Locker) Session(ctx context.Context) (dcs.SessionID, error) {
 	var id dcs.SessionID
 	err := l.inSession(ctx, func(s *lockerSession) error {
@@ -471,14 +462,14 @@ func (l *Locker) Session(ctx context.Context) (dcs.SessionID, error) {
 		return nil
 	})
 	if err != nil {
-		return "", fmt.Errorf("session: %w", err)
+		return "", fmt.Errorf("get session: %w", err)
 	}
 	return id, nil
 }
 
-// Holder reads the key of the lock, whose value is that of the holder, or the companion
-// key where an operator has deleted the key. dcs.ErrNotFound proves that the lock is free;
-// other errors prove nothing.
+// Holder reads the lock key, whose value identifies the holder. If an operator has deleted that
+// key, it returns the companion key. dcs.ErrNotFound means that the lock is free; after any other
+// error the state is unknown.
 func (l *Locker) Holder(ctx context.Context, key string) (dcs.KV, error) {
 	ctx, cancel := timectx.With(ctx, l.cfg.Clock, l.timing.Request, "reading the holder of "+key)
 	defer cancel()
@@ -487,23 +478,22 @@ func (l *Locker) Holder(ctx context.Context, key string) (dcs.KV, error) {
 		kv, err = l.cfg.Store.Get(ctx, key+TwinSuffix)
 	}
 	if err != nil {
-		return dcs.KV{}, fmt.Errorf("holder of lock %s: %w", key, err)
+		return dcs.KV{}, fmt.Errorf("read holder of lock %s: %w", key, err)
 	}
 	return kv, nil
 }
 
-// Close ends the contexts of all work under Hold and waits until that has
-// returned and its locks are released; then it ends all other leases with
-// ErrReleased, whose work the caller has stopped before, releases them by
-// closing the session, and waits for the Locker's goroutines.
+// Close cancels all work under Hold and waits for it to return and release its locks. It then ends
+// all other leases with ErrReleased, releases them by closing the session, and waits for the
+// Locker's goroutines. The caller must already have stopped the work under those leases.
 //
-// It returns when ctx ends, at the latest. What it has not released by then
-// expires: the locks of work under Hold that goes on are not released, and the
-// error wraps ErrOverrun. It must not be called from within that work.
+// Close returns early if ctx is done, and unreleased locks then expire. Locks whose work is still
+// running under Hold are not released, and the error wraps ErrOverrun. Close must not be called
+// from that work.
 func (l *Locker) Close(ctx context.Context) error {
 	l.close(ErrClosed)
 	var errs []error
-	if err := l.holds.dismiss(ctx); err != nil {
+	if err := l.holds.closeAndWait(ctx); err != nil {
 		errs = append(errs, fmt.Errorf("close locker: waiting for work to return: %w", err))
 	}
 	idle, busy := l.endSessions()
@@ -512,38 +502,37 @@ func (l *Locker) Close(ctx context.Context) error {
 	}
 	for _, s := range idle {
 		if err := s.finish(ctx); err != nil {
-			errs = append(errs, fmt.Errorf("close locker: its locks are free when they expire: %w", err))
+			errs = append(errs, fmt.Errorf("close locker: unreleased locks will expire: %w", err))
 		}
 	}
-	if err := l.workers.dismiss(ctx); err != nil {
-		errs = append(errs, fmt.Errorf("close locker: a goroutine is still at work: %w", err))
+	if err := l.workers.closeAndWait(ctx); err != nil {
+		errs = append(errs, fmt.Errorf("close locker: a goroutine is still running: %w", err))
 	}
 	return errors.Join(errs...)
 }
 
-// Abandon ends the Locker like Close, and releases nothing: its locks stand until
-// their sessions expire, and can be adopted by their tokens until then.
+// Abandon shuts down the Locker like Close, but releases nothing. Its locks remain until their
+// sessions expire, and can be adopted by token until then.
 func (l *Locker) Abandon(ctx context.Context) error {
 	l.close(ErrClosed)
 	var errs []error
-	if err := l.holds.dismiss(ctx); err != nil {
+	if err := l.holds.closeAndWait(ctx); err != nil {
 		errs = append(errs, fmt.Errorf("abandon locks: waiting for work to return: %w", err))
 	}
 	l.mu.Lock()
 	for _, s := range l.sessions {
-		s.finishing = true // it is left to expire
+		s.finishing = true // let the session expire
 		s.end(ErrReleased)
 	}
 	l.unlock()
-	if err := l.workers.dismiss(ctx); err != nil {
-		errs = append(errs, fmt.Errorf("abandon locks: a goroutine is still at work: %w", err))
+	if err := l.workers.closeAndWait(ctx); err != nil {
+		errs = append(errs, fmt.Errorf("abandon locks: a goroutine is still running: %w", err))
 	}
 	return errors.Join(errs...)
 }
 
-// endSessions ends all sessions and gives up all leases but those under which
-// work goes on. It returns the sessions that the caller has to finish, and the
-// keys of the locks under which work goes on.
+// endSessions ends all sessions and drops all leases that have no running work. It returns the
+// sessions that the caller must close, and the keys of the locks whose work is still running.
 func (l *Locker) endSessions() (idle []*lockerSession, busy []string) {
 	l.mu.Lock()
 	defer l.unlock()
@@ -553,7 +542,7 @@ func (l *Locker) endSessions() (idle []*lockerSession, busy []string) {
 		for _, ls := range s.leases {
 			busy = append(busy, ls.key)
 		}
-		s.leaks = nil // they go with the session
+		s.leaks = nil // leaked keys are deleted with the session
 		if s.claimFinish() {
 			idle = append(idle, s)
 		}
@@ -561,9 +550,9 @@ func (l *Locker) endSessions() (idle []*lockerSession, busy []string) {
 	return idle, busy
 }
 
-// checkHealth asks the caller's HealthCheck under the deadline of a request.
+// checkHealth calls HealthCheck with the request timeout.
 func (l *Locker) checkHealth(ctx context.Context) error {
-	ctx, cancel := timectx.With(ctx, l.cfg.Clock, l.timing.Request, "asking whether the holder is healthy")
+	ctx, cancel := timectx.With(ctx, l.cfg.Clock, l.timing.Request, "running the health check")
 	defer cancel()
 	if err := l.cfg.HealthCheck(ctx); err != nil {
 		return fmt.Errorf("%w: %w", ErrUnhealthy, err)
@@ -571,9 +560,8 @@ func (l *Locker) checkHealth(ctx context.Context) error {
 	return nil
 }
 
-// jittered is a time from half of d to d, which depends on the session, the key
-// and the attempt: different for different Lockers, and the same when a run is
-// repeated.
+// jittered returns a duration between d/2 and d, derived from the session, key and attempt number.
+// It differs between Lockers but is reproducible across runs.
 func (l *Locker) jittered(d time.Duration, key string, try int) time.Duration {
 	h := fnv.New32a()
 	l.mu.Lock()
@@ -585,41 +573,41 @@ func (l *Locker) jittered(d time.Duration, key string, try int) time.Duration {
 	return d/2 + time.Duration(float64(d/2)*float64(h.Sum32()%1024)/1024)
 }
 
-// crew counts goroutines so that they can be waited for with a context, which a
-// sync.WaitGroup cannot do. The zero value is ready to use.
-type crew struct {
-	mu        sync.Mutex
-	size      int
-	dismissed bool
-	gone      chan struct{} // closed when dismissed and empty
+// taskGroup is like sync.WaitGroup, but the wait can be canceled with a context. The zero value is
+// ready to use.
+type taskGroup struct {
+	mu     sync.Mutex
+	size   int
+	closed bool
+	gone   chan struct{} // closed once the group is closed and empty
 }
 
-// join counts one more, or reports false when the crew has been dismissed.
-func (c *crew) join() bool {
+// join adds a task. It returns false if the group is closed.
+func (c *taskGroup) join() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.dismissed {
+	if c.closed {
 		return false
 	}
 	c.size++
 	return true
 }
 
-func (c *crew) leave() {
+func (c *taskGroup) leave() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.size--
-	if c.size == 0 && c.dismissed {
+	if c.size == 0 && c.closed {
 		close(c.gone)
 	}
 }
 
-// dismiss closes the crew to new goroutines and waits until all have left, or returns
-// the cause of ctx.
-func (c *crew) dismiss(ctx context.Context) error {
+// closeAndWait rejects new tasks and waits for the existing ones. It returns the cause of ctx if
+// that is done first.
+func (c *taskGroup) closeAndWait(ctx context.Context) error {
 	c.mu.Lock()
-	if !c.dismissed {
-		c.dismissed = true
+	if !c.closed {
+		c.closed = true
 		c.gone = make(chan struct{})
 		if c.size == 0 {
 			close(c.gone)

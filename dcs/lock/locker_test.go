@@ -57,7 +57,7 @@ func TestLockerOneHolder(t *testing.T) {
 		require.NoError(t, lease.Check())
 		require.NoError(t, lease.Release(background))
 		require.ErrorIs(t, lease.Check(), lock.ErrReleased)
-		require.NoError(t, lease.Release(background), "releasing again is nothing")
+		require.NoError(t, lease.Release(background), "a second release is a no-op")
 		_, err = b.Holder(background, lockKey)
 		require.ErrorIs(t, err, dcs.ErrNotFound)
 	})
@@ -107,29 +107,29 @@ func TestLockerTokenGrows(t *testing.T) {
 	}
 }
 
-// TestLockerTermsNeverOverlap lets two nodes compete while one of them fails
-// in some way, at many phases of its renewals, and orders what they did in true
-// time. Their work takes the whole margin to stop.
+// TestLockerTermsNeverOverlap has two nodes compete while the holder suffers a fault at various
+// phases of its renewal cycle. It verifies that their terms never overlap in real time, even though
+// their work takes the whole margin to stop.
 func TestLockerTermsNeverOverlap(t *testing.T) {
 	t.Parallel()
 	type scenario struct {
-		rates [2]float64                                    // of the nodes' clocks
-		first func() func(storefault.Call) storefault.Fault // makes the rule of a node before the storefault.Fault
-		then  func(storefault.Call) storefault.Fault        // rule of the holder from the fault on
+		rates [2]float64                                    // clock rate of each node
+		first func() func(storefault.Call) storefault.Fault // creates each node's rule before the fault
+		then  func(storefault.Call) storefault.Fault        // the holder's rule during the fault
 	}
 	same := [2]float64{1, 1}
 	scenarios := map[string]scenario{
-		"partition":                          {rates: same, then: storefault.Partitioned},
-		"half open":                          {rates: same, then: storefault.HalfOpen},
-		"slow replies, partition":            {rates: same, first: always(storefault.Fault{Reply: 1900 * time.Millisecond}), then: storefault.Partitioned},
-		"slow replies, half open":            {rates: same, first: always(storefault.Fault{Reply: 1900 * time.Millisecond}), then: storefault.HalfOpen},
-		"slow requests":                      {rates: same, first: always(storefault.Fault{Request: 1500 * time.Millisecond}), then: storefault.Partitioned},
-		"slow clock":                         {rates: [2]float64{0.99, 1.01}, then: storefault.Partitioned},
-		"slow clock and replies":             {rates: [2]float64{0.99, 1.01}, first: always(storefault.Fault{Reply: 1900 * time.Millisecond}), then: storefault.Partitioned},
-		"fast clock":                         {rates: [2]float64{1.01, 0.99}, then: storefault.HalfOpen},
-		"every third reply lost, then all":   {rates: same, first: everyThird(storefault.Fault{Mute: true}), then: storefault.Partitioned},
-		"locks proven, sessions not":         {rates: same, then: func(c storefault.Call) storefault.Fault { return storefault.Fault{Lost: c.Kind == storefault.Renew} }},
-		"sessions renewed, locks not proven": {rates: same, then: func(c storefault.Call) storefault.Fault { return storefault.Fault{Mute: c.Kind == storefault.Commit} }},
+		"partition":                        {rates: same, then: storefault.Partitioned},
+		"half open":                        {rates: same, then: storefault.HalfOpen},
+		"slow replies, partition":          {rates: same, first: always(storefault.Fault{Reply: 1900 * time.Millisecond}), then: storefault.Partitioned},
+		"slow replies, half open":          {rates: same, first: always(storefault.Fault{Reply: 1900 * time.Millisecond}), then: storefault.HalfOpen},
+		"slow requests":                    {rates: same, first: always(storefault.Fault{Request: 1500 * time.Millisecond}), then: storefault.Partitioned},
+		"slow clock":                       {rates: [2]float64{0.99, 1.01}, then: storefault.Partitioned},
+		"slow clock and replies":           {rates: [2]float64{0.99, 1.01}, first: always(storefault.Fault{Reply: 1900 * time.Millisecond}), then: storefault.Partitioned},
+		"fast clock":                       {rates: [2]float64{1.01, 0.99}, then: storefault.HalfOpen},
+		"every third reply lost, then all": {rates: same, first: everyThird(storefault.Fault{Mute: true}), then: storefault.Partitioned},
+		"renewal requests lost":            {rates: same, then: func(c storefault.Call) storefault.Fault { return storefault.Fault{Lost: c.Kind == storefault.Renew} }},
+		"key check replies lost":           {rates: same, then: func(c storefault.Call) storefault.Fault { return storefault.Fault{Mute: c.Kind == storefault.Commit} }},
 	}
 	for name, sc := range scenarios {
 		t.Run(name, func(t *testing.T) {
@@ -173,11 +173,11 @@ func overlap(t *testing.T, rates [2]float64, before func() func(storefault.Call)
 	}
 	cancel()
 	wg.Wait()
-	require.GreaterOrEqual(t, book.count(), 2, "the fault must end terms")
+	require.GreaterOrEqual(t, book.count(), 2, "the fault must cause a change of holder")
 	book.requireOrder(t)
 }
 
-// always makes a rule that does the same to each call.
+// always returns a rule factory that applies the same fault to every call.
 func always(what storefault.Fault) func() func(storefault.Call) storefault.Fault {
 	return func() func(storefault.Call) storefault.Fault {
 		return func(storefault.Call) storefault.Fault { return what }
@@ -196,8 +196,8 @@ func everyThird(what storefault.Fault) func() func(storefault.Call) storefault.F
 	}
 }
 
-// TestLockerCountsFromSending shows the deadline itself: it does not depend on
-// how long the reply took.
+// TestLockerCountsFromSending verifies that the lease deadline does not depend on the latency of
+// the reply.
 func TestLockerCountsFromSending(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -212,22 +212,22 @@ func TestLockerCountsFromSending(t *testing.T) {
 		require.Equal(t, start.Add(window), lease.Until())
 
 		time.Sleep(time.Until(start.Add(4*time.Second + 500*time.Millisecond)))
-		require.Equal(t, start.Add(window), lease.Until(), "renewed, but not yet proven")
+		require.Equal(t, start.Add(window), lease.Until(), "the session is renewed, but the key is not verified yet")
 		time.Sleep(time.Second)
 		renewed := lease.Until()
 		require.True(t, renewed.After(start.Add(window)))
 
 		f.SetRule(storefault.Partitioned)
 		<-lease.Context().Done()
-		require.Equal(t, renewed, time.Now(), "the context ends at Until")
+		require.Equal(t, renewed, time.Now(), "the context must be canceled at Until")
 		require.ErrorIs(t, context.Cause(lease.Context()), lock.ErrExpired)
 		require.ErrorIs(t, lease.Check(), lock.ErrExpired)
-		require.Equal(t, renewed, lease.Until(), "and Until stays where it was")
+		require.Equal(t, renewed, lease.Until(), "Until must not change after expiry")
 	})
 }
 
-// TestLockerSurvivesOneLostRenewal also with the shortest lease that Timing permits: two
-// renewals fit into it, and every other one gets no reply.
+// TestLockerSurvivesOneLostRenewal verifies that a lease survives losing the reply to every other
+// renewal, even with the shortest lease that Timing allows, which fits two renewals.
 func TestLockerSurvivesOneLostRenewal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -261,9 +261,9 @@ func TestLockerHalfOpen(t *testing.T) {
 		until := lease.Until()
 		<-lease.Context().Done()
 		require.Equal(t, until, time.Now())
-		require.True(t, w.exists(lockKey), "the store got the renewals, and keeps the lock")
+		require.True(t, w.exists(lockKey), "the store received the renewals and keeps the lock")
 		time.Sleep(leasing.DefaultMargin)
-		require.True(t, w.exists(lockKey), "and nobody closes the session while the lease is not released")
+		require.True(t, w.exists(lockKey), "the session must stay open until the lease is released")
 		f.SetRule(nil)
 		require.NoError(t, lease.Release(background))
 		require.False(t, w.exists(lockKey))
@@ -292,27 +292,27 @@ func TestLockerWallClockStep(t *testing.T) {
 				time.Sleep(time.Minute + 100*time.Millisecond)
 				wall.step(tc.step)
 				if tc.ends {
-					require.ErrorIs(t, lease.Check(), lock.ErrExpired, "at once")
+					require.ErrorIs(t, lease.Check(), lock.ErrExpired, "the lease must expire immediately")
 					require.Error(t, lease.Context().Err())
 					wall.step(-tc.step)
-					require.ErrorIs(t, lease.Check(), lock.ErrExpired, "and for good")
+					require.ErrorIs(t, lease.Check(), lock.ErrExpired, "expiry is permanent")
 					require.NoError(t, lease.Release(background))
 					_, err = l.TryAcquire(background, lockKey, nil)
-					require.NoError(t, err, "by the new time a new lease is possible")
+					require.NoError(t, err, "a new lease must be possible after the clock step")
 					return
 				}
 				time.Sleep(time.Minute)
 				require.NoError(t, lease.Check())
 				f.SetRule(storefault.Partitioned)
 				time.Sleep(8 * time.Second)
-				require.ErrorIs(t, lease.Check(), lock.ErrExpired, "the other clock goes on")
+				require.ErrorIs(t, lease.Check(), lock.ErrExpired, "the monotonic clock must still expire the lease")
 			})
 		})
 	}
 }
 
-// TestLockerWallClockStepIsNoticed: the context of a machine that has slept
-// ends although nobody asks.
+// TestLockerWallClockStepIsNoticed verifies that the lease context is canceled after a host
+// suspend, even if Check is never called.
 func TestLockerWallClockStepIsNoticed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -346,8 +346,7 @@ func (w *steppedWall) step(d time.Duration) {
 	w.off += d
 }
 
-// frozenTimers is the clock of a process that is stopped: time goes on, and no
-// timer fires.
+// frozenTimers is the clock of a paused process: time advances, but no timer fires.
 type frozenTimers struct {
 	clock.Clock
 	never *clock.Mock
@@ -362,11 +361,11 @@ func (c frozenTimers) AfterFunc(d time.Duration, f func()) *clock.Timer {
 func TestLockerPausedHolder(t *testing.T) {
 	t.Parallel()
 	clocks := map[string]func() (clock.Clock, func() time.Time){
-		"the clock went on": func() (clock.Clock, func() time.Time) {
+		"monotonic clock advanced": func() (clock.Clock, func() time.Time) {
 			frozen := time.Now()
 			return frozenTimers{clock.New(), clock.NewMock()}, func() time.Time { return frozen }
 		},
-		"the clock slept too": func() (clock.Clock, func() time.Time) {
+		"monotonic clock stopped": func() (clock.Clock, func() time.Time) {
 			return clock.NewMock(), time.Now
 		},
 	}
@@ -380,7 +379,7 @@ func TestLockerPausedHolder(t *testing.T) {
 				b, _ := w.node("b")
 				lease, err := a.TryAcquire(background, lockKey, nil)
 				require.NoError(t, err)
-				time.Sleep(11 * time.Second) // nobody renews
+				time.Sleep(11 * time.Second) // nothing is renewed
 				next, err := b.TryAcquire(background, lockKey, nil)
 				require.NoError(t, err)
 
@@ -393,7 +392,7 @@ func TestLockerPausedHolder(t *testing.T) {
 				})
 				require.ErrorIs(t, err, dcs.ErrConflict)
 				require.NoError(t, lease.Release(background))
-				require.NoError(t, next.Check(), "the late release does not free the next holder's lock")
+				require.NoError(t, next.Check(), "a late release must not free the next holder's lock")
 				require.True(t, w.exists(lockKey))
 			})
 		})
@@ -428,7 +427,7 @@ func TestLockerKeyDeletedByOperator(t *testing.T) {
 		require.LessOrEqual(t, time.Since(deleted), leasing.DefaultRenewEvery)
 		require.ErrorIs(t, context.Cause(lost.Context()), lock.ErrLockLost)
 		require.ErrorIs(t, lost.Check(), lock.ErrLockLost)
-		refused(a) // its work may go on
+		refused(a) // its work may still be running
 		refused(b)
 		holder, err := b.Holder(background, lockKey)
 		require.NoError(t, err)
@@ -439,7 +438,7 @@ func TestLockerKeyDeletedByOperator(t *testing.T) {
 		require.NoError(t, err)
 
 		time.Sleep(time.Minute)
-		require.NoError(t, kept.Check(), "the other lock of the session is not concerned")
+		require.NoError(t, kept.Check(), "the session's other lock must be unaffected")
 		require.NoError(t, next.Check())
 		require.NoError(t, next.Release(background))
 		again, err := a.TryAcquire(background, lockKey, nil)
@@ -474,7 +473,8 @@ func TestLockerSessionLost(t *testing.T) {
 	})
 }
 
-// TestLockerSessionLostWhileAcquiring: the loss is learnt from the commit.
+// TestLockerSessionLostWhileAcquiring verifies that a session loss reported by a commit ends the
+// other leases.
 func TestLockerSessionLostWhileAcquiring(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -485,14 +485,14 @@ func TestLockerSessionLostWhileAcquiring(t *testing.T) {
 		w.cluster.Expire(lease.Session())
 		_, err = l.TryAcquire(background, lockKey+"/2", nil)
 		require.ErrorIs(t, err, dcs.ErrSessionLost)
-		require.ErrorIs(t, lease.Check(), dcs.ErrSessionLost, "at once, not at the next renewal")
+		require.ErrorIs(t, lease.Check(), dcs.ErrSessionLost, "the lease must end immediately, not at the next renewal")
 		_, err = l.TryAcquire(background, lockKey+"/2", nil)
 		require.NoError(t, err)
 	})
 }
 
-// TestLockerLossOfAnotherSession: what a transaction says of a session that its caller has
-// named is nothing about the one in force.
+// TestLockerLossOfAnotherSession verifies that ErrSessionLost for a session named in the caller's
+// operations does not end the Locker's own session.
 func TestLockerLossOfAnotherSession(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -511,7 +511,7 @@ func TestLockerLossOfAnotherSession(t *testing.T) {
 		require.Error(t, err)
 		require.NoError(t, lease.Check())
 		time.Sleep(time.Minute)
-		require.NoError(t, lease.Check(), "it is renewed")
+		require.NoError(t, lease.Check(), "the lease must still be renewed")
 		require.True(t, w.exists(lockKey))
 	})
 }
@@ -524,15 +524,15 @@ func TestLockerAmbiguousAcquire(t *testing.T) {
 		rule func(storefault.Call) storefault.Fault
 		want error
 	}{
-		{"landed", storefault.First(1, taking, storefault.Fault{Fail: true}), nil},
-		{"not landed", storefault.First(1, taking, storefault.Fault{Fail: true, Lost: true}), nil},
-		{"landed, reply lost", storefault.First(1, taking, storefault.Fault{Mute: true}), nil},
-		{"not landed, reply lost", storefault.First(1, taking, storefault.Fault{Lost: true}), nil},
-		{"landed twice unknown", storefault.First(2, taking, storefault.Fault{Fail: true}), nil},
-		{"lands late, before the repetition", storefault.First(1, taking, storefault.Fault{Fail: true, Late: time.Millisecond}), nil},
-		{"never resolved, not landed", storefault.First(9, taking, storefault.Fault{Fail: true, Lost: true}), dcs.ErrAmbiguous},
-		{"never resolved, landed", storefault.First(9, taking, storefault.Fault{Fail: true}), dcs.ErrAmbiguous},
-		{"never resolved, lands late", storefault.First(9, taking, storefault.Fault{Fail: true, Late: 20 * time.Second}), dcs.ErrAmbiguous},
+		{"applied", storefault.First(1, taking, storefault.Fault{Fail: true}), nil},
+		{"not applied", storefault.First(1, taking, storefault.Fault{Fail: true, Lost: true}), nil},
+		{"applied, reply lost", storefault.First(1, taking, storefault.Fault{Mute: true}), nil},
+		{"not applied, reply lost", storefault.First(1, taking, storefault.Fault{Lost: true}), nil},
+		{"applied, outcome unknown twice", storefault.First(2, taking, storefault.Fault{Fail: true}), nil},
+		{"applied late, before the retry", storefault.First(1, taking, storefault.Fault{Fail: true, Late: time.Millisecond}), nil},
+		{"never resolved, not applied", storefault.First(9, taking, storefault.Fault{Fail: true, Lost: true}), dcs.ErrAmbiguous},
+		{"never resolved, applied", storefault.First(9, taking, storefault.Fault{Fail: true}), dcs.ErrAmbiguous},
+		{"never resolved, applied late", storefault.First(9, taking, storefault.Fault{Fail: true, Late: 20 * time.Second}), dcs.ErrAmbiguous},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -545,15 +545,15 @@ func TestLockerAmbiguousAcquire(t *testing.T) {
 				f.SetRule(nil)
 				if tc.want != nil {
 					require.ErrorIs(t, err, tc.want)
-					time.Sleep(30 * time.Second) // whatever lands, lands
+					time.Sleep(30 * time.Second) // wait for any delayed writes
 					next, err := b.TryAcquire(background, lockKey, nil)
-					require.NoError(t, err, "nothing is in the way")
+					require.NoError(t, err, "the lock must be free")
 					require.NoError(t, next.Check())
 					return
 				}
 				require.NoError(t, err)
 				time.Sleep(30 * time.Second)
-				require.NoError(t, lease.Check(), "the token is right")
+				require.NoError(t, lease.Check(), "the token must match the key")
 				kv, err := w.admin.Get(background, lockKey)
 				require.NoError(t, err)
 				require.Equal(t, kv.Created, lease.Token())
@@ -564,8 +564,8 @@ func TestLockerAmbiguousAcquire(t *testing.T) {
 	}
 }
 
-// TestLockerLateLanding: a write that lands after its acquisition was given up
-// is removed while another lock of the session is held.
+// TestLockerDelayedWrite verifies that a write that is applied after its acquisition failed is
+// cleaned up while the session holds another lock.
 func TestLockerLateLanding(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -582,18 +582,18 @@ func TestLockerLateLanding(t *testing.T) {
 		require.False(t, w.exists(lockKey))
 		time.Sleep(3 * time.Second)
 		time.Sleep(3 * time.Second)
-		require.False(t, w.exists(lockKey), "removed within one renewal")
+		require.False(t, w.exists(lockKey), "the leaked key must be deleted within one renewal")
 		require.NoError(t, other.Check())
 
 		lease, err := l.TryAcquire(background, lockKey, nil)
 		require.NoError(t, err)
 		time.Sleep(time.Minute)
-		require.NoError(t, lease.Check(), "and a lock that is held is not")
+		require.NoError(t, lease.Check(), "a held lock must not be cleaned up")
 	})
 }
 
-// TestLockerLateLandingAfterRelease: the first of two identical writes lands
-// when the lock that the second has got was released.
+// TestLockerDelayedWriteAfterRelease verifies the cleanup when the first of two identical writes is
+// applied after the lock acquired by the second was released.
 func TestLockerLateLandingAfterRelease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -612,8 +612,8 @@ func TestLockerLateLandingAfterRelease(t *testing.T) {
 	})
 }
 
-// TestLockerDoubtIsNotAdopted: what an earlier attempt has left under our own
-// session is removed, and never taken for a success of a later one.
+// TestLockerLeakIsNotReused verifies that a key that an earlier attempt leaked in our session is
+// deleted, and is never mistaken for the success of a later attempt.
 func TestLockerDoubtIsNotAdopted(t *testing.T) {
 	t.Parallel()
 	for _, unknown := range []bool{false, true} {
@@ -636,7 +636,7 @@ func doubtIsNotAdopted(t *testing.T, unknown bool) {
 	f.SetRule(nil)
 	time.Sleep(time.Second)
 	synctest.Wait()
-	require.True(t, w.exists(lockKey), "landed late")
+	require.True(t, w.exists(lockKey), "the delayed write must have been applied")
 
 	record := dcs.Op{Key: "/service/test/quorum", Value: []byte("1")}
 	if unknown {
@@ -676,11 +676,11 @@ func TestLockerAmbiguousRelease(t *testing.T) {
 		n    int
 		fail bool
 	}{
-		{"landed", storefault.Fault{Fail: true}, 1, false},
-		{"not landed", storefault.Fault{Fail: true, Lost: true}, 1, false},
-		{"lands after the re-acquisition", storefault.Fault{Fail: true, Late: 5 * time.Second}, 1, false},
+		{"applied", storefault.Fault{Fail: true}, 1, false},
+		{"not applied", storefault.Fault{Fail: true, Lost: true}, 1, false},
+		{"applied after reacquisition", storefault.Fault{Fail: true, Late: 5 * time.Second}, 1, false},
 		{"never resolved", storefault.Fault{Fail: true, Lost: true}, 3, true},
-		{"never resolved, lands after the re-acquisition", storefault.Fault{Fail: true, Late: 5 * time.Second}, 3, true},
+		{"never resolved, applied after reacquisition", storefault.Fault{Fail: true, Late: 5 * time.Second}, 3, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -702,7 +702,7 @@ func TestLockerAmbiguousRelease(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, other.Session(), again.Session())
 				time.Sleep(time.Minute)
-				require.NoError(t, lease.Release(background), "the old release, repeated")
+				require.NoError(t, lease.Release(background), "repeating the old release")
 				time.Sleep(time.Minute)
 				require.NoError(t, again.Check())
 				require.True(t, w.exists(lockKey))
@@ -711,8 +711,8 @@ func TestLockerAmbiguousRelease(t *testing.T) {
 	}
 }
 
-// TestLockerForeignKeyInOwnSession: what somebody else has bound to our session
-// is neither adopted nor removed.
+// TestLockerForeignKeyInOwnSession verifies that a key that another client bound to our session is
+// neither taken over nor deleted.
 func TestLockerForeignKeyInOwnSession(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -729,8 +729,8 @@ func TestLockerForeignKeyInOwnSession(t *testing.T) {
 	})
 }
 
-// TestLockerDoubtSparesOthers: while a write of ours may land yet, somebody
-// else's lock on the same key is none of our business.
+// TestLockerCleanupKeepsOthersLock verifies that cleaning up after a write with an unknown outcome
+// does not delete another node's lock on the same key.
 func TestLockerDoubtSparesOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -751,8 +751,8 @@ func TestLockerDoubtSparesOthers(t *testing.T) {
 	})
 }
 
-// TestLockerAcquireEndsWithSession: an acquisition that hangs ends when its
-// session does, or when that is lost.
+// TestLockerAcquireEndsWithSession verifies that a hanging acquisition returns when its session
+// expires or is lost.
 func TestLockerAcquireEndsWithSession(t *testing.T) {
 	t.Parallel()
 	t.Run("expired", func(t *testing.T) {
@@ -791,8 +791,8 @@ func TestLockerAcquireEndsWithSession(t *testing.T) {
 	})
 }
 
-// TestLockerUnresolvedReleaseIsRepeated: the renewer frees what a release could
-// not.
+// TestLockerRetriesFailedRelease verifies that the renewal goroutine deletes a key that Release
+// could not.
 func TestLockerUnresolvedReleaseIsRepeated(t *testing.T) {
 	t.Parallel()
 	for _, alone := range []bool{true, false} {
@@ -809,7 +809,7 @@ func TestLockerUnresolvedReleaseIsRepeated(t *testing.T) {
 				require.NoError(t, err)
 				f.SetRule(storefault.First(3, func(c storefault.Call) bool { return c.Deletes(lockKey) }, storefault.Fault{Lost: true}))
 				err = lease.Release(background)
-				require.Equal(t, !alone, err != nil, "the session of a last lock is closed instead")
+				require.Equal(t, !alone, err != nil, "releasing the last lock falls back to closing the session")
 				time.Sleep(2 * leasing.DefaultRenewEvery)
 				require.False(t, w.exists(lockKey))
 			})
@@ -849,7 +849,7 @@ func TestLockerCancelWhileWinning(t *testing.T) {
 func TestLockerReplyTooLate(t *testing.T) {
 	t.Parallel()
 	for _, with := range []dcs.Txn{{}, {Then: []dcs.Op{{Key: "/service/test/quorum"}}}} {
-		t.Run(fmt.Sprintf("%d operations more", len(with.Then)), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%d additional operations", len(with.Then)), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				w := newLockWorld(t)
@@ -857,15 +857,15 @@ func TestLockerReplyTooLate(t *testing.T) {
 				l, f := w.node("a", func(cfg *lock.LockerConfig) { cfg.Wall = wall.now })
 				f.SetRule(func(c storefault.Call) storefault.Fault {
 					if c.Takes(lockKey) {
-						synctest.Wait()        // the session's watchdog has looked, and would end the call before it is sent
-						wall.step(time.Minute) // the machine sleeps while the reply is on its way
+						synctest.Wait()        // let the expiry goroutine check first, or it would cancel the call before it is sent
+						wall.step(time.Minute) // the host is suspended while the reply is in flight
 					}
 					return storefault.Fault{}
 				})
 				_, err := l.TryAcquireWith(background, lockKey, nil, with)
 				require.ErrorIs(t, err, lock.ErrExpired)
 				require.Equal(t, len(with.Then) > 0, errors.Is(err, dcs.ErrAmbiguous))
-				require.False(t, w.exists(lockKey), "given back")
+				require.False(t, w.exists(lockKey), "the lock must be released")
 			})
 		})
 	}
@@ -890,7 +890,7 @@ func TestLockerWith(t *testing.T) {
 
 		f.SetRule(storefault.First(1, func(c storefault.Call) bool { return c.Takes(lockKey) }, storefault.Fault{Fail: true}))
 		lease, err := a.TryAcquireWith(background, lockKey, nil, with(rev, "2"))
-		require.NoError(t, err, "its own guards fail at the repetition, and yet it has landed")
+		require.NoError(t, err, "the first attempt was applied, although the guards fail on the retry")
 		kv, err := w.admin.Get(background, record)
 		require.NoError(t, err)
 		require.Equal(t, "2", string(kv.Value))
@@ -899,8 +899,8 @@ func TestLockerWith(t *testing.T) {
 		require.ErrorIs(t, err, lock.ErrHeld)
 		require.NoError(t, lease.Release(background))
 
-		// Unknown, and then held by somebody else: its operations may have been
-		// carried out, so that this is no ErrHeld.
+		// The outcome is unknown, and then another node holds the lock. The operations may have
+		// been applied, so the error must not be ErrHeld.
 		f.SetRule(storefault.First(1, func(c storefault.Call) bool {
 			if c.Takes(lockKey) {
 				_, err := b.TryAcquire(background, lockKey, nil)
@@ -941,7 +941,7 @@ func TestLockerGate(t *testing.T) {
 		require.NoError(t, lease.Check())
 		set(nil)
 		time.Sleep(5 * time.Second)
-		require.NoError(t, lease.Check(), "closed for a moment")
+		require.NoError(t, lease.Check(), "a brief health check failure must not end the lease")
 
 		set(unfit)
 		renewals, until := f.Count(storefault.Renew), lease.Until()
@@ -956,7 +956,7 @@ func TestLockerGate(t *testing.T) {
 		require.ErrorIs(t, err, lock.ErrUnhealthy)
 		time.AfterFunc(time.Minute, func() { set(nil) })
 		_, err = l.Acquire(background, lockKey, nil)
-		require.NoError(t, err, "Acquire waits for the gate")
+		require.NoError(t, err, "Acquire must wait until the health check passes")
 	})
 }
 
@@ -964,9 +964,9 @@ func TestLockerCost(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct{ locks, takes, proofs, refused int }{
 		{1, memory.DefaultMaxTxn, 1, 0},
-		{memory.DefaultMaxTxn, memory.DefaultMaxTxn, 1, 0}, // without the twins
+		{memory.DefaultMaxTxn, memory.DefaultMaxTxn, 1, 0}, // the companion keys do not fit
 		{600, memory.DefaultMaxTxn, 5, 0},
-		{60, 32, 2, 2}, // the store says that it does not take 120, nor 60
+		{60, 32, 2, 2}, // the store rejects 120 guards, then 60
 	} {
 		t.Run(fmt.Sprintf("%d locks", tc.locks), func(t *testing.T) {
 			t.Parallel()
@@ -1003,9 +1003,9 @@ func TestLockerAcquireWaits(t *testing.T) {
 		})
 		next, err := b.Acquire(background, lockKey, nil)
 		require.NoError(t, err)
-		require.Equal(t, <-released, time.Now(), "woken by the watch")
+		require.Equal(t, <-released, time.Now(), "the watch must wake the waiter")
 		require.Greater(t, next.Token(), lease.Token())
-		require.Less(t, f.Count(storefault.Get), 60, "and not by hurry")
+		require.Less(t, f.Count(storefault.Get), 60, "the waiter must not busy-poll")
 	})
 }
 
@@ -1018,7 +1018,7 @@ func TestLockerAcquireGivesUp(t *testing.T) {
 		_, err := a.TryAcquire(background, lockKey, nil)
 		require.NoError(t, err)
 
-		why := errors.New("changed my mind")
+		why := errors.New("canceled by the test")
 		ctx, cancel := context.WithCancelCause(background)
 		time.AfterFunc(time.Second, func() { cancel(why) })
 		_, err = b.Acquire(ctx, lockKey, nil)
@@ -1028,7 +1028,7 @@ func TestLockerAcquireGivesUp(t *testing.T) {
 		ctx, cancel = context.WithCancelCause(background)
 		time.AfterFunc(time.Minute, func() { cancel(why) })
 		_, err = b.Acquire(ctx, lockKey, nil)
-		require.ErrorIs(t, err, why, "an unreachable store is waited for")
+		require.ErrorIs(t, err, why, "Acquire must keep waiting for an unreachable store")
 
 		_, err = b.Acquire(background, "no/slash", nil)
 		require.ErrorIs(t, err, dcs.ErrInvalid)
@@ -1051,11 +1051,11 @@ func TestLockerHoldReleasesAfterWork(t *testing.T) {
 		type name struct{}
 		ctx, cancel := context.WithCancel(context.WithValue(background, name{}, "value"))
 		time.AfterFunc(time.Minute, cancel)
-		tired := errors.New("tired")
+		tired := errors.New("work failed")
 		err := l.Hold(ctx, lockKey, nil, func(ctx context.Context, ls *lock.Lease) error {
 			assert.Equal(t, "value", ctx.Value(name{}))
 			<-ctx.Done()
-			time.Sleep(time.Minute) // it takes long, and the lease is renewed meanwhile
+			time.Sleep(time.Minute) // slow shutdown, during which the lease is renewed
 			assert.NoError(t, ls.Check())
 			assert.True(t, w.exists(lockKey))
 			return tired
@@ -1079,7 +1079,7 @@ func TestLockerHoldSaysThatItWasLost(t *testing.T) {
 			return nil
 		})
 		require.ErrorIs(t, err, lock.ErrExpired)
-		require.False(t, w.exists(lockKey), "released as soon as the work has returned")
+		require.False(t, w.exists(lockKey), "the lock must be released as soon as the work returns")
 	})
 }
 
@@ -1101,14 +1101,14 @@ func TestLockerHoldOverrun(t *testing.T) {
 		require.ErrorIs(t, err, lock.ErrExpired)
 		require.Equal(t, (<-until).Add(leasing.DefaultMargin), time.Now())
 		require.Zero(t, f.Count(storefault.End))
-		require.True(t, w.exists(lockKey), "not released")
+		require.True(t, w.exists(lockKey), "Hold must not release the lock")
 		ctx, cancel := context.WithCancel(background)
 		time.AfterFunc(time.Second, cancel)
-		require.ErrorIs(t, l.Close(ctx), lock.ErrOverrun, "nor by Close")
+		require.ErrorIs(t, l.Close(ctx), lock.ErrOverrun, "Close must not release the lock")
 		require.Zero(t, f.Count(storefault.End))
 		close(finish)
 		time.Sleep(20 * time.Second)
-		require.False(t, w.exists(lockKey), "it expires")
+		require.False(t, w.exists(lockKey), "the lock must expire")
 	})
 }
 
@@ -1121,7 +1121,7 @@ func TestLockerReleaseIsBounded(t *testing.T) {
 		require.NoError(t, err)
 		f.SetRule(func(c storefault.Call) storefault.Fault {
 			if c.Deletes(lockKey) {
-				assert.ErrorIs(t, lease.Check(), lock.ErrReleased, "ended before the deletion is sent")
+				assert.ErrorIs(t, lease.Check(), lock.ErrReleased, "the lease must end before the deletion is sent")
 			}
 			return storefault.Fault{Lost: true}
 		})
@@ -1154,7 +1154,7 @@ func TestLockerClose(t *testing.T) {
 		}()
 		synctest.Wait()
 		require.NoError(t, l.Close(background))
-		require.EqualError(t, <-returned, lock.ErrClosed.Error(), "both were renewed until the work had returned")
+		require.EqualError(t, <-returned, lock.ErrClosed.Error(), "both leases must be renewed until the work returns")
 		require.ErrorIs(t, plain.Check(), lock.ErrReleased)
 		require.False(t, w.exists(lockKey))
 		require.False(t, w.exists(lockKey+"/plain"))
@@ -1164,8 +1164,8 @@ func TestLockerClose(t *testing.T) {
 	})
 }
 
-// TestLockerCloseInTime: a Close whose time is up does not wait, and an
-// acquisition that comes through afterwards begins no work.
+// TestLockerCloseWithCanceledContext verifies that Close does not wait if its context is done, and
+// that an acquisition that completes afterwards starts no work.
 func TestLockerCloseInTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -1180,7 +1180,7 @@ func TestLockerCloseInTime(t *testing.T) {
 		returned := make(chan error, 1)
 		go func() {
 			returned <- l.Hold(background, lockKey, nil, func(context.Context, *lock.Lease) error {
-				t.Error("work began after Close")
+				t.Error("work started after Close")
 				return nil
 			})
 		}()
@@ -1194,8 +1194,7 @@ func TestLockerCloseInTime(t *testing.T) {
 	})
 }
 
-// lateOpener is a store that grants a session a second after it was asked, whether anybody
-// still waits or not.
+// lateOpener is a store that grants a session after one second, even if the request was canceled.
 type lateOpener struct{ dcs.Store }
 
 func (s lateOpener) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
@@ -1203,8 +1202,7 @@ func (s lateOpener) NewSession(ctx context.Context, ttl time.Duration) (dcs.Sess
 	return s.Store.NewSession(context.WithoutCancel(ctx), ttl)
 }
 
-// TestLockerCloseWhileOpening: a session that is granted when Close has ended the others is
-// not left to itself.
+// TestLockerCloseWhileOpening verifies that a session that is granted during Close is not leaked.
 func TestLockerCloseWhileOpening(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -1283,9 +1281,8 @@ func TestLockerSameKeyAtOnce(t *testing.T) {
 	}
 }
 
-// TestLockerRepeatable runs one eventful history twice and compares what each
-// node has logged. What different nodes, or the goroutines of one, do at one instant
-// has no order.
+// TestLockerRepeatable runs the same faulty scenario twice and verifies that each node logs the
+// same lines. Events at the same instant may occur in any order.
 func TestLockerRepeatable(t *testing.T) {
 	t.Parallel()
 	names := []string{"a", "b", "c"}
@@ -1318,14 +1315,14 @@ func TestLockerRepeatable(t *testing.T) {
 		texts := make([]string, len(names))
 		for i := range logs {
 			lines := strings.Split(logs[i].String(), "\n")
-			slices.Sort(lines) // each begins with its time
+			slices.Sort(lines) // each line starts with its timestamp
 			texts[i] = strings.Join(lines, "\n")
 		}
 		return texts
 	}
 	once, twice := history(), history()
 	for i := range names {
-		if once[i] != twice[i] { // require.Equal would print all of both
+		if once[i] != twice[i] { // require.Equal would print both logs in full
 			t.Errorf("node %s: two runs differ\n%s", names[i], firstDifference(once[i], twice[i]))
 		}
 	}
@@ -1338,5 +1335,5 @@ func firstDifference(a, b string) string {
 			return as[i] + "\n" + bs[i]
 		}
 	}
-	return "one ends earlier"
+	return "one log is shorter"
 }

@@ -12,18 +12,17 @@ import (
 	"github.com/pghad/pghad/internal/storefault"
 )
 
-// overlaps are the cases in which two nodes compete for the lock while the way
-// to the store fails for one of them or both. What they did is put in order by
-// true time.
+// overlaps returns the cases in which two nodes compete for the lock while one or both lose their
+// connection to the store. Their terms are compared in real time.
 func overlaps() []lockCase {
-	const meaning = "two holders work at the same time."
+	const meaning = "two holders can work at the same time."
 	slow := [2]float64{0.9, 1.1}
 	var cases []lockCase
 	for _, tc := range []struct {
 		name  string
 		who   victim
 		rates [2]float64
-		usual storefault.Fault // before the trouble
+		usual storefault.Fault // applied before the fault
 		then  func(storefault.Call) storefault.Fault
 	}{
 		{"HolderPartitioned", holder, [2]float64{1, 1}, storefault.Fault{}, storefault.Partitioned},
@@ -53,8 +52,7 @@ const (
 	both
 )
 
-// competitor is a node that takes the lock as often as it can, and keeps it for
-// as long as it may.
+// competitor is a node that acquires the lock whenever it can and keeps it for as long as possible.
 type competitor struct {
 	name  string
 	l     *lock.Locker
@@ -63,9 +61,9 @@ type competitor struct {
 	seen  *sightings
 }
 
-// sighting is one term as true time saw it: last is a moment at which its lease
-// was in force. A late goroutine makes a term shorter here, never longer, so
-// that a loaded machine raises no false alarm.
+// observedTerm is a term in real time. last is the latest time at which the lease was known to be
+// valid. Scheduling delays can only shorten an observed term, so a busy host causes no false
+// alarms.
 type sighting struct {
 	by          *competitor
 	token       dcs.Revision
@@ -73,7 +71,7 @@ type sighting struct {
 	over        bool
 }
 
-// sightings is the checker of terms.
+// termLog records and checks terms.
 type sightings struct {
 	mu    sync.Mutex
 	terms []*sighting
@@ -88,7 +86,7 @@ func (s *sightings) begin(by *competitor, token dcs.Revision) *sighting {
 	return term
 }
 
-// inForce notes that the lease was in force at a moment before now.
+// markValid records that the lease was valid at the given time.
 func (s *sightings) inForce(term *sighting, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -107,7 +105,7 @@ func (s *sightings) count() int {
 	return len(s.terms)
 }
 
-// newest returns the last term and whether it is over.
+// newest returns the holder of the last term and whether that term has ended.
 func (s *sightings) newest() (*competitor, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,8 +113,7 @@ func (s *sightings) newest() (*competitor, bool) {
 	return term.by, term.over
 }
 
-// requireOrder fails if a term had begun before an earlier one, by its token,
-// had ended.
+// requireOrder fails the test if a term started before a term with a smaller token ended.
 func (s *sightings) requireOrder(b *lockBench) {
 	b.t.Helper()
 	s.mu.Lock()
@@ -152,11 +149,11 @@ func (c *competitor) compete(ctx context.Context, key string) {
 			}
 		}
 		c.seen.end(term)
-		_ = lease.Release(context.WithoutCancel(ctx)) // it expires
+		_ = lease.Release(context.WithoutCancel(ctx)) // on failure the lock expires
 	}
 }
 
-// heal takes the trouble away.
+// heal removes the fault.
 func (c *competitor) heal() { c.f.SetRule(func(storefault.Call) storefault.Fault { return c.usual }) }
 
 func noOverlap(b *lockBench, who victim, rates [2]float64, usual storefault.Fault, trouble func(storefault.Call) storefault.Fault) {
@@ -189,7 +186,7 @@ func noOverlap(b *lockBench, who victim, rates [2]float64, usual storefault.Faul
 	require.GreaterOrEqual(b.t, seen.count(), 3)
 }
 
-// oneChange lets trouble come, and waits for another term.
+// forceHandover injects the fault and waits for a new term.
 func oneChange(b *lockBench, seen *sightings, nodes []*competitor, who victim, trouble func(storefault.Call) storefault.Fault) {
 	b.t.Helper()
 	terms := seen.count()
@@ -213,7 +210,7 @@ func oneChange(b *lockBench, seen *sightings, nodes []*competitor, who victim, t
 	}
 	holding.f.SetRule(trouble)
 	if who != holder {
-		b.until("the holder gives up", over)
+		b.until("the holder's lease ends", over)
 		other.heal()
 	}
 	if who == both {

@@ -12,7 +12,8 @@ import (
 	"github.com/pghad/pghad/dcs/sim"
 )
 
-// Work that ends as soon as its process goes on has not outlived its lease, however long that stood still.
+// TestPausedWorkIsNotOverrun verifies that work that returns as soon as its process resumes does
+// not cause ErrOverrun, however long the pause was.
 func TestWorkOfAPausedProcessHasAMoment(t *testing.T) {
 	plan, err := sim.ParsePlan("nodes 2\nlength 2m\nat 10s pause-agent a for 15s\nat 40s pause-agent b for 15s\nat 70s pause-agent a for 15s")
 	require.NoError(t, err)
@@ -33,7 +34,7 @@ func TestWorkOfAPausedProcessHasAMoment(t *testing.T) {
 		}
 		return locker.Close(context.WithoutCancel(ctx))
 	}
-	for range 20 { // which goroutine is first is up to the runtime
+	for range 20 { // goroutine scheduling is not deterministic
 		failure := sim.Replay(t, sim.Simulation{Program: program, Always: func(r *sim.Run) error {
 			for _, e := range r.Effects {
 				if err, _ := e.Value.(error); errors.Is(err, lock.ErrOverrun) {

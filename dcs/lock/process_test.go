@@ -19,13 +19,12 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// holderEnv tells TestLockerHolderProcess that it is the process to be stopped,
-// and where the store is.
+// holderEnv passes the store address to TestLockerHolderProcess and enables that test.
 const holderEnv = "PGHAD_TEST_LOCK_HOLDER"
 
-// TestLockerProcessStopped stops a real process that holds a lock, as SIGSTOP or
-// a hypervisor does, for longer than the TTL. When it goes on the lock is
-// another's: its first question says so, and its write is refused.
+// TestLockerProcessStopped pauses a real lock-holding process with SIGSTOP for longer than the TTL,
+// while another node acquires the lock. It verifies that after resuming, the first Check fails and
+// the store rejects the process's write.
 func TestLockerProcessStopped(t *testing.T) {
 	t.Parallel()
 	for _, backend := range []struct {
@@ -48,11 +47,11 @@ func TestLockerProcessStopped(t *testing.T) {
 			address, connect := backend.start(t)
 			b := newLockBench(t, connect, "Stopped")
 			p := startHolder(b, backend.name+" "+address)
-			require.Equal(t, "holds it", p.next(b))
+			require.Equal(t, "acquired", p.next(b))
 			require.NoError(t, p.cmd.Process.Signal(syscall.SIGSTOP))
 			other, _ := b.node(patient)
 			lease := b.acquire(other, "b")
-			_, err := io.WriteString(p.stdin, "go on\n")
+			_, err := io.WriteString(p.stdin, "continue\n")
 			require.NoError(t, err)
 			require.NoError(t, p.cmd.Process.Signal(syscall.SIGCONT))
 			require.Equal(t, "expired: true", p.next(b))
@@ -82,16 +81,16 @@ func startHolder(b *lockBench, store string) *holderProcess {
 	require.NoError(b.t, err)
 	require.NoError(b.t, cmd.Start())
 	b.t.Cleanup(func() {
-		_ = cmd.Process.Kill() // also while it is stopped
+		_ = cmd.Process.Kill() // works on a stopped process too
 		_ = cmd.Wait()
 	})
 	return &holderProcess{cmd: cmd, stdin: stdin, lines: bufio.NewScanner(stdout)}
 }
 
-// holderSays begins the lines that are for TestLockerProcessStopped.
+// holderPrefix marks the output lines meant for TestLockerProcessStopped.
 const holderSays = "holder: "
 
-// next is the next thing that the process says.
+// next returns the next line that the process reports.
 func (p *holderProcess) next(b *lockBench) string {
 	b.t.Helper()
 	for p.lines.Scan() {
@@ -100,15 +99,15 @@ func (p *holderProcess) next(b *lockBench) string {
 		}
 		b.t.Log(p.lines.Text())
 	}
-	require.FailNow(b.t, "the process has ended")
+	require.FailNow(b.t, "the process has exited")
 	return ""
 }
 
-// TestLockerHolderProcess is the process of TestLockerProcessStopped.
+// TestLockerHolderProcess is the child process of TestLockerProcessStopped.
 func TestLockerHolderProcess(t *testing.T) {
 	where := strings.Fields(os.Getenv(holderEnv))
 	if len(where) != 3 {
-		t.Skip("only as a process of TestLockerProcessStopped")
+		t.Skip("runs only as a child process of TestLockerProcessStopped")
 	}
 	open := map[string]func(context.Context, ...string) (dcs.Store, error){"etcd": openEtcd, "zookeeper": openZooKeeper}[where[0]]
 	store, err := open(t.Context(), where[1])
@@ -118,7 +117,7 @@ func TestLockerHolderProcess(t *testing.T) {
 	cfg.Store = store
 	l, err := lock.NewLocker(cfg)
 	require.NoError(t, err)
-	defer func() { _ = l.Close(context.Background()) }() // the test may be over
+	defer func() { _ = l.Close(context.Background()) }() // the test context may be canceled by now
 
 	lease, err := l.Acquire(t.Context(), where[2], []byte("a"))
 	require.NoError(t, err)
@@ -126,7 +125,7 @@ func TestLockerHolderProcess(t *testing.T) {
 		_, err := fmt.Fprintf(os.Stdout, "\n"+holderSays+format+"\n", args...)
 		require.NoError(t, err)
 	}
-	say("holds it")
+	say("acquired")
 	_, err = bufio.NewReader(os.Stdin).ReadString('\n')
 	require.NoError(t, err)
 	say("expired: %t", errors.Is(lease.Check(), lock.ErrExpired))

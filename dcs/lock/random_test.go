@@ -21,20 +21,20 @@ import (
 )
 
 var (
-	lockSeeds = flag.Int("lock-seeds", 24, "TestLockerRandom: how many seeds are tried")
-	lockSeed  = flag.Uint64("lock-seed", 0, "TestLockerRandom: try this seed only, and show all that happens")
-	lockKeep  = flag.String("lock-keep", "", "TestLockerRandom: with -lock-seed, the numbers of the incidents that are kept, as in 2,5; empty: all")
+	lockSeeds = flag.Int("lock-seeds", 24, "TestLockerRandom: number of seeds to run")
+	lockSeed  = flag.Uint64("lock-seed", 0, "TestLockerRandom: run only this seed and print its transcript")
+	lockKeep  = flag.String("lock-keep", "", "TestLockerRandom: with -lock-seed, the incidents to keep, such as 2,5 (default all)")
 )
 
-// TestLockerRandom lets three nodes compete for a lock while everything that can
-// go wrong does, as a seed says: clocks as wrong as the configuration permits, the
-// store's included; partitions of one way or both; requests and replies that are
-// slow, lost, or carried out when nobody waits for them any more; processes that
-// stand still for longer than the TTL, that are killed, and that take up their
-// holding again; steps of the time of day; keys deleted by hand. What the nodes
-// did is looked at by true time, after each thing that happens.
+// TestLockerRandom has three nodes compete for a lock under faults generated from a seed:
+//   - the maximum configured clock drift, including on the store
+//   - one-way and two-way partitions
+//   - slow, lost and delayed requests and replies
+//   - processes that pause for longer than the TTL, or are killed and then adopt their lock
+//   - wall clock steps and manually deleted keys
 //
-// A failure says how to see it again, and which of the incidents it takes.
+// The invariants are checked in real time after every event. A failure prints the command to
+// reproduce it and the incidents that it requires.
 func TestLockerRandom(t *testing.T) {
 	t.Parallel()
 	if *lockSeed != 0 {
@@ -51,30 +51,30 @@ func TestLockerRandom(t *testing.T) {
 		p := newLockPlan(seed + 1)
 		if broken := p.run(t, nil); broken != "" {
 			p = p.shrunk(t, broken)
-			t.Fatalf("seed %d: %s\nSee it with -args -lock-seed %d -lock-keep %s\n%s", p.seed, p.run(t, nil), p.seed, p.numbers(), p)
+			t.Fatalf("seed %d: %s\nReproduce with -args -lock-seed %d -lock-keep %s\n%s", p.seed, p.run(t, nil), p.seed, p.numbers(), p)
 		}
 		terms += p.terms
 		adopted += p.adopted
 	}
 	t.Logf("%d terms, %d of them adopted", terms, adopted)
-	require.Greater(t, terms, 5**lockSeeds, "the nodes hardly ever got the lock")
-	if *lockSeeds >= 200 { // a few seeds may happen to have none
+	require.Greater(t, terms, 5**lockSeeds, "the nodes rarely acquired the lock")
+	if *lockSeeds >= 200 { // a small sample may contain no adoption
 		require.Positive(t, adopted)
 	}
 }
 
-// The timing of the nodes, whose work takes the whole margin to stop.
+// lockRandomTiming is the timing of the nodes, whose work takes the whole margin to stop.
 var lockRandomTiming = lock.LockerConfig{
 	TTL: 10 * time.Second, RenewEvery: 3 * time.Second, Margin: time.Second, Request: 3 * time.Second,
 }
 
-// lockIncident is something that goes wrong for a time.
+// lockIncident is a temporary fault.
 type lockIncident struct {
 	number  int
 	at, end time.Duration
 	verb    string
 	host    string
-	step    time.Duration // of the time of day
+	step    time.Duration // size of a wall clock step
 }
 
 func (i lockIncident) String() string {
@@ -88,12 +88,12 @@ func (i lockIncident) String() string {
 	return text
 }
 
-// lockPlan is all that is decided before a run begins, and what came of it.
+// lockPlan holds the parameters and the results of a run.
 type lockPlan struct {
 	seed      uint64
-	slow      time.Duration      // the longest that one leg usually takes
-	drift     float64            // by which clocks may be wrong
-	rates     map[string]float64 // of the clocks
+	slow      time.Duration      // typical maximum one-way latency
+	drift     float64            // maximum clock drift
+	rates     map[string]float64 // clock rate of each host
 	incidents []lockIncident
 
 	terms, adopted int
@@ -140,7 +140,7 @@ func newLockPlan(seed uint64) *lockPlan {
 	}
 }
 
-// keep drops all incidents but those with the numbers given.
+// keep removes all incidents except those with the given numbers.
 func (p *lockPlan) keep(t *testing.T, numbers string) {
 	t.Helper()
 	if numbers == "" {
@@ -155,9 +155,9 @@ func (p *lockPlan) keep(t *testing.T, numbers string) {
 	p.incidents = slices.DeleteFunc(p.incidents, func(i lockIncident) bool { return !kept[i.number] })
 }
 
-// numbers is the plan as -lock-keep takes it.
+// numbers returns the incident numbers in the format of -lock-keep.
 func (p *lockPlan) numbers() string {
-	numbers := []string{"0"} // none of them
+	numbers := []string{"0"} // matches no incident; keeps the list non-empty
 	for _, i := range p.incidents {
 		numbers = append(numbers, strconv.Itoa(i.number))
 	}
@@ -166,14 +166,14 @@ func (p *lockPlan) numbers() string {
 
 func (p *lockPlan) String() string {
 	var text strings.Builder
-	fmt.Fprintf(&text, "a leg usually takes up to %s; clocks may be wrong by %g, their rates are %v", p.slow, p.drift, p.rates)
+	fmt.Fprintf(&text, "typical one-way latency up to %s; maximum clock drift %g; clock rates %v", p.slow, p.drift, p.rates)
 	for _, i := range p.incidents {
 		text.WriteString("\n" + i.String())
 	}
 	return text.String()
 }
 
-// shrunk drops incidents for as long as the same rule is broken without them.
+// shrunk removes incidents as long as the same rule is still violated.
 func (p *lockPlan) shrunk(t *testing.T, broken string) *lockPlan {
 	t.Helper()
 	rule := func(text string) string {
@@ -194,7 +194,7 @@ func (p *lockPlan) shrunk(t *testing.T, broken string) *lockPlan {
 	return p
 }
 
-// run runs the plan and says which rule was broken first, if one was.
+// run executes the plan and returns the first violation, or "".
 func (p *lockPlan) run(t *testing.T, transcript *strings.Builder) string {
 	t.Helper()
 	timing := lockRandomTiming
@@ -219,7 +219,7 @@ func (p *lockPlan) run(t *testing.T, transcript *strings.Builder) string {
 		if !p.drive(w, o) {
 			n := len(o.terms)
 			if !w.RunUntil(2*time.Minute, func() bool { return o.look() || len(o.terms) > n || len(o.workers) > 0 }) {
-				o.breaksf("nobody gets the lock: for %s, and nothing is wrong any more", 2*time.Minute)
+				o.breaksf("no progress: no node acquired the lock for %s after all faults ended", 2*time.Minute)
 			}
 		}
 	})
@@ -227,7 +227,7 @@ func (p *lockPlan) run(t *testing.T, transcript *strings.Builder) string {
 	return o.broken
 }
 
-// drive lets the incidents happen, and reports whether a rule was broken.
+// drive injects the incidents and reports whether a rule was violated.
 func (p *lockPlan) drive(w *hatest.World, o *lockOracle) bool {
 	type event struct {
 		at time.Duration
@@ -248,16 +248,16 @@ func (p *lockPlan) drive(w *hatest.World, o *lockOracle) bool {
 	return o.look()
 }
 
-// lockTerm is one period of work under the lock, in true time.
+// lockTerm is one period of work under the lock, in real time.
 type lockTerm struct {
 	host    string
 	token   dcs.Revision
 	begin   time.Duration
-	tainted bool // its process stood still meanwhile: only what it asks Check for counts
+	tainted bool // the process was paused, so only actions guarded by Check count
 }
 
-// lockOracle sees everything by true time. The mutex is for the agents'
-// goroutines; the driver looks while they wait.
+// lockOracle checks the invariants in real time. The mutex synchronizes the agents' goroutines; the
+// driver runs only while they are blocked.
 type lockOracle struct {
 	world *hatest.World
 
@@ -266,8 +266,8 @@ type lockOracle struct {
 	terms   []*lockTerm
 	workers map[string]*lockTerm // by host
 	adopted int
-	acted   dcs.Revision            // greatest token under which somebody has acted
-	last    map[string]dcs.Revision // what each host's disk says
+	acted   dcs.Revision            // greatest token that any node has acted under
+	last    map[string]dcs.Revision // token persisted on each host
 	deleted map[dcs.Revision]time.Duration
 	record  dcs.Revision // token in the record
 }
@@ -278,7 +278,7 @@ func (o *lockOracle) breaksf(format string, args ...any) {
 	}
 }
 
-// incident says what begins and ends an incident.
+// incident returns the functions that start and end an incident.
 func (o *lockOracle) incident(i lockIncident) (begin, end func()) {
 	w := o.world
 	cut := func(links ...[2]string) (begin, end func()) {
@@ -317,7 +317,7 @@ func (o *lockOracle) incident(i lockIncident) (begin, end func()) {
 	}
 }
 
-// stands notes that the process of a host does nothing from now on.
+// stops records that a host's process was paused or killed.
 func (o *lockOracle) stands(host string, dead bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -329,7 +329,7 @@ func (o *lockOracle) stands(host string, dead bool) {
 	}
 }
 
-// deleteByHand deletes the lock's key, as an operator does.
+// deleteManually deletes the lock key, as an operator would.
 func (o *lockOracle) deleteByHand() {
 	kv, err := o.world.Store().Get(background, lockKey)
 	if err != nil {
@@ -341,7 +341,7 @@ func (o *lockOracle) deleteByHand() {
 	}
 }
 
-// begin notes that a host works under a lease from now on.
+// begin records that a host starts working under a lease.
 func (o *lockOracle) begin(host string, lease *lock.Lease) *lockTerm {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -349,7 +349,7 @@ func (o *lockOracle) begin(host string, lease *lock.Lease) *lockTerm {
 	if n := len(o.terms); n > 0 {
 		before := o.terms[n-1]
 		if term.token < before.token || term.token == before.token && term.host != before.host {
-			o.breaksf("token: %s has got token %d after %s had %d", host, term.token, before.host, before.token)
+			o.breaksf("token order: %s got token %d after %s had %d", host, term.token, before.host, before.token)
 		}
 	}
 	o.terms = append(o.terms, term)
@@ -366,18 +366,17 @@ func (o *lockOracle) ended(term *lockTerm) {
 	}
 }
 
-// acts notes that a host has just asked Check, which said that its lease is in
-// force.
+// acts records that Check just reported a host's lease as valid.
 func (o *lockOracle) acts(term *lockTerm) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if term.token < o.acted {
-		o.breaksf("two leases in force: %s acts with token %d, and another has acted with %d", term.host, term.token, o.acted)
+		o.breaksf("two valid leases: %s acts with token %d after another node acted with %d", term.host, term.token, o.acted)
 	}
 	o.acted = max(o.acted, term.token)
 }
 
-// look reports whether a rule is broken.
+// violated checks the invariants and reports whether any was violated.
 func (o *lockOracle) look() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -389,11 +388,11 @@ func (o *lockOracle) look() bool {
 		}
 		working = append(working, fmt.Sprintf("%s (token %d)", host, term.token))
 		if at, deleted := o.deleted[term.token]; deleted && o.world.Now() > at+2*lockRandomTiming.TTL {
-			o.breaksf("deleted lock kept: %s goes on with token %d, whose key was deleted at %s", host, term.token, at)
+			o.breaksf("deleted lock kept: %s still uses token %d, whose key was deleted at %s", host, term.token, at)
 		}
 	}
 	if len(working) > 1 {
-		o.breaksf("two at work: %s", strings.Join(working, ", "))
+		o.breaksf("concurrent holders: %s", strings.Join(working, ", "))
 	}
 	kv, err := o.world.Store().Get(background, recordKey)
 	if err != nil {
@@ -408,7 +407,7 @@ func (o *lockOracle) look() bool {
 	return o.broken != ""
 }
 
-// lockAgent is the program of a node: it works under the lock as often as it can.
+// lockAgent is the program of a node. It works under the lock whenever it can.
 type lockAgent struct {
 	env    hatest.Env
 	timing lock.LockerConfig
@@ -424,7 +423,7 @@ func (a *lockAgent) run(ctx context.Context) error {
 		return err
 	}
 	a.locker = l
-	defer func() { _ = l.Close(context.WithoutCancel(ctx)) }() // at the end the world is gone
+	defer func() { _ = l.Close(context.WithoutCancel(ctx)) }() // fails once the simulation has ended
 	a.adopt(ctx)
 	for ctx.Err() == nil {
 		_ = l.Hold(ctx, lockKey, []byte(a.env.Name), a.work)
@@ -432,7 +431,7 @@ func (a *lockAgent) run(ctx context.Context) error {
 	return nil
 }
 
-// adopt takes up the holding of a former life, of which nothing runs any more.
+// adopt takes over the lock of the previous incarnation, which is no longer running.
 func (a *lockAgent) adopt(ctx context.Context) {
 	a.oracle.mu.Lock()
 	token := a.oracle.last[a.env.Name]
@@ -443,7 +442,7 @@ func (a *lockAgent) adopt(ctx context.Context) {
 			continue
 		}
 		if err != nil {
-			return // another life begins like the first
+			return // fall back to a normal acquisition
 		}
 		a.oracle.mu.Lock()
 		a.oracle.adopted++
@@ -454,9 +453,8 @@ func (a *lockAgent) adopt(ctx context.Context) {
 	}
 }
 
-// work acts again and again while the lease is in force, and writes a record
-// under its guard. When its context has ended it takes the margin to stop. Now
-// and then it has had enough before.
+// work acts repeatedly while the lease is valid, and writes a record under its guard. After its
+// context is canceled, it takes the whole margin to stop. It sometimes finishes before that.
 func (a *lockAgent) work(ctx context.Context, lease *lock.Lease) error {
 	term := a.oracle.begin(a.env.Name, lease)
 	defer a.oracle.ended(term)
@@ -476,7 +474,7 @@ func (a *lockAgent) work(ctx context.Context, lease *lock.Lease) error {
 	return nil
 }
 
-// write sends a write and does not wait for long: it may land at any time.
+// write sends a write and waits only briefly, so the write may be applied at any later time.
 func (a *lockAgent) write(ctx context.Context, lease *lock.Lease) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

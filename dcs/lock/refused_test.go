@@ -9,10 +9,10 @@ import (
 	"github.com/pghad/pghad/internal/storefault"
 )
 
-// refusals are the cases in which the answer to a write is a refusal, and the write is
-// carried out all the same: a gateway has lost the connection to the store, or has sent the request twice.
+// refusals returns the cases in which a write is reported as rejected but is applied anyway,
+// because a gateway lost its connection to the store or sent the request twice.
 func refusals() []lockCase {
-	const meaning = "a lock is held for ever by a session whose owner does not know of it."
+	const meaning = "a session can hold a lock forever without its owner knowing."
 	var cases []lockCase
 	for _, tc := range []struct {
 		name string
@@ -21,7 +21,7 @@ func refusals() []lockCase {
 		{"Unavailable", storefault.Fault{Refuse: dcs.ErrUnavailable}},
 		{"Denied", storefault.Fault{Refuse: dcs.ErrDenied}},
 		{"Conflict", storefault.Fault{Refuse: dcs.ErrConflict}},
-		{"UnavailableLandsLate", storefault.Fault{Refuse: dcs.ErrUnavailable, Late: time.Second}},
+		{"UnavailableAppliedLate", storefault.Fault{Refuse: dcs.ErrUnavailable, Late: time.Second}},
 	} {
 		cases = append(cases,
 			lockCase{"RefusedAcquire" + tc.name, meaning, func(b *lockBench) { refusedAcquire(b, tc.what, false) }},
@@ -32,8 +32,8 @@ func refusals() []lockCase {
 	return cases
 }
 
-// refusedAcquire lets the first write of a lock be refused and carried out, in a session that goes on because of
-// another lock. Then either the same node or another one asks for it.
+// refusedAcquire applies the first write of a lock but reports it as rejected, in a session that
+// another lock keeps alive. Then the same node or another one acquires the lock.
 func refusedAcquire(b *lockBench, what storefault.Fault, again bool) {
 	t := b.t
 	a, f := b.node(patient)
@@ -51,13 +51,13 @@ func refusedAcquire(b *lockBench, what storefault.Fault, again bool) {
 		next = a
 	}
 	won := b.acquire(next, "next")
-	b.renewed(kept, 4) // whatever lands yet
+	b.renewed(kept, 4) // wait for any delayed writes
 	require.NoError(t, won.Check())
 	b.shows(won)
-	require.NoError(t, kept.Check(), "the other lock of the session is not concerned")
+	require.NoError(t, kept.Check(), "the session's other lock must be unaffected")
 }
 
-// refusedAdopt lets the move of a lock to a new session be refused and carried out.
+// refusedAdopt applies the move of a lock to a new session but reports it as rejected.
 func refusedAdopt(b *lockBench, what storefault.Fault) {
 	t := b.t
 	former, _ := b.node(patient)

@@ -28,8 +28,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// rpcCounter stands between clients and an etcd and counts what they send. A
-// message to the server is a round trip: each is answered.
+// rpcCounter is a proxy that counts the messages that clients send to etcd. Every message gets a
+// response, so each counts as a round trip.
 type rpcCounter struct {
 	conn     *grpc.ClientConn
 	endpoint string
@@ -39,7 +39,7 @@ type rpcCounter struct {
 	bytes map[string]int
 }
 
-// startRPCCounter starts a counter before an etcd.
+// startRPCCounter starts a counting proxy in front of server.
 func startRPCCounter(tb testing.TB, server *testbed.EtcdServer) *rpcCounter {
 	tb.Helper()
 	conn, err := grpc.NewClient(strings.TrimPrefix(server.Endpoints()[0], "http://"),
@@ -60,7 +60,7 @@ func startRPCCounter(tb testing.TB, server *testbed.EtcdServer) *rpcCounter {
 	return c
 }
 
-// reset forgets what was counted.
+// reset clears the counts.
 func (c *rpcCounter) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -68,7 +68,7 @@ func (c *rpcCounter) reset() {
 	clear(c.bytes)
 }
 
-// counted are the calls so far, by method, and how many there were.
+// counted returns the number of calls per method and in total.
 func (c *rpcCounter) counted() (calls map[string]int, total int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -91,7 +91,7 @@ func (c *rpcCounter) count(method string, size int) {
 	c.bytes[method] += size
 }
 
-// pass passes one call on, whatever it is.
+// pass forwards a call of any method.
 func (c *rpcCounter) pass(_ any, from grpc.ServerStream) error {
 	full, _ := grpc.MethodFromServerStream(from)
 	ctx, cancel := context.WithCancel(from.Context())
@@ -111,11 +111,11 @@ func (c *rpcCounter) pass(_ any, from grpc.ServerStream) error {
 				if errors.Is(err, io.EOF) {
 					_ = to.CloseSend()
 				}
-				return // when the client has gone, the context ends
+				return // the context is canceled when the client disconnects
 			}
 			c.count(method, len(message))
 			if to.SendMsg(&message) != nil {
-				return // RecvMsg says why
+				return // RecvMsg reports the error
 			}
 		}
 	}()
@@ -134,7 +134,7 @@ func (c *rpcCounter) pass(_ any, from grpc.ServerStream) error {
 	}
 }
 
-// rawCodec leaves messages as they are.
+// rawCodec passes messages through unchanged.
 type rawCodec struct{}
 
 var _ encoding.CodecV2 = rawCodec{}
@@ -158,7 +158,7 @@ func (rawCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return nil
 }
 
-// etcdLocker makes a Locker whose session nobody renews in a test's time.
+// etcdLocker returns a Locker with the given configuration and its own etcd connection.
 func etcdLocker(tb testing.TB, endpoint string, cfg lock.LockerConfig) (*lock.Locker, dcs.Store) {
 	tb.Helper()
 	store, err := openEtcd(tb.Context(), endpoint)
@@ -175,7 +175,7 @@ func etcdLocker(tb testing.TB, endpoint string, cfg lock.LockerConfig) (*lock.Lo
 	return l, store
 }
 
-// etcdClient is the client that package concurrency uses.
+// etcdClient returns a client for use with package concurrency.
 func etcdClient(tb testing.TB, endpoint string) *clientv3.Client {
 	tb.Helper()
 	c, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()})
@@ -184,10 +184,10 @@ func etcdClient(tb testing.TB, endpoint string) *clientv3.Client {
 	return c
 }
 
-// concurrencyTTL is that of the sessions of package concurrency, in seconds.
+// concurrencyTTL is the session TTL for package concurrency, in seconds.
 const concurrencyTTL = 10
 
-// lockWithConcurrency is the whole life of a lock by the means of etcd's client.
+// lockWithConcurrency runs a full lock lifecycle with etcd's concurrency package.
 func lockWithConcurrency(ctx context.Context, c *clientv3.Client, key string) error {
 	session, err := concurrency.NewSession(c, concurrency.WithTTL(concurrencyTTL))
 	if err != nil {
@@ -206,8 +206,8 @@ func lockWithConcurrency(ctx context.Context, c *clientv3.Client, key string) er
 	return nil
 }
 
-// lockWithLocker is the whole life of a lock: what is not released, Close
-// releases with the session.
+// lockWithLocker runs a full lock lifecycle with a Locker. Unless release is set, Close releases
+// the lock together with the session.
 func lockWithLocker(ctx context.Context, store dcs.Store, key string, release bool) error {
 	l, err := lock.NewLocker(lock.LockerConfig{Store: store})
 	if err != nil {
@@ -220,9 +220,9 @@ func lockWithLocker(ctx context.Context, store dcs.Store, key string, release bo
 	return errors.Join(err, l.Close(ctx))
 }
 
-// TestLockerRoundTrips counts what the whole life of a lock costs, beside what it
-// costs with etcd's own package. That one also sends a renewal at once, which its
-// caller does not wait for: it is not counted.
+// TestLockerRoundTrips compares the round trips of a full lock lifecycle with those of etcd's
+// concurrency package. That package also sends an immediate asynchronous renewal, which is not
+// counted.
 func TestLockerRoundTrips(t *testing.T) {
 	t.Parallel()
 	counter := startRPCCounter(t, testbed.StartEtcd(t))
@@ -231,7 +231,7 @@ func TestLockerRoundTrips(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { require.NoError(t, store.Close()) }()
 	client := etcdClient(t, counter.endpoint)
-	_, err = store.List(ctx, "/locks/") // both are connected
+	_, err = store.List(ctx, "/locks/") // establish both connections first
 	require.NoError(t, err)
 	_, err = client.Get(ctx, "/locks/")
 	require.NoError(t, err)
@@ -265,8 +265,8 @@ func TestLockerRoundTrips(t *testing.T) {
 	require.Less(t, ours, theirs)
 }
 
-// TestLockerHandOverRoundTrips counts what it takes until a waiter holds a lock
-// that was let go.
+// TestLockerHandOverRoundTrips counts the round trips from a release until the waiter holds the
+// lock.
 func TestLockerHandOverRoundTrips(t *testing.T) {
 	t.Parallel()
 	counter := startRPCCounter(t, testbed.StartEtcd(t))
@@ -286,7 +286,7 @@ func TestLockerHandOverRoundTrips(t *testing.T) {
 	require.Eventually(t, func() bool {
 		calls, _ := counter.counted()
 		return calls["Watch"] > 0
-	}, time.Minute, time.Millisecond, "the waiter waits")
+	}, time.Minute, time.Millisecond, "the waiter must start watching")
 	counter.reset()
 	require.NoError(t, lease.Release(ctx))
 	require.NoError(t, <-got)
@@ -295,7 +295,7 @@ func TestLockerHandOverRoundTrips(t *testing.T) {
 	require.LessOrEqual(t, total, 3)
 }
 
-// crowd fills a store with the sessions and keys of others.
+// populate fills a store with unrelated sessions and keys.
 func crowd(tb testing.TB, endpoint string, sessions, keys int) {
 	tb.Helper()
 	c := etcdClient(tb, endpoint)
@@ -324,8 +324,8 @@ func crowd(tb testing.TB, endpoint string, sessions, keys int) {
 	}
 }
 
-// TestLockerIdleRoundTrips counts what a holder costs that does nothing: with one
-// lock and with many, alone and in a store that is full of others.
+// TestLockerIdleRoundTrips counts the requests of an idle holder with one lock and with many, in an
+// empty store and in a populated one.
 func TestLockerIdleRoundTrips(t *testing.T) {
 	t.Parallel()
 	counter := startRPCCounter(t, testbed.StartEtcd(t))
@@ -334,7 +334,7 @@ func TestLockerIdleRoundTrips(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), casePatience)
 		defer cancel()
 		cfg := patient
-		cfg.RenewEvery, cfg.Request = time.Second, time.Second // enough for a loaded machine
+		cfg.RenewEvery, cfg.Request = time.Second, time.Second // long enough for a busy host
 		l, _ := etcdLocker(t, counter.endpoint, cfg)
 		b := &lockBench{t: t, ctx: ctx}
 		var lease *lock.Lease
@@ -349,7 +349,7 @@ func TestLockerIdleRoundTrips(t *testing.T) {
 		calls, total := counter.counted()
 		size := counter.size("Txn") / calls["Txn"]
 		require.NoError(t, l.Close(ctx))
-		t.Logf("%d locks: %v, %d bytes for each proof", locks, calls, size)
+		t.Logf("%d locks: %v, %d bytes per key check", locks, calls, size)
 		require.Equal(t, total, calls["LeaseKeepAlive"]+calls["Txn"])
 		require.LessOrEqual(t, calls["Txn"], calls["LeaseKeepAlive"])
 		require.GreaterOrEqual(t, calls["LeaseKeepAlive"], 3)
@@ -359,5 +359,5 @@ func TestLockerIdleRoundTrips(t *testing.T) {
 	idle(100)
 	crowd(t, counter.endpoint, 1000, 10_000)
 	crowded := idle(1)
-	require.Less(t, crowded, alone+16, "revisions are longer")
+	require.Less(t, crowded, alone+16, "only the encoded revisions may grow")
 }

@@ -14,29 +14,29 @@ import (
 // Config is the configuration of a Locker.
 type Config = LockerConfig
 
-// New makes a Locker. It does not talk to the store. An error wraps dcs.ErrInvalid, names the fields that are wrong, and
-// shows the arithmetic.
+// New validates cfg and returns a Locker. It does not contact the store. A validation error wraps
+// dcs.ErrInvalid, names the invalid fields and shows the violated constraint.
 func New(cfg Config) (*Locker, error) { return NewLocker(cfg) }
 
-// TryHold is Hold without waiting: if the lock is not free it returns the error of TryAcquire, mostly a *HeldError, and work
-// does not begin.
+// TryHold is like Hold but does not wait. If the lock cannot be acquired, it returns the error from
+// TryAcquire, usually a *HeldError, without starting work.
 func (l *Locker) TryHold(ctx context.Context, key string, value []byte, work func(context.Context, *Lease) error) error {
 	return l.hold(ctx, key, value, work, func(ctx context.Context, key string, value []byte) (*Lease, error) {
 		lease, err := l.TryAcquire(ctx, key, value)
-		(&waiting{locker: l, key: key}).note(ctx, lease, err)
+		(&waitReporter{locker: l, key: key}).report(ctx, lease, err)
 		return lease, err
 	}, l.cfg.ReleaseTimeout)
 }
 
-// Run has work run on one holder of the lock at a time, as a service with several replicas does with a job for one of them.
-// It is Hold again and again: when the lease is lost, work is told to stop by its context, and begins anew when this Locker
-// has the lock again.
+// Run runs work on one lock holder at a time, for example a job that only one instance of a service
+// should run. It calls Hold in a loop: when the lease is lost, the work's context is canceled, and
+// the work restarts once this Locker has reacquired the lock.
 //
-// Run returns when ctx has ended, or when work has returned by itself, with the error of Hold. What the store does not
-// answer then is not waited for longer than Config.ReleaseTimeout, by default 2 s: the lock expires by itself.
+// Run returns the error from Hold when ctx is done or the work returns on its own. It then waits at
+// most Config.ReleaseTimeout (default 2 s) for the release, after which the lock is left to expire.
 //
-// When work returns, the next replica that waits in Run begins its own. So work that is to be done only once records in
-// the store that it is done, and looks for that record first.
+// When the work returns, the next instance waiting in Run starts its own. Work that must run only
+// once should therefore record its completion in the store, and check for that record first.
 func (l *Locker) Run(ctx context.Context, key string, value []byte, work func(context.Context, *Lease) error) error {
 	release := cmp.Or(l.cfg.ReleaseTimeout, 2*time.Second)
 	for {
@@ -44,12 +44,13 @@ func (l *Locker) Run(ctx context.Context, key string, value []byte, work func(co
 		if !lost(err) || ctx.Err() != nil || l.closing.Err() != nil {
 			return err
 		}
-		l.log.WarnContext(ctx, "lock was lost, its work begins again when this process has it back", "lock", key, "error", err)
+		l.log.WarnContext(ctx, "lock was lost; the work will restart when the lock is reacquired", "lock", key, "error", err)
 	}
 }
 
-// Observe yields the holder of the lock: at first the present one, then each next one; the zero KV while the lock is free. It
-// yields an error when the store cannot be read, once, and goes on by itself. It ends with ctx, or when the loop is left.
+// Observe yields the current holder of the lock and then each subsequent one. It yields the zero KV
+// while the lock is free. If the store becomes unreadable, it yields one error and keeps retrying.
+// The sequence ends when ctx is done or the loop exits.
 func (l *Locker) Observe(ctx context.Context, key string) iter.Seq2[dcs.KV, error] {
 	return func(yield func(dcs.KV, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
@@ -76,7 +77,7 @@ func (l *Locker) Observe(ctx context.Context, key string) iter.Seq2[dcs.KV, erro
 	}
 }
 
-// holderIn is the key of a lock among others, or its companion key; zero if there is neither.
+// holderIn returns the lock key from kvs, or else its companion key, or else the zero KV.
 func holderIn(kvs []dcs.KV, key string) dcs.KV {
 	var twin dcs.KV
 	for _, kv := range kvs {
@@ -90,7 +91,7 @@ func holderIn(kvs []dcs.KV, key string) dcs.KV {
 	return twin
 }
 
-// lost reports whether a lease has ended before its work had.
+// lost reports whether err means that the lease ended before its work did.
 func lost(err error) bool {
 	return errors.Is(err, ErrExpired) || errors.Is(err, ErrLockLost) || errors.Is(err, ErrUnhealthy) || errors.Is(err, dcs.ErrSessionLost) || errors.Is(err, ErrOverrun)
 }

@@ -20,8 +20,8 @@ import (
 	"github.com/pghad/pghad/internal/storefault"
 )
 
-// TestRun: the work of a service with two replicas runs on one of them at a time, and begins again after each loss. It ends
-// soon after it was asked to, also while the store hangs.
+// TestRun verifies that work runs on one of two instances at a time and restarts after each loss of
+// the lock. Run must return promptly after cancellation, even if the store hangs.
 func TestRun(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -42,7 +42,7 @@ func TestRun(t *testing.T) {
 					running++
 					began++
 					turns[name]++
-					assert.Equal(t, 1, running, "two at a time")
+					assert.Equal(t, 1, running, "the work is running on two instances")
 					mu.Unlock()
 					<-ctx.Done()
 					mu.Lock()
@@ -74,24 +74,24 @@ func TestRun(t *testing.T) {
 		asked := time.Now()
 		stop()
 		for _, done := range []<-chan error{doneA, doneB} {
-			t.Log(<-done) // the store hangs: it may not have released the lock
+			t.Log(<-done) // the release may have failed because the store hangs
 		}
-		require.LessOrEqual(t, time.Since(asked), 3*time.Second, "the store hangs")
+		require.LessOrEqual(t, time.Since(asked), 3*time.Second, "Run must not wait for a hanging store")
 		require.Zero(t, running)
 	})
 }
 
-// TestRunReturns the end of work that ends by itself.
+// TestRunReturns verifies that Run returns the result of work that finishes on its own.
 func TestRunReturns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := newLockWorld(t).node("a")
-		broken := errors.New("the job is broken")
+		broken := errors.New("job failed")
 		for _, want := range []error{nil, broken} {
 			require.ErrorIs(t, a.Run(background, lockKey, nil, func(context.Context, *lock.Lease) error { return want }), want)
 		}
 		err := a.Hold(background, lockKey, nil, func(context.Context, *lock.Lease) error { runtime.Goexit(); return nil })
-		require.ErrorContains(t, err, "has ended its goroutine", "the work is not done")
+		require.ErrorContains(t, err, "runtime.Goexit", "the work did not complete")
 	})
 }
 
@@ -113,7 +113,7 @@ func TestTryHold(t *testing.T) {
 	})
 }
 
-// TestObserve: each holder is seen once, and that the lock is free.
+// TestObserve verifies that each holder, and each period without one, is reported once.
 func TestObserve(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -134,7 +134,7 @@ func TestObserve(t *testing.T) {
 		for range 2 {
 			lease, err := a.TryAcquire(background, lockKey, []byte("a"))
 			require.NoError(t, err)
-			time.Sleep(time.Minute) // renewals are no news
+			time.Sleep(time.Minute) // renewals are not reported
 			_, err = b.TryAcquire(background, lockKey+"2", []byte("x"))
 			if err != nil {
 				require.ErrorIs(t, err, lock.ErrHeld)
@@ -148,8 +148,8 @@ func TestObserve(t *testing.T) {
 	})
 }
 
-// TestEvents: the log has one line when the store cannot be used while a lock is waited for, and one when it can again; a
-// program is told the same.
+// TestEvents verifies that a store outage while waiting for a lock is logged once, that the
+// recovery is logged once, and that OnEvent receives the matching events.
 func TestEvents(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -175,18 +175,18 @@ func TestEvents(t *testing.T) {
 		}()
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
-		require.Equal(t, 1, strings.Count(log.String(), "the store cannot be used"), log.String())
+		require.Equal(t, 1, strings.Count(log.String(), "store is unavailable while waiting"), log.String())
 		faulty.SetRule(nil)
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		require.Equal(t, 1, strings.Count(log.String(), "store answers again"), log.String())
+		require.Equal(t, 1, strings.Count(log.String(), "store is available again"), log.String())
 		require.NoError(t, lease.Release(background))
 		require.NoError(t, <-done)
 		require.Equal(t, []lock.EventKind{lock.EventStoreAway, lock.EventStoreBack, lock.EventWaiting, lock.EventAcquired, lock.EventEnded}, said)
 	})
 }
 
-// TestTTLAlone is enough for a configuration.
+// TestTTLAlone verifies that setting only TTL yields a valid configuration.
 func TestTTLAlone(t *testing.T) {
 	t.Parallel()
 	store := newLockWorld(t).cluster.Client("a")

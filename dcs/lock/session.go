@@ -14,77 +14,76 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// maxProof is how many conditions one transaction has at most by which leases are proven: as
-// many as etcd takes by default. A store that takes fewer says so, and gets half as many from
-// then on.
-const maxProof = 128
+// maxGuards is the maximum number of guards in a transaction that verifies leases. It matches
+// etcd's default limit. If the store rejects a transaction as too large, the session halves its
+// limit.
+const maxGuards = 128
 
-// errInDoubt ends a session on which nothing is held, and under which a write
-// with an unknown outcome may still land: closing it makes that impossible.
-var errInDoubt = errors.New("given up, so that no lost write can land under it")
+// errAbandoned ends a session that holds no locks but has a write with an unknown outcome. Closing
+// the session prevents that write from being applied.
+var errAbandoned = errors.New("session abandoned so that no delayed write can be applied in it")
 
-// lockerSession is one session of a Locker with the leases under it. It has two
-// goroutines: a watchdog without I/O, which ends it when its time is up, and a
-// renewer, which can do nothing but move that time forward.
+// lockerSession is a Locker's session and its leases. It runs two goroutines: expireLoop does no
+// I/O and ends the session at its deadline, and keepAlive can only extend that deadline.
 type lockerSession struct {
-	locker *Locker
-	remote dcs.Session
-	id     dcs.SessionID
-	window time.Duration   // what one renewal buys, counted from before it was sent
-	ctx    context.Context // ends with the session
-	cancel context.CancelCauseFunc
-	proof  int // how many leases one transaction proves; the renewer's own
+	locker     *Locker
+	remote     dcs.Session
+	id         dcs.SessionID
+	window     time.Duration   // validity of a renewal, measured from just before it was sent
+	ctx        context.Context // canceled when the session ends
+	cancel     context.CancelCauseFunc
+	guardLimit int // guards per verification transaction; used only by keepAlive
 
 	// Guarded by locker.mu.
-	sent      leasing.Instant // the moment before the last successful renewal was sent
-	trouble   error           // why the last attempt to renew failed, nil if it did not
-	ended     bool            // final: no lease under it is in force
-	finishing bool            // it is being closed at the store, or that was tried
-	closed    bool            // closed at the store: none of its keys exists
-	leases    []*Lease        // not released yet; those of an ended session have ended
-	claims    []*acquisition  // under way
+	sent      leasing.Instant // time just before the last successful renewal was sent
+	renewErr  error           // error of the last renewal attempt, or nil
+	ended     bool            // permanent: none of its leases is valid
+	finishing bool            // closing it in the store has been started or attempted
+	closed    bool            // closed in the store, so none of its keys exists
+	leases    []*Lease        // unreleased leases; all have ended if the session has
+	claims    []*acquisition  // acquisitions in progress
 	leaks     []leak
 }
 
-// leak is a key that may exist under this session without a lease on it.
+// leak is a key that may exist in this session without a lease.
 type leak struct {
 	key string
-	// token is the incarnation to delete. Zero: a write with an unknown outcome
-	// may still create the key, at any time while the session lives.
+	// token is the creation revision of the key to delete. Zero means that a write with an unknown
+	// outcome may create the key at any time while the session is alive.
 	token dcs.Revision
-	// adopted is the token of the holding that an adoption with an unknown
-	// outcome may still bring, or has brought, under this session. So that the
-	// adoption can be repeated the next sweep skips it, and the session is not
-	// closed when it has ended.
+	// adopted is the token of a lock that an adoption with an unknown outcome may have moved, or
+	// may still move, to this session. To allow a retry of the adoption, the next sweep skips the
+	// key, and the session is not closed when it ends.
 	adopted dcs.Revision
-	skipped bool // by one sweep
-	// refused is how many more sweeps look for a key whose write the store has refused. A refusal is
-	// believed, and looked at again: a gateway may have made it up after the write was carried out.
+	skipped bool // one sweep has skipped it
+	// refused is the number of remaining sweeps that check for a key whose write was rejected. The
+	// rejection is reported to the caller but verified later, because a gateway may have generated
+	// it after the write was applied.
 	refused int
 }
 
-// refusalSweeps is how many sweeps look for a key whose write was refused.
+// refusalSweeps is the number of sweeps that check for a key whose write was rejected.
 const refusalSweeps = 3
 
-// note keeps a line for the log until mu is free. The caller holds mu.
-func (l *Locker) note(line func(*slog.Logger)) { l.notes = append(l.notes, line) }
+// logLater defers a log call until mu is released. The caller must hold mu.
+func (l *Locker) logLater(line func(*slog.Logger)) { l.pendingLogs = append(l.pendingLogs, line) }
 
-// unlock releases mu and then logs what happened under it.
+// unlock releases mu and then runs the deferred log calls.
 func (l *Locker) unlock() {
-	notes := l.notes
-	l.notes = nil
+	pendingLogs := l.pendingLogs
+	l.pendingLogs = nil
 	l.mu.Unlock()
-	for _, line := range notes {
+	for _, line := range pendingLogs {
 		line(l.log)
 	}
 }
 
-// inSession calls use with the session in force, opening one if there is none.
-// The lock mu is held while use runs.
+// inSession calls use with the current session, opening one if necessary. It holds mu while use
+// runs.
 func (l *Locker) inSession(ctx context.Context, use func(*lockerSession) error) error {
 	for {
 		if cause := context.Cause(ctx); cause != nil {
-			return fmt.Errorf("nothing was sent: %w: %w", dcs.ErrUnavailable, cause)
+			return fmt.Errorf("request not sent: %w: %w", dcs.ErrUnavailable, cause)
 		}
 		l.mu.Lock()
 		switch {
@@ -112,14 +111,14 @@ func (l *Locker) inSession(ctx context.Context, use func(*lockerSession) error) 
 	}
 }
 
-// open opens a session. The caller has set l.opening.
+// open opens a session. The caller must have set l.opening.
 func (l *Locker) open(ctx context.Context) error {
 	sent := l.clocks.Now()
 	remote, err := l.newSession(ctx)
 	if err == nil {
 		err = l.timing.ValidateLease(remote.TTL())
 		if err != nil {
-			err = fmt.Errorf("granted by the store: %w: %w", err, dcs.ErrInvalid)
+			err = fmt.Errorf("unusable TTL granted by the store: %w: %w", err, dcs.ErrInvalid)
 		}
 	}
 	l.mu.Lock()
@@ -130,7 +129,7 @@ func (l *Locker) open(ctx context.Context) error {
 	l.opening = nil
 	l.unlock()
 	if err != nil && remote != nil {
-		_ = l.insist(context.WithoutCancel(ctx), "closing session "+string(remote.ID()), remote.Close)
+		_ = l.retry(context.WithoutCancel(ctx), "closing session "+string(remote.ID()), remote.Close)
 	}
 	if err != nil {
 		return fmt.Errorf("open session: %w", err)
@@ -143,8 +142,8 @@ func (l *Locker) newSession(ctx context.Context) (dcs.Session, error) {
 	defer cancel()
 	remote, err := l.cfg.Store.NewSession(ctx, l.timing.TTL)
 	if errors.Is(err, dcs.ErrAmbiguous) {
-		// If the session exists, it holds nothing and expires.
-		return nil, fmt.Errorf("%w: %v", dcs.ErrUnavailable, err) //nolint:errorlint // not an unknown outcome for the caller
+		// If the session was created, it holds nothing and will expire.
+		return nil, fmt.Errorf("%w: %v", dcs.ErrUnavailable, err) //nolint:errorlint // the outcome is not ambiguous for the caller
 	}
 	if err != nil {
 		return nil, err
@@ -152,10 +151,9 @@ func (l *Locker) newSession(ctx context.Context) (dcs.Session, error) {
 	return remote, nil
 }
 
-// install makes remote the session in force and starts its goroutines. The
-// caller holds mu.
+// install makes remote the current session and starts its goroutines. The caller must hold mu.
 func (l *Locker) install(remote dcs.Session, sent leasing.Instant) error {
-	// Close may have ended the other sessions, and not dismissed the workers yet.
+	// Close may have ended the other sessions without having closed l.workers yet.
 	if l.closing.Err() != nil || !l.workers.join() {
 		return ErrClosed
 	}
@@ -164,41 +162,40 @@ func (l *Locker) install(remote dcs.Session, sent leasing.Instant) error {
 		return ErrClosed
 	}
 	s := &lockerSession{
-		locker: l,
-		remote: remote,
-		id:     remote.ID(),
-		window: l.timing.Window(remote.TTL()),
-		proof:  maxProof,
-		sent:   sent,
+		locker:     l,
+		remote:     remote,
+		id:         remote.ID(),
+		window:     l.timing.Window(remote.TTL()),
+		guardLimit: maxGuards,
+		sent:       sent,
 	}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	l.session = s
 	l.sessions = append(l.sessions, s)
-	l.note(func(log *slog.Logger) { log.Info("session opened", "session", s.id, "ttl", remote.TTL()) })
-	go s.watchTime()
+	l.logLater(func(log *slog.Logger) { log.Info("session opened", "session", s.id, "ttl", remote.TTL()) })
+	go s.expireLoop()
 	go s.keepAlive(sent)
 	return nil
 }
 
-// watchTime is the watchdog. It wakes more often than the clock alone demands,
-// to notice what only the time of day shows.
-func (s *lockerSession) watchTime() {
+// expireLoop ends the session at its deadline. It also wakes periodically before then, to notice an
+// expiry that only the wall clock shows.
+func (s *lockerSession) expireLoop() {
 	l := s.locker
 	defer l.workers.leave()
-	look := max(l.timing.Margin/2, l.timing.RenewEvery/8, 1)
+	interval := max(l.timing.Margin/2, l.timing.RenewEvery/8, 1)
 	for {
 		l.mu.Lock()
 		left := s.expireIfDue()
 		l.unlock()
-		if left <= 0 || timectx.Sleep(s.ctx, l.cfg.Clock, min(left, look)) != nil {
+		if left <= 0 || timectx.Sleep(s.ctx, l.cfg.Clock, min(left, interval)) != nil {
 			return
 		}
 	}
 }
 
-// keepAlive is the renewer. When the session has ended it closes it, unless a
-// lease has not been released: then the work under that may go on, and its
-// release closes the session.
+// keepAlive renews the session until it ends, and then closes it. If a lease is still unreleased,
+// its work may still be running, so the session is left for Release to close.
 func (s *lockerSession) keepAlive(opened leasing.Instant) {
 	l := s.locker
 	defer l.workers.leave()
@@ -207,7 +204,7 @@ func (s *lockerSession) keepAlive(opened leasing.Instant) {
 		begun := l.clocks.Now()
 		sent, err := s.renew()
 		l.mu.Lock()
-		s.trouble = err
+		s.renewErr = err
 		ended := s.ended
 		l.unlock()
 		if ended {
@@ -218,15 +215,16 @@ func (s *lockerSession) keepAlive(opened leasing.Instant) {
 			pause = l.untilNext(sent)
 			continue
 		}
-		// One that had no reply has waited long enough: only so do two fit into every lease.
+		// Subtract the time that the attempt took. After a timeout the retry must start at once, or
+		// two attempts would not fit into every lease.
 		pause = max(l.jittered(l.timing.RenewEvery/3, "", try)-l.clocks.Since(begun), 0)
-		l.log.Warn("lease not renewed", "session", s.id, "error", err)
+		l.log.Warn("could not renew lease", "session", s.id, "error", err)
 	}
-	s.finishIfLeft(context.Background())
+	s.finishIfIdle(context.Background())
 }
 
-// finishIfLeft closes a session that has ended, unless something under it is unreleased.
-func (s *lockerSession) finishIfLeft(ctx context.Context) {
+// finishIfIdle closes an ended session unless it has unreleased leases.
+func (s *lockerSession) finishIfIdle(ctx context.Context) {
 	s.locker.mu.Lock()
 	finish := s.claimFinish()
 	s.locker.unlock()
@@ -235,20 +233,20 @@ func (s *lockerSession) finishIfLeft(ctx context.Context) {
 	}
 }
 
-// finishOrWarn closes the session for a caller that has claimed that.
+// finishOrWarn closes the session and logs a failure. The caller must have called claimFinish.
 func (s *lockerSession) finishOrWarn(ctx context.Context) {
 	if err := s.finish(ctx); err != nil {
-		s.locker.log.Warn("session not closed, it expires", "session", s.id, "error", err)
+		s.locker.log.Warn("could not close session; it will expire", "session", s.id, "error", err)
 	}
 }
 
-// untilNext is the pause before the renewal after the one that was sent at sent.
+// untilNext returns the delay before the next renewal, given when the previous one was sent.
 func (l *Locker) untilNext(sent leasing.Instant) time.Duration {
 	return max(l.timing.RenewEvery-l.clocks.Since(sent), l.timing.RenewEvery/4)
 }
 
-// renew makes one attempt to move the session's time forward. It has moved only
-// if the store has both renewed the session and proven all leases in force.
+// renew makes one attempt to extend the session's deadline. The deadline is extended only if the
+// store renewed the session and all valid leases were verified.
 func (s *lockerSession) renew() (sent leasing.Instant, err error) {
 	l := s.locker
 	l.mu.Lock()
@@ -261,7 +259,7 @@ func (s *lockerSession) renew() (sent leasing.Instant, err error) {
 		return leasing.Instant{}, err
 	}
 	sent = l.clocks.Now()
-	if err := s.renewAndProve(); err != nil {
+	if err := s.renewAndVerify(); err != nil {
 		s.endIfLost(err)
 		return sent, err
 	}
@@ -278,40 +276,41 @@ func (s *lockerSession) renew() (sent leasing.Instant, err error) {
 	return sent, nil
 }
 
-// renewAndProve renews the session and asks the store whether the keys of all
-// leases in force are still what they were. It ends those of which they are not.
-// As long as their keys are not written to, that is one renewal and one transaction.
-func (s *lockerSession) renewAndProve() error {
+// renewAndVerify renews the session and verifies that the keys of all valid leases are intact. It
+// ends the leases whose keys are not. Unless the keys were written to, this takes one renewal and
+// one transaction.
+func (s *lockerSession) renewAndVerify() error {
 	what := "renewing session " + string(s.id)
 	prover, proves := s.remote.(dcs.Prover)
 	if !proves {
 		if err := s.call(s.ctx, what, s.remote.Renew); err != nil {
 			return err
 		}
-		held, guards := s.inForce()
-		return s.afterProof(s.check(guards, len(held)), held)
+		held, guards := s.validLeases()
+		return s.afterCheck(s.check(guards, len(held)), held)
 	}
-	for held, guards := s.inForce(); ; {
-		some := guards[:min(s.proof, len(guards))]
+	for held, guards := s.validLeases(); ; {
+		some := guards[:min(s.guardLimit, len(guards))]
 		err := s.call(s.ctx, what, func(ctx context.Context) error { return prover.RenewIf(ctx, some) })
 		if errors.Is(err, dcs.ErrInvalid) && len(some) > 1 {
-			s.proof = len(some) / 2
+			s.guardLimit = len(some) / 2
 			continue
 		}
 		if err == nil {
 			err = s.check(guards[len(some):], len(held)-len(some))
 		}
-		return s.afterProof(err, held)
+		return s.afterCheck(err, held)
 	}
 }
 
-// inForce lists the leases in force, and what proves them: nothing was written
-// to their keys since. A guard by the token would not do: where a store keeps the
-// token of a key that is moved, it holds as well for a key that vanishes with
-// another session. The guards of the companion keys, which come after those of the
-// keys, are no part of the proof: they show that a companion key was deleted by hand, as long
-// as the key is still there to write it again.
-func (s *lockerSession) inForce() (held []*Lease, guards []dcs.Guard) {
+// validLeases returns the valid leases and the guards that verify that their keys are unmodified.
+// Guarding by token would not be enough: on stores that preserve the token of a moved key, such a
+// guard also holds for a key that now expires with another session.
+//
+// The guards for the companion keys follow those for the lock keys. They are not needed for
+// verification. They detect a manually deleted companion key while the lock key still exists, so
+// that it can be restored.
+func (s *lockerSession) validLeases() (held []*Lease, guards []dcs.Guard) {
 	s.locker.mu.Lock()
 	defer s.locker.unlock()
 	var companions []dcs.Guard
@@ -325,19 +324,18 @@ func (s *lockerSession) inForce() (held []*Lease, guards []dcs.Guard) {
 	return held, append(guards, companions...)
 }
 
-// check is nil if the first guards hold, as many as are needed, dcs.ErrConflict if
-// not. It asks in as few transactions as the store puts up with; further guards are
-// looked at where there is room for them.
+// check verifies the first needed guards and returns dcs.ErrConflict if one fails. It uses as few
+// transactions as the store allows, and includes further guards if there is room.
 func (s *lockerSession) check(guards []dcs.Guard, needed int) error {
 	for needed > 0 {
-		some := guards[:min(s.proof, len(guards))]
-		err := s.call(s.ctx, "proving the locks of session "+string(s.id), func(ctx context.Context) error {
+		some := guards[:min(s.guardLimit, len(guards))]
+		err := s.call(s.ctx, "verifying the locks of session "+string(s.id), func(ctx context.Context) error {
 			_, err := s.locker.cfg.Store.Commit(ctx, dcs.Txn{If: some})
 			return err
 		})
 		switch {
 		case errors.Is(err, dcs.ErrInvalid) && len(some) > 1:
-			s.proof = len(some) / 2
+			s.guardLimit = len(some) / 2
 		case err != nil:
 			return err
 		default:
@@ -347,36 +345,35 @@ func (s *lockerSession) check(guards []dcs.Guard, needed int) error {
 	return nil
 }
 
-// afterProof is what a proof of these leases has come to: a conflict says that one of
-// them is lost, and not which.
-func (s *lockerSession) afterProof(err error, held []*Lease) error {
+// afterCheck handles the result of verifying the leases. A conflict does not identify the changed
+// key, so each lease is then verified individually.
+func (s *lockerSession) afterCheck(err error, held []*Lease) error {
 	if errors.Is(err, dcs.ErrConflict) {
-		return s.proveEach(held)
+		return s.verifyEach(held)
 	}
 	return err
 }
 
-// proveEach reads the keys of the leases, which proves those that are still there,
-// and ends the others: their key is gone, another incarnation, or bound to
-// another session. A key that is bound to no session any more is still the lease's.
+// verifyEach reads the key of each lease, and ends the lease if the key was deleted, recreated or
+// bound to another session. A key that is not bound to any session still belongs to its lease.
 //
-// A lease that has ended so is kept: its companion key holds the lock until the lease is
-// released, or everything that it protects must have stopped.
-func (s *lockerSession) proveEach(held []*Lease) error {
+// A lease that ends this way is retained. Its companion key blocks the lock until the lease is
+// released or its work must have stopped.
+func (s *lockerSession) verifyEach(held []*Lease) error {
 	l := s.locker
 	for _, ls := range held {
 		kv, err := s.get(s.ctx, ls.key)
 		if err != nil && !errors.Is(err, dcs.ErrNotFound) {
 			return err
 		}
-		companion, stands := dcs.Revision(0), err == nil && kv.Created == ls.token && !elsewhere(kv, s.id)
-		if stands {
+		companion, intact := dcs.Revision(0), err == nil && kv.Created == ls.token && !inOtherSession(kv, s.id)
+		if intact {
 			if companion, err = s.restoreCompanion(kv); err != nil {
 				return err
 			}
 		}
 		l.mu.Lock()
-		if stands {
+		if intact {
 			ls.revision, ls.companion = kv.Revision, companion
 		} else {
 			ls.end(ErrLockLost)
@@ -386,8 +383,8 @@ func (s *lockerSession) proveEach(held []*Lease) error {
 	return nil
 }
 
-// restoreCompanion is the revision of the companion key of a lock. It writes that key again
-// if it is not bound to the session any more.
+// restoreCompanion returns the revision of a lock's companion key, after rewriting the key if it is
+// no longer bound to this session.
 func (s *lockerSession) restoreCompanion(kv dcs.KV) (dcs.Revision, error) {
 	companion, err := s.get(s.ctx, kv.Key+TwinSuffix)
 	if err == nil && companion.Session == s.id {
@@ -405,17 +402,17 @@ func (s *lockerSession) restoreCompanion(kv dcs.KV) (dcs.Revision, error) {
 		return err
 	})
 	if err != nil {
-		return 0, fmt.Errorf("the companion key of %s was deleted and could not be written again: %w", kv.Key, err)
+		return 0, fmt.Errorf("could not restore the deleted companion key of %s: %w", kv.Key, err)
 	}
-	s.locker.log.Warn("companion key of a lock was deleted, written again", "key", kv.Key)
+	s.locker.log.Warn("restored the deleted companion key of a lock", "key", kv.Key)
 	return written, nil
 }
 
-// elsewhere reports whether a key is bound to another session.
-func elsewhere(kv dcs.KV, id dcs.SessionID) bool { return kv.Session != "" && kv.Session != id }
+// inOtherSession reports whether kv is bound to a session other than id.
+func inOtherSession(kv dcs.KV, id dcs.SessionID) bool { return kv.Session != "" && kv.Session != id }
 
-// sweep deletes keys that exist under this session without a lease. It is best
-// effort: what it does not reach now it finds at the next renewal.
+// sweep deletes keys that exist in this session without a lease. Failures are retried after the
+// next renewal.
 func (s *lockerSession) sweep() {
 	l := s.locker
 	l.mu.Lock()
@@ -423,7 +420,7 @@ func (s *lockerSession) sweep() {
 	l.unlock()
 	for _, ls := range over {
 		if err := s.release(s.ctx, ls); err != nil {
-			l.log.Debug("lock that was lost not released", "key", ls.key, "error", err)
+			l.log.Debug("could not release lost lock", "key", ls.key, "error", err)
 		}
 	}
 	for _, o := range leaks {
@@ -433,7 +430,7 @@ func (s *lockerSession) sweep() {
 		}
 		gone, err := s.remove(o)
 		if err != nil {
-			l.log.Debug("leaked lock key not deleted", "key", o.key, "error", err)
+			l.log.Debug("could not delete leaked lock key", "key", o.key, "error", err)
 		}
 		if gone && (o.token != 0 || o.refused > 0) {
 			l.mu.Lock()
@@ -445,11 +442,11 @@ func (s *lockerSession) sweep() {
 	}
 	l.mu.Lock()
 	defer l.unlock()
-	s.endIfInDoubt()
+	s.abandonIfLeaky()
 }
 
-// over lists the leases that were lost and not released, and whose work must have
-// stopped by now. The caller holds mu.
+// over returns the lost, unreleased leases whose work must have stopped by now. The caller must
+// hold mu.
 func (s *lockerSession) over() (over []*Lease) {
 	for _, ls := range s.leases {
 		if ls.over() {
@@ -459,8 +456,8 @@ func (s *lockerSession) over() (over []*Lease) {
 	return over
 }
 
-// skip leaves a key that may be adopted again alone for one sweep. After that it is a leak
-// like any other, unless it is in use.
+// skip exempts a key whose adoption may be retried from one sweep. After that it becomes an
+// ordinary leak, unless it is in use.
 func (s *lockerSession) skip(o leak) {
 	s.locker.mu.Lock()
 	defer s.locker.unlock()
@@ -469,15 +466,15 @@ func (s *lockerSession) skip(o leak) {
 		return
 	case o.skipped:
 		s.forgetLeak(o)
-		s.doubt(leak{key: o.key})
+		s.addLeak(leak{key: o.key})
 	default:
 		s.forgetLeak(o)
-		s.doubt(leak{key: o.key, adopted: o.adopted, skipped: true})
+		s.addLeak(leak{key: o.key, adopted: o.adopted, skipped: true})
 	}
 }
 
-// remove deletes a leaked key as it stands there now, and reports whether it has
-// found that there is none, or has deleted it.
+// remove deletes a leaked key at its current revision. It reports whether the key is now known to
+// be absent.
 func (s *lockerSession) remove(o leak) (gone bool, err error) {
 	kv, err := s.get(s.ctx, o.key)
 	switch {
@@ -485,7 +482,7 @@ func (s *lockerSession) remove(o leak) (gone bool, err error) {
 		return s.removeCompanion(o.key)
 	case err != nil:
 		return false, err
-	case o.token == 0 && kv.Session != s.id, o.token != 0 && (kv.Created != o.token || elsewhere(kv, s.id)):
+	case o.token == 0 && kv.Session != s.id, o.token != 0 && (kv.Created != o.token || inOtherSession(kv, s.id)):
 		return s.removeCompanion(o.key)
 	case o.token == 0 && s.wanted(o.key):
 		return false, nil
@@ -499,14 +496,14 @@ func (s *lockerSession) remove(o leak) (gone bool, err error) {
 	return true, nil
 }
 
-// removeCompanion deletes the companion key of a leaked key that is not there itself, and
-// reports whether neither is left.
+// removeCompanion deletes the companion key of a leaked key that no longer exists, and reports
+// whether both are now absent.
 func (s *lockerSession) removeCompanion(key string) (gone bool, err error) {
 	err = s.call(s.ctx, "deleting the companion key of "+key, func(ctx context.Context) error { return s.deleteCompanion(ctx, key, nil) })
 	return err == nil, err
 }
 
-// wantedBy reports whether a lease or an acquisition other than ls uses the key.
+// wantedBy reports whether an acquisition, or a lease other than ls, uses the key.
 func (s *lockerSession) wantedBy(key string, ls *Lease) bool {
 	s.locker.mu.Lock()
 	defer s.locker.unlock()
@@ -514,16 +511,16 @@ func (s *lockerSession) wantedBy(key string, ls *Lease) bool {
 		slices.ContainsFunc(s.claims, func(a *acquisition) bool { return a.key == key })
 }
 
-// wanted reports whether the key is held or being acquired, or may be adopted
-// again: then the key that stands there may be no leak.
+// wanted reports whether the key is held, is being acquired or may be adopted again. If so, the
+// stored key may not be a leak.
 func (s *lockerSession) wanted(key string) bool {
 	s.locker.mu.Lock()
 	defer s.locker.unlock()
 	return s.user(key) != nil || s.adopting(key, 0)
 }
 
-// user is the lease or the acquisition that uses the key under this session, as the error
-// for another acquisition, or nil. The caller holds mu.
+// user returns a HeldError for the lease or acquisition that uses the key in this session, or nil
+// if there is none. The caller must hold mu.
 func (s *lockerSession) user(key string) *HeldError {
 	for _, ls := range s.leases {
 		if ls.key == key && !ls.yields {
@@ -538,56 +535,55 @@ func (s *lockerSession) user(key string) *HeldError {
 	return nil
 }
 
-// doubted reports whether a write with an unknown outcome may have brought the
-// key under this session, or may do so yet. The caller holds mu.
-func (s *lockerSession) doubted(key string) bool {
+// uncertain reports whether a write with an unknown outcome may have bound the key to this session,
+// or may still do so. The caller must hold mu.
+func (s *lockerSession) uncertain(key string) bool {
 	return slices.ContainsFunc(s.leaks, func(o leak) bool { return o.key == key && o.token == 0 })
 }
 
-// doubt remembers a leak. The caller holds mu.
-func (s *lockerSession) doubt(o leak) {
+// addLeak records a leak. The caller must hold mu.
+func (s *lockerSession) addLeak(o leak) {
 	if !slices.Contains(s.leaks, o) {
 		s.leaks = append(s.leaks, o)
 		slices.SortStableFunc(s.leaks, func(a, b leak) int { return strings.Compare(a.key, b.key) })
 	}
 }
 
-// suspect has the next sweeps look for a key whose write was refused. The caller holds mu.
+// suspect makes the next sweeps check for a key whose write was rejected. The caller must hold mu.
 func (s *lockerSession) suspect(key string, sweeps int) {
 	s.leaks = slices.DeleteFunc(s.leaks, func(o leak) bool { return o.refused > 0 && o.key == key })
-	s.doubt(leak{key: key, refused: sweeps})
+	s.addLeak(leak{key: key, refused: sweeps})
 }
 
-// forgetLeak is the opposite of doubt. The caller holds mu.
+// forgetLeak reverses addLeak. The caller must hold mu.
 func (s *lockerSession) forgetLeak(o leak) {
 	s.leaks = slices.DeleteFunc(s.leaks, func(other leak) bool { return other == o })
 }
 
-// adopting reports whether an adoption ended in doubt under this session, of
-// this key and token; of any, if that is zero. The caller holds mu.
+// adopting reports whether this session has an adoption of key and token with an unknown outcome. A
+// zero argument matches any value. The caller must hold mu.
 func (s *lockerSession) adopting(key string, token dcs.Revision) bool {
 	return slices.ContainsFunc(s.leaks, func(o leak) bool { return o.adoption(key, token) })
 }
 
-// forgetAdoptions drops them: none of them can land any more, and what they
-// brought is known. The caller holds mu.
+// forgetAdoptions drops the matching adoptions, once their outcome is known and none can be applied
+// anymore. The caller must hold mu.
 func (s *lockerSession) forgetAdoptions(key string, token dcs.Revision) {
 	s.leaks = slices.DeleteFunc(s.leaks, func(o leak) bool { return o.adoption(key, token) })
 }
 
-// adoption reports whether an adoption of this key and token has left the
-// leak; of any, if that is zero.
+// adoption reports whether the leak comes from an adoption of key and token. A zero argument
+// matches any value.
 func (o leak) adoption(key string, token dcs.Revision) bool {
 	return o.adopted != 0 && (key == "" || o.key == key) && (token == 0 || o.adopted == token)
 }
 
-// endIfInDoubt ends the session if it has leaks and nothing to lose. An adoption
-// that may be repeated is something to lose, and a refused write is no reason. The caller
-// holds mu.
-func (s *lockerSession) endIfInDoubt() {
+// abandonIfLeaky ends the session if it has leaks but no leases, acquisitions or adoptions that may
+// be retried. Rejected writes do not count as leaks here. The caller must hold mu.
+func (s *lockerSession) abandonIfLeaky() {
 	leaks := slices.ContainsFunc(s.leaks, func(o leak) bool { return o.refused == 0 })
 	if leaks && !s.adopting("", 0) && len(s.leases) == 0 && len(s.claims) == 0 {
-		s.end(errInDoubt)
+		s.end(errAbandoned)
 	}
 }
 
@@ -602,9 +598,9 @@ func (s *lockerSession) release(ctx context.Context, ls *Lease) error {
 	ls.gone = err == nil || s.closed
 	s.drop(ls)
 	if !ls.gone {
-		s.doubt(leak{key: ls.key, token: ls.token})
+		s.addLeak(leak{key: ls.key, token: ls.token})
 	}
-	s.endIfInDoubt()
+	s.abandonIfLeaky()
 	finish := s.claimFinish()
 	l.unlock()
 	if finish && s.finish(ctx) == nil {
@@ -613,17 +609,17 @@ func (s *lockerSession) release(ctx context.Context, ls *Lease) error {
 	return err
 }
 
-// drop forgets a lease. The caller holds mu.
+// drop forgets a lease. The caller must hold mu.
 func (s *lockerSession) drop(ls *Lease) {
 	s.leases = slices.DeleteFunc(s.leases, func(other *Lease) bool { return other == ls })
 }
 
-// left is for how long the session is relied on if it is not renewed, negative when that has
-// passed. The caller holds mu.
+// left returns the time until the session's local deadline, which is negative once that has passed.
+// The caller must hold mu.
 func (s *lockerSession) left() time.Duration { return s.window - s.locker.clocks.Since(s.sent) }
 
-// expireIfDue ends the session if its time is up by either clock, and returns
-// the time left; zero or less if it has ended. The caller holds mu.
+// expireIfDue ends the session if its deadline has passed on either clock. It returns the remaining
+// time, or zero if the session has ended. The caller must hold mu.
 func (s *lockerSession) expireIfDue() time.Duration {
 	if s.ended {
 		return 0
@@ -633,19 +629,19 @@ func (s *lockerSession) expireIfDue() time.Duration {
 		return left
 	}
 	switch {
-	case errors.Is(s.trouble, ErrUnhealthy):
-		s.end(s.trouble)
-	case s.trouble != nil:
-		s.end(fmt.Errorf("%w; the last attempt to renew it: %v", ErrExpired, s.trouble)) //nolint:errorlint // the cause is one of the documented ones
+	case errors.Is(s.renewErr, ErrUnhealthy):
+		s.end(s.renewErr)
+	case s.renewErr != nil:
+		s.end(fmt.Errorf("%w; last renewal attempt: %v", ErrExpired, s.renewErr)) //nolint:errorlint // the cause must wrap only a documented sentinel
 	default:
 		s.end(ErrExpired)
 	}
 	return 0
 }
 
-// endIfLost ends the session if err, of a transaction with these operations of a caller's,
-// says that the store does not know it any more. Its keys have gone with it. Where they name
-// another session, it may be that one: the next renewal shows whether it is this.
+// endIfLost ends the session if err indicates that the store has ended it and deleted its keys.
+// others are the caller's operations in the failed transaction. If they name another session, the
+// error may refer to that one, so the decision is left to the next renewal.
 func (s *lockerSession) endIfLost(err error, others ...dcs.Op) {
 	foreign := func(op dcs.Op) bool { return op.Session != "" && op.Session != s.id }
 	if !errors.Is(err, dcs.ErrSessionLost) || slices.ContainsFunc(others, foreign) {
@@ -660,7 +656,7 @@ func (s *lockerSession) endIfLost(err error, others ...dcs.Op) {
 	s.leases, s.leaks = nil, nil
 }
 
-// end ends the session and the leases under it, once. The caller holds mu.
+// end ends the session and its leases, unless it has already ended. The caller must hold mu.
 func (s *lockerSession) end(cause error) {
 	if s.ended {
 		return
@@ -674,12 +670,11 @@ func (s *lockerSession) end(cause error) {
 		ls.end(cause)
 	}
 	s.cancel(cause)
-	l.note(func(log *slog.Logger) { log.Info("session ended", "session", s.id, "cause", cause) })
+	l.logLater(func(log *slog.Logger) { log.Info("session ended", "session", s.id, "cause", cause) })
 }
 
-// claimFinish reports whether the caller has to call finish: the session has
-// ended and nothing under it is unreleased, or may be adopted from it. The
-// caller holds mu.
+// claimFinish reports whether the caller must call finish. It returns true once, when the session
+// has ended and has no unreleased leases or pending adoptions. The caller must hold mu.
 func (s *lockerSession) claimFinish() bool {
 	if !s.ended || s.finishing || len(s.leases) > 0 || s.adopting("", 0) {
 		return false
@@ -688,10 +683,10 @@ func (s *lockerSession) claimFinish() bool {
 	return true
 }
 
-// finish closes the session at the store.
+// finish closes the session in the store.
 func (s *lockerSession) finish(ctx context.Context) error {
 	l := s.locker
-	err := l.insist(ctx, "closing session "+string(s.id), s.remote.Close)
+	err := l.retry(ctx, "closing session "+string(s.id), s.remote.Close)
 	if errors.Is(err, dcs.ErrSessionLost) {
 		err = nil
 	}
@@ -705,7 +700,7 @@ func (s *lockerSession) finish(ctx context.Context) error {
 	return nil
 }
 
-// get reads one key within the session's time.
+// get reads a key within the session's lifetime.
 func (s *lockerSession) get(ctx context.Context, key string) (kv dcs.KV, err error) {
 	err = s.call(ctx, "reading "+key, func(ctx context.Context) error {
 		kv, err = s.locker.cfg.Store.Get(ctx, key)
@@ -714,12 +709,11 @@ func (s *lockerSession) get(ctx context.Context, key string) (kv dcs.KV, err err
 	return kv, err
 }
 
-// call does one call to the store under the deadline of a request, and within
-// the session's time. It does not begin when nothing is left. Both can end it:
-// a session that has less time left than a request may take can be renewed
-// meanwhile, and must not keep a call alive for which no reply comes. Nothing
-// ends by a timer here at the instant at which the watchdog ends the session:
-// which of the two came first would be left to chance.
+// call makes one store call, which is canceled when the request times out or the session ends. It
+// is not started if the session has expired. Both limits are needed: a session with less time left
+// than the request timeout may be renewed in the meantime, and must not keep an unanswered call
+// alive. The timeout is adjusted so that it never fires at the same instant as the session's
+// expiry, because their order would be nondeterministic.
 func (s *lockerSession) call(ctx context.Context, what string, do func(context.Context) error) error {
 	l := s.locker
 	l.mu.Lock()
@@ -740,9 +734,9 @@ func (s *lockerSession) call(ctx context.Context, what string, do func(context.C
 	return do(ctx)
 }
 
-// insist repeats a call that may be repeated, each time under the deadline of a
-// request, until it succeeds or there is no hope.
-func (l *Locker) insist(ctx context.Context, what string, do func(context.Context) error) error {
+// retry repeats an idempotent call, with the request timeout for each attempt, until it succeeds,
+// fails permanently or runs out of attempts.
+func (l *Locker) retry(ctx context.Context, what string, do func(context.Context) error) error {
 	for try := 1; ; try++ {
 		err := func() error {
 			ctx, cancel := timectx.With(ctx, l.cfg.Clock, l.timing.Request, what)
@@ -758,16 +752,16 @@ func (l *Locker) insist(ctx context.Context, what string, do func(context.Contex
 	}
 }
 
-// deleteKey deletes a lock's key if it still is the incarnation of kv, whatever
-// has been written to it since, and not bound to another session than kv: that
-// would be a holding that was adopted there. Its companion key goes with it, and alone
-// if the key is not there. Nil proves that neither is there any more as that of ls.
+// deleteKey deletes a lock key and its companion key, provided that the key has the same creation
+// revision as kv and is not bound to another session, which would mean that it was adopted. Other
+// writes to the key do not matter. If the lock key is gone, only the companion key is deleted. A
+// nil error guarantees that neither key belongs to ls anymore.
 //
-// Each deletion is bound to the revision that was read: one that gets lost, and
-// lands after the holding was adopted, finds another revision.
+// Each deletion is guarded by the revision that was read, so a delayed deletion fails after the
+// lock has been adopted.
 func (s *lockerSession) deleteKey(ctx context.Context, kv dcs.KV, ls *Lease) error {
 	l := s.locker
-	return l.insist(ctx, "deleting "+kv.Key, func(ctx context.Context) error {
+	return l.retry(ctx, "deleting "+kv.Key, func(ctx context.Context) error {
 		err := l.deleteAt(ctx, kv, leasing.Deletions(kv.Key)...)
 		if !errors.Is(err, dcs.ErrConflict) {
 			return err
@@ -778,7 +772,7 @@ func (s *lockerSession) deleteKey(ctx context.Context, kv dcs.KV, ls *Lease) err
 			return s.deleteCompanion(ctx, kv.Key, ls)
 		case err != nil:
 			return err
-		case now.Created != kv.Created || elsewhere(now, kv.Session):
+		case now.Created != kv.Created || inOtherSession(now, kv.Session):
 			return s.deleteCompanion(ctx, kv.Key, ls)
 		}
 		kv.Revision = now.Revision
@@ -786,9 +780,9 @@ func (s *lockerSession) deleteKey(ctx context.Context, kv dcs.KV, ls *Lease) err
 	})
 }
 
-// deleteCompanion deletes the companion key of a key that is not that of ls any more, if it
-// is bound to this session and used by ls alone. An acquisition that begins after that was
-// asked writes it anew.
+// deleteCompanion deletes the companion key of a lock key that no longer belongs to ls, if it is
+// bound to this session and nothing but ls uses it. An acquisition that starts after that check
+// rewrites the companion key.
 func (s *lockerSession) deleteCompanion(ctx context.Context, key string, ls *Lease) error {
 	companion, err := s.locker.cfg.Store.Get(ctx, key+TwinSuffix)
 	switch {
@@ -802,8 +796,8 @@ func (s *lockerSession) deleteCompanion(ctx context.Context, key string, ls *Lea
 	return s.locker.deleteAt(ctx, companion, dcs.Op{Key: companion.Key, Delete: true})
 }
 
-// deleteAt carries out deletions if nothing has been written to a key since kv. The
-// error is dcs.ErrConflict if something has.
+// deleteAt applies the deletions if the key is unchanged since kv, and returns dcs.ErrConflict
+// otherwise.
 func (l *Locker) deleteAt(ctx context.Context, kv dcs.KV, then ...dcs.Op) error {
 	_, err := l.cfg.Store.Commit(ctx, dcs.Txn{
 		If:   []dcs.Guard{{Key: kv.Key, Created: kv.Created, Revision: kv.Revision}},

@@ -9,29 +9,29 @@ import (
 	"github.com/pghad/pghad/internal/storefault"
 )
 
-// unknownOutcomes are the cases in which a write of a Locker may have been
-// carried out, or not, or is later.
+// unknownOutcomes returns the cases in which a Locker's write has an unknown outcome: it may have
+// been applied, may be applied later, or may be lost.
 func unknownOutcomes() []lockCase {
 	const (
-		takenMeaning    = "a lock is taken and nobody knows, or somebody relies on a lock that was not taken."
-		releasedMeaning = "a release whose reply was lost frees a later holder's lock, or is never carried out."
+		takenMeaning    = "a lock can be held without its owner knowing, or a node can rely on a lock that it did not acquire."
+		releasedMeaning = "a release whose reply was lost can free a later holder's lock, or is never applied."
 	)
 	cases := make([]lockCase, 0, 16)
 	for _, tc := range []struct {
 		name   string
 		times  int
 		what   storefault.Fault
-		solved bool // by the acquisition itself
+		solved bool // the acquisition determines the outcome itself
 	}{
-		{"Landed", 1, storefault.Fault{Fail: true}, true},
-		{"NotLanded", 1, storefault.Fault{Fail: true, Lost: true}, true},
-		{"LandedTwice", 2, storefault.Fault{Fail: true}, true},
+		{"Applied", 1, storefault.Fault{Fail: true}, true},
+		{"NotApplied", 1, storefault.Fault{Fail: true, Lost: true}, true},
+		{"AppliedTwice", 2, storefault.Fault{Fail: true}, true},
 		{"ReplyLost", 1, storefault.Fault{Mute: true}, true},
 		{"RequestLost", 1, storefault.Fault{Lost: true}, true},
-		{"LandsDuringTheRepetition", 1, storefault.Fault{Fail: true, Late: 100 * time.Millisecond}, true},
-		{"NeverSolvedLanded", 3, storefault.Fault{Fail: true}, false},
-		{"NeverSolvedNotLanded", 3, storefault.Fault{Fail: true, Lost: true}, false},
-		{"NeverSolvedLandsLate", 3, storefault.Fault{Fail: true, Late: 3 * time.Second}, false},
+		{"AppliedDuringRetry", 1, storefault.Fault{Fail: true, Late: 100 * time.Millisecond}, true},
+		{"UnresolvedApplied", 3, storefault.Fault{Fail: true}, false},
+		{"UnresolvedNotApplied", 3, storefault.Fault{Fail: true, Lost: true}, false},
+		{"UnresolvedAppliedLate", 3, storefault.Fault{Fail: true, Late: 3 * time.Second}, false},
 	} {
 		cases = append(cases, lockCase{"UnknownAcquire" + tc.name, takenMeaning, func(b *lockBench) {
 			unknownAcquire(b, tc.times, tc.what, tc.solved)
@@ -42,11 +42,11 @@ func unknownOutcomes() []lockCase {
 		times int
 		what  storefault.Fault
 	}{
-		{"Landed", 1, storefault.Fault{Fail: true}},
-		{"NotLanded", 1, storefault.Fault{Fail: true, Lost: true}},
-		{"LandsLate", 1, storefault.Fault{Fail: true, Late: 3 * time.Second}},
-		{"NeverSolvedNotLanded", 3, storefault.Fault{Fail: true, Lost: true}},
-		{"NeverSolvedLandsLate", 3, storefault.Fault{Fail: true, Late: 3 * time.Second}},
+		{"Applied", 1, storefault.Fault{Fail: true}},
+		{"NotApplied", 1, storefault.Fault{Fail: true, Lost: true}},
+		{"AppliedLate", 1, storefault.Fault{Fail: true, Late: 3 * time.Second}},
+		{"UnresolvedNotApplied", 3, storefault.Fault{Fail: true, Lost: true}},
+		{"UnresolvedAppliedLate", 3, storefault.Fault{Fail: true, Late: 3 * time.Second}},
 	} {
 		cases = append(cases, lockCase{"UnknownRelease" + tc.name, releasedMeaning, func(b *lockBench) {
 			unknownRelease(b, tc.times, tc.what)
@@ -65,13 +65,13 @@ func unknownAcquire(b *lockBench, times int, what storefault.Fault, solved bool)
 	if !solved {
 		require.ErrorIs(t, err, dcs.ErrAmbiguous)
 		next := b.acquire(other, "b")
-		b.renewed(next, 3) // whatever lands yet
+		b.renewed(next, 3) // wait for any delayed writes
 		b.shows(next)
 		return
 	}
 	require.NoError(t, err)
 	b.shows(lease)
-	require.Equal(t, lease.Token(), b.refused(other).Holder.Created)
+	require.Equal(t, lease.Token(), b.requireHeld(other).Holder.Created)
 	b.renewed(lease, 2)
 	b.shows(lease)
 	require.NoError(t, b.write(lease))
@@ -81,8 +81,8 @@ func unknownAcquire(b *lockBench, times int, what storefault.Fault, solved bool)
 	b.shows(next)
 }
 
-// unknownRelease takes the lock again under the same session, where the lost
-// release is at its most dangerous.
+// unknownRelease reacquires the lock in the same session, which is when a delayed release is most
+// dangerous.
 func unknownRelease(b *lockBench, times int, what storefault.Fault) {
 	t := b.t
 	l, f := b.node(patient)
@@ -100,7 +100,7 @@ func unknownRelease(b *lockBench, times int, what storefault.Fault) {
 	again := b.acquire(l, "a")
 	require.Equal(t, kept.Session(), again.Session())
 	require.Greater(t, again.Token(), old.Token())
-	require.NoError(t, old.Release(b.ctx), "once more, late")
+	require.NoError(t, old.Release(b.ctx), "repeating the release late")
 	b.fenced(old)
 	b.renewed(again, 3)
 	b.shows(again)

@@ -13,32 +13,34 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// call is one call of a user.
+// call is a single Store operation that is queued or in progress.
 type call struct {
 	ctx    context.Context
-	op, on string // for errors
+	op, on string // operation and target, for error messages
 	writes bool
-	// apply reads the state, or changes it. After an error it has changed nothing. It may be called again with
-	// another state.
+	// apply reads or modifies the state. It must leave the state unchanged if it returns an error.
+	// It may be called again with a newer state.
 	apply func(*state) error
 
 	// Guarded by Store.mu:
-	sent   bool // its write may be carried out
-	left   bool // its user has gone
-	result chan error
+	sent      bool // the write was sent and may be applied
+	abandoned bool // the caller is no longer waiting
+	result    chan error
 }
 
 const (
-	// lastRequest is for how long a request goes on that nobody waits for any more.
-	lastRequest = time.Second
-	// recent is how old a content may be that a replacement is tried on without asking for it again.
-	recent = 500 * time.Millisecond
+	// abandonGrace is how long a request may continue after all of its callers stopped waiting.
+	abandonGrace = time.Second
+	// cacheMaxAge is the maximum age of a cached state that a write may be based on without reading
+	// the object again.
+	cacheMaxAge = 500 * time.Millisecond
 )
 
-// patientAttempts is how often a replacement that was overtaken is made again without a pause.
-const patientAttempts = 3
+// immediateRetries is the number of times a conflicting write is retried without backoff.
+const immediateRetries = 3
 
-// result carries a call out and returns what it has found. Its user may have gone while find still runs.
+// result executes c and returns the value computed by find. The caller may stop waiting while find
+// is still running.
 func result[T any](s *Store, c call, find func(*state) (T, error)) (T, error) {
 	var found, none T
 	c.apply = func(st *state) (err error) {
@@ -51,7 +53,7 @@ func result[T any](s *Store, c call, find func(*state) (T, error)) (T, error) {
 	return found, nil
 }
 
-// do carries a call out, together with others that wait.
+// do queues c for the next batch and waits for its result.
 func (s *Store) do(c *call) error {
 	if err := c.unsent(); err != nil {
 		return err
@@ -75,10 +77,10 @@ func (s *Store) do(c *call) error {
 	case <-c.ctx.Done():
 	case <-s.ctx.Done():
 	}
-	return s.leave(c)
+	return s.abandon(c)
 }
 
-// unsent is the error of a call whose context ended before it was sent.
+// unsent returns the error for a call whose context was canceled before the call was sent.
 func (c *call) unsent() error {
 	if c.writes {
 		return outcome.NotSent(c.ctx, c.op, c.on)
@@ -86,8 +88,8 @@ func (c *call) unsent() error {
 	return outcome.Read(c.ctx, c.op, c.on)
 }
 
-// leave ends the wait for a call.
-func (s *Store) leave(c *call) error {
+// abandon stops waiting for c and returns the error to report to its caller.
+func (s *Store) abandon(c *call) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	select {
@@ -95,10 +97,11 @@ func (s *Store) leave(c *call) error {
 		return err
 	default:
 	}
-	c.left = true
-	if w := s.workerOf(c); !slices.ContainsFunc(w.batch, func(c *call) bool { return !c.left }) && w.give != nil {
-		// What it still learns of the object makes the next call shorter: at a slow store none would come to its end otherwise.
-		s.cfg.Clock.AfterFunc(lastRequest, w.give)
+	c.abandoned = true
+	if w := s.workerOf(c); !slices.ContainsFunc(w.batch, func(c *call) bool { return !c.abandoned }) && w.cancelBatch != nil {
+		// Let the request run a little longer. Its response refreshes the cache and speeds up the
+		// next call; without this, no call would ever complete against a slow store.
+		s.cfg.Clock.AfterFunc(abandonGrace, w.cancelBatch)
 	}
 	switch {
 	case c.sent:
@@ -109,27 +112,27 @@ func (s *Store) leave(c *call) error {
 	return fmt.Errorf("%s %s: %w", c.op, c.on, dcs.ErrClosed)
 }
 
-// answer gives a call its result, unless its user has gone.
+// answer delivers the result of c, unless its caller has stopped waiting.
 func (s *Store) answer(c *call, err error) {
 	if err != nil {
 		err = fmt.Errorf("%s %s: %w", c.op, c.on, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !c.left {
+	if !c.abandoned {
 		c.result <- err
-		c.left = true
+		c.abandoned = true
 	}
 }
 
-// worker carries out calls, those that have come meanwhile together. Reads have one and writes have one, so that a read does
-// not wait for a write that others overtake. All of it is guarded by Store.mu.
+// worker executes queued calls in batches. Reads and writes have separate workers, so that a read
+// never waits for a write that keeps conflicting. All fields are guarded by Store.mu.
 type worker struct {
-	queue   []*call
-	working bool
-	batch   []*call            // under way
-	give    context.CancelFunc // ends the request for batch
-	serve   func(context.Context, []*call)
+	queue       []*call
+	working     bool
+	batch       []*call            // calls in progress
+	cancelBatch context.CancelFunc // cancels the request for batch
+	serve       func(context.Context, []*call)
 }
 
 func (s *Store) workerOf(c *call) *worker {
@@ -139,7 +142,7 @@ func (s *Store) workerOf(c *call) *worker {
 	return &s.reader
 }
 
-// work serves calls until there are none.
+// work executes batches until the queue is empty.
 func (s *Store) work(w *worker) {
 	for {
 		s.mu.Lock()
@@ -150,7 +153,7 @@ func (s *Store) work(w *worker) {
 			return
 		}
 		ctx, cancel := context.WithCancel(s.ctx)
-		w.give = cancel
+		w.cancelBatch = cancel
 		batch := w.batch
 		s.mu.Unlock()
 		w.serve(ctx, batch)
@@ -158,7 +161,7 @@ func (s *Store) work(w *worker) {
 	}
 }
 
-// serveReads answers calls that only read from one request.
+// serveReads answers a batch of read-only calls with a single request.
 func (s *Store) serveReads(ctx context.Context, batch []*call) {
 	now, err := s.read(ctx)
 	if err != nil {
@@ -170,20 +173,20 @@ func (s *Store) serveReads(ctx context.Context, batch []*call) {
 	}
 }
 
-// serveWrites carries out calls by as few requests as possible, and with each attempt those that have come meanwhile: a
-// renewal must not wait for a write that others overtake again and again.
+// serveWrites applies a batch of writes in as few requests as possible. Each retry also includes
+// newly queued writes, because a renewal must not wait behind a write that keeps conflicting.
 func (s *Store) serveWrites(ctx context.Context, batch []*call) { s.write(ctx, batch, true) }
 
 func (s *Store) write(ctx context.Context, batch []*call, join bool) {
-	base, fresh := s.seen(), false
-	if _, waits := s.cfg.Object.(Waiter); !waits && s.cfg.Clock.Since(base.at) > recent {
-		base.state = nil // another client has surely replaced it
+	base, fresh := s.cached(), false
+	if _, waits := s.cfg.Object.(Waiter); !waits && s.cfg.Clock.Since(base.at) > cacheMaxAge {
+		base.state = nil // almost certainly outdated by now
 	}
-	var took time.Duration // the last replacement
-	var doubted []*call    // of which an earlier attempt may have been carried out: the store said no, and the marks do not tell
+	var took time.Duration // duration of the last Replace
+	var uncertain []*call  // calls of a rejected attempt that the marks cannot prove was not applied
 	for attempt := 0; ; attempt++ {
 		if join && s.join(&batch) {
-			fresh = false // for those that have come
+			fresh = false // the state predates the newly added calls
 		}
 		if base.state == nil {
 			var err error
@@ -193,7 +196,7 @@ func (s *Store) write(ctx context.Context, batch []*call, join bool) {
 			}
 			fresh = true
 		}
-		batch = s.present(batch)
+		batch = s.stillWaiting(batch)
 		if len(batch) == 0 {
 			return
 		}
@@ -201,126 +204,129 @@ func (s *Store) write(ctx context.Context, batch []*call, join bool) {
 		changed, results, failed := s.expire(next), make([]error, len(batch)), false
 		for i, c := range batch {
 			results[i] = c.apply(next)
-			if errors.Is(results[i], dcs.ErrConflict) && slices.Contains(doubted, c) {
-				results[i] = fmt.Errorf("%w: %v", dcs.ErrAmbiguous, results[i]) //nolint:errorlint // it may be a conflict with itself
+			if errors.Is(results[i], dcs.ErrConflict) && slices.Contains(uncertain, c) {
+				results[i] = fmt.Errorf("%w: %v", dcs.ErrAmbiguous, results[i]) //nolint:errorlint // the call may conflict with its own earlier attempt
 			}
 			changed, failed = changed || results[i] == nil, failed || results[i] != nil
 		}
 		if failed && !fresh {
-			base.state = nil // it is the present that a call fails for
+			base.state = nil // only fail a call against the current state
 			continue
 		}
 		if !changed {
 			s.answerAll(batch, results)
 			return
 		}
-		mark := s.draw()
+		mark := s.randomID()
 		content, err := next.encode(s.cfg.Compress, mark)
 		if err != nil || len(content) > s.cfg.MaxSize {
 			s.tooLarge(ctx, batch, len(content), err)
 			return
 		}
-		if !s.send(batch) { // a user has gone meanwhile, and was told that nothing is sent
+		if !s.markSent(batch) { // a caller just stopped waiting and was told that nothing was sent
 			continue
 		}
-		begun, turn := s.cfg.Clock.Now(), s.turn()
+		begun, seq := s.cfg.Clock.Now(), s.nextSeq()
 		version, err := s.cfg.Object.Replace(ctx, base.version, content)
 		took = s.cfg.Clock.Since(begun)
 		if err == nil {
-			s.learn(known{version: cmp.Or(version, untold), state: next, at: s.cfg.Clock.Now(), asOf: begun, turn: turn})
+			s.updateCache(snapshot{version: cmp.Or(version, unknownVersion), state: next, at: s.cfg.Clock.Now(), asOf: begun, seq: seq})
 			s.answerAll(batch, results)
 			return
 		}
-		// With each conflict another client gets on, so that a few need no pause. Many, which meet again and again, spread out.
-		if attempt >= patientAttempts && errors.Is(err, dcs.ErrConflict) {
+		// Every conflict means that another client made progress, so a few clients need no backoff.
+		// Repeated conflicts indicate many clients, which the jitter spreads out.
+		if attempt >= immediateRetries && errors.Is(err, dcs.ErrConflict) {
 			_ = timectx.Sleep(ctx, s.cfg.Clock, s.jitter(2*took))
 		}
-		now, became, err := s.settle(ctx, base, mark, err)
+		now, status, err := s.resolveOutcome(ctx, base, mark, err)
 		switch {
 		case err != nil:
-			s.unanswered(batch, results, err)
+			s.failUnconfirmed(batch, results, err)
 			return
-		case became == landed:
+		case status == outcomeApplied:
 			s.answerAll(batch, results)
 			return
-		case became == untraced:
-			doubted = append(doubted, batch...)
+		case status == outcomeUnknown:
+			uncertain = append(uncertain, batch...)
 		}
-		s.unsend(batch)
+		s.markUnsent(batch)
 		base, fresh = now, true
 	}
 }
 
-// settle finds out what became of a replacement that was tried on base and has failed. A conflict may be one with itself: a proxy has
-// sent it twice. After an unknown outcome it may be there, or have become impossible because another one is. An error says that it was
-// refused, or that it may be carried out yet.
-func (s *Store) settle(ctx context.Context, base known, mark string, failure error) (now known, became outcomeOf, err error) {
+// resolveOutcome determines whether a failed Replace of base was applied. A conflict may have been
+// caused by the write itself, if a proxy sent it twice. After an unknown outcome, the write may
+// have been applied, or another write may have made it impossible. An error means that the write
+// was rejected or may still be applied.
+func (s *Store) resolveOutcome(ctx context.Context, base snapshot, mark string, failure error) (now snapshot, status writeOutcome, err error) {
 	conflict := errors.Is(failure, dcs.ErrConflict)
 	if !conflict && (dcs.SurelyNotDone(failure) || ctx.Err() != nil) {
-		return known{}, untraced, failure
+		return snapshot{}, outcomeUnknown, failure
 	}
 	now, err = s.read(ctx)
 	if err != nil {
-		return known{}, untraced, fmt.Errorf("%w: %v, and then %v", dcs.ErrAmbiguous, failure, err) //nolint:errorlint // an unknown outcome is nothing else
+		return snapshot{}, outcomeUnknown, fmt.Errorf("%w: %v; the follow-up read also failed: %v", dcs.ErrAmbiguous, failure, err) //nolint:errorlint // ErrAmbiguous must not wrap other sentinels
 	}
-	became = now.state.trace(mark, base.state.Writes)
-	if !conflict && became != landed && (became == untraced || now.version == base.version) {
-		return known{}, untraced, failure
+	status = now.state.findWrite(mark, base.state.Writes)
+	if !conflict && status != outcomeApplied && (status == outcomeUnknown || now.version == base.version) {
+		return snapshot{}, outcomeUnknown, failure
 	}
-	return now, became, nil
+	return now, status, nil
 }
 
-// read asks for the object.
-func (s *Store) read(ctx context.Context) (known, error) {
-	begun, turn := s.cfg.Clock.Now(), s.turn()
+// read fetches the object and updates the cache.
+func (s *Store) read(ctx context.Context) (snapshot, error) {
+	begun, seq := s.cfg.Clock.Now(), s.nextSeq()
 	version, content, err := s.cfg.Object.Read(ctx)
 	if err != nil {
-		s.unheard()
-		return known{}, err
+		s.recordFailure()
+		return snapshot{}, err
 	}
-	now, err := s.understand(version, content, turn)
+	now, err := s.decodeResponse(version, content, seq)
 	now.asOf = begun
 	if err == nil {
-		s.learn(now)
+		s.updateCache(now)
 	}
 	return now, err
 }
 
-// turn is the number of a request that begins now.
-func (s *Store) turn() uint64 {
+// nextSeq returns the sequence number for a new request.
+func (s *Store) nextSeq() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.turns++
-	return s.turns
+	s.lastSeq++
+	return s.lastSeq
 }
 
-// understand decodes a content that has just been received.
-func (s *Store) understand(version Version, content []byte, turn uint64) (known, error) {
-	now := known{version: version, state: s.seen().state, at: s.cfg.Clock.Now(), turn: turn}
-	if now.state != nil && s.seen().version == version {
+// decodeResponse decodes object content that was just received.
+func (s *Store) decodeResponse(version Version, content []byte, seq uint64) (snapshot, error) {
+	now := snapshot{version: version, state: s.cached().state, at: s.cfg.Clock.Now(), seq: seq}
+	if now.state != nil && s.cached().version == version {
 		return now, nil
 	}
 	var err error
 	if now.state, err = decode(content); err != nil {
-		return known{}, fmt.Errorf("%w: %s cannot be read: %w; write back what it was, or delete it: the nodes remember what matters", dcs.ErrUnavailable, s.cfg.Name, err)
+		return snapshot{}, fmt.Errorf("%w: could not decode %s: %w; restore its previous content, or delete it so that the nodes rebuild it from their local state", dcs.ErrUnavailable, s.cfg.Name, err)
 	}
 	return now, nil
 }
 
-// present are the calls whose users still wait.
-func (s *Store) present(batch []*call) []*call {
+// stillWaiting returns the calls whose callers have not stopped waiting.
+func (s *Store) stillWaiting(batch []*call) []*call {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(batch), func(c *call) bool { return c.left })
+	return slices.DeleteFunc(slices.Clone(batch), func(c *call) bool { return c.abandoned })
 }
 
-// join adds the writes that wait to those that are under way, and reports whether there are any. It leaves them to another
-// request if nobody waits for this one any more, which ends soon.
+// join moves queued writes into the current batch and reports whether there were any. If all
+// callers of the batch have stopped waiting, its request is about to be canceled, so the queued
+// writes are left for the next one.
 func (s *Store) join(batch *[]*call) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	w := &s.writer
-	if len(w.queue) == 0 || !slices.ContainsFunc(*batch, func(c *call) bool { return !c.left }) {
+	if len(w.queue) == 0 || !slices.ContainsFunc(*batch, func(c *call) bool { return !c.abandoned }) {
 		return false
 	}
 	*batch = append(slices.Clone(*batch), w.queue...)
@@ -334,13 +340,13 @@ func (s *Store) answerAll(batch []*call, results []error) {
 	}
 }
 
-// fail answers calls of which nothing was sent.
+// fail returns err to calls that were never sent.
 func (s *Store) fail(batch []*call, err error) {
 	switch {
 	case s.ctx.Err() != nil:
 		err = dcs.ErrClosed
 	case errors.Is(err, dcs.ErrAmbiguous):
-		err = fmt.Errorf("%w: %v", dcs.ErrUnavailable, err) //nolint:errorlint // what was only asked for has no unknown outcome
+		err = fmt.Errorf("%w: %v", dcs.ErrUnavailable, err) //nolint:errorlint // a failed read has no unknown outcome
 	}
 	for _, c := range batch {
 		switch {
@@ -352,8 +358,8 @@ func (s *Store) fail(batch []*call, err error) {
 	}
 }
 
-// unanswered answers calls of a replacement that has failed, perhaps after having been carried out.
-func (s *Store) unanswered(batch []*call, results []error, err error) {
+// failUnconfirmed fails the calls of a Replace that returned an error but may have been applied.
+func (s *Store) failUnconfirmed(batch []*call, results []error, err error) {
 	unknown := err
 	if !dcs.SurelyNotDone(err) && !errors.Is(err, dcs.ErrAmbiguous) {
 		unknown = fmt.Errorf("%w: %w", dcs.ErrAmbiguous, err)
@@ -363,12 +369,13 @@ func (s *Store) unanswered(batch []*call, results []error, err error) {
 			s.answer(c, unknown)
 			continue
 		}
-		// Whether its reason holds is not known, and it has written nothing.
-		s.answer(c, fmt.Errorf("%w: the store did not confirm that %s", dcs.ErrUnavailable, results[i].Error()))
+		// This call wrote nothing, but the state that it failed against is unconfirmed.
+		s.answer(c, fmt.Errorf("%w: the store did not confirm the result (%s)", dcs.ErrUnavailable, results[i].Error()))
 	}
 }
 
-// tooLarge serves the calls one by one, and refuses one that is alone.
+// tooLarge retries the calls of an oversized batch one at a time. It rejects a single call that
+// exceeds the limit.
 func (s *Store) tooLarge(ctx context.Context, batch []*call, size int, err error) {
 	if len(batch) > 1 {
 		for _, c := range batch {
@@ -377,16 +384,17 @@ func (s *Store) tooLarge(ctx context.Context, batch []*call, size int, err error
 		return
 	}
 	if err == nil {
-		err = fmt.Errorf("%s would have %d bytes, and %d are possible", s.cfg.Name, size, s.cfg.MaxSize)
+		err = fmt.Errorf("%s would grow to %d bytes, exceeding the limit of %d", s.cfg.Name, size, s.cfg.MaxSize)
 	}
 	s.answer(batch[0], fmt.Errorf("%w: %w", dcs.ErrInvalid, err))
 }
 
-// send says that from now on the calls may be carried out. It reports false, and says nothing, if a user has gone.
-func (s *Store) send(batch []*call) bool {
+// markSent records that the calls may be applied from now on. If any caller has stopped waiting, it
+// records nothing and returns false.
+func (s *Store) markSent(batch []*call) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if slices.ContainsFunc(batch, func(c *call) bool { return c.left }) {
+	if slices.ContainsFunc(batch, func(c *call) bool { return c.abandoned }) {
 		return false
 	}
 	for _, c := range batch {
@@ -395,8 +403,8 @@ func (s *Store) send(batch []*call) bool {
 	return true
 }
 
-// unsend says that surely nothing was carried out.
-func (s *Store) unsend(batch []*call) {
+// markUnsent records that the calls were definitely not applied.
+func (s *Store) markUnsent(batch []*call) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range batch {

@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/dcs/object"
 )
 
-// delayed is an object to which the first request takes a while.
+// delayed is an object whose first read is slow.
 type delayed struct {
 	object.Object
 	once sync.Once
@@ -25,8 +25,8 @@ func (d *delayed) Read(ctx context.Context) (object.Version, []byte, error) {
 	return d.Object.Read(ctx)
 }
 
-// TestNoSessionEndsEarly: a client that sent its request before the holder renewed the session, and is answered afterwards, counts from the
-// answer.
+// TestNoSessionEndsEarly verifies that a client measures the TTL from the response, not the
+// request. Here the holder renews the session while the other client's read is in flight.
 func TestNoSessionEndsEarly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -38,7 +38,7 @@ func TestNoSessionEndsEarly(t *testing.T) {
 		_, err = dcs.Create(t.Context(), holder, "/k", nil, session.ID())
 		require.NoError(t, err)
 		updates := other.Watch(t.Context(), "/")
-		time.Sleep(2 * time.Second) // its first request is on the way
+		time.Sleep(2 * time.Second) // the watch's first read is in flight
 		sent := time.Now()
 		require.NoError(t, session.Renew(t.Context()))
 		require.Len(t, (<-updates).KVs, 1)
@@ -51,10 +51,10 @@ func TestNoSessionEndsEarly(t *testing.T) {
 	})
 }
 
-// outage is an object that nobody reaches for a while.
+// outage is an object that is unreachable until a given time.
 type outage struct {
 	object.Object
-	until atomic.Int64 // in nanoseconds since 1970
+	until atomic.Int64 // Unix time in nanoseconds
 }
 
 func (o *outage) lasts() bool { return time.Now().UnixNano() < o.until.Load() }
@@ -73,8 +73,8 @@ func (o *outage) Replace(ctx context.Context, old object.Version, content []byte
 	return o.Object.Replace(ctx, old, content)
 }
 
-// TestOutageEndsNoSession: the first client that reaches the object again leaves the others time for a renewal, and ends the session of a
-// holder that does not come back.
+// TestOutageEndsNoSession verifies that the first client to reconnect after an outage gives the
+// others time to renew, but still expires the session of a holder that stops renewing.
 func TestOutageEndsNoSession(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -95,7 +95,7 @@ func TestOutageEndsNoSession(t *testing.T) {
 			require.ErrorIs(t, session.Renew(t.Context()), dcs.ErrUnavailable)
 			time.Sleep(time.Second)
 		}
-		time.Sleep(ttl / 3) // the other client is back, the holder is not
+		time.Sleep(ttl / 3) // the other client has reconnected, but the holder has not
 		require.NoError(t, session.Renew(t.Context()))
 		time.Sleep(3 * ttl)
 		require.ErrorIs(t, session.Renew(t.Context()), dcs.ErrSessionLost)

@@ -11,7 +11,8 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// TestObjectMutants shows that the tests named by each patch in testdata/mutants find the defect that it plants.
+// TestObjectMutants verifies that each patch in testdata/mutants makes the tests named in its
+// header fail.
 func TestObjectMutants(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "mutants")
@@ -21,12 +22,12 @@ func TestObjectMutants(t *testing.T) {
 	for _, patch := range patches {
 		m, err := mutant.Read(patch)
 		require.NoError(t, err)
-		require.NotEmpty(t, m.Header["Found"], "%s does not say what finds its defect", patch)
+		require.NotEmpty(t, m.Header["Found"], "%s has no Found header", patch)
 		overlay, err := m.Overlay(t.TempDir(), "../..")
 		require.NoError(t, err)
 		for _, name := range m.Header["Found"] {
 			out, err := exec.CommandContext(t.Context(), "go", "test", "-overlay", overlay, "-run", "^"+name+"$", ".").CombinedOutput()
-			require.Error(t, err, "%s does not find the defect", name)
+			require.Error(t, err, "%s did not detect the defect", name)
 			require.Contains(t, string(out), "--- FAIL: "+name, "%s", out)
 		}
 	}

@@ -14,51 +14,59 @@ import (
 	"github.com/pghad/pghad/dcs/internal/outcome"
 )
 
-// Version names one content of an object. No two contents have had the same. "" is no object.
+// Version identifies one state of an object. A version is never reused. The empty string means that
+// the object does not exist.
 type Version string
 
-// Object is what a store is made of. Its methods may be called from several goroutines at once. Errors wrap
-// those of package dcs; each method makes one attempt.
+// Object is the storage behind a Store. Its methods must be safe for concurrent use, must not
+// retry, and must return errors that wrap the sentinels of package dcs.
 type Object interface {
-	// Read returns the newest content: that of every Replace which had returned before Read was called, or a later
-	// one. No object is ("", nil, nil).
+	// Read returns the current content, which reflects at least every Replace that returned before
+	// Read was called. It returns ("", nil, nil) if the object does not exist.
 	Read(ctx context.Context) (Version, []byte, error)
 
-	// Replace writes content if the object still has the version old, and returns the new version, or "" if the store does not
-	// tell; a Waiter has to. dcs.ErrConflict says that it had another one. After ErrConflict, ErrUnavailable, ErrDenied and ErrInvalid surely nothing was written;
-	// after every other error that is unknown. A client library that repeats a request by itself must not be
-	// used: the second attempt conflicts with the first.
+	// Replace writes content if the object's version is still old, and returns dcs.ErrConflict
+	// otherwise. It returns the new version, or "" if the backend does not report it; a Waiter must
+	// report it.
+	//
+	// ErrConflict, ErrUnavailable, ErrDenied and ErrInvalid guarantee that nothing was written.
+	// After any other error the outcome is unknown. Do not use a client library that retries
+	// automatically, because the retry would conflict with the first attempt.
 	Replace(ctx context.Context, old Version, content []byte) (Version, error)
 }
 
-// untold is the version of a content whose version the store has not told.
-const untold Version = "untold"
+// unknownVersion is the placeholder for a version that Replace did not report.
+const unknownVersion Version = "untold"
 
-// Waiter is what an Object may implement beyond what it has to.
+// Waiter is an optional interface for an Object that supports change notifications.
 type Waiter interface {
-	// Wait returns when the object has another version than known, with its content, or when ctx ends.
+	// Wait blocks until the object's version differs from known or ctx is done. It returns the new
+	// version and content.
 	Wait(ctx context.Context, known Version) (Version, []byte, error)
 }
 
-// Config says how a Store uses its object. Object is required.
+// Config configures a Store. Only Object is required.
 type Config struct {
 	Object Object
-	// Name is what errors call the object.
+	// Name identifies the object in error messages.
 	Name string
-	// MaxSize is how many bytes the object can have. 0: DefaultMaxSize.
+	// MaxSize is the size limit of the object in bytes. The default is DefaultMaxSize.
 	MaxSize int
-	// Compress writes the object by gzip, where its size costs money or room.
+	// Compress enables gzip compression, for backends where size is limited or billed.
 	Compress bool
-	// Calm is how often a watch reads the object while nothing happens, Busy how often after a key has come or gone. 0: 3 s, 200 ms.
+	// Calm is the polling interval of a watch while idle (default 3 s). Busy is the interval just
+	// after a key was created or deleted (default 200 ms).
 	Calm, Busy time.Duration
-	// Timeout is after how long without an answer a watch reports that contact is lost. 0: 5 s.
+	// Timeout is how long a watch waits for a response before it reports an error. The default is 5
+	// s.
 	Timeout time.Duration
-	Clock   clock.Clock // nil: the real one
-	// Random draws the names of sessions and the marks of writes. Nil: from the system. No two clients may draw the same.
+	Clock   clock.Clock // defaults to the real clock
+	// Random generates session IDs and write marks. Different clients must not generate the same
+	// values. The default is a system-seeded generator.
 	Random func() uint64
 }
 
-// DefaultMaxSize fits into a ConfigMap of Kubernetes.
+// DefaultMaxSize is the default size limit. It fits in a Kubernetes ConfigMap.
 const DefaultMaxSize = 1000 << 10
 
 const (
@@ -86,40 +94,40 @@ func (c Config) defaults() Config {
 		c.Clock = clock.New()
 	}
 	if c.Random == nil {
-		c.Random = rand.Uint64 // names have to differ, not to be secret
+		c.Random = rand.Uint64 // IDs must be unique, not secret
 	}
 	return c
 }
 
-// Store is a dcs.Store in one object.
+// Store implements dcs.Store on a single Object.
 type Store struct {
 	cfg    Config
-	ctx    context.Context // ends with Close
+	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
-	wait   sync.WaitGroup // worker and follower
+	wait   sync.WaitGroup // the workers and the watch goroutines
 
-	mu             sync.Mutex // guards what follows; never held over a request
+	mu             sync.Mutex // guards the fields below; never held during a request
 	reader, writer worker
 
-	turns   uint64 // requests so far
-	known   known
-	news    chan struct{} // closed when known is another one
-	sights  map[dcs.SessionID]sight
-	silence silence
-	watches []*watch
-	follows bool
-	deaf    error     // why the object cannot be waited for now
-	forked  time.Time // when a write was missing that had been there
+	lastSeq          uint64 // sequence number of the last request
+	snapshot         snapshot
+	wake             chan struct{} // closed to wake watchLoop
+	observations     map[dcs.SessionID]observation
+	outage           outage
+	watches          []*watch
+	watchLoopRunning bool
+	waitErr          error     // last error of Waiter.Wait, or nil while it works
+	lostWriteAt      time.Time // when a previously observed write was found missing
 }
 
-// known is a content of the object that this client has seen.
-type known struct {
-	version Version
-	state   *state    // never changed; nil: nothing is known
-	at      time.Time // when the request that has shown it was answered
-	asOf    time.Time // when that was sent; of what was waited for, when the last one was sent: it has come later
-	turn    uint64    // number of that request; 0: it was no request, but waited for
-	heard   uint64    // request up to which others may still show an older content
+// snapshot is a state of the object that this client has observed.
+type snapshot struct {
+	version      Version
+	state        *state    // immutable; nil if nothing was observed yet
+	at           time.Time // when the response arrived
+	asOf         time.Time // when the request was sent; for a notification, when the previous request was sent
+	seq          uint64    // sequence number of the request; 0 for a notification
+	staleThrough uint64    // requests up to this number may still return an older state
 }
 
 var (
@@ -127,13 +135,13 @@ var (
 	_ dcs.HealthReporter = (*Store)(nil)
 )
 
-// Open makes a store. It asks the object for nothing yet.
+// Open returns a Store for cfg.Object. It does not access the object.
 func Open(cfg Config) (*Store, error) {
 	if cfg.Object == nil {
 		return nil, errors.New("object store: Object is required")
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &Store{cfg: cfg.defaults(), ctx: ctx, cancel: cancel, news: make(chan struct{}), sights: map[dcs.SessionID]sight{}}
+	s := &Store{cfg: cfg.defaults(), ctx: ctx, cancel: cancel, wake: make(chan struct{}), observations: map[dcs.SessionID]observation{}}
 	s.reader.serve, s.writer.serve = s.serveReads, s.serveWrites
 	return s, nil
 }
@@ -159,35 +167,35 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 	if err := txn.Validate(); err != nil {
 		return 0, err
 	}
-	c := call{ctx: ctx, op: "commit of", on: outcome.Keys(txn), writes: len(txn.Then) > 0}
-	drawn := s.cfg.Random()
-	return result(s, c, func(st *state) (dcs.Revision, error) { return st.commit(txn, drawn) })
+	c := call{ctx: ctx, op: "commit", on: outcome.Keys(txn), writes: len(txn.Then) > 0}
+	random := s.cfg.Random()
+	return result(s, c, func(st *state) (dcs.Revision, error) { return st.commit(txn, random) })
 }
 
-// forkedFor is for how long Health speaks of a write that was lost.
-const forkedFor = time.Hour
+// lostWriteWarningTime is how long Health keeps reporting a lost write.
+const lostWriteWarningTime = time.Hour
 
-// Health implements dcs.HealthReporter: it says when the object comes near its limit, when it has lost a write, and when this client may
-// not wait for it.
+// Health implements dcs.HealthReporter. It warns if the object is close to its size limit, if the
+// object has lost a write, or if this client lacks permission to watch it.
 func (s *Store) Health(ctx context.Context, _ string) (warnings []dcs.Warning, err error) {
-	size, err := result(s, call{ctx: ctx, op: "health of", on: s.cfg.Name}, func(st *state) (int, error) { return st.size, nil })
+	size, err := result(s, call{ctx: ctx, op: "check health of", on: s.cfg.Name}, func(st *state) (int, error) { return st.size, nil })
 	if err != nil {
 		return nil, err
 	}
 	if size >= s.cfg.MaxSize*3/4 {
 		warnings = append(warnings, dcs.Warning{Code: "size", Text: fmt.Sprintf(
-			"%s has %d of %d kB, and takes no writes beyond that: remove what does not belong to the cluster from it", s.cfg.Name, size>>10, s.cfg.MaxSize>>10)})
+			"%s uses %d of %d kB, and writes will fail at the limit; remove any data that does not belong to the cluster", s.cfg.Name, size>>10, s.cfg.MaxSize>>10)})
 	}
 	s.mu.Lock()
-	deaf, forked := s.deaf, s.forked
+	waitErr, lostWriteAt := s.waitErr, s.lostWriteAt
 	s.mu.Unlock()
-	if !forked.IsZero() && s.cfg.Clock.Since(forked) < forkedFor {
+	if !lostWriteAt.IsZero() && s.cfg.Clock.Since(lostWriteAt) < lostWriteWarningTime {
 		warnings = append(warnings, dcs.Warning{Code: "lost-write", Text: fmt.Sprintf(
-			"%s has lost a write that it had confirmed: it was restored from a copy, or two writes at the same moment both succeed there, and then two nodes could lead: try it with pghad check", s.cfg.Name)})
+			"%s lost an acknowledged write: either it was restored from a backup, or it accepts conflicting concurrent writes, which could result in two leaders; test it with pghad check", s.cfg.Name)})
 	}
-	if errors.Is(deaf, dcs.ErrDenied) {
+	if errors.Is(waitErr, dcs.ErrDenied) {
 		warnings = append(warnings, dcs.Warning{Code: "watch", Text: fmt.Sprintf(
-			"this node may read %s, but not watch it, and learns of changes up to %s late: %v", s.cfg.Name, s.cfg.Calm, deaf)})
+			"this node has permission to read %s but not to watch it, so it sees changes up to %s late: %v", s.cfg.Name, s.cfg.Calm, waitErr)})
 	}
 	return warnings, nil
 }
@@ -205,13 +213,13 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// jitter is a random part of d.
+// jitter returns a random duration less than d.
 func (s *Store) jitter(d time.Duration) time.Duration {
 	if d <= 0 {
 		return 0
 	}
-	return time.Duration(s.cfg.Random() % uint64(d)) //nolint:gosec // less than d
+	return time.Duration(s.cfg.Random() % uint64(d)) //nolint:gosec // the result is less than d
 }
 
-// draw is a name that no other has.
-func (s *Store) draw() string { return fmt.Sprintf("%016x", s.cfg.Random()) }
+// randomID returns a unique identifier.
+func (s *Store) randomID() string { return fmt.Sprintf("%016x", s.cfg.Random()) }

@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/dcs/object"
 )
 
-// cell is an object in this process.
+// cell is an in-memory object.
 type cell struct {
 	mu      sync.Mutex
 	version int
@@ -54,7 +54,7 @@ func (c *cell) Replace(_ context.Context, old object.Version, content []byte) (o
 	return version, nil
 }
 
-// waiting is a cell that can be waited for.
+// waiting is a cell that implements object.Waiter.
 type waiting struct{ *cell }
 
 func (w waiting) Wait(ctx context.Context, known object.Version) (object.Version, []byte, error) {
@@ -74,37 +74,37 @@ func (w waiting) Wait(ctx context.Context, known object.Version) (object.Version
 	}
 }
 
-// path is the way of one client to the object: what goes wrong there is what a Store has to cope with.
+// path is one client's connection to the object. It injects the faults that a Store must handle.
 type path struct {
 	object.Object
-	mu      sync.Mutex
-	cut     bool
-	deaf    bool // replacements are carried out, and never answered
-	mended  chan struct{}
-	dropped chan struct{}  // closed when an answer was dropped
-	mishap  dcstest.Mishap // befalls the next replacement
-	done    chan struct{}  // closed when that was carried out
+	mu           sync.Mutex
+	cut          bool
+	dropReplies  bool // writes are applied but never answered
+	reconfigured chan struct{}
+	dropped      chan struct{}  // closed when a reply is dropped
+	mishap       dcstest.Mishap // gateway fault to inject into the next write
+	done         chan struct{}  // closed when that write has been applied
 }
 
-// errGateway is the answer of a gateway, as a store of ours words it.
+// errGateway is a gateway error as the backends in this module report it.
 var errGateway = fmt.Errorf("%w: status 503: upstream connect error", dcs.ErrAmbiguous)
 
-// misdirect makes of a replacement what a gateway does.
+// misdirect applies a gateway fault to a write.
 func (p *path) misdirect(ctx context.Context, mishap dcstest.Mishap, done chan struct{}, old object.Version, content []byte) (object.Version, error) {
-	carryOut := func() (object.Version, error) {
+	apply := func() (object.Version, error) {
 		defer close(done)
 		return p.Object.Replace(ctx, old, content)
 	}
 	switch mishap {
 	case dcstest.RefusedBefore:
 		ctx = context.WithoutCancel(ctx)
-		time.AfterFunc(100*time.Millisecond, func() { _, _ = carryOut() })
+		time.AfterFunc(100*time.Millisecond, func() { _, _ = apply() })
 		return "", errGateway
 	case dcstest.RefusedAfterwards:
-		_, _ = carryOut()
+		_, _ = apply()
 		return "", errGateway
 	case dcstest.SentTwice:
-		_, _ = carryOut()
+		_, _ = apply()
 	}
 	return p.Object.Replace(ctx, old, content)
 }
@@ -115,26 +115,26 @@ func (b *backend) Misdirect(name string, mishap dcstest.Mishap) <-chan struct{} 
 	return done
 }
 
-// pass waits until a request or an answer can pass.
+// pass blocks until a request or a reply can get through.
 func (p *path) pass(ctx context.Context, answer bool) error {
 	for {
 		p.mu.Lock()
-		blocked, mended := p.cut || answer && p.deaf, p.mended
-		if answer && p.deaf && p.dropped != nil {
+		blocked, reconfigured := p.cut || answer && p.dropReplies, p.reconfigured
+		if answer && p.dropReplies && p.dropped != nil {
 			close(p.dropped)
 			p.dropped = nil
 		}
-		lost := answer && p.deaf
+		lost := answer && p.dropReplies
 		p.mu.Unlock()
 		if !blocked {
 			return nil
 		}
-		if lost { // never sent again
+		if lost { // a dropped reply is never delivered
 			<-ctx.Done()
 			return ctx.Err()
 		}
 		select {
-		case <-mended:
+		case <-reconfigured:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -172,7 +172,7 @@ func (p waitingPath) Wait(ctx context.Context, known object.Version) (object.Ver
 	if err := p.pass(ctx, false); err != nil {
 		return "", nil, err
 	}
-	waiter, _ := p.Object.(object.Waiter) // Client has looked
+	waiter, _ := p.Object.(object.Waiter) // checked in Client
 	version, content, err := waiter.Wait(ctx, known)
 	if lost := p.pass(ctx, true); lost != nil {
 		return "", nil, lost
@@ -180,28 +180,28 @@ func (p waitingPath) Wait(ctx context.Context, known object.Version) (object.Ver
 	return version, content, err
 }
 
-// backend is one object and the clients' paths to it.
+// backend holds one object and each client's connection to it.
 type backend struct {
-	object object.Object
-	mu     sync.Mutex
-	paths  map[string]*path
-	days   map[string]time.Duration // by which the clocks of clients are ahead
+	object  object.Object
+	mu      sync.Mutex
+	paths   map[string]*path
+	offsets map[string]time.Duration // wall clock offset of each client
 }
 
 func (b *backend) SetDay(name string, ahead time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.days == nil {
-		b.days = map[string]time.Duration{}
+	if b.offsets == nil {
+		b.offsets = map[string]time.Duration{}
 	}
-	b.days[name] = ahead
+	b.offsets[name] = ahead
 }
 
 func (b *backend) path(name string) *path {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.paths[name] == nil {
-		b.paths[name] = &path{Object: b.object, mended: make(chan struct{})}
+		b.paths[name] = &path{Object: b.object, reconfigured: make(chan struct{})}
 	}
 	return b.paths[name]
 }
@@ -209,7 +209,7 @@ func (b *backend) path(name string) *path {
 func (b *backend) Client(tb testing.TB, name string) (dcs.Store, clock.Clock) {
 	tb.Helper()
 	b.mu.Lock()
-	clk := dcstest.Ahead(clock.New(), b.days[name])
+	clk := dcstest.Ahead(clock.New(), b.offsets[name])
 	b.mu.Unlock()
 	cfg := object.Config{Object: b.path(name), Compress: true, Clock: clk}
 	if _, waits := b.object.(object.Waiter); waits {
@@ -229,21 +229,23 @@ func (b *backend) change(name string, set func(p *path)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	set(p)
-	close(p.mended)
-	p.mended = make(chan struct{})
+	close(p.reconfigured)
+	p.reconfigured = make(chan struct{})
 }
 
 func (b *backend) Partition(name string) { b.change(name, func(p *path) { p.cut = true }) }
-func (b *backend) Heal(name string)      { b.change(name, func(p *path) { p.cut, p.deaf = false, false }) }
+func (b *backend) Heal(name string) {
+	b.change(name, func(p *path) { p.cut, p.dropReplies = false, false })
+}
 
 func (b *backend) DropReplies(name string) <-chan struct{} {
 	dropped := make(chan struct{})
-	b.change(name, func(p *path) { p.deaf, p.dropped = true, dropped })
+	b.change(name, func(p *path) { p.dropReplies, p.dropped = true, dropped })
 	return dropped
 }
 
-// TestConformance holds the store to the contract of package dcs, on an object that can be waited for and on one
-// that cannot.
+// TestConformance runs the dcs conformance suite against an object with and without change
+// notifications.
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	for name, of := range map[string]func() object.Object{

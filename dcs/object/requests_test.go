@@ -36,7 +36,7 @@ func (c *counted) Replace(ctx context.Context, old object.Version, content []byt
 	return version, err
 }
 
-// countedWaiter is for one that can be waited for.
+// countedWaiter is a counted object that implements object.Waiter.
 type countedWaiter struct {
 	*counted
 	object.Waiter
@@ -50,19 +50,19 @@ func open(t *testing.T, cfg object.Config) *object.Store {
 	return s
 }
 
-// TestRequestsAtRest: three nodes that renew a session every 3 s and watch everything cost one write and at most
-// one read each per renewal, also if they have all begun at the same moment.
-func TestRequestsAtRest(t *testing.T) {
+// TestIdleRequestCount verifies that three nodes that watch all keys and renew a session every 3 s
+// cost one write and at most one read per renewal, even if they all start at the same time.
+func TestIdleRequestCount(t *testing.T) {
 	t.Parallel()
 	const nodes, renewals = 3, 100
 	for name, tt := range map[string]struct {
 		of    func(c *counted) object.Object
-		apart time.Duration // from the first renewal of a node to that of the next
+		apart time.Duration // delay between the first renewals of consecutive nodes
 		reads int64
 	}{
 		"polled": {func(c *counted) object.Object { return c }, 700 * time.Millisecond, nodes * renewals},
 		"waited": {func(c *counted) object.Object {
-			shared, _ := c.Object.(*cell) // see below
+			shared, _ := c.Object.(*cell) // always a cell; see below
 			return countedWaiter{c, waiting{shared}}
 		}, 700 * time.Millisecond, nodes * renewals / 5},
 		"together": {func(c *counted) object.Object { return slow{c} }, 0, nodes * renewals},
@@ -83,7 +83,7 @@ func TestRequestsAtRest(t *testing.T) {
 						}
 					})
 					wait.Go(func() {
-						renew := time.NewTicker(3 * time.Second) // as a Locker does: from one beginning to the next
+						renew := time.NewTicker(3 * time.Second) // start-to-start interval, as in a Locker
 						defer renew.Stop()
 						for {
 							select {
@@ -98,21 +98,22 @@ func TestRequestsAtRest(t *testing.T) {
 					})
 					time.Sleep(tt.apart)
 				}
-				time.Sleep(10 * time.Minute) // until all is calm
+				time.Sleep(10 * time.Minute) // wait for the steady state
 				reads, writes := requests.reads.Load(), requests.writes.Load()
 				time.Sleep(renewals * 3 * time.Second)
 				reads, writes = requests.reads.Load()-reads, requests.writes.Load()-writes
 				cancel()
 				wait.Wait()
-				require.LessOrEqual(t, writes, int64(nodes*renewals+nodes)) // of each node one may lie on the edge
+				require.LessOrEqual(t, writes, int64(nodes*renewals+nodes)) // allow one renewal per node at the boundary
 				require.LessOrEqual(t, reads, tt.reads+nodes)
 			})
 		})
 	}
 }
 
-// TestCallsShareAReplacement: what comes while a request is under way is carried out by the next one.
-func TestCallsShareAReplacement(t *testing.T) {
+// TestConcurrentWritesAreBatched verifies that calls that arrive during a request share the next
+// one.
+func TestConcurrentWritesAreBatched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		requests := &counted{Object: slow{newCell()}}
@@ -134,7 +135,7 @@ func TestCallsShareAReplacement(t *testing.T) {
 	})
 }
 
-// slow is an object far away.
+// slow is an object with high write latency.
 type slow struct{ object.Object }
 
 func (s slow) Replace(ctx context.Context, old object.Version, content []byte) (object.Version, error) {
@@ -142,7 +143,7 @@ func (s slow) Replace(ctx context.Context, old object.Version, content []byte) (
 	return s.Object.Replace(ctx, old, content)
 }
 
-// TestManyClients: each of many that write all the time gets on.
+// TestManyClients verifies that all of many continuously writing clients make progress.
 func TestManyClients(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -162,13 +163,13 @@ func TestManyClients(t *testing.T) {
 	})
 }
 
-func TestWhatIsNoState(t *testing.T) {
+func TestInvalidContent(t *testing.T) {
 	t.Parallel()
 	for content, want := range map[string]string{
 		"by hand":               "invalid character",
-		"{}":                    "it is not the state of a store",
+		"{}":                    "content is not a store state",
 		`{"format": 2}`:         "upgrade this node",
-		"\x1f\x8b not a packed": "unpack: ",
+		"\x1f\x8b not a packed": "decompress: ",
 	} {
 		c := newCell()
 		_, err := c.Replace(t.Context(), "", []byte(content))
@@ -176,15 +177,16 @@ func TestWhatIsNoState(t *testing.T) {
 		s := open(t, object.Config{Object: c, Name: "s3://bucket/orders"})
 		_, err = s.Get(t.Context(), "/k")
 		require.ErrorIs(t, err, dcs.ErrUnavailable)
-		require.ErrorContains(t, err, "s3://bucket/orders cannot be read: ")
+		require.ErrorContains(t, err, "could not decode s3://bucket/orders: ")
 		require.ErrorContains(t, err, want)
 		_, err = dcs.Put(t.Context(), s, "/k", nil)
 		require.ErrorIs(t, err, dcs.ErrUnavailable)
-		require.Equal(t, content, string(c.content), "nothing is lost")
+		require.Equal(t, content, string(c.content), "the content must not be overwritten")
 	}
 }
 
-// TestFull: the store warns before it is full, and refuses then only what makes it larger.
+// TestFull verifies that the store warns before it is full, and that a full store rejects only
+// writes that would exceed the limit.
 func TestFull(t *testing.T) {
 	t.Parallel()
 	s := open(t, object.Config{Object: newCell(), Name: "item orders", MaxSize: 10 << 10})
@@ -200,23 +202,24 @@ func TestFull(t *testing.T) {
 	warnings, err = s.Health(t.Context(), "/")
 	require.NoError(t, err)
 	require.Len(t, warnings, 1)
-	require.Contains(t, warnings[0].Text, "item orders has 8 of 10 kB")
+	require.Contains(t, warnings[0].Text, "item orders uses 8 of 10 kB")
 	err = put("/c", 3<<10)
 	require.ErrorIs(t, err, dcs.ErrInvalid)
-	require.ErrorContains(t, err, "item orders would have ")
+	require.ErrorContains(t, err, "item orders would grow to ")
 	require.NoError(t, put("/b", 1))
 	require.NoError(t, put("/c", 3<<10))
 }
 
-// forbidding is an object that this client may read, and not wait for.
+// forbidding is an object that the client may read but not watch.
 type forbidding struct{ *counted }
 
 func (forbidding) Wait(context.Context, object.Version) (object.Version, []byte, error) {
-	return "", nil, fmt.Errorf("%w: no right to watch", dcs.ErrDenied)
+	return "", nil, fmt.Errorf("%w: watch forbidden", dcs.ErrDenied)
 }
 
-// TestMayNotWait: a client that may not wait for the object reads it as often as one that cannot, and says so.
-func TestMayNotWait(t *testing.T) {
+// TestWatchForbidden verifies that a client without watch permission falls back to polling and
+// reports a warning.
+func TestWatchForbidden(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		shared := newCell()
@@ -242,12 +245,12 @@ func TestMayNotWait(t *testing.T) {
 		warnings, err := s.Health(t.Context(), "/")
 		require.NoError(t, err)
 		require.Len(t, warnings, 1)
-		require.Contains(t, warnings[0].Text, "this node may read ConfigMap orders, but not watch it, and learns of changes up to 3s late: ")
-		require.Contains(t, warnings[0].Text, "no right to watch")
+		require.Contains(t, warnings[0].Text, "permission to read ConfigMap orders but not to watch it, so it sees changes up to 3s late: ")
+		require.Contains(t, warnings[0].Text, "watch forbidden")
 	})
 }
 
-// TestThrottled: a store that refuses everything for the moment is asked less and less by a watch.
+// TestThrottled verifies that a watch backs off while the store rejects all requests.
 func TestThrottled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -259,21 +262,21 @@ func TestThrottled(t *testing.T) {
 	})
 }
 
-// throttled is an object that is asked too much.
+// throttled is an object that rejects reads because of a rate limit.
 type throttled struct{ object.Object }
 
 func (throttled) Read(context.Context) (object.Version, []byte, error) {
 	return "", nil, fmt.Errorf("%w: slow down", dcs.ErrUnavailable)
 }
 
-// overtaken is an object that others replace while this client replaces it, a few times.
-type overtaken struct {
+// conflicting is an object whose next few writes fail with a conflict.
+type conflicting struct {
 	*counted
 	times  atomic.Int64
-	during func() // the first replacement
+	during func() // called during the first write
 }
 
-func (o *overtaken) Replace(ctx context.Context, old object.Version, content []byte) (object.Version, error) {
+func (o *conflicting) Replace(ctx context.Context, old object.Version, content []byte) (object.Version, error) {
 	time.Sleep(time.Second)
 	if o.during != nil {
 		o.during()
@@ -281,16 +284,17 @@ func (o *overtaken) Replace(ctx context.Context, old object.Version, content []b
 	}
 	if o.times.Add(-1) >= 0 {
 		o.writes.Add(1)
-		return "", fmt.Errorf("it is another one: %w", dcs.ErrConflict)
+		return "", fmt.Errorf("version mismatch: %w", dcs.ErrConflict)
 	}
 	return o.counted.Replace(ctx, old, content)
 }
 
-// TestRenewalJoins: a renewal does not wait until a write has come through that others overtake.
-func TestRenewalJoins(t *testing.T) {
+// TestRenewalJoinsRetry verifies that a renewal joins the retry of a conflicting write instead of
+// waiting for that write to succeed.
+func TestRenewalJoinsRetry(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		o := &overtaken{counted: &counted{Object: newCell()}}
+		o := &conflicting{counted: &counted{Object: newCell()}}
 		s := open(t, object.Config{Object: o})
 		session, err := s.NewSession(t.Context(), 10*time.Second)
 		require.NoError(t, err)

@@ -10,104 +10,107 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// sight is what this client has seen of a session's renewals.
-type sight struct {
+// observation records the last renewal count that this client saw for a session.
+type observation struct {
 	renewals uint64
-	since    time.Time // when it first saw this count
+	since    time.Time // when this count was first seen
 }
 
-// silence is the last time in which this client had no answer. No holder may have had one, so that the first client to be back would
-// end the sessions of all others: they get a part of their TTL for their next renewals.
-type silence struct {
-	since time.Time // when the first request failed after one that had not; zero: none has
-	lasts time.Duration
-	ended time.Time
+// outage describes the last period in which this client could not reach the object. Other clients
+// may have been cut off too, so sessions get a grace period afterwards. Otherwise the first client
+// to reconnect would expire the sessions of all others.
+type outage struct {
+	since    time.Time // first failure of the ongoing outage, or zero if there is none
+	duration time.Duration
+	ended    time.Time
 }
 
 const (
-	// silentPart is how much of its TTL a session misses before it gets more time.
-	silentPart = 3
-	// gracePart is how much of its TTL that is.
-	gracePart = 2
+	// An outage of at least TTL/outageDivisor triggers the grace period.
+	outageDivisor = 3
+	// The grace period lasts TTL/graceDivisor.
+	graceDivisor = 2
 )
 
-// unheard notes a request that had no answer.
-func (s *Store) unheard() {
+// recordFailure records a failed request, which may start an outage.
+func (s *Store) recordFailure() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.silence.since.IsZero() {
-		s.silence.since = s.cfg.Clock.Now()
+	if s.outage.since.IsZero() {
+		s.outage.since = s.cfg.Clock.Now()
 	}
 }
 
-// over notes an answer.
-func (q *silence) over(now time.Time) {
+// over ends the ongoing outage, if any.
+func (q *outage) over(now time.Time) {
 	if !q.since.IsZero() {
-		*q = silence{lasts: now.Sub(q.since), ended: now}
+		*q = outage{duration: now.Sub(q.since), ended: now}
 	}
 }
 
-// ends is when a session ends that was last seen to be renewed at a time.
-func (q *silence) ends(renewed time.Time, ttl time.Duration) time.Time {
+// expiry returns the expiration time of a session whose last renewal was observed at renewed.
+func (q *outage) expiry(renewed time.Time, ttl time.Duration) time.Time {
 	end := renewed.Add(ttl)
-	if grace := q.ended.Add(ttl / gracePart); q.lasts >= ttl/silentPart && renewed.Before(q.ended) && grace.After(end) {
+	if grace := q.ended.Add(ttl / graceDivisor); q.duration >= ttl/outageDivisor && renewed.Before(q.ended) && grace.After(end) {
 		return grace
 	}
 	return end
 }
 
-// notice notes how often each session has been renewed. The caller holds mu.
-func (s *Store) notice(now known) {
-	for id := range s.sights {
-		if _, there := now.state.Sessions[id]; !there {
-			delete(s.sights, id)
+// recordRenewals records the renewal count of each session. The caller must hold mu.
+func (s *Store) recordRenewals(now snapshot) {
+	for id := range s.observations {
+		if _, exists := now.state.Sessions[id]; !exists {
+			delete(s.observations, id)
 		}
 	}
 	for id, session := range now.state.Sessions {
-		if was, seen := s.sights[id]; !seen || was.renewals != session.Renewals {
-			s.sights[id] = sight{session.Renewals, now.at}
+		if was, seen := s.observations[id]; !seen || was.renewals != session.Renewals {
+			s.observations[id] = observation{session.Renewals, now.at}
 		}
 	}
 }
 
-// expire ends the sessions in a state that have stood still for their TTL, and reports whether there were any.
-func (s *Store) expire(st *state) (some bool) {
+// expire removes the sessions that were not renewed within their TTL from st, and reports whether
+// there were any.
+func (s *Store) expire(st *state) (found bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.cfg.Clock.Now()
 	for id, session := range st.Sessions {
-		if was, seen := s.sights[id]; seen && was.renewals == session.Renewals && !now.Before(s.silence.ends(was.since, session.TTL)) {
+		if was, seen := s.observations[id]; seen && was.renewals == session.Renewals && !now.Before(s.outage.expiry(was.since, session.TTL)) {
 			st.end(id)
-			some = true
+			found = true
 		}
 	}
-	return some
+	return found
 }
 
-// nextExpiry is when the first session can end, as far as is known now. The caller holds mu.
-func (s *Store) nextExpiry() (at time.Time, some bool) {
-	for id, session := range s.known.state.Sessions {
-		if end := s.silence.ends(s.sights[id].since, session.TTL); !some || end.Before(at) {
-			at, some = end, true
+// nextExpiry returns the earliest expiration time among the cached sessions. The caller must hold
+// mu.
+func (s *Store) nextExpiry() (at time.Time, found bool) {
+	for id, session := range s.snapshot.state.Sessions {
+		if end := s.outage.expiry(s.observations[id].since, session.TTL); !found || end.Before(at) {
+			at, found = end, true
 		}
 	}
-	return at, some
+	return at, found
 }
 
-// session is a holder's side of a session.
+// session implements dcs.Session.
 type session struct {
 	store *Store
 	id    dcs.SessionID
 	ttl   time.Duration
-	// apart is how much later than asked renewals are sent: two nodes whose renewals meet once would meet each time,
-	// since both renew at the same intervals.
-	apart atomic.Int64
+	// renewDelay delays each renewal. All nodes renew at the same interval, so two renewals that
+	// collide once would otherwise collide every time.
+	renewDelay atomic.Int64
 }
 
-// maxApart is the longest that renewals are put off, and so much of the TTL at most.
+// The renewal delay is at most maxRenewDelay and at most TTL/renewDelayDivisor.
 const (
-	maxApart     = 250 * time.Millisecond
-	maxApartPart = 40
+	maxRenewDelay     = 250 * time.Millisecond
+	renewDelayDivisor = 40
 )
 
 var _ dcs.Prover = (*session)(nil)
@@ -115,10 +118,10 @@ var _ dcs.Prover = (*session)(nil)
 // NewSession implements dcs.Store.
 func (s *Store) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	if ttl <= 0 {
-		return nil, fmt.Errorf("session with a ttl of %s, which must be positive: %w", ttl, dcs.ErrInvalid)
+		return nil, fmt.Errorf("session ttl must be positive, got %s: %w", ttl, dcs.ErrInvalid)
 	}
-	id := dcs.SessionID(s.draw())
-	err := s.do(&call{ctx: ctx, op: "new session", on: string(id), writes: true, apply: func(st *state) error {
+	id := dcs.SessionID(s.randomID())
+	err := s.do(&call{ctx: ctx, op: "create session", on: string(id), writes: true, apply: func(st *state) error {
 		st.Sessions[id] = heartbeat{TTL: ttl}
 		return nil
 	}})
@@ -134,19 +137,19 @@ func (s *session) TTL() time.Duration { return s.ttl }
 // Renew implements dcs.Session.
 func (s *session) Renew(ctx context.Context) error { return s.RenewIf(ctx, nil) }
 
-// RenewIf implements dcs.Prover: renewal and proof are one replacement.
+// RenewIf implements dcs.Prover. It renews the session and checks the guards in a single write.
 func (s *session) RenewIf(ctx context.Context, guards []dcs.Guard) error {
 	if len(guards) > 0 {
 		if err := (dcs.Txn{If: guards}).Validate(); err != nil {
 			return err
 		}
 	}
-	_ = timectx.Sleep(ctx, s.store.cfg.Clock, time.Duration(s.apart.Load())) // the end of ctx is told below
-	renewal, attempts := call{ctx: ctx, op: "renewal of session", on: string(s.id), writes: true}, 0
+	_ = timectx.Sleep(ctx, s.store.cfg.Clock, time.Duration(s.renewDelay.Load())) // cancellation is reported below
+	renewal, attempts := call{ctx: ctx, op: "renew session", on: string(s.id), writes: true}, 0
 	proof, err := result(s.store, renewal, func(st *state) (proof, err error) {
 		attempts++
-		alive, there := st.Sessions[s.id]
-		if !there {
+		alive, exists := st.Sessions[s.id]
+		if !exists {
 			return nil, dcs.ErrSessionLost
 		}
 		alive.Renewals++
@@ -156,8 +159,8 @@ func (s *session) RenewIf(ctx context.Context, guards []dcs.Guard) error {
 	if err != nil {
 		return err
 	}
-	if attempts > 1 { // another replacement came first
-		s.apart.Store(int64(s.store.jitter(min(maxApart, s.ttl/maxApartPart))))
+	if attempts > 1 { // the renewal collided with another write
+		s.renewDelay.Store(int64(s.store.jitter(min(maxRenewDelay, s.ttl/renewDelayDivisor))))
 	}
 	if proof != nil {
 		return fmt.Errorf("session %s was renewed: %w", s.id, proof)
@@ -167,7 +170,7 @@ func (s *session) RenewIf(ctx context.Context, guards []dcs.Guard) error {
 
 // Close implements dcs.Session.
 func (s *session) Close(ctx context.Context) error {
-	return s.store.do(&call{ctx: ctx, op: "close of session", on: string(s.id), writes: true, apply: func(st *state) error {
+	return s.store.do(&call{ctx: ctx, op: "close session", on: string(s.id), writes: true, apply: func(st *state) error {
 		st.end(s.id)
 		return nil
 	}})

@@ -15,55 +15,58 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// format is the format number that this code writes, and the newest that it reads.
+// format is the format version that this code writes, and the newest that it can read.
 const format = 1
 
-// maxTxn is how many bytes the keys and values of one transaction may have, however small they become by
-// compression: every client keeps the state in memory.
+// maxTxn limits the uncompressed size of the keys and values in a transaction, because every client
+// keeps the state in memory.
 const maxTxn = 1 << 20
 
 // state is the content of the object.
 type state struct {
 	Format   int                         `json:"format"`
-	Writes   uint64                      `json:"writes"`   // of the object, so far
-	Revision dcs.Revision                `json:"revision"` // of the last transaction
+	Writes   uint64                      `json:"writes"`   // total number of writes to the object
+	Revision dcs.Revision                `json:"revision"` // revision of the last transaction
 	Keys     map[string]entry            `json:"keys"`
 	Sessions map[dcs.SessionID]heartbeat `json:"sessions"`
-	// Marks are drawn for each write: those of the last ones, the newest last. A client of an earlier version writes none.
+	// Marks holds the random IDs of the most recent writes, oldest first. Older releases do not
+	// write it.
 	Marks []string `json:"marks,omitempty"`
 
-	size int // of the object
+	size int // encoded size in bytes
 }
 
 const (
-	// maxMarks is how many writes of others a client can meet and still find its own.
+	// maxMarks is the length of the write history in which a client can look for its own write.
 	maxMarks = 32
-	// tokenBits is how much of a revision is drawn: a store that has taken two replacements of one content has given
-	// them different revisions, so that the client whose write was lost does not take the other's for its own.
+	// tokenBits is the number of random bits in a revision. If a faulty backend accepts two writes
+	// based on the same version, they get different revisions, so the client whose write was lost
+	// does not mistake the other write for its own.
 	tokenBits = 24
 )
 
-// outcomeOf is what became of a replacement.
-type outcomeOf int
+// writeOutcome indicates whether a Replace was applied.
+type writeOutcome int
 
 const (
-	untraced outcomeOf = iota // the marks do not reach back so far
-	landed
-	missed
+	outcomeUnknown writeOutcome = iota // the write is older than the recorded marks
+	outcomeApplied
+	outcomeNotApplied
 )
 
-// trace looks for a write with this mark, which was tried on a content with so many writes.
-func (st *state) trace(mark string, writes uint64) outcomeOf {
+// findWrite looks up the write with the given mark. writes is the write count of the state that it
+// was based on.
+func (st *state) findWrite(mark string, writes uint64) writeOutcome {
 	switch {
 	case slices.Contains(st.Marks, mark):
-		return landed
+		return outcomeApplied
 	case st.Writes <= writes+uint64(len(st.Marks)):
-		return missed
+		return outcomeNotApplied
 	}
-	return untraced
+	return outcomeUnknown
 }
 
-// entry is a key that exists.
+// entry is a stored key.
 type entry struct {
 	Value    []byte        `json:"value,omitempty"`
 	Revision dcs.Revision  `json:"revision"`
@@ -71,7 +74,7 @@ type entry struct {
 	Session  dcs.SessionID `json:"session,omitempty"`
 }
 
-// heartbeat is a session that has not ended.
+// heartbeat is the stored state of a live session.
 type heartbeat struct {
 	TTL      time.Duration `json:"ttl"`
 	Renewals uint64        `json:"renewals"`
@@ -88,7 +91,7 @@ func decode(content []byte) (*state, error) {
 			content, err = io.ReadAll(unpacked)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("unpack: %w", err)
+			return nil, fmt.Errorf("decompress: %w", err)
 		}
 	}
 	if err := json.Unmarshal(content, st); err != nil {
@@ -96,9 +99,9 @@ func decode(content []byte) (*state, error) {
 	}
 	switch {
 	case st.Format > format:
-		return nil, fmt.Errorf("%w: format %d, this version reads up to %d; upgrade this node", dcs.ErrNewer, st.Format, format)
+		return nil, fmt.Errorf("%w: format %d is not supported (this version reads up to %d); upgrade this node", dcs.ErrNewer, st.Format, format)
 	case st.Format < 1 || st.Keys == nil || st.Sessions == nil:
-		return nil, errors.New("it is not the state of a store")
+		return nil, errors.New("content is not a store state")
 	}
 	return st, nil
 }
@@ -115,13 +118,14 @@ func (st *state) encode(compress bool, mark string) ([]byte, error) {
 		content = packed.Bytes()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("encode the state: %w", err)
+		return nil, fmt.Errorf("encode state: %w", err)
 	}
 	st.size = len(content)
 	return content, nil
 }
 
-// clone is a copy that can be changed. Values are replaced, never changed.
+// clone returns a copy that can be modified. Values are shared, because they are never modified in
+// place.
 func (st *state) clone() *state {
 	copied := *st
 	copied.Keys, copied.Sessions = maps.Clone(st.Keys), maps.Clone(st.Sessions)
@@ -140,7 +144,7 @@ func (st *state) get(key string) (dcs.KV, error) {
 	return e.kv(key), nil
 }
 
-// list is what there is under a prefix, sorted.
+// list returns the keys with the given prefix in sorted order.
 func (st *state) list(prefix string) []dcs.KV {
 	var kvs []dcs.KV
 	for key, e := range st.Keys {
@@ -152,7 +156,7 @@ func (st *state) list(prefix string) []dcs.KV {
 	return kvs
 }
 
-// check says which guard does not hold.
+// check returns ErrConflict for the first guard that fails.
 func (st *state) check(guards []dcs.Guard) error {
 	for _, g := range guards {
 		e, exists := st.Keys[g.Key]
@@ -163,14 +167,14 @@ func (st *state) check(guards []dcs.Guard) error {
 	return nil
 }
 
-// commit carries out a valid transaction, or changes nothing.
-func (st *state) commit(txn dcs.Txn, drawn uint64) (dcs.Revision, error) {
+// commit applies a validated transaction. On error it changes nothing.
+func (st *state) commit(txn dcs.Txn, random uint64) (dcs.Revision, error) {
 	size := 0
 	for _, op := range txn.Then {
 		size += len(op.Key) + len(op.Value)
 	}
 	if size > maxTxn {
-		return 0, fmt.Errorf("keys and values of %d bytes, of which %d are possible: %w", size, maxTxn, dcs.ErrInvalid)
+		return 0, fmt.Errorf("transaction of %d bytes exceeds the limit of %d: %w", size, maxTxn, dcs.ErrInvalid)
 	}
 	for _, op := range txn.Then {
 		if _, alive := st.Sessions[op.Session]; op.Session != "" && !alive {
@@ -180,7 +184,7 @@ func (st *state) commit(txn dcs.Txn, drawn uint64) (dcs.Revision, error) {
 	if err := st.check(txn.If); err != nil || len(txn.Then) == 0 {
 		return 0, err
 	}
-	st.Revision = (st.Revision>>tokenBits+1)<<tokenBits | dcs.Revision(drawn%(1<<tokenBits))
+	st.Revision = (st.Revision>>tokenBits+1)<<tokenBits | dcs.Revision(random%(1<<tokenBits))
 	var written dcs.Revision
 	for _, op := range txn.Then {
 		if op.Delete {
@@ -197,7 +201,7 @@ func (st *state) commit(txn dcs.Txn, drawn uint64) (dcs.Revision, error) {
 	return written, nil
 }
 
-// end ends a session, if it is there, and deletes its keys.
+// end removes a session, if it exists, and deletes its keys.
 func (st *state) end(id dcs.SessionID) {
 	delete(st.Sessions, id)
 	maps.DeleteFunc(st.Keys, func(_ string, e entry) bool { return e.Session == id })

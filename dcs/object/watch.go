@@ -10,23 +10,23 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// watch is one open watch. Its channel holds one update: an unread older one is taken out first. All of it
-// is guarded by Store.mu.
+// watch is an open watch. Its channel buffers one update, and a new update replaces an unread one.
+// All fields are guarded by Store.mu.
 type watch struct {
-	prefix string
-	since  uint64 // request up to which what was read is older than the watch
-	told   bool   // the last update was a state
-	last   []dcs.KV
-	asOf   time.Time // what was said of it
-	out    chan dcs.Update
-	forget func() bool // stops waiting for the end of the context
+	prefix    string
+	since     uint64 // requests up to this number are too old for this watch
+	delivered bool   // the last update was a state, not an error
+	last      []dcs.KV
+	asOf      time.Time // AsOf of the last update
+	out       chan dcs.Update
+	forget    func() bool // unregisters the context callback
 }
 
 // Watch implements dcs.Store.
 func (s *Store) Watch(ctx context.Context, prefix string) <-chan dcs.Update {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w := &watch{prefix: prefix, since: s.turns, out: make(chan dcs.Update, 1)}
+	w := &watch{prefix: prefix, since: s.lastSeq, out: make(chan dcs.Update, 1)}
 	if s.ctx.Err() != nil {
 		close(w.out)
 		return w.out
@@ -38,7 +38,7 @@ func (s *Store) Watch(ctx context.Context, prefix string) <-chan dcs.Update {
 		if i := slices.Index(s.watches, w); i >= 0 {
 			s.watches = slices.Delete(s.watches, i, i+1)
 			w.end()
-			s.tell()
+			s.wakeWatchLoop()
 		}
 	})
 	if err := dcs.ValidatePrefix(prefix); err != nil {
@@ -46,16 +46,16 @@ func (s *Store) Watch(ctx context.Context, prefix string) <-chan dcs.Update {
 		w.deliver(dcs.Update{Err: err})
 		return w.out
 	}
-	if s.follows {
-		s.tell() // it is to look again, for this one
+	if s.watchLoopRunning {
+		s.wakeWatchLoop() // the new watch needs a fresh read
 		return w.out
 	}
-	s.follows = true
-	s.wait.Go(s.follow)
+	s.watchLoopRunning = true
+	s.wait.Go(s.watchLoop)
 	return w.out
 }
 
-// end closes the watch. The caller holds mu.
+// end closes the watch. The caller must hold mu.
 func (w *watch) end() {
 	w.forget()
 	w.drain()
@@ -74,80 +74,81 @@ func (w *watch) deliver(u dcs.Update) {
 	w.out <- u
 }
 
-// learn remembers what the object is. It reports false for an older content that was only late: one that was
-// asked for afterwards is that of an object which was set back.
-func (s *Store) learn(now known) bool {
+// updateCache stores a newly observed state. It ignores an older state from a delayed response and
+// returns false. An older state from a request that started later is accepted, because it means
+// that the object was rolled back.
+func (s *Store) updateCache(now snapshot) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.known.state != nil && now.state.Writes < s.known.state.Writes && now.turn <= s.known.heard {
+	if s.snapshot.state != nil && now.state.Writes < s.snapshot.state.Writes && now.seq <= s.snapshot.staleThrough {
 		return false
 	}
-	if now.turn == 0 {
-		now.asOf = s.known.asOf
+	if now.seq == 0 {
+		now.asOf = s.snapshot.asOf
 	}
-	if before := s.known.state; before != nil && len(before.Marks) > 0 &&
-		now.state.trace(before.Marks[len(before.Marks)-1], before.Writes-1) == missed {
-		s.forked = now.at
+	if before := s.snapshot.state; before != nil && len(before.Marks) > 0 &&
+		now.state.findWrite(before.Marks[len(before.Marks)-1], before.Writes-1) == outcomeNotApplied {
+		s.lostWriteAt = now.at
 	}
-	s.silence.over(now.at)
-	now.heard = s.turns
-	other := s.known.state == nil || s.known.version != now.version
-	s.known = now
-	s.notice(now)
+	s.outage.over(now.at)
+	now.staleThrough = s.lastSeq
+	other := s.snapshot.state == nil || s.snapshot.version != now.version
+	s.snapshot = now
+	s.recordRenewals(now)
 	if other {
-		s.tell()
+		s.wakeWatchLoop()
 	}
 	return true
 }
 
-// tell wakes the follower. The caller holds mu.
-func (s *Store) tell() {
-	close(s.news)
-	s.news = make(chan struct{})
+// wakeWatchLoop wakes watchLoop. The caller must hold mu.
+func (s *Store) wakeWatchLoop() {
+	close(s.wake)
+	s.wake = make(chan struct{})
 }
 
-func (s *Store) seen() known {
+func (s *Store) cached() snapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.known
+	return s.snapshot
 }
 
-// follow shows the watches what the object becomes, until there are none.
-func (s *Store) follow() {
+// watchLoop polls the object and delivers updates until no watches remain.
+func (s *Store) watchLoop() {
 	waiter, waits := s.cfg.Object.(Waiter)
 	if waits {
 		ctx, cancel := context.WithCancel(s.ctx)
 		defer cancel()
-		s.wait.Go(func() { s.listen(ctx, waiter) })
+		s.wait.Go(func() { s.waitLoop(ctx, waiter) })
 	}
-	var pause, failed time.Duration // from one look to the next, and after looks that have failed
+	var pause, failed time.Duration // polling interval, and backoff after failed polls
 	for {
 		s.mu.Lock()
 		if len(s.watches) == 0 || s.ctx.Err() != nil {
-			s.follows = false
+			s.watchLoopRunning = false
 			s.mu.Unlock()
 			return
 		}
 		calm, busy := s.cfg.Calm, s.cfg.Busy
-		if waits && s.deaf == nil {
-			calm *= 10 // only in case that what is waited for gets lost
+		if waits && s.waitErr == nil {
+			calm *= 10 // poll only in case a notification is lost
 			busy = calm
 		}
-		moves, due := s.show()
-		if moves {
+		keysChanged, due := s.deliverUpdates()
+		if keysChanged {
 			pause = busy
 		}
 		pause = max(busy, min(pause, calm))
-		left := s.untilLook(pause)
+		left := s.untilPoll(pause)
 		if due {
 			left = failed
 		}
-		news := s.news
+		wake := s.wake
 		s.mu.Unlock()
 		if left > 0 {
 			timer := s.cfg.Clock.Timer(left)
 			select {
-			case <-news:
+			case <-wake:
 				timer.Stop()
 				continue
 			case <-s.ctx.Done():
@@ -156,124 +157,128 @@ func (s *Store) follow() {
 			case <-timer.C:
 			}
 		}
-		if err := s.look(); err != nil && s.ctx.Err() == nil {
-			s.lose(err)
-			failed = s.longer(failed)
+		if err := s.poll(); err != nil && s.ctx.Err() == nil {
+			s.reportError(err)
+			failed = s.backoff(failed)
 			continue
 		}
 		pause, failed = min(2*pause, calm), 0
 	}
 }
 
-// longer is the pause after one more failure: a store that is too busy gets fewer requests.
-func (s *Store) longer(pause time.Duration) time.Duration {
+// backoff returns the next delay after a failure, which reduces the load on an overloaded store.
+func (s *Store) backoff(pause time.Duration) time.Duration {
 	return min(max(2*pause, s.cfg.Busy), s.cfg.Calm)
 }
 
-// show delivers what is known to each watch for which it is another state, or surely a newer one. It reports whether keys have come or gone, and
-// whether a watch needs a newer look. The caller holds mu.
-func (s *Store) show() (moves, due bool) {
+// deliverUpdates sends the cached state to each watch for which it is different or provably more
+// recent. It reports whether keys were created or deleted, and whether a watch needs a fresh read.
+// The caller must hold mu.
+func (s *Store) deliverUpdates() (keysChanged, due bool) {
 	for _, w := range s.watches {
 		switch {
 		case w.prefix == "":
 			continue
-		case s.known.state == nil || !w.told && s.known.turn <= w.since:
+		case s.snapshot.state == nil || !w.delivered && s.snapshot.seq <= w.since:
 			due = true
 			continue
 		}
-		kvs := s.known.state.list(w.prefix)
+		kvs := s.snapshot.state.list(w.prefix)
 		same := slices.EqualFunc(kvs, w.last, func(a, b dcs.KV) bool { return a.Key == b.Key && a.Revision == b.Revision })
-		if w.told && same && !s.known.asOf.After(w.asOf) {
+		if w.delivered && same && !s.snapshot.asOf.After(w.asOf) {
 			continue
 		}
-		// A key that comes or goes is a step of several, which begins an election for example; a new value mostly is not.
-		moves = moves || !slices.EqualFunc(kvs, w.last, func(a, b dcs.KV) bool { return a.Key == b.Key && a.Created == b.Created })
-		w.told, w.last, w.asOf = true, slices.Clone(kvs), s.known.asOf
+		// A created or deleted key usually starts a sequence of changes, such as an election. A
+		// changed value usually does not.
+		keysChanged = keysChanged || !slices.EqualFunc(kvs, w.last, func(a, b dcs.KV) bool { return a.Key == b.Key && a.Created == b.Created })
+		w.delivered, w.last, w.asOf = true, slices.Clone(kvs), s.snapshot.asOf
 		w.deliver(dcs.Update{KVs: kvs, AsOf: w.asOf})
 	}
-	return moves, due
+	return keysChanged, due
 }
 
-// untilLook is the time until the object is to be read again: after a pause, or when a session can end. The
-// caller holds mu.
-func (s *Store) untilLook(pause time.Duration) time.Duration {
-	if s.known.state == nil {
+// untilPoll returns the time until the next poll: the end of the interval or the next session
+// expiry, whichever comes first. The caller must hold mu.
+func (s *Store) untilPoll(pause time.Duration) time.Duration {
+	if s.snapshot.state == nil {
 		return pause
 	}
 	now := s.cfg.Clock.Now()
-	left := s.known.at.Add(pause).Sub(now)
-	if at, some := s.nextExpiry(); some {
+	left := s.snapshot.at.Add(pause).Sub(now)
+	if at, found := s.nextExpiry(); found {
 		left = min(left, at.Sub(now))
 	}
 	return max(left, 0)
 }
 
-// look reads the object, and ends the sessions that are over.
-func (s *Store) look() error {
-	ctx, cancel := timectx.With(s.ctx, s.cfg.Clock, s.cfg.Timeout, "a look at "+s.cfg.Name)
+// poll reads the object and removes expired sessions.
+func (s *Store) poll() error {
+	ctx, cancel := timectx.With(s.ctx, s.cfg.Clock, s.cfg.Timeout, "polling "+s.cfg.Name)
 	defer cancel()
 	if err := s.do(&call{ctx: ctx, op: "read", on: s.cfg.Name, apply: func(*state) error { return nil }}); err != nil {
 		return err
 	}
 	s.mu.Lock()
-	at, some := s.nextExpiry()
+	at, found := s.nextExpiry()
 	s.mu.Unlock()
-	if !some || at.After(s.cfg.Clock.Now()) {
+	if !found || at.After(s.cfg.Clock.Now()) {
 		return nil
 	}
-	err := s.do(&call{ctx: ctx, op: "end sessions in", on: s.cfg.Name, writes: true, apply: func(*state) error { return errNothing }})
+	err := s.do(&call{ctx: ctx, op: "expire sessions in", on: s.cfg.Name, writes: true, apply: func(*state) error { return errNothing }})
 	if errors.Is(err, errNothing) {
 		return nil
 	}
 	return err
 }
 
-// errNothing is the result of a write that has nothing to write: what is due is done for every write.
+// errNothing is returned by the empty write that poll uses to remove expired sessions, which every
+// write does as a side effect.
 var errNothing = errors.New("nothing to write")
 
-// listen learns what the object becomes from those who know it at once, until ctx ends.
-func (s *Store) listen(ctx context.Context, waiter Waiter) {
+// waitLoop updates the cache from change notifications until ctx is done.
+func (s *Store) waitLoop(ctx context.Context, waiter Waiter) {
 	pause := time.Duration(0)
 	for ctx.Err() == nil {
-		last := s.seen()
+		last := s.cached()
 		version, content, err := waiter.Wait(ctx, last.version)
-		var now known
+		var now snapshot
 		if err == nil {
-			now, err = s.understand(version, content, 0)
+			now, err = s.decodeResponse(version, content, 0)
 		}
 		if ctx.Err() != nil {
 			return
 		}
-		s.hear(err)
+		s.setWaitError(err)
 		if err != nil {
-			pause = s.longer(pause)
+			pause = s.backoff(pause)
 			_ = timectx.Sleep(ctx, s.cfg.Clock, pause)
 			continue
 		}
 		pause = 0
-		if !s.learn(now) {
-			_ = s.look() // it was late, or the object was set back: a read tells
+		if !s.updateCache(now) {
+			_ = s.poll() // read to distinguish a delayed notification from a rollback
 		}
 	}
 }
 
-// hear notes whether the object can be waited for. While it cannot, it is read as one that never can.
-func (s *Store) hear(err error) {
+// setWaitError records whether notifications work. While they do not, watchLoop falls back to
+// regular polling.
+func (s *Store) setWaitError(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if (s.deaf == nil) != (err == nil) {
-		s.tell()
+	if (s.waitErr == nil) != (err == nil) {
+		s.wakeWatchLoop()
 	}
-	s.deaf = err
+	s.waitErr = err
 }
 
-// lose tells the watches that contact is lost.
-func (s *Store) lose(err error) {
+// reportError delivers err to all watches.
+func (s *Store) reportError(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, w := range s.watches {
 		if w.prefix != "" {
-			w.told, w.since = false, s.turns
+			w.delivered, w.since = false, s.lastSeq
 			w.deliver(dcs.Update{Err: err})
 		}
 	}

@@ -18,14 +18,14 @@ import (
 	"github.com/pghad/pghad/internal/storefault"
 )
 
-// stubbornWork does not stop when its context ends, but when the test says so.
+// stubbornWork ignores its context and stops only when the test calls finish.
 type stubbornWork struct {
 	begun    chan *lock.Lease
 	finish   func()
-	returned chan error // what Hold has returned
+	returned chan error // receives the result of Hold
 }
 
-// holdStubborn begins such work, which ends with the test at the latest.
+// holdStubborn starts a stubbornWork, which stops at the end of the test at the latest.
 func holdStubborn(t *testing.T, l *lock.Locker, inside func(*lock.Lease)) *stubbornWork {
 	t.Helper()
 	ctx, finish := context.WithCancel(background)
@@ -44,7 +44,7 @@ func holdStubborn(t *testing.T, l *lock.Locker, inside func(*lock.Lease)) *stubb
 	return w
 }
 
-// requireRefused takes the key in vain, and returns what tells of the earlier work.
+// requireRefused asserts that l cannot acquire the key, and returns HeldError.Returned.
 func requireRefused(t *testing.T, l *lock.Locker, token dcs.Revision) <-chan struct{} {
 	t.Helper()
 	_, err := l.TryAcquire(background, lockKey, nil)
@@ -55,18 +55,18 @@ func requireRefused(t *testing.T, l *lock.Locker, token dcs.Revision) <-chan str
 	return held.Returned
 }
 
-// TestLockerRefusesAKeyWhoseWorkStillRuns: whatever ended the lease, and however free the
-// key is at the store, the Locker runs the next work when the last has returned.
-func TestLockerRefusesAKeyWhoseWorkStillRuns(t *testing.T) {
+// TestLockerWaitsForPreviousWork verifies that a Locker starts new work only after the previous
+// work has returned, regardless of why the lease ended and even if the key is free in the store.
+func TestLockerWaitsForPreviousWork(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name string
 		lose func(*lockWorld, *storefault.Store, *lock.Lease)
 	}{
-		{"SessionEndedByHand", func(w *lockWorld, _ *storefault.Store, ls *lock.Lease) {
+		{"SessionEndedManually", func(w *lockWorld, _ *storefault.Store, ls *lock.Lease) {
 			require.True(w.t, w.cluster.Expire(ls.Session()))
 		}},
-		{"StoreAway", func(_ *lockWorld, f *storefault.Store, ls *lock.Lease) {
+		{"StoreUnavailable", func(_ *lockWorld, f *storefault.Store, ls *lock.Lease) {
 			f.SetRule(storefault.Partitioned)
 			<-ls.Context().Done()
 			f.SetRule(nil)
@@ -86,14 +86,14 @@ func TestLockerRefusesAKeyWhoseWorkStillRuns(t *testing.T) {
 				tc.lose(w, f, first)
 				<-first.Context().Done()
 				returned := requireRefused(t, l, first.Token())
-				require.NotNil(t, returned, "also before the margin has passed")
+				require.NotNil(t, returned, "Returned must be set even before the margin has elapsed")
 				require.ErrorIs(t, <-work.returned, lock.ErrOverrun)
 				time.Sleep(time.Minute)
 				returned = requireRefused(t, l, first.Token())
 
 				other, _ := w.node("b")
 				lease, err := other.TryAcquire(background, lockKey, nil)
-				require.NoError(t, err, "others take it")
+				require.NoError(t, err, "other Lockers can acquire the lock")
 				require.NoError(t, lease.Release(background))
 
 				var second atomic.Bool
@@ -105,10 +105,10 @@ func TestLockerRefusesAKeyWhoseWorkStillRuns(t *testing.T) {
 					})
 				}()
 				time.Sleep(time.Minute)
-				require.False(t, second.Load(), "two works at once")
+				require.False(t, second.Load(), "the second work started while the first was running")
 				select {
 				case <-returned:
-					require.Fail(t, "the work has not returned")
+					require.Fail(t, "Returned was closed before the work returned")
 				default:
 				}
 				work.finish()
@@ -121,8 +121,8 @@ func TestLockerRefusesAKeyWhoseWorkStillRuns(t *testing.T) {
 	}
 }
 
-// TestLockerWaitingForWorkEnds: a Hold that waits for the earlier work gives up with its context,
-// and with the Locker.
+// TestLockerWaitForWorkIsCancelable verifies that waiting for earlier work stops when the context
+// is canceled or the Locker is closed.
 func TestLockerWaitingForWorkEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -137,7 +137,7 @@ func TestLockerWaitingForWorkEnds(t *testing.T) {
 		time.AfterFunc(time.Minute, func() { cancel(enough) })
 		_, err := l.Acquire(ctx, lockKey, nil)
 		require.ErrorIs(t, err, enough)
-		require.ErrorContains(t, err, "before the work under its earlier lease")
+		require.ErrorContains(t, err, "until the work under its previous lease")
 
 		waiting := make(chan error, 1)
 		go func() { _, err := l.Acquire(background, lockKey, nil); waiting <- err }()
@@ -148,9 +148,10 @@ func TestLockerWaitingForWorkEnds(t *testing.T) {
 	})
 }
 
-// TestLockerReleaseUnderWork: a lease that was released by its own work, or adopted and then
-// released, does not make the key free while that work runs.
-func TestLockerReleaseUnderWork(t *testing.T) {
+// TestLockerReleaseWithRunningWork verifies that the Locker does not reacquire a key while its work
+// is running, even if the work released the lease itself or the lease was adopted and then
+// released.
+func TestLockerReleaseWithRunningWork(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
 		l, f := w.node("a")
@@ -178,8 +179,8 @@ func TestLockerReleaseUnderWork(t *testing.T) {
 	})
 }
 
-// TestLockerLeaseNotReleased: under a lease that was not released the caller's work may go on
-// until the margin has passed; a release says that it has stopped.
+// TestLockerLeaseNotReleased verifies that the Locker waits for the margin before it reacquires the
+// key of an unreleased lease. A release indicates that the work has stopped and ends the wait.
 func TestLockerLeaseNotReleased(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -188,7 +189,7 @@ func TestLockerLeaseNotReleased(t *testing.T) {
 		lose := func(lease *lock.Lease) {
 			require.True(t, w.cluster.Expire(lease.Session()))
 			<-lease.Context().Done()
-			require.Nil(t, requireRefused(t, l, lease.Token()), "nothing tells when the caller's work stops")
+			require.Nil(t, requireRefused(t, l, lease.Token()), "the Locker cannot know when the caller's work stops")
 		}
 		first, err := l.TryAcquire(background, lockKey, nil)
 		require.NoError(t, err)
@@ -199,12 +200,12 @@ func TestLockerLeaseNotReleased(t *testing.T) {
 		lose(second)
 		third, err := l.Acquire(background, lockKey, nil)
 		require.NoError(t, err)
-		require.False(t, time.Now().Before(second.Until().Add(leasing.DefaultMargin)), "everything under the second must have stopped")
+		require.False(t, time.Now().Before(second.Until().Add(leasing.DefaultMargin)), "the second lease's margin must have elapsed")
 		require.NoError(t, third.Release(background))
 	})
 }
 
-// onMessage calls a function whenever a message is logged.
+// onMessage is a log handler that calls a function whenever the given message is logged.
 type onMessage struct {
 	slog.Handler
 
@@ -221,8 +222,8 @@ func (h onMessage) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// TestLockerWorkDoesNotBeginLate: the machine sleeps between the acquisition and the work. By
-// then the Locker may have given the key to other work.
+// TestLockerWorkDoesNotBeginLate verifies that work is not started if the host is suspended right
+// after the acquisition. By then the Locker may have granted the key to other work.
 func TestLockerWorkDoesNotBeginLate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -233,7 +234,7 @@ func TestLockerWorkDoesNotBeginLate(t *testing.T) {
 			cfg.Logger = slog.New(onMessage{slog.DiscardHandler, "lock acquired", func() { slept.Store(int64(time.Hour)) }})
 		})
 		err := l.Hold(background, lockKey, nil, func(context.Context, *lock.Lease) error {
-			assert.Fail(t, "the work began under a lease that had ended")
+			assert.Fail(t, "the work started under an ended lease")
 			return nil
 		})
 		require.ErrorIs(t, err, lock.ErrExpired)
