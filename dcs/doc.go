@@ -1,78 +1,70 @@
-// Package dcs is the vocabulary of a distributed configuration store: a small,
-// linearizable key-value store with guarded transactions, sessions that keys
-// can be bound to, and watches. It is what the locks, elections and records of
-// package ha are built on. Packages dcs/etcd, dcs/zk, dcs/postgres, dcs/consul,
-// dcs/kubernetes, dcs/s3 and dcs/dynamodb implement it, and dcs/memory does inside one
-// process, for tests; dcs/dcstest holds implementations to what is promised here.
-// Programs over a Store are simulated with dcs/sim.
+// Package dcs defines the interface to a distributed configuration store: a small, linearizable
+// key-value store with guarded transactions, sessions and watches. The locks, elections and records
+// of package ha are built on it.
+//
+// Packages dcs/etcd, dcs/zk, dcs/postgres, dcs/consul, dcs/kubernetes, dcs/s3 and dcs/dynamodb
+// implement it, and dcs/memory provides an in-process store for tests. Package dcs/dcstest is the
+// conformance suite for implementations, and dcs/sim simulates programs that use a Store.
 //
 // # Model
 //
-// A key names a value, the revision of its last write and the revision of its
-// creation. A key may be bound to a session and then disappears with it. All
-// writes go through Commit: every guard holds and every operation is carried
-// out, or nothing is. The usual single writes are functions on top of that:
-// Create, CompareAndSwap, Put, Delete, and Record for values of a Go type.
+// Each key has a value, the revision of its last write and the revision of its creation. A key can
+// be bound to a session, and is then deleted when the session ends. All writes go through Commit,
+// which applies all operations if all guards hold, and nothing otherwise. Create, CompareAndSwap,
+// Put, Delete and Record are helpers on top of Commit.
 //
-// # Outcomes have three values
+// # Three possible outcomes
 //
-// A write is done (nil), surely not done (ErrConflict, ErrUnavailable,
-// ErrSessionLost, ErrInvalid, ErrClosed), or unknown (ErrAmbiguous). An unknown
-// outcome is not a failure: the write may have landed, or may still land later.
-// A client that builds on the key afterwards first writes it again, guarded by
-// the revision just read, so that the lost write can no longer land; Settle
-// does that. A read that fails says nothing about the key: an error is never
-// "empty".
+// A write has succeeded (nil), has definitely failed (ErrConflict, ErrUnavailable, ErrSessionLost,
+// ErrInvalid, ErrClosed), or has an unknown outcome (ErrAmbiguous). An unknown outcome is not a
+// failure: the write may have been applied, or may be applied later. Before relying on such a key,
+// a client must rewrite it, guarded by the revision that it just read, so that the delayed write
+// can no longer succeed. Settle does this. A failed read reveals nothing about a key, so an error
+// must never be treated as an empty result.
 //
-// Only an answer that the store itself documents as given before it does anything
-// proves that nothing was done. What a gateway or a proxy may have made up (a status
-// like 503, a connection that ends) is an unknown outcome, and a write that a proxy has
-// sent twice must not be reported as a conflict with itself. dcstest.Gateway tries that.
-// A client should survive an implementation that gets this wrong: lock.Locker deletes a key
-// that stands under its own session and that no lease uses.
+// An implementation may report a definite failure only for responses that the store documents as
+// being sent before it does anything. Errors that a gateway or proxy could have generated, such as
+// status 503 or a closed connection, are unknown outcomes. A write that a proxy sent twice must not
+// be reported as a conflict with itself. dcstest.Gateway tests these cases. Clients should still
+// tolerate an implementation that gets this wrong; for example, lock.Locker deletes any lock key in
+// its own session that no lease uses.
 //
-// # What is promised
+// # Guarantees
 //
-// Every promise is the weakest statement that is true of all these stores.
-// A caller that relies on no more than this can change the store. What each
-// method promises stands at the method. In addition:
+// Each guarantee is weak enough to hold for all supported stores, so a caller that relies only on
+// these can switch stores. In addition to the guarantees documented on each method:
 //
-//   - Commits are linearizable, and so are Get and each single key of a List.
-//   - A key's revisions only grow, also through deletion and re-creation. That
-//     makes Created a fencing token. Revisions of different keys must not be
-//     compared: some stores count for each key.
-//   - What one transaction guards and writes should lie in one folder of two
-//     segments, /namespace/cluster/. A store that keeps a cluster in one object
-//     refuses other transactions with ErrInvalid.
-//   - At least 64 guards and operations, and 256 KiB of keys and values, fit into
-//     one transaction. More may be refused with ErrInvalid, and then the error
-//     says how much it was and what the limit is.
-//   - A session outlives its TTL, never the reverse: no transaction of anybody
-//     else finds a bound key absent before the TTL has passed since the last
-//     success was sent, by a clock whose rate is true. Where a store has no
-//     clock of its own (DynamoDB, Kubernetes) contenders judge by theirs, so
-//     the caller allows for an error of rate on both sides; lock.Locker does. How
-//     much longer the key stays is not promised at all: it may be as much again.
-//   - A watch is a hint to look again. It may skip states, come late, and miss
-//     the fact that a key was absent in between (compare Created). It does not
-//     go back, and it does not end by itself.
+//   - Commit, Get and each individual key of a List are linearizable.
+//   - A key's revisions only increase, even across deletion and re-creation, which makes Created a
+//     fencing token. Revisions of different keys must not be compared, because some stores count
+//     per key.
+//   - All keys in a transaction should be in the same two-segment directory, /namespace/cluster/. A
+//     store that keeps each cluster in one object rejects other transactions with ErrInvalid.
+//   - A transaction can hold at least 64 guards and operations and 256 KiB of keys and values.
+//     Larger ones may be rejected with ErrInvalid, and the error then states the size and the
+//     limit.
+//   - A session never expires early. No other client's transaction sees a bound key as absent until
+//     the TTL has elapsed, on an accurate clock, since the last successful renewal was sent. If the
+//     store has no clock of its own (DynamoDB, Kubernetes), competing clients use theirs, so the
+//     caller must allow for drift on both sides, as lock.Locker does. There is no upper bound on
+//     how long the key remains; it may be twice the TTL.
+//   - A watch is only a hint to read again. It may skip states, be delayed, and miss that a key was
+//     deleted and recreated (compare Created). It never goes backward and never ends on its own.
 //
-// # What is not promised
+// # Not guaranteed
 //
-// That a list of keys is a snapshot; that a key which Get shows is still there
-// when the call returns; that a session still lives because it was renewed a
-// moment ago; that a store which has been restored from a copy says so: a
-// revision lower than one seen before is the sign of it, and it is the caller's
-// to remember.
+//   - A List is not necessarily a snapshot.
+//   - A key that Get returns may already be deleted when the call returns.
+//   - A session may be lost even though it was just renewed.
+//   - A store that was restored from a backup does not report it. The only sign is a revision lower
+//     than one seen before, which the caller must track.
 //
-// # The caller's duties
+// # Caller responsibilities
 //
-// No method retries behind the caller's back, with one exception: what a server
-// refused for its login before doing anything is sent again with a new login.
-// Each call is bounded by its context alone: give it a deadline. No method
-// decides when a lease has ended: a backend supplies one-shot calls, and all
-// timing lives in lock.Locker, written once. Keys obey ValidateKey.
+// Methods do not retry, with one exception: a request that the server rejected for expired
+// credentials is resent after logging in again. Calls are limited only by their context, so always
+// set a deadline. Backends provide only one-shot calls and do not decide when a lease has expired;
+// all timing logic is in lock.Locker. Keys must satisfy ValidateKey.
 //
-// Every implementation is safe for use by several goroutines at once, and
-// leaves no goroutine behind after Close.
+// Every implementation is safe for concurrent use and leaves no goroutines running after Close.
 package dcs

@@ -5,32 +5,32 @@ import (
 	"fmt"
 )
 
-// The errors to branch on, by errors.Is. Every error of an implementation
-// wraps exactly one of them, or is the context's own error for a read.
+// Sentinel errors for use with errors.Is. Every error from an implementation wraps exactly one of
+// them, except that a canceled read returns the context's error.
 var (
-	// ErrNotFound is the proof that a key does not exist.
+	// ErrNotFound indicates that the key definitely does not exist.
 	ErrNotFound = errors.New("key not found")
-	// ErrConflict says that a guard did not hold; surely nothing was written.
-	ErrConflict = errors.New("guard did not hold")
-	// ErrSessionLost says that the session does not exist any more; final.
+	// ErrConflict indicates that a guard failed and nothing was written.
+	ErrConflict = errors.New("transaction condition failed")
+	// ErrSessionLost indicates that the session no longer exists. The condition is permanent.
 	ErrSessionLost = errors.New("session lost")
-	// ErrUnavailable says that the store could not be asked; for a write it
-	// says that surely nothing was written.
+	// ErrUnavailable indicates that the store could not serve the request. For a write, it
+	// guarantees that nothing was written.
 	ErrUnavailable = errors.New("store unavailable")
-	// ErrAmbiguous says that a write may or may not have been carried out, and
-	// may still be carried out later.
+	// ErrAmbiguous indicates that a write may or may not have been applied, and may still be
+	// applied later.
 	ErrAmbiguous = errors.New("outcome unknown")
-	// ErrInvalid says that the call itself is wrong (malformed key, impossible
-	// TTL, contradictory transaction, beyond a limit); surely nothing was done.
+	// ErrInvalid indicates an invalid request, such as a malformed key, an unsupported TTL, or a
+	// contradictory or oversized transaction. Nothing was done.
 	ErrInvalid = errors.New("invalid request")
-	// ErrClosed says that the store has been closed.
+	// ErrClosed indicates that the store has been closed.
 	ErrClosed = errors.New("store closed")
 )
 
-// ErrDenied is an ErrUnavailable whose reason is known: the store answers, and refuses this
-// client for its password, its user or the rights of that. No waiting ends it.
+// ErrDenied indicates that the store is reachable but rejects this client's credentials or
+// permissions, so waiting does not help. It wraps ErrUnavailable.
 var ErrDenied = fmt.Errorf("%w: access denied", ErrUnavailable)
 
-// ErrNewer says that a record was written in a newer format than this program
-// reads. It is an error of Record, not of a store.
-var ErrNewer = errors.New("record of a newer format")
+// ErrNewer indicates that a record has a newer format than this program supports. It is returned by
+// Record, not by the store.
+var ErrNewer = errors.New("record format is too new")

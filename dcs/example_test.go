@@ -10,8 +10,7 @@ import (
 	"github.com/pghad/pghad/dcs/memory"
 )
 
-// A record that two nodes write is read, changed, and written under the
-// revision that was read.
+// When two nodes update a key based on the same revision, only the first succeeds.
 func ExampleCompareAndSwap() {
 	ctx := context.Background()
 	cluster := memory.New(memory.Config{})
@@ -28,12 +27,12 @@ func ExampleCompareAndSwap() {
 		return
 	}
 	_, err = dcs.CompareAndSwap(ctx, a, "/service/main/config", rev, []byte("ttl: 30"), "")
-	fmt.Println("a comes too late:", errors.Is(err, dcs.ErrConflict))
-	// Output: a comes too late: true
+	fmt.Println("a conflicts:", errors.Is(err, dcs.ErrConflict))
+	// Output: a conflicts: true
 }
 
-// A key under a session disappears with it. What its holder writes elsewhere is
-// guarded by the key's creation, so that a former holder writes nothing.
+// A key that is bound to a session is deleted with it. The holder guards its other writes with the
+// key's creation revision, so a former holder cannot write.
 func ExampleHeld() {
 	ctx := context.Background()
 	cluster := memory.New(memory.Config{})
@@ -65,7 +64,7 @@ func ExampleHeld() {
 	// as a former holder: true
 }
 
-// What every store does: linearizable reads, transactions of guards and operations, and news.
+// Every store provides linearizable reads, guarded transactions and watches.
 func ExampleStore() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -76,10 +75,10 @@ func ExampleStore() {
 	_, err := store.Get(ctx, "/service/main/quorum")
 	fmt.Println("absent:", errors.Is(err, dcs.ErrNotFound))
 
-	news := store.Watch(ctx, "/service/main/")
-	<-news // the state at first: nothing
+	updates := store.Watch(ctx, "/service/main/")
+	<-updates // the initial state is empty
 
-	// All of it or nothing.
+	// The transaction is atomic.
 	_, err = store.Commit(ctx, dcs.Txn{
 		If: []dcs.Guard{{Key: "/service/main/quorum", Absent: true}},
 		Then: []dcs.Op{
@@ -88,7 +87,7 @@ func ExampleStore() {
 		},
 	})
 	fmt.Println("written:", err)
-	fmt.Println("keys that are there now:", len((<-news).KVs)) // a hint: what counts is read
+	fmt.Println("keys in the update:", len((<-updates).KVs)) // only a hint; read to be sure
 
 	kvs, err := store.List(ctx, "/service/main/")
 	for _, kv := range kvs {
@@ -98,7 +97,7 @@ func ExampleStore() {
 	// Output:
 	// absent: true
 	// written: <nil>
-	// keys that are there now: 2
+	// keys in the update: 2
 	// /service/main/quorum = b
 	// /service/main/timeline = 1
 	// <nil>

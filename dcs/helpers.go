@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// At is the guard that says "as I read it": the key's last write has revision
-// rev, and rev zero, which no written key has, means that the key is absent.
+// At returns a guard that holds if the key's last write has revision rev. If rev is zero, the key
+// must be absent.
 func At(key string, rev Revision) Guard {
 	if rev == 0 {
 		return Guard{Key: key, Absent: true}
@@ -15,19 +15,18 @@ func At(key string, rev Revision) Guard {
 	return Guard{Key: key, Revision: rev}
 }
 
-// Held is the fencing guard: the key still is the incarnation that was created
-// at token, whatever has been written to it since.
+// Held returns a fencing guard. It holds if the key was created at revision token and has not been
+// deleted since, regardless of later writes.
 func Held(key string, token Revision) Guard { return Guard{Key: key, Created: token} }
 
-// Create writes a key that must not exist yet. ErrConflict: it exists. The
-// errors are those of Store.Commit.
+// Create writes a key that must not exist. It returns ErrConflict if the key exists, and otherwise
+// the errors of Store.Commit.
 func Create(ctx context.Context, s Store, key string, value []byte, session SessionID) (Revision, error) {
 	return CompareAndSwap(ctx, s, key, 0, value, session)
 }
 
-// CompareAndSwap writes a key whose last write must have revision rev; zero
-// means that it must not exist. ErrConflict: something else has been written
-// since. The errors are those of Store.Commit.
+// CompareAndSwap writes a key if its last write has revision rev; zero means that the key must not
+// exist. It returns ErrConflict if the key has changed, and otherwise the errors of Store.Commit.
 func CompareAndSwap(ctx context.Context, s Store, key string, rev Revision, value []byte, session SessionID) (Revision, error) {
 	return s.Commit(ctx, Txn{
 		If:   []Guard{At(key, rev)},
@@ -35,9 +34,8 @@ func CompareAndSwap(ctx context.Context, s Store, key string, rev Revision, valu
 	})
 }
 
-// Delete removes a key whose last write must have revision rev, which must not
-// be zero. ErrConflict: the key has been written or removed since. The errors
-// are those of Store.Commit.
+// Delete removes a key if its last write has revision rev, which must not be zero. It returns
+// ErrConflict if the key was changed or deleted, and otherwise the errors of Store.Commit.
 func Delete(ctx context.Context, s Store, key string, rev Revision) error {
 	_, err := s.Commit(ctx, Txn{
 		If:   []Guard{{Key: key, Revision: rev}},
@@ -46,24 +44,21 @@ func Delete(ctx context.Context, s Store, key string, rev Revision) error {
 	return err
 }
 
-// Put writes a key whatever it holds now, and unbinds it from any session. It
-// overwrites what others wrote, and one whose outcome is unknown may land at any
-// time later, over whatever is there then. So it is for keys with one writer,
-// for operators' tools and for tests. The errors are those of Store.Commit.
+// Put writes a key unconditionally and detaches it from any session. A Put with an unknown outcome
+// may be applied at any later time and overwrite newer data, so use it only for single-writer keys,
+// administrative tools and tests. It returns the errors of Store.Commit.
 func Put(ctx context.Context, s Store, key string, value []byte) (Revision, error) {
 	return s.Commit(ctx, Txn{Then: []Op{{Key: key, Value: value}}})
 }
 
-// Settle ends the doubt about a key after ErrAmbiguous: it reads the key and
-// writes the same value again under the revision just read. After nil, no
-// earlier write that was guarded by a revision of the key can land any more, and
-// what is returned can be built on. Settle binds the key to the session that it
-// is bound to now.
+// Settle resolves an unknown outcome after ErrAmbiguous. It reads the key and rewrites the same
+// value, guarded by the revision that it read and bound to the same session. After it succeeds, no
+// earlier write that was guarded by the key's revision can be applied, so the caller can rely on
+// the returned value.
 //
-// ErrNotFound: the key does not exist, and a creation of unknown outcome may
-// still land; what makes that impossible is to create the key. ErrConflict:
-// another client has written it meanwhile; Settle may be called again. The
-// other errors are those of Store.Get and Store.Commit.
+// ErrNotFound means that the key does not exist. A delayed creation may then still be applied,
+// which can only be prevented by creating the key. ErrConflict means that the key was written
+// concurrently, and Settle can be retried. Other errors come from Store.Get and Store.Commit.
 func Settle(ctx context.Context, s Store, key string) (KV, error) {
 	kv, err := s.Get(ctx, key)
 	if err != nil {
@@ -77,15 +72,14 @@ func Settle(ctx context.Context, s Store, key string) (KV, error) {
 	return kv, nil
 }
 
-// SurelyNotDone reports whether err proves that a write was not carried out
-// and will not be. It is false for nil, for ErrAmbiguous and for every error
-// that this package does not know.
+// SurelyNotDone reports whether err guarantees that a write was not applied and never will be. It
+// returns false for nil, ErrAmbiguous and any error that this package does not define.
 func SurelyNotDone(err error) bool {
 	if errors.Is(err, ErrAmbiguous) {
 		return false
 	}
-	for _, proof := range []error{ErrConflict, ErrUnavailable, ErrSessionLost, ErrInvalid, ErrClosed} {
-		if errors.Is(err, proof) {
+	for _, sentinel := range []error{ErrConflict, ErrUnavailable, ErrSessionLost, ErrInvalid, ErrClosed} {
+		if errors.Is(err, sentinel) {
 			return true
 		}
 	}

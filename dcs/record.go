@@ -8,15 +8,14 @@ import (
 	"fmt"
 )
 
-// Record is a value of type T that is kept under one key as a JSON object, with
-// the number of its format as the member "format". T says how the other members
-// look; it may have a member "format" of its own, which then must hold Format.
+// Record stores a value of type T under one key as a JSON object, with its format version in the
+// field "format". T defines the other fields. If T has its own "format" field, that must equal
+// Format.
 //
-// A reader that meets a newer format than it knows gets ErrNewer and no value,
-// so that it neither misreads the record nor writes back less than there was.
-// Raise Format with every change that an older reader would misread or must not
-// drop; members that it may ignore can be added without. An older format, or
-// none, is read as T takes it.
+// A reader that finds a newer format gets ErrNewer and no value, so that it cannot misinterpret the
+// record or drop fields when writing it back. Increment Format for every change that an older
+// reader would misinterpret or must not drop. Fields that can safely be ignored need no new format.
+// Records with an older format, or none, are decoded into T as they are.
 //
 //	type config struct {
 //		Mode string `json:"mode"`
@@ -28,28 +27,28 @@ import (
 //	_, err = record.Write(ctx, store, seen, config{Mode: "sync"})
 type Record[T any] struct {
 	Key string
-	// Format is what is written, and the newest that is read. At least 1.
+	// Format is the version that is written, and the newest that can be read. It must be at least
+	// 1.
 	Format int
 }
 
-// Versioned is a record as one read or write left it. What it says of the key
-// guards the next write.
+// Versioned is a record's value together with its revision, which guards the next write.
 type Versioned[T any] struct {
 	Key      string
 	Value    T
-	Format   int      // as it was read or written; zero if it had none
-	Revision Revision // zero: the key does not exist, and Value is zero
+	Format   int      // stored format version; zero if the record has none
+	Revision Revision // zero if the key does not exist; Value is then zero too
 }
 
 // Exists reports whether the key existed.
 func (v Versioned[T]) Exists() bool { return v.Revision != 0 }
 
-// Guard is the guard of the next write: the record has not been written since.
+// Guard returns a guard that holds if the record has not been written since.
 func (v Versioned[T]) Guard() Guard { return At(v.Key, v.Revision) }
 
-// Read reads the record. That it does not exist is no error: see Exists. Nor is
-// an empty value, whose Value is zero. Errors: ErrNewer, a value that is no JSON
-// for T, and those of Store.Get except ErrNotFound.
+// Read reads the record. A missing key is not an error (see Exists), and an empty value decodes to
+// the zero Value. Read returns ErrNewer, JSON decoding errors, and the errors of Store.Get other
+// than ErrNotFound.
 func (r Record[T]) Read(ctx context.Context, s Store) (Versioned[T], error) {
 	kv, err := s.Get(ctx, r.Key)
 	if errors.Is(err, ErrNotFound) {
@@ -61,8 +60,8 @@ func (r Record[T]) Read(ctx context.Context, s Store) (Versioned[T], error) {
 	return r.Decode(kv)
 }
 
-// Decode is Read of what a Get, a List or a Watch has returned. It does not
-// matter under which key that was.
+// Decode decodes a record from a KV returned by Get, List or Watch. The KV's key need not match
+// r.Key.
 func (r Record[T]) Decode(kv KV) (Versioned[T], error) {
 	value, format, err := decodeJSON[T](kv.Key, kv.Value, r.Format)
 	if err != nil {
@@ -71,14 +70,13 @@ func (r Record[T]) Decode(kv KV) (Versioned[T], error) {
 	return Versioned[T]{Key: kv.Key, Value: value, Format: format, Revision: kv.Revision}, nil
 }
 
-// Write writes value if the record still is as seen, and if all further guards
-// hold; a zero seen.Revision means that the record must not exist. It unbinds
-// the key from any session.
+// Write writes value if the record is unchanged since seen and all additional guards hold. If
+// seen.Revision is zero, the record must not exist. The key is detached from any session.
 //
-// The errors are those of Store.Commit. After ErrConflict read again and decide
-// again. After ErrAmbiguous the value may have landed, or may land yet: nothing
-// may be built on what Read shows until the record has been written once more
-// under that revision. A value that cannot be encoded is ErrInvalid.
+// Write returns the errors of Store.Commit, or ErrInvalid if the value cannot be encoded. After
+// ErrConflict, read the record and decide again. After ErrAmbiguous, the write may have been
+// applied or may still be, so do not rely on the result of Read until the record has been rewritten
+// at that revision.
 func (r Record[T]) Write(ctx context.Context, s Store, seen Versioned[T], value T, guards ...Guard) (Versioned[T], error) {
 	op, err := r.Op(value)
 	if err != nil {
@@ -94,12 +92,10 @@ func (r Record[T]) Write(ctx context.Context, s Store, seen Versioned[T], value 
 	return Versioned[T]{Key: r.Key, Value: value, Format: r.Format, Revision: rev}, nil
 }
 
-// Update reads the record, lets change make the next value of it, and writes
-// that; anew when another client has written it in between, as long as ctx
-// lives. change may be called several times, so it does nothing but compute. Its
-// error ends Update and is returned as it is. The other errors are those of Read
-// and Write, except that ErrConflict is returned only if one of the further
-// guards did not hold.
+// Update reads the record, calls change to compute the new value, and writes it. It retries after
+// concurrent writes until ctx is done, so change must have no side effects. An error from change is
+// returned as is. Other errors come from Read and Write, except that ErrConflict is returned only
+// if one of the additional guards failed.
 func (r Record[T]) Update(ctx context.Context, s Store, change func(Versioned[T]) (T, error), guards ...Guard) (Versioned[T], error) {
 	for {
 		seen, err := r.Read(ctx, s)
@@ -122,20 +118,20 @@ func (r Record[T]) Update(ctx context.Context, s Store, change func(Versioned[T]
 	}
 }
 
-// asCheck is the error of a transaction that only checks: nothing was written,
-// whatever became of it.
+// asCheck converts the error of a guard-only transaction, which cannot have an unknown outcome
+// because it writes nothing.
 func asCheck(err error) error {
 	if errors.Is(err, ErrAmbiguous) {
-		return fmt.Errorf("%w: %v", ErrUnavailable, err) //nolint:errorlint // Not an unknown outcome for the caller.
+		return fmt.Errorf("%w: %v", ErrUnavailable, err) //nolint:errorlint // The outcome is not ambiguous for the caller.
 	}
 	return err
 }
 
-// Op is the operation that writes value, for a larger transaction. Its guard is
-// Versioned.Guard. The error wraps ErrInvalid.
+// Op returns the operation that writes value, for use in a larger transaction together with
+// Versioned.Guard. Errors wrap ErrInvalid.
 func (r Record[T]) Op(value T) (Op, error) {
 	if r.Format < 1 {
-		return Op{}, fmt.Errorf("record %s: format %d, the first one is 1: %w", r.Key, r.Format, ErrInvalid)
+		return Op{}, fmt.Errorf("record %s: format %d is invalid, the minimum is 1: %w", r.Key, r.Format, ErrInvalid)
 	}
 	data, err := json.Marshal(value)
 	if err != nil {
@@ -145,19 +141,18 @@ func (r Record[T]) Op(value T) (Op, error) {
 		Format *int `json:"format"`
 	}
 	if !isObject(data) || json.Unmarshal(data, &head) != nil {
-		return Op{}, fmt.Errorf("record %s: %T is not a JSON object with a number as its format: %w", r.Key, value, ErrInvalid)
+		return Op{}, fmt.Errorf("record %s: %T must encode to a JSON object whose format field is a number: %w", r.Key, value, ErrInvalid)
 	}
 	switch {
 	case head.Format == nil:
 		data = withFormat(data, r.Format)
 	case *head.Format != r.Format:
-		return Op{}, fmt.Errorf("record %s: the value says format %d, the record is of format %d: %w", r.Key, *head.Format, r.Format, ErrInvalid)
+		return Op{}, fmt.Errorf("record %s: the value has format %d, but the record has format %d: %w", r.Key, *head.Format, r.Format, ErrInvalid)
 	}
 	return Op{Key: r.Key, Value: data}, nil
 }
 
-// withFormat puts the format in front of the members of a JSON object, as
-// json.Marshal makes it.
+// withFormat inserts the format as the first field of a JSON object produced by json.Marshal.
 func withFormat(object []byte, format int) []byte {
 	members := object[1:]
 	head := fmt.Sprintf(`{"format":%d`, format)
@@ -167,10 +162,9 @@ func withFormat(object []byte, format int) []byte {
 	return append([]byte(head), members...)
 }
 
-// DecodeJSON reads the value of a record without a Store: data is JSON for T of
-// at most the format newest, which it names in its member "format" if it is an
-// object. No data at all is the zero T. The error wraps ErrNewer if data is of a
-// newer format; where is what the error calls the record.
+// DecodeJSON decodes a record without a Store. Empty data yields the zero T. If data is an object
+// whose "format" field is greater than newest, the error wraps ErrNewer. where names the record in
+// error messages.
 func DecodeJSON[T any](where string, data []byte, newest int) (T, error) {
 	value, _, err := decodeJSON[T](where, data, newest)
 	return value, err
@@ -200,5 +194,5 @@ func decodeJSON[T any](where string, data []byte, newest int) (value T, format i
 	return decoded, format, nil
 }
 
-// isObject reports whether JSON data is an object, if it is JSON at all.
+// isObject reports whether data starts like a JSON object.
 func isObject(data []byte) bool { return bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) }

@@ -24,13 +24,13 @@ func newStore(t *testing.T) dcs.Store {
 	return cluster.Client("a")
 }
 
-func TestRecordIsReadAndWrittenUnderItsRevision(t *testing.T) {
+func TestRecordReadWrite(t *testing.T) {
 	t.Parallel()
 	s, ctx := newStore(t), t.Context()
 	record := dcs.Record[setting]{Key: "/r", Format: 2}
 
 	seen, err := record.Read(ctx, s)
-	require.NoError(t, err, "that there is none is no error")
+	require.NoError(t, err, "a missing record is not an error")
 	require.False(t, seen.Exists())
 	require.Equal(t, dcs.At("/r", 0), seen.Guard())
 
@@ -45,14 +45,14 @@ func TestRecordIsReadAndWrittenUnderItsRevision(t *testing.T) {
 	require.Equal(t, first, read)
 
 	_, err = record.Write(ctx, s, seen, setting{Mode: "late"})
-	require.ErrorIs(t, err, dcs.ErrConflict, "somebody was first")
+	require.ErrorIs(t, err, dcs.ErrConflict, "the record was written concurrently")
 	_, err = record.Write(ctx, s, first, setting{Mode: "quorum"}, dcs.At("/lock", 7))
-	require.ErrorIs(t, err, dcs.ErrConflict, "a further guard does not hold")
+	require.ErrorIs(t, err, dcs.ErrConflict, "an additional guard fails")
 	second, err := record.Write(ctx, s, first, setting{}, dcs.At("/lock", 0))
 	require.NoError(t, err)
 	kv, err = s.Get(ctx, "/r")
 	require.NoError(t, err)
-	require.JSONEq(t, `{"format":2}`, string(kv.Value), "an object without members gets its format too")
+	require.JSONEq(t, `{"format":2}`, string(kv.Value), "an empty object must include the format too")
 
 	require.NoError(t, dcs.Delete(ctx, s, "/r", second.Revision))
 	require.NoError(t, s.Close())
@@ -60,7 +60,7 @@ func TestRecordIsReadAndWrittenUnderItsRevision(t *testing.T) {
 	require.ErrorIs(t, err, dcs.ErrClosed)
 }
 
-func TestRecordOfAnotherFormat(t *testing.T) {
+func TestRecordFormats(t *testing.T) {
 	t.Parallel()
 	s, ctx := newStore(t), t.Context()
 	record := dcs.Record[setting]{Key: "/r", Format: 2}
@@ -68,7 +68,7 @@ func TestRecordOfAnotherFormat(t *testing.T) {
 		data   string
 		want   setting
 		format int
-		fails  string // part of the error; empty: none
+		fails  string // expected error substring, or empty for success
 		newer  bool
 	}{
 		{``, setting{}, 0, "", false},
@@ -87,7 +87,7 @@ func TestRecordOfAnotherFormat(t *testing.T) {
 		require.Equal(t, tc.newer, errors.Is(err, dcs.ErrNewer), tc.data)
 		if tc.fails != "" {
 			require.ErrorContains(t, err, tc.fails)
-			require.Zero(t, got, "nothing to build on")
+			require.Zero(t, got, "no value must be returned on error")
 			continue
 		}
 		require.NoError(t, err, tc.data)
@@ -100,7 +100,7 @@ func TestRecordOfAnotherFormat(t *testing.T) {
 	require.Equal(t, []int{1, 2}, value)
 }
 
-func TestRecordThatCannotBeEncoded(t *testing.T) {
+func TestRecordEncodingErrors(t *testing.T) {
 	t.Parallel()
 	_, err := dcs.Record[int]{Key: "/r", Format: 1}.Op(7)
 	require.ErrorIs(t, err, dcs.ErrInvalid)
@@ -120,8 +120,7 @@ func TestRecordThatCannotBeEncoded(t *testing.T) {
 	require.JSONEq(t, `{"format":2}`, string(op.Value))
 }
 
-// interrupted lets something happen before each commit, and can replace its
-// outcome.
+// interrupted is a store that runs a hook before each commit and can override its result.
 type interrupted struct {
 	dcs.Store
 	before func(try int)
@@ -143,7 +142,7 @@ func (s *interrupted) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, er
 	return rev, err
 }
 
-func TestUpdateBeginsAnewWhenSomebodyElseWasQuicker(t *testing.T) {
+func TestUpdateRetriesAfterConflict(t *testing.T) {
 	t.Parallel()
 	inner, ctx := newStore(t), t.Context()
 	record := dcs.Record[setting]{Key: "/r", Format: 1}
@@ -170,12 +169,12 @@ func TestUpdateBeginsAnewWhenSomebodyElseWasQuicker(t *testing.T) {
 	_, err = record.Update(ctx, s, func(dcs.Versioned[setting]) (setting, error) { return setting{}, enough })
 	require.ErrorIs(t, err, enough)
 	_, err = record.Update(ctx, s, func(v dcs.Versioned[setting]) (setting, error) { return v.Value, nil }, dcs.At("/lock", 7))
-	require.ErrorIs(t, err, dcs.ErrConflict, "no other attempt can help")
+	require.ErrorIs(t, err, dcs.ErrConflict, "a failed additional guard must not be retried")
 
 	unknown := &interrupted{Store: inner, after: func(error) error { return fmt.Errorf("commit: %w", dcs.ErrAmbiguous) }}
 	_, err = record.Update(ctx, unknown, func(v dcs.Versioned[setting]) (setting, error) { return v.Value, nil })
 	require.ErrorIs(t, err, dcs.ErrAmbiguous)
-	require.Equal(t, 1, unknown.tries, "an unknown outcome is the caller's")
+	require.Equal(t, 1, unknown.tries, "an unknown outcome must not be retried")
 
 	n := 0
 	check := &interrupted{Store: inner, before: func(try int) {
@@ -190,7 +189,7 @@ func TestUpdateBeginsAnewWhenSomebodyElseWasQuicker(t *testing.T) {
 	}}
 	_, err = record.Update(ctx, check, func(v dcs.Versioned[setting]) (setting, error) { return v.Value, nil }, dcs.At("/lock", 0))
 	require.ErrorIs(t, err, dcs.ErrUnavailable)
-	require.True(t, dcs.SurelyNotDone(err), "a check that fails has written nothing")
+	require.True(t, dcs.SurelyNotDone(err), "a failed check writes nothing")
 }
 
 func TestSettle(t *testing.T) {
@@ -210,18 +209,18 @@ func TestSettle(t *testing.T) {
 	require.Equal(t, kv, settled)
 	require.Equal(t, session.ID(), settled.Session)
 	_, err = dcs.CompareAndSwap(ctx, s, "/k", before, []byte("lost"), "")
-	require.ErrorIs(t, err, dcs.ErrConflict, "the lost write comes too late")
+	require.ErrorIs(t, err, dcs.ErrConflict, "a delayed write must conflict")
 
-	quicker := &interrupted{Store: s, before: func(int) {
+	racing := &interrupted{Store: s, before: func(int) {
 		_, err := dcs.Put(ctx, s, "/k", []byte("2"))
 		require.NoError(t, err)
 	}}
-	_, err = dcs.Settle(ctx, quicker, "/k")
+	_, err = dcs.Settle(ctx, racing, "/k")
 	require.ErrorIs(t, err, dcs.ErrConflict)
 }
 
-// A record is read, changed, and written under the revision that was read. A
-// program that does not know its format changes nothing.
+// A record is updated at the revision that was read. A program that does not support its format
+// cannot read or change it.
 func ExampleRecord() {
 	ctx := context.Background()
 	cluster := memory.New(memory.Config{})

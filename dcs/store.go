@@ -5,43 +5,42 @@ import (
 	"time"
 )
 
-// Revision identifies one write of one key. Successive revisions of the same
-// key strictly increase, through deletion and re-creation. Revisions of
-// different keys must not be compared. Zero means "no such key".
+// Revision identifies a write to a key. A key's revisions strictly increase, even across deletion
+// and re-creation. Revisions of different keys must not be compared. Zero means that the key does
+// not exist.
 type Revision uint64
 
-// SessionID names a session at the store. The empty id is "no session": the
-// key stays until it is deleted. An id is never used again.
+// SessionID identifies a session in the store. IDs are never reused. The empty ID means no session,
+// so the key remains until it is deleted.
 type SessionID string
 
-// KV is a key as one linearizable read saw it. The value belongs to the caller.
+// KV is the result of a linearizable read of one key. The caller owns Value.
 type KV struct {
 	Key      string
 	Value    []byte
-	Revision Revision  // last write
-	Created  Revision  // first write of this incarnation of the key: a lock's fencing token
+	Revision Revision  // revision of the last write
+	Created  Revision  // revision at which the key was created; a lock's fencing token
 	Session  SessionID // the session that the key is bound to, or ""
 }
 
-// Update is one delivery of a watch: the whole state under the prefix, or the
-// news that contact was lost (Err set, KVs meaningless). After an Err the watch
-// goes on by itself and next delivers the whole state again. That there was no
-// Err does not prove contact: a short loss may go unnoticed.
+// Update is one notification from a watch. It contains either the complete state under the prefix,
+// or an error if the connection was lost, in which case KVs is meaningless. After an error, the
+// watch reconnects and delivers the complete state again. A brief disconnection may go unreported.
 type Update struct {
 	KVs []KV // sorted by key
 	Err error
-	// AsOf, where the store knows it, is a moment by the clock of the store's configuration: KVs show every
-	// Commit that had returned before. Zero: KVs may be of any age.
+	// AsOf, if set, is a time on the store's configured clock such that KVs reflects every Commit
+	// that returned before it. If it is zero, the age of KVs is unknown.
 	AsOf time.Time
 }
 
-// Guard is one condition of a transaction. Exactly one of the forms is used:
-// Absent (the key does not exist), Revision (the key's last write has this
-// revision), Created (the key exists and has been created at this revision:
-// the fencing guard of a lock). Revision and Created may be given together.
+// Guard is a condition of a transaction. Set either Absent, or one or both of Revision and Created.
+// Absent requires that the key does not exist. Revision requires that the key's last write has that
+// revision. Created requires that the key exists and was created at that revision, which is how a
+// lock is fenced.
 //
-// A guard of a revision never holds for another incarnation of the key, however
-// the store counts.
+// A revision guard never holds after the key was deleted and recreated, regardless of how the store
+// counts revisions.
 type Guard struct {
 	Key      string
 	Absent   bool
@@ -49,14 +48,13 @@ type Guard struct {
 	Created  Revision
 }
 
-// Op is one operation of a transaction: a write of Value under Session (""
-// unbinds), or a deletion. Deleting a key that does not exist succeeds.
+// Op is an operation in a transaction. It either deletes the key, or writes Value and binds the key
+// to Session; an empty Session detaches it. Deleting a missing key succeeds.
 //
-// A write under another session than the key is bound to moves the key: it
-// outlives the end of the former session, however that ends, and vanishes with
-// the new one; at no time is it absent. Its Created is the same as before or
-// greater, never smaller: where the store cannot move a key it makes another
-// incarnation of it. A client that moves a lock reads its token afterwards.
+// Writing a key with a different session moves it: the key survives the end of the old session, is
+// deleted with the new one, and is never absent in between. Its Created revision stays the same or
+// increases, because stores that cannot move a key recreate it. A client that moves a lock must
+// therefore read its token afterwards.
 type Op struct {
 	Key     string
 	Value   []byte
@@ -64,9 +62,8 @@ type Op struct {
 	Delete  bool
 }
 
-// Txn is carried out whole or not at all. A key may occur in several guards
-// but in at most one operation. A Txn without operations only checks its
-// guards, linearizably.
+// Txn is an atomic transaction. A key may appear in several guards but in at most one operation. A
+// Txn without operations performs a linearizable check of its guards.
 type Txn struct {
 	If   []Guard
 	Then []Op
@@ -74,113 +71,104 @@ type Txn struct {
 
 // Store is a connection to a distributed configuration store.
 //
-// A call returns when it has an outcome, when its context ends, or when the
-// store is closed, whichever comes first, also while no server can be reached:
-// it waits for a connection as long as its context lives. A context that has
-// ended already makes a read fail with the context's error, and a write with
-// ErrUnavailable: nothing was sent.
+// A call returns when it has an outcome, its context is done or the store is closed. While no
+// server is reachable, it waits for a connection until its context is done. If the context is
+// already done, a read returns the context's error, and a write returns ErrUnavailable without
+// sending anything.
 type Store interface {
-	// Get reads one key, linearizably: it reflects every Commit that had
-	// returned before Get was called. ErrNotFound is the proof that the key was
-	// absent at some instant during the call; any other error proves nothing.
+	// Get performs a linearizable read of one key: it reflects every Commit that returned before
+	// Get was called. ErrNotFound guarantees that the key was absent at some instant during the
+	// call. Other errors reveal nothing about the key.
 	Get(ctx context.Context, key string) (KV, error)
 
-	// List reads all keys that start with prefix, sorted by key. Each key is
-	// read linearizably: one that existed all the time is in the list, with what
-	// was last written to it before the call or later. But the list is not a
-	// snapshot across keys: a client that needs several keys to agree says so by
-	// the guards of a Commit. Nothing there is (nil, nil); an error proves
-	// nothing.
+	// List reads all keys that start with prefix, sorted by key. Each key is read linearizably: a
+	// key that exists throughout the call is included, with a value at least as new as the start of
+	// the call. The list is not a snapshot across keys; use the guards of a Commit to require a
+	// consistent set. List returns (nil, nil) if no key matches. An error reveals nothing about the
+	// keys.
 	List(ctx context.Context, prefix string) ([]KV, error)
 
-	// Watch delivers the present state under prefix first, then newer states.
-	// States may be skipped, but never go back for a key, and the latest one is
-	// delivered in the end if contact lasts. Delivery is latest wins: a slow
-	// reader does not delay others, and the state belongs to the reader. The same state
-	// may be delivered again, with a later Update.AsOf. The
-	// channel is closed when ctx ends or the store is closed, and for no other
-	// reason. A malformed prefix is told by an Update with ErrInvalid, and
-	// nothing follows.
+	// Watch delivers the current state under prefix, followed by newer states. States may be
+	// skipped, but a key never goes backward, and the latest state is eventually delivered if the
+	// connection lasts. A new update replaces an unread one, so a slow reader does not delay
+	// others. The reader owns the delivered state. The same state may be delivered again with a
+	// later Update.AsOf.
+	//
+	// The channel is closed only when ctx is done or the store is closed. A malformed prefix
+	// results in a single Update with ErrInvalid.
 	Watch(ctx context.Context, prefix string) <-chan Update
 
-	// Commit carries out txn and returns the revision given to every key that
-	// it wrote, or zero when it wrote none.
+	// Commit applies txn and returns the revision assigned to the keys that it wrote, or zero if it
+	// wrote none. The transaction is sent only once.
 	//
-	// Surely nothing was written, and will not be, after ErrConflict (a guard
-	// did not hold at some instant during the call), ErrSessionLost (an
-	// operation names a session that is gone), ErrUnavailable, ErrInvalid and
-	// ErrClosed. ErrAmbiguous: unknown, and what was written may still appear
-	// later. The transaction is sent once.
+	// Nothing was or will be written after ErrConflict (a guard failed at some instant during the
+	// call), ErrSessionLost (an operation names a session that has ended), ErrUnavailable,
+	// ErrInvalid and ErrClosed. After ErrAmbiguous the outcome is unknown, and the write may still
+	// be applied later.
 	Commit(ctx context.Context, txn Txn) (Revision, error)
 
-	// NewSession opens a session that lives for at least the TTL it reports,
-	// counted from before the call was sent. It reports at least what was asked,
-	// and may report more. Whether ttl is possible is checked here: ErrInvalid
-	// says what is allowed. After ErrAmbiguous there may be a session that no
-	// client knows of; it binds no key, and expires.
+	// NewSession opens a session that lives for at least its reported TTL, measured from before the
+	// request was sent. The reported TTL is at least ttl. If ttl is not supported, the error wraps
+	// ErrInvalid and states the allowed range. After ErrAmbiguous, an orphaned session may exist;
+	// it has no keys and expires.
 	//
-	// The session does not end with ctx, and not with the store either.
+	// The session does not end when ctx is done or the Store is closed.
 	NewSession(ctx context.Context, ttl time.Duration) (Session, error)
 
-	// Close releases the connection. It ends watches and the calls that are
-	// under way, and makes later calls fail with ErrClosed. It does not end
-	// sessions: they expire, as they do when the process dies. It is bounded,
-	// also while no server can be reached. Idempotent.
+	// Close closes the connection. It ends watches and calls in progress, and later calls fail with
+	// ErrClosed. Sessions are left to expire, as if the process had died. Close is idempotent and
+	// returns in bounded time even if no server is reachable.
 	Close() error
 }
 
-// HealthReporter is what a Store may implement beyond what it has to: saying what is wrong
-// with the servers of the store before clients feel it. It is found by assertion.
+// HealthReporter is an optional interface for a Store that can report server problems before they
+// affect clients.
 type HealthReporter interface {
-	// Health asks the servers once. There may be no keys under prefix, but the user must be
-	// allowed to read them. What the user has no right to ask for, and what servers of an
-	// older version do not say, is left out. An error says that no server could be asked.
+	// Health queries the servers once. The user must have read permission on prefix, which need not
+	// contain any keys. Checks that the user is not permitted to run, or that older servers do not
+	// support, are skipped. An error means that no server could be queried.
 	Health(ctx context.Context, prefix string) ([]Warning, error)
 }
 
-// Warning is one thing that people must see to.
+// Warning describes a problem that needs an operator's attention.
 type Warning struct {
-	Code string // the same as long as it is the same thing
-	Text string // one sentence: what is wrong, what it leads to, what to do
+	Code string // stable identifier of the problem
+	Text string // one sentence stating the problem, its consequence and the remedy
 }
 
-// Session keeps keys alive. Its keys vanish when it is closed, or when TTL
-// passes without a successful Renew; how much later they vanish is up to the
-// store, earlier they do not, unless an operator ends the session.
+// Session keeps keys alive. Its keys are deleted when it is closed, or when its TTL elapses without
+// a successful Renew. The store may delete them later than that, but never earlier unless an
+// operator ends the session.
 type Session interface {
-	// ID names the session in KV.Session and Op.Session. It proves whose a key
-	// is, which the key's value does not.
+	// ID identifies the session in KV.Session and Op.Session. Unlike a key's value, it proves who
+	// owns the key.
 	ID() SessionID
 
-	// TTL is what one success (of NewSession, of Renew) buys, counted from the
-	// moment of sending.
+	// TTL returns how long a successful NewSession or Renew keeps the session alive, measured from
+	// when the request was sent.
 	TTL() time.Duration
 
-	// Renew makes exactly one attempt. nil proves that the session existed at
-	// the authority after the call was sent; it does not prove that a key which
-	// was bound to it still exists. ErrSessionLost is final: no write under the
-	// session can land any more, and its keys are gone or about to go. Any other
-	// error: unknown, try again while the time bought lasts.
+	// Renew makes exactly one attempt. A nil error guarantees that the session existed in the store
+	// after the request was sent, but not that its keys still exist. ErrSessionLost is permanent:
+	// no write in the session can be applied anymore, and its keys are deleted or about to be.
+	// After any other error the outcome is unknown, and the caller should retry until the TTL runs
+	// out.
 	Renew(ctx context.Context) error
 
-	// Close ends the session and deletes its keys: after nil they are gone (where
-	// the session had been lost before, at the latest a moment later), and no
-	// write under the session can land any more. Idempotent. It must be given a
-	// context that is still alive, not the one whose end is the reason for
-	// closing. After any error the session may live on until it expires; Close
-	// may be called again.
+	// Close ends the session and deletes its keys. After it succeeds, no write in the session can
+	// be applied and the keys are gone, or will be shortly if the session was already lost. Pass a
+	// live context, not the one whose cancellation is the reason for closing. After an error, the
+	// session may remain until it expires. Close is idempotent and may be retried.
 	Close(ctx context.Context) error
 }
 
-// Prover is what a Session may implement beyond what it has to: a renewal and the
-// proof that goes with it, where the store can do both for less than each costs
-// alone. It is found by assertion; lock.Locker makes use of it.
+// Prover is an optional interface for a Session that can renew itself and check guards more cheaply
+// than in two separate calls. lock.Locker uses it when available.
 type Prover interface {
-	// RenewIf is Renew, and then proves that all guards held at one instant.
+	// RenewIf renews the session and then verifies that all guards hold at one instant.
 	//
-	// ErrConflict proves the renewal, and that a guard did not hold. ErrInvalid:
-	// the guards are malformed or too many for one transaction, and what became of
-	// the renewal is unknown. All else is as with Renew, which RenewIf without
-	// guards is.
+	// ErrConflict means that the session was renewed but a guard failed. ErrInvalid means that the
+	// guards are malformed or too many for one transaction, and the outcome of the renewal is
+	// unknown. In all other respects, and without guards, RenewIf behaves like Renew.
 	RenewIf(ctx context.Context, guards []Guard) error
 }

@@ -7,13 +7,12 @@ import (
 	"unicode/utf8"
 )
 
-// MaxKeyLen is the longest key in bytes that every implementation takes.
+// MaxKeyLen is the maximum key length in bytes. Every implementation supports it.
 const MaxKeyLen = 1024
 
-// ValidateKey reports why key cannot name a key, or nil. The rules are what
-// every known store can represent: a path that starts with a slash, has no
-// empty segment, no segment "." or "..", and consists of at most MaxKeyLen
-// bytes of printable UTF-8. The error wraps ErrInvalid.
+// ValidateKey returns an error wrapping ErrInvalid unless every supported store can represent key.
+// A valid key starts with a slash, has no empty, "." or ".." segments, and consists of at most
+// MaxKeyLen bytes of printable UTF-8.
 func ValidateKey(key string) error {
 	if err := validatePath("key", key); err != nil {
 		return err
@@ -26,15 +25,15 @@ func ValidateKey(key string) error {
 		case "":
 			return fmt.Errorf("key %q has an empty segment: %w", key, ErrInvalid)
 		case ".", "..":
-			return fmt.Errorf("key %q has a segment %q, which some stores resolve: %w", key, segment, ErrInvalid)
+			return fmt.Errorf("key %q has a segment %q, which some stores treat as a relative path: %w", key, segment, ErrInvalid)
 		}
 	}
 	return nil
 }
 
-// ValidatePrefix reports why prefix cannot be listed or watched, or nil. A
-// prefix is compared with keys byte by byte: it may end in a slash or in the
-// middle of a segment, and "/" means everything. The error wraps ErrInvalid.
+// ValidatePrefix returns an error wrapping ErrInvalid if prefix cannot be listed or watched.
+// Prefixes are matched bytewise, so a prefix may end with a slash or in the middle of a segment.
+// "/" matches all keys.
 func ValidatePrefix(prefix string) error {
 	if err := validatePath("prefix", prefix); err != nil {
 		return err
@@ -60,9 +59,8 @@ func validatePath(kind, path string) error {
 	return nil
 }
 
-// Validate reports why no store could carry out the transaction, or nil. It
-// finds what is wrong by itself; limits of size and number are the store's.
-// The error wraps ErrInvalid.
+// Validate returns an error wrapping ErrInvalid if the transaction is malformed. Size limits are
+// checked by each store.
 func (t Txn) Validate() error {
 	if len(t.If) == 0 && len(t.Then) == 0 {
 		return fmt.Errorf("transaction has neither a guard nor an operation: %w", ErrInvalid)
@@ -92,9 +90,9 @@ func (g Guard) validate() error {
 	exists := g.Revision != 0 || g.Created != 0
 	switch {
 	case g.Absent && exists:
-		return fmt.Errorf("guard on %q wants the key both absent and written: %w", g.Key, ErrInvalid)
+		return fmt.Errorf("guard on %q sets both Absent and a revision: %w", g.Key, ErrInvalid)
 	case !g.Absent && !exists:
-		return fmt.Errorf("guard on %q says neither absent nor a revision: %w", g.Key, ErrInvalid)
+		return fmt.Errorf("guard on %q sets neither Absent nor a revision: %w", g.Key, ErrInvalid)
 	}
 	return nil
 }

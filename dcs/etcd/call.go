@@ -14,19 +14,18 @@ import (
 	"github.com/pghad/pghad/dcs/internal/outcome"
 )
 
-// call says what is being done, for the wording of its error.
+// call describes an operation for error messages.
 type call struct {
 	name, object string
 	read         bool
-	// limits says how much is sent and how much is possible; it is asked when a
-	// server has found it too much.
+	// limits describes the request size and the configured limits. It is called when a server
+	// rejects the request as invalid.
 	limits func() string
 }
 
-// do makes one call. It returns when the call has an outcome, when ctx ends, or
-// when the store is closed. A login that the server does not accept any more is
-// renewed and the call sent again, once: a refused login is the proof that the
-// call was not carried out.
+// do makes one call and returns when it has an outcome, ctx is done or the store is closed. If the
+// server rejects the auth token, which guarantees that the call was not applied, do logs in again
+// and resends the call once.
 func (s *Store) do(ctx context.Context, c call, rpc func(context.Context) error) error {
 	if err := c.beforeSending(ctx, s.ctx); err != nil {
 		return err
@@ -42,11 +41,11 @@ func (s *Store) do(ctx context.Context, c call, rpc func(context.Context) error)
 	if err == nil {
 		return nil
 	}
-	return c.explain(ctx, s.ctx, sent, err)
+	return c.translate(ctx, s.ctx, sent, err)
 }
 
-// attempt sends the call once. It reports whether the request was handed to a
-// connection, and whether another attempt with a new login is in order.
+// attempt sends the call once. It reports whether the request was written to a connection, and
+// whether it should be retried with a new token.
 func (s *Store) attempt(ctx context.Context, rpc func(context.Context) error) (sent, again bool, err error) {
 	token, err := s.login.get(ctx)
 	if err != nil {
@@ -58,7 +57,7 @@ func (s *Store) attempt(ctx context.Context, rpc func(context.Context) error) (s
 	return mark.Load(), s.login.refused(token, err), err
 }
 
-// beforeSending is the error of a call that need not be begun.
+// beforeSending returns an error if the store is closed or ctx is already done.
 func (c call) beforeSending(ctx, store context.Context) error {
 	switch {
 	case store.Err() != nil:
@@ -70,40 +69,40 @@ func (c call) beforeSending(ctx, store context.Context) error {
 	}
 }
 
-// explain turns what gRPC or etcd said into an error of package dcs.
-func (c call) explain(ctx, store context.Context, sent bool, err error) error {
-	meaning := judge(err, sent)
-	proof, detail := meaning.proof, rpctypes.ErrorDesc(err)
-	if meaning.advice != "" {
-		detail += "; " + meaning.advice
+// translate converts a gRPC or etcd error into an error of package dcs.
+func (c call) translate(ctx, store context.Context, sent bool, err error) error {
+	class := classify(err, sent)
+	sentinel, detail := class.sentinel, rpctypes.ErrorDesc(err)
+	if class.hint != "" {
+		detail += "; " + class.hint
 	}
-	if c.limits != nil && errors.Is(proof, dcs.ErrInvalid) {
+	if c.limits != nil && errors.Is(sentinel, dcs.ErrInvalid) {
 		detail += "; " + c.limits()
 	}
-	if c.read && !errors.Is(proof, dcs.ErrInvalid) && !errors.Is(proof, dcs.ErrDenied) {
-		proof = dcs.ErrUnavailable
+	if c.read && !errors.Is(sentinel, dcs.ErrInvalid) && !errors.Is(sentinel, dcs.ErrDenied) {
+		sentinel = dcs.ErrUnavailable
 	}
-	interrupted := errors.Is(proof, dcs.ErrAmbiguous) || errors.Is(proof, dcs.ErrUnavailable)
+	interrupted := errors.Is(sentinel, dcs.ErrAmbiguous) || errors.Is(sentinel, dcs.ErrUnavailable)
 	cause := outcome.Cause(ctx)
 	switch {
 	case interrupted && store.Err() != nil && (c.read || !sent):
-		proof = dcs.ErrClosed
+		sentinel = dcs.ErrClosed
 	case interrupted && cause != nil && c.read:
 		return fmt.Errorf("%s %s: %w (%s)", c.name, c.object, cause, detail)
 	case interrupted && cause != nil:
-		return fmt.Errorf("%s %s: %w: %w (%s)", c.name, c.object, proof, cause, detail)
+		return fmt.Errorf("%s %s: %w: %w (%s)", c.name, c.object, sentinel, cause, detail)
 	}
-	return fmt.Errorf("%s %s: %w: %s", c.name, c.object, proof, detail)
+	return fmt.Errorf("%s %s: %w: %s", c.name, c.object, sentinel, detail)
 }
 
-// sentMark is set once the message of a call has been handed to a connection,
-// from where it may reach a server whatever happens afterwards.
+// sentMark is set once a request has been written to a connection. From then on it may reach a
+// server, whatever happens afterwards.
 type sentMark struct{ atomic.Bool }
 
 type sentKey struct{}
 
-// sentObserver sets the marks. gRPC reports an outgoing payload exactly when
-// the transport has taken it, before the call can return.
+// sentObserver sets each call's sentMark. gRPC reports an outgoing payload as soon as the transport
+// accepts it, before the call can return.
 type sentObserver struct{}
 
 var _ stats.Handler = sentObserver{}

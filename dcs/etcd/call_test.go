@@ -26,7 +26,7 @@ import (
 	"github.com/pghad/pghad/dcs/etcd"
 )
 
-// fakeServer speaks etcd's protocol, answers every call alike and counts them.
+// fakeServer is an etcd gRPC server that gives the same answer to every call and counts the calls.
 type fakeServer struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedLeaseServer
@@ -34,13 +34,14 @@ type fakeServer struct {
 	pb.UnimplementedMaintenanceServer
 	calls  atomic.Int64
 	answer func(ctx context.Context) error
-	// header says under whose leader each answer is given; nil: under nobody's.
+	// header returns the header of each response, including the Raft term. If it is nil, the header
+	// is empty.
 	header func() *pb.ResponseHeader
-	// follow answers the n-th watch, whose request has been received.
+	// follow serves the nth watch after its request has been received.
 	follow func(n int64, stream pb.Watch_WatchServer) error
-	// watched counts the watches, connected the connections.
+	// Number of watches and connections.
 	watched, connected atomic.Int64
-	// status is what the server says of itself; nil: this user may not ask.
+	// status is the response to Status. If it is nil, permission is denied.
 	status *pb.StatusResponse
 }
 
@@ -107,8 +108,7 @@ func (f *fakeServer) Watch(stream pb.Watch_WatchServer) error {
 	return f.follow(f.watched.Add(1), stream)
 }
 
-// startFake serves f on a loopback port. The server is returned so that a test
-// can end it early.
+// startFake serves f on a loopback port. It returns the server so that a test can stop it early.
 func startFake(t *testing.T, f *fakeServer) (*grpc.Server, string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -116,7 +116,7 @@ func startFake(t *testing.T, f *fakeServer) (*grpc.Server, string) {
 	return serveFake(t, f, l), l.Addr().String()
 }
 
-// serveFake serves f on connections that may be waiting already.
+// serveFake serves f on l, which may already have pending connections.
 func serveFake(t *testing.T, f *fakeServer, l net.Listener) *grpc.Server {
 	t.Helper()
 	server := grpc.NewServer(grpc.StatsHandler(f))
@@ -143,11 +143,10 @@ func open(t *testing.T, cfg etcd.Config) *etcd.Store {
 	return s
 }
 
-// answers is every answer that a server can give, with what it proves about a
-// write.
+// answers lists every error that a server can return, with the dcs error expected for a write.
 func answers() []answer {
 	return []answer{
-		// The server's own words that prove that nothing was done.
+		// Server errors that guarantee that nothing was applied.
 		{rpctypes.ErrGRPCLeaseNotFound, dcs.ErrSessionLost},
 		{rpctypes.ErrGRPCEmptyKey, dcs.ErrInvalid},
 		{rpctypes.ErrGRPCTooManyOps, dcs.ErrInvalid},
@@ -171,7 +170,7 @@ func answers() []answer {
 		{rpctypes.ErrGRPCUserNotFound, dcs.ErrDenied},
 		{rpctypes.ErrGRPCAuthNotEnabled, dcs.ErrUnavailable},
 		{status.Error(codes.Unknown, "raft proposal dropped"), dcs.ErrUnavailable},
-		// Said after the write may have been proposed, or by anything between.
+		// Errors that may be returned after the write was proposed, or by an intermediary.
 		{rpctypes.ErrGRPCNoSpace, dcs.ErrAmbiguous},
 		{rpctypes.ErrGRPCStopped, dcs.ErrAmbiguous},
 		{rpctypes.ErrGRPCLeaderChanged, dcs.ErrAmbiguous},
@@ -214,7 +213,7 @@ func answers() []answer {
 		{rpctypes.ErrGRPCClusterVersionUnavailable, dcs.ErrAmbiguous},
 		{rpctypes.ErrGRPCDowngradeInProcess, dcs.ErrAmbiguous},
 		{rpctypes.ErrGRPCNoInflightDowngrade, dcs.ErrAmbiguous},
-		// Said by gRPC itself, by proxies, or by nobody yet.
+		// Errors from gRPC itself or from proxies, and errors that are not known yet.
 		{status.Error(codes.Unavailable, "transport is closing"), dcs.ErrAmbiguous},
 		{status.Error(codes.Canceled, "canceled"), dcs.ErrAmbiguous},
 		{status.Error(codes.DeadlineExceeded, "too late"), dcs.ErrAmbiguous},
@@ -222,9 +221,9 @@ func answers() []answer {
 		{status.Error(codes.Internal, "stream terminated"), dcs.ErrAmbiguous},
 		{status.Error(codes.ResourceExhausted, "slow down"), dcs.ErrAmbiguous},
 		{status.Error(codes.Unimplemented, "unknown method"), dcs.ErrAmbiguous},
-		{status.Error(codes.PermissionDenied, "says a proxy"), dcs.ErrAmbiguous},
-		{status.Error(codes.Unauthenticated, "says a proxy"), dcs.ErrAmbiguous},
-		{status.Error(codes.InvalidArgument, "says a later version"), dcs.ErrAmbiguous},
+		{status.Error(codes.PermissionDenied, "from a proxy"), dcs.ErrAmbiguous},
+		{status.Error(codes.Unauthenticated, "from a proxy"), dcs.ErrAmbiguous},
+		{status.Error(codes.InvalidArgument, "from a later version"), dcs.ErrAmbiguous},
 		{status.Error(codes.DataLoss, "lost"), dcs.ErrAmbiguous},
 		{status.Error(codes.Aborted, "aborted"), dcs.ErrAmbiguous},
 	}
@@ -235,9 +234,8 @@ type answer struct {
 	write  error
 }
 
-// TestVerdicts lets a server give each answer, and looks at what a write and a
-// read make of it.
-func TestVerdicts(t *testing.T) {
+// TestErrorClassification verifies how each server error is reported for a write and for a read.
+func TestErrorClassification(t *testing.T) {
 	t.Parallel()
 	for _, tc := range answers() {
 		t.Run(rpctypes.ErrorDesc(tc.answer), func(t *testing.T) {
@@ -248,7 +246,7 @@ func TestVerdicts(t *testing.T) {
 
 			_, err := dcs.Put(t.Context(), s, "/k", nil)
 			requireOnly(t, err, tc.write)
-			require.EqualValues(t, 1, f.calls.Load(), "a write is sent once")
+			require.EqualValues(t, 1, f.calls.Load(), "a write must be sent only once")
 			require.Equal(t, !errors.Is(tc.write, dcs.ErrAmbiguous), dcs.SurelyNotDone(err))
 
 			read := dcs.ErrUnavailable
@@ -257,14 +255,14 @@ func TestVerdicts(t *testing.T) {
 			}
 			_, err = s.Get(t.Context(), "/k")
 			requireOnly(t, err, read)
-			require.EqualValues(t, 2, f.calls.Load(), "a read is sent once")
+			require.EqualValues(t, 2, f.calls.Load(), "a read must be sent only once")
 		})
 	}
 }
 
-// TestEveryAnswerOfEtcdIsRuled looks up, in the client's source, what servers can
-// say: a new answer of a later version has to be thought about.
-func TestEveryAnswerOfEtcdIsRuled(t *testing.T) {
+// TestEveryEtcdErrorIsClassified scans the client's source for server errors, so that an error
+// added in a later version must be classified.
+func TestEveryEtcdErrorIsClassified(t *testing.T) {
 	t.Parallel()
 	const path = "go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	dir, err := exec.Command("go", "list", "-f", "{{.Dir}}", path).Output()
@@ -278,30 +276,30 @@ func TestEveryAnswerOfEtcdIsRuled(t *testing.T) {
 	found := regexp.MustCompile(`(ErrGRPC\w+)\s*=\s*status\.Error\(codes\.\w+, "([^"]+)"\)`).FindAllStringSubmatch(string(source), -1)
 	require.Greater(t, len(found), 50)
 	for _, f := range found {
-		require.True(t, etcd.Ruled(f[2]), "%s is not in the table of verdicts", f[1])
-		require.True(t, tested[f[2]], "the verdict on %s is not tested", f[1])
+		require.True(t, etcd.Classified(f[2]), "%s is missing from errorClasses", f[1])
+		require.True(t, tested[f[2]], "the classification of %s is not tested", f[1])
 	}
 }
 
-// TestAdvice: what a person can mend is said.
-func TestAdvice(t *testing.T) {
+// TestErrorHints verifies that errors that an operator can fix include a hint.
+func TestErrorHints(t *testing.T) {
 	t.Parallel()
-	for answer, says := range map[error]string{
+	for answer, want := range map[error]string{
 		rpctypes.ErrGRPCNoSpace:          "compact and defragment",
 		rpctypes.ErrGRPCPermissionDenied: "grant a role",
 		rpctypes.ErrGRPCAuthFailed:       "check the user name",
 		rpctypes.ErrGRPCUserEmpty:        "configure a user name",
-		rpctypes.ErrGRPCRequestTooLarge:  "sent were 3 bytes of keys and values in 1 operations and 0 conditions, and this client takes 1572864 bytes and 128 of each for possible",
+		rpctypes.ErrGRPCRequestTooLarge:  "the request had 3 bytes of keys and values in 1 operations and 0 conditions, and the client's limits are 1572864 bytes and 128 operations",
 		rpctypes.ErrGRPCTooManyOps:       "in 1 operations",
 	} {
 		f := &fakeServer{answer: func(context.Context) error { return answer }}
 		_, endpoint := startFake(t, f)
 		_, err := dcs.Put(t.Context(), open(t, etcd.Config{Endpoints: []string{endpoint}}), "/k", []byte("v"))
-		require.ErrorContains(t, err, says)
+		require.ErrorContains(t, err, want)
 	}
 }
 
-// requireOnly requires that err wraps this error of package dcs and no other.
+// requireOnly asserts that err wraps want and no other sentinel of package dcs.
 func requireOnly(t *testing.T, err, want error) {
 	t.Helper()
 	for _, sentinel := range []error{
@@ -315,7 +313,8 @@ func requireOnly(t *testing.T, err, want error) {
 	}
 }
 
-// TestEveryCallIsSentOnce is about the answer that etcd's client would repeat.
+// TestEveryCallIsSentOnce verifies that session calls are not retried after an error that etcd's
+// own client would retry.
 func TestEveryCallIsSentOnce(t *testing.T) {
 	t.Parallel()
 	var answer atomic.Value
@@ -349,28 +348,28 @@ func TestEveryCallIsSentOnce(t *testing.T) {
 	require.NoError(t, session.Close(t.Context()))
 }
 
-// TestRenewalUnderADeposedLeader: what renews, and what is read afterwards, are
-// answered under the same leader, or the renewal was not worth anything.
-func TestRenewalUnderADeposedLeader(t *testing.T) {
+// TestRenewalUnderDeposedLeader verifies that a renewal succeeds only if the keep-alive and the
+// following read are answered in the same Raft term.
+func TestRenewalUnderDeposedLeader(t *testing.T) {
 	t.Parallel()
 	guards := []dcs.Guard{dcs.At("/k", 1)}
 	for name, tc := range map[string]struct {
 		guards []dcs.Guard
-		terms  []uint64 // of one answer after the other
-		denied bool     // the user may read nothing
+		terms  []uint64 // Raft term of each response, in order
+		denied bool     // the user has no read permission
 		want   error
 	}{
-		"alone, the same":              {nil, []uint64{3, 3}, false, nil},
-		"alone, another":               {nil, []uint64{3, 4}, false, dcs.ErrUnavailable},
-		"with guards, the same":        {guards, []uint64{3, 3}, false, nil},
-		"with guards, another":         {guards, []uint64{3, 4}, false, dcs.ErrUnavailable},
-		"nothing readable, the same":   {nil, []uint64{3, 3, 3}, true, nil},
-		"nothing readable, another":    {nil, []uint64{3, 3, 4}, true, dcs.ErrUnavailable},
-		"guards that are not readable": {guards, []uint64{3, 3}, true, dcs.ErrDenied},
+		"no guards, same term":   {nil, []uint64{3, 3}, false, nil},
+		"no guards, new term":    {nil, []uint64{3, 4}, false, dcs.ErrUnavailable},
+		"guards, same term":      {guards, []uint64{3, 3}, false, nil},
+		"guards, new term":       {guards, []uint64{3, 4}, false, dcs.ErrUnavailable},
+		"read denied, same term": {nil, []uint64{3, 3, 3}, true, nil},
+		"read denied, new term":  {nil, []uint64{3, 3, 4}, true, dcs.ErrUnavailable},
+		"guards denied":          {guards, []uint64{3, 3}, true, dcs.ErrDenied},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			const read = 3 // after the session was opened, and renewed
+			const read = 3 // the read follows the grant and the keep-alive
 			var answers atomic.Int64
 			f := &fakeServer{header: func() *pb.ResponseHeader {
 				return &pb.ResponseHeader{RaftTerm: tc.terms[answers.Add(1)-1]}
@@ -394,14 +393,15 @@ func TestRenewalUnderADeposedLeader(t *testing.T) {
 			}
 			requireOnly(t, err, tc.want)
 			if !tc.denied || tc.guards == nil {
-				require.ErrorContains(t, err, "the leader of etcd has changed meanwhile (term 3, now 4)")
+				require.ErrorContains(t, err, "leader changed during the renewal (term 3 to 4)")
 			}
 		})
 	}
 }
 
-// TestOutcomeOfAnInterruptedCall interrupts calls that the server has received.
-func TestOutcomeOfAnInterruptedCall(t *testing.T) {
+// TestInterruptedCall verifies the errors of calls that are interrupted after the server has
+// received them.
+func TestInterruptedCall(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name      string
@@ -410,7 +410,7 @@ func TestOutcomeOfAnInterruptedCall(t *testing.T) {
 		read      error
 	}{
 		{
-			"context ends",
+			"context canceled",
 			func(cancel context.CancelFunc, _ *grpc.Server, _ *etcd.Store) { cancel() },
 			dcs.ErrAmbiguous, context.Canceled,
 		},
@@ -469,15 +469,15 @@ func TestOutcomeOfAnInterruptedCall(t *testing.T) {
 	}
 }
 
-// TestUnreachableServerIsToldByTheContext calls servers that never take a
-// request: what was not handed to a connection is surely not done.
-func TestUnreachableServerIsToldByTheContext(t *testing.T) {
+// TestUnreachableServer verifies that a write that never reached a connection is reported as
+// definitely not applied.
+func TestUnreachableServer(t *testing.T) {
 	t.Parallel()
-	silent, err := net.Listen("tcp", "127.0.0.1:0") // takes connections and never says a word
+	unresponsive, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections but never responds
 	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, silent.Close()) })
+	t.Cleanup(func() { require.NoError(t, unresponsive.Close()) })
 
-	for name, address := range map[string]string{"silent": silent.Addr().String(), "refusing": "127.0.0.1:1"} {
+	for name, address := range map[string]string{"silent": unresponsive.Addr().String(), "refusing": "127.0.0.1:1"} {
 		for _, user := range []string{"", "root"} {
 			t.Run(name+" "+user, func(t *testing.T) {
 				t.Parallel()
@@ -498,44 +498,45 @@ func TestUnreachableServerIsToldByTheContext(t *testing.T) {
 	}
 }
 
-// TestCloseEndsAWaitForAConnection closes a store whose call waits in vain.
-func TestCloseEndsAWaitForAConnection(t *testing.T) {
+// TestCloseInterruptsConnecting verifies that Close interrupts a call that is waiting for a
+// connection.
+func TestCloseInterruptsConnecting(t *testing.T) {
 	t.Parallel()
-	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	unresponsive, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	defer func() { require.NoError(t, silent.Close()) }()
-	s := open(t, etcd.Config{Endpoints: []string{silent.Addr().String()}})
+	defer func() { require.NoError(t, unresponsive.Close()) }()
+	s := open(t, etcd.Config{Endpoints: []string{unresponsive.Addr().String()}})
 	result := make(chan error, 1)
 	go func() {
 		_, err := dcs.Put(t.Context(), s, "/k", nil)
 		result <- err
 	}()
-	conn, err := silent.Accept() // the call is under way
+	conn, err := unresponsive.Accept() // the call has started
 	require.NoError(t, err)
 	require.NoError(t, s.Close())
 	requireOnly(t, <-result, dcs.ErrClosed)
 	require.NoError(t, conn.Close())
 }
 
-func TestOpenRefusesAWrongConfig(t *testing.T) {
+func TestOpenRejectsInvalidConfig(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		cfg  etcd.Config
-		says string
+		want string
 	}{
 		{etcd.Config{}, "at least one endpoint"},
-		{etcd.Config{Endpoints: []string{""}}, "want http://HOST:PORT"},
-		{etcd.Config{Endpoints: []string{"::::"}}, "want http://HOST:PORT"},
-		{etcd.Config{Endpoints: []string{"ftp://a:1"}}, "want http://HOST:PORT"},
+		{etcd.Config{Endpoints: []string{""}}, "expected http://HOST:PORT"},
+		{etcd.Config{Endpoints: []string{"::::"}}, "expected http://HOST:PORT"},
+		{etcd.Config{Endpoints: []string{"ftp://a:1"}}, "expected http://HOST:PORT"},
 		{etcd.Config{Endpoints: []string{"a:1"}, DialTimeout: -1}, "negative"},
 		{etcd.Config{Endpoints: []string{"a:1"}, MaxTxnOps: -1}, "negative"},
-		{etcd.Config{Endpoints: []string{"a:1"}, Username: "u"}, "both or not at all"},
-		{etcd.Config{Endpoints: []string{"https://a:1", "http://b:1"}}, "differ in security"},
-		{etcd.Config{Endpoints: []string{"http://a:1"}, TLS: &tls.Config{MinVersion: tls.VersionTLS12}}, "write https"},
+		{etcd.Config{Endpoints: []string{"a:1"}, Username: "u"}, "must be set together"},
+		{etcd.Config{Endpoints: []string{"https://a:1", "http://b:1"}}, "mix https and plain"},
+		{etcd.Config{Endpoints: []string{"http://a:1"}, TLS: &tls.Config{MinVersion: tls.VersionTLS12}}, "use https"},
 	} {
 		_, err := etcd.Open(t.Context(), tc.cfg)
 		require.ErrorIs(t, err, dcs.ErrInvalid)
-		require.ErrorContains(t, err, tc.says)
+		require.ErrorContains(t, err, tc.want)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

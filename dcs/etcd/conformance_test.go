@@ -23,20 +23,20 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// cluster is real servers, and clients that reach each by a way of their own
-// that can be cut.
+// cluster is a set of real etcd servers. Each client connects through its own proxies, which can
+// inject faults.
 type cluster struct {
 	servers *testbed.EtcdCluster
 
-	mu   sync.Mutex
-	ways map[string][]*testbed.Proxy // by the clients' name
+	mu      sync.Mutex
+	proxies map[string][]*testbed.Proxy // by client name
 }
 
 func newCluster(t *testing.T, binary string, members int) *cluster {
 	t.Helper()
 	return &cluster{
 		servers: testbed.StartEtcdCluster(t, testbed.EtcdConfig{Binary: binary}, members),
-		ways:    map[string][]*testbed.Proxy{},
+		proxies: map[string][]*testbed.Proxy{},
 	}
 }
 
@@ -44,20 +44,20 @@ func (c *cluster) Client(tb testing.TB, name string) (dcs.Store, clock.Clock) {
 	tb.Helper()
 	var endpoints []string
 	for _, server := range c.servers.Members() {
-		way, err := testbed.NewProxy(server.Address(), answersOfHTTP2)
+		proxy, err := testbed.NewProxy(server.Address(), http2ResponseCounter)
 		require.NoError(tb, err)
 		c.mu.Lock()
-		c.ways[name] = append(c.ways[name], way)
+		c.proxies[name] = append(c.proxies[name], proxy)
 		c.mu.Unlock()
 		tb.Cleanup(func() {
 			c.mu.Lock()
-			c.ways[name] = slices.DeleteFunc(c.ways[name], func(other *testbed.Proxy) bool { return other == way })
+			c.proxies[name] = slices.DeleteFunc(c.proxies[name], func(other *testbed.Proxy) bool { return other == proxy })
 			c.mu.Unlock()
-			if err := way.Close(); err != nil {
-				tb.Errorf("close the way of client %s: %v", name, err)
+			if err := proxy.Close(); err != nil {
+				tb.Errorf("could not close the proxy of client %s: %v", name, err)
 			}
 		})
-		endpoints = append(endpoints, way.Address())
+		endpoints = append(endpoints, proxy.Address())
 	}
 	s, err := etcd.Open(tb.Context(), etcd.Config{Endpoints: endpoints})
 	require.NoError(tb, err)
@@ -66,12 +66,12 @@ func (c *cluster) Client(tb testing.TB, name string) (dcs.Store, clock.Clock) {
 
 func (c *cluster) True() clock.Clock { return clock.New() }
 
-// each does something to all ways of the clients of a name.
+// each calls do for every proxy of the named client.
 func (c *cluster) each(client string, do func(*testbed.Proxy)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, way := range c.ways[client] {
-		do(way)
+	for _, proxy := range c.proxies[client] {
+		do(proxy)
 	}
 }
 
@@ -81,7 +81,7 @@ func (c *cluster) Heal(client string)      { c.each(client, (*testbed.Proxy).Hea
 func (c *cluster) DropReplies(client string) <-chan struct{} {
 	dropped := make(chan struct{})
 	tell := sync.OnceFunc(func() { close(dropped) })
-	c.each(client, func(way *testbed.Proxy) { way.DropReplies(tell) })
+	c.each(client, func(proxy *testbed.Proxy) { proxy.DropReplies(tell) })
 	return dropped
 }
 
@@ -101,7 +101,7 @@ func (c *cluster) KillLeader(ctx context.Context) error {
 
 func (c *cluster) Restore(ctx context.Context) error { return c.servers.Start(ctx) }
 
-// admin does what an operator does, on the way that clients do not take.
+// admin runs an administrative operation, bypassing the proxies.
 func (c *cluster) admin(do func(*clientv3.Client) error) error {
 	client, err := clientv3.New(clientv3.Config{Endpoints: c.servers.Endpoints(), Logger: zap.NewNop()})
 	if err != nil {
@@ -132,10 +132,10 @@ func (c *cluster) Compact(ctx context.Context) error {
 	})
 }
 
-// several is a cluster of more than one member.
-type several struct{ *cluster }
+// multiMember is a cluster with more than one member.
+type multiMember struct{ *cluster }
 
-func (c several) KillFollower(ctx context.Context) error {
+func (c multiMember) KillFollower(ctx context.Context) error {
 	_, others, err := c.servers.Leader(ctx)
 	if err != nil {
 		return err
@@ -150,15 +150,14 @@ var (
 	_ dcstest.LeaderKiller   = (*cluster)(nil)
 	_ dcstest.SessionExpirer = (*cluster)(nil)
 	_ dcstest.Compacter      = (*cluster)(nil)
-	_ dcstest.FollowerKiller = several{}
+	_ dcstest.FollowerKiller = multiMember{}
 )
 
-// answersOfHTTP2 makes a counter of the answers to calls in what a server sends:
-// frames with data, or with the headers that end a stream. Others belong to the
-// connection.
-func answersOfHTTP2() func([]byte) int {
+// http2ResponseCounter returns a function that counts the RPC responses in a server's output. These
+// are DATA frames and HEADERS frames that end a stream; other frames only manage the connection.
+func http2ResponseCounter() func([]byte) int {
 	const header, data, headers, endStream = 9, 0x0, 0x1, 0x1
-	var frame []byte // what is there of the frame that began last
+	var frame []byte // bytes of the incomplete last frame
 	return func(piece []byte) (answers int) {
 		frame = append(frame, piece...)
 		for len(frame) >= header {
@@ -178,7 +177,7 @@ func answersOfHTTP2() func([]byte) int {
 
 var traits = dcstest.Traits{
 	MinTTL: time.Second,
-	// etcd looks for expired leases twice a second.
+	// etcd checks for expired leases twice per second.
 	Linger:     2*time.Second + dcstest.RealTimeSlack,
 	MaxValue:   1 << 20,
 	MaxTxnKeys: etcd.DefaultMaxTxnOps,
@@ -205,9 +204,9 @@ func TestConformanceOfThreeMembers(t *testing.T) {
 	for name, binary := range versions {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := several{newCluster(t, binary(t), 3)}
-			dcstest.Run(t, dcstest.Harness[several]{
-				New:    func(*testing.T) several { return c },
+			c := multiMember{newCluster(t, binary(t), 3)}
+			dcstest.Run(t, dcstest.Harness[multiMember]{
+				New:    func(*testing.T) multiMember { return c },
 				Traits: traits,
 				Lock:   lockertest.Contend,
 			})

@@ -1,64 +1,56 @@
-// Package etcd implements dcs over etcd 3.4 and newer.
+// Package etcd implements dcs.Store on etcd 3.4 and later.
 //
-// Connection, balancing and credentials are those of etcd's client; the calls
-// themselves are sent one by one, without the client's retries. What the
-// client does beyond that is not used: its concurrency package can report a
-// won election to a node that holds nothing, its KeepAliveOnce repeats itself
-// without a pause while a server is away, and its watcher hides the loss of
-// contact.
+// It uses etcd's client for connections, load balancing and credentials, but sends each call
+// itself, without the client's retries. The client's higher-level features are not used: its
+// concurrency package can report an election as won by a node that holds nothing, KeepAliveOnce
+// retries without a delay while a server is down, and its watcher hides disconnections.
 //
-// A Store makes connections of its own, also where a program has a client already: give it the endpoints, TLS and login of that
-// client's configuration. It has to see which requests were sent, and chooses the member that each goes to.
+// A Store opens its own connections, because it must observe which requests were sent and choose
+// the member for each. A program that already has an etcd client should pass the same endpoints,
+// TLS settings and credentials.
 //
 // # Mapping
 //
-// A revision is etcd's modification revision, a creation its creation
-// revision, a session a lease, with the lease's number in hexadecimal as id.
-// A prefix is a range. Reads are linearizable; every call demands that the
-// member that answers has a leader.
+// Revision is etcd's mod revision and Created is its create revision. A session is an etcd lease,
+// identified by the lease ID in hexadecimal. A prefix is a key range. Reads are linearizable, and
+// every call requires the responding member to have a leader.
 //
 // # Outcomes
 //
-// A call waits for a connection as long as its context lives. Whether the
-// request was handed to a connection is observed, not guessed: what was not
-// handed over is surely not done. After that only the server's own words prove
-// that nothing was done, and not all of them do: one table (verdicts) says which.
-// Everything else is dcs.ErrAmbiguous.
+// A call waits for a connection until its context is done. The Store observes whether each request
+// was written to a connection; if it was not, it definitely was not applied. Once it was written,
+// only certain server errors guarantee that, as listed in errorClasses. All other errors are
+// reported as dcs.ErrAmbiguous.
 //
 // # Renewals
 //
-// A renewal is a keep-alive with a linearizable read after it, which can be that of
-// guards (see dcs.Prover), and counts only if both are answered under the same
-// leader. In etcd before 3.4.31 and 3.5.13 a leader that stood still answers a
-// keep-alive when it wakes, although the others have had another leader meanwhile,
-// which knows nothing of it. The same versions let it end leases then that have
-// been renewed without it, against which a client can do nothing. And in etcd
-// before 3.4.42, 3.5.28 and 3.6.9 such a leader can answer a linearizable read with
-// old data. Where members can stand still for long, as virtual machines do, use a
-// newer etcd.
+// A renewal is a keep-alive followed by a linearizable read, which can also check guards (see
+// dcs.Prover). It succeeds only if both are answered in the same Raft term. Before etcd 3.4.31 and
+// 3.5.13, a paused leader answers a keep-alive when it resumes, even though the other members have
+// elected a new leader that is unaware of the renewal. In those versions it can also revoke leases
+// that were renewed while it was paused, which a client cannot prevent. Before etcd 3.4.42, 3.5.28
+// and 3.6.9, such a leader can also answer a linearizable read with stale data. If members can be
+// paused for long periods, as virtual machines can, use a newer etcd.
 //
-// The read also compares what the watches of the Store have delivered with what is there, and so says as of when that is
-// true (dcs.Update.AsOf).
+// The same read checks whether the Store's watches are up to date, and sets dcs.Update.AsOf if they
+// are.
 //
 // # Space
 //
-// An etcd that is never compacted takes no writes once its database is full. Store
-// is a dcs.HealthReporter, which warns of that.
+// An etcd that is never compacted rejects writes once its database is full. Store implements
+// dcs.HealthReporter and warns about this.
 //
-// # Several members
+// # Multiple members
 //
-// All calls go to one member, the first of the endpoints that is connected, until
-// it does not answer a call before its context's deadline, or says that it cannot
-// serve; then to the next one, and so on in turn. So a member that refuses
-// connections is met by no call, and one that is silent (its machine has stopped,
-// the network loses everything) by those that are under way, whose outcome is
-// unknown. It is the caller's to make them again: nothing is retried here. Watches
-// move along.
+// All calls go to the first connected endpoint, until that member misses a call's deadline or
+// reports that it cannot serve. Calls then move to the next endpoint in round-robin order, and so
+// do watches. A member that refuses connections therefore affects no calls. An unresponsive member
+// (a stopped host, or a network that drops packets) affects only the calls in progress, whose
+// outcome is unknown. The caller must retry them.
 //
-// # Login
+// # Authentication
 //
-// With a user name, the first call logs in. A server gives a token that it
-// forgets after a while, when it is restarted, and when users or roles are
-// changed. A call that is refused for its token has not been carried out; it logs
-// in again and is sent a second time, once.
+// If a user name is configured, the first call logs in. The server invalidates the resulting token
+// after a timeout, on restart, and when users or roles change. A call that is rejected because of
+// its token was not applied, so the Store logs in again and resends it once.
 package etcd

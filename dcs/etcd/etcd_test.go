@@ -17,12 +17,12 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// patience bounds waits for events that do come.
-const patience = 60 * time.Second
+// testTimeout limits waits for events that are expected to occur.
+const testTimeout = 60 * time.Second
 
 func await(t *testing.T, updates <-chan dcs.Update, want func(dcs.Update) bool) dcs.Update {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	for {
 		select {
@@ -32,12 +32,12 @@ func await(t *testing.T, updates <-chan dcs.Update, want func(dcs.Update) bool) 
 				return u
 			}
 		case <-ctx.Done():
-			require.NoError(t, ctx.Err(), "waiting for a watch")
+			require.NoError(t, ctx.Err(), "timed out waiting for a watch update")
 		}
 	}
 }
 
-// within makes a context for one request.
+// within returns a context with a timeout for one request.
 func within(t *testing.T, d time.Duration) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
@@ -45,7 +45,7 @@ func within(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// admin is etcd's own client, for what an operator does.
+// admin returns etcd's own client for administrative operations.
 func admin(t *testing.T, server *testbed.EtcdServer, cfg clientv3.Config) *clientv3.Client {
 	t.Helper()
 	cfg.Endpoints, cfg.Logger = server.Endpoints(), zap.NewNop()
@@ -55,7 +55,7 @@ func admin(t *testing.T, server *testbed.EtcdServer, cfg clientv3.Config) *clien
 	return client
 }
 
-func TestServerRestartsUnderAStore(t *testing.T) {
+func TestServerRestart(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
 	s := open(t, etcd.Config{Endpoints: server.Endpoints()})
@@ -76,8 +76,8 @@ func TestServerRestartsUnderAStore(t *testing.T) {
 	require.NoError(t, server.Start(t.Context()))
 	u = await(t, updates, func(u dcs.Update) bool { return u.Err == nil })
 	require.Len(t, u.KVs, 1)
-	require.NoError(t, session.Renew(within(t, patience)), "the session has survived")
-	kv, err := s.Get(within(t, patience), "/k")
+	require.NoError(t, session.Renew(within(t, testTimeout)), "the session must survive the restart")
+	kv, err := s.Get(within(t, testTimeout), "/k")
 	require.NoError(t, err)
 	require.Equal(t, rev, kv.Created)
 
@@ -86,9 +86,8 @@ func TestServerRestartsUnderAStore(t *testing.T) {
 	await(t, updates, func(u dcs.Update) bool { return len(u.KVs) == 1 && u.KVs[0].Revision == last })
 }
 
-// TestMovedKeyKeepsItsLease: revoking a lease deletes the keys that are attached
-// to it. A key that was written under another lease since is not, also for a
-// server that has read its keys back from disk.
+// TestMovedKeyKeepsItsLease verifies that revoking a lease does not delete a key that was moved to
+// another lease, even after the server has reloaded its keys from disk.
 func TestMovedKeyKeepsItsLease(t *testing.T) {
 	t.Parallel()
 	for _, restart := range []bool{false, true} {
@@ -111,19 +110,19 @@ func TestMovedKeyKeepsItsLease(t *testing.T) {
 				require.NoError(t, server.Kill())
 				require.NoError(t, server.Start(t.Context()))
 			}
-			require.NoError(t, first.Close(within(t, patience)))
-			kv, err := s.Get(within(t, patience), "/k")
+			require.NoError(t, first.Close(within(t, testTimeout)))
+			kv, err := s.Get(within(t, testTimeout), "/k")
 			require.NoError(t, err)
 			require.Equal(t, token, kv.Created)
 			require.Equal(t, second.ID(), kv.Session)
-			require.NoError(t, second.Close(within(t, patience)))
-			_, err = s.Get(within(t, patience), "/k")
+			require.NoError(t, second.Close(within(t, testTimeout)))
+			_, err = s.Get(within(t, testTimeout), "/k")
 			require.ErrorIs(t, err, dcs.ErrNotFound)
 		})
 	}
 }
 
-func TestFrozenServerHangsNobody(t *testing.T) {
+func TestFrozenServer(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
 	s := open(t, etcd.Config{Endpoints: server.Endpoints()})
@@ -142,10 +141,10 @@ func TestFrozenServerHangsNobody(t *testing.T) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 
 	require.NoError(t, server.Resume())
-	require.NoError(t, session.Renew(within(t, patience)))
-	kv, err := s.Get(within(t, patience), "/k")
+	require.NoError(t, session.Renew(within(t, testTimeout)))
+	kv, err := s.Get(within(t, testTimeout), "/k")
 	require.NoError(t, err)
-	t.Logf("the write of unknown outcome has landed: %t", kv.Revision != rev)
+	t.Logf("the write with an unknown outcome was applied: %t", kv.Revision != rev)
 }
 
 func TestWatchSurvivesCompaction(t *testing.T) {
@@ -156,39 +155,39 @@ func TestWatchSurvivesCompaction(t *testing.T) {
 	updates := s.Watch(t.Context(), "/")
 	await(t, updates, func(u dcs.Update) bool { return u.Err == nil })
 
-	// While the server is away nobody follows; what was missed is compacted
-	// away before the watch is back, or shortly after. Either way it goes on.
+	// The watch is disconnected during the restart. The revisions that it missed are compacted
+	// before or shortly after it reconnects, and it must recover in both cases.
 	require.NoError(t, server.Restart(t.Context()))
 	var last dcs.Revision
 	for i := range 20 {
 		var err error
-		last, err = dcs.Put(within(t, patience), s, fmt.Sprintf("/k%d", i%3), nil)
+		last, err = dcs.Put(within(t, testTimeout), s, fmt.Sprintf("/k%d", i%3), nil)
 		require.NoError(t, err)
 	}
-	_, err := client.Compact(within(t, patience), int64(last))
+	_, err := client.Compact(within(t, testTimeout), int64(last))
 	require.NoError(t, err)
 	await(t, updates, func(u dcs.Update) bool { return len(u.KVs) == 3 })
 }
 
-func TestLimitsOfAServer(t *testing.T) {
+func TestServerLimits(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
 	s := open(t, etcd.Config{Endpoints: server.Endpoints()})
 	_, err := s.Commit(t.Context(), writes(200))
 	requireOnly(t, err, dcs.ErrInvalid)
-	require.ErrorContains(t, err, "has 200 operations or conditions, at most 128")
+	require.ErrorContains(t, err, "has 200 operations or conditions, exceeding the limit of 128")
 	for _, size := range []int{1700 << 10, 3 << 20} {
 		_, err = dcs.Put(t.Context(), s, "/k", make([]byte, size))
 		requireOnly(t, err, dcs.ErrInvalid)
-		require.ErrorContains(t, err, fmt.Sprintf("has %d bytes of keys and values, at most 1572864", size+2))
+		require.ErrorContains(t, err, fmt.Sprintf("has %d bytes of keys and values, exceeding the limit of 1572864", size+2))
 	}
-	// What goes with the value makes it too large for the server.
+	// The request overhead pushes this value over the server's limit.
 	_, err = dcs.Put(t.Context(), s, "/k", make([]byte, etcd.DefaultMaxRequestBytes-2))
 	requireOnly(t, err, dcs.ErrInvalid)
-	require.ErrorContains(t, err, "sent were 1572864 bytes of keys and values in 1 operations")
+	require.ErrorContains(t, err, "had 1572864 bytes of keys and values in 1 operations")
 	_, err = s.NewSession(t.Context(), 1<<63-1)
 	requireOnly(t, err, dcs.ErrInvalid)
-	require.ErrorContains(t, err, "at most 2500000h0m0s")
+	require.ErrorContains(t, err, "maximum of 2500000h0m0s")
 	for _, id := range []dcs.SessionID{"0", "-1", "node#1", "ffffffffffffffff"} {
 		_, err = dcs.Create(t.Context(), s, "/k", nil, id)
 		requireOnly(t, err, dcs.ErrInvalid)
@@ -199,8 +198,8 @@ func TestLimitsOfAServer(t *testing.T) {
 	requireOnly(t, err, dcs.ErrInvalid)
 }
 
-// TestLimitsThatAreConfigured: a server can take more than usual, or less.
-func TestLimitsThatAreConfigured(t *testing.T) {
+// TestConfiguredLimits uses servers with higher and lower limits than the defaults.
+func TestConfiguredLimits(t *testing.T) {
 	t.Parallel()
 	large := testbed.StartEtcd(t, "--max-txn-ops=300", "--max-request-bytes=4194304")
 	s := open(t, etcd.Config{Endpoints: large.Endpoints(), MaxTxnOps: 300, MaxRequestBytes: 4 << 20})
@@ -217,15 +216,15 @@ func TestLimitsThatAreConfigured(t *testing.T) {
 	_, err = s.Commit(t.Context(), writes(20))
 	requireOnly(t, err, dcs.ErrInvalid)
 	require.ErrorContains(t, err, "in 20 operations")
-	require.ErrorContains(t, err, "configure it as the servers are")
+	require.ErrorContains(t, err, "to match the servers")
 	for _, size := range []int{20_000, 1 << 20} {
 		_, err = dcs.Put(t.Context(), s, "/k", make([]byte, size))
 		requireOnly(t, err, dcs.ErrInvalid)
-		require.ErrorContains(t, err, fmt.Sprintf("sent were %d bytes", size+2))
+		require.ErrorContains(t, err, fmt.Sprintf("the request had %d bytes", size+2))
 	}
 }
 
-// writes is a transaction that writes n keys.
+// writes returns a transaction that writes n keys.
 func writes(n int) dcs.Txn {
 	var txn dcs.Txn
 	for i := range n {
@@ -234,7 +233,7 @@ func writes(n int) dcs.Txn {
 	return txn
 }
 
-// TestCloseLeavesNoGoroutine is not parallel: it looks at all goroutines.
+// TestCloseLeavesNoGoroutine inspects all goroutines, so it cannot run in parallel.
 func TestCloseLeavesNoGoroutine(t *testing.T) {
 	server := testbed.StartEtcd(t)
 	for range 3 {
@@ -246,12 +245,12 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 		<-s.Watch(t.Context(), "/")
 		require.NoError(t, s.Close())
 	}
-	// The last goroutines of a connection end when the kernel has closed it.
-	require.Eventually(t, func() bool { return len(leftovers()) == 0 }, patience, 10*time.Millisecond,
-		"left behind:\n%s", strings.Join(leftovers(), "\n\n"))
+	// A connection's last goroutines exit once the kernel has closed it.
+	require.Eventually(t, func() bool { return len(leftovers()) == 0 }, testTimeout, 10*time.Millisecond,
+		"leaked goroutines:\n%s", strings.Join(leftovers(), "\n\n"))
 }
 
-// leftovers are the stacks of goroutines that belong to a store.
+// leftovers returns the stacks of the goroutines that belong to a store.
 func leftovers() []string {
 	stacks := make([]byte, 1<<20)
 	stacks = stacks[:runtime.Stack(stacks, true)]

@@ -1,13 +1,13 @@
 package etcd
 
-// OpenPatience is for tests that step the time.
-const OpenPatience = openPatience
+// OpenTimeout exposes openTimeout to tests with a mock clock.
+const OpenTimeout = openTimeout
 
-// Ruled reports whether the table of verdicts has an answer.
-func Ruled(answer string) bool {
-	_, ok := verdicts[answer]
+// Classified reports whether errorClasses has an entry for an error message.
+func Classified(answer string) bool {
+	_, ok := errorClasses[answer]
 	return ok
 }
 
-// ToEtcd shows what is sent for a transaction.
+// ToEtcd exposes toEtcd to tests.
 var ToEtcd = toEtcd

@@ -19,81 +19,80 @@ import (
 )
 
 const (
-	// defaultQuota is the size that etcd's database may have where it is not configured
-	// otherwise, and where the server, before version 3.6, does not say.
+	// defaultQuota is etcd's default database size limit. It is assumed for servers before 3.6,
+	// which do not report their quota.
 	defaultQuota = 2 << 30
-	// nearQuota is the part of it that is a reason to warn.
+	// nearQuota is the fraction of the quota that triggers a warning.
 	nearQuota = 0.7
-	// neverCompacted is how many revisions an etcd has before it is strange that all of them
-	// are still there: more than a cluster at work writes between two compactions.
+	// neverCompacted is the revision count above which a missing compaction is reported. It is more
+	// than a normal cluster writes between two compactions.
 	neverCompacted = 20_000
-	// statusPatience bounds the wait for one member: it may be off.
-	statusPatience = time.Second
+	// statusTimeout limits the wait for each member, which may be down.
+	statusTimeout = time.Second
 )
 
 const setCompaction = "set --auto-compaction-mode=periodic --auto-compaction-retention=1h on every member"
 
 var _ dcs.HealthReporter = (*Store)(nil)
 
-// Health implements dcs.HealthReporter. It asks each member of the endpoints: whether it
-// answers, for alarms, and for the size of its database; and whether the store was ever
-// compacted.
+// Health implements dcs.HealthReporter. It checks each endpoint for reachability, alarms and
+// database size, and checks whether etcd has ever been compacted.
 func (s *Store) Health(ctx context.Context, prefix string) ([]dcs.Warning, error) {
 	if err := dcs.ValidatePrefix(prefix); err != nil {
 		return nil, err
 	}
 	endpoints := s.client.Endpoints()
-	said, errs := make([]*pb.StatusResponse, len(endpoints)), make([]error, len(endpoints))
+	statuses, errs := make([]*pb.StatusResponse, len(endpoints)), make([]error, len(endpoints))
 	var wait sync.WaitGroup
 	for i, endpoint := range endpoints {
-		wait.Go(func() { said[i], errs[i] = s.status(ctx, endpoint) })
+		wait.Go(func() { statuses[i], errs[i] = s.status(ctx, endpoint) })
 	}
 	wait.Wait()
 	var (
-		warnings []dcs.Warning
-		silent   []dcs.Warning
-		revision int64
-		denied   bool
+		warnings     []dcs.Warning
+		unresponsive []dcs.Warning
+		revision     int64
+		denied       bool
 	)
 	known := map[string]bool{}
 	for i, endpoint := range endpoints {
 		switch code := status.Code(errs[i]); {
 		case errs[i] == nil:
-			revision = max(revision, said[i].GetHeader().GetRevision())
-			for _, w := range memberWarnings(endpoint, said[i]) {
+			revision = max(revision, statuses[i].GetHeader().GetRevision())
+			for _, w := range memberWarnings(endpoint, statuses[i]) {
 				if !known[w.Code] {
 					known[w.Code] = true
 					warnings = append(warnings, w)
 				}
 			}
 		case code == codes.PermissionDenied || code == codes.Unauthenticated || code == codes.InvalidArgument:
-			denied = true // it answers
+			denied = true // the member is reachable
 		default:
-			silent = append(silent, dcs.Warning{Code: "silent " + endpoint, Text: fmt.Sprintf(
-				"the member of etcd at %s does not answer (%s): start it, or replace it, before another one is lost", endpoint, rpctypes.ErrorDesc(errs[i]))})
+			unresponsive = append(unresponsive, dcs.Warning{Code: "silent " + endpoint, Text: fmt.Sprintf(
+				"etcd member at %s is not responding (%s); start or replace it before another member fails", endpoint, rpctypes.ErrorDesc(errs[i]))})
 		}
 	}
-	if len(silent) == len(endpoints) && !denied {
-		return nil, fmt.Errorf("health of etcd: %w: no member answers: %s", dcs.ErrUnavailable, rpctypes.ErrorDesc(errs[0]))
+	if len(unresponsive) == len(endpoints) && !denied {
+		return nil, fmt.Errorf("check etcd health: %w: no member is responding: %s", dcs.ErrUnavailable, rpctypes.ErrorDesc(errs[0]))
 	}
-	if revision > neverCompacted && s.keepsAll(ctx, prefix) {
+	if revision > neverCompacted && s.hasFirstRevision(ctx, prefix) {
 		warnings = append(warnings, dcs.Warning{Code: "compaction", Text: fmt.Sprintf(
-			"etcd was never compacted and keeps all of its %d revisions: once they fill its database it refuses writes, and a lost primary is not replaced; %s",
+			"etcd has never been compacted and retains all %d revisions; once its database is full, writes fail and automatic failover stops; %s",
 			revision, setCompaction)})
 	}
-	return append(warnings, silent...), nil
+	return append(warnings, unresponsive...), nil
 }
 
-// status asks one member, which need not be the one that calls go to.
+// status queries a specific member, bypassing the route.
 func (s *Store) status(ctx context.Context, endpoint string) (*pb.StatusResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, statusPatience)
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	conn, err := s.client.Dial(endpoint)
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Close() //nolint:errcheck // nothing depends on it any more
+	defer conn.Close() //nolint:errcheck // the result is already known
 	token, err := s.login.get(ctx)
 	if err != nil {
 		return nil, err
@@ -101,31 +100,31 @@ func (s *Store) status(ctx context.Context, endpoint string) (*pb.StatusResponse
 	return pb.NewMaintenanceClient(conn).Status(token.attach(ctx), &pb.StatusRequest{}, grpc.WaitForReady(false))
 }
 
-// memberWarnings are those that follow from what a member says.
-func memberWarnings(endpoint string, said *pb.StatusResponse) (warnings []dcs.Warning) {
-	for _, text := range said.GetErrors() {
+// memberWarnings derives warnings from a member's status.
+func memberWarnings(endpoint string, statuses *pb.StatusResponse) (warnings []dcs.Warning) {
+	for _, text := range statuses.GetErrors() {
 		switch {
 		case strings.Contains(text, pb.AlarmType_NOSPACE.String()):
-			warnings = append(warnings, dcs.Warning{Code: "full", Text: "etcd's database is full (alarm NOSPACE): it refuses writes, and a lost primary is not replaced; " +
+			warnings = append(warnings, dcs.Warning{Code: "full", Text: "the etcd database is full (alarm NOSPACE), so writes fail and automatic failover is not possible; " +
 				"compact and defragment it, disarm the alarm, and " + setCompaction})
 		case strings.Contains(text, pb.AlarmType_CORRUPT.String()):
-			warnings = append(warnings, dcs.Warning{Code: "corrupt", Text: "a member of etcd has found its data to differ from the others' (alarm CORRUPT): replace that member"})
+			warnings = append(warnings, dcs.Warning{Code: "corrupt", Text: "an etcd member has detected that its data differs from the other members (alarm CORRUPT); replace that member"})
 		default:
-			warnings = append(warnings, dcs.Warning{Code: "error " + endpoint, Text: fmt.Sprintf("the member of etcd at %s says: %s", endpoint, text)})
+			warnings = append(warnings, dcs.Warning{Code: "error " + endpoint, Text: fmt.Sprintf("etcd member at %s reports: %s", endpoint, text)})
 		}
 	}
-	quota := cmp.Or(said.GetDbSizeQuota(), defaultQuota)
-	if size := said.GetDbSize(); quota > 0 && float64(size) > nearQuota*float64(quota) {
+	quota := cmp.Or(statuses.GetDbSizeQuota(), defaultQuota)
+	if size := statuses.GetDbSize(); quota > 0 && float64(size) > nearQuota*float64(quota) {
 		warnings = append(warnings, dcs.Warning{Code: "size", Text: fmt.Sprintf(
-			"etcd's database at %s has %d MiB of the %d MiB that it may have (--quota-backend-bytes), %d MiB of them in use: once it is full it refuses writes; "+
-				"compact and defragment it, and %s", endpoint, size>>20, quota>>20, said.GetDbSizeInUse()>>20, setCompaction)})
+			"the etcd database at %s takes %d MiB of its %d MiB quota (--quota-backend-bytes), with %d MiB in use, and writes will fail once it is full; "+
+				"compact and defragment it, and %s", endpoint, size>>20, quota>>20, statuses.GetDbSizeInUse()>>20, setCompaction)})
 	}
 	return warnings
 }
 
-// keepsAll reports whether the first revision can still be read. It cannot once the store
-// was compacted, and nothing is known where the user may not read there.
-func (s *Store) keepsAll(ctx context.Context, prefix string) bool {
+// hasFirstRevision reports whether revision 1 is still readable, which means that etcd was never
+// compacted. It returns false if the user lacks read permission.
+func (s *Store) hasFirstRevision(ctx context.Context, prefix string) bool {
 	err := s.do(ctx, call{name: "health", object: prefix, read: true}, func(ctx context.Context) error {
 		_, err := s.kv.Range(ctx, &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix)), Revision: 1, Limit: 1, Serializable: true})
 		return err

@@ -33,20 +33,20 @@ func TestHealth(t *testing.T) {
 	const mega = 1 << 20
 	tests := []struct {
 		name   string
-		answer func(context.Context) error // to a read of the first revision
+		answer func(context.Context) error // response to a read of revision 1
 		status *pb.StatusResponse
 		want   string
 	}{
 		{"young", nothing, &pb.StatusResponse{Header: at(100), DbSize: mega}, ""},
 		{"never compacted", nothing, &pb.StatusResponse{Header: at(1_000_000), DbSize: mega}, "compaction"},
 		{"compacted", compacted, &pb.StatusResponse{Header: at(1_000_000), DbSize: mega}, ""},
-		{"may not read there", denied, &pb.StatusResponse{Header: at(1_000_000), DbSize: mega}, ""},
-		{"large, of a version that says no quota", compacted, &pb.StatusResponse{Header: at(1), DbSize: 1900 * mega}, "size"},
-		{"large, and it may be", compacted, &pb.StatusResponse{Header: at(1), DbSize: 1900 * mega, DbSizeQuota: 8000 * mega}, ""},
+		{"read denied", denied, &pb.StatusResponse{Header: at(1_000_000), DbSize: mega}, ""},
+		{"large, quota not reported", compacted, &pb.StatusResponse{Header: at(1), DbSize: 1900 * mega}, "size"},
+		{"large, within quota", compacted, &pb.StatusResponse{Header: at(1), DbSize: 1900 * mega, DbSizeQuota: 8000 * mega}, ""},
 		{"full", compacted, &pb.StatusResponse{Header: at(1), Errors: []string{"memberID:1 alarm:NOSPACE "}}, "full"},
 		{"corrupt", compacted, &pb.StatusResponse{Header: at(1), Errors: []string{"memberID:1 alarm:CORRUPT "}}, "corrupt"},
 		{"without a leader", compacted, &pb.StatusResponse{Header: at(1), Errors: []string{"etcdserver: no leader"}}, "error"},
-		{"may not ask", nothing, nil, ""},
+		{"status denied", nothing, nil, ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -61,13 +61,13 @@ func TestHealth(t *testing.T) {
 	_, there := startFake(t, &fakeServer{answer: compacted, status: &pb.StatusResponse{Header: at(1)}})
 	warnings, err := open(t, etcd.Config{Endpoints: []string{there, "127.0.0.1:1"}}).Health(t.Context(), "/")
 	require.NoError(t, err)
-	require.Equal(t, "silent", codesOf(warnings), "one of two")
+	require.Equal(t, "silent", codesOf(warnings), "one of two members is down")
 	_, err = open(t, etcd.Config{Endpoints: []string{"127.0.0.1:1"}}).Health(t.Context(), "/")
 	require.ErrorIs(t, err, dcs.ErrUnavailable)
 }
 
-// TestHealthOfAFullServer: what a real one says.
-func TestHealthOfAFullServer(t *testing.T) {
+// TestHealthOfFullServer verifies the warning from a real server that has exceeded its quota.
+func TestHealthOfFullServer(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t, "--quota-backend-bytes=2000000")
 	s := open(t, etcd.Config{Endpoints: server.Endpoints()})

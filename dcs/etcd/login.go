@@ -10,25 +10,24 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// login keeps the token by which the server knows the user. etcd's client
-// would log in while it is made, and thereby block until a server answers.
+// login manages the auth token. etcd's client is not used for this, because it logs in during
+// construction and blocks until a server responds.
 type login struct {
 	username string
-	password func() (string, error) // the present one
+	password func() (string, error) // returns the current password
 	auth     pb.AuthClient
 
-	mu     sync.Mutex // guards what follows
-	known  bool       // token is what the server gave, or said that no client needs
-	token  token
-	worked string // the last password that the server has taken
+	mu       sync.Mutex // guards the fields below
+	known    bool       // token is valid, or the server needs none
+	token    token
+	accepted string // last password that the server accepted
 }
 
-// token is what a server gives to a user; empty where authentication is not
-// enabled or no user is configured.
+// token is an etcd auth token. It is empty if authentication is disabled or no user is configured.
 type token string
 
-// attach adds the token to a request. A request keeps the token it began with,
-// whatever other requests make of theirs.
+// attach adds the token to a request. The request keeps that token even if another request replaces
+// it.
 func (t token) attach(ctx context.Context) context.Context {
 	if t == "" {
 		return ctx
@@ -36,8 +35,8 @@ func (t token) attach(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, string(t))
 }
 
-// get returns the token, and logs in if there is none. Several callers may do
-// so at once; each gets a token that is valid.
+// get returns the token, logging in if necessary. Concurrent callers may each log in, and each gets
+// a valid token.
 func (l *login) get(ctx context.Context) (token, error) {
 	if l.username == "" {
 		return "", nil
@@ -46,17 +45,17 @@ func (l *login) get(ctx context.Context) (token, error) {
 		return t, nil
 	}
 	password, err := l.password()
-	before := l.before()
+	lastAccepted := l.lastAccepted()
 	switch {
-	case err != nil && before == "":
-		return "", fmt.Errorf("password of the user %s: %w", l.username, err)
+	case err != nil && lastAccepted == "":
+		return "", fmt.Errorf("get password of user %s: %w", l.username, err)
 	case err != nil:
-		password = before
+		password = lastAccepted
 	}
 	response, err := l.auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: l.username, Password: password})
-	if rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthFailed) && before != "" && before != password {
-		// It has been changed here, and not at the server yet.
-		password = before
+	if rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthFailed) && lastAccepted != "" && lastAccepted != password {
+		// The password was changed locally but not yet on the server.
+		password = lastAccepted
 		response, err = l.auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: l.username, Password: password})
 	}
 	switch {
@@ -71,15 +70,14 @@ func (l *login) get(ctx context.Context) (token, error) {
 	}
 }
 
-// before is the last password that the server has taken, "" if it has taken none.
-func (l *login) before() string {
+// lastAccepted returns the last password that the server accepted, or "".
+func (l *login) lastAccepted() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.worked
+	return l.accepted
 }
 
-// refused reports whether err says that the server does not accept t any more,
-// and then forgets t.
+// refused reports whether err means that the server no longer accepts t, and discards t if so.
 func (l *login) refused(t token, err error) bool {
 	if err == nil || l.username == "" {
 		return false
@@ -105,8 +103,8 @@ func (l *login) current() (t token, known bool) {
 	return l.token, l.known
 }
 
-func (l *login) set(t token, worked string) {
+func (l *login) set(t token, accepted string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.known, l.token, l.worked = true, t, worked
+	l.known, l.token, l.accepted = true, t, accepted
 }

@@ -21,8 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// protect enables authentication with the user root and another one, node, who
-// may use /ours/ and nothing else.
+// protect enables authentication with two users: root, and node, which can access only /ours/.
 func protect(t *testing.T, server *testbed.EtcdServer) {
 	t.Helper()
 	client, ctx := admin(t, server, clientv3.Config{}), t.Context()
@@ -45,23 +44,23 @@ func protect(t *testing.T, server *testbed.EtcdServer) {
 func TestLogin(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
-	// A password where none is needed yet.
+	// The password is not needed yet.
 	s := open(t, etcd.Config{Endpoints: server.Endpoints(), Username: "root", Password: "secret"})
 	_, err := dcs.Put(t.Context(), s, "/k", nil)
 	require.NoError(t, err)
 
 	protect(t, server)
 	_, err = dcs.Put(t.Context(), s, "/k", nil)
-	require.NoError(t, err, "the login is made up for")
+	require.NoError(t, err, "the store must log in once authentication is enabled")
 	session, err := s.NewSession(t.Context(), time.Minute)
 	require.NoError(t, err)
 	require.NoError(t, session.Renew(t.Context()))
 	updates := s.Watch(t.Context(), "/")
 	require.Len(t, (<-updates).KVs, 1)
 
-	// A restarted server has forgotten all tokens.
+	// A restart invalidates all tokens.
 	require.NoError(t, server.Restart(t.Context()))
-	_, err = dcs.Put(within(t, patience), s, "/l", nil)
+	_, err = dcs.Put(within(t, testTimeout), s, "/l", nil)
 	require.NoError(t, err)
 	await(t, updates, func(u dcs.Update) bool { return len(u.KVs) == 2 })
 
@@ -71,20 +70,20 @@ func TestLogin(t *testing.T) {
 		{},
 	} {
 		cfg.Endpoints = server.Endpoints()
-		_, err = dcs.Put(within(t, patience), open(t, cfg), "/k", nil)
+		_, err = dcs.Put(within(t, testTimeout), open(t, cfg), "/k", nil)
 		requireOnly(t, err, dcs.ErrDenied)
 	}
 }
 
-// TestLoginOfALimitedUser: what a user may not do surely is not done, and the
-// rest is.
-func TestLoginOfALimitedUser(t *testing.T) {
+// TestLimitedUser verifies that forbidden writes fail with ErrDenied and are not applied, while
+// permitted ones succeed.
+func TestLimitedUser(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
 	protect(t, server)
 	root := open(t, etcd.Config{Endpoints: server.Endpoints(), Username: "root", Password: "secret"})
 	s := open(t, etcd.Config{Endpoints: server.Endpoints(), Username: "node", Password: "word"})
-	ctx := within(t, patience)
+	ctx := within(t, testTimeout)
 	session, err := s.NewSession(ctx, time.Minute)
 	require.NoError(t, err)
 	require.NoError(t, session.Renew(ctx))
@@ -99,7 +98,7 @@ func TestLoginOfALimitedUser(t *testing.T) {
 	} {
 		_, err = s.Commit(ctx, txn)
 		requireOnly(t, err, dcs.ErrDenied)
-		require.ErrorContains(t, err, "grant a role of the user")
+		require.ErrorContains(t, err, "grant the user")
 	}
 	_, err = s.Get(ctx, "/theirs/k")
 	requireOnly(t, err, dcs.ErrDenied)
@@ -107,11 +106,11 @@ func TestLoginOfALimitedUser(t *testing.T) {
 	requireOnly(t, u.Err, dcs.ErrUnavailable)
 	kvs, err := root.List(ctx, "/")
 	require.NoError(t, err)
-	require.Len(t, kvs, 1, "nothing of what was refused is there")
+	require.Len(t, kvs, 1, "no denied write may be applied")
 }
 
-// TestTokensExpire uses tokens that a server forgets soon, of both kinds: the store goes on. On a
-// busy machine they end before they are used.
+// TestTokensExpire verifies that the store keeps working with short-lived simple and JWT tokens. On
+// a busy host, the tokens can expire before they are used.
 func TestTokensExpire(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "stores")
@@ -139,7 +138,7 @@ func TestTokensExpire(t *testing.T) {
 }
 
 func tokensExpire(t *testing.T, server *testbed.EtcdServer) {
-	// This client meets the expiry, and shows when it has come.
+	// This client does not log in again, so it shows when its token has expired.
 	plain := admin(t, server, clientv3.Config{})
 	old, err := plain.Authenticate(t.Context(), "node", "word")
 	require.NoError(t, err)
@@ -150,7 +149,7 @@ func tokensExpire(t *testing.T, server *testbed.EtcdServer) {
 	}
 
 	s := open(t, etcd.Config{Endpoints: server.Endpoints(), Username: "node", Password: "word"})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	session, err := s.NewSession(ctx, time.Minute)
 	require.NoError(t, err)
@@ -158,20 +157,20 @@ func tokensExpire(t *testing.T, server *testbed.EtcdServer) {
 	require.NoError(t, err)
 	updates := s.Watch(t.Context(), "/ours/")
 	require.Len(t, (<-updates).KVs, 1)
-	// Every use makes a token of the simple kind live longer.
-	require.Eventually(t, expired, patience, 3*time.Second)
+	// Poll slowly, because each use extends a simple token's lifetime.
+	require.Eventually(t, expired, testTimeout, 3*time.Second)
 
 	_, err = dcs.CompareAndSwap(ctx, s, "/ours/k", rev, []byte("2"), session.ID())
 	require.NoError(t, err)
 	u := await(t, updates, func(u dcs.Update) bool { return u.Err != nil || string(u.KVs[0].Value) == "2" })
-	require.NoError(t, u.Err, "a watch outlives its token")
+	require.NoError(t, u.Err, "a watch must outlive its token")
 	require.NoError(t, session.Renew(ctx))
 	_, err = s.Get(ctx, "/ours/k")
 	require.NoError(t, err)
 
-	// A change of the users makes the tokens of all of them worthless as well. To wait for the
-	// expiry may have taken most of the time before.
-	ctx, cancel = context.WithTimeout(t.Context(), patience)
+	// Changing any user also invalidates all tokens. Use a new context, because waiting for the
+	// expiry may have used up most of the previous one.
+	ctx, cancel = context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	root := admin(t, server, clientv3.Config{Username: "root", Password: "secret"})
 	_, err = root.UserAdd(ctx, "another", "word")
@@ -180,7 +179,7 @@ func tokensExpire(t *testing.T, server *testbed.EtcdServer) {
 	require.NoError(t, err)
 	require.NoError(t, session.Close(ctx))
 
-	// And so does the loss of the right to come at all.
+	// A password change also invalidates the token, and the store cannot log in again.
 	_, err = root.UserChangePassword(ctx, "node", "another")
 	require.NoError(t, err)
 	_, err = dcs.Put(ctx, s, "/ours/k", []byte("4"))

@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// programs are where the tests keep what they build.
+// programs holds the binaries that the tests build.
 var programs struct {
 	once sync.Once
 	dir  string
@@ -23,7 +23,7 @@ var programs struct {
 }
 
 func TestMain(m *testing.M) {
-	atOnce()
+	raiseParallelism()
 	code := m.Run()
 	if programs.dir != "" {
 		if err := os.RemoveAll(programs.dir); err != nil {
@@ -34,15 +34,15 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// atOnce has more tests run at the same time than there are processors, unless
-// -parallel says how many: they hardly do anything but wait.
-func atOnce() {
+// raiseParallelism runs more tests concurrently than there are CPUs, because they mostly wait. The
+// -parallel flag overrides it.
+func raiseParallelism() {
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		panic(err)
 	}
 }
 
-// newest is the program of the etcd that the module is written for.
+// newest returns the etcd binary of the version that this module depends on.
 func newest(t *testing.T) string {
 	t.Helper()
 	if _, err := exec.LookPath("go"); err != nil {
@@ -52,7 +52,7 @@ func newest(t *testing.T) string {
 		t.Skipf("NOT TESTED: without the go command the newest etcd cannot be built: %v", err)
 	}
 	programs.once.Do(func() {
-		// It serves more tests than the one that comes first.
+		// The directory is shared by all tests.
 		if programs.dir, programs.err = os.MkdirTemp("", "pghad-etcd-*"); programs.err == nil { //nolint:usetesting // See above.
 			programs.etcd, programs.err = testbed.BuildEtcd(context.Background(), programs.dir)
 		}
@@ -61,11 +61,11 @@ func newest(t *testing.T) string {
 	return programs.etcd
 }
 
-// packaged is the program of the etcd that is installed here, which is old.
+// packaged returns the older etcd binary that is installed on this host.
 func packaged(t *testing.T) string {
 	t.Helper()
 	return testbed.Need(t, "etcd", "apt-get install etcd-server")
 }
 
-// versions are both, by what they are called in the names of tests.
+// versions maps subtest names to etcd binaries.
 var versions = map[string]func(*testing.T) string{"newest": newest, "packaged": packaged}

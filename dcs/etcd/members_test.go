@@ -16,8 +16,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestDeadEndpoints: it is enough that one of the members that are configured is
-// there.
+// TestDeadEndpoints verifies that one reachable endpoint is enough.
 func TestDeadEndpoints(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
@@ -29,17 +28,17 @@ func TestDeadEndpoints(t *testing.T) {
 		endpoints = append(endpoints, l.Addr().String())
 	}
 	s := open(t, etcd.Config{Endpoints: append(endpoints, server.Address())})
-	session, err := s.NewSession(within(t, patience), time.Minute)
+	session, err := s.NewSession(within(t, testTimeout), time.Minute)
 	require.NoError(t, err)
 	for i := range 6 {
-		_, err = dcs.Create(within(t, patience), s, fmt.Sprintf("/k%d", i), nil, session.ID())
+		_, err = dcs.Create(within(t, testTimeout), s, fmt.Sprintf("/k%d", i), nil, session.ID())
 		require.NoError(t, err)
-		require.NoError(t, session.Renew(within(t, patience)))
+		require.NoError(t, session.Renew(within(t, testTimeout)))
 	}
 	require.Len(t, (<-s.Watch(t.Context(), "/")).KVs, 6)
 }
 
-// TestMembers breaks members of one cluster, one way after the other.
+// TestMembers injects a series of member failures into one cluster.
 func TestMembers(t *testing.T) {
 	t.Parallel()
 	for name, binary := range versions {
@@ -50,10 +49,10 @@ func TestMembers(t *testing.T) {
 				name string
 				run  func(*testing.T, *testbed.EtcdCluster)
 			}{
-				{"a silent member is left", silentMemberIsLeft},
-				{"a member without the others refuses", memberWithoutOthersRefuses},
-				{"members die in turn", membersDieInTurn},
-				{"a deposed leader that wakes", deposedLeaderWakes},
+				{"unresponsive member is avoided", unresponsiveMemberIsAvoided},
+				{"isolated member rejects requests", isolatedMemberRejects},
+				{"members fail in turn", membersDieInTurn},
+				{"deposed leader resumes", deposedLeaderResumes},
 			} {
 				t.Run(part.name, func(t *testing.T) { part.run(t, c) })
 			}
@@ -61,9 +60,9 @@ func TestMembers(t *testing.T) {
 	}
 }
 
-// silentMemberIsLeft freezes a member whose connections stay open. Calls and
-// watches that have met it are told, and the others are met instead.
-func silentMemberIsLeft(t *testing.T, c *testbed.EtcdCluster) {
+// unresponsiveMemberIsAvoided freezes a member while its connections stay open. Calls in progress
+// fail, and later calls and watches move to the other members.
+func unresponsiveMemberIsAvoided(t *testing.T, c *testbed.EtcdCluster) {
 	leader, others, err := c.Leader(t.Context())
 	require.NoError(t, err)
 	s := open(t, etcd.Config{Endpoints: []string{others[0].Address(), others[1].Address(), leader.Address()}})
@@ -76,9 +75,9 @@ func silentMemberIsLeft(t *testing.T, c *testbed.EtcdCluster) {
 	require.NoError(t, others[0].Pause())
 	defer func() { require.NoError(t, others[0].Resume()) }()
 
-	in, out, deadline := 0, 0, time.Now().Add(patience)
+	in, out, deadline := 0, 0, time.Now().Add(testTimeout)
 	for in < 12 {
-		require.True(t, time.Now().Before(deadline), "the silent member is still asked")
+		require.True(t, time.Now().Before(deadline), "the unresponsive member is still in use")
 		_, err := dcs.Put(within(t, 500*time.Millisecond), s, "/silent/k", nil)
 		if err == nil {
 			in++
@@ -89,16 +88,16 @@ func silentMemberIsLeft(t *testing.T, c *testbed.EtcdCluster) {
 		out++
 	}
 	t.Logf("%d calls got no answer", out)
-	last, err := dcs.Put(within(t, patience), s, "/silent/last", nil)
+	last, err := dcs.Put(within(t, testTimeout), s, "/silent/last", nil)
 	require.NoError(t, err)
 	for _, updates := range watches {
 		await(t, updates, func(u dcs.Update) bool { return len(u.KVs) == 2 && u.KVs[1].Revision == last })
 	}
 }
 
-// memberWithoutOthersRefuses asks a member that has no leader: it knows that
-// nothing was done, and watches are told.
-func memberWithoutOthersRefuses(t *testing.T, c *testbed.EtcdCluster) {
+// isolatedMemberRejects verifies that a member without a leader rejects writes as definitely not
+// applied, and that watches report an error.
+func isolatedMemberRejects(t *testing.T, c *testbed.EtcdCluster) {
 	leader, others, err := c.Leader(t.Context())
 	require.NoError(t, err)
 	s := open(t, etcd.Config{Endpoints: others[1].Endpoints()})
@@ -111,8 +110,8 @@ func memberWithoutOthersRefuses(t *testing.T, c *testbed.EtcdCluster) {
 	var refused []string
 	for n := 0; len(refused) < 3; n++ {
 		key := fmt.Sprintf("/alone/%d", n)
-		_, err := dcs.Create(within(t, patience), s, key, nil, "")
-		require.Error(t, err, "one of three cannot decide")
+		_, err := dcs.Create(within(t, testTimeout), s, key, nil, "")
+		require.Error(t, err, "one member of three has no quorum")
 		if dcs.SurelyNotDone(err) {
 			require.ErrorIs(t, err, dcs.ErrUnavailable)
 			refused = append(refused, key)
@@ -120,7 +119,7 @@ func memberWithoutOthersRefuses(t *testing.T, c *testbed.EtcdCluster) {
 			require.ErrorIs(t, err, dcs.ErrAmbiguous)
 		}
 	}
-	_, err = s.Get(within(t, patience), "/alone/none")
+	_, err = s.Get(within(t, testTimeout), "/alone/none")
 	requireOnly(t, err, dcs.ErrUnavailable)
 	u := await(t, updates, func(u dcs.Update) bool { return u.Err != nil })
 	requireOnly(t, u.Err, dcs.ErrUnavailable)
@@ -129,23 +128,23 @@ func memberWithoutOthersRefuses(t *testing.T, c *testbed.EtcdCluster) {
 	require.NoError(t, others[0].Resume())
 	await(t, updates, func(u dcs.Update) bool { return u.Err == nil })
 	require.Eventually(t, func() bool {
-		_, err := dcs.Put(within(t, patience), s, "/alone/last", nil)
+		_, err := dcs.Put(within(t, testTimeout), s, "/alone/last", nil)
 		return err == nil
-	}, patience, 20*time.Millisecond)
+	}, testTimeout, 20*time.Millisecond)
 	u = await(t, updates, func(u dcs.Update) bool {
 		return len(u.KVs) > 0 && u.KVs[len(u.KVs)-1].Key == "/alone/last"
 	})
 	for _, kv := range u.KVs {
-		require.NotContains(t, refused, kv.Key, "it was surely not written")
+		require.NotContains(t, refused, kv.Key, "a write reported as not applied exists")
 	}
 }
 
-// membersDieInTurn kills each member once, while the others serve.
+// membersDieInTurn kills each member once while the others keep serving.
 func membersDieInTurn(t *testing.T, c *testbed.EtcdCluster) {
 	s := open(t, etcd.Config{Endpoints: c.Endpoints()})
-	session, err := s.NewSession(within(t, patience), time.Minute)
+	session, err := s.NewSession(within(t, testTimeout), time.Minute)
 	require.NoError(t, err)
-	token, err := dcs.Create(within(t, patience), s, "/turn/lock", nil, session.ID())
+	token, err := dcs.Create(within(t, testTimeout), s, "/turn/lock", nil, session.ID())
 	require.NoError(t, err)
 	updates := s.Watch(t.Context(), "/turn/")
 	for i, member := range c.Members() {
@@ -155,20 +154,19 @@ func membersDieInTurn(t *testing.T, c *testbed.EtcdCluster) {
 			var err error
 			rev, err = dcs.Put(within(t, time.Second), s, fmt.Sprintf("/turn/%d", i), nil)
 			return err == nil
-		}, patience, 20*time.Millisecond)
+		}, testTimeout, 20*time.Millisecond)
 		await(t, updates, func(u dcs.Update) bool { return len(u.KVs) == i+2 && u.KVs[i].Revision == rev })
-		require.Eventually(t, func() bool { return session.Renew(within(t, time.Second)) == nil }, patience, 20*time.Millisecond)
+		require.Eventually(t, func() bool { return session.Renew(within(t, time.Second)) == nil }, testTimeout, 20*time.Millisecond)
 		require.NoError(t, member.Start(t.Context()))
 	}
-	_, err = s.Commit(within(t, patience), dcs.Txn{If: []dcs.Guard{dcs.Held("/turn/lock", token)}})
+	_, err = s.Commit(within(t, testTimeout), dcs.Txn{If: []dcs.Guard{dcs.Held("/turn/lock", token)}})
 	require.NoError(t, err)
 }
 
-// deposedLeaderWakes freezes the leader until the others have had another one for
-// a while. Then it wakes, and finds renewals that have been waiting before it. Those
-// that are reported as done must be worth their TTL, which counts from when they
-// were sent and not from when the next leader took office.
-func deposedLeaderWakes(t *testing.T, c *testbed.EtcdCluster) {
+// deposedLeaderResumes freezes the leader until the other members have had a new leader for a
+// while, and then resumes it with renewals queued. A renewal that is reported as successful must
+// last a full TTL from when it was sent, not from when the new leader was elected.
+func deposedLeaderResumes(t *testing.T, c *testbed.EtcdCluster) {
 	const n, ttl, deposed = 8, 8 * time.Second, 4 * time.Second
 	leader, others, err := c.Leader(t.Context())
 	require.NoError(t, err)
@@ -176,45 +174,45 @@ func deposedLeaderWakes(t *testing.T, c *testbed.EtcdCluster) {
 	later := open(t, etcd.Config{Endpoints: []string{others[0].Address(), others[1].Address()}})
 	var sessions [n]dcs.Session
 	for i := range sessions {
-		sessions[i], err = s.NewSession(within(t, patience), ttl)
+		sessions[i], err = s.NewSession(within(t, testTimeout), ttl)
 		require.NoError(t, err)
-		_, err = dcs.Create(within(t, patience), s, fmt.Sprintf("/deposed/%d", i), nil, sessions[i].ID())
+		_, err = dcs.Create(within(t, testTimeout), s, fmt.Sprintf("/deposed/%d", i), nil, sessions[i].ID())
 		require.NoError(t, err)
 	}
-	kept, err := later.NewSession(within(t, patience), ttl)
+	kept, err := later.NewSession(within(t, testTimeout), ttl)
 	require.NoError(t, err)
 
 	require.NoError(t, leader.Pause())
 	defer func() { require.NoError(t, leader.Resume()) }()
-	require.Eventually(t, func() bool { return kept.Renew(within(t, time.Second)) == nil }, patience, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return kept.Renew(within(t, time.Second)) == nil }, testTimeout, 20*time.Millisecond)
 	for elected := time.Now(); time.Since(elected) < deposed; {
-		require.NoError(t, kept.Renew(within(t, patience)))
+		require.NoError(t, kept.Renew(within(t, testTimeout)))
 	}
 	var renewals sync.WaitGroup
 	var errs [n]error
 	sent := time.Now()
 	for i, session := range sessions {
-		renewals.Go(func() { errs[i] = session.Renew(within(t, patience)) })
+		renewals.Go(func() { errs[i] = session.Renew(within(t, testTimeout)) })
 	}
-	rest(t, 300*time.Millisecond) // they lie before the sleeping leader
+	sleep(t, 300*time.Millisecond) // let the renewals queue up at the paused leader
 	require.NoError(t, leader.Resume())
 	renewals.Wait()
-	for gone := 0; gone < n; rest(t, 100*time.Millisecond) {
-		require.NoError(t, kept.Renew(within(t, patience)), "this one has been renewed all the time")
-		kvs, err := later.List(within(t, patience), "/deposed/")
+	for gone := 0; gone < n; sleep(t, 100*time.Millisecond) {
+		require.NoError(t, kept.Renew(within(t, testTimeout)), "this session was renewed continuously")
+		kvs, err := later.List(within(t, testTimeout), "/deposed/")
 		require.NoError(t, err)
 		lived := time.Since(sent)
 		gone = n - len(kvs)
 		for i, err := range errs {
 			there := slices.ContainsFunc(kvs, func(kv dcs.KV) bool { return kv.Session == sessions[i].ID() })
-			require.True(t, err != nil || there || lived >= ttl, "session %d of %s ends %s after it was renewed", i, ttl, lived)
+			require.True(t, err != nil || there || lived >= ttl, "session %d with TTL %s expired %s after its renewal", i, ttl, lived)
 		}
 	}
-	t.Logf("renewals that were waiting for the former leader: %v", errors.Join(errs[:]...))
+	t.Logf("results of the renewals queued at the former leader: %v", errors.Join(errs[:]...))
 }
 
-// rest lets time pass.
-func rest(t *testing.T, d time.Duration) {
+// sleep waits for d or until the test ends.
+func sleep(t *testing.T, d time.Duration) {
 	t.Helper()
 	timer := time.NewTimer(d)
 	defer timer.Stop()

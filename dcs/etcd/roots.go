@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// freshRoots secures connections by TLS, each by the authorities of its moment.
+// freshRoots provides TLS credentials that reload the CA certificates for each connection.
 type freshRoots struct {
-	credentials.TransportCredentials // of the configuration that both begin with
+	credentials.TransportCredentials // built from the initial configuration
 	tls                              *tls.Config
 	roots                            func() (*x509.CertPool, error)
 }
@@ -25,7 +25,7 @@ func newFreshRoots(config *tls.Config, roots func() (*x509.CertPool, error)) cre
 func (f freshRoots) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	roots, err := f.roots()
 	if err != nil {
-		return nil, nil, fmt.Errorf("authorities of servers: %w", err)
+		return nil, nil, fmt.Errorf("load CA certificates: %w", err)
 	}
 	config := f.tls.Clone()
 	config.RootCAs = roots

@@ -18,7 +18,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// held is what must outlast a rotation: a session with a key, and a watch.
+// held is the state that must survive a credential rotation: a session with a key, and a watch.
 type held struct {
 	t       *testing.T
 	store   *etcd.Store
@@ -30,7 +30,7 @@ type held struct {
 func hold(t *testing.T, s *etcd.Store) *held {
 	t.Helper()
 	h := &held{t: t, store: s}
-	ctx := within(t, patience)
+	ctx := within(t, testTimeout)
 	var err error
 	h.session, err = s.NewSession(ctx, time.Minute)
 	require.NoError(t, err)
@@ -43,11 +43,11 @@ func hold(t *testing.T, s *etcd.Store) *held {
 	return h
 }
 
-// stands shows that nothing was lost: the session is renewed, a write under it goes
-// through, the key is the one that it was, and the watch goes on.
-func (h *held) stands(value string) {
+// requireIntact asserts that the session can be renewed, that its key is unchanged and writable,
+// and that the watch still delivers updates.
+func (h *held) requireIntact(value string) {
 	h.t.Helper()
-	ctx := within(h.t, patience)
+	ctx := within(h.t, testTimeout)
 	require.NoError(h.t, h.session.Renew(ctx))
 	_, err := h.store.Commit(ctx, dcs.Txn{
 		If:   []dcs.Guard{dcs.Held("/ours/k", h.key.Created)},
@@ -57,20 +57,21 @@ func (h *held) stands(value string) {
 	await(h.t, h.updates, func(u dcs.Update) bool { return len(u.KVs) == 1 && string(u.KVs[0].Value) == value })
 }
 
-// A password changes while a session is held, here first or there first.
+// TestPasswordChanges changes the password while a session is open, on the client first and on the
+// server first.
 func TestPasswordChanges(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
 	protect(t, server)
 	change := func(password string) {
 		root := admin(t, server, clientv3.Config{Username: "root", Password: "secret"})
-		_, err := root.UserChangePassword(within(t, patience), "node", password)
+		_, err := root.UserChangePassword(within(t, testTimeout), "node", password)
 		require.NoError(t, err)
 	}
 	var present atomic.Pointer[string]
 	set := func(password string) { present.Store(&password) }
 	set("word")
-	unreadable := errors.New("the file is not there")
+	unreadable := errors.New("file not found")
 	s := open(t, etcd.Config{Endpoints: server.Endpoints(), Username: "node", CurrentPassword: func() (string, error) {
 		if password := *present.Load(); password != "" {
 			return password, nil
@@ -80,32 +81,32 @@ func TestPasswordChanges(t *testing.T) {
 	h := hold(t, s)
 
 	set("second")
-	h.stands("what was logged in goes on")
-	require.NoError(t, server.Restart(t.Context())) // which has forgotten the login
-	h.stands("the password before still counts at the server")
+	h.requireIntact("existing token still valid")
+	require.NoError(t, server.Restart(t.Context())) // invalidates the token
+	h.requireIntact("server still has the old password")
 	change("second")
-	h.stands("changed here first")
+	h.requireIntact("changed on the client first")
 
 	change("third")
-	ctx := within(t, patience)
+	ctx := within(t, testTimeout)
 	err := h.session.Renew(ctx)
 	requireOnly(t, err, dcs.ErrDenied)
 	require.NotContains(t, err.Error(), "second")
 	set("third")
-	h.stands("changed there first")
+	h.requireIntact("changed on the server first")
 
 	set("")
 	require.NoError(t, server.Restart(t.Context()))
-	h.stands("while it cannot be read, the last one counts")
+	h.requireIntact("unreadable password falls back to the last one")
 	stranger := open(t, etcd.Config{Endpoints: server.Endpoints(), Username: "node", CurrentPassword: func() (string, error) { return "", unreadable }})
 	_, err = stranger.Get(ctx, "/ours/k")
 	requireOnly(t, err, dcs.ErrUnavailable)
-	require.ErrorContains(t, err, "password of the user node: the file is not there")
+	require.ErrorContains(t, err, "password of user node: file not found")
 	require.NoError(t, h.session.Close(ctx))
 }
 
-// The authority changes, and with it the certificate of the server and that of this
-// client, while a session is held.
+// TestAuthorityChanges replaces the CA and the server and client certificates while a session is
+// open.
 func TestAuthorityChanges(t *testing.T) {
 	t.Parallel()
 	before, after := newAuthority(t), newAuthority(t)
@@ -139,14 +140,14 @@ func TestAuthorityChanges(t *testing.T) {
 	require.NoError(t, server.Restart(t.Context()))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	require.ErrorContains(t, h.session.Renew(ctx), "unknown authority", "before anything was changed here")
+	require.ErrorContains(t, h.session.Renew(ctx), "unknown authority", "the client does not trust the new CA yet")
 
 	second, _, _ := after.sign(t, "client")
 	ours.Store(&second)
 	both := before.pool()
 	both.AddCert(after.cert)
 	roots.Store(both)
-	h.stands("under the new authority")
+	h.requireIntact("with the new CA")
 
 	_, err = etcd.Open(t.Context(), etcd.Config{Endpoints: []string{"127.0.0.1:1"}, CurrentRoots: func() (*x509.CertPool, error) { return both, nil }})
 	require.ErrorIs(t, err, dcs.ErrInvalid)

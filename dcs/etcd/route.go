@@ -13,67 +13,65 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// route is which member the calls of a store go to: always the same one, in the
-// order of the endpoints, until it does not answer or says that it cannot. Then
-// it is the next one that is connected, and so on in turn.
+// route selects the member that receives a store's calls. It sticks to one member until that member
+// stops responding or reports that it cannot serve, and then moves to the next connected endpoint.
 //
-// gRPC's own way, each call to another member, would meet one that is silent
-// with every third call, until pings find it out: that costs more renewals in a
-// row than a lease can bear.
+// With gRPC's round-robin balancing, every third call would go to an unresponsive member until
+// keepalive pings detected it, and a lease cannot survive that many failed renewals.
 type route struct {
-	mu       sync.Mutex
-	favorite string   // address; empty: the first one
-	known    []string // all addresses, in the order of the endpoints
-	left     func()   // is called, without mu, when a member has been left
+	mu        sync.Mutex
+	preferred string   // address in use; empty means the first
+	known     []string // all addresses, in endpoint order
+	onSwitch  func()   // called, without mu, after switching members
 }
 
 type routeKey struct{}
 
-// with makes the calls under ctx go by this route.
+// with returns a context whose calls use this route.
 func (r *route) with(ctx context.Context) context.Context {
 	return context.WithValue(ctx, routeKey{}, r)
 }
 
-// choose returns the index of the connected member to ask: the favorite, or
-// whichever comes next in the order of the endpoints.
+// choose returns the index in connected of the preferred member, or else of the next one in
+// endpoint order.
 func (r *route) choose(connected []string) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	from := max(slices.Index(r.known, r.favorite), 0)
+	from := max(slices.Index(r.known, r.preferred), 0)
 	for i := range r.known {
 		address := r.known[(from+i)%len(r.known)]
 		if n := slices.Index(connected, address); n >= 0 {
-			r.favorite = address
+			r.preferred = address
 			return n
 		}
 	}
 	return 0
 }
 
-// learn tells the route of the members in their order.
-func (r *route) learn(known []string) {
+// setMembers sets the ordered list of members.
+func (r *route) setMembers(known []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.known = known
 }
 
-// leave makes another member the favorite, if address is it.
+// leave switches to the next member if address is the preferred one.
 func (r *route) leave(address string) {
 	r.mu.Lock()
 	i := slices.Index(r.known, address)
-	leaves := len(r.known) > 1 && i >= 0 && r.favorite == address
+	leaves := len(r.known) > 1 && i >= 0 && r.preferred == address
 	if leaves {
-		r.favorite = r.known[(i+1)%len(r.known)]
+		r.preferred = r.known[(i+1)%len(r.known)]
 	}
 	r.mu.Unlock()
 	if leaves {
-		r.left()
+		r.onSwitch()
 	}
 }
 
-// disappoints reports whether a call that has ended gives reason to ask another
-// member next time: this one was silent, or cannot serve.
-func disappoints(ctx context.Context, done balancer.DoneInfo) bool {
+// shouldSwitch reports whether a finished call shows that the member is unresponsive or cannot
+// serve.
+func shouldSwitch(ctx context.Context, done balancer.DoneInfo) bool {
 	switch status.Code(done.Err) {
 	case codes.OK:
 		return false
@@ -84,17 +82,17 @@ func disappoints(ctx context.Context, done balancer.DoneInfo) bool {
 	}
 }
 
-// balancerName is how gRPC knows the balancer.
+// balancerName is the name under which the balancer is registered with gRPC.
 const balancerName = "pghad_etcd"
 
-// serviceConfig chooses it.
+// serviceConfig selects the balancer.
 const serviceConfig = `{"loadBalancingConfig": [{"` + balancerName + `": {}}]}`
 
-func init() { //nolint:gochecknoinits // gRPC takes balancers by their name, and only here.
+func init() { //nolint:gochecknoinits // gRPC requires balancers to be registered during init.
 	balancer.Register(balancerBuilder{})
 }
 
-// balancerBuilder makes balancers that ask the route of each call.
+// balancerBuilder builds balancers that follow each call's route.
 type balancerBuilder struct{}
 
 func (balancerBuilder) Name() string { return balancerName }
@@ -113,8 +111,8 @@ type memberBalancer struct {
 	order *order
 }
 
-// UpdateClientConnState gives the base the addresses that etcd's client resolves
-// to endpoints.
+// UpdateClientConnState flattens the endpoints from etcd's resolver into the address list that the
+// base balancer expects.
 func (b memberBalancer) UpdateClientConnState(s balancer.ClientConnState) error {
 	s.ResolverState.Addresses = nil
 	var known []string
@@ -128,10 +126,10 @@ func (b memberBalancer) UpdateClientConnState(s balancer.ClientConnState) error 
 	return b.Balancer.UpdateClientConnState(s)
 }
 
-// key tells members apart that share an address and differ in name.
+// key distinguishes members that have the same address but different server names.
 func key(address resolver.Address) string { return address.Addr + " " + address.ServerName }
 
-// order is the order of the members, and makes pickers of those connected.
+// order holds the member order and builds pickers for the connected members.
 type order struct {
 	mu    sync.Mutex
 	known []string
@@ -149,7 +147,7 @@ func (o *order) Build(info base.PickerBuildInfo) balancer.Picker {
 	defer o.mu.Unlock()
 	p := &picker{known: o.known}
 	for _, address := range o.known {
-		for conn, sub := range info.ReadySCs { // one of them at most has the address
+		for conn, sub := range info.ReadySCs { // at most one connection has this address
 			if key(sub.Address) == address {
 				p.connected = append(p.connected, address)
 				p.conns = append(p.conns, conn)
@@ -162,7 +160,7 @@ func (o *order) Build(info base.PickerBuildInfo) balancer.Picker {
 	return p
 }
 
-// picker picks among the members that are connected at the moment.
+// picker chooses among the currently connected members.
 type picker struct {
 	known     []string
 	connected []string
@@ -174,10 +172,10 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	if !ok {
 		return balancer.PickResult{SubConn: p.conns[0]}, nil
 	}
-	r.learn(p.known)
+	r.setMembers(p.known)
 	i := r.choose(p.connected)
 	return balancer.PickResult{SubConn: p.conns[i], Done: func(done balancer.DoneInfo) {
-		if disappoints(info.Ctx, done) {
+		if shouldSwitch(info.Ctx, done) {
 			r.leave(p.connected[i])
 		}
 	}}, nil

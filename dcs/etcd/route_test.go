@@ -18,63 +18,63 @@ import (
 	"github.com/pghad/pghad/dcs/etcd"
 )
 
-// silence is the answer of a member that does not answer.
-func silence(ctx context.Context) error {
+// hang simulates an unresponsive member.
+func hang(ctx context.Context) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
 
-func saying(err error) func(context.Context) error {
+func returning(err error) func(context.Context) error {
 	return func(context.Context) error { return err }
 }
 
-// TestCallsStayWithAMemberUntilItDisappoints lets the first of two members give
-// an answer, and looks whether the next call goes to it again.
-func TestCallsStayWithAMemberUntilItDisappoints(t *testing.T) {
+// TestCallsStickToMember verifies which responses from the first of two members make later calls
+// switch to the second.
+func TestCallsStickToMember(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		answer func(context.Context) error
 		stays  bool
 	}{
-		"good":            {saying(nil), true},
-		"lease not found": {saying(rpctypes.ErrGRPCLeaseNotFound), true},
-		"too large":       {saying(rpctypes.ErrGRPCRequestTooLarge), true},
-		"not permitted":   {saying(rpctypes.ErrGRPCPermissionDenied), true},
-		"no leader":       {saying(rpctypes.ErrGRPCNoLeader), false},
-		"leader changed":  {saying(rpctypes.ErrGRPCLeaderChanged), false},
-		"timed out":       {saying(rpctypes.ErrGRPCTimeout), false},
-		"stopped":         {saying(rpctypes.ErrGRPCStopped), false},
-		"corrupt":         {saying(rpctypes.ErrGRPCCorrupt), false},
-		"dropped":         {saying(status.Error(codes.Unknown, "raft proposal dropped")), false},
-		"silence":         {silence, false},
+		"good":            {returning(nil), true},
+		"lease not found": {returning(rpctypes.ErrGRPCLeaseNotFound), true},
+		"too large":       {returning(rpctypes.ErrGRPCRequestTooLarge), true},
+		"not permitted":   {returning(rpctypes.ErrGRPCPermissionDenied), true},
+		"no leader":       {returning(rpctypes.ErrGRPCNoLeader), false},
+		"leader changed":  {returning(rpctypes.ErrGRPCLeaderChanged), false},
+		"timed out":       {returning(rpctypes.ErrGRPCTimeout), false},
+		"stopped":         {returning(rpctypes.ErrGRPCStopped), false},
+		"corrupt":         {returning(rpctypes.ErrGRPCCorrupt), false},
+		"dropped":         {returning(status.Error(codes.Unknown, "raft proposal dropped")), false},
+		"silence":         {hang, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var answer atomic.Value
-			answer.Store(saying(nil))
+			answer.Store(returning(nil))
 			first := &fakeServer{answer: func(ctx context.Context) error {
 				now, _ := answer.Load().(func(context.Context) error)
 				return now(ctx)
 			}}
-			second := &fakeServer{answer: saying(nil)}
+			second := &fakeServer{answer: returning(nil)}
 			s := openAtFirst(t, first, second)
 
 			answer.Store(tc.answer)
 			if tc.stays {
 				for range 5 {
-					_, _ = dcs.Put(within(t, patience), s, "/k", nil)
+					_, _ = dcs.Put(within(t, testTimeout), s, "/k", nil)
 				}
 				require.EqualValues(t, 6, first.calls.Load())
 				require.Zero(t, second.calls.Load())
 				return
 			}
-			for deadline := time.Now().Add(patience); second.calls.Load() == 0; {
-				require.True(t, time.Now().Before(deadline), "the second member is never asked")
+			for deadline := time.Now().Add(testTimeout); second.calls.Load() == 0; {
+				require.True(t, time.Now().Before(deadline), "the second member was never used")
 				_, _ = dcs.Put(within(t, 200*time.Millisecond), s, "/k", nil)
 			}
 			before := first.calls.Load()
 			for range 5 {
-				_, err := dcs.Put(within(t, patience), s, "/k", nil)
+				_, err := dcs.Put(within(t, testTimeout), s, "/k", nil)
 				require.NoError(t, err)
 			}
 			require.Equal(t, before, first.calls.Load())
@@ -82,24 +82,23 @@ func TestCallsStayWithAMemberUntilItDisappoints(t *testing.T) {
 	}
 }
 
-// openAtFirst opens a store on two members that has made one call, to the first.
-// The second has a connection, too.
+// openAtFirst opens a store that is connected to two members and has made one call, to the first.
 func openAtFirst(t *testing.T, first, second *fakeServer) *etcd.Store {
 	t.Helper()
 	_, one := startFake(t, first)
 	two, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	s := open(t, etcd.Config{Endpoints: []string{one, two.Addr().String()}})
-	_, err = dcs.Put(within(t, patience), s, "/k", nil)
+	_, err = dcs.Put(within(t, testTimeout), s, "/k", nil)
 	require.NoError(t, err)
 	serveFake(t, second, two)
-	require.Eventually(t, func() bool { return second.connected.Load() > 0 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return second.connected.Load() > 0 }, testTimeout, time.Millisecond)
 	return s
 }
 
-// TestAWithdrawnCallSaysNothingAboutItsMember: who stops waiting has not waited
-// in vain.
-func TestAWithdrawnCallSaysNothingAboutItsMember(t *testing.T) {
+// TestCanceledCallKeepsMember verifies that a call canceled by its caller, unlike a timeout, does
+// not cause a switch.
+func TestCanceledCallKeepsMember(t *testing.T) {
 	t.Parallel()
 	var quiet atomic.Bool
 	arrived := make(chan struct{}, 1)
@@ -108,9 +107,9 @@ func TestAWithdrawnCallSaysNothingAboutItsMember(t *testing.T) {
 			return nil
 		}
 		arrived <- struct{}{}
-		return silence(ctx)
+		return hang(ctx)
 	}}
-	second := &fakeServer{answer: saying(nil)}
+	second := &fakeServer{answer: returning(nil)}
 	s := openAtFirst(t, first, second)
 	quiet.Store(true)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -121,20 +120,20 @@ func TestAWithdrawnCallSaysNothingAboutItsMember(t *testing.T) {
 	_, err := dcs.Put(ctx, s, "/k", nil)
 	require.ErrorIs(t, err, context.Canceled)
 	quiet.Store(false)
-	_, err = dcs.Put(within(t, patience), s, "/k", nil)
+	_, err = dcs.Put(within(t, testTimeout), s, "/k", nil)
 	require.NoError(t, err)
 	require.Zero(t, second.calls.Load())
 }
 
-// TestWatchesMoveAlong: when a call finds a member silent, watches that follow it
-// begin anew at another one, and their readers are not alarmed.
-func TestWatchesMoveAlong(t *testing.T) {
+// TestWatchesSwitchMember verifies that when a call finds a member unresponsive, its watches
+// restart on another member without reporting an error.
+func TestWatchesSwitchMember(t *testing.T) {
 	t.Parallel()
 	var quiet atomic.Bool
 	first := &fakeServer{
 		answer: func(ctx context.Context) error {
 			if quiet.Load() {
-				return silence(ctx)
+				return hang(ctx)
 			}
 			return nil
 		},
@@ -142,23 +141,23 @@ func TestWatchesMoveAlong(t *testing.T) {
 			if err := stream.Send(&pb.WatchResponse{Created: true}); err != nil {
 				return err
 			}
-			return silence(stream.Context())
+			return hang(stream.Context())
 		},
 	}
 	second := &fakeServer{
-		answer: saying(nil),
+		answer: returning(nil),
 		follow: func(_ int64, stream pb.Watch_WatchServer) error {
 			kv := &mvccpb.KeyValue{Key: []byte("/k"), ModRevision: 9, CreateRevision: 9}
 			if err := stream.Send(&pb.WatchResponse{Created: true, Events: []*mvccpb.Event{{Type: mvccpb.Event_PUT, Kv: kv}}}); err != nil {
 				return err
 			}
-			return silence(stream.Context())
+			return hang(stream.Context())
 		},
 	}
 	s := openAtFirst(t, first, second)
 	updates := s.Watch(t.Context(), "/")
 	await(t, updates, func(u dcs.Update) bool { return u.Err == nil })
-	require.Eventually(t, func() bool { return first.watched.Load() > 0 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return first.watched.Load() > 0 }, testTimeout, time.Millisecond)
 	quiet.Store(true)
 	for second.calls.Load() == 0 {
 		_, _ = s.Get(within(t, 200*time.Millisecond), "/k")

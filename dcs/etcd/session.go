@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/dcs/internal/outcome"
 )
 
-// session is a lease of etcd.
+// session implements dcs.Session with an etcd lease.
 type session struct {
 	store *Store
 	id    int64
@@ -27,25 +27,24 @@ var (
 	_ dcs.Prover  = (*session)(nil)
 )
 
-// maxTTL is the longest that etcd grants.
+// maxTTL is the longest TTL that etcd grants.
 const maxTTL = 9_000_000_000 * time.Second
 
-// NewSession implements dcs.Store. etcd counts in whole seconds and has a
-// smallest TTL of one and a half election timeouts, two seconds by default: the
-// session reports what was granted, which is at least what was asked.
+// NewSession implements dcs.Store. etcd grants whole seconds, with a minimum of 1.5 election
+// timeouts (2 s by default). The session reports the granted TTL, which is at least ttl.
 func (s *Store) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	if ttl <= 0 {
-		return nil, fmt.Errorf("session with a ttl of %s, which must be positive: %w", ttl, dcs.ErrInvalid)
+		return nil, fmt.Errorf("session ttl must be positive, got %s: %w", ttl, dcs.ErrInvalid)
 	}
 	if ttl > maxTTL {
-		return nil, fmt.Errorf("session with a ttl of %s, at most %s are possible: %w", ttl, maxTTL, dcs.ErrInvalid)
+		return nil, fmt.Errorf("session ttl %s exceeds the maximum of %s: %w", ttl, maxTTL, dcs.ErrInvalid)
 	}
 	seconds := int64(ttl / time.Second)
 	if ttl%time.Second > 0 {
 		seconds++
 	}
 	var response *pb.LeaseGrantResponse
-	err := s.do(ctx, call{name: "new session of", object: ttl.String()}, func(ctx context.Context) (err error) {
+	err := s.do(ctx, call{name: "create session with ttl", object: ttl.String()}, func(ctx context.Context) (err error) {
 		response, err = s.lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: seconds})
 		return err
 	})
@@ -61,14 +60,13 @@ func (s *session) TTL() time.Duration { return s.ttl }
 // Renew implements dcs.Session.
 func (s *session) Renew(ctx context.Context) error { return s.RenewIf(ctx, nil) }
 
-// RenewIf implements dcs.Prover. A renewal alone proves nothing in etcd before
-// 3.4.31 and 3.5.13: a leader that stood still answers it when it wakes, before it
-// hears that the others have had another leader since, which may end the session
-// at any time. So a linearizable read comes after it, that of the guards. If the
-// members have agreed on nothing under a later leader by then, the one that
-// renewed was the leader.
+// RenewIf implements dcs.Prover. Before etcd 3.4.31 and 3.5.13, a keep-alive alone proves nothing:
+// a paused leader answers it on resuming, before it learns of the new leader, which may expire the
+// session at any time. The keep-alive is therefore followed by a linearizable read that checks the
+// guards. If that read sees the same Raft term, the member that renewed the lease was still the
+// leader.
 func (s *session) RenewIf(ctx context.Context, guards []dcs.Guard) error {
-	c := call{name: "renewal of session", object: string(s.ID())}
+	c := call{name: "renew session", object: string(s.ID())}
 	request, err := s.store.proofOf(guards)
 	if err != nil {
 		return fmt.Errorf("%s %s: %w", c.name, c.object, err)
@@ -87,23 +85,23 @@ func (s *session) RenewIf(ctx context.Context, guards []dcs.Guard) error {
 	before, after := renewed.GetHeader().GetRaftTerm(), seen.term
 	switch {
 	case before != after:
-		return fmt.Errorf("%s %s: the leader of etcd has changed meanwhile (term %d, now %d), renew it again: %w", c.name, c.object, before, after, dcs.ErrUnavailable)
+		return fmt.Errorf("%s %s: the etcd leader changed during the renewal (term %d to %d): %w", c.name, c.object, before, after, dcs.ErrUnavailable)
 	case !seen.holds:
 		return fmt.Errorf("%s %s: %w", c.name, c.object, dcs.ErrConflict)
 	}
 	return nil
 }
 
-// proof is what a linearizable read has shown.
+// proof is the result of the linearizable read after a keep-alive.
 type proof struct {
-	term  uint64 // under whose leader the last thing was agreed on that the read sees
-	holds bool   // all guards do
+	term  uint64 // Raft term that the read observed
+	holds bool   // all guards hold
 }
 
-// proofOf is the transaction that looks at guards; nil if there are none.
+// proofOf returns the transaction that checks guards, or nil if there are none.
 func (s *Store) proofOf(guards []dcs.Guard) (*pb.TxnRequest, error) {
 	if len(guards) == 0 {
-		return nil, nil //nolint:nilnil // as is said above
+		return nil, nil //nolint:nilnil // documented above
 	}
 	txn := dcs.Txn{If: guards}
 	if err := txn.Validate(); err != nil {
@@ -116,7 +114,7 @@ func (s *Store) proofOf(guards []dcs.Guard) (*pb.TxnRequest, error) {
 	return request, s.checkLimits(outcome.Keys(txn), txn, request)
 }
 
-// prove makes the read. Without guards it does not matter what is read.
+// prove performs the linearizable read. Without guards, any key will do.
 func (s *session) prove(ctx context.Context, c call, request *pb.TxnRequest) (p proof, err error) {
 	if request == nil {
 		return s.readAnything(ctx, c)
@@ -124,7 +122,7 @@ func (s *session) prove(ctx context.Context, c call, request *pb.TxnRequest) (p 
 	delivered, asked := s.store.compareWatches(request), s.store.clock.Now()
 	err = s.store.do(ctx, c, func(ctx context.Context) error {
 		response, err := s.store.kv.Txn(ctx, request)
-		if isDenied(err) && len(delivered) > 0 { // what is watched may have other rights than the locks, and may have lost them since
+		if isDenied(err) && len(delivered) > 0 { // the user may have lost access to the watched keys but not to the locks
 			request.Success, delivered = request.Success[:1], nil
 			response, err = s.store.kv.Txn(ctx, request)
 		}
@@ -141,9 +139,9 @@ func isDenied(err error) bool {
 	return err != nil && rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(rpctypes.ErrGRPCPermissionDenied)
 }
 
-// readAnything is for a user who may not read the root, too: such a read is
-// refused after it was found to be linearizable, without a word of the term,
-// which another renewal tells.
+// readAnything performs a linearizable read of "/". It also works for users who may not read that
+// key: etcd denies the read only after the linearizability check, and since the error has no term,
+// a second keep-alive supplies it.
 func (s *session) readAnything(ctx context.Context, c call) (proof, error) {
 	var term uint64
 	denied := false
@@ -171,17 +169,16 @@ func (s *session) keepAlive(ctx context.Context, c call) (response *pb.LeaseKeep
 	return response, err
 }
 
-// keepAliveOnce sends one renewal on a stream of its own, and returns the one
-// answer: it says for how many seconds the lease lives from now on, none if it is
-// not known.
+// keepAliveOnce sends one renewal on a dedicated stream and returns the response. Its TTL is the
+// lease's new lifetime in seconds, or zero if the lease does not exist.
 func (s *session) keepAliveOnce(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // ends the stream
+	defer cancel() // closes the stream
 	stream, err := s.store.lease.LeaseKeepAlive(ctx)
 	if err != nil {
 		return nil, err
 	}
-	// A send that ends in EOF has failed for a reason that Recv tells.
+	// If Send returns EOF, Recv reports the actual error.
 	if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: s.id}); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
@@ -190,7 +187,7 @@ func (s *session) keepAliveOnce(ctx context.Context) (*pb.LeaseKeepAliveResponse
 
 // Close implements dcs.Session.
 func (s *session) Close(ctx context.Context) error {
-	err := s.store.do(ctx, call{name: "close of session", object: string(s.ID())}, func(ctx context.Context) error {
+	err := s.store.do(ctx, call{name: "close session", object: string(s.ID())}, func(ctx context.Context) error {
 		_, err := s.store.lease.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: s.id})
 		return err
 	})
@@ -200,7 +197,7 @@ func (s *session) Close(ctx context.Context) error {
 	return err
 }
 
-// sessionID is the lease's number in hexadecimal, as etcdctl prints it.
+// sessionID formats a lease ID in hexadecimal, as etcdctl does.
 func sessionID(lease int64) dcs.SessionID {
 	if lease == 0 {
 		return ""
@@ -208,15 +205,15 @@ func sessionID(lease int64) dcs.SessionID {
 	return dcs.SessionID(strconv.FormatInt(lease, 16))
 }
 
-// leaseID is the inverse of sessionID. Zero would mean no lease at all and is
-// refused, as is everything else that etcd cannot have granted.
+// leaseID is the inverse of sessionID. It rejects IDs that etcd cannot have granted, including "0",
+// which would mean no lease.
 func leaseID(id dcs.SessionID) (int64, error) {
 	if id == "" {
 		return 0, nil
 	}
 	lease, err := strconv.ParseInt(string(id), 16, 64)
 	if err != nil || lease <= 0 {
-		return 0, fmt.Errorf("%q is not the id of a session of etcd: %w", id, dcs.ErrInvalid)
+		return 0, fmt.Errorf("%q is not an etcd session ID: %w", id, dcs.ErrInvalid)
 	}
 	return lease, nil
 }

@@ -29,58 +29,53 @@ import (
 )
 
 const (
-	// DefaultDialTimeout is how long one attempt to connect may take.
+	// DefaultDialTimeout is the default timeout for one connection attempt.
 	DefaultDialTimeout = 2 * time.Second
 
-	// After a server's restart the next attempt to connect comes quickly.
+	// Reconnect quickly after a server restart.
 	minReconnectWait = 50 * time.Millisecond
 	maxReconnectWait = time.Second
 
-	// A connection whose peer has vanished is noticed when sent data is not
-	// acknowledged for pingTimeout, or else by a ping. etcd refuses clients
-	// that ping more often than every five seconds.
+	// A dead peer is detected by a keepalive ping, or when sent data is not acknowledged within
+	// pingTimeout. etcd rejects clients that ping more often than every five seconds.
 	pingInterval = 10 * time.Second
 	pingTimeout  = 3 * time.Second
 
-	// DefaultMaxRequestBytes and DefaultMaxTxnOps are those of an etcd that is not
-	// configured otherwise.
+	// DefaultMaxRequestBytes and DefaultMaxTxnOps match etcd's defaults.
 	DefaultMaxRequestBytes = 3 << 19
 	DefaultMaxTxnOps       = 128
 
-	// maxOverhead is by how much etcd lets the message of a request be larger
-	// than the request.
+	// maxOverhead is the gRPC message overhead that etcd allows on top of the request size.
 	maxOverhead = 512 << 10
 )
 
 // Config configures a Store.
 type Config struct {
-	// Endpoints are the client URLs of the cluster's members, or host:port.
+	// Endpoints lists the members' client addresses, as URLs or host:port.
 	Endpoints []string
-	// TLS secures the connections; nil means plain ones, except to https
-	// endpoints, which then are verified against the system's authorities.
+	// TLS configures TLS. If it is nil, connections are unencrypted, except that https endpoints
+	// are verified against the system CAs.
 	TLS *tls.Config
-	// CurrentRoots, if not nil, is asked for the authorities of servers before each
-	// connection, in place of TLS.RootCAs. It must be safe for use by several goroutines
-	// at once. Connections that are open stay. It needs TLS.
+	// CurrentRoots, if set, supplies the CA certificates for each new connection instead of
+	// TLS.RootCAs. Existing connections are unaffected. It requires TLS and must be safe for
+	// concurrent use.
 	CurrentRoots func() (*x509.CertPool, error)
-	// Username and Password log in where etcd's authentication is enabled.
+	// Username and Password are used if etcd authentication is enabled.
 	Username, Password string
-	// CurrentPassword, if not nil, is asked before each login, in place of Password. It
-	// must be safe for use by several goroutines at once. While the server refuses what
-	// it says, and after an error, the last password is tried that the server has taken:
-	// a password may be changed here before it is changed there. Sessions and watches
-	// outlast that.
+	// CurrentPassword, if set, supplies the password for each login instead of Password. It must be
+	// safe for concurrent use. If it fails or the server rejects its result, the last accepted
+	// password is tried, so a password can be changed on the client before the server. Sessions and
+	// watches survive the change.
 	CurrentPassword func() (string, error)
-	// DialTimeout bounds one attempt to connect, not a call; zero means
+	// DialTimeout limits one connection attempt, not a whole call. The default is
 	// DefaultDialTimeout.
 	DialTimeout time.Duration
-	// MaxRequestBytes and MaxTxnOps are what the servers are configured to take,
-	// by their options of the same names; zero means the defaults. What is more
-	// is refused here, with dcs.ErrInvalid.
+	// MaxRequestBytes and MaxTxnOps must match the server options of the same names; zero selects
+	// etcd's defaults. Larger transactions are rejected locally with dcs.ErrInvalid.
 	MaxRequestBytes, MaxTxnOps int
-	// Clock times the attempts of a watch to come back; nil means the real one.
+	// Clock times the reconnection attempts of watches. The default is the real clock.
 	Clock clock.Clock
-	// Logger is told when a watch loses and regains contact; nil is silence.
+	// Logger records when a watch disconnects and reconnects. If it is nil, logs are discarded.
 	Logger *slog.Logger
 }
 
@@ -98,20 +93,20 @@ type Store struct {
 	lease pb.LeaseClient
 	watch pb.WatchClient
 
-	ctx    context.Context // ends when the store is closed; its lifetime is the store's
+	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
 
-	mu      sync.Mutex // guards what follows, and orders watches.Add before watches.Wait
+	mu      sync.Mutex // guards the fields below and orders watches.Add before watches.Wait
 	closed  bool
-	streams map[*watch]context.CancelCauseFunc // end the streams that watches follow
+	streams map[*watch]context.CancelCauseFunc // cancels each watch's current stream
 	watches sync.WaitGroup
 }
 
 var _ dcs.Store = (*Store)(nil)
 
-// Open makes a store. It connects to nothing: whether the cluster can be
-// reached and the password is right, the first call tells. The store outlives
-// ctx. An error wraps dcs.ErrInvalid and says what is wrong with cfg.
+// Open validates cfg and returns a Store. It does not connect, so connection and authentication
+// errors are reported by the first call. The store outlives ctx. Configuration errors wrap
+// dcs.ErrInvalid.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err := outcome.NotSent(ctx, "open", "etcd"); err != nil {
 		return nil, err
@@ -139,17 +134,17 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints:            slices.Clone(cfg.Endpoints),
 		TLS:                  cfg.TLS,
-		MaxUnaryRetries:      1, // one attempt; zero would mean a hundred
+		MaxUnaryRetries:      1, // a single attempt; zero would mean 100
 		DialKeepAliveTime:    pingInterval,
 		DialKeepAliveTimeout: pingTimeout,
 		Logger:               zap.NewNop(),
 		DialOptions:          cfg.dialOptions(s.maxBytes),
 	})
 	if err != nil {
-		return nil, fmt.Errorf("set up the client of etcd at %s: %w: %w", strings.Join(cfg.Endpoints, ", "), dcs.ErrInvalid, err)
+		return nil, fmt.Errorf("could not create etcd client for %s: %w: %w", strings.Join(cfg.Endpoints, ", "), dcs.ErrInvalid, err)
 	}
 	s.client = client
-	s.route = &route{left: s.followAnew}
+	s.route = &route{onSwitch: s.restartWatches}
 	conn := client.ActiveConnection()
 	s.kv, s.lease, s.watch = pb.NewKVClient(conn), pb.NewLeaseClient(conn), pb.NewWatchClient(conn)
 	s.login.auth = pb.NewAuthClient(conn)
@@ -157,7 +152,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// isEndpoint reports whether the client could connect to an endpoint: it takes everything, and then waits.
+// isEndpoint reports whether text is a well-formed endpoint. etcd's client accepts any string and
+// then blocks.
 func isEndpoint(text string) bool {
 	if !strings.Contains(text, "://") {
 		host, port, err := net.SplitHostPort(text)
@@ -169,49 +165,49 @@ func isEndpoint(text string) bool {
 
 func (c Config) validate() error {
 	if len(c.Endpoints) == 0 {
-		return fmt.Errorf("etcd needs at least one endpoint: %w", dcs.ErrInvalid)
+		return fmt.Errorf("etcd requires at least one endpoint: %w", dcs.ErrInvalid)
 	}
 	if c.DialTimeout < 0 {
-		return fmt.Errorf("dial timeout of %s is negative: %w", c.DialTimeout, dcs.ErrInvalid)
+		return fmt.Errorf("dial timeout must not be negative, got %s: %w", c.DialTimeout, dcs.ErrInvalid)
 	}
 	if c.MaxRequestBytes < 0 || c.MaxTxnOps < 0 {
-		return fmt.Errorf("limits of %d bytes and %d operations cannot be negative: %w", c.MaxRequestBytes, c.MaxTxnOps, dcs.ErrInvalid)
+		return fmt.Errorf("request limits must not be negative, got %d bytes and %d operations: %w", c.MaxRequestBytes, c.MaxTxnOps, dcs.ErrInvalid)
 	}
 	if c.CurrentRoots != nil && c.TLS == nil {
-		return fmt.Errorf("authorities of servers are for TLS, which is not configured: %w", dcs.ErrInvalid)
+		return fmt.Errorf("CA certificates are configured, but TLS is not: %w", dcs.ErrInvalid)
 	}
 	if (c.Username == "") != (c.Password == "" && c.CurrentPassword == nil) {
-		return fmt.Errorf("user name and password of etcd are given both or not at all: %w", dcs.ErrInvalid)
+		return fmt.Errorf("etcd user name and password must be set together: %w", dcs.ErrInvalid)
 	}
 	secure := strings.HasPrefix(c.Endpoints[0], "https://")
 	for _, endpoint := range c.Endpoints {
 		if !isEndpoint(endpoint) {
-			return fmt.Errorf("endpoint %q of etcd: want http://HOST:PORT, https://HOST:PORT or HOST:PORT: %w", endpoint, dcs.ErrInvalid)
+			return fmt.Errorf("invalid etcd endpoint %q: expected http://HOST:PORT, https://HOST:PORT or HOST:PORT: %w", endpoint, dcs.ErrInvalid)
 		}
-		// The client takes the first endpoint's security for all of them, and
-		// leaves TLS out silently for http.
+		// etcd's client applies the first endpoint's scheme to all endpoints, and silently ignores
+		// the TLS configuration for http.
 		if strings.HasPrefix(endpoint, "https://") != secure {
-			return fmt.Errorf("endpoints %s and %s differ in security; give all of them as https, or none: %w", c.Endpoints[0], endpoint, dcs.ErrInvalid)
+			return fmt.Errorf("endpoints %s and %s mix https and plain connections; use https for all or none: %w", c.Endpoints[0], endpoint, dcs.ErrInvalid)
 		}
 		if c.TLS != nil && strings.HasPrefix(endpoint, "http://") {
-			return fmt.Errorf("endpoint %s would be used without the TLS that is configured; write https: %w", endpoint, dcs.ErrInvalid)
+			return fmt.Errorf("endpoint %s would ignore the configured TLS settings; use https: %w", endpoint, dcs.ErrInvalid)
 		}
 	}
 	return nil
 }
 
-// window is how many bytes a server may send before it hears that they were read.
+// window is the HTTP/2 flow control window in bytes.
 const window = 1 << 20
 
 func (c Config) dialOptions(maxBytes int) []grpc.DialOption {
 	options := []grpc.DialOption{
 		grpc.WithDisableRetry(),
-		// Else the balancer of etcd's client would be used.
+		// Otherwise the balancer of etcd's client would be used.
 		grpc.WithDisableServiceConfig(),
 		grpc.WithDefaultServiceConfig(serviceConfig),
 		grpc.WithStatsHandler(sentObserver{}),
-		// Without a window of its own a client measures the line with a ping for the messages
-		// that it gets, and each reply wakes it again.
+		// A fixed window disables gRPC's bandwidth estimation, whose pings and replies would cause
+		// extra wakeups for received messages.
 		grpc.WithInitialWindowSize(window),
 		grpc.WithInitialConnWindowSize(window),
 		grpc.WithConnectParams(grpc.ConnectParams{
@@ -254,14 +250,13 @@ func (s *Store) Get(ctx context.Context, key string) (dcs.KV, error) {
 	return fromEtcd(response.Kvs[0]), nil
 }
 
-// List implements dcs.Store. On etcd the list is a snapshot, of which callers
-// must make no use.
+// List implements dcs.Store. On etcd the result is a snapshot, but callers must not rely on that.
 func (s *Store) List(ctx context.Context, prefix string) ([]dcs.KV, error) {
 	kvs, _, err := s.list(ctx, prefix)
 	return kvs, err
 }
 
-// list also returns the revision of the store that the list shows.
+// list is like List, but also returns the store revision of the snapshot.
 func (s *Store) list(ctx context.Context, prefix string) ([]dcs.KV, int64, error) {
 	if err := dcs.ValidatePrefix(prefix); err != nil {
 		return nil, 0, err
@@ -290,8 +285,8 @@ func fromEtcd(kv *mvccpb.KeyValue) dcs.KV {
 	return dcs.KV{
 		Key:      string(kv.Key),
 		Value:    kv.Value,
-		Revision: dcs.Revision(kv.ModRevision),    //nolint:gosec // Revisions of etcd are positive.
-		Created:  dcs.Revision(kv.CreateRevision), //nolint:gosec // Revisions of etcd are positive.
+		Revision: dcs.Revision(kv.ModRevision),    //nolint:gosec // etcd revisions are positive.
+		Created:  dcs.Revision(kv.CreateRevision), //nolint:gosec // etcd revisions are positive.
 		Session:  sessionID(kv.Lease),
 	}
 }
@@ -311,10 +306,10 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 		return 0, err
 	}
 	limits := func() string {
-		return fmt.Sprintf("sent were %d bytes of keys and values in %d operations and %d conditions, and this client takes %d bytes and %d of each for possible: "+
-			"configure it as the servers are", size(txn), len(request.Success), len(request.Compare), s.maxBytes, s.maxOps)
+		return fmt.Sprintf("the request had %d bytes of keys and values in %d operations and %d conditions, and the client's limits are %d bytes and %d operations or conditions; "+
+			"set these limits to match the servers", size(txn), len(request.Success), len(request.Compare), s.maxBytes, s.maxOps)
 	}
-	err = s.do(ctx, call{name: "commit of", object: keys, limits: limits}, func(ctx context.Context) (err error) {
+	err = s.do(ctx, call{name: "commit", object: keys, limits: limits}, func(ctx context.Context) (err error) {
 		response, err = s.kv.Txn(ctx, request)
 		return err
 	})
@@ -322,26 +317,26 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 		return 0, err
 	}
 	if !response.Succeeded {
-		return 0, fmt.Errorf("commit of %s: %w", keys, dcs.ErrConflict)
+		return 0, fmt.Errorf("commit %s: %w", keys, dcs.ErrConflict)
 	}
 	if !slices.ContainsFunc(txn.Then, func(op dcs.Op) bool { return !op.Delete }) {
 		return 0, nil
 	}
-	return dcs.Revision(response.Header.Revision), nil //nolint:gosec // Revisions of etcd are positive.
+	return dcs.Revision(response.Header.Revision), nil //nolint:gosec // etcd revisions are positive.
 }
 
-// checkLimits refuses what the servers would refuse for its size.
+// checkLimits rejects transactions that exceed the servers' size limits.
 func (s *Store) checkLimits(keys string, txn dcs.Txn, request *pb.TxnRequest) error {
 	if n := max(len(request.Compare), len(request.Success)); n > s.maxOps {
-		return fmt.Errorf("commit of %s has %d operations or conditions, at most %d of each are possible (etcd's max-txn-ops): %w", keys, n, s.maxOps, dcs.ErrInvalid)
+		return fmt.Errorf("transaction on %s has %d operations or conditions, exceeding the limit of %d (etcd's max-txn-ops): %w", keys, n, s.maxOps, dcs.ErrInvalid)
 	}
 	if n := size(txn); n > s.maxBytes {
-		return fmt.Errorf("commit of %s has %d bytes of keys and values, at most %d are possible (etcd's max-request-bytes): %w", keys, n, s.maxBytes, dcs.ErrInvalid)
+		return fmt.Errorf("transaction on %s has %d bytes of keys and values, exceeding the limit of %d (etcd's max-request-bytes): %w", keys, n, s.maxBytes, dcs.ErrInvalid)
 	}
 	return nil
 }
 
-// size is how long the keys and values of a transaction are together.
+// size returns the total length of a transaction's keys and values.
 func size(txn dcs.Txn) int {
 	bytes := 0
 	for _, g := range txn.If {
@@ -353,7 +348,7 @@ func size(txn dcs.Txn) int {
 	return bytes
 }
 
-// toEtcd translates a transaction that has been validated.
+// toEtcd converts a validated transaction.
 func toEtcd(txn dcs.Txn) (*pb.TxnRequest, error) {
 	request := &pb.TxnRequest{}
 	for _, g := range txn.If {
@@ -372,16 +367,16 @@ func toEtcd(txn dcs.Txn) (*pb.TxnRequest, error) {
 		}
 		lease, err := leaseID(op.Session)
 		if err != nil {
-			return nil, fmt.Errorf("commit of %s: %w", op.Key, err)
+			return nil, fmt.Errorf("commit %s: %w", op.Key, err)
 		}
 		request.Success = append(request.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{
 			RequestPut: &pb.PutRequest{Key: []byte(op.Key), Value: op.Value, Lease: lease},
 		}})
 	}
 	if len(txn.Then) == 0 {
-		// A transaction that neither reads nor writes counts as serializable for
-		// etcd (IsTxnSerializable of its server): a member that lags could compare
-		// stale data. A read that is linearizable makes the comparison so too.
+		// etcd treats a transaction without operations as serializable (see IsTxnSerializable in
+		// the server), so a lagging member could compare stale data. Adding a linearizable read
+		// makes the comparison linearizable too.
 		request.Success = []*pb.RequestOp{linearizableRead(txn.If[0].Key)}
 		request.Failure = request.Success
 	}
@@ -396,7 +391,7 @@ func linearizableRead(key string) *pb.RequestOp {
 
 func compare(g dcs.Guard) ([]*pb.Compare, error) {
 	if g.Revision > math.MaxInt64 || g.Created > math.MaxInt64 {
-		return nil, fmt.Errorf("guard on %s names a revision beyond etcd's largest: %w", g.Key, dcs.ErrInvalid)
+		return nil, fmt.Errorf("guard on %s has a revision beyond etcd's maximum: %w", g.Key, dcs.ErrInvalid)
 	}
 	created := func(revision dcs.Revision) *pb.Compare {
 		return &pb.Compare{
@@ -420,8 +415,7 @@ func compare(g dcs.Guard) ([]*pb.Compare, error) {
 	return compares, nil
 }
 
-// Close implements dcs.Store. It ends the calls that are under way and returns
-// when the watches have ended.
+// Close implements dcs.Store. It cancels calls in progress and waits for the watches to stop.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	first := !s.closed
@@ -433,7 +427,7 @@ func (s *Store) Close() error {
 		return nil
 	}
 	if err := s.client.Close(); err != nil && !errors.Is(err, context.Canceled) {
-		return fmt.Errorf("close the connection to etcd: %w", err)
+		return fmt.Errorf("close etcd connection: %w", err)
 	}
 	return nil
 }

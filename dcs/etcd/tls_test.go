@@ -23,7 +23,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// authority signs certificates.
+// authority is a test CA.
 type authority struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
@@ -51,13 +51,13 @@ func (a authority) pool() *x509.CertPool {
 	return pool
 }
 
-// file writes the authority's own certificate.
+// file writes the CA certificate to a file and returns its path.
 func (a authority) file(t *testing.T) string {
 	t.Helper()
 	return writePEM(t, "CERTIFICATE", a.cert.Raw)
 }
 
-// sign makes a certificate for 127.0.0.1, and the files of it and its key.
+// sign issues a certificate for 127.0.0.1 and writes it and its key to files.
 func (a authority) sign(t *testing.T, name string) (pair tls.Certificate, cert, key string) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -86,8 +86,7 @@ func writePEM(t *testing.T, kind string, der []byte) string {
 	return file
 }
 
-// TestTLS connects to a server that proves who it is, and to one that demands
-// the same of clients.
+// TestTLS tests connections with server-only and with mutual authentication.
 func TestTLS(t *testing.T) {
 	t.Parallel()
 	for name, binary := range versions {
@@ -114,7 +113,7 @@ func TestTLS(t *testing.T) {
 					return err
 				}
 				good := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: ca.pool(), Certificates: []tls.Certificate{ours}}
-				require.NoError(t, try(good, patience))
+				require.NoError(t, try(good, testTimeout))
 				s := open(t, etcd.Config{Endpoints: server.Endpoints(), TLS: good})
 				session, err := s.NewSession(t.Context(), time.Minute)
 				require.NoError(t, err)
@@ -123,14 +122,14 @@ func TestTLS(t *testing.T) {
 
 				err = try(&tls.Config{MinVersion: tls.VersionTLS12, RootCAs: other.pool()}, time.Second)
 				requireOnly(t, err, dcs.ErrUnavailable)
-				require.ErrorContains(t, err, "unknown authority", "why it could not connect")
+				require.ErrorContains(t, err, "unknown authority", "the error must explain the connection failure")
 				requireOnly(t, try(nil, time.Second), dcs.ErrUnavailable)
 
 				stranger := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: ca.pool(), Certificates: []tls.Certificate{theirs}}
 				if mutual {
 					requireOnly(t, try(stranger, time.Second), dcs.ErrUnavailable)
 				} else {
-					require.NoError(t, try(stranger, patience), "nobody asks who the client is")
+					require.NoError(t, try(stranger, testTimeout), "the server does not verify client certificates")
 				}
 			})
 		}

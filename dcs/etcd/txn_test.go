@@ -9,20 +9,20 @@ import (
 	"github.com/pghad/pghad/dcs/etcd"
 )
 
-// TestCheckIsLinearizable: etcd answers a transaction without any operation
-// from the data of the member that is asked, however old. A holder that was
-// fenced would hear that its lock is still there.
+// TestCheckIsLinearizable verifies that a guard-only transaction includes a linearizable read.
+// Otherwise etcd would answer from the member's local, possibly stale data, and a fenced holder
+// could be told that it still has its lock.
 func TestCheckIsLinearizable(t *testing.T) {
 	t.Parallel()
 	request, err := etcd.ToEtcd(dcs.Txn{If: []dcs.Guard{dcs.Held("/a/lock", 7)}})
 	require.NoError(t, err)
 	for name, branch := range map[string]int{"success": len(request.Success), "failure": len(request.Failure)} {
-		require.Equal(t, 1, branch, "the %s branch reads", name)
+		require.Equal(t, 1, branch, "the %s branch must contain a read", name)
 	}
 	require.False(t, request.Success[0].GetRequestRange().GetSerializable())
 	require.NotNil(t, request.Failure[0].GetRequestRange())
 
 	request, err = etcd.ToEtcd(dcs.Txn{Then: []dcs.Op{{Key: "/a/x", Value: []byte("v")}}})
 	require.NoError(t, err)
-	require.Empty(t, request.Failure, "a write goes through consensus by itself")
+	require.Empty(t, request.Failure, "a write already goes through consensus")
 }

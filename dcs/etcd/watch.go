@@ -20,29 +20,29 @@ import (
 )
 
 const (
-	// openPatience is how long a list, or the opening of a stream, may take
-	// before contact counts as lost.
-	openPatience = 5 * time.Second
-	// Waits between attempts to regain contact, doubled each time.
+	// openTimeout limits the initial list and the opening of the stream. After that, the watch
+	// reports a disconnection.
+	openTimeout = 5 * time.Second
+	// Bounds of the exponential backoff between reconnection attempts.
 	minWatchWait = 50 * time.Millisecond
 	maxWatchWait = time.Second
 )
 
-// errMemberLeft ends the stream of a watch whose member may have fallen silent.
-var errMemberLeft = errors.New("the store asks another member now")
+// errMemberSwitched cancels the stream of a watch whose member may be unresponsive.
+var errMemberSwitched = errors.New("switched to another etcd member")
 
-// followAnew makes all watches ask the member that the store asks now. A stream
-// of one that is silent would be found out by pings, much later.
-func (s *Store) followAnew() {
+// restartWatches moves all watches to the current member. Keepalive pings would detect an
+// unresponsive member much later.
+func (s *Store) restartWatches() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, end := range s.streams {
-		end(errMemberLeft)
+		end(errMemberSwitched)
 	}
 }
 
-// follows remembers how to end the stream of a watch, until forget is called.
-func (s *Store) follows(w *watch, end context.CancelCauseFunc) (forget func()) {
+// registerStream records the function that cancels a watch's stream, until forget is called.
+func (s *Store) registerStream(w *watch, end context.CancelCauseFunc) (forget func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.streams[w] = end
@@ -53,20 +53,19 @@ func (s *Store) follows(w *watch, end context.CancelCauseFunc) (forget func()) {
 	}
 }
 
-// watch is one open watch: a goroutine that lists, follows the changes after
-// the list, and begins anew when it cannot.
+// watch is an open watch. Its goroutine lists the keys, streams the subsequent changes, and starts
+// over if the stream fails.
 type watch struct {
 	store  *Store
 	prefix string
 
-	mu sync.Mutex // guards what follows, and the sending to out; never held over anything that waits
-	// out holds one update. Before another one is sent an unread older one is
-	// taken out, so that sending never blocks and the latest wins.
+	mu sync.Mutex // guards the fields below and sends on out; never held while blocking
+	// out buffers one update. A new update replaces an unread one, so sending never blocks.
 	out      chan dcs.Update
 	ended    bool              // out is closed
-	lost     bool              // the reader has been told that contact is lost
-	state    map[string]dcs.KV // nil while the changes are not followed
-	revision int64             // of the store, up to which state has all changes
+	lost     bool              // a disconnection has been reported to the reader
+	state    map[string]dcs.KV // nil while no stream is active
+	revision int64             // store revision up to which state is complete
 }
 
 // Watch implements dcs.Store.
@@ -113,25 +112,24 @@ func (w *watch) run(ctx context.Context) {
 	}
 }
 
-// follow delivers the state and then every change of it, until something comes
-// in between. It reports whether it got as far as following. A nil error says
-// that contact was not lost: the changes after the list are no longer kept, and
-// another list is due.
+// follow delivers the current state and then every change until the stream ends. It reports whether
+// the stream was established. A nil error means that the watch must list again without reporting a
+// disconnection, because the revisions were compacted or the store switched members.
 func (w *watch) follow(ctx context.Context) (opened bool, err error) {
-	listCtx, cancel := timectx.With(ctx, w.store.clock, openPatience, "list of a watched prefix")
+	listCtx, cancel := timectx.With(ctx, w.store.clock, openTimeout, "listing a watched prefix")
 	kvs, revision, err := w.store.list(listCtx, w.prefix)
 	cancel()
 	if err != nil {
-		return false, fmt.Errorf("watch of %s: %w: %s", w.prefix, dcs.ErrUnavailable, err.Error())
+		return false, fmt.Errorf("watch %s: %w: %s", w.prefix, dcs.ErrUnavailable, err.Error())
 	}
 	w.begin(kvs, revision)
 	defer w.unfollow()
 
 	ctx, end := context.WithCancelCause(w.store.route.with(ctx))
-	defer end(nil) // ends the stream
-	defer w.store.follows(w, end)()
-	slow := fmt.Errorf("watch of %s was not opened within %s: %w: %w", w.prefix, openPatience, dcs.ErrUnavailable, context.DeadlineExceeded)
-	overdue := w.store.clock.AfterFunc(openPatience, func() { end(slow) })
+	defer end(nil) // closes the stream
+	defer w.store.registerStream(w, end)()
+	slow := fmt.Errorf("watch %s: stream was not opened within %s: %w: %w", w.prefix, openTimeout, dcs.ErrUnavailable, context.DeadlineExceeded)
+	overdue := w.store.clock.AfterFunc(openTimeout, func() { end(slow) })
 	defer overdue.Stop()
 	stream, err := w.open(ctx, revision+1)
 	for err == nil {
@@ -148,16 +146,16 @@ func (w *watch) follow(ctx context.Context) (opened bool, err error) {
 		}
 	}
 	switch cause := context.Cause(ctx); {
-	case errors.Is(cause, errMemberLeft):
+	case errors.Is(cause, errMemberSwitched):
 		return opened, nil
 	case cause != nil:
 		return opened, cause
 	}
-	return opened, fmt.Errorf("watch of %s: %w: %s", w.prefix, dcs.ErrUnavailable, rpctypes.ErrorDesc(err))
+	return opened, fmt.Errorf("watch %s: %w: %s", w.prefix, dcs.ErrUnavailable, rpctypes.ErrorDesc(err))
 }
 
-// open asks for the changes from revision on. The member must have a leader,
-// also later: one that is cut off would stay silent for ever.
+// open requests the changes starting at revision. The stream requires the member to keep having a
+// leader, because an isolated member would otherwise stay silent forever.
 func (w *watch) open(ctx context.Context, revision int64) (pb.Watch_WatchClient, error) {
 	token, err := w.store.login.get(ctx)
 	if err != nil {
@@ -174,21 +172,22 @@ func (w *watch) open(ctx context.Context, revision int64) (pb.Watch_WatchClient,
 			StartRevision: revision,
 		},
 	}})
-	if err == io.EOF { //nolint:errorlint // gRPC returns it bare; Recv tells the reason.
+	if err == io.EOF { //nolint:errorlint // gRPC returns EOF unwrapped, and Recv reports the actual error.
 		err = nil
 	}
 	return stream, err
 }
 
-// canceled says what it means that the server has ended the watch.
+// canceled returns the error for a watch that the server canceled, or nil if the reason was
+// compaction.
 func (w *watch) canceled(response *pb.WatchResponse) error {
 	if response.CompactRevision != 0 {
 		return nil
 	}
-	return fmt.Errorf("watch of %s was ended by the server: %w: %s", w.prefix, dcs.ErrUnavailable, response.CancelReason)
+	return fmt.Errorf("watch %s was canceled by the server: %w: %s", w.prefix, dcs.ErrUnavailable, response.CancelReason)
 }
 
-// begin takes over what a list has shown as of a revision, and delivers it.
+// begin initializes the state from a list at the given revision and delivers it.
 func (w *watch) begin(kvs []dcs.KV, revision int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -199,7 +198,7 @@ func (w *watch) begin(kvs []dcs.KV, revision int64) {
 	w.deliverState(time.Time{})
 }
 
-// apply takes over changes, and delivers the state if there are any.
+// apply applies events to the state, and delivers it if there were any.
 func (w *watch) apply(events []*mvccpb.Event) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -216,7 +215,7 @@ func (w *watch) apply(events []*mvccpb.Event) {
 	}
 }
 
-// unfollow says that changes are not followed any more.
+// unfollow discards the state when the stream ends.
 func (w *watch) unfollow() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -232,7 +231,7 @@ func (w *watch) end() {
 	close(w.out)
 }
 
-// deliverState delivers the state; see dcs.Update for asOf. The caller holds mu.
+// deliverState delivers the state; see dcs.Update for asOf. The caller must hold mu.
 func (w *watch) deliverState(asOf time.Time) {
 	var kvs []dcs.KV
 	for _, kv := range w.state {
@@ -242,12 +241,12 @@ func (w *watch) deliverState(asOf time.Time) {
 	slices.SortFunc(kvs, func(a, b dcs.KV) int { return strings.Compare(a.Key, b.Key) })
 	if w.lost {
 		w.lost = false
-		w.store.logger.Info("watch has regained contact", "prefix", w.prefix)
+		w.store.logger.Info("store watch reconnected", "prefix", w.prefix)
 	}
 	w.deliver(dcs.Update{KVs: kvs, AsOf: asOf})
 }
 
-// reportLoss tells the reader once for each loss of contact.
+// reportLoss reports each disconnection to the reader once.
 func (w *watch) reportLoss(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -255,11 +254,11 @@ func (w *watch) reportLoss(err error) {
 		return
 	}
 	w.lost = true
-	w.store.logger.Warn("watch has lost contact", "prefix", w.prefix, "error", err)
+	w.store.logger.Warn("store watch disconnected", "prefix", w.prefix, "error", err)
 	w.deliver(dcs.Update{Err: err})
 }
 
-// deliver sends an update. The caller holds mu.
+// deliver sends an update. The caller must hold mu.
 func (w *watch) deliver(u dcs.Update) {
 	w.drain()
 	w.out <- u

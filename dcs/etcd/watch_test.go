@@ -16,14 +16,14 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestWatchComesBack ends the first stream in every way that a server can, and
-// looks at what the reader is told.
-func TestWatchComesBack(t *testing.T) {
+// TestWatchReconnects ends the first stream in every way that a server can, and verifies what the
+// reader receives.
+func TestWatchReconnects(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name string
 		end  func(stream pb.Watch_WatchServer) error
-		lost string // what the reader hears of it; empty means nothing
+		lost string // expected error substring, or empty for no error
 	}{
 		{
 			"compacted",
@@ -35,9 +35,9 @@ func TestWatchComesBack(t *testing.T) {
 		{
 			"canceled",
 			func(stream pb.Watch_WatchServer) error {
-				return stream.Send(&pb.WatchResponse{Canceled: true, CancelReason: "not for you"})
+				return stream.Send(&pb.WatchResponse{Canceled: true, CancelReason: "permission denied"})
 			},
-			"not for you",
+			"permission denied",
 		},
 		{
 			"no leader",
@@ -61,7 +61,7 @@ func TestWatchComesBack(t *testing.T) {
 				if n == 1 {
 					return tc.end(stream)
 				}
-				<-heard // so that the news of a loss is not overtaken
+				<-heard // keep the next update from replacing the error
 				kv := &mvccpb.KeyValue{Key: []byte("/k"), ModRevision: 9, CreateRevision: 9}
 				err := stream.Send(&pb.WatchResponse{Events: []*mvccpb.Event{{Type: mvccpb.Event_PUT, Kv: kv}}})
 				<-stream.Context().Done()
@@ -79,14 +79,14 @@ func TestWatchComesBack(t *testing.T) {
 				require.NoError(t, u.Err)
 				return len(u.KVs) == 1
 			})
-			require.EqualValues(t, 2, f.calls.Load(), "the state was listed again")
+			require.EqualValues(t, 2, f.calls.Load(), "the keys must be listed again")
 		})
 	}
 }
 
-// TestWatchThatIsNotOpenedIsToldOf steps the time until the watch gives up a
-// server that takes the request and never answers.
-func TestWatchThatIsNotOpenedIsToldOf(t *testing.T) {
+// TestWatchOpenTimeout verifies that a watch reports an error if the server accepts the request but
+// never responds.
+func TestWatchOpenTimeout(t *testing.T) {
 	t.Parallel()
 	asked := make(chan struct{}, 1)
 	f := &fakeServer{answer: func(context.Context) error { return nil }}
@@ -100,7 +100,7 @@ func TestWatchThatIsNotOpenedIsToldOf(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	updates := open(t, etcd.Config{Endpoints: []string{endpoint}, Clock: mock}).Watch(ctx, "/")
 	<-asked
-	mock.Add(etcd.OpenPatience)
+	mock.Add(etcd.OpenTimeout)
 	u := await(t, updates, func(u dcs.Update) bool { return u.Err != nil })
 	requireOnly(t, u.Err, dcs.ErrUnavailable)
 	require.ErrorContains(t, u.Err, "was not opened")
@@ -109,9 +109,9 @@ func TestWatchThatIsNotOpenedIsToldOf(t *testing.T) {
 	require.False(t, isOpen)
 }
 
-// TestRenewalSaysWatchIsTrue: the proof that goes with a renewal says as of when the state is true that a watch has delivered, also where
-// others write to the store.
-func TestRenewalSaysWatchIsTrue(t *testing.T) {
+// TestRenewalConfirmsWatch verifies that a renewal sets AsOf on the state that a watch delivered,
+// even if unrelated keys are being written.
+func TestRenewalConfirmsWatch(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
 	s := open(t, etcd.Config{Endpoints: server.Endpoints()})
@@ -123,7 +123,7 @@ func TestRenewalSaysWatchIsTrue(t *testing.T) {
 	require.True(t, proves)
 	updates := s.Watch(t.Context(), "/mine/")
 	others := s.Watch(t.Context(), "/none/")
-	require.Zero(t, (<-updates).AsOf, "a list may be of any age when it is read")
+	require.Zero(t, (<-updates).AsOf, "the initial list has no AsOf time")
 	require.Empty(t, (<-others).KVs)
 	last := time.Time{}
 	for range 3 {

@@ -38,7 +38,7 @@ type adopter struct {
 }
 
 // restart starts a new incarnation. Requests from the previous one may still be applied.
-func (a *adopter) live() {
+func (a *adopter) restart() {
 	ended, cancel := context.WithCancel(background)
 	cancel()
 	if a.locker != nil {
@@ -85,13 +85,13 @@ func (a *adopter) setLease(ls *lock.Lease, adopted int) {
 
 // run competes for the lock until ctx is done.
 func (a *adopter) run(ctx context.Context) {
-	a.live()
+	a.restart()
 	var token dcs.Revision // token of the lock to adopt, or zero
 	for ctx.Err() == nil {
 		time.Sleep(time.Duration(1+a.rand.IntN(1000)) * time.Millisecond)
 		if a.rand.IntN(5) == 0 {
 			a.setLease(nil, 0)
-			a.live()
+			a.restart()
 		}
 		if n := len(a.former); n > 0 && a.rand.IntN(4) == 0 { // possibly a repeated release
 			_ = a.former[a.rand.IntN(n)].Release(ctx)
@@ -145,7 +145,7 @@ func (a *adopter) count(ctx context.Context) dcs.Txn {
 }
 
 // check asserts that the node's lease, if valid, matches the key in the store.
-func (a *adopter) check() (inForce bool) {
+func (a *adopter) check() (valid bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.lease == nil || a.lease.Check() != nil {

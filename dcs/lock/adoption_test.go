@@ -39,7 +39,7 @@ func adoptionTest(t *testing.T, body func(t *testing.T, w *lockWorld)) {
 
 // expiredLease returns a lease of l that expired during a store outage. The store is reachable
 // again and the key still exists.
-func (w *lockWorld) loseHolding(l *lock.Locker, f *storefault.Store) *lock.Lease {
+func (w *lockWorld) expiredLease(l *lock.Locker, f *storefault.Store) *lock.Lease {
 	w.t.Helper()
 	lease, err := l.TryAcquire(background, lockKey, []byte("before"))
 	require.NoError(w.t, err)
@@ -80,7 +80,7 @@ func (w *lockWorld) recording(value string) dcs.Txn {
 
 // requireValid asserts that the lease matches the store, and still does after any unrenewed session
 // would have expired.
-func (w *lockWorld) requireInForce(lease *lock.Lease) {
+func (w *lockWorld) requireValid(lease *lock.Lease) {
 	w.t.Helper()
 	for range 2 {
 		require.NoError(w.t, lease.Check())
@@ -98,18 +98,18 @@ func (w *lockWorld) requireFree(other *lock.Locker, above dcs.Revision) {
 	next, err := other.TryAcquire(background, lockKey, []byte("next"))
 	require.NoError(w.t, err)
 	require.Greater(w.t, next.Token(), above)
-	w.requireInForce(next)
+	w.requireValid(next)
 	require.Equal(w.t, "next", string(w.key(lockKey).Value))
 }
 
 func adopting(c storefault.Call) bool { return c.Takes(lockKey) }
 
-func TestAdoptAfterTheStoreWasAway(t *testing.T) {
+func TestAdoptAfterStoreOutage(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
 		l, f := w.node("a")
 		b, _ := w.node("b")
-		old := w.loseHolding(l, f)
+		old := w.expiredLease(l, f)
 		lease, err := l.Adopt(background, lockKey, old.Token(), []byte("after"), w.recording("1"))
 		require.NoError(t, err)
 		require.GreaterOrEqual(t, lease.Token(), old.Token())
@@ -121,7 +121,7 @@ func TestAdoptAfterTheStoreWasAway(t *testing.T) {
 		calls := f.Count(storefault.Commit)
 		require.NoError(t, old.Release(background))
 		require.Equal(t, calls, f.Count(storefault.Commit), "nothing to release")
-		w.requireInForce(lease)
+		w.requireValid(lease)
 		require.NoError(t, old.Release(background))
 		require.ErrorIs(t, old.Check(), lock.ErrExpired, "an expired lease stays expired")
 
@@ -132,14 +132,14 @@ func TestAdoptAfterTheStoreWasAway(t *testing.T) {
 
 // TestAdoptAfterRestart verifies that a new process can adopt a lock from its token alone, and
 // keeps it while the old process shuts down.
-func TestAdoptAfterARestart(t *testing.T) {
+func TestAdoptAfterRestart(t *testing.T) {
 	t.Parallel()
 	for _, end := range []string{"release", "close", "expiry"} {
 		t.Run(end, func(t *testing.T) {
 			t.Parallel()
 			adoptionTest(t, func(t *testing.T, w *lockWorld) {
 				former, f := w.node("a")
-				old := w.loseHolding(former, f)
+				old := w.expiredLease(former, f)
 				l, _ := w.node("a")
 				lease, err := l.Adopt(background, lockKey, old.Token(), nil, dcs.Txn{})
 				require.NoError(t, err)
@@ -151,7 +151,7 @@ func TestAdoptAfterARestart(t *testing.T) {
 				case "expiry":
 					require.True(t, w.cluster.Expire(old.Session()))
 				}
-				w.requireInForce(lease)
+				w.requireValid(lease)
 				require.NoError(t, lease.Release(background))
 				require.False(t, w.exists(lockKey))
 			})
@@ -161,11 +161,11 @@ func TestAdoptAfterARestart(t *testing.T) {
 
 // TestAdoptRepeatedly verifies that a lock can be adopted several times in a row, and that
 // releasing the earlier leases does not affect it.
-func TestAdoptAgainAndAgain(t *testing.T) {
+func TestAdoptRepeatedly(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
 		l, f := w.node("a")
-		leases := []*lock.Lease{w.loseHolding(l, f)}
+		leases := []*lock.Lease{w.expiredLease(l, f)}
 		for range 3 {
 			last := leases[len(leases)-1]
 			next, err := l.Adopt(background, lockKey, last.Token(), nil, dcs.Txn{})
@@ -179,7 +179,7 @@ func TestAdoptAgainAndAgain(t *testing.T) {
 		for _, old := range leases {
 			require.NoError(t, old.Release(background))
 		}
-		w.requireInForce(last)
+		w.requireValid(last)
 		require.NoError(t, l.Close(background))
 		require.False(t, w.exists(lockKey), "Close must release an adopted lock")
 	})
@@ -187,29 +187,29 @@ func TestAdoptAgainAndAgain(t *testing.T) {
 
 // TestAdoptWithOtherLocks verifies that the old session stays open until its other lock is
 // released.
-func TestAdoptBesideOtherLocks(t *testing.T) {
+func TestAdoptWithOtherLocks(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
 		l, f := w.node("a")
 		other, err := l.TryAcquire(background, lockKey+"/other", nil)
 		require.NoError(t, err)
-		old := w.loseHolding(l, f)
+		old := w.expiredLease(l, f)
 		lease, err := l.Adopt(background, lockKey, old.Token(), nil, dcs.Txn{})
 		require.NoError(t, err)
 		require.True(t, w.exists(other.Key()), "work under the other lock may still be running")
 		require.NoError(t, other.Release(background))
 		require.False(t, w.cluster.Expire(old.Session()))
-		w.requireInForce(lease)
+		w.requireValid(lease)
 	})
 }
 
 func TestAdoptRefused(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
-		unfit := errors.New("disk is full")
-		var verdict error
+		errDiskFull := errors.New("disk is full")
+		var healthErr error
 		l, f := w.node("a", func(cfg *lock.LockerConfig) {
-			cfg.HealthCheck = func(context.Context) error { return verdict }
+			cfg.HealthCheck = func(context.Context) error { return healthErr }
 		})
 		b, _ := w.node("b")
 		adopt := func(token dcs.Revision, with dcs.Txn) error {
@@ -228,9 +228,9 @@ func TestAdoptRefused(t *testing.T) {
 		err = adopt(lease.Token(), dcs.Txn{If: []dcs.Guard{dcs.At(recordKey, 1)}, Then: w.recording("1").Then})
 		require.ErrorIs(t, err, dcs.ErrConflict)
 		require.NotErrorIs(t, err, lock.ErrLockLost)
-		verdict = unfit
+		healthErr = errDiskFull
 		require.ErrorIs(t, adopt(lease.Token(), dcs.Txn{}), lock.ErrUnhealthy)
-		verdict = nil
+		healthErr = nil
 		require.Equal(t, before, w.key(lockKey))
 		require.False(t, w.exists(recordKey))
 
@@ -249,7 +249,7 @@ func TestAdoptRefused(t *testing.T) {
 
 // TestAdoptRejectsReleasedLock verifies that a lock cannot be adopted while its release is in
 // progress or being retried.
-func TestAdoptWhatIsBeingReleased(t *testing.T) {
+func TestAdoptRejectsReleasedLock(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
 		l, f := w.node("a")
@@ -275,10 +275,10 @@ func TestAdoptAmbiguous(t *testing.T) {
 	t.Parallel()
 	never := time.Duration(-1)
 	for _, tc := range []struct {
-		name   string
-		what   storefault.Fault
-		times  int
-		solved bool // Adopt can determine the outcome by reading the key
+		name     string
+		what     storefault.Fault
+		times    int
+		resolved bool // Adopt can determine the outcome by reading the key
 	}{
 		{"applied", storefault.Fault{Fail: true}, 1, true},
 		{"not applied", storefault.Fault{Fail: true, Lost: true}, 1, true},
@@ -299,7 +299,7 @@ func TestAdoptAmbiguous(t *testing.T) {
 				t.Run(fmt.Sprintf("retry after %s", again), func(t *testing.T) {
 					t.Parallel()
 					adoptionTest(t, func(t *testing.T, w *lockWorld) {
-						adoptAmbiguous(t, w, storefault.First(tc.times, adopting, tc.what), tc.solved, again)
+						adoptAmbiguous(t, w, storefault.First(tc.times, adopting, tc.what), tc.resolved, again)
 					})
 				})
 			}
@@ -324,15 +324,15 @@ func TestAdoptAmbiguous(t *testing.T) {
 
 // adoptAmbiguous calls Adopt under a fault rule and then removes the rule. If the outcome is
 // unknown, it retries after the delay again, unless that is negative.
-func adoptAmbiguous(t *testing.T, w *lockWorld, rule func(storefault.Call) storefault.Fault, solved bool, again time.Duration) {
+func adoptAmbiguous(t *testing.T, w *lockWorld, rule func(storefault.Call) storefault.Fault, resolved bool, again time.Duration) {
 	t.Helper()
 	l, f := w.node("a")
 	b, _ := w.node("b")
-	old := w.loseHolding(l, f)
+	old := w.expiredLease(l, f)
 	f.SetRule(rule)
 	lease, err := l.Adopt(background, lockKey, old.Token(), []byte("after"), w.recording("1"))
 	f.SetRule(nil)
-	if !solved {
+	if !resolved {
 		require.ErrorIs(t, err, dcs.ErrAmbiguous)
 		require.NotErrorIs(t, err, lock.ErrLockLost)
 		if again < 0 {
@@ -349,7 +349,7 @@ func adoptAmbiguous(t *testing.T, w *lockWorld, rule func(storefault.Call) store
 	record := w.key(recordKey)
 	require.Equal(t, record.Revision, w.key(lockKey).Revision, "the operations must be applied together with the move")
 	require.NoError(t, old.Release(background))
-	w.requireInForce(lease)
+	w.requireValid(lease)
 	require.NoError(t, lease.Release(background))
 	w.requireFree(b, lease.Token())
 	require.Equal(t, record, w.key(recordKey), "no delayed write may be applied")
@@ -358,11 +358,11 @@ func adoptAmbiguous(t *testing.T, w *lockWorld, rule func(storefault.Call) store
 // TestAdoptDistinguishesEarlierAttempt verifies that an adoption with an unknown outcome does not
 // report success when it was an earlier, delayed adoption that moved the key. The later adoption's
 // operations were not applied.
-func TestAdoptIsNotMistaken(t *testing.T) {
+func TestAdoptDistinguishesEarlierAttempt(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
 		l, f := w.node("a")
-		old := w.loseHolding(l, f)
+		old := w.expiredLease(l, f)
 		var earlier dcs.Txn
 		calls := 0
 		f.SetRule(func(c storefault.Call) storefault.Fault {
@@ -387,14 +387,14 @@ func TestAdoptIsNotMistaken(t *testing.T) {
 		require.Equal(t, "1", string(w.key(recordKey).Value))
 		lease, err := l.Adopt(background, lockKey, old.Token(), nil, w.recording("3"))
 		require.NoError(t, err)
-		w.requireInForce(lease)
+		w.requireValid(lease)
 		require.Equal(t, "3", string(w.key(recordKey).Value))
 	})
 }
 
 // TestDelayedAdoptAfterRelease verifies that a delayed first attempt has no effect after the lease
 // from the retry was released, whether or not another node holds the lock by then.
-func TestAdoptLandsAfterTheRelease(t *testing.T) {
+func TestDelayedAdoptAfterRelease(t *testing.T) {
 	t.Parallel()
 	for _, taken := range []bool{false, true} {
 		t.Run(fmt.Sprintf("acquired by another node %t", taken), func(t *testing.T) {
@@ -404,7 +404,7 @@ func TestAdoptLandsAfterTheRelease(t *testing.T) {
 				b, _ := w.node("b")
 				_, err := l.TryAcquire(background, lockKey+"/other", nil)
 				require.NoError(t, err)
-				old := w.loseHolding(l, f)
+				old := w.expiredLease(l, f)
 				f.SetRule(storefault.First(1, adopting, storefault.Fault{Fail: true, Late: 5 * time.Second}))
 				lease, err := l.Adopt(background, lockKey, old.Token(), []byte("after"), dcs.Txn{})
 				require.NoError(t, err)
@@ -422,7 +422,7 @@ func TestAdoptLandsAfterTheRelease(t *testing.T) {
 
 // TestAdoptDuringDelayedRelease verifies that a delayed deletion from the previous holder fails
 // after the adoption, because the revision has changed.
-func TestAdoptDuringALostRelease(t *testing.T) {
+func TestAdoptDuringDelayedRelease(t *testing.T) {
 	t.Parallel()
 	for _, same := range []bool{true, false} {
 		t.Run(fmt.Sprintf("same process %t", same), func(t *testing.T) {
@@ -433,7 +433,7 @@ func TestAdoptDuringALostRelease(t *testing.T) {
 				if !same {
 					l, _ = w.node("a")
 				}
-				old := w.loseHolding(former, f)
+				old := w.expiredLease(former, f)
 				f.SetRule(func(c storefault.Call) storefault.Fault {
 					switch {
 					case c.Deletes(lockKey):
@@ -447,9 +447,9 @@ func TestAdoptDuringALostRelease(t *testing.T) {
 				lease, err := l.Adopt(background, lockKey, old.Token(), nil, dcs.Txn{})
 				require.NoError(t, err)
 				f.SetRule(nil)
-				w.requireInForce(lease)
+				w.requireValid(lease)
 				require.NoError(t, old.Release(background))
-				w.requireInForce(lease)
+				w.requireValid(lease)
 			})
 		})
 	}
@@ -457,14 +457,14 @@ func TestAdoptDuringALostRelease(t *testing.T) {
 
 // TestAdoptRacesWithRelease verifies that when an adoption races with the previous holder's
 // release, the first request to reach the store wins.
-func TestAdoptWhileBeingReleased(t *testing.T) {
+func TestAdoptRacesWithRelease(t *testing.T) {
 	t.Parallel()
 	for _, late := range []time.Duration{0, time.Second} {
 		t.Run(fmt.Sprintf("deleted after %s", late), func(t *testing.T) {
 			t.Parallel()
 			adoptionTest(t, func(t *testing.T, w *lockWorld) {
 				l, f := w.node("a")
-				old := w.loseHolding(l, f)
+				old := w.expiredLease(l, f)
 				f.SetRule(storefault.First(1, func(c storefault.Call) bool { return c.Deletes(lockKey) }, storefault.Fault{Request: late, Reply: time.Second}))
 				released := make(chan error, 1)
 				go func() { released <- old.Release(background) }()
@@ -478,7 +478,7 @@ func TestAdoptWhileBeingReleased(t *testing.T) {
 					return
 				}
 				require.NoError(t, err)
-				w.requireInForce(lease)
+				w.requireValid(lease)
 			})
 		})
 	}
@@ -486,7 +486,7 @@ func TestAdoptWhileBeingReleased(t *testing.T) {
 
 // TestAdoptLeakedKey verifies that a key leaked by an acquisition with an unknown outcome can be
 // adopted, and survives the deletion that the sweep had already sent.
-func TestAdoptWhatAnAttemptHasLeft(t *testing.T) {
+func TestAdoptLeakedKey(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
 		l, f := w.node("a")
@@ -500,7 +500,7 @@ func TestAdoptWhatAnAttemptHasLeft(t *testing.T) {
 		synctest.Wait()
 		lease, err := l.Adopt(background, lockKey, w.key(lockKey).Created, nil, dcs.Txn{})
 		require.NoError(t, err)
-		w.requireInForce(lease)
+		w.requireValid(lease)
 	})
 }
 
@@ -515,7 +515,7 @@ func TestAdoptTooLate(t *testing.T) {
 				w := newLockWorld(t)
 				wall := &steppedWall{}
 				l, f := w.node("a", func(cfg *lock.LockerConfig) { cfg.Wall = wall.now })
-				old := w.loseHolding(l, f)
+				old := w.expiredLease(l, f)
 				sent := false
 				f.SetRule(func(c storefault.Call) storefault.Fault {
 					sent = sent || adopting(c)
@@ -533,7 +533,7 @@ func TestAdoptTooLate(t *testing.T) {
 				lease, err := l.Adopt(background, lockKey, old.Token(), nil, dcs.Txn{})
 				require.NoError(t, err)
 				require.False(t, w.cluster.Expire(between), "the intermediate session must be closed")
-				w.requireInForce(lease)
+				w.requireValid(lease)
 			})
 		})
 	}
@@ -548,7 +548,7 @@ func TestAdoptInterrupted(t *testing.T) {
 			t.Parallel()
 			adoptionTest(t, func(t *testing.T, w *lockWorld) {
 				l, f := w.node("a")
-				old := w.loseHolding(l, f)
+				old := w.expiredLease(l, f)
 				away := false
 				f.SetRule(func(c storefault.Call) storefault.Fault {
 					away = away || adopting(c)
@@ -565,7 +565,7 @@ func TestAdoptInterrupted(t *testing.T) {
 					lease, err := l.Adopt(background, lockKey, old.Token(), nil, w.recording("2"))
 					require.NoError(t, err)
 					require.False(t, w.cluster.Expire(between.Session), "the intermediate session must be closed")
-					w.requireInForce(lease)
+					w.requireValid(lease)
 				case "close":
 					require.NoError(t, l.Close(background))
 					require.False(t, w.exists(lockKey))
@@ -585,7 +585,7 @@ func TestAdoptInterrupted(t *testing.T) {
 
 // TestAdoptLostImmediately verifies the error when the transaction is applied, but the key is
 // deleted or moved to another session before its token is read.
-func TestAdoptLosesAtOnce(t *testing.T) {
+func TestAdoptLostImmediately(t *testing.T) {
 	t.Parallel()
 	for _, deleted := range []bool{true, false} {
 		for _, with := range []bool{false, true} {
@@ -593,7 +593,7 @@ func TestAdoptLosesAtOnce(t *testing.T) {
 				t.Parallel()
 				adoptionTest(t, func(t *testing.T, w *lockWorld) {
 					l, f := w.node("a")
-					old := w.loseHolding(l, f)
+					old := w.expiredLease(l, f)
 					var txn dcs.Txn
 					if with {
 						txn = w.recording("1")
@@ -630,7 +630,7 @@ func TestAdoptIsBounded(t *testing.T) {
 		t.Parallel()
 		adoptionTest(t, func(t *testing.T, w *lockWorld) {
 			l, f := w.node("a")
-			old := w.loseHolding(l, f)
+			old := w.expiredLease(l, f)
 			ctx, cancel := context.WithCancel(background)
 			time.AfterFunc(100*time.Millisecond, cancel)
 			f.SetRule(storefault.First(9, adopting, storefault.Fault{Fail: true, Lost: true}))
@@ -644,7 +644,7 @@ func TestAdoptIsBounded(t *testing.T) {
 		t.Parallel()
 		adoptionTest(t, func(t *testing.T, w *lockWorld) {
 			l, f := w.node("a")
-			old := w.loseHolding(l, f)
+			old := w.expiredLease(l, f)
 			f.SetRule(func(c storefault.Call) storefault.Fault {
 				return storefault.Fault{Lost: c.Kind == storefault.End, Reply: time.Millisecond}
 			})
@@ -653,7 +653,7 @@ func TestAdoptIsBounded(t *testing.T) {
 			require.NoError(t, err)
 			require.LessOrEqual(t, time.Since(start), leasing.DefaultRequest+10*time.Millisecond)
 			require.NoError(t, old.Release(background))
-			w.requireInForce(lease)
+			w.requireValid(lease)
 			require.False(t, w.cluster.Expire(old.Session()), "the old session must have expired")
 		})
 	})
@@ -665,7 +665,7 @@ func TestAdoptSessionLost(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
 		l, f := w.node("a")
-		old := w.loseHolding(l, f)
+		old := w.expiredLease(l, f)
 		id, err := l.Session(background)
 		require.NoError(t, err)
 		w.cluster.Expire(id)
@@ -675,20 +675,20 @@ func TestAdoptSessionLost(t *testing.T) {
 		require.Equal(t, old.Session(), w.key(lockKey).Session)
 		lease, err := l.Adopt(background, lockKey, old.Token(), nil, w.recording("1"))
 		require.NoError(t, err)
-		w.requireInForce(lease)
+		w.requireValid(lease)
 	})
 }
 
 // TestAdoptAmbiguousThenDeleted verifies the error when the outcome is unknown and the key is then
 // deleted.
-func TestAdoptFencedInDoubt(t *testing.T) {
+func TestAdoptAmbiguousThenDeleted(t *testing.T) {
 	t.Parallel()
 	for _, with := range []bool{false, true} {
 		t.Run(fmt.Sprintf("with operations %t", with), func(t *testing.T) {
 			t.Parallel()
 			adoptionTest(t, func(t *testing.T, w *lockWorld) {
 				l, f := w.node("a")
-				old := w.loseHolding(l, f)
+				old := w.expiredLease(l, f)
 				f.SetRule(storefault.First(1, func(c storefault.Call) bool {
 					if !adopting(c) {
 						return false
@@ -713,11 +713,11 @@ func TestAdoptFencedInDoubt(t *testing.T) {
 
 // TestAdoptConcurrentWrite verifies that Adopt retries when a delayed write from the previous
 // holder changes the key between the read and the move.
-func TestAdoptRewrittenMeanwhile(t *testing.T) {
+func TestAdoptConcurrentWrite(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
 		l, f := w.node("a")
-		old := w.loseHolding(l, f)
+		old := w.expiredLease(l, f)
 		times := 0
 		f.SetRule(func(c storefault.Call) storefault.Fault {
 			if adopting(c) && times < 2 {
@@ -730,13 +730,13 @@ func TestAdoptRewrittenMeanwhile(t *testing.T) {
 		lease, err := l.Adopt(background, lockKey, old.Token(), []byte("after"), w.recording("1"))
 		require.NoError(t, err)
 		require.Equal(t, 2, times)
-		w.requireInForce(lease)
+		w.requireValid(lease)
 	})
 }
 
 // TestAdoptWithRunningWork verifies that work started under the expired lease can return later
 // without affecting the new lease.
-func TestAdoptUnderWork(t *testing.T) {
+func TestAdoptWithRunningWork(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
 		l, f := w.node("a")
@@ -754,7 +754,7 @@ func TestAdoptUnderWork(t *testing.T) {
 		require.NoError(t, err)
 		close(finish)
 		require.ErrorIs(t, <-returned, lock.ErrExpired)
-		w.requireInForce(lease)
+		w.requireValid(lease)
 		require.NoError(t, l.Close(background))
 		require.False(t, w.exists(lockKey))
 	})
@@ -762,7 +762,7 @@ func TestAdoptUnderWork(t *testing.T) {
 
 // TestAdoptEndsPreviousLease verifies that a previous holder that is still running, which violates
 // the contract of Adopt, loses its lease at the next renewal.
-func TestAdoptEndsTheFormerLife(t *testing.T) {
+func TestAdoptEndsPreviousLease(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {
 		former, _ := w.node("a")
@@ -776,6 +776,6 @@ func TestAdoptEndsTheFormerLife(t *testing.T) {
 		require.Error(t, old.Context().Err())
 		require.ErrorIs(t, old.Check(), lock.ErrLockLost)
 		require.NoError(t, old.Release(background))
-		w.requireInForce(lease)
+		w.requireValid(lease)
 	})
 }

@@ -26,9 +26,9 @@ func BenchmarkLocker(b *testing.B) {
 		name string
 		make func(b *testing.B, endpoint string) func(key string) error
 	}{
-		{"life/concurrency", theirLife},
-		{"life/pghad", func(b *testing.B, endpoint string) func(string) error { return ourLife(b, endpoint, false) }},
-		{"life/pghad-and-release", func(b *testing.B, endpoint string) func(string) error { return ourLife(b, endpoint, true) }},
+		{"life/concurrency", concurrencyLifecycle},
+		{"life/pghad", func(b *testing.B, endpoint string) func(string) error { return lockerLifecycle(b, endpoint, false) }},
+		{"life/pghad-and-release", func(b *testing.B, endpoint string) func(string) error { return lockerLifecycle(b, endpoint, true) }},
 		{"lock-and-unlock/concurrency", theirLock},
 		{"lock-and-unlock/pghad", ourLock},
 		{"hand-over/concurrency", theirHandOver},
@@ -53,15 +53,15 @@ func BenchmarkLocker(b *testing.B) {
 	}
 }
 
-func theirLife(b *testing.B, endpoint string) func(string) error {
+func concurrencyLifecycle(b *testing.B, endpoint string) func(string) error {
 	b.Helper()
 	c := etcdClient(b, endpoint)
 	return func(key string) error { return lockWithConcurrency(b.Context(), c, key) }
 }
 
-func ourLife(b *testing.B, endpoint string, release bool) func(string) error {
+func lockerLifecycle(b *testing.B, endpoint string, release bool) func(string) error {
 	b.Helper()
-	_, store := etcdLocker(b, endpoint, lazy)
+	_, store := etcdLocker(b, endpoint, noRenewal)
 	return func(key string) error { return lockWithLocker(b.Context(), store, key, release) }
 }
 
@@ -87,7 +87,7 @@ func theirSession(b *testing.B, c *clientv3.Client) *concurrency.Session {
 
 func ourLock(b *testing.B, endpoint string) func(string) error {
 	b.Helper()
-	l, _ := etcdLocker(b, endpoint, lazy)
+	l, _ := etcdLocker(b, endpoint, noRenewal)
 	return func(key string) error {
 		lease, err := l.TryAcquire(b.Context(), key, nil)
 		if err != nil {
@@ -151,7 +151,7 @@ func ourHandOver(b *testing.B, endpoint string) func(string) error {
 	b.Helper()
 	var lock [2]func(context.Context, string) (func() error, error)
 	for i := range lock {
-		l, _ := etcdLocker(b, endpoint, lazy)
+		l, _ := etcdLocker(b, endpoint, noRenewal)
 		lock[i] = func(ctx context.Context, key string) (func() error, error) {
 			lease, err := l.Acquire(ctx, key, nil)
 			if err != nil {
@@ -171,7 +171,7 @@ func BenchmarkLockerRenewal(b *testing.B) {
 	store, err := openEtcd(b.Context(), endpoint)
 	require.NoError(b, err)
 	b.Cleanup(func() { require.NoError(b, store.Close()) })
-	session, err := store.NewSession(b.Context(), lazy.TTL)
+	session, err := store.NewSession(b.Context(), noRenewal.TTL)
 	require.NoError(b, err)
 	rev, err := dcs.Create(b.Context(), store, lockKey, nil, session.ID())
 	require.NoError(b, err)
@@ -185,6 +185,6 @@ func BenchmarkLockerRenewal(b *testing.B) {
 		}
 	}
 	b.Run("alone", renew)
-	crowd(b, endpoint, 1000, 10_000)
+	populate(b, endpoint, 1000, 10_000)
 	b.Run("1000 sessions and 10000 keys", renew)
 }

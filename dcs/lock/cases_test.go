@@ -30,17 +30,17 @@ var lockCases = append([]lockCase{
 	{"HoldReleasesAfterWork", "the next holder can start while the previous holder's work is still running.", lockHoldReleasesAfterWork},
 	{"HeldByName", "a restarted node mistakes its predecessor's lock for its own, and can lose it without noticing.", lockHeldByName},
 	{"KeyDeleted", "a holder never notices that an operator deleted its lock.", lockKeyDeleted},
-	{"KeyDeletedUnnoticed", "after an operator deletes a lock, another node can acquire it while the holder is still working.", lockKeyDeletedNobodyKnows},
+	{"KeyDeletedUnnoticed", "after an operator deletes a lock, another node can acquire it while the holder is still working.", lockKeyDeletedUnnoticed},
 	{"KeyDeletedUnreleased", "after an operator deletes a lock, it is granted before the holder's work has stopped, or is never granted again.", lockKeyDeletedUnreleased},
 	{"TwinDeleted", "a deleted companion key is not restored, which leaves the lock unprotected against deletion.", lockTwinDeleted},
 	{"ReleaseAfterLoss", "a late release by a former holder frees the current holder's lock.", lockReleaseAfterLoss},
 	{"SessionEnded", "a holder continues after the store has ended its session.", lockSessionEnded},
 	{"PausedHolder", "a paused process resumes as the holder of a lock that another node has acquired.", lockPausedHolder},
 	{"WallClockStep", "a suspended host does not notice the elapsed time, or setting the clock back extends a lease.", lockWallClockStep},
-	{"HealthCheckFails", "an unhealthy node keeps the lock.", lockGateCloses},
+	{"HealthCheckFails", "an unhealthy node keeps the lock.", lockHealthCheckFails},
 	{"CarriesATransaction", "acquiring a lock and applying the accompanying operations is not atomic.", lockCarriesATransaction},
 	{"Adopt", "a restarted node loses its lock, or two processes rely on the same lock.", lockAdopt},
-	{"CancelDuringAcquire", "a lock can be held without its owner knowing, which blocks all other nodes.", lockCancelWhileWinning},
+	{"CancelDuringAcquire", "a lock can be held without its owner knowing, which blocks all other nodes.", lockCancelDuringAcquire},
 	{"CloseReleasesAll", "a clean shutdown blocks other nodes as long as a crash does.", lockCloseReleasesAll},
 	{"BadInput", "a programming error is reported as an outage, or is retried indefinitely.", lockBadInput},
 	{"StoreClosed", "a program keeps waiting for a store that it has closed.", lockStoreClosed},
@@ -48,12 +48,12 @@ var lockCases = append([]lockCase{
 
 func lockOneHolder(b *lockBench) {
 	t := b.t
-	a, _ := b.node(patient)
-	other, _ := b.node(patient)
+	a, _ := b.node(longTTL)
+	other, _ := b.node(longTTL)
 	lease := b.acquire(a, "a")
 	require.NoError(t, lease.Check())
 	require.Equal(t, b.key, lease.Key())
-	b.shows(lease)
+	b.requireStored(lease)
 	for _, l := range []*lock.Locker{a, other} { // including the holder itself
 		held := b.requireHeld(l)
 		require.Equal(t, b.key, held.Key)
@@ -77,7 +77,7 @@ func lockOneHolder(b *lockBench) {
 
 func lockTokenGrows(b *lockBench) {
 	t := b.t
-	l, f := b.node(brief)
+	l, f := b.node(shortTTL)
 	ends := []struct {
 		name string
 		end  func(*lock.Lease)
@@ -108,8 +108,8 @@ func lockTokenGrows(b *lockBench) {
 
 func lockGuardFences(b *lockBench) {
 	t := b.t
-	a, _ := b.node(patient)
-	other, f := b.node(patient)
+	a, _ := b.node(longTTL)
+	other, f := b.node(longTTL)
 	old := b.acquire(a, "a")
 	require.NoError(t, b.write(old))
 	require.NoError(t, old.Release(b.ctx))
@@ -126,7 +126,7 @@ func lockGuardFences(b *lockBench) {
 	b.fenced(old)
 	require.NoError(t, b.write(lease))
 	b.renewed(lease, 2)
-	b.shows(lease)
+	b.requireStored(lease)
 }
 
 // lockCountedFromSending delays replies and verifies that the lease deadline is measured from when
@@ -134,7 +134,7 @@ func lockGuardFences(b *lockBench) {
 func lockCountedFromSending(b *lockBench) {
 	t := b.t
 	const delay = 700 * time.Millisecond
-	l, f := b.node(patient)
+	l, f := b.node(longTTL)
 	var mu sync.Mutex
 	var sent time.Time
 	f.SetRule(func(c storefault.Call) storefault.Fault {
@@ -149,7 +149,7 @@ func lockCountedFromSending(b *lockBench) {
 		mu.Lock()
 		defer mu.Unlock()
 		ttl := float64(f.Session().TTL())
-		window := time.Duration(ttl*(1-leasing.DefaultMaxDrift)/(1+leasing.DefaultMaxDrift)) - patient.Margin
+		window := time.Duration(ttl*(1-leasing.DefaultMaxDrift)/(1+leasing.DefaultMaxDrift)) - longTTL.Margin
 		require.False(t, lease.Until().After(sent.Add(window)), "%s too late", lease.Until().Sub(sent.Add(window)))
 	}
 	lease := b.acquire(l, "a")
@@ -162,7 +162,7 @@ func lockCountedFromSending(b *lockBench) {
 
 func lockManyLocksOneSession(b *lockBench) {
 	t := b.t
-	l, f := b.node(patient)
+	l, f := b.node(longTTL)
 	leases := make([]*lock.Lease, 10)
 	for i := range leases {
 		var err error
@@ -181,7 +181,7 @@ func lockManyLocksOneSession(b *lockBench) {
 	b.renewed(leases[2], 1)
 	for _, lease := range leases[2:] {
 		require.NoError(t, lease.Check())
-		b.shows(lease)
+		b.requireStored(lease)
 	}
 	require.NoError(t, l.Close(b.ctx))
 	for _, lease := range leases {
@@ -193,7 +193,7 @@ func lockManyLocksOneSession(b *lockBench) {
 // lockIdleCost counts the requests of an idle holder of many locks.
 func lockIdleCost(b *lockBench) {
 	t := b.t
-	l, f := b.node(patient)
+	l, f := b.node(longTTL)
 	var lease *lock.Lease
 	for i := range 100 {
 		var err error
@@ -225,8 +225,8 @@ func lockIdleCost(b *lockBench) {
 // lockWaiterIsWoken verifies that a release wakes a waiter whose next poll is minutes away.
 func lockWaiterIsWoken(b *lockBench) {
 	t := b.t
-	a, _ := b.node(patient)
-	waiter, f := b.node(lazy)
+	a, _ := b.node(longTTL)
+	waiter, f := b.node(noRenewal)
 	lease := b.acquire(a, "a")
 	next := make(chan *lock.Lease, 1)
 	go func() {
@@ -244,11 +244,11 @@ func lockWaiterIsWoken(b *lockBench) {
 // work continues until the lease has been renewed twice more, or is lost by a premature release.
 func lockHoldReleasesAfterWork(b *lockBench) {
 	t := b.t
-	a, f := b.node(patient)
-	other, _ := b.node(patient)
+	a, f := b.node(longTTL)
+	other, _ := b.node(longTTL)
 	ctx, cancel := context.WithCancel(b.ctx)
 	returned := make(chan error, 1)
-	tired := errors.New("work failed")
+	errWork := errors.New("work failed")
 	begun, stopping := make(chan *lock.Lease, 1), make(chan struct{})
 	finish, finishWork := context.WithCancel(b.ctx)
 	defer finishWork()
@@ -259,7 +259,7 @@ func lockHoldReleasesAfterWork(b *lockBench) {
 			close(stopping)
 			<-finish.Done()
 			assert.NoError(t, ls.Check())
-			return tired
+			return errWork
 		})
 	}()
 	lease := <-begun
@@ -270,10 +270,10 @@ func lockHoldReleasesAfterWork(b *lockBench) {
 		return f.Count(storefault.Renew) >= renewals+2 || lease.Check() != nil
 	})
 	require.NoError(t, lease.Check(), "the lock was released while the work was running")
-	b.shows(lease)
+	b.requireStored(lease)
 	require.Equal(t, lease.Token(), b.requireHeld(other).Holder.Created)
 	finishWork()
-	require.ErrorIs(t, <-returned, tired)
+	require.ErrorIs(t, <-returned, errWork)
 	_, exists := b.read(b.key)
 	require.False(t, exists)
 	require.Greater(t, b.acquire(other, "b").Token(), lease.Token())
@@ -283,12 +283,12 @@ func lockHoldReleasesAfterWork(b *lockBench) {
 // value contains its name. The previous incarnation's session is still alive.
 func lockHeldByName(b *lockBench) {
 	t := b.t
-	former, _ := b.node(lazy)
+	former, _ := b.node(noRenewal)
 	lease := b.acquire(former, "a")
-	again, _ := b.node(patient)
+	again, _ := b.node(longTTL)
 	_, err := again.TryAcquire(b.ctx, b.key, []byte("a"))
 	require.ErrorIs(t, err, lock.ErrHeld)
-	b.shows(lease)
+	b.requireStored(lease)
 	require.NoError(t, lease.Release(b.ctx))
 
 	_, err = dcs.Create(b.ctx, b.admin, b.key, []byte("a"), "") // created manually
@@ -299,8 +299,8 @@ func lockHeldByName(b *lockBench) {
 
 func lockKeyDeleted(b *lockBench) {
 	t := b.t
-	a, _ := b.node(patient)
-	other, _ := b.node(patient)
+	a, _ := b.node(longTTL)
+	other, _ := b.node(longTTL)
 	lost := b.acquire(a, "a")
 	kept, err := a.Acquire(b.ctx, b.key+"-kept", nil)
 	require.NoError(t, err)
@@ -313,7 +313,7 @@ func lockKeyDeleted(b *lockBench) {
 	next := b.acquire(other, "b")
 	b.renewed(kept, 1)
 	b.renewed(next, 1)
-	b.shows(next)
+	b.requireStored(next)
 	require.NoError(t, next.Release(b.ctx))
 	require.Equal(t, kept.Session(), b.acquire(a, "a").Session(), "the session must still be usable")
 }
@@ -322,8 +322,8 @@ func lockKeyDeleted(b *lockBench) {
 // until the holder has released it.
 func lockKeyDeletedUnnoticed(b *lockBench) {
 	t := b.t
-	a, _ := b.node(lazy)
-	other, _ := b.node(patient)
+	a, _ := b.node(noRenewal)
+	other, _ := b.node(longTTL)
 	held := b.acquire(a, "a")
 	b.deleteKey(b.key)
 	for _, l := range []*lock.Locker{a, other} {
@@ -338,34 +338,34 @@ func lockKeyDeletedUnnoticed(b *lockBench) {
 	next := b.acquire(other, "b")
 	require.Greater(t, next.Token(), held.Token())
 	b.renewed(next, 1)
-	b.shows(next)
+	b.requireStored(next)
 }
 
 // lockKeyDeletedUnreleased verifies that if the holder never releases a deleted lock, another node
 // acquires it once the holder's work must have stopped.
 func lockKeyDeletedUnreleased(b *lockBench) {
 	t := b.t
-	a, _ := b.node(brief)
-	other, _ := b.node(patient)
+	a, _ := b.node(shortTTL)
+	other, _ := b.node(longTTL)
 	lost := b.acquire(a, "a")
 	kept, err := a.Acquire(b.ctx, b.key+"-kept", nil)
 	require.NoError(t, err)
 	b.deleteKey(b.key)
 	next := b.acquire(other, "b")
-	over := lost.Until().Add(brief.Margin)
+	over := lost.Until().Add(shortTTL.Margin)
 	require.ErrorIs(t, lost.Check(), lock.ErrLockLost)
 	require.False(t, time.Now().Before(over), "the previous holder's work may run until %s", over)
 	require.NoError(t, lost.Release(b.ctx))
 	b.renewed(next, 1)
-	b.shows(next)
+	b.requireStored(next)
 	require.NoError(t, kept.Check())
 }
 
 // lockTwinDeleted verifies that a deleted companion key is restored and protects the lock again.
 func lockTwinDeleted(b *lockBench) {
 	t := b.t
-	a, _ := b.node(patient)
-	other, _ := b.node(patient)
+	a, _ := b.node(longTTL)
+	other, _ := b.node(longTTL)
 	lease := b.acquire(a, "a")
 	b.deleteKey(b.key + lock.TwinSuffix)
 	b.until("the companion key is restored", func() bool {
@@ -373,7 +373,7 @@ func lockTwinDeleted(b *lockBench) {
 		return exists && kv.Session == lease.Session()
 	})
 	b.renewed(lease, 2)
-	b.shows(lease)
+	b.requireStored(lease)
 	b.deleteKey(b.key)
 	_ = b.requireHeld(other)
 	require.ErrorIs(t, b.ended(lease), lock.ErrLockLost)
@@ -386,22 +386,22 @@ func lockTwinDeleted(b *lockBench) {
 // the lock.
 func lockReleaseAfterLoss(b *lockBench) {
 	t := b.t
-	a, _ := b.node(lazy)
-	other, _ := b.node(patient)
+	a, _ := b.node(noRenewal)
+	other, _ := b.node(longTTL)
 	lost := b.acquire(a, "a")
 	b.deleteKey(b.key)
 	b.deleteKey(b.key + lock.TwinSuffix)
 	next := b.acquire(other, "b")
 	require.NoError(t, lost.Check(), "the holder cannot have noticed yet")
 	require.NoError(t, lost.Release(b.ctx))
-	b.shows(next)
+	b.requireStored(next)
 	b.renewed(next, 1)
 	require.NoError(t, b.write(next))
 }
 
 func lockSessionEnded(b *lockBench) {
 	t := b.t
-	l, f := b.node(patient)
+	l, f := b.node(longTTL)
 	leases := []*lock.Lease{b.acquire(l, "a")}
 	second, err := l.Acquire(b.ctx, b.key+"-2", nil)
 	require.NoError(t, err)
@@ -423,11 +423,11 @@ func lockSessionEnded(b *lockBench) {
 // lockPausedHolder simulates a holder whose timers do not fire for longer than the TTL.
 func lockPausedHolder(b *lockBench) {
 	t := b.t
-	a, _ := b.node(brief, func(cfg *lock.LockerConfig) {
+	a, _ := b.node(shortTTL, func(cfg *lock.LockerConfig) {
 		frozen := time.Now()
 		cfg.Clock, cfg.Wall = frozenTimers{clock.New(), clock.NewMock()}, func() time.Time { return frozen }
 	})
-	other, _ := b.node(patient)
+	other, _ := b.node(longTTL)
 	paused, err := a.TryAcquire(b.ctx, b.key, []byte("a"))
 	require.NoError(t, err)
 	next := b.acquire(other, "b")
@@ -436,14 +436,14 @@ func lockPausedHolder(b *lockBench) {
 	b.fenced(paused)
 	require.Equal(t, next.Token(), b.requireHeld(a).Holder.Created)
 	require.NoError(t, paused.Release(b.ctx))
-	b.shows(next)
+	b.requireStored(next)
 	b.renewed(next, 1)
 }
 
 func lockWallClockStep(b *lockBench) {
 	t := b.t
 	wall := &steppedWall{}
-	l, f := b.node(brief, func(cfg *lock.LockerConfig) { cfg.Wall = wall.now })
+	l, f := b.node(shortTTL, func(cfg *lock.LockerConfig) { cfg.Wall = wall.now })
 	lease := b.acquire(l, "a")
 	wall.step(time.Hour)
 	require.ErrorIs(t, lease.Check(), lock.ErrExpired)
@@ -460,29 +460,29 @@ func lockWallClockStep(b *lockBench) {
 	require.ErrorIs(t, b.ended(again), lock.ErrExpired, "the monotonic clock must still expire the lease")
 }
 
-func lockGateCloses(b *lockBench) {
+func lockHealthCheckFails(b *lockBench) {
 	t := b.t
-	unfit := errors.New("disk is full")
+	errDiskFull := errors.New("disk is full")
 	var mu sync.Mutex
-	var verdict error
+	var healthErr error
 	set := func(err error) {
 		mu.Lock()
 		defer mu.Unlock()
-		verdict = err
+		healthErr = err
 	}
-	l, f := b.node(brief, func(cfg *lock.LockerConfig) {
+	l, f := b.node(shortTTL, func(cfg *lock.LockerConfig) {
 		cfg.HealthCheck = func(context.Context) error {
 			mu.Lock()
 			defer mu.Unlock()
-			return verdict
+			return healthErr
 		}
 	})
 	lease := b.acquire(l, "a")
-	set(unfit)
+	set(errDiskFull)
 	renewals := f.Count(storefault.Renew)
 	cause := b.ended(lease)
 	require.ErrorIs(t, cause, lock.ErrUnhealthy)
-	require.ErrorIs(t, cause, unfit)
+	require.ErrorIs(t, cause, errDiskFull)
 	require.LessOrEqual(t, f.Count(storefault.Renew), renewals+1, "at most one renewal may have been in flight")
 	require.NoError(t, lease.Release(b.ctx))
 	_, err := l.TryAcquire(b.ctx, b.key, nil)
@@ -493,8 +493,8 @@ func lockGateCloses(b *lockBench) {
 
 func lockCarriesATransaction(b *lockBench) {
 	t := b.t
-	a, _ := b.node(patient)
-	other, _ := b.node(patient)
+	a, _ := b.node(longTTL)
+	other, _ := b.node(longTTL)
 	record := b.key + "-record"
 	with := func(rev dcs.Revision, value string) dcs.Txn {
 		return dcs.Txn{If: []dcs.Guard{dcs.At(record, rev)}, Then: []dcs.Op{{Key: record, Value: []byte(value)}}}
@@ -509,7 +509,7 @@ func lockCarriesATransaction(b *lockBench) {
 
 	lease, err := a.TryAcquireWith(b.ctx, b.key, nil, with(rev, "2"))
 	require.NoError(t, err)
-	b.shows(lease)
+	b.requireStored(lease)
 	kv, _ := b.read(record)
 	require.Equal(t, "2", string(kv.Value))
 	_, err = other.TryAcquireWith(b.ctx, b.key, nil, with(kv.Revision, "3"))
@@ -521,10 +521,10 @@ func lockCarriesATransaction(b *lockBench) {
 // lockAdopt adopts the lock of a dead process whose session has not expired yet.
 func lockAdopt(b *lockBench) {
 	t := b.t
-	former, f := b.node(lazy)
+	former, f := b.node(noRenewal)
 	old := b.acquire(former, "a")
 	f.SetRule(storefault.Partitioned)
-	again, _ := b.node(patient)
+	again, _ := b.node(longTTL)
 	_, err := again.Adopt(b.ctx, b.key, 0, []byte("a"), dcs.Txn{})
 	require.ErrorIs(t, err, dcs.ErrInvalid, "a token is required")
 	for err = dcs.ErrUnavailable; errors.Is(err, dcs.ErrUnavailable) && b.ctx.Err() == nil; { // a busy store may time out
@@ -535,17 +535,17 @@ func lockAdopt(b *lockBench) {
 	lease, err := again.Adopt(b.ctx, b.key, old.Token(), []byte("a"), record)
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, lease.Token(), old.Token())
-	b.shows(lease)
+	b.requireStored(lease)
 	kv, _ := b.read(b.key + "-record")
 	require.Equal(t, "1", string(kv.Value))
 
 	require.NoError(t, f.Session().Close(b.ctx), "closing the old session")
 	b.renewed(lease, 1)
-	b.shows(lease)
+	b.requireStored(lease)
 	require.NoError(t, b.write(lease))
 	f.SetRule(nil)
 	require.NoError(t, old.Release(b.ctx), "late release by the previous holder")
-	b.shows(lease)
+	b.requireStored(lease)
 	require.NoError(t, lease.Release(b.ctx))
 	_, exists := b.read(b.key)
 	require.False(t, exists)
@@ -554,10 +554,10 @@ func lockAdopt(b *lockBench) {
 }
 
 // lockCancelDuringAcquire cancels the context while the acquisition is in flight.
-func lockCancelWhileWinning(b *lockBench) {
+func lockCancelDuringAcquire(b *lockBench) {
 	t := b.t
-	a, f := b.node(patient)
-	other, _ := b.node(patient)
+	a, f := b.node(longTTL)
+	other, _ := b.node(longTTL)
 	ctx, cancel := context.WithCancel(b.ctx)
 	f.SetRule(func(c storefault.Call) storefault.Fault {
 		if c.Takes(b.key) {
@@ -575,7 +575,7 @@ func lockCancelWhileWinning(b *lockBench) {
 
 func lockCloseReleasesAll(b *lockBench) {
 	t := b.t
-	l, f := b.node(patient)
+	l, f := b.node(longTTL)
 	plain, err := l.Acquire(b.ctx, b.key+"-plain", nil)
 	require.NoError(t, err)
 	returned := make(chan error, 1)
@@ -627,8 +627,8 @@ var lockCalls = map[string]func(ctx context.Context, l *lock.Locker, key string,
 
 func lockBadInput(b *lockBench) {
 	t := b.t
-	l, _ := b.node(patient)
-	for key, says := range map[string]string{
+	l, _ := b.node(longTTL)
+	for key, want := range map[string]string{
 		"":               `key "" does not start with a slash`,
 		"leader":         `key "leader" does not start with a slash`,
 		"/":              `key "/" ends with a slash`,
@@ -641,7 +641,7 @@ func lockBadInput(b *lockBench) {
 		for name, call := range lockCalls {
 			err := call(b.ctx, l, key, nil)
 			require.ErrorIs(t, err, dcs.ErrInvalid, name)
-			require.ErrorContains(t, err, says, name)
+			require.ErrorContains(t, err, want, name)
 		}
 		_, err := l.Holder(b.ctx, key)
 		require.ErrorIs(t, err, dcs.ErrInvalid)
@@ -670,12 +670,12 @@ func longKey(begin string) string {
 func lockStoreClosed(b *lockBench) {
 	t := b.t
 	store := b.open()
-	cfg := brief
+	cfg := shortTTL
 	cfg.Store = store
 	l, err := lock.NewLocker(cfg)
 	require.NoError(t, err)
 	lease := b.acquire(l, "a")
-	other, _ := b.node(patient)
+	other, _ := b.node(longTTL)
 	waiting := make(chan error, 1)
 	go func() {
 		_, err := l.Acquire(b.ctx, b.key+"-2", nil)

@@ -34,7 +34,7 @@ type lockBackend struct {
 	leaf func(t *testing.T, body func(*testing.T))
 	// unreachable connects to an address where nothing is listening. It is nil for in-memory
 	// backends.
-	nowhere lockConnect
+	unreachable lockConnect
 }
 
 var lockBackends = []lockBackend{
@@ -42,9 +42,9 @@ var lockBackends = []lockBackend{
 	memoryBackend("memory-proves", memory.Config{MaxTxn: 64}, true), // MaxTxn is below the number of locks in some cases
 	memoryBackend("memory-move-creates", memory.Config{MoveCreates: true}, false),
 	{
-		name:    "etcd",
-		leaf:    inRealTime,
-		nowhere: func(ctx context.Context) (dcs.Store, error) { return openEtcd(ctx, "http://127.0.0.1:1") },
+		name:        "etcd",
+		leaf:        inRealTime,
+		unreachable: func(ctx context.Context) (dcs.Store, error) { return openEtcd(ctx, "http://127.0.0.1:1") },
 		start: func(t *testing.T) func(*testing.T) lockConnect {
 			server := testbed.StartEtcd(t)
 			return func(*testing.T) lockConnect {
@@ -53,9 +53,9 @@ var lockBackends = []lockBackend{
 		},
 	},
 	{
-		name:    "zookeeper",
-		leaf:    inRealTime,
-		nowhere: func(ctx context.Context) (dcs.Store, error) { return openZooKeeper(ctx, "127.0.0.1:1") },
+		name:        "zookeeper",
+		leaf:        inRealTime,
+		unreachable: func(ctx context.Context) (dcs.Store, error) { return openZooKeeper(ctx, "127.0.0.1:1") },
 		start: func(t *testing.T) func(*testing.T) lockConnect {
 			server := testbed.StartZooKeeper(t)
 			return func(*testing.T) lockConnect {
@@ -147,7 +147,7 @@ func (backend lockBackend) run(t *testing.T, store func(*testing.T) lockConnect,
 }
 
 // caseTimeout makes a hanging case fail.
-const casePatience = 3 * time.Minute
+const caseTimeout = 3 * time.Minute
 
 // lockBench is the fixture of a case.
 type lockBench struct {
@@ -160,7 +160,7 @@ type lockBench struct {
 
 func newLockBench(t *testing.T, connect lockConnect, name string) *lockBench {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), casePatience)
+	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	t.Cleanup(cancel)
 	b := &lockBench{t: t, ctx: ctx, connect: connect, key: "/locks/" + name + "/lock"}
 	b.admin = b.open()
@@ -179,9 +179,9 @@ func (b *lockBench) open() dcs.Store {
 // Timing presets: with longTTL leases rarely expire, with shortTTL they expire quickly, and with
 // noRenewal nothing is renewed during a case.
 var (
-	patient = lock.LockerConfig{TTL: time.Minute, RenewEvery: 5 * time.Second, Margin: 2 * time.Second, Request: 5 * time.Second}
-	brief   = lock.LockerConfig{TTL: 15 * time.Second, RenewEvery: 3750 * time.Millisecond, Margin: 2500 * time.Millisecond, Request: 2500 * time.Millisecond}
-	lazy    = lock.LockerConfig{TTL: time.Hour, RenewEvery: 20 * time.Minute, Margin: 2 * time.Minute, Request: 5 * time.Second}
+	longTTL   = lock.LockerConfig{TTL: time.Minute, RenewEvery: 5 * time.Second, Margin: 2 * time.Second, Request: 5 * time.Second}
+	shortTTL  = lock.LockerConfig{TTL: 15 * time.Second, RenewEvery: 3750 * time.Millisecond, Margin: 2500 * time.Millisecond, Request: 2500 * time.Millisecond}
+	noRenewal = lock.LockerConfig{TTL: time.Hour, RenewEvery: 20 * time.Minute, Margin: 2 * time.Minute, Request: 5 * time.Second}
 )
 
 // node returns a Locker with its own fault-injecting connection. At the end of the case, the faults
@@ -198,7 +198,7 @@ func (b *lockBench) node(timing lock.LockerConfig, change ...func(*lock.LockerCo
 	require.NoError(b.t, err)
 	b.t.Cleanup(func() {
 		store.SetRule(nil)
-		ctx, cancel := context.WithTimeout(context.Background(), casePatience)
+		ctx, cancel := context.WithTimeout(context.Background(), caseTimeout)
 		defer cancel()
 		require.NoError(b.t, l.Close(ctx))
 	})
@@ -275,7 +275,7 @@ func (b *lockBench) read(key string) (dcs.KV, bool) {
 }
 
 // requireStored asserts that the lock key in the store matches the lease.
-func (b *lockBench) shows(lease *lock.Lease) {
+func (b *lockBench) requireStored(lease *lock.Lease) {
 	b.t.Helper()
 	kv, exists := b.read(lease.Key())
 	require.True(b.t, exists, "the lock key does not exist")

@@ -21,9 +21,9 @@ func TestDiscardedLeasesLeaveNoSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memory.New(memory.Config{Clock: clock.New()}).Client("a")
 		defer func() { require.NoError(t, store.Close()) }()
-		var ill atomic.Bool
+		var unhealthy atomic.Bool
 		l, err := NewLocker(LockerConfig{Store: store, HealthCheck: func(context.Context) error {
-			if ill.Load() {
+			if unhealthy.Load() {
 				return errors.New("unhealthy")
 			}
 			return nil
@@ -43,9 +43,9 @@ func TestDiscardedLeasesLeaveNoSession(t *testing.T) {
 		}
 		for range 3 {
 			shown, led := take("/shown"), take("/led")
-			ill.Store(true)
+			unhealthy.Store(true)
 			<-led.Context().Done()
-			ill.Store(false)
+			unhealthy.Store(false)
 			shown.discard()
 			require.Equal(t, 1, sessions(), "work under the other lock may still be running")
 			_, err = store.Get(t.Context(), "/led")
@@ -54,9 +54,9 @@ func TestDiscardedLeasesLeaveNoSession(t *testing.T) {
 			require.Zero(t, sessions())
 
 			alone := take("/shown")
-			ill.Store(true)
+			unhealthy.Store(true)
 			<-alone.Context().Done()
-			ill.Store(false)
+			unhealthy.Store(false)
 			require.Equal(t, 1, sessions())
 			alone.discard()
 			require.Zero(t, sessions())

@@ -20,7 +20,7 @@ import (
 // store, the synctest bubbles of the other tests perform the same check.
 func TestLockerLeavesNoGoroutine(t *testing.T) {
 	for _, backend := range lockBackends {
-		if backend.nowhere == nil {
+		if backend.unreachable == nil {
 			continue
 		}
 		t.Run(backend.name, func(t *testing.T) {
@@ -28,7 +28,7 @@ func TestLockerLeavesNoGoroutine(t *testing.T) {
 			leavesNoGoroutine(t, connect, useAndClose)
 		})
 		t.Run(backend.name+" unreachable", func(t *testing.T) {
-			leavesNoGoroutine(t, backend.nowhere, useUnreachable)
+			leavesNoGoroutine(t, backend.unreachable, useUnreachable)
 		})
 	}
 }
@@ -36,7 +36,7 @@ func TestLockerLeavesNoGoroutine(t *testing.T) {
 func leavesNoGoroutine(t *testing.T, connect lockConnect, use func(*lockBench)) {
 	t.Helper()
 	before := goroutines()
-	ctx, cancel := context.WithTimeout(t.Context(), casePatience)
+	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()
 	b := &lockBench{t: t, ctx: ctx, connect: connect, key: "/locks/leaks/lock"}
 	use(b)
@@ -78,7 +78,7 @@ func useAndClose(b *lockBench) {
 	inner, err := b.connect(b.ctx)
 	require.NoError(t, err)
 	store := storefault.New(inner)
-	cfg := brief
+	cfg := shortTTL
 	cfg.Store = store
 	l, err := lock.NewLocker(cfg)
 	require.NoError(t, err)
@@ -108,7 +108,7 @@ func useUnreachable(b *lockBench) {
 	t := b.t
 	store, err := b.connect(b.ctx)
 	require.NoError(t, err)
-	cfg := brief
+	cfg := shortTTL
 	cfg.Store = store
 	l, err := lock.NewLocker(cfg)
 	require.NoError(t, err)

@@ -17,7 +17,7 @@ import (
 
 // TestLeaseGuardFences verifies that the token rejects writes under an old lease without relying on
 // clocks, even if the same node holds the lock again.
-func TestLeaseGuardFencesByItself(t *testing.T) {
+func TestLeaseGuardFences(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newLockWorld(t)
@@ -62,7 +62,7 @@ func TestLeaseValueRewritten(t *testing.T) {
 
 // TestLeaseRewrittenManually verifies that an external write to the lock key neither ends the lease
 // nor prevents its release, even if it detaches the key from the session.
-func TestLeaseRewrittenByHand(t *testing.T) {
+func TestLeaseRewrittenManually(t *testing.T) {
 	t.Parallel()
 	for _, wait := range []time.Duration{0, time.Minute} {
 		for _, session := range []bool{true, false} {
@@ -131,7 +131,7 @@ func TestLeaseReleaseWithOwnEndedContext(t *testing.T) {
 	})
 }
 
-func TestLeaseContextOutlivesTheAcquiring(t *testing.T) {
+func TestLeaseContextOutlivesAcquireContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newLockWorld(t)

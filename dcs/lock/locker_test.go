@@ -566,7 +566,7 @@ func TestLockerAmbiguousAcquire(t *testing.T) {
 
 // TestLockerDelayedWrite verifies that a write that is applied after its acquisition failed is
 // cleaned up while the session holds another lock.
-func TestLockerLateLanding(t *testing.T) {
+func TestLockerDelayedWrite(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newLockWorld(t)
@@ -594,7 +594,7 @@ func TestLockerLateLanding(t *testing.T) {
 
 // TestLockerDelayedWriteAfterRelease verifies the cleanup when the first of two identical writes is
 // applied after the lock acquired by the second was released.
-func TestLockerLateLandingAfterRelease(t *testing.T) {
+func TestLockerDelayedWriteAfterRelease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newLockWorld(t)
@@ -614,17 +614,17 @@ func TestLockerLateLandingAfterRelease(t *testing.T) {
 
 // TestLockerLeakIsNotReused verifies that a key that an earlier attempt leaked in our session is
 // deleted, and is never mistaken for the success of a later attempt.
-func TestLockerDoubtIsNotAdopted(t *testing.T) {
+func TestLockerLeakIsNotReused(t *testing.T) {
 	t.Parallel()
 	for _, unknown := range []bool{false, true} {
 		t.Run(fmt.Sprintf("own outcome unknown %v", unknown), func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { doubtIsNotAdopted(t, unknown) })
+			synctest.Test(t, func(t *testing.T) { leakIsNotReused(t, unknown) })
 		})
 	}
 }
 
-func doubtIsNotAdopted(t *testing.T, unknown bool) {
+func leakIsNotReused(t *testing.T, unknown bool) {
 	t.Helper()
 	w := newLockWorld(t)
 	l, f := w.node("a")
@@ -731,7 +731,7 @@ func TestLockerForeignKeyInOwnSession(t *testing.T) {
 
 // TestLockerCleanupKeepsOthersLock verifies that cleaning up after a write with an unknown outcome
 // does not delete another node's lock on the same key.
-func TestLockerDoubtSparesOthers(t *testing.T) {
+func TestLockerCleanupKeepsOthersLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newLockWorld(t)
@@ -793,7 +793,7 @@ func TestLockerAcquireEndsWithSession(t *testing.T) {
 
 // TestLockerRetriesFailedRelease verifies that the renewal goroutine deletes a key that Release
 // could not.
-func TestLockerUnresolvedReleaseIsRepeated(t *testing.T) {
+func TestLockerRetriesFailedRelease(t *testing.T) {
 	t.Parallel()
 	for _, alone := range []bool{true, false} {
 		t.Run(fmt.Sprintf("last lock %v", alone), func(t *testing.T) {
@@ -817,7 +817,7 @@ func TestLockerUnresolvedReleaseIsRepeated(t *testing.T) {
 	}
 }
 
-func TestLockerCancelWhileWinning(t *testing.T) {
+func TestLockerCancelDuringAcquire(t *testing.T) {
 	t.Parallel()
 	for _, other := range []bool{false, true} {
 		t.Run(fmt.Sprintf("another lock held %v", other), func(t *testing.T) {
@@ -915,41 +915,41 @@ func TestLockerWith(t *testing.T) {
 	})
 }
 
-func TestLockerGate(t *testing.T) {
+func TestLockerHealthCheck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newLockWorld(t)
-		unfit := errors.New("disk is full")
+		errDiskFull := errors.New("disk is full")
 		var mu sync.Mutex
-		var verdict error
+		var healthErr error
 		set := func(err error) {
 			mu.Lock()
 			defer mu.Unlock()
-			verdict = err
+			healthErr = err
 		}
 		l, f := w.node("a", func(cfg *lock.LockerConfig) {
 			cfg.HealthCheck = func(context.Context) error {
 				mu.Lock()
 				defer mu.Unlock()
-				return verdict
+				return healthErr
 			}
 		})
 		lease, err := l.TryAcquire(background, lockKey, nil)
 		require.NoError(t, err)
-		set(unfit)
+		set(errDiskFull)
 		time.Sleep(5 * time.Second)
 		require.NoError(t, lease.Check())
 		set(nil)
 		time.Sleep(5 * time.Second)
 		require.NoError(t, lease.Check(), "a brief health check failure must not end the lease")
 
-		set(unfit)
+		set(errDiskFull)
 		renewals, until := f.Count(storefault.Renew), lease.Until()
 		<-lease.Context().Done()
 		require.Equal(t, until, time.Now())
 		require.Equal(t, renewals, f.Count(storefault.Renew))
 		require.ErrorIs(t, lease.Check(), lock.ErrUnhealthy)
-		require.ErrorIs(t, lease.Check(), unfit)
+		require.ErrorIs(t, lease.Check(), errDiskFull)
 		require.NoError(t, lease.Release(background))
 
 		_, err = l.TryAcquire(background, lockKey, nil)
@@ -1051,21 +1051,21 @@ func TestLockerHoldReleasesAfterWork(t *testing.T) {
 		type name struct{}
 		ctx, cancel := context.WithCancel(context.WithValue(background, name{}, "value"))
 		time.AfterFunc(time.Minute, cancel)
-		tired := errors.New("work failed")
+		errWork := errors.New("work failed")
 		err := l.Hold(ctx, lockKey, nil, func(ctx context.Context, ls *lock.Lease) error {
 			assert.Equal(t, "value", ctx.Value(name{}))
 			<-ctx.Done()
 			time.Sleep(time.Minute) // slow shutdown, during which the lease is renewed
 			assert.NoError(t, ls.Check())
 			assert.True(t, w.exists(lockKey))
-			return tired
+			return errWork
 		})
-		require.ErrorIs(t, err, tired)
+		require.ErrorIs(t, err, errWork)
 		require.False(t, w.exists(lockKey))
 	})
 }
 
-func TestLockerHoldSaysThatItWasLost(t *testing.T) {
+func TestLockerHoldReportsLostLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newLockWorld(t)
@@ -1166,7 +1166,7 @@ func TestLockerClose(t *testing.T) {
 
 // TestLockerCloseWithCanceledContext verifies that Close does not wait if its context is done, and
 // that an acquisition that completes afterwards starts no work.
-func TestLockerCloseInTime(t *testing.T) {
+func TestLockerCloseWithCanceledContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newLockWorld(t)

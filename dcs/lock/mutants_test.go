@@ -12,9 +12,8 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// TestLockerMutants shows that the tests of locks find defects. Each patch in
-// testdata/mutants plants one: every test that the patch names must fail with it.
-// That the tests pass without it, their own run shows.
+// TestLockerMutants verifies that the lock tests detect defects. Each patch in testdata/mutants
+// introduces one, and every test named in its header must then fail.
 func TestLockerMutants(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "mutants")
@@ -27,28 +26,28 @@ func TestLockerMutants(t *testing.T) {
 			m, err := mutant.Read(patch)
 			require.NoError(t, err)
 			found := m.Header["Found"]
-			require.NotEmpty(t, found, "the patch does not say what finds its defect")
+			require.NotEmpty(t, found, "the patch has no Found header")
 			overlay, err := m.Overlay(t.TempDir(), "../..")
 			require.NoError(t, err)
 			binary := filepath.Join(t.TempDir(), "locks.test")
 			out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-ldflags=-s -w", "-overlay", overlay, "-o", binary, ".").CombinedOutput()
 			require.NoError(t, err, "%s", out)
 
-			out, err = exec.CommandContext(t.Context(), binary, "-test.v", "-test.run", exactly(found)).CombinedOutput()
+			out, err = exec.CommandContext(t.Context(), binary, "-test.v", "-test.run", runPattern(found)).CombinedOutput()
 			for _, name := range found {
 				if backend, _, _ := cutLast(name); strings.Contains(string(out), "--- SKIP: "+backend+" ") {
 					t.Logf("NOT TESTED: %s was skipped", backend)
 					continue
 				}
-				require.Error(t, err, "nothing finds the defect:\n%s", out)
-				require.Contains(t, string(out), "--- FAIL: "+name+" ", "%s does not find the defect:\n%s", name, out)
+				require.Error(t, err, "no test detected the defect:\n%s", out)
+				require.Contains(t, string(out), "--- FAIL: "+name+" ", "%s did not detect the defect:\n%s", name, out)
 			}
 		})
 	}
 }
 
-// exactly is the -run for tests of these names.
-func exactly(names []string) string {
+// runPattern returns a -run pattern that matches exactly the named tests.
+func runPattern(names []string) string {
 	patterns := make([]string, len(names))
 	for i, name := range names {
 		patterns[i] = "^" + strings.ReplaceAll(name, "/", "$/^") + "$"
@@ -56,7 +55,7 @@ func exactly(names []string) string {
 	return strings.Join(patterns, "|")
 }
 
-// cutLast cuts a name of a test before its last slash.
+// cutLast splits a test name at its last slash.
 func cutLast(name string) (before, after string, found bool) {
 	i := strings.LastIndexByte(name, '/')
 	if i < 0 {

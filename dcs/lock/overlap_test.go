@@ -58,13 +58,13 @@ type competitor struct {
 	l     *lock.Locker
 	f     *storefault.Store
 	usual storefault.Fault
-	seen  *sightings
+	seen  *termLog
 }
 
 // observedTerm is a term in real time. last is the latest time at which the lease was known to be
 // valid. Scheduling delays can only shorten an observed term, so a busy host causes no false
 // alarms.
-type sighting struct {
+type observedTerm struct {
 	by          *competitor
 	token       dcs.Revision
 	begin, last time.Time
@@ -72,41 +72,41 @@ type sighting struct {
 }
 
 // termLog records and checks terms.
-type sightings struct {
+type termLog struct {
 	mu    sync.Mutex
-	terms []*sighting
+	terms []*observedTerm
 }
 
-func (s *sightings) begin(by *competitor, token dcs.Revision) *sighting {
+func (s *termLog) begin(by *competitor, token dcs.Revision) *observedTerm {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	term := &sighting{by: by, token: token, begin: now, last: now}
+	term := &observedTerm{by: by, token: token, begin: now, last: now}
 	s.terms = append(s.terms, term)
 	return term
 }
 
 // markValid records that the lease was valid at the given time.
-func (s *sightings) inForce(term *sighting, at time.Time) {
+func (s *termLog) markValid(term *observedTerm, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	term.last = at
 }
 
-func (s *sightings) end(term *sighting) {
+func (s *termLog) end(term *observedTerm) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	term.over = true
 }
 
-func (s *sightings) count() int {
+func (s *termLog) count() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.terms)
 }
 
 // newest returns the holder of the last term and whether that term has ended.
-func (s *sightings) newest() (*competitor, bool) {
+func (s *termLog) newest() (*competitor, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	term := s.terms[len(s.terms)-1]
@@ -114,7 +114,7 @@ func (s *sightings) newest() (*competitor, bool) {
 }
 
 // requireOrder fails the test if a term started before a term with a smaller token ended.
-func (s *sightings) requireOrder(b *lockBench) {
+func (s *termLog) requireOrder(b *lockBench) {
 	b.t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,7 +141,7 @@ func (c *competitor) compete(ctx context.Context, key string) {
 			if lease.Check() != nil {
 				break
 			}
-			c.seen.inForce(term, at)
+			c.seen.markValid(term, at)
 			timer := time.NewTimer(5 * time.Millisecond)
 			select {
 			case <-timer.C:
@@ -156,8 +156,8 @@ func (c *competitor) compete(ctx context.Context, key string) {
 // heal removes the fault.
 func (c *competitor) heal() { c.f.SetRule(func(storefault.Call) storefault.Fault { return c.usual }) }
 
-func noOverlap(b *lockBench, who victim, rates [2]float64, usual storefault.Fault, trouble func(storefault.Call) storefault.Fault) {
-	seen := &sightings{}
+func noOverlap(b *lockBench, who victim, rates [2]float64, usual storefault.Fault, fault func(storefault.Call) storefault.Fault) {
+	seen := &termLog{}
 	ctx, cancel := context.WithCancel(b.ctx)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -166,7 +166,7 @@ func noOverlap(b *lockBench, who victim, rates [2]float64, usual storefault.Faul
 	nodes := make([]*competitor, 2)
 	for i, name := range []string{"a", "b"} {
 		clk := newRatedClock(rates[i])
-		l, f := b.node(brief, func(cfg *lock.LockerConfig) {
+		l, f := b.node(shortTTL, func(cfg *lock.LockerConfig) {
 			cfg.Clock = clk
 			if rates[i] != 1 {
 				cfg.MaxDrift, cfg.Margin = 0.1, time.Second/2
@@ -178,7 +178,7 @@ func noOverlap(b *lockBench, who victim, rates [2]float64, usual storefault.Faul
 		b.until("a holds the lock", func() bool { return seen.count() > 0 })
 	}
 	for range 2 {
-		oneChange(b, seen, nodes, who, trouble)
+		forceHandover(b, seen, nodes, who, fault)
 	}
 	cancel()
 	wg.Wait()
@@ -187,7 +187,7 @@ func noOverlap(b *lockBench, who victim, rates [2]float64, usual storefault.Faul
 }
 
 // forceHandover injects the fault and waits for a new term.
-func oneChange(b *lockBench, seen *sightings, nodes []*competitor, who victim, trouble func(storefault.Call) storefault.Fault) {
+func forceHandover(b *lockBench, seen *termLog, nodes []*competitor, who victim, fault func(storefault.Call) storefault.Fault) {
 	b.t.Helper()
 	terms := seen.count()
 	holding, _ := seen.newest()
@@ -205,10 +205,10 @@ func oneChange(b *lockBench, seen *sightings, nodes []*competitor, who victim, t
 	}
 	renewals(1)
 	if who != holder {
-		other.f.SetRule(trouble)
+		other.f.SetRule(fault)
 		renewals(1)
 	}
-	holding.f.SetRule(trouble)
+	holding.f.SetRule(fault)
 	if who != holder {
 		b.until("the holder's lease ends", over)
 		other.heal()

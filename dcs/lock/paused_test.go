@@ -14,7 +14,7 @@ import (
 
 // TestPausedWorkIsNotOverrun verifies that work that returns as soon as its process resumes does
 // not cause ErrOverrun, however long the pause was.
-func TestWorkOfAPausedProcessHasAMoment(t *testing.T) {
+func TestPausedWorkIsNotOverrun(t *testing.T) {
 	plan, err := sim.ParsePlan("nodes 2\nlength 2m\nat 10s pause-agent a for 15s\nat 40s pause-agent b for 15s\nat 70s pause-agent a for 15s")
 	require.NoError(t, err)
 	ends := 0

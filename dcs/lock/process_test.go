@@ -49,7 +49,7 @@ func TestLockerProcessStopped(t *testing.T) {
 			p := startHolder(b, backend.name+" "+address)
 			require.Equal(t, "acquired", p.next(b))
 			require.NoError(t, p.cmd.Process.Signal(syscall.SIGSTOP))
-			other, _ := b.node(patient)
+			other, _ := b.node(longTTL)
 			lease := b.acquire(other, "b")
 			_, err := io.WriteString(p.stdin, "continue\n")
 			require.NoError(t, err)
@@ -57,7 +57,7 @@ func TestLockerProcessStopped(t *testing.T) {
 			require.Equal(t, "expired: true", p.next(b))
 			require.Equal(t, "write refused: true", p.next(b))
 			require.Equal(t, "released: true", p.next(b))
-			b.shows(lease)
+			b.requireStored(lease)
 			b.renewed(lease, 1)
 		})
 	}
@@ -88,13 +88,13 @@ func startHolder(b *lockBench, store string) *holderProcess {
 }
 
 // holderPrefix marks the output lines meant for TestLockerProcessStopped.
-const holderSays = "holder: "
+const holderPrefix = "holder: "
 
 // next returns the next line that the process reports.
 func (p *holderProcess) next(b *lockBench) string {
 	b.t.Helper()
 	for p.lines.Scan() {
-		if text, ok := strings.CutPrefix(p.lines.Text(), holderSays); ok {
+		if text, ok := strings.CutPrefix(p.lines.Text(), holderPrefix); ok {
 			return text
 		}
 		b.t.Log(p.lines.Text())
@@ -113,7 +113,7 @@ func TestLockerHolderProcess(t *testing.T) {
 	store, err := open(t.Context(), where[1])
 	require.NoError(t, err)
 	defer func() { require.NoError(t, store.Close()) }()
-	cfg := brief
+	cfg := shortTTL
 	cfg.Store = store
 	l, err := lock.NewLocker(cfg)
 	require.NoError(t, err)
@@ -122,7 +122,7 @@ func TestLockerHolderProcess(t *testing.T) {
 	lease, err := l.Acquire(t.Context(), where[2], []byte("a"))
 	require.NoError(t, err)
 	say := func(format string, args ...any) {
-		_, err := fmt.Fprintf(os.Stdout, "\n"+holderSays+format+"\n", args...)
+		_, err := fmt.Fprintf(os.Stdout, "\n"+holderPrefix+format+"\n", args...)
 		require.NoError(t, err)
 	}
 	say("acquired")

@@ -218,8 +218,8 @@ func (p *lockPlan) run(t *testing.T, transcript *strings.Builder) string {
 		w.Start()
 		if !p.drive(w, o) {
 			n := len(o.terms)
-			if !w.RunUntil(2*time.Minute, func() bool { return o.look() || len(o.terms) > n || len(o.workers) > 0 }) {
-				o.breaksf("no progress: no node acquired the lock for %s after all faults ended", 2*time.Minute)
+			if !w.RunUntil(2*time.Minute, func() bool { return o.violated() || len(o.terms) > n || len(o.workers) > 0 }) {
+				o.violatef("no progress: no node acquired the lock for %s after all faults ended", 2*time.Minute)
 			}
 		}
 	})
@@ -240,12 +240,12 @@ func (p *lockPlan) drive(w *hatest.World, o *lockOracle) bool {
 	}
 	slices.SortStableFunc(events, func(a, b event) int { return int(a.at - b.at) })
 	for _, e := range events {
-		if w.RunUntil(e.at-w.Now(), o.look) {
+		if w.RunUntil(e.at-w.Now(), o.violated) {
 			return true
 		}
 		e.do()
 	}
-	return o.look()
+	return o.violated()
 }
 
 // lockTerm is one period of work under the lock, in real time.
@@ -272,7 +272,7 @@ type lockOracle struct {
 	record  dcs.Revision // token in the record
 }
 
-func (o *lockOracle) breaksf(format string, args ...any) {
+func (o *lockOracle) violatef(format string, args ...any) {
 	if o.broken == "" {
 		o.broken = fmt.Sprintf(format, args...) + fmt.Sprintf(" (at %s)", o.world.Now())
 	}
@@ -307,18 +307,18 @@ func (o *lockOracle) incident(i lockIncident) (begin, end func()) {
 		}
 		return cut(links...)
 	case "pause":
-		return func() { o.stands(i.host, false); w.PauseAgent(i.host) }, func() { w.ResumeAgent(i.host) }
+		return func() { o.stops(i.host, false); w.PauseAgent(i.host) }, func() { w.ResumeAgent(i.host) }
 	case "kill":
-		return func() { o.stands(i.host, true); w.KillAgent(i.host) }, func() { w.Start(i.host) }
+		return func() { o.stops(i.host, true); w.KillAgent(i.host) }, func() { w.Start(i.host) }
 	case "step":
 		return func() { w.StepWall(i.host, i.step) }, nothing
 	default:
-		return o.deleteByHand, nothing
+		return o.deleteManually, nothing
 	}
 }
 
 // stops records that a host's process was paused or killed.
-func (o *lockOracle) stands(host string, dead bool) {
+func (o *lockOracle) stops(host string, dead bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if term := o.workers[host]; term != nil {
@@ -330,7 +330,7 @@ func (o *lockOracle) stands(host string, dead bool) {
 }
 
 // deleteManually deletes the lock key, as an operator would.
-func (o *lockOracle) deleteByHand() {
+func (o *lockOracle) deleteManually() {
 	kv, err := o.world.Store().Get(background, lockKey)
 	if err != nil {
 		return
@@ -349,7 +349,7 @@ func (o *lockOracle) begin(host string, lease *lock.Lease) *lockTerm {
 	if n := len(o.terms); n > 0 {
 		before := o.terms[n-1]
 		if term.token < before.token || term.token == before.token && term.host != before.host {
-			o.breaksf("token order: %s got token %d after %s had %d", host, term.token, before.host, before.token)
+			o.violatef("token order: %s got token %d after %s had %d", host, term.token, before.host, before.token)
 		}
 	}
 	o.terms = append(o.terms, term)
@@ -371,13 +371,13 @@ func (o *lockOracle) acts(term *lockTerm) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if term.token < o.acted {
-		o.breaksf("two valid leases: %s acts with token %d after another node acted with %d", term.host, term.token, o.acted)
+		o.violatef("two valid leases: %s acts with token %d after another node acted with %d", term.host, term.token, o.acted)
 	}
 	o.acted = max(o.acted, term.token)
 }
 
 // violated checks the invariants and reports whether any was violated.
-func (o *lockOracle) look() bool {
+func (o *lockOracle) violated() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var working []string
@@ -388,11 +388,11 @@ func (o *lockOracle) look() bool {
 		}
 		working = append(working, fmt.Sprintf("%s (token %d)", host, term.token))
 		if at, deleted := o.deleted[term.token]; deleted && o.world.Now() > at+2*lockRandomTiming.TTL {
-			o.breaksf("deleted lock kept: %s still uses token %d, whose key was deleted at %s", host, term.token, at)
+			o.violatef("deleted lock kept: %s still uses token %d, whose key was deleted at %s", host, term.token, at)
 		}
 	}
 	if len(working) > 1 {
-		o.breaksf("concurrent holders: %s", strings.Join(working, ", "))
+		o.violatef("concurrent holders: %s", strings.Join(working, ", "))
 	}
 	kv, err := o.world.Store().Get(background, recordKey)
 	if err != nil {
@@ -400,7 +400,7 @@ func (o *lockOracle) look() bool {
 	}
 	n, err := strconv.ParseUint(string(kv.Value), 10, 64)
 	if token := dcs.Revision(n); err != nil || token < o.record {
-		o.breaksf("late write: the record of token %d was overwritten with %q", o.record, kv.Value)
+		o.violatef("late write: the record of token %d was overwritten with %q", o.record, kv.Value)
 	} else {
 		o.record = token
 	}

@@ -36,14 +36,14 @@ func refusals() []lockCase {
 // another lock keeps alive. Then the same node or another one acquires the lock.
 func refusedAcquire(b *lockBench, what storefault.Fault, again bool) {
 	t := b.t
-	a, f := b.node(patient)
-	other, _ := b.node(patient)
+	a, f := b.node(longTTL)
+	other, _ := b.node(longTTL)
 	kept := b.acquire(a, "kept")
 	b.key += "-refused"
 	f.SetRule(storefault.First(1, func(c storefault.Call) bool { return c.Takes(b.key) }, what))
 	lease, err := a.TryAcquire(b.ctx, b.key, []byte("a"))
 	if err == nil {
-		b.shows(lease)
+		b.requireStored(lease)
 		require.NoError(t, lease.Release(b.ctx))
 	}
 	next := other
@@ -53,16 +53,16 @@ func refusedAcquire(b *lockBench, what storefault.Fault, again bool) {
 	won := b.acquire(next, "next")
 	b.renewed(kept, 4) // wait for any delayed writes
 	require.NoError(t, won.Check())
-	b.shows(won)
+	b.requireStored(won)
 	require.NoError(t, kept.Check(), "the session's other lock must be unaffected")
 }
 
 // refusedAdopt applies the move of a lock to a new session but reports it as rejected.
 func refusedAdopt(b *lockBench, what storefault.Fault) {
 	t := b.t
-	former, _ := b.node(patient)
-	a, f := b.node(patient)
-	other, _ := b.node(patient)
+	former, _ := b.node(longTTL)
+	a, f := b.node(longTTL)
+	other, _ := b.node(longTTL)
 	old := b.acquire(former, "a")
 	require.NoError(t, former.Abandon(b.ctx))
 	key := b.key
@@ -72,10 +72,10 @@ func refusedAdopt(b *lockBench, what storefault.Fault) {
 	f.SetRule(storefault.First(1, func(c storefault.Call) bool { return c.Takes(b.key) }, what))
 	lease, err := a.Adopt(b.ctx, b.key, old.Token(), []byte("a"), dcs.Txn{})
 	if err == nil {
-		b.shows(lease)
+		b.requireStored(lease)
 		require.NoError(t, lease.Release(b.ctx))
 	}
 	won := b.acquire(other, "next")
-	b.shows(won)
+	b.requireStored(won)
 	require.NoError(t, kept.Check())
 }

@@ -167,7 +167,7 @@ func etcdLocker(tb testing.TB, endpoint string, cfg lock.LockerConfig) (*lock.Lo
 	l, err := lock.NewLocker(cfg)
 	require.NoError(tb, err)
 	tb.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), casePatience)
+		ctx, cancel := context.WithTimeout(context.Background(), caseTimeout)
 		defer cancel()
 		assert.NoError(tb, l.Close(ctx))
 		assert.NoError(tb, store.Close())
@@ -252,7 +252,7 @@ func TestLockerRoundTrips(t *testing.T) {
 	t.Logf("lock.Locker, TryAcquire Release Close:                %d %v", released, calls)
 	require.LessOrEqual(t, released, theirs)
 
-	l, _ := etcdLocker(t, counter.endpoint, lazy)
+	l, _ := etcdLocker(t, counter.endpoint, noRenewal)
 	calls, ours = count(func() error {
 		lease, err := l.TryAcquire(ctx, "/locks/ours", nil)
 		if err != nil {
@@ -272,8 +272,8 @@ func TestLockerHandOverRoundTrips(t *testing.T) {
 	counter := startRPCCounter(t, testbed.StartEtcd(t))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	from, _ := etcdLocker(t, counter.endpoint, lazy)
-	to, _ := etcdLocker(t, counter.endpoint, lazy)
+	from, _ := etcdLocker(t, counter.endpoint, noRenewal)
+	to, _ := etcdLocker(t, counter.endpoint, noRenewal)
 	_, err := to.Session(ctx)
 	require.NoError(t, err)
 	lease, err := from.Acquire(ctx, lockKey, nil)
@@ -296,7 +296,7 @@ func TestLockerHandOverRoundTrips(t *testing.T) {
 }
 
 // populate fills a store with unrelated sessions and keys.
-func crowd(tb testing.TB, endpoint string, sessions, keys int) {
+func populate(tb testing.TB, endpoint string, sessions, keys int) {
 	tb.Helper()
 	c := etcdClient(tb, endpoint)
 	const atOnce = 50
@@ -331,9 +331,9 @@ func TestLockerIdleRoundTrips(t *testing.T) {
 	counter := startRPCCounter(t, testbed.StartEtcd(t))
 	idle := func(locks int) (proof int) {
 		t.Helper()
-		ctx, cancel := context.WithTimeout(t.Context(), casePatience)
+		ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 		defer cancel()
-		cfg := patient
+		cfg := longTTL
 		cfg.RenewEvery, cfg.Request = time.Second, time.Second // long enough for a busy host
 		l, _ := etcdLocker(t, counter.endpoint, cfg)
 		b := &lockBench{t: t, ctx: ctx}
@@ -357,7 +357,7 @@ func TestLockerIdleRoundTrips(t *testing.T) {
 	}
 	alone := idle(1)
 	idle(100)
-	crowd(t, counter.endpoint, 1000, 10_000)
+	populate(t, counter.endpoint, 1000, 10_000)
 	crowded := idle(1)
 	require.Less(t, crowded, alone+16, "only the encoded revisions may grow")
 }

@@ -155,14 +155,14 @@ func TestEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newLockWorld(t)
 		var (
-			log  bytes.Buffer
-			said []lock.EventKind
+			log    bytes.Buffer
+			events []lock.EventKind
 		)
 		a, faulty := w.node("a", func(cfg *lock.Config) {
 			cfg.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelInfo}))
 			cfg.OnEvent = func(e lock.Event) {
 				require.Equal(t, lockKey, e.Key)
-				said = append(said, e.Kind)
+				events = append(events, e.Kind)
 			}
 		})
 		b, _ := w.node("b")
@@ -182,7 +182,7 @@ func TestEvents(t *testing.T) {
 		require.Equal(t, 1, strings.Count(log.String(), "store is available again"), log.String())
 		require.NoError(t, lease.Release(background))
 		require.NoError(t, <-done)
-		require.Equal(t, []lock.EventKind{lock.EventStoreAway, lock.EventStoreBack, lock.EventWaiting, lock.EventAcquired, lock.EventEnded}, said)
+		require.Equal(t, []lock.EventKind{lock.EventStoreAway, lock.EventStoreBack, lock.EventWaiting, lock.EventAcquired, lock.EventEnded}, events)
 	})
 }
 

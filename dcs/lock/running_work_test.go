@@ -123,7 +123,7 @@ func TestLockerWaitsForPreviousWork(t *testing.T) {
 
 // TestLockerWaitForWorkIsCancelable verifies that waiting for earlier work stops when the context
 // is canceled or the Locker is closed.
-func TestLockerWaitingForWorkEnds(t *testing.T) {
+func TestLockerWaitForWorkIsCancelable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newLockWorld(t)

@@ -18,10 +18,10 @@ func unknownOutcomes() []lockCase {
 	)
 	cases := make([]lockCase, 0, 16)
 	for _, tc := range []struct {
-		name   string
-		times  int
-		what   storefault.Fault
-		solved bool // the acquisition determines the outcome itself
+		name     string
+		times    int
+		what     storefault.Fault
+		resolved bool // the acquisition determines the outcome itself
 	}{
 		{"Applied", 1, storefault.Fault{Fail: true}, true},
 		{"NotApplied", 1, storefault.Fault{Fail: true, Lost: true}, true},
@@ -34,7 +34,7 @@ func unknownOutcomes() []lockCase {
 		{"UnresolvedAppliedLate", 3, storefault.Fault{Fail: true, Late: 3 * time.Second}, false},
 	} {
 		cases = append(cases, lockCase{"UnknownAcquire" + tc.name, takenMeaning, func(b *lockBench) {
-			unknownAcquire(b, tc.times, tc.what, tc.solved)
+			unknownAcquire(b, tc.times, tc.what, tc.resolved)
 		}})
 	}
 	for _, tc := range []struct {
@@ -55,37 +55,37 @@ func unknownOutcomes() []lockCase {
 	return cases
 }
 
-func unknownAcquire(b *lockBench, times int, what storefault.Fault, solved bool) {
+func unknownAcquire(b *lockBench, times int, what storefault.Fault, resolved bool) {
 	t := b.t
-	a, f := b.node(patient)
-	other, _ := b.node(patient)
+	a, f := b.node(longTTL)
+	other, _ := b.node(longTTL)
 	taking := func(c storefault.Call) bool { return c.Takes(b.key) }
 	f.SetRule(storefault.First(times, taking, what))
 	lease, err := a.TryAcquire(b.ctx, b.key, []byte("a"))
-	if !solved {
+	if !resolved {
 		require.ErrorIs(t, err, dcs.ErrAmbiguous)
 		next := b.acquire(other, "b")
 		b.renewed(next, 3) // wait for any delayed writes
-		b.shows(next)
+		b.requireStored(next)
 		return
 	}
 	require.NoError(t, err)
-	b.shows(lease)
+	b.requireStored(lease)
 	require.Equal(t, lease.Token(), b.requireHeld(other).Holder.Created)
 	b.renewed(lease, 2)
-	b.shows(lease)
+	b.requireStored(lease)
 	require.NoError(t, b.write(lease))
 	require.NoError(t, lease.Release(b.ctx))
 	next := b.acquire(other, "b")
 	b.renewed(next, 2)
-	b.shows(next)
+	b.requireStored(next)
 }
 
 // unknownRelease reacquires the lock in the same session, which is when a delayed release is most
 // dangerous.
 func unknownRelease(b *lockBench, times int, what storefault.Fault) {
 	t := b.t
-	l, f := b.node(patient)
+	l, f := b.node(longTTL)
 	kept, err := l.Acquire(b.ctx, b.key+"-kept", nil)
 	require.NoError(t, err)
 	old := b.acquire(l, "a")
@@ -103,7 +103,7 @@ func unknownRelease(b *lockBench, times int, what storefault.Fault) {
 	require.NoError(t, old.Release(b.ctx), "repeating the release late")
 	b.fenced(old)
 	b.renewed(again, 3)
-	b.shows(again)
+	b.requireStored(again)
 	require.NoError(t, b.write(again))
 	require.NoError(t, kept.Check())
 }

@@ -19,7 +19,7 @@ type client struct {
 
 var _ dcs.Store = (*client)(nil)
 
-// do runs one call at the authority.
+// do runs a call with the cluster locked.
 func (cl *client) do(call func(*Cluster) error) error {
 	c := cl.cluster
 	c.mu.Lock()
@@ -83,7 +83,7 @@ func (cl *client) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error)
 	if err := txn.Validate(); err != nil {
 		return 0, err
 	}
-	if err := outcome.NotSent(ctx, "commit of", outcome.Keys(txn)); err != nil {
+	if err := outcome.NotSent(ctx, "commit", outcome.Keys(txn)); err != nil {
 		return 0, err
 	}
 	var rev dcs.Revision
@@ -97,9 +97,9 @@ func (cl *client) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error)
 
 func (cl *client) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	if ttl <= 0 {
-		return nil, fmt.Errorf("session with a ttl of %s, which must be positive: %w", ttl, dcs.ErrInvalid)
+		return nil, fmt.Errorf("session ttl must be positive, got %s: %w", ttl, dcs.ErrInvalid)
 	}
-	if err := outcome.NotSent(ctx, "new session of client", cl.name); err != nil {
+	if err := outcome.NotSent(ctx, "create session for client", cl.name); err != nil {
 		return nil, err
 	}
 	var h *handle

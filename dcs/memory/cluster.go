@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Defaults of Config, near those of the real stores.
+// Default limits, similar to those of the real stores.
 const (
 	DefaultMaxValue = 1 << 20
 	DefaultMaxTxn   = 128
@@ -19,30 +19,26 @@ const (
 
 // Config configures a Cluster. The zero value is usable.
 type Config struct {
-	// Clock is the authority's clock; nil means the real one.
+	// Clock determines when sessions expire. The default is the real clock.
 	Clock clock.Clock
-	// Linger says how much longer than its TTL a session that is not renewed
-	// stays; nil means not at all. It is asked at every grant and renewal, must
-	// not call back into the cluster, and a negative answer counts as zero:
-	// dying early would break the promise of a session.
+	// Linger, if set, returns how long an unrenewed session outlives its TTL. It is called for
+	// every grant and renewal, and must not call the cluster. Negative values count as zero,
+	// because a session must never expire early.
 	Linger func(dcs.SessionID) time.Duration
-	// Changed is told of the keys that have been written or deleted, sorted,
-	// with the cluster's lock held: it must not call back. Nil: no client is
-	// told.
+	// Changed, if set, receives the sorted keys that were written or deleted. It is called with the
+	// cluster's lock held and must not call the cluster.
 	Changed func(keys []string)
-	// MoveCreates makes a write under another session than the key's another
-	// incarnation of the key, as in stores where a key belongs to one session
-	// for life. Otherwise Created stays as it is.
+	// MoveCreates recreates a key when it moves to another session, like stores in which a key
+	// cannot change sessions. Otherwise Created is preserved.
 	MoveCreates bool
-	// MaxValue is the longest value in bytes; zero means DefaultMaxValue.
+	// MaxValue is the maximum value size in bytes. The default is DefaultMaxValue.
 	MaxValue int
-	// MaxTxn is how many guards, and how many operations, one transaction may
-	// have; zero means DefaultMaxTxn.
+	// MaxTxn is the maximum number of guards, and of operations, in a transaction. The default is
+	// DefaultMaxTxn.
 	MaxTxn int
 }
 
-// Cluster is the authority that the clients talk to. Its methods may be called
-// from several goroutines at once.
+// Cluster is the in-memory server that clients connect to. It is safe for concurrent use.
 type Cluster struct {
 	cfg Config
 
@@ -50,12 +46,12 @@ type Cluster struct {
 	closed   bool
 	revision dcs.Revision
 	keys     keys
-	sessions []*session // alive ones, in order of creation
-	granted  uint64     // sessions ever granted
-	watches  []*watch   // open ones, in order of creation
+	sessions []*session // live sessions, in creation order
+	granted  uint64     // total number of sessions granted
+	watches  []*watch   // open watches, in creation order
 }
 
-// New makes an empty cluster.
+// New returns an empty cluster.
 func New(cfg Config) *Cluster {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New()
@@ -72,14 +68,14 @@ func New(cfg Config) *Cluster {
 	return &Cluster{cfg: cfg}
 }
 
-// Client opens a connection. The name begins the ids of its sessions, which are
-// never used again, also not by another client of the same name.
+// Client opens a connection. Its session IDs start with name and are never reused, even by another
+// client with the same name.
 func (c *Cluster) Client(name string) dcs.Store {
 	return &client{cluster: c, name: name}
 }
 
-// Expire ends a session now, as an operator or a faulty store would, and
-// reports whether it was alive.
+// Expire ends a session immediately, as an operator or a faulty store would. It reports whether the
+// session was alive.
 func (c *Cluster) Expire(id dcs.SessionID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -92,8 +88,8 @@ func (c *Cluster) Expire(id dcs.SessionID) bool {
 	return true
 }
 
-// Close ends all watches and stops all timers; later calls of all clients fail
-// with dcs.ErrClosed. Idempotent.
+// Close ends all watches and stops all timers. Later calls from any client fail with dcs.ErrClosed.
+// Close is idempotent.
 func (c *Cluster) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -107,14 +103,14 @@ func (c *Cluster) Close() {
 	}
 }
 
-// commit carries out txn, which has been validated. The caller holds mu.
+// commit applies a validated transaction. The caller must hold mu.
 func (c *Cluster) commit(txn dcs.Txn) (dcs.Revision, error) {
 	if err := c.checkLimits(txn); err != nil {
 		return 0, err
 	}
 	for _, g := range txn.If {
 		if !holds(g, c.keys) {
-			return 0, fmt.Errorf("key %s is not as the guard wants it: %w", g.Key, dcs.ErrConflict)
+			return 0, fmt.Errorf("key %s: %w", g.Key, dcs.ErrConflict)
 		}
 	}
 	for _, op := range txn.Then {
@@ -140,14 +136,14 @@ func (c *Cluster) commit(txn dcs.Txn) (dcs.Revision, error) {
 	return c.revision, nil
 }
 
-// checkLimits refuses what a real store would refuse for its size.
+// checkLimits rejects oversized transactions, as a real store would.
 func (c *Cluster) checkLimits(txn dcs.Txn) error {
 	if n := max(len(txn.If), len(txn.Then)); n > c.cfg.MaxTxn {
-		return fmt.Errorf("transaction has %d guards or operations, at most %d are possible: %w", n, c.cfg.MaxTxn, dcs.ErrInvalid)
+		return fmt.Errorf("transaction has %d guards or operations, exceeding the limit of %d: %w", n, c.cfg.MaxTxn, dcs.ErrInvalid)
 	}
 	for _, op := range txn.Then {
 		if len(op.Value) > c.cfg.MaxValue {
-			return fmt.Errorf("value of key %s has %d bytes, at most %d are possible: %w", op.Key, len(op.Value), c.cfg.MaxValue, dcs.ErrInvalid)
+			return fmt.Errorf("value of key %s has %d bytes, exceeding the limit of %d: %w", op.Key, len(op.Value), c.cfg.MaxValue, dcs.ErrInvalid)
 		}
 	}
 	return nil
@@ -166,8 +162,8 @@ func holds(g dcs.Guard, k keys) bool {
 	return exists
 }
 
-// apply carries out one operation at the present revision and reports whether
-// it changed anything. The caller holds mu.
+// apply applies one operation at the current revision and reports whether it changed anything. The
+// caller must hold mu.
 func (c *Cluster) apply(op dcs.Op) bool {
 	if op.Delete {
 		return c.keys.remove(op.Key)
@@ -187,7 +183,7 @@ func (c *Cluster) apply(op dcs.Op) bool {
 	return true
 }
 
-// copied gives the reader a value of its own.
+// copied returns kv with its own copy of the value.
 func copied(kv dcs.KV) dcs.KV {
 	kv.Value = slices.Clone(kv.Value)
 	return kv

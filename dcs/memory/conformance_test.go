@@ -11,8 +11,8 @@ import (
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	for name, cfg := range map[string]memory.Config{
-		"as it is":             {},
-		"where a move creates": {MoveCreates: true},
+		"default":                {},
+		"move recreates the key": {MoveCreates: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -28,6 +28,6 @@ func TestConformanceOutsideABubble(t *testing.T) {
 	t.Parallel()
 	h := dcstest.MemoryHarness(memory.Config{})
 	h.Leaf = nil
-	h.Traits.Linger = dcstest.RealTimeSlack // how late a loaded machine fires a timer
+	h.Traits.Linger = dcstest.RealTimeSlack // timers can fire late on a busy host
 	dcstest.Run(t, h)
 }

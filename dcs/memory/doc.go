@@ -1,29 +1,25 @@
-// Package memory is a distributed configuration store inside one process: a
-// Cluster is the authority, and each Client of it is a connection as a node
-// would have one.
+// Package memory implements an in-process distributed configuration store. A Cluster acts as the
+// server, and each Client is one node's connection to it.
 //
-// It is exact rather than fast. Every call is carried out at one instant, under
-// one lock, in the order of arrival; nothing depends on the order of a map, and
-// no goroutine is started except by the clock and by contexts that end. So it
-// runs inside a testing/synctest bubble, where a run repeats itself.
+// The implementation favors determinism over speed. Calls are applied atomically under one lock in
+// order of arrival. Nothing depends on map iteration order, and goroutines are started only by
+// timers and context cancellation. It therefore runs reproducibly inside a testing/synctest bubble.
 //
 // # Time
 //
-// Sessions expire by the cluster's clock, which thereby is the authority's
-// clock. The clients' own clocks do not matter here: a node with a wrong clock
-// is made by giving the node, not the cluster, another one. Config.Linger lets
-// the authority expire sessions late, Cluster.Expire early.
+// Sessions expire according to the cluster's clock, and the clients' clocks do not matter. To
+// simulate a node with a faulty clock, give that node, not the cluster, a different clock.
+// Config.Linger delays session expiry, and Cluster.Expire forces it early.
 //
-// # The caller's duties
+// # Caller responsibilities
 //
-// Close the Cluster when all that use it have ended: it ends the sessions' timers and the
-// watches. Clients and sessions may be used by several goroutines at once. Config.Linger and
-// Config.Changed are called under the cluster's lock and must not call back.
+// Close the Cluster after all of its users have stopped, to stop the session timers and watches.
+// Clients and sessions are safe for concurrent use. Config.Linger and Config.Changed are called
+// with the cluster's lock held and must not call the cluster.
 //
 // # Faults
 //
-// A healthy store is all that this package is. Delay, loss, unknown outcomes,
-// writes that land after their caller has given up, and stale watches are made
-// outside, by a dcs.Store that wraps a client: calls here never block, so a
-// wrapper decides alone when each leg of a call takes place.
+// This package models only a healthy store. To inject delays, lost messages, unknown outcomes,
+// delayed writes and stale watches, wrap a client in another dcs.Store. Calls never block here, so
+// the wrapper fully controls the timing of each request and reply.
 package memory

@@ -7,8 +7,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// keys are what a cluster holds, sorted by key. Their values are never changed, only
-// replaced.
+// keys holds a cluster's data, sorted by key. Values are never modified in place.
 type keys []dcs.KV
 
 func (k keys) find(key string) (at int, found bool) {
@@ -32,7 +31,7 @@ func (k *keys) put(kv dcs.KV) {
 	(*k)[at] = kv
 }
 
-// remove forgets a key, if it exists.
+// remove deletes a key if it exists.
 func (k *keys) remove(key string) (existed bool) {
 	at, found := k.find(key)
 	if found {
@@ -41,7 +40,7 @@ func (k *keys) remove(key string) (existed bool) {
 	return found
 }
 
-// under are copies of the keys that begin with prefix.
+// under returns copies of the keys that start with prefix.
 func (k keys) under(prefix string) []dcs.KV {
 	first, _ := k.find(prefix)
 	last, size := first, 0
@@ -52,7 +51,7 @@ func (k keys) under(prefix string) []dcs.KV {
 	if first == last {
 		return nil
 	}
-	kvs, values := slices.Clone(k[first:last]), make([]byte, 0, size) // all of the reader's own, at once
+	kvs, values := slices.Clone(k[first:last]), make([]byte, 0, size) // copy all values into one allocation
 	for n := range kvs {
 		if kvs[n].Value != nil {
 			begin := len(values)

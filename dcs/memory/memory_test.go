@@ -12,8 +12,7 @@ import (
 	"github.com/pghad/pghad/dcs/memory"
 )
 
-// inBubble runs the body with a cluster inside a synctest bubble, which also
-// proves that no goroutine is left.
+// inBubble runs body with a cluster in a synctest bubble, which also detects leaked goroutines.
 func inBubble(t *testing.T, cfg memory.Config, body func(t *testing.T, c *memory.Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -23,7 +22,7 @@ func inBubble(t *testing.T, cfg memory.Config, body func(t *testing.T, c *memory
 	})
 }
 
-func TestSessionEndsByTheClusterClock(t *testing.T) {
+func TestSessionExpiresByClusterClock(t *testing.T) {
 	t.Parallel()
 	inBubble(t, memory.Config{}, func(t *testing.T, c *memory.Cluster) {
 		s := c.Client("a")
@@ -44,7 +43,7 @@ func TestSessionEndsByTheClusterClock(t *testing.T) {
 	})
 }
 
-func TestLingerKeepsADeadSessionsKeysButNeverShortensIt(t *testing.T) {
+func TestLinger(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name   string
@@ -71,7 +70,7 @@ func TestLingerKeepsADeadSessionsKeysButNeverShortensIt(t *testing.T) {
 	}
 }
 
-func TestExpireEndsASessionAtOnce(t *testing.T) {
+func TestExpire(t *testing.T) {
 	t.Parallel()
 	inBubble(t, memory.Config{}, func(t *testing.T, c *memory.Cluster) {
 		s := c.Client("a")
@@ -89,7 +88,7 @@ func TestExpireEndsASessionAtOnce(t *testing.T) {
 	})
 }
 
-func TestWatchIsToldOfAnExpiryWithoutAnyCall(t *testing.T) {
+func TestWatchReportsExpiry(t *testing.T) {
 	t.Parallel()
 	inBubble(t, memory.Config{}, func(t *testing.T, c *memory.Cluster) {
 		s := c.Client("a")
@@ -105,7 +104,7 @@ func TestWatchIsToldOfAnExpiryWithoutAnyCall(t *testing.T) {
 	})
 }
 
-func TestWatchOfAMalformedPrefixSaysSoOnce(t *testing.T) {
+func TestWatchMalformedPrefix(t *testing.T) {
 	t.Parallel()
 	inBubble(t, memory.Config{}, func(t *testing.T, c *memory.Cluster) {
 		s := c.Client("a")

@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/dcs/internal/outcome"
 )
 
-// session is what the authority knows of a session that is alive.
+// session is the server-side state of a live session.
 type session struct {
 	id       dcs.SessionID
 	ttl      time.Duration
@@ -21,17 +21,17 @@ type session struct {
 	timer    *clock.Timer
 }
 
-// grant opens a session. The caller holds mu.
+// grant opens a session. The caller must hold mu.
 func (c *Cluster) grant(client string, ttl time.Duration) *session {
 	c.granted++
 	s := &session{id: dcs.SessionID(fmt.Sprintf("%s#%d", client, c.granted)), ttl: ttl}
 	c.sessions = append(c.sessions, s)
-	c.prolong(s)
+	c.extend(s)
 	return s
 }
 
-// prolong gives the session its full time from now on. The caller holds mu.
-func (c *Cluster) prolong(s *session) {
+// extend restarts the session's TTL. The caller must hold mu.
+func (c *Cluster) extend(s *session) {
 	if s.timer != nil {
 		s.timer.Stop()
 	}
@@ -44,9 +44,8 @@ func (c *Cluster) prolong(s *session) {
 	})
 }
 
-// expireDue ends every session whose time is up. It runs before each call as
-// well as by timer, so that what a call sees at the instant of an expiry does
-// not depend on which of the two comes first. The caller holds mu.
+// expireDue ends all expired sessions. It runs before each call as well as from timers, so a call
+// at the instant of an expiry sees the same state whichever runs first. The caller must hold mu.
 func (c *Cluster) expireDue() {
 	now := c.cfg.Clock.Now()
 	due := slices.DeleteFunc(slices.Clone(c.sessions), func(s *session) bool { return now.Before(s.deadline) })
@@ -58,7 +57,7 @@ func (c *Cluster) expireDue() {
 	}
 }
 
-// end forgets the session and deletes its keys. The caller holds mu.
+// end removes the session and deletes its keys. The caller must hold mu.
 func (c *Cluster) end(s *session) {
 	s.timer.Stop()
 	c.sessions = slices.DeleteFunc(c.sessions, func(other *session) bool { return other == s })
@@ -78,7 +77,7 @@ func (c *Cluster) end(s *session) {
 	c.notify(bound)
 }
 
-// session finds a session that is alive, or nil. The caller holds mu.
+// session returns the live session with the given ID, or nil. The caller must hold mu.
 func (c *Cluster) session(id dcs.SessionID) *session {
 	for _, s := range c.sessions {
 		if s.id == id {
@@ -88,7 +87,7 @@ func (c *Cluster) session(id dcs.SessionID) *session {
 	return nil
 }
 
-// handle is a client's side of a session.
+// handle is the client side of a session.
 type handle struct {
 	client *client
 	id     dcs.SessionID
@@ -101,21 +100,21 @@ func (h *handle) ID() dcs.SessionID  { return h.id }
 func (h *handle) TTL() time.Duration { return h.ttl }
 
 func (h *handle) Renew(ctx context.Context) error {
-	if err := outcome.NotSent(ctx, "renewal of session", string(h.id)); err != nil {
+	if err := outcome.NotSent(ctx, "renew session", string(h.id)); err != nil {
 		return err
 	}
 	return h.client.do(func(c *Cluster) error {
 		s := c.session(h.id)
 		if s == nil {
-			return fmt.Errorf("session %s cannot be renewed: %w", h.id, dcs.ErrSessionLost)
+			return fmt.Errorf("renew session %s: %w", h.id, dcs.ErrSessionLost)
 		}
-		c.prolong(s)
+		c.extend(s)
 		return nil
 	})
 }
 
 func (h *handle) Close(ctx context.Context) error {
-	if err := outcome.NotSent(ctx, "close of session", string(h.id)); err != nil {
+	if err := outcome.NotSent(ctx, "close session", string(h.id)); err != nil {
 		return err
 	}
 	return h.client.do(func(c *Cluster) error {

@@ -2,14 +2,14 @@ package memory
 
 import "slices"
 
-// Snapshot is everything that a Cluster holds at a moment, as backups of real stores
-// have it: with the sessions of then.
+// Snapshot is a point-in-time copy of a Cluster. Like a backup of a real store, it includes the
+// sessions.
 type Snapshot struct {
 	keys     keys
 	sessions []session
 }
 
-// Snapshot copies what the cluster holds.
+// Snapshot returns a copy of the cluster's contents.
 func (c *Cluster) Snapshot() Snapshot {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -21,10 +21,10 @@ func (c *Cluster) Snapshot() Snapshot {
 	return copied
 }
 
-// Restore puts a copy in the place of everything that the cluster holds. Keys have the
-// revisions of then, and sessions of then live on, with their full time, whatever has
-// become of them since; those opened since are gone. New revisions go on above all that
-// there ever were, which those of real stores may not.
+// Restore replaces the cluster's contents with a snapshot. Keys get their old revisions back. The
+// snapshot's sessions are revived with a full TTL, even if they have ended, and newer sessions are
+// lost. New revisions continue above the highest one ever used, which real stores may not
+// guarantee.
 func (c *Cluster) Restore(copied Snapshot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -35,7 +35,7 @@ func (c *Cluster) Restore(copied Snapshot) {
 	for _, s := range copied.sessions {
 		alive := &session{id: s.id, ttl: s.ttl}
 		c.sessions = append(c.sessions, alive)
-		c.prolong(alive)
+		c.extend(alive)
 	}
 	var changed []string
 	for _, kv := range slices.Concat(c.keys, copied.keys) {

@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/dcs/memory"
 )
 
-// TestSnapshot: an older copy brings back what was deleted since, also a key of a
-// session that has ended, and takes away what is newer.
+// TestSnapshot verifies that restoring a snapshot brings back deleted keys, including those of
+// ended sessions, and removes newer ones.
 func TestSnapshot(t *testing.T) {
 	t.Parallel()
 	cluster := memory.New(memory.Config{})

@@ -8,18 +8,17 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// watch is one open watch. Its channel holds one update: the sender takes an
-// unread older one out first, so that delivery never blocks and the latest
-// wins. Only holders of the cluster's lock send and close.
+// watch is an open watch. Its channel buffers one update, and a new update replaces an unread one,
+// so delivery never blocks. Sending and closing require the cluster's lock.
 type watch struct {
 	client *client
 	prefix string
-	broken bool // the prefix is malformed and has been told so
+	broken bool // the prefix is malformed, which has been reported
 	ch     chan dcs.Update
-	forget func() bool // stops waiting for the end of the context
+	forget func() bool // unregisters the context callback
 }
 
-// watch opens a watch and delivers the present state. The caller holds mu.
+// watch opens a watch and delivers the current state. The caller must hold mu.
 func (c *Cluster) watch(ctx context.Context, cl *client, prefix string) *watch {
 	w := &watch{client: cl, prefix: prefix, ch: make(chan dcs.Update, 1)}
 	c.watches = append(c.watches, w)
@@ -37,7 +36,7 @@ func (c *Cluster) watch(ctx context.Context, cl *client, prefix string) *watch {
 	return w
 }
 
-// unwatch closes the watch once. The caller holds mu.
+// unwatch closes the watch if it is still open. The caller must hold mu.
 func (c *Cluster) unwatch(w *watch) {
 	i := slices.Index(c.watches, w)
 	if i < 0 {
@@ -49,7 +48,7 @@ func (c *Cluster) unwatch(w *watch) {
 	close(w.ch)
 }
 
-// notify tells each watch of a changed key the state. The caller holds mu.
+// notify delivers the new state to each watch that covers a changed key. The caller must hold mu.
 func (c *Cluster) notify(changed []string) {
 	if c.cfg.Changed != nil && len(changed) > 0 {
 		slices.Sort(changed)

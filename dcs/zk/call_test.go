@@ -31,7 +31,7 @@ func open(t *testing.T, cfg zk.Config) *zk.Store {
 	return s
 }
 
-// requireOnly requires that err wraps this error of package dcs and no other.
+// requireOnly asserts that err wraps want and no other sentinel of package dcs.
 func requireOnly(t *testing.T, err, want error) {
 	t.Helper()
 	for _, sentinel := range []error{
@@ -45,10 +45,10 @@ func requireOnly(t *testing.T, err, want error) {
 	}
 }
 
-// clientErrors is every error that the client can return, with what it proves
-// about a write.
-func clientErrors() []struct{ said, proof error } {
-	return []struct{ said, proof error }{
+// clientErrors lists every error that the client can return, with the dcs error expected for a
+// write.
+func clientErrors() []struct{ cause, class error } {
+	return []struct{ cause, class error }{
 		{client.ErrNoNode, dcs.ErrConflict},
 		{client.ErrNodeExists, dcs.ErrConflict},
 		{client.ErrBadVersion, dcs.ErrConflict},
@@ -64,7 +64,7 @@ func clientErrors() []struct{ said, proof error } {
 		{client.ErrBadArguments, dcs.ErrInvalid},
 		{client.ErrNoServer, dcs.ErrUnavailable},
 		{fmt.Errorf("creating: %w", client.ErrInvalidFlags), dcs.ErrInvalid},
-		// They prove nothing.
+		// Unknown outcomes.
 		{client.ErrConnectionClosed, dcs.ErrAmbiguous},
 		{client.ErrClosing, dcs.ErrAmbiguous},
 		{client.ErrUnknown, dcs.ErrAmbiguous},
@@ -84,16 +84,16 @@ func clientErrors() []struct{ said, proof error } {
 	}
 }
 
-func TestVerdictOnEveryErrorOfTheClient(t *testing.T) {
+func TestClientErrorClassification(t *testing.T) {
 	t.Parallel()
 	for _, tc := range clientErrors() {
-		require.Equal(t, tc.proof, zk.Verdict(tc.said), "%v", tc.said)
+		require.Equal(t, tc.class, zk.Classify(tc.cause), "%v", tc.cause)
 	}
 }
 
-// TestEveryErrorOfTheClientIsRuled looks up, in the client's source, what it can
-// say: a new error of a later version has to be thought about.
-func TestEveryErrorOfTheClientIsRuled(t *testing.T) {
+// TestEveryClientErrorIsClassified scans the client's source for errors, so that an error added in
+// a later version must be classified.
+func TestEveryClientErrorIsClassified(t *testing.T) {
 	t.Parallel()
 	dir, err := exec.Command("go", "list", "-f", "{{.Dir}}", "github.com/go-zookeeper/zk").Output()
 	require.NoError(t, err)
@@ -101,7 +101,7 @@ func TestEveryErrorOfTheClientIsRuled(t *testing.T) {
 	require.NoError(t, err)
 	tested := map[string]bool{}
 	for _, tc := range clientErrors() {
-		tested[tc.said.Error()] = true
+		tested[tc.cause.Error()] = true
 	}
 	declared := regexp.MustCompile(`(?m)^\s*(?:var )?(Err\w+)\s*= errors\.New\("([^"]+)"\)`)
 	found := 0
@@ -110,15 +110,15 @@ func TestEveryErrorOfTheClientIsRuled(t *testing.T) {
 		require.NoError(t, err)
 		for _, match := range declared.FindAllStringSubmatch(string(source), -1) {
 			found++
-			require.True(t, tested[match[2]], "the verdict on %s is not tested", match[1])
+			require.True(t, tested[match[2]], "the classification of %s is not tested", match[1])
 		}
 	}
 	require.Greater(t, found, 20)
 }
 
-// TestVerdictOnEveryAnswer holds every code that a server can answer with
-// against what it proves about a write and what a read makes of it.
-func TestVerdictOnEveryAnswer(t *testing.T) {
+// TestServerErrorClassification verifies how each server error code is reported for a write and for
+// a read.
+func TestServerErrorClassification(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name  string
@@ -127,7 +127,7 @@ func TestVerdictOnEveryAnswer(t *testing.T) {
 	}{
 		{"not empty", -111, dcs.ErrUnavailable},
 		{"no children for ephemerals", -108, dcs.ErrUnavailable},
-		{"session expired", sessionExpired, dcs.ErrUnavailable}, // that of the connection, which is nobody's
+		{"session expired", sessionExpired, dcs.ErrUnavailable}, // the connection's own session, which holds no keys
 		{"session moved", -118, dcs.ErrUnavailable},
 		{"no auth", -102, dcs.ErrDenied},
 		{"auth failed", -115, dcs.ErrDenied},
@@ -138,7 +138,7 @@ func TestVerdictOnEveryAnswer(t *testing.T) {
 		{"throttled", -127, dcs.ErrUnavailable},
 		{"invalid acl", -114, dcs.ErrInvalid},
 		{"bad arguments", -8, dcs.ErrInvalid},
-		// They prove nothing.
+		// Unknown outcomes.
 		{"system error", -1, dcs.ErrAmbiguous},
 		{"runtime inconsistency", -2, dcs.ErrAmbiguous},
 		{"data inconsistency", -3, dcs.ErrAmbiguous},
@@ -154,8 +154,8 @@ func TestVerdictOnEveryAnswer(t *testing.T) {
 		{"nothing", -117, dcs.ErrAmbiguous},
 		{"request timeout", -122, dcs.ErrAmbiguous},
 		{"reconfig disabled", -123, dcs.ErrAmbiguous},
-		{"of a later version", -199, dcs.ErrAmbiguous},
-		{"none, the connection is closed", hangUp, dcs.ErrAmbiguous},
+		{"from a later version", -199, dcs.ErrAmbiguous},
+		{"connection closed without a response", hangUp, dcs.ErrAmbiguous},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -164,7 +164,7 @@ func TestVerdictOnEveryAnswer(t *testing.T) {
 
 			_, err := dcs.Put(t.Context(), s, "/a/k", nil)
 			requireOnly(t, err, tc.write)
-			require.EqualValues(t, 1, f.multis.Load(), "a write is sent once")
+			require.EqualValues(t, 1, f.multis.Load(), "a write must be sent only once")
 			require.Equal(t, !errors.Is(tc.write, dcs.ErrAmbiguous), dcs.SurelyNotDone(err))
 
 			read := dcs.ErrUnavailable
@@ -173,14 +173,14 @@ func TestVerdictOnEveryAnswer(t *testing.T) {
 			}
 			_, err = s.Get(t.Context(), "/a/k")
 			requireOnly(t, err, read)
-			require.EqualValues(t, 2, f.multis.Load(), "a read is sent once")
+			require.EqualValues(t, 2, f.multis.Load(), "a read must be sent only once")
 		})
 	}
 }
 
-// TestLookThatFailsWritesNothing has the connection fail before the transaction
-// is sent.
-func TestLookThatFailsWritesNothing(t *testing.T) {
+// TestFailedReadWritesNothing verifies that the transaction is not sent if the preceding read
+// fails.
+func TestFailedReadWritesNothing(t *testing.T) {
 	t.Parallel()
 	for code, want := range map[int32]error{hangUp: dcs.ErrUnavailable, -7: dcs.ErrUnavailable, -102: dcs.ErrDenied} {
 		f := &fakeServer{answer: only(opExists, code)}
@@ -191,14 +191,14 @@ func TestLookThatFailsWritesNothing(t *testing.T) {
 	}
 }
 
-// TestTransactionGivesWay has every attempt come too late.
-func TestTransactionGivesWay(t *testing.T) {
+// TestCommitRetryLimit makes every attempt conflict with a concurrent write.
+func TestCommitRetryLimit(t *testing.T) {
 	t.Parallel()
 	f := &fakeServer{answer: only(opMulti, noNode)}
 	s := open(t, zk.Config{Servers: []string{startFake(t, f)}})
 	_, err := dcs.Put(t.Context(), s, "/a/k", nil)
 	requireOnly(t, err, dcs.ErrUnavailable)
-	require.ErrorContains(t, err, "others came first")
+	require.ErrorContains(t, err, "concurrent writes")
 	require.EqualValues(t, zk.MaxAttempts, f.multis.Load())
 
 	ctx, cancel := context.WithCancel(t.Context())
@@ -212,11 +212,12 @@ func TestTransactionGivesWay(t *testing.T) {
 	s = open(t, zk.Config{Servers: []string{startFake(t, f)}})
 	_, err = dcs.Put(ctx, s, "/a/k", nil)
 	require.ErrorIs(t, err, context.Canceled)
-	require.LessOrEqual(t, f.multis.Load(), int64(3), "nothing is sent for a caller who has gone")
+	require.LessOrEqual(t, f.multis.Load(), int64(3), "nothing may be sent after cancellation")
 }
 
-// TestOutcomeOfAnInterruptedCall interrupts calls that the server has received.
-func TestOutcomeOfAnInterruptedCall(t *testing.T) {
+// TestInterruptedCall verifies the errors of calls that are interrupted after the server has
+// received them.
+func TestInterruptedCall(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name      string
@@ -225,7 +226,7 @@ func TestOutcomeOfAnInterruptedCall(t *testing.T) {
 		read      error
 	}{
 		{
-			"context ends",
+			"context canceled",
 			func(cancel context.CancelFunc, _ *fakeServer, _ *zk.Store) { cancel() },
 			dcs.ErrAmbiguous, context.Canceled,
 		},
@@ -252,7 +253,7 @@ func TestOutcomeOfAnInterruptedCall(t *testing.T) {
 				f.answer = func(op int32, body []byte) int32 {
 					if op == opMulti {
 						close(received)
-						return silence
+						return noReply
 					}
 					return only(opMulti, 0)(op, body)
 				}
@@ -286,11 +287,11 @@ func TestOutcomeOfAnInterruptedCall(t *testing.T) {
 	}
 }
 
-// TestUnreachableServerIsToldByTheContext calls servers that never take a
-// request: what was not handed to the client is surely not done.
-func TestUnreachableServerIsToldByTheContext(t *testing.T) {
+// TestUnreachableServer verifies that a write that never reached the client is reported as
+// definitely not applied.
+func TestUnreachableServer(t *testing.T) {
 	t.Parallel()
-	silent, err := net.Listen("tcp", "127.0.0.1:0") // takes connections and never says a word
+	silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections but never responds
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, silent.Close()) })
 
@@ -307,7 +308,7 @@ func TestUnreachableServerIsToldByTheContext(t *testing.T) {
 			_, err := dcs.Put(ctx, s, "/k", nil)
 			requireOnly(t, err, dcs.ErrUnavailable)
 			require.ErrorIs(t, err, context.DeadlineExceeded)
-			require.ErrorContains(t, err, "no connection to ZooKeeper so far")
+			require.ErrorContains(t, err, "not connected to ZooKeeper")
 			_, err = s.NewSession(ctx, time.Second)
 			requireOnly(t, err, dcs.ErrUnavailable)
 
@@ -323,8 +324,9 @@ func TestUnreachableServerIsToldByTheContext(t *testing.T) {
 	}
 }
 
-// TestCloseEndsAWaitForAConnection closes a store whose calls wait in vain.
-func TestCloseEndsAWaitForAConnection(t *testing.T) {
+// TestCloseInterruptsConnecting verifies that Close interrupts calls that are waiting for a
+// connection.
+func TestCloseInterruptsConnecting(t *testing.T) {
 	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -339,7 +341,7 @@ func TestCloseEndsAWaitForAConnection(t *testing.T) {
 		_, err := s.NewSession(t.Context(), time.Minute)
 		result <- err
 	}()
-	for range 2 { // both are under way
+	for range 2 { // wait until both calls have started
 		conn, err := silent.Accept()
 		require.NoError(t, err)
 		defer func() { require.NoError(t, conn.Close()) }()
@@ -349,8 +351,8 @@ func TestCloseEndsAWaitForAConnection(t *testing.T) {
 	requireOnly(t, <-result, dcs.ErrClosed)
 }
 
-// TestCredentialsComeFirst: a request that overtakes them is refused, or worse,
-// creates a node that everybody may change.
+// TestCredentialsComeFirst verifies that credentials precede all requests. An earlier request would
+// be rejected or, worse, create a world-writable znode.
 func TestCredentialsComeFirst(t *testing.T) {
 	t.Parallel()
 	f := &fakeServer{}
@@ -362,31 +364,31 @@ func TestCredentialsComeFirst(t *testing.T) {
 	require.NoError(t, err)
 	before := len(f.ops())
 	require.NoError(t, session.Renew(t.Context()))
-	require.Equal(t, []int32{opAuth, opMulti}, f.ops()[before:], "on the new connection too")
+	require.Equal(t, []int32{opAuth, opMulti}, f.ops()[before:], "the new connection must authenticate first too")
 }
 
-func TestOpenRefusesAWrongConfig(t *testing.T) {
+func TestOpenRejectsInvalidConfig(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
-		cfg  zk.Config
-		says string
+		cfg      zk.Config
+		wantText string
 	}{
 		{zk.Config{}, "at least one server"},
-		{zk.Config{Servers: []string{""}}, "not host:port"},
-		{zk.Config{Servers: []string{"a:0"}}, "not host:port"},
-		{zk.Config{Servers: []string{"a:b"}}, "not host:port"},
-		{zk.Config{Servers: []string{"a:1:2"}}, "not host:port"},
+		{zk.Config{Servers: []string{""}}, "expected host:port"},
+		{zk.Config{Servers: []string{"a:0"}}, "expected host:port"},
+		{zk.Config{Servers: []string{"a:b"}}, "expected host:port"},
+		{zk.Config{Servers: []string{"a:1:2"}}, "expected host:port"},
 		{zk.Config{Servers: []string{"a"}, Chroot: "pghad"}, "does not start with a slash"},
 		{zk.Config{Servers: []string{"a"}, Chroot: "/pghad/"}, "ends with a slash"},
 		{zk.Config{Servers: []string{"a"}, Chroot: "/zookeeper/x"}, "ZooKeeper's own"},
-		{zk.Config{Servers: []string{"a"}, Chroot: "/😀"}, "cannot have in a path"},
-		{zk.Config{Servers: []string{"a"}, Username: "u"}, "both or not at all"},
-		{zk.Config{Servers: []string{"a"}, Username: "u:v", Password: "p"}, "has a colon"},
+		{zk.Config{Servers: []string{"a"}, Chroot: "/😀"}, "does not allow in a path"},
+		{zk.Config{Servers: []string{"a"}, Username: "u"}, "must be set together"},
+		{zk.Config{Servers: []string{"a"}, Username: "u:v", Password: "p"}, "must not contain a colon"},
 		{zk.Config{Servers: []string{"a"}, DialTimeout: -1}, "negative"},
 	} {
 		_, err := zk.Open(t.Context(), tc.cfg)
 		require.ErrorIs(t, err, dcs.ErrInvalid)
-		require.ErrorContains(t, err, tc.says)
+		require.ErrorContains(t, err, tc.wantText)
 	}
 	for _, server := range []string{"a", "a:1", "::1", "[::1]", "[::1]:2", "127.0.0.1"} {
 		s, err := zk.Open(t.Context(), zk.Config{Servers: []string{server}, Chroot: "/", TLS: &tls.Config{MinVersion: tls.VersionTLS12}})

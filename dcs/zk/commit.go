@@ -13,54 +13,53 @@ import (
 )
 
 const (
-	// maxAttempts is how often a transaction gives way to others that came
-	// first.
+	// maxAttempts limits the retries of a transaction that conflicts with concurrent writes.
 	maxAttempts = 100
-	// maxPacket is what a member takes in one packet by default
-	// (jute.maxbuffer). It drops the connection of a client that sends more.
+	// maxPacket is ZooKeeper's default packet size limit (jute.maxbuffer). The server drops the
+	// connection of a client that exceeds it.
 	maxPacket = 1<<20 - 1
 )
 
-// commit carries out a transaction that has been validated: it looks at what
-// the transaction is about, decides, and has the ensemble carry that out under
-// the condition that what it saw still holds. It begins anew when it does not.
+// commit applies a validated transaction optimistically. It reads the keys, evaluates the guards,
+// and sends a multi that succeeds only if the keys are unchanged. If they have changed, it starts
+// over.
 func (s *Store) commit(ctx context.Context, l *link, c call, txn dcs.Txn) (dcs.Revision, error) {
 	for range maxAttempts {
-		seen, err := s.look(ctx, l, txn)
+		seen, err := s.readKeys(ctx, l, txn)
 		if err != nil {
-			return 0, c.explain(ctx, s.ctx, false, err)
+			return 0, c.translate(ctx, s.ctx, false, err)
 		}
 		p := s.plan(txn, seen)
 		if size := p.size(); size > maxPacket {
-			return 0, fmt.Errorf("%s %s: %d bytes, of which ZooKeeper takes at most %d in one transaction: %w", c.name, c.object, size, maxPacket, dcs.ErrInvalid)
+			return 0, fmt.Errorf("%s %s: transaction of %d bytes exceeds ZooKeeper's limit of %d: %w", c.name, c.object, size, maxPacket, dcs.ErrInvalid)
 		}
-		// Nothing may be sent for a caller who has gone meanwhile.
+		// Do not send anything if the caller has canceled in the meantime.
 		if err := c.beforeSending(ctx, s.ctx); err != nil {
 			return 0, err
 		}
 		answers, err := do(ctx, l, func(conn *zk.Conn) ([]zk.MultiResponse, error) { return conn.Multi(p.ops()...) })
 		switch {
 		case err == nil && p.refused != "":
-			return 0, fmt.Errorf("%s %s: key %s is not as the guard wants it: %w", c.name, c.object, p.refused, dcs.ErrConflict)
+			return 0, fmt.Errorf("%s %s: key %s: %w", c.name, c.object, p.refused, dcs.ErrConflict)
 		case err == nil:
 			return revision(answers), nil
-		case !errors.Is(verdict(err), dcs.ErrConflict):
-			return 0, c.explain(ctx, s.ctx, true, err)
+		case !errors.Is(classify(err), dcs.ErrConflict):
+			return 0, c.translate(ctx, s.ctx, true, err)
 		}
-		// The refused transaction has passed through the ensemble in its turn: the
-		// next look sees at least what it was refused for.
+		// The rejected multi was ordered by the ensemble, so the next read sees at least the write
+		// that it conflicted with.
 	}
-	return 0, fmt.Errorf("%s %s: others came first %d times: %w", c.name, c.object, maxAttempts, dcs.ErrUnavailable)
+	return 0, fmt.Errorf("%s %s: conflicted with concurrent writes %d times: %w", c.name, c.object, maxAttempts, dcs.ErrUnavailable)
 }
 
-// view is what a look has seen.
+// view is the state that readKeys observed.
 type view struct {
-	folders map[string]int32    // version of each folder, read before the nodes in it
+	folders map[string]int32    // version of each folder, read before its znodes
 	nodes   map[string]*zk.Stat // by key; nil if absent
 }
 
-// look reads the state of all keys of a transaction, and makes their folders.
-func (s *Store) look(ctx context.Context, l *link, txn dcs.Txn) (view, error) {
+// readKeys reads the state of all keys in a transaction, and creates their folders if necessary.
+func (s *Store) readKeys(ctx context.Context, l *link, txn dcs.Txn) (view, error) {
 	seen := view{folders: map[string]int32{}, nodes: map[string]*zk.Stat{}}
 	var folders, keys []string
 	note := func(key string) {
@@ -105,7 +104,7 @@ func (s *Store) look(ctx context.Context, l *link, txn dcs.Txn) (view, error) {
 	return seen, err
 }
 
-// folderVersion makes the folder if need be.
+// folderVersion returns the version of a folder, creating it if necessary.
 func (s *Store) folderVersion(ctx context.Context, l *link, folder string) (int32, error) {
 	stat, err := exists(ctx, l, folder)
 	if err == nil && stat == nil {
@@ -117,13 +116,13 @@ func (s *Store) folderVersion(ctx context.Context, l *link, folder string) (int3
 	case err != nil:
 		return 0, err
 	case stat == nil:
-		return 0, fmt.Errorf("folder %s has been deleted as soon as it was made", folder)
+		return 0, fmt.Errorf("folder %s was deleted immediately after it was created", folder)
 	default:
 		return stat.Version, nil
 	}
 }
 
-// makeFolder makes a folder, and those above it.
+// makeFolder creates a folder and its parents.
 func (s *Store) makeFolder(ctx context.Context, l *link, folder string) error {
 	_, err := do(ctx, l, func(conn *zk.Conn) (string, error) {
 		return conn.Create(folder, []byte{}, zk.FlagPersistent, s.cfg.ACL)
@@ -140,7 +139,7 @@ func (s *Store) makeFolder(ctx context.Context, l *link, folder string) error {
 	return s.makeFolder(ctx, l, folder)
 }
 
-// exists returns nil without an error if there is no such node.
+// exists returns a znode's stat, or nil if the znode does not exist.
 func exists(ctx context.Context, l *link, path string) (*zk.Stat, error) {
 	return do(ctx, l, func(conn *zk.Conn) (*zk.Stat, error) {
 		found, stat, err := conn.Exists(path)
@@ -151,7 +150,7 @@ func exists(ctx context.Context, l *link, path string) (*zk.Stat, error) {
 	})
 }
 
-// each does n things at once and returns the first error in their order.
+// each runs do concurrently for 0 to n-1 and returns the error with the lowest index.
 func each(n int, do func(i int) error) error {
 	var wg sync.WaitGroup
 	errs := make([]error, n)

@@ -18,58 +18,54 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// DefaultDialTimeout is how long one attempt to connect to one member may take.
-// A member that takes a connection and does not speak is passed over after it,
-// which should leave time for another in one renewal.
+// DefaultDialTimeout is the default timeout for one connection attempt to one member. It is short
+// enough that a renewal can skip an unresponsive member and try another.
 const DefaultDialTimeout = time.Second
 
 // Config configures a Store.
 type Config struct {
-	// Servers are the members of the ensemble as host:port; without a port it is
-	// 2181. Names are looked up again for every round of attempts to connect, and
-	// may have several addresses.
+	// Servers lists the ensemble members as host:port; the default port is 2181. Host names are
+	// resolved again for every round of connection attempts, and may have several addresses.
 	Servers []string
-	// Chroot is the node below which all keys are, such as /pghad; empty or "/"
-	// means the root. It is created when it does not exist.
+	// Chroot is the znode under which all keys are stored, such as /pghad. Empty or "/" means the
+	// root. It is created if it does not exist.
 	Chroot string
-	// TLS secures the connections; nil means plain ones. Without a ServerName
-	// the certificate must be for the name that stands in Servers.
+	// TLS configures TLS. If it is nil, connections are unencrypted. Without a ServerName, the
+	// certificate must match the host name in Servers.
 	TLS *tls.Config
-	// CurrentRoots, if not nil, is asked for the authorities of servers before each
-	// connection, in place of TLS.RootCAs. It must be safe for use by several goroutines
-	// at once. Connections that are open stay. It needs TLS.
+	// CurrentRoots, if set, supplies the CA certificates for each new connection instead of
+	// TLS.RootCAs. Existing connections are unaffected. It requires TLS and must be safe for
+	// concurrent use.
 	CurrentRoots func() (*x509.CertPool, error)
-	// Username and Password authenticate by ZooKeeper's digest scheme.
+	// Username and Password authenticate with ZooKeeper's digest scheme.
 	Username, Password string
-	// CurrentPassword, if not nil, is asked for each connection and when an ACL has
-	// refused a call, in place of Password. It must be safe for use by several goroutines
-	// at once. A password that is new is presented beside those before it, on the same
-	// connection and session. After an error the last one counts.
+	// CurrentPassword, if set, supplies the password instead of Password. It is called for each
+	// connection and whenever an ACL rejects a call, and must be safe for concurrent use. A new
+	// password is added to the existing credentials of the same connection and session. If the
+	// function fails, the last password is used.
 	//
-	// ZooKeeper keeps no users: to change a password means to give the nodes ACLs for the
-	// digest of the new one before those for the old one are taken away. Set ACL to both
-	// for that time.
+	// ZooKeeper has no user database. To change a password, add ACLs for the new digest to the
+	// znodes before removing those for the old one, and set ACL to both during the transition.
 	CurrentPassword func() (string, error)
-	// ACL is given to every node that is created. Nil means that only the user
-	// may do anything where one is configured, and everybody otherwise.
+	// ACL is applied to every created znode. The default grants all permissions to the configured
+	// user, or to everyone if there is no user.
 	ACL []zk.ACL
-	// DialTimeout bounds one attempt to connect to one member, including the
-	// handshakes of TLS and of ZooKeeper; zero means DefaultDialTimeout.
+	// DialTimeout limits one connection attempt to one member, including the TLS and ZooKeeper
+	// handshakes. The default is DefaultDialTimeout.
 	DialTimeout time.Duration
-	// Lookup finds the addresses of a host; nil asks the system's resolver.
+	// Lookup resolves a host name. The default is the system resolver.
 	Lookup func(ctx context.Context, host string) ([]string, error)
-	// Clock times sessions, and the attempts to come back; nil means the real
-	// one.
+	// Clock times sessions and reconnection attempts. The default is the real clock.
 	Clock clock.Clock
-	// Logger is told when a watch loses and regains contact and when a session
-	// ends without having been closed; nil is silence.
+	// Logger records watch disconnections and reconnections, and lost sessions. If it is nil, logs
+	// are discarded.
 	Logger *slog.Logger
 }
 
-// complete checks the configuration and fills in the defaults.
+// complete validates the configuration and fills in the defaults.
 func (c *Config) complete() error {
 	if len(c.Servers) == 0 {
-		return fmt.Errorf("ZooKeeper needs at least one server: %w", dcs.ErrInvalid)
+		return fmt.Errorf("ZooKeeper requires at least one server: %w", dcs.ErrInvalid)
 	}
 	servers := make([]string, len(c.Servers))
 	for i, server := range c.Servers {
@@ -87,16 +83,16 @@ func (c *Config) complete() error {
 		return err
 	}
 	if c.CurrentRoots != nil && c.TLS == nil {
-		return fmt.Errorf("authorities of servers are for TLS, which is not configured: %w", dcs.ErrInvalid)
+		return fmt.Errorf("CA certificates are configured, but TLS is not: %w", dcs.ErrInvalid)
 	}
 	if (c.Username == "") != (c.Password == "" && c.CurrentPassword == nil) {
-		return fmt.Errorf("user name and password of ZooKeeper are given both or not at all: %w", dcs.ErrInvalid)
+		return fmt.Errorf("ZooKeeper user name and password must be set together: %w", dcs.ErrInvalid)
 	}
 	if strings.Contains(c.Username, ":") {
-		return fmt.Errorf("user name %q of ZooKeeper has a colon, which would begin the password: %w", c.Username, dcs.ErrInvalid)
+		return fmt.Errorf("ZooKeeper user name %q must not contain a colon: %w", c.Username, dcs.ErrInvalid)
 	}
 	if c.DialTimeout < 0 {
-		return fmt.Errorf("dial timeout of %s is negative: %w", c.DialTimeout, dcs.ErrInvalid)
+		return fmt.Errorf("dial timeout must not be negative, got %s: %w", c.DialTimeout, dcs.ErrInvalid)
 	}
 	c.defaults()
 	return nil
@@ -124,8 +120,7 @@ func (c *Config) defaults() {
 	}
 }
 
-// lastPassword asks for the password, and answers with the last one while there is no
-// answer.
+// lastPassword wraps CurrentPassword so that it falls back to the last known password on error.
 func (c *Config) lastPassword() func() (string, error) {
 	ask, password := c.CurrentPassword, c.Password
 	if ask == nil {
@@ -144,22 +139,22 @@ func (c *Config) lastPassword() func() (string, error) {
 	}
 }
 
-// withPort completes an address by ZooKeeper's port if it has none.
+// withPort adds ZooKeeper's default port to an address that has none.
 func withPort(server string) (string, error) {
 	host, port, err := net.SplitHostPort(server)
 	if err != nil {
 		host, port = strings.Trim(server, "[]"), strconv.Itoa(zk.DefaultPort)
 		if strings.Contains(host, ":") && net.ParseIP(host) == nil {
-			return "", fmt.Errorf("server %q of ZooKeeper is not host:port: %w", server, dcs.ErrInvalid)
+			return "", fmt.Errorf("invalid ZooKeeper server %q: expected host:port: %w", server, dcs.ErrInvalid)
 		}
 	}
 	if n, err := strconv.Atoi(port); err != nil || n < 1 || n > 65535 || host == "" {
-		return "", fmt.Errorf("server %q of ZooKeeper is not host:port: %w", server, dcs.ErrInvalid)
+		return "", fmt.Errorf("invalid ZooKeeper server %q: expected host:port: %w", server, dcs.ErrInvalid)
 	}
 	return net.JoinHostPort(host, port), nil
 }
 
-// validateChroot accepts a path that ZooKeeper can have, other than its own.
+// validateChroot checks that chroot is a valid ZooKeeper path outside /zookeeper.
 func validateChroot(chroot string) error {
 	if chroot == "" {
 		return nil
@@ -168,10 +163,10 @@ func validateChroot(chroot string) error {
 		return fmt.Errorf("chroot: %w", err)
 	}
 	if chroot == "/zookeeper" || strings.HasPrefix(chroot, "/zookeeper/") {
-		return fmt.Errorf("chroot %q is ZooKeeper's own: %w", chroot, dcs.ErrInvalid)
+		return fmt.Errorf("chroot %q is reserved for ZooKeeper's own use: %w", chroot, dcs.ErrInvalid)
 	}
-	if i := strings.IndexFunc(chroot, unfit); i >= 0 {
-		return fmt.Errorf("chroot %q has a character at byte %d that ZooKeeper cannot have in a path: %w", chroot, i, dcs.ErrInvalid)
+	if i := strings.IndexFunc(chroot, disallowed); i >= 0 {
+		return fmt.Errorf("chroot %q has a character at byte %d that ZooKeeper does not allow in a path: %w", chroot, i, dcs.ErrInvalid)
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// cluster is one ZooKeeper, or several, behind a network that can fail.
+// cluster is one or more ZooKeeper servers behind a fault-injecting network.
 type cluster struct {
 	t       *testing.T
 	network *network
@@ -60,7 +60,7 @@ func (c *cluster) Restore(ctx context.Context) error {
 	return c.each(func(s *testbed.ZooKeeperServer) error { return s.Start(ctx) })
 }
 
-// single is a cluster of one.
+// single is a cluster with one member.
 type single struct{ *cluster }
 
 func (s single) KillLeader(ctx context.Context) error {
@@ -70,7 +70,7 @@ func (s single) KillLeader(ctx context.Context) error {
 	return s.members[0].Start(ctx)
 }
 
-// triple is a cluster of three.
+// triple is a cluster with three members.
 type triple struct {
 	*cluster
 
@@ -93,7 +93,7 @@ func (c triple) KillFollower(ctx context.Context) error {
 	return others[0].Kill()
 }
 
-// minTimeout is the shortest session in which a loaded machine says two words.
+// minTimeout is the shortest session timeout that still allows a few requests on a busy host.
 const minTimeout = "minSessionTimeout=1000"
 
 func harness[C dcstest.Cluster](c C) dcstest.Harness[C] {
@@ -101,8 +101,8 @@ func harness[C dcstest.Cluster](c C) dcstest.Harness[C] {
 		New: func(*testing.T) C { return c },
 		Traits: dcstest.Traits{
 			MaxTTL: 24 * time.Hour,
-			// A session that is not renewed is ended after a tenth more, or expires
-			// after another TTL when its last renewal was not the last sign of life.
+			// The store closes an unrenewed session after 1.1 times the TTL. Otherwise it expires
+			// one TTL after the last ping, which may be later than the last renewal.
 			Linger: 2*time.Second + dcstest.RealTimeSlack,
 		},
 		Lock: lockertest.Contend,

@@ -1,65 +1,56 @@
-// Package zk implements dcs over ZooKeeper 3.5 and newer.
+// Package zk implements dcs.Store on ZooKeeper 3.5 and later.
 //
-// The protocol is spoken by go-zookeeper/zk. What that client does beyond it is
-// not used, or taken from it: it reconnects unseen, opens another session under
-// the same connection, drops events, never says what session timeout was
-// granted, and its lock can be held by two.
+// It uses go-zookeeper/zk for the wire protocol only, and bypasses or overrides the rest of that
+// client. The client reconnects silently, opens a new session on the same Conn, drops events, does
+// not report the granted session timeout, and has a lock that two clients can hold at once.
 //
 // # Mapping
 //
-// The first segments of a key, two at most, are folders, and the rest is the
-// name of one node in the folder, with colons for slashes: /service/main/quorum
-// and /service/main/quorum/members/a are the nodes :quorum and :quorum:members:a
-// in the folder /service/main. So a key can have a value and keys below it, and
-// a key under a session, which is an ephemeral node, can too. What ZooKeeper
-// cannot have in a name is written as in URLs.
+// The first one or two segments of a key are znodes that act as folders. The rest of the key is the
+// name of a single znode in that folder, with colons instead of slashes. For example,
+// /service/main/quorum and /service/main/quorum/members/a are the znodes :quorum and
+// :quorum:members:a in the folder /service/main. This lets any key have both a value and keys below
+// it, including session keys, which are ephemeral znodes. Characters that ZooKeeper does not allow
+// in names are percent-encoded.
 //
-// A revision is the id of the ZooKeeper transaction that wrote the node (its
-// mzxid), a creation that of the one that created it (its czxid): they grow
-// over the whole life of an ensemble. A transaction of ZooKeeper, however, can
-// check neither. It checks the version of a node, which begins anew with each
-// incarnation of the node. Therefore every folder is a counter: whatever
-// creates a key raises the version of its folder in the same transaction. If a
-// folder still has the version that was read before its nodes were, then no key
-// in it has been created since, so that what was absent is still absent, and a
-// node that still exists is the incarnation that was read. A Commit reads,
-// decides, and has the ensemble carry it out under the condition that what it
-// has read still holds; when that fails it reads again. Folders stay for ever:
-// remove one only while no client runs. To create a node by hand, set the data
-// of its folder too, to anything.
+// Revision is the znode's mzxid and Created is its czxid, both of which increase over the lifetime
+// of an ensemble. However, a ZooKeeper transaction can check only a znode's version, which restarts
+// when the znode is recreated. Each folder therefore acts as a counter: creating a key increments
+// its folder's version in the same transaction. If a folder still has the version that was read
+// before its znodes, no key in it has been created since. An absent key is then still absent, and
+// an existing znode is still the one that was read. Commit reads the keys, evaluates the guards,
+// and sends a transaction that is conditional on those versions, retrying if they have changed.
 //
-// A key that is moved to another session becomes another incarnation, with a
-// greater creation: ephemeral nodes cannot change hands. A transaction can write
-// keys under one session at most.
+// Folders are never deleted; remove one only while no client is running. When creating a znode
+// manually, also set the data of its folder to any value.
+//
+// Ephemeral znodes cannot change owners, so moving a key to another session recreates it with a
+// greater Created revision. A transaction can write keys in at most one session.
 //
 // # Reads
 //
-// A read is preceded by a transaction that changes nothing. ZooKeeper's own
-// means, sync, is not enough: a deposed leader that has not noticed yet answers
-// it. An ensemble pays for each read with a write to its log.
+// Each read is preceded by a no-op transaction, which costs the ensemble one log write. ZooKeeper's
+// sync is not sufficient, because a deposed leader answers it until it notices that it was deposed.
 //
 // # Sessions
 //
-// A session has a connection of its own, because ephemeral nodes belong to the
-// session of the connection that creates them. A write under a session that does
-// not come from this Store is refused.
+// Each session has its own connection, because an ephemeral znode belongs to the session of the
+// connection that created it. Writes in a session that this Store did not open are rejected.
 //
-// A renewal reopens the session on a new connection and then has the ensemble
-// carry out a transaction in it. Both are needed. A follower that gets a request
-// reports only now and then to the leader, which alone counts the time, that the
-// session is alive; a follower that is cut off after it has answered has not
-// reported it, and the session ends earlier than its holder believes. To reopen a
-// session asks the leader. And that this was no deposed leader, which others
-// have outvoted, the transaction proves.
+// A renewal reopens the session on a new connection and then runs a transaction in it. Both steps
+// are necessary. Only the leader tracks session timeouts, and followers report session activity to
+// it only periodically. If a follower is cut off after answering a request, the session expires
+// earlier than its holder expects. Reopening a session always contacts the leader, and the
+// transaction proves that this leader has not been deposed.
 //
-// The client keeps a session alive for as long as the process lives, whether it
-// is renewed or not. So a session that is not renewed in time is ended here.
+// The client would keep a session alive with pings for the lifetime of the process, so this package
+// closes sessions that are not renewed in time.
 //
 // # Outcomes
 //
-// A call waits for a connection as long as its context lives. What was not
-// handed to the client is surely not done. After that only the ensemble's own
-// words prove that nothing was done: see verdicts. Everything else is
-// dcs.ErrAmbiguous. Nothing is read back to learn more: what is found may be
-// another's, and what is not found may still land.
+// A call waits for a connection until its context is done. A request that was not passed to the
+// client was definitely not applied. After that, only the errors in errorClasses guarantee this,
+// and all others are reported as dcs.ErrAmbiguous. The Store does not read back to resolve an
+// outcome, because a value that it finds may come from another client, and a missing write may
+// still be applied.
 package zk

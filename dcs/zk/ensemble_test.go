@@ -17,13 +17,12 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestRenewalHoldsWhenTheMemberIsCutOff freezes the member that has answered
-// renewals right after it has. A request alone would not do: what a follower
-// knows of its clients' signs of life the leader learns later, from this one
-// never.
-func TestRenewalHoldsWhenTheMemberIsCutOff(t *testing.T) {
+// TestRenewalSurvivesFollowerLoss freezes a follower right after it has answered renewals, and
+// verifies that the sessions still last a full TTL. A plain request would not be enough, because
+// the follower never gets to report the activity to the leader.
+func TestRenewalSurvivesFollowerLoss(t *testing.T) {
 	t.Parallel()
-	// With long ticks followers report seldom.
+	// With long ticks, followers report to the leader rarely.
 	e := testbed.StartZooKeeperEnsemble(t, 3, "tickTime=1500", "syncLimit=20")
 	leader, others, err := e.Leader(t.Context())
 	require.NoError(t, err)
@@ -31,8 +30,8 @@ func TestRenewalHoldsWhenTheMemberIsCutOff(t *testing.T) {
 	watcher := admin(t, leader.Address())
 	s := open(t, zk.Config{Servers: []string{follower.Address()}})
 
-	// The client gives signs of life every third of the TTL. For one session or
-	// the other the last one is long ago when it is renewed.
+	// The client pings every TTL/3. Stagger the sessions so that some have not pinged for a long
+	// time when they are renewed.
 	const n, ttl = 6, 8 * time.Second
 	var sessions [n]dcs.Session
 	begun := time.Now()
@@ -56,7 +55,7 @@ func TestRenewalHoldsWhenTheMemberIsCutOff(t *testing.T) {
 	}
 	wg.Wait()
 	if err := errors.Join(errs[:]...); errors.Is(err, dcs.ErrSessionLost) && time.Since(begun) >= ttl {
-		t.Skipf("NOT TESTED: this machine stalled for so long that sessions expired: %v", err)
+		t.Skipf("NOT TESTED: the host stalled until the sessions expired: %v", err)
 	}
 	require.NoError(t, errors.Join(errs[:]...))
 	require.NoError(t, follower.Pause())
@@ -70,9 +69,9 @@ func TestRenewalHoldsWhenTheMemberIsCutOff(t *testing.T) {
 	wg.Wait()
 	require.NoError(t, errors.Join(errs[:]...))
 	for _, d := range lived {
-		require.GreaterOrEqual(t, d, ttl, "a key died early")
+		require.GreaterOrEqual(t, d, ttl, "a key expired early")
 	}
-	t.Logf("sessions of %s ended %s after their renewal", ttl, lived)
+	t.Logf("sessions with TTL %s expired %s after their renewal", ttl, lived)
 }
 
 func awaitAbsence(conn *client.Conn, path string) error {
@@ -83,8 +82,8 @@ func awaitAbsence(conn *client.Conn, path string) error {
 		}
 		select {
 		case <-events:
-		case <-time.After(patience):
-			return errors.New(path + " outlives its session")
+		case <-time.After(testTimeout):
+			return errors.New(path + " outlived its session")
 		}
 	}
 }
@@ -100,12 +99,11 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// TestDeposedLeaderServesNoReads freezes the leader until the others have
-// elected another and written something, and asks the former leader as soon as
-// it wakes.
+// TestDeposedLeaderServesNoReads freezes the leader until the other members have elected a new one
+// and committed a write. It verifies that the old leader returns no stale data when it resumes.
 func TestDeposedLeaderServesNoReads(t *testing.T) {
 	t.Parallel()
-	// With long sessions connections survive the leader's sleep.
+	// A long session timeout keeps the connections open during the pause.
 	e := testbed.StartZooKeeperEnsemble(t, 3, "minSessionTimeout=60000")
 	leader, others, err := e.Leader(t.Context())
 	require.NoError(t, err)
@@ -117,7 +115,7 @@ func TestDeposedLeaderServesNoReads(t *testing.T) {
 
 	require.NoError(t, leader.Pause())
 	later := open(t, zk.Config{Servers: []string{others[0].Address(), others[1].Address()}})
-	last, err := dcs.CompareAndSwap(within(t, patience), later, "/k", rev, []byte("new"), "")
+	last, err := dcs.CompareAndSwap(within(t, testTimeout), later, "/k", rev, []byte("new"), "")
 	for ; dcs.SurelyNotDone(err) && !errors.Is(err, dcs.ErrConflict) || errors.Is(err, dcs.ErrAmbiguous); err = putAgain(t, later, &last) {
 		t.Logf("not written yet: %v", err)
 	}
@@ -130,15 +128,15 @@ func TestDeposedLeaderServesNoReads(t *testing.T) {
 	answers := make(chan answer)
 	for range 5 {
 		go func() {
-			kv, err := s.Get(within(t, patience), "/k")
+			kv, err := s.Get(within(t, testTimeout), "/k")
 			answers <- answer{kv, err}
 		}()
 	}
-	require.NoError(t, sleep(t.Context(), 300*time.Millisecond)) // the requests lie before the sleeping leader
+	require.NoError(t, sleep(t.Context(), 300*time.Millisecond)) // let the requests queue up at the paused leader
 	require.NoError(t, leader.Resume())
 	for range 5 {
 		if a := <-answers; a.err == nil {
-			require.Equal(t, last, a.kv.Revision, "it reads %q", a.kv.Value)
+			require.Equal(t, last, a.kv.Revision, "read stale value %q", a.kv.Value)
 		} else {
 			require.ErrorIs(t, a.err, dcs.ErrUnavailable)
 		}
@@ -148,12 +146,12 @@ func TestDeposedLeaderServesNoReads(t *testing.T) {
 
 func putAgain(t *testing.T, s dcs.Store, last *dcs.Revision) (err error) {
 	t.Helper()
-	*last, err = dcs.Put(within(t, patience), s, "/k", []byte("new"))
+	*last, err = dcs.Put(within(t, testTimeout), s, "/k", []byte("new"))
 	return err
 }
 
-// TestEnsemble breaks members of one ensemble, one way after the other.
-func TestEnsemble(t *testing.T) { //nolint:tparallel // the parts break the same members
+// TestEnsemble injects a series of member failures into one ensemble.
+func TestEnsemble(t *testing.T) { //nolint:tparallel // the subtests share the ensemble
 	t.Parallel()
 	e := testbed.StartZooKeeperEnsemble(t, 3)
 	for _, part := range []struct {
@@ -161,7 +159,7 @@ func TestEnsemble(t *testing.T) { //nolint:tparallel // the parts break the same
 		run  func(*testing.T, *testbed.ZooKeeperEnsemble)
 	}{
 		{"late writes are fenced", lateWritesAreFenced},
-		{"a frozen member is passed over", frozenMemberIsPassedOver},
+		{"a frozen member is skipped", frozenMemberIsSkipped},
 		{"a session moves", sessionMoves},
 		{"the leader dies", leaderDies},
 	} {
@@ -169,64 +167,63 @@ func TestEnsemble(t *testing.T) { //nolint:tparallel // the parts break the same
 	}
 }
 
-// frozenMemberIsPassedOver: a member that takes connections and does not speak
-// must not cost a session its life.
-func frozenMemberIsPassedOver(t *testing.T, e *testbed.ZooKeeperEnsemble) {
+// frozenMemberIsSkipped verifies that sessions survive a member that accepts connections but does
+// not respond.
+func frozenMemberIsSkipped(t *testing.T, e *testbed.ZooKeeperEnsemble) {
 	_, others, err := e.Leader(t.Context())
 	require.NoError(t, err)
 	s := open(t, zk.Config{Servers: e.Addresses()})
 	var sessions []dcs.Session
-	for range 6 { // some of them at the follower that will freeze
-		session, err := s.NewSession(within(t, patience), time.Minute)
+	for range 6 { // some of them connect to the follower that will be frozen
+		session, err := s.NewSession(within(t, testTimeout), time.Minute)
 		require.NoError(t, err)
 		sessions = append(sessions, session)
 	}
 	require.NoError(t, others[0].Pause())
 	for _, session := range sessions {
-		require.NoError(t, session.Renew(within(t, patience)))
-		_, err := dcs.Create(within(t, patience), s, "/held/"+string(session.ID()), nil, session.ID())
+		require.NoError(t, session.Renew(within(t, testTimeout)))
+		_, err := dcs.Create(within(t, testTimeout), s, "/held/"+string(session.ID()), nil, session.ID())
 		require.NoError(t, err)
 	}
 	require.NoError(t, others[0].Resume())
 	for _, session := range sessions {
-		require.NoError(t, session.Renew(within(t, patience)))
+		require.NoError(t, session.Renew(within(t, testTimeout)))
 	}
 }
 
-// sessionMoves takes a session from one member to another by a renewal, while
-// a write under it is still on its way to the first. That write is refused when it
-// arrives, since the session has moved; and what is bound to the session lives on,
-// also when the first member dies.
+// sessionMoves has a renewal move a session to another member while a write is in flight to the
+// first. The write must be rejected because the session has moved, and the session's keys must
+// survive the failure of the first member.
 func sessionMoves(t *testing.T, e *testbed.ZooKeeperEnsemble) {
 	var (
-		ways    []*testbed.Proxy
+		proxies []*testbed.Proxy
 		servers []string
 	)
 	for _, address := range e.Addresses() {
-		way, err := testbed.NewProxy(address, nil)
+		proxy, err := testbed.NewProxy(address, nil)
 		require.NoError(t, err)
-		t.Cleanup(func() { require.NoError(t, way.Close()) })
-		ways, servers = append(ways, way), append(servers, way.Address())
+		t.Cleanup(func() { require.NoError(t, proxy.Close()) })
+		proxies, servers = append(proxies, proxy), append(servers, proxy.Address())
 	}
 	s := open(t, zk.Config{Servers: servers, DialTimeout: 500 * time.Millisecond})
-	ways[1].Cut()
-	ways[2].Cut()
-	session, err := s.NewSession(within(t, patience), time.Minute)
+	proxies[1].Cut()
+	proxies[2].Cut()
+	session, err := s.NewSession(within(t, testTimeout), time.Minute)
 	require.NoError(t, err)
-	token, err := dcs.Create(within(t, patience), s, "/moves/lock", nil, session.ID())
+	token, err := dcs.Create(within(t, testTimeout), s, "/moves/lock", nil, session.ID())
 	require.NoError(t, err)
 
-	ways[0].Cut()
+	proxies[0].Cut()
 	late := make(chan error, 1)
 	go func() {
-		_, err := dcs.CompareAndSwap(within(t, patience), s, "/moves/lock", token, []byte("late"), session.ID())
+		_, err := dcs.CompareAndSwap(within(t, testTimeout), s, "/moves/lock", token, []byte("late"), session.ID())
 		late <- err
 	}()
-	require.NoError(t, sleep(t.Context(), 100*time.Millisecond)) // it is on its way, most likely
-	ways[1].Heal()
-	ways[2].Heal()
-	require.NoError(t, session.Renew(within(t, patience)))
-	ways[0].Heal()
+	require.NoError(t, sleep(t.Context(), 100*time.Millisecond)) // the write is most likely in flight by now
+	proxies[1].Heal()
+	proxies[2].Heal()
+	require.NoError(t, session.Renew(within(t, testTimeout)))
+	proxies[0].Heal()
 	err = <-late
 	require.Error(t, err)
 	require.True(t, errors.Is(err, dcs.ErrAmbiguous) || errors.Is(err, dcs.ErrUnavailable), "%v", err)
@@ -234,21 +231,21 @@ func sessionMoves(t *testing.T, e *testbed.ZooKeeperEnsemble) {
 	require.NoError(t, e.Members()[0].Kill())
 	defer func() { require.NoError(t, e.Members()[0].Start(t.Context())) }()
 	for range 3 {
-		require.NoError(t, session.Renew(within(t, patience)))
+		require.NoError(t, session.Renew(within(t, testTimeout)))
 	}
-	kv, err := s.Get(within(t, patience), "/moves/lock")
+	kv, err := s.Get(within(t, testTimeout), "/moves/lock")
 	require.NoError(t, err)
 	require.Equal(t, dcs.KV{Key: "/moves/lock", Value: []byte{}, Revision: token, Created: token, Session: session.ID()}, kv)
-	_, err = dcs.CompareAndSwap(within(t, patience), s, "/moves/lock", token, []byte("here"), session.ID())
+	_, err = dcs.CompareAndSwap(within(t, testTimeout), s, "/moves/lock", token, []byte("here"), session.ID())
 	require.NoError(t, err)
 }
 
-// leaderDies kills the leader under clients that write and hold keys.
+// leaderDies kills the leader while a client is writing and holding a key.
 func leaderDies(t *testing.T, e *testbed.ZooKeeperEnsemble) {
 	s := open(t, zk.Config{Servers: e.Addresses()})
-	session, err := s.NewSession(within(t, patience), time.Minute)
+	session, err := s.NewSession(within(t, testTimeout), time.Minute)
 	require.NoError(t, err)
-	token, err := dcs.Create(within(t, patience), s, "/dies/lock", nil, session.ID())
+	token, err := dcs.Create(within(t, testTimeout), s, "/dies/lock", nil, session.ID())
 	require.NoError(t, err)
 	updates := s.Watch(t.Context(), "/dies/")
 	require.Len(t, await(t, updates, func(u dcs.Update) bool { return u.Err == nil }).KVs, 1)
@@ -258,15 +255,15 @@ func leaderDies(t *testing.T, e *testbed.ZooKeeperEnsemble) {
 	require.NoError(t, leader.Kill())
 	held := dcs.Txn{If: []dcs.Guard{dcs.Held("/dies/lock", token)}, Then: []dcs.Op{{Key: "/dies/written"}}}
 	var rev dcs.Revision
-	for deadline := time.Now().Add(patience); ; {
-		rev, err = s.Commit(within(t, patience), held)
+	for deadline := time.Now().Add(testTimeout); ; {
+		rev, err = s.Commit(within(t, testTimeout), held)
 		if err == nil {
 			break
 		}
 		require.NotErrorIs(t, err, dcs.ErrConflict)
 		require.True(t, time.Now().Before(deadline), "%v", err)
 	}
-	require.NoError(t, session.Renew(within(t, patience)))
+	require.NoError(t, session.Renew(within(t, testTimeout)))
 	u := await(t, updates, func(u dcs.Update) bool { return u.Err == nil && len(u.KVs) == 2 })
 	require.Equal(t, token, u.KVs[0].Created)
 	require.Equal(t, rev, u.KVs[1].Revision)
@@ -281,9 +278,8 @@ func leaderDies(t *testing.T, e *testbed.ZooKeeperEnsemble) {
 	require.Equal(t, client.StateHasSession, conn.State())
 }
 
-// lateWritesAreFenced has nodes take a lock in turn, write under its token, and go on
-// writing after they have lost it. In the order of their revisions the writes
-// that landed have growing tokens.
+// lateWritesAreFenced has nodes take turns holding a lock and keep writing with their token after
+// releasing it. It verifies that the tokens of the applied writes never decrease in revision order.
 func lateWritesAreFenced(t *testing.T, e *testbed.ZooKeeperEnsemble) {
 	const nodes, rounds = 4, 15
 	type write struct{ rev, token dcs.Revision }
@@ -293,7 +289,7 @@ func lateWritesAreFenced(t *testing.T, e *testbed.ZooKeeperEnsemble) {
 		errs   [nodes]error
 	)
 	for i := range nodes {
-		// Each at another member first, and the followers lag.
+		// Spread the nodes across the members, some of which are lagging followers.
 		s := open(t, zk.Config{Servers: []string{e.Addresses()[i%3]}})
 		session, err := s.NewSession(t.Context(), time.Hour)
 		require.NoError(t, err)
@@ -320,14 +316,13 @@ func lateWritesAreFenced(t *testing.T, e *testbed.ZooKeeperEnsemble) {
 	require.NoError(t, errors.Join(errs[:]...))
 	all := slices.Concat(writes[:]...)
 	slices.SortFunc(all, func(a, b write) int { return cmp.Compare(a.rev, b.rev) })
-	require.GreaterOrEqual(t, len(all), 3*nodes*rounds, "every holder writes")
+	require.GreaterOrEqual(t, len(all), 3*nodes*rounds, "every holder's writes must succeed")
 	for i := 1; i < len(all); i++ {
-		require.GreaterOrEqual(t, all[i].token, all[i-1].token, "a late write has landed")
+		require.GreaterOrEqual(t, all[i].token, all[i-1].token, "a write with a stale token was applied")
 	}
 }
 
-// fencedNode takes a lock, and uses the token of its last holding for as long as
-// it has no other.
+// fencedNode acquires a lock and keeps using its last token until it gets a new one.
 type fencedNode struct {
 	store   dcs.Store
 	session dcs.SessionID
@@ -347,7 +342,7 @@ func (n *fencedNode) take(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
-// write returns zero if the token is not in force any more.
+// write returns zero if the token is no longer valid.
 func (n *fencedNode) write(ctx context.Context, failed *error) dcs.Revision {
 	if n.token == 0 {
 		return 0

@@ -8,8 +8,8 @@ import (
 	"github.com/pghad/pghad/dcs/zk"
 )
 
-// Opening connects to nothing; what is wrong with the configuration is said at
-// once, and whether the ensemble can be reached by the first call.
+// Open validates the configuration but does not connect. Connection errors are reported by the
+// first call.
 func ExampleOpen() {
 	store, err := zk.Open(context.Background(), zk.Config{
 		Servers:  []string{"zk1.example.com", "zk2.example.com", "zk3.example.com:2281"},

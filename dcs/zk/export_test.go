@@ -2,25 +2,25 @@ package zk
 
 import "strings"
 
-// Verdict shows what an answer of the client proves.
-var Verdict = verdict
+// Classify exposes classify to tests.
+var Classify = classify
 
-// MaxPacket is the largest packet that is sent.
+// MaxPacket exposes maxPacket to tests.
 const MaxPacket = maxPacket
 
-// MaxAttempts is how often a transaction gives way.
+// MaxAttempts exposes maxAttempts to tests.
 const MaxAttempts = maxAttempts
 
-// MinDialWait is the shortest wait between rounds of attempts to connect.
+// MinDialWait exposes minDialWait to tests.
 const MinDialWait = minDialWait
 
-// PlaceOf shows where a key is, folder and node.
+// PlaceOf returns the folder and znode paths of a key.
 func PlaceOf(root, key string) (folder, node string) {
 	at := tree{root: root}.place(key)
 	return at.folder, at.node
 }
 
-// KeyAt is the key of a node, if it is the node of one.
+// KeyAt returns the key that is stored at a znode path, if any.
 func KeyAt(root, path string) (string, bool) {
 	f := folder{tree: tree{root: root}}
 	below, ok := strings.CutPrefix(path, root)

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Operations of ZooKeeper's protocol.
+// Opcodes of the ZooKeeper protocol.
 const (
 	opCreate = 1
 	opExists = 3
@@ -24,38 +24,39 @@ const (
 	opAuth   = 100
 )
 
-// hangUp is an answer that ends the connection instead.
+// hangUp is a pseudo result code that closes the connection instead of responding.
 const hangUp = 1
 
-// silence is no answer.
-const silence = 2
+// noReply is a pseudo result code that sends no response.
+const noReply = 2
 
 const (
 	noNode         = -101
 	sessionExpired = -112
 )
 
-// fakeServer speaks ZooKeeper's protocol to as many clients as want to: it has
-// the folders that it is asked for and no keys, until it is told otherwise.
+// fakeServer is a minimal ZooKeeper server for any number of clients. By default, every folder
+// exists and no key does.
 type fakeServer struct {
 	listener net.Listener
-	// answer is the code for a request, zero for success; nil is success.
+	// answer returns the result code for a request; zero means success. If it is nil, the default
+	// applies.
 	answer func(op int32, body []byte) int32
-	// greet returns what a request for a session, 0 for a new one, gets; nil
-	// grants what is asked.
+	// greet returns the session ID and timeout for a connect request, whose session is 0 if it is
+	// new. If greet is nil, the request is granted as is.
 	greet func(session int64, timeout int32) (int64, int32)
 
-	ended func() // is told of each connection that the client ends; may be nil
+	ended func() // called when the client closes a connection; may be nil
 
 	multis   atomic.Int64
 	closes   atomic.Int64
 	sessions atomic.Int64
-	opened   atomic.Int64 // connections
-	hello    atomic.Value // the last request for a session, []byte
+	opened   atomic.Int64 // number of connections
+	hello    atomic.Value // last connect request, as a []byte
 
 	mu    sync.Mutex
 	conns []net.Conn
-	log   []int32 // operations, in the order of arrival
+	log   []int32 // opcodes in order of arrival
 	work  sync.WaitGroup
 }
 
@@ -86,7 +87,7 @@ func startFake(t *testing.T, f *fakeServer) string {
 	return l.Addr().String()
 }
 
-// stop ends everything; it may be called twice.
+// stop shuts down the server. It is idempotent.
 func (f *fakeServer) stop() {
 	_ = f.listener.Close()
 	f.mu.Lock()
@@ -157,22 +158,22 @@ func (f *fakeServer) handle(conn net.Conn, xid, op int32, body []byte) error {
 	switch {
 	case code == hangUp:
 		return errors.New("hung up")
-	case code == silence:
+	case code == noReply:
 		return nil
 	case code != 0:
 		return send(conn, xid, int64(2), code)
 	case op == opMulti:
 		return send(conn, xid, int64(2), code, int32(-1), byte(1), int32(-1)) // no results
 	case op == opList:
-		return send(conn, xid, int64(2), code, int32(0), make([]byte, 68)) // of nothing
+		return send(conn, xid, int64(2), code, int32(0), make([]byte, 68)) // no children
 	case op == opCreate:
 		return send(conn, xid, int64(2), code, int32(1), []byte("/"))
 	default:
-		return send(conn, xid, int64(2), code, make([]byte, 68)) // a stat of zeros
+		return send(conn, xid, int64(2), code, make([]byte, 68)) // an all-zero stat
 	}
 }
 
-// only answers operations of one kind with a code, and looks as usual.
+// only answers one opcode with the given code, and all other requests as usual.
 func only(op, code int32) func(int32, []byte) int32 {
 	return func(asked int32, body []byte) int32 {
 		switch {

@@ -8,28 +8,28 @@ import (
 	"github.com/benbjohnson/clock"
 )
 
-// gate lets many calls through a session's connection, or one that changes the
-// connection, which would leave the others with unknown outcomes.
+// gate admits either many calls on a session's connection, or one exclusive operation that replaces
+// the connection. Replacing it during a call would leave that call's outcome unknown.
 type gate struct {
-	mu    sync.Mutex
-	calls int           // that are inside
-	alone chan struct{} // closed when who is alone, or waits to be, is done; nil if none is
-	empty chan struct{} // closed when no call is inside any more; nil if no call waits for that
+	mu        sync.Mutex
+	calls     int           // calls in progress
+	exclusive chan struct{} // closed when the current or pending exclusive operation finishes; nil if none
+	empty     chan struct{} // closed when calls drops to zero; nil if nothing is waiting for that
 }
 
-// enter waits until no call is alone. After nil, leave must be called.
+// enter waits until there is no exclusive operation. If it returns nil, the caller must call leave.
 func (g *gate) enter(ctx context.Context) error {
 	for {
 		g.mu.Lock()
-		alone := g.alone
-		if alone == nil {
+		exclusive := g.exclusive
+		if exclusive == nil {
 			g.calls++
 		}
 		g.mu.Unlock()
-		if alone == nil {
+		if exclusive == nil {
 			return nil
 		}
-		if err := wait(ctx, alone); err != nil {
+		if err := wait(ctx, exclusive); err != nil {
 			return err
 		}
 	}
@@ -45,49 +45,48 @@ func (g *gate) leave() {
 	}
 }
 
-// enterAlone keeps new calls out, and waits until the others have left or grace
-// has passed: a call that hangs must not keep a session from being renewed.
-// After nil, leaveAlone must be called.
-func (g *gate) enterAlone(ctx context.Context, clk clock.Clock, grace time.Duration) error {
+// enterExclusive blocks new calls and waits for the current ones, but at most for grace, because a
+// hanging call must not prevent a renewal. If it returns nil, the caller must call leaveExclusive.
+func (g *gate) enterExclusive(ctx context.Context, clk clock.Clock, grace time.Duration) error {
 	var empty chan struct{}
 	for {
 		g.mu.Lock()
-		alone := g.alone
-		if alone == nil {
-			g.alone = make(chan struct{})
+		exclusive := g.exclusive
+		if exclusive == nil {
+			g.exclusive = make(chan struct{})
 			if g.calls > 0 {
 				g.empty = make(chan struct{})
 				empty = g.empty
 			}
 		}
 		g.mu.Unlock()
-		if alone == nil {
+		if exclusive == nil {
 			break
 		}
-		if err := wait(ctx, alone); err != nil {
+		if err := wait(ctx, exclusive); err != nil {
 			return err
 		}
 	}
 	if empty == nil {
 		return nil
 	}
-	patience := clk.Timer(grace)
-	defer patience.Stop()
+	timer := clk.Timer(grace)
+	defer timer.Stop()
 	select {
 	case <-empty:
-	case <-patience.C:
+	case <-timer.C:
 	case <-ctx.Done():
-		g.leaveAlone()
+		g.leaveExclusive()
 		return context.Cause(ctx)
 	}
 	return nil
 }
 
-func (g *gate) leaveAlone() {
+func (g *gate) leaveExclusive() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	close(g.alone)
-	g.alone, g.empty = nil, nil
+	close(g.exclusive)
+	g.exclusive, g.empty = nil, nil
 }
 
 func wait(ctx context.Context, done <-chan struct{}) error {

@@ -19,10 +19,10 @@ func TestGate(t *testing.T) {
 		require.NoError(t, g.enter(ctx))
 
 		start := clk.Now()
-		alone := make(chan time.Duration, 1)
+		exclusive := make(chan time.Duration, 1)
 		go func() {
-			if g.enterAlone(ctx, clk, time.Hour) == nil {
-				alone <- clk.Since(start)
+			if g.enterExclusive(ctx, clk, time.Hour) == nil {
+				exclusive <- clk.Since(start)
 			}
 		}()
 		synctest.Wait()
@@ -36,23 +36,23 @@ func TestGate(t *testing.T) {
 		g.leave()
 		time.Sleep(time.Second)
 		g.leave()
-		require.Equal(t, 2*time.Second, <-alone, "it waits for all calls")
+		require.Equal(t, 2*time.Second, <-exclusive, "an exclusive operation must wait for all calls")
 		time.Sleep(time.Second)
 		require.Empty(t, late)
-		g.leaveAlone()
-		require.Equal(t, 3*time.Second, <-late, "calls that come later wait")
+		g.leaveExclusive()
+		require.Equal(t, 3*time.Second, <-late, "later calls must wait")
 
-		require.NoError(t, g.enterAlone(ctx, clk, time.Second), "a call that hangs is not waited for")
+		require.NoError(t, g.enterExclusive(ctx, clk, time.Second), "a hanging call must not block it beyond the grace period")
 		require.Equal(t, 4*time.Second, clk.Since(start))
 		ended, cancel := context.WithCancel(ctx)
 		cancel()
 		require.ErrorIs(t, g.enter(ended), context.Canceled)
-		require.ErrorIs(t, g.enterAlone(ended, clk, time.Second), context.Canceled)
-		g.leave() // the one that hung
-		g.leaveAlone()
+		require.ErrorIs(t, g.enterExclusive(ended, clk, time.Second), context.Canceled)
+		g.leave() // the hanging call
+		g.leaveExclusive()
 
 		require.NoError(t, g.enter(ctx))
-		require.ErrorIs(t, g.enterAlone(ended, clk, time.Second), context.Canceled)
-		require.NoError(t, g.enter(ctx), "who gave up keeps nobody out")
+		require.ErrorIs(t, g.enterExclusive(ended, clk, time.Second), context.Canceled)
+		require.NoError(t, g.enter(ctx), "a canceled exclusive operation must not block calls")
 	})
 }

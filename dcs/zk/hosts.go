@@ -13,44 +13,44 @@ import (
 )
 
 const (
-	// Waits between rounds of attempts to connect, doubled each time.
+	// Bounds of the exponential backoff between rounds of connection attempts.
 	minDialWait = 50 * time.Millisecond
 	maxDialWait = time.Second
 )
 
 // target is one address of one server.
 type target struct {
-	address string // with the port
-	host    string // the name that the server is known by
+	address string // IP address and port
+	host    string // configured host name
 }
 
-// hosts says where to connect next. The member that served last comes first,
-// then all the others in an order drawn by lot, then all again after a wait and
-// another look at what the names stand for.
+// hosts chooses the next address to connect to. It first retries the member that last worked, and
+// then tries all members in random order. Before each further round, it backs off and resolves the
+// names again.
 type hosts struct {
 	cfg *Config
 
 	mu      sync.Mutex
 	last    target
-	served  bool      // the last one has
-	dialed  time.Time // when the last one was given out
-	queue   []target  // of this round
-	rounds  int       // without anybody who served
-	trouble error     // of the last attempt
+	served  bool      // the last target connected successfully
+	dialed  time.Time // when the last target was returned
+	queue   []target  // remaining targets in this round
+	rounds  int       // rounds since the last successful connection
+	lastErr error     // error of the last attempt
 }
 
-// next waits for its time and returns the next target.
+// next returns the next target after any backoff.
 func (h *hosts) next(ctx context.Context) (target, error) {
 	h.mu.Lock()
 	again, wait := h.served, h.wait()
 	h.served = false
-	look := !again && len(h.queue) == 0
+	resolve := !again && len(h.queue) == 0
 	h.mu.Unlock()
 	if err := timectx.Sleep(ctx, h.cfg.Clock, wait); err != nil {
 		return target{}, err
 	}
-	if look {
-		if err := h.look(ctx); err != nil {
+	if resolve {
+		if err := h.resolve(ctx); err != nil {
 			h.failed(err)
 			return target{}, err
 		}
@@ -64,10 +64,9 @@ func (h *hosts) next(ctx context.Context) (target, error) {
 	return h.last, nil
 }
 
-// wait is the pause before the next attempt: none within a round, unless the
-// member served for a moment only. Between rounds it is within half and one and
-// a half of what it should be, so that clients that lost their servers at once
-// do not come back at once. The caller holds mu.
+// wait returns the delay before the next attempt. There is none within a round, unless the last
+// connection was very short-lived. Between rounds, the backoff is jittered by ±50% so that clients
+// that were disconnected together do not reconnect together. The caller must hold mu.
 func (h *hosts) wait() time.Duration {
 	switch {
 	case h.served:
@@ -76,13 +75,13 @@ func (h *hosts) wait() time.Duration {
 		return 0
 	default:
 		wait := min(minDialWait<<min(h.rounds-1, 10), maxDialWait)
-		return wait/2 + rand.N(wait) //nolint:gosec // not a secret
+		return wait/2 + rand.N(wait) //nolint:gosec // not security-sensitive
 	}
 }
 
-// look fills the queue. A name that cannot be found does not stop the others.
-func (h *hosts) look(ctx context.Context) error {
-	ctx, cancel := timectx.With(ctx, h.cfg.Clock, 5*h.cfg.DialTimeout, "looking up the servers")
+// resolve fills the queue, skipping names that cannot be resolved.
+func (h *hosts) resolve(ctx context.Context) error {
+	ctx, cancel := timectx.With(ctx, h.cfg.Clock, 5*h.cfg.DialTimeout, "resolving the server names")
 	defer cancel()
 	var (
 		found []target
@@ -104,7 +103,7 @@ func (h *hosts) look(ctx context.Context) error {
 			found = append(found, target{address: net.JoinHostPort(address, port), host: host})
 		}
 	}
-	rand.Shuffle(len(found), func(i, j int) { found[i], found[j] = found[j], found[i] }) //nolint:gosec // not a secret
+	rand.Shuffle(len(found), func(i, j int) { found[i], found[j] = found[j], found[i] }) //nolint:gosec // not security-sensitive
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.rounds++
@@ -115,26 +114,26 @@ func (h *hosts) look(ctx context.Context) error {
 	return nil
 }
 
-// connected says that the last target serves.
+// connected records that the last target works.
 func (h *hosts) connected() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.served, h.queue, h.rounds, h.trouble = true, nil, 0, nil
+	h.served, h.queue, h.rounds, h.lastErr = true, nil, 0, nil
 }
 
-// failed notes why an attempt did not succeed.
+// failed records the error of a connection attempt.
 func (h *hosts) failed(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.trouble = err
+	h.lastErr = err
 }
 
-// why is the last trouble, for an error message.
-func (h *hosts) why() error {
+// reason returns errNoConnection together with the last error.
+func (h *hosts) reason() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.trouble == nil {
+	if h.lastErr == nil {
 		return errNoConnection
 	}
-	return fmt.Errorf("%w: %w", errNoConnection, h.trouble)
+	return fmt.Errorf("%w: %w", errNoConnection, h.lastErr)
 }

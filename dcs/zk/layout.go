@@ -9,27 +9,27 @@ import (
 )
 
 const (
-	// maxFolders is how many segments of a key are folders: a namespace and a
-	// cluster, in the layout of package ha. More would leave folders behind for
-	// keys that are used once, and cost a request each when keys are listed.
+	// maxFolders is the number of leading key segments that become folders: the namespace and the
+	// cluster in the layout of package ha. Deeper folders would be left behind by short-lived keys,
+	// and each would cost a request when listing.
 	maxFolders = 2
-	// sessionsFolder holds one ephemeral node for each session. No segment of a
-	// key is written like this.
+	// sessionsFolder holds one ephemeral znode per session. No escaped key segment can have this
+	// name.
 	sessionsFolder = "/%sessions"
 )
 
-// tree is where keys are in ZooKeeper's tree.
+// tree maps keys to ZooKeeper paths.
 type tree struct {
-	root string // path of the node below which all is; "" is ZooKeeper's root
+	root string // chroot path; "" is the ZooKeeper root
 }
 
-// place is where a key is.
+// place is the location of a key.
 type place struct {
 	folder string // path of the folder
-	node   string // path of the node in it
+	node   string // path of the key's znode
 }
 
-// path completes a path below the root.
+// path returns the absolute form of a path relative to the root.
 func (t tree) path(below string) string {
 	if t.root+below == "" {
 		return "/"
@@ -37,10 +37,10 @@ func (t tree) path(below string) string {
 	return t.root + below
 }
 
-// session is the path of a session's own node.
+// session returns the path of a session's marker znode.
 func (t tree) session(id int64) string { return t.path(sessionsFolder + "/" + string(sessionID(id))) }
 
-// place finds a valid key.
+// place returns the location of a valid key.
 func (t tree) place(key string) place {
 	segments := strings.Split(key[1:], "/")
 	n := min(maxFolders, len(segments)-1)
@@ -58,15 +58,15 @@ func (t tree) place(key string) place {
 	return place{folder: t.path(folder), node: t.path(folder + "/:" + strings.Join(segments[n:], ":"))}
 }
 
-// folder is a folder that is walked for the keys in it.
+// folder is a folder that is traversed when listing keys.
 type folder struct {
 	tree  tree
-	below string // path below the root
-	key   string // the keys in it begin with this and a slash
+	below string // path relative to the root
+	key   string // key prefix of its contents, without the trailing slash
 	depth int
 }
 
-// above is the deepest folder that has all keys with a prefix.
+// above returns the deepest folder that contains all keys with the prefix.
 func (t tree) above(prefix string) folder {
 	segments := strings.Split(prefix[1:], "/")
 	f := folder{tree: t}
@@ -87,10 +87,10 @@ func (f folder) sub(segment string) folder {
 
 func (f folder) path() string { return f.tree.path(f.below) }
 
-// child is the path of a node in the folder.
+// child returns the path of a znode in the folder.
 func (f folder) child(name string) string { return f.tree.path(f.below + "/" + name) }
 
-// keyOf is the key whose node has this name, if it is one.
+// keyOf returns the key stored in the named znode, if it is one of ours.
 func (f folder) keyOf(name string) (string, bool) {
 	if !strings.HasPrefix(name, ":") {
 		return "", false
@@ -104,14 +104,14 @@ func (f folder) keyOf(name string) (string, bool) {
 		segments[i] = segment
 	}
 	key := f.key + "/" + strings.Join(segments, "/")
-	// A node of another program can have any name.
+	// Other programs can create znodes with any name.
 	if dcs.ValidateKey(key) != nil || f.tree.place(key).node != f.child(name) {
 		return "", false
 	}
 	return key, true
 }
 
-// folderOf is the folder of this name, if there can be one.
+// folderOf returns the named subfolder, if the name is valid for one.
 func (f folder) folderOf(name string) (folder, bool) {
 	segment, err := url.PathUnescape(name)
 	if err != nil || f.depth == maxFolders || dcs.ValidateKey("/"+segment) != nil || strings.Contains(segment, "/") {
@@ -121,13 +121,13 @@ func (f folder) folderOf(name string) (folder, bool) {
 	return sub, sub.path() == f.child(name)
 }
 
-// mayHave reports whether a key with the prefix can be in the folder.
+// mayHave reports whether the folder can contain keys with the prefix.
 func (f folder) mayHave(prefix string) bool {
 	return strings.HasPrefix(f.key+"/", prefix) || strings.HasPrefix(prefix, f.key+"/")
 }
 
-// escape writes a segment so that ZooKeeper can have it in a name, and the
-// colon joins segments.
+// escape percent-encodes the characters that ZooKeeper does not allow, the percent sign, and the
+// colon, which separates segments.
 func escape(segment string) string {
 	if !strings.ContainsFunc(segment, special) {
 		return segment
@@ -145,7 +145,7 @@ func escape(segment string) string {
 	return b.String()
 }
 
-// escapeFolder also keeps clear of the node that is ZooKeeper's own.
+// escapeFolder is like escape, but also avoids the reserved name "zookeeper".
 func escapeFolder(segment string) string {
 	if segment == "zookeeper" {
 		return "%7Aookeeper"
@@ -153,10 +153,10 @@ func escapeFolder(segment string) string {
 	return escape(segment)
 }
 
-func special(r rune) bool { return r == ':' || r == '%' || unfit(r) }
+func special(r rune) bool { return r == ':' || r == '%' || disallowed(r) }
 
-// unfit reports whether ZooKeeper refuses r in a path. It looks at units of
-// UTF-16, and takes no surrogates.
-func unfit(r rune) bool {
+// disallowed reports whether ZooKeeper rejects r in a path. ZooKeeper checks UTF-16 code units and
+// rejects surrogates.
+func disallowed(r rune) bool {
 	return r <= 0x1f || r >= 0x7f && r <= 0x9f || r >= 0xd800 && r <= 0xf8ff || r >= 0xfff0
 }

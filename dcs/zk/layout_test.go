@@ -34,9 +34,9 @@ func TestLayout(t *testing.T) {
 	}
 }
 
-// TestForeignNodesAreNoKeys is about nodes that somebody else has put among
-// ours: a key has exactly one node.
-func TestForeignNodesAreNoKeys(t *testing.T) {
+// TestForeignNodesAreNotKeys verifies that znodes created by other programs are ignored, so that
+// each key maps to exactly one znode.
+func TestForeignNodesAreNotKeys(t *testing.T) {
 	t.Parallel()
 	for _, path := range []string{
 		"/k", "/:", "/a/:", "/:a:", "/::a", "/:a:b:c", "/a/:b:c", "/:%6B", "/:%3a", "/:%", "/:%zz", "/:%2F", "/:%FF", "/:%2E%2E",
@@ -44,7 +44,7 @@ func TestForeignNodesAreNoKeys(t *testing.T) {
 		"/:" + strings.Repeat("k", dcs.MaxKeyLen),
 	} {
 		key, ok := zk.KeyAt("", path)
-		require.False(t, ok, "%s passes for %q", path, key)
+		require.False(t, ok, "%s was mistaken for key %q", path, key)
 	}
 }
 

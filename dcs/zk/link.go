@@ -15,42 +15,42 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// politePatience is how long the end of a session waits for calls whose callers
-// have gone already.
-const politePatience = time.Second
+// gracefulCloseTimeout is how long closing a session waits for calls that their callers have
+// abandoned.
+const gracefulCloseTimeout = time.Second
 
-// link is one client of the library. Its life is one connection, or, for a
-// session that is to be kept, one session over several. It ends by itself when
-// that is over, and must be ended otherwise.
+// link wraps one go-zookeeper client. It lasts for one connection or, if keep is set, for one
+// session across several connections. It ends on its own when that connection or session does;
+// otherwise end must be called.
 type link struct {
 	cfg   *Config
-	keep  bool // the session over several connections
+	keep  bool // keep the session across connections
 	hosts hosts
 	conn  *zk.Conn
-	// mirror is what is known of the tree through watches.
+	// mirror caches the znodes that are being watched.
 	mirror *mirror
-	// renamed is told that the credentials were found to be others; set before calls.
-	renamed func()
+	// credentialsChanged is called when the password has changed. It must be set before any call.
+	credentialsChanged func()
 
-	ctx    context.Context // ends when the link is over; its lifetime is the link's
+	ctx    context.Context // canceled when the link ends
 	cancel context.CancelFunc
-	done   chan struct{} // closed when nothing of the link is left
+	done   chan struct{} // closed when the link has shut down completely
 
-	mu      sync.Mutex
-	over    error         // why the link is over, nil while it is not
-	polite  bool          // the server is told
-	calls   int           // of the client that are under way
-	wires   int           // how many there have been
-	wire    *wire         // the latest
-	retired []*wire       // cut, and not ended yet
-	ready   int           // the wire that calls can be sent through, 0 if none
-	shown   string        // the password that was presented last; the client presents it on later wires itself
-	session int64         // 0 before the first answer
-	timeout time.Duration // of the session, as it was granted
-	changed chan struct{} // closed and made anew when something above changes
+	mu           sync.Mutex
+	over         error         // why the link ended, or nil
+	graceful     bool          // close the session on the server
+	calls        int           // client calls in progress
+	wires        int           // number of connections so far
+	wire         *wire         // the latest connection
+	retired      []*wire       // detached connections that are still open
+	ready        int           // number of the connection that accepts calls, or 0
+	sentPassword string        // last password sent; the client resends it on later connections
+	session      int64         // 0 until the first connect response
+	timeout      time.Duration // granted session timeout
+	changed      chan struct{} // closed and replaced when a field above changes
 }
 
-// newLink starts to connect. The session timeout is what is asked for.
+// newLink starts connecting, and requests the given session timeout.
 func newLink(cfg *Config, timeout time.Duration, keep bool) (*link, error) {
 	l := &link{
 		cfg:     cfg,
@@ -63,7 +63,7 @@ func newLink(cfg *Config, timeout time.Duration, keep bool) (*link, error) {
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	started := make(chan struct{})
 	conn, events, err := zk.Connect(cfg.Servers, timeout,
-		zk.WithHostProvider(rota{l}),
+		zk.WithHostProvider(hostProvider{l}),
 		zk.WithDialer(func(string, string, time.Duration) (net.Conn, error) {
 			<-started
 			return l.dial()
@@ -73,7 +73,7 @@ func newLink(cfg *Config, timeout time.Duration, keep bool) (*link, error) {
 		zk.WithLogInfo(false),
 	)
 	if err != nil {
-		return nil, fmt.Errorf("set up the client of ZooKeeper: %w", err)
+		return nil, fmt.Errorf("could not create ZooKeeper client: %w", err)
 	}
 	l.conn = conn
 	close(started)
@@ -81,26 +81,26 @@ func newLink(cfg *Config, timeout time.Duration, keep bool) (*link, error) {
 	return l, nil
 }
 
-// rota stands between the client and hosts: the client would keep a mutex
-// locked while it waits for an address, so it gets one when it dials.
-type rota struct{ link *link }
+// hostProvider is a stub zk.HostProvider. The client holds a mutex while it waits for an address,
+// so the real address is chosen in the dialer instead.
+type hostProvider struct{ link *link }
 
-func (rota) Init([]string) error { return nil }
-func (rota) Len() int            { return 1 }
-func (r rota) Connected()        { r.link.hosts.connected() }
+func (hostProvider) Init([]string) error { return nil }
+func (hostProvider) Len() int            { return 1 }
+func (r hostProvider) Connected()        { r.link.hosts.connected() }
 
-// Next reports the end of a round when the link is over: then the client looks
-// whether it has been closed.
-func (r rota) Next() (server string, retryStart bool) { return "", r.link.ctx.Err() != nil }
+// Next reports the end of a round once the link has ended, which makes the client check whether it
+// was closed.
+func (r hostProvider) Next() (server string, retryStart bool) { return "", r.link.ctx.Err() != nil }
 
-// clientLog takes what the client logs.
+// clientLog forwards the client's log output.
 type clientLog struct{ logger *slog.Logger }
 
 func (c clientLog) Printf(format string, args ...any) {
-	c.logger.Debug("ZooKeeper's client", "says", fmt.Sprintf(format, args...))
+	c.logger.Debug("ZooKeeper client", "message", fmt.Sprintf(format, args...))
 }
 
-// dial makes the next wire.
+// dial opens the next connection.
 func (l *link) dial() (net.Conn, error) {
 	to, err := l.hosts.next(l.ctx)
 	if err != nil {
@@ -138,13 +138,13 @@ func (l *link) connect(ctx context.Context, to target) (*wire, error) {
 		if l.cfg.CurrentRoots != nil {
 			if cfg.RootCAs, err = l.cfg.CurrentRoots(); err != nil {
 				_ = raw.Close()
-				return nil, fmt.Errorf("connect to %s by TLS: authorities of servers: %w", to.host, err)
+				return nil, fmt.Errorf("connect to %s with TLS: load CA certificates: %w", to.host, err)
 			}
 		}
 		secure := tls.Client(raw, cfg)
 		if err := secure.HandshakeContext(ctx); err != nil {
 			_ = raw.Close()
-			return nil, fmt.Errorf("connect to %s at %s by TLS: %w", to.host, to.address, err)
+			return nil, fmt.Errorf("connect to %s at %s with TLS: %w", to.host, to.address, err)
 		}
 		conn = secure
 	}
@@ -156,11 +156,11 @@ func (l *link) connect(ctx context.Context, to target) (*wire, error) {
 	return w, nil
 }
 
-// opened looks at the server's answer to the request for the session. A member
-// that grants less than others did has shortened the session already.
+// opened handles the server's connect response. If a member grants a shorter timeout than before,
+// the session has already been shortened, so the link is ended.
 func (l *link) opened(w *wire) {
 	if w.session == 0 {
-		return // expired; the client will say so
+		return // the session has expired, which the client will report
 	}
 	l.mu.Lock()
 	first, granted := l.session == 0, l.timeout
@@ -169,11 +169,11 @@ func (l *link) opened(w *wire) {
 	}
 	l.mu.Unlock()
 	if !first && w.timeout < granted {
-		l.end(fmt.Errorf("%w: %s where another member granted %s; give all members the same limits", errShortened, w.timeout, granted), false)
+		l.end(fmt.Errorf("%w: granted %s instead of %s; configure the same session timeout limits on all members", errShortened, w.timeout, granted), false)
 	}
 }
 
-// event is called by the client, which must not be kept waiting.
+// event is the client's event callback. It must not block.
 func (l *link) event(e zk.Event) {
 	switch {
 	case e.Type == zk.EventSession && e.State == zk.StateHasSession:
@@ -206,12 +206,12 @@ func (l *link) connected() {
 	go l.authenticate(l.wires)
 }
 
-// authenticate presents the credentials on the n-th wire.
+// authenticate sends the credentials on the nth connection.
 func (l *link) authenticate(n int) {
 	defer l.leave()
-	anew, err := l.present()
-	if anew {
-		l.renamed()
+	rotated, err := l.sendCredentials()
+	if rotated {
+		l.credentialsChanged()
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -227,15 +227,15 @@ func (l *link) authenticate(n int) {
 	}
 }
 
-// present presents the credentials if they are not those that the client knows. It
-// reports whether they are others than before. The caller counts as a call that is under way.
-func (l *link) present() (anew bool, err error) {
+// sendCredentials sends the current password unless the client already has it. It reports whether
+// the password has changed. The caller must be counted as a call in progress.
+func (l *link) sendCredentials() (rotated bool, err error) {
 	password, err := l.cfg.CurrentPassword()
 	if err != nil {
-		return false, fmt.Errorf("password: %w", err)
+		return false, fmt.Errorf("get password: %w", err)
 	}
 	l.mu.Lock()
-	same := l.shown == password
+	same := l.sentPassword == password
 	l.mu.Unlock()
 	if same {
 		return false, nil
@@ -244,8 +244,8 @@ func (l *link) present() (anew bool, err error) {
 		return false, err
 	}
 	l.mu.Lock()
-	first := l.shown == ""
-	l.shown = password
+	first := l.sentPassword == ""
+	l.sentPassword = password
 	l.mu.Unlock()
 	if !first {
 		l.mirror.forget()
@@ -253,15 +253,15 @@ func (l *link) present() (anew bool, err error) {
 	return !first, nil
 }
 
-// presentAnew is present for a link on which nothing may be refused for long: what its
-// watches would tell is kept from it.
-func (l *link) presentAnew() {
+// refreshCredentials sends a changed password proactively. A link that only watches would not
+// notice the change, because ZooKeeper silently withholds its events.
+func (l *link) refreshCredentials() {
 	if l.begin() != nil {
 		return
 	}
 	defer l.leave()
-	if _, err := l.present(); err != nil {
-		l.cfg.Logger.Warn("another password is not presented to ZooKeeper yet", "error", err)
+	if _, err := l.sendCredentials(); err != nil {
+		l.cfg.Logger.Warn("could not send the new password to ZooKeeper", "error", err)
 	}
 }
 
@@ -276,44 +276,43 @@ func (l *link) disconnected() {
 	}
 }
 
-// broadcast wakes who waits for a change. The caller holds mu.
+// broadcast wakes all goroutines that are waiting for a change. The caller must hold mu.
 func (l *link) broadcast() {
 	close(l.changed)
 	l.changed = make(chan struct{})
 }
 
-// end ends the link, once. If polite the server is told that the session is
-// over, and otherwise finds out. It does not wait: see done.
-func (l *link) end(why error, polite bool) {
+// end ends the link if it has not ended yet. If graceful is set, the session is closed on the
+// server; otherwise it is left to expire. end does not wait; see done.
+func (l *link) end(reason error, graceful bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.over != nil {
 		return
 	}
-	l.over, l.polite = why, polite
+	l.over, l.graceful = reason, graceful
 	l.broadcast()
 	l.cancel()
 }
 
-// why says why the link is over, or nil.
-func (l *link) why() error {
+// reason returns why the link ended, or nil.
+func (l *link) reason() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.over
 }
 
-// reap takes the client down when the link is over. The client must not be
-// closed while calls are under way: it may then answer one of them twice, and
-// stand still for ever if the second answer is not taken. Calls end with the
-// wire, or when the client next looks for another one.
+// reap shuts down the client once the link has ended. The client must not be closed during a call,
+// because it may then answer the call twice and block forever on the second answer. Calls return
+// when their connection ends, or when the client next tries to reconnect.
 func (l *link) reap(events <-chan zk.Event) {
 	defer close(l.done)
 	<-l.ctx.Done()
 	l.mu.Lock()
-	polite, ready := l.polite, l.ready != 0
+	graceful, ready := l.graceful, l.ready != 0
 	l.mu.Unlock()
-	if polite && ready {
-		l.awaitCalls(politePatience)
+	if graceful && ready {
+		l.awaitCalls(gracefulCloseTimeout)
 	}
 	l.mu.Lock()
 	w, usable := l.wire, l.ready != 0 && l.ready == l.wires && l.calls == 0
@@ -322,17 +321,17 @@ func (l *link) reap(events <-chan zk.Event) {
 	case w == nil:
 	case !usable:
 		w.end()
-	case !polite:
+	case !graceful:
 		w.mute()
 	}
 	l.awaitCalls(0)
-	l.conn.Close() // sends the end of the session, and waits a second at most
+	l.conn.Close() // closes the session, waiting at most one second
 	l.endWires()
-	for range events { // until the client's last goroutine ends
+	for range events { // wait for the client's last goroutine
 	}
 }
 
-// endWires ends what may still be open.
+// endWires closes all remaining connections.
 func (l *link) endWires() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -345,14 +344,14 @@ func (l *link) endWires() {
 	l.retired = nil
 }
 
-// awaitCalls returns when no call is under way any more, or when patience, if
-// it is not zero, has passed. None begins when the link is over.
-func (l *link) awaitCalls(patience time.Duration) {
-	var enough <-chan time.Time
-	if patience > 0 {
-		timer := l.cfg.Clock.Timer(patience)
+// awaitCalls waits until no call is in progress or the timeout, if nonzero, expires. No new calls
+// start after the link has ended.
+func (l *link) awaitCalls(timeout time.Duration) {
+	var expired <-chan time.Time
+	if timeout > 0 {
+		timer := l.cfg.Clock.Timer(timeout)
 		defer timer.Stop()
-		enough = timer.C
+		expired = timer.C
 	}
 	for {
 		l.mu.Lock()
@@ -363,14 +362,14 @@ func (l *link) awaitCalls(patience time.Duration) {
 		}
 		select {
 		case <-changed:
-		case <-enough:
+		case <-expired:
 			return
 		}
 	}
 }
 
-// await returns nil when calls can be sent, through a wire later than the given
-// one; or why not, when the link is over or ctx ends.
+// await waits until a connection numbered higher than after accepts calls. It returns an error if
+// the link ends or ctx is done first.
 func (l *link) await(ctx context.Context, after int) error {
 	for {
 		l.mu.Lock()
@@ -385,14 +384,13 @@ func (l *link) await(ctx context.Context, after int) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return l.hosts.why()
+			return l.hosts.reason()
 		}
 	}
 }
 
-// reopen has the client open its session on a new connection. When it returns
-// nil the ensemble's leader has been told that the session is alive, after
-// reopen was called.
+// reopen makes the client reopen its session on a new connection. A nil error guarantees that the
+// ensemble leader refreshed the session after reopen was called.
 func (l *link) reopen(ctx context.Context) error {
 	l.mu.Lock()
 	after := l.wires
@@ -404,7 +402,7 @@ func (l *link) reopen(ctx context.Context) error {
 	return l.await(ctx, after)
 }
 
-// begin counts a call in, unless the link is over.
+// begin registers a call, unless the link has ended.
 func (l *link) begin() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -415,7 +413,7 @@ func (l *link) begin() error {
 	return nil
 }
 
-// leave counts a call out.
+// leave unregisters a call.
 func (l *link) leave() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -425,8 +423,9 @@ func (l *link) leave() {
 	}
 }
 
-// do runs a call of the client, none of which takes a context. When ctx ends
-// first the answer is dropped: it comes, or the connection's end instead.
+// do runs a client call, which does not support contexts, on its own goroutine. If ctx is done
+// first, the result is discarded; the goroutine exits when the response arrives or the connection
+// ends.
 func do[T any](ctx context.Context, l *link, f func(*zk.Conn) (T, error)) (T, error) {
 	type result struct {
 		value T
@@ -441,9 +440,9 @@ func do[T any](ctx context.Context, l *link, f func(*zk.Conn) (T, error)) (T, er
 		defer l.leave()
 		value, err := f(l.conn)
 		if errors.Is(err, zk.ErrNoAuth) && l.cfg.Username != "" {
-			// Surely not done: perhaps the ACLs are for another password by now.
-			if anew, problem := l.present(); anew && problem == nil {
-				l.renamed()
+			// The call was definitely not applied. The ACLs may require a new password by now.
+			if rotated, problem := l.sendCredentials(); rotated && problem == nil {
+				l.credentialsChanged()
 				value, err = f(l.conn)
 			}
 		}

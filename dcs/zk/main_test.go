@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// common is the server of all tests that do not break theirs: to start one costs
-// seconds of a processor.
+// common is the server shared by all tests that do not disrupt it, because starting one takes
+// seconds of CPU time.
 var common struct {
 	once   sync.Once
 	dir    string
@@ -24,8 +24,8 @@ var common struct {
 	err    error
 }
 
-// TestMain has more tests run at the same time than there are processors, unless
-// -parallel says how many: they hardly do anything but wait.
+// TestMain runs more tests concurrently than there are CPUs, because they mostly wait. The
+// -parallel flag overrides this.
 func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "4"); err != nil {
 		panic(err)
@@ -49,12 +49,12 @@ func endCommon() error {
 	return os.RemoveAll(common.dir)
 }
 
-// onCommon configures a store on the common server, under a root of the test's own.
+// onCommon returns a configuration for the shared server, with a separate chroot for the test.
 func onCommon(t *testing.T) zk.Config {
 	t.Helper()
 	testbed.Need(t, "java", "apt-get install zookeeper")
 	common.once.Do(func() {
-		if common.dir, common.err = os.MkdirTemp("", "pghad-zk-*"); common.err != nil { //nolint:usetesting // It outlives the test that comes first.
+		if common.dir, common.err = os.MkdirTemp("", "pghad-zk-*"); common.err != nil { //nolint:usetesting // The directory is shared by all tests.
 			return
 		}
 		if common.server, common.err = testbed.NewZooKeeperServer(testbed.ZooKeeperConfig{Dir: common.dir}); common.err == nil {

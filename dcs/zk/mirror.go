@@ -8,31 +8,29 @@ import (
 	"github.com/go-zookeeper/zk"
 )
 
-// mirror keeps what has been read of the tree through one connection for as long
-// as nothing is heard of a change. ZooKeeper's watches tell once of one change,
-// before the client can see what has changed; so what is kept is forgotten in
-// time, and a watch is set only by who reads anew. All watches of a store share
-// the mirror, since each that is set costs memory until it fires.
+// mirror caches the znodes read through one connection until a watch reports a change. A ZooKeeper
+// watch fires once, before the client can read the changed data, so entries are invalidated in time
+// and a new watch is set only on the next read. All watches of a store share the mirror, because
+// each ZooKeeper watch uses memory until it fires.
 type mirror struct {
 	link *link
 
 	mu        sync.Mutex
-	nodes     map[string]*kept[*node]
-	folders   map[string]*kept[[]string]
+	nodes     map[string]*cacheEntry[*node]
+	folders   map[string]*cacheEntry[[]string]
 	followers map[chan<- struct{}]bool
 }
 
 var _ reader = (*mirror)(nil)
 
-// kept is what has been read, once it has been. It is forgotten by taking it out
-// of its map: a reader that began before then keeps something that is never
-// found.
-type kept[T any] struct {
+// cacheEntry holds a value once it has been read. An entry is invalidated by removing it from its
+// map, so a read that started earlier fills an entry that is no longer reachable.
+type cacheEntry[T any] struct {
 	read  bool
 	value T
 }
 
-// follow has signal sent to, if it is empty, after every change of what is kept.
+// follow arranges a non-blocking send on signal after every invalidation.
 func (m *mirror) follow(signal chan<- struct{}) (stop func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -47,8 +45,8 @@ func (m *mirror) follow(signal chan<- struct{}) (stop func()) {
 	}
 }
 
-// event forgets what has changed. It is called by the client, for each event
-// before it reads any further.
+// event invalidates the changed path. The client calls it for each event before reading further
+// responses.
 func (m *mirror) event(e zk.Event) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -66,7 +64,7 @@ func (m *mirror) event(e zk.Event) {
 	}
 }
 
-// forget forgets everything: something may have changed that was kept from this client.
+// forget clears the cache, because changes may have been hidden from this client.
 func (m *mirror) forget() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -80,21 +78,21 @@ func (m *mirror) forget() {
 }
 
 func (m *mirror) node(ctx context.Context, path string) (*node, error) {
-	return reading(ctx, m, &m.nodes, path, func(conn *zk.Conn) (*node, bool, error) {
+	return readThrough(ctx, m, &m.nodes, path, func(conn *zk.Conn) (*node, bool, error) {
 		data, stat, _, err := conn.GetW(path)
 		found, err := nodeOf(data, stat, err)
-		return found, found != nil, err // no watch is set on what is not there
+		return found, found != nil, err // GetW sets no watch on a missing znode
 	})
 }
 
 func (m *mirror) children(ctx context.Context, path string) ([]string, error) {
-	return reading(ctx, m, &m.folders, path, func(conn *zk.Conn) ([]string, bool, error) {
+	return readThrough(ctx, m, &m.folders, path, func(conn *zk.Conn) ([]string, bool, error) {
 		for {
 			names, _, _, err := conn.ChildrenW(path)
 			if !errors.Is(err, zk.ErrNoNode) {
 				return names, err == nil, err
 			}
-			// A watch for the creation of the folder.
+			// Watch for the creation of the folder.
 			found, _, _, err := conn.ExistsW(path)
 			if err != nil || !found {
 				return nil, err == nil, err
@@ -103,15 +101,15 @@ func (m *mirror) children(ctx context.Context, path string) ([]string, error) {
 	})
 }
 
-// reading returns what is kept of a path, or reads it and keeps it if a watch
-// has been set and nothing was heard of a change since before it was read.
-func reading[T any](ctx context.Context, m *mirror, all *map[string]*kept[T], path string, read func(*zk.Conn) (T, bool, error)) (T, error) {
+// readThrough returns the cached value for path, or reads it. The result is cached only if a watch
+// was set and no change was reported since the read started.
+func readThrough[T any](ctx context.Context, m *mirror, all *map[string]*cacheEntry[T], path string, read func(*zk.Conn) (T, bool, error)) (T, error) {
 	m.mu.Lock()
 	mine := (*all)[path]
 	if mine == nil {
-		mine = &kept[T]{}
+		mine = &cacheEntry[T]{}
 		if *all == nil {
-			*all = map[string]*kept[T]{}
+			*all = map[string]*cacheEntry[T]{}
 		}
 		(*all)[path] = mine
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/dcs/zk"
 )
 
-// TestWatchesAreShared: the library keeps each watch that is set until it fires,
-// so a user who opens and closes watches must not set another each time.
+// TestWatchesAreShared verifies that repeatedly opening and closing a watch sets only one ZooKeeper
+// watch, because the client retains each until it fires.
 func TestWatchesAreShared(t *testing.T) {
 	t.Parallel()
 	f := &fakeServer{}
@@ -33,11 +33,12 @@ func TestWatchesAreShared(t *testing.T) {
 	require.Equal(t, 1, lists)
 	_, err := s.List(t.Context(), "/a/b/")
 	require.NoError(t, err)
-	require.Equal(t, int32(opList), f.ops()[len(f.ops())-1], "a read asks again")
+	require.Equal(t, int32(opList), f.ops()[len(f.ops())-1], "List must bypass the cache")
 }
 
-// TestWatchTellsOfALossOnce has a server that serves until it is stopped.
-func TestWatchTellsOfALossOnce(t *testing.T) {
+// TestWatchReportsDisconnectOnce stops the server and verifies that the watch delivers only one
+// error.
+func TestWatchReportsDisconnectOnce(t *testing.T) {
 	t.Parallel()
 	f := &fakeServer{}
 	s := open(t, zk.Config{Servers: []string{startFake(t, f)}})
@@ -50,7 +51,7 @@ func TestWatchTellsOfALossOnce(t *testing.T) {
 	require.NoError(t, sleep(t.Context(), 3*zk.MinDialWait))
 	select {
 	case u := <-updates:
-		require.Fail(t, "told again", "%v", u)
+		require.Fail(t, "unexpected second update", "%v", u)
 	default:
 	}
 	cancel()

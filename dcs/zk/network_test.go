@@ -17,41 +17,40 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// network is what lies between clients and servers: a path for each client that
-// can be cut, and that looks into what is sent.
+// network provides each client with its own proxies, which inspect traffic and inject faults.
 type network struct {
 	servers []string
 
 	mu        sync.Mutex
 	paths     map[string]*path
-	passwords map[dcs.SessionID][]byte // with which a session can be reopened
+	passwords map[dcs.SessionID][]byte // needed to reopen a session
 }
 
-// path is the network as one client sees it.
+// path is one client's set of proxies.
 type path struct {
 	network *network
-	proxies []string // addresses, one for each server
+	proxies []string // one address per server
 
-	ctx  context.Context // ends with the test
+	ctx  context.Context // canceled when the test ends
 	work sync.WaitGroup
 
 	mu     sync.Mutex
-	healed chan struct{} // nil while the path works
-	mute   *mute         // nil while answers pass
+	healed chan struct{} // nil unless partitioned
+	mute   *mute         // nil unless dropping replies
 }
 
-// mute is a time in which final answers are dropped.
+// mute is a period during which final replies are dropped.
 type mute struct {
 	once    sync.Once
-	dropped chan struct{} // closed when one has been
+	dropped chan struct{} // closed when the first reply is dropped
 }
 
 func newNetwork(servers ...string) *network {
 	return &network{servers: servers, paths: map[string]*path{}, passwords: map[dcs.SessionID][]byte{}}
 }
 
-// path makes the client's path, or finds it. The network must not be used after
-// the end of the test that made it.
+// path returns the client's path, creating it if necessary. The network must not be used after the
+// test that created it ends.
 func (n *network) path(t *testing.T, client string) *path {
 	t.Helper()
 	n.mu.Lock()
@@ -83,9 +82,9 @@ func (n *network) find(client string) *path {
 	return n.paths[client]
 }
 
-// serve passes connections on to a server.
+// serve forwards connections to a server.
 func (p *path) serve(l net.Listener, server string) {
-	pprof.SetGoroutineLabels(context.Background()) // it is not the store's
+	pprof.SetGoroutineLabels(context.Background()) // do not attribute this goroutine to the store
 	defer context.AfterFunc(p.ctx, func() { _ = l.Close() })()
 	for {
 		client, err := l.Accept()
@@ -96,8 +95,7 @@ func (p *path) serve(l net.Listener, server string) {
 	}
 }
 
-// connect passes frames of one connection in both directions until either end
-// has gone.
+// connect forwards frames in both directions until either side disconnects.
 func (p *path) connect(client net.Conn, server string) {
 	defer func() { _ = client.Close() }()
 	if p.wait() != nil {
@@ -117,8 +115,8 @@ func (p *path) connect(client net.Conn, server string) {
 	_ = p.pump(client, up, c.request)
 }
 
-// pump passes frames on while the path works. What was sent before a connection
-// ended arrives, and then that it ended.
+// pump forwards frames, pausing during a partition. Frames sent before a disconnect are delivered
+// before the disconnect is.
 func (p *path) pump(from, to net.Conn, see func([]byte) (drop bool)) error {
 	for {
 		data, err := frame(from)
@@ -134,7 +132,7 @@ func (p *path) pump(from, to net.Conn, see func([]byte) (drop bool)) error {
 	}
 }
 
-// wait returns when the path works.
+// wait blocks while the path is partitioned.
 func (p *path) wait() error {
 	for {
 		p.mu.Lock()
@@ -175,19 +173,18 @@ func (p *path) heal() {
 	p.healed, p.mute = nil, nil
 }
 
-// connection looks into the frames of one connection.
+// connection inspects the frames of one connection.
 type connection struct {
 	path *path
 
 	mu      sync.Mutex
-	asked   bool // for a session
+	asked   bool // the connect request has been seen
 	granted bool
-	finals  map[int32]*mute // by number of the request: what it was sent during
+	finals  map[int32]*mute // by request number: the mute period in which it was sent
 }
 
-// request notes which answers complete a call of a store: that to a
-// transaction, to the creation of a session's node, and to the look whether that
-// still exists.
+// request records the requests whose replies complete a Store call: transactions, and the creation
+// and existence check of a session's znode.
 func (c *connection) request(data []byte) (drop bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -205,7 +202,7 @@ func (c *connection) request(data []byte) (drop bool) {
 	return false
 }
 
-// answer drops final answers during a silence.
+// answer drops final replies during a mute period.
 func (c *connection) answer(data []byte) (drop bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -228,7 +225,7 @@ func (c *connection) answer(data []byte) (drop bool) {
 	return true
 }
 
-// remember takes the session and its password from a server's first answer.
+// remember records the session ID and password from a connect response.
 func (n *network) remember(answer []byte) {
 	const passwordAt = 4 + 4 + 8 + 4
 	if len(answer) < passwordAt+16 {
@@ -240,18 +237,18 @@ func (n *network) remember(answer []byte) {
 	n.passwords[id] = bytes.Clone(answer[passwordAt : passwordAt+16])
 }
 
-// expire ends a session as its owner could.
+// expire closes a session by impersonating its owner.
 func (n *network) expire(ctx context.Context, id dcs.SessionID) error {
 	n.mu.Lock()
 	password := n.passwords[id]
 	n.mu.Unlock()
 	var number int64
 	if _, err := fmt.Sscanf(string(id), "0x%x", &number); err != nil || password == nil {
-		return fmt.Errorf("session %s is not known", id)
+		return fmt.Errorf("unknown session %s", id)
 	}
 	for ctx.Err() == nil {
-		// Its owner, whose connection ends thereby, opens it again at once, which
-		// in turn ends this one: whoever is quicker.
+		// The owner is disconnected and immediately reopens the session, which disconnects us in
+		// turn. Retry until we win the race.
 		if err := n.closeSession(ctx, number, password); !errors.Is(err, io.EOF) {
 			return err
 		}
@@ -273,7 +270,7 @@ func (n *network) closeSession(ctx context.Context, number int64, password []byt
 		return err
 	}
 	greeting, err := frame(conn)
-	if err != nil || binary.BigEndian.Uint64(greeting[8:]) == 0 { // there is no such session any more
+	if err != nil || binary.BigEndian.Uint64(greeting[8:]) == 0 { // the session no longer exists
 		return err
 	}
 	_, err = frame(conn)

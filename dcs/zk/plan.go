@@ -6,34 +6,34 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// plan is the transaction of ZooKeeper that a look at the keys leads to. Its
-// checks hold exactly as long as what was seen does, as far as it matters.
+// plan is the ZooKeeper multi that implements a transaction, given a view of its keys. Its checks
+// succeed only if the relevant parts of the view are still current.
 type plan struct {
-	refused string // key whose guard does not hold; then there are only checks, which prove that
+	refused string // key whose guard fails; the plan then has only checks, which confirm that
 	checks  []any
 	writes  []any
-	raises  []any // of the folders of keys that are created
+	bumps   []any // version increments for the folders of created keys
 }
 
-// ops are the operations in the order in which they are carried out. None sees
-// what is written in the same transaction: each node is written once.
+// ops returns the operations in execution order. They are independent of each other, because each
+// znode is written only once.
 func (p *plan) ops() []any {
 	ops := append([]any{}, p.checks...)
-	return append(append(ops, p.writes...), p.raises...)
+	return append(append(ops, p.writes...), p.bumps...)
 }
 
-// planner makes a plan.
+// planner builds a plan.
 type planner struct {
 	plan
 
 	store   *Store
 	seen    view
-	checked map[string]bool // folders
-	raised  map[string]bool // folders
+	checked map[string]bool // by folder
+	bumped  map[string]bool // by folder
 }
 
 func (s *Store) plan(txn dcs.Txn, seen view) plan {
-	p := planner{store: s, seen: seen, checked: map[string]bool{}, raised: map[string]bool{}}
+	p := planner{store: s, seen: seen, checked: map[string]bool{}, bumped: map[string]bool{}}
 	for _, g := range txn.If {
 		if !holds(g, seen.nodes[g.Key]) {
 			p.refuse(g.Key)
@@ -45,8 +45,8 @@ func (s *Store) plan(txn dcs.Txn, seen view) plan {
 		created[op.Key] = !op.Delete && seen.nodes[op.Key] == nil
 	}
 	for _, g := range txn.If {
-		// The creation of a key fails if it exists: no other check is needed, and
-		// nodes that create different keys in a folder do not disturb each other.
+		// Creating a key already fails if it exists. Omitting the folder check lets clients create
+		// different keys in the same folder without conflicts.
 		if !g.Absent || !created[g.Key] {
 			p.guard(g)
 		}
@@ -57,20 +57,20 @@ func (s *Store) plan(txn dcs.Txn, seen view) plan {
 	return p.plan
 }
 
-// holds reports whether a guard holds for a node, nil if absent.
+// holds reports whether a guard holds for a znode. stat is nil if the znode is absent.
 func holds(g dcs.Guard, stat *zk.Stat) bool {
 	switch {
 	case stat == nil || g.Absent:
 		return stat == nil && g.Absent
-	case g.Revision != 0 && g.Revision != dcs.Revision(stat.Mzxid): //nolint:gosec // ids of transactions are positive
+	case g.Revision != 0 && g.Revision != dcs.Revision(stat.Mzxid): //nolint:gosec // zxids are positive
 		return false
-	case g.Created != 0 && g.Created != dcs.Revision(stat.Czxid): //nolint:gosec // ids of transactions are positive
+	case g.Created != 0 && g.Created != dcs.Revision(stat.Czxid): //nolint:gosec // zxids are positive
 		return false
 	}
 	return true
 }
 
-// refuse proves that the key is what it was when it was looked at.
+// refuse adds checks that confirm that the key whose guard failed is unchanged.
 func (p *planner) refuse(key string) {
 	p.refused = key
 	at := p.store.tree.place(key)
@@ -80,8 +80,7 @@ func (p *planner) refuse(key string) {
 	}
 }
 
-// check demands that no key in the folder has been created since it was looked
-// at.
+// check requires that no key has been created in the folder since it was read.
 func (p *planner) check(folder string) {
 	if !p.checked[folder] {
 		p.checked[folder] = true
@@ -89,7 +88,7 @@ func (p *planner) check(folder string) {
 	}
 }
 
-// guard demands what a guard does. Its key is as the guard wants it.
+// guard adds the checks for a guard that holds in the view.
 func (p *planner) guard(g dcs.Guard) {
 	at := p.store.tree.place(g.Key)
 	p.check(at.folder)
@@ -112,7 +111,7 @@ func (p *planner) write(op dcs.Op) {
 	case stat == nil:
 		p.create(at, op)
 	case sessionID(stat.EphemeralOwner) == op.Session:
-		p.check(at.folder) // as long as it is the same incarnation its session is the same
+		p.check(at.folder) // unless the znode was recreated, its session is unchanged
 		p.writes = append(p.writes, &zk.SetDataRequest{Path: at.node, Data: data(op), Version: -1})
 	default:
 		p.delete(at)
@@ -124,21 +123,22 @@ func (p *planner) delete(at place) {
 	p.writes = append(p.writes, &zk.DeleteRequest{Path: at.node, Version: -1})
 }
 
-// create creates a node and raises the version of its folder, which is how
-// others notice that a node is not the one that they have seen.
+// create creates a znode and increments its folder's version, which lets other clients detect that
+// the znode was recreated.
 func (p *planner) create(at place, op dcs.Op) {
 	flags := int32(zk.FlagPersistent)
 	if op.Session != "" {
 		flags = zk.FlagEphemeral
 	}
 	p.writes = append(p.writes, &zk.CreateRequest{Path: at.node, Data: data(op), Acl: p.store.cfg.ACL, Flags: flags})
-	if !p.raised[at.folder] {
-		p.raised[at.folder] = true
-		p.raises = append(p.raises, &zk.SetDataRequest{Path: at.folder, Data: []byte{}, Version: -1})
+	if !p.bumped[at.folder] {
+		p.bumped[at.folder] = true
+		p.bumps = append(p.bumps, &zk.SetDataRequest{Path: at.folder, Data: []byte{}, Version: -1})
 	}
 }
 
-// data is never nil: ZooKeeper tells nil from empty, and tools trip over it.
+// data returns a non-nil value, because ZooKeeper distinguishes null from empty data and some tools
+// fail on null.
 func data(op dcs.Op) []byte {
 	if op.Value == nil {
 		return []byte{}
@@ -146,24 +146,24 @@ func data(op dcs.Op) []byte {
 	return op.Value
 }
 
-// revision is the id of the transaction, zero if it wrote no key. Whatever
-// writes a key sets the data of a node.
+// revision returns the transaction's zxid, or zero if it wrote no key. Every write includes a
+// SetData, whose result has the zxid.
 func revision(answers []zk.MultiResponse) dcs.Revision {
 	for _, answer := range answers {
 		if answer.Stat != nil {
-			return dcs.Revision(answer.Stat.Mzxid) //nolint:gosec // ids of transactions are positive
+			return dcs.Revision(answer.Stat.Mzxid) //nolint:gosec // zxids are positive
 		}
 	}
 	return 0
 }
 
-// size is how many bytes the plan takes as a packet, without its length.
+// size returns the packet size of the plan, excluding the length prefix.
 func (p *plan) size() int {
 	const (
 		integer = 4
 		header  = integer + 1 + integer
 	)
-	size := integer + integer + header // of the packet, and at its end
+	size := integer + integer + header // request header and terminator
 	for _, op := range p.ops() {
 		size += header
 		switch op := op.(type) {

@@ -15,17 +15,16 @@ import (
 	"github.com/pghad/pghad/dcs/zk"
 )
 
-// holdup passes connections on to a server, and holds the next transaction back
-// on demand.
-type holdup struct {
+// delayProxy forwards connections to a server and can hold back the next transaction.
+type delayProxy struct {
 	armed   atomic.Bool
-	held    chan struct{} // a transaction is held back
-	release chan struct{} // it may go
+	held    chan struct{} // signals that a transaction is being held
+	release chan struct{} // lets it proceed
 }
 
-func startHoldup(t *testing.T, server string) (*holdup, string) {
+func startDelayProxy(t *testing.T, server string) (*delayProxy, string) {
 	t.Helper()
-	h := &holdup{held: make(chan struct{}), release: make(chan struct{})}
+	h := &delayProxy{held: make(chan struct{}), release: make(chan struct{})}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	var (
@@ -69,7 +68,7 @@ func startHoldup(t *testing.T, server string) (*holdup, string) {
 	return h, l.Addr().String()
 }
 
-func (h *holdup) pass(client, up net.Conn) {
+func (h *delayProxy) pass(client, up net.Conn) {
 	for greeted := false; ; greeted = true {
 		request, err := frame(client)
 		if err != nil {
@@ -85,10 +84,9 @@ func (h *holdup) pass(client, up net.Conn) {
 	}
 }
 
-// TestWhatHappensBetweenLookAndTransaction changes keys after a transaction has
-// looked at them and before it is carried out, in ways that ZooKeeper's versions
-// alone do not show.
-func TestWhatHappensBetweenLookAndTransaction(t *testing.T) { //nolint:tparallel // the cases are about one key
+// TestRaceBetweenReadAndCommit changes keys between a commit's read and its multi, in ways that
+// znode versions alone would not reveal.
+func TestRaceBetweenReadAndCommit(t *testing.T) { //nolint:tparallel // the cases share one key
 	t.Parallel()
 	cfg := onCommon(t)
 	other := open(t, cfg)
@@ -106,56 +104,56 @@ func TestWhatHappensBetweenLookAndTransaction(t *testing.T) { //nolint:tparallel
 	}
 	for _, tc := range []struct {
 		name   string
-		before bool // k exists
+		before bool // k exists initially
 		txn    func(rev dcs.Revision) dcs.Txn
 		race   func(t *testing.T)
 		want   error
 		after  func(t *testing.T)
 	}{
 		{
-			"the lock is another incarnation", true,
+			"lock recreated", true,
 			func(rev dcs.Revision) dcs.Txn { return dcs.Txn{If: []dcs.Guard{dcs.Held(k, rev)}, Then: write} },
 			again, dcs.ErrConflict, nil,
 		},
 		{
-			"the key is another incarnation of the same version", true,
+			"key recreated with the same version", true,
 			func(rev dcs.Revision) dcs.Txn { return dcs.Txn{If: []dcs.Guard{dcs.At(k, rev)}, Then: write} },
 			again, dcs.ErrConflict, nil,
 		},
 		{
-			"the key is gone", true,
+			"key deleted", true,
 			func(rev dcs.Revision) dcs.Txn { return dcs.Txn{If: []dcs.Guard{dcs.Held(k, rev)}, Then: write} },
 			func(t *testing.T) { t.Helper(); remove(t, other, k) }, dcs.ErrConflict, nil,
 		},
 		{
-			"the key has been written", true,
+			"key written", true,
 			func(rev dcs.Revision) dcs.Txn { return dcs.Txn{If: []dcs.Guard{dcs.At(k, rev)}, Then: write} },
 			func(t *testing.T) { t.Helper(); put(t, other, k) }, dcs.ErrConflict, nil,
 		},
 		{
-			"the holder has written to its lock", true,
+			"holder rewrote its lock", true,
 			func(rev dcs.Revision) dcs.Txn { return dcs.Txn{If: []dcs.Guard{dcs.Held(k, rev)}, Then: write} },
 			func(t *testing.T) { t.Helper(); put(t, other, k) }, nil, nil,
 		},
 		{
-			"the key is not absent any more", false,
+			"absent key created", false,
 			func(dcs.Revision) dcs.Txn { return dcs.Txn{If: []dcs.Guard{dcs.At(k, 0)}, Then: write} },
 			func(t *testing.T) { t.Helper(); create(t, other, k, "") }, dcs.ErrConflict, nil,
 		},
 		{
-			"the key is created by another", false,
+			"key created by another client", false,
 			func(dcs.Revision) dcs.Txn {
 				return dcs.Txn{If: []dcs.Guard{dcs.At(k, 0)}, Then: []dcs.Op{{Key: k}, write[0]}}
 			},
 			func(t *testing.T) { t.Helper(); create(t, other, k, "") }, dcs.ErrConflict, nil,
 		},
 		{
-			"a guard that did not hold does", true,
+			"failed guard becomes true", true,
 			func(dcs.Revision) dcs.Txn { return dcs.Txn{If: []dcs.Guard{dcs.At(k, 0)}, Then: write} },
 			func(t *testing.T) { t.Helper(); remove(t, other, k) }, nil, nil,
 		},
 		{
-			"what is to be deleted is created", false,
+			"key to delete is created", false,
 			func(dcs.Revision) dcs.Txn { return dcs.Txn{Then: []dcs.Op{{Key: k, Delete: true}, write[0]}} },
 			func(t *testing.T) { t.Helper(); create(t, other, k, "") }, nil,
 			func(t *testing.T) {
@@ -165,23 +163,23 @@ func TestWhatHappensBetweenLookAndTransaction(t *testing.T) { //nolint:tparallel
 			},
 		},
 		{
-			"what is to be deleted is deleted", true,
+			"key to delete is deleted", true,
 			func(dcs.Revision) dcs.Txn { return dcs.Txn{Then: []dcs.Op{{Key: k, Delete: true}, write[0]}} },
 			func(t *testing.T) { t.Helper(); remove(t, other, k) }, nil, nil,
 		},
 		{
-			"what is written is bound to a session", true,
+			"key to write is bound to a session", true,
 			func(dcs.Revision) dcs.Txn { return dcs.Txn{Then: []dcs.Op{{Key: k}, write[0]}} },
 			func(t *testing.T) { t.Helper(); remove(t, other, k); create(t, other, k, session.ID()) }, nil,
 			func(t *testing.T) {
 				t.Helper()
 				kv, err := other.Get(t.Context(), k)
 				require.NoError(t, err)
-				require.Empty(t, kv.Session, "it would vanish with the session of another")
+				require.Empty(t, kv.Session, "the key must not stay bound to another client's session")
 			},
 		},
 		{
-			"what is written is deleted", true,
+			"key to write is deleted", true,
 			func(dcs.Revision) dcs.Txn { return dcs.Txn{Then: []dcs.Op{{Key: k}, write[0]}} },
 			func(t *testing.T) { t.Helper(); remove(t, other, k) }, nil,
 			func(t *testing.T) {
@@ -192,7 +190,7 @@ func TestWhatHappensBetweenLookAndTransaction(t *testing.T) { //nolint:tparallel
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			h, address := startHoldup(t, cfg.Servers[0])
+			h, address := startDelayProxy(t, cfg.Servers[0])
 			s := open(t, zk.Config{Servers: []string{address}, Chroot: cfg.Chroot})
 			for _, key := range []string{k, record} {
 				_, err := other.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: key, Delete: true}}})

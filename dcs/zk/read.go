@@ -12,14 +12,13 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// reader reads the tree through one connection. What is not there is nil
-// without an error.
+// reader reads znodes through one connection. It returns nil without an error for a missing znode.
 type reader interface {
 	node(ctx context.Context, path string) (*node, error)
 	children(ctx context.Context, path string) ([]string, error)
 }
 
-// node is a node with its data. The caller must not change it.
+// node is a znode with its data. Callers must not modify it.
 type node struct {
 	data []byte
 	stat zk.Stat
@@ -29,23 +28,23 @@ func (n *node) kv(key string) dcs.KV {
 	return dcs.KV{
 		Key:      key,
 		Value:    bytes.Clone(n.data),
-		Revision: dcs.Revision(n.stat.Mzxid), //nolint:gosec // ids of transactions are positive
-		Created:  dcs.Revision(n.stat.Czxid), //nolint:gosec // ids of transactions are positive
+		Revision: dcs.Revision(n.stat.Mzxid), //nolint:gosec // zxids are positive
+		Created:  dcs.Revision(n.stat.Czxid), //nolint:gosec // zxids are positive
 		Session:  sessionID(n.stat.EphemeralOwner),
 	}
 }
 
-// plain reads each time.
-type plain struct{ link *link }
+// uncached is a reader that always queries the server.
+type uncached struct{ link *link }
 
-func (p plain) node(ctx context.Context, path string) (*node, error) {
+func (p uncached) node(ctx context.Context, path string) (*node, error) {
 	return do(ctx, p.link, func(conn *zk.Conn) (*node, error) {
 		data, stat, err := conn.Get(path)
 		return nodeOf(data, stat, err)
 	})
 }
 
-func (p plain) children(ctx context.Context, path string) ([]string, error) {
+func (p uncached) children(ctx context.Context, path string) ([]string, error) {
 	return do(ctx, p.link, func(conn *zk.Conn) ([]string, error) {
 		names, _, err := conn.Children(path)
 		if errors.Is(err, zk.ErrNoNode) {
@@ -65,8 +64,8 @@ func nodeOf(data []byte, stat *zk.Stat, err error) (*node, error) {
 	return &node{data: data, stat: *stat}, nil
 }
 
-// list reads all keys with a prefix, sorted. Each is read after list was
-// called; the list is not a snapshot.
+// list returns all keys with the prefix in sorted order. Each key is read after list was called,
+// but the result is not a snapshot.
 func list(ctx context.Context, r reader, t tree, prefix string) ([]dcs.KV, error) {
 	var kvs []dcs.KV
 	for folders := []folder{t.above(prefix)}; len(folders) > 0; {
@@ -88,7 +87,7 @@ func list(ctx context.Context, r reader, t tree, prefix string) ([]dcs.KV, error
 	return kvs, nil
 }
 
-// content is what is in a folder: keys, and folders that may have some.
+// content holds the matching keys in a folder, and the subfolders that may contain more.
 type content struct {
 	kvs     []dcs.KV
 	folders []folder
@@ -118,7 +117,7 @@ func contentOf(ctx context.Context, r reader, f folder, prefix string) (content,
 		return err
 	})
 	for i, key := range keys {
-		if nodes[i] != nil { // it may have been deleted meanwhile
+		if nodes[i] != nil { // it may have been deleted since the listing
 			c.kvs = append(c.kvs, nodes[i].kv(key))
 		}
 	}

@@ -17,8 +17,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// A password changes while a session is held: ACLs are given for both, this side takes
-// the new one, and those for the old one are taken away.
+// TestDigestChanges rotates the password while a session is open. The znodes have ACLs for both
+// passwords, the client switches to the new one, and the old ACLs are removed.
 func TestDigestChanges(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartZooKeeper(t)
@@ -32,7 +32,7 @@ func TestDigestChanges(t *testing.T) {
 			if password := *present.Load(); password != "" {
 				return password, nil
 			}
-			return "", errors.New("the file is not there")
+			return "", errors.New("file not found")
 		},
 	})
 	session, err := s.NewSession(t.Context(), time.Minute)
@@ -42,18 +42,18 @@ func TestDigestChanges(t *testing.T) {
 	key, err := s.Get(t.Context(), "/a/k")
 	require.NoError(t, err)
 	updates := s.Watch(t.Context(), "/a/")
-	stands := func(value string) {
+	requireIntact := func(value string) {
 		t.Helper()
-		require.NoError(t, session.Renew(within(t, patience)))
-		_, err := s.Commit(within(t, patience), dcs.Txn{
+		require.NoError(t, session.Renew(within(t, testTimeout)))
+		_, err := s.Commit(within(t, testTimeout), dcs.Txn{
 			If: []dcs.Guard{dcs.Held("/a/k", key.Created)}, Then: []dcs.Op{{Key: "/a/k", Value: []byte(value), Session: session.ID()}},
 		})
 		require.NoError(t, err)
 		await(t, updates, func(u dcs.Update) bool { return len(u.KVs) == 1 && string(u.KVs[0].Value) == value })
 	}
-	stands("under the first")
+	requireIntact("first password")
 	set("second")
-	stands("nothing asks yet")
+	requireIntact("new password not needed yet")
 
 	conn := admin(t, server.Address())
 	require.NoError(t, conn.AddAuth("digest", []byte("ha:second")))
@@ -68,18 +68,18 @@ func TestDigestChanges(t *testing.T) {
 		}
 	}
 	forbid("/pghad")
-	stands("under the second, in the same session")
+	requireIntact("second password, same session")
 	set("")
-	stands("what is known goes on")
+	requireIntact("unreadable password falls back to the last one")
 
 	other := open(t, zk.Config{Servers: []string{server.Address()}, Chroot: "/pghad", Username: "ha", Password: "first"})
-	_, err = other.Get(within(t, patience), "/a/k")
+	_, err = other.Get(within(t, testTimeout), "/a/k")
 	requireOnly(t, err, dcs.ErrDenied)
 	require.NotContains(t, err.Error(), "first")
-	require.NoError(t, session.Close(within(t, patience)))
+	require.NoError(t, session.Close(within(t, testTimeout)))
 }
 
-// The authority of the server changes while a session is held.
+// TestAuthorityChanges replaces the server's CA while a session is open.
 func TestAuthorityChanges(t *testing.T) {
 	t.Parallel()
 	before, after := newAuthority(t), newAuthority(t)
@@ -98,7 +98,7 @@ func TestAuthorityChanges(t *testing.T) {
 	}
 	change(before)
 	s := open(t, zk.Config{
-		Servers: []string{server.SecureAddress()}, DialTimeout: patience,
+		Servers: []string{server.SecureAddress()}, DialTimeout: testTimeout,
 		TLS: &tls.Config{
 			MinVersion: tls.VersionTLS12, ServerName: "zk.test",
 			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return ours.Load(), nil },
@@ -121,8 +121,8 @@ func TestAuthorityChanges(t *testing.T) {
 	both.AddCert(after.cert)
 	roots.Store(both)
 	require.NoError(t, server.Restart(t.Context()))
-	require.NoError(t, session.Renew(within(t, patience)))
-	kv, err := s.Get(within(t, patience), "/k")
+	require.NoError(t, session.Renew(within(t, testTimeout)))
+	kv, err := s.Get(within(t, testTimeout), "/k")
 	require.NoError(t, err)
-	require.Equal(t, session.ID(), kv.Session, "the key and its session are those from before")
+	require.Equal(t, session.ID(), kv.Session, "the key must still belong to the original session")
 }

@@ -16,34 +16,34 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// session is a session of ZooKeeper, with a connection of its own.
+// session is a ZooKeeper session with its own connection.
 type session struct {
 	store *Store
 	link  *link
 	id    int64
 	ttl   time.Duration
-	node  string // ephemeral: while it exists the session does
-	gate  gate   // of the link
+	node  string // ephemeral marker znode that exists as long as the session
+	gate  gate   // controls access to link
 
 	mu       sync.Mutex
-	deadline time.Time // when what was bought last is used up
-	lost     string    // why it is over, or ""
-	gone     bool      // its keys are, as has been proven
+	deadline time.Time // end of the TTL since the last renewal
+	lost     string    // why the session ended, or ""
+	gone     bool      // its keys are confirmed deleted
 }
 
 var _ dcs.Session = (*session)(nil)
 
-// NewSession implements dcs.Store. An ensemble grants what its members are
-// configured to, by default from two to twenty of their ticks, which take three seconds
-// where zoo.cfg sets no tickTime: less is made more, and more is refused here.
+// NewSession implements dcs.Store. By default an ensemble grants timeouts from 2 to 20 ticks, and a
+// tick is 3 s if zoo.cfg does not set tickTime. A shorter ttl is raised to the minimum, and a
+// longer one is rejected.
 func (s *Store) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	c := call{name: "new session of", object: ttl.String(), bound: true}
-	const most = math.MaxInt32 * time.Millisecond // in ZooKeeper's protocol
+	c := call{name: "create session with ttl", object: ttl.String(), bound: true}
+	const most = math.MaxInt32 * time.Millisecond // protocol limit
 	switch {
 	case ttl <= 0:
-		return nil, fmt.Errorf("session with a ttl of %s, which must be positive: %w", ttl, dcs.ErrInvalid)
+		return nil, fmt.Errorf("session ttl must be positive, got %s: %w", ttl, dcs.ErrInvalid)
 	case ttl > most:
-		return nil, fmt.Errorf("session with a ttl of %s, where ZooKeeper counts to %s: %w", ttl, most, dcs.ErrInvalid)
+		return nil, fmt.Errorf("session ttl %s exceeds ZooKeeper's protocol limit of %s: %w", ttl, most, dcs.ErrInvalid)
 	}
 	if err := c.beforeSending(ctx, s.ctx); err != nil {
 		return nil, err
@@ -51,10 +51,10 @@ func (s *Store) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session,
 	sent := s.cfg.Clock.Now()
 	l, err := s.newLink((ttl + time.Millisecond - 1).Truncate(time.Millisecond), true)
 	if err != nil {
-		return nil, c.explain(ctx, s.ctx, false, err)
+		return nil, c.translate(ctx, s.ctx, false, err)
 	}
 	if err := l.await(ctx, 0); err != nil {
-		err = c.explain(ctx, s.ctx, false, err)
+		err = c.translate(ctx, s.ctx, false, err)
 		l.end(errLinkEnded, false)
 		return nil, err
 	}
@@ -64,11 +64,11 @@ func (s *Store) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session,
 	}
 	if session.ttl < ttl {
 		l.end(errLinkEnded, true)
-		return nil, fmt.Errorf("session with a ttl of %s, of which the ensemble grants at most %s (its maxSessionTimeout): %w",
+		return nil, fmt.Errorf("session ttl %s is too long: the ensemble grants at most %s (maxSessionTimeout): %w",
 			ttl, session.ttl, dcs.ErrInvalid)
 	}
 	if err := session.begin(ctx); err != nil {
-		err = c.explain(ctx, s.ctx, true, err)
+		err = c.translate(ctx, s.ctx, true, err)
 		l.end(errLinkEnded, true)
 		return nil, err
 	}
@@ -78,8 +78,8 @@ func (s *Store) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session,
 	return session, nil
 }
 
-// begin creates the session's node. A session that only the member knew of, where
-// the ensemble is configured so, thereby becomes one that the leader counts.
+// begin creates the session's marker znode. If local sessions are enabled, this also upgrades the
+// session to a global one that the leader tracks.
 func (s *session) begin(ctx context.Context) error {
 	if err := s.store.makeFolder(ctx, s.link, s.store.tree.path(sessionsFolder)); err != nil {
 		return err
@@ -93,20 +93,20 @@ func (s *session) begin(ctx context.Context) error {
 func (s *session) ID() dcs.SessionID  { return sessionID(s.id) }
 func (s *session) TTL() time.Duration { return s.ttl }
 
-// Renew implements dcs.Session. It waits a little for calls under the session
-// that are on their way, and then interrupts them.
+// Renew implements dcs.Session. It waits briefly for the session's calls in progress, and then
+// interrupts them.
 func (s *session) Renew(ctx context.Context) error {
-	c := call{name: "renewal of session", object: string(s.ID()), bound: true}
+	c := call{name: "renew session", object: string(s.ID()), bound: true}
 	if err := s.ready(ctx, c); err != nil {
 		return err
 	}
-	if err := s.gate.enterAlone(ctx, s.store.cfg.Clock, s.grace()); err != nil {
-		return c.explain(ctx, s.store.ctx, false, err)
+	if err := s.gate.enterExclusive(ctx, s.store.cfg.Clock, s.grace()); err != nil {
+		return c.translate(ctx, s.store.ctx, false, err)
 	}
-	defer s.gate.leaveAlone()
+	defer s.gate.leaveExclusive()
 	sent := s.store.cfg.Clock.Now()
 	if err := s.link.reopen(ctx); err != nil {
-		return s.heed(c.explain(ctx, s.store.ctx, false, err))
+		return s.checkLost(c.translate(ctx, s.store.ctx, false, err))
 	}
 	_, err := do(ctx, s.link, func(conn *zk.Conn) ([]zk.MultiResponse, error) {
 		return conn.Multi(&zk.CheckVersionRequest{Path: s.node, Version: -1})
@@ -115,72 +115,72 @@ func (s *session) Renew(ctx context.Context) error {
 		err = errNodeDeleted
 	}
 	if err != nil {
-		return s.heed(c.explain(ctx, s.store.ctx, true, err))
+		return s.checkLost(c.translate(ctx, s.store.ctx, true, err))
 	}
 	return s.extend(c, sent)
 }
 
-// heed makes a loss final that the ensemble has told of.
-func (s *session) heed(err error) error {
-	if errors.Is(err, dcs.ErrSessionLost) && s.lose("it has been lost") {
-		s.store.cfg.Logger.Warn("session is lost", "session", s.ID(), "error", err)
+// checkLost ends the session if err reports that it was lost, and returns err.
+func (s *session) checkLost(err error) error {
+	if errors.Is(err, dcs.ErrSessionLost) && s.lose("the session was lost") {
+		s.store.cfg.Logger.Warn("ZooKeeper session lost", "session", s.ID(), "error", err)
 		s.link.end(errLinkEnded, true)
 	}
 	return err
 }
 
-// commit carries out a transaction through the session's connection.
+// commit applies a transaction through the session's connection.
 func (s *session) commit(ctx context.Context, c call, txn dcs.Txn) (dcs.Revision, error) {
 	c.bound = true
 	if err := s.ready(ctx, c); err != nil {
 		return 0, err
 	}
 	if err := s.gate.enter(ctx); err != nil {
-		return 0, c.explain(ctx, s.store.ctx, false, err)
+		return 0, c.translate(ctx, s.store.ctx, false, err)
 	}
 	defer s.gate.leave()
-	// It may have been given up meanwhile.
+	// The session may have been abandoned while this call was waiting.
 	if err := s.ready(ctx, c); err != nil {
 		return 0, err
 	}
 	if err := s.link.await(ctx, 0); err != nil {
-		return 0, s.heed(c.explain(ctx, s.store.ctx, false, err))
+		return 0, s.checkLost(c.translate(ctx, s.store.ctx, false, err))
 	}
 	revision, err := s.store.commit(ctx, s.link, c, txn)
 	if errors.Is(err, dcs.ErrUnavailable) {
-		// That the session is gone may be why: servers close the connections of
-		// sessions that have ended, and say so when they are reopened.
-		if fate := s.link.await(ctx, 0); errors.Is(verdict(fate), dcs.ErrSessionLost) {
-			err = c.explain(ctx, s.store.ctx, false, fate)
-		} else if why := s.lostBecause(); why != "" {
-			err = fmt.Errorf("%s %s: %s: %w", c.name, c.object, why, dcs.ErrSessionLost)
+		// The cause may be an expired session. Servers close the connection of an expired session,
+		// and report the expiry only when it is reopened.
+		if fate := s.link.await(ctx, 0); errors.Is(classify(fate), dcs.ErrSessionLost) {
+			err = c.translate(ctx, s.store.ctx, false, fate)
+		} else if reason := s.lostBecause(); reason != "" {
+			err = fmt.Errorf("%s %s: %s: %w", c.name, c.object, reason, dcs.ErrSessionLost)
 		}
 	}
-	return revision, s.heed(err)
+	return revision, s.checkLost(err)
 }
 
-// ready is the error of a call under the session that need not be begun.
+// ready returns an error if the store is closed, ctx is done or the session has ended.
 func (s *session) ready(ctx context.Context, c call) error {
 	if err := c.beforeSending(ctx, s.store.ctx); err != nil {
 		return err
 	}
-	if why := s.lostBecause(); why != "" {
-		return fmt.Errorf("%s %s: %s: %w", c.name, c.object, why, dcs.ErrSessionLost)
+	if reason := s.lostBecause(); reason != "" {
+		return fmt.Errorf("%s %s: %s: %w", c.name, c.object, reason, dcs.ErrSessionLost)
 	}
 	return nil
 }
 
-// lostBecause says why the session is over for its users; empty while it is not.
+// lostBecause returns why the session ended, or "" if it is alive.
 func (s *session) lostBecause() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.lost
 }
 
-// grace is how long a change of the connection waits for calls.
+// grace returns how long replacing the connection waits for calls in progress.
 func (s *session) grace() time.Duration { return max(s.ttl/10, time.Millisecond) }
 
-// extend moves the deadline. A session that was given up meanwhile stays so.
+// extend advances the deadline, unless the session has ended in the meantime.
 func (s *session) extend(c call, sent time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -193,22 +193,21 @@ func (s *session) extend(c call, sent time.Time) error {
 	return nil
 }
 
-// lose makes the session lost for its users, unless it was before.
-func (s *session) lose(why string) bool {
+// lose marks the session as lost. It returns false if it already was.
+func (s *session) lose(reason string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.lost != "" {
 		return false
 	}
-	s.lost = why
+	s.lost = reason
 	return true
 }
 
-// watchTime ends the session when it is not renewed in time, which the client
-// would not. It leaves a tenth more than was bought, so that a clock here that
-// is too fast takes nothing away. It returns when the session is over, however
-// that came.
-func (s *session) watchTime() {
+// expireLoop closes the session if it is not renewed in time, because the client would keep it
+// alive. It allows an extra 10% of the TTL, so that a fast local clock does not shorten the
+// session. It returns when the session ends for any reason.
+func (s *session) expireLoop() {
 	clk := s.store.cfg.Clock
 	for {
 		left := s.expire()
@@ -224,67 +223,65 @@ func (s *session) watchTime() {
 			return
 		}
 	}
-	// A caller that hangs in a renewal does not keep the session alive either.
+	// A hanging renewal must not keep the session alive either.
 	ctx, cancel := timectx.With(s.link.ctx, clk, s.grace(), "waiting for a renewal")
 	defer cancel()
-	if s.gate.enterAlone(ctx, clk, s.grace()) == nil {
-		defer s.gate.leaveAlone()
+	if s.gate.enterExclusive(ctx, clk, s.grace()) == nil {
+		defer s.gate.leaveExclusive()
 	}
 	s.link.end(errLinkEnded, true)
 	s.noteEnd()
 }
 
-// expire makes the session lost for its users if it was not renewed in time, and returns the
-// time that is left.
+// expire marks the session as lost if it was not renewed in time, and returns the remaining time.
 func (s *session) expire() (left time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	left = s.store.cfg.Clock.Until(s.deadline.Add(s.ttl / 10))
 	if left <= 0 && s.lost == "" {
 		s.lost = "not renewed for " + s.ttl.String()
-		s.store.cfg.Logger.Warn("session is given up", "session", s.ID(), "reason", s.lost)
+		s.store.cfg.Logger.Warn("abandoning ZooKeeper session", "session", s.ID(), "reason", s.lost)
 	}
 	return left
 }
 
-// noteEnd notes why the link has ended if it did so by itself.
+// noteEnd marks the session as lost if that is why the link ended.
 func (s *session) noteEnd() {
-	why := s.link.why()
-	if !errors.Is(verdict(why), dcs.ErrSessionLost) {
+	reason := s.link.reason()
+	if !errors.Is(classify(reason), dcs.ErrSessionLost) {
 		return
 	}
-	if s.lose(why.Error()) {
-		s.store.cfg.Logger.Warn("session is lost", "session", s.ID(), "reason", why)
+	if s.lose(reason.Error()) {
+		s.store.cfg.Logger.Warn("ZooKeeper session lost", "session", s.ID(), "reason", reason)
 	}
 }
 
-// Close implements dcs.Session. That the session's keys are gone is proven by
-// the absence of its node.
+// Close implements dcs.Session. It confirms that the session's keys are deleted by checking that
+// its marker znode is gone.
 func (s *session) Close(ctx context.Context) error {
-	c := call{name: "close of session", object: string(s.ID()), bound: true}
+	c := call{name: "close session", object: string(s.ID()), bound: true}
 	if err := c.beforeSending(ctx, s.store.ctx); err != nil {
 		return err
 	}
 	if s.isGone() {
 		return nil
 	}
-	if err := s.gate.enterAlone(ctx, s.store.cfg.Clock, s.grace()); err != nil {
-		return c.explain(ctx, s.store.ctx, false, err)
+	if err := s.gate.enterExclusive(ctx, s.store.cfg.Clock, s.grace()); err != nil {
+		return c.translate(ctx, s.store.ctx, false, err)
 	}
-	defer s.gate.leaveAlone()
-	// Without a connection the server could not be told, and the client has only
-	// one try.
-	if err := s.link.await(ctx, 0); err != nil && s.link.why() == nil {
-		return c.explain(ctx, s.store.ctx, false, err)
+	defer s.gate.leaveExclusive()
+	// Wait for a connection, because the client tries only once to close the session.
+	if err := s.link.await(ctx, 0); err != nil && s.link.reason() == nil {
+		return c.translate(ctx, s.store.ctx, false, err)
 	}
-	s.lose("it has been closed")
+	s.lose("the session was closed")
 	s.link.end(errLinkEnded, true)
 	err := wait(ctx, s.link.done)
 	if err == nil {
-		err = s.prove(ctx)
+		err = s.confirmGone(ctx)
 	}
 	if err != nil {
-		return c.explain(ctx, s.store.ctx, true, err)
+		return c.translate(ctx, s.store.ctx, true, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -298,11 +295,11 @@ func (s *session) isGone() bool {
 	return s.gone
 }
 
-// errStillThere says that a session that was ended has not ended yet.
-var errStillThere = errors.New("the session still exists, and expires")
+// errStillExists indicates that a closed session still exists on the server.
+var errStillExists = errors.New("the session still exists and will expire")
 
-// prove returns nil if the session's node does not exist any more.
-func (s *session) prove(ctx context.Context) error {
+// confirmGone returns nil if the session's marker znode no longer exists.
+func (s *session) confirmGone(ctx context.Context) error {
 	l, err := s.store.upToDate(ctx)
 	if err != nil {
 		return err
@@ -312,25 +309,25 @@ func (s *session) prove(ctx context.Context) error {
 		return found, err
 	})
 	if err == nil && found {
-		err = errStillThere
+		err = errStillExists
 	}
 	return err
 }
 
-// sessionID is the session's number as ZooKeeper writes it.
+// sessionID formats a session ID as ZooKeeper does.
 func sessionID(id int64) dcs.SessionID {
 	if id == 0 {
 		return ""
 	}
-	return dcs.SessionID("0x" + strconv.FormatUint(uint64(id), 16)) //nolint:gosec // the bits of the id
+	return dcs.SessionID("0x" + strconv.FormatUint(uint64(id), 16)) //nolint:gosec // reinterprets the bits
 }
 
 // sessionNumber is the inverse of sessionID.
 func sessionNumber(id dcs.SessionID) (int64, error) {
 	digits, ok := strings.CutPrefix(string(id), "0x")
 	n, err := strconv.ParseUint(digits, 16, 64)
-	if !ok || err != nil || sessionID(int64(n)) != id { //nolint:gosec // the bits of the id
-		return 0, fmt.Errorf("%q is not the id of a session of ZooKeeper: %w", id, dcs.ErrInvalid)
+	if !ok || err != nil || sessionID(int64(n)) != id { //nolint:gosec // reinterprets the bits
+		return 0, fmt.Errorf("%q is not a ZooKeeper session ID: %w", id, dcs.ErrInvalid)
 	}
-	return int64(n), nil //nolint:gosec // the bits of the id
+	return int64(n), nil //nolint:gosec // reinterprets the bits
 }

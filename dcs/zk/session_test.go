@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/dcs/zk"
 )
 
-// TestRenewalReopensTheSession looks at what a server sees of it.
+// TestRenewalReopensTheSession verifies the requests that a renewal sends.
 func TestRenewalReopensTheSession(t *testing.T) {
 	t.Parallel()
 	f := &fakeServer{}
@@ -28,22 +28,22 @@ func TestRenewalReopensTheSession(t *testing.T) {
 	for range 3 {
 		connections, multis := f.opened.Load(), f.multis.Load()
 		require.NoError(t, session.Renew(t.Context()))
-		require.EqualValues(t, 1, f.opened.Load()-connections, "the leader is asked")
-		require.EqualValues(t, 1, f.multis.Load()-multis, "the ensemble is asked")
+		require.EqualValues(t, 1, f.opened.Load()-connections, "a renewal must reconnect, which contacts the leader")
+		require.EqualValues(t, 1, f.multis.Load()-multis, "a renewal must run a transaction")
 	}
 	hello, _ := f.hello.Load().([]byte)
 	const complete = 4 + 8 + 4 + 8 + 4 + 16 + 1
-	require.Len(t, hello, complete, "servers complain of requests without the last flag")
-	require.EqualValues(t, 0x101, binary.BigEndian.Uint64(hello[16:]), "the same session")
+	require.Len(t, hello, complete, "servers warn about connect requests without the read-only flag")
+	require.EqualValues(t, 0x101, binary.BigEndian.Uint64(hello[16:]), "the same session must be reopened")
 	require.Zero(t, f.closes.Load())
 
 	require.NoError(t, s.Close())
-	require.Zero(t, f.closes.Load(), "closing a store does not end its sessions")
+	require.Zero(t, f.closes.Load(), "closing a store must not close its sessions")
 }
 
-// TestReplacedConnectionIsLeftOpen: a server complains of each connection that a
-// client closes without a word, and says nothing when it closes the old one
-// itself because the session has moved to a new one.
+// TestReplacedConnectionIsLeftOpen verifies that the old connection stays open until the new one is
+// established. A server logs a warning when a client drops a connection, but not when it closes the
+// connection itself because the session has moved.
 func TestReplacedConnectionIsLeftOpen(t *testing.T) {
 	t.Parallel()
 	f := &fakeServer{}
@@ -60,12 +60,12 @@ func TestReplacedConnectionIsLeftOpen(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, session.Renew(t.Context()))
 	require.False(t, early.Load())
-	require.Eventually(t, func() bool { return ended.Load() == 1 }, patience, time.Millisecond, "it is not left open for ever")
+	require.Eventually(t, func() bool { return ended.Load() == 1 }, testTimeout, time.Millisecond, "the old connection must be closed eventually")
 }
 
-// TestRenewalsThatAreGivenUp cuts connections in the moment in which the client presents its
-// credentials anew. A write that failed there made it stop for ever.
-func TestRenewalsThatAreGivenUp(t *testing.T) {
+// TestCanceledRenewals interrupts connections while the client is resending its credentials. A
+// failed write at that point must not deadlock the client.
+func TestCanceledRenewals(t *testing.T) {
 	t.Parallel()
 	s := open(t, zk.Config{Servers: []string{startFake(t, &fakeServer{})}, Username: "agent", Password: "secret"})
 	session, err := s.NewSession(t.Context(), time.Minute)
@@ -75,19 +75,19 @@ func TestRenewalsThatAreGivenUp(t *testing.T) {
 		defer cancel()
 		return session.Renew(ctx)
 	}
-	for n := range 60 { // the client pauses for 50 ms before it connects again
-		_ = renew(50*time.Millisecond + time.Duration(n%20)*100*time.Microsecond) // on purpose
+	for n := range 60 { // the client waits 50 ms before reconnecting
+		_ = renew(50*time.Millisecond + time.Duration(n%20)*100*time.Microsecond) // expected to time out
 	}
-	require.NoError(t, renew(patience))
+	require.NoError(t, renew(testTimeout))
 }
 
-func TestRenewalThatIsRefused(t *testing.T) {
+func TestRejectedRenewal(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
-		name  string
-		spoil func(f *fakeServer, armed *atomic.Bool)
-		want  error
-		says  string
+		name     string
+		inject   func(f *fakeServer, armed *atomic.Bool)
+		want     error
+		wantText string
 	}{
 		{
 			"expired when reopened",
@@ -111,10 +111,10 @@ func TestRenewalThatIsRefused(t *testing.T) {
 					return 0x7, timeout
 				}
 			},
-			dcs.ErrSessionLost, "give all members the same limits",
+			dcs.ErrSessionLost, "same session timeout limits on all members",
 		},
 		{
-			"expired when proven",
+			"expired during the transaction",
 			func(f *fakeServer, armed *atomic.Bool) {
 				f.answer = func(op int32, body []byte) int32 {
 					if armed.Load() {
@@ -126,7 +126,7 @@ func TestRenewalThatIsRefused(t *testing.T) {
 			dcs.ErrSessionLost, "expired",
 		},
 		{
-			"its node has been deleted",
+			"marker znode deleted",
 			func(f *fakeServer, armed *atomic.Bool) {
 				f.answer = func(op int32, body []byte) int32 {
 					if armed.Load() {
@@ -156,7 +156,7 @@ func TestRenewalThatIsRefused(t *testing.T) {
 				f     fakeServer
 				armed atomic.Bool
 			)
-			tc.spoil(&f, &armed)
+			tc.inject(&f, &armed)
 			s := open(t, zk.Config{Servers: []string{startFake(t, &f)}})
 			session, err := s.NewSession(t.Context(), time.Minute)
 			require.NoError(t, err)
@@ -165,8 +165,8 @@ func TestRenewalThatIsRefused(t *testing.T) {
 			armed.Store(true)
 			err = session.Renew(t.Context())
 			requireOnly(t, err, tc.want)
-			require.ErrorContains(t, err, tc.says)
-			if tc.want == dcs.ErrSessionLost { //nolint:errorlint // the very one
+			require.ErrorContains(t, err, tc.wantText)
+			if tc.want == dcs.ErrSessionLost { //nolint:errorlint // compares the sentinel itself
 				armed.Store(false)
 				requireOnly(t, session.Renew(t.Context()), dcs.ErrSessionLost)
 				_, err = dcs.Create(t.Context(), s, "/k", nil, session.ID())
@@ -176,9 +176,8 @@ func TestRenewalThatIsRefused(t *testing.T) {
 	}
 }
 
-// TestRenewalInterruptsACallThatHangs: a session must not be lost because a
-// server does not answer one of its calls.
-func TestRenewalInterruptsACallThatHangs(t *testing.T) {
+// TestRenewalInterruptsHangingCall verifies that an unanswered call does not prevent a renewal.
+func TestRenewalInterruptsHangingCall(t *testing.T) {
 	t.Parallel()
 	f := &fakeServer{}
 	hung := make(chan struct{})
@@ -186,7 +185,7 @@ func TestRenewalInterruptsACallThatHangs(t *testing.T) {
 	f.answer = func(op int32, body []byte) int32 {
 		if op == opMulti && multis.Add(1) == 1 {
 			close(hung)
-			return silence
+			return noReply
 		}
 		return only(opMulti, 0)(op, body)
 	}
@@ -203,9 +202,9 @@ func TestRenewalInterruptsACallThatHangs(t *testing.T) {
 	requireOnly(t, <-result, dcs.ErrAmbiguous)
 }
 
-// TestSessionThatIsNotRenewedIsEnded: the client of the library alone would keep
-// it alive for as long as the process lives.
-func TestSessionThatIsNotRenewedIsEnded(t *testing.T) {
+// TestUnrenewedSessionIsClosed verifies that the store closes a session that the client library
+// would keep alive indefinitely.
+func TestUnrenewedSessionIsClosed(t *testing.T) {
 	t.Parallel()
 	f := &fakeServer{}
 	mock := clock.NewMock()
@@ -215,25 +214,26 @@ func TestSessionThatIsNotRenewedIsEnded(t *testing.T) {
 	mock.Add(50 * time.Second)
 	require.NoError(t, session.Renew(t.Context()))
 	mock.Add(50 * time.Second)
-	require.NoError(t, session.Renew(t.Context()), "each renewal counts from when it was sent")
+	require.NoError(t, session.Renew(t.Context()), "each renewal must extend the deadline")
 	require.Eventually(t, func() bool {
 		mock.Add(time.Second)
 		return f.closes.Load() == 1
-	}, patience, time.Millisecond)
+	}, testTimeout, time.Millisecond)
 	err = session.Renew(t.Context())
 	requireOnly(t, err, dcs.ErrSessionLost)
 	require.ErrorContains(t, err, "not renewed for 1m0s")
 	require.NoError(t, session.Close(t.Context()))
 }
 
-// TestRenewalThatHangsKeepsNoSession: it is the client's pings that would.
-func TestRenewalThatHangsKeepsNoSession(t *testing.T) {
+// TestHangingRenewalDoesNotKeepSession verifies that the client's pings do not keep a session alive
+// while a renewal hangs.
+func TestHangingRenewalDoesNotKeepSession(t *testing.T) {
 	t.Parallel()
 	hung := make(chan struct{})
 	f := &fakeServer{answer: func(op int32, body []byte) int32 {
 		if op == opMulti {
 			close(hung)
-			return silence
+			return noReply
 		}
 		return only(opMulti, 0)(op, body)
 	}}
@@ -247,16 +247,16 @@ func TestRenewalThatHangsKeepsNoSession(t *testing.T) {
 	mock.Add(time.Second)
 	go func() { result <- session.Renew(t.Context()) }()
 	<-hung
-	<-ended // the connection before it
+	<-ended // the previous connection
 	require.Eventually(t, func() bool {
 		mock.Add(time.Second)
 		return len(ended) > 0
-	}, patience, time.Millisecond)
+	}, testTimeout, time.Millisecond)
 	requireOnly(t, <-result, dcs.ErrAmbiguous)
 	requireOnly(t, session.Renew(t.Context()), dcs.ErrSessionLost)
 }
 
-func TestSessionsThatCannotBe(t *testing.T) {
+func TestNewSessionErrors(t *testing.T) {
 	t.Parallel()
 	f := &fakeServer{greet: func(int64, int32) (int64, int32) { return 0x7, 40000 }}
 	s := open(t, zk.Config{Servers: []string{startFake(t, f)}})
@@ -268,13 +268,13 @@ func TestSessionsThatCannotBe(t *testing.T) {
 
 	session, err := s.NewSession(t.Context(), time.Millisecond)
 	require.NoError(t, err)
-	require.Equal(t, 40*time.Second, session.TTL(), "what was granted counts")
+	require.Equal(t, 40*time.Second, session.TTL(), "TTL must report the granted timeout")
 
 	f = &fakeServer{answer: only(opCreate, -102)}
 	_, err = open(t, zk.Config{Servers: []string{startFake(t, f)}}).NewSession(t.Context(), time.Minute)
 	requireOnly(t, err, dcs.ErrDenied)
 	require.ErrorContains(t, err, "not authenticated")
-	require.Eventually(t, func() bool { return f.closes.Load() == 1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return f.closes.Load() == 1 }, testTimeout, time.Millisecond)
 }
 
 func TestWritesUnderSessions(t *testing.T) {
@@ -303,9 +303,9 @@ func TestWritesUnderSessions(t *testing.T) {
 	}
 }
 
-// TestCloseProvesThatTheSessionIsGone: what a server answers to the end of a
-// session the client does not tell.
-func TestCloseProvesThatTheSessionIsGone(t *testing.T) {
+// TestCloseConfirmsSessionEnded verifies that Close checks the marker znode, because the client
+// does not report the server's response to closing a session.
+func TestCloseConfirmsSessionEnded(t *testing.T) {
 	t.Parallel()
 	var stays atomic.Bool
 	stays.Store(true)
@@ -327,5 +327,5 @@ func TestCloseProvesThatTheSessionIsGone(t *testing.T) {
 	stays.Store(false)
 	require.NoError(t, session.Close(t.Context()))
 	f.stop()
-	require.NoError(t, session.Close(t.Context()), "nobody needs to be asked again")
+	require.NoError(t, session.Close(t.Context()), "a repeated Close must not need the server")
 }

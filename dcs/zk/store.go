@@ -14,9 +14,8 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// storeTimeout is the session timeout of the connection for everything that is
-// not bound to a session. Nothing depends on that session; a member that does
-// not answer is noticed after two thirds of it.
+// storeTimeout is the session timeout of the connection used for calls without a session. No keys
+// depend on it, but an unresponsive member is detected after two thirds of it.
 const storeTimeout = 4 * time.Second
 
 // Store is a connection to a ZooKeeper ensemble.
@@ -24,24 +23,23 @@ type Store struct {
 	cfg  Config
 	tree tree
 
-	ctx    context.Context // ends when the store is closed; its lifetime is the store's
+	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
-	work   sync.WaitGroup // watches, and what takes links down
+	work   sync.WaitGroup // watches and link cleanup
 
 	mu       sync.Mutex
 	closed   bool
 	current  *link // nil before the first call
 	since    time.Time
-	links    map[*link]bool // that are not over
+	links    map[*link]bool // links that have not shut down
 	sessions map[int64]*session
-	ended    map[int64]bool // ids of sessions that were ours: what little there is to remember of each
+	ended    map[int64]bool // IDs of this store's past sessions
 }
 
 var _ dcs.Store = (*Store)(nil)
 
-// Open makes a store. It connects to nothing: whether the ensemble can be
-// reached, the first call tells. The store outlives ctx. An error wraps
-// dcs.ErrInvalid and says what is wrong with cfg.
+// Open validates cfg and returns a Store. It does not connect, so connection errors are reported by
+// the first call. The store outlives ctx. Configuration errors wrap dcs.ErrInvalid.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err := outcome.NotSent(ctx, "open", "ZooKeeper"); err != nil {
 		return nil, err
@@ -60,14 +58,14 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// newLink starts a link, which the store's end ends.
+// newLink starts a link that ends when the store is closed.
 func (s *Store) newLink(timeout time.Duration, keep bool) (*link, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.addLink(timeout, keep)
 }
 
-// addLink is newLink for who holds mu.
+// addLink is like newLink, but the caller must hold mu.
 func (s *Store) addLink(timeout time.Duration, keep bool) (*link, error) {
 	if s.closed {
 		return nil, errLinkEnded
@@ -76,7 +74,7 @@ func (s *Store) addLink(timeout time.Duration, keep bool) (*link, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.renamed = s.presentAnew
+	l.credentialsChanged = s.refreshCredentials
 	s.links[l] = true
 	s.work.Go(func() {
 		<-l.done
@@ -87,19 +85,19 @@ func (s *Store) addLink(timeout time.Duration, keep bool) (*link, error) {
 	return l, nil
 }
 
-// presentAnew has all links look whether the credentials are others by now.
-func (s *Store) presentAnew() {
+// refreshCredentials makes all links check for a changed password.
+func (s *Store) refreshCredentials() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
 		return
 	}
-	for l := range s.links { // in no order: each for itself
-		s.work.Go(l.presentAnew)
+	for l := range s.links { // the order does not matter
+		s.work.Go(l.refreshCredentials)
 	}
 }
 
-// connected waits for a connection that calls can be sent through.
+// connected waits for a link that accepts calls.
 func (s *Store) connected(ctx context.Context) (*link, error) {
 	for {
 		l, err := s.link(ctx)
@@ -116,11 +114,11 @@ func (s *Store) connected(ctx context.Context) (*link, error) {
 	}
 }
 
-// link is the present link, or another if that is over. One that lived for a
-// moment only is replaced after a moment only.
+// link returns the current link, replacing it if it has ended. A very short-lived link is replaced
+// only after a delay.
 func (s *Store) link(ctx context.Context) (*link, error) {
 	for {
-		l, pause, err := s.present()
+		l, pause, err := s.currentLink()
 		if pause <= 0 {
 			return l, err
 		}
@@ -130,12 +128,12 @@ func (s *Store) link(ctx context.Context) (*link, error) {
 	}
 }
 
-// present is the present link, or says for how long there must not be one.
-func (s *Store) present() (*link, time.Duration, error) {
+// currentLink returns the current link, or the time to wait before a new one may be created.
+func (s *Store) currentLink() (*link, time.Duration, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.current != nil {
-		if s.current.why() == nil {
+		if s.current.reason() == nil {
 			return s.current, 0, nil
 		}
 		if pause := minDialWait - s.cfg.Clock.Since(s.since); pause > 0 {
@@ -149,8 +147,7 @@ func (s *Store) present() (*link, time.Duration, error) {
 	return l, 0, err
 }
 
-// adopt takes a new session into the store's care, or ends it when the store
-// has been closed.
+// adopt registers a new session, or ends it if the store has been closed.
 func (s *Store) adopt(session *session) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -160,7 +157,7 @@ func (s *Store) adopt(session *session) bool {
 	}
 	s.sessions[session.id] = session
 	s.work.Go(func() {
-		session.watchTime()
+		session.expireLoop()
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		delete(s.sessions, session.id)
@@ -169,7 +166,7 @@ func (s *Store) adopt(session *session) bool {
 	return true
 }
 
-// session finds a session of this store. The id "" is no session.
+// session looks up one of this store's sessions. The empty ID is invalid.
 func (s *Store) session(id dcs.SessionID) (*session, error) {
 	n, err := sessionNumber(id)
 	if err != nil {
@@ -183,13 +180,12 @@ func (s *Store) session(id dcs.SessionID) (*session, error) {
 	case s.ended[n]:
 		return nil, fmt.Errorf("session %s: %w", id, dcs.ErrSessionLost)
 	default:
-		return nil, fmt.Errorf("session %s does not come from this store, whose keys only it can write: %w", id, dcs.ErrInvalid)
+		return nil, fmt.Errorf("session %s was opened by another client, and only that client can write keys in it: %w", id, dcs.ErrInvalid)
 	}
 }
 
-// barrier returns when the member that is asked has all that the ensemble had
-// agreed on before barrier was called. That the root does not exist is an
-// answer too.
+// barrier waits until the connected member has applied everything that the ensemble committed
+// before the call. It also succeeds if the root does not exist.
 func (s *Store) barrier(ctx context.Context, l *link) error {
 	_, err := do(ctx, l, func(conn *zk.Conn) ([]zk.MultiResponse, error) {
 		return conn.Multi(&zk.CheckVersionRequest{Path: s.tree.path(""), Version: -1})
@@ -200,7 +196,7 @@ func (s *Store) barrier(ctx context.Context, l *link) error {
 	return err
 }
 
-// upToDate returns a link through which the present state can be read.
+// upToDate returns a link whose member has caught up with the ensemble.
 func (s *Store) upToDate(ctx context.Context) (*link, error) {
 	l, err := s.connected(ctx)
 	if err != nil {
@@ -220,11 +216,11 @@ func (s *Store) Get(ctx context.Context, key string) (dcs.KV, error) {
 	}
 	l, err := s.upToDate(ctx)
 	if err != nil {
-		return dcs.KV{}, c.explain(ctx, s.ctx, true, err)
+		return dcs.KV{}, c.translate(ctx, s.ctx, true, err)
 	}
-	found, err := plain{l}.node(ctx, s.tree.place(key).node)
+	found, err := uncached{l}.node(ctx, s.tree.place(key).node)
 	if err != nil {
-		return dcs.KV{}, c.explain(ctx, s.ctx, true, err)
+		return dcs.KV{}, c.translate(ctx, s.ctx, true, err)
 	}
 	if found == nil {
 		return dcs.KV{}, fmt.Errorf("get %s: %w", key, dcs.ErrNotFound)
@@ -243,11 +239,11 @@ func (s *Store) List(ctx context.Context, prefix string) ([]dcs.KV, error) {
 	}
 	l, err := s.upToDate(ctx)
 	if err != nil {
-		return nil, c.explain(ctx, s.ctx, true, err)
+		return nil, c.translate(ctx, s.ctx, true, err)
 	}
-	kvs, err := list(ctx, plain{l}, s.tree, prefix)
+	kvs, err := list(ctx, uncached{l}, s.tree, prefix)
 	if err != nil {
-		return nil, c.explain(ctx, s.ctx, true, err)
+		return nil, c.translate(ctx, s.ctx, true, err)
 	}
 	return kvs, nil
 }
@@ -257,7 +253,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 	if err := txn.Validate(); err != nil {
 		return 0, err
 	}
-	c := call{name: "commit of", object: outcome.Keys(txn)}
+	c := call{name: "commit", object: outcome.Keys(txn)}
 	if err := c.beforeSending(ctx, s.ctx); err != nil {
 		return 0, err
 	}
@@ -268,7 +264,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 	if id == "" {
 		l, err := s.connected(ctx)
 		if err != nil {
-			return 0, c.explain(ctx, s.ctx, false, err)
+			return 0, c.translate(ctx, s.ctx, false, err)
 		}
 		return s.commit(ctx, l, c, txn)
 	}
@@ -279,7 +275,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 	return session.commit(ctx, c, txn)
 }
 
-// boundTo is the session that the transaction writes keys under.
+// boundTo returns the session that the transaction binds keys to.
 func boundTo(txn dcs.Txn) (dcs.SessionID, error) {
 	var bound dcs.SessionID
 	for _, op := range txn.Then {
@@ -288,15 +284,14 @@ func boundTo(txn dcs.Txn) (dcs.SessionID, error) {
 		case bound == "":
 			bound = op.Session
 		default:
-			return "", fmt.Errorf("ZooKeeper cannot write keys under two sessions, %s and %s, in one transaction: %w", bound, op.Session, dcs.ErrInvalid)
+			return "", fmt.Errorf("ZooKeeper cannot write keys in two sessions (%s and %s) in one transaction: %w", bound, op.Session, dcs.ErrInvalid)
 		}
 	}
 	return bound, nil
 }
 
-// Close implements dcs.Store. It ends the calls that are under way and returns
-// when nothing of the store is left, which takes a second or two when there is
-// no connection.
+// Close implements dcs.Store. It interrupts calls in progress and waits for all goroutines, which
+// takes a second or two if there is no connection.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	s.closed = true

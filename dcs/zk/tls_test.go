@@ -23,7 +23,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// authority issues certificates for a test.
+// authority is a test CA.
 type authority struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
@@ -55,7 +55,7 @@ func (a *authority) issue(t *testing.T, template *x509.Certificate) (*x509.Certi
 	return cert, key
 }
 
-// leaf is a certificate for a name, as one of a server and as one of a client.
+// leaf issues a certificate for name that is valid for both servers and clients.
 func (a *authority) leaf(t *testing.T, name string) tls.Certificate {
 	t.Helper()
 	cert, key := a.issue(t, &x509.Certificate{
@@ -71,8 +71,7 @@ func (a *authority) pool() *x509.CertPool {
 	return pool
 }
 
-// stores writes what a ZooKeeper needs: its key with its certificate, and whom
-// it trusts.
+// stores writes the key store and trust store for a ZooKeeper server.
 func (a *authority) stores(t *testing.T, server tls.Certificate) (keys, trust string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -97,7 +96,7 @@ func TestTLS(t *testing.T) {
 	)
 	cfg := zk.Config{
 		Servers:     []string{server.SecureAddress()},
-		DialTimeout: patience, // the first handshake of a server on a loaded machine
+		DialTimeout: testTimeout, // the first handshake can be slow on a busy host
 		TLS: &tls.Config{
 			MinVersion: tls.VersionTLS12, RootCAs: ca.pool(), ServerName: "zk.test",
 			Certificates: []tls.Certificate{ca.leaf(t, "client")},
@@ -117,13 +116,13 @@ func TestTLS(t *testing.T) {
 	await(t, updates, func(u dcs.Update) bool { return u.Err == nil && len(u.KVs) == 0 })
 
 	strange := newAuthority(t)
-	for says, change := range map[string]func(*zk.Config){
+	for wantText, change := range map[string]func(*zk.Config){
 		"certificate signed by unknown authority": func(c *zk.Config) { c.TLS.RootCAs = strange.pool() },
 		"valid for zk.test, not other.test":       func(c *zk.Config) { c.TLS.ServerName = "other.test" },
-		"no connection to ZooKeeper so far": func(c *zk.Config) {
+		"not connected to ZooKeeper": func(c *zk.Config) {
 			c.TLS.Certificates = []tls.Certificate{strange.leaf(t, "client")}
 		},
-		"no connection to ZooKeeper so": func(c *zk.Config) { c.TLS = nil },
+		"connected to ZooKeeper": func(c *zk.Config) { c.TLS = nil },
 	} {
 		wrong := cfg
 		wrong.TLS = cfg.TLS.Clone()
@@ -132,7 +131,7 @@ func TestTLS(t *testing.T) {
 		require.Eventually(t, func() bool {
 			_, err := refused.Get(within(t, time.Second), "/k")
 			require.ErrorIs(t, err, context.DeadlineExceeded)
-			return strings.Contains(err.Error(), says)
-		}, patience, time.Millisecond, says)
+			return strings.Contains(err.Error(), wantText)
+		}, testTimeout, time.Millisecond, wantText)
 	}
 }

@@ -11,25 +11,24 @@ import (
 )
 
 const (
-	// watchPatience is how long a look at the state may take before contact
-	// counts as lost.
-	watchPatience = 5 * time.Second
-	// Waits between attempts to regain contact, doubled each time.
+	// watchTimeout limits each read of a watch. After that, the watch reports a disconnection.
+	watchTimeout = 5 * time.Second
+	// Bounds of the exponential backoff between reconnection attempts.
 	minWatchWait = 50 * time.Millisecond
 	maxWatchWait = time.Second
 )
 
-// watch is one open watch: a goroutine that looks at the state, looks again
-// whenever something has changed, and begins anew on another connection.
+// watch is an open watch. Its goroutine lists the keys, lists them again after each change, and
+// starts over after a disconnection.
 type watch struct {
 	store  *Store
 	prefix string
-	// out holds one update. The goroutine alone sends and takes an unread
-	// older one out first, so that it never blocks and the latest wins.
+	// out buffers one update. Only the watch goroutine sends, and it replaces an unread update, so
+	// it never blocks.
 	out  chan dcs.Update
-	last []dcs.KV // delivered since contact was last regained, without the values
+	last []dcs.KV // last delivered state on this connection, without values
 	seen bool     // last is valid
-	lost bool     // the reader has been told that contact is lost
+	lost bool     // a disconnection has been reported to the reader
 }
 
 // Watch implements dcs.Store.
@@ -75,11 +74,11 @@ func (w *watch) run(ctx context.Context) {
 	}
 }
 
-// follow delivers the state and then every change of it, until the connection
-// is lost. It reports whether it got as far as following.
+// follow delivers the current state and then every change until the connection is lost. It reports
+// whether it delivered an initial state.
 func (w *watch) follow(ctx context.Context) (opened bool, err error) {
 	var l *link
-	err = w.patiently(ctx, func(ctx context.Context) (err error) {
+	err = w.withTimeout(ctx, func(ctx context.Context) (err error) {
 		l, err = w.store.upToDate(ctx)
 		return err
 	})
@@ -90,7 +89,7 @@ func (w *watch) follow(ctx context.Context) (opened bool, err error) {
 	defer l.mirror.follow(changed)()
 	for {
 		var kvs []dcs.KV
-		err := w.patiently(ctx, func(ctx context.Context) (err error) {
+		err := w.withTimeout(ctx, func(ctx context.Context) (err error) {
 			kvs, err = list(ctx, l.mirror, w.store.tree, w.prefix)
 			return err
 		})
@@ -102,16 +101,16 @@ func (w *watch) follow(ctx context.Context) (opened bool, err error) {
 		select {
 		case <-changed:
 		case <-l.ctx.Done():
-			return opened, l.why()
+			return opened, l.reason()
 		case <-ctx.Done():
 			return opened, ctx.Err()
 		}
 	}
 }
 
-// patiently does something that must not take long.
-func (w *watch) patiently(ctx context.Context, do func(context.Context) error) error {
-	ctx, cancel := timectx.With(ctx, w.store.cfg.Clock, watchPatience, "a look at a watched prefix")
+// withTimeout runs do with watchTimeout.
+func (w *watch) withTimeout(ctx context.Context, do func(context.Context) error) error {
+	ctx, cancel := timectx.With(ctx, w.store.cfg.Clock, watchTimeout, "reading a watched prefix")
 	defer cancel()
 	err := do(ctx)
 	if err != nil && ctx.Err() != nil {
@@ -120,7 +119,7 @@ func (w *watch) patiently(ctx context.Context, do func(context.Context) error) e
 	return err
 }
 
-// deliverState delivers what is not what was delivered last.
+// deliverState delivers kvs if it differs from the last delivered state.
 func (w *watch) deliverState(kvs []dcs.KV) {
 	if w.seen && slices.EqualFunc(w.last, kvs, sameWrite) {
 		return
@@ -131,21 +130,21 @@ func (w *watch) deliverState(kvs []dcs.KV) {
 	}
 	if w.lost {
 		w.lost = false
-		w.store.cfg.Logger.Info("watch has regained contact", "prefix", w.prefix)
+		w.store.cfg.Logger.Info("store watch reconnected", "prefix", w.prefix)
 	}
 	w.deliver(dcs.Update{KVs: kvs})
 }
 
 func sameWrite(a, b dcs.KV) bool { return a.Key == b.Key && a.Revision == b.Revision }
 
-// reportLoss tells the reader once for each loss of contact.
+// reportLoss reports each disconnection to the reader once.
 func (w *watch) reportLoss(err error) {
 	if w.lost {
 		return
 	}
 	w.lost, w.seen = true, false
-	err = fmt.Errorf("watch of %s: %w: %s", w.prefix, dcs.ErrUnavailable, err.Error())
-	w.store.cfg.Logger.Warn("watch has lost contact", "prefix", w.prefix, "error", err)
+	err = fmt.Errorf("watch %s: %w: %s", w.prefix, dcs.ErrUnavailable, err.Error())
+	w.store.cfg.Logger.Warn("store watch disconnected", "prefix", w.prefix, "error", err)
 	w.deliver(dcs.Update{Err: err})
 }
 

@@ -7,38 +7,37 @@ import (
 	"time"
 )
 
-// wire is one network connection as the client sees it. It learns what the
-// client does not tell, the session timeout that was granted, and can be taken
-// away from the client in ways of which a server does not complain.
+// wire is the network connection given to the client. It extracts the granted session timeout,
+// which the client does not expose. It can also be detached from the client without causing
+// warnings on the server.
 type wire struct {
-	net.Conn // to the peer, by TLS or not
+	net.Conn // possibly wrapped in TLS
 
-	raw net.Conn // under it
-	n   int      // counts the wires of a link, from 1 on
-	// opened is told of the server's answer to the client's request for a
-	// session, before the client is.
+	raw net.Conn // underlying TCP connection
+	n   int      // sequence number within the link, starting at 1
+	// opened is called with the server's connect response before the client sees it.
 	opened func(*wire)
 
 	mu    sync.Mutex
 	state wireState
-	asked bool // the request for a session has been written
+	asked bool // the connect request has been written
 
-	answer  []byte        // what has been read of the answer, until it is complete
-	session int64         // set when it is
-	timeout time.Duration // set when it is
+	answer  []byte        // partial connect response
+	session int64         // from the connect response
+	timeout time.Duration // from the connect response
 }
 
 type wireState int
 
 const (
-	shaking wireState = iota // the answer is not complete
+	handshaking wireState = iota // the connect response is incomplete
 	open
-	mute // nothing more goes out
-	cut  // taken away from the client, which thinks it has failed
+	mute // writes are discarded
+	cut  // detached from the client, which sees it as failed
 )
 
-// newWire bounds the handshake, for which the client would wait for several
-// times the session timeout. A socket knows no other clock than the real one.
+// newWire sets a handshake deadline, because the client would wait several times the session
+// timeout. Socket deadlines always use the real clock.
 func newWire(raw, conn net.Conn, handshake time.Duration, opened func(*wire)) (*wire, error) {
 	w := &wire{Conn: conn, raw: raw, opened: opened}
 	return w, conn.SetDeadline(time.Now().Add(handshake))
@@ -50,66 +49,65 @@ func (w *wire) Read(b []byte) (int, error) {
 		return 0, net.ErrClosed
 	}
 	n, err := w.Conn.Read(b)
-	if w.is(shaking) && w.learn(b[:n]) {
+	if w.is(handshaking) && w.parseResponse(b[:n]) {
 		w.opened(w)
 	}
 	return n, err
 }
 
-// learn collects the answer and reports whether it is complete now. It is a
-// frame: length, protocol, timeout in milliseconds, session, and more.
-func (w *wire) learn(b []byte) bool {
+// parseResponse accumulates the connect response and reports whether it is complete. The frame
+// starts with the length, protocol version, timeout in milliseconds and session ID.
+func (w *wire) parseResponse(b []byte) bool {
 	const upToSession = 4 + 4 + 4 + 8
 	w.answer = append(w.answer, b...)
 	if len(w.answer) < upToSession || len(w.answer) < 4+int(binary.BigEndian.Uint32(w.answer)) {
 		return false
 	}
 	w.timeout = time.Duration(binary.BigEndian.Uint32(w.answer[8:])) * time.Millisecond
-	w.session = int64(binary.BigEndian.Uint64(w.answer[12:])) //nolint:gosec // the bits of a session's id
+	w.session = int64(binary.BigEndian.Uint64(w.answer[12:])) //nolint:gosec // reinterprets the bits
 	w.answer = nil
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.state == shaking {
+	if w.state == handshaking {
 		w.state = open
-		_ = w.Conn.SetDeadline(time.Time{}) // a connection that has failed will say so
+		_ = w.Conn.SetDeadline(time.Time{}) // a broken connection fails on its next use
 	}
 	return true
 }
 
-// Write implements net.Conn. The client's request for a session lacks the flag
-// that says whether a member without a majority would do, which by now has been
-// part of it for ten years; servers complain. We add it: no.
+// Write implements net.Conn. The client's connect request lacks the read-only flag, which servers
+// warn about, so Write appends it as false.
 //
-// After that it never fails: that the connection has ended the client hears when it reads.
-// It answers a request whose write has failed, and again when it gives up what is open; a
-// caller that has asked for its credentials to be presented anew takes one answer, and the
-// client would wait for ever to be rid of the other.
+// Later writes never return an error, and the client learns of a broken connection when it reads.
+// After a failed write, the client would answer the request twice: once immediately and once when
+// it flushes pending requests. The code that resends credentials receives only one answer, so the
+// client would block forever on the second.
 func (w *wire) Write(b []byte) (int, error) {
 	if w.asked {
 		if w.is(mute) {
 			w.end()
 		} else if !w.is(cut) {
 			if _, err := w.Conn.Write(b); err != nil {
-				_ = w.Close() // it has failed
+				_ = w.Close() // the connection is broken
 			}
 		}
 		return len(b), nil
 	}
 	w.asked = true
 	request := append(make([]byte, 0, len(b)+1), b...)
-	binary.BigEndian.PutUint32(request, uint32(len(b)-4+1)) //nolint:gosec // a few bytes
+	binary.BigEndian.PutUint32(request, uint32(len(b)-4+1)) //nolint:gosec // the request is small
 	if _, err := w.Conn.Write(append(request, 0)); err != nil {
 		return 0, err
 	}
 	return len(b), nil
 }
 
-// SetReadDeadline implements net.Conn, for the client as long as it may.
+// SetReadDeadline implements net.Conn. It is ignored during the handshake and after cut.
 func (w *wire) SetReadDeadline(t time.Time) error {
 	return w.deadline(func() error { return w.Conn.SetReadDeadline(t) })
 }
 
-// SetWriteDeadline implements net.Conn, for the client as long as it may.
+// SetWriteDeadline implements net.Conn. It is ignored during the handshake and after cut.
 func (w *wire) SetWriteDeadline(t time.Time) error {
 	return w.deadline(func() error { return w.Conn.SetWriteDeadline(t) })
 }
@@ -117,13 +115,13 @@ func (w *wire) SetWriteDeadline(t time.Time) error {
 func (w *wire) deadline(set func() error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.state == shaking || w.state == cut {
+	if w.state == handshaking || w.state == cut {
 		return nil
 	}
 	return set()
 }
 
-// Close implements net.Conn, for the client. A wire that was cut stays open.
+// Close implements net.Conn. A detached wire stays open.
 func (w *wire) Close() error {
 	if w.is(cut) {
 		return nil
@@ -131,21 +129,21 @@ func (w *wire) Close() error {
 	return w.raw.Close()
 }
 
-// cut takes an open wire away from the client and reports true: the server does
-// not notice. It then has to be ended. Any other wire is ended at once.
+// cut detaches an open wire from the client without the server noticing, and returns true. The
+// caller must end it later. A wire in any other state is closed immediately.
 func (w *wire) cut() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.state != open {
-		_ = w.raw.Close() // no call waits for it
+		_ = w.raw.Close() // no call depends on it
 		return false
 	}
 	w.state = cut
-	_ = w.Conn.SetDeadline(time.Unix(1, 0)) // wakes who reads or writes
+	_ = w.Conn.SetDeadline(time.Unix(1, 0)) // wakes blocked readers and writers
 	return true
 }
 
-// mute lets nothing more out.
+// mute discards all further writes.
 func (w *wire) mute() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -154,7 +152,7 @@ func (w *wire) mute() {
 	}
 }
 
-// end closes the connection whatever state the wire is in.
+// end closes the connection in any state.
 func (w *wire) end() { _ = w.raw.Close() }
 
 func (w *wire) is(s wireState) bool {

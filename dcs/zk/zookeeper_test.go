@@ -20,12 +20,12 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// patience bounds waits for events that do come.
-const patience = 60 * time.Second
+// testTimeout limits waits for events that are expected to occur.
+const testTimeout = 60 * time.Second
 
 func await(t *testing.T, updates <-chan dcs.Update, want func(dcs.Update) bool) dcs.Update {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	for {
 		select {
@@ -35,12 +35,12 @@ func await(t *testing.T, updates <-chan dcs.Update, want func(dcs.Update) bool) 
 				return u
 			}
 		case <-ctx.Done():
-			require.NoError(t, ctx.Err(), "waiting for a watch")
+			require.NoError(t, ctx.Err(), "timed out waiting for a watch update")
 		}
 	}
 }
 
-// within makes a context for one request.
+// within returns a context with a timeout for one request.
 func within(t *testing.T, d time.Duration) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
@@ -52,7 +52,7 @@ type noLog struct{}
 
 func (noLog) Printf(string, ...any) {}
 
-// admin is the library's own client, for what an operator does.
+// admin returns a plain go-zookeeper client for administrative operations.
 func admin(t *testing.T, address string) *client.Conn {
 	t.Helper()
 	conn, events, err := client.Connect([]string{address}, 30*time.Second, client.WithLogger(noLog{}))
@@ -66,7 +66,7 @@ func admin(t *testing.T, address string) *client.Conn {
 	return conn
 }
 
-func TestServerRestartsUnderAStore(t *testing.T) {
+func TestServerRestart(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartZooKeeper(t)
 	s := open(t, zk.Config{Servers: []string{server.Address()}})
@@ -88,8 +88,8 @@ func TestServerRestartsUnderAStore(t *testing.T) {
 	require.NoError(t, server.Start(t.Context()))
 	u = await(t, updates, func(u dcs.Update) bool { return u.Err == nil })
 	require.Len(t, u.KVs, 1)
-	require.NoError(t, session.Renew(within(t, patience)), "the session has survived")
-	kv, err := s.Get(within(t, patience), "/k")
+	require.NoError(t, session.Renew(within(t, testTimeout)), "the session must survive the restart")
+	kv, err := s.Get(within(t, testTimeout), "/k")
 	require.NoError(t, err)
 	require.Equal(t, rev, kv.Created)
 	require.Equal(t, session.ID(), kv.Session)
@@ -99,7 +99,7 @@ func TestServerRestartsUnderAStore(t *testing.T) {
 	await(t, updates, func(u dcs.Update) bool { return len(u.KVs) == 1 && u.KVs[0].Revision == last })
 }
 
-func TestFrozenServerHangsNobody(t *testing.T) {
+func TestFrozenServer(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartZooKeeper(t)
 	s := open(t, zk.Config{Servers: []string{server.Address()}})
@@ -117,14 +117,14 @@ func TestFrozenServerHangsNobody(t *testing.T) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 
 	require.NoError(t, server.Resume())
-	require.NoError(t, session.Renew(within(t, patience)))
-	kv, err := s.Get(within(t, patience), "/k")
+	require.NoError(t, session.Renew(within(t, testTimeout)))
+	kv, err := s.Get(within(t, testTimeout), "/k")
 	require.NoError(t, err)
-	require.Equal(t, rev, kv.Revision, "the write did not get beyond looking")
+	require.Equal(t, rev, kv.Revision, "the commit must have stopped at its read")
 }
 
-// TestChroots shows that stores with different roots do not see each other, and
-// that names which ZooKeeper cannot have, or has itself, make no difference.
+// TestChroots verifies that stores with different roots are isolated, and that keys work even if
+// ZooKeeper disallows or reserves their names.
 func TestChroots(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartZooKeeper(t)
@@ -133,7 +133,7 @@ func TestChroots(t *testing.T) {
 		"/x/😀", "/x/y/\ufffd", "/x/%sessions/0x1",
 	}
 	slices.Sort(keys)
-	// The root of all sees what is in the others, so it comes first.
+	// The top-level root would see the keys of the others, so test it first.
 	for _, root := range []string{"", "/pghad", "/other/deep"} {
 		s := open(t, zk.Config{Servers: []string{server.Address()}, Chroot: root})
 		session, err := s.NewSession(t.Context(), time.Minute)
@@ -178,9 +178,9 @@ func TestChroots(t *testing.T) {
 	require.Equal(t, []string{":%3A", ":%3A:%3A", ":%EF%BF%BD", ":z"}, nodes)
 }
 
-// TestGuardsSeeThroughVersions writes a key so often that its node has the same
-// data version in two incarnations, which is all that ZooKeeper can check.
-func TestGuardsSeeThroughVersions(t *testing.T) {
+// TestGuardsDetectRecreation verifies that guards fail for a recreated key whose znode has the same
+// data version as before, which is all that ZooKeeper can check.
+func TestGuardsDetectRecreation(t *testing.T) {
 	t.Parallel()
 	cfg := onCommon(t)
 	s, conn := open(t, cfg), admin(t, cfg.Servers[0])
@@ -209,12 +209,12 @@ func TestGuardsSeeThroughVersions(t *testing.T) {
 	}
 	_, now, err := conn.Exists(cfg.Chroot + "/a/b")
 	require.NoError(t, err)
-	require.Equal(t, folder.Version+1, now.Version, "creations are counted, in the folder")
-	require.Equal(t, after.Czxid, now.Mzxid, "in the same transaction")
+	require.Equal(t, folder.Version+1, now.Version, "a creation must increment the folder version")
+	require.Equal(t, after.Czxid, now.Mzxid, "the folder must be updated in the same transaction")
 }
 
-// TestGuardsAndCreationsInOneFolder: creations of other keys in a folder disturb
-// what is known of a key, which must not make a guard fail that holds.
+// TestGuardsAndCreationsInOneFolder verifies that concurrently creating other keys in a folder does
+// not make a valid guard fail.
 func TestGuardsAndCreationsInOneFolder(t *testing.T) {
 	t.Parallel()
 	cfg := onCommon(t)
@@ -259,7 +259,7 @@ func TestDigest(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, session.Renew(t.Context()))
 	_, err = dcs.Put(t.Context(), open(t, cfg), "/a/l", nil)
-	require.NoError(t, err, "whoever knows the password may write")
+	require.NoError(t, err, "any client with the password can write")
 
 	want := client.DigestACL(client.PermAll, "ha", "secret")
 	conn := admin(t, server.Address())
@@ -324,7 +324,7 @@ func TestNegotiatedTTL(t *testing.T) {
 		8999 * time.Millisecond: 8999 * time.Millisecond,
 		9 * time.Second:         9 * time.Second,
 	} {
-		for stalled := true; stalled; { // on a machine that does, for the whole TTL
+		for stalled := true; stalled; { // retry if the host stalled for the whole TTL
 			sent := time.Now()
 			session, err := s.NewSession(t.Context(), asked)
 			require.NoError(t, err)
@@ -342,7 +342,7 @@ func TestNegotiatedTTL(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestNamesAreLookedUpAgain moves a server to another address.
+// TestNamesAreLookedUpAgain verifies that the store follows a server to a new address.
 func TestNamesAreLookedUpAgain(t *testing.T) {
 	t.Parallel()
 	old, now := testbed.StartZooKeeper(t), testbed.StartZooKeeper(t)
@@ -355,9 +355,8 @@ func TestNamesAreLookedUpAgain(t *testing.T) {
 		defer mu.Unlock()
 		at = to
 	}
-	// The name stands for a port here, which the resolver cannot say: it says
-	// which of the loopback addresses it is, and the servers are told apart by
-	// what they refuse.
+	// A resolver cannot return ports, so each server has its own name and port. The inactive
+	// server's name resolves to an address that refuses connections.
 	lookup := func(_ context.Context, host string) ([]string, error) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -367,7 +366,7 @@ func TestNamesAreLookedUpAgain(t *testing.T) {
 		case (host == "old.test") == (at == old):
 			return []string{"127.0.0.1"}, nil
 		default:
-			return []string{"127.0.0.2"}, nil // nobody listens there
+			return []string{"127.0.0.2"}, nil // nothing is listening there
 		}
 	}
 	port := func(s *testbed.ZooKeeperServer) string { return s.Address()[strings.LastIndexByte(s.Address(), ':'):] }
@@ -382,27 +381,27 @@ func TestNamesAreLookedUpAgain(t *testing.T) {
 
 	move(now)
 	require.NoError(t, old.Kill())
-	ctx := within(t, patience)
+	ctx := within(t, testTimeout)
 	_, err = s.Get(ctx, "/k")
 	for ; errors.Is(err, dcs.ErrUnavailable) && ctx.Err() == nil; _, err = s.Get(ctx, "/k") {
-		continue // that the old one is dead had not been noticed yet, or it was tried once more
+		continue // the old server's failure was not noticed yet, or it was retried
 	}
 	requireOnly(t, err, dcs.ErrNotFound)
 	await(t, updates, func(u dcs.Update) bool { return u.Err == nil && len(u.KVs) == 0 })
 }
 
-// TestLimitsOfAServer sends as much as a server takes, and more.
-func TestLimitsOfAServer(t *testing.T) {
+// TestServerLimits sends requests at and just above the server's size limit.
+func TestServerLimits(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartZooKeeper(t)
 	s := open(t, zk.Config{Servers: []string{server.Address()}})
-	// What the packet takes beside the value; see plan.size.
+	// Subtract the packet overhead; see plan.size.
 	most := zk.MaxPacket - (8 + 9) - (9 + 4 + len("/:k") + 4 + 4 + 8 + len("world") + 4 + len("anyone") + 4) - (9 + 4 + len("/") + 4 + 4)
 	_, err := dcs.Put(t.Context(), s, "/k", make([]byte, most+1))
 	requireOnly(t, err, dcs.ErrInvalid)
-	require.ErrorContains(t, err, "1048576 bytes, of which ZooKeeper takes at most 1048575")
-	for err = dcs.ErrAmbiguous; errors.Is(err, dcs.ErrAmbiguous); { // a loaded machine may take too long for it
-		_, err = dcs.Put(within(t, patience), s, "/k", make([]byte, most))
+	require.ErrorContains(t, err, "1048576 bytes exceeds ZooKeeper's limit of 1048575")
+	for err = dcs.ErrAmbiguous; errors.Is(err, dcs.ErrAmbiguous); { // may time out on a busy host
+		_, err = dcs.Put(within(t, testTimeout), s, "/k", make([]byte, most))
 	}
 	require.NoError(t, err)
 	kv, err := s.Get(t.Context(), "/k")
@@ -414,9 +413,9 @@ func TestLimitsOfAServer(t *testing.T) {
 	requireOnly(t, err, dcs.ErrConflict)
 }
 
-// TestRenewalsDisturbNobody renews a session all the time while keys are written
-// under it: no outcome is unknown, and no renewal fails.
-func TestRenewalsDisturbNobody(t *testing.T) {
+// TestRenewalsDoNotDisturbWrites renews a session continuously while keys are written in it, and
+// verifies that all writes and renewals succeed.
+func TestRenewalsDoNotDisturbWrites(t *testing.T) {
 	t.Parallel()
 	s := open(t, onCommon(t))
 	session, err := s.NewSession(t.Context(), time.Hour)
@@ -441,7 +440,7 @@ func TestRenewalsDisturbNobody(t *testing.T) {
 	require.NoError(t, errors.Join(errs[:]...))
 }
 
-// TestCloseUnderLoad closes stores whose calls are at every stage.
+// TestCloseUnderLoad closes stores while calls are in progress at every stage.
 func TestCloseUnderLoad(t *testing.T) {
 	t.Parallel()
 	cfg := onCommon(t)
@@ -469,13 +468,13 @@ func TestCloseUnderLoad(t *testing.T) {
 				}
 			})
 		}
-		require.Eventually(t, func() bool { return done.Load() > 50 }, patience, time.Millisecond)
+		require.Eventually(t, func() bool { return done.Load() > 50 }, testTimeout, time.Millisecond)
 		require.NoError(t, s.Close())
 		wg.Wait()
 	}
 }
 
-// TestCloseLeavesNoGoroutine is not parallel: it looks at all goroutines.
+// TestCloseLeavesNoGoroutine inspects all goroutines, so it cannot run in parallel.
 func TestCloseLeavesNoGoroutine(t *testing.T) {
 	server := testbed.StartZooKeeper(t)
 	for range 3 {
@@ -489,13 +488,13 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 		<-s.Watch(t.Context(), "/")
 		require.NoError(t, session.Close(t.Context()))
 		require.NoError(t, s.Close())
-		// The last goroutine only has to end.
-		require.Eventually(t, func() bool { return len(leftovers()) == 0 }, patience, time.Millisecond,
-			"left behind:\n%s", strings.Join(leftovers(), "\n\n"))
+		// The last goroutine may still be exiting.
+		require.Eventually(t, func() bool { return len(leftovers()) == 0 }, testTimeout, time.Millisecond,
+			"leaked goroutines:\n%s", strings.Join(leftovers(), "\n\n"))
 	}
 }
 
-// leftovers are the stacks of goroutines that belong to a store.
+// leftovers returns the stacks of the goroutines that belong to a store.
 func leftovers() []string {
 	stacks := make([]byte, 1<<20)
 	stacks = stacks[:runtime.Stack(stacks, true)]

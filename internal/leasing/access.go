@@ -8,36 +8,34 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Lease has the operations of a *lock.Lease that package ha alone needs.
+// Lease exposes the *lock.Lease operations that only package ha needs.
 type Lease interface {
-	// Remaining is how long the lease lasts if it is not renewed, by both clocks;
-	// zero if it has ended.
+	// Remaining returns the time until the lease expires on either clock, or zero if it has ended.
 	Remaining() time.Duration
-	// OnRenewal has f told of each renewal. f must not wait.
+	// OnRenewal registers f to be called after each renewal. f must not block.
 	OnRenewal(f func())
-	// Yield lets the next acquisition of the key by the same Locker take the place of
-	// a lease that has ended and was not released: what it protects goes on under the
-	// new one.
+	// Yield lets the same Locker's next acquisition of the key replace this ended, unreleased
+	// lease. The work that it protects continues under the new lease.
 	Yield()
-	// Discard gives up a lease that has ended and protects nothing. It does not wait
-	// for the store, as Release would.
+	// Discard abandons a lease that has ended and protects nothing. Unlike Release, it does not
+	// wait for the store.
 	Discard()
 }
 
-// Locker has the operations of a *lock.Locker that package ha alone needs.
+// Locker exposes the *lock.Locker operations that only package ha needs.
 type Locker interface {
 	Clocks() Clocks
 	Timing() Timing
 	Logger() *slog.Logger
-	// InForce is the session in force, "" if there is none.
+	// InForce returns the current valid session, or "" if there is none.
 	InForce() dcs.SessionID
-	// Lasting opens a session if none is in force, and returns for how long a lease
-	// under it would last if it were not renewed again.
+	// Lasting opens a session if necessary. The returned function reports how long a lease in that
+	// session would last without further renewals.
 	Lasting(ctx context.Context) (left func() time.Duration, err error)
 }
 
-// LeaseOf and LockerOf are set by package lock, whose types this package cannot
-// name. They take a *lock.Lease and a *lock.Locker.
+// LeaseOf and LockerOf take a *lock.Lease and a *lock.Locker. Package lock sets them, because this
+// package cannot import it.
 var (
 	LeaseOf  func(lease any) Lease
 	LockerOf func(locker any) Locker

@@ -6,27 +6,27 @@ import (
 	"github.com/benbjohnson/clock"
 )
 
-// Clocks measure time by a clock that stands still while the machine sleeps, and
-// by the time of day, which can be set back. Both functions are required.
+// Clocks combines a monotonic clock, which stops while the host is suspended, with the wall clock,
+// which can be set back. Both fields are required.
 type Clocks struct {
 	Clock clock.Clock
 	Wall  func() time.Time
 }
 
-// Instant is one moment by both clocks.
+// Instant is a point in time as read from both clocks.
 type Instant struct{ clock, wall time.Time }
 
-// Now is the present moment.
+// Now returns the current instant.
 func (c Clocks) Now() Instant { return Instant{clock: c.Clock.Now(), wall: c.Wall().Round(0)} }
 
-// Since is how much time has passed at most.
+// Since returns the time elapsed since past, using the greater value of the two clocks.
 func (c Clocks) Since(past Instant) time.Duration {
 	now := c.Now()
 	return max(now.clock.Sub(past.clock), now.wall.Sub(past.wall))
 }
 
-// After reports whether i is later than other by the clock.
+// After reports whether i is later than other on the monotonic clock.
 func (i Instant) After(other Instant) bool { return i.clock.After(other.clock) }
 
-// Add is the moment d after i, as the clock shows it.
+// Add returns the time d after i on the monotonic clock.
 func (i Instant) Add(d time.Duration) time.Time { return i.clock.Add(d) }

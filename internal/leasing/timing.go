@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The defaults of a Timing.
+// Default values for Timing.
 const (
 	DefaultTTL        = 10 * time.Second
 	DefaultRenewEvery = 3 * time.Second
@@ -15,18 +15,19 @@ const (
 	DefaultMaxDrift   = 0.01
 )
 
-// maxMaxDrift is far beyond any clock; more of it means percent were meant.
+// maxMaxDrift far exceeds the drift of any real clock. A larger value was probably meant as a
+// percentage.
 const maxMaxDrift = 0.2
 
-// Timing is how long a lease lasts and how often it is renewed. The fields are
-// those of lock.LockerConfig.
+// Timing defines the duration and renewal interval of a lease. The fields correspond to those of
+// lock.LockerConfig.
 type Timing struct {
 	TTL, RenewEvery, Margin, Request time.Duration
 	MaxDrift                         float64
 }
 
-// Defaults returns t with each zero field set to its default. Request becomes
-// shorter than its default where RenewEvery is.
+// Defaults returns t with each zero field set to its default. The default for Request is capped at
+// RenewEvery.
 func (t Timing) Defaults() Timing {
 	if t.Request == 0 && t.RenewEvery > 0 {
 		t.Request = min(DefaultRequest, t.RenewEvery)
@@ -57,8 +58,8 @@ func (t *Timing) fields() []field {
 	}
 }
 
-// Validate reports everything that is wrong with t, or nil. The errors name the
-// fields and show the arithmetic. A zero field is wrong: see Defaults.
+// Validate returns all problems with t. The errors name the fields and show the violated
+// constraint. Zero fields are invalid; call Defaults first.
 func (t Timing) Validate() error {
 	if err := t.ValidateFields(); err != nil {
 		return err
@@ -66,58 +67,57 @@ func (t Timing) Validate() error {
 	return errors.Join(t.ValidateLease(t.TTL), t.validateRequest())
 }
 
-// ValidateFields checks each field alone.
+// ValidateFields checks each field in isolation.
 func (t Timing) ValidateFields() error {
 	var errs []error
 	for _, f := range t.fields() {
 		errs = append(errs, Positive(f.name, *f.value))
 	}
 	if t.MaxDrift < 0 || t.MaxDrift > maxMaxDrift || t.MaxDrift != t.MaxDrift {
-		errs = append(errs, fmt.Errorf("max drift %g is not a fraction from 0 to %g: one percent is 0.01", t.MaxDrift, maxMaxDrift))
+		errs = append(errs, fmt.Errorf("max drift %g must be a fraction between 0 and %g (one percent is 0.01)", t.MaxDrift, maxMaxDrift))
 	}
 	return errors.Join(errs...)
 }
 
-// Positive checks a duration that has to be above zero.
+// Positive returns an error unless value is greater than zero.
 func Positive(name string, value time.Duration) error {
 	if value <= 0 {
-		return fmt.Errorf("%s %s is not positive", name, value)
+		return fmt.Errorf("%s must be positive, got %s", name, value)
 	}
 	return nil
 }
 
-// ValidateLease checks that two renewals fit into a lease of ttl, which is the
-// configured one or what a store has granted.
+// ValidateLease checks that two renewals fit into ttl, which is either the configured TTL or the
+// one that a store granted.
 func (t Timing) ValidateLease(ttl time.Duration) error {
 	need := t.Margin + 2*t.RenewEvery
 	if need >= ttl {
-		return fmt.Errorf("margin %s + 2 × renew %s = %s ≥ ttl %s: a lease would end before its second renewal; raise ttl above %s, or lower renew or margin",
+		return fmt.Errorf("margin %s + 2 × renew %s = %s ≥ ttl %s: a lease would expire before its second renewal; raise ttl above %s, or lower renew or margin",
 			t.Margin, t.RenewEvery, need, ttl, need)
 	}
-	if sure := t.sure(ttl); need >= sure {
-		return fmt.Errorf("margin %s + 2 × renew %s = %s ≥ %s, which is all that a ttl of %s is worth with clocks that drift by %g %%: raise ttl, or lower renew or margin",
-			t.Margin, t.RenewEvery, need, sure, ttl, 100*t.MaxDrift)
+	if safeTTL := t.safeTTL(ttl); need >= safeTTL {
+		return fmt.Errorf("margin %s + 2 × renew %s = %s ≥ %s, the usable part of ttl %s with a clock drift of %g %%: raise ttl, or lower renew or margin",
+			t.Margin, t.RenewEvery, need, safeTTL, ttl, 100*t.MaxDrift)
 	}
 	return nil
 }
 
 func (t Timing) validateRequest() error {
 	if t.Request > t.RenewEvery {
-		return fmt.Errorf("request %s > renew %s: one call that hangs would cost more than one renewal; lower request to at most %s",
+		return fmt.Errorf("request %s > renew %s: a hanging request would delay the next renewal; lower request to at most %s",
 			t.Request, t.RenewEvery, t.RenewEvery)
 	}
 	return nil
 }
 
-// sure is how much of ttl has surely not passed at the store while less than
-// that has passed here, both clocks being wrong by MaxDrift at most.
-func (t Timing) sure(ttl time.Duration) time.Duration {
+// safeTTL returns the local duration within which ttl cannot have elapsed in the store, if both
+// clocks drift by at most MaxDrift.
+func (t Timing) safeTTL(ttl time.Duration) time.Duration {
 	return time.Duration(float64(ttl) * (1 - t.MaxDrift) / (1 + t.MaxDrift))
 }
 
-// Window is how long a lease is in force, counted from before its renewal was
-// sent.
-func (t Timing) Window(ttl time.Duration) time.Duration { return t.sure(ttl) - t.Margin }
+// Window returns how long a lease is valid, measured from just before its renewal was sent.
+func (t Timing) Window(ttl time.Duration) time.Duration { return t.safeTTL(ttl) - t.Margin }
 
-// Doubt is what is left of a lease when its renewal is overdue.
+// Doubt returns the remaining lease time below which a renewal counts as overdue.
 func (t Timing) Doubt() time.Duration { return t.Window(t.TTL) - t.RenewEvery - t.Request/2 }

@@ -8,20 +8,21 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// snapshot is what a watch had delivered at one moment, told by two numbers: without a newer key, and with as many
-// keys, the store still holds the same.
+// snapshot summarizes the state that a watch has delivered. If no key is newer than revision and
+// the number of keys is the same, that state is still current.
 type snapshot struct {
 	watch    *watch
 	revision int64
 	keys     int
 }
 
-// compareWatches adds to a transaction that only looks whether what the open watches have delivered is all that there is. So a session's proof says as of
-// when they are true (dcs.Update.AsOf), and a node that is at rest need not read what it watches.
+// compareWatches extends a read-only transaction with checks of whether each open watch is up to
+// date. A session renewal can then set dcs.Update.AsOf, so an idle node does not need to read the
+// keys that it watches.
 func (s *Store) compareWatches(request *pb.TxnRequest) []snapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	request.Success = slices.Clip(request.Success) // shared with the other branch
+	request.Success = slices.Clip(request.Success) // the slice is shared with the Failure branch
 	var all []snapshot
 	for w := range s.streams {
 		w.mu.Lock()
@@ -36,7 +37,8 @@ func (s *Store) compareWatches(request *pb.TxnRequest) []snapshot {
 	return all
 }
 
-// confirm tells the watches whose state was found to be all that there is. The transaction was sent at asOf.
+// confirm notifies the watches that the response shows to be up to date. asOf is when the
+// transaction was sent.
 func confirm(all []snapshot, response *pb.TxnResponse, asOf time.Time) {
 	if !response.GetSucceeded() {
 		return
@@ -49,7 +51,7 @@ func confirm(all []snapshot, response *pb.TxnResponse, asOf time.Time) {
 	}
 }
 
-// confirm delivers the state again, which is true as of a moment.
+// confirm redelivers the state with a new AsOf time.
 func (w *watch) confirm(asOf time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
