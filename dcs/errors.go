@@ -33,4 +33,4 @@ var ErrDenied = fmt.Errorf("%w: access denied", ErrUnavailable)
 
 // ErrNewer indicates that a record has a newer format than this program supports. It is returned by
 // Record, not by the store.
-var ErrNewer = errors.New("record format is too new")
+var ErrNewer = errors.New("record of a newer format")

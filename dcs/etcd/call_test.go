@@ -286,7 +286,7 @@ func TestErrorHints(t *testing.T) {
 	t.Parallel()
 	for answer, want := range map[error]string{
 		rpctypes.ErrGRPCNoSpace:          "compact and defragment",
-		rpctypes.ErrGRPCPermissionDenied: "grant a role",
+		rpctypes.ErrGRPCPermissionDenied: "grant the user",
 		rpctypes.ErrGRPCAuthFailed:       "check the user name",
 		rpctypes.ErrGRPCUserEmpty:        "configure a user name",
 		rpctypes.ErrGRPCRequestTooLarge:  "the request had 3 bytes of keys and values in 1 operations and 0 conditions, and the client's limits are 1572864 bytes and 128 operations",

@@ -107,7 +107,7 @@ func TestOthers(t *testing.T) {
 	replace("edited by hand")
 	_, err = orders.Get(t.Context(), "/k")
 	require.ErrorIs(t, err, dcs.ErrUnavailable)
-	require.ErrorContains(t, err, "ConfigMap default/service.orders cannot be read: ")
+	require.ErrorContains(t, err, "could not decode ConfigMap default/service.orders: ")
 	_, err = dcs.Put(t.Context(), orders, "/k", []byte("never"))
 	require.ErrorIs(t, err, dcs.ErrUnavailable)
 	replace(object.Data["state"])

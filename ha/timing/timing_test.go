@@ -35,8 +35,8 @@ func TestTimingValidate(t *testing.T) {
 		{"request", timing.Timing{Request: 4 * time.Second}, "request 4s > renew 3s"},
 		{"observe", timing.Timing{Observe: 10 * time.Second}, "observe 10s ≥ ttl 10s"},
 		{"election", timing.Timing{ElectionTimeout: 5 * time.Second}, "observe 1s + 2 × request 2s = 5s ≥ election timeout 5s"},
-		{"negative", timing.Timing{RemovalDelay: -1}, "removal delay -1ns is not positive"},
-		{"percent", timing.Timing{MaxDrift: 1}, "max drift 1 is not a fraction"},
+		{"negative", timing.Timing{RemovalDelay: -1}, "removal delay must be positive, got -1ns"},
+		{"percent", timing.Timing{MaxDrift: 1}, "max drift 1 must be a fraction"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()

@@ -74,7 +74,7 @@ In mode async a failover may lose commits that were acknowledged.
 		"--set mode":                           `pghad: --set "mode" is not KEY=VALUE; see pghad --help`,
 		"--set node=b":                         "--set: node: is not cluster-wide; set it in the file of each node",
 		"--unset ttl":                          "--unset: ttl: unknown key; did you mean timing.ttl?",
-		"--set timing.ttl=7s":                  "--set: timing: margin 2s + 2 × renew 3s = 8s ≥ ttl 7s: a lease would end before its second renewal; raise ttl above 8s, or lower renew or margin",
+		"--set timing.ttl=7s":                  "--set: timing: margin 2s + 2 × renew 3s = 8s ≥ ttl 7s: a lease would expire before its second renewal; raise ttl above 8s, or lower renew or margin",
 		"--set postgres.parameters.fsync=off":  "--set: postgres.parameters: fsync = off: must be on: a crash would lose acknowledged commits",
 		"--set postgres.rejoin.attempts=0":     "--set: postgres.rejoin.attempts: 0 permits no copy at all; write a number above zero",
 		"--replace /nowhere/x.yaml":            "pghad: --replace: open /nowhere/x.yaml: no such file or directory; see pghad --help",

@@ -38,7 +38,7 @@ func TestExitCode(t *testing.T) {
 		{fmt.Errorf("load: %w", problem), ExitUsage, "f:1:2: k: is wrong\n"},
 		{fmt.Errorf("node a: %w: hands off", ha.ErrForeignData), ExitUsage, "pghad: node a: data directory of another cluster: hands off\n"},
 		{fmt.Errorf("write: %w", dcs.ErrAmbiguous), ExitUnknown, "pghad: write: outcome unknown\n"},
-		{fmt.Errorf("write: %w", dcs.ErrConflict), ExitRefused, "pghad: write: guard did not hold\n"},
+		{fmt.Errorf("write: %w", dcs.ErrConflict), ExitRefused, "pghad: write: transaction condition failed\n"},
 		{fmt.Errorf("read: %w", dcs.ErrUnavailable), ExitFailed, "pghad: read: store unavailable\n"},
 		{fmt.Errorf("switchover %w: maintenance", admin.ErrRefused), ExitRefused, "pghad: switchover refused: maintenance\n"},
 		{fmt.Errorf("write: %w: %w", dcs.ErrAmbiguous, admin.ErrRefused), ExitUnknown, "pghad: write: outcome unknown: refused\n"},

@@ -62,15 +62,15 @@ func TestStoreThatCannotBeUsed(t *testing.T) {
 		want string
 	}{
 		{"etcd that nobody runs", nil, "connect: connection refused"},
-		{"etcd with a wrong password", append(user("root", "wrong"), "PGHAD_DCS_ENDPOINTS="+etcd.Endpoints()[0]), "check the user name and the password"},
-		{"etcd without a user", []string{"PGHAD_DCS_ENDPOINTS=" + etcd.Endpoints()[0]}, "configure a user name and a password"},
+		{"etcd with a wrong password", append(user("root", "wrong"), "PGHAD_DCS_ENDPOINTS="+etcd.Endpoints()[0]), "check the user name"},
+		{"etcd without a user", []string{"PGHAD_DCS_ENDPOINTS=" + etcd.Endpoints()[0]}, "configure a user name and password"},
 		{"ZooKeeper that nobody runs", []string{"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=127.0.0.1:1"}, "connect: connection refused"},
 		{
 			"ZooKeeper with a wrong password", append(append(at(zookeeper), user("pghad", "wrong")...), "PGHAD_DCS_CHROOT=/ours"),
-			"check the user name and the password, and to whom the ACLs of the nodes permit what",
+			"check the user name, the password and the ACLs",
 		},
-		{"ZooKeeper without a user", append(at(zookeeper), "PGHAD_DCS_CHROOT=/ours"), "check the user name and the password"},
-		{"etcd in place of ZooKeeper", []string{"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=" + etcd.Address()}, "no connection to ZooKeeper so far"},
+		{"ZooKeeper without a user", append(at(zookeeper), "PGHAD_DCS_CHROOT=/ours"), "check the user name"},
+		{"etcd in place of ZooKeeper", []string{"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=" + etcd.Address()}, "not connected to ZooKeeper"},
 		{"ZooKeeper in place of etcd", []string{"PGHAD_DCS_ENDPOINTS=http://" + zookeeper.Address()}, "error reading server preface"},
 	}
 	for _, tt := range tests {
@@ -129,7 +129,7 @@ func TestStoreThatRefusesWrites(t *testing.T) {
 	require.ErrorIs(t, err, ErrStoreAway)
 	refused := remarks[len(remarks)-1].String()
 	require.Contains(t, refused, "refuses this node: ")
-	require.Contains(t, refused, "grant a role of the user to read and write the prefix of the cluster's keys")
+	require.Contains(t, refused, "grant the user read and write access")
 
 	var log testlog.Buffer
 	running, stop := context.WithCancel(t.Context())
@@ -175,8 +175,8 @@ func TestSessionThatTheStoreDoesNotGrant(t *testing.T) {
 		return []string{"PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=" + s.Address(), "PGHAD_TIMING_TTL=10s", patient}
 	}
 	_, _, err := look(t, load(t, t.TempDir(), env(short)...))
-	require.EqualError(t, err, "PGHAD_TIMING_TTL: timing.ttl: the store refuses it: session with a ttl of 10s, of which the ensemble grants at most 8s "+
-		"(its maxSessionTimeout); lower it, or raise the limit on every server")
+	require.EqualError(t, err, "PGHAD_TIMING_TTL: timing.ttl: the store refuses it: session ttl 10s is too long: the ensemble grants at most 8s "+
+		"(maxSessionTimeout); lower it, or raise the limit on every server")
 	remarks, storeErr, err := look(t, load(t, t.TempDir(), env(long)...))
 	require.NoError(t, err)
 	require.Empty(t, storeErr)
@@ -254,5 +254,5 @@ func TestStoreOfAConfigurationThatIsRefused(t *testing.T) {
 	t.Parallel()
 	cfg := load(t, t.TempDir(), "PGHAD_DCS_TYPE=zookeeper", "PGHAD_DCS_ENDPOINTS=127.0.0.1:1", "PGHAD_DCS_CHROOT=/\U0001f600")
 	_, err := OpenStore(t.Context(), cfg, quiet)
-	require.EqualError(t, err, "dcs: chroot \"/\U0001f600\" has a character at byte 1 that ZooKeeper cannot have in a path")
+	require.EqualError(t, err, "dcs: chroot \"/\U0001f600\" has a character at byte 1 that ZooKeeper does not allow in a path")
 }
