@@ -1,8 +1,9 @@
-// Package consul keeps a dcs.Store in one key of Consul's KV store, which is replaced by check-and-set.
+// Package consul implements dcs.Store on a single key in Consul's KV store, which is updated by
+// check-and-set.
 //
-// Consul has sessions and transactions of its own. They hold the contract of package dcs less well than one key
-// does: a session lives for 10 s at least and up to twice its TTL, a lock that was lost is blocked for a while, and a transaction has
-// 64 operations at most. So package object makes the sessions.
+// Consul's own sessions and transactions fit the dcs contract poorly: a session lasts at least 10 s
+// and up to twice its TTL, a lost lock is blocked for a delay, and a transaction is limited to 64
+// operations. Sessions are therefore implemented by package object.
 package consul
 
 import (
@@ -28,37 +29,39 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Config says where Consul is. Key is required.
+// Config configures a Store. Key is required.
 type Config struct {
-	// Endpoints are addresses of agents, like http://127.0.0.1:8500, which is the default.
+	// Endpoints lists the URLs of Consul agents. The default is http://127.0.0.1:8500.
 	Endpoints []string
-	// Key holds the state of one cluster: like service/orders.
+	// Key is the key that holds the state of one cluster, such as service/orders.
 	Key string
-	// Token, if not nil, is asked for the ACL token before each request. It needs the right key:write on Key.
+	// Token, if set, supplies the ACL token for each request. The token needs key:write permission
+	// on Key.
 	Token        func() (string, error)
-	Datacenter   string // "": that of the agent
+	Datacenter   string // defaults to the agent's datacenter
 	TLS          *tls.Config
 	CurrentRoots func() (*x509.CertPool, error)
 
-	Clock clock.Clock // nil: the real one
+	Clock clock.Clock // defaults to the real clock
 }
 
 const (
-	// maxSize is what Consul takes for a value.
-	maxSize = 384 << 10 // 512 KiB, of which a value in base64 takes four thirds
-	// waitFor is how long Consul keeps a question open. Until then a client does not notice that Consul's data was set back.
+	// maxSize is the largest value that fits in a Consul transaction.
+	maxSize = 384 << 10 // 512 KiB after base64 encoding
+	// waitFor is the duration of a blocking query. A client may not notice a rollback of Consul's
+	// data for that long.
 	waitFor = 30 * time.Second
-	// late is how much later than that an answer may come: Consul adds a sixteenth.
-	late = 10 * time.Second
+	// waitSlack is the extra time allowed for the response. Consul adds up to waitFor/16.
+	waitSlack = 10 * time.Second
 )
 
-// Store is a dcs.Store in Consul.
+// Store implements dcs.Store on Consul.
 type Store struct {
 	*object.Store
 	key *key
 }
 
-// Open makes a store. It asks Consul for nothing yet.
+// Open returns a Store. It does not contact Consul.
 func Open(cfg Config) (*Store, error) {
 	if len(cfg.Endpoints) == 0 {
 		cfg.Endpoints = []string{"http://127.0.0.1:8500"}
@@ -75,7 +78,7 @@ func Open(cfg Config) (*Store, error) {
 		cfg.Clock = clock.New()
 	}
 	k := &key{client: client, cfg: cfg, name: name, path: "/v1/kv/" + (&url.URL{Path: name}).EscapedPath()}
-	store, err := object.Open(object.Config{Object: k, Name: "key " + name + " of Consul", MaxSize: maxSize, Compress: true, Clock: cfg.Clock})
+	store, err := object.Open(object.Config{Object: k, Name: "key " + name + " in Consul", MaxSize: maxSize, Compress: true, Clock: cfg.Clock})
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +91,8 @@ func (s *Store) Close() error {
 	return s.Store.Close()
 }
 
-// key is the object. Its version is Consul's ModifyIndex, which only grows, also when the key was deleted.
+// key implements object.Object. Its version is Consul's ModifyIndex, which always increases, even
+// across deletion.
 type key struct {
 	client *web.Client
 	cfg    Config
@@ -96,13 +100,13 @@ type key struct {
 	path   string
 }
 
-// ask asks Consul with the token of this moment.
-func (k *key) ask(ctx context.Context, method, path string, query url.Values, body []byte) (web.Answer, error) {
+// request sends a request with the current token.
+func (k *key) request(ctx context.Context, method, path string, query url.Values, body []byte) (web.Answer, error) {
 	header := http.Header{}
 	if k.cfg.Token != nil {
 		token, err := k.cfg.Token()
 		if err != nil {
-			return web.Answer{}, fmt.Errorf("%w: token: %w", dcs.ErrUnavailable, err)
+			return web.Answer{}, fmt.Errorf("%w: get ACL token: %w", dcs.ErrUnavailable, err)
 		}
 		header.Set("X-Consul-Token", token)
 	}
@@ -112,8 +116,8 @@ func (k *key) ask(ctx context.Context, method, path string, query url.Values, bo
 	return k.client.Do(ctx, web.Request{Method: method, Path: path + "?" + query.Encode(), Header: header, Body: body})
 }
 
-// found is a value, as Consul tells it.
-type found struct {
+// kvPair is an entry in a Consul KV response.
+type kvPair struct {
 	Value       string `json:"Value"`
 	ModifyIndex uint64 `json:"ModifyIndex"`
 }
@@ -126,10 +130,10 @@ func (k *key) Read(ctx context.Context) (object.Version, []byte, error) {
 	return now, content, err
 }
 
-// get asks for the key. index is what a question that waits for a change has to name.
+// get reads the key. index is the value to pass to the next blocking query.
 func (k *key) get(ctx context.Context, query url.Values) (now object.Version, content []byte, index string, err error) {
 	query.Set("consistent", "")
-	answer, err := k.ask(ctx, http.MethodGet, k.path, query, nil)
+	answer, err := k.request(ctx, http.MethodGet, k.path, query, nil)
 	index = answer.Header.Get("X-Consul-Index")
 	switch {
 	case err != nil:
@@ -139,17 +143,17 @@ func (k *key) get(ctx context.Context, query url.Values) (now object.Version, co
 	case answer.Status != http.StatusOK:
 		return "", nil, "", answer.Refusal()
 	}
-	var all []found
+	var all []kvPair
 	if err := json.Unmarshal(answer.Body, &all); err != nil || len(all) != 1 {
-		return "", nil, "", fmt.Errorf("%w: what answers is no Consul: %.100q", dcs.ErrUnavailable, answer.Body)
+		return "", nil, "", fmt.Errorf("%w: the server does not appear to be Consul: %.100q", dcs.ErrUnavailable, answer.Body)
 	}
 	if content, err = base64.StdEncoding.DecodeString(all[0].Value); err != nil {
-		return "", nil, "", fmt.Errorf("%w: value: %w", dcs.ErrUnavailable, err)
+		return "", nil, "", fmt.Errorf("%w: decode value: %w", dcs.ErrUnavailable, err)
 	}
 	return version(all[0].ModifyIndex), content, index, nil
 }
 
-// Wait implements object.Waiter by a question that Consul answers when the key has changed.
+// Wait implements object.Waiter with blocking queries.
 func (k *key) Wait(ctx context.Context, known object.Version) (object.Version, []byte, error) {
 	index := string(known)
 	for {
@@ -158,7 +162,7 @@ func (k *key) Wait(ctx context.Context, known object.Version) (object.Version, [
 			query.Set("index", index)
 			query.Set("wait", waitFor.String())
 		}
-		asked, cancel := timectx.With(ctx, k.cfg.Clock, waitFor+late, "a question to Consul that waits")
+		asked, cancel := timectx.With(ctx, k.cfg.Clock, waitFor+waitSlack, "a blocking query to Consul")
 		now, content, next, err := k.get(asked, query)
 		cancel()
 		if err != nil || now != known {
@@ -168,54 +172,55 @@ func (k *key) Wait(ctx context.Context, known object.Version) (object.Version, [
 	}
 }
 
-// Replace implements object.Object by a transaction: that tells the new version.
+// Replace implements object.Object. It uses a transaction, because that returns the new version.
 func (k *key) Replace(ctx context.Context, old object.Version, content []byte) (object.Version, error) {
-	index, err := strconv.ParseUint(cmp.Or(string(old), "0"), 10, 64) // 0: there is none
+	index, err := strconv.ParseUint(cmp.Or(string(old), "0"), 10, 64) // 0 means that the key must not exist
 	if err != nil {
 		return "", fmt.Errorf("%w: version %q", dcs.ErrInvalid, old)
 	}
 	body, err := json.Marshal([]any{map[string]any{"KV": map[string]any{
-		"Verb": "cas", "Key": k.name, "Index": index, "Value": content, // in base64, as Consul wants it
+		"Verb": "cas", "Key": k.name, "Index": index, "Value": content, // encoded as base64, as Consul requires
 	}}})
 	if err != nil {
 		return "", fmt.Errorf("%w: %w", dcs.ErrInvalid, err)
 	}
-	answer, err := k.ask(ctx, http.MethodPut, "/v1/txn", url.Values{}, body)
+	answer, err := k.request(ctx, http.MethodPut, "/v1/txn", url.Values{}, body)
 	switch {
 	case err != nil:
 		return "", err
 	case answer.Status == http.StatusConflict:
 		return "", refusal(answer)
 	case answer.Status != http.StatusOK:
-		// The words of Consul's own limits, which are looked at before the request is.
+		// Consul checks its rate limits before it processes a request.
 		answer.NothingDone = bytes.HasPrefix(answer.Body, []byte("rate limit exceeded"))
 		return "", answer.Refusal()
 	}
 	var written struct {
 		Results []struct {
-			KV found `json:"KV"`
+			KV kvPair `json:"KV"`
 		} `json:"Results"`
 	}
 	if err := json.Unmarshal(answer.Body, &written); err != nil || len(written.Results) != 1 {
-		return "", nil //nolint:nilerr // it is written; a read will show its version
+		return "", nil //nolint:nilerr // the write succeeded, and a read will return its version
 	}
 	return version(written.Results[0].KV.ModifyIndex), nil
 }
 
-// refusal says why Consul has rolled a transaction back: the key has changed, or the token may not write it.
+// refusal returns the error for a transaction that Consul rolled back, either because the key
+// changed or because the token may not write it.
 func refusal(answer web.Answer) error {
-	var said struct {
+	var parsed struct {
 		Errors []struct {
 			What string `json:"What"`
 		} `json:"Errors"`
 	}
-	if json.Unmarshal(answer.Body, &said) != nil || len(said.Errors) == 0 || strings.Contains(said.Errors[0].What, "index is stale") {
-		return fmt.Errorf("it is another one by now: %w", dcs.ErrConflict)
+	if json.Unmarshal(answer.Body, &parsed) != nil || len(parsed.Errors) == 0 || strings.Contains(parsed.Errors[0].What, "index is stale") {
+		return fmt.Errorf("the key was modified concurrently: %w", dcs.ErrConflict)
 	}
-	answer.Body = []byte(said.Errors[0].What)
-	if strings.Contains(said.Errors[0].What, "ermission denied") {
+	answer.Body = []byte(parsed.Errors[0].What)
+	if strings.Contains(parsed.Errors[0].What, "ermission denied") {
 		answer.Status = http.StatusForbidden
-		answer.Body = append(answer.Body, "; the token needs the policy write for the keys of the cluster, and for sessions"...)
+		answer.Body = append(answer.Body, "; the token needs write permission on the cluster's keys and on sessions"...)
 	}
 	return answer.Refusal()
 }

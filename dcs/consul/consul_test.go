@@ -21,7 +21,7 @@ func TestConformance(t *testing.T) {
 	storetest.Run(t, testbed.StartStore(t, testbed.StoreConfig{Kind: testbed.StoreConsul}))
 }
 
-// TestRefused: a wrong token, and what is no Consul, say so.
+// TestRefused verifies the errors for a missing token and an invalid configuration.
 func TestRefused(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")
@@ -38,7 +38,7 @@ func TestRefused(t *testing.T) {
 	require.ErrorIs(t, err, dcs.ErrInvalid)
 }
 
-// TestRefusals: what Consul refuses is told from what it cannot do now.
+// TestRefusals verifies that permanent rejections are distinguished from transient ones.
 func TestRefusals(t *testing.T) {
 	t.Parallel()
 	const mayNotWrite = `rpc error making call: Permission denied: token with AccessorID '1' lacks permission 'key:write' on \"service/orders\"`
@@ -61,11 +61,11 @@ func TestRefusals(t *testing.T) {
 		"throttled by the leader": storetest.Refuse(
 			http.StatusServiceUnavailable, "rate limit exceeded for operation that can only be performed by the leader, try again later", dcs.ErrUnavailable, "only be performed by the leader",
 		),
-		"full quota":   storetest.Refuse(http.StatusRequestEntityTooLarge, "Request body(600000 bytes) too large, max size: 524288 bytes.", dcs.ErrDenied, "too large, max size: 524288 bytes."),
-		"wrong rights": storetest.Refuse(http.StatusForbidden, mayNotWrite, dcs.ErrDenied, "lacks permission 'key:write'"),
+		"quota exceeded":    storetest.Refuse(http.StatusRequestEntityTooLarge, "Request body(600000 bytes) too large, max size: 524288 bytes.", dcs.ErrDenied, "too large, max size: 524288 bytes."),
+		"permission denied": storetest.Refuse(http.StatusForbidden, mayNotWrite, dcs.ErrDenied, "lacks permission 'key:write'"),
 	})
 
-	// A transaction that a token may not carry out has the status of a conflict.
+	// Consul returns status 409 (conflict) for a transaction that the token may not run.
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
 			w.Header().Set("X-Consul-Index", "1")

@@ -19,7 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// flawed is a Store of which some methods are replaced.
+// flawed is a Store with some methods overridden.
 type flawed struct {
 	dcs.Store
 
@@ -73,7 +73,7 @@ func (f *flawed) Close() error {
 	return f.Store.Close()
 }
 
-// flawedSession is a Session of which some methods are replaced.
+// flawedSession is a Session with some methods overridden.
 type flawedSession struct {
 	dcs.Session
 
@@ -100,15 +100,15 @@ func (s *flawedSession) Close(ctx context.Context) error {
 	return s.Session.Close(ctx)
 }
 
-// boaster is a Session that claims to prove guards.
-type boaster struct{ dcs.Session }
+// fakeProver is a Session whose RenewIf ignores the guards.
+type fakeProver struct{ dcs.Session }
 
-func (b boaster) RenewIf(ctx context.Context, _ []dcs.Guard) error { return b.Renew(ctx) }
+func (b fakeProver) RenewIf(ctx context.Context, _ []dcs.Guard) error { return b.Renew(ctx) }
 
-// planter makes the defective connection of one client.
+// planter wraps a client's connection with a defect.
 type planter = func(c *cluster, client string, s dcs.Store) dcs.Store
 
-// in makes a planter out of what is replaced.
+// in returns a planter that overrides Store methods.
 func in(replace func(f *flawed)) planter {
 	return func(_ *cluster, _ string, s dcs.Store) dcs.Store {
 		f := &flawed{Store: s}
@@ -117,7 +117,7 @@ func in(replace func(f *flawed)) planter {
 	}
 }
 
-// inSession makes a planter out of what is replaced in each session.
+// inSession returns a planter that overrides the methods of each session.
 func inSession(replace func(s *flawedSession)) planter {
 	return in(func(f *flawed) {
 		f.newSession = func(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
@@ -132,7 +132,7 @@ func inSession(replace func(s *flawedSession)) planter {
 	})
 }
 
-// inTxn makes a planter out of what becomes of each transaction.
+// inTxn returns a planter that modifies each transaction.
 func inTxn(change func(ctx context.Context, s dcs.Store, txn dcs.Txn) dcs.Txn) planter {
 	return in(func(f *flawed) {
 		f.commit = func(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
@@ -145,8 +145,7 @@ func inTxn(change func(ctx context.Context, s dcs.Store, txn dcs.Txn) dcs.Txn) p
 	})
 }
 
-// inErrors makes a planter out of what commits, renewals and the ends of
-// sessions say when they fail.
+// inErrors returns a planter that rewrites the errors of commits and session calls.
 func inErrors(reword func(error) error) planter {
 	return in(func(f *flawed) {
 		say := func(err error) error {
@@ -172,7 +171,7 @@ func inErrors(reword func(error) error) planter {
 	})
 }
 
-// inReads makes a planter out of what becomes of each key that is read.
+// inReads returns a planter that modifies each key that is read.
 func inReads(change func(dcs.KV) dcs.KV) planter {
 	return in(func(f *flawed) {
 		f.get = func(ctx context.Context, key string) (dcs.KV, error) {
@@ -192,13 +191,13 @@ func inReads(change func(dcs.KV) dcs.KV) planter {
 	})
 }
 
-// inWatch makes a planter out of what is delivered for each update; nil is
-// nothing. The function is made anew for each watch.
+// inWatch returns a planter that replaces each update with zero or more updates. relay is called
+// once per watch.
 func inWatch(relay func(c *cluster) func(dcs.Update) []dcs.Update) planter {
 	return func(c *cluster, _ string, s dcs.Store) dcs.Store {
 		f := &flawed{Store: s}
 		f.watch = func(ctx context.Context, prefix string) <-chan dcs.Update {
-			out := make(chan dcs.Update, 1000) // more than any case brings
+			out := make(chan dcs.Update, 1000) // more than any case produces
 			change := relay(c)
 			go func() {
 				defer close(out)
@@ -218,7 +217,7 @@ func is(err error, targets ...error) bool {
 	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
-// defects are all of them.
+// defects returns all defects.
 func defects() []defect {
 	return slices.Concat(storeDefects, watchDefects, sessionDefects, faultDefects, lockDefects)
 }
@@ -245,7 +244,7 @@ var storeDefects = []defect{
 		found: []string{"Store/GetAfterCommit", "Store/ValuesAreCopied"},
 	},
 	{
-		name: "absent is an empty value",
+		name: "a missing key is an empty value",
 		plant: in(func(f *flawed) {
 			f.get = func(ctx context.Context, key string) (dcs.KV, error) {
 				kv, err := f.Store.Get(ctx, key)
@@ -258,7 +257,7 @@ var storeDefects = []defect{
 		found: []string{"Store/GetAbsentIsNotFound"},
 	},
 	{
-		name: "a prefix is a folder",
+		name: "a prefix is treated as a directory",
 		plant: in(func(f *flawed) {
 			folder := func(prefix string) string { return strings.TrimSuffix(prefix, "/") + "/" }
 			f.list = func(ctx context.Context, prefix string) ([]dcs.KV, error) { return f.Store.List(ctx, folder(prefix)) }
@@ -266,7 +265,7 @@ var storeDefects = []defect{
 		found: []string{"Store/ListSortedAndPrefixExact"},
 	},
 	{
-		name: "an empty folder is not found",
+		name: "an empty list returns ErrNotFound",
 		plant: in(func(f *flawed) {
 			f.list = func(ctx context.Context, prefix string) ([]dcs.KV, error) {
 				kvs, err := f.Store.List(ctx, prefix)
@@ -276,7 +275,7 @@ var storeDefects = []defect{
 				return kvs, err
 			}
 		}),
-		found: []string{"Store/ListOfNothing"},
+		found: []string{"Store/ListEmpty"},
 	},
 	{
 		name: "a list has at most 100 keys",
@@ -289,7 +288,7 @@ var storeDefects = []defect{
 		found: []string{"Store/ListOfMany"},
 	},
 	{
-		name: "a list ends where something vanishes while it is read",
+		name: "a concurrent deletion truncates a list",
 		plant: in(func(f *flawed) {
 			f.list = func(ctx context.Context, prefix string) ([]dcs.KV, error) {
 				kvs, err := f.Store.List(ctx, prefix)
@@ -306,10 +305,10 @@ var storeDefects = []defect{
 				return f.Store.Commit(ctx, txn)
 			}
 		}),
-		found: []string{"Store/ListMissesNothingThatStays"},
+		found: []string{"Store/ListIncludesStableKeys"},
 	},
 	{
-		name: "a key makes the folders above it",
+		name: "a write creates parent keys",
 		plant: inTxn(func(ctx context.Context, s dcs.Store, txn dcs.Txn) dcs.Txn {
 			for _, op := range txn.Then {
 				above := op.Key[:strings.LastIndex(op.Key, "/")]
@@ -322,7 +321,7 @@ var storeDefects = []defect{
 		found: []string{"Store/KeyWithValueAndChildren"},
 	},
 	{
-		name: "guards are checked before, not while writing",
+		name: "guards are not checked atomically with the write",
 		plant: in(func(f *flawed) {
 			f.commit = func(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 				if txn.Validate() != nil || len(txn.If) == 0 || len(txn.Then) == 0 {
@@ -338,9 +337,9 @@ var storeDefects = []defect{
 		found: []string{"Store/CreateIfAbsent", "Store/ConcurrentSwapsLoseNothing"},
 	},
 	{
-		name:  "a guard sees the version of the data only",
+		name:  "guards compare only the data version",
 		plant: guardByVersion,
-		found: []string{"Store/CASDetectsRecreate", "Store/GuardedDeleteKeepsAnotherIncarnation"},
+		found: []string{"Store/CASDetectsRecreate", "Store/GuardedDeleteKeepsRecreatedKey"},
 	},
 	{
 		name: "a deletion is not guarded",
@@ -350,20 +349,20 @@ var storeDefects = []defect{
 			}
 			return txn
 		}),
-		found: []string{"Store/CASStaleRevision", "Store/CASDetectsRecreate", "Store/GuardedDeleteKeepsAnotherIncarnation"},
+		found: []string{"Store/CASStaleRevision", "Store/CASDetectsRecreate", "Store/GuardedDeleteKeepsRecreatedKey"},
 	},
 	{
-		name:  "revisions begin anew with each incarnation",
-		plant: revisionsBeginAnew,
+		name:  "revisions restart when a key is recreated",
+		plant: revisionsRestart,
 		found: []string{"Store/RevisionsGrowThroughDelete", "Store/CASDetectsRecreate"},
 	},
 	{
-		name: "every write gives the key another token",
+		name: "every write changes the token",
 		plant: inReads(func(kv dcs.KV) dcs.KV {
 			kv.Created = kv.Revision
 			return kv
 		}),
-		found: []string{"Store/CreatedStaysWhileTheKeyLives"},
+		found: []string{"Store/CreatedIsStableAcrossWrites"},
 	},
 	{
 		name: "only the first guard is checked",
@@ -374,7 +373,7 @@ var storeDefects = []defect{
 		found: []string{"Store/GuardFailureWritesNothing"},
 	},
 	{
-		name: "operations are carried out one by one",
+		name: "operations are applied one by one",
 		plant: in(func(f *flawed) {
 			f.commit = func(ctx context.Context, txn dcs.Txn) (rev dcs.Revision, err error) {
 				if txn.Validate() != nil || len(txn.Then) < 2 {
@@ -395,7 +394,7 @@ var storeDefects = []defect{
 		found: []string{"Store/MultiKeyAllOrNothing", "Store/TooManyKeysRejectedCleanly", "Session/WriteWithDeadSessionFails"},
 	},
 	{
-		name: "without an operation nothing is checked",
+		name: "guard-only transactions are not checked",
 		plant: in(func(f *flawed) {
 			f.commit = func(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 				if txn.Validate() == nil && len(txn.Then) == 0 {
@@ -407,7 +406,7 @@ var storeDefects = []defect{
 		found: []string{"Store/GuardsWithoutOperations"},
 	},
 	{
-		name: "a deletion needs a key",
+		name: "deleting a missing key fails",
 		plant: inTxn(func(_ context.Context, _ dcs.Store, txn dcs.Txn) dcs.Txn {
 			for _, op := range txn.Then {
 				if op.Delete {
@@ -419,7 +418,7 @@ var storeDefects = []defect{
 		found: []string{"Store/DeleteOfAbsentKeySucceeds"},
 	},
 	{
-		name: "values end at a zero byte",
+		name: "values are truncated at a zero byte",
 		plant: inReads(func(kv dcs.KV) dcs.KV {
 			kv.Value, _, _ = bytes.Cut(kv.Value, []byte{0})
 			return kv
@@ -427,7 +426,7 @@ var storeDefects = []defect{
 		found: []string{"Store/BinaryAndEmptyValues"},
 	},
 	{
-		name: "what is too large looks like an outage",
+		name: "oversized requests are reported as unavailable",
 		plant: inErrors(func(err error) error {
 			if errors.Is(err, dcs.ErrInvalid) {
 				return dcs.ErrUnavailable
@@ -437,7 +436,7 @@ var storeDefects = []defect{
 		found: []string{"Store/OversizeRejectedCleanly", "Store/TooManyKeysRejectedCleanly", "Session/ImpossibleTTLIsRefused"},
 	},
 	{
-		name: "what is too large is not said",
+		name: "size errors omit the size and the limit",
 		plant: inErrors(func(err error) error {
 			if errors.Is(err, dcs.ErrInvalid) {
 				return dcs.ErrInvalid
@@ -447,7 +446,7 @@ var storeDefects = []defect{
 		found: []string{"Store/OversizeRejectedCleanly", "Store/TooManyKeysRejectedCleanly"},
 	},
 	{
-		name: "malformed keys are asked for",
+		name: "malformed keys are not rejected",
 		plant: in(func(f *flawed) {
 			f.get = func(ctx context.Context, key string) (dcs.KV, error) {
 				kv, err := f.Store.Get(ctx, key)
@@ -460,7 +459,7 @@ var storeDefects = []defect{
 		found: []string{"Store/InvalidRequestsAreRefused"},
 	},
 	{
-		name: "calls do not look at their context",
+		name: "calls ignore their context",
 		plant: in(func(f *flawed) {
 			f.get = func(ctx context.Context, key string) (dcs.KV, error) {
 				return f.Store.Get(context.WithoutCancel(ctx), key)
@@ -469,10 +468,10 @@ var storeDefects = []defect{
 				return f.Store.Commit(context.WithoutCancel(ctx), txn)
 			}
 		}),
-		found: []string{"Store/ContextAlreadyCancelled", "Fault/PartitionHangsNobody", "Fault/PausedStoreHangsNobody"},
+		found: []string{"Store/ContextAlreadyCancelled", "Fault/PartitionHonorsContext", "Fault/PausedStoreHonorsContext"},
 	},
 	{
-		name: "an interrupted write was not done",
+		name: "an interrupted write is reported as not applied",
 		plant: in(func(f *flawed) {
 			f.commit = func(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 				rev, err := f.Store.Commit(ctx, txn)
@@ -488,7 +487,7 @@ var storeDefects = []defect{
 		found: []string{"Store/ContextCancelledMidCall"},
 	},
 	{
-		name: "a closed store goes on",
+		name: "a closed store keeps working",
 		plant: in(func(f *flawed) {
 			f.close = func() error { return nil }
 		}),
@@ -496,7 +495,7 @@ var storeDefects = []defect{
 		found:    []string{"Store/CloseUnblocksEverything"},
 	},
 	{
-		name: "a goroutine is left",
+		name: "a goroutine leaks",
 		plant: in(func(*flawed) {
 			go func() { select {} }()
 		}),
@@ -505,13 +504,12 @@ var storeDefects = []defect{
 	},
 }
 
-// guardByVersion guards as a store does that counts the writes of an
-// incarnation: the n-th write of one passes for the n-th of another, and an
-// incarnation for any other.
+// guardByVersion simulates a store that compares per-key write counts. The nth write of a key then
+// matches the nth write after it is recreated, and token guards always hold.
 func guardByVersion(c *cluster, _ string, s dcs.Store) dcs.Store {
 	type history struct {
 		sync.Mutex
-		versions map[string]map[dcs.Revision]int // by key, what each revision was counted as
+		versions map[string]map[dcs.Revision]int // by key and revision: the write count
 	}
 	h := share(c, "history", func() *history { return &history{versions: map[string]map[dcs.Revision]int{}} })
 	f := &flawed{Store: s}
@@ -553,8 +551,8 @@ func guardByVersion(c *cluster, _ string, s dcs.Store) dcs.Store {
 	return f
 }
 
-// revisionsBeginAnew counts the revisions of each incarnation from 1.
-func revisionsBeginAnew(_ *cluster, _ string, s dcs.Store) dcs.Store {
+// revisionsRestart numbers a key's revisions from 1 each time it is created.
+func revisionsRestart(_ *cluster, _ string, s dcs.Store) dcs.Store {
 	f := &flawed{Store: s}
 	show := func(kv dcs.KV) dcs.KV {
 		kv.Revision -= kv.Created - 1
@@ -594,7 +592,7 @@ func revisionsBeginAnew(_ *cluster, _ string, s dcs.Store) dcs.Store {
 
 var watchDefects = []defect{
 	{
-		name: "a watch begins with the next change",
+		name: "a watch omits the initial state",
 		plant: inWatch(func(*cluster) func(dcs.Update) []dcs.Update {
 			first := true
 			return func(u dcs.Update) []dcs.Update {
@@ -608,7 +606,7 @@ var watchDefects = []defect{
 		found: []string{"Watch/FirstDeliveryIsState"},
 	},
 	{
-		name: "a watch is silent about nothing",
+		name: "a watch omits empty states",
 		plant: inWatch(func(*cluster) func(dcs.Update) []dcs.Update {
 			return func(u dcs.Update) []dcs.Update {
 				if len(u.KVs) == 0 {
@@ -617,10 +615,10 @@ var watchDefects = []defect{
 				return []dcs.Update{u}
 			}
 		}),
-		found: []string{"Watch/FirstDeliveryOfNothing", "Watch/SeesDeleteByExpiry"},
+		found: []string{"Watch/FirstDeliveryOfEmptyState", "Watch/SeesDeleteByExpiry"},
 	},
 	{
-		name: "a watch goes deaf",
+		name: "a watch stops delivering updates",
 		plant: inWatch(func(*cluster) func(dcs.Update) []dcs.Update {
 			n := 0
 			return func(u dcs.Update) []dcs.Update {
@@ -631,11 +629,11 @@ var watchDefects = []defect{
 			}
 		}),
 		found: []string{
-			"Watch/EventuallyLatest", "Fault/WatchSurvivesPartition", "Fault/WatchSurvivesTheLeader", "Fault/WatchSurvivesAFollower",
+			"Watch/EventuallyLatest", "Fault/WatchSurvivesPartition", "Fault/WatchSurvivesLeaderCrash", "Fault/WatchSurvivesFollowerCrash",
 		},
 	},
 	{
-		name: "a watch shows the neighbours",
+		name: "a watch includes keys outside its prefix",
 		plant: in(func(f *flawed) {
 			f.watch = func(ctx context.Context, prefix string) <-chan dcs.Update {
 				return f.Store.Watch(ctx, strings.TrimSuffix(prefix, "/"))
@@ -644,7 +642,7 @@ var watchDefects = []defect{
 		found: []string{"Watch/PrefixExact"},
 	},
 	{
-		name: "a watch goes back",
+		name: "a watch goes backward",
 		plant: inWatch(func(*cluster) func(dcs.Update) []dcs.Update {
 			var before dcs.Update
 			n := 0
@@ -660,17 +658,17 @@ var watchDefects = []defect{
 		found: []string{"Watch/NeverBackwards"},
 	},
 	{
-		name: "a watch says that old states are new",
+		name: "a watch reports AsOf times that are too recent",
 		plant: inWatch(func(*cluster) func(dcs.Update) []dcs.Update {
 			return func(u dcs.Update) []dcs.Update {
 				u.AsOf = clock.New().Now().Add(time.Minute)
 				return []dcs.Update{u}
 			}
 		}),
-		found: []string{"Watch/AsOfIsTrue"},
+		found: []string{"Watch/AsOfIsAccurate"},
 	},
 	{
-		name: "a slow reader holds the others up",
+		name: "a slow reader blocks other watches",
 		plant: func(c *cluster, _ string, s dcs.Store) dcs.Store {
 			turn := share(c, "turn", func() chan struct{} { return make(chan struct{}, 1) })
 			f := &flawed{Store: s}
@@ -694,7 +692,7 @@ var watchDefects = []defect{
 		found: []string{"Watch/SlowReaderDoesNotBlockOthers"},
 	},
 	{
-		name: "a watch ends by itself",
+		name: "a watch closes on its own",
 		plant: in(func(f *flawed) {
 			f.watch = func(ctx context.Context, prefix string) <-chan dcs.Update {
 				ctx, cancel := context.WithCancel(ctx)
@@ -702,7 +700,7 @@ var watchDefects = []defect{
 				go func() {
 					defer close(out)
 					defer cancel()
-					// A second update need not come: states may be merged.
+					// Do not wait for a second update, because states may be coalesced.
 					if u, open := <-f.Store.Watch(ctx, prefix); open {
 						out <- u
 					}
@@ -710,10 +708,10 @@ var watchDefects = []defect{
 				return out
 			}
 		}),
-		found: []string{"Watch/ClosedOnlyByContext", "Fault/WatchSurvivesTheLeader"},
+		found: []string{"Watch/ClosedOnlyByContext", "Fault/WatchSurvivesLeaderCrash"},
 	},
 	{
-		name: "a watch ends with what is compacted",
+		name: "a watch stops after a compaction",
 		plant: inWatch(func(c *cluster) func(dcs.Update) []dcs.Update {
 			return func(u dcs.Update) []dcs.Update {
 				if c.forgotten() != 0 {
@@ -725,7 +723,7 @@ var watchDefects = []defect{
 		found: []string{"Fault/WatchSurvivesCompaction", "Fault/WatchSurvivesCompactionWhileCutOff"},
 	},
 	{
-		name: "what was written before a compaction cannot be guarded",
+		name: "guards fail for compacted revisions",
 		plant: func(c *cluster, _ string, s dcs.Store) dcs.Store {
 			f := &flawed{Store: s}
 			f.commit = func(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
@@ -744,7 +742,7 @@ var watchDefects = []defect{
 
 var sessionDefects = []defect{
 	{
-		name: "a session ends by the time of day of the client that looks",
+		name: "sessions expire by the reader's wall clock",
 		plant: func(c *cluster, client string, s dcs.Store) dcs.Store {
 			ends, clk := share(c, "ends", func() *sync.Map { return new(sync.Map) }), c.clockOf(client)
 			f := &flawed{Store: s}
@@ -773,25 +771,25 @@ var sessionDefects = []defect{
 			}
 			return f
 		},
-		found: []string{"Session/TimeOfDayEndsNothing"},
+		found: []string{"Session/ClockOffsetDoesNotAffectExpiry"},
 	},
 	{
-		name: "less is granted than was asked",
+		name: "the granted TTL is shorter than requested",
 		plant: in(func(f *flawed) {
 			f.newSession = func(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 				return f.Store.NewSession(ctx, ttl/2+1)
 			}
 		}),
-		found: []string{"Session/GrantedAtLeastAsAsked"},
+		found: []string{"Session/GrantedTTLIsAtLeastRequested"},
 	},
 	{
-		name: "a session dies early",
+		name: "a session expires early",
 		plant: inSession(func(s *flawedSession) {
 			s.ttl = 2 * s.Session.TTL()
 		}),
 		found: []string{
 			"Session/KeysDieWithSession", "Session/MovedKeyExpiresWithNewSession",
-			"Fault/PartitionedSessionExpires", "Fault/SessionsDoNotDieEarlyWithTheLeader",
+			"Fault/PartitionedSessionExpires", "Fault/NoEarlyExpiryAfterLeaderCrash",
 		},
 	},
 	{
@@ -819,27 +817,27 @@ var sessionDefects = []defect{
 		found: []string{"Session/KeysDieWithSession", "Session/RenewAfterExpiryIsLost", "Session/MovedKeyOutlivesExpiry"},
 	},
 	{
-		name: "a renewal changes nothing",
+		name: "a renewal has no effect",
 		plant: inSession(func(s *flawedSession) {
 			s.renew = func(context.Context) error { return nil }
 		}),
 		found: []string{
 			"Session/RenewExtends", "Session/RenewAfterExpiryIsLost", "Fault/PartitionedRenewalIsUnknown",
-			"Fault/SessionAfterAPauseLivesOrIsLost", "Fault/ExpiredSessionIsLost",
+			"Fault/SessionIsConsistentAfterPause", "Fault/ExpiredSessionIsLost",
 		},
 	},
 	{
-		name: "a renewal proves nothing else",
+		name: "a renewal does not check its guards",
 		plant: in(func(f *flawed) {
 			f.newSession = func(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 				session, err := f.Store.NewSession(ctx, ttl)
-				return boaster{session}, err
+				return fakeProver{session}, err
 			}
 		}),
 		found: []string{"Session/RenewalProvesGuards"},
 	},
 	{
-		name: "a lost session is only not available",
+		name: "a lost session is reported as unavailable",
 		plant: inErrors(func(err error) error {
 			if errors.Is(err, dcs.ErrSessionLost) {
 				return dcs.ErrUnavailable
@@ -849,11 +847,11 @@ var sessionDefects = []defect{
 		found: []string{"Session/RenewAfterExpiryIsLost", "Session/WriteWithDeadSessionFails", "Fault/PartitionedSessionExpires"},
 	},
 	{
-		name: "the end of a session is left to its expiry",
+		name: "closing a session has no effect",
 		plant: inSession(func(s *flawedSession) {
 			s.close = func(context.Context) error { return nil }
 		}),
-		found: []string{"Session/CloseIsPromptAndIdempotent", "Fault/SessionsSurviveTheLeader", "Fault/SessionsSurviveAFollower"},
+		found: []string{"Session/CloseIsPromptAndIdempotent", "Fault/SessionsSurviveLeaderCrash", "Fault/SessionsSurviveFollowerCrash"},
 	},
 	{
 		name: "a session keeps the context that opened it",
@@ -873,7 +871,7 @@ var sessionDefects = []defect{
 		found: []string{"Session/CloseWithFreshContextAfterCancel"},
 	},
 	{
-		name: "a connection has one session",
+		name: "a connection has only one session",
 		plant: in(func(f *flawed) {
 			var mu sync.Mutex
 			var only dcs.Session
@@ -889,14 +887,14 @@ var sessionDefects = []defect{
 		found: []string{"Session/TwoSessionsIndependent"},
 	},
 	{
-		name: "a session is named after its client",
+		name: "the session ID is the client name",
 		plant: func(_ *cluster, client string, s dcs.Store) dcs.Store {
 			return inSession(func(s *flawedSession) { s.id = dcs.SessionID(client) })(nil, "", s)
 		},
-		found: []string{"Session/SessionIDsAreNeverUsedAgain"},
+		found: []string{"Session/SessionIDsAreNeverReused"},
 	},
 	{
-		name: "a restarted client adopts its session",
+		name: "a restarted client reuses its old session",
 		plant: func(c *cluster, client string, s dcs.Store) dcs.Store {
 			type sessions struct {
 				sync.Mutex
@@ -917,7 +915,7 @@ var sessionDefects = []defect{
 		found: []string{"Session/RestartWithSameNameIsNotAdopted"},
 	},
 	{
-		name: "a write under a dead session is not bound",
+		name: "a write in a lost session creates an unbound key",
 		plant: in(func(f *flawed) {
 			f.commit = func(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 				rev, err := f.Store.Commit(ctx, txn)
@@ -946,7 +944,7 @@ var sessionDefects = []defect{
 		found: []string{"Session/WriteMovesTheBinding", "Session/MovedKeyOutlivesExpiry", "Session/MoveKeepsTheFence"},
 	},
 	{
-		name: "a key that moves is not bound any more",
+		name: "a moved key loses its session",
 		plant: inTxn(func(ctx context.Context, s dcs.Store, txn dcs.Txn) dcs.Txn {
 			for i, op := range txn.Then {
 				if kv, err := s.Get(ctx, op.Key); err == nil && kv.Session != op.Session {
@@ -958,7 +956,7 @@ var sessionDefects = []defect{
 		found: []string{"Session/MovedKeyExpiresWithNewSession", "Session/WriteMovesTheBinding", "Session/MoveKeepsTheFence"},
 	},
 	{
-		name: "a key moves by being deleted first",
+		name: "a key is moved by deleting it first",
 		plant: in(func(f *flawed) {
 			f.commit = func(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 				if txn.Validate() != nil || len(txn.Then) != 1 || txn.Then[0].Session == "" || len(txn.If) != 1 || txn.If[0].Absent {
@@ -977,7 +975,7 @@ var sessionDefects = []defect{
 
 var faultDefects = []defect{
 	{
-		name: "an error is an empty answer",
+		name: "a read error is reported as a missing key",
 		plant: in(func(f *flawed) {
 			f.get = func(ctx context.Context, key string) (dcs.KV, error) {
 				kv, err := f.Store.Get(ctx, key)
@@ -987,7 +985,7 @@ var faultDefects = []defect{
 				return kv, err
 			}
 		}),
-		found: []string{"Fault/PartitionedReadIsNoAnswer"},
+		found: []string{"Fault/PartitionedReadFails"},
 	},
 	{
 		name: "an unknown outcome is reported as failed",
@@ -998,13 +996,13 @@ var faultDefects = []defect{
 			return err
 		}),
 		found: []string{
-			"Fault/PartitionedWriteKeepsItsWord", "Fault/PausedStoreKeepsItsWord", "Fault/LostReplyOfAWriteIsUnknown",
-			"Fault/LostReplyOfASessionsBeginIsUnknown", "Fault/LostReplyOfASessionsEndIsUnknown",
-			"Fault/RefusalAfterTheWriteProvesNothing", "Fault/RefusalBeforeTheWriteProvesNothing",
+			"Fault/PartitionedWriteOutcome", "Fault/PausedStoreWriteOutcome", "Fault/LostWriteReplyIsUnknown",
+			"Fault/LostNewSessionReplyIsUnknown", "Fault/LostCloseReplyIsUnknown",
+			"Fault/GatewayErrorAfterWriteIsUnknown", "Fault/GatewayErrorBeforeWriteIsUnknown",
 		},
 	},
 	{
-		name: "a write that meets itself is a conflict",
+		name: "a duplicated write conflicts with itself",
 		plant: in(func(f *flawed) {
 			f.commit = func(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 				rev, err := f.Store.Commit(ctx, txn)
@@ -1014,40 +1012,40 @@ var faultDefects = []defect{
 				return rev, err
 			}
 		}),
-		found: []string{"Fault/WriteSentTwiceIsNoConflict", "Store/CreateIfAbsent"},
+		found: []string{"Fault/DuplicateWriteIsNotConflict", "Store/CreateIfAbsent"},
 	},
 	{
-		name: "silence is the loss of the session",
+		name: "a timeout is reported as a lost session",
 		plant: inErrors(func(err error) error {
 			if is(err, dcs.ErrAmbiguous, dcs.ErrUnavailable) {
 				return dcs.ErrSessionLost
 			}
 			return err
 		}),
-		found: []string{"Fault/PartitionedRenewalIsUnknown", "Fault/LostReplyOfARenewalIsUnknown", "Fault/SessionsSurviveTheLeader"},
+		found: []string{"Fault/PartitionedRenewalIsUnknown", "Fault/LostRenewalReplyIsUnknown", "Fault/SessionsSurviveLeaderCrash"},
 	},
 	{
-		name: "a write is repeated behind the caller's back",
+		name: "writes are retried silently",
 		plant: in(func(f *flawed) {
 			f.commit = func(ctx context.Context, txn dcs.Txn) (rev dcs.Revision, err error) {
-				err = insist(ctx, func(ctx context.Context) (err error) {
+				err = retrySilently(ctx, func(ctx context.Context) (err error) {
 					rev, err = f.Store.Commit(ctx, txn)
 					return err
 				})
 				return rev, err
 			}
 		}),
-		found: []string{"Fault/LostReplyOfAWriteIsUnknown"},
+		found: []string{"Fault/LostWriteReplyIsUnknown"},
 	},
 	{
-		name: "a renewal is repeated behind the caller's back",
+		name: "renewals are retried silently",
 		plant: inSession(func(s *flawedSession) {
-			s.renew = func(ctx context.Context) error { return insist(ctx, s.Session.Renew) }
+			s.renew = func(ctx context.Context) error { return retrySilently(ctx, s.Session.Renew) }
 		}),
-		found: []string{"Fault/LostReplyOfARenewalIsUnknown"},
+		found: []string{"Fault/LostRenewalReplyIsUnknown"},
 	},
 	{
-		name: "the silence of one holds all up",
+		name: "one partitioned client blocks all others",
 		plant: func(c *cluster, _ string, s dcs.Store) dcs.Store {
 			turn := share(c, "turn", func() chan struct{} { return make(chan struct{}, 1) })
 			f := &flawed{Store: s}
@@ -1062,12 +1060,12 @@ var faultDefects = []defect{
 			}
 			return f
 		},
-		found: []string{"Fault/PartitionIsForOneOnly"},
+		found: []string{"Fault/PartitionAffectsOneClient"},
 	},
 	{
-		name: "closing waits for what is under way",
+		name: "Close waits for calls in progress",
 		plant: in(func(f *flawed) {
-			var mu sync.Mutex // what Wait waits for is added before it
+			var mu sync.Mutex // orders Add before Wait
 			var calls sync.WaitGroup
 			f.get = func(ctx context.Context, key string) (dcs.KV, error) {
 				mu.Lock()
@@ -1078,7 +1076,7 @@ var faultDefects = []defect{
 			}
 			f.close = func() error {
 				mu.Lock()
-				mu.Unlock() //nolint:staticcheck // an order is all that is wanted
+				mu.Unlock() //nolint:staticcheck // used only as a barrier
 				calls.Wait()
 				return f.Store.Close()
 			}
@@ -1086,14 +1084,14 @@ var faultDefects = []defect{
 		found: []string{"Fault/CloseDuringPartition"},
 	},
 	{
-		name: "what was written last is lost in a crash",
+		name: "the last write is lost in a crash",
 		killed: func(c *cluster) {
 			ctx, s := context.Background(), c.Cluster.Client("crash")
 			kvs, _ := s.List(ctx, "/")
 			last := slices.MaxFunc(kvs, func(a, b dcs.KV) int { return cmp.Compare(a.Revision, b.Revision) })
 			_, _ = s.Commit(ctx, dcs.Txn{Then: []dcs.Op{{Key: last.Key, Delete: true}}})
 		},
-		found: []string{"Fault/AcknowledgedWritesSurviveTheLeader", "Fault/AcknowledgedWritesSurviveAFollower"},
+		found: []string{"Fault/AcknowledgedWritesSurviveLeaderCrash", "Fault/AcknowledgedWritesSurviveFollowerCrash"},
 	},
 	{
 		name: "sessions are lost in a crash",
@@ -1106,13 +1104,13 @@ var faultDefects = []defect{
 			}
 		},
 		found: []string{
-			"Fault/SessionsSurviveTheLeader", "Fault/SessionsSurviveAFollower", "Fault/SessionsDoNotDieEarlyWithTheLeader",
+			"Fault/SessionsSurviveLeaderCrash", "Fault/SessionsSurviveFollowerCrash", "Fault/NoEarlyExpiryAfterLeaderCrash",
 		},
 	},
 }
 
-// insist is a retry that hides what happens.
-func insist(ctx context.Context, call func(context.Context) error) error {
+// retrySilently retries a call after unknown outcomes, hiding them from the caller.
+func retrySilently(ctx context.Context, call func(context.Context) error) error {
 	for {
 		attempt, cancel := timectx.With(ctx, clock.New(), 200*time.Millisecond, "attempt")
 		err := call(attempt)
@@ -1125,45 +1123,45 @@ func insist(ctx context.Context, call func(context.Context) error) error {
 
 var lockDefects = []defect{
 	{
-		name:  "a lock is believed in until its loss is heard of",
-		lock:  believer{}.contend,
+		name:  "a lock has no local deadline",
+		lock:  naiveLock{}.contend,
 		found: []string{"Lock/HolderPartitioned", "Lock/HolderHalfOpen", "Lock/AllPartitioned", "Lock/StorePaused"},
 	},
 	{
-		name:  "a lock is as good as its session",
-		lock:  believer{counts: true}.contend,
+		name:  "a lock checks only its session",
+		lock:  naiveLock{counts: true}.contend,
 		found: []string{"Lock/KeyDeletedByOperator"},
 	},
 	{
-		name:  "a lock is kept whatever is heard",
-		lock:  believer{deaf: true}.contend,
+		name:  "a lock ignores renewal errors",
+		lock:  naiveLock{ignoresErrors: true}.contend,
 		found: []string{"Lock/SessionExpiredByOperator", "Lock/KeyDeletedByOperator"},
 	},
 	{
-		name:  "a lock's token is that of the first holder",
-		lock:  believer{counts: true, token: 1}.contend,
+		name:  "a lock's token never increases",
+		lock:  naiveLock{counts: true, token: 1}.contend,
 		found: []string{"Lock/OneHolder"},
 	},
 	{
-		name:  "a lock is taken from whoever does not write to it",
+		name:  "contenders delete a held lock",
 		lock:  thief,
 		found: []string{"Lock/LeaderOfTheStoreKilled", "Lock/FollowerOfTheStoreKilled"},
 	},
 	{
-		name:  "a lock is given up when a contender falls silent",
+		name:  "a lock is released when a contender is unreachable",
 		lock:  timid,
 		found: []string{"Lock/ContenderPartitioned"},
 	},
 }
 
-// believer is a lock as one would write it who has not thought of time.
-type believer struct {
-	counts bool         // it counts, and lets go in time
-	deaf   bool         // it does not even ask
-	token  dcs.Revision // it gives out instead of the lock's own
+// naiveLock is a lock implementation that ignores time unless counts is set.
+type naiveLock struct {
+	counts        bool         // track a local deadline and stop in time
+	ignoresErrors bool         // ignore the results of renewals
+	token         dcs.Revision // reported instead of the real token
 }
 
-func (b believer) contend(ctx context.Context, c dcstest.Contender) error {
+func (b naiveLock) contend(ctx context.Context, c dcstest.Contender) error {
 	for ctx.Err() == nil {
 		_ = b.hold(ctx, c)
 		_ = timectx.Sleep(ctx, c.Clock, 100*time.Millisecond)
@@ -1171,7 +1169,7 @@ func (b believer) contend(ctx context.Context, c dcstest.Contender) error {
 	return nil
 }
 
-func (b believer) hold(ctx context.Context, c dcstest.Contender) error {
+func (b naiveLock) hold(ctx context.Context, c dcstest.Contender) error {
 	attempt, cancel := timectx.With(ctx, c.Clock, c.TTL/6, "attempt")
 	defer cancel()
 	sent := c.Clock.Now()
@@ -1204,7 +1202,7 @@ func (b believer) hold(ctx context.Context, c dcstest.Contender) error {
 		err := session.Renew(attempt)
 		cancel()
 		switch {
-		case b.deaf:
+		case b.ignoresErrors:
 		case errors.Is(err, dcs.ErrSessionLost), b.counts && c.Clock.Now().After(until.Add(-c.TTL/3)):
 			stop()
 		case err == nil:
@@ -1215,18 +1213,17 @@ func (b believer) hold(ctx context.Context, c dcstest.Contender) error {
 	return nil
 }
 
-// thief deletes the lock after a while in which nobody has written to it, which
-// is not how its holders hold it.
+// thief deletes the lock key periodically, regardless of who holds it.
 func thief(ctx context.Context, c dcstest.Contender) error {
 	go func() {
 		for timectx.Sleep(ctx, c.Clock, c.TTL/2) == nil {
 			_, _ = c.Store.Commit(ctx, dcs.Txn{Then: []dcs.Op{{Key: c.Key, Delete: true}}})
 		}
 	}()
-	return believer{counts: true}.contend(ctx, c)
+	return naiveLock{counts: true}.contend(ctx, c)
 }
 
-// timid holds the lock only while it hears of all that have ever contended.
+// timid holds the lock only while it sees heartbeats from all contenders.
 func timid(ctx context.Context, c dcstest.Contender) error {
 	beats := c.Key + "-beats/"
 	beating, stop := context.WithCancel(ctx)
@@ -1257,5 +1254,5 @@ func timid(ctx context.Context, c dcstest.Contender) error {
 		}()
 		return work(ctx, token)
 	}
-	return believer{counts: true}.contend(ctx, c)
+	return naiveLock{counts: true}.contend(ctx, c)
 }

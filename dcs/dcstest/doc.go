@@ -1,5 +1,5 @@
-// Package dcstest is the conformance suite for implementations of dcs.Store:
-// ours, and other people's.
+// Package dcstest is the conformance suite for implementations of dcs.Store, including third-party
+// ones.
 //
 //	func TestConformance(t *testing.T) {
 //		dcstest.Run(t, dcstest.Harness[*cluster]{
@@ -8,31 +8,31 @@
 //		})
 //	}
 //
-// Each case proves one clause of the contract in package dcs. When it fails it
-// says in one sentence what that means for a user. The suite gives no false
-// alarms, and may miss a fault; run it with -race and repeatedly.
+// Each case tests one clause of the contract in package dcs. A failing case explains the
+// consequence for users in one sentence. The suite avoids false alarms but can miss a defect, so
+// run it repeatedly and with -race.
 //
-// # Traits and abilities
+// # Traits and capabilities
 //
-// What the backends honestly differ in is declared as Traits. Cases that break
-// something need a Cluster that can do so: Partitioner, ReplyDropper, Gateway, Pauser,
-// LeaderKiller, FollowerKiller, SessionExpirer and Compacter are interfaces that
-// a Cluster may implement. Where one is missing, its cases are not registered,
-// and the log of the test says at its end what was left out. Those that pause,
-// kill or compact run one at a time, and mend what they have broken, so that one
-// backend may serve the whole suite; all others run at the same time, as far as
-// -parallel permits, with clients and keys of their own. There may be keys of
-// others in the backend too.
+// Traits declares the legitimate differences between backends. Cases that inject faults need a
+// Cluster that implements the corresponding optional interface: Partitioner, ReplyDropper, Gateway,
+// Pauser, LeaderKiller, FollowerKiller, SessionExpirer or Compacter. Cases whose interface is
+// missing are omitted and listed at the end of the test log.
 //
-// With Harness.Lock the suite also runs whatever locks are made of the store
-// (lock.Locker, say) under each of these faults, and looks for two holders at once
-// in true time.
+// Cases that pause, kill or compact run one at a time and restore the backend afterwards, so one
+// backend can serve the whole suite. All other cases run concurrently, subject to -parallel, with
+// their own clients and keys. The backend may also contain unrelated keys.
+//
+// If Harness.Lock is set, the suite also runs a lock implementation, such as lock.Locker, under
+// each of these faults, and checks that there are never two holders at the same instant of real
+// time.
 //
 // # Tools
 //
-// The package has what the suite is made of, for tests of programs that use a
-// store: Faulty is a store whose calls fail, hang, come late, come twice, or
-// lose their reply; Link is a path to a store that can be cut and healed; Terms
-// finds two holders of a lock at one instant; Memory is a backend in this
-// process that has nearly all abilities, and runs in a testing/synctest bubble.
+// The suite's building blocks are also useful for testing programs that use a store:
+//   - Faulty wraps a store so that calls fail, hang, arrive late or twice, or lose their reply.
+//   - Link is a connection that can be cut and healed.
+//   - Terms detects two holders of a lock at the same instant.
+//   - Memory is an in-process backend that supports most faults and runs in a testing/synctest
+//     bubble.
 package dcstest

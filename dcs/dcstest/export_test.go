@@ -2,22 +2,22 @@ package dcstest
 
 import "time"
 
-// Only limits the harness to some cases, each as Group/Case.
+// Only restricts the harness to the given cases, named Group/Case.
 func (h Harness[C]) Only(cases ...string) Harness[C] {
 	h.only = cases
 	return h
 }
 
-// Impatient gives each case little time.
+// Impatient sets a short timeout for each case.
 func (h Harness[C]) Impatient() Harness[C] {
-	h.patience = 3 * time.Second
+	h.caseTimeout = 3 * time.Second
 	return h
 }
 
-// Case is a case of the suite as tests of the suite see it.
+// Case describes a suite case to the suite's own tests.
 type Case struct{ Name, Meaning string }
 
-// Cases are all of them.
+// Cases returns all cases.
 func Cases() []Case {
 	var all []Case
 	for _, g := range groups() {

@@ -8,7 +8,7 @@ import (
 	"github.com/pghad/pghad/dcs/internal/outcome"
 )
 
-// Kind says what a call through a Faulty store does.
+// Kind is the type of a call to a Faulty store.
 type Kind string
 
 const (
@@ -19,22 +19,21 @@ const (
 	KindRenew        Kind = "renew"
 	KindCloseSession Kind = "close session"
 	KindWatch        Kind = "watch"  // a watch is opened
-	KindUpdate       Kind = "update" // a watch delivers
+	KindUpdate       Kind = "update" // a watch delivers an update
 )
 
-// Call is what an Injector is told of a call.
+// Call describes a call to an Injector.
 type Call struct {
 	Kind Kind
-	// Key is the key of a get, the prefix of a list, a watch and its updates, and
-	// the keys of a commit in short.
+	// Key is the key of a get, the prefix of a list, watch or update, or a summary of the keys of a
+	// commit.
 	Key     string
-	Txn     dcs.Txn       // of a commit; not to be changed
-	Session dcs.SessionID // of a renewal or the close of a session
-	N       int           // it is the N-th of its kind through this store, counted from 1
+	Txn     dcs.Txn       // set for a commit; must not be modified
+	Session dcs.SessionID // set for renewing or closing a session
+	N       int           // number of this call among those of its kind on this store, from 1
 }
 
-// Writes reports whether the call can change something at the store, so that
-// its outcome can be unknown.
+// Writes reports whether the call can modify the store, and can therefore have an unknown outcome.
 func (c Call) Writes() bool {
 	switch c.Kind {
 	case KindCommit, KindNewSession, KindRenew, KindCloseSession:
@@ -70,7 +69,7 @@ func (c Call) object() string {
 	}
 }
 
-// String names the call: "commit of /a/leader".
+// String describes the call, for example "commit of /a/leader".
 func (c Call) String() string {
 	if object := c.object(); object != "" {
 		return fmt.Sprintf("%s of %s", c.Kind, object)
@@ -78,41 +77,38 @@ func (c Call) String() string {
 	return string(c.Kind)
 }
 
-// Fault is what happens to one call. The zero value is: nothing. What is set
-// takes place in the order of the fields.
+// Fault describes what happens to one call. The zero value injects nothing. Faults take effect in
+// the order of the fields.
 //
-// A request is on its own once it is under way: it arrives even if its caller
-// has given up meanwhile, as long as the store is not closed. A caller whose
-// context ends while it waits is told so: for a write that the outcome is
-// unknown.
+// Once sent, a request arrives even if its caller has stopped waiting, unless the store is closed.
+// If the caller's context is done first, a read returns the context's error and a write reports an
+// unknown outcome.
 //
-// For an update of a watch, Hold and Delay keep it back (what is newer by then
-// is delivered soon after), Lose and Swallow drop it, and Fail and Answer put
-// an Update with that error in its place.
+// For a watch update, Hold and Delay postpone it, and newer states follow soon after. Lose and
+// Swallow drop it. Fail and Answer replace it with an Update that carries the error.
 type Fault struct {
-	// Fail is what the caller hears at once; nothing is sent. For a write it
-	// should wrap dcs.ErrUnavailable, which says just that.
+	// Fail is returned to the caller immediately, and nothing is sent. For a write it should wrap
+	// dcs.ErrUnavailable.
 	Fail error
-	// Lose makes the request vanish.
+	// Lose drops the request.
 	Lose bool
-	// Hold keeps the request back until it is closed. Requests that are held
-	// arrive in the order in which they were made.
+	// Hold delays the request until the channel is closed. Held requests arrive in their original
+	// order.
 	Hold <-chan struct{}
-	// Delay is how much later the request arrives.
+	// Delay delays the request.
 	Delay time.Duration
-	// Twice makes the request arrive twice. The reply is that to the first.
+	// Twice delivers the request twice. The caller gets the first reply.
 	Twice bool
-	// Done is called when the request has been carried out, before anything
-	// happens to the reply.
+	// Done is called after the request has been applied, before any fault affects the reply.
 	Done func()
-	// Answer takes the place of the reply. For a write it should wrap
-	// dcs.ErrAmbiguous: what the caller hears must not be more than is true.
+	// Answer replaces the reply. For a write it should wrap dcs.ErrAmbiguous, so that it does not
+	// falsely claim that nothing was written.
 	Answer error
-	// Early gives the caller that Answer at once, while the request is still under way.
+	// Early returns Answer immediately, while the request is still in flight.
 	Early bool
-	// Swallow makes the reply vanish.
+	// Swallow drops the reply.
 	Swallow bool
-	// ReplyDelay is how much later the reply arrives.
+	// ReplyDelay delays the reply.
 	ReplyDelay time.Duration
 }
 
@@ -121,23 +117,22 @@ func (f Fault) none() bool {
 		f.Done == nil && f.Answer == nil && !f.Swallow && f.ReplyDelay <= 0
 }
 
-// Injector decides what happens to the calls through a Faulty store. It is
-// asked about one call at a time, in the order in which they are made, and must
-// neither block nor call the store.
+// Injector chooses the fault for each call to a Faulty store. It is called for one call at a time,
+// in call order, and must not block or call the store.
 type Injector interface {
 	Inject(c Call) Fault
 }
 
-// InjectorFunc is a function as an Injector.
+// InjectorFunc adapts a function to the Injector interface.
 type InjectorFunc func(Call) Fault
 
 // Inject calls f.
 func (f InjectorFunc) Inject(c Call) Fault { return f(c) }
 
-// Always does the same to every call.
+// Always returns an Injector that applies f to every call.
 func Always(f Fault) Injector { return InjectorFunc(func(Call) Fault { return f }) }
 
-// OnNth does f to the n-th call, counted from 1, of those that match.
+// OnNth returns an Injector that applies f to the nth matching call, counting from 1.
 func OnNth(n int, match func(Call) bool, f Fault) Injector {
 	return InjectorFunc(func(c Call) Fault {
 		if !match(c) {
@@ -151,7 +146,8 @@ func OnNth(n int, match func(Call) bool, f Fault) Injector {
 	})
 }
 
-// FirstOf asks one Injector after the other, until one of them does something.
+// FirstOf returns an Injector that consults injectors in order and applies the first non-zero
+// fault.
 func FirstOf(injectors ...Injector) Injector {
 	return InjectorFunc(func(c Call) Fault {
 		for _, in := range injectors {

@@ -17,174 +17,173 @@ import (
 
 var faultCases = []suiteCase{
 	{
-		name:    "PartitionedReadIsNoAnswer",
-		meaning: "a node that is cut off takes the silence for an empty store: no leader, no members, no record.",
-		needs:   []ability{canPartition},
-		run:     partitionedReadIsNoAnswer,
+		name:    "PartitionedReadFails",
+		meaning: "a partitioned node mistakes a timeout for an empty store with no leader, members or records.",
+		needs:   []capability{canPartition},
+		run:     partitionedReadFails,
 	},
 	{
-		name:    "PartitionedWriteKeepsItsWord",
-		meaning: "a node is told that a write surely was not done, acts on that, and the write lands later.",
-		needs:   []ability{canPartition},
+		name:    "PartitionedWriteOutcome",
+		meaning: "a node is told that a write definitely failed and acts on that, but the write is applied later.",
+		needs:   []capability{canPartition},
 		run: func(t *testing.T, e *env) {
-			unansweredWritesKeepTheirWord(t, e, func(t *testing.T) func() { return e.partition(t, "a") })
+			unansweredWriteOutcomes(t, e, func(t *testing.T) func() { return e.partition(t, "a") })
 		},
 	},
 	{
 		name:    "PartitionedRenewalIsUnknown",
-		meaning: "a node that is cut off for a moment gives up all its locks, or believes that it has renewed them.",
-		needs:   []ability{canPartition},
+		meaning: "a briefly partitioned node releases all its locks, or believes that it has renewed them.",
+		needs:   []capability{canPartition},
 		run:     partitionedRenewalIsUnknown,
 	},
 	{
 		name:    "PartitionedSessionExpires",
-		meaning: "the locks of a node that is cut off stay for ever, vanish early, or it believes in them afterwards.",
-		needs:   []ability{canPartition},
+		meaning: "the locks of a partitioned node never expire or expire early, or the node still relies on them afterwards.",
+		needs:   []capability{canPartition},
 		run:     partitionedSessionExpires,
 	},
 	{
-		name:    "PartitionHangsNobody",
-		meaning: "a call does not end with its context while the network is silent: the node cannot stop PostgreSQL in time.",
-		needs:   []ability{canPartition},
+		name:    "PartitionHonorsContext",
+		meaning: "a call outlives its context during a partition, so the node cannot stop PostgreSQL in time.",
+		needs:   []capability{canPartition},
 		run: func(t *testing.T, e *env) {
-			nobodyHangs(t, e, func(t *testing.T) func() { return e.partition(t, "a") })
+			callsHonorContext(t, e, func(t *testing.T) func() { return e.partition(t, "a") })
 		},
 	},
 	{
-		name:    "PartitionIsForOneOnly",
-		meaning: "one node that is cut off keeps the others from working.",
-		needs:   []ability{canPartition},
-		run:     partitionIsForOneOnly,
+		name:    "PartitionAffectsOneClient",
+		meaning: "one partitioned node blocks the others.",
+		needs:   []capability{canPartition},
+		run:     partitionAffectsOneClient,
 	},
 	{
 		name:    "CloseDuringPartition",
-		meaning: "a node that is cut off cannot stop.",
-		needs:   []ability{canPartition},
+		meaning: "a partitioned node cannot shut down.",
+		needs:   []capability{canPartition},
 		run:     closeDuringPartition,
 	},
 	{
 		name:    "WatchSurvivesPartition",
-		meaning: "a node that was cut off for a while misses later changes, or is shown old ones.",
-		needs:   []ability{canPartition},
+		meaning: "after a partition, a node misses later changes or receives stale ones.",
+		needs:   []capability{canPartition},
 		run:     watchSurvivesPartition,
 	},
 	{
-		name:    "LostReplyOfAWriteIsUnknown",
-		meaning: "a write that was carried out is reported as failed, or as a conflict with itself: two nodes act on opposite beliefs.",
-		needs:   []ability{canDrop},
-		run:     lostReplyOfAWriteIsUnknown,
+		name:    "LostWriteReplyIsUnknown",
+		meaning: "an applied write is reported as failed or as a conflict with itself, so two nodes act on contradictory assumptions.",
+		needs:   []capability{canDrop},
+		run:     lostWriteReplyIsUnknown,
 	},
 	{
-		name:    "LostReplyOfARenewalIsUnknown",
-		meaning: "a renewal is repeated behind the caller's back: it takes longer than its caller counts on, or a loss is hidden.",
-		needs:   []ability{canDrop},
-		run:     lostReplyOfARenewalIsUnknown,
+		name:    "LostRenewalReplyIsUnknown",
+		meaning: "a renewal is retried silently, so it takes longer than the caller expects or hides a lost session.",
+		needs:   []capability{canDrop},
+		run:     lostRenewalReplyIsUnknown,
 	},
 	{
-		name:    "LostReplyOfASessionsBeginIsUnknown",
-		meaning: "sessions pile up that no client knows of, or a node is given a session that it did not get.",
-		needs:   []ability{canDrop},
-		run:     lostReplyOfASessionsBeginIsUnknown,
+		name:    "LostNewSessionReplyIsUnknown",
+		meaning: "orphaned sessions accumulate, or a node is given a session that was never confirmed.",
+		needs:   []capability{canDrop},
+		run:     lostNewSessionReplyIsUnknown,
 	},
 	{
-		name:    "LostReplyOfASessionsEndIsUnknown",
-		meaning: "a node believes that its locks are free, or cannot try again to free them.",
-		needs:   []ability{canDrop},
-		run:     lostReplyOfASessionsEndIsUnknown,
+		name:    "LostCloseReplyIsUnknown",
+		meaning: "a node wrongly believes that its locks are released, or cannot retry the release.",
+		needs:   []capability{canDrop},
+		run:     lostCloseReplyIsUnknown,
 	},
 	{
-		name:    "PausedStoreHangsNobody",
-		meaning: "a call does not end with its context while the store stands still: the node cannot stop PostgreSQL in time.",
-		needs:   []ability{canPause},
+		name:    "PausedStoreHonorsContext",
+		meaning: "a call outlives its context while the store is paused, so the node cannot stop PostgreSQL in time.",
+		needs:   []capability{canPause},
 		run: func(t *testing.T, e *env) {
-			nobodyHangs(t, e, e.pause)
+			callsHonorContext(t, e, e.pause)
 		},
 	},
 	{
-		name:    "PausedStoreKeepsItsWord",
-		meaning: "a node is told that a write surely was not done, acts on that, and the write lands when the store goes on.",
-		needs:   []ability{canPause},
+		name:    "PausedStoreWriteOutcome",
+		meaning: "a node is told that a write definitely failed and acts on that, but the write is applied when the store resumes.",
+		needs:   []capability{canPause},
 		run: func(t *testing.T, e *env) {
-			unansweredWritesKeepTheirWord(t, e, e.pause)
+			unansweredWriteOutcomes(t, e, e.pause)
 		},
 	},
 	{
-		name:    "SessionAfterAPauseLivesOrIsLost",
-		meaning: "after the store stood still a node holds a lock that does not exist any more.",
-		needs:   []ability{canPause},
-		run:     sessionAfterAPauseLivesOrIsLost,
+		name:    "SessionIsConsistentAfterPause",
+		meaning: "after the store was paused, a node relies on a lock that no longer exists.",
+		needs:   []capability{canPause},
+		run:     sessionIsConsistentAfterPause,
 	},
 	{
-		name:    "AcknowledgedWritesSurviveTheLeader",
-		meaning: "a record that was acknowledged is lost in a failover of the store, or one that was refused appears.",
-		needs:   []ability{canKill},
+		name:    "AcknowledgedWritesSurviveLeaderCrash",
+		meaning: "a store failover loses an acknowledged write, or applies a rejected one.",
+		needs:   []capability{canKill},
 		run:     func(t *testing.T, e *env) { acknowledgedWritesSurvive(t, e, true) },
 	},
 	{
-		name:    "SessionsSurviveTheLeader",
-		meaning: "every failover of the store makes all nodes lose their locks.",
-		needs:   []ability{canKill},
+		name:    "SessionsSurviveLeaderCrash",
+		meaning: "every store failover makes all nodes lose their locks.",
+		needs:   []capability{canKill},
 		run:     func(t *testing.T, e *env) { sessionsSurvive(t, e, true) },
 	},
 	{
-		name:    "SessionsDoNotDieEarlyWithTheLeader",
-		meaning: "a failover of the store takes a lock away while its holder still relies on it: two primaries.",
-		needs:   []ability{canKill},
-		run:     sessionsDoNotDieEarlyWithTheLeader,
+		name:    "NoEarlyExpiryAfterLeaderCrash",
+		meaning: "a store failover expires a lock while its holder still relies on it, which results in two primaries.",
+		needs:   []capability{canKill},
+		run:     noEarlyExpiryAfterLeaderCrash,
 	},
 	{
-		name:    "WatchSurvivesTheLeader",
-		meaning: "after a failover of the store nodes miss changes, or are shown old ones.",
-		needs:   []ability{canKill},
-		run:     func(t *testing.T, e *env) { watchSurvivesAKill(t, e, true) },
+		name:    "WatchSurvivesLeaderCrash",
+		meaning: "after a store failover, nodes miss changes or receive stale ones.",
+		needs:   []capability{canKill},
+		run:     func(t *testing.T, e *env) { watchSurvivesCrash(t, e, true) },
 	},
 	{
-		name:    "AcknowledgedWritesSurviveAFollower",
-		meaning: "a record that was acknowledged is lost when one server of the store crashes.",
-		needs:   []ability{canKillOther},
+		name:    "AcknowledgedWritesSurviveFollowerCrash",
+		meaning: "an acknowledged write is lost when one store server crashes.",
+		needs:   []capability{canKillOther},
 		run:     func(t *testing.T, e *env) { acknowledgedWritesSurvive(t, e, false) },
 	},
 	{
-		name:    "SessionsSurviveAFollower",
-		meaning: "nodes lose their locks because one server of the store crashes.",
-		needs:   []ability{canKillOther},
+		name:    "SessionsSurviveFollowerCrash",
+		meaning: "nodes lose their locks when one store server crashes.",
+		needs:   []capability{canKillOther},
 		run:     func(t *testing.T, e *env) { sessionsSurvive(t, e, false) },
 	},
 	{
-		name:    "WatchSurvivesAFollower",
-		meaning: "a node misses all changes after a crash of the server that it is connected with.",
-		needs:   []ability{canKillOther},
-		run:     func(t *testing.T, e *env) { watchSurvivesAKill(t, e, false) },
+		name:    "WatchSurvivesFollowerCrash",
+		meaning: "a node misses all changes after the server that it is connected to crashes.",
+		needs:   []capability{canKillOther},
+		run:     func(t *testing.T, e *env) { watchSurvivesCrash(t, e, false) },
 	},
 	{
 		name:    "ExpiredSessionIsLost",
-		meaning: "a node does not notice that an operator, or the store, has ended its session.",
-		needs:   []ability{canExpire},
+		meaning: "a node does not notice that an operator or the store has ended its session.",
+		needs:   []capability{canExpire},
 		run:     expiredSessionIsLost,
 	},
 	{
 		name:    "WatchSurvivesCompaction",
-		meaning: "after a compaction nodes miss changes.",
-		needs:   []ability{canCompact},
+		meaning: "nodes miss changes after a compaction.",
+		needs:   []capability{canCompact},
 		run:     watchSurvivesCompaction,
 	},
 	{
 		name:    "WatchSurvivesCompactionWhileCutOff",
-		meaning: "a node that was cut off longer than the store keeps its history misses all later changes.",
-		needs:   []ability{canCompact, canPartition},
+		meaning: "a node that was partitioned for longer than the store retains history misses all later changes.",
+		needs:   []capability{canCompact, canPartition},
 		run:     watchSurvivesCompactionWhileCutOff,
 	},
 	{
 		name:    "GuardsSurviveCompaction",
-		meaning: "after a compaction a node cannot change what it read before, or the fence lets everybody pass.",
-		needs:   []ability{canCompact},
+		meaning: "after a compaction, a node cannot update a key that it read earlier, or fencing stops working.",
+		needs:   []capability{canCompact},
 		run:     guardsSurviveCompaction,
 	},
 }
 
-// isNoAnswer requires that a read has failed without saying anything about the
-// key.
-func isNoAnswer(t *testing.T, err error) {
+// requireReadFailure asserts that a read failed without implying anything about the key.
+func requireReadFailure(t *testing.T, err error) {
 	t.Helper()
 	require.Error(t, err)
 	require.NotErrorIs(t, err, dcs.ErrNotFound)
@@ -192,8 +191,8 @@ func isNoAnswer(t *testing.T, err error) {
 	require.NotErrorIs(t, err, dcs.ErrClosed)
 }
 
-// isUnknown requires that a renewal has failed without ending the session.
-func isUnknown(t *testing.T, err error) {
+// requireUnknownRenewal asserts that a renewal failed without reporting the session as lost.
+func requireUnknownRenewal(t *testing.T, err error) {
 	t.Helper()
 	require.Error(t, err)
 	require.NotErrorIs(t, err, dcs.ErrSessionLost)
@@ -201,19 +200,19 @@ func isUnknown(t *testing.T, err error) {
 	require.NotErrorIs(t, err, dcs.ErrClosed)
 }
 
-func partitionedReadIsNoAnswer(t *testing.T, e *env) {
+func partitionedReadFails(t *testing.T, e *env) {
 	a, b := e.client(t, "a"), e.client(t, "b")
 	e.put(t, b, "k", "1")
 	e.get(t, a, "k")
 	heal := e.partition(t, "a")
 	for _, name := range []string{"k", "none"} {
 		_, err := a.Get(e.briefly(t), e.key(name))
-		isNoAnswer(t, err)
+		requireReadFailure(t, err)
 	}
 	_, err := a.List(e.briefly(t), e.base)
-	isNoAnswer(t, err)
+	requireReadFailure(t, err)
 	_, err = a.Commit(e.briefly(t), dcs.Txn{If: []dcs.Guard{dcs.At(e.key("none"), 0)}})
-	require.Error(t, err, "a check is a read")
+	require.Error(t, err, "a guard-only transaction must fail like a read")
 	require.NotErrorIs(t, err, dcs.ErrConflict)
 	heal()
 	kv, exists := e.awaitGet(t, a, "k")
@@ -221,13 +220,13 @@ func partitionedReadIsNoAnswer(t *testing.T, e *env) {
 	require.Equal(t, "1", string(kv.Value))
 }
 
-// unansweredWritesKeepTheirWord makes writes while no server answers, and looks
-// afterwards whether what surely was not done has been done.
-func unansweredWritesKeepTheirWord(t *testing.T, e *env, silence func(t *testing.T) (end func())) {
+// unansweredWriteOutcomes sends writes while no server responds, and then verifies that none of
+// those reported as definitely failed was applied.
+func unansweredWriteOutcomes(t *testing.T, e *env, startOutage func(t *testing.T) (end func())) {
 	a, b := e.client(t, "a"), e.client(t, "b")
 	swapped := e.put(t, a, "swapped", "before")
 	var attempts ledger
-	end := silence(t)
+	end := startOutage(t)
 	for i := range 3 {
 		name := fmt.Sprintf("created%d", i)
 		_, err := dcs.Create(e.briefly(t), a, e.key(name), nil, "")
@@ -238,16 +237,15 @@ func unansweredWritesKeepTheirWord(t *testing.T, e *env, silence func(t *testing
 	require.Error(t, swapErr)
 	end()
 
-	// What is under way arrives before what the same client sends now, and after
-	// a while if at all.
-	e.until(t, "write after the silence", func(ctx context.Context) error {
+	// Writes in flight arrive before this client's later writes, or shortly after, if at all.
+	e.until(t, "write after the outage", func(ctx context.Context) error {
 		_, err := dcs.Put(ctx, a, e.key("last"), nil)
 		return err
 	})
 	e.sleep(t, grace)
 	attempts.verify(t, e, b)
 	if kv := e.get(t, b, "swapped"); dcs.SurelyNotDone(swapErr) {
-		require.Equal(t, "before", string(kv.Value), "surely not done: %v", swapErr)
+		require.Equal(t, "before", string(kv.Value), "applied although reported as failed: %v", swapErr)
 	} else {
 		require.ErrorIs(t, swapErr, dcs.ErrAmbiguous)
 		require.Contains(t, []string{"before", "after"}, string(kv.Value))
@@ -256,7 +254,7 @@ func unansweredWritesKeepTheirWord(t *testing.T, e *env, silence func(t *testing
 	settled, err := dcs.Settle(e.ctx, a, e.key("swapped"))
 	require.NoError(t, err)
 	e.sleep(t, grace/4)
-	require.Equal(t, settled, e.get(t, b, "swapped"), "what was settled stays")
+	require.Equal(t, settled, e.get(t, b, "swapped"), "a settled key must not change")
 }
 
 func partitionedRenewalIsUnknown(t *testing.T, e *env) {
@@ -265,7 +263,7 @@ func partitionedRenewalIsUnknown(t *testing.T, e *env) {
 	token := e.create(t, a, "k", session.ID())
 	heal := e.partition(t, "a")
 	for range 2 {
-		isUnknown(t, session.Renew(e.briefly(t)))
+		requireUnknownRenewal(t, session.Renew(e.briefly(t)))
 	}
 	heal()
 	e.until(t, "renew", session.Renew)
@@ -278,14 +276,14 @@ func partitionedSessionExpires(t *testing.T, e *env) {
 	heal := e.partition(t, "a")
 	updates := b.Watch(e.ctx, e.base)
 	e.await(t, updates, func(kvs []dcs.KV) bool { return len(kvs) == 0 })
-	require.GreaterOrEqual(t, e.clk.Since(sent), session.TTL(), "the key died early")
-	require.LessOrEqual(t, e.clk.Since(sent), session.TTL()+e.traits.Linger, "the key died late")
+	require.GreaterOrEqual(t, e.clk.Since(sent), session.TTL(), "the key expired early")
+	require.LessOrEqual(t, e.clk.Since(sent), session.TTL()+e.traits.Linger, "the key expired late")
 	next := e.create(t, b, "k", "")
 	require.Error(t, session.Renew(e.briefly(t)))
 	heal()
-	e.until(t, "hear of the loss", func(ctx context.Context) error {
+	e.until(t, "detect the lost session", func(ctx context.Context) error {
 		err := session.Renew(ctx)
-		require.Error(t, err, "a session that has expired is not renewed")
+		require.Error(t, err, "an expired session must not be renewable")
 		if errors.Is(err, dcs.ErrSessionLost) {
 			return nil
 		}
@@ -296,9 +294,9 @@ func partitionedSessionExpires(t *testing.T, e *env) {
 	require.Equal(t, next, e.get(t, a, "k").Created)
 }
 
-// nobodyHangs makes one call of each kind while no server answers, and looks
-// whether it ends with its context.
-func nobodyHangs(t *testing.T, e *env, silence func(t *testing.T) (end func())) {
+// callsHonorContext makes each kind of call while no server responds, and verifies that it returns
+// when its context is done.
+func callsHonorContext(t *testing.T, e *env, startOutage func(t *testing.T) (end func())) {
 	s := e.client(t, "a")
 	renewed, closed := e.session(t, s, e.longTTL()), e.session(t, s, e.longTTL())
 	e.put(t, s, "k", "")
@@ -306,7 +304,7 @@ func nobodyHangs(t *testing.T, e *env, silence func(t *testing.T) (end func())) 
 	defer stopWatching()
 	before := s.Watch(watching, e.base)
 	e.next(t, before)
-	end := silence(t)
+	end := startOutage(t)
 	calls := map[string]func(context.Context) error{
 		"Get": func(ctx context.Context) error {
 			_, err := s.Get(ctx, e.key("k"))
@@ -361,7 +359,7 @@ func nobodyHangs(t *testing.T, e *env, silence func(t *testing.T) (end func())) 
 	})
 }
 
-func partitionIsForOneOnly(t *testing.T, e *env) {
+func partitionAffectsOneClient(t *testing.T, e *env) {
 	a, b := e.client(t, "a"), e.client(t, "b")
 	session := e.session(t, b, e.longTTL())
 	e.put(t, a, "k", "1")
@@ -372,13 +370,13 @@ func partitionIsForOneOnly(t *testing.T, e *env) {
 	for range 4 {
 		calls.Go(func() { _, _ = dcs.Put(e.briefly(t), a, e.key("lost"), nil) })
 	}
-	e.sleep(t, brief/3) // so that they are under way, most likely
+	e.sleep(t, brief/3) // give the calls time to start
 	for i := range 20 {
 		e.put(t, b, "k", strconv.Itoa(i))
 		require.NoError(t, session.Renew(e.ctx))
 	}
 	e.await(t, updates, func(kvs []dcs.KV) bool { return string(kvs[0].Value) == "19" })
-	e.returns(t, "a call of the one that is cut off", calls.Wait)
+	e.returns(t, "a call of the partitioned client", calls.Wait)
 }
 
 func closeDuringPartition(t *testing.T, e *env) {
@@ -394,24 +392,24 @@ func closeDuringPartition(t *testing.T, e *env) {
 		_, err := s.Get(e.ctx, e.key("k"))
 		failed <- err
 	})
-	e.sleep(t, brief) // so that the call is under way, most likely
+	e.sleep(t, brief) // give the call time to start
 	e.returns(t, "Close", func() {
 		if err := s.Close(); err != nil {
 			t.Errorf("close: %v", err)
 		}
 	})
-	e.returns(t, "the call that was under way", func() {
+	e.returns(t, "the call in progress", func() {
 		if err := <-failed; !errors.Is(err, dcs.ErrClosed) {
-			t.Errorf("the call that was under way says: %v", err)
+			t.Errorf("the call in progress returned %v, want ErrClosed", err)
 		}
 	})
 	e.awaitClosed(t, updates)
 	heal()
-	require.Equal(t, session.ID(), e.get(t, e.client(t, "b"), "k").Session, "the session is left to expire")
+	require.Equal(t, session.ID(), e.get(t, e.client(t, "b"), "k").Session, "closing the store must not end the session")
 }
 
-// follow reads a watch in the background until it shows the key "last", and
-// requires that the key "k", which holds a number that grows, never goes back.
+// follow reads a watch in the background until it delivers the key "last". It asserts that the
+// counter in the key "k" never decreases.
 func (e *env) follow(t *testing.T, updates <-chan dcs.Update) (caughtUp func()) {
 	t.Helper()
 	result := make(chan error, 1)
@@ -443,13 +441,13 @@ func (e *env) follow(t *testing.T, updates <-chan dcs.Update) (caughtUp func()) 
 		case err := <-result:
 			require.NoError(t, err)
 		case <-e.ctx.Done():
-			require.NoError(t, context.Cause(e.ctx), "the watch never shows what was written last")
+			require.NoError(t, context.Cause(e.ctx), "the watch never delivered the last write")
 		}
 	}
 }
 
-// count writes numbers to the key "k", each under the revision of the one
-// before, so that none that gets lost lands later.
+// count writes increasing numbers to the key "k". Each write is guarded by the previous revision,
+// so a delayed write cannot be applied later.
 func (e *env) count(t *testing.T, s dcs.Store, from, to int) {
 	t.Helper()
 	for i := from; i < to; i++ {
@@ -481,8 +479,8 @@ func watchSurvivesPartition(t *testing.T, e *env) {
 	caughtUp()
 }
 
-// lostReply makes a call whose reply gets lost, and returns what the caller is
-// told. A reply that comes nevertheless is to a second request.
+// lostReply makes a call, drops its reply, and returns the caller's error. If the call succeeds
+// anyway, it must have been resent.
 func (e *env) lostReply(t *testing.T, call func(context.Context) error) error {
 	t.Helper()
 	dropped, heal := e.dropReplies(t, "a")
@@ -493,7 +491,7 @@ func (e *env) lostReply(t *testing.T, call func(context.Context) error) error {
 	select {
 	case <-dropped:
 	case <-e.ctx.Done():
-		require.NoError(t, context.Cause(e.ctx), "waiting for the request to be carried out")
+		require.NoError(t, context.Cause(e.ctx), "waiting for the request to be applied")
 	}
 	heal()
 	timer := e.clk.Timer(grace)
@@ -509,8 +507,8 @@ func (e *env) lostReply(t *testing.T, call func(context.Context) error) error {
 	return err
 }
 
-// reconnected waits until a client that has lost a reply reaches the store again: a
-// connection that is only being made could not lose the reply of what it never carried.
+// reconnected waits until a client can reach the store again after a lost reply. Otherwise the next
+// call might still be connecting, and would have no reply to lose.
 func (e *env) reconnected(t *testing.T, s dcs.Store) {
 	t.Helper()
 	e.until(t, "reach the store again", func(ctx context.Context) error {
@@ -519,7 +517,7 @@ func (e *env) reconnected(t *testing.T, s dcs.Store) {
 	})
 }
 
-func lostReplyOfAWriteIsUnknown(t *testing.T, e *env) {
+func lostWriteReplyIsUnknown(t *testing.T, e *env) {
 	a, b := e.client(t, "a"), e.client(t, "b")
 	swapped, deleted := e.put(t, a, "swapped", "before"), e.put(t, a, "deleted", "")
 
@@ -546,18 +544,18 @@ func lostReplyOfAWriteIsUnknown(t *testing.T, e *env) {
 	e.absent(t, b, "deleted")
 }
 
-func lostReplyOfARenewalIsUnknown(t *testing.T, e *env) {
+func lostRenewalReplyIsUnknown(t *testing.T, e *env) {
 	a, b := e.client(t, "a"), e.client(t, "b")
 	session := e.session(t, a, e.longTTL())
 	e.create(t, a, "k", session.ID())
-	isUnknown(t, e.lostReply(t, session.Renew))
+	requireUnknownRenewal(t, e.lostReply(t, session.Renew))
 	e.until(t, "renew", session.Renew)
 	require.Equal(t, session.ID(), e.get(t, b, "k").Session)
 }
 
-func lostReplyOfASessionsBeginIsUnknown(t *testing.T, e *env) {
+func lostNewSessionReplyIsUnknown(t *testing.T, e *env) {
 	a := e.client(t, "a")
-	e.put(t, a, "k", "") // the client is connected
+	e.put(t, a, "k", "") // establish the connection
 	var lost dcs.Session
 	err := e.lostReply(t, func(ctx context.Context) (err error) {
 		lost, err = a.NewSession(ctx, e.ttl())
@@ -569,7 +567,7 @@ func lostReplyOfASessionsBeginIsUnknown(t *testing.T, e *env) {
 	require.NoError(t, session.Renew(e.ctx))
 }
 
-func lostReplyOfASessionsEndIsUnknown(t *testing.T, e *env) {
+func lostCloseReplyIsUnknown(t *testing.T, e *env) {
 	a, b := e.client(t, "a"), e.client(t, "b")
 	session := e.session(t, a, e.longTTL())
 	e.create(t, a, "k", session.ID())
@@ -578,7 +576,7 @@ func lostReplyOfASessionsEndIsUnknown(t *testing.T, e *env) {
 	e.until(t, "close again", session.Close)
 }
 
-func sessionAfterAPauseLivesOrIsLost(t *testing.T, e *env) {
+func sessionIsConsistentAfterPause(t *testing.T, e *env) {
 	a, b := e.client(t, "a"), e.client(t, "b")
 	session, _ := e.shortSession(t, a, "k")
 	resume := e.pause(t)
@@ -586,7 +584,7 @@ func sessionAfterAPauseLivesOrIsLost(t *testing.T, e *env) {
 	e.sleep(t, session.TTL())
 	resume()
 	var err error
-	e.until(t, "renew or hear of the loss", func(ctx context.Context) error {
+	e.until(t, "renew or detect the lost session", func(ctx context.Context) error {
 		err = session.Renew(ctx)
 		if errors.Is(err, dcs.ErrSessionLost) {
 			return nil
@@ -594,24 +592,24 @@ func sessionAfterAPauseLivesOrIsLost(t *testing.T, e *env) {
 		return err
 	})
 	if err == nil {
-		// Renewed at this instant at the earliest: on a machine that stalls now
-		// for longer than the TTL nothing is known.
+		// The session was renewed just now. If the host stalls for a large part of the TTL, the
+		// result is inconclusive.
 		sent := e.clk.Now()
 		kv, exists := e.awaitGet(t, b, "k")
 		if e.clk.Since(sent) < session.TTL()/2 {
-			require.True(t, exists, "the session was renewed, and the key is gone")
+			require.True(t, exists, "the session was renewed, but its key is gone")
 			require.Equal(t, session.ID(), kv.Session)
 		}
 		return
 	}
-	e.until(t, "see the key vanish", func(ctx context.Context) error {
+	e.until(t, "wait for the key to be deleted", func(ctx context.Context) error {
 		_, err := b.Get(ctx, e.key("k"))
 		if errors.Is(err, dcs.ErrNotFound) {
 			return nil
 		}
-		return fmt.Errorf("the session was lost, and the key is still there: %w", err)
+		return fmt.Errorf("the session was lost, but its key still exists: %w", err)
 	})
-	require.ErrorIs(t, session.Renew(e.ctx), dcs.ErrSessionLost, "a loss is final")
+	require.ErrorIs(t, session.Renew(e.ctx), dcs.ErrSessionLost, "a lost session must stay lost")
 }
 
 func acknowledgedWritesSurvive(t *testing.T, e *env, leader bool) {
@@ -630,7 +628,7 @@ func acknowledgedWritesSurvive(t *testing.T, e *env, leader bool) {
 			from := book.acknowledged(name)
 			e.until(t, "write as "+name, func(context.Context) error {
 				if book.acknowledged(name) < from+n {
-					return errors.New("too few writes are acknowledged")
+					return errors.New("too few writes were acknowledged")
 				}
 				return nil
 			})
@@ -646,7 +644,7 @@ func acknowledgedWritesSurvive(t *testing.T, e *env, leader bool) {
 
 func sessionsSurvive(t *testing.T, e *env, leader bool) {
 	a, b := e.client(t, "a"), e.client(t, "b")
-	session := e.session(t, a, e.traits.clamp(patience))
+	session := e.session(t, a, e.traits.clamp(caseTimeout))
 	token := e.create(t, a, "k", session.ID())
 	e.kill(t, leader)
 	e.until(t, "renew", func(ctx context.Context) error {
@@ -663,20 +661,20 @@ func sessionsSurvive(t *testing.T, e *env, leader bool) {
 	require.False(t, exists)
 }
 
-func sessionsDoNotDieEarlyWithTheLeader(t *testing.T, e *env) {
+func noEarlyExpiryAfterLeaderCrash(t *testing.T, e *env) {
 	a, b := e.client(t, "a"), e.client(t, "b")
 	session, sent := e.boundSession(t, a, e.traits.clamp(4*e.ttl()), "k")
 	updates := b.Watch(e.ctx, e.base)
 	e.kill(t, true)
 	e.await(t, updates, func(kvs []dcs.KV) bool { return len(kvs) == 0 })
-	require.GreaterOrEqual(t, e.clk.Since(sent), session.TTL(), "the key died early")
+	require.GreaterOrEqual(t, e.clk.Since(sent), session.TTL(), "the key expired early")
 }
 
-func watchSurvivesAKill(t *testing.T, e *env, leader bool) {
+func watchSurvivesCrash(t *testing.T, e *env, leader bool) {
 	writer := e.client(t, "writer")
 	e.count(t, writer, 0, 1)
 	var caughtUp []func()
-	for i := range 3 { // so that some of them, most likely, were connected with what dies
+	for i := range 3 { // so that some are likely connected to the killed server
 		updates := e.client(t, fmt.Sprintf("reader%d", i)).Watch(e.ctx, e.base)
 		e.next(t, updates)
 		caughtUp = append(caughtUp, e.follow(t, updates))
@@ -693,13 +691,13 @@ func watchSurvivesAKill(t *testing.T, e *env, leader bool) {
 	}
 }
 
-// expiryTTL is longer than a case should take, and much shorter than it may.
+// expiryTTL is longer than a case normally takes, but much shorter than its timeout.
 const expiryTTL = 30 * time.Second
 
 func expiredSessionIsLost(t *testing.T, e *env) {
 	a, b := e.client(t, "a"), e.client(t, "b")
-	// Where a server drops what comes for a session that it has just ended, as
-	// ZooKeeper does, the client hears of it after some part of the TTL.
+	// Some servers, such as ZooKeeper, drop requests for a session that has just ended. The client
+	// then notices only after a fraction of the TTL.
 	ttl := e.traits.clamp(expiryTTL)
 	session, other := e.session(t, a, ttl), e.session(t, a, ttl)
 	e.create(t, a, "k", session.ID())
@@ -715,8 +713,8 @@ func expiredSessionIsLost(t *testing.T, e *env) {
 	for range 2 {
 		require.ErrorIs(t, session.Renew(e.ctx), dcs.ErrSessionLost)
 	}
-	require.NoError(t, session.Close(e.ctx), "closing a session that is gone does nothing")
-	require.NoError(t, other.Renew(e.ctx), "the other session is not concerned")
+	require.NoError(t, session.Close(e.ctx), "closing a lost session must be a no-op")
+	require.NoError(t, other.Renew(e.ctx), "the other session must be unaffected")
 	require.Equal(t, other.ID(), e.get(t, b, "other").Session)
 }
 
@@ -772,5 +770,5 @@ func guardsSurviveCompaction(t *testing.T, e *env) {
 		_, err := s.Commit(e.ctx, dcs.Txn{If: []dcs.Guard{guard}})
 		require.ErrorIs(t, err, dcs.ErrConflict)
 	}
-	require.Greater(t, e.create(t, s, "gone", ""), former, "the token grows on")
+	require.Greater(t, e.create(t, s, "gone", ""), former, "the token must keep increasing")
 }

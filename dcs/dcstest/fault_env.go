@@ -15,22 +15,21 @@ import (
 )
 
 const (
-	// brief is the time that a call is given whose reply does not come.
+	// brief is the timeout for a call that is not expected to get a reply.
 	brief = 300 * time.Millisecond
-	// grace is the time in which a call that was not answered could be repeated
-	// behind its caller's back.
+	// grace is how long to wait for a silent retry of an unanswered call.
 	grace = 2 * time.Second
-	// request is the time that a call is given whose reply may come.
+	// request is the timeout for a call that may get a reply.
 	request = 2 * time.Second
 )
 
-// as is the cluster's ability, which the suite has checked.
+// as returns the cluster as the optional interface T, which the suite has already checked for.
 func as[T any](e *env) T {
 	able, _ := e.cluster.(T)
 	return able
 }
 
-// partition cuts the clients of a name off until heal, or the case's end.
+// partition cuts off the named client until heal is called or the case ends.
 func (e *env) partition(t *testing.T, client string) (heal func()) {
 	t.Helper()
 	p, who := as[Partitioner](e), e.who(client)
@@ -40,8 +39,7 @@ func (e *env) partition(t *testing.T, client string) (heal func()) {
 	return heal
 }
 
-// dropReplies makes the clients of a name hear nothing until heal, or the
-// case's end.
+// dropReplies drops all replies to the named client until heal is called or the case ends.
 func (e *env) dropReplies(t *testing.T, client string) (dropped <-chan struct{}, heal func()) {
 	t.Helper()
 	d, who := as[ReplyDropper](e), e.who(client)
@@ -51,13 +49,13 @@ func (e *env) dropReplies(t *testing.T, client string) (dropped <-chan struct{},
 	return dropped, heal
 }
 
-// pause makes the backend stand still until resume, or the case's end.
+// pause pauses the backend until resume is called or the case ends.
 func (e *env) pause(t *testing.T) (resume func()) {
 	t.Helper()
 	p := as[Pauser](e)
 	resume = sync.OnceFunc(func() {
 		if err := p.Resume(); err != nil {
-			t.Errorf("resume the backend: %v", err)
+			t.Errorf("could not resume the backend: %v", err)
 		}
 	})
 	t.Cleanup(resume)
@@ -65,8 +63,8 @@ func (e *env) pause(t *testing.T) (resume func()) {
 	return resume
 }
 
-// kill makes the server that decides crash, or one that does not; at the case's
-// end all are there again.
+// kill crashes the store's leader or one of its followers. All servers are restarted when the case
+// ends.
 func (e *env) kill(t *testing.T, leader bool) {
 	t.Helper()
 	var do, restore func(context.Context) error
@@ -78,16 +76,16 @@ func (e *env) kill(t *testing.T, leader bool) {
 		do, restore = k.KillFollower, k.Restore
 	}
 	t.Cleanup(func() {
-		ctx, cancel := timectx.With(context.WithoutCancel(e.ctx), e.clk, patience/2, "restoring the servers")
+		ctx, cancel := timectx.With(context.WithoutCancel(e.ctx), e.clk, caseTimeout/2, "restoring the servers")
 		defer cancel()
 		if err := restore(ctx); err != nil {
-			t.Errorf("restore the servers: %v", err)
+			t.Errorf("could not restore the servers: %v", err)
 		}
 	})
 	require.NoError(t, do(e.ctx))
 }
 
-// briefly makes a context for a call whose reply does not come.
+// briefly returns a context for a call that is not expected to get a reply.
 func (e *env) briefly(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := timectx.With(e.ctx, e.clk, brief, "the call")
@@ -95,8 +93,7 @@ func (e *env) briefly(t *testing.T) context.Context {
 	return ctx
 }
 
-// until makes attempts, each in the time of a request, until one succeeds. It is
-// for calls that may be repeated.
+// until retries an idempotent call, with the request timeout for each attempt, until it succeeds.
 func (e *env) until(t *testing.T, what string, try func(context.Context) error) {
 	t.Helper()
 	for {
@@ -117,7 +114,7 @@ func (e *env) try(try func(context.Context) error) error {
 	return try(ctx)
 }
 
-// awaitGet reads a key of which it is not known whether the backend serves.
+// awaitGet reads a key, retrying while the backend is unavailable.
 func (e *env) awaitGet(t *testing.T, s dcs.Store, name string) (kv dcs.KV, exists bool) {
 	t.Helper()
 	e.until(t, "read "+name, func(ctx context.Context) (err error) {
@@ -131,7 +128,7 @@ func (e *env) awaitGet(t *testing.T, s dcs.Store, name string) (kv dcs.KV, exist
 	return kv, exists
 }
 
-// returns requires that something ends soon, and waits for it.
+// returns runs do and fails the test if it hangs.
 func (e *env) returns(t *testing.T, what string, do func()) {
 	t.Helper()
 	done := make(chan struct{})
@@ -139,7 +136,7 @@ func (e *env) returns(t *testing.T, what string, do func()) {
 		defer close(done)
 		do()
 	}()
-	timer := e.clk.Timer(patience / 2)
+	timer := e.clk.Timer(caseTimeout / 2)
 	defer timer.Stop()
 	select {
 	case <-done:
@@ -148,17 +145,17 @@ func (e *env) returns(t *testing.T, what string, do func()) {
 	}
 }
 
-// attempt is one write with what became of it.
+// attempt is a write and its result.
 type attempt struct {
 	name string
 	err  error
 }
 
-// ledger records writes of keys that each are written once, by several writers.
+// ledger records the results of several writers, each of which writes every key once.
 type ledger struct {
 	mu       sync.Mutex
 	attempts []attempt
-	done     map[string]int // acknowledged ones, by writer
+	done     map[string]int // number of acknowledged writes, by writer
 }
 
 func (l *ledger) add(writer string, a attempt) {
@@ -179,12 +176,12 @@ func (l *ledger) acknowledged(writer string) int {
 	return l.done[writer]
 }
 
-// verify holds the attempts against what the store has: every write that was
-// acknowledged is there, and none that surely was not done.
+// verify asserts that every acknowledged write exists in the store, and that no write reported as
+// definitely failed does.
 func (l *ledger) verify(t *testing.T, e *env, s dcs.Store) {
 	t.Helper()
 	var kvs []dcs.KV
-	e.until(t, "list what was written", func(ctx context.Context) (err error) {
+	e.until(t, "list the written keys", func(ctx context.Context) (err error) {
 		kvs, err = s.List(ctx, e.base)
 		return err
 	})
@@ -198,15 +195,15 @@ func (l *ledger) verify(t *testing.T, e *env, s dcs.Store) {
 	for _, a := range l.attempts {
 		switch {
 		case a.err == nil:
-			require.True(t, there[a.name], "%s was acknowledged and is lost", a.name)
+			require.True(t, there[a.name], "acknowledged write %s was lost", a.name)
 		case dcs.SurelyNotDone(a.err):
-			require.False(t, there[a.name], "%s was surely not written, and is there: %v", a.name, a.err)
+			require.False(t, there[a.name], "%s exists although its write was reported as failed: %v", a.name, a.err)
 		default:
 			require.ErrorIs(t, a.err, dcs.ErrAmbiguous)
 			unknown++
 		}
 	}
-	t.Logf("%d writes, %d of them of unknown outcome", len(l.attempts), unknown)
+	t.Logf("%d writes, %d with an unknown outcome", len(l.attempts), unknown)
 }
 
 // write creates keys until stop is closed.

@@ -14,15 +14,13 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Faulty puts faults between a store and its user: what happens to each call is
-// up to in. It works on every implementation, and in a testing/synctest bubble.
-// Delays are by the real clock, which in a bubble is the bubble's.
+// Faulty wraps s and injects the faults that in chooses for each call. It works with any
+// implementation, and inside a testing/synctest bubble. Delays use the real clock, which is the
+// fake clock inside a bubble.
 //
-// What the user is told is never more than is true, as long as Fault.Fail and
-// Fault.Answer keep to that: a Faulty store is a correct one that has bad luck.
-// Closing it ends all that is under way, and closes s. Whether a call whose reply
-// arrives at the very instant at which its context ends has an outcome is left to
-// chance, as it is with real stores.
+// A Faulty store still satisfies the dcs contract, provided that Fault.Fail and Fault.Answer do.
+// Closing it cancels all calls in progress and closes s. As with real stores, it is unspecified
+// whether a call succeeds if its reply arrives at the instant its context is done.
 func Faulty(s dcs.Store, in Injector) dcs.Store {
 	f := &faulty{inner: s, injector: in, clock: clock.New(), calls: map[Kind]int{}}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
@@ -34,29 +32,28 @@ type faulty struct {
 	injector Injector
 	clock    clock.Clock
 
-	ctx    context.Context // ends when the store is closed; its lifetime is the store's
+	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
 
-	mu      sync.Mutex // guards what follows, and the injector
+	mu      sync.Mutex // guards the fields below and serializes the injector
 	closed  bool
 	calls   map[Kind]int
-	held    <-chan struct{} // closed when the last request that was held has been carried out
+	held    <-chan struct{} // closed when the last held request has been applied
 	flights sync.WaitGroup
 }
 
-// errLost is how a request ends that never arrives.
-var errLost = errors.New("the request got lost")
+// errLost is the result of a request that never arrives.
+var errLost = errors.New("the request was lost")
 
-// flight is one call under way.
+// flight is a call in progress.
 type flight struct {
 	call   Call
 	fault  Fault
-	before <-chan struct{} // of a held one: all that were held before have been carried out
-	landed func()          // of a held one: it has been carried out, or never will be; called once
+	before <-chan struct{} // if held: closed when all earlier held requests have been applied
+	landed func()          // if held: called once, when the request is applied or dropped
 }
 
-// begin asks the injector about a call. False: there is nothing to do but to
-// pass it on.
+// begin consults the injector. It returns false if the call should be passed through unchanged.
 func (f *faulty) begin(call Call) (*flight, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -75,8 +72,7 @@ func (f *faulty) begin(call Call) (*flight, bool) {
 	return fl, true
 }
 
-// start runs something that Close waits for. It reports false if that has been
-// called.
+// start runs a goroutine that Close waits for. It returns false if the store is closed.
 func (f *faulty) start(run func()) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -87,7 +83,7 @@ func (f *faulty) start(run func()) bool {
 	return true
 }
 
-// travel returns when the request has arrived, or why it never will.
+// travel waits until the request arrives, or returns an error if it never will.
 func (f *faulty) travel(fl *flight) error {
 	if fl.fault.Lose {
 		return errLost
@@ -107,13 +103,13 @@ func (f *faulty) travel(fl *flight) error {
 	return timectx.Sleep(f.ctx, f.clock, fl.fault.Delay)
 }
 
-// reply is what a call has brought.
+// reply is the result of a call.
 type reply[T any] struct {
 	value T
 	err   error
 }
 
-// do makes one call.
+// do makes one call, applying its fault.
 func do[T any](ctx context.Context, f *faulty, call Call, send func(context.Context) (T, error)) (T, error) {
 	var none T
 	if ctx.Err() != nil {
@@ -144,7 +140,7 @@ func do[T any](ctx context.Context, f *faulty, call Call, send func(context.Cont
 	}
 }
 
-// carry takes the request to the store, and its reply back.
+// carry delivers the request to the store and returns its reply.
 func carry[T any](ctx context.Context, f *faulty, fl *flight, send func(context.Context) (T, error), replies chan<- reply[T]) {
 	r, arrived := arrive(ctx, f, fl, send)
 	if !arrived {
@@ -164,13 +160,13 @@ func carry[T any](ctx context.Context, f *faulty, fl *flight, send func(context.
 	}
 }
 
-// arrive lets the store carry out the request, unless it never gets there.
+// arrive applies the request to the store, unless it is lost.
 func arrive[T any](ctx context.Context, f *faulty, fl *flight, send func(context.Context) (T, error)) (r reply[T], arrived bool) {
 	defer fl.landed()
 	if f.travel(fl) != nil {
 		return r, false
 	}
-	// The request is no longer its caller's.
+	// The caller can no longer cancel the request.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(f.ctx, cancel)()
@@ -181,7 +177,7 @@ func arrive[T any](ctx context.Context, f *faulty, fl *flight, send func(context
 	return r, true
 }
 
-// noReply is what a caller is told who has waited in vain.
+// noReply returns the error for a caller that stopped waiting for a reply.
 func noReply(c Call, cause error) error {
 	switch {
 	case !c.Writes():
@@ -206,7 +202,7 @@ func (f *faulty) List(ctx context.Context, prefix string) ([]dcs.KV, error) {
 }
 
 func (f *faulty) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
-	// The request may arrive when the caller uses its buffers again.
+	// The request may arrive after the caller has reused its buffers.
 	txn = clone(txn)
 	return do(ctx, f, Call{Kind: KindCommit, Key: outcome.Keys(txn), Txn: txn}, func(ctx context.Context) (dcs.Revision, error) {
 		return f.inner.Commit(ctx, txn)
@@ -252,8 +248,7 @@ func (s *faultySession) do(ctx context.Context, kind Kind, send func(context.Con
 	return err
 }
 
-// Watch relays what the store's own watch delivers, each delivery with its own
-// fault.
+// Watch relays the underlying watch, applying a fault to each update.
 func (f *faulty) Watch(ctx context.Context, prefix string) <-chan dcs.Update {
 	w := &faultyWatch{store: f, prefix: prefix, out: make(chan dcs.Update, 1)}
 	started := f.start(func() {
@@ -270,8 +265,7 @@ func (f *faulty) Watch(ctx context.Context, prefix string) <-chan dcs.Update {
 	return w.out
 }
 
-// faultyWatch is one watch. Its goroutine alone sends, and takes an unread
-// older update out first.
+// faultyWatch is one watch. Only its goroutine sends, and it replaces an unread update.
 type faultyWatch struct {
 	store  *faulty
 	prefix string
@@ -293,7 +287,7 @@ func (w *faultyWatch) run(ctx context.Context) {
 	}
 }
 
-// reach waits until what is under way arrives, and reports whether it does.
+// reach waits for fl to arrive and reports whether it did.
 func (w *faultyWatch) reach(ctx context.Context, fl *flight) bool {
 	arrived := make(chan error, 1)
 	travel := func() {
@@ -326,7 +320,7 @@ func (w *faultyWatch) relay(ctx context.Context, u dcs.Update) {
 	}
 	for _, err := range []error{fl.fault.Fail, fl.fault.Answer} {
 		if err != nil {
-			u = dcs.Update{Err: fmt.Errorf("watch of %s: %w", w.prefix, err)}
+			u = dcs.Update{Err: fmt.Errorf("watch %s: %w", w.prefix, err)}
 		}
 	}
 	if timectx.Sleep(ctx, w.store.clock, fl.fault.ReplyDelay) == nil {
@@ -346,7 +340,7 @@ func (w *faultyWatch) drain() {
 	}
 }
 
-// clone copies a transaction down to its values.
+// clone returns a deep copy of a transaction.
 func clone(txn dcs.Txn) dcs.Txn {
 	copied := dcs.Txn{If: append([]dcs.Guard(nil), txn.If...), Then: append([]dcs.Op(nil), txn.Then...)}
 	for i, op := range copied.Then {

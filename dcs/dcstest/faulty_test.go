@@ -17,26 +17,26 @@ import (
 	"github.com/pghad/pghad/dcs/memory"
 )
 
-// faultyWorld is a store in a bubble: as it is, and through faults.
+// faultyWorld is a store in a synctest bubble, with a direct and a faulty connection.
 type faultyWorld struct {
 	*testing.T
-	as    dcs.Store // as it is
-	store dcs.Store // with faults
+	direct dcs.Store // without faults
+	store  dcs.Store // with faults
 }
 
-// withFaults runs the body in a bubble.
+// withFaults runs body in a synctest bubble.
 func withFaults(t *testing.T, in dcstest.Injector, body func(w faultyWorld)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := memory.New(memory.Config{})
 		defer c.Close()
-		w := faultyWorld{T: t, as: c.Client("as"), store: dcstest.Faulty(c.Client("faulty"), in)}
+		w := faultyWorld{T: t, direct: c.Client("as"), store: dcstest.Faulty(c.Client("faulty"), in)}
 		defer func() { require.NoError(t, w.store.Close()) }()
 		body(w)
 	})
 }
 
-// within makes a context that ends after d.
+// within returns a context with timeout d.
 func (w faultyWorld) within(d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(w.Context(), d)
 	w.Cleanup(cancel)
@@ -45,14 +45,14 @@ func (w faultyWorld) within(d time.Duration) context.Context {
 
 func (w faultyWorld) has(key string) bool {
 	w.Helper()
-	_, err := w.as.Get(w.Context(), key)
+	_, err := w.direct.Get(w.Context(), key)
 	if err != nil {
 		require.ErrorIs(w, err, dcs.ErrNotFound)
 	}
 	return err == nil
 }
 
-// onCommit does f to all commits.
+// onCommit applies f to all commits.
 func onCommit(f dcstest.Fault) dcstest.Injector {
 	return dcstest.InjectorFunc(func(c dcstest.Call) dcstest.Fault {
 		if c.Kind == dcstest.KindCommit {
@@ -99,17 +99,17 @@ func TestFaultyDelaysRequestAndReply(t *testing.T) {
 	})
 }
 
-func TestFaultyRequestArrivesThoughItsCallerHasGivenUp(t *testing.T) {
+func TestFaultyRequestOutlivesCaller(t *testing.T) {
 	t.Parallel()
 	withFaults(t, onCommit(dcstest.Fault{Delay: 5 * time.Second}), func(w faultyWorld) {
 		value := []byte("1")
 		_, err := dcs.Put(w.within(time.Second), w.store, "/k", value)
 		require.ErrorIs(w, err, dcs.ErrAmbiguous)
 		require.ErrorIs(w, err, context.DeadlineExceeded)
-		value[0] = 'X' // the caller uses its buffer again
+		value[0] = 'X' // the caller reuses its buffer
 		require.False(w, w.has("/k"))
 		time.Sleep(4*time.Second + 1)
-		kv, err := w.as.Get(w.Context(), "/k")
+		kv, err := w.direct.Get(w.Context(), "/k")
 		require.NoError(w, err)
 		require.Equal(w, "1", string(kv.Value))
 	})
@@ -122,7 +122,7 @@ func TestFaultyHangsUntilTheContextEnds(t *testing.T) {
 		require.ErrorIs(w, err, dcs.ErrAmbiguous)
 		_, err = w.store.Get(w.within(time.Hour), "/k")
 		require.ErrorIs(w, err, context.DeadlineExceeded)
-		require.NotErrorIs(w, err, dcs.ErrAmbiguous, "a read has no outcome")
+		require.NotErrorIs(w, err, dcs.ErrAmbiguous, "a read cannot have an unknown outcome")
 		_, err = w.store.List(w.within(time.Hour), "/")
 		require.ErrorIs(w, err, context.DeadlineExceeded)
 		_, err = w.store.NewSession(w.within(time.Hour), time.Second)
@@ -140,12 +140,12 @@ func TestFaultyHangsUntilTheContextEnds(t *testing.T) {
 
 func TestFaultySwallowsTheReply(t *testing.T) {
 	t.Parallel()
-	var told atomic.Int64
-	withFaults(t, onCommit(dcstest.Fault{Swallow: true, Done: func() { told.Add(1) }}), func(w faultyWorld) {
+	var doneCalls atomic.Int64
+	withFaults(t, onCommit(dcstest.Fault{Swallow: true, Done: func() { doneCalls.Add(1) }}), func(w faultyWorld) {
 		_, err := dcs.Put(w.within(time.Second), w.store, "/k", nil)
 		require.ErrorIs(w, err, dcs.ErrAmbiguous)
 		require.True(w, w.has("/k"))
-		require.EqualValues(w, 1, told.Load())
+		require.EqualValues(w, 1, doneCalls.Load())
 	})
 }
 
@@ -154,9 +154,9 @@ func TestFaultyDuplicates(t *testing.T) {
 	withFaults(t, onCommit(dcstest.Fault{Twice: true}), func(w faultyWorld) {
 		rev, err := dcs.Put(w.Context(), w.store, "/k", nil)
 		require.NoError(w, err)
-		kv, err := w.as.Get(w.Context(), "/k")
+		kv, err := w.direct.Get(w.Context(), "/k")
 		require.NoError(w, err)
-		require.Greater(w, kv.Revision, rev, "the reply is that to the first")
+		require.Greater(w, kv.Revision, rev, "the caller must get the first reply")
 		_, err = dcs.Create(w.Context(), w.store, "/l", nil, "")
 		require.NoError(w, err)
 	})
@@ -180,7 +180,7 @@ func TestFaultySessions(t *testing.T) {
 		time.Sleep(9 * time.Second)
 		require.ErrorIs(w, session.Renew(w.within(time.Second)), dcs.ErrAmbiguous)
 		time.Sleep(8 * time.Second)
-		require.True(w, w.has("/k"), "the renewal has arrived")
+		require.True(w, w.has("/k"), "the renewal must have been applied")
 		require.ErrorIs(w, session.Close(w.within(time.Second)), dcs.ErrAmbiguous)
 		require.False(w, w.has("/k"))
 		fault = dcstest.Fault{Fail: dcs.ErrUnavailable}
@@ -202,11 +202,11 @@ func TestFaultyWatches(t *testing.T) {
 		return dcstest.Fault{}
 	})
 	withFaults(t, in, func(w faultyWorld) {
-		hold := make(chan struct{}) // of this bubble
+		hold := make(chan struct{}) // must be created inside the bubble
 		faults[5] = dcstest.Fault{Hold: hold}
 		updates := w.store.Watch(w.Context(), "/")
 		write := func(value string) {
-			_, err := dcs.Put(w.Context(), w.as, "/k", []byte(value))
+			_, err := dcs.Put(w.Context(), w.direct, "/k", []byte(value))
 			require.NoError(w, err)
 			synctest.Wait()
 		}
@@ -219,7 +219,7 @@ func TestFaultyWatches(t *testing.T) {
 		require.Equal(w, "4", string((<-updates).KVs[0].Value))
 		write("5")
 		write("6")
-		require.Empty(w, updates, "kept back")
+		require.Empty(w, updates, "held")
 		close(hold)
 		require.Equal(w, "5", string((<-updates).KVs[0].Value))
 		began := time.Now()
@@ -228,7 +228,7 @@ func TestFaultyWatches(t *testing.T) {
 	})
 }
 
-func TestFaultyWatchThatFailsGoesOn(t *testing.T) {
+func TestFaultyWatchRecovers(t *testing.T) {
 	t.Parallel()
 	in := dcstest.OnNth(1, func(c dcstest.Call) bool { return c.Kind == dcstest.KindWatch }, dcstest.Fault{Fail: dcs.ErrUnavailable})
 	withFaults(t, in, func(w faultyWorld) {
@@ -241,9 +241,9 @@ func TestFaultyWatchThatFailsGoesOn(t *testing.T) {
 	})
 }
 
-// TestLinkKeepsTheOrderOfWhatItHolds cuts a path and heals it: what was sent
-// meanwhile arrives in its order, whoever still waits for it.
-func TestLinkKeepsTheOrderOfWhatItHolds(t *testing.T) {
+// TestLinkPreservesOrder verifies that requests sent while a link is cut arrive in order when it
+// heals, even if their callers have stopped waiting.
+func TestLinkPreservesOrder(t *testing.T) {
 	t.Parallel()
 	link := new(dcstest.Link)
 	withFaults(t, link, func(w faultyWorld) {
@@ -262,13 +262,13 @@ func TestLinkKeepsTheOrderOfWhatItHolds(t *testing.T) {
 		}()
 		synctest.Wait()
 		require.False(w, w.has("/k"))
-		_, err := dcs.Put(w.Context(), w.as, "/other", nil)
+		_, err := dcs.Put(w.Context(), w.direct, "/other", nil)
 		require.NoError(w, err)
 		synctest.Wait()
 		require.Empty(w, updates)
 		link.Heal()
-		require.NoError(w, <-waits, "the caller who has waited is answered")
-		kv, err := w.as.Get(w.Context(), "/k")
+		require.NoError(w, <-waits, "a caller that is still waiting must get its reply")
+		kv, err := w.direct.Get(w.Context(), "/k")
 		require.NoError(w, err)
 		require.Equal(w, "19", string(kv.Value))
 		for u := range updates {
@@ -302,7 +302,7 @@ func TestFaultyCloseEndsEverything(t *testing.T) {
 		go func() {
 			_, err := dcs.Put(w.Context(), w.store, "/k", nil)
 			if errors.Is(err, dcs.ErrAmbiguous) {
-				err = dcs.ErrClosed // also true
+				err = dcs.ErrClosed // also acceptable
 			}
 			calls <- err
 		}()
@@ -316,7 +316,7 @@ func TestFaultyCloseEndsEverything(t *testing.T) {
 			require.False(w, open)
 		}
 		link.Heal()
-		require.False(w, w.has("/k"), "what was held back is lost with the connection")
+		require.False(w, w.has("/k"), "held requests must be dropped by Close")
 		_, err := w.store.Get(w.Context(), "/k")
 		require.ErrorIs(w, err, dcs.ErrClosed)
 	})
@@ -343,7 +343,7 @@ func TestInjectors(t *testing.T) {
 	require.Zero(t, in.Inject(take))
 }
 
-// TestConformanceWithSlowCalls: a store that is slow is a store.
+// TestConformanceWithSlowCalls verifies that a store with delays passes the suite.
 func TestConformanceWithSlowCalls(t *testing.T) {
 	t.Parallel()
 	dcstest.Run(t, dcstest.Harness[*slowCluster]{
@@ -356,8 +356,8 @@ func TestConformanceWithSlowCalls(t *testing.T) {
 	})
 }
 
-// slowCluster is a Memory whose connections are slow. It has no other fault, and
-// says so by not being one.
+// slowCluster is a Memory with slow connections. It does not embed Memory, so it offers no other
+// faults.
 type slowCluster struct{ memory *dcstest.Memory }
 
 func (c *slowCluster) Client(tb testing.TB, name string) (dcs.Store, clock.Clock) {

@@ -12,50 +12,54 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Mishap is what a gateway or a proxy between a client and the servers makes of one write.
+// Mishap is a way in which a gateway or proxy mishandles a write.
 type Mishap string
 
 const (
-	// RefusedAfterwards: the servers carry the write out, and the gateway answers with a refusal of its own.
+	// RefusedAfterwards means that the servers apply the write, and the gateway then returns its
+	// own error.
 	RefusedAfterwards Mishap = "refused afterwards"
-	// RefusedBefore: the gateway answers with a refusal, and the servers carry the write out up to a second later.
+	// RefusedBefore means that the gateway returns an error, and the servers apply the write up to
+	// a second later.
 	RefusedBefore Mishap = "refused before"
-	// SentTwice: the gateway has sent the write a second time, and passes the second answer on.
+	// SentTwice means that the gateway sends the write twice and returns the second response.
 	SentTwice Mishap = "sent twice"
 )
 
-// Gateway can do that to the clients of one name.
+// Gateway is implemented by a Cluster that can inject a Mishap for a named client.
 type Gateway interface {
-	// Misdirect lets the mishap befall the next write. The channel is closed when the servers have carried it out.
+	// Misdirect applies mishap to the client's next write. The channel is closed when the servers
+	// have applied that write.
 	Misdirect(client string, mishap Mishap) (done <-chan struct{})
 }
 
-var canMisdirect = newAbility[Gateway]("Gateway", false)
+var canMisdirect = newCapability[Gateway]("Gateway", false)
 
 var gatewayCases = []suiteCase{
 	{
-		name:    "RefusalAfterTheWriteProvesNothing",
-		meaning: "a gateway loses its connection to the store after a write, and a node believes that the write was not done.",
-		needs:   []ability{canMisdirect},
-		run:     func(t *testing.T, e *env) { misdirectedWritesKeepTheirWord(t, e, RefusedAfterwards) },
+		name:    "GatewayErrorAfterWriteIsUnknown",
+		meaning: "a gateway loses its connection to the store after a write, and the node believes that the write failed.",
+		needs:   []capability{canMisdirect},
+		run:     func(t *testing.T, e *env) { misdirectedWriteOutcomes(t, e, RefusedAfterwards) },
 	},
 	{
-		name:    "RefusalBeforeTheWriteProvesNothing",
-		meaning: "a gateway gives a write up that it has sent, a node acts on that, and the write lands later.",
-		needs:   []ability{canMisdirect},
-		run:     func(t *testing.T, e *env) { misdirectedWritesKeepTheirWord(t, e, RefusedBefore) },
+		name:    "GatewayErrorBeforeWriteIsUnknown",
+		meaning: "a gateway times out on a write that it has forwarded, and the write is applied after the node has acted on the error.",
+		needs:   []capability{canMisdirect},
+		run:     func(t *testing.T, e *env) { misdirectedWriteOutcomes(t, e, RefusedBefore) },
 	},
 	{
-		name:    "WriteSentTwiceIsNoConflict",
-		meaning: "a proxy sends a write twice, and a node takes its own write for another node's.",
-		needs:   []ability{canMisdirect},
-		run:     func(t *testing.T, e *env) { misdirectedWritesKeepTheirWord(t, e, SentTwice) },
+		name:    "DuplicateWriteIsNotConflict",
+		meaning: "a proxy sends a write twice, and the node mistakes its own write for another node's.",
+		needs:   []capability{canMisdirect},
+		run:     func(t *testing.T, e *env) { misdirectedWriteOutcomes(t, e, SentTwice) },
 	},
 }
 
-// misdirectedWritesKeepTheirWord looks at what is there after writes that a gateway got wrong: a creation, which would meet itself, and one
-// under the revision of the last.
-func misdirectedWritesKeepTheirWord(t *testing.T, e *env, mishap Mishap) {
+// misdirectedWriteOutcomes verifies that a write that a gateway mishandled is never reported as
+// definitely failed. It tests a creation and a compare-and-swap, both of which would conflict with
+// a duplicate.
+func misdirectedWriteOutcomes(t *testing.T, e *env, mishap Mishap) {
 	a, b := e.client(t, "a"), e.client(t, "b")
 	before := e.put(t, a, "swapped", "before")
 	for _, write := range []struct {
@@ -67,24 +71,24 @@ func misdirectedWritesKeepTheirWord(t *testing.T, e *env, mishap Mishap) {
 		select {
 		case <-done:
 		case <-e.ctx.Done():
-			require.NoError(t, context.Cause(e.ctx), "the write was never carried out")
+			require.NoError(t, context.Cause(e.ctx), "the write was never applied")
 		}
-		require.NoError(t, timectx.Sleep(e.ctx, e.clk, grace/4)) // until its answer would have come
+		require.NoError(t, timectx.Sleep(e.ctx, e.clk, grace/4)) // wait until its response would have arrived
 		require.Equal(t, "after", string(e.get(t, b, write.name).Value))
-		require.False(t, dcs.SurelyNotDone(err), "%s is there, and its writer was told: %v", write.name, err)
+		require.False(t, dcs.SurelyNotDone(err), "%s was written, but the writer got: %v", write.name, err)
 	}
 }
 
-// misdirected are the mishaps that are to come on a Link.
+// misdirected is a pending mishap on a Link.
 type misdirected struct {
 	mishap Mishap
 	done   chan struct{}
 }
 
-// errGateway is what a correct store says of a write that a gateway has refused.
-var errGateway = fmt.Errorf("%w: the gateway has lost the connection to the store", dcs.ErrAmbiguous)
+// errGateway is how a correct store reports a write that a gateway rejected.
+var errGateway = fmt.Errorf("%w: the gateway lost its connection to the store", dcs.ErrAmbiguous)
 
-// Misdirect implements Gateway for the path of one client. The next write is one by Commit.
+// Misdirect applies mishap to the next Commit on this link that writes. See Gateway.
 func (l *Link) Misdirect(mishap Mishap) (done <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -92,7 +96,7 @@ func (l *Link) Misdirect(mishap Mishap) (done <-chan struct{}) {
 	return l.next.done
 }
 
-// misdirect is the fault of a call that a mishap befalls. The caller holds mu.
+// misdirect returns the fault for the pending mishap, if it applies to c. The caller must hold mu.
 func (l *Link) misdirect(c Call) (Fault, bool) {
 	if l.next == nil || c.Kind != KindCommit || len(c.Txn.Then) == 0 {
 		return Fault{}, false

@@ -11,31 +11,30 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Traits is what a backend admits about itself.
+// Traits declares the limits of a backend.
 type Traits struct {
-	// MinTTL is the shortest TTL that a session can be asked for; zero means
-	// that any positive one is possible.
+	// MinTTL is the shortest TTL that can be requested. Zero means any positive TTL.
 	MinTTL time.Duration
-	// MaxTTL is the longest; zero means that an hour is possible, and that the
-	// limit is not tested.
+	// MaxTTL is the longest TTL that can be requested. Zero means that at least an hour is
+	// supported, and the limit is not tested.
 	MaxTTL time.Duration
-	// Linger is the longest that a dead session's keys outlive its TTL,
-	// including the time until a watch tells of it.
+	// Linger is the maximum time that an unrenewed session's keys outlive its TTL, including the
+	// delay until a watch reports their deletion.
 	Linger time.Duration
-	// MaxValue is a size in bytes that a value can certainly have; zero means
-	// 256 KiB. Ten times as much must be refused.
+	// MaxValue is a value size in bytes that is always accepted. Ten times that size must be
+	// rejected. The default is 256 KiB.
 	MaxValue int
-	// MaxTxnKeys is how many keys one transaction can certainly write; zero
-	// means 64. That ten times as many are refused is tested if it is given.
+	// MaxTxnKeys is a number of keys that one transaction can always write. The default is 64. If
+	// it is set, ten times that number must be rejected.
 	MaxTxnKeys int
 
-	limitsKeys bool // MaxTxnKeys was given
+	limitsKeys bool // MaxTxnKeys was set
 }
 
-// minLockTTL is a TTL within which a lock can be renewed on a loaded machine.
+// minLockTTL is long enough to renew a lock on a busy host.
 const minLockTTL = 6 * time.Second
 
-// longTTL is meant not to pass during a case.
+// longTTL does not expire during a case.
 const longTTL = time.Hour
 
 func (tr Traits) withDefaults() Traits {
@@ -49,7 +48,7 @@ func (tr Traits) withDefaults() Traits {
 	return tr
 }
 
-// clamp brings a TTL into what the backend can grant.
+// clamp limits a TTL to the range that the backend supports.
 func (tr Traits) clamp(ttl time.Duration) time.Duration {
 	ttl = max(ttl, tr.MinTTL)
 	if tr.MaxTTL > 0 {
@@ -58,137 +57,133 @@ func (tr Traits) clamp(ttl time.Duration) time.Duration {
 	return ttl
 }
 
-// Cluster is one backend under test. It may implement some of the abilities
-// below.
+// Cluster is a backend under test. It may implement the optional fault interfaces below.
 type Cluster interface {
-	// Client opens a connection, which the suite closes, and says by which
-	// clock its user lives. Each case has names of its own, and uses one several
-	// times. A goroutine that Client starts for itself, not for the store, must
-	// shed the labels of package runtime/pprof: by them the suite finds what a
-	// store has left.
+	// Client opens a connection, which the suite closes, and returns the clock that its user should
+	// use. Client names are unique to a case, but a case may use one name several times.
+	//
+	// The suite detects leaked goroutines by their runtime/pprof labels. A goroutine that Client
+	// starts for its own purposes, rather than for the store, must therefore clear its labels.
 	Client(tb testing.TB, name string) (dcs.Store, clock.Clock)
-	// True is the clock that assertions about time are made by.
+	// True returns the reference clock for timing assertions.
 	True() clock.Clock
 }
 
-// Partitioner can cut the clients of one name off: nothing passes between them
-// and any server, while their connections look open.
+// Partitioner can block all traffic between a named client and the servers, while the connections
+// stay open.
 type Partitioner interface {
 	Partition(client string)
-	// Heal ends that. What was under way may arrive after all.
+	// Heal ends the partition. Requests that were in flight may still arrive.
 	Heal(client string)
 }
 
-// ReplyDropper can let the requests of the clients of one name pass, and drop
-// what is answered.
+// ReplyDropper can deliver a named client's requests but drop the replies.
 type ReplyDropper interface {
-	// DropReplies returns a channel that is closed when the answer to a call has
-	// been dropped which the client's user made afterwards: the call surely has
-	// been carried out.
+	// DropReplies starts dropping replies. The channel is closed when the reply to a later call has
+	// been dropped, which guarantees that the call was applied.
 	DropReplies(client string) <-chan struct{}
-	// Heal ends that. What was dropped must not be sent again.
+	// Heal stops dropping replies. Dropped replies must not be resent.
 	Heal(client string)
 }
 
-// Pauser can make the whole backend stand still with all its connections open,
-// as machines do that are suspended.
+// Pauser can freeze the whole backend while its connections stay open, like a suspended host.
 type Pauser interface {
 	Pause() error
 	Resume() error
 }
 
-// LeaderKiller can make the server that decides crash.
+// LeaderKiller can crash the store's leader.
 type LeaderKiller interface {
-	// KillLeader kills it. What is left elects another one; if none is left,
-	// KillLeader starts it again. It need not wait for that.
+	// KillLeader kills the leader. The remaining servers elect a new one; if there are none,
+	// KillLeader restarts the server. It need not wait for recovery.
 	KillLeader(ctx context.Context) error
-	// Restore starts all servers that were killed and returns when all serve.
+	// Restore restarts all killed servers and waits until they are all serving.
 	Restore(ctx context.Context) error
 }
 
-// FollowerKiller can make a server crash that does not decide.
+// FollowerKiller can crash a server other than the store's leader.
 type FollowerKiller interface {
 	KillFollower(ctx context.Context) error
-	// Restore starts all servers that were killed and returns when all serve.
+	// Restore restarts all killed servers and waits until they are all serving.
 	Restore(ctx context.Context) error
 }
 
-// SessionExpirer can end a session as an operator would, at once.
+// SessionExpirer can end a session immediately, as an operator would.
 type SessionExpirer interface {
 	Expire(ctx context.Context, id dcs.SessionID) error
 }
 
-// Compacter can make the backend forget its history.
+// Compacter can make the backend discard its history.
 type Compacter interface {
 	Compact(ctx context.Context) error
 }
 
-// Harness is how the suite gets at a backend, of which C is the type.
+// Harness connects the suite to a backend of type C.
 type Harness[C Cluster] struct {
-	// New is called once for each case, inside Leaf, and cleans up by
-	// t.Cleanup. It may return the same backend each time. Required.
+	// New returns the backend for a case and registers its cleanup with t.Cleanup. It is called
+	// once per case, inside Leaf, and may return the same backend each time. It is required.
 	New    func(t *testing.T) C
 	Traits Traits
-	// Leaf runs the body of one case; nil means directly. It exists because
-	// subtests cannot be made inside a synctest bubble: see Bubble.
+	// Leaf, if set, wraps the body of each case. It exists because subtests cannot be started
+	// inside a synctest bubble; see Bubble.
 	Leaf func(t *testing.T, body func(t *testing.T))
-	// Lock competes for a lock that is made of the store; see Contender. Nil: no
-	// locks are tested.
+	// Lock competes for a lock built on the store; see Contender. If it is nil, locks are not
+	// tested.
 	Lock func(ctx context.Context, c Contender) error
 
-	// For tests of the suite.
-	only     []string      // the cases to run, as Group/Case; nil means all
-	patience time.Duration // zero means patience
+	// These fields are used by the suite's own tests.
+	only        []string      // the cases to run, as Group/Case; nil means all
+	caseTimeout time.Duration // zero means caseTimeout
 }
 
-// Contender is one of several that want to hold the same lock.
+// Contender is one of several clients that compete for the same lock.
 type Contender struct {
 	Name  string
 	Store dcs.Store
-	Clock clock.Clock // by which the contender lives
-	Key   string      // of the lock
+	Clock clock.Clock // the contender's own clock
+	Key   string      // the lock key
 	TTL   time.Duration
 
-	// Work is what is protected. Harness.Lock calls it whenever it holds the
-	// lock, with the fencing token, waits for it, gives the lock up and begins
-	// anew, until its own context ends; then it returns nil, or why the lock
-	// could not be given up. Work returns soon after its context has ended, which
-	// must be early enough: no other holder may have the lock while Work runs. If
-	// Work returns before that, the lock is to be given up.
+	// Work is the protected work. Harness.Lock must loop until its own context is done: acquire the
+	// lock, call Work with the fencing token, wait for it to return, and release the lock. It then
+	// returns nil, or the error from releasing the lock.
+	//
+	// Work returns soon after its context is canceled. That must happen early enough that no other
+	// contender holds the lock while Work is running. If Work returns on its own, the lock must be
+	// released.
 	Work func(ctx context.Context, token dcs.Revision) error
 }
 
-// Bubble is a Leaf that runs each case in a synctest bubble of its own. It is
-// for backends without sockets, which thereby also prove that they leave no
-// goroutine behind.
+// Bubble is a Harness.Leaf that runs each case in its own synctest bubble, which also detects
+// leaked goroutines. It is for backends that do not use sockets.
 func Bubble(t *testing.T, body func(t *testing.T)) {
 	t.Helper()
 	synctest.Test(t, body)
 }
 
-// RealTimeSlack is how late things may come on a loaded machine; a backend in
-// real time adds it to its Linger.
+// RealTimeSlack is the scheduling delay tolerated on a busy host. A backend that runs in real time
+// should add it to Traits.Linger.
 const RealTimeSlack = 10 * time.Second
 
-// ability is something that a case needs a Cluster for.
-type ability struct {
-	name     string
-	of       func(cluster any) bool
-	disturbs bool // what else uses the backend at the same time
+// capability is an optional Cluster interface that a case needs.
+type capability struct {
+	name       string
+	of         func(cluster any) bool
+	disruptive bool // affects other cases that use the backend concurrently
 }
 
 var (
-	canPartition = newAbility[Partitioner]("Partitioner", false)
-	canDrop      = newAbility[ReplyDropper]("ReplyDropper", false)
-	canPause     = newAbility[Pauser]("Pauser", true)
-	canKill      = newAbility[LeaderKiller]("LeaderKiller", true)
-	canKillOther = newAbility[FollowerKiller]("FollowerKiller", true)
-	canExpire    = newAbility[SessionExpirer]("SessionExpirer", false)
-	canCompact   = newAbility[Compacter]("Compacter", true)
+	canPartition = newCapability[Partitioner]("Partitioner", false)
+	canDrop      = newCapability[ReplyDropper]("ReplyDropper", false)
+	canPause     = newCapability[Pauser]("Pauser", true)
+	canKill      = newCapability[LeaderKiller]("LeaderKiller", true)
+	canKillOther = newCapability[FollowerKiller]("FollowerKiller", true)
+	canExpire    = newCapability[SessionExpirer]("SessionExpirer", false)
+	canCompact   = newCapability[Compacter]("Compacter", true)
 )
 
-func newAbility[T any](name string, disturbs bool) ability {
-	return ability{name: name, disturbs: disturbs, of: func(cluster any) bool {
+func newCapability[T any](name string, disruptive bool) capability {
+	return capability{name: name, disruptive: disruptive, of: func(cluster any) bool {
 		_, ok := cluster.(T)
 		return ok
 	}}

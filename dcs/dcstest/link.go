@@ -7,29 +7,28 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Link is an Injector that is the path between one user and the store: it can be
-// cut and healed while calls are under way. The zero value is a path that works.
-// Its methods may be called from several goroutines at once.
+// Link is an Injector that models one client's connection to the store. It can be cut and healed
+// while calls are in progress. The zero value is a working connection. A Link is safe for
+// concurrent use.
 type Link struct {
 	mu      sync.Mutex
-	healed  chan struct{} // closed by Heal; nil while the path works
+	healed  chan struct{} // closed by Heal; nil while the link works
 	mute    bool          // requests arrive, replies do not
-	refused bool          // calls fail at once
+	refused bool          // calls fail immediately
 	dropped chan struct{} // closed when the first reply has been dropped
-	next    *misdirected  // what befalls the next write; nil: nothing
+	next    *misdirected  // mishap for the next write, or nil
 }
 
-// Cut lets nothing pass any more. Requests are held back and arrive, in their
-// order, when the path is healed, as a network delivers them again whose
-// connections have not been given up. Their callers wait.
+// Cut blocks all traffic. Requests are held and arrive in order when the link is healed, like
+// retransmissions on a TCP connection. Their callers wait.
 func (l *Link) Cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.begin()
 }
 
-// DropReplies lets requests pass, and nothing else. The channel is closed when
-// the first reply has been dropped: that request surely has been carried out.
+// DropReplies delivers requests but nothing else. The channel is closed when the first reply is
+// dropped, which guarantees that its request was applied.
 func (l *Link) DropReplies() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -38,7 +37,7 @@ func (l *Link) DropReplies() <-chan struct{} {
 	return l.dropped
 }
 
-// Refuse makes all calls fail at once with dcs.ErrUnavailable.
+// Refuse makes all calls fail immediately with dcs.ErrUnavailable.
 func (l *Link) Refuse() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -46,8 +45,8 @@ func (l *Link) Refuse() {
 	l.refused = true
 }
 
-// begin takes the path out of service. What is held from before stays held. The
-// caller holds mu.
+// begin takes the link out of service. Requests that are already held stay held. The caller must
+// hold mu.
 func (l *Link) begin() {
 	if l.healed == nil {
 		l.healed = make(chan struct{})
@@ -55,7 +54,7 @@ func (l *Link) begin() {
 	l.mute, l.refused, l.dropped = false, false, nil
 }
 
-// Heal makes the path work again.
+// Heal restores the link.
 func (l *Link) Heal() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -69,7 +68,7 @@ func (l *Link) Heal() {
 func (l *Link) Inject(c Call) Fault {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if fault, befalls := l.misdirect(c); befalls {
+	if fault, applies := l.misdirect(c); applies {
 		return fault
 	}
 	watching := c.Kind == KindWatch || c.Kind == KindUpdate
@@ -78,16 +77,16 @@ func (l *Link) Inject(c Call) Fault {
 		return Fault{}
 	case l.mute && !watching:
 		dropped := l.dropped
-		return Fault{Swallow: true, Done: func() { l.tell(dropped) }}
+		return Fault{Swallow: true, Done: func() { l.signal(dropped) }}
 	case l.refused && !watching:
-		return Fault{Fail: fmt.Errorf("the path is down: %w", dcs.ErrUnavailable)}
+		return Fault{Fail: fmt.Errorf("the link is down: %w", dcs.ErrUnavailable)}
 	default:
 		return Fault{Hold: l.healed}
 	}
 }
 
-// tell closes the channel unless that has been done.
-func (l *Link) tell(dropped chan struct{}) {
+// signal closes the channel if it is still open.
+func (l *Link) signal(dropped chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	select {

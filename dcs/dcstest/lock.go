@@ -21,16 +21,16 @@ var lockCases = []suiteCase{
 	},
 	{
 		name:    "HolderPartitioned",
-		meaning: "a primary that is cut off goes on beside its successor, or has no successor.",
-		needs:   []ability{canPartition},
+		meaning: "a partitioned primary keeps running alongside its successor, or is never replaced.",
+		needs:   []capability{canPartition},
 		run: func(t *testing.T, e *env) {
 			holderIsCutOff(t, e, func(t *testing.T, client string) func() { return e.partition(t, client) })
 		},
 	},
 	{
 		name:    "HolderHalfOpen",
-		meaning: "a primary whose renewals arrive and are not answered goes on beside its successor.",
-		needs:   []ability{canDrop},
+		meaning: "a primary whose renewals arrive but get no reply keeps running alongside its successor.",
+		needs:   []capability{canDrop},
 		run: func(t *testing.T, e *env) {
 			holderIsCutOff(t, e, func(t *testing.T, client string) func() {
 				t.Helper()
@@ -41,14 +41,14 @@ var lockCases = []suiteCase{
 	},
 	{
 		name:    "ContenderPartitioned",
-		meaning: "a replica that is cut off costs the primary its lock.",
-		needs:   []ability{canPartition},
+		meaning: "the primary loses its lock because a replica is partitioned.",
+		needs:   []capability{canPartition},
 		run:     contenderPartitioned,
 	},
 	{
 		name:    "AllPartitioned",
-		meaning: "after an outage of the whole network two nodes hold the lock, or no node ever again.",
-		needs:   []ability{canPartition},
+		meaning: "after a full network outage, two nodes hold the lock or no node can acquire it.",
+		needs:   []capability{canPartition},
 		run: func(t *testing.T, e *env) {
 			nobodyCanRenew(t, e, func(t *testing.T) func() {
 				t.Helper()
@@ -59,37 +59,37 @@ var lockCases = []suiteCase{
 	},
 	{
 		name:    "StorePaused",
-		meaning: "after the store stood still two nodes hold the lock, or no node ever again.",
-		needs:   []ability{canPause},
+		meaning: "after the store was paused, two nodes hold the lock or no node can acquire it.",
+		needs:   []capability{canPause},
 		run: func(t *testing.T, e *env) {
 			nobodyCanRenew(t, e, e.pause)
 		},
 	},
 	{
 		name:    "LeaderOfTheStoreKilled",
-		meaning: "a failover of the store makes two nodes hold the lock, or no node ever again.",
-		needs:   []ability{canKill},
+		meaning: "after a store failover, two nodes hold the lock or no node can acquire it.",
+		needs:   []capability{canKill},
 		run:     func(t *testing.T, e *env) { serverKilled(t, e, true) },
 	},
 	{
 		name:    "FollowerOfTheStoreKilled",
-		meaning: "a crash of one server of the store makes two nodes hold the lock, or no node ever again.",
-		needs:   []ability{canKillOther},
+		meaning: "after one store server crashes, two nodes hold the lock or no node can acquire it.",
+		needs:   []capability{canKillOther},
 		run:     func(t *testing.T, e *env) { serverKilled(t, e, false) },
 	},
 	{
 		name:    "SessionExpiredByOperator",
 		meaning: "a primary does not notice that its session was ended.",
-		needs:   []ability{canExpire},
+		needs:   []capability{canExpire},
 		run: func(t *testing.T, e *env) {
-			holdingIsTakenAway(t, e, func(_ dcs.Store, kv dcs.KV) error { return as[SessionExpirer](e).Expire(e.ctx, kv.Session) })
+			lockIsRevoked(t, e, func(_ dcs.Store, kv dcs.KV) error { return as[SessionExpirer](e).Expire(e.ctx, kv.Session) })
 		},
 	},
 	{
 		name:    "KeyDeletedByOperator",
-		meaning: "a primary does not notice that its lock was deleted, because its session lives on.",
+		meaning: "a primary does not notice that its lock was deleted, because its session is still alive.",
 		run: func(t *testing.T, e *env) {
-			holdingIsTakenAway(t, e, func(s dcs.Store, kv dcs.KV) error {
+			lockIsRevoked(t, e, func(s dcs.Store, kv dcs.KV) error {
 				_, err := s.Commit(e.ctx, dcs.Txn{
 					If:   []dcs.Guard{dcs.Held(kv.Key, kv.Created)},
 					Then: []dcs.Op{{Key: kv.Key, Delete: true}},
@@ -100,7 +100,7 @@ var lockCases = []suiteCase{
 	},
 }
 
-// contest is several contenders for one lock.
+// contest runs several contenders for one lock.
 type contest struct {
 	e     *env
 	admin dcs.Store
@@ -109,14 +109,14 @@ type contest struct {
 	ended sync.WaitGroup
 
 	mu    sync.Mutex
-	yield context.CancelFunc // ends the work of the last term that began
+	yield context.CancelFunc // stops the work of the most recent term
 	errs  []error
 }
 
-// lockName is what the contest is about in its record of terms.
+// lockName identifies the lock in the contest's Terms.
 const lockName = "the lock"
 
-// compete begins a contest of contenders with these names.
+// compete starts a contest between the named contenders.
 func (e *env) compete(t *testing.T, names ...string) *contest {
 	t.Helper()
 	c := &contest{e: e, admin: e.client(t, "admin"), terms: NewTerms(e.clk)}
@@ -144,13 +144,12 @@ func (e *env) compete(t *testing.T, names ...string) *contest {
 	return c
 }
 
-// hold is the work under the lock: it lasts until the context ends, or the
-// contest wants another holder.
+// hold is the work under the lock. It runs until ctx is done or the contest calls yield.
 func (c *contest) hold(ctx context.Context, name string, token dcs.Revision) error {
 	ctx, yield := context.WithCancel(ctx)
 	defer yield()
 	c.mu.Lock()
-	c.yield = yield // before anybody can see the term, and end its work
+	c.yield = yield // set before the term becomes visible to the test
 	c.mu.Unlock()
 	term := c.terms.Begin(lockName, name, token)
 	defer term.End()
@@ -158,15 +157,15 @@ func (c *contest) hold(ctx context.Context, name string, token dcs.Revision) err
 	return nil
 }
 
-// await waits for a holder whose token is greater than that of an earlier term.
+// await waits for a holder whose token is greater than after.
 func (c *contest) await(t *testing.T, after dcs.Revision) Term {
 	t.Helper()
 	var found Term
-	c.e.until(t, "see the next holder of the lock", func(context.Context) error {
+	c.e.until(t, "wait for the next lock holder", func(context.Context) error {
 		c.mu.Lock()
 		failed := errors.Join(c.errs...)
 		c.mu.Unlock()
-		require.NoError(t, failed, "a contender has given up")
+		require.NoError(t, failed, "a contender failed")
 		for _, term := range c.terms.All(lockName) {
 			if term.Token > after && term.Until.IsZero() {
 				found = term
@@ -178,20 +177,20 @@ func (c *contest) await(t *testing.T, after dcs.Revision) Term {
 	return found
 }
 
-// awaitEnd waits until nothing is done any more in the name of a term.
+// awaitEnd waits until the term with the given token has ended.
 func (c *contest) awaitEnd(t *testing.T, token dcs.Revision) {
 	t.Helper()
-	c.e.until(t, "see the holder stop", func(context.Context) error {
+	c.e.until(t, "wait for the holder to stop", func(context.Context) error {
 		for _, term := range c.terms.All(lockName) {
 			if term.Token == token && term.Until.IsZero() {
-				return fmt.Errorf("%s still works under token %d", term.Holder, token)
+				return fmt.Errorf("%s is still working under token %d", term.Holder, token)
 			}
 		}
 		return nil
 	})
 }
 
-// stop makes all contenders give up.
+// stop stops all contenders.
 func (c *contest) stop(t *testing.T) {
 	t.Helper()
 	c.end()
@@ -201,7 +200,7 @@ func (c *contest) stop(t *testing.T) {
 	}
 }
 
-// fenced requires that a former holder writes nothing any more.
+// fenced asserts that a former holder's writes are rejected.
 func (c *contest) fenced(t *testing.T, former dcs.Revision) {
 	t.Helper()
 	_, err := c.admin.Commit(c.e.ctx, dcs.Txn{
@@ -230,8 +229,7 @@ func oneHolder(t *testing.T, e *env) {
 	e.absent(t, c.admin, "lock")
 }
 
-// holderIsCutOff cuts one holder after the other off, each until there is
-// another one.
+// holderIsCutOff cuts off each holder in turn until the other contender takes over.
 func holderIsCutOff(t *testing.T, e *env, cut func(t *testing.T, client string) (heal func())) {
 	c := e.compete(t, "a", "b")
 	former := c.await(t, 0)
@@ -252,7 +250,7 @@ func contenderPartitioned(t *testing.T, e *env) {
 	holder := c.await(t, 0)
 	other := map[string]string{"a": "b", "b": "a"}[holder.Holder]
 	heal := e.partition(t, other)
-	// A machine that stalls can cost the holder its lock too.
+	// A stalled host can also make the holder lose its lock.
 	const tolerable = 500 * time.Millisecond
 	slowest := time.Duration(0)
 	for began := e.clk.Now(); e.clk.Since(began) < 2*e.traits.clamp(minLockTTL); {
@@ -263,16 +261,16 @@ func contenderPartitioned(t *testing.T, e *env) {
 	}
 	heal()
 	if slowest < tolerable {
-		require.Equal(t, holder, c.await(t, 0), "the holder is not concerned")
+		require.Equal(t, holder, c.await(t, 0), "the holder must be unaffected")
 	} else {
-		t.Logf("NOT TESTED whether the holder kept the lock: this machine stalled for %s", slowest)
+		t.Logf("NOT TESTED whether the holder kept the lock: this host stalled for %s", slowest)
 	}
 	c.stop(t)
 	c.terms.Verify(t)
 }
 
-// nobodyCanRenew lasts until the holder has stopped and its session, most
-// likely, has ended.
+// nobodyCanRenew keeps a fault in place until the holder has stopped and its session has most
+// likely expired.
 func nobodyCanRenew(t *testing.T, e *env, begin func(t *testing.T) (end func())) {
 	c := e.compete(t, "a", "b")
 	former := c.await(t, 0)
@@ -291,8 +289,8 @@ func nobodyCanRenew(t *testing.T, e *env, begin func(t *testing.T) (end func()))
 	c.terms.Verify(t)
 }
 
-// serverKilled requires of the time afterwards that there is a holder, be it the
-// same or another one, and one only.
+// serverKilled verifies that there is exactly one holder after a server crash, whether or not it is
+// the same one.
 func serverKilled(t *testing.T, e *env, leader bool) {
 	c := e.compete(t, "a", "b")
 	former := c.await(t, 0)
@@ -307,14 +305,14 @@ func serverKilled(t *testing.T, e *env, leader bool) {
 	c.terms.Verify(t)
 }
 
-// holdingIsTakenAway takes the lock from its holder in a way that no timing
-// guards against. Two may work at once then, for as long as the first does not
-// know: that it stops, and that it is fenced, is all there is.
-func holdingIsTakenAway(t *testing.T, e *env, take func(s dcs.Store, kv dcs.KV) error) {
+// lockIsRevoked takes the lock from its holder in a way that no timing can protect against. Two
+// holders may then overlap until the first one notices, so the case verifies only that it stops and
+// is fenced.
+func lockIsRevoked(t *testing.T, e *env, take func(s dcs.Store, kv dcs.KV) error) {
 	c := e.compete(t, "a", "b")
 	former := c.await(t, 0)
 	err := take(c.admin, e.get(t, c.admin, "lock"))
-	for errors.Is(err, dcs.ErrConflict) { // it went to the other one in between: a busy machine is enough for that
+	for errors.Is(err, dcs.ErrConflict) { // the lock changed hands in the meantime, which can happen on a busy host
 		former = c.await(t, former.Token)
 		err = take(c.admin, e.get(t, c.admin, "lock"))
 	}

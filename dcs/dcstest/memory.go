@@ -13,20 +13,20 @@ import (
 	"github.com/pghad/pghad/dcs/memory"
 )
 
-// outage is how long a Memory has no leader after KillLeader.
+// outage is how long a Memory is unavailable after KillLeader.
 const outage = time.Second
 
-// Memory is a store in this process whose clients can be cut off: a backend with
-// all abilities but three (it has one server, one clock and no history). It is for trying out
-// cases and locks, and runs in a testing/synctest bubble.
+// Memory is an in-process backend with fault injection. It implements all optional interfaces
+// except FollowerKiller, DaySetter and Compacter, because it has one server, one clock and no
+// history. It is meant for testing suite cases and locks, and runs in a testing/synctest bubble.
 type Memory struct {
 	*memory.Cluster
 
 	mu    sync.Mutex
-	links map[string]*Link // by the clients' name
+	links map[string]*Link // by client name
 }
 
-// NewMemory makes one for a test, which closes it.
+// NewMemory returns a Memory that is closed when the test ends.
 func NewMemory(tb testing.TB, cfg memory.Config) *Memory {
 	tb.Helper()
 	m := &Memory{Cluster: memory.New(cfg), links: map[string]*Link{}}
@@ -34,7 +34,7 @@ func NewMemory(tb testing.TB, cfg memory.Config) *Memory {
 	return m
 }
 
-// MemoryHarness is a Harness whose cases each have a Memory in a bubble.
+// MemoryHarness returns a Harness that runs each case on its own Memory in a synctest bubble.
 func MemoryHarness(cfg memory.Config) Harness[*Memory] {
 	return Harness[*Memory]{
 		New: func(t *testing.T) *Memory {
@@ -53,7 +53,7 @@ func (m *Memory) Client(_ testing.TB, name string) (dcs.Store, clock.Clock) {
 // True implements Cluster.
 func (m *Memory) True() clock.Clock { return clock.New() }
 
-// Link is the path of all clients of one name.
+// Link returns the link shared by all clients with the given name.
 func (m *Memory) Link(client string) *Link {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -63,11 +63,11 @@ func (m *Memory) Link(client string) *Link {
 	return m.links[client]
 }
 
-// all does something to every path.
+// all calls do for every link.
 func (m *Memory) all(do func(*Link)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, l := range m.links { // the order does not matter: no call is released by one and waits for another
+	for _, l := range m.links { // the order does not matter, because each call uses only one link
 		do(l)
 	}
 }
@@ -81,8 +81,8 @@ func (m *Memory) DropReplies(client string) <-chan struct{} { return m.Link(clie
 // Heal implements Partitioner and ReplyDropper.
 func (m *Memory) Heal(client string) { m.Link(client).Heal() }
 
-// Pause implements Pauser: what is sent meanwhile is carried out at its end. The
-// sessions' time goes on.
+// Pause implements Pauser. Requests sent during the pause are applied when it ends. Sessions
+// continue to expire.
 func (m *Memory) Pause() error {
 	m.all((*Link).Cut)
 	return nil
@@ -94,7 +94,7 @@ func (m *Memory) Resume() error {
 	return nil
 }
 
-// KillLeader implements LeaderKiller: for a while all calls are refused.
+// KillLeader implements LeaderKiller. All calls are rejected for a short time.
 func (m *Memory) KillLeader(context.Context) error {
 	m.all((*Link).Refuse)
 	clock.New().AfterFunc(outage, func() { m.all((*Link).Heal) })
@@ -110,7 +110,7 @@ func (m *Memory) Restore(context.Context) error {
 // Expire implements SessionExpirer.
 func (m *Memory) Expire(_ context.Context, id dcs.SessionID) error {
 	if !m.Cluster.Expire(id) {
-		return fmt.Errorf("there is no session %s to be ended", id)
+		return fmt.Errorf("session %s does not exist", id)
 	}
 	return nil
 }

@@ -21,44 +21,44 @@ import (
 	"github.com/pghad/pghad/internal/lockertest"
 )
 
-// defect is something that is wrong with a backend, and the cases that find it.
+// defect is a deliberate bug in a backend, and the cases that must detect it.
 type defect struct {
 	name string
-	// plant puts the defect into a connection to the cluster.
+	// plant adds the defect to a connection.
 	plant func(c *cluster, client string, s dcs.Store) dcs.Store
-	// lock is a defect of a lock instead.
+	// lock, if set, is a defective lock implementation.
 	lock func(ctx context.Context, c dcstest.Contender) error
-	// killed is a defect of how a crash of a server ends.
+	// killed, if set, corrupts the cluster when a server crashes.
 	killed   func(c *cluster)
-	realTime bool // it would make a bubble panic
+	realTime bool // the defect would make a synctest bubble panic
 	found    []string
 }
 
-// cluster is a Memory with all abilities, and with a defect.
+// cluster is a Memory with all capabilities and an optional defect.
 type cluster struct {
 	*dcstest.Memory
 	defect *defect
 
 	mu        sync.Mutex
-	first     string       // client
-	compacted dcs.Revision // what was written before is forgotten; zero: nothing is
+	first     string       // name of the first client
+	compacted dcs.Revision // revision of the last compaction, or zero
 	shared    map[string]any
-	days      map[string]time.Duration // by which the clocks of clients are ahead
+	offsets   map[string]time.Duration // wall clock offset of each client
 }
 
 func (c *cluster) SetDay(client string, ahead time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.days == nil {
-		c.days = map[string]time.Duration{}
+	if c.offsets == nil {
+		c.offsets = map[string]time.Duration{}
 	}
-	c.days[client] = ahead
+	c.offsets[client] = ahead
 }
 
 func (c *cluster) clockOf(client string) clock.Clock {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return dcstest.Ahead(clock.New(), c.days[client])
+	return dcstest.Ahead(clock.New(), c.offsets[client])
 }
 
 func (c *cluster) Client(tb testing.TB, name string) (dcs.Store, clock.Clock) {
@@ -79,7 +79,7 @@ func (c *cluster) KillLeader(ctx context.Context) error {
 	return c.Memory.KillLeader(ctx)
 }
 
-// KillFollower makes one client find no server for a while.
+// KillFollower makes the store unavailable to one client for a second.
 func (c *cluster) KillFollower(ctx context.Context) error {
 	if c.defect != nil && c.defect.killed != nil {
 		c.defect.killed(c)
@@ -92,7 +92,7 @@ func (c *cluster) KillFollower(ctx context.Context) error {
 	return nil
 }
 
-// Compact forgets nothing, unless a defect makes something of it.
+// Compact only records the revision, which some defects use.
 func (c *cluster) Compact(ctx context.Context) error {
 	rev, err := dcs.Put(ctx, c.Cluster.Client("compacter"), "/compacted", nil)
 	c.mu.Lock()
@@ -107,7 +107,7 @@ func (c *cluster) forgotten() dcs.Revision {
 	return c.compacted
 }
 
-// share is a value that all connections of the cluster have in common.
+// share returns a value that is shared by all connections to the cluster.
 func share[T any](c *cluster, name string, initial func() T) T {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -142,27 +142,27 @@ func harness(d *defect) dcstest.Harness[*cluster] {
 	return h
 }
 
-func TestSuiteFindsNothingWithoutADefect(t *testing.T) {
+func TestSuitePassesWithoutDefect(t *testing.T) {
 	t.Parallel()
 	dcstest.Run(t, harness(nil))
 }
 
-func TestEveryCaseSaysWhatItsFailureMeans(t *testing.T) {
+func TestEveryCaseExplainsItsFailure(t *testing.T) {
 	t.Parallel()
-	said := map[string]string{}
+	explained := map[string]string{}
 	for _, c := range dcstest.Cases() {
 		require.Regexp(t, `^[a-z].*\.$`, c.Meaning, c.Name)
-		require.Empty(t, said[c.Meaning], "%s means the same as %s", c.Name, said[c.Meaning])
-		said[c.Meaning] = c.Name
+		require.Empty(t, explained[c.Meaning], "%s has the same explanation as %s", c.Name, explained[c.Meaning])
+		explained[c.Meaning] = c.Name
 	}
 }
 
-// inChild says that this process runs the suite on the defects.
+// inChild is the environment variable that marks the child process of TestPlantedDefects.
 const inChild = "PGHAD_TEST_PLANTED_DEFECTS"
 
-// TestPlantedDefects runs the suite on backends with one defect each, in another
-// process, since it fails there, and holds its output against what must have
-// been found. Every case has a defect that it finds.
+// TestPlantedDefects runs the suite against backends with one defect each, and verifies that the
+// expected cases fail. It uses a child process, because those runs fail. Every case must detect at
+// least one defect.
 func TestPlantedDefects(t *testing.T) {
 	t.Parallel()
 	if os.Getenv(inChild) != "" {
@@ -178,7 +178,7 @@ func TestPlantedDefects(t *testing.T) {
 	cmd.Env = append(os.Environ(), inChild+"=1")
 	output, err := cmd.CombinedOutput()
 	var exit *exec.ExitError
-	require.ErrorAs(t, err, &exit, "the suite has found nothing")
+	require.ErrorAs(t, err, &exit, "the suite detected no defect")
 
 	failed := map[string]bool{}
 	lines := bufio.NewScanner(bytes.NewReader(output))
@@ -196,22 +196,22 @@ func TestPlantedDefects(t *testing.T) {
 	finds := map[string]bool{}
 	for _, d := range defects() {
 		for _, name := range d.found {
-			require.Contains(t, meanings, name, "there is no such case")
+			require.Contains(t, meanings, name, "unknown case")
 			finds[name] = true
 			if !failed[strings.ReplaceAll(d.name, " ", "_")+"/"+name] {
-				t.Errorf("%s does not find the defect %q", name, d.name)
+				t.Errorf("%s did not detect the defect %q", name, d.name)
 			}
-			if !bytes.Contains(output, []byte("what this failure means: "+meanings[name])) {
+			if !bytes.Contains(output, []byte("consequence of this failure: "+meanings[name])) {
 				t.Errorf("the failure of %s is not explained", name)
 			}
 		}
 	}
 	for name := range meanings {
 		if !finds[name] {
-			t.Errorf("%s: there is no defect for it to find", name)
+			t.Errorf("%s: no defect exercises this case", name)
 		}
 	}
 	if t.Failed() {
-		t.Logf("the suite says:\n%s", output)
+		t.Logf("suite output:\n%s", output)
 	}
 }

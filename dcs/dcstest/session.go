@@ -14,13 +14,13 @@ import (
 
 var sessionCases = []suiteCase{
 	{
-		name:    "GrantedAtLeastAsAsked",
-		meaning: "a node believes that it holds its locks for longer than the store keeps them: two primaries.",
-		run:     grantedAtLeastAsAsked,
+		name:    "GrantedTTLIsAtLeastRequested",
+		meaning: "a node relies on its locks for longer than the store keeps them, which results in two primaries.",
+		run:     grantedTTLIsAtLeastRequested,
 	},
 	{
 		name:    "ImpossibleTTLIsRefused",
-		meaning: "a mistake in the configuration looks like an outage.",
+		meaning: "a configuration error is reported as an outage.",
 		run: func(t *testing.T, e *env) {
 			for _, ttl := range []time.Duration{0, -time.Second} {
 				_, err := e.client(t, "a").NewSession(e.ctx, ttl)
@@ -29,13 +29,13 @@ var sessionCases = []suiteCase{
 			if e.traits.MaxTTL > 0 {
 				_, err := e.client(t, "a").NewSession(e.ctx, 10*e.traits.MaxTTL)
 				require.ErrorIs(t, err, dcs.ErrInvalid)
-				e.namesValueAndLimit(t, err)
+				e.requireSizeAndLimit(t, err)
 			}
 		},
 	},
 	{
 		name:    "KeysDieWithSession",
-		meaning: "a lock vanishes while its holder still relies on it, or stays for ever after its death.",
+		meaning: "a lock expires while its holder still relies on it, or never expires after the holder dies.",
 		run:     keysDieWithSession,
 	},
 	{
@@ -44,24 +44,24 @@ var sessionCases = []suiteCase{
 		run:     renewExtends,
 	},
 	{
-		name:    "TimeOfDayEndsNothing",
-		meaning: "a machine whose clock is set wrong takes the lock of a primary that is well, or keeps that of a dead one.",
-		needs:   []ability{canSetDay},
-		run:     timeOfDayEndsNothing,
+		name:    "ClockOffsetDoesNotAffectExpiry",
+		meaning: "a host with a wrong clock takes the lock from a healthy primary, or never expires the lock of a dead one.",
+		needs:   []capability{canSetDay},
+		run:     clockOffsetDoesNotAffectExpiry,
 	},
 	{
 		name:    "RenewAfterExpiryIsLost",
-		meaning: "a node goes on as the holder of a lock that others may hold by now.",
+		meaning: "a node continues as the holder of a lock that another node may have acquired.",
 		run:     renewAfterExpiryIsLost,
 	},
 	{
 		name:    "CloseIsPromptAndIdempotent",
-		meaning: "an orderly handover waits for the TTL as if the node had crashed, or fails when repeated.",
+		meaning: "a clean handover waits for the TTL as if the node had crashed, or fails when it is repeated.",
 		run:     closeIsPromptAndIdempotent,
 	},
 	{
 		name:    "CloseWithFreshContextAfterCancel",
-		meaning: "a node that was told to stop cannot release its locks.",
+		meaning: "a node that is shutting down cannot release its locks.",
 		run:     closeWithFreshContextAfterCancel,
 	},
 	{
@@ -70,58 +70,58 @@ var sessionCases = []suiteCase{
 		run:     twoSessionsIndependent,
 	},
 	{
-		name:    "SessionIDsAreNeverUsedAgain",
-		meaning: "a node takes the lock of another for its own, because it knows its own by the session.",
-		run:     sessionIDsAreNeverUsedAgain,
+		name:    "SessionIDsAreNeverReused",
+		meaning: "a node mistakes another node's lock for its own, because ownership is determined by session ID.",
+		run:     sessionIDsAreNeverReused,
 	},
 	{
 		name:    "WriteWithDeadSessionFails",
-		meaning: "a key is left that no expiry will ever remove, or a refused transaction is half done.",
+		meaning: "a key is created that never expires, or a rejected transaction is partially applied.",
 		run:     writeWithDeadSessionFails,
 	},
 	{
 		name:    "WriteMovesTheBinding",
-		meaning: "a record dies with the session of a former writer, or outlives its present one.",
+		meaning: "a record is deleted with the session of a former writer, or outlives its current session.",
 		run:     writeMovesTheBinding,
 	},
 	{
 		name:    "MovedKeyOutlivesExpiry",
-		meaning: "a lock that its holder took along into a new session vanishes when the old one expires.",
+		meaning: "a lock that was moved to a new session is deleted when the old session expires.",
 		run:     movedKeyOutlivesExpiry,
 	},
 	{
 		name:    "MovedKeyExpiresWithNewSession",
-		meaning: "a lock that was taken along into a new session stays for ever after its holder's death.",
+		meaning: "a lock that was moved to a new session never expires after its holder dies.",
 		run:     movedKeyExpiresWithNewSession,
 	},
 	{
 		name:    "MoveKeepsTheFence",
-		meaning: "a lock's token goes back when its holder takes it along, and late writes of earlier holders pass.",
+		meaning: "moving a lock decreases its token, so delayed writes from earlier holders succeed.",
 		run:     moveKeepsTheFence,
 	},
 	{
 		name:    "MoveIsOneWrite",
-		meaning: "while a holder takes its lock along others see the lock free, and take it.",
+		meaning: "while a lock is being moved, other nodes see it as free and acquire it.",
 		run:     moveIsOneWrite,
 	},
 	{
 		name:    "RefusedMoveChangesNothing",
-		meaning: "a holder that could not take its lock along loses it, or keeps it for longer than it knows.",
+		meaning: "after a failed move, the holder loses its lock or keeps it for longer than it knows.",
 		run:     refusedMoveChangesNothing,
 	},
 	{
 		name:    "RenewalProvesGuards",
-		meaning: "a node goes on under a lock that it has lost, because the renewal that should have proven it did not look.",
+		meaning: "a node continues under a lock that it has lost, because the renewal did not check the guards.",
 		run:     renewalProvesGuards,
 	},
 	{
 		name:    "RestartWithSameNameIsNotAdopted",
-		meaning: "a restarted node takes up the lock of its former life, which is about to expire under it.",
+		meaning: "a restarted node reuses the lock of its previous incarnation, which is about to expire.",
 		run:     restartWithSameNameIsNotAdopted,
 	},
 }
 
-func grantedAtLeastAsAsked(t *testing.T, e *env) {
+func grantedTTLIsAtLeastRequested(t *testing.T, e *env) {
 	s := e.client(t, "a")
 	for _, ttl := range []time.Duration{
 		max(e.traits.MinTTL, time.Millisecond),
@@ -141,34 +141,34 @@ func keysDieWithSession(t *testing.T, e *env) {
 	session, sent := e.shortSession(t, a, "k1", "k2")
 	updates := b.Watch(e.ctx, e.base)
 	kvs := e.await(t, updates, func(kvs []dcs.KV) bool { return len(kvs) < 3 })
-	require.GreaterOrEqual(t, e.clk.Since(sent), session.TTL(), "the keys died early")
-	if len(kvs) > 1 { // each key may be told of on its own
+	require.GreaterOrEqual(t, e.clk.Since(sent), session.TTL(), "the keys expired early")
+	if len(kvs) > 1 { // each deletion may be reported separately
 		kvs = e.await(t, updates, func(kvs []dcs.KV) bool { return len(kvs) == 1 })
 	}
 	require.Equal(t, []string{"unbound"}, e.keys(kvs))
-	require.LessOrEqual(t, e.clk.Since(sent), session.TTL()+e.traits.Linger, "the keys died late")
+	require.LessOrEqual(t, e.clk.Since(sent), session.TTL()+e.traits.Linger, "the keys expired late")
 }
 
 func renewExtends(t *testing.T, e *env) {
 	s := e.client(t, "a")
 	session := e.session(t, s, 3*e.ttl())
 	e.create(t, s, "k", session.ID())
-	// All that matters is measured, so that a machine that stalls for longer
-	// than the TTL raises no false alarm.
+	// Measure the actual intervals, so that a host that stalls for longer than the TTL causes no
+	// false alarm.
 	start := e.clk.Now()
 	for sent := start; e.clk.Since(start) < 2*session.TTL(); {
 		e.sleep(t, session.TTL()/6)
 		next := e.clk.Now()
 		err := session.Renew(e.ctx)
 		if e.clk.Since(sent) >= session.TTL() {
-			t.Skip("NOT TESTED: this machine was too slow to renew in time")
+			t.Skip("NOT TESTED: this host was too slow to renew in time")
 		}
 		require.NoError(t, err)
 		sent = next
 	}
 	kv := e.get(t, s, "k")
 	require.Equal(t, session.ID(), kv.Session)
-	require.Equal(t, kv.Created, kv.Revision, "a renewal does not write to the keys")
+	require.Equal(t, kv.Created, kv.Revision, "a renewal must not write to the keys")
 }
 
 func renewAfterExpiryIsLost(t *testing.T, e *env) {
@@ -176,8 +176,8 @@ func renewAfterExpiryIsLost(t *testing.T, e *env) {
 	session, _ := e.shortSession(t, s, "k")
 	e.await(t, s.Watch(e.ctx, e.base), func(kvs []dcs.KV) bool { return len(kvs) == 0 })
 	require.ErrorIs(t, session.Renew(e.ctx), dcs.ErrSessionLost)
-	require.ErrorIs(t, session.Renew(e.ctx), dcs.ErrSessionLost, "a loss is final")
-	require.NoError(t, session.Close(e.ctx), "closing a session that is gone does nothing")
+	require.ErrorIs(t, session.Renew(e.ctx), dcs.ErrSessionLost, "a lost session must stay lost")
+	require.NoError(t, session.Close(e.ctx), "closing a lost session must be a no-op")
 }
 
 func closeIsPromptAndIdempotent(t *testing.T, e *env) {
@@ -198,7 +198,7 @@ func closeWithFreshContextAfterCancel(t *testing.T, e *env) {
 	_, err = dcs.Create(ctx, s, e.key("k"), nil, session.ID())
 	require.NoError(t, err)
 	cancel()
-	require.NoError(t, session.Renew(e.ctx), "a session does not end with the context that opened it")
+	require.NoError(t, session.Renew(e.ctx), "a session must outlive the context that opened it")
 	require.Error(t, session.Close(ctx))
 	e.get(t, s, "k")
 	require.NoError(t, session.Close(e.ctx))
@@ -217,12 +217,12 @@ func twoSessionsIndependent(t *testing.T, e *env) {
 	require.NoError(t, second.Renew(e.ctx))
 }
 
-func sessionIDsAreNeverUsedAgain(t *testing.T, e *env) {
+func sessionIDsAreNeverReused(t *testing.T, e *env) {
 	seen := map[dcs.SessionID]bool{}
 	for range 5 {
 		s := e.client(t, "node")
 		session := e.session(t, s, e.longTTL())
-		require.False(t, seen[session.ID()], "session %s is not the first of its name", session.ID())
+		require.False(t, seen[session.ID()], "session ID %s was reused", session.ID())
 		seen[session.ID()] = true
 		require.NoError(t, session.Close(e.ctx))
 	}
@@ -262,7 +262,7 @@ func writeMovesTheBinding(t *testing.T, e *env) {
 	e.get(t, s, "unbound")
 }
 
-// move writes a key, as it was read, under another session.
+// move rebinds a key to another session if it is unchanged since kv was read.
 func (e *env) move(s dcs.Store, kv dcs.KV, to dcs.SessionID) (dcs.Revision, error) {
 	return s.Commit(e.ctx, dcs.Txn{
 		If:   []dcs.Guard{{Key: kv.Key, Created: kv.Created, Revision: kv.Revision}},
@@ -282,7 +282,7 @@ func movedKeyOutlivesExpiry(t *testing.T, e *env) {
 		if err == nil {
 			break
 		}
-		// This machine stalls: the session has expired before the move.
+		// The host stalled and the session expired before the move, so try again.
 		if !errors.Is(err, dcs.ErrConflict) {
 			require.ErrorIs(t, err, dcs.ErrNotFound)
 		}
@@ -306,16 +306,16 @@ func movedKeyExpiresWithNewSession(t *testing.T, e *env) {
 		_, err := e.move(b, e.get(t, b, "moved"), second.ID())
 		if err != nil {
 			require.ErrorIs(t, err, dcs.ErrSessionLost)
-			require.GreaterOrEqual(t, e.clk.Since(sent), second.TTL(), "the session died early")
+			require.GreaterOrEqual(t, e.clk.Since(sent), second.TTL(), "the session expired early")
 			require.NoError(t, dcs.Delete(e.ctx, a, e.key("moved"), e.get(t, a, "moved").Revision))
 			continue
 		}
 		e.await(t, a.Watch(e.ctx, e.base), func(kvs []dcs.KV) bool { return len(kvs) == 0 })
-		require.GreaterOrEqual(t, e.clk.Since(sent), second.TTL(), "the key died early")
-		require.LessOrEqual(t, e.clk.Since(sent), second.TTL()+e.traits.Linger, "the key died late")
+		require.GreaterOrEqual(t, e.clk.Since(sent), second.TTL(), "the key expired early")
+		require.LessOrEqual(t, e.clk.Since(sent), second.TTL()+e.traits.Linger, "the key expired late")
 		break
 	}
-	require.NoError(t, first.Renew(e.ctx), "the former session is not concerned")
+	require.NoError(t, first.Renew(e.ctx), "the former session must be unaffected")
 }
 
 func moveKeepsTheFence(t *testing.T, e *env) {
@@ -340,7 +340,7 @@ func moveKeepsTheFence(t *testing.T, e *env) {
 			Key: before.Key, Value: []byte("moved"), Revision: rev, Created: after.Created, Session: step.to,
 		}, after)
 		require.Greater(t, after.Revision, before.Revision)
-		require.GreaterOrEqual(t, after.Created, before.Created, "the token must not go back")
+		require.GreaterOrEqual(t, after.Created, before.Created, "the token must not decrease")
 		require.LessOrEqual(t, after.Created, after.Revision)
 
 		check := func(g dcs.Guard) error {
@@ -354,11 +354,11 @@ func moveKeepsTheFence(t *testing.T, e *env) {
 			require.ErrorIs(t, check(dcs.Held(before.Key, before.Created)), dcs.ErrConflict)
 		}
 		_, err = e.move(s, before, step.to)
-		require.ErrorIs(t, err, dcs.ErrConflict, "what was read before the move holds no more")
+		require.ErrorIs(t, err, dcs.ErrConflict, "a guard from before the move must fail")
 	}
 	kv := e.get(t, s, "bound")
 	require.NoError(t, dcs.Delete(e.ctx, s, kv.Key, kv.Revision))
-	require.Greater(t, e.create(t, s, "bound", first.ID()), kv.Created, "the next holding's token")
+	require.Greater(t, e.create(t, s, "bound", first.ID()), kv.Created, "the next token must be greater")
 }
 
 func moveIsOneWrite(t *testing.T, e *env) {
@@ -385,7 +385,7 @@ func moveIsOneWrite(t *testing.T, e *env) {
 	for last := false; !last; {
 		e.get(t, b, "k")
 		_, err := dcs.Create(e.ctx, b, e.key("k"), nil, "")
-		require.ErrorIs(t, err, dcs.ErrConflict, "the key was absent for a moment")
+		require.ErrorIs(t, err, dcs.ErrConflict, "the key was briefly absent")
 		kvs := e.next(t, updates)
 		require.NotEmpty(t, kvs)
 		require.Equal(t, "k", e.keys(kvs)[0])
@@ -422,19 +422,19 @@ func restartWithSameNameIsNotAdopted(t *testing.T, e *env) {
 	session := e.session(t, after, e.longTTL())
 	require.NotEqual(t, old.ID(), session.ID())
 	kv := e.get(t, after, "lock")
-	require.Equal(t, old.ID(), kv.Session, "the lock still belongs to the former life")
+	require.Equal(t, old.ID(), kv.Session, "the lock must still belong to the old session")
 	require.Equal(t, token, kv.Created)
 	_, err := dcs.Create(e.ctx, after, e.key("lock"), nil, session.ID())
 	require.ErrorIs(t, err, dcs.ErrConflict)
 }
 
-// renewalProvesGuards is about an ability of sessions that many do not have.
+// renewalProvesGuards tests dcs.Prover, which is optional.
 func renewalProvesGuards(t *testing.T, e *env) {
 	s := e.client(t, "a")
 	session := e.session(t, s, e.longTTL())
 	prover, proves := session.(dcs.Prover)
 	if !proves {
-		t.Logf("%T is no dcs.Prover: there is nothing to test", session)
+		t.Logf("%T does not implement dcs.Prover; nothing to test", session)
 		return
 	}
 	token, former := e.create(t, s, "lock", session.ID()), e.put(t, s, "record", "1")
@@ -456,7 +456,7 @@ func renewalProvesGuards(t *testing.T, e *env) {
 
 	require.NoError(t, dcs.Delete(e.ctx, s, e.key("lock"), token))
 	require.ErrorIs(t, prover.RenewIf(e.ctx, hold), dcs.ErrConflict)
-	require.NoError(t, prover.RenewIf(e.ctx, hold[1:]), "the session is as good as before")
+	require.NoError(t, prover.RenewIf(e.ctx, hold[1:]), "the session must still be usable")
 	require.NoError(t, session.Close(e.ctx))
 	require.ErrorIs(t, prover.RenewIf(e.ctx, hold[1:]), dcs.ErrSessionLost)
 }

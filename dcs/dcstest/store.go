@@ -23,24 +23,24 @@ import (
 var storeCases = []suiteCase{
 	{
 		name:    "GetAfterCommit",
-		meaning: "a node can read a state older than what was acknowledged before it asked, and decide on it.",
+		meaning: "a node can read, and act on, a state that is older than an acknowledged write.",
 		run:     getAfterCommit,
 	},
 	{
 		name:    "GetAbsentIsNotFound",
-		meaning: "a missing record cannot be told from a store that cannot be read.",
+		meaning: "a missing record cannot be distinguished from an unreadable store.",
 		run: func(t *testing.T, e *env) {
 			e.absent(t, e.client(t, "a"), "none")
 		},
 	},
 	{
 		name:    "ListSortedAndPrefixExact",
-		meaning: "a cluster sees the records of another one whose name begins alike, or in an order that changes.",
+		meaning: "a cluster sees the records of another cluster with a similar name, or sees records in an unstable order.",
 		run:     listSortedAndPrefixExact,
 	},
 	{
-		name:    "ListOfNothing",
-		meaning: "an empty folder looks like an error, or the other way round.",
+		name:    "ListEmpty",
+		meaning: "an empty directory is reported as an error, or an error as an empty directory.",
 		run: func(t *testing.T, e *env) {
 			kvs, err := e.client(t, "a").List(e.ctx, e.base)
 			require.NoError(t, err)
@@ -49,17 +49,17 @@ var storeCases = []suiteCase{
 	},
 	{
 		name:    "ListOfMany",
-		meaning: "in a large cluster a node does not see all records, and decides without some of them.",
+		meaning: "in a large cluster, a node makes decisions without seeing all records.",
 		run:     listOfMany,
 	},
 	{
-		name:    "ListMissesNothingThatStays",
-		meaning: "a record that exists seems not to while others are written: a member looks gone.",
-		run:     listMissesNothingThatStays,
+		name:    "ListIncludesStableKeys",
+		meaning: "an existing record appears to be missing during concurrent writes, so a member seems to be gone.",
+		run:     listIncludesStableKeys,
 	},
 	{
 		name:    "KeyWithValueAndChildren",
-		meaning: "a record cannot have records below it, which the layout of a cluster needs.",
+		meaning: "a record cannot have child records, which the cluster's key layout requires.",
 		run:     keyWithValueAndChildren,
 	},
 	{
@@ -69,37 +69,37 @@ var storeCases = []suiteCase{
 	},
 	{
 		name:    "CASStaleRevision",
-		meaning: "a node overwrites what another has written since it read.",
+		meaning: "a node overwrites a change that another node made after its read.",
 		run:     casStaleRevision,
 	},
 	{
 		name:    "CASDetectsRecreate",
-		meaning: "a key that was deleted and created again passes for the one that was read: an old holder keeps its lock.",
+		meaning: "a recreated key is mistaken for the one that was read, so a former holder keeps its lock.",
 		run:     casDetectsRecreate,
 	},
 	{
 		name:    "RevisionsGrowThroughDelete",
-		meaning: "a fencing token can be lower than that of an earlier holder, whose late writes then pass.",
+		meaning: "a fencing token can be lower than an earlier holder's, whose delayed writes then succeed.",
 		run:     revisionsGrowThroughDelete,
 	},
 	{
-		name:    "CreatedStaysWhileTheKeyLives",
-		meaning: "a holder that writes to its lock loses it, or one that has lost it still passes the fence.",
-		run:     createdStaysWhileTheKeyLives,
+		name:    "CreatedIsStableAcrossWrites",
+		meaning: "a holder loses its lock by writing to it, or a former holder is not fenced.",
+		run:     createdIsStableAcrossWrites,
 	},
 	{
-		name:    "GuardedDeleteKeepsAnotherIncarnation",
-		meaning: "a former holder that releases the lock late deletes that of the present one.",
-		run:     guardedDeleteKeepsAnotherIncarnation,
+		name:    "GuardedDeleteKeepsRecreatedKey",
+		meaning: "a late release by a former holder deletes the current holder's lock.",
+		run:     guardedDeleteKeepsRecreatedKey,
 	},
 	{
 		name:    "GuardFailureWritesNothing",
-		meaning: "a refused transaction has written a part of itself.",
+		meaning: "a rejected transaction is partially applied.",
 		run:     guardFailureWritesNothing,
 	},
 	{
 		name:    "MultiKeyAllOrNothing",
-		meaning: "records that must agree can be seen or left half written.",
+		meaning: "related records can be observed or left in a partially written state.",
 		run:     multiKeyAllOrNothing,
 	},
 	{
@@ -109,61 +109,61 @@ var storeCases = []suiteCase{
 	},
 	{
 		name:    "DeleteOfAbsentKeySucceeds",
-		meaning: "clearing up twice fails the second time.",
+		meaning: "repeating a cleanup fails.",
 		run: func(t *testing.T, e *env) {
 			rev, err := e.client(t, "a").Commit(e.ctx, dcs.Txn{Then: []dcs.Op{{Key: e.key("none"), Delete: true}}})
 			require.NoError(t, err)
-			require.Zero(t, rev, "nothing was written, so there is no revision of a write")
+			require.Zero(t, rev, "a transaction that writes no key must return revision zero")
 		},
 	},
 	{
 		name:    "ValuesAreCopied",
-		meaning: "a caller that reuses its buffer changes what is stored, or what others have read.",
+		meaning: "a caller that reuses its buffer corrupts stored values or other callers' results.",
 		run:     valuesAreCopied,
 	},
 	{
 		name:    "BinaryAndEmptyValues",
-		meaning: "values that are not text are damaged, or an empty record looks like none.",
+		meaning: "binary values are corrupted, or an empty record is treated as missing.",
 		run:     binaryAndEmptyValues,
 	},
 	{
 		name:    "OversizeRejectedCleanly",
-		meaning: "a record that has grown too large looks like an outage, and is retried for ever.",
+		meaning: "an oversized record is reported as an outage and retried indefinitely.",
 		run:     oversizeRejectedCleanly,
 	},
 	{
 		name:    "TooManyKeysRejectedCleanly",
-		meaning: "a transaction that has grown too large looks like an outage, or is half done.",
+		meaning: "an oversized transaction is reported as an outage, or is partially applied.",
 		run:     tooManyKeysRejectedCleanly,
 	},
 	{
 		name:    "InvalidRequestsAreRefused",
-		meaning: "a malformed call reaches the store, where it may mean something else.",
+		meaning: "a malformed request reaches the store, which may interpret it differently.",
 		run:     invalidRequestsAreRefused,
 	},
 	{
 		name:    "ContextAlreadyCancelled",
-		meaning: "a call whose time is over before it begins still writes, or claims that it may have written.",
+		meaning: "a call with a canceled context still writes, or reports an unknown outcome.",
 		run:     contextAlreadyCancelled,
 	},
 	{
 		name:    "ContextCancelledMidCall",
-		meaning: "an interrupted write claims to know an outcome that it does not know.",
+		meaning: "an interrupted write reports a definite outcome that may be wrong.",
 		run:     contextCancelledMidCall,
 	},
 	{
 		name:    "ConcurrentSwapsLoseNothing",
-		meaning: "two nodes that write at once can undo each other's writes unnoticed.",
+		meaning: "concurrent writers can silently overwrite each other.",
 		run:     concurrentSwapsLoseNothing,
 	},
 	{
 		name:    "CloseUnblocksEverything",
-		meaning: "a node cannot stop, because something waits on a store that is closed.",
+		meaning: "a node cannot shut down because a call is blocked on a closed store.",
 		run:     closeUnblocksEverything,
 	},
 	{
 		name:    "NoGoroutinesLeft",
-		meaning: "a program that opens stores again and again grows until it is killed.",
+		meaning: "a program that repeatedly opens stores leaks goroutines until it runs out of memory.",
 		run:     noGoroutinesLeft,
 	},
 }
@@ -226,7 +226,7 @@ func listOfMany(t *testing.T, e *env) {
 	require.Equal(t, want, e.keys(e.next(t, s.Watch(e.ctx, e.base))))
 }
 
-func listMissesNothingThatStays(t *testing.T, e *env) {
+func listIncludesStableKeys(t *testing.T, e *env) {
 	a, b := e.client(t, "a"), e.client(t, "b")
 	stays := []string{"f", "f/5", "f/5/x", "f/9", "z"}
 	for _, name := range stays {
@@ -236,7 +236,7 @@ func listMissesNothingThatStays(t *testing.T, e *env) {
 	e.background.Go(func() {
 		var err error
 		for i := 0; i < 40 && err == nil; i++ {
-			key := e.key(fmt.Sprintf("f/%d/%d", i%3+4, i%2)) // around and below what stays
+			key := e.key(fmt.Sprintf("f/%d/%d", i%3+4, i%2)) // next to and below the stable keys
 			var rev dcs.Revision
 			if rev, err = dcs.Create(e.ctx, a, key, nil, ""); err == nil {
 				err = dcs.Delete(e.ctx, a, key, rev)
@@ -286,13 +286,13 @@ func createIfAbsent(t *testing.T, e *env) {
 	winner := -1
 	for i, err := range errs {
 		if err == nil {
-			require.Negative(t, winner, "a second node has created the key")
+			require.Negative(t, winner, "a second node created the key")
 			winner = i
 			continue
 		}
 		require.ErrorIs(t, err, dcs.ErrConflict)
 	}
-	require.GreaterOrEqual(t, winner, 0, "no node has created the key")
+	require.GreaterOrEqual(t, winner, 0, "no node created the key")
 	require.Equal(t, strconv.Itoa(winner), string(e.get(t, e.client(t, "reader"), "lock").Value))
 }
 
@@ -325,7 +325,7 @@ func casDetectsRecreate(t *testing.T, e *env) {
 	require.Equal(t, "k", string(e.get(t, s, "k").Value))
 }
 
-func guardedDeleteKeepsAnotherIncarnation(t *testing.T, e *env) {
+func guardedDeleteKeepsRecreatedKey(t *testing.T, e *env) {
 	s := e.client(t, "a")
 	remove := func(token dcs.Revision) error {
 		_, err := s.Commit(e.ctx, dcs.Txn{
@@ -341,7 +341,7 @@ func guardedDeleteKeepsAnotherIncarnation(t *testing.T, e *env) {
 	require.ErrorIs(t, remove(former), dcs.ErrConflict)
 	require.Equal(t, present, e.get(t, s, "lock").Created)
 	e.put(t, s, "lock", "written by its holder")
-	require.NoError(t, remove(present), "a write does not end the incarnation")
+	require.NoError(t, remove(present), "a write must not change the token")
 	e.absent(t, s, "lock")
 }
 
@@ -357,7 +357,7 @@ func revisionsGrowThroughDelete(t *testing.T, e *env) {
 	}
 }
 
-func createdStaysWhileTheKeyLives(t *testing.T, e *env) {
+func createdIsStableAcrossWrites(t *testing.T, e *env) {
 	s := e.client(t, "a")
 	token := e.create(t, s, "k", "")
 	rev := e.put(t, s, "k", "2")
@@ -369,13 +369,13 @@ func createdStaysWhileTheKeyLives(t *testing.T, e *env) {
 	_, err := s.Commit(e.ctx, held)
 	require.NoError(t, err)
 	_, err = s.Commit(e.ctx, dcs.Txn{If: []dcs.Guard{{Key: e.key("k"), Created: token, Revision: token}}})
-	require.ErrorIs(t, err, dcs.ErrConflict, "both must hold when both are given")
+	require.ErrorIs(t, err, dcs.ErrConflict, "both conditions must hold if both are set")
 	_, err = s.Commit(e.ctx, dcs.Txn{If: []dcs.Guard{{Key: e.key("k"), Created: token, Revision: rev}}})
 	require.NoError(t, err)
 
 	require.NoError(t, dcs.Delete(e.ctx, s, e.key("k"), rev))
 	_, err = s.Commit(e.ctx, held)
-	require.ErrorIs(t, err, dcs.ErrConflict, "an absent key has no holder")
+	require.ErrorIs(t, err, dcs.ErrConflict, "a token guard must fail for a missing key")
 }
 
 func guardFailureWritesNothing(t *testing.T, e *env) {
@@ -422,7 +422,7 @@ func multiKeyAllOrNothing(t *testing.T, e *env) {
 		require.Len(t, kvs, e.traits.MaxTxnKeys)
 		for _, kv := range kvs {
 			require.Equal(t, strconv.Itoa(round), string(kv.Value))
-			require.Equal(t, rev, kv.Revision, "every key written gets the revision returned")
+			require.Equal(t, rev, kv.Revision, "every written key must have the returned revision")
 		}
 	}
 }
@@ -473,7 +473,7 @@ func binaryAndEmptyValues(t *testing.T, e *env) {
 		_, err := dcs.Create(e.ctx, s, e.key(name), value, "")
 		require.NoError(t, err)
 		kv := e.get(t, s, name)
-		require.True(t, bytes.Equal(value, kv.Value), "value %s has been changed", name)
+		require.True(t, bytes.Equal(value, kv.Value), "value %s was corrupted", name)
 		require.NoError(t, dcs.Delete(e.ctx, s, e.key(name), kv.Revision))
 	}
 }
@@ -482,9 +482,9 @@ func oversizeRejectedCleanly(t *testing.T, e *env) {
 	s := e.client(t, "a")
 	_, err := dcs.Put(e.ctx, s, e.key("k"), make([]byte, 10*e.traits.MaxValue))
 	require.ErrorIs(t, err, dcs.ErrInvalid)
-	e.namesValueAndLimit(t, err)
+	e.requireSizeAndLimit(t, err)
 	e.absent(t, s, "k")
-	e.put(t, s, "k", "the connection is still good")
+	e.put(t, s, "k", "the connection still works")
 }
 
 func tooManyKeysRejectedCleanly(t *testing.T, e *env) {
@@ -501,7 +501,7 @@ func tooManyKeysRejectedCleanly(t *testing.T, e *env) {
 	for _, txn := range []dcs.Txn{write, check} {
 		_, err := s.Commit(e.ctx, txn)
 		require.ErrorIs(t, err, dcs.ErrInvalid)
-		e.namesValueAndLimit(t, err)
+		e.requireSizeAndLimit(t, err)
 	}
 	kvs, err := s.List(e.ctx, e.base)
 	require.NoError(t, err)
@@ -510,12 +510,12 @@ func tooManyKeysRejectedCleanly(t *testing.T, e *env) {
 
 var number = regexp.MustCompile(`\d+`)
 
-// namesValueAndLimit requires that an error has two numbers besides those in
+// requireSizeAndLimit asserts that an error contains at least two numbers, not counting those in
 // the case's keys.
-func (e *env) namesValueAndLimit(t *testing.T, err error) {
+func (e *env) requireSizeAndLimit(t *testing.T, err error) {
 	t.Helper()
 	text := regexp.MustCompile(regexp.QuoteMeta(e.base)+`\S*`).ReplaceAllString(err.Error(), "")
-	require.GreaterOrEqual(t, len(number.FindAllString(text, -1)), 2, "how much it was and what is possible: %s", err)
+	require.GreaterOrEqual(t, len(number.FindAllString(text, -1)), 2, "the error must state the size and the limit: %s", err)
 }
 
 func invalidRequestsAreRefused(t *testing.T, e *env) {
@@ -599,7 +599,7 @@ func concurrentSwapsLoseNothing(t *testing.T, e *env) {
 	var (
 		wg      sync.WaitGroup
 		errs    [nodes]error
-		unknown atomic.Int64 // a server that has just started may break a connection
+		unknown atomic.Int64 // a newly started server may drop a connection
 	)
 	for i := range nodes {
 		s := e.client(t, fmt.Sprintf("node%d", i))
@@ -626,7 +626,7 @@ func concurrentSwapsLoseNothing(t *testing.T, e *env) {
 	require.LessOrEqual(t, int64(counted), nodes*each+unknown.Load())
 }
 
-// increment tries once to count up, and reports whether it came first.
+// increment makes one attempt to increment the counter, and reports whether it succeeded.
 func (e *env) increment(s dcs.Store) (bool, error) {
 	kv, err := s.Get(e.ctx, e.key("n"))
 	if err != nil {
@@ -651,7 +651,7 @@ func closeUnblocksEverything(t *testing.T, e *env) {
 	e.next(t, updates)
 
 	require.NoError(t, s.Close())
-	require.NoError(t, s.Close(), "closing is idempotent")
+	require.NoError(t, s.Close(), "Close must be idempotent")
 	e.awaitClosed(t, updates)
 	e.awaitClosed(t, s.Watch(e.ctx, e.base))
 	_, getErr := s.Get(e.ctx, e.key("bound"))
@@ -661,12 +661,12 @@ func closeUnblocksEverything(t *testing.T, e *env) {
 	for _, err := range []error{getErr, listErr, putErr, sessionErr, session.Renew(e.ctx), session.Close(e.ctx)} {
 		require.ErrorIs(t, err, dcs.ErrClosed)
 	}
-	require.Equal(t, session.ID(), e.get(t, other, "bound").Session, "closing a store does not end its sessions")
+	require.Equal(t, session.ID(), e.get(t, other, "bound").Session, "closing a store must not end its sessions")
 	e.absent(t, other, "k")
 }
 
 func noGoroutinesLeft(t *testing.T, e *env) {
-	// Whatever is started from here inherits the label.
+	// All goroutines started from here inherit the label.
 	pprof.Do(e.ctx, pprof.Labels("dcstest", e.base), func(ctx context.Context) {
 		for range 3 {
 			s, _ := e.cluster.Client(t, e.who("a"))
@@ -674,7 +674,7 @@ func noGoroutinesLeft(t *testing.T, e *env) {
 			require.NoError(t, err)
 			e.create(t, s, "k", session.ID())
 			require.NoError(t, session.Renew(ctx))
-			left := s.Watch(ctx, e.base) // is ended by Close
+			left := s.Watch(ctx, e.base) // left open for Close to end
 			require.Len(t, e.next(t, left), 1)
 			short, cancel := context.WithCancel(ctx)
 			e.next(t, s.Watch(short, e.base))
@@ -692,13 +692,13 @@ func noGoroutinesLeft(t *testing.T, e *env) {
 			return
 		}
 		if e.clk.Now().Add(wait).After(e.ends) {
-			require.Fail(t, "goroutines of a closed store are left", left)
+			require.Fail(t, "a closed store leaked goroutines", left)
 		}
 		e.sleep(t, wait)
 	}
 }
 
-// labelled are the stacks of all goroutines with a label.
+// labelled returns the stacks of all goroutines with the given label.
 func labelled(t *testing.T, label string) string {
 	t.Helper()
 	var all strings.Builder

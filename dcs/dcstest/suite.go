@@ -18,25 +18,24 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// patience bounds each case by the true clock, so that what hangs fails.
-const patience = 5 * time.Minute
+// caseTimeout makes a hanging case fail. It is measured on the reference clock.
+const caseTimeout = 5 * time.Minute
 
-// suiteCase is one clause of the contract.
+// suiteCase tests one clause of the contract.
 type suiteCase struct {
 	name string
-	// meaning says what a failure means for a user of the store.
+	// meaning describes the consequence of a failure for users of the store.
 	meaning string
 	run     func(t *testing.T, e *env)
-	needs   []ability
+	needs   []capability
 }
 
-// disturbs reports whether the case breaks what all cases share, and not only what
-// is its own.
-func (c suiteCase) disturbs() bool {
-	return slices.ContainsFunc(c.needs, func(a ability) bool { return a.disturbs })
+// disruptive reports whether the case disrupts the shared backend rather than only its own clients.
+func (c suiteCase) disruptive() bool {
+	return slices.ContainsFunc(c.needs, func(a capability) bool { return a.disruptive })
 }
 
-// group is a part of the suite.
+// group is a named set of cases.
 type group struct {
 	name  string
 	cases []suiteCase
@@ -52,7 +51,7 @@ func groups() []group {
 	}
 }
 
-// Run runs all cases as subtests, and logs at the end which it has left out.
+// Run runs all cases as subtests, and then logs which ones were omitted.
 func Run[C Cluster](t *testing.T, h Harness[C]) {
 	t.Helper()
 	h.Traits = h.Traits.withDefaults()
@@ -64,8 +63,8 @@ func Run[C Cluster](t *testing.T, h Harness[C]) {
 	}
 	var left omissions
 	for _, g := range groups() {
-		// A group that is not run in parallel itself holds the next one back until
-		// all of its cases have ended. In a group those come first that disturb all.
+		// The group itself is not parallel, so the next group waits for all of its cases. Within a
+		// group, the disruptive cases run first, one at a time.
 		t.Run(g.name, func(t *testing.T) {
 			for _, c := range g.cases {
 				full := g.name + "/" + c.name
@@ -77,7 +76,7 @@ func Run[C Cluster](t *testing.T, h Harness[C]) {
 					continue
 				}
 				t.Run(c.name, func(t *testing.T) {
-					if !c.disturbs() {
+					if !c.disruptive() {
 						t.Parallel()
 					}
 					h.runCase(t, c)
@@ -90,21 +89,21 @@ func Run[C Cluster](t *testing.T, h Harness[C]) {
 	}
 }
 
-// omits says why a case cannot be run, or "".
+// omits returns the reason why a case cannot run, or "".
 func (h Harness[C]) omits(g group, c suiteCase) string {
 	if g.name == "Lock" && h.Lock == nil {
-		return "Harness.Lock is not given"
+		return "Harness.Lock is not set"
 	}
 	var zero C
 	for _, needed := range c.needs {
 		if !needed.of(zero) {
-			return fmt.Sprintf("%T is no %s", zero, needed.name)
+			return fmt.Sprintf("%T does not implement %s", zero, needed.name)
 		}
 	}
 	return ""
 }
 
-// omissions are the cases that are left out, by the reason.
+// omissions groups the omitted cases by reason.
 type omissions struct {
 	reasons []string
 	cases   map[string][]string
@@ -132,7 +131,7 @@ func (h Harness[C]) runCase(t *testing.T, c suiteCase) {
 	t.Helper()
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("what this failure means: %s", c.meaning)
+			t.Logf("consequence of this failure: %s", c.meaning)
 		}
 	})
 	h.Leaf(t, func(t *testing.T) {
@@ -141,35 +140,35 @@ func (h Harness[C]) runCase(t *testing.T, c suiteCase) {
 	})
 }
 
-// runs makes the keys and the clients of each run of each case its own.
+// runs makes the keys and client names of each case run unique.
 var runs atomic.Uint64
 
-// env is what a case works with.
+// env is the fixture of a case.
 type env struct {
 	cluster Cluster
 	traits  Traits
 	lock    func(context.Context, Contender) error
-	ctx     context.Context // bounded by patience
-	ends    time.Time       // a moment before; when a case has to give up by itself, to say why
-	clk     clock.Clock     // the true clock
-	run     uint64          // tells what is this case's from what is others'
-	base    string          // the prefix of all keys of the case, with a slash at its end
+	ctx     context.Context // expires with the case's timeout
+	ends    time.Time       // shortly before that timeout, so that retries can fail with their own error
+	clk     clock.Clock     // the reference clock
+	run     uint64          // unique number of this case run
+	base    string          // prefix of all of the case's keys, ending in a slash
 
-	background sync.WaitGroup // goroutines that end at the latest when clients and ctx have
+	background sync.WaitGroup // goroutines that exit once the clients are closed and ctx is done
 }
 
 func (h Harness[C]) newEnv(t *testing.T, name string) *env {
 	t.Helper()
 	cluster := h.New(t)
-	patience := cmp.Or(h.patience, patience)
-	ctx, cancel := timectx.With(t.Context(), cluster.True(), patience, "the case")
+	caseTimeout := cmp.Or(h.caseTimeout, caseTimeout)
+	ctx, cancel := timectx.With(t.Context(), cluster.True(), caseTimeout, "the case")
 	run := runs.Add(1)
 	e := &env{
 		cluster: cluster,
 		traits:  h.Traits,
 		lock:    h.Lock,
 		ctx:     ctx,
-		ends:    cluster.True().Now().Add(patience - patience/10),
+		ends:    cluster.True().Now().Add(caseTimeout - caseTimeout/10),
 		clk:     cluster.True(),
 		run:     run,
 		base:    fmt.Sprintf("/dcstest/%s-%d/", name, run),
@@ -181,7 +180,7 @@ func (h Harness[C]) newEnv(t *testing.T, name string) *env {
 
 func (e *env) key(name string) string { return e.base + name }
 
-// who is the name by which the cluster knows a client of the case.
+// who returns the cluster-wide name of one of the case's clients.
 func (e *env) who(client string) string { return fmt.Sprintf("%s-%d", client, e.run) }
 
 // client opens a connection that is closed at the end of the case.
@@ -196,14 +195,14 @@ func (e *env) clientWithClock(t *testing.T, name string) (dcs.Store, clock.Clock
 	s, clk := e.cluster.Client(t, e.who(name))
 	t.Cleanup(func() {
 		if err := s.Close(); err != nil {
-			t.Errorf("close of client %s: %v", name, err)
+			t.Errorf("could not close client %s: %v", name, err)
 		}
 	})
 	return s, clk
 }
 
-// session opens a session that is closed at the end of the case. A server of the store
-// that the case before has killed may not know the leader yet.
+// session opens a session that is closed at the end of the case. It retries, because a server that
+// the previous case killed may not know the leader yet.
 func (e *env) session(t *testing.T, s dcs.Store, ttl time.Duration) (session dcs.Session) {
 	t.Helper()
 	e.until(t, "open a session", func(ctx context.Context) (err error) {
@@ -211,8 +210,8 @@ func (e *env) session(t *testing.T, s dcs.Store, ttl time.Duration) (session dcs
 		return err
 	})
 	t.Cleanup(func() {
-		// The client may be closed already and the session lost: it is only
-		// done so as not to leave sessions in a backend that lives on.
+		// This only avoids leaving sessions in a shared backend. It may fail, because the client
+		// may be closed or the session lost.
 		ctx, cancel := timectx.With(context.WithoutCancel(e.ctx), e.clk, RealTimeSlack, "closing a session")
 		defer cancel()
 		_ = session.Close(ctx)
@@ -220,15 +219,15 @@ func (e *env) session(t *testing.T, s dcs.Store, ttl time.Duration) (session dcs
 	return session
 }
 
-// shortSession opens a session that will expire soon, with keys that are bound
-// to it, and says when it was asked for.
+// shortSession opens a short-lived session and binds the named keys to it. It also returns when the
+// session was requested.
 func (e *env) shortSession(t *testing.T, s dcs.Store, names ...string) (session dcs.Session, sent time.Time) {
 	t.Helper()
 	return e.boundSession(t, s, e.ttl(), names...)
 }
 
-// boundSession is shortSession with another TTL. On a machine that stalls for
-// longer than that in between it tries again.
+// boundSession is like shortSession with a custom TTL. It retries if the host stalls until the
+// session expires.
 func (e *env) boundSession(t *testing.T, s dcs.Store, ttl time.Duration, names ...string) (session dcs.Session, sent time.Time) {
 	t.Helper()
 	for {
@@ -239,7 +238,7 @@ func (e *env) boundSession(t *testing.T, s dcs.Store, ttl time.Duration, names .
 			return session, sent
 		}
 		require.ErrorIs(t, err, dcs.ErrSessionLost)
-		require.GreaterOrEqual(t, e.clk.Since(sent), session.TTL(), "the session died early")
+		require.GreaterOrEqual(t, e.clk.Since(sent), session.TTL(), "the session expired early")
 	}
 }
 
@@ -255,10 +254,10 @@ func (e *env) createAll(s dcs.Store, session dcs.SessionID, names []string) erro
 	return nil
 }
 
-// ttl is a short TTL that the backend grants.
+// ttl returns a short TTL that the backend supports.
 func (e *env) ttl() time.Duration { return e.traits.clamp(time.Second) }
 
-// longTTL is one that does not pass during a case.
+// longTTL returns a TTL that does not expire during a case.
 func (e *env) longTTL() time.Duration { return e.traits.clamp(longTTL) }
 
 // put writes a key unconditionally.
@@ -269,7 +268,7 @@ func (e *env) put(t *testing.T, s dcs.Store, name, value string) dcs.Revision {
 	return rev
 }
 
-// create writes an absent key under a session.
+// create creates a key in a session.
 func (e *env) create(t *testing.T, s dcs.Store, name string, session dcs.SessionID) dcs.Revision {
 	t.Helper()
 	rev, err := dcs.Create(e.ctx, s, e.key(name), []byte(name), session)
@@ -285,26 +284,26 @@ func (e *env) get(t *testing.T, s dcs.Store, name string) dcs.KV {
 	return kv
 }
 
-// absent requires that a key does not exist.
+// absent asserts that a key does not exist.
 func (e *env) absent(t *testing.T, s dcs.Store, name string) {
 	t.Helper()
 	_, err := s.Get(e.ctx, e.key(name))
 	require.ErrorIs(t, err, dcs.ErrNotFound)
 }
 
-// sleep waits by the true clock.
+// sleep waits on the reference clock.
 func (e *env) sleep(t *testing.T, d time.Duration) {
 	t.Helper()
 	require.NoError(t, timectx.Sleep(e.ctx, e.clk, d))
 }
 
-// next is the next state of a watch; news of lost contact is passed over.
+// next returns the next state from a watch, skipping errors.
 func (e *env) next(t *testing.T, updates <-chan dcs.Update) []dcs.KV {
 	t.Helper()
 	return e.nextUpdate(t, updates).KVs
 }
 
-// nextUpdate is next with what else is said of the state.
+// nextUpdate is like next, but returns the whole update.
 func (e *env) nextUpdate(t *testing.T, updates <-chan dcs.Update) dcs.Update {
 	t.Helper()
 	for {
@@ -314,9 +313,9 @@ func (e *env) nextUpdate(t *testing.T, updates <-chan dcs.Update) dcs.Update {
 			if u.Err == nil {
 				return u
 			}
-			t.Logf("the watch reports: %v", u.Err)
+			t.Logf("watch error: %v", u.Err)
 		case <-e.ctx.Done():
-			require.NoError(t, context.Cause(e.ctx), "waiting for a watch")
+			require.NoError(t, context.Cause(e.ctx), "waiting for a watch update")
 		}
 	}
 }
@@ -346,7 +345,7 @@ func (e *env) awaitClosed(t *testing.T, updates <-chan dcs.Update) {
 	}
 }
 
-// keys are the names of a state's keys, without the prefix of the case.
+// keys returns the keys of kvs without the case's prefix.
 func (e *env) keys(kvs []dcs.KV) []string {
 	names := make([]string, 0, len(kvs))
 	for _, kv := range kvs {

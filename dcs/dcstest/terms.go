@@ -12,36 +12,36 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Terms records who held which lock when, in true time, and finds what must not
-// be: two holders at one instant, and a fencing token that does not grow. It is
-// fed from where the lock is relied on, not from what the lock says of itself:
+// Terms records who held each lock and when, in real time. It detects two holders at the same
+// instant, and fencing tokens that do not increase. Record terms in the code that relies on the
+// lock, not from the lock's own state:
 //
 //	term := terms.Begin("leader", "a", lease.Token())
 //	work(lease.Context())
-//	term.End() // nothing is done in its name any more
+//	term.End() // all work under the lock has stopped
 //
-// Its methods may be called from several goroutines at once.
+// Terms is safe for concurrent use.
 type Terms struct {
 	clock clock.Clock
 	begun time.Time
 
 	mu    sync.Mutex
-	terms []*Term // in the order in which they began
+	terms []*Term // in start order
 }
 
-// Term is one period in which one holder relied on one lock.
+// Term is a period during which one holder relied on one lock.
 type Term struct {
 	Lock   string
 	Holder string
 	Token  dcs.Revision
 	Begin  time.Time
-	Until  time.Time // when it ended; zero while it has not
+	Until  time.Time // end time, or zero if the term has not ended
 
 	terms *Terms
 }
 
-// NewTerms makes a record by a clock that shows the same time to all; nil means
-// the real one, which in a testing/synctest bubble is the bubble's.
+// NewTerms returns an empty record. trueTime must be common to all holders. Nil means the real
+// clock, which is the fake clock inside a testing/synctest bubble.
 func NewTerms(trueTime clock.Clock) *Terms {
 	if trueTime == nil {
 		trueTime = clock.New()
@@ -49,7 +49,7 @@ func NewTerms(trueTime clock.Clock) *Terms {
 	return &Terms{clock: trueTime, begun: trueTime.Now()}
 }
 
-// Begin records that a holder relies on the lock from now on.
+// Begin records that holder starts relying on lock.
 func (t *Terms) Begin(lock, holder string, token dcs.Revision) *Term {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -58,8 +58,7 @@ func (t *Terms) Begin(lock, holder string, token dcs.Revision) *Term {
 	return term
 }
 
-// End records that nothing is done in the name of the term any more. Only the
-// first call counts.
+// End records that all work in the term has stopped. Only the first call has an effect.
 func (m *Term) End() {
 	m.terms.mu.Lock()
 	defer m.terms.mu.Unlock()
@@ -68,8 +67,7 @@ func (m *Term) End() {
 	}
 }
 
-// All are copies of the terms of a lock so far, in the order in which they
-// began.
+// All returns copies of a lock's terms in start order.
 func (t *Terms) All(lock string) []Term {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -82,11 +80,9 @@ func (t *Terms) All(lock string) []Term {
 	return all
 }
 
-// Violations are sentences that say what must not be, none if all is well. A
-// term includes the instant of its beginning and not that of its end; one that
-// has not ended lasts for ever. The next holder of a lock must have a greater
-// token, the same holder one that is not smaller: it may have taken its holding
-// along into a new session.
+// Violations describes each violation found so far. A term includes its start but not its end, and
+// one that has not ended lasts forever. A new holder must have a greater token. The same holder may
+// keep its token, because it may have moved the lock to a new session.
 func (t *Terms) Violations() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -100,14 +96,14 @@ func (t *Terms) Violations() []string {
 				found = append(found, fmt.Sprintf("lock %s has two holders: %s and %s%s", later.Lock, t.show(earlier), t.show(later), overlap(earlier, later)))
 			}
 			if later.Token < earlier.Token || later.Token == earlier.Token && later.Holder != earlier.Holder {
-				found = append(found, fmt.Sprintf("the token of lock %s does not grow: %s, then %s", later.Lock, t.show(earlier), t.show(later)))
+				found = append(found, fmt.Sprintf("the token of lock %s did not increase: %s, then %s", later.Lock, t.show(earlier), t.show(later)))
 			}
 		}
 	}
 	return found
 }
 
-// Verify fails the test if there are violations, and logs all terms then.
+// Verify fails the test and logs all terms if there are violations.
 func (t *Terms) Verify(tb testing.TB) {
 	tb.Helper()
 	found := t.Violations()
@@ -119,7 +115,7 @@ func (t *Terms) Verify(tb testing.TB) {
 	}
 }
 
-// String lists the terms, one a line.
+// String lists the terms, one per line.
 func (t *Terms) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -130,7 +126,7 @@ func (t *Terms) String() string {
 	return text.String()
 }
 
-// show words a term. The caller holds mu.
+// show formats a term. The caller must hold mu.
 func (t *Terms) show(m *Term) string {
 	end := "no end"
 	if !m.Until.IsZero() {
@@ -139,7 +135,7 @@ func (t *Terms) show(m *Term) string {
 	return fmt.Sprintf("%s with token %d from %s to %s", m.Holder, m.Token, m.Begin.Sub(t.begun), end)
 }
 
-// overlap says for how long both were held, if that is known.
+// overlap formats the duration for which two terms overlapped, if it is known.
 func overlap(earlier, later *Term) string {
 	end := earlier.Until
 	if end.IsZero() || !later.Until.IsZero() && later.Until.Before(end) {

@@ -21,7 +21,7 @@ func TestTerms(t *testing.T) {
 	t.Parallel()
 	type step struct {
 		wait   time.Duration
-		holder string // begins; empty: the step ends the term of this number
+		holder string // starts a term; if empty, the step ends term number ends
 		token  dcs.Revision
 		ends   int
 	}
@@ -35,35 +35,35 @@ func TestTerms(t *testing.T) {
 		steps []step
 		finds []string
 	}{
-		{"one after the other", []step{begin(0, "a", 1), end(s, 0), begin(s, "b", 2), end(s, 1)}, nil},
-		{"one takes over at the instant at which the other ends", []step{begin(0, "a", 1), end(s, 0), begin(0, "b", 2)}, nil},
-		{"an end that is recorded late in the same instant", []step{begin(0, "a", 1), begin(s, "b", 2), end(0, 0)}, nil},
+		{"sequential", []step{begin(0, "a", 1), end(s, 0), begin(s, "b", 2), end(s, 1)}, nil},
+		{"handover at the same instant", []step{begin(0, "a", 1), end(s, 0), begin(0, "b", 2)}, nil},
+		{"end recorded later in the same instant", []step{begin(0, "a", 1), begin(s, "b", 2), end(0, 0)}, nil},
 		{
-			"two at once",
+			"overlapping",
 			[]step{begin(0, "a", 1), begin(3*s, "b", 2), end(s, 0), end(s, 1)},
 			[]string{"lock l has two holders: a with token 1 from 0s to 4s and b with token 2 from 3s to 5s, for 1s"},
 		},
 		{
-			"one inside the other",
+			"nested",
 			[]step{begin(0, "a", 1), begin(3*s, "b", 2), end(s, 1), end(s, 0)},
 			[]string{"lock l has two holders: a with token 1 from 0s to 5s and b with token 2 from 3s to 4s, for 1s"},
 		},
 		{
-			"one that never ends",
+			"never ending",
 			[]step{begin(0, "a", 1), begin(3*s, "b", 2)},
 			[]string{"lock l has two holders: a with token 1 from 0s to no end and b with token 2 from 3s to no end"},
 		},
 		{
-			"a token that goes back",
+			"decreasing token",
 			[]step{begin(0, "a", 7), end(s, 0), begin(s, "b", 6), end(s, 1)},
-			[]string{"the token of lock l does not grow: a with token 7 from 0s to 1s, then b with token 6 from 2s to 3s"},
+			[]string{"the token of lock l did not increase: a with token 7 from 0s to 1s, then b with token 6 from 2s to 3s"},
 		},
 		{
-			"a token that two have",
+			"shared token",
 			[]step{begin(0, "a", 7), end(s, 0), begin(s, "b", 7), end(s, 1)},
-			[]string{"the token of lock l does not grow: a with token 7 from 0s to 1s, then b with token 7 from 2s to 3s"},
+			[]string{"the token of lock l did not increase: a with token 7 from 0s to 1s, then b with token 7 from 2s to 3s"},
 		},
-		{"a holding that is taken along", []step{begin(0, "a", 7), end(s, 0), begin(s, "a", 7), end(s, 1)}, nil},
+		{"adopted lock", []step{begin(0, "a", 7), end(s, 0), begin(s, "a", 7), end(s, 1)}, nil},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -77,7 +77,7 @@ func TestTerms(t *testing.T) {
 					continue
 				}
 				begun = append(begun, terms.Begin("l", st.holder, st.token))
-				terms.Begin("of something else", "c", 1)
+				terms.Begin("other", "c", 1)
 			}
 			var found []string
 			for _, violation := range terms.Violations() {
@@ -91,9 +91,9 @@ func TestTerms(t *testing.T) {
 	}
 }
 
-// TestTermsOfLockersUnderNoise lets three nodes compete for one lock while
-// requests and replies are late, lost, doubled and held back, and orders what
-// they did in true time. A seed is a history.
+// TestTermsOfLockersUnderNoise has three nodes compete for a lock while requests and replies are
+// delayed, lost and duplicated, and verifies their terms in real time. Each seed produces a
+// different history.
 func TestTermsOfLockersUnderNoise(t *testing.T) {
 	t.Parallel()
 	for seed := range 20 {
@@ -112,7 +112,7 @@ func TestTermsOfLockersUnderNoise(t *testing.T) {
 							term := terms.Begin("lock", name, token)
 							defer term.End()
 							<-ctx.Done()
-							time.Sleep(time.Second) // the work takes a part of the margin to stop
+							time.Sleep(time.Second) // the work uses part of the margin to stop
 							return nil
 						},
 					})
@@ -122,14 +122,14 @@ func TestTermsOfLockersUnderNoise(t *testing.T) {
 			cancel()
 			nodes.Wait()
 			c.Close()
-			require.GreaterOrEqual(t, len(terms.All("lock")), 2, "seed %d: the noise must end terms", seed)
+			require.GreaterOrEqual(t, len(terms.All("lock")), 2, "seed %d: the faults must cause a change of holder", seed)
 			terms.Verify(t)
 		})
 	}
 }
 
-// noise is a network with good and bad times. What happens to a call depends on
-// the seed, the node, and which of its calls it is.
+// noise injects faults in alternating good and bad periods. Each fault depends only on the seed,
+// the node and the call's number.
 type noise struct {
 	seed int
 	node string
@@ -145,7 +145,7 @@ func (n noise) Inject(c dcstest.Call) dcstest.Fault {
 		ReplyDelay: time.Duration(x/97%89) * time.Millisecond,
 	}
 	bad := uint64(20)
-	if c.N/25%3 == 2 { // a bad time
+	if c.N/25%3 == 2 { // a bad period
 		bad = 2
 	}
 	if x>>20%bad != 0 {

@@ -15,49 +15,49 @@ import (
 var watchCases = []suiteCase{
 	{
 		name:    "FirstDeliveryIsState",
-		meaning: "a node that begins to watch waits for a change before it knows anything.",
+		meaning: "a node that starts a watch knows nothing until the next change.",
 		run:     firstDeliveryIsState,
 	},
 	{
-		name:    "FirstDeliveryOfNothing",
-		meaning: "a node that watches an empty folder never learns that it is empty.",
+		name:    "FirstDeliveryOfEmptyState",
+		meaning: "a node that watches an empty directory never learns that it is empty.",
 		run: func(t *testing.T, e *env) {
 			require.Empty(t, e.next(t, e.client(t, "a").Watch(e.ctx, e.base)))
 		},
 	},
 	{
 		name:    "EventuallyLatest",
-		meaning: "a change can be missed for good, and a node waits for what has long happened.",
+		meaning: "a change can be missed permanently, so a node waits for something that has already happened.",
 		run:     eventuallyLatest,
 	},
 	{
 		name:    "PrefixExact",
-		meaning: "a node is woken, or misled, by the records of another cluster whose name begins alike.",
+		meaning: "a node is woken or misled by the records of another cluster with a similar name.",
 		run:     watchPrefixExact,
 	},
 	{
 		name:    "NeverBackwards",
-		meaning: "a node sees a record return to an older state, and may act on it.",
+		meaning: "a node sees a record revert to an older state, and may act on it.",
 		run:     neverBackwards,
 	},
 	{
-		name:    "AsOfIsTrue",
-		meaning: "a node takes an old state for the present one, and does not read what has happened since.",
-		run:     asOfIsTrue,
+		name:    "AsOfIsAccurate",
+		meaning: "a node mistakes a stale state for the current one and skips a necessary read.",
+		run:     asOfIsAccurate,
 	},
 	{
 		name:    "SlowReaderDoesNotBlockOthers",
-		meaning: "one busy component stops the whole node from hearing of changes, or from writing.",
+		meaning: "one busy component blocks all watches or writes on the node.",
 		run:     slowReaderDoesNotBlockOthers,
 	},
 	{
 		name:    "SeesDeleteByExpiry",
-		meaning: "no node is woken when a dead primary's lock disappears, and a failover begins late.",
+		meaning: "no node is notified when a dead primary's lock expires, which delays the failover.",
 		run:     seesDeleteByExpiry,
 	},
 	{
 		name:    "ClosedOnlyByContext",
-		meaning: "a watch ends by itself, and a node misses all later changes.",
+		meaning: "a watch closes on its own, so a node misses all later changes.",
 		run:     closedOnlyByContext,
 	},
 }
@@ -97,10 +97,10 @@ func watchPrefixExact(t *testing.T, e *env) {
 	require.Empty(t, e.next(t, updates))
 	e.put(t, s, "one", "the prefix without its slash")
 	e.put(t, s, "one2/k", "a longer name")
-	e.put(t, s, "one/k", "the one")
+	e.put(t, s, "one/k", "a match")
 	e.await(t, updates, func(kvs []dcs.KV) bool {
 		if len(kvs) == 0 {
-			return false // a needless delivery of the same state is no fault
+			return false // redelivering the same state is allowed
 		}
 		require.Equal(t, []string{"one/k"}, e.keys(kvs))
 		return true
@@ -111,11 +111,11 @@ func neverBackwards(t *testing.T, e *env) {
 	a, b := e.client(t, "a"), e.client(t, "b")
 	updates := b.Watch(e.ctx, e.base)
 	const readers, writes = 10, 100
-	for i := range readers { // one state after the other
+	for i := range readers { // first, wait for each state in turn
 		rev := e.put(t, a, "k", strconv.Itoa(i-readers))
 		e.await(t, updates, func(kvs []dcs.KV) bool {
 			if len(kvs) == 0 {
-				require.Zero(t, i, "the key has vanished again")
+				require.Zero(t, i, "the key disappeared from the watch")
 				return false
 			}
 			require.LessOrEqual(t, kvs[0].Revision, rev)
@@ -134,7 +134,7 @@ func neverBackwards(t *testing.T, e *env) {
 	seen := -1
 	for seen < writes-1 {
 		kvs := e.next(t, updates)
-		require.NotEmpty(t, kvs, "the key has vanished again")
+		require.NotEmpty(t, kvs, "the key disappeared from the watch")
 		value, err := strconv.Atoi(string(kvs[0].Value))
 		require.NoError(t, err)
 		require.GreaterOrEqual(t, value, seen)
@@ -143,15 +143,15 @@ func neverBackwards(t *testing.T, e *env) {
 	require.NoError(t, <-done)
 }
 
-func asOfIsTrue(t *testing.T, e *env) {
+func asOfIsAccurate(t *testing.T, e *env) {
 	a := e.client(t, "a")
 	b, clk := e.clientWithClock(t, "b")
 	session := e.session(t, b, e.longTTL())
 	guards := []dcs.Guard{dcs.At(e.key("lock"), e.create(t, b, "lock", session.ID()))}
 	updates := b.Watch(e.ctx, e.base)
-	var returned []time.Time // of each write, by the clock of b
+	var returned []time.Time // when each write returned, on b's clock
 	for range 5 {
-		if prover, proves := session.(dcs.Prover); proves { // a store may learn by that what a watch has shown
+		if prover, proves := session.(dcs.Prover); proves { // a store may use renewals to set AsOf
 			e.background.Go(func() { _ = prover.RenewIf(e.ctx, guards) })
 		}
 		for range 3 {
@@ -169,7 +169,7 @@ func asOfIsTrue(t *testing.T, e *env) {
 				}
 			}
 			for i, at := range returned {
-				require.False(t, i > shown && at.Before(u.AsOf), "a state as of %s has not got what was written until %s", u.AsOf, at)
+				require.False(t, i > shown && at.Before(u.AsOf), "the state as of %s lacks a write that returned at %s", u.AsOf, at)
 			}
 		}
 	}
@@ -179,7 +179,7 @@ func slowReaderDoesNotBlockOthers(t *testing.T, e *env) {
 	s := e.client(t, "a")
 	slow, quick := s.Watch(e.ctx, e.base), s.Watch(e.ctx, e.base)
 	require.Empty(t, e.next(t, quick))
-	e.sleep(t, brief/3) // by now the slow one has something to read, most likely
+	e.sleep(t, brief/3) // give the slow watch time to have an unread update
 	var last dcs.Revision
 	for i := range 100 {
 		last = e.put(t, s, "k", strconv.Itoa(i))

@@ -1,4 +1,5 @@
-// Package dynamodb keeps a dcs.Store in one item of a table of DynamoDB, by conditional writes and strongly consistent reads.
+// Package dynamodb implements dcs.Store on a single DynamoDB item, using conditional writes and
+// strongly consistent reads.
 package dynamodb
 
 import (
@@ -23,31 +24,31 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Config says which item to use. Table and Key are required. Credentials come from the usual places of AWS' SDK:
-// environment, shared files, the role of the container or machine.
+// Config configures a Store. Table and Key are required. Credentials come from the AWS SDK's
+// default chain: the environment, the shared files, or the container or instance role.
 type Config struct {
-	Table        string // its partition key is the text "name"
-	Key          string // value of "name", like service/orders
-	Region       string // "": AWS_REGION, or that of the shared files
-	Endpoint     string // "": that of the region
+	Table        string // its partition key must be the string attribute "name"
+	Key          string // value of "name", such as service/orders
+	Region       string // defaults to AWS_REGION or the shared configuration
+	Endpoint     string // defaults to the region's endpoint
 	TLS          *tls.Config
 	CurrentRoots func() (*x509.CertPool, error)
 
-	// Calm is how often the item is read while nothing happens: see object.Config.
+	// Calm is the idle polling interval; see object.Config.
 	Calm  time.Duration
-	Clock clock.Clock // nil: the real one
+	Clock clock.Clock // defaults to the real clock
 }
 
-// maxSize leaves room in an item of 400 KB for its names.
+// maxSize leaves room for the other attributes within the 400 KB item limit.
 const maxSize = 399 << 10
 
-// Store is a dcs.Store in DynamoDB.
+// Store implements dcs.Store on a DynamoDB item.
 type Store struct {
 	*object.Store
 	item *item
 }
 
-// Open makes a store. It reads the configuration of AWS, and asks the table for nothing yet.
+// Open returns a Store. It loads the AWS configuration but does not access the table.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if cfg.Table == "" || cfg.Key == "" {
 		return nil, fmt.Errorf("dynamodb: Table and Key are required: %w", dcs.ErrInvalid)
@@ -82,7 +83,8 @@ func (s *Store) Close() error {
 	return s.Store.Close()
 }
 
-// CreateTable makes the table, which is paid by request, if there is none, and waits until it can be used.
+// CreateTable creates the table with on-demand billing if it does not exist, and waits until it is
+// active.
 func (s *Store) CreateTable(ctx context.Context) error {
 	err := s.item.do(ctx, "CreateTable", map[string]any{
 		"TableName": s.item.cfg.Table, "BillingMode": "PAY_PER_REQUEST",
@@ -110,17 +112,17 @@ func (s *Store) CreateTable(ctx context.Context) error {
 	}
 }
 
-// item is the object. Its version is drawn for each replacement.
+// item implements object.Object. Each write gives it a new random version.
 type item struct {
 	client *web.Client
 	signer *aws.Signer
 	cfg    Config
 }
 
-// errCondition is a condition that did not hold.
-var errCondition = errors.New("condition did not hold")
+// errCondition indicates that a conditional write failed.
+var errCondition = errors.New("condition failed")
 
-// do carries out one operation of DynamoDB.
+// do calls one DynamoDB API operation.
 func (i *item) do(ctx context.Context, operation string, input, output any) error {
 	body, err := json.Marshal(input)
 	if err != nil {
@@ -138,26 +140,26 @@ func (i *item) do(ctx context.Context, operation string, input, output any) erro
 	}
 	if output != nil {
 		if err := json.Unmarshal(answer.Body, output); err != nil {
-			return fmt.Errorf("%w: what answers is no DynamoDB: %.100q", dcs.ErrUnavailable, answer.Body)
+			return fmt.Errorf("%w: the server does not appear to be DynamoDB: %.100q", dcs.ErrUnavailable, answer.Body)
 		}
 	}
 	return nil
 }
 
-// refusal words what DynamoDB has refused, which mostly has the status 400.
+// refusal returns the error for a rejected request. DynamoDB uses status 400 for most errors.
 func refusal(answer web.Answer) error {
-	var said struct {
+	var parsed struct {
 		Type    string `json:"__type"`
 		Message string `json:"message"`
-		Capital string `json:"Message"` // some errors have it so
+		Capital string `json:"Message"` // some errors capitalize the field name
 	}
-	_ = json.Unmarshal(answer.Body, &said) // what is none has no type
-	kind := said.Type[strings.LastIndexByte(said.Type, '#')+1:]
+	_ = json.Unmarshal(answer.Body, &parsed) // a non-JSON body leaves Type empty
+	kind := parsed.Type[strings.LastIndexByte(parsed.Type, '#')+1:]
 	if kind != "" {
-		answer.Body = []byte(kind + ": " + cmp.Or(said.Message, said.Capital))
+		answer.Body = []byte(kind + ": " + cmp.Or(parsed.Message, parsed.Capital))
 	}
 	switch kind {
-	case "ConditionalCheckFailedException", "ReplicatedWriteConflictException": // the latter of a table in several regions
+	case "ConditionalCheckFailedException", "ReplicatedWriteConflictException": // the latter occurs with global tables
 		return errCondition
 	case "AccessDeniedException", "UnrecognizedClientException", "ExpiredTokenException", "InvalidSignatureException", "MissingAuthenticationTokenException":
 		answer.Status = http.StatusForbidden
@@ -185,7 +187,7 @@ func (i *item) Read(ctx context.Context) (object.Version, []byte, error) {
 	}
 	err := i.do(ctx, "GetItem", map[string]any{"TableName": i.cfg.Table, "Key": map[string]any{"name": text{i.cfg.Key}}, "ConsistentRead": true}, &found)
 	if err != nil && strings.Contains(err.Error(), "ResourceNotFoundException") {
-		return "", nil, fmt.Errorf("%w: there is no table %s in %s; `pghad store create-table` makes it", dcs.ErrUnavailable, i.cfg.Table, i.signer.Region)
+		return "", nil, fmt.Errorf("%w: table %s does not exist in %s; create it with `pghad store create-table`", dcs.ErrUnavailable, i.cfg.Table, i.signer.Region)
 	}
 	if err != nil || found.Item == nil {
 		return "", nil, err
@@ -205,7 +207,7 @@ func (i *item) Replace(ctx context.Context, old object.Version, content []byte) 
 	}
 	err := i.do(ctx, "PutItem", input, nil)
 	if errors.Is(err, errCondition) {
-		return "", fmt.Errorf("it is another one by now: %w", dcs.ErrConflict)
+		return "", fmt.Errorf("the item was modified concurrently: %w", dcs.ErrConflict)
 	}
 	return object.Version(version), err
 }

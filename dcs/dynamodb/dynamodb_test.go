@@ -21,7 +21,7 @@ func TestConformance(t *testing.T) {
 	storetest.Run(t, testbed.StartStore(t, testbed.StoreConfig{Kind: testbed.StoreDynamoDB}))
 }
 
-// TestNoTable: a table that is missing is said, and made on request.
+// TestNoTable verifies that a missing table is reported, and that CreateTable creates it.
 func TestNoTable(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")
@@ -37,11 +37,11 @@ func TestNoTable(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestRefusals: what DynamoDB refuses is told from what it cannot do now.
+// TestRefusals verifies that permanent rejections are distinguished from transient ones.
 func TestRefusals(t *testing.T) {
 	t.Parallel()
 	require.NoError(t, testbed.UseTestCredentials())
-	says := func(kind, message string) string {
+	errorBody := func(kind, message string) string {
 		return `{"__type":"com.amazon.coral.service#` + kind + `","message":"` + message + `"}`
 	}
 	storetest.Refused(t, func(t *testing.T, endpoint string) dcs.Store {
@@ -57,12 +57,12 @@ func TestRefusals(t *testing.T) {
 		_, _ = io.WriteString(w, "{}")
 		return true
 	}, map[string]storetest.Refusal{
-		"expired credentials": storetest.Refuse(http.StatusBadRequest, says("ExpiredTokenException", "The security token included in the request is expired"), dcs.ErrDenied, "ExpiredTokenException: The security token"),
-		"wrong rights":        storetest.Refuse(http.StatusBadRequest, says("AccessDeniedException", "User: arn:aws:iam::1:user/a is not authorized"), dcs.ErrDenied, "AccessDeniedException: User: arn:aws:iam::1:user/a"),
-		"full quota":          storetest.Refuse(http.StatusBadRequest, says("ProvisionedThroughputExceededException", "Rate of requests exceeds the allowed throughput."), dcs.ErrUnavailable, "ProvisionedThroughputExceededException: Rate"),
-		"throttled":           storetest.Refuse(http.StatusBadRequest, says("ThrottlingException", "Rate exceeded"), dcs.ErrUnavailable, "ThrottlingException: Rate exceeded"),
-		"table of another key": storetest.Refuse(
-			http.StatusBadRequest, says("ValidationException", "The provided key element does not match the schema"), dcs.ErrDenied,
+		"expired credentials": storetest.Refuse(http.StatusBadRequest, errorBody("ExpiredTokenException", "The security token included in the request is expired"), dcs.ErrDenied, "ExpiredTokenException: The security token"),
+		"permission denied":   storetest.Refuse(http.StatusBadRequest, errorBody("AccessDeniedException", "User: arn:aws:iam::1:user/a is not authorized"), dcs.ErrDenied, "AccessDeniedException: User: arn:aws:iam::1:user/a"),
+		"quota exceeded":      storetest.Refuse(http.StatusBadRequest, errorBody("ProvisionedThroughputExceededException", "Rate of requests exceeds the allowed throughput."), dcs.ErrUnavailable, "ProvisionedThroughputExceededException: Rate"),
+		"throttled":           storetest.Refuse(http.StatusBadRequest, errorBody("ThrottlingException", "Rate exceeded"), dcs.ErrUnavailable, "ThrottlingException: Rate exceeded"),
+		"wrong key schema": storetest.Refuse(
+			http.StatusBadRequest, errorBody("ValidationException", "The provided key element does not match the schema"), dcs.ErrDenied,
 			"ValidationException: The provided key element does not match the schema",
 		),
 	})

@@ -18,30 +18,30 @@ import (
 	"github.com/pghad/pghad/dcs/internal/web"
 )
 
-// Access is how the API server is reached, and as whom.
+// Access holds the address of the API server and the credentials for it.
 type Access struct {
-	Server    string // like https://10.0.0.1:6443
-	Namespace string // "": default
-	// Token, if not nil, is asked for the bearer token before each request.
+	Server    string // such as https://10.0.0.1:6443
+	Namespace string // empty means "default"
+	// Token, if set, supplies the bearer token for each request.
 	Token        func() (string, error)
 	TLS          *tls.Config
 	CurrentRoots func() (*x509.CertPool, error)
 }
 
-// accountDir is where Kubernetes puts what a pod needs.
+// accountDir is where Kubernetes mounts a pod's service account.
 const accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 
-// InCluster is the access of the pod's service account.
+// InCluster returns the Access of the pod's service account.
 func InCluster() (Access, error) { return inCluster(accountDir, os.Getenv) }
 
 func inCluster(dir string, env func(string) string) (Access, error) {
 	host, port := env("KUBERNETES_SERVICE_HOST"), env("KUBERNETES_SERVICE_PORT")
 	if host == "" || port == "" {
-		return Access{}, errors.New("this process runs in no pod: KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT are not set; name a kubeconfig")
+		return Access{}, errors.New("not running in a pod: KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT are not set; specify a kubeconfig")
 	}
-	namespace, err := os.ReadFile(filepath.Join(dir, "namespace")) //nolint:gosec // Kubernetes makes it
+	namespace, err := os.ReadFile(filepath.Join(dir, "namespace")) //nolint:gosec // created by Kubernetes
 	if err != nil {
-		return Access{}, fmt.Errorf("the pod has no service account: %w; leave automountServiceAccountToken at true", err)
+		return Access{}, fmt.Errorf("could not read the pod's service account: %w; automountServiceAccountToken must be true", err)
 	}
 	return Access{
 		Server: "https://" + net.JoinHostPort(host, port), Namespace: strings.TrimSpace(string(namespace)),
@@ -51,14 +51,14 @@ func inCluster(dir string, env func(string) string) (Access, error) {
 
 func fileToken(path string) func() (string, error) {
 	return func() (string, error) {
-		token, err := os.ReadFile(path) //nolint:gosec // of the pod, or named by the user
+		token, err := os.ReadFile(path) //nolint:gosec // the pod's file, or one that the user configured
 		return strings.TrimSpace(string(token)), err
 	}
 }
 
 func fileRoots(path string) func() (*x509.CertPool, error) {
 	return func() (*x509.CertPool, error) {
-		data, err := os.ReadFile(path) //nolint:gosec // of the pod, or named by the user
+		data, err := os.ReadFile(path) //nolint:gosec // the pod's file, or one that the user configured
 		if err != nil {
 			return nil, err
 		}
@@ -69,12 +69,12 @@ func fileRoots(path string) func() (*x509.CertPool, error) {
 func pool(name string, data []byte) (*x509.CertPool, error) {
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(data) {
-		return nil, fmt.Errorf("%s holds no certificate in PEM form", name)
+		return nil, fmt.Errorf("%s contains no PEM certificate", name)
 	}
 	return roots, nil
 }
 
-// kubeconfig is what is used of such a file.
+// kubeconfig is the supported subset of a kubeconfig file.
 type kubeconfig struct {
 	CurrentContext string `yaml:"current-context"`
 	Contexts       []struct {
@@ -105,16 +105,16 @@ type kubeconfig struct {
 	}
 }
 
-// FromKubeconfig is the access that a kubeconfig describes; context "" is its current one. Users whose credentials
-// another program provides (exec) are refused: give those a token.
+// FromKubeconfig returns the Access for a context in a kubeconfig file. An empty context selects
+// the current one. Users with exec credential plugins are not supported; use a token instead.
 func FromKubeconfig(path, context string) (Access, error) {
-	data, err := os.ReadFile(path) //nolint:gosec // the user names it
+	data, err := os.ReadFile(path) //nolint:gosec // the user configures the path
 	if err != nil {
 		return Access{}, err
 	}
 	var k kubeconfig
 	if err := yaml.Unmarshal(data, &k); err != nil {
-		return Access{}, fmt.Errorf("%s is no kubeconfig: %s", path, strings.SplitN(err.Error(), "\n", 2)[0])
+		return Access{}, fmt.Errorf("%s is not a valid kubeconfig: %s", path, strings.SplitN(err.Error(), "\n", 2)[0])
 	}
 	if context == "" {
 		context = k.CurrentContext
@@ -143,7 +143,7 @@ func (k *kubeconfig) access(context string, at func(string) string) (Access, err
 		}
 	}
 	if !known {
-		return a, fmt.Errorf("there is no context %q", context)
+		return a, fmt.Errorf("context %q does not exist", context)
 	}
 	for _, c := range k.Clusters {
 		if c.Name != cluster {
@@ -170,7 +170,7 @@ func (k *kubeconfig) access(context string, at func(string) string) (Access, err
 		}
 		switch {
 		case u.User.Exec != nil:
-			return a, fmt.Errorf("user %q gets its credentials from another program (exec); make one with a token of a service account", user)
+			return a, fmt.Errorf("user %q uses an exec credential plugin, which is not supported; use a service account token", user)
 		case u.User.TokenFile != "":
 			a.Token = fileToken(at(u.User.TokenFile))
 		case u.User.Token != "":
@@ -202,7 +202,7 @@ func (a Access) client() (*web.Client, error) {
 	return client, nil
 }
 
-// request is one to the API server, with the token of this moment.
+// request builds an API request that uses the current token.
 func (a Access) request(method, path, contentType string, body []byte) web.Request {
 	header := http.Header{"Accept": {"application/json"}, "User-Agent": {"pghad"}}
 	if contentType != "" {
@@ -214,7 +214,7 @@ func (a Access) request(method, path, contentType string, body []byte) web.Reque
 		}
 		token, err := a.Token()
 		if err != nil {
-			return fmt.Errorf("%w: token: %w", dcs.ErrDenied, err)
+			return fmt.Errorf("%w: read token: %w", dcs.ErrDenied, err)
 		}
 		r.Header.Set("Authorization", "Bearer "+token)
 		return nil

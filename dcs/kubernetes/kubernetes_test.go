@@ -17,7 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// start starts an API server whose clients have the rights of examples/kubernetes/rbac.yaml.
+// start starts an API server whose clients have the permissions in examples/kubernetes/rbac.yaml.
 func start(t *testing.T) *testbed.Store {
 	t.Helper()
 	server := testbed.StartStore(t, testbed.StoreConfig{Kind: testbed.StoreKubernetes})
@@ -34,8 +34,9 @@ func TestConformance(t *testing.T) {
 	storetest.Run(t, start(t))
 }
 
-// TestOthers: what others do with the API server is told in one sentence, and nothing is lost by it.
-func TestOthers(t *testing.T) {
+// TestExternalInterference verifies that throttling, quotas, manual edits and missing permissions
+// produce clear errors and lose no data.
+func TestExternalInterference(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")
 	server := testbed.StartStore(t, testbed.StoreConfig{Kind: testbed.StoreKubernetes})
@@ -77,7 +78,8 @@ func TestOthers(t *testing.T) {
 	require.ErrorContains(t, err, "too many requests")
 	holds(orders, "of orders")
 
-	// Of the quota the server enforces what another program has counted.
+	// The server enforces the quota based on a status that a controller normally maintains, so set
+	// it here.
 	const quotas = "/api/v1/namespaces/default/resourcequotas"
 	quota := `{"apiVersion":"v1","kind":"ResourceQuota","metadata":{"name":"few"},"spec":{"hard":{"count/configmaps":"2"}},"status":{"hard":{"count/configmaps":"2"},"used":{"count/configmaps":"2"}}}`
 	_, err = server.AskKubernetes(t.Context(), http.MethodPost, quotas, []byte(quota))
@@ -86,7 +88,7 @@ func TestOthers(t *testing.T) {
 	require.NoError(t, err)
 	require.Eventually(t, func() bool {
 		_, err = dcs.Put(t.Context(), open("service/third"), "/k", nil)
-		return err != nil // the server learns of a quota by a watch of its own
+		return err != nil // the server learns of the quota asynchronously
 	}, time.Minute, 100*time.Millisecond)
 	require.ErrorContains(t, err, "exceeded quota: few")
 	holds(orders, "of orders")
@@ -119,10 +121,10 @@ func TestOthers(t *testing.T) {
 	require.ErrorContains(t, err, `configmaps "service.orders" is forbidden: User "stranger" cannot get resource`)
 }
 
-// TestRefusals: what the API server refuses is told from what it cannot do now.
+// TestRefusals verifies that permanent rejections are distinguished from transient ones.
 func TestRefusals(t *testing.T) {
 	t.Parallel()
-	says := func(message, reason string) string {
+	errorBody := func(message, reason string) string {
 		return `{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","message":"` + message + `","reason":"` + reason + `"}`
 	}
 	storetest.Refused(t, func(t *testing.T, endpoint string) dcs.Store {
@@ -136,18 +138,18 @@ func TestRefusals(t *testing.T) {
 			return false
 		}
 		w.WriteHeader(http.StatusNotFound)
-		_, _ = io.WriteString(w, says(`configmaps \"orders\" not found`, "NotFound"))
+		_, _ = io.WriteString(w, errorBody(`configmaps \"orders\" not found`, "NotFound"))
 		return true
 	}, map[string]storetest.Refusal{
-		"expired token": storetest.Refuse(http.StatusUnauthorized, says("Unauthorized", "Unauthorized"), dcs.ErrDenied, "Unauthorized"),
-		"wrong rights": storetest.Refuse(
-			http.StatusForbidden, says(`configmaps is forbidden: User \"a\" cannot create resource \"configmaps\"`, "Forbidden"), dcs.ErrDenied,
+		"expired token": storetest.Refuse(http.StatusUnauthorized, errorBody("Unauthorized", "Unauthorized"), dcs.ErrDenied, "Unauthorized"),
+		"permission denied": storetest.Refuse(
+			http.StatusForbidden, errorBody(`configmaps is forbidden: User \"a\" cannot create resource \"configmaps\"`, "Forbidden"), dcs.ErrDenied,
 			`User "a" cannot create resource "configmaps"`,
 		),
-		"full quota": storetest.Refuse(
-			http.StatusForbidden, says(`configmaps \"orders\" is forbidden: exceeded quota: few, requested: count/configmaps=1, used: count/configmaps=2, limited: count/configmaps=2`, "Forbidden"),
+		"quota exceeded": storetest.Refuse(
+			http.StatusForbidden, errorBody(`configmaps \"orders\" is forbidden: exceeded quota: few, requested: count/configmaps=1, used: count/configmaps=2, limited: count/configmaps=2`, "Forbidden"),
 			dcs.ErrDenied, "exceeded quota: few",
 		),
-		"throttled": storetest.Refuse(http.StatusTooManyRequests, says("Too many requests, please try again later.", "TooManyRequests"), dcs.ErrUnavailable, "Too many requests"),
+		"throttled": storetest.Refuse(http.StatusTooManyRequests, errorBody("Too many requests, please try again later.", "TooManyRequests"), dcs.ErrUnavailable, "Too many requests"),
 	})
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/dcs/internal/web"
 )
 
-// LabelPod sets labels of a pod, by which a Service finds the primary: role=primary, for example.
+// LabelPod sets labels on a pod, such as role=primary, so that a Service can select it.
 func LabelPod(ctx context.Context, access Access, pod string, labels map[string]string) error {
 	client, err := access.client()
 	if err != nil {
@@ -25,9 +25,10 @@ func LabelPod(ctx context.Context, access Access, pod string, labels map[string]
 	return access.label(ctx, client, metadata{Name: pod, Labels: labels})
 }
 
-// LabelOtherPods sets labels of all pods but one that have the labels of the selector. A new primary takes its role
-// from the pod of the former one by it, whose machine may be dead: Kubernetes itself notices that after 40 s and more.
-// A pod that was changed after it was looked at keeps what it has. It needs the right to list pods.
+// LabelOtherPods sets labels on all pods that match selector, except the named one. A new primary
+// uses it to remove the role from the former primary's pod, because Kubernetes takes 40 s or more
+// to notice that a host is dead. A pod that was modified after it was listed is left unchanged. The
+// caller needs permission to list pods.
 func LabelOtherPods(ctx context.Context, access Access, pod string, selector, labels map[string]string) error {
 	client, err := access.client()
 	if err != nil {
@@ -52,7 +53,7 @@ func LabelOtherPods(ctx context.Context, access Access, pod string, selector, la
 		} `json:"items"`
 	}
 	if err := json.Unmarshal(answer.Body, &found); err != nil {
-		return fmt.Errorf("%w: list of pods: %w", dcs.ErrUnavailable, err)
+		return fmt.Errorf("%w: decode pod list: %w", dcs.ErrUnavailable, err)
 	}
 	var failed error
 	for _, other := range found.Items {
@@ -67,7 +68,8 @@ func LabelOtherPods(ctx context.Context, access Access, pod string, selector, la
 	return failed
 }
 
-// label sets labels of a pod, if it has not changed since the version that is given, if one is.
+// label sets labels on a pod. If pod has a resource version, the pod must be unchanged since that
+// version.
 func (a Access) label(ctx context.Context, client *web.Client, pod metadata) error {
 	path := a.pods(pod.Name)
 	body, err := json.Marshal(resource{Metadata: metadata{ResourceVersion: pod.ResourceVersion, Labels: pod.Labels}})
@@ -79,14 +81,14 @@ func (a Access) label(ctx context.Context, client *web.Client, pod metadata) err
 	case err != nil:
 		return fmt.Errorf("label pod %s: %w", pod.Name, err)
 	case answer.Status == http.StatusConflict, answer.Status == http.StatusNotFound && pod.ResourceVersion != "":
-		return fmt.Errorf("label pod %s: it has changed: %w", pod.Name, dcs.ErrConflict)
+		return fmt.Errorf("label pod %s: the pod was modified concurrently: %w", pod.Name, dcs.ErrConflict)
 	case answer.Status != http.StatusOK:
 		return fmt.Errorf("label pod %s: %w", pod.Name, refusal(answer))
 	}
 	return nil
 }
 
-// pods is the path of a pod, or of all.
+// pods returns the API path of a pod, or of all pods if the name is empty.
 func (a Access) pods(pod string) string {
 	path := "/api/v1/namespaces/" + url.PathEscape(a.Namespace) + "/pods"
 	if pod != "" {

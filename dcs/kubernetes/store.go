@@ -20,23 +20,23 @@ import (
 	"github.com/pghad/pghad/dcs/object"
 )
 
-// Config says which ConfigMap to use. Access and Name are required.
+// Config configures a Store. Access and Name are required.
 type Config struct {
 	Access Access
-	// Name is that of the ConfigMap, which is created with the first write.
+	// Name is the name of the ConfigMap, which is created by the first write.
 	Name string
-	// Labels are given to it then.
+	// Labels are set on the ConfigMap when it is created.
 	Labels map[string]string
-	Clock  clock.Clock // nil: the real one
+	Clock  clock.Clock // defaults to the real clock
 }
 
-// field is the key of the ConfigMap that holds the state.
+// field is the ConfigMap key that holds the state.
 const field = "state"
 
-// watchFor is how long a watch lives. The server ends it then.
+// watchFor is the duration after which the server closes a watch.
 const watchFor = 5 * time.Minute
 
-// Store is a dcs.Store in a ConfigMap.
+// Store implements dcs.Store on a ConfigMap.
 type Store struct {
 	*object.Store
 	client *web.Client
@@ -44,7 +44,7 @@ type Store struct {
 	object *configMap
 }
 
-// Open makes a store. It asks the API server for nothing yet.
+// Open returns a Store. It does not contact the API server.
 func Open(cfg Config) (*Store, error) {
 	if cfg.Name == "" {
 		return nil, fmt.Errorf("kubernetes: Name is required: %w", dcs.ErrInvalid)
@@ -72,32 +72,32 @@ func (s *Store) Close() error {
 	return err
 }
 
-// configMap is the object. Its version is Kubernetes' resourceVersion, which grows.
+// configMap implements object.Object. Its version is the resourceVersion, which increases.
 type configMap struct {
 	client *web.Client
 	cfg    Config
 	path   string
-	ctx    context.Context // ends with the store
+	ctx    context.Context // canceled when the store is closed
 
-	mu     sync.Mutex // held by the one call of Wait that reads the stream
+	mu     sync.Mutex // held by the Wait call that is reading the stream
 	stream atomic.Pointer[stream]
 }
 
-// stream is a watch that goes on from one Wait to the next.
+// stream is a watch that stays open across calls to Wait.
 type stream struct {
 	events *json.Decoder
 	done   func()
 }
 
-// resource is what is read and written of a ConfigMap.
+// resource holds the ConfigMap fields that this package reads and writes.
 type resource struct {
 	APIVersion string            `json:"apiVersion,omitempty"`
 	Kind       string            `json:"kind,omitempty"`
 	Metadata   metadata          `json:"metadata"`
 	Data       map[string]string `json:"data,omitempty"`
-	Message    string            `json:"message,omitempty"` // of a Status
-	Reason     string            `json:"reason,omitempty"`  // of a Status
-	Code       int               `json:"code,omitempty"`    // of a Status
+	Message    string            `json:"message,omitempty"` // set in a Status response
+	Reason     string            `json:"reason,omitempty"`  // set in a Status response
+	Code       int               `json:"code,omitempty"`    // set in a Status response
 }
 
 type metadata struct {
@@ -110,7 +110,8 @@ func (r resource) found() (object.Version, []byte) {
 	return object.Version(r.Metadata.ResourceVersion), []byte(r.Data[field])
 }
 
-// Read implements object.Object. A get without a version is answered from etcd by quorum, and not from the server's cache.
+// Read implements object.Object. A GET without a resource version is served by a quorum read from
+// etcd, not from the API server's cache.
 func (m *configMap) Read(ctx context.Context) (object.Version, []byte, error) {
 	answer, err := m.client.Do(ctx, m.cfg.Access.request(http.MethodGet, m.path+"/"+url.PathEscape(m.cfg.Name), "", nil))
 	switch {
@@ -123,13 +124,14 @@ func (m *configMap) Read(ctx context.Context) (object.Version, []byte, error) {
 	}
 	var r resource
 	if err := json.Unmarshal(answer.Body, &r); err != nil || r.Metadata.ResourceVersion == "" {
-		return "", nil, fmt.Errorf("%w: what answers is no API server of Kubernetes: %.100q", dcs.ErrUnavailable, answer.Body)
+		return "", nil, fmt.Errorf("%w: the server does not appear to be a Kubernetes API server: %.100q", dcs.ErrUnavailable, answer.Body)
 	}
 	version, content := r.found()
 	return version, content, nil
 }
 
-// Replace implements object.Object: it creates the ConfigMap, or patches it under the condition of its version.
+// Replace implements object.Object. It creates the ConfigMap, or patches it with a precondition on
+// its version.
 func (m *configMap) Replace(ctx context.Context, old object.Version, content []byte) (object.Version, error) {
 	method, path, kind := http.MethodPatch, m.path+"/"+url.PathEscape(m.cfg.Name), "application/merge-patch+json"
 	r := resource{Metadata: metadata{ResourceVersion: string(old)}, Data: map[string]string{field: string(content)}}
@@ -146,29 +148,29 @@ func (m *configMap) Replace(ctx context.Context, old object.Version, content []b
 	case err != nil:
 		return "", err
 	case answer.Status == http.StatusConflict, answer.Status == http.StatusNotFound && old != "":
-		return "", fmt.Errorf("it does not have version %s any more: %w", old, dcs.ErrConflict)
+		return "", fmt.Errorf("the ConfigMap was modified after version %s: %w", old, dcs.ErrConflict)
 	case answer.Status != http.StatusOK && answer.Status != http.StatusCreated:
 		return "", refusal(answer)
 	}
 	var written resource
 	if err := json.Unmarshal(answer.Body, &written); err != nil {
-		return "", nil //nolint:nilerr // it is written; a read will show its version
+		return "", nil //nolint:nilerr // the write succeeded, and a read will return its version
 	}
 	version, _ := written.found()
 	return version, nil
 }
 
-// refusal words what the API server has refused.
+// refusal returns the error for a request that the API server rejected.
 func refusal(answer web.Answer) error {
 	var status resource
 	if json.Unmarshal(answer.Body, &status) == nil && status.Message != "" {
 		answer.Body = []byte(status.Message)
-		answer.NothingDone = status.Reason == "TooManyRequests" // its limits on requests, which are looked at first
+		answer.NothingDone = status.Reason == "TooManyRequests" // rate limits are checked before a request is processed
 	}
 	return answer.Refusal()
 }
 
-// Wait implements object.Waiter by one watch that stays open.
+// Wait implements object.Waiter with a long-lived watch.
 func (m *configMap) Wait(ctx context.Context, known object.Version) (object.Version, []byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -191,9 +193,9 @@ func (m *configMap) Wait(ctx context.Context, known object.Version) (object.Vers
 			switch {
 			case ctx.Err() != nil:
 				return "", nil, ctx.Err()
-			case errors.Is(err, io.EOF): // the server has ended it
+			case errors.Is(err, io.EOF): // the server closed the watch
 				continue
-			case event.Object.Code == http.StatusGone: // what happened since known is forgotten
+			case event.Object.Code == http.StatusGone: // the history since known has been compacted
 				return m.Read(ctx)
 			}
 			return "", nil, fmt.Errorf("%w: watch: %w", dcs.ErrUnavailable, errors.Join(err, errorOf(event.Object.Message)))
@@ -214,14 +216,15 @@ func errorOf(text string) error {
 	return errors.New(text)
 }
 
-// newer tells what this client has seen already, because it has written it itself, for example.
+// newer reports whether version is newer than known. It filters out events that this client has
+// already seen, such as its own writes.
 func newer(version, known object.Version) bool {
 	a, errA := strconv.ParseUint(string(version), 10, 64)
 	b, errB := strconv.ParseUint(string(known), 10, 64)
 	return errA != nil || errB != nil || a > b
 }
 
-// open begins a watch. It has a context of its own, since it outlives a Wait.
+// open starts a watch. The watch has its own context, because it outlives the call to Wait.
 func (m *configMap) open(ctx context.Context, known object.Version) (*stream, error) {
 	query := url.Values{
 		"watch": {"1"}, "fieldSelector": {"metadata.name=" + m.cfg.Name}, "timeoutSeconds": {strconv.Itoa(int(watchFor.Seconds()))},
@@ -232,7 +235,7 @@ func (m *configMap) open(ctx context.Context, known object.Version) (*stream, er
 	watching, cancel := context.WithCancel(m.ctx)
 	stop := context.AfterFunc(ctx, cancel)
 	request := m.cfg.Access.request(http.MethodGet, m.path+"?"+query.Encode(), "", nil)
-	response, done, err := m.client.Open(watching, request) //nolint:bodyclose // done does it
+	response, done, err := m.client.Open(watching, request) //nolint:bodyclose // closed by done
 	if err != nil {
 		cancel()
 		return nil, err
@@ -247,7 +250,7 @@ func (m *configMap) open(ctx context.Context, known object.Version) (*stream, er
 	return &stream{json.NewDecoder(response.Body), end}, nil
 }
 
-// drop ends the watch, if there is one.
+// drop closes the watch, if there is one.
 func (m *configMap) drop() {
 	if watch := m.stream.Swap(nil); watch != nil {
 		watch.done()

@@ -16,29 +16,31 @@ import (
 	"github.com/pghad/pghad/dcs/object"
 )
 
-// What Check finds wrong with a store.
+// Problems that Check can report.
 var (
-	// ErrUnconditional says that a store ignores the conditions of a write.
-	ErrUnconditional = errors.New("it ignores the conditions If-Match and If-None-Match, so two nodes could lead; use another store")
-	// ErrNotAtomic says that a store looks at the conditions first, and writes then.
-	ErrNotAtomic = errors.New("of writes that come at the same moment, under one condition, several succeed, so two nodes could lead; use another store, or another version of it")
-	// ErrTooFew says that a store limits how often one object is written.
-	ErrTooFew = errors.New("it refuses writes of one object that follow one another quickly, and the nodes of a cluster write one each second; use another store")
-	// ErrVersions says that a bucket keeps each state that an object ever had.
-	ErrVersions = errors.New("it keeps each version of an object, and three nodes at rest write 115,000 a day: MinIO takes no more writes after 10,000, Amazon wants money for each")
+	// ErrUnconditional indicates that the store ignores conditional writes.
+	ErrUnconditional = errors.New("the store ignores If-Match and If-None-Match, which could result in two leaders; use another store")
+	// ErrNotAtomic indicates that the store does not check a condition and write atomically.
+	ErrNotAtomic = errors.New("the store accepts several concurrent writes with the same condition, which could result in two leaders; use another store or another version of it")
+	// ErrTooFew indicates that the store limits the write rate per object.
+	ErrTooFew = errors.New("the store limits the write rate per object, but a cluster writes its object every second; use another store")
+	// ErrVersions indicates that the bucket has versioning enabled.
+	ErrVersions = errors.New("the bucket has versioning enabled, and three idle nodes write 115,000 versions per day: MinIO rejects writes after 10,000 versions, and AWS bills for each")
 )
 
 const (
-	racers = 4 // connections by which Check writes at the same time
+	racers = 4 // number of concurrent connections that Check writes on
 	rounds = 8
 )
 
-// Check tries on an object of its own, beside that of the cluster, whether conditions are honoured, also by writes that come at the same
-// time over several connections, and asks whether the bucket keeps versions. It leaves nothing behind. Any other error than those above
-// says only that the bucket could not be asked. ErrVersions comes last: all else is well.
+// Check verifies that the store honors conditional writes, including concurrent ones on several
+// connections, and that the bucket does not have versioning enabled. It uses a temporary object
+// next to the cluster's, and deletes it afterwards. Errors other than the ones above mean only that
+// the check could not be completed. ErrVersions is checked last, so it implies that the other
+// checks passed.
 func (s *Store) Check(ctx context.Context) error {
 	probe := *s.file
-	probe.path += ".check-" + rand.Text() // other nodes may try at the same time
+	probe.path += ".check-" + rand.Text() // other nodes may run the check concurrently
 	defer func() { _, _ = probe.do(context.WithoutCancel(ctx), http.MethodDelete, nil, nil) }()
 	if err := probe.tryConditions(ctx); err != nil {
 		return err
@@ -46,10 +48,10 @@ func (s *Store) Check(ctx context.Context) error {
 	if err := probe.race(ctx); err != nil {
 		return err
 	}
-	return probe.askForVersions(ctx)
+	return probe.checkVersioning(ctx)
 }
 
-// write replaces the object as a check does: a limit on the rate of writes has a name.
+// write is like Replace, but reports throttling as ErrTooFew.
 func (f *file) write(ctx context.Context, old object.Version, content string) (object.Version, error) {
 	version, err := f.Replace(ctx, old, []byte(content))
 	if limit := (*throttled)(nil); errors.As(err, &limit) {
@@ -58,7 +60,7 @@ func (f *file) write(ctx context.Context, old object.Version, content string) (o
 	return version, err
 }
 
-// tryConditions writes under conditions one after the other.
+// tryConditions tests sequential conditional writes.
 func (f *file) tryConditions(ctx context.Context) error {
 	first, err := f.write(ctx, "", "1")
 	if err != nil {
@@ -83,7 +85,8 @@ func (f *file) tryConditions(ctx context.Context) error {
 	return err
 }
 
-// race writes under one condition at the same time, each writer over a connection of its own, and looks whether one comes first.
+// race sends concurrent writes with the same condition on separate connections, and verifies that
+// at most one succeeds.
 func (f *file) race(ctx context.Context) error {
 	var writers [racers]file
 	for i := range writers {
@@ -122,15 +125,15 @@ func (f *file) race(ctx context.Context) error {
 	return nil
 }
 
-// askForVersions asks how the bucket is set up.
-func (f *file) askForVersions(ctx context.Context) error {
+// checkVersioning returns ErrVersions if the bucket has versioning enabled.
+func (f *file) checkVersioning(ctx context.Context) error {
 	var versioning struct {
 		Status string `xml:"Status"`
 	}
 	bucket := *f
 	bucket.path = f.bucket + "?versioning="
-	if err := bucket.ask(ctx, &versioning); err != nil {
-		return fmt.Errorf("whether the bucket keeps versions: %w", err)
+	if err := bucket.readSetting(ctx, &versioning); err != nil {
+		return fmt.Errorf("check bucket versioning: %w", err)
 	}
 	if versioning.Status != "Enabled" {
 		return nil
@@ -138,14 +141,14 @@ func (f *file) askForVersions(ctx context.Context) error {
 	return ErrVersions
 }
 
-// ask reads a setting of the bucket.
-func (f *file) ask(ctx context.Context, setting any) error {
+// readSetting reads a bucket setting.
+func (f *file) readSetting(ctx context.Context, setting any) error {
 	answer, err := f.do(ctx, http.MethodGet, nil, nil)
 	switch {
 	case err != nil:
 		return err
 	case answer.Status == http.StatusNotImplemented, answer.Status == http.StatusNotFound && !strings.Contains(string(answer.Body), "NoSuchBucket"):
-		return nil // the store has no such setting
+		return nil // the store does not support this setting
 	case answer.Status != http.StatusOK:
 		return refusal(answer)
 	}
@@ -155,7 +158,7 @@ func (f *file) ask(ctx context.Context, setting any) error {
 	return nil
 }
 
-// throttled is the refusal of a write that came too soon after another one.
+// throttled is the error for a write that exceeded a rate limit.
 type throttled struct{ error }
 
 func (t *throttled) Unwrap() error { return t.error }

@@ -21,10 +21,10 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// bucket is a server of one bucket.
+// bucket is a fake S3 server with one bucket.
 type bucket struct {
-	slips      func() bool // looks at the condition of a write, and carries it out a moment later, when another one may have come
-	throttles  bool        // takes one write of an object in a second
+	nonAtomic  func() bool // if it returns true, a write is applied some time after its condition is checked
+	throttles  bool        // accept only one write per second
 	versioning string
 
 	mu      sync.Mutex
@@ -62,7 +62,7 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Header.Get("If-Match") != "" && r.Header.Get("If-Match") != b.etags[path], r.Header.Get("If-None-Match") != "" && b.etags[path] != "":
 		w.WriteHeader(http.StatusPreconditionFailed)
 	default:
-		if b.slips != nil && b.slips() {
+		if b.nonAtomic != nil && b.nonAtomic() {
 			b.mu.Unlock()
 			time.Sleep(20 * time.Millisecond)
 			b.mu.Lock()
@@ -74,18 +74,19 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// TestCheck: what would make two nodes lead, or would end a cluster after hours, is found before.
+// TestCheck verifies that Check detects stores that could cause two leaders or stop accepting
+// writes after a few hours.
 func TestCheck(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		bucket *bucket
 		want   error
 	}{
-		"good":                      {&bucket{}, nil},
-		"versions are suspended":    {&bucket{versioning: "<Status>Suspended</Status>"}, nil},
-		"versions":                  {&bucket{versioning: "<Status>Enabled</Status>"}, s3.ErrVersions},
-		"conditions looked at once": {&bucket{slips: func() bool { return true }}, s3.ErrNotAtomic},
-		"one write a second":        {&bucket{throttles: true}, s3.ErrTooFew},
+		"good":                  {&bucket{}, nil},
+		"versioning suspended":  {&bucket{versioning: "<Status>Suspended</Status>"}, nil},
+		"versions":              {&bucket{versioning: "<Status>Enabled</Status>"}, s3.ErrVersions},
+		"conditions not atomic": {&bucket{nonAtomic: func() bool { return true }}, s3.ErrNotAtomic},
+		"one write per second":  {&bucket{throttles: true}, s3.ErrTooFew},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -99,12 +100,12 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestSlipEnds: of two holders that a store has made by carrying out two writes under one condition, one notices with its next renewal: they
-// do not have the same token.
-func TestSlipEnds(t *testing.T) {
+// TestNonAtomicWriteIsDetected verifies that if a store applies two writes with the same condition,
+// the two holders get different tokens and one of them loses its lease at the next renewal.
+func TestNonAtomicWriteIsDetected(t *testing.T) {
 	t.Parallel()
-	var slips sync.Map
-	b := &bucket{slips: func() bool { _, slip := slips.Load("now"); return slip }}
+	var nonAtomic sync.Map
+	b := &bucket{nonAtomic: func() bool { _, slip := nonAtomic.Load("now"); return slip }}
 	endpoint := b.start(t)
 	var holders [2]*lock.Locker
 	for i := range holders {
@@ -116,14 +117,14 @@ func TestSlipEnds(t *testing.T) {
 		holders[i] = l
 	}
 	for range 50 {
-		slips.Store("now", true)
+		nonAtomic.Store("now", true)
 		var leases [2]*lock.Lease
 		var wait sync.WaitGroup
 		for i, l := range holders {
 			wait.Go(func() { leases[i], _ = l.TryAcquire(t.Context(), "/x/leader", []byte{byte('a' + i)}) })
 		}
 		wait.Wait()
-		slips.Delete("now")
+		nonAtomic.Delete("now")
 		if leases[0] != nil && leases[1] != nil {
 			require.NotEqual(t, leases[0].Token(), leases[1].Token())
 			select {
@@ -140,10 +141,10 @@ func TestSlipEnds(t *testing.T) {
 			}
 		}
 	}
-	t.Fatal("the store has never slipped")
+	t.Fatal("the race never occurred")
 }
 
-// TestKeys: names with characters that a signature has in another way than a URL.
+// TestKeys uses a key with characters that are escaped differently in signatures and URLs.
 func TestKeys(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")
@@ -158,7 +159,8 @@ func TestKeys(t *testing.T) {
 	require.Equal(t, "v", string(kv.Value))
 }
 
-// TestRenewedCredentials: what a tool writes into the shared credentials file is taken up without a restart.
+// TestRenewedCredentials verifies that changes to the shared credentials file take effect without a
+// restart.
 func TestRenewedCredentials(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "credentials")
 	write := func(key string) {

@@ -1,7 +1,8 @@
-// Package s3 keeps a dcs.Store in one object of a bucket: in S3, or in another store that honours its conditional
-// writes (If-Match and If-None-Match). A team that has a bucket needs no server.
+// Package s3 implements dcs.Store on a single object in Amazon S3, or in a compatible store that
+// honors conditional writes (If-Match and If-None-Match). It needs only a bucket, not a server.
 //
-// Check finds out whether a store honours them. Do not use one that does not: two nodes could lead.
+// Use Check to verify that a store honors conditional writes. One that does not could produce two
+// leaders.
 package s3
 
 import (
@@ -23,28 +24,29 @@ import (
 	"github.com/pghad/pghad/dcs/object"
 )
 
-// Config says which object to use. Bucket and Key are required. Credentials come from the usual places of AWS' SDK:
-// environment, shared files, the role of the container or machine.
+// Config configures a Store. Bucket and Key are required. Credentials come from the AWS SDK's
+// default chain: the environment, the shared files, or the container or instance role.
 type Config struct {
 	Bucket, Key string
-	Region      string // "": AWS_REGION, or that of the shared files
-	// Endpoint is the address of another store than Amazon's, like https://minio.example:9000.
+	Region      string // defaults to AWS_REGION or the shared configuration
+	// Endpoint is the URL of an S3-compatible store, such as https://minio.example:9000. The
+	// default is Amazon S3.
 	Endpoint     string
 	TLS          *tls.Config
 	CurrentRoots func() (*x509.CertPool, error)
 
-	// Calm is how often the object is read while nothing happens: see object.Config.
+	// Calm is the idle polling interval; see object.Config.
 	Calm  time.Duration
-	Clock clock.Clock // nil: the real one
+	Clock clock.Clock // defaults to the real clock
 }
 
-// Store is a dcs.Store in a bucket.
+// Store implements dcs.Store on an S3 object.
 type Store struct {
 	*object.Store
 	file *file
 }
 
-// Open makes a store. It reads the configuration of AWS, and asks the bucket for nothing yet.
+// Open returns a Store. It loads the AWS configuration but does not access the bucket.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if cfg.Bucket == "" || strings.Trim(cfg.Key, "/") == "" {
 		return nil, fmt.Errorf("s3: Bucket and Key are required: %w", dcs.ErrInvalid)
@@ -56,7 +58,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	endpoint, bucket := cfg.Endpoint, "/"+aws.EscapePath(cfg.Bucket)
 	switch {
 	case endpoint != "":
-	case strings.Contains(cfg.Bucket, "."): // Amazon's certificate is for one name before the service's, without dots
+	case strings.Contains(cfg.Bucket, "."): // Amazon's wildcard certificate does not match bucket names with dots
 		endpoint = "https://" + aws.Host("s3", signer.Region)
 	default:
 		endpoint, bucket = "https://"+cfg.Bucket+"."+aws.Host("s3", signer.Region), ""
@@ -81,10 +83,11 @@ func (s *Store) Close() error {
 	return s.Store.Close()
 }
 
-// file is the object. Its version is the ETag, which is made of the content; that has a counter in it, so that no two are the same.
+// file implements object.Object. Its version is the ETag, which is derived from the content. The
+// content includes a write counter, so versions never repeat.
 type file struct {
 	client  *web.Client
-	servers web.Config // of client
+	servers web.Config // configuration of client
 	signer  *aws.Signer
 	bucket  string // path of the bucket
 	path    string
@@ -105,7 +108,7 @@ func (f *file) Read(ctx context.Context) (object.Version, []byte, error) {
 	case answer.Status != http.StatusOK:
 		return "", nil, refusal(answer)
 	case answer.Header.Get("ETag") == "":
-		return "", nil, fmt.Errorf("%w: what answers is no S3: %.100q", dcs.ErrUnavailable, answer.Body)
+		return "", nil, fmt.Errorf("%w: the server does not appear to be S3: %.100q", dcs.ErrUnavailable, answer.Body)
 	}
 	return object.Version(answer.Header.Get("ETag")), answer.Body, nil
 }
@@ -122,28 +125,28 @@ func (f *file) Replace(ctx context.Context, old object.Version, content []byte) 
 		return "", err
 	case answer.Status == http.StatusPreconditionFailed, answer.Status == http.StatusConflict,
 		answer.Status == http.StatusNotFound && old != "" && !strings.Contains(string(answer.Body), "NoSuchBucket"):
-		return "", fmt.Errorf("it is another one by now: %w", dcs.ErrConflict)
+		return "", fmt.Errorf("the object was modified concurrently: %w", dcs.ErrConflict)
 	case answer.Status != http.StatusOK:
 		return "", refusal(answer)
 	case answer.Header.Get("ETag") == "":
-		return "", fmt.Errorf("%w: what answers is no S3: %.100q", dcs.ErrAmbiguous, answer.Body)
+		return "", fmt.Errorf("%w: the server does not appear to be S3: %.100q", dcs.ErrAmbiguous, answer.Body)
 	}
 	return object.Version(answer.Header.Get("ETag")), nil
 }
 
-// refusal words what the store has refused. Credentials that have expired have the status 400.
+// refusal returns the error for a rejected request. S3 uses status 400 for expired credentials.
 func refusal(answer web.Answer) error {
-	var said struct {
+	var parsed struct {
 		Code    string `xml:"Code"`
 		Message string `xml:"Message"`
 	}
-	if xml.Unmarshal(answer.Body, &said) == nil && said.Code != "" {
-		answer.Body = []byte(said.Code + ": " + said.Message)
+	if xml.Unmarshal(answer.Body, &parsed) == nil && parsed.Code != "" {
+		answer.Body = []byte(parsed.Code + ": " + parsed.Message)
 	}
-	switch said.Code {
+	switch parsed.Code {
 	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired":
 		answer.Status = http.StatusForbidden
-	case "RequestTimeout": // MinIO says so also when it could not read its own disks in time
+	case "RequestTimeout": // MinIO also returns this when its own disks time out
 		answer.Status = http.StatusRequestTimeout
 	}
 	err := answer.Refusal()

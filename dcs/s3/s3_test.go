@@ -30,11 +30,11 @@ func TestConformance(t *testing.T) {
 	prove.Only(t, "object-stores")
 	server := testbed.StartStore(t, testbed.StoreConfig{Kind: testbed.StoreS3})
 	checked := make(chan error)
-	for range 3 { // nodes that start at the same time
+	for range 3 { // simulate nodes that start concurrently
 		s := open(t, server.Endpoints[0], "pghad")
 		go func() {
 			err := s.Check(t.Context())
-			for errors.Is(err, dcs.ErrAmbiguous) || errors.Is(err, dcs.ErrUnavailable) { // MinIO may break connections when it has just started
+			for errors.Is(err, dcs.ErrAmbiguous) || errors.Is(err, dcs.ErrUnavailable) { // MinIO may drop connections right after it starts
 				err = s.Check(t.Context())
 			}
 			checked <- err
@@ -46,7 +46,7 @@ func TestConformance(t *testing.T) {
 	storetest.Run(t, server)
 }
 
-// TestUnconditional: a store that takes each write is found out before it is used.
+// TestUnconditional verifies that Check detects a store that accepts every write.
 func TestUnconditional(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("ETag", `"1"`) }))
@@ -54,7 +54,8 @@ func TestUnconditional(t *testing.T) {
 	require.ErrorIs(t, open(t, server.URL, "pghad").Check(t.Context()), s3.ErrUnconditional)
 }
 
-// TestCheckUnanswered: a store that refuses or does not answer is not said to ignore conditions.
+// TestCheckUnanswered verifies that a store that rejects requests is not reported as ignoring
+// conditions.
 func TestCheckUnanswered(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
@@ -64,10 +65,10 @@ func TestCheckUnanswered(t *testing.T) {
 	require.NotErrorIs(t, err, s3.ErrUnconditional)
 }
 
-// TestRefusals: what the store refuses is told from what it cannot do now.
+// TestRefusals verifies that permanent rejections are distinguished from transient ones.
 func TestRefusals(t *testing.T) {
 	t.Parallel()
-	says := func(code, message string) string {
+	errorBody := func(code, message string) string {
 		return `<?xml version="1.0" encoding="UTF-8"?>` + "\n<Error><Code>" + code + "</Code><Message>" + message + "</Message><RequestId>1</RequestId></Error>"
 	}
 	storetest.Refused(t, func(t *testing.T, endpoint string) dcs.Store { t.Helper(); return open(t, endpoint, "pghad") },
@@ -76,15 +77,15 @@ func TestRefusals(t *testing.T) {
 				return false
 			}
 			w.WriteHeader(http.StatusNotFound)
-			_, _ = io.WriteString(w, says("NoSuchKey", "The specified key does not exist."))
+			_, _ = io.WriteString(w, errorBody("NoSuchKey", "The specified key does not exist."))
 			return true
 		}, map[string]storetest.Refusal{
-			"expired credentials": storetest.Refuse(http.StatusBadRequest, says("ExpiredToken", "The provided token has expired."), dcs.ErrDenied, "ExpiredToken: The provided token has expired."),
-			"wrong rights":        storetest.Refuse(http.StatusForbidden, says("AccessDenied", "Access Denied"), dcs.ErrDenied, "AccessDenied: Access Denied"),
-			"throttled":           storetest.Refuse(http.StatusServiceUnavailable, says("SlowDown", "Please reduce your request rate."), dcs.ErrAmbiguous, "SlowDown: Please reduce your request rate."),
-			"full quota":          storetest.Refuse(http.StatusBadRequest, says("XMinioAdminBucketQuotaExceeded", "Bucket quota exceeded"), dcs.ErrDenied, "XMinioAdminBucketQuotaExceeded: Bucket quota exceeded"),
-			"slow request":        storetest.Refuse(http.StatusBadRequest, says("RequestTimeout", "Your socket connection was idle."), dcs.ErrAmbiguous, "RequestTimeout: Your socket"),
-			"no bucket":           storetest.Refuse(http.StatusNotFound, says("NoSuchBucket", "The specified bucket does not exist"), dcs.ErrDenied, "NoSuchBucket: The specified bucket does not exist"),
-			"another region":      storetest.Refuse(http.StatusMovedPermanently, says("PermanentRedirect", "Use the specified endpoint."), dcs.ErrDenied, "PermanentRedirect: Use the specified endpoint."),
+			"expired credentials": storetest.Refuse(http.StatusBadRequest, errorBody("ExpiredToken", "The provided token has expired."), dcs.ErrDenied, "ExpiredToken: The provided token has expired."),
+			"permission denied":   storetest.Refuse(http.StatusForbidden, errorBody("AccessDenied", "Access Denied"), dcs.ErrDenied, "AccessDenied: Access Denied"),
+			"throttled":           storetest.Refuse(http.StatusServiceUnavailable, errorBody("SlowDown", "Please reduce your request rate."), dcs.ErrAmbiguous, "SlowDown: Please reduce your request rate."),
+			"quota exceeded":      storetest.Refuse(http.StatusBadRequest, errorBody("XMinioAdminBucketQuotaExceeded", "Bucket quota exceeded"), dcs.ErrDenied, "XMinioAdminBucketQuotaExceeded: Bucket quota exceeded"),
+			"slow request":        storetest.Refuse(http.StatusBadRequest, errorBody("RequestTimeout", "Your socket connection was idle."), dcs.ErrAmbiguous, "RequestTimeout: Your socket"),
+			"no bucket":           storetest.Refuse(http.StatusNotFound, errorBody("NoSuchBucket", "The specified bucket does not exist"), dcs.ErrDenied, "NoSuchBucket: The specified bucket does not exist"),
+			"wrong region":        storetest.Refuse(http.StatusMovedPermanently, errorBody("PermanentRedirect", "Use the specified endpoint."), dcs.ErrDenied, "PermanentRedirect: Use the specified endpoint."),
 		})
 }

@@ -1,21 +1,23 @@
-// Package sim proves programs over package dcs by deterministic simulation: a job for one replica at a
-// time, a scheduler, an owner of shards, with PostgreSQL or without.
+// Package sim tests programs built on package dcs by deterministic simulation. Typical programs are
+// singleton jobs, schedulers and shard owners, with or without PostgreSQL.
 //
 //	func TestInvoices(t *testing.T) {
 //		sim.Check(t, sim.Simulation{
 //			Program: func(ctx context.Context, env *sim.Env) error {
-//				// the program, with env.Store, env.Clock and env.Wall; env.Record tells what it does
+//				// Run the program with env.Store, env.Clock and env.Wall.
+//				// Report its effects with env.Record.
 //			},
 //			Always: func(r *sim.Run) error {
-//				// an error if r.Effects shows something that must not happen
+//				// Return an error if r.Effects violates an invariant.
 //			},
 //		})
 //	}
 //
-// [Check] runs a program, the code that ships, on a few simulated nodes with a simulated store, and lets
-// trouble happen to them: crashes, pauses, cut networks, lost disks, outages of the store, writes whose
-// outcome stays unknown. It does so for many seeds, in milliseconds each. A [Simulation] says what must
-// hold. When something does not, the test fails with the fewest incidents that it takes, as a [Plan]:
+// [Check] runs the production code on a few simulated nodes with a simulated store, and injects
+// faults: crashes, pauses, network partitions, lost disks, store outages and writes with unknown
+// outcomes. It repeats this for many seeds, each of which takes milliseconds. A [Simulation]
+// defines the invariants. If one is violated, the test fails with a minimal [Plan] that reproduces
+// the violation:
 //
 //	a sends invoices, and b has taken over
 //	at 41.4s of seed 4, with 1 of 8 incidents:
@@ -27,64 +29,67 @@
 //
 //	    at 31.9s pause-agent a for 9.5s
 //
-// Directory examples/invoices has the program and the test of that.
+// See examples/invoices for the complete program and test.
 //
-// # What must hold
+// # Invariants
 //
-// The program records its effects outside of the store with [Env.Record]. Two checks see these effects and
-// the store, in a [Run]: Always is called after each event, and says whether anything has gone wrong so far;
-// Eventually is called when all trouble has ended, and says whether the program works again.
+// The program reports its effects outside the store with [Env.Record]. Two checks inspect these
+// effects and the store through a [Run]. Always is called after each event and checks safety.
+// Eventually is called after all faults have ended and checks that the program has recovered.
 //
-// Both return an error that says what is wrong, or one that wraps [ErrInconclusive] where they cannot tell.
-// Runs that were not judged are counted; a test in which none was judged fails.
+// Each check returns an error that describes the violation, or one that wraps [ErrInconclusive] if
+// it cannot decide. Inconclusive runs are counted, and the test fails if all runs are inconclusive.
 //
-// Plant a mistake, and let [Find] find it: a check that has never failed proves little.
+// A check that has never failed proves little, so introduce a deliberate bug and verify that [Find]
+// detects it.
 //
-// # Trouble
+// # Faults
 //
-// Each kind of [Trouble] is a constant of this package. [Usual] is the default; Simulation.Trouble chooses other
-// kinds, and Simulation.Every says how often something happens.
+// Each kind of fault is a [Trouble] constant. [Usual] returns the default set. Simulation.Trouble
+// selects other kinds, and Simulation.Every sets their frequency.
 //
 // # Plans
 //
-// A Plan is kept in the directory testdata/sim/NAME of the package, where NAME is the name of the test, in
-// a file that ends in .plan. Check begins with these plans, as go test does with what fuzzing has found.
-// [Replay] runs one. Plans can be written by hand:
+// Save a Plan as a .plan file in the package's directory testdata/sim/NAME, where NAME is the name
+// of the test. Check runs these plans first, much as go test runs a fuzz corpus. [Replay] runs a
+// single plan. Plans can also be written by hand:
 //
-//	seed 1          # of latencies
+//	seed 1          # determines latencies
 //	nodes 3         # a, b and c
-//	length 1m       # then all trouble ends
+//	length 1m       # all faults end after this time
 //	network loss=0.01
 //
 //	at 20s pause-agent active for 15s
 //	at 22s cut b dcs for 10s
 //	from 40s on "after effect" any 1 kill-agent self for 2s
 //
-// The word active stands for the node that works at that time, dcs for the store. The last line waits for a moment:
-// the first program that records an effect after 40 s is killed right after it. The moments are "before effect",
-// "after effect" and "after write": the store has carried out a write, and the program has no answer yet.
+// The word active refers to the node that is working at that time, and dcs to the store. The last
+// line uses a trigger point: the first program to record an effect after 40 s is killed immediately
+// afterwards. The trigger points are "before effect", "after effect" and "after write", which is
+// when the store has applied a write but the program has not received the reply.
 //
 // # Flags
 //
-//	go test -run TestInvoices -sim.seeds=10000            more runs
-//	go test -run TestInvoices -sim.first=7 -sim.seeds=1   the run of one seed
-//	go test -run TestInvoices -sim.plan=FILE -v           one plan, with all that happens
-//	go test -run TestInvoices -artifacts                  keeps the plan and the transcript of a failure as files
+//	go test -run TestInvoices -sim.seeds=10000            run more seeds
+//	go test -run TestInvoices -sim.first=7 -sim.seeds=1   run one seed
+//	go test -run TestInvoices -sim.plan=FILE -v           run one plan and print its transcript
+//	go test -run TestInvoices -artifacts                  save a failure's plan and transcript
 //
-// FILE is relative to the directory of the package.
+// FILE is relative to the package directory.
 //
 // # Rules for programs
 //
-// The same seed gives the same run each time, if the program
-//   - takes the store, the clocks, random numbers and the disk from its [Env], and nothing from package
-//     time but durations. A context with a timeout is made by Env.Clock.WithTimeout, and each call to
-//     the store needs one, because answers get lost; a timer or a ticker is not Reset, but made anew;
-//   - talks to other nodes by the store and [Env.Send] only, shares no memory with them, and uses no real network or disk;
-//   - ends its goroutines when its context ends or its calls fail, and holds no mutex while it waits;
-//   - does not let chance decide: the order of a map, or a select over several channels that are ready at once.
+// A seed always produces the same run if the program follows these rules:
+//   - Get the store, clocks, random numbers and disk from its [Env], and use package time only for
+//     durations. Create timeouts with Env.Clock.WithTimeout; every store call needs one, because
+//     replies can be lost. Create a new timer or ticker instead of calling Reset.
+//   - Communicate with other nodes only through the store and [Env.Send]. Do not share memory
+//     between nodes or use the real network or disk.
+//   - Stop goroutines when the context is done or calls fail, and never hold a mutex while waiting.
+//   - Do not depend on map iteration order, or on a select with several ready channels.
 //
-// Check runs some seeds twice, and reports a program that breaks these rules. While a simulation runs, the
-// process uses one processor.
+// Check runs some seeds twice and reports a program that violates these rules. The process uses a
+// single CPU during a simulation.
 //
-// Simulations of whole PostgreSQL clusters are in package ha/hatest.
+// To simulate whole PostgreSQL clusters, use package ha/hatest.
 package sim

@@ -15,33 +15,33 @@ import (
 	"github.com/pghad/pghad/internal/simworld"
 )
 
-// Program is what runs on each node: the code that ships, which takes its store, clocks and so on
-// from env. It returns soon after ctx has ended, and waits for its goroutines.
+// Program is the production code that runs on each node. It gets its store, clocks and other
+// dependencies from env. It must return soon after ctx is done, and wait for its goroutines.
 //
-// When it returns an error it is started again a second later, as a service manager does; when it
-// returns nil it has done its work, and is started again only after a crash.
+// If it returns an error, it is restarted a second later, as by a service manager. If it returns
+// nil, it has finished and is restarted only after a crash.
 type Program func(ctx context.Context, env *Env) error
 
-// Env is what a program has of its node, and its connections to the store and to other nodes. Each start
-// of the program has a new one.
+// Env gives a program access to its node, the store and the other nodes. Each start of the program
+// gets a new Env.
 type Env struct {
-	Node   string // its name: "a", "b", ...
-	Starts int    // how often the program was started on this node before
+	Node   string // node name: "a", "b", ...
+	Starts int    // number of earlier starts of the program on this node
 
 	Store dcs.Store
-	// Clock is the node's monotonic clock, by which the program waits: it has timers, tickers and
-	// contexts with a timeout (Clock.WithTimeout). Wall is its time of day.
+	// Clock is the node's monotonic clock. Use it for timers, tickers and timeouts
+	// (Clock.WithTimeout). Wall returns the node's wall-clock time.
 	Clock  clock.Clock
 	Wall   func() time.Time
 	Rand   io.Reader
-	Logger *slog.Logger // writes into the transcript
+	Logger *slog.Logger // writes to the transcript
 
 	agent *simworld.Agent
 }
 
-// life is what a start of a program has said of itself.
-type life struct {
-	receive func(ctx context.Context, from string, request []byte) ([]byte, error) // is written while the world waits
+// programState holds the state that one start of a program has registered.
+type programState struct {
+	receive func(ctx context.Context, from string, request []byte) ([]byte, error) // written only while the simulator is waiting
 }
 
 func newEnv(a *simworld.Agent, starts int) *Env {
@@ -51,37 +51,38 @@ func newEnv(a *simworld.Agent, starts int) *Env {
 	}
 }
 
-// Record tells the simulation of an effect outside of the store: a mail that is sent, a row that is
-// written into another database. Call it where the effect happens. The effect stands in the transcript,
-// and in [Run].Effects for the checks. Nothing is recorded after the program was killed.
+// Record reports an effect outside the store, such as sending an email or writing to another
+// database. Call it where the effect occurs. The effect appears in the transcript and in
+// [Run].Effects. Nothing is recorded after the program has been killed.
 func (e *Env) Record(effect any) { e.agent.Record(effect, e.Starts) }
 
-// Save keeps data on the node's disk, in the place of what was saved before. It is safe there when
-// Save returns nil; a program that is killed earlier finds the old data or the new.
+// Save replaces the data on the node's disk. The data is durable once Save returns nil. A program
+// that is killed before then finds either the old or the new data.
 func (e *Env) Save(data []byte) error {
 	data = slices.Clone(data)
-	says := func() string { return fmt.Sprintf("%s saves %d bytes", e.agent.Name, len(data)) }
-	return e.agent.Save(says, func() { e.agent.Host.File = data })
+	describe := func() string { return fmt.Sprintf("%s saves %d bytes", e.agent.Name, len(data)) }
+	return e.agent.Save(describe, func() { e.agent.Host.File = data })
 }
 
-// Load is what was saved last on the node's disk; nil if nothing was, or the disk was lost.
+// Load returns the data last saved on the node's disk, or nil if there is none or the disk was
+// lost.
 func (e *Env) Load() []byte { return slices.Clone(e.agent.Host.File) }
 
-// Send asks the program on another node, and returns its answer.
+// Send sends a request to the program on another node and returns its response.
 //
-// An error that wraps [dcs.ErrUnavailable] says that no program has taken the request: surely nothing
-// was done. When the request or the answer is lost, or the other program dies meanwhile, Send waits
-// until ctx ends, as a connection does, and the error wraps [dcs.ErrAmbiguous]: the request may have
-// been carried out, or may be yet. An error of the other program's handler comes as a [*RemoteError].
+// An error that wraps [dcs.ErrUnavailable] means that no program received the request. If the
+// request or response is lost, or the other program dies, Send blocks until ctx is done, as a real
+// connection would. The error then wraps [dcs.ErrAmbiguous], because the request may have been
+// handled or may still be. An error from the remote handler is returned as a [*RemoteError].
 func (e *Env) Send(ctx context.Context, node string, request []byte) ([]byte, error) {
 	if cause := context.Cause(ctx); cause != nil {
-		return nil, fmt.Errorf("ask %s: not sent: %w: %w", node, dcs.ErrUnavailable, cause)
+		return nil, fmt.Errorf("request to %s was not sent: %w: %w", node, dcs.ErrUnavailable, cause)
 	}
 	request = slices.Clone(request)
 	var reply []byte
 	var failed error
 	handler := func(a *simworld.Agent) func(context.Context, string, []byte) ([]byte, error) {
-		other, _ := a.Own.(*life)
+		other, _ := a.Own.(*programState)
 		return other.receive
 	}
 	gaveUp, err := e.agent.Ask(ctx, &simworld.Message{
@@ -98,28 +99,28 @@ func (e *Env) Send(ctx context.Context, node string, request []byte) ([]byte, er
 	})
 	switch {
 	case gaveUp:
-		return nil, fmt.Errorf("ask %s: no answer: %w: %w: %w", node, dcs.ErrAmbiguous, ctx.Err(), err)
+		return nil, fmt.Errorf("request to %s: no response: %w: %w: %w", node, dcs.ErrAmbiguous, ctx.Err(), err)
 	case errors.Is(err, simworld.ErrRefused):
-		return nil, fmt.Errorf("ask %s: %w: %w", node, dcs.ErrUnavailable, err)
-	case err != nil: // this program is dead
-		return nil, fmt.Errorf("ask %s: %w: %w", node, dcs.ErrAmbiguous, err)
+		return nil, fmt.Errorf("request to %s: %w: %w", node, dcs.ErrUnavailable, err)
+	case err != nil: // this program was killed
+		return nil, fmt.Errorf("request to %s: %w: %w", node, dcs.ErrAmbiguous, err)
 	case failed != nil:
 		return nil, &RemoteError{Node: node, Text: failed.Error()}
 	}
 	return slices.Clone(reply), nil
 }
 
-// Receive lets handler answer what other nodes send to this program, until it ends. Each call has a
-// goroutine of its own, and a context that ends with the program.
+// Receive registers handler for requests from other nodes until the program exits. Each call runs
+// on its own goroutine, with a context that is canceled when the program exits.
 func (e *Env) Receive(handler func(ctx context.Context, from string, request []byte) ([]byte, error)) {
-	own, _ := e.agent.Own.(*life)
+	own, _ := e.agent.Own.(*programState)
 	own.receive = handler
 }
 
-// RemoteError is what the handler of another node has returned.
+// RemoteError is an error returned by another node's handler.
 type RemoteError struct {
 	Node string
 	Text string
 }
 
-func (e *RemoteError) Error() string { return e.Node + " answers: " + e.Text }
+func (e *RemoteError) Error() string { return e.Node + " returned: " + e.Text }

@@ -1,4 +1,4 @@
-package sim_test //nolint:testableexamples // the example takes a test
+package sim_test //nolint:testableexamples // the example needs a *testing.T
 
 import (
 	"context"
@@ -9,9 +9,9 @@ import (
 	"github.com/pghad/pghad/dcs/sim"
 )
 
-var t *testing.T // of the test that this stands in
+var t *testing.T // stands in for the enclosing test
 
-// nightly makes a report once, on one of the nodes.
+// nightly generates a report on one of the nodes.
 func nightly(ctx context.Context, env *sim.Env) error {
 	locker, err := lock.New(lock.Config{Store: env.Store, Clock: env.Clock, Wall: env.Wall, Logger: env.Logger})
 	if err != nil {
@@ -24,14 +24,14 @@ func nightly(ctx context.Context, env *sim.Env) error {
 	})
 }
 
-// A report is made, whatever happens to the nodes. That it is made once does not hold: a program that
-// is killed, or waits for its lock, does not know what was done.
+// A report is generated despite any faults. It is not guaranteed to be generated only once, because
+// a program that was killed or was waiting for the lock does not know what has been done.
 func ExampleCheck() {
 	sim.Check(t, sim.Simulation{
 		Program: nightly,
 		Eventually: func(r *sim.Run) error {
 			if len(r.Effects) == 0 {
-				return errors.New("there is no report")
+				return errors.New("no report was generated")
 			}
 			return nil
 		},

@@ -16,44 +16,44 @@ import (
 	"github.com/pghad/pghad/internal/simworld/shrink"
 )
 
-// Failure is something that did not hold, with the fewest incidents that it takes. Its text tells
-// all that a person needs: the plan, and the end of what happens.
+// Failure describes a violated check and a minimal plan that reproduces it. Its String method
+// prints the plan and the end of the transcript.
 type Failure struct {
-	Plan       Plan          // see [ParsePlan] for how to keep it
-	Err        error         // what did not hold
-	At         time.Duration // when that was
-	Effects    []Effect      // until then
-	Transcript string        // of everything that has happened
-	drawn      int           // how many incidents the run had in which it was found
-	keep       string        // where to keep the plan
+	Plan       Plan          // can be saved as text and read with [ParsePlan]
+	Err        error         // the violation
+	At         time.Duration // time of the violation
+	Effects    []Effect      // effects recorded until then
+	Transcript string        // complete transcript of the run
+	drawn      int           // number of incidents before shrinking
+	keep       string        // directory in which to save the plan
 }
 
 func newFailure(out outcome, drawn int, transcript string) *Failure {
 	return &Failure{Plan: out.plan, Err: out.err, At: out.at, Effects: out.effects, Transcript: transcript, drawn: drawn}
 }
 
-// lastLines is how much of a transcript a message has.
+// lastLines is the number of transcript lines in a failure message.
 const lastLines = 40
 
-// String tells what did not hold, the plan with which it does not, and the end of what happens.
+// String returns the violation, the plan and the end of the transcript.
 func (f *Failure) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v\nat %s of seed %d, with %d of %d incidents:\n\n", f.Err, f.At.Round(time.Millisecond), f.Plan.seed, len(f.Plan.incidents), f.drawn)
 	b.WriteString(indent(f.Plan.String()))
 	if f.keep != "" {
-		fmt.Fprintf(&b, "\nKeep these lines as %s/NAME.plan: the test begins with the plans that are there.\n"+
-			"All that happens: go test -run '^%s$' -v -sim.plan=FILE\n", f.keep, strings.TrimPrefix(f.keep, "testdata/sim/"))
+		fmt.Fprintf(&b, "\nSave these lines as %s/NAME.plan, and the test will run that plan first.\n"+
+			"Full transcript: go test -run '^%s$' -v -sim.plan=FILE\n", f.keep, strings.TrimPrefix(f.keep, "testdata/sim/"))
 	}
 	lines := f.readable()
-	fmt.Fprintf(&b, "\nWhat happens (the last %d of %d lines):\n\n", min(lastLines, len(lines)), len(lines))
+	fmt.Fprintf(&b, "\nTranscript (last %d of %d lines):\n\n", min(lastLines, len(lines)), len(lines))
 	b.WriteString(indent(strings.Join(lines[max(0, len(lines)-lastLines):], "\n")))
 	return b.String()
 }
 
-// GoString is the same for test libraries, which print values as Go does.
+// GoString returns the same text as String, for test libraries that print values with %#v.
 func (f *Failure) GoString() string { return "\n" + f.String() }
 
-// save writes the plan and the whole transcript into a directory.
+// save writes the plan and the full transcript to dir.
 func (f *Failure) save(dir string) error {
 	name := filepath.Join(dir, fmt.Sprintf("seed-%d", f.Plan.seed))
 	head := "# " + strings.ReplaceAll(f.Err.Error(), "\n", "\n# ") + "\n"
@@ -64,8 +64,8 @@ func indent(text string) string {
 	return "    " + strings.ReplaceAll(strings.TrimRight(text, "\n"), "\n", "\n    ") + "\n"
 }
 
-// readable are the lines of the transcript without what happens all the time: programs that wait, ask
-// for a lock that is held, and renew their leases.
+// readable returns the transcript without routine lines: timers, attempts to acquire a held lock,
+// and lease renewals.
 func (f *Failure) readable() []string {
 	var lines []string
 	for line := range strings.Lines(f.Transcript) {
@@ -88,10 +88,10 @@ func (f *Failure) readable() []string {
 	return lines
 }
 
-// maxShrink is how many runs are spent on a smaller plan.
+// maxShrink is the maximum number of runs spent on shrinking a plan.
 const maxShrink = 200
 
-// failure shrinks what did not hold.
+// failure shrinks a failing run and returns its Failure.
 func (s *Simulation) failure(t *testing.T, found outcome) *Failure {
 	t.Helper()
 	small := s.shrink(t, found)
@@ -99,13 +99,13 @@ func (s *Simulation) failure(t *testing.T, found outcome) *Failure {
 	again := s.run(t, small.plan, &transcript)
 	f := newFailure(small, len(found.plan.incidents), transcript.String())
 	if again.trace != small.trace {
-		f.Err = fmt.Errorf("%w\n(the same plan does not give the same run each time, see \"Rules for programs\" in the package's documentation%s)",
-			f.Err, map[bool]string{true: "; the one below does not fail"}[again.err == nil])
+		f.Err = fmt.Errorf("%w\n(this plan does not run deterministically; see \"Rules for programs\" in the package documentation%s)",
+			f.Err, map[bool]string{true: "; the run below does not fail"}[again.err == nil])
 	}
 	return f
 }
 
-// shrink looks for a smaller plan with which the same check fails.
+// shrink searches for a smaller plan that fails the same check.
 func (s *Simulation) shrink(t *testing.T, r outcome) outcome {
 	t.Helper()
 	check, limit := r.check, maxShrink
@@ -128,7 +128,7 @@ func (s *Simulation) shrink(t *testing.T, r outcome) outcome {
 		still(p)
 	}
 	drop := func() {
-		try(func(p *Plan) { // nothing after the failure matters
+		try(func(p *Plan) { // drop everything after the failure
 			p.length = min(p.length, r.at+time.Second)
 			p.incidents = slices.DeleteFunc(p.incidents, func(i simworld.Incident) bool { return i.At > r.at })
 		})
@@ -152,9 +152,9 @@ func (s *Simulation) shrink(t *testing.T, r outcome) outcome {
 			break
 		}
 	}
-	for n := range r.plan.incidents { // name whom it is about, and let it go on no longer than it takes
+	for n := range r.plan.incidents { // name a specific node, and shorten the incident
 		for _, name := range nodes(r.plan.nodes) {
-			try(func(p *Plan) { p.incidents[n] = about(p.incidents[n], name) })
+			try(func(p *Plan) { p.incidents[n] = targeting(p.incidents[n], name) })
 		}
 		for r.plan.incidents[n].For > 2*time.Second {
 			before := r.plan.incidents[n].For
@@ -181,8 +181,8 @@ func (s *Simulation) shrink(t *testing.T, r outcome) outcome {
 	return r
 }
 
-// about is an incident that befalls a certain node, where it befalls the active one.
-func about(i simworld.Incident, name string) simworld.Incident {
+// targeting returns a copy of i that targets the named node instead of the active one.
+func targeting(i simworld.Incident, name string) simworld.Incident {
 	i.Args = slices.Clone(i.Args)
 	if n := slices.Index(i.Args, active); n >= 0 && !slices.Contains(i.Args, name) {
 		i.Args[n] = name
@@ -190,7 +190,7 @@ func about(i simworld.Incident, name string) simworld.Incident {
 	return i
 }
 
-// round rounds when incidents begin, and how long they go on.
+// round rounds the start times and durations of the incidents.
 func round(p *Plan, to time.Duration) {
 	for n := range p.incidents {
 		i := &p.incidents[n]

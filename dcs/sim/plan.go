@@ -11,18 +11,18 @@ import (
 	"github.com/pghad/pghad/internal/simworld/words"
 )
 
-// Plan is everything that is decided about a run before it begins. Its text is what a failure is
-// kept as: it does not change when what is drawn from seeds does. [ParsePlan] reads it.
+// Plan holds all parameters of a run. Failures are saved as plans, because unlike a seed, a plan
+// keeps its meaning when the fault generator changes. [ParsePlan] reads its text form.
 type Plan struct {
-	seed      uint64 // of everything that is not in the plan: latencies
+	seed      uint64 // determines everything not in the plan, such as latencies
 	nodes     int
-	length    time.Duration // of the time with trouble
+	length    time.Duration // duration of the fault period
 	network   simworld.Network
-	rates     []float64 // of each node's clocks; missing ones are exact
+	rates     []float64 // clock rate of each node; missing entries mean 1
 	incidents []simworld.Incident
 }
 
-// String is the text of the plan.
+// String returns the text form of the plan.
 func (p Plan) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "seed %d\nnodes %d\nlength %s\nnetwork %s\n", p.seed, p.nodes, p.length, p.network)
@@ -42,8 +42,8 @@ func (p Plan) String() string {
 	return b.String()
 }
 
-// ParsePlan reads the text of a plan: a line for each setting, and one for each incident. What
-// follows a # is a comment. The package comment has an example.
+// ParsePlan parses the text form of a plan, which has one setting or incident per line. A # starts
+// a comment. See the package documentation for an example.
 func ParsePlan(text string) (Plan, error) {
 	var p Plan
 	for number, line := range strings.Split(text, "\n") {
@@ -73,7 +73,7 @@ func (p *Plan) parse(line string) error {
 	case "seed":
 		p.seed = r.Uint()
 	case "nodes":
-		p.nodes = int(r.Uint()) //nolint:gosec // checked afterwards
+		p.nodes = int(r.Uint()) //nolint:gosec // the range is checked later
 	case "length":
 		p.length = r.Duration()
 	case "network":
@@ -87,16 +87,16 @@ func (p *Plan) parse(line string) error {
 		p.incidents = append(p.incidents, i)
 		return err
 	default:
-		return fmt.Errorf("unknown word %q", all[0])
+		return fmt.Errorf("unknown keyword %q", all[0])
 	}
 	return r.End()
 }
 
-// check refuses an incident that could not happen.
+// check validates an incident against the plan.
 func (p *Plan) check(i simworld.Incident) error {
 	names := nodes(p.nodes)
 	if i.Point != "" && !slices.Contains(points, i.Point) {
-		return fmt.Errorf("there is no moment %q, but %q", i.Point, points)
+		return fmt.Errorf("unknown trigger point %q, expected one of %q", i.Point, points)
 	}
 	known := func(name string) bool {
 		return slices.Contains(names, name) || name == active || name == "self" && i.Point != "" || name == simworld.StoreHost && i.Verb == string(Cut)
@@ -110,7 +110,7 @@ func (p *Plan) check(i simworld.Incident) error {
 	}
 	for _, name := range named {
 		if !known(name) {
-			return fmt.Errorf("there is no node %q, the nodes are %s", name, strings.Join(names, ", "))
+			return fmt.Errorf("unknown node %q, expected one of %s", name, strings.Join(names, ", "))
 		}
 	}
 	var err error
@@ -120,19 +120,19 @@ func (p *Plan) check(i simworld.Incident) error {
 	case string(Drift):
 		r := &words.Reader{}
 		if rate := r.Float(i.Args[1]); r.Err != nil || rate < 0.1 || rate > 10 {
-			err = errors.New("want a rate from 0.1 to 10")
+			err = errors.New("the rate must be between 0.1 and 10")
 		}
 	}
 	return err
 }
 
-// points are the moments at which an incident can happen, besides a time.
+// points lists the trigger points at which an incident can start instead of at a fixed time.
 var points = []string{"before effect", "after effect", "after write"}
 
-// maxNodes is as many as there are letters.
+// maxNodes is limited by the single-letter node names.
 const maxNodes = 26
 
-// nodes are the names of so many nodes: a, b, c, ...
+// nodes returns n node names: a, b, c, ...
 func nodes(n int) []string {
 	names := make([]string, n)
 	for i := range names {

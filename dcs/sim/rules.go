@@ -6,38 +6,38 @@ import (
 	"testing"
 )
 
-// repeatEvery is how many seeds are run once for each that is run twice.
+// Every repeatEvery-th seed is run twice to check for determinism.
 const repeatEvery = 20
 
-// brokenRule says which of the rules for programs a run has shown to be broken; nil: none.
+// brokenRule returns an error if a run shows that the program violates the rules for programs.
 func (s *Simulation) brokenRule(t *testing.T, out outcome, repeat bool) error {
 	t.Helper()
 	if out.unruly != "" {
-		return fmt.Errorf("seed %d: the program waits by package time, which no trouble has power over, and no seed: take Env.Clock.\n"+
-			"What it did when it was woken so: %s", out.plan.seed, out.unruly)
+		return fmt.Errorf("seed %d: the program waits using package time, which the simulator does not control; use Env.Clock.\n"+
+			"Its first action after waking up: %s", out.plan.seed, out.unruly)
 	}
 	if !repeat {
 		return nil
 	}
-	// A busy machine can cause a run that differs: a program that keeps to the rules has the same again.
+	// A busy host can occasionally make a run differ, so allow a second try.
 	var transcripts [2]strings.Builder
 	for n := range transcripts {
 		if again := s.runWith(t, out.plan, &transcripts[n], true); again.trace == out.trace {
 			return nil
 		}
 	}
-	return fmt.Errorf("seed %d does not give the same run each time, so that a failure could not be seen again: see \"Rules for programs\" in the package's documentation.\n%s",
+	return fmt.Errorf("seed %d does not run deterministically, so a failure could not be reproduced; see \"Rules for programs\" in the package documentation.\n%s",
 		out.plan.seed, difference(transcripts[0].String(), transcripts[1].String()))
 }
 
-// difference shows where two transcripts part.
+// difference describes where two transcripts diverge.
 func difference(a, b string) string {
 	one, two := strings.Split(a, "\n"), strings.Split(b, "\n")
 	for n := range min(len(one), len(two)) {
 		if one[n] != two[n] {
-			return "Two runs are the same until here:\n" + indent(strings.Join(one[max(0, n-5):n], "\n")) +
-				"Then one goes on with\n" + indent(one[n]) + "and the other with\n" + indent(two[n])
+			return "Two runs are identical up to here:\n" + indent(strings.Join(one[max(0, n-5):n], "\n")) +
+				"Then one continues with\n" + indent(one[n]) + "and the other with\n" + indent(two[n])
 		}
 	}
-	return "Their transcripts are the same, but for the data that is written."
+	return "The transcripts are identical except for the written data."
 }

@@ -15,47 +15,47 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Run is what a check sees of a run: the world at this moment. It is read only.
+// Run is the read-only view of a run that checks receive.
 type Run struct {
-	Now     time.Duration // since the beginning
-	Effects []Effect      // that programs have recorded, in their order
-	// Calm is when all trouble had ended; zero as long as there may be some.
+	Now     time.Duration // time since the start of the run
+	Effects []Effect      // recorded effects, in order
+	// Calm is the time at which all faults ended, or zero until then.
 	Calm time.Duration
-	// Store is a connection to the store that is always there and takes no time.
+	// Store is a fault-free, zero-latency connection to the store.
 	Store dcs.Store
 	Nodes []string
 }
 
-// Effect is something that a program has done outside of the store: see [Env.Record].
+// Effect is an action of a program outside the store. See [Env.Record].
 type Effect struct {
-	At     time.Duration // since the beginning
-	Node   string        // that has done it
-	Starts int           // Env.Starts of its program
-	Value  any           // what was recorded
+	At     time.Duration // time since the start of the run
+	Node   string        // node that recorded it
+	Starts int           // Env.Starts of the program that recorded it
+	Value  any           // argument of Env.Record
 }
 
 func (e Effect) String() string {
 	return fmt.Sprintf("%+v by %s at %s", e.Value, e.Node, e.At.Round(time.Millisecond))
 }
 
-// ErrInconclusive is what a check returns, wrapped with the reason, when it cannot say whether
-// something holds. A run that ends so counts as not judged.
+// ErrInconclusive is returned by a check that cannot decide, wrapped with the reason. A run that
+// ends with it counts as not judged.
 var ErrInconclusive = errors.New("inconclusive")
 
-// errIdle is why a run is not judged in which the program did nothing.
-var errIdle = fmt.Errorf("%w: the program has recorded no effect and written nothing to the store", ErrInconclusive)
+// errIdle marks a run in which the program did nothing as inconclusive.
+var errIdle = fmt.Errorf("%w: the program recorded no effect and wrote nothing to the store", ErrInconclusive)
 
-// outcome is what came of a plan.
+// outcome is the result of running a plan.
 type outcome struct {
-	plan    Plan
-	err     error // what did not hold; nil if all did
-	check   string
-	at      time.Duration
-	doubt   error // why it was not judged
-	effects []Effect
-	trace   uint64
-	unruly  string
-	struck  int
+	plan         Plan
+	err          error // the violation, or nil
+	check        string
+	at           time.Duration
+	inconclusive error // why the run was inconclusive
+	effects      []Effect
+	trace        uint64
+	unruly       string
+	injected     int
 }
 
 // run is one run of a plan.
@@ -64,24 +64,24 @@ type run struct {
 
 	world  *simworld.World
 	view   Run
-	active string // the node that is at work
+	active string // the node that is currently working
 
 	mu       sync.Mutex
-	starts   map[string]int // of the program, on each node
+	starts   map[string]int // number of program starts, by node
 	panicked error
 
-	dirty bool  // something has happened since the checks have looked
-	well  error // what Eventually has said last
-	out   outcome
+	dirty       bool  // something has changed since the checks last ran
+	recoveryErr error // last result of Eventually
+	out         outcome
 }
 
-// run runs a plan. Transcript may be nil.
+// run runs a plan. transcript may be nil.
 func (s *Simulation) run(t *testing.T, p Plan, transcript io.Writer) outcome {
 	t.Helper()
 	return s.runWith(t, p, transcript, false)
 }
 
-// runWith is run with a transcript that can be detailed.
+// runWith is like run, but can produce a detailed transcript.
 func (s *Simulation) runWith(t *testing.T, p Plan, transcript io.Writer, detailed bool) outcome {
 	t.Helper()
 	r := &run{Simulation: s, starts: map[string]int{}, active: "a", dirty: true, out: outcome{plan: p}}
@@ -96,7 +96,7 @@ func (s *Simulation) runWith(t *testing.T, p Plan, transcript io.Writer, detaile
 	return r.out
 }
 
-// drive is the life of the programs: they have trouble, and must be well again in a while after that.
+// drive runs the programs through the fault period and then waits for them to recover.
 func (r *run) drive(p Plan) {
 	w := r.world
 	for n, rate := range p.rates {
@@ -113,45 +113,45 @@ func (r *run) drive(p Plan) {
 			r.active = host
 		}
 	})
-	w.Background = append(w.Background, r.look)
+	w.Background = append(w.Background, r.runChecks)
 	troubles.Await(p.incidents)
 	w.Start()
 	failed := func() bool { return r.out.err != nil }
 	if !w.RunUntil(p.length, failed) {
 		troubles.Heal()
-		w.Printf("=== all trouble has ended")
+		w.Printf("=== all faults have ended")
 		r.view.Calm, r.dirty = w.Now(), true
 		if r.Eventually != nil {
 			r.recover(failed)
 		}
 	}
-	if r.out.err == nil && r.out.doubt == nil && len(w.Effects) == 0 && !wrote {
-		r.out.doubt = errIdle
+	if r.out.err == nil && r.out.inconclusive == nil && len(w.Effects) == 0 && !wrote {
+		r.out.inconclusive = errIdle
 	}
 	r.out.effects, r.out.trace, r.out.unruly = r.view.Effects, uint64(w.Trace), w.Unruly
 }
 
-// recover waits until the programs are well.
+// recover waits until Eventually succeeds or the recovery time runs out.
 func (r *run) recover(failed func() bool) {
-	r.well = fmt.Errorf("%w: it was not asked", ErrInconclusive)
+	r.recoveryErr = fmt.Errorf("%w: Eventually was never called", ErrInconclusive)
 	for until := r.world.Now() + r.Recovery; r.world.Now() < until; {
-		if r.world.RunUntil(min(time.Second, until-r.world.Now()), func() bool { return failed() || r.well == nil }) {
+		if r.world.RunUntil(min(time.Second, until-r.world.Now()), func() bool { return failed() || r.recoveryErr == nil }) {
 			return
 		}
 		r.dirty = true // time has passed
-		r.look()
+		r.runChecks()
 	}
 	switch {
-	case r.well == nil || failed():
-	case errors.Is(r.well, ErrInconclusive):
-		r.out.doubt = r.well
+	case r.recoveryErr == nil || failed():
+	case errors.Is(r.recoveryErr, ErrInconclusive):
+		r.out.inconclusive = r.recoveryErr
 	default:
-		r.fail("Eventually", fmt.Errorf("%s after the end of all trouble: %w", r.Recovery, r.well))
+		r.fail("Eventually", fmt.Errorf("%s after all faults ended: %w", r.Recovery, r.recoveryErr))
 	}
 }
 
-// look asks the checks when something has happened.
-func (r *run) look() {
+// runChecks runs the checks if anything has changed.
+func (r *run) runChecks() {
 	w := r.world
 	if n := len(w.Effects); n > len(r.view.Effects) {
 		for _, e := range w.Effects[len(r.view.Effects):] {
@@ -172,30 +172,30 @@ func (r *run) look() {
 	if r.Always != nil {
 		switch err := r.Always(&r.view); {
 		case errors.Is(err, ErrInconclusive):
-			r.out.doubt = err
+			r.out.inconclusive = err
 		case err != nil:
 			r.fail("Always", err)
 		default:
-			r.out.doubt = nil
+			r.out.inconclusive = nil
 		}
 	}
 	if r.Eventually != nil && r.view.Calm > 0 && r.out.err == nil {
-		r.well = r.Eventually(&r.view)
+		r.recoveryErr = r.Eventually(&r.view)
 	}
 }
 
-// fail keeps the first thing that does not hold.
+// fail records the first violation.
 func (r *run) fail(check string, err error) {
 	if r.out.err == nil {
-		r.out.err, r.out.check, r.out.at, r.out.doubt = err, check, r.world.Now(), nil
+		r.out.err, r.out.check, r.out.at, r.out.inconclusive = err, check, r.world.Now(), nil
 		r.world.Printf("!!! %v", err)
 	}
 }
 
-// program is what runs on a node, for each start: the service manager, which starts the program again
-// when it has failed.
+// program returns a node's main function, which acts as a service manager and restarts the program
+// when it fails.
 func (r *run) program(a *simworld.Agent) func(context.Context) {
-	a.Own = new(life)
+	a.Own = new(programState)
 	return func(ctx context.Context) {
 		for {
 			r.mu.Lock()
@@ -204,11 +204,11 @@ func (r *run) program(a *simworld.Agent) func(context.Context) {
 			r.mu.Unlock()
 			env := newEnv(a, starts)
 			err := r.once(ctx, env)
-			_ = env.Store.Close() // it has none to report
+			_ = env.Store.Close() // never fails
 			if err == nil || ctx.Err() != nil {
 				return
 			}
-			env.Logger.Warn("the program has failed, and starts again", "error", err)
+			env.Logger.Warn("the program failed and will be restarted", "error", err)
 			if timectx.Sleep(ctx, env.Clock, time.Second) != nil {
 				return
 			}
@@ -216,13 +216,13 @@ func (r *run) program(a *simworld.Agent) func(context.Context) {
 	}
 }
 
-// once runs the program, and keeps its panic for the report: that names the seed.
+// once runs the program and recovers a panic, so that it can be reported with the seed.
 func (r *run) once(ctx context.Context, env *Env) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			err = fmt.Errorf("the program of %s panics: %v\n%s", env.Node, p, debug.Stack())
+			err = fmt.Errorf("the program on %s panicked: %v\n%s", env.Node, p, debug.Stack())
 			if r.panicked == nil && ctx.Err() == nil {
 				r.panicked = err
 			}
@@ -260,7 +260,7 @@ func (r *run) Disturb(_ simworld.Incident, undo func()) func() { return undo }
 
 // Note implements simworld.Scene.
 func (r *run) Note(_, _ simworld.Incident, undo func()) func() {
-	r.out.struck++
+	r.out.injected++
 	return undo
 }
 

@@ -14,50 +14,52 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("sim.first", 1, "dcs/sim: the first seed that is simulated")
-	seeds     = flag.Int("sim.seeds", 0, "dcs/sim: how many seeds are simulated; 0: as many as the test says")
-	planFile  = flag.String("sim.plan", "", "dcs/sim: simulate the plan in this file only, and show all that happens")
+	firstSeed = flag.Uint64("sim.first", 1, "dcs/sim: first seed to simulate")
+	seeds     = flag.Int("sim.seeds", 0, "dcs/sim: number of seeds to simulate (0 uses the test's setting)")
+	planFile  = flag.String("sim.plan", "", "dcs/sim: simulate only the plan in this file and print its transcript")
 )
 
-// Simulation is a program, and what must hold whatever happens to it. Program is required, and Always
-// or Eventually; the zero value of every other field is a good default.
+// Simulation defines a program and the invariants that it must satisfy under faults. Program and at
+// least one of Always and Eventually are required. All other fields have defaults.
 type Simulation struct {
 	Program Program
 
-	// Always is called after each event. It returns an error when something has gone wrong, and one that
-	// wraps [ErrInconclusive] when it cannot tell.
+	// Always is called after each event. It returns an error if an invariant is violated, or one
+	// that wraps [ErrInconclusive] if it cannot decide.
 	Always func(*Run) error
-	// Eventually is called when all trouble has ended, until it returns nil: the programs work again.
-	// If that takes longer than Recovery, its error is the failure.
+	// Eventually is called repeatedly after all faults have ended, until it returns nil to indicate
+	// that the programs have recovered. If that takes longer than Recovery, its error becomes the
+	// failure.
 	Eventually func(*Run) error
 	Recovery   time.Duration // default 1 min
 
-	Nodes int // on which the program runs; default 3
-	// Trouble is what can happen; default [Usual]. Not nil and empty: nothing.
+	Nodes int // number of nodes; default 3
+	// Trouble lists the kinds of faults to inject. Nil means [Usual], and an empty non-nil slice
+	// means none.
 	Trouble []Trouble
-	Every   time.Duration // between two incidents, on average; default 10 s
-	Length  time.Duration // of the time with trouble; default 90 s
-	// TTL is how long the program's locks outlive it: most trouble lasts about as long, shorter or
-	// longer. Default 10 s, as that of package dcs/lock.
+	Every   time.Duration // mean interval between incidents; default 10 s
+	Length  time.Duration // duration of the fault period; default 90 s
+	// TTL is the TTL of the program's locks. Fault durations are distributed around it. The default
+	// is 10 s, as in package dcs/lock.
 	TTL time.Duration
 
-	Seeds int // how many runs Check makes; default 100. The flag -sim.seeds has priority.
+	Seeds int // number of runs; default 100; overridden by -sim.seeds
 }
 
-// defaults checks what was given, and fills in the rest.
+// defaults validates s and returns a copy with the defaults filled in.
 func (s Simulation) defaults() (*Simulation, error) {
 	if s.Program == nil {
-		return nil, errors.New("sim: a Simulation needs a Program")
+		return nil, errors.New("sim: Simulation.Program is required")
 	}
 	if s.Always == nil && s.Eventually == nil {
-		return nil, errors.New("sim: a Simulation needs something that must hold: Always, or Eventually")
+		return nil, errors.New("sim: Simulation.Always or Simulation.Eventually is required")
 	}
 	if s.Nodes < 0 || s.Nodes > maxNodes || min(s.Recovery, s.Every, s.Length, s.TTL) < 0 || s.Seeds < 0 {
-		return nil, fmt.Errorf("sim: a Simulation has 1 to %d Nodes, and no negative duration or number", maxNodes)
+		return nil, fmt.Errorf("sim: a Simulation must have 1 to %d Nodes and no negative durations or counts", maxNodes)
 	}
 	for _, kind := range s.Trouble {
 		if _, known := verbs[string(kind)]; !known && kind != Loss {
-			return nil, fmt.Errorf("sim: there is no Trouble %q", kind)
+			return nil, fmt.Errorf("sim: unknown Trouble %q", kind)
 		}
 	}
 	if s.Trouble == nil {
@@ -81,11 +83,10 @@ func (s Simulation) defaults() (*Simulation, error) {
 	return &s, nil
 }
 
-// Check simulates the program, once for each seed, and fails the test with a [Failure] when something
-// does not hold. It begins with the plans in testdata/sim/NAME, where NAME is that of the test: what
-// has failed once is kept there.
+// Check simulates the program once per seed, and fails the test with a [Failure] if a check is
+// violated. It first runs the saved plans in testdata/sim/NAME, where NAME is the name of the test.
 //
-// Runs that could not be judged are counted and shown with -v. The test fails if none could be.
+// Inconclusive runs are counted and shown with -v. The test fails if all runs are inconclusive.
 func Check(t *testing.T, simulation Simulation) {
 	t.Helper()
 	s, err := simulation.defaults()
@@ -96,7 +97,7 @@ func Check(t *testing.T, simulation Simulation) {
 		s.show(t, *planFile)
 		return
 	}
-	s.checkKept(t)
+	s.checkSaved(t)
 	if *seeds > 0 {
 		s.Seeds = *seeds
 	}
@@ -107,7 +108,7 @@ func Check(t *testing.T, simulation Simulation) {
 	t.Log(sum)
 }
 
-// check runs all seeds. Its error is what did not hold, or why the runs prove nothing.
+// check runs all seeds. It returns an error for a violation, or if the runs prove nothing.
 func (s *Simulation) check(t *testing.T) (*tally, error) {
 	t.Helper()
 	sum := &tally{counts: map[string]int{}}
@@ -115,7 +116,7 @@ func (s *Simulation) check(t *testing.T) (*tally, error) {
 		out := s.run(t, s.plan(*firstSeed+uint64(n)), nil)
 		if out.err != nil {
 			f := s.failure(t, out)
-			f.keep = keptIn(t)
+			f.keep = planDir(t)
 			return nil, errors.Join(errors.New(f.String()), f.save(t.ArtifactDir()))
 		}
 		if err := s.brokenRule(t, out, n%repeatEvery == 0); err != nil {
@@ -124,13 +125,13 @@ func (s *Simulation) check(t *testing.T) (*tally, error) {
 		sum.add(out)
 	}
 	if sum.judged == 0 {
-		return nil, fmt.Errorf("no run could be judged, so that this test proves nothing: %s", sum)
+		return nil, fmt.Errorf("all runs were inconclusive, so this test proves nothing: %s", sum)
 	}
 	return sum, nil
 }
 
-// Find simulates the program until something does not hold, and returns that, or nil if all does. It
-// does not fail the test: with it a test plants a mistake, and proves that its checks can see.
+// Find simulates the program until a check is violated and returns the failure, or nil if there is
+// none. It does not fail the test, so it can verify that the checks detect a deliberate bug.
 func Find(t *testing.T, simulation Simulation) *Failure {
 	t.Helper()
 	s, err := simulation.defaults()
@@ -145,8 +146,8 @@ func Find(t *testing.T, simulation Simulation) *Failure {
 	return nil
 }
 
-// Replay simulates one plan, and returns what does not hold, or nil if all does. A run that could not
-// be judged is a Failure whose Err wraps [ErrInconclusive].
+// Replay simulates one plan and returns its failure, or nil. An inconclusive run returns a Failure
+// whose Err wraps [ErrInconclusive].
 func Replay(t *testing.T, simulation Simulation, plan Plan) *Failure {
 	t.Helper()
 	s, err := simulation.defaults()
@@ -159,23 +160,23 @@ func Replay(t *testing.T, simulation Simulation, plan Plan) *Failure {
 func (s *Simulation) replay(t *testing.T, plan Plan) *Failure {
 	t.Helper()
 	if plan.nodes == 0 {
-		t.Fatal("sim: the plan is empty: ParsePlan reads one")
+		t.Fatal("sim: the plan is empty; create one with ParsePlan")
 	}
 	var transcript strings.Builder
 	out := s.run(t, plan, &transcript)
-	if out.err == nil && out.doubt == nil {
+	if out.err == nil && out.inconclusive == nil {
 		return nil
 	}
 	if out.err == nil {
-		out.err = out.doubt
+		out.err = out.inconclusive
 	}
 	return newFailure(out, len(plan.incidents), transcript.String())
 }
 
-// checkKept runs the plans that are kept for this test.
-func (s *Simulation) checkKept(t *testing.T) {
+// checkSaved runs this test's saved plans.
+func (s *Simulation) checkSaved(t *testing.T) {
 	t.Helper()
-	files, err := filepath.Glob(filepath.FromSlash(keptIn(t)) + "/*.plan")
+	files, err := filepath.Glob(filepath.FromSlash(planDir(t)) + "/*.plan")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -188,12 +189,12 @@ func (s *Simulation) checkKept(t *testing.T) {
 	}
 }
 
-// keptIn is the directory of the plans of a test.
-func keptIn(t *testing.T) string { return path.Join("testdata/sim", t.Name()) }
+// planDir returns the directory of a test's saved plans.
+func planDir(t *testing.T) string { return path.Join("testdata/sim", t.Name()) }
 
 func readPlan(t *testing.T, file string) Plan {
 	t.Helper()
-	text, err := os.ReadFile(file) //nolint:gosec // the test says which
+	text, err := os.ReadFile(file) //nolint:gosec // the path comes from the test
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -204,7 +205,7 @@ func readPlan(t *testing.T, file string) Plan {
 	return plan
 }
 
-// show runs one plan and shows all that happens.
+// show runs one plan and logs its transcript.
 func (s *Simulation) show(t *testing.T, file string) {
 	t.Helper()
 	var transcript strings.Builder
@@ -213,38 +214,38 @@ func (s *Simulation) show(t *testing.T, file string) {
 	if out.err != nil {
 		t.Fatalf("at %s: %v", out.at.Round(time.Millisecond), out.err)
 	}
-	if out.doubt != nil {
-		t.Fatal(out.doubt)
+	if out.inconclusive != nil {
+		t.Fatal(out.inconclusive)
 	}
 }
 
-// tally adds up runs.
+// tally accumulates statistics over runs.
 type tally struct {
 	runs, judged, incidents, effects int
-	doubts                           []string
+	reasons                          []string
 	counts                           map[string]int
 }
 
 func (c *tally) add(out outcome) {
 	c.runs++
-	c.incidents += out.struck
+	c.incidents += out.injected
 	c.effects += len(out.effects)
-	if out.doubt == nil {
+	if out.inconclusive == nil {
 		c.judged++
 		return
 	}
-	why := out.doubt.Error()
+	why := out.inconclusive.Error()
 	if c.counts[why]++; c.counts[why] == 1 {
-		c.doubts = append(c.doubts, why)
+		c.reasons = append(c.reasons, why)
 	}
 }
 
 func (c *tally) String() string {
 	text := fmt.Sprintf("%d runs with %d incidents and %d effects, %d judged", c.runs, c.incidents, c.effects, c.judged)
-	slices.SortStableFunc(c.doubts, func(a, b string) int { return c.counts[b] - c.counts[a] })
-	for n, why := range c.doubts {
+	slices.SortStableFunc(c.reasons, func(a, b string) int { return c.counts[b] - c.counts[a] })
+	for n, why := range c.reasons {
 		if n == 5 {
-			return text + fmt.Sprintf("\n    and %d more reasons", len(c.doubts)-n)
+			return text + fmt.Sprintf("\n    and %d more reasons", len(c.reasons)-n)
 		}
 		text += fmt.Sprintf("\n    %d not judged: %s", c.counts[why], why)
 	}

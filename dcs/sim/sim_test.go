@@ -17,7 +17,7 @@ import (
 	"github.com/pghad/pghad/dcs/lock"
 )
 
-// counter counts under a lock, in the store.
+// counter increments a counter in the store while it holds a lock.
 func counter(ctx context.Context, env *Env) error {
 	locker, err := lock.New(lock.Config{Store: env.Store, Clock: env.Clock, Wall: env.Wall, Logger: env.Logger})
 	if err != nil {
@@ -40,15 +40,15 @@ func count(ctx context.Context, env *Env, guards ...dcs.Guard) {
 	if err != nil && !errors.Is(err, dcs.ErrNotFound) {
 		return
 	}
-	n, _ := strconv.Atoi(string(kv.Value)) // 0 before the first
+	n, _ := strconv.Atoi(string(kv.Value)) // 0 if the key does not exist yet
 	_, err = env.Store.Commit(ctx, dcs.Txn{If: guards, Then: []dcs.Op{{Key: "/count", Value: []byte(strconv.Itoa(n + 1))}}})
 	if err == nil {
 		env.Record(n + 1)
 	}
 }
 
-// risesAlways: no number is counted twice.
-func risesAlways(r *Run) error {
+// alwaysIncreases checks that no number is counted twice.
+func alwaysIncreases(r *Run) error {
 	for n := 1; n < len(r.Effects); n++ {
 		before, _ := r.Effects[n-1].Value.(int)
 		if now, _ := r.Effects[n].Value.(int); now <= before {
@@ -58,7 +58,7 @@ func risesAlways(r *Run) error {
 	return nil
 }
 
-// What a simulation needs at least.
+// prepared returns s with its defaults filled in.
 func prepared(t *testing.T, s Simulation) *Simulation {
 	t.Helper()
 	all, err := s.defaults()
@@ -66,18 +66,18 @@ func prepared(t *testing.T, s Simulation) *Simulation {
 	return all
 }
 
-func TestOneSeedIsOneRun(t *testing.T) {
-	s := prepared(t, Simulation{Program: counter, Always: risesAlways, Trouble: append(Usual(), Expire, Step, Drift)})
+func TestSeedsAreDeterministic(t *testing.T) {
+	s := prepared(t, Simulation{Program: counter, Always: alwaysIncreases, Trouble: append(Usual(), Expire, Step, Drift)})
 	for seed := range uint64(15) {
 		require.NoError(t, s.brokenRule(t, s.run(t, s.plan(seed), nil), true))
 	}
 }
 
-func TestProgramsThatBreakTheRulesAreNamed(t *testing.T) {
+func TestNondeterminismIsReported(t *testing.T) {
 	ask := func(env *Env, key string) { _, _ = env.Store.Get(context.Background(), key) }
 	for name, tc := range map[string]struct {
 		program Program
-		says    []string
+		want    []string
 	}{
 		"package time": {func(ctx context.Context, env *Env) error {
 			for ctx.Err() == nil {
@@ -85,8 +85,8 @@ func TestProgramsThatBreakTheRulesAreNamed(t *testing.T) {
 				ask(env, "/a")
 			}
 			return nil
-		}, []string{"waits by package time", "dcs get /a, called by", ".TestProgramsThatBreakTheRulesAreNamed."}},
-		"order of a map": {func(ctx context.Context, env *Env) error {
+		}, []string{"waits using package time", "dcs get /a, called by", ".TestNondeterminismIsReported."}},
+		"map iteration order": {func(ctx context.Context, env *Env) error {
 			for ctx.Err() == nil {
 				for key := range map[string]bool{"/a": true, "/b": true, "/c": true} {
 					ask(env, key)
@@ -94,18 +94,19 @@ func TestProgramsThatBreakTheRulesAreNamed(t *testing.T) {
 				env.Clock.Sleep(time.Second)
 			}
 			return nil
-		}, []string{"does not give the same run each time", "Then one goes on with"}},
+		}, []string{"does not run deterministically", "Then one continues with"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := prepared(t, Simulation{Program: tc.program, Always: func(*Run) error { return nil }}).check(t)
-			for _, text := range tc.says {
+			for _, text := range tc.want {
 				require.ErrorContains(t, err, text)
 			}
 		})
 	}
 }
 
-// A lost message may have been carried out: its sender never hears that it surely was not.
+// TestMessages verifies that a message that was handled is never reported to its sender as
+// definitely not delivered.
 func TestMessages(t *testing.T) {
 	type sent struct {
 		N   int
@@ -140,7 +141,7 @@ func TestMessages(t *testing.T) {
 				case errors.Is(err, dcs.ErrAmbiguous):
 					env.Record(sent{n, "unknown"})
 				case errors.Is(err, dcs.ErrUnavailable):
-					env.Record(sent{n, "surely not"})
+					env.Record(sent{n, "not delivered"})
 				default:
 					env.Record(sent{n, fmt.Sprintf("wrong: %q %v", answer, err)})
 				}
@@ -153,7 +154,7 @@ func TestMessages(t *testing.T) {
 			for _, e := range r.Effects {
 				s, _ := e.Value.(sent)
 				done[s.N] = done[s.N] || s.How == "done"
-				not[s.N] = not[s.N] || s.How == "surely not"
+				not[s.N] = not[s.N] || s.How == "not delivered"
 				if done[s.N] && not[s.N] || s.How == "heard" && !done[s.N] || strings.HasPrefix(s.How, "wrong") {
 					return fmt.Errorf("message %d: %s", s.N, s.How)
 				}
@@ -165,42 +166,43 @@ func TestMessages(t *testing.T) {
 			return nil
 		},
 	})
-	for _, how := range []string{"done", "heard", "refused by the handler", "unknown", "surely not"} {
+	for _, how := range []string{"done", "heard", "refused by the handler", "unknown", "not delivered"} {
 		require.Positive(t, seen[how], how)
 	}
 }
 
-func TestRunsThatAreNotJudgedAreCounted(t *testing.T) {
+func TestInconclusiveRunsAreCounted(t *testing.T) {
 	program := func(ctx context.Context, env *Env) error {
 		env.Record("started")
 		<-ctx.Done()
 		return nil
 	}
-	doubts := func(r *Run) error {
+	reasons := func(r *Run) error {
 		if len(r.Effects) > 5 {
-			return fmt.Errorf("%w: there are too many to tell", ErrInconclusive)
+			return fmt.Errorf("%w: too many effects", ErrInconclusive)
 		}
 		return nil
 	}
-	sum, err := prepared(t, Simulation{Program: program, Always: doubts, Seeds: 40}).check(t)
+	sum, err := prepared(t, Simulation{Program: program, Always: reasons, Seeds: 40}).check(t)
 	require.NoError(t, err)
 	require.Positive(t, sum.judged)
 	require.Less(t, sum.judged, 40)
-	require.Contains(t, sum.String(), strconv.Itoa(40-sum.judged)+" not judged: inconclusive: there are too many to tell")
+	require.Contains(t, sum.String(), strconv.Itoa(40-sum.judged)+" not judged: inconclusive: too many effects")
 
-	never := func(*Run) error { return fmt.Errorf("%w: it has no eyes", ErrInconclusive) }
+	never := func(*Run) error { return fmt.Errorf("%w: cannot decide", ErrInconclusive) }
 	for _, s := range []Simulation{{Program: program, Always: never}, {Program: program, Eventually: never}} {
 		s.Seeds = 3
 		_, err = prepared(t, s).check(t)
-		require.ErrorContains(t, err, "no run could be judged")
-		require.ErrorContains(t, err, "3 not judged: inconclusive: it has no eyes")
+		require.ErrorContains(t, err, "all runs were inconclusive")
+		require.ErrorContains(t, err, "3 not judged: inconclusive: cannot decide")
 	}
 	idle := func(ctx context.Context, _ *Env) error { <-ctx.Done(); return nil }
 	_, err = prepared(t, Simulation{Program: idle, Always: func(*Run) error { return nil }, Seeds: 2}).check(t)
-	require.ErrorContains(t, err, "has recorded no effect and written nothing")
+	require.ErrorContains(t, err, "recorded no effect and wrote nothing")
 }
 
-// A program that fails is started again, and finds what it has saved, unless the disk was lost.
+// TestStartsAndDisks verifies that a failed program is restarted and finds its saved data, unless
+// the disk was lost.
 func TestStartsAndDisks(t *testing.T) {
 	type start struct {
 		Starts int
@@ -224,7 +226,8 @@ func TestStartsAndDisks(t *testing.T) {
 	require.Equal(t, []start{{0, ""}, {1, "0"}, {2, "1"}, {3, "2"}, {4, ""}, {5, "4"}}, found)
 }
 
-// A paused program does nothing, whatever it waits by, and catches up afterwards.
+// TestPausedProgramsDoNothing verifies that a paused program makes no progress, whether it sleeps
+// or uses a ticker, and continues afterwards.
 func TestPausedProgramsDoNothing(t *testing.T) {
 	plan, err := ParsePlan("nodes 1\nlength 30s\nat 10.5s pause-agent a for 10s")
 	require.NoError(t, err)
@@ -266,23 +269,23 @@ func TestPanicIsAFailure(t *testing.T) {
 		return nil
 	}})
 	require.NotNil(t, f)
-	require.ErrorContains(t, f.Err, "panics: not again")
+	require.ErrorContains(t, f.Err, "panicked: not again")
 	require.Len(t, f.Plan.incidents, 1)
 }
 
-// The plans that are kept for a test are run first: this one has more nodes than the seeds have.
+// TestKeptPlans verifies that saved plans are run. Only the saved plan has five nodes.
 func TestKeptPlans(t *testing.T) {
 	seen := map[string]bool{}
 	Check(t, Simulation{Program: counter, Seeds: 1, Always: func(r *Run) error {
 		for _, node := range r.Nodes {
 			seen[node] = true
 		}
-		return risesAlways(r)
+		return alwaysIncreases(r)
 	}})
 	require.Len(t, seen, 5)
 }
 
-// A failure is kept with the whole transcript.
+// TestFailuresAreKept verifies that a failure's plan and full transcript are saved.
 func TestFailuresAreKept(t *testing.T) {
 	late := func(r *Run) error {
 		if r.Now > 10*time.Second {
@@ -292,7 +295,7 @@ func TestFailuresAreKept(t *testing.T) {
 	}
 	_, err := prepared(t, Simulation{Program: counter, Always: late}).check(t)
 	require.ErrorContains(t, err, "it is late\nat 10.")
-	require.ErrorContains(t, err, "Keep these lines as testdata/sim/TestFailuresAreKept/NAME.plan")
+	require.ErrorContains(t, err, "Save these lines as testdata/sim/TestFailuresAreKept/NAME.plan")
 	text, err := os.ReadFile(filepath.Join(t.ArtifactDir(), "seed-1.plan"))
 	require.NoError(t, err)
 	plan, err := ParsePlan(string(text))
@@ -305,7 +308,7 @@ func TestFailuresAreKept(t *testing.T) {
 }
 
 func TestPlans(t *testing.T) {
-	s := prepared(t, Simulation{Program: counter, Always: risesAlways, Trouble: append(Usual(), Expire, Step, Drift), Nodes: 5})
+	s := prepared(t, Simulation{Program: counter, Always: alwaysIncreases, Trouble: append(Usual(), Expire, Step, Drift), Nodes: 5})
 	kinds := map[string]int{}
 	for seed := range uint64(300) {
 		p := s.plan(seed)
@@ -328,38 +331,38 @@ func TestPlans(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, shown.incidents, 3)
 
-	for line, says := range map[string]string{
-		"at 3s crash d":                             `"at 3s crash d": there is no node "d", the nodes are a, b, c`,
-		"at 3s cut a etcd":                          `there is no node "etcd"`,
-		"at 3s pause-agent self for 1s":             `there is no node "self"`,
-		`on "after effect" d 1 kill-agent self`:     `there is no node "d"`,
-		`on "after lunch" any 1 kill-agent self`:    `there is no moment "after lunch"`,
+	for line, want := range map[string]string{
+		"at 3s crash d":                             `"at 3s crash d": unknown node "d", expected one of a, b, c`,
+		"at 3s cut a etcd":                          `unknown node "etcd"`,
+		"at 3s pause-agent self for 1s":             `unknown node "self"`,
+		`on "after effect" d 1 kill-agent self`:     `unknown node "d"`,
+		`on "after lunch" any 1 kill-agent self`:    `unknown trigger point "after lunch"`,
 		"at 3s explode a":                           `unknown incident "explode"`,
 		"at 3s kill-server a":                       `unknown incident "kill-server"`,
-		"at 3s rate a fast":                         "want a rate from 0.1 to 10",
+		"at 3s rate a fast":                         "the rate must be between 0.1 and 10",
 		"at 3s slow a a bit":                        `not "bit"`,
-		"timing ttl=10s":                            `plan line 4 "timing ttl=10s": unknown word "timing"`,
+		"timing ttl=10s":                            `plan line 4 "timing ttl=10s": unknown keyword "timing"`,
 		"nodes 0":                                   "nodes (1 to 26) and length are required",
 		"at 3s slow a much":                         "invalid duration",
 		"at 3s crash":                               "the line ends too early",
 		"from soon on \"after effect\" any 1 crash": "want a time",
 	} {
 		_, err := ParsePlan("seed 1\nnodes 3\nlength 1m\n" + line)
-		require.ErrorContains(t, err, says, line)
+		require.ErrorContains(t, err, want, line)
 	}
 }
 
-func TestSimulationsThatAreNone(t *testing.T) {
+func TestInvalidSimulations(t *testing.T) {
 	t.Parallel()
 	holds := func(*Run) error { return nil }
-	for says, s := range map[string]Simulation{
-		"needs a Program":             {Always: holds},
-		"needs something that must":   {Program: counter},
-		"1 to 26 Nodes":               {Program: counter, Always: holds, Nodes: 27},
-		"no negative":                 {Program: counter, Always: holds, Every: -1},
-		`there is no Trouble "flood"`: {Program: counter, Always: holds, Trouble: []Trouble{"flood"}},
+	for want, s := range map[string]Simulation{
+		"Program is required":     {Always: holds},
+		"Eventually is required":  {Program: counter},
+		"1 to 26 Nodes":           {Program: counter, Always: holds, Nodes: 27},
+		"no negative":             {Program: counter, Always: holds, Every: -1},
+		`unknown Trouble "flood"`: {Program: counter, Always: holds, Trouble: []Trouble{"flood"}},
 	} {
 		_, err := s.defaults()
-		require.ErrorContains(t, err, says)
+		require.ErrorContains(t, err, want)
 	}
 }

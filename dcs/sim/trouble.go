@@ -10,77 +10,79 @@ import (
 	"github.com/pghad/pghad/internal/simworld/noise"
 )
 
-// Trouble is a kind of trouble. Its text is the word for it in a [Plan].
+// Trouble is a kind of fault. Its value is its keyword in a [Plan].
 type Trouble string
 
-// The default trouble, which [Usual] returns. A program that treats the errors of package dcs as they are
-// documented survives all of it.
+// The default faults, which [Usual] returns. A program that handles the errors of package dcs as
+// documented survives all of them.
 const (
-	// Kill ends the program as SIGKILL, a panic or a lack of memory does, and starts it again. Half of the
-	// kills come right before or after an effect that the program records, or right after a write to the store.
+	// Kill terminates the program, as SIGKILL, a panic or the OOM killer would, and restarts it.
+	// Half of the kills occur immediately before or after a recorded effect, or immediately after a
+	// store write.
 	Kill Trouble = "kill-agent"
-	// Stop ends the context of the program, and starts it again when it has returned: a deployment.
+	// Stop cancels the program's context and restarts the program once it returns, as a deployment
+	// would.
 	Stop Trouble = "stop-agent"
-	// Pause stops the program as SIGSTOP does, or a busy machine. Its clocks go on.
+	// Pause freezes the program, as SIGSTOP or an overloaded host would. Its clocks keep running.
 	Pause Trouble = "pause-agent"
-	// Crash is the end of the machine. It comes back with what was saved on its disk.
+	// Crash crashes the host, which restarts with the data saved on its disk.
 	Crash Trouble = "crash"
 	// LoseDisk is a Crash after which the disk is empty.
 	LoseDisk Trouble = "lose-disk"
-	// Suspend stops a virtual machine: its monotonic clock stands still, its time of day does not.
+	// Suspend suspends a virtual machine. Its monotonic clock stops, but its wall clock does not.
 	Suspend Trouble = "suspend"
-	// Isolate cuts the machine off from all others and from the store.
+	// Isolate partitions the host from all other hosts and from the store.
 	Isolate Trouble = "isolate"
-	// Cut cuts one direction between the machine and another one, or the store.
+	// Cut blocks one direction of traffic between the host and another host or the store.
 	Cut Trouble = "cut"
-	// Outage is a store that answers no request. No session ends meanwhile.
+	// Outage makes the store unresponsive. No session expires during the outage.
 	Outage Trouble = "dcs-down"
-	// Reset breaks the node's connection to the store: the outcome of writes under way is unknown.
+	// Reset breaks the node's connection to the store, so writes in flight have unknown outcomes.
 	Reset Trouble = "dcs-reset"
-	// Slow delays all that the machine sends and receives, by up to a few seconds.
+	// Slow delays all of the host's traffic by up to a few seconds.
 	Slow Trouble = "slow"
-	// Loss is a network that loses requests and answers all the time, or delivers them late, and a
-	// store whose watches show old states. It is no incident, but the line "network" of a plan.
+	// Loss makes the network continuously drop or delay requests and replies, and makes watches
+	// deliver stale states. In a plan it is the "network" line rather than an incident.
 	Loss Trouble = "loss"
 )
 
-// Trouble against which a lease of package dcs/lock does not protect. It happens only where
-// [Simulation].Trouble names it. A write that must be safe from it is guarded: see lock.Lease.Guard.
+// Faults that a lease from package dcs/lock does not protect against. They occur only if
+// [Simulation].Trouble lists them. Use lock.Lease.Guard for writes that must be safe from them.
 const (
-	// Expire ends the sessions of the node's programs, as an operator can.
+	// Expire ends the sessions of the node's programs, as an operator could.
 	Expire Trouble = "expire"
-	// Step sets the time of day of the machine forward or back.
+	// Step sets the host's wall clock forward or back.
 	Step Trouble = "wall"
-	// Drift makes the clocks of the machine run up to a quarter too fast or too slow.
+	// Drift makes the host's clocks run up to 25% fast or slow.
 	Drift Trouble = "rate"
 )
 
-// Usual are the kinds of trouble of a [Simulation] that names none.
+// Usual returns the default kinds of faults for a [Simulation].
 func Usual() []Trouble {
 	return []Trouble{Kill, Stop, Pause, Crash, LoseDisk, Suspend, Isolate, Cut, Outage, Reset, Slow, Loss}
 }
 
-// verbs are the incidents of plans, and how many words each has after it.
+// verbs maps each incident keyword to its number of arguments.
 var verbs = map[string]int{
 	string(Kill): 1, string(Stop): 1, string(Pause): 1, string(Crash): 1, string(LoseDisk): 1, string(Suspend): 1, string(Isolate): 1,
 	string(Cut): 2, string(Outage): 0, string(Reset): 1, string(Slow): 2, string(Expire): 1, string(Step): 2, string(Drift): 2,
 }
 
-// active is the word of a plan for the node that works when an incident begins: the node that
-// has recorded the last effect or, without any effect, has written to the store last.
+// active is the plan keyword for the node that is working when an incident starts. That is the node
+// that recorded the last effect or, if there are no effects, the last one that wrote to the store.
 const active = "active"
 
-// warmUp is the time before the first trouble.
+// warmUp is the time before the first fault.
 const warmUp = 5 * time.Second
 
-// plan draws what happens for a seed. Each run has a few kinds of trouble, and most runs others:
-// what happens often in one does not happen in another.
+// plan generates the plan for a seed. Each run uses only a few kinds of faults, so that faults that
+// dominate one run are absent from others.
 func (s *Simulation) plan(seed uint64) Plan {
 	r := noise.Rand(seed, "trouble")
 	p := Plan{seed: seed, nodes: s.Nodes, length: s.Length}
 	p.network = simworld.Network{LatencyMin: 200 * time.Microsecond, LatencyMax: 2 * time.Millisecond, Tail: 100 * time.Millisecond}
 	for range p.nodes {
-		p.rates = append(p.rates, 1+float64(r.IntN(1001)-500)/1e5) // up to half a percent
+		p.rates = append(p.rates, 1+float64(r.IntN(1001)-500)/1e5) // drift of up to 0.5%
 	}
 	if slices.Contains(s.Trouble, Loss) && r.IntN(2) == 0 {
 		p.network.Loss, p.network.Stale = draw.Pick(r, 0.005, 0.03), draw.Pick(r, 0, 0.1, 0.5)
@@ -103,15 +105,15 @@ func (s *Simulation) plan(seed uint64) Plan {
 	return p
 }
 
-// draw draws one incident of a kind.
+// draw generates one incident of the given kind.
 func (s *Simulation) draw(kind Trouble, r *rand.Rand) simworld.Incident {
-	whose := func() string {
+	pickNode := func() string {
 		if r.IntN(10) < 6 {
 			return active
 		}
 		return draw.Pick(r, nodes(s.Nodes)...)
 	}
-	i := simworld.Incident{Verb: string(kind), Args: []string{whose()}, For: draw.Span(r, s.TTL)}
+	i := simworld.Incident{Verb: string(kind), Args: []string{pickNode()}, For: draw.Span(r, s.TTL)}
 	switch kind {
 	case Kill:
 		i.For = draw.Pick(r, draw.Brief(r), i.For)
@@ -137,7 +139,7 @@ func (s *Simulation) draw(kind Trouble, r *rand.Rand) simworld.Incident {
 		i.Args, i.For = append(i.Args, (time.Duration(r.IntN(40)-20)*s.TTL/5).String()), 0
 	case Drift:
 		i.Args = append(i.Args, draw.Pick(r, "0.8", "0.95", "1.05", "1.25"))
-	default: // it is about a node, and lasts
+	default: // the defaults apply: one node and a duration
 	}
 	return i
 }

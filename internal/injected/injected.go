@@ -1,5 +1,5 @@
-// Package injected has what the pieces of a cluster take from their configuration: clocks,
-// randomness and a logger. Nil stands for the real ones.
+// Package injected provides defaults for the dependencies that components take from their
+// configuration: clocks, a random source and a logger.
 package injected
 
 import (
@@ -13,8 +13,8 @@ import (
 	"github.com/benbjohnson/clock"
 )
 
-// Defaults fills in the real clock, wall clock and randomness, and a logger
-// that discards.
+// Defaults replaces nil arguments with the real clock, wall clock and random source, and a logger
+// that discards its output.
 func Defaults(clk clock.Clock, wall func() time.Time, random io.Reader, logger *slog.Logger) (
 	clock.Clock, func() time.Time, io.Reader, *slog.Logger,
 ) {
@@ -33,11 +33,11 @@ func Defaults(clk clock.Clock, wall func() time.Time, random io.Reader, logger *
 	return clk, wall, random, logger
 }
 
-// Nonce makes two equal numbers of different origin differ.
+// Nonce returns a random string that distinguishes otherwise equal values from different sources.
 func Nonce(random io.Reader) (string, error) {
 	var raw [8]byte
 	if _, err := io.ReadFull(random, raw[:]); err != nil {
-		return "", fmt.Errorf("nonce: %w", err)
+		return "", fmt.Errorf("generate nonce: %w", err)
 	}
 	return hex.EncodeToString(raw[:]), nil
 }

@@ -1,5 +1,5 @@
-// Package lockertest lets the conformance suite of stores run lock.Locker.
-// Package dcstest, which knows nothing of ha, takes locks as a function.
+// Package lockertest adapts lock.Locker to the store conformance suite. Package dcstest does not
+// depend on a lock implementation, and takes one as a function.
 package lockertest
 
 import (
@@ -13,16 +13,16 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Contend competes for a lock by lock.Locker. It is a dcstest.Harness.Lock.
+// Contend competes for a lock using lock.Locker. It can be used as dcstest.Harness.Lock.
 func Contend(ctx context.Context, c dcstest.Contender) error {
 	locker, err := lock.NewLocker(lock.LockerConfig{
 		Store: c.Store,
 		Clock: c.Clock,
-		// The margin is ample: on a loaded machine the work needs it to stop.
+		// Use a generous margin, because the work may stop slowly on a busy host.
 		TTL: c.TTL, RenewEvery: c.TTL / 6, Request: c.TTL / 6, Margin: c.TTL / 3,
 	})
 	if err != nil {
-		return fmt.Errorf("lock of contender %s: %w", c.Name, err)
+		return fmt.Errorf("create locker for contender %s: %w", c.Name, err)
 	}
 	for ctx.Err() == nil {
 		var token dcs.Revision
@@ -31,14 +31,14 @@ func Contend(ctx context.Context, c dcstest.Contender) error {
 			return c.Work(ctx, token)
 		})
 		if token != 0 {
-			// A holder that was asked to give the lock up lets others come first.
+			// After releasing the lock, give the other contenders a chance.
 			_ = timectx.Sleep(ctx, c.Clock, 100*time.Millisecond)
 		}
 	}
 	closing, cancel := timectx.With(context.WithoutCancel(ctx), c.Clock, time.Minute, "closing the locker")
 	defer cancel()
 	if err := locker.Close(closing); err != nil {
-		return fmt.Errorf("lock of contender %s: %w", c.Name, err)
+		return fmt.Errorf("close locker of contender %s: %w", c.Name, err)
 	}
 	return nil
 }

@@ -1,5 +1,5 @@
-// Package storefault puts faults between a store and its user: lost and late requests and
-// replies, by a rule that the test sets.
+// Package storefault wraps a store to drop or delay requests and replies according to a rule that a
+// test sets.
 package storefault
 
 import (
@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Kinds of calls to a store.
+// Kinds of store calls.
 const (
 	Open   = "open"
 	Renew  = "renew"
@@ -21,13 +21,13 @@ const (
 	Commit = "commit"
 )
 
-// Call is one call as a fault rule sees it.
+// Call describes a call to a fault rule.
 type Call struct {
 	Kind string
-	Txn  dcs.Txn // of a commit; of a renewal that proves guards, these
+	Txn  dcs.Txn // the transaction of a commit, or the guards of a renewal
 }
 
-// Proves reports whether the call proves leases.
+// Proves reports whether the call can verify leases.
 func (c Call) Proves() bool {
 	return c.Kind == Commit || c.Kind == Renew && len(c.Txn.If) > 0
 }
@@ -37,42 +37,42 @@ func (c Call) Takes(key string) bool {
 	return len(c.Txn.Then) > 0 && c.Txn.Then[0].Key == key && !c.Txn.Then[0].Delete
 }
 
-// Deletes reports whether the call is a commit that deletes key, and what goes with it.
+// Deletes reports whether the call is a commit whose first operation deletes key.
 func (c Call) Deletes(key string) bool {
 	return len(c.Txn.Then) > 0 && c.Txn.Then[0].Key == key && c.Txn.Then[0].Delete
 }
 
-// Fault is what happens to one call. The zero value is none.
+// Fault describes what happens to one call. The zero value injects nothing.
 type Fault struct {
-	Request time.Duration // until the request arrives; it does so even if the caller has given up
-	Reply   time.Duration // until the reply arrives
+	Request time.Duration // request delay; the request arrives even if the caller has stopped waiting
+	Reply   time.Duration // reply delay
 	Lost    bool          // the request never arrives
 	Mute    bool          // the reply never arrives
-	Fail    bool          // instead of waiting, the caller is told at once that the outcome is unknown
-	Late    time.Duration // with Fail or Refuse: the request arrives this much later
-	// Refuse is what the caller is told at once, or after a request without Late has been carried out: that surely
-	// nothing was done, which is not true unless Lost is set.
+	Fail    bool          // report an unknown outcome immediately
+	Late    time.Duration // with Fail or Refuse: additional request delay
+	// Refuse is an error that claims that nothing was done, which is false unless Lost is set. It
+	// is returned after the request has been applied, or immediately if Late or Lost is set.
 	Refuse error
 }
 
-// Store puts a rule between a node and the store, and counts calls. It
-// has no effect on watches.
+// Store applies a fault rule to the calls to another store, and counts them. It does not affect
+// watches.
 type Store struct {
 	inner dcs.Store
 
 	mu       sync.Mutex
 	rule     func(Call) Fault
 	calls    map[string]int
-	landed   int           // calls that the store has answered, whether their caller still waited or not
-	sessions []dcs.Session // as the store granted them
+	answered int           // calls that the inner store has answered, even if the caller stopped waiting
+	sessions []dcs.Session // sessions granted by the inner store
 }
 
-// New wraps a store; without a rule it is like that.
+// New wraps a store. Until a rule is set, calls pass through unchanged.
 func New(inner dcs.Store) *Store {
 	return &Store{inner: inner, calls: map[string]int{}}
 }
 
-// SetRule has rule decide what happens to each call from now on; nil: nothing does.
+// SetRule sets the rule that chooses the fault for each later call. Nil removes all faults.
 func (f *Store) SetRule(rule func(Call) Fault) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -86,11 +86,11 @@ func (f *Store) Count(kind string) int {
 	return f.calls[kind]
 }
 
-// Answered returns how many calls the store has carried out.
+// Answered returns how many calls the inner store has answered.
 func (f *Store) Answered() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.landed
+	return f.answered
 }
 
 // Session returns the last session that the store has granted.
@@ -100,25 +100,24 @@ func (f *Store) Session() dcs.Session {
 	return f.sessions[len(f.sessions)-1]
 }
 
-// do carries out one call under the rule. The outcome of a call whose caller
-// gives up is unknown.
+// do makes one call, applying the rule. If the caller stops waiting, the outcome is unknown.
 func (f *Store) do(ctx context.Context, c Call, call func(context.Context) error) error {
 	f.mu.Lock()
 	f.calls[c.Kind]++
-	var what Fault
+	var fault Fault
 	if f.rule != nil {
-		what = f.rule(c)
+		fault = f.rule(c)
 	}
 	f.mu.Unlock()
-	carryOut := func(ctx context.Context) error {
+	apply := func(ctx context.Context) error {
 		err := call(ctx)
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.landed++
+		f.answered++
 		return err
 	}
-	if what == (Fault{}) {
-		return carryOut(ctx)
+	if fault == (Fault{}) {
+		return apply(ctx)
 	}
 
 	unknown := func() error {
@@ -128,26 +127,26 @@ func (f *Store) do(ctx context.Context, c Call, call func(context.Context) error
 		return fmt.Errorf("%s: %w", c.Kind, dcs.ErrAmbiguous)
 	}
 	result := make(chan error, 1)
-	if !what.Lost {
-		time.AfterFunc(what.Request+what.Late, func() {
-			err := carryOut(context.WithoutCancel(ctx))
-			if !what.Mute {
-				time.AfterFunc(what.Reply, func() { result <- err })
+	if !fault.Lost {
+		time.AfterFunc(fault.Request+fault.Late, func() {
+			err := apply(context.WithoutCancel(ctx))
+			if !fault.Mute {
+				time.AfterFunc(fault.Reply, func() { result <- err })
 			}
 		})
 	}
 	switch {
-	case what.Fail:
+	case fault.Fail:
 		return unknown()
-	case what.Refuse != nil:
-		if what.Late == 0 && !what.Lost {
+	case fault.Refuse != nil:
+		if fault.Late == 0 && !fault.Lost {
 			select {
-			case _ = <-result: //nolint:staticcheck // the refusal is the answer, whatever came of it
+			case _ = <-result: //nolint:staticcheck // the refusal replaces the real result
 			case <-ctx.Done():
 				return unknown()
 			}
 		}
-		return fmt.Errorf("%s: %w", c.Kind, what.Refuse)
+		return fmt.Errorf("%s: %w", c.Kind, fault.Refuse)
 	}
 	select {
 	case err := <-result:
@@ -233,7 +232,7 @@ func (s *faultySession) Close(ctx context.Context) error {
 	return s.store.do(ctx, Call{Kind: End}, s.Session.Close)
 }
 
-// faultyProver is a faultySession that proves guards when it is renewed.
+// faultyProver is a faultySession that implements dcs.Prover.
 type faultyProver struct {
 	*faultySession
 	inner dcs.Prover
@@ -245,7 +244,7 @@ func (p *faultyProver) RenewIf(ctx context.Context, guards []dcs.Guard) error {
 	})
 }
 
-// Proving makes provers of the sessions of a store.
+// Proving wraps a store so that its sessions implement dcs.Prover.
 type Proving struct{ dcs.Store }
 
 func (s Proving) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
@@ -269,24 +268,24 @@ func (s provingSession) RenewIf(ctx context.Context, guards []dcs.Guard) error {
 	return err
 }
 
-// Partitioned loses all requests.
+// Partitioned is a rule that drops all requests.
 func Partitioned(Call) Fault { return Fault{Lost: true} }
 
-// HalfOpen loses all replies.
+// HalfOpen is a rule that drops all replies.
 func HalfOpen(Call) Fault { return Fault{Mute: true} }
 
-// SlowReplies delays all replies.
+// SlowReplies returns a rule that delays all replies.
 func SlowReplies(d time.Duration) func(Call) Fault {
 	return func(Call) Fault { return Fault{Reply: d} }
 }
 
-// First applies what to the first n calls that match.
-func First(n int, match func(Call) bool, what Fault) func(Call) Fault {
+// First returns a rule that applies a fault to the first n matching calls.
+func First(n int, match func(Call) bool, fault Fault) func(Call) Fault {
 	return func(c Call) Fault {
 		if n == 0 || !match(c) {
 			return Fault{}
 		}
 		n--
-		return what
+		return fault
 	}
 }

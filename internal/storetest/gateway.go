@@ -13,23 +13,24 @@ import (
 	"github.com/pghad/pghad/dcs/dcstest"
 )
 
-// gateway stands before the server, and gets single writes wrong.
+// gateway is a proxy in front of the server that can mishandle individual writes.
 type gateway struct {
 	mu   sync.Mutex
 	next []*mishap
 }
 
-// mishap befalls the next write of an object.
+// mishap is a fault for the next write to an object.
 type mishap struct {
-	object string // part of its name
+	object string // substring of the object's name
 	kind   dcstest.Mishap
-	done   chan struct{} // closed when the server has carried the write out
+	done   chan struct{} // closed when the server has applied the write
 }
 
-// late is how much later than refused a write is passed on.
+// late is the delay between rejecting a write and forwarding it anyway.
 const late = 300 * time.Millisecond
 
-// Misdirect implements dcstest.Gateway. The clients of a case have an object to themselves, and one of them writes at a time.
+// Misdirect implements dcstest.Gateway. It ignores the client name, because each case has its own
+// object and only one client writes at a time.
 func (c *Cluster) Misdirect(_ string, kind dcstest.Mishap) <-chan struct{} {
 	m := &mishap{c.mark, kind, make(chan struct{})}
 	c.gateway.mu.Lock()
@@ -38,7 +39,7 @@ func (c *Cluster) Misdirect(_ string, kind dcstest.Mishap) <-chan struct{} {
 	return m.done
 }
 
-// take finds the mishap that befalls a request.
+// take removes and returns the mishap for a request, if any.
 func (g *gateway) take(r *http.Request, body []byte) *mishap {
 	if r.Method == http.MethodGet || strings.HasSuffix(r.Header.Get("X-Amz-Target"), ".GetItem") {
 		return nil
@@ -54,8 +55,8 @@ func (g *gateway) take(r *http.Request, body []byte) *mishap {
 	return nil
 }
 
-// before is what passes requests on to the server.
-func (g *gateway) before(server http.Handler) http.Handler {
+// wrap returns a handler that forwards requests to server.
+func (g *gateway) wrap(server http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
 			server.ServeHTTP(w, r)
@@ -63,7 +64,7 @@ func (g *gateway) before(server http.Handler) http.Handler {
 		}
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
-			return // the client has gone
+			return // the client disconnected
 		}
 		send := func(w http.ResponseWriter) {
 			again := r.Clone(context.WithoutCancel(r.Context()))
@@ -76,19 +77,19 @@ func (g *gateway) before(server http.Handler) http.Handler {
 			server.ServeHTTP(w, r)
 			return
 		}
-		carryOut := func() {
+		apply := func() {
 			defer close(m.done)
 			send(httptest.NewRecorder())
 		}
 		switch m.kind {
 		case dcstest.SentTwice:
-			carryOut()
+			apply()
 			send(w)
 			return
 		case dcstest.RefusedBefore:
-			time.AfterFunc(late, carryOut)
+			time.AfterFunc(late, apply)
 		case dcstest.RefusedAfterwards:
-			carryOut()
+			apply()
 		}
 		w.WriteHeader(http.StatusServiceUnavailable)
 		_, _ = io.WriteString(w, "upstream connect error or disconnect/reset before headers")

@@ -16,21 +16,22 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Refusal is what a server answers in place of doing what it was asked for.
+// Refusal is an error response from a server, and the error that a store must report for it.
 type Refusal struct {
 	status int
 	body   string
 	want   error
-	says   string
+	text   string
 }
 
-// Refuse is the answer of a status and a body. The error of a call has to wrap want, and says is a part of what people read. Where that is
-// dcs.ErrAmbiguous, which no read has, the error of a read wraps dcs.ErrUnavailable.
-func Refuse(status int, body string, want error, says string) Refusal {
-	return Refusal{status, body, want, says}
+// Refuse returns a Refusal with the given status and body. The store's error must wrap want and
+// contain text. If want is dcs.ErrAmbiguous, reads must return dcs.ErrUnavailable instead.
+func Refuse(status int, body string, want error, text string) Refusal {
+	return Refusal{status, body, want, text}
 }
 
-// gateways are answers that no store gives: what stands in front of one says so, perhaps after the store has carried the request out.
+// gateways returns responses that come from a gateway rather than the store, possibly after the
+// store has applied the request.
 func gateways() map[string]Refusal {
 	all := map[string]Refusal{}
 	for _, status := range []int{408, 429, 499, 502, 503, 504} {
@@ -39,15 +40,16 @@ func gateways() map[string]Refusal {
 	return all
 }
 
-// Refused holds a store to what follows from each refusal, of a read and of a write: nothing was sent twice, and one line says why. The
-// refusals of gateways come on top. absent answers the read of an object that is not there, and reports false for any other request.
+// Refused verifies how a store reports each refusal, and each gateway error, for reads and writes.
+// The request must be sent only once, and the error must be a single line. absent must answer a
+// read as if the object did not exist, and return false for all other requests.
 func Refused(t *testing.T, open func(t *testing.T, endpoint string) dcs.Store, absent func(http.ResponseWriter, *http.Request) bool, refusals map[string]Refusal) {
 	t.Helper()
 	maps.Copy(refusals, gateways())
 	for name, tt := range refusals {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			var reads atomic.Bool // the server refuses them, too
+			var reads atomic.Bool // reject reads as well
 			var refused atomic.Int64
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if !reads.Load() && absent(w, r) {
@@ -59,16 +61,16 @@ func Refused(t *testing.T, open func(t *testing.T, endpoint string) dcs.Store, a
 			}))
 			defer server.Close()
 			s := open(t, server.URL)
-			said := func(err, want error) {
+			check := func(err, want error) {
 				t.Helper()
 				require.ErrorIs(t, err, want)
 				require.Equal(t, !errors.Is(want, dcs.ErrAmbiguous), dcs.SurelyNotDone(err))
-				require.ErrorContains(t, err, tt.says)
+				require.ErrorContains(t, err, tt.text)
 				require.NotContains(t, strings.TrimSpace(err.Error()), "\n")
 				require.EqualValues(t, 1, refused.Swap(0))
 			}
 			_, err := dcs.Put(t.Context(), s, "/k", []byte("v"))
-			said(err, tt.want)
+			check(err, tt.want)
 			_, err = s.Get(t.Context(), "/k")
 			require.ErrorIs(t, err, dcs.ErrNotFound)
 			reads.Store(true)
@@ -76,7 +78,7 @@ func Refused(t *testing.T, open func(t *testing.T, endpoint string) dcs.Store, a
 			if errors.Is(tt.want, dcs.ErrAmbiguous) {
 				tt.want = dcs.ErrUnavailable
 			}
-			said(err, tt.want)
+			check(err, tt.want)
 		})
 	}
 }

@@ -1,4 +1,4 @@
-// Package storetest holds stores that are made of one object of a real server to the contract of package dcs.
+// Package storetest runs the dcs conformance suite against single-object stores on real servers.
 package storetest
 
 import (
@@ -19,28 +19,28 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// Cluster is a server and an object of it: a backend of dcstest.
+// Cluster is a dcstest backend that consists of a server and one object on it.
 type Cluster struct {
 	store   *testbed.Store
 	gateway *gateway
 	name    string
-	mark    string // the part of the name that no other cluster's has, and that each store writes as it is
+	mark    string // unique part of name that no store escapes
 
-	mu   sync.Mutex
-	ways map[string][]*testbed.Proxy // by the clients' names
+	mu      sync.Mutex
+	proxies map[string][]*testbed.Proxy // by client name
 }
 
 var objects atomic.Uint64
 
-// Run runs the suite on a store that runs, in objects of its own.
+// Run runs the suite against a running server, with a separate object for each case.
 func Run(t *testing.T, store *testbed.Store) {
 	t.Helper()
 	front := &gateway{}
-	store.Front(t, front.before)
+	store.Front(t, front.wrap)
 	dcstest.Run(t, dcstest.Harness[*Cluster]{
 		New: func(*testing.T) *Cluster {
 			mark := fmt.Sprintf("case-%d-", objects.Add(1))
-			return &Cluster{store: store, gateway: front, name: "dcstest/" + mark + "x", mark: mark, ways: map[string][]*testbed.Proxy{}}
+			return &Cluster{store: store, gateway: front, name: "dcstest/" + mark + "x", mark: mark, proxies: map[string][]*testbed.Proxy{}}
 		},
 		Lock:   lockertest.Contend,
 		Traits: dcstest.Traits{Linger: 10*time.Second + dcstest.RealTimeSlack},
@@ -52,13 +52,13 @@ func (c *Cluster) Client(tb testing.TB, name string) (dcs.Store, clock.Clock) {
 	tb.Helper()
 	endpoint, err := url.Parse(c.store.Endpoints[0])
 	require.NoError(tb, err)
-	way, err := testbed.NewProxy(endpoint.Host, nil)
+	proxy, err := testbed.NewProxy(endpoint.Host, nil)
 	require.NoError(tb, err)
-	tb.Cleanup(func() { require.NoError(tb, way.Close()) })
+	tb.Cleanup(func() { require.NoError(tb, proxy.Close()) })
 	c.mu.Lock()
-	c.ways[name] = append(c.ways[name], way)
+	c.proxies[name] = append(c.proxies[name], proxy)
 	c.mu.Unlock()
-	s, err := c.store.OpenObject(endpoint.Scheme+"://"+way.Address(), c.name)
+	s, err := c.store.OpenObject(endpoint.Scheme+"://"+proxy.Address(), c.name)
 	require.NoError(tb, err)
 	return s, clock.New()
 }
@@ -69,8 +69,8 @@ func (c *Cluster) True() clock.Clock { return clock.New() }
 func (c *Cluster) each(client string, do func(*testbed.Proxy)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, way := range c.ways[client] {
-		do(way)
+	for _, proxy := range c.proxies[client] {
+		do(proxy)
 	}
 }
 
@@ -86,7 +86,7 @@ func (c *Cluster) Pause() error { return c.store.Pause() }
 // Resume implements dcstest.Pauser.
 func (c *Cluster) Resume() error { return c.store.Resume() }
 
-// KillLeader implements dcstest.LeaderKiller: there is one server.
+// KillLeader implements dcstest.LeaderKiller by restarting the only server.
 func (c *Cluster) KillLeader(ctx context.Context) error {
 	if err := c.store.Kill(); err != nil {
 		return err

@@ -1,4 +1,4 @@
-// Package aws signs requests to Amazon's services, and to others that check the same signature.
+// Package aws signs requests to AWS services and to compatible services.
 package aws
 
 import (
@@ -19,8 +19,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 )
 
-// Signer signs requests with the credentials of the SDK's usual chain: environment, shared files, the container's or
-// the machine's role. They are renewed when they expire, and when the shared files have changed.
+// Signer signs requests with credentials from the SDK's default chain: the environment, the shared
+// files, or the container or instance role. Credentials are refreshed when they expire or the
+// shared files change.
 type Signer struct {
 	Region string
 	load   func(context.Context) (aws.Config, error)
@@ -28,10 +29,10 @@ type Signer struct {
 
 	mu          sync.Mutex
 	credentials aws.CredentialsProvider
-	files       string // what the shared files were when credentials was made
+	files       string // fingerprint of the shared files when credentials was loaded
 }
 
-// NewSigner finds region and credentials. A region that is given counts before the environment's.
+// NewSigner loads the region and credentials. A non-empty region overrides the environment.
 func NewSigner(ctx context.Context, region string) (*Signer, error) {
 	var options []func(*config.LoadOptions) error
 	if region != "" {
@@ -43,30 +44,31 @@ func NewSigner(ctx context.Context, region string) (*Signer, error) {
 	}
 	found, err := s.load(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("configuration of AWS: %w", err)
+		return nil, fmt.Errorf("load AWS configuration: %w", err)
 	}
 	if found.Region == "" {
-		return nil, errors.New("no region is known: set dcs.region, or AWS_REGION")
+		return nil, errors.New("no AWS region is configured: set dcs.region or AWS_REGION")
 	}
 	s.Region, s.credentials = found.Region, found.Credentials
 	return s, nil
 }
 
-// sharedFiles tells one state of the shared files from another.
+// sharedFiles returns a fingerprint of the shared configuration files.
 func sharedFiles() string {
 	var state strings.Builder
 	for _, path := range []string{
 		cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), config.DefaultSharedCredentialsFilename()),
 		cmp.Or(os.Getenv("AWS_CONFIG_FILE"), config.DefaultSharedConfigFilename()),
 	} {
-		if file, err := os.Stat(path); err == nil { //nolint:gosec // the user says where they are
+		if file, err := os.Stat(path); err == nil { //nolint:gosec // the user configures the paths
 			fmt.Fprintf(&state, "%s %d %s\n", path, file.Size(), file.ModTime())
 		}
 	}
 	return state.String()
 }
 
-// provider is where credentials come from now. Files that cannot be read, as while they are written, change nothing.
+// provider returns the current credentials provider. If the shared files are unreadable, for
+// example while they are being written, the previous provider is kept.
 func (s *Signer) provider(ctx context.Context) aws.CredentialsProvider {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,7 +80,7 @@ func (s *Signer) provider(ctx context.Context) aws.CredentialsProvider {
 	return s.credentials
 }
 
-// Sign returns what signs a request with this body to a service, as web.Request has it.
+// Sign returns a function for web.Request.Sign that signs a request to service with the given body.
 func (s *Signer) Sign(service string, body []byte) func(*http.Request) error {
 	return func(r *http.Request) error {
 		credentials, err := s.provider(r.Context()).Retrieve(r.Context())
@@ -88,19 +90,20 @@ func (s *Signer) Sign(service string, body []byte) func(*http.Request) error {
 		sum := sha256.Sum256(body)
 		hash := hex.EncodeToString(sum[:])
 		r.Header.Set("X-Amz-Content-Sha256", hash)
-		return s.signer.SignHTTP(r.Context(), credentials, r, hash, service, s.Region, time.Now()) //nolint:forbidigo // the signature has the real time
+		return s.signer.SignHTTP(r.Context(), credentials, r, hash, service, s.Region, time.Now()) //nolint:forbidigo // signatures require the real time
 	}
 }
 
-// withoutCredentials says what the SDK does not: where it looks for credentials before it asks the machine for a role.
+// withoutCredentials replaces the SDK's error, which mentions only the instance role, with one that
+// lists all credential sources.
 func withoutCredentials(err error) error {
 	if strings.Contains(err.Error(), "no EC2 IMDS role found") {
-		return errors.New("there are no AWS credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, write ~/.aws/credentials, or give this machine a role")
+		return errors.New("no AWS credentials found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, create ~/.aws/credentials, or assign an IAM role to this host")
 	}
-	return fmt.Errorf("credentials of AWS: %w", err)
+	return fmt.Errorf("load AWS credentials: %w", err)
 }
 
-// Host is the name of Amazon's servers for a service.
+// Host returns the host name of an AWS service in a region.
 func Host(service, region string) string {
 	host := service + "." + region + ".amazonaws.com"
 	if strings.HasPrefix(region, "cn-") {
@@ -109,7 +112,8 @@ func Host(service, region string) string {
 	return host
 }
 
-// EscapePath escapes a path as the signature wants it: all but letters, digits, "-._~" and slashes.
+// EscapePath escapes a path as request signing requires: everything except letters, digits, "-._~"
+// and slashes.
 func EscapePath(path string) string {
 	var escaped strings.Builder
 	for _, c := range []byte(path) {

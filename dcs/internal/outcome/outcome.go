@@ -1,5 +1,5 @@
-// Package outcome words the errors that all implementations of dcs share: what
-// a call says whose context ended.
+// Package outcome builds the errors that all dcs implementations return for a call whose context is
+// done.
 package outcome
 
 import (
@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Cause is why ctx ended: its cause, joined with ctx.Err where the cause does
-// not wrap that already, so that errors.Is finds both. Nil while ctx is alive.
+// Cause returns the cause of ctx, joined with ctx.Err if necessary so that errors.Is matches both.
+// It returns nil if ctx is not done.
 func Cause(ctx context.Context) error {
 	err, cause := ctx.Err(), context.Cause(ctx)
 	if err == nil || errors.Is(cause, err) {
@@ -20,8 +20,8 @@ func Cause(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
-// Read is the error of a read whose context has ended: the context's own. It is
-// nil while ctx is alive.
+// Read returns the error for a read whose context is done, which wraps only the context's error. It
+// returns nil if ctx is not done.
 func Read(ctx context.Context, op, object string) error {
 	if cause := Cause(ctx); cause != nil {
 		return fmt.Errorf("%s %s: %w", op, object, cause)
@@ -29,17 +29,17 @@ func Read(ctx context.Context, op, object string) error {
 	return nil
 }
 
-// NotSent is the error of a write whose context had ended before anything was
-// sent. It is nil while ctx is alive.
+// NotSent returns the error for a write whose context was done before anything was sent. It returns
+// nil if ctx is not done.
 func NotSent(ctx context.Context, op, object string) error {
 	if cause := Cause(ctx); cause != nil {
-		return fmt.Errorf("%s %s was not sent: %w: %w", op, object, dcs.ErrUnavailable, cause)
+		return fmt.Errorf("%s %s: request not sent: %w: %w", op, object, dcs.ErrUnavailable, cause)
 	}
 	return nil
 }
 
-// Keys names the keys of a transaction for an error message: the keys written,
-// or those guarded when it writes none.
+// Keys summarizes a transaction for an error message by the keys that it writes or, if there are
+// none, the keys that it guards.
 func Keys(txn dcs.Txn) string {
 	first, n := "", len(txn.Then)
 	if n > 0 {

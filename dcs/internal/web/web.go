@@ -1,5 +1,5 @@
-// Package web sends the HTTP requests of stores: one attempt each, and an error says whether
-// the request may have arrived.
+// Package web sends HTTP requests for store backends. It never retries, and its errors indicate
+// whether a request may have been applied.
 package web
 
 import (
@@ -24,36 +24,37 @@ import (
 
 const (
 	dialTimeout = 3 * time.Second
-	// maxAnswer is beyond what any of the stores keeps in one object.
+	// maxAnswer exceeds the object size limit of every store.
 	maxAnswer = 16 << 20
 )
 
-// Config says where the servers are.
+// Config specifies the servers to connect to.
 type Config struct {
-	// Endpoints are the addresses of servers that know the same, http or https. After one could not be reached the next is asked.
+	// Endpoints lists the http or https URLs of equivalent servers. After one is unreachable, the
+	// next request uses the next one.
 	Endpoints []string
-	TLS       *tls.Config // nil: that of the system
-	// CurrentRoots, if not nil, is asked for the authorities of servers before each connection.
+	TLS       *tls.Config // nil means the system defaults
+	// CurrentRoots, if set, supplies the CA certificates for each new connection.
 	CurrentRoots func() (*x509.CertPool, error)
 }
 
-// Client asks servers. It is safe for use by several goroutines at once.
+// Client sends requests to the servers. It is safe for concurrent use.
 type Client struct {
 	endpoints []string
-	at        atomic.Uint32 // the endpoint that is asked
+	at        atomic.Uint32 // index of the current endpoint
 	transport *http.Transport
 }
 
-// New checks the configuration.
+// New validates cfg and returns a Client.
 func New(cfg Config) (*Client, error) {
 	if len(cfg.Endpoints) == 0 {
-		return nil, fmt.Errorf("no endpoint is given: %w", dcs.ErrInvalid)
+		return nil, fmt.Errorf("at least one endpoint is required: %w", dcs.ErrInvalid)
 	}
 	c := &Client{}
 	for _, endpoint := range cfg.Endpoints {
 		u, err := url.Parse(endpoint)
 		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-			return nil, fmt.Errorf("endpoint %q is no address like https://10.0.0.1:8501: %w", endpoint, dcs.ErrInvalid)
+			return nil, fmt.Errorf("invalid endpoint %q: expected a URL such as https://10.0.0.1:8501: %w", endpoint, dcs.ErrInvalid)
 		}
 		c.endpoints = append(c.endpoints, strings.TrimRight(endpoint, "/"))
 	}
@@ -61,8 +62,8 @@ func New(cfg Config) (*Client, error) {
 	c.transport = &http.Transport{
 		Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext, ForceAttemptHTTP2: true,
 		TLSHandshakeTimeout: dialTimeout, IdleConnTimeout: time.Minute, MaxIdleConnsPerHost: 4,
-		// All requests share one connection of HTTP/2, also after those before have got no answer. One that is dead has to be noticed
-		// within a lease.
+		// All requests share one HTTP/2 connection, even after earlier ones have timed out, so a
+		// dead connection must be detected within a lease.
 		HTTP2: &http.HTTP2Config{SendPingTimeout: 3 * time.Second, PingTimeout: 3 * time.Second},
 	}
 	if cfg.TLS != nil || cfg.CurrentRoots != nil {
@@ -76,7 +77,7 @@ func New(cfg Config) (*Client, error) {
 			security := c.transport.TLSClientConfig.Clone()
 			var err error
 			if security.RootCAs, err = cfg.CurrentRoots(); err != nil {
-				return nil, fmt.Errorf("authorities of servers: %w", err)
+				return nil, fmt.Errorf("load CA certificates: %w", err)
 			}
 			return (&tls.Dialer{NetDialer: dialer, Config: security}).DialContext(ctx, network, address)
 		}
@@ -84,32 +85,32 @@ func New(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Answer is what a server has said.
+// Answer is an HTTP response.
 type Answer struct {
 	Status int
 	Header http.Header
 	Body   []byte
-	// NothingDone says that the store itself, by its documentation, answers so before it does anything. It is for the
-	// caller to set, by what the body says: a gateway has the same statuses.
+	// NothingDone indicates that the store documents this response as being sent before it does
+	// anything. The caller sets it based on the body, because gateways use the same status codes.
 	NothingDone bool
 
-	writes bool // what was asked for
+	writes bool // the request was a write
 }
 
-// Request is one request. Path begins with a slash, and may have a query.
+// Request is an HTTP request. Path starts with a slash and may include a query.
 type Request struct {
 	Method, Path string
 	Header       http.Header
 	Body         []byte
-	// Reads says that a request changes nothing although its method is not GET.
+	// Reads marks a request as read-only although its method is not GET.
 	Reads bool
-	// Sign, if not nil, completes the request.
+	// Sign, if set, adds authentication to the request.
 	Sign func(*http.Request) error
 }
 
 func (r Request) writes() bool { return r.Method != http.MethodGet && !r.Reads }
 
-// unknown is what follows from having no answer.
+// unknown returns the sentinel error for a request that got no response.
 func (r Request) unknown() error {
 	if r.writes() {
 		return dcs.ErrAmbiguous
@@ -117,10 +118,10 @@ func (r Request) unknown() error {
 	return dcs.ErrUnavailable
 }
 
-// Do sends a request and reads the whole answer, whatever its status. Its error wraps dcs.ErrUnavailable if surely nothing was
-// changed, and else dcs.ErrAmbiguous.
+// Do sends a request and reads the whole response, regardless of its status. An error wraps
+// dcs.ErrUnavailable if nothing can have been changed, and dcs.ErrAmbiguous otherwise.
 func (c *Client) Do(ctx context.Context, r Request) (Answer, error) {
-	response, done, err := c.Open(ctx, r) //nolint:bodyclose // done does it
+	response, done, err := c.Open(ctx, r) //nolint:bodyclose // closed by done
 	if err != nil {
 		return Answer{}, err
 	}
@@ -132,7 +133,7 @@ func (c *Client) Do(ctx context.Context, r Request) (Answer, error) {
 	return Answer{Status: response.StatusCode, Header: response.Header, Body: body, writes: r.writes()}, nil
 }
 
-// Open sends a request and leaves it to the caller to read the answer, and to call done.
+// Open sends a request. The caller must read the response and call done.
 func (c *Client) Open(ctx context.Context, r Request) (response *http.Response, done func(), err error) {
 	var sent atomic.Bool
 	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}
@@ -149,7 +150,7 @@ func (c *Client) Open(ctx context.Context, r Request) (response *http.Response, 
 	}
 	response, err = c.transport.RoundTrip(request)
 	if err != nil {
-		c.at.CompareAndSwap(at, at+1) // perhaps another one can be reached
+		c.at.CompareAndSwap(at, at+1) // try the next endpoint next time
 		kind := dcs.ErrUnavailable
 		if sent.Load() {
 			kind = r.unknown()
@@ -159,7 +160,7 @@ func (c *Client) Open(ctx context.Context, r Request) (response *http.Response, 
 	return response, func() { _ = response.Body.Close() }, nil
 }
 
-// cause is why ctx ended, if that is what err comes from.
+// cause adds the cause of ctx to an error that was caused by its cancellation.
 func cause(ctx context.Context, err error) error {
 	if errors.Is(err, ctx.Err()) && ctx.Err() != nil {
 		return errors.Join(ctx.Err(), context.Cause(ctx))
@@ -167,20 +168,22 @@ func cause(ctx context.Context, err error) error {
 	return err
 }
 
-// Close closes the connections that are not in use.
+// Close closes idle connections.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
-// statusClientClosedRequest is what nginx and MinIO say of a request whose client has gone, perhaps after having carried it out.
+// statusClientClosedRequest is returned by nginx and MinIO when the client disconnects, possibly
+// after the request was applied.
 const statusClientClosedRequest = 499
 
-// Refusal is the error for a status that is no success. It is dcs.ErrDenied where the request was found wrong, or its sender without
-// rights. A status that means "not now" proves nothing about a write unless NothingDone is set: gateways have the same statuses, and
-// use them also when they have lost the connection to the store after the request was sent. Refusal never is dcs.ErrInvalid: what a user
-// of the store has asked for was right.
+// Refusal returns the error for an unsuccessful status. It wraps dcs.ErrDenied if the server
+// rejected the request or its credentials. For a transient status, the outcome of a write is
+// unknown unless NothingDone is set, because gateways return the same statuses when they lose their
+// connection after forwarding a request. The error never wraps dcs.ErrInvalid, because the store
+// user's request was valid.
 func (a Answer) Refusal() error {
 	text := strings.Join(strings.Fields(string(a.Body[:min(len(a.Body), 300)])), " ")
 	kind := dcs.ErrDenied
-	if a.notNow() {
+	if a.transient() {
 		kind = dcs.ErrUnavailable
 		if a.writes && !a.NothingDone {
 			kind = dcs.ErrAmbiguous
@@ -189,8 +192,8 @@ func (a Answer) Refusal() error {
 	return fmt.Errorf("%w: status %d: %s", kind, a.Status, text)
 }
 
-// notNow reports whether the same request may be taken later.
-func (a Answer) notNow() bool {
+// transient reports whether the same request may succeed later.
+func (a Answer) transient() bool {
 	switch a.Status {
 	case http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests, statusClientClosedRequest:
 		return true

@@ -23,7 +23,8 @@ func client(t *testing.T, endpoints ...string) *web.Client {
 	return c
 }
 
-// TestOutcome: what surely was not carried out is told from what may have been.
+// TestOutcome verifies that requests that were definitely not applied are distinguished from those
+// that may have been.
 func TestOutcome(t *testing.T) {
 	t.Parallel()
 	put := web.Request{Method: http.MethodPut, Path: "/k", Body: []byte("v")}
@@ -32,11 +33,11 @@ func TestOutcome(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, off.Close())
 	_, err = client(t, "http://"+off.Addr().String()).Do(t.Context(), put)
-	require.ErrorIs(t, err, dcs.ErrUnavailable, "there is no server")
+	require.ErrorIs(t, err, dcs.ErrUnavailable, "connection refused")
 
 	arrived := make(chan struct{})
 	silent := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body) // only then a server notices that its client goes
+		_, _ = io.Copy(io.Discard, r.Body) // the server detects a disconnect only after reading the body
 		close(arrived)
 		<-r.Context().Done()
 	}))
@@ -44,16 +45,16 @@ func TestOutcome(t *testing.T) {
 	ctx, leave := context.WithCancel(t.Context())
 	go func() { <-arrived; leave() }()
 	_, err = client(t, silent.URL).Do(ctx, put)
-	require.ErrorIs(t, err, dcs.ErrAmbiguous, "the answer does not come")
+	require.ErrorIs(t, err, dcs.ErrAmbiguous, "no response")
 	require.ErrorIs(t, err, context.Canceled)
 
 	broken := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	defer broken.Close()
 	_, err = client(t, broken.URL).Do(t.Context(), put)
-	require.ErrorIs(t, err, dcs.ErrAmbiguous, "the connection breaks before the answer")
+	require.ErrorIs(t, err, dcs.ErrAmbiguous, "connection broken before the response")
 }
 
-// TestNextEndpoint: after one that cannot be reached the next is asked.
+// TestNextEndpoint verifies that the next endpoint is used after one is unreachable.
 func TestNextEndpoint(t *testing.T) {
 	t.Parallel()
 	off, err := net.Listen("tcp", "127.0.0.1:0")
@@ -69,10 +70,11 @@ func TestNextEndpoint(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestRefusal: an answer that a gateway may have made up proves nothing about a write, unless the store says so itself.
+// TestRefusal verifies that a status that could come from a gateway leaves the outcome of a write
+// unknown, unless NothingDone is set.
 func TestRefusal(t *testing.T) {
 	t.Parallel()
-	for status, notNow := range map[int]bool{
+	for status, transient := range map[int]bool{
 		http.StatusBadRequest: false, http.StatusUnauthorized: false, http.StatusForbidden: false, http.StatusRequestTimeout: true,
 		http.StatusTooManyRequests: true, 499: true, http.StatusInternalServerError: true, http.StatusBadGateway: true,
 		http.StatusServiceUnavailable: true, http.StatusGatewayTimeout: true,
@@ -98,7 +100,7 @@ func TestRefusal(t *testing.T) {
 			answer.NothingDone = tt.nothingDone
 			err = answer.Refusal()
 			require.ErrorContains(t, err, "not today")
-			if !notNow {
+			if !transient {
 				tt.want = dcs.ErrDenied
 			}
 			require.ErrorIs(t, err, tt.want, "status %d of %+v", status, tt.request)

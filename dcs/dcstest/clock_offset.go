@@ -10,16 +10,17 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// DaySetter can give clients another time of day, like a machine whose clock is set wrong.
+// DaySetter is implemented by a Cluster that can offset a client's wall clock, like a host whose
+// clock is set incorrectly.
 type DaySetter interface {
-	// SetDay has the clients that are opened from now on under a name live by a clock that is ahead of the true one by
-	// so much, or behind it where that is below zero: see Ahead.
+	// SetDay offsets the clock of clients that are later opened under the given name. A negative
+	// offset sets the clock behind. See Ahead.
 	SetDay(client string, ahead time.Duration)
 }
 
-var canSetDay = newAbility[DaySetter]("DaySetter", false)
+var canSetDay = newCapability[DaySetter]("DaySetter", false)
 
-// Ahead is a clock that runs as another one does and shows another time of day.
+// Ahead returns a clock that runs at the same rate as of, but is offset by the given duration.
 func Ahead(of clock.Clock, by time.Duration) clock.Clock { return aheadClock{of, by} }
 
 type aheadClock struct {
@@ -31,10 +32,11 @@ func (c aheadClock) Now() time.Time                  { return c.Clock.Now().Add(
 func (c aheadClock) Since(t time.Time) time.Duration { return c.Now().Sub(t) }
 func (c aheadClock) Until(t time.Time) time.Duration { return t.Sub(c.Now()) }
 
-// timeOfDayEndsNothing has clients with other times of day look at a session that is renewed, and at one of theirs that is not.
-func timeOfDayEndsNothing(t *testing.T, e *env) {
-	days := map[string]time.Duration{"ahead": time.Hour, "behind": -time.Hour}
-	for name, by := range days {
+// clockOffsetDoesNotAffectExpiry verifies that clients with wrong wall clocks do not expire a
+// renewed session, and that their own unrenewed sessions expire on time.
+func clockOffsetDoesNotAffectExpiry(t *testing.T, e *env) {
+	offsets := map[string]time.Duration{"ahead": time.Hour, "behind": -time.Hour}
+	for name, by := range offsets {
 		as[DaySetter](e).SetDay(e.who(name), by)
 	}
 	right := e.client(t, "right")
@@ -47,18 +49,18 @@ func timeOfDayEndsNothing(t *testing.T, e *env) {
 		next := e.clk.Now()
 		err := session.Renew(e.ctx)
 		if e.clk.Since(sent) >= session.TTL() {
-			t.Skip("NOT TESTED: this machine was too slow to renew in time")
+			t.Skip("NOT TESTED: this host was too slow to renew in time")
 		}
 		require.NoError(t, err)
 		sent = next
 		for name, other := range others {
-			require.Equal(t, session.ID(), e.get(t, other, "k").Session, "the clock of the client is %s", name)
+			require.Equal(t, session.ID(), e.get(t, other, "k").Session, "as seen by the client whose clock is %s", name)
 		}
 	}
 	for name, other := range others {
 		theirs, sent := e.shortSession(t, other, name)
 		e.await(t, right.Watch(e.ctx, e.key(name)), func(kvs []dcs.KV) bool { return len(kvs) == 0 })
-		require.GreaterOrEqual(t, e.clk.Since(sent), theirs.TTL(), "the key of the client whose clock is %s died early", name)
-		require.LessOrEqual(t, e.clk.Since(sent), theirs.TTL()+e.traits.Linger, "the key of the client whose clock is %s died late", name)
+		require.GreaterOrEqual(t, e.clk.Since(sent), theirs.TTL(), "the key of the client whose clock is %s expired early", name)
+		require.LessOrEqual(t, e.clk.Since(sent), theirs.TTL()+e.traits.Linger, "the key of the client whose clock is %s expired late", name)
 	}
 }
