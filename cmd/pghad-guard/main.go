@@ -1,6 +1,6 @@
-// Command pghad-guard is the parent of one PostgreSQL server, which it stops when
-// a deadline passes that was not extended. See README.md, and package
-// internal/guard for how and why.
+// Command pghad-guard is the parent process of one PostgreSQL server, and stops the server if its
+// deadline is not extended in time. See README.md for usage, and package internal/guard for the
+// design.
 package main
 
 import (
@@ -20,30 +20,30 @@ import (
 	"github.com/pghad/pghad/internal/guard"
 )
 
-// The garbage collector is told to keep the heap below half a megabyte: a guard
-// allocates some hundred bytes a second, and lives as long as its server.
+// Garbage collector settings that keep the heap below half a megabyte. A guard allocates a few
+// hundred bytes per second, and runs as long as its server.
 const (
 	gcPercent   = 10
 	memoryLimit = 6 << 20
 )
 
-// askTimeout bounds what is asked of a running guard.
-const askTimeout = 5 * time.Second
+// requestTimeout bounds a request to a running guard.
+const requestTimeout = 5 * time.Second
 
-const usage = `pghad-guard is the parent of one PostgreSQL server. It reaps what the server leaves
-behind, and stops the server when a deadline passes that was not extended.
+const usage = `pghad-guard is the parent process of one PostgreSQL server. It reaps the server's orphaned
+processes, and stops the server if its deadline is not extended in time.
 
   pghad-guard run [flags] -- PROGRAM [ARGUMENT]...   start a server and guard it
-  pghad-guard serve --socket PATH [flags]            be told by an agent what to start
-  pghad-guard deadline --socket PATH DURATION        declare the server writable for so long, or
-                                                     move its deadline; 0 stops it at once
-  pghad-guard stop --socket PATH [fast|immediate]    stop the server, wait until it is gone
-  pghad-guard status --socket PATH                   say how it is
+  pghad-guard serve --socket PATH [flags]            wait for an agent to start a server
+  pghad-guard deadline --socket PATH DURATION        declare the server writable for DURATION, or
+                                                     change its deadline; 0 stops it immediately
+  pghad-guard stop --socket PATH [fast|immediate]    stop the server and wait for it to exit
+  pghad-guard status --socket PATH                   show the status of the guard and the server
 
-"pghad-guard COMMAND -h" lists the flags.
+Run "pghad-guard COMMAND -h" to list the flags of a command.
 `
 
-// Exit codes beside those of a guarded server.
+// Exit codes other than those of the guarded server.
 const (
 	exitRefused = 1
 	exitUsage   = 2
@@ -51,7 +51,7 @@ const (
 )
 
 func main() {
-	// The postmaster gets a signal when the thread that has started it ends.
+	// The postmaster receives a signal when the thread that started it exits.
 	runtime.LockOSThread()
 	runtime.GOMAXPROCS(min(2, runtime.NumCPU())) // each processor costs memory
 	debug.SetGCPercent(gcPercent)
@@ -59,8 +59,8 @@ func main() {
 	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
 }
 
-// errUsage says that the command line is wrong. What is wrong has been said.
-var errUsage = errors.New("wrong command line")
+// errUsage indicates an invalid command line. The details have already been printed.
+var errUsage = errors.New("invalid command line")
 
 func run(args []string, stdout, stderr io.Writer) int {
 	if len(args) == 0 {
@@ -83,7 +83,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	case "help", "-h", "--help":
 		fmt.Fprint(stdout, usage)
 	default:
-		fmt.Fprintf(stderr, "pghad-guard: there is no command %q\n\n%s", command, usage)
+		fmt.Fprintf(stderr, "pghad-guard: unknown command %q\n\n%s", command, usage)
 		return exitUsage
 	}
 	refused := (*guard.Error)(nil)
@@ -102,14 +102,14 @@ func run(args []string, stdout, stderr io.Writer) int {
 	return exitFailed
 }
 
-// guardFlags are the flags of the commands that become a guard.
+// guardFlags returns the flags shared by the commands that run a guard.
 func guardFlags(name string, stderr io.Writer, cfg *guard.Config) *flag.FlagSet {
 	flags := newFlags(name, stderr)
-	flags.StringVar(&cfg.Socket, "socket", "", "where agents connect: an absolute `path` in a directory of its own")
-	flags.DurationVar(&cfg.KillAfter, "kill-after", time.Second, "how long an immediate stop waits before it sends SIGKILL")
-	flags.StringVar(&cfg.Watchdog.Device, "watchdog", "", "a watchdog `device` that resets the machine when it is frozen")
-	flags.DurationVar(&cfg.Watchdog.Timeout, "watchdog-timeout", 5*time.Second, "after how long the device resets the machine; whole seconds")
-	flags.DurationVar(&cfg.Watchdog.Margin, "watchdog-margin", 0, "how long after the deadline that may be (default kill-after + 1s)")
+	flags.StringVar(&cfg.Socket, "socket", "", "absolute `path` of the socket for agents, in a dedicated directory")
+	flags.DurationVar(&cfg.KillAfter, "kill-after", time.Second, "delay between an immediate shutdown and SIGKILL")
+	flags.StringVar(&cfg.Watchdog.Device, "watchdog", "", "watchdog `device` that resets the host if it freezes")
+	flags.DurationVar(&cfg.Watchdog.Timeout, "watchdog-timeout", 5*time.Second, "time after which the watchdog resets the host, in whole seconds")
+	flags.DurationVar(&cfg.Watchdog.Margin, "watchdog-margin", 0, "maximum time between the deadline and the reset (default kill-after + 1s)")
 	return flags
 }
 
@@ -119,14 +119,15 @@ func newFlags(name string, stderr io.Writer) *flag.FlagSet {
 	return flags
 }
 
-// parse reads the flags; want is how many arguments may follow.
+// parse parses the flags and checks that between least and most arguments follow. A negative most
+// means no limit.
 func parse(flags *flag.FlagSet, args []string, least, most int) error {
 	err := flags.Parse(args)
 	if errors.Is(err, flag.ErrHelp) {
 		return err
 	}
 	if err != nil {
-		return errUsage // it has been said
+		return errUsage // the flag package has printed the error
 	}
 	if n := flags.NArg(); n < least || most >= 0 && n > most {
 		fmt.Fprintf(flags.Output(), "%s: wrong number of arguments: %q\n", flags.Name(), flags.Args())
@@ -142,14 +143,14 @@ func runServer(args []string, stderr io.Writer) (int, error) {
 	flags := guardFlags("run", stderr, &cfg)
 	start := guard.Start{Env: os.Environ()}
 	var deadline time.Duration
-	flags.StringVar(&start.Log, "log", "", "the `file` that takes the server's output (default: the guard's own)")
-	flags.StringVar(&start.Dir, "dir", "/", "the server's working `directory`")
-	flags.DurationVar(&deadline, "deadline", 0, "declare the server writable for so long (default: it has no deadline)")
+	flags.StringVar(&start.Log, "log", "", "`file` that receives the server's output (default: the guard's standard error)")
+	flags.StringVar(&start.Dir, "dir", "/", "working `directory` of the server")
+	flags.DurationVar(&deadline, "deadline", 0, "declare the server writable for this long (default: no deadline)")
 	if err := parse(flags, args, 1, -1); err != nil {
 		return 0, err
 	}
 	flags.Visit(func(f *flag.Flag) {
-		if f.Name == "deadline" { // one that has passed is refused: it is not the same as none
+		if f.Name == "deadline" { // an expired deadline is rejected, not treated as no deadline
 			start.Deadline = &guard.Deadline{Left: guard.Duration(deadline)}
 		}
 	})
@@ -158,35 +159,34 @@ func runServer(args []string, stderr io.Writer) (int, error) {
 	return guard.Run(cfg)
 }
 
-// serve waits for an agent that says what to start. It says "ready" when agents
-// can connect.
+// serve waits for an agent to start a server. It prints "ready" once it accepts connections.
 func serve(args []string, stdout, stderr io.Writer) (int, error) {
 	cfg := guard.Config{Log: stderr, Ready: func() { fmt.Fprintln(stdout, "ready") }}
 	flags := guardFlags("serve", stderr, &cfg)
-	flags.DurationVar(&cfg.Patience, "patience", 10*time.Second, "how long to wait for an agent")
+	flags.DurationVar(&cfg.IdleTimeout, "patience", 10*time.Second, "how long to wait for an agent")
 	if err := parse(flags, args, 0, 0); err != nil {
 		return 0, err
 	}
 	if cfg.Socket == "" {
-		fmt.Fprintln(stderr, "pghad-guard serve: say where agents connect: --socket PATH")
+		fmt.Fprintln(stderr, "pghad-guard serve: --socket PATH is required")
 		return 0, errUsage
 	}
 	return guard.Run(cfg)
 }
 
-// ask connects to a running guard.
-func ask(socket string) (context.Context, *guard.Client, func(), error) {
+// connect connects to a running guard.
+func connect(socket string) (context.Context, *guard.Client, func(), error) {
 	if socket == "" {
-		return nil, nil, nil, errors.New("say where the guard is: --socket PATH")
+		return nil, nil, nil, errors.New("--socket PATH is required")
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	client, err := guard.Dial(ctx, socket)
 	if err != nil {
 		cancel()
 		return nil, nil, nil, err
 	}
 	return ctx, client, func() {
-		_ = client.Close() // everything has been said
+		_ = client.Close() // all requests have completed
 		cancel()
 	}, nil
 }
@@ -194,22 +194,22 @@ func ask(socket string) (context.Context, *guard.Client, func(), error) {
 func setDeadline(args []string, stdout, stderr io.Writer) error {
 	at := guard.Now()
 	flags := newFlags("deadline", stderr)
-	socket := flags.String("socket", "", "the guard's socket: an absolute `path`")
+	socket := flags.String("socket", "", "absolute `path` of the guard's socket")
 	if err := parse(flags, args, 1, 1); err != nil {
 		return err
 	}
 	left, err := time.ParseDuration(flags.Arg(0))
 	if err != nil {
-		fmt.Fprintf(stderr, "pghad-guard deadline: %v: give it as 10s or 500ms\n", err)
+		fmt.Fprintf(stderr, "pghad-guard deadline: %v; use a duration such as 10s or 500ms\n", err)
 		return errUsage
 	}
-	ctx, client, done, err := ask(*socket)
+	ctx, client, done, err := connect(*socket)
 	if err != nil {
 		return err
 	}
 	defer done()
 	if found := client.Hello().Status; left <= 0 && found.Pid != 0 && found.Exit == "" && !found.Writable {
-		return client.Stop(ctx, guard.StopImmediate) // it has no deadline that could be revoked
+		return client.Stop(ctx, guard.StopImmediate) // the server has no deadline to revoke
 	}
 	status, err := client.SetDeadline(ctx, guard.Deadline{Left: guard.Duration(left), At: &at})
 	if err == nil {
@@ -220,11 +220,11 @@ func setDeadline(args []string, stdout, stderr io.Writer) error {
 
 func status(args []string, stdout, stderr io.Writer) error {
 	flags := newFlags("status", stderr)
-	socket := flags.String("socket", "", "the guard's socket: an absolute `path`")
+	socket := flags.String("socket", "", "absolute `path` of the guard's socket")
 	if err := parse(flags, args, 0, 0); err != nil {
 		return err
 	}
-	_, client, done, err := ask(*socket)
+	_, client, done, err := connect(*socket)
 	if err != nil {
 		return err
 	}
@@ -247,10 +247,10 @@ func printStatus(w io.Writer, client *guard.Client, status guard.Status) {
 	fmt.Fprintln(w, strings.Join(words, ", "))
 }
 
-// stop stops the server and waits until no process of it is left.
+// stop stops the server and waits until all its processes have exited.
 func stop(args []string, stderr io.Writer) error {
 	flags := newFlags("stop", stderr)
-	socket := flags.String("socket", "", "the guard's socket: an absolute `path`")
+	socket := flags.String("socket", "", "absolute `path` of the guard's socket")
 	if err := parse(flags, args, 0, 1); err != nil {
 		return err
 	}
@@ -259,10 +259,10 @@ func stop(args []string, stderr io.Writer) error {
 		mode = guard.StopMode(flags.Arg(0))
 	}
 	if mode != guard.StopFast && mode != guard.StopImmediate {
-		fmt.Fprintf(stderr, "pghad-guard stop: mode %q: want fast or immediate\n", mode)
+		fmt.Fprintf(stderr, "pghad-guard stop: invalid mode %q; expected fast or immediate\n", mode)
 		return errUsage
 	}
-	ctx, client, done, err := ask(*socket)
+	ctx, client, done, err := connect(*socket)
 	if err != nil {
 		return err
 	}
@@ -276,13 +276,13 @@ func stop(args []string, stderr io.Writer) error {
 		select {
 		case event, open := <-client.Events():
 			if !open {
-				return fmt.Errorf("wait until the server is gone: %w", guard.ErrLost)
+				return fmt.Errorf("wait for the server to exit: %w", guard.ErrLost)
 			}
 			if event.Kind == guard.EventGone {
 				return nil
 			}
 		case <-interrupted:
-			return errors.New("interrupted: the server is still stopping")
+			return errors.New("interrupted; the server is still shutting down")
 		}
 	}
 }

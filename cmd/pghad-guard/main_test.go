@@ -22,13 +22,13 @@ import (
 	"github.com/pghad/pghad/internal/guard"
 )
 
-// patience bounds every wait of these tests; it is reached only by a failure.
-const patience = 60 * time.Second
+// waitTimeout bounds every wait in these tests. It expires only on failure.
+const waitTimeout = 60 * time.Second
 
-// mostMemory is what a guard may take, in kB.
-const mostMemory = 6 << 10
+// maxMemory is the maximum resident memory of a guard, in kB.
+const maxMemory = 6 << 10
 
-var built string // the directory that build has made
+var built string // directory created by build
 
 var build = sync.OnceValues(func() (string, error) {
 	dir, err := os.MkdirTemp("", "pghad-guard")
@@ -52,11 +52,11 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// program is the guard as it is released.
-func program(tb testing.TB) string {
+// guardBinary returns the path of the guard, built as for a release.
+func guardBinary(tb testing.TB) string {
 	tb.Helper()
 	if runtime.GOOS != "linux" {
-		tb.Skip("NOT TESTED: the guard needs Linux")
+		tb.Skip("NOT TESTED: the guard requires Linux")
 	}
 	path, err := build()
 	require.NoError(tb, err)
@@ -65,18 +65,18 @@ func program(tb testing.TB) string {
 
 func socketPath(tb testing.TB) string {
 	tb.Helper()
-	dir, err := os.MkdirTemp("", "guard") //nolint:usetesting // a socket's path is short
+	dir, err := os.MkdirTemp("", "guard") //nolint:usetesting // the socket path must be short
 	require.NoError(tb, err)
 	tb.Cleanup(func() { require.NoError(tb, os.RemoveAll(dir)) })
 	return filepath.Join(dir, "guard", "socket")
 }
 
-// command runs the guard's program to its end.
+// command runs pghad-guard and waits for it to exit.
 func command(tb testing.TB, args ...string) (code int, stdout, stderr string) {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(tb.Context(), patience)
+	ctx, cancel := context.WithTimeout(tb.Context(), waitTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, program(tb), args...)
+	cmd := exec.CommandContext(ctx, guardBinary(tb), args...)
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err := cmd.Run()
@@ -86,28 +86,29 @@ func command(tb testing.TB, args ...string) (code int, stdout, stderr string) {
 	return cmd.ProcessState.ExitCode(), out.String(), errs.String()
 }
 
-// background runs it until the test ends, and waits until it has said something.
+// background runs pghad-guard until the test ends, and waits for an output line that contains
+// until.
 func background(tb testing.TB, until string, args ...string) *exec.Cmd {
 	tb.Helper()
-	cmd := exec.Command(program(tb), args...)
+	cmd := exec.Command(guardBinary(tb), args...)
 	out, writer, err := os.Pipe()
 	require.NoError(tb, err)
 	cmd.Stdout, cmd.Stderr = writer, writer
 	require.NoError(tb, cmd.Start())
 	require.NoError(tb, writer.Close())
 	lines := bufio.NewScanner(out)
-	said := ""
-	for !strings.Contains(said, until) && lines.Scan() {
-		said = lines.Text()
+	printed := ""
+	for !strings.Contains(printed, until) && lines.Scan() {
+		printed = lines.Text()
 	}
-	require.Contains(tb, said, until)
+	require.Contains(tb, printed, until)
 	drained := make(chan struct{})
 	go func() {
 		defer close(drained)
-		_, _ = io.Copy(io.Discard, out) // so that it never waits for a reader
+		_, _ = io.Copy(io.Discard, out) // keep the guard from blocking on its output
 	}()
 	tb.Cleanup(func() {
-		_ = cmd.Process.Kill() // it may have ended
+		_ = cmd.Process.Kill() // it may have exited already
 		_ = cmd.Wait()
 		<-drained
 		require.NoError(tb, out.Close())
@@ -115,9 +116,9 @@ func background(tb testing.TB, until string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-func TestProgramIsStatic(t *testing.T) {
+func TestBinaryIsStatic(t *testing.T) {
 	t.Parallel()
-	file, err := elf.Open(program(t))
+	file, err := elf.Open(guardBinary(t))
 	require.NoError(t, err)
 	defer file.Close() //nolint:errcheck // read only
 	libraries, err := file.ImportedLibraries()
@@ -136,21 +137,21 @@ func TestRunHasTheExitCodeOfItsServer(t *testing.T) {
 	}
 	code, _, stderr := command(t, "run", "--deadline", "100ms", "--", "/bin/sleep", "1000")
 	require.Equal(t, 131, code, "SIGQUIT")
-	require.Contains(t, stderr, "the deadline has passed")
+	require.Contains(t, stderr, "deadline expired")
 	code, _, stderr = command(t, "run", "--", "/nowhere/postgres")
 	require.Equal(t, exitRefused, code)
 	require.Contains(t, stderr, "/nowhere/postgres")
 }
 
-func TestServerIsToldByCommands(t *testing.T) {
+func TestControlCommands(t *testing.T) {
 	t.Parallel()
 	socket := socketPath(t)
 	log := filepath.Join(t.TempDir(), "log")
-	running := background(t, "is started", "run", "--socket", socket, "--log", log, "--kill-after", "100ms", "--", "/bin/sh", "-c", "trap 'echo asked; exit 5' INT; echo ready; while :; do sleep 0.02; done")
+	running := background(t, "started PostgreSQL", "run", "--socket", socket, "--log", log, "--kill-after", "100ms", "--", "/bin/sh", "-c", "trap 'echo asked; exit 5' INT; echo ready; while :; do sleep 0.02; done")
 	require.Eventually(t, func() bool {
-		said, err := os.ReadFile(log)
-		return err == nil && len(said) > 0
-	}, patience, time.Millisecond, "the server is up")
+		printed, err := os.ReadFile(log)
+		return err == nil && len(printed) > 0
+	}, waitTimeout, time.Millisecond, "the server is up")
 	code, stdout, stderr := command(t, "status", "--socket", socket)
 	require.Zero(t, code, stderr)
 	require.Contains(t, stdout, "running, guard "+strconv.Itoa(running.Process.Pid)+", server ")
@@ -162,37 +163,37 @@ func TestServerIsToldByCommands(t *testing.T) {
 	require.Zero(t, code, stderr)
 	_ = running.Wait()
 	require.Equal(t, 5, running.ProcessState.ExitCode())
-	said, err := os.ReadFile(log)
+	printed, err := os.ReadFile(log)
 	require.NoError(t, err)
-	require.Equal(t, "ready\nasked\n", string(said))
+	require.Equal(t, "ready\nasked\n", string(printed))
 	for _, args := range [][]string{{"status"}, {"deadline", "1s"}, {"stop"}} {
 		args = append(args[:1], append([]string{"--socket", socket}, args[1:]...)...)
 		code, _, stderr = command(t, args...)
 		require.Equal(t, exitFailed, code, args)
-		require.Contains(t, stderr, "no guard is there")
+		require.Contains(t, stderr, "no guard is listening")
 	}
 }
 
-// Whoever has no time left to give means the end of the server, also of one that was never
-// declared writable.
-func TestNothingLeft(t *testing.T) {
+// TestZeroDeadline verifies that a deadline of zero stops the server, even if it was never declared
+// writable, and that an expired deadline starts no server.
+func TestZeroDeadline(t *testing.T) {
 	t.Parallel()
 	socket := socketPath(t)
-	running := background(t, "is started", "run", "--socket", socket, "--kill-after", "100ms", "--", "/bin/sleep", "1000")
+	running := background(t, "started PostgreSQL", "run", "--socket", socket, "--kill-after", "100ms", "--", "/bin/sleep", "1000")
 	code, _, stderr := command(t, "deadline", "--socket", socket, "0")
 	require.Zero(t, code, stderr)
 	_ = running.Wait()
 	require.Equal(t, 131, running.ProcessState.ExitCode(), "SIGQUIT")
 	code, _, stderr = command(t, "run", "--deadline", "-5s", "--", "/bin/sleep", "1000")
 	require.Equal(t, exitRefused, code)
-	require.Contains(t, stderr, "the deadline has passed")
+	require.Contains(t, stderr, "the deadline passed")
 }
 
-func TestRefusal(t *testing.T) {
+func TestRejectedRequest(t *testing.T) {
 	t.Parallel()
 	socket := socketPath(t)
 	background(t, "ready", "serve", "--socket", socket)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	client, err := guard.Dial(ctx, socket)
 	require.NoError(t, err)
@@ -232,36 +233,36 @@ func TestCommandLine(t *testing.T) {
 	require.Contains(t, stderr, "whole seconds")
 }
 
-// held is a guard whose deadline is moved on.
-type held struct {
+// runningGuard is a guard whose deadline the test extends.
+type runningGuard struct {
 	tb     testing.TB
 	ctx    context.Context
 	client *guard.Client
 	pid    int
 }
 
-func hold(tb testing.TB) *held {
+func startGuard(tb testing.TB) *runningGuard {
 	tb.Helper()
 	socket := socketPath(tb)
 	cmd := background(tb, "ready", "serve", "--socket", socket)
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	tb.Cleanup(cancel)
 	client, err := guard.Dial(ctx, socket)
 	require.NoError(tb, err)
 	tb.Cleanup(func() { _ = client.Close() })
-	_, err = client.Start(ctx, guard.Start{Argv: []string{"/bin/sleep", "1000"}, Env: os.Environ(), Deadline: &guard.Deadline{Left: guard.Duration(patience)}})
+	_, err = client.Start(ctx, guard.Start{Argv: []string{"/bin/sleep", "1000"}, Env: os.Environ(), Deadline: &guard.Deadline{Left: guard.Duration(waitTimeout)}})
 	require.NoError(tb, err)
-	return &held{tb: tb, ctx: ctx, client: client, pid: cmd.Process.Pid}
+	return &runningGuard{tb: tb, ctx: ctx, client: client, pid: cmd.Process.Pid}
 }
 
-func (h *held) move() {
+func (h *runningGuard) extend() {
 	at := guard.Now()
-	_, err := h.client.SetDeadline(h.ctx, guard.Deadline{Left: guard.Duration(patience), At: &at})
+	_, err := h.client.SetDeadline(h.ctx, guard.Deadline{Left: guard.Duration(waitTimeout), At: &at})
 	require.NoError(h.tb, err)
 }
 
-// memory is VmRSS in kB.
-func (h *held) memory() int {
+// memory returns VmRSS in kB.
+func (h *runningGuard) memory() int {
 	h.tb.Helper()
 	status, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(h.pid), "status"))
 	require.NoError(h.tb, err)
@@ -272,27 +273,27 @@ func (h *held) memory() int {
 			return kilobytes
 		}
 	}
-	require.Fail(h.tb, "the kernel does not say how much memory it takes")
+	require.Fail(h.tb, "VmRSS not found in the process status")
 	return 0
 }
 
 func TestMemory(t *testing.T) {
 	t.Parallel()
-	h := hold(t)
-	for range 2000 { // more than half an hour's
-		h.move()
+	h := startGuard(t)
+	for range 2000 { // more than half an hour of renewals
+		h.extend()
 	}
-	require.Less(t, h.memory(), mostMemory)
+	require.Less(t, h.memory(), maxMemory)
 	require.NoError(t, h.client.Stop(h.ctx, guard.StopImmediate))
 	<-h.client.Done()
 }
 
-// BenchmarkDeadline shows what moving a deadline takes, and the guard's memory
+// BenchmarkDeadline measures the cost of extending a deadline, and the guard's memory usage
 // afterwards.
 func BenchmarkDeadline(b *testing.B) {
-	h := hold(b)
+	h := startGuard(b)
 	for b.Loop() {
-		h.move()
+		h.extend()
 	}
 	b.ReportMetric(float64(h.memory()), "VmRSS-kB")
 	require.NoError(b, h.client.Stop(h.ctx, guard.StopImmediate))

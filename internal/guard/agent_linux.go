@@ -11,19 +11,19 @@ import (
 
 // agent is a connected agent.
 type agent struct {
-	conn   *net.UnixConn
-	asked  chan ask
-	closed chan struct{}
+	conn     *net.UnixConn
+	requests chan incoming
+	closed   chan struct{}
 }
 
 func newAgent(conn *net.UnixConn) *agent {
-	return &agent{conn: conn, asked: make(chan ask), closed: make(chan struct{})}
+	return &agent{conn: conn, requests: make(chan incoming), closed: make(chan struct{})}
 }
 
-// ask is what an agent has said: a request, or an error, which is the last.
-type ask struct {
+// incoming is the result of reading from an agent: a request, or an error that ends the stream.
+type incoming struct {
 	request Request
-	err     error // io.EOF: it has gone
+	err     error // io.EOF: the agent disconnected
 }
 
 // listen reads the agent's requests until the connection ends.
@@ -31,27 +31,26 @@ func (a *agent) listen() {
 	lines := bufio.NewScanner(a.conn)
 	lines.Buffer(make([]byte, 0, 1024), maxLine)
 	for {
-		said := ask{err: io.EOF}
+		in := incoming{err: io.EOF}
 		switch {
 		case lines.Scan():
-			said.request, said.err = decodeRequest(lines.Bytes())
+			in.request, in.err = decodeRequest(lines.Bytes())
 		case errors.Is(lines.Err(), bufio.ErrTooLong):
-			said.err = lines.Err()
+			in.err = lines.Err()
 		}
 		select {
-		case a.asked <- said:
+		case a.requests <- in:
 		case <-a.closed:
 			return
 		}
-		if said.err != nil {
+		if in.err != nil {
 			return
 		}
 	}
 }
 
-// send writes one line without ever waiting: the guard has more important things
-// to do than to wait for an agent that does not read. It reports whether the line
-// was taken.
+// send writes one line without blocking, so that an agent that does not read cannot stall the
+// guard. It reports whether the whole line was written.
 func (a *agent) send(m message) bool {
 	line, err := json.Marshal(m)
 	if err != nil {
@@ -72,7 +71,7 @@ func (a *agent) send(m message) bool {
 	return err == nil && n == len(line)
 }
 
-// close ends the connection, once.
+// close closes the connection. It must be called only once.
 func (a *agent) close() {
 	close(a.closed)
 	_ = a.conn.Close() // nothing is buffered

@@ -9,14 +9,14 @@ import (
 
 const timerAbsolute = 1 // TFD_TIMER_ABSTIME
 
-// alarm wakes the guard at an instant, by whichever of the two clocks gets there
-// first: also when the machine was suspended, or the wall clock set, meanwhile.
+// alarm wakes the guard when either of the two clocks reaches an instant, even if the host was
+// suspended or the wall clock was set in the meantime.
 type alarm struct {
 	fired chan struct{}
 	boot  *os.File
 	wall  *os.File
 	at    Instant
-	some  bool // it is set
+	armed bool // the alarm is set
 }
 
 func newAlarm() (*alarm, error) {
@@ -26,7 +26,7 @@ func newAlarm() (*alarm, error) {
 		return nil, err
 	}
 	if a.wall, err = a.openTimer(clockRealtime); err != nil {
-		_ = a.boot.Close() // nothing is in it
+		_ = a.boot.Close() // nothing to flush
 		return nil, err
 	}
 	return a, nil
@@ -35,10 +35,10 @@ func newAlarm() (*alarm, error) {
 func (a *alarm) openTimer(clock uintptr) (*os.File, error) {
 	fd, _, errno := syscall.Syscall(syscall.SYS_TIMERFD_CREATE, clock, syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
 	if errno != 0 {
-		return nil, fmt.Errorf("open a timer: %w", errno)
+		return nil, fmt.Errorf("create timer: %w", errno)
 	}
 	file := os.NewFile(fd, "timer")
-	go func() { // its owner is the file: it ends when that is closed
+	go func() { // exits when the file is closed
 		var count [8]byte
 		for {
 			if _, err := file.Read(count[:]); err != nil {
@@ -46,23 +46,23 @@ func (a *alarm) openTimer(clock uintptr) (*os.File, error) {
 			}
 			select {
 			case a.fired <- struct{}{}:
-			default: // it is about to be seen
+			default: // a wakeup is already pending
 			}
 		}
 	}()
 	return file, nil
 }
 
-// set sets the alarm to an instant, or switches it off.
-func (a *alarm) set(at Instant, some bool) {
-	if some == a.some && (!some || at == a.at) {
+// set arms the alarm for an instant, or disarms it.
+func (a *alarm) set(at Instant, armed bool) {
+	if armed == a.armed && (!armed || at == a.at) {
 		return
 	}
-	a.at, a.some = at, some
-	if !some {
+	a.at, a.armed = at, armed
+	if !armed {
 		at = Instant{}
 	} else {
-		at = Instant{Boot: max(1, at.Boot), Wall: max(1, at.Wall)} // zero would switch it off
+		at = Instant{Boot: max(1, at.Boot), Wall: max(1, at.Wall)} // zero would disarm the timer
 	}
 	setTimer(a.boot, at.Boot)
 	setTimer(a.wall, at.Wall)
@@ -72,17 +72,17 @@ func setTimer(timer *os.File, at int64) {
 	spec := struct{ interval, value syscall.Timespec }{value: syscall.NsecToTimespec(at)}
 	conn, err := timer.SyscallConn()
 	if err != nil {
-		return // it is closed
+		return // the timer is closed
 	}
-	_ = conn.Control(func(fd uintptr) { // it fails for a closed file only
-		_, _, errno := syscall.Syscall6(syscall.SYS_TIMERFD_SETTIME, fd, timerAbsolute, uintptr(unsafe.Pointer(&spec)), 0, 0, 0) //nolint:gosec // the kernel reads the time there
+	_ = conn.Control(func(fd uintptr) { // fails only if the file is closed
+		_, _, errno := syscall.Syscall6(syscall.SYS_TIMERFD_SETTIME, fd, timerAbsolute, uintptr(unsafe.Pointer(&spec)), 0, 0, 0) //nolint:gosec // the kernel reads the time through this pointer
 		if errno != 0 {
-			panic("set a timer: " + errno.Error()) // without it the deadline would pass unseen
+			panic("could not set timer: " + errno.Error()) // without the timer, the guard would miss the deadline
 		}
 	})
 }
 
 func (a *alarm) close() {
-	_ = a.boot.Close() // nothing is in them
+	_ = a.boot.Close() // nothing to flush
 	_ = a.wall.Close()
 }

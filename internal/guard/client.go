@@ -15,74 +15,73 @@ import (
 	"time"
 )
 
-// ErrNoGuard says that no guard is at the socket.
-var ErrNoGuard = errors.New("no guard is there")
+// ErrNoGuard indicates that no guard is listening on the socket.
+var ErrNoGuard = errors.New("no guard is listening")
 
-// ErrLost says that the connection to the guard has ended: the guard has, or it
-// did not understand what it was told.
-var ErrLost = errors.New("the connection to the guard has ended")
+// ErrLost indicates that the connection to the guard was closed, because the guard exited or
+// received an invalid request.
+var ErrLost = errors.New("connection to the guard was lost")
 
-// Client is an agent's connection to a guard. Its methods may be called from any
-// goroutine.
+// Client is an agent's connection to a guard. It is safe for concurrent use.
 //
-// An error that is no *Error leaves the outcome of a request open: the guard may
-// have carried it out.
+// If a method returns an error other than *Error, the outcome of the request is unknown: the guard
+// may have executed it.
 type Client struct {
 	conn  *net.UnixConn
 	pid   int
 	hello Hello
 
-	writing chan struct{} // holds a token while a line is written
+	writing chan struct{} // semaphore, held while a line is written
 	events  chan Event
-	done    chan struct{} // closed when the connection has ended
+	done    chan struct{} // closed when the connection is closed
 
 	mu      sync.Mutex
 	last    uint64
 	waiting map[uint64]chan<- Response
 }
 
-// Dial connects to the guard at a socket. It refuses one that is neither this
-// user's nor root's: ErrDenied. ErrNoGuard if no guard is there, ErrBusy if
-// another agent is connected.
+// Dial connects to the guard listening on socket. It returns ErrDenied if the guard runs as neither
+// the current user nor root, ErrNoGuard if no guard is listening, and ErrBusy if another agent is
+// connected.
 func Dial(ctx context.Context, socket string) (*Client, error) {
-	conn, pid, err := reach(ctx, socket)
+	conn, pid, err := connect(ctx, socket)
 	if err != nil {
 		return nil, err
 	}
-	c, err := greet(ctx, conn, pid)
+	c, err := handshake(ctx, conn, pid)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("connect to the guard at %s: %w", socket, err), conn.Close())
 	}
 	return c, nil
 }
 
-// Holder is the process id of the guard at a socket, also of one that does not answer
-// because it is frozen. Its errors are those of Dial.
+// Holder returns the process ID of the guard listening on socket, even if the guard is frozen and
+// does not respond. It returns the same errors as Dial.
 func Holder(ctx context.Context, socket string) (pid int, err error) {
-	conn, pid, err := reach(ctx, socket)
+	conn, pid, err := connect(ctx, socket)
 	if err != nil {
 		return 0, err
 	}
 	return pid, conn.Close()
 }
 
-// reach connects, and checks who is there.
-func reach(ctx context.Context, socket string) (conn *net.UnixConn, pid int, err error) {
+// connect connects to socket and checks the peer's credentials.
+func connect(ctx context.Context, socket string) (conn *net.UnixConn, pid int, err error) {
 	var dialer net.Dialer
-	some, err := dialer.DialContext(ctx, "unix", socket)
+	dialed, err := dialer.DialContext(ctx, "unix", socket)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
 		return nil, 0, fmt.Errorf("connect to the guard at %s: %w", socket, ErrNoGuard)
 	}
 	if err != nil {
 		return nil, 0, fmt.Errorf("connect to the guard: %w", err)
 	}
-	conn, ok := some.(*net.UnixConn)
+	conn, ok := dialed.(*net.UnixConn)
 	if !ok {
-		return nil, 0, errors.Join(fmt.Errorf("connect to the guard: %s is not a unix socket", socket), some.Close())
+		return nil, 0, errors.Join(fmt.Errorf("connect to the guard: %s is not a Unix socket", socket), dialed.Close())
 	}
 	uid, pid, err := peerOf(conn)
 	if err == nil && uid != os.Geteuid() && uid != 0 {
-		err = because(ErrDenied, fmt.Sprintf("the guard there runs as user %d and this process as %d: look who has opened the socket", uid, os.Geteuid()))
+		err = newError(ErrDenied, fmt.Sprintf("the guard runs as user %d but this process runs as user %d; check which process opened the socket", uid, os.Geteuid()))
 	}
 	if err != nil {
 		return nil, 0, errors.Join(fmt.Errorf("connect to the guard at %s: %w", socket, err), conn.Close())
@@ -90,9 +89,9 @@ func reach(ctx context.Context, socket string) (conn *net.UnixConn, pid int, err
 	return conn, pid, nil
 }
 
-// greet hears the guard's first line.
-func greet(ctx context.Context, unix *net.UnixConn, pid int) (*Client, error) {
-	stop := context.AfterFunc(ctx, func() { _ = unix.SetDeadline(time.Unix(1, 0)) }) // long ago
+// handshake reads the guard's first message.
+func handshake(ctx context.Context, unix *net.UnixConn, pid int) (*Client, error) {
+	stop := context.AfterFunc(ctx, func() { _ = unix.SetDeadline(time.Unix(1, 0)) }) // a time in the past
 	lines := newScanner(unix)
 	first, err := readMessage(lines)
 	if !stop() {
@@ -104,20 +103,20 @@ func greet(ctx context.Context, unix *net.UnixConn, pid int) (*Client, error) {
 	case first.Error != nil:
 		return nil, first.Error
 	case first.Hello == nil:
-		return nil, errors.New("what is there does not greet as a guard does")
+		return nil, errors.New("peer did not send a guard hello message")
 	case first.Hello.Version != Version:
-		return nil, fmt.Errorf("the guard speaks version %d of the protocol and this agent version %d: restart the server under a guard of this version", first.Hello.Version, Version)
+		return nil, fmt.Errorf("the guard uses protocol version %d but this agent uses version %d; restart the server under a guard of the same version", first.Hello.Version, Version)
 	}
 	c := &Client{
 		conn:    unix,
 		pid:     pid,
 		hello:   *first.Hello,
 		writing: make(chan struct{}, 1),
-		events:  make(chan Event, 8), // more than a guard has to tell
+		events:  make(chan Event, 8), // more than the number of events a guard can send
 		done:    make(chan struct{}),
 		waiting: make(map[uint64]chan<- Response),
 	}
-	go c.read(lines) // its owner is the connection: Close ends it
+	go c.read(lines) // exits when the connection is closed
 	return c, nil
 }
 
@@ -136,25 +135,25 @@ func readMessage(lines *bufio.Scanner) (message, error) {
 		return m, ErrLost
 	}
 	if err := json.Unmarshal(lines.Bytes(), &m); err != nil {
-		return m, fmt.Errorf("the guard says what is no message: %w", err)
+		return m, fmt.Errorf("invalid message from the guard: %w", err)
 	}
 	return m, nil
 }
 
-// read hears the guard until the connection ends.
+// read dispatches the guard's messages until the connection is closed.
 func (c *Client) read(lines *bufio.Scanner) {
 	defer close(c.events)
-	defer close(c.done) // first: a client that hears no more events goes by it
+	defer close(c.done) // closed before events: callers check it when the events channel closes
 	for {
 		m, err := readMessage(lines)
 		if err != nil {
-			_ = c.conn.Close() // what follows would be no better
+			_ = c.conn.Close() // the stream cannot be resynchronized
 			return
 		}
 		if m.Event != nil {
 			select {
 			case c.events <- *m.Event:
-			default: // no client listens, and the guard says more than the buffer takes
+			default: // the buffer is full and the caller is not reading events
 			}
 			continue
 		}
@@ -168,21 +167,22 @@ func (c *Client) read(lines *bufio.Scanner) {
 	}
 }
 
-// Pid is the guard's process id, as the kernel has it.
+// Pid returns the guard's process ID, as reported by the kernel.
 func (c *Client) Pid() int { return c.pid }
 
-// Hello is what the guard said first.
+// Hello returns the guard's first message.
 func (c *Client) Hello() Hello { return c.hello }
 
-// Events are what happens, from the connection on. The channel is closed when the
-// connection has ended, after Done.
+// Events returns the events that have occurred since the client connected. The channel is closed
+// when the connection is closed, after Done.
 func (c *Client) Events() <-chan Event { return c.events }
 
-// Done is closed when the connection has ended. It does when the guard does.
+// Done returns a channel that is closed when the connection is closed, which includes when the
+// guard exits.
 func (c *Client) Done() <-chan struct{} { return c.done }
 
-// Close ends the connection. Guard, server and deadline stay; a guard without a
-// server ends.
+// Close closes the connection. The guard, the server and the deadline are unaffected, except that a
+// guard without a server exits.
 func (c *Client) Close() error {
 	err := c.conn.Close()
 	<-c.done
@@ -192,43 +192,42 @@ func (c *Client) Close() error {
 	return err
 }
 
-// Start starts the server and returns its process id.
+// Start starts the server and returns its process ID.
 func (c *Client) Start(ctx context.Context, start Start) (pid int, err error) {
 	status, err := c.call(ctx, Request{Start: &start})
 	if err != nil {
-		return 0, fmt.Errorf("start the server under its guard: %w", err)
+		return 0, fmt.Errorf("start server under guard: %w", err)
 	}
 	return status.Pid, nil
 }
 
-// SetDeadline declares the server writable until a deadline, or moves that. See
-// Deadline.
+// SetDeadline declares the server writable until a deadline, or changes the deadline. See Deadline.
 func (c *Client) SetDeadline(ctx context.Context, deadline Deadline) (Status, error) {
 	status, err := c.call(ctx, Request{Deadline: &deadline})
 	if err != nil {
-		return status, fmt.Errorf("tell the guard the deadline: %w", err)
+		return status, fmt.Errorf("set guard deadline: %w", err)
 	}
 	return status, nil
 }
 
-// Stop begins to stop the server: EventGone tells the end.
+// Stop initiates a shutdown of the server. EventGone reports its completion.
 func (c *Client) Stop(ctx context.Context, mode StopMode) error {
 	if _, err := c.call(ctx, Request{Stop: &Stop{Mode: mode}}); err != nil {
-		return fmt.Errorf("have the guard stop the server: %w", err)
+		return fmt.Errorf("stop server through guard: %w", err)
 	}
 	return nil
 }
 
-// Status asks how guard and server are.
+// Status returns the status of the guard and its server.
 func (c *Client) Status(ctx context.Context) (Status, error) {
 	status, err := c.call(ctx, Request{Status: &struct{}{}})
 	if err != nil {
-		return status, fmt.Errorf("ask the guard for its status: %w", err)
+		return status, fmt.Errorf("get guard status: %w", err)
 	}
 	return status, nil
 }
 
-// call sends a request and waits for its answer.
+// call sends a request and waits for the response.
 func (c *Client) call(ctx context.Context, request Request) (Status, error) {
 	answer := make(chan Response, 1)
 	c.mu.Lock()
@@ -249,10 +248,10 @@ func (c *Client) call(ctx context.Context, request Request) (Status, error) {
 		return response.result()
 	case <-c.done:
 	case <-ctx.Done():
-		return Status{}, fmt.Errorf("wait for its answer: %w", context.Cause(ctx))
+		return Status{}, fmt.Errorf("wait for response: %w", context.Cause(ctx))
 	}
 	select {
-	case response := <-answer: // its last words
+	case response := <-answer: // sent just before the connection closed
 		return response.result()
 	default:
 		return Status{}, ErrLost
@@ -264,13 +263,13 @@ func (r Response) result() (Status, error) {
 	case r.Error != nil:
 		return Status{}, r.Error
 	case r.Status == nil:
-		return Status{}, errors.New("its answer has neither a status nor an error")
+		return Status{}, errors.New("response contains neither a status nor an error")
 	}
 	return *r.Status, nil
 }
 
-// write sends one line. A guard that does not read (it is frozen, and the buffer
-// full) holds it up until ctx ends; the connection is of no use then.
+// write sends one line. If the guard is frozen and the socket buffer is full, write blocks until
+// ctx is done, and the connection is then unusable.
 func (c *Client) write(ctx context.Context, request Request) error {
 	line, err := json.Marshal(request)
 	if err != nil {
@@ -278,23 +277,23 @@ func (c *Client) write(ctx context.Context, request Request) error {
 	}
 	line = append(line, '\n')
 	if len(line) > maxLine {
-		return fmt.Errorf("a request of %d bytes is longer than a line may be", len(line))
+		return fmt.Errorf("request of %d bytes exceeds the maximum line length", len(line))
 	}
 	select {
 	case c.writing <- struct{}{}:
 	case <-c.done:
 		return ErrLost
 	case <-ctx.Done():
-		return fmt.Errorf("wait until it reads: %w", context.Cause(ctx))
+		return fmt.Errorf("wait for the guard to read: %w", context.Cause(ctx))
 	}
 	defer func() { <-c.writing }()
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	stop := context.AfterFunc(ctx, func() { _ = c.conn.Close() }) // half a line must not be followed by another
+	stop := context.AfterFunc(ctx, func() { _ = c.conn.Close() }) // a partial line must not be followed by another line
 	_, err = c.conn.Write(line)
 	if !stop() && err != nil {
-		return fmt.Errorf("wait until it reads: %w", context.Cause(ctx))
+		return fmt.Errorf("wait for the guard to read: %w", context.Cause(ctx))
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrLost, err)

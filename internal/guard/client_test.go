@@ -8,19 +8,20 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Who hears no more events asks at once whether there is a guard: the connection must not
-// seem to be there still. It did in one of some 100,000 rounds, and more often
-// under the race detector.
-func TestConnectionHasEndedWhenItsEventsHave(t *testing.T) {
+// TestDoneClosesBeforeEvents verifies that Done is closed by the time the events channel is. A
+// caller that sees the events channel close immediately checks whether it is still connected. With
+// the opposite order, the check failed about once in 100,000 rounds, and more often under the race
+// detector.
+func TestDoneClosesBeforeEvents(t *testing.T) {
 	t.Parallel()
 	for range 20_000 {
 		c := &Client{conn: &net.UnixConn{}, events: make(chan Event), done: make(chan struct{})}
 		go c.read(newScanner(strings.NewReader("")))
-		<-c.Events() // there is none
+		<-c.Events() // no events are sent
 		select {
 		case <-c.Done():
 		default:
-			require.Fail(t, "events have ended, and the connection has not")
+			require.Fail(t, "events channel was closed before Done")
 		}
 	}
 }

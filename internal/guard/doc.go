@@ -1,48 +1,45 @@
-// Package guard stops the server at the end of its write lease when the agent
-// cannot: its Run is the program pghad-guard, the parent of one PostgreSQL
-// server, which stops the server when its deadline passes, whatever has become
-// of the agent that was to move the deadline on. Client is the agent's side.
+// Package guard stops the server when its write lease expires and the agent cannot. Run implements
+// pghad-guard, the parent process of one PostgreSQL server. It stops the server when the deadline
+// passes, regardless of the state of the agent that should have extended the deadline. Client is
+// the agent's side of the protocol.
 //
 // # Model
 //
-// One guard is the parent of one server, from its start until no process of it
-// is left; then the guard ends too. It is a subreaper, so every process that the
-// server has started and that has lost its parent becomes a child of the guard.
-// "No process is left" is therefore not a search but an answer of the kernel:
-// the guard has no child any more.
+// A guard is the parent of one server, from startup until all server processes have exited. The
+// guard then exits too. It is a subreaper, so every orphaned descendant of the server becomes its
+// child. The guard therefore does not need to search for remaining processes: they have all exited
+// when the kernel reports that the guard has no children.
 //
-// A server runs writable with a deadline, or it does not run writable: it is
-// declared writable, with the first deadline, before it becomes so, and a
-// standby has none. When the deadline passes, the postmaster gets SIGQUIT (an
-// immediate stop), and what is left of the server after Config.KillAfter gets
-// SIGKILL. A deadline that has passed is final.
+// A writable server always has a deadline. The first deadline declares the server writable, and is
+// set before the server accepts writes. A standby has no deadline. When the deadline passes, the
+// guard sends SIGQUIT to the postmaster (an immediate shutdown), and after Config.KillAfter sends
+// SIGKILL to any remaining processes. A deadline that has passed cannot be extended.
 //
 // # Time
 //
-// A deadline is an Instant: a reading of the clock that counts while the machine
-// is suspended (CLOCK_BOOTTIME), and one of the wall clock. It has passed when
-// either clock has reached it: what has elapsed is the larger of both. The agent
-// sends how much was left and when that was so, on both clocks, so a request
-// that was held up (an agent frozen between counting and sending) buys nothing.
-// Agent and guard must share both clocks: one machine, one time namespace.
+// A deadline is an Instant, which consists of a reading of CLOCK_BOOTTIME (which advances while the
+// host is suspended) and a reading of the wall clock. The deadline has passed when either clock
+// reaches it; that is, elapsed time is the larger of the two measurements. The agent sends the
+// remaining time together with the readings of both clocks at which it was computed. A delayed
+// request (for example, from an agent frozen between computing and sending) therefore gains no
+// extra time. The agent and the guard must share both clocks, so they must run on the same host and
+// in the same time namespace.
 //
-// # What outlives what
+// # Process lifetimes
 //
-// The agent may die, be frozen, be restarted: guard, server and deadline stay,
-// and the next agent finds them. One agent is served at a time. When the guard
-// dies, the kernel sends SIGQUIT to the postmaster, and the agent sees the end of
-// its connection. That signal is tied to the thread that has started the
-// postmaster, which is why Run wants to be called on a thread of its own.
+// If the agent crashes, freezes or restarts, the guard, the server and the deadline are unaffected,
+// and the next agent reconnects to them. The guard serves one agent at a time. If the guard dies,
+// the kernel sends SIGQUIT to the postmaster, and the agent's connection is closed. That signal is
+// tied to the thread that started the postmaster, so Run must be called on a dedicated thread.
 //
 // # Protocol
 //
-// Lines of JSON over a unix socket, at most 1 MiB each. The directory of the
-// socket belongs to the guard's user and is open to no other; so is the socket;
-// and the kernel says who connects: the guard's user, or root.
+// The protocol consists of JSON lines of at most 1 MiB each, over a Unix socket. The socket and its
+// directory are owned by the guard's user and are inaccessible to other users. The guard also
+// checks the peer's credentials with the kernel, and accepts only its own user and root.
 //
-// The guard begins: with a Hello that names Version, or with an error and the
-// end of the connection. The agent sends a Request and gets a Response of the
-// same id. In between come an Event each time that something happens. A line
-// that is no request, or has a field that this version does not know, is
-// answered by an error and the end of the connection.
+// The guard speaks first. It either sends a Hello that contains Version, or sends an error and
+// closes the connection. The agent sends a Request and receives a Response with the same ID. The
+// guard may send an Event at any time. If a line is not a valid request, or contains a field
+// unknown to this version, the guard sends an error and closes the connection.
 package guard

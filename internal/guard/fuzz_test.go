@@ -8,32 +8,32 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// FuzzMessage: whatever stands in for a guard says, the agent hears messages or the end
-// of the connection, and keeps no more of it than a line.
+// FuzzMessage verifies that, whatever the peer sends, the agent either decodes messages or sees the
+// connection end, and buffers at most one line.
 func FuzzMessage(f *testing.F) {
 	f.Add([]byte(`{"hello":{"version":1,"pid":7,"status":{"state":"running","writable":true,"left":"7s"}}}` + "\n" + `{"id":1,"status":{"state":"gone"}}` + "\n"))
 	f.Add([]byte(`{"event":{"kind":"exited","exit":"signal: killed"}}` + "\n"))
 	f.Add([]byte(`{"id":1,"error":{"code":"state","text":"x"}}` + "\n" + `{"id":1}`))
 	f.Add(bytes.Repeat([]byte("x"), maxLine+1))
-	f.Fuzz(func(t *testing.T, said []byte) {
+	f.Fuzz(func(t *testing.T, input []byte) {
 		here, there := net.Pipe()
-		defer here.Close() //nolint:errcheck // a pipe
+		defer here.Close() //nolint:errcheck // in-memory pipe
 		go func() {
-			_, _ = there.Write(said)
+			_, _ = there.Write(input)
 			_ = there.Close()
 		}()
 		lines := newScanner(here)
-		heard := 0
+		decoded := 0
 		for {
 			m, err := readMessage(lines)
 			if err != nil {
 				break
 			}
-			heard++
+			decoded++
 			if m.Status != nil || m.Error != nil {
 				_, _ = m.result()
 			}
 		}
-		require.LessOrEqual(t, heard, bytes.Count(said, []byte("\n"))+1)
+		require.LessOrEqual(t, decoded, bytes.Count(input, []byte("\n"))+1)
 	})
 }

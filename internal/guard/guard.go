@@ -6,51 +6,50 @@ import (
 	"time"
 )
 
-// Config says what a guard does. Zero fields mean the default that their comment
-// names.
+// Config configures a guard. Zero fields take the documented defaults.
 type Config struct {
-	// Socket is where agents connect, an absolute path. Its directory is made if it
-	// is missing; it must belong to the guard's user and be open to no other.
-	// Default: no agent can connect, the server is the one of Start.
+	// Socket is the absolute path on which the guard listens for agents. Its directory is created
+	// if missing, and must be owned by the guard's user and inaccessible to other users. Default:
+	// no socket; the guard runs the server given by Start.
 	Socket string
-	// Start is the server to start at once. Default: an agent starts it.
+	// Start is a server to start immediately. Default: an agent starts the server.
 	Start *Start
-	// KillAfter is how long an immediate stop waits before it sends SIGKILL, and
-	// how long what a postmaster leaves behind may live on. Default: 1 s.
+	// KillAfter is the delay between an immediate shutdown and SIGKILL. It also limits how long
+	// processes may outlive the postmaster. Default: 1 s.
 	KillAfter time.Duration
-	// Patience is how long a guard without a server waits for an agent before it
-	// ends. Default: 10 s.
-	Patience time.Duration
-	// Watchdog is the device that resets the machine when it is not written to.
+	// IdleTimeout is how long a guard without a server waits for an agent before it exits. Default:
+	// 10 s.
+	IdleTimeout time.Duration
+	// Watchdog configures a device that resets the host unless it is fed regularly.
 	Watchdog WatchdogConfig
-	// Ready, if set, is called once agents can connect.
+	// Ready, if set, is called once the guard accepts connections.
 	Ready func()
-	// Log takes the guard's messages, a line for each. Default: nowhere.
+	// Log receives the guard's messages, one per line. Default: messages are discarded.
 	Log io.Writer
 }
 
-// WatchdogConfig is the second layer, for a machine that is frozen as a whole. The
-// device is opened when the server is declared writable and closed, disarmed,
-// when no process of the server is left. In between it is written to only as long
-// as its timeout ends before deadline + Margin, however soon the machine freezes
-// afterwards; so a server that writes later than that is reset with its machine.
+// WatchdogConfig configures the second layer of protection, for a host that freezes entirely. The
+// device is opened when the server is declared writable, and is disarmed and closed when all server
+// processes have exited. In between, it is fed only while its timeout would expire before deadline
+// + Margin, even if the host froze immediately afterwards. A server that is still running after
+// that time is reset together with its host.
 type WatchdogConfig struct {
-	// Device is the path, for example /dev/watchdog. Its driver must honour the
-	// magic close (nowayout off). Default: none.
+	// Device is the path of the device, for example /dev/watchdog. Its driver must support magic
+	// close (nowayout off). Default: none.
 	Device string
-	// Timeout is after how long the device resets the machine, in whole seconds. A
-	// deadline that is so close that the device could not be fed even once is
-	// refused, so it must be well below the shortest one. Default: 5 s.
+	// Timeout is the time after which the device resets the host, in whole seconds. It must be well
+	// below the shortest deadline, because a deadline too close to feed the device even once is
+	// rejected. Default: 5 s.
 	Timeout time.Duration
-	// Margin is how long after the deadline the machine is reset at the latest: the
-	// time in which the guard itself stops the server. Default: KillAfter + 1 s.
+	// Margin is the maximum time between the deadline and the reset of the host. The guard uses
+	// this time to stop the server itself. Default: KillAfter + 1 s.
 	Margin time.Duration
 }
 
 func (cfg *Config) defaults() {
 	for field, value := range map[*time.Duration]time.Duration{
 		&cfg.KillAfter:        time.Second,
-		&cfg.Patience:         10 * time.Second,
+		&cfg.IdleTimeout:      10 * time.Second,
 		&cfg.Watchdog.Timeout: 5 * time.Second,
 	} {
 		if *field <= 0 {
@@ -67,10 +66,10 @@ func (cfg *Config) defaults() {
 
 func (cfg *Config) check() error {
 	if cfg.Socket == "" && cfg.Start == nil {
-		return errors.New("there is neither a server to start nor a socket on which to be told: give one of them")
+		return errors.New("either a server to start or a socket is required")
 	}
 	if cfg.Watchdog.Timeout%time.Second != 0 {
-		return errors.New("the timeout of a watchdog device is in whole seconds")
+		return errors.New("the watchdog timeout must be in whole seconds")
 	}
 	return nil
 }

@@ -14,46 +14,45 @@ import (
 	"github.com/pghad/pghad/internal/journal"
 )
 
-// journalLines is how many messages are kept that are not read: the disk that holds the log
-// may be what has failed.
+// journalLines is the number of log messages buffered while the log is blocked. The disk that holds
+// the log may be the component that failed.
 const journalLines = 64
 
-// killPause is the pause between two rounds of SIGKILL.
+// killPause is the interval between rounds of SIGKILL.
 const killPause = 50 * time.Millisecond
 
-// Guard is one guard at work. Everything in it belongs to the goroutine of Run;
-// the others only send to its channels.
+// Guard is a running guard. Its fields are owned by the goroutine that calls Run. Other goroutines
+// only send to its channels.
 type Guard struct {
 	cfg      Config
-	socket   *socket // nil without one
-	agent    *agent  // nil while none is connected
+	socket   *socket // nil if not configured
+	agent    *agent  // nil if no agent is connected
 	server   server
-	watchdog *watchdog // nil while it is not armed
+	watchdog *watchdog // nil if not armed
 	alarm    *alarm
 
-	writable bool
-	deadline Instant // if writable
-	passed   bool    // the deadline has, which is final
-	stopping bool
-	killAt   Instant // if dying: when what is left gets SIGKILL, again and again
-	dying    bool
-	killed   int     // processes in the last round
-	lonely   Instant // when a guard without server and agent ends
+	writable      bool
+	deadline      Instant // valid if writable
+	passed        bool    // the deadline has passed; never reset
+	stopping      bool
+	killAt        Instant // valid if dying: time of the next round of SIGKILL
+	killScheduled bool
+	killed        int     // number of processes in the last round
+	idleDeadline  Instant // when to exit if there is no server and no agent
 
 	children chan os.Signal // SIGCHLD
-	signals  chan os.Signal // the others
-	quit     chan struct{}  // closed at the end
+	signals  chan os.Signal // all other signals
+	quit     chan struct{}  // closed when Run returns
 	log      *journal.Writer
 }
 
-// Run guards one server until no process of it is left, and returns the exit
-// code of its postmaster: 128 and the number of the signal, if it has died by
-// one. Without a server, because its agent has gone before it has started one,
-// the code is zero.
+// Run guards one server until all its processes have exited. It returns the exit code of the
+// postmaster, or 128 plus the signal number if a signal killed it. If the agent disconnects before
+// starting a server, the code is zero.
 //
-// The calling goroutine must be locked to its thread (runtime.LockOSThread), and
-// the process must do nothing else: Run is the parent of all that its server
-// leaves behind, so it takes every child of this process for one of the server's.
+// The calling goroutine must be locked to its thread (runtime.LockOSThread), and the process must
+// do nothing else. Run adopts the server's orphans, so it treats every child of this process as a
+// server process.
 func Run(cfg Config) (code int, err error) {
 	cfg.defaults()
 	if err := cfg.check(); err != nil {
@@ -66,14 +65,14 @@ func Run(cfg Config) (code int, err error) {
 	defer close(g.quit)
 	g.log = journal.New(cfg.Log, journalLines, func(lost int) string { return logLine(strconv.Itoa(lost) + " messages were lost") })
 	defer g.log.Close()
-	if err := stayInMemory(); err != nil {
-		g.say("it may be swapped out: " + err.Error())
+	if err := lockMemory(); err != nil {
+		g.logMessage("could not lock memory, the guard may be swapped out: " + err.Error())
 	}
 	if g.alarm, err = newAlarm(); err != nil {
 		return 0, err
 	}
 	defer g.alarm.close()
-	// SIGPIPE is taken so that a message to a closed pipe does not end the guard.
+	// Handle SIGPIPE so that logging to a closed pipe does not terminate the guard.
 	signal.Notify(g.signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGHUP, syscall.SIGPIPE)
 	signal.Notify(g.children, syscall.SIGCHLD)
 	defer signal.Stop(g.signals)
@@ -92,37 +91,36 @@ func Run(cfg Config) (code int, err error) {
 	if cfg.Ready != nil {
 		cfg.Ready()
 	}
-	g.lonely = Now().Add(cfg.Patience)
+	g.idleDeadline = Now().Add(cfg.IdleTimeout)
 	g.loop()
 	g.end()
 	return g.server.code, nil
 }
 
-// loop waits for one thing after the other. What the time asks for comes first,
-// whatever has woken the guard: a request that has waited while the guard was
-// frozen must not move a deadline that has passed.
+// loop is the event loop. Timers are always checked first, whatever woke the guard, so that a
+// request queued while the guard was frozen cannot extend a deadline that has passed.
 func (g *Guard) loop() {
 	for {
 		now := Now()
-		g.look(now)
+		g.checkTimers(now)
 		if g.ended(now) {
 			return
 		}
 		act := g.await()
-		g.look(Now())
+		g.checkTimers(Now())
 		act()
 	}
 }
 
-// await blocks until there is something to do.
+// await blocks until an event arrives, and returns its handler.
 func (g *Guard) await() (act func()) {
 	var connected <-chan *net.UnixConn
 	if g.socket != nil {
 		connected = g.socket.connected
 	}
-	var asked <-chan ask
+	var requests <-chan incoming
 	if g.agent != nil {
-		asked = g.agent.asked
+		requests = g.agent.requests
 	}
 	select {
 	case <-g.alarm.fired:
@@ -130,26 +128,26 @@ func (g *Guard) await() (act func()) {
 	case <-g.children:
 		return g.reap
 	case s := <-g.signals:
-		return func() { g.signalled(s) }
+		return func() { g.forwardSignal(s) }
 	case conn := <-connected:
-		return func() { g.meet(conn) }
-	case a := <-asked:
+		return func() { g.accept(conn) }
+	case a := <-requests:
 		from := g.agent
 		return func() {
-			if g.agent == from { // it may have been cut off since
+			if g.agent == from { // the agent may have been disconnected in the meantime
 				g.answer(a)
 			}
 		}
 	}
 }
 
-// ended reports whether there is nothing left to guard.
+// ended reports whether the guard should exit.
 func (g *Guard) ended(now Instant) bool {
 	switch g.state() {
 	case StateGone:
 		return true
 	case StateIdle:
-		return g.stopping || g.agent == nil && g.lonely.Reached(now)
+		return g.stopping || g.agent == nil && g.idleDeadline.Reached(now)
 	case StateRunning, StateStopping:
 	}
 	return false
@@ -175,47 +173,47 @@ func (g *Guard) status(now Instant) *Status {
 	return status
 }
 
-// look does what the time asks for, and sets the alarm for the next time.
-func (g *Guard) look(now Instant) {
+// checkTimers performs the actions that are due and sets the alarm for the next one.
+func (g *Guard) checkTimers(now Instant) {
 	if g.writable && !g.passed && g.server.pid != 0 && g.deadline.Reached(now) {
-		g.pass(now)
+		g.expire(now)
 	}
-	if g.dying && g.killAt.Reached(now) {
+	if g.killScheduled && g.killAt.Reached(now) {
 		g.kill()
 		g.killAt = now.Add(killPause)
 	}
-	next, some := g.lonely, g.state() == StateIdle && g.agent == nil
+	next, armed := g.idleDeadline, g.state() == StateIdle && g.agent == nil
 	consider := func(at Instant) {
-		if !some {
-			next, some = at, true
+		if !armed {
+			next, armed = at, true
 		}
 		next = next.earlier(at)
 	}
 	if g.writable && !g.passed {
 		consider(g.deadline)
 	}
-	if g.dying {
+	if g.killScheduled {
 		consider(g.killAt)
 	}
 	if g.watchdog != nil {
 		consider(g.watchdog.feed(now, g.deadline))
 	}
-	g.alarm.set(next, some)
+	g.alarm.set(next, armed)
 }
 
-// pass is what happens at the deadline.
-func (g *Guard) pass(now Instant) {
+// expire handles the passing of the deadline.
+func (g *Guard) expire(now Instant) {
 	g.passed = true
 	g.stop(StopImmediate, now)
-	g.say("the deadline has passed: PostgreSQL is stopped at once")
+	g.logMessage("deadline expired, stopping PostgreSQL immediately")
 	if g.server.exit != "" {
-		g.killAt = now // no process is left that could tell the others
+		g.killAt = now // the postmaster has exited and cannot signal its children
 	}
-	g.tell(Event{Kind: EventPassed})
+	g.notify(Event{Kind: EventPassed})
 }
 
-// stop signals the postmaster. An immediate stop ends by itself, a fast one may
-// be followed by an immediate one.
+// stop signals the postmaster. An immediate shutdown always completes, because SIGKILL follows. A
+// fast shutdown may be escalated to an immediate one.
 func (g *Guard) stop(mode StopMode, now Instant) {
 	g.stopping = true
 	if mode == StopFast {
@@ -223,86 +221,86 @@ func (g *Guard) stop(mode StopMode, now Instant) {
 		return
 	}
 	g.server.signal(syscall.SIGQUIT)
-	g.die(now)
+	g.scheduleKill(now)
 }
 
-// die gives what is left of the server KillAfter to end by itself.
-func (g *Guard) die(now Instant) {
-	if !g.dying {
-		g.dying, g.killAt = true, now.Add(g.cfg.KillAfter)
+// scheduleKill gives the remaining server processes KillAfter to exit.
+func (g *Guard) scheduleKill(now Instant) {
+	if !g.killScheduled {
+		g.killScheduled, g.killAt = true, now.Add(g.cfg.KillAfter)
 	}
 }
 
-// kill kills what is left: the postmaster first, which can then start nothing
-// more, and with it its children, for it may hang in the kernel, on a dead disk, and
-// have told them nothing. What they have started becomes the guard's as they die, and
-// is found in the next round.
+// kill sends SIGKILL to the remaining processes. The postmaster is first, so that it cannot start
+// more. Its children are killed in the same round, because the postmaster may be blocked in the
+// kernel on a failed disk without having signaled them. Their own children are adopted by the guard
+// and killed in the next round.
 func (g *Guard) kill() {
 	g.server.signal(syscall.SIGKILL)
 	left := g.server.descendants()
 	if len(left) != g.killed {
 		g.killed = len(left)
-		g.say("processes are killed: " + strconv.Itoa(len(left)))
+		g.logMessage("killing remaining processes: " + strconv.Itoa(len(left)))
 	}
 	for _, pid := range left {
-		// Its number is not used anew before it is reaped: by this process, or by one that
-		// has just been killed and reaps no process any more.
+		// The PID cannot be reused until the process is reaped. Its parent is either this process,
+		// or one that was just killed and can no longer reap it.
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
 }
 
-// reap buries the dead, and sees whether the server is among them and whether
-// anybody is left.
+// reap reaps exited children, and checks whether the postmaster was among them and whether any
+// process remains.
 func (g *Guard) reap() {
 	was := g.server
 	g.server.reap()
 	if g.server.exit != "" && was.exit == "" {
-		g.say("PostgreSQL has ended: " + g.server.exit)
-		g.tell(Event{Kind: EventExited, Exit: g.server.exit})
-		g.die(Now())
+		g.logMessage("PostgreSQL exited: " + g.server.exit)
+		g.notify(Event{Kind: EventExited, Exit: g.server.exit})
+		g.scheduleKill(Now())
 	}
 	if g.server.gone {
-		g.say("no process of PostgreSQL is left")
+		g.logMessage("all PostgreSQL processes have exited")
 	}
 }
 
-// signalled passes signals on to the server, as their senders mean them.
-func (g *Guard) signalled(s os.Signal) {
+// forwardSignal translates a signal sent to the guard into the corresponding action on the server.
+func (g *Guard) forwardSignal(s os.Signal) {
 	switch s {
 	case syscall.SIGHUP:
 		g.server.signal(syscall.SIGHUP)
 	case syscall.SIGTERM, syscall.SIGINT:
-		g.say("PostgreSQL is stopped: " + s.String())
+		g.logMessage("stopping PostgreSQL: " + s.String())
 		g.stop(StopFast, Now())
 	case syscall.SIGQUIT:
-		g.say("PostgreSQL is stopped at once: " + s.String())
+		g.logMessage("stopping PostgreSQL immediately: " + s.String())
 		g.stop(StopImmediate, Now())
 	}
 }
 
-// meet takes in an agent, if it may ask and is the only one.
-func (g *Guard) meet(conn *net.UnixConn) {
+// accept admits an agent if it is authorized and no other agent is connected.
+func (g *Guard) accept(conn *net.UnixConn) {
 	newcomer := newAgent(conn)
 	uid, err := peerUID(conn)
 	switch {
 	case err != nil || uid != os.Geteuid() && uid != 0:
-		g.say("a connection of user " + strconv.Itoa(uid) + " is refused")
-		newcomer.send(message{Response: Response{Error: because(ErrDenied, "this guard serves user "+strconv.Itoa(os.Geteuid())+" and root only")}})
+		g.logMessage("connection from user " + strconv.Itoa(uid) + " rejected")
+		newcomer.send(message{Response: Response{Error: newError(ErrDenied, "this guard accepts only user "+strconv.Itoa(os.Geteuid())+" and root")}})
 		newcomer.close()
 		return
 	case g.agent != nil:
-		newcomer.send(message{Response: Response{Error: because(ErrBusy, "another agent is connected to this guard")}})
+		newcomer.send(message{Response: Response{Error: newError(ErrBusy, "another agent is connected to this guard")}})
 		newcomer.close()
 		return
 	}
 	g.agent = newcomer
 	g.send(message{Hello: &Hello{Version: Version, Pid: os.Getpid(), Status: *g.status(Now())}})
-	go newcomer.listen() // its owner is the connection: it ends with it
+	go newcomer.listen() // exits when the connection is closed
 }
 
-// part ends the connection of the agent. Guard, server and deadline stay, but a
-// guard without a server has nothing to wait for.
-func (g *Guard) part() {
+// disconnect closes the agent's connection. The guard, the server and the deadline are unaffected,
+// except that a guard without a server exits.
+func (g *Guard) disconnect() {
 	g.agent.close()
 	g.agent = nil
 	if g.state() == StateIdle {
@@ -310,32 +308,32 @@ func (g *Guard) part() {
 	}
 }
 
-// answer answers one thing that the agent has said.
-func (g *Guard) answer(a ask) {
+// answer handles one request or read error from the agent.
+func (g *Guard) answer(a incoming) {
 	switch {
 	case errors.Is(a.err, io.EOF):
-		g.part()
+		g.disconnect()
 		return
 	case a.err != nil:
-		g.say("the agent is cut off: " + a.err.Error())
-		g.send(message{Response: Response{ID: a.request.ID, Error: because(ErrRequest, a.err.Error())}})
+		g.logMessage("disconnecting agent: " + a.err.Error())
+		g.send(message{Response: Response{ID: a.request.ID, Error: newError(ErrRequest, a.err.Error())}})
 		if g.agent != nil {
-			g.part()
+			g.disconnect()
 		}
 		return
 	}
 	now := Now()
 	response := Response{ID: a.request.ID}
-	if refused := g.obey(a.request, now); refused != nil {
+	if refused := g.execute(a.request, now); refused != nil {
 		response.Error = refused
 	} else {
-		g.look(now) // a deadline may have been revoked
+		g.checkTimers(now) // the request may have revoked the deadline
 		response.Status = g.status(now)
 	}
 	g.send(message{Response: response})
 }
 
-func (g *Guard) obey(r Request, now Instant) *Error {
+func (g *Guard) execute(r Request, now Instant) *Error {
 	switch {
 	case r.Start != nil:
 		return g.start(*r.Start, now)
@@ -343,18 +341,18 @@ func (g *Guard) obey(r Request, now Instant) *Error {
 		return g.declare(*r.Deadline, now)
 	case r.Stop != nil:
 		if g.state() == StateIdle {
-			return because(ErrState, "there is no server to stop")
+			return newError(ErrState, "no server to stop")
 		}
-		g.say("PostgreSQL is stopped: " + string(r.Stop.Mode))
+		g.logMessage("stopping PostgreSQL: " + string(r.Stop.Mode))
 		g.stop(r.Stop.Mode, now)
 	}
 	return nil
 }
 
-// start starts the server, declared writable before if it is to be.
+// start starts the server. If s has a deadline, it first declares the server writable.
 func (g *Guard) start(s Start, now Instant) *Error {
 	if g.server.pid != 0 || g.stopping {
-		return because(ErrState, "this guard has its server already, "+strconv.Itoa(g.server.pid)+": start another guard")
+		return newError(ErrState, "this guard already has a server (PID "+strconv.Itoa(g.server.pid)+"); start another guard")
 	}
 	if s.Deadline != nil {
 		if refused := g.arm(s.Deadline.until(now), now); refused != nil {
@@ -364,20 +362,20 @@ func (g *Guard) start(s Start, now Instant) *Error {
 	pid, err := spawn(s)
 	if err != nil {
 		g.disarm()
-		return because(ErrStart, err.Error())
+		return newError(ErrStart, err.Error())
 	}
 	g.server.pid = pid
-	g.say("PostgreSQL is started: " + strconv.Itoa(pid))
+	g.logMessage("started PostgreSQL: PID " + strconv.Itoa(pid))
 	return nil
 }
 
-// declare declares the server writable, or moves its deadline.
+// declare declares the server writable or changes its deadline.
 func (g *Guard) declare(d Deadline, now Instant) *Error {
 	switch {
 	case g.server.pid == 0 || g.server.exit != "":
-		return because(ErrState, "there is no server to be writable")
+		return newError(ErrState, "no running server to declare writable")
 	case g.passed:
-		return because(ErrPassed, "the deadline has passed, and the server is being stopped")
+		return newError(ErrPassed, "the deadline has passed and the server is being stopped")
 	case d.Left <= 0:
 		if g.writable {
 			g.deadline = now
@@ -387,19 +385,19 @@ func (g *Guard) declare(d Deadline, now Instant) *Error {
 	return g.arm(d.until(now), now)
 }
 
-// arm makes the server writable until a deadline.
+// arm marks the server writable until deadline, and arms the watchdog if one is configured.
 func (g *Guard) arm(deadline, now Instant) *Error {
 	if !g.writable {
 		if deadline.Reached(now) {
-			return because(ErrPassed, "the deadline has passed before the server was declared writable")
+			return newError(ErrPassed, "the deadline passed before the server was declared writable")
 		}
 		if g.cfg.Watchdog.Device != "" {
 			w, err := openWatchdog(g.cfg.Watchdog, deadline.Left(now))
 			if err != nil {
-				return because(ErrWatchdog, err.Error())
+				return newError(ErrWatchdog, err.Error())
 			}
 			g.watchdog = w
-			g.say("the watchdog is armed")
+			g.logMessage("watchdog armed")
 		}
 	}
 	g.writable, g.deadline = true, deadline
@@ -411,16 +409,16 @@ func (g *Guard) disarm() {
 	if g.watchdog != nil {
 		g.watchdog.close()
 		g.watchdog = nil
-		g.say("the watchdog is disarmed")
+		g.logMessage("watchdog disarmed")
 	}
 }
 
-// end leaves nothing behind. The socket goes before the connection: the agent may
-// start the next guard when that has ended.
+// end releases all resources. The socket is closed before the connection, because the agent may
+// start the next guard as soon as the connection closes.
 func (g *Guard) end() {
 	g.disarm()
 	if g.server.gone {
-		g.tell(Event{Kind: EventGone})
+		g.notify(Event{Kind: EventGone})
 	}
 	if g.socket != nil {
 		g.socket.close()
@@ -430,19 +428,20 @@ func (g *Guard) end() {
 	}
 }
 
-// tell reports an event.
-func (g *Guard) tell(e Event) { g.send(message{Event: &e}) }
+// notify sends an event to the agent.
+func (g *Guard) notify(e Event) { g.send(message{Event: &e}) }
 
-// send says something to the agent, if there is one that reads.
+// send sends a message to the agent, if one is connected. An agent that does not read is
+// disconnected.
 func (g *Guard) send(m message) {
 	if g.agent != nil && !g.agent.send(m) {
-		g.say("the agent is cut off: it does not read")
-		g.part()
+		g.logMessage("disconnecting agent: it is not reading responses")
+		g.disconnect()
 	}
 }
 
-// say writes a line to the log.
-func (g *Guard) say(text string) { _, _ = g.log.Write([]byte(logLine(text))) }
+// logMessage writes a line to the log.
+func (g *Guard) logMessage(text string) { _, _ = g.log.Write([]byte(logLine(text))) }
 
 func logLine(text string) string {
 	return fmt.Sprintf("%s pghad-guard[%d]: %s\n", time.Now().UTC().Format("2006-01-02T15:04:05.000Z"), os.Getpid(), text)

@@ -23,36 +23,35 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// patience bounds every wait of these tests; it is reached only by a failure.
-const patience = 60 * time.Second
+// waitTimeout bounds every wait in these tests. It expires only on failure.
+const waitTimeout = 60 * time.Second
 
-// soon is a deadline that a test waits for, later one before which it does
-// something that takes no time but on a busy machine, and never one that it does
-// not reach.
+// Deadlines used by the tests. A test waits for soon to pass. It completes a quick operation before
+// later, even on a busy host. It does not reach never.
 const (
 	soon  = guard.Duration(300 * time.Millisecond)
 	later = guard.Duration(2 * time.Second)
 	never = guard.Duration(time.Hour)
 )
 
-// noSleep keeps the race detector from holding up the end of a program.
+// noSleep prevents the race detector from delaying process exit.
 const noSleep = "GORACE=atexit_sleep_ms=0"
 
-// program is a running program of a test.
-type program struct {
+// child is a child process of a test.
+type child struct {
 	tb     testing.TB
 	cmd    *exec.Cmd
 	lines  *bufio.Scanner
-	log    string // its standard error
+	log    string // file that receives standard error
 	exited chan struct{}
-	err    error // how; to be read once exited is closed
+	err    error // result of Wait; valid once exited is closed
 }
 
-// startProgram starts the test binary in a role; uid below zero is this user.
-func startProgram(tb testing.TB, role string, o order, uid int) *program {
+// startProcess starts the test binary in a role. A negative uid means the current user.
+func startProcess(tb testing.TB, role string, o roleOptions, uid int) *child {
 	tb.Helper()
-	p := &program{tb: tb, cmd: exec.Command(executable(tb)), log: filepath.Join(tb.TempDir(), role+".log"), exited: make(chan struct{})}
-	p.cmd.Env = append(os.Environ(), noSleep, roleVariable+"="+role, orderVariable+"="+text(tb, o))
+	p := &child{tb: tb, cmd: exec.Command(executable(tb)), log: filepath.Join(tb.TempDir(), role+".log"), exited: make(chan struct{})}
+	p.cmd.Env = append(os.Environ(), noSleep, roleVariable+"="+role, optionsVariable+"="+text(tb, o))
 	p.cmd.Dir = "/"
 	stderr, err := os.Create(p.log)
 	require.NoError(tb, err)
@@ -77,13 +76,13 @@ func startProgram(tb testing.TB, role string, o order, uid int) *program {
 		require.NoError(tb, out.Close())
 		if tb.Failed() {
 			log, _ := os.ReadFile(p.log)
-			tb.Logf("%s said:\n%s", role, log)
+			tb.Logf("output of %s:\n%s", role, log)
 		}
 	})
 	return p
 }
 
-// executable is the test binary, where every user may run it.
+// executable returns a path to the test binary that every user can execute.
 func executable(tb testing.TB) string {
 	tb.Helper()
 	self, err := os.Executable()
@@ -91,7 +90,8 @@ func executable(tb testing.TB) string {
 	if os.Geteuid() != 0 {
 		return self
 	}
-	// Other users must get through; and a link stays on the file system on which go builds.
+	// Other users need access to the directory, and a hard link must be on the file system where go
+	// builds.
 	dir, err := os.MkdirTemp(os.Getenv("GOTMPDIR"), "guard") //nolint:usetesting // see above
 	require.NoError(tb, err)
 	tb.Cleanup(func() { require.NoError(tb, os.RemoveAll(dir)) })
@@ -101,15 +101,15 @@ func executable(tb testing.TB) string {
 	return copied
 }
 
-func text(tb testing.TB, o order) string {
+func text(tb testing.TB, o roleOptions) string {
 	tb.Helper()
-	data, err := json.Marshal(o) //nolint:musttag // a test's own way
+	data, err := json.Marshal(o) //nolint:musttag // internal to the test
 	require.NoError(tb, err)
 	return string(data)
 }
 
-// await reads the program's output up to a line.
-func (p *program) await(prefix string) {
+// await reads the process's output up to a line that starts with prefix.
+func (p *child) await(prefix string) {
 	p.tb.Helper()
 	for p.lines.Scan() {
 		if strings.HasPrefix(p.lines.Text(), prefix) {
@@ -117,33 +117,33 @@ func (p *program) await(prefix string) {
 		}
 		require.NotContains(p.tb, p.lines.Text(), "error:")
 	}
-	p.tb.Fatalf("the program has ended and not said %q: %v", prefix, p.lines.Err())
+	p.tb.Fatalf("process exited without printing %q: %v", prefix, p.lines.Err())
 }
 
-func (p *program) signal(s syscall.Signal) {
+func (p *child) signal(s syscall.Signal) {
 	p.tb.Helper()
 	require.NoError(p.tb, p.cmd.Process.Signal(s))
 }
 
-// freeze stops the program where it stands, and waits until it does.
-func (p *program) freeze() {
+// freeze sends SIGSTOP to the process and waits until it has stopped.
+func (p *child) freeze() {
 	p.tb.Helper()
 	p.signal(syscall.SIGSTOP)
-	require.Eventually(p.tb, func() bool { return stateOf(p.cmd.Process.Pid) == "T" }, patience, time.Millisecond)
+	require.Eventually(p.tb, func() bool { return stateOf(p.cmd.Process.Pid) == "T" }, waitTimeout, time.Millisecond)
 }
 
-func (p *program) thaw() {
+func (p *child) thaw() {
 	p.tb.Helper()
 	p.signal(syscall.SIGCONT)
 }
 
-func (p *program) kill() {
-	_ = p.cmd.Process.Kill() // it may have ended
+func (p *child) kill() {
+	_ = p.cmd.Process.Kill() // it may have exited already
 	<-p.exited
 }
 
-// code waits for the end of the program and returns its exit code.
-func (p *program) code() int {
+// code waits for the process to exit and returns its exit code.
+func (p *child) code() int {
 	p.tb.Helper()
 	select {
 	case <-p.exited:
@@ -152,13 +152,13 @@ func (p *program) code() int {
 			require.NoError(p.tb, p.err)
 		}
 		return p.cmd.ProcessState.ExitCode()
-	case <-time.After(patience):
-		require.FailNow(p.tb, "the program does not end")
+	case <-time.After(waitTimeout):
+		require.FailNow(p.tb, "process did not exit")
 		return 0
 	}
 }
 
-// stateOf is the letter of a process's state, empty if there is no process.
+// stateOf returns the state letter of a process, or "" if the process does not exist.
 func stateOf(pid int) string {
 	stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
 	if err != nil {
@@ -167,41 +167,42 @@ func stateOf(pid int) string {
 	return string(bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])[0])
 }
 
-// lives reports whether there is a process that is no zombie.
-func lives(pid int) bool { state := stateOf(pid); return state != "" && state != "Z" }
+// alive reports whether the process exists and is not a zombie.
+func alive(pid int) bool { state := stateOf(pid); return state != "" && state != "Z" }
 
-// host is a guard with its server.
+// host is a guard and its server.
 type host struct {
-	*program
+	*child
 	dir    string
 	socket string
-	server string // its log
+	server string // path of the server log
 }
 
-// startGuard starts a guard that waits for its agent.
+// startGuard starts a guard that waits for an agent.
 func startGuard(tb testing.TB, edit ...func(*setup)) *host {
 	tb.Helper()
-	dir, err := os.MkdirTemp("", "guard") //nolint:usetesting // other users must get through, and the socket's path is short
+	dir, err := os.MkdirTemp("", "guard") //nolint:usetesting // other users need access, and the socket path must be short
 	require.NoError(tb, err)
 	tb.Cleanup(func() { require.NoError(tb, os.RemoveAll(dir)) })
 	require.NoError(tb, os.Chmod(dir, 0o755))
 	h := &host{dir: dir, socket: filepath.Join(dir, "guard", "socket"), server: filepath.Join(dir, "server.log")}
-	cfg := setup{Socket: h.socket, KillAfter: 300 * time.Millisecond, Patience: patience}
+	cfg := setup{Socket: h.socket, KillAfter: 300 * time.Millisecond, IdleTimeout: waitTimeout}
 	for _, change := range edit {
 		change(&cfg)
 	}
-	h.program = startProgram(tb, "guard", order{Guard: cfg}, -1)
+	h.child = startProcess(tb, "guard", roleOptions{Guard: cfg}, -1)
 	h.await("ready")
 	return h
 }
 
 func (h *host) ctx() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	h.tb.Cleanup(cancel)
 	return ctx
 }
 
-// dial connects an agent. The former one may just be about to be forgotten.
+// dial connects an agent. It retries, because the guard may not have noticed yet that the previous
+// agent disconnected.
 func (h *host) dial() *guard.Client {
 	h.tb.Helper()
 	var client *guard.Client
@@ -212,17 +213,18 @@ func (h *host) dial() *guard.Client {
 			require.NoError(h.tb, err)
 		}
 		return err == nil
-	}, patience, time.Millisecond)
+	}, waitTimeout, time.Millisecond)
 	h.tb.Cleanup(func() { _ = client.Close() })
 	return client
 }
 
-// order is how the server is started; a left of zero: not writable.
-func (h *host) order(what string, left guard.Duration) guard.Start {
+// startRequest returns the request that starts the server. If left is zero, the server is not
+// writable.
+func (h *host) startRequest(what string, left guard.Duration) guard.Start {
 	h.tb.Helper()
 	start := guard.Start{
 		Argv: []string{executable(h.tb), "a server"},
-		Env:  append(os.Environ(), noSleep, roleVariable+"=server", orderVariable+"="+text(h.tb, order{What: what})),
+		Env:  append(os.Environ(), noSleep, roleVariable+"=server", optionsVariable+"="+text(h.tb, roleOptions{What: what})),
 		Log:  h.server,
 	}
 	if left != 0 {
@@ -231,15 +233,15 @@ func (h *host) order(what string, left guard.Duration) guard.Start {
 	return start
 }
 
-// start starts a server and returns its process id when it is up, with so much
-// left from then on; zero: not writable.
+// start starts a server, waits until it is ready, sets a deadline of left, and returns its process
+// ID. If left is zero, the server is not writable.
 func (h *host) start(client *guard.Client, what string, left guard.Duration) int {
 	h.tb.Helper()
 	from := guard.Duration(0)
 	if left != 0 {
 		from = never
 	}
-	pid, err := client.Start(h.ctx(), h.order(what, from))
+	pid, err := client.Start(h.ctx(), h.startRequest(what, from))
 	require.NoError(h.tb, err)
 	h.tb.Cleanup(func() { _ = syscall.Kill(pid, syscall.SIGKILL) })
 	h.awaitServer("ready")
@@ -250,25 +252,25 @@ func (h *host) start(client *guard.Client, what string, left guard.Duration) int
 	return pid
 }
 
-// awaitServer waits until the server has said something.
+// awaitServer waits until the server log contains what.
 func (h *host) awaitServer(what string) {
 	h.tb.Helper()
-	require.Eventually(h.tb, func() bool { return strings.Contains(h.said(), what) }, patience, 2*time.Millisecond, what)
+	require.Eventually(h.tb, func() bool { return strings.Contains(h.serverLog(), what) }, waitTimeout, 2*time.Millisecond, what)
 }
 
-func (h *host) said() string {
-	said, err := os.ReadFile(h.server)
+func (h *host) serverLog() string {
+	content, err := os.ReadFile(h.server)
 	if err != nil {
 		return ""
 	}
-	return string(said)
+	return string(content)
 }
 
-// orphans are the processes that the server has left to nobody.
+// orphans returns the PIDs of the processes that the server orphaned.
 func (h *host) orphans() []int {
 	h.tb.Helper()
 	var pids []int
-	for line := range strings.Lines(h.said()) {
+	for line := range strings.Lines(h.serverLog()) {
 		if word, number, _ := strings.Cut(strings.TrimSpace(line), " "); word == "orphan" {
 			pid, err := strconv.Atoi(number)
 			require.NoError(h.tb, err)
@@ -279,17 +281,17 @@ func (h *host) orphans() []int {
 	return pids
 }
 
-// awaitGone checks that nothing is left when the guard has ended.
+// awaitGone waits for the guard to exit and checks that no process or socket remains.
 func (h *host) awaitGone(server int, orphans ...int) {
 	h.tb.Helper()
 	h.code()
 	for _, pid := range append(orphans, server) {
-		require.False(h.tb, lives(pid), "process %d", pid)
+		require.False(h.tb, alive(pid), "process %d", pid)
 	}
 	require.NoFileExists(h.tb, h.socket)
 }
 
-// requireEvents checks what an agent hears until the guard ends.
+// requireEvents checks the events that an agent receives until the guard exits.
 func requireEvents(tb testing.TB, client *guard.Client, want ...guard.EventKind) {
 	tb.Helper()
 	var got []guard.EventKind
@@ -301,8 +303,8 @@ func requireEvents(tb testing.TB, client *guard.Client, want ...guard.EventKind)
 				return
 			}
 			got = append(got, event.Kind)
-		case <-time.After(patience):
-			require.FailNow(tb, "the guard does not end", "heard so far: %v", got)
+		case <-time.After(waitTimeout):
+			require.FailNow(tb, "guard did not exit", "events so far: %v", got)
 		}
 	}
 }
@@ -315,30 +317,31 @@ func TestDeadlinePasses(t *testing.T) {
 	require.Equal(t, h.cmd.Process.Pid, client.Pid())
 	pid := h.start(client, "", soon)
 	requireEvents(t, client, guard.EventPassed, guard.EventExited, guard.EventGone)
-	require.Equal(t, 2, h.code(), "the server's own exit code")
+	require.Equal(t, 2, h.code(), "exit code of the server")
 	h.awaitGone(pid)
-	require.Contains(t, h.said(), "signal quit")
+	require.Contains(t, h.serverLog(), "signal quit")
 	_, err := client.Status(h.ctx())
 	require.ErrorIs(t, err, guard.ErrLost)
 	_, err = guard.Dial(h.ctx(), h.socket)
 	require.ErrorIs(t, err, guard.ErrNoGuard)
 }
 
-// A server that takes no signal, and what it has left behind, get another one.
+// TestNothingOutlivesTheDeadline verifies that a server that ignores signals is killed together
+// with its orphans.
 func TestNothingOutlivesTheDeadline(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
 	client := h.dial()
-	pid := h.start(client, "stubborn, orphans", soon)
+	pid := h.start(client, "ignore-signals, orphans", soon)
 	orphans := h.orphans()
 	require.Len(t, orphans, 3)
 	requireEvents(t, client, guard.EventPassed, guard.EventExited, guard.EventGone)
 	require.Equal(t, 128+int(syscall.SIGKILL), h.code())
 	h.awaitGone(pid, orphans...)
-	require.Contains(t, h.said(), "signal quit", "it was asked first")
+	require.Contains(t, h.serverLog(), "signal quit", "SIGQUIT was sent first")
 }
 
-func TestDeadlineIsMovedOn(t *testing.T) {
+func TestDeadlineIsExtended(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
 	client := h.dial()
@@ -352,8 +355,8 @@ func TestDeadlineIsMovedOn(t *testing.T) {
 		require.LessOrEqual(t, status.Left, left)
 	}
 	passes := at.Add(time.Duration(later))
-	require.Eventually(t, func() bool { return passes.Reached(guard.Now()) }, patience, time.Millisecond)
-	require.True(t, lives(pid))
+	require.Eventually(t, func() bool { return passes.Reached(guard.Now()) }, waitTimeout, time.Millisecond)
+	require.True(t, alive(pid))
 	status, err := client.Status(h.ctx())
 	require.NoError(t, err)
 	require.Greater(t, status.Left, never/2)
@@ -362,17 +365,17 @@ func TestDeadlineIsMovedOn(t *testing.T) {
 	require.Equal(t, 0, h.code())
 }
 
-// What an agent says late is worth what is left of it.
+// TestStaleDeadline verifies that a delayed request grants only the time that remains of it.
 func TestStaleDeadline(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
 	client := h.dial()
 	long := guard.Now().Add(-time.Minute)
 	late := &guard.Deadline{Left: guard.Duration(time.Minute), At: &long}
-	start := h.order("", 0)
+	start := h.startRequest("", 0)
 	start.Deadline = late
 	_, err := client.Start(h.ctx(), start)
-	require.ErrorIs(t, err, guard.ErrPassed, "nothing is started with it")
+	require.ErrorIs(t, err, guard.ErrPassed, "an expired deadline starts no server")
 	pid := h.start(client, "", never)
 	_, err = client.SetDeadline(h.ctx(), *late)
 	require.NoError(t, err)
@@ -389,12 +392,12 @@ func TestRevoked(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, guard.StateStopping, status.State)
 	_, err = client.SetDeadline(h.ctx(), guard.Deadline{Left: never})
-	require.Error(t, err, "it is final")
+	require.Error(t, err, "revocation is final")
 	requireEvents(t, client, guard.EventPassed, guard.EventExited, guard.EventGone)
 	h.awaitGone(pid)
 }
 
-// A standby has no deadline, and there is nothing to revoke.
+// TestNotWritable verifies that a standby has no deadline, so revoking has no effect.
 func TestNotWritable(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
@@ -408,17 +411,18 @@ func TestNotWritable(t *testing.T) {
 	client = h.dial()
 	require.Equal(t, guard.Status{State: guard.StateRunning, Pid: pid}, client.Hello().Status)
 	_, err = client.SetDeadline(h.ctx(), guard.Deadline{Left: soon})
-	require.NoError(t, err, "it was declared writable")
+	require.NoError(t, err, "declaring the server writable")
 	requireEvents(t, client, guard.EventPassed, guard.EventExited, guard.EventGone)
 	h.awaitGone(pid)
 }
 
-// Agents die, freeze and hang: the server is gone at the deadline that they gave.
+// TestAgentFails verifies that the server is stopped at the last deadline if the agent is killed or
+// frozen.
 func TestAgentFails(t *testing.T) {
 	t.Parallel()
-	for name, fail := range map[string]func(*program){
-		"killed": func(agent *program) { agent.kill() },
-		"frozen": func(agent *program) { agent.freeze() },
+	for name, fail := range map[string]func(*child){
+		"killed": func(agent *child) { agent.kill() },
+		"frozen": func(agent *child) { agent.freeze() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -427,33 +431,33 @@ func TestAgentFails(t *testing.T) {
 			pid := h.start(client, "orphans", never)
 			orphans := h.orphans()
 			require.NoError(t, client.Close())
-			agent := startProgram(t, "agent", order{
+			agent := startProcess(t, "agent", roleOptions{
 				Guard: setup{Socket: h.socket}, Left: time.Duration(later), Every: 100 * time.Millisecond,
 			}, -1)
 			for range 25 { // longer than one deadline
 				agent.await("moved")
 			}
-			require.True(t, lives(pid))
+			require.True(t, alive(pid))
 			fail(agent)
 			h.awaitGone(pid, orphans...)
 			log, err := os.ReadFile(h.log)
 			require.NoError(t, err)
-			require.Contains(t, string(log), "the deadline has passed")
+			require.Contains(t, string(log), "deadline expired")
 			if name == "frozen" {
 				agent.thaw()
-				require.NotZero(t, agent.code(), "it is told")
+				require.NotZero(t, agent.code(), "the agent gets an error")
 			}
 		})
 	}
 }
 
-func TestAgentComesBack(t *testing.T) {
+func TestAgentReconnects(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
 	client := h.dial()
 	pid := h.start(client, "", never)
 	require.NoError(t, client.Close())
-	agent := startProgram(t, "agent", order{Guard: setup{Socket: h.socket}, Left: time.Hour, Every: time.Millisecond}, -1)
+	agent := startProcess(t, "agent", roleOptions{Guard: setup{Socket: h.socket}, Left: time.Hour, Every: time.Millisecond}, -1)
 	for range 3 {
 		agent.await("moved")
 	}
@@ -464,11 +468,11 @@ func TestAgentComesBack(t *testing.T) {
 	require.Equal(t, guard.StateRunning, found.State)
 	require.True(t, found.Writable)
 	require.Greater(t, found.Left, never/2)
-	require.True(t, lives(pid))
-	require.NotContains(t, h.said(), "signal")
+	require.True(t, alive(pid))
+	require.NotContains(t, h.serverLog(), "signal")
 }
 
-// The kernel stops the server when its guard dies.
+// TestGuardIsKilled verifies that the kernel stops the server when its guard dies.
 func TestGuardIsKilled(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
@@ -476,18 +480,18 @@ func TestGuardIsKilled(t *testing.T) {
 	pid := h.start(client, "", never)
 	h.kill()
 	<-client.Done()
-	require.Eventually(t, func() bool { return !lives(pid) }, patience, time.Millisecond)
-	require.Contains(t, h.said(), "signal quit")
+	require.Eventually(t, func() bool { return !alive(pid) }, waitTimeout, time.Millisecond)
+	require.Contains(t, h.serverLog(), "signal quit")
 	_, err := guard.Dial(h.ctx(), h.socket)
 	require.ErrorIs(t, err, guard.ErrNoGuard)
-	// The next one takes its place.
-	next := startProgram(t, "guard", order{Guard: setup{Socket: h.socket}}, -1)
+	// A new guard can take over the socket.
+	next := startProcess(t, "guard", roleOptions{Guard: setup{Socket: h.socket}}, -1)
 	next.await("ready")
 }
 
-// Guard and agent stand still as on a frozen machine. What the agent wants
-// afterwards comes too late.
-func TestFrozenMachine(t *testing.T) {
+// TestFrozenHost verifies that, after the guard and the agent were frozen past the deadline, a
+// request to extend it is rejected.
+func TestFrozenHost(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
 	client := h.dial()
@@ -496,8 +500,8 @@ func TestFrozenMachine(t *testing.T) {
 	require.NoError(t, err)
 	passes := guard.Now().Add(time.Duration(later))
 	h.freeze()
-	require.Eventually(t, func() bool { return passes.Reached(guard.Now()) }, patience, time.Millisecond)
-	require.True(t, lives(pid), "only a watchdog helps meanwhile")
+	require.Eventually(t, func() bool { return passes.Reached(guard.Now()) }, waitTimeout, time.Millisecond)
+	require.True(t, alive(pid), "only a watchdog can stop the server while the guard is frozen")
 	moved := make(chan error, 1)
 	go func() {
 		_, err := client.SetDeadline(context.Background(), guard.Deadline{Left: never})
@@ -519,10 +523,10 @@ func TestOneAgentAtATime(t *testing.T) {
 		require.ErrorIs(t, err, guard.ErrBusy)
 	}
 	status, err := client.Status(h.ctx())
-	require.NoError(t, err, "the first one is served on")
+	require.NoError(t, err, "the first agent is still served")
 	require.Equal(t, pid, status.Pid)
-	_, err = client.Start(h.ctx(), h.order("", 0))
-	require.ErrorIs(t, err, guard.ErrState, "and has its server")
+	_, err = client.Start(h.ctx(), h.startRequest("", 0))
+	require.ErrorIs(t, err, guard.ErrState, "the guard already has a server")
 	require.NoError(t, client.Close())
 	h.dial()
 }
@@ -530,44 +534,44 @@ func TestOneAgentAtATime(t *testing.T) {
 func TestWrongUser(t *testing.T) {
 	t.Parallel()
 	if os.Geteuid() != 0 {
-		testbed.Skipf(t, "only root can be somebody else")
+		testbed.Skipf(t, "switching users requires root")
 	}
 	const nobody = 65534
 	h := startGuard(t)
 	client := h.dial()
 	h.start(client, "", never)
 	stranger := func() string {
-		p := startProgram(t, "stranger", order{Guard: setup{Socket: h.socket}}, nobody)
+		p := startProcess(t, "stranger", roleOptions{Guard: setup{Socket: h.socket}}, nobody)
 		require.True(t, p.lines.Scan())
 		require.NotZero(t, p.code())
 		return p.lines.Text()
 	}
-	require.Contains(t, stranger(), "permission denied", "by the file system")
+	require.Contains(t, stranger(), "permission denied", "rejected by the directory mode")
 	require.NoError(t, os.Chmod(h.dir+"/guard", 0o755))
-	require.Contains(t, stranger(), "permission denied", "by the socket's mode")
+	require.Contains(t, stranger(), "permission denied", "rejected by the socket mode")
 	require.NoError(t, os.Chmod(h.socket, 0o666))
-	require.Contains(t, stranger(), "this guard serves user 0", "by the kernel's word")
+	require.Contains(t, stranger(), "this guard accepts only user 0", "rejected by the peer credential check")
 	_, err := client.Status(h.ctx())
 	require.NoError(t, err)
 }
 
-// An agent does not talk to whoever has put a socket there.
+// TestWrongGuard verifies that an agent rejects a socket opened by another user.
 func TestWrongGuard(t *testing.T) {
 	t.Parallel()
 	if os.Geteuid() != 0 {
-		testbed.Skipf(t, "only root can be somebody else")
+		testbed.Skipf(t, "switching users requires root")
 	}
 	const nobody = 65534
-	dir, err := os.MkdirTemp("", "guard") //nolint:usetesting // other users must get through
+	dir, err := os.MkdirTemp("", "guard") //nolint:usetesting // other users need access
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 	require.NoError(t, os.Chmod(dir, 0o755))
 	require.NoError(t, os.Mkdir(dir+"/guard", 0o700))
 	require.NoError(t, os.Chown(dir+"/guard", nobody, nobody))
 	socket := dir + "/guard/socket"
-	impostor := startProgram(t, "guard", order{Guard: setup{Socket: socket, Patience: patience}}, nobody)
+	impostor := startProcess(t, "guard", roleOptions{Guard: setup{Socket: socket, IdleTimeout: waitTimeout}}, nobody)
 	impostor.await("ready")
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	_, err = guard.Dial(ctx, socket)
 	require.ErrorIs(t, err, guard.ErrDenied)
@@ -580,15 +584,15 @@ func TestGarbage(t *testing.T) {
 	pid := h.start(client, "", never)
 	require.NoError(t, client.Close())
 	for name, garbage := range map[string]string{
-		"no JSON":         "GET / HTTP/1.1\r\n\r\n",
-		"binary":          "\x00\xff\x16\x03\x01\n",
-		"no request":      "{}\n",
-		"unknown field":   `{"id":1,"deadline":{"left":"1ns","soft":true}}` + "\n",
-		"too long a line": strings.Repeat("x", 1<<20+1),
-		"deeply nested":   strings.Repeat("[", 1<<16) + "\n",
+		"not JSON":      "GET / HTTP/1.1\r\n\r\n",
+		"binary":        "\x00\xff\x16\x03\x01\n",
+		"empty request": "{}\n",
+		"unknown field": `{"id":1,"deadline":{"left":"1ns","soft":true}}` + "\n",
+		"line too long": strings.Repeat("x", 1<<20+1),
+		"deeply nested": strings.Repeat("[", 1<<16) + "\n",
 	} {
 		conn := h.raw()
-		_, _ = conn.Write([]byte(garbage)) // the guard may have had enough before its end
+		_, _ = conn.Write([]byte(garbage)) // the guard may close the connection before the write completes
 		answer := bufio.NewScanner(conn)
 		require.True(t, answer.Scan(), name)
 		require.Contains(t, answer.Text(), `"code":"request"`, name)
@@ -598,14 +602,14 @@ func TestGarbage(t *testing.T) {
 	conn := h.raw()
 	_, err := conn.Write([]byte(`{"id":1,"deadline":{"left":"1ns"}`))
 	require.NoError(t, err)
-	require.NoError(t, conn.Close(), "half a request is none")
+	require.NoError(t, conn.Close(), "a partial request is ignored")
 	found := h.dial().Hello().Status
 	require.Equal(t, pid, found.Pid)
 	require.Equal(t, guard.StateRunning, found.State)
 	require.Greater(t, found.Left, never/2)
 }
 
-// raw connects somebody who does not know the protocol.
+// raw opens a connection that bypasses Client.
 func (h *host) raw() net.Conn {
 	h.tb.Helper()
 	var conn net.Conn
@@ -613,7 +617,7 @@ func (h *host) raw() net.Conn {
 		var err error
 		conn, err = net.Dial("unix", h.socket)
 		require.NoError(h.tb, err)
-		require.NoError(h.tb, conn.SetDeadline(time.Now().Add(patience)))
+		require.NoError(h.tb, conn.SetDeadline(time.Now().Add(waitTimeout)))
 		hello := make([]byte, 8)
 		_, err = conn.Read(hello)
 		require.NoError(h.tb, err)
@@ -624,13 +628,14 @@ func (h *host) raw() net.Conn {
 			}
 			return true
 		}
-		require.NoError(h.tb, conn.Close()) // the one before is about to be forgotten
+		require.NoError(h.tb, conn.Close()) // the guard has not noticed the previous disconnect yet
 		return false
-	}, patience, time.Millisecond)
+	}, waitTimeout, time.Millisecond)
 	return conn
 }
 
-// An agent that does not read is cut off and holds nothing up.
+// TestAgentThatDoesNotRead verifies that an agent that does not read is disconnected and does not
+// block the guard.
 func TestAgentThatDoesNotRead(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
@@ -638,7 +643,7 @@ func TestAgentThatDoesNotRead(t *testing.T) {
 	pid := h.start(client, "", later)
 	require.NoError(t, client.Close())
 	conn := h.raw()
-	defer conn.Close() //nolint:errcheck // the guard has closed it
+	defer conn.Close() //nolint:errcheck // already closed by the guard
 	for {
 		if _, err := conn.Write([]byte(`{"id":1,"status":{}}` + "\n")); err != nil {
 			break
@@ -647,7 +652,7 @@ func TestAgentThatDoesNotRead(t *testing.T) {
 	h.awaitGone(pid)
 }
 
-func TestServerEndsByItself(t *testing.T) {
+func TestServerExits(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
 	client := h.dial()
@@ -658,27 +663,28 @@ func TestServerEndsByItself(t *testing.T) {
 	h.awaitGone(pid, orphans...)
 }
 
-func TestStopIsHardened(t *testing.T) {
+func TestStopIsEscalated(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
 	client := h.dial()
-	pid := h.start(client, "stubborn", never)
+	pid := h.start(client, "ignore-signals", never)
 	require.NoError(t, client.Stop(h.ctx(), guard.StopFast))
 	h.awaitServer("signal interrupt")
 	status, err := client.Status(h.ctx())
 	require.NoError(t, err)
-	require.Equal(t, guard.StateStopping, status.State, "as long as it takes")
+	require.Equal(t, guard.StateStopping, status.State, "a fast shutdown has no time limit")
 	require.NoError(t, client.Stop(h.ctx(), guard.StopImmediate))
 	requireEvents(t, client, guard.EventExited, guard.EventGone)
 	h.awaitGone(pid)
 }
 
-// A deadline holds while a server shuts down, too.
-func TestDeadlineOfAServerThatStops(t *testing.T) {
+// TestDeadlineDuringShutdown verifies that the deadline also applies while the server is shutting
+// down.
+func TestDeadlineDuringShutdown(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
 	client := h.dial()
-	pid := h.start(client, "stubborn", later)
+	pid := h.start(client, "ignore-signals", later)
 	require.NoError(t, client.Stop(h.ctx(), guard.StopFast))
 	requireEvents(t, client, guard.EventPassed, guard.EventExited, guard.EventGone)
 	h.awaitGone(pid)
@@ -707,10 +713,10 @@ func TestZombiesAreReaped(t *testing.T) {
 	require.Eventually(t, func() bool {
 		children := childrenOf(t, h.cmd.Process.Pid)
 		return len(children) == 1 && children[0] == pid
-	}, patience, 5*time.Millisecond, "only the server is left, not even a zombie of the others")
+	}, waitTimeout, 5*time.Millisecond, "only the server remains; all zombies are reaped")
 }
 
-// childrenOf are the children of a process, zombies too.
+// childrenOf returns the children of a process, including zombies.
 func childrenOf(tb testing.TB, parent int) []int {
 	tb.Helper()
 	stats, err := filepath.Glob("/proc/[0-9]*/stat")
@@ -731,7 +737,7 @@ func childrenOf(tb testing.TB, parent int) []int {
 	return pids
 }
 
-func TestGuardWithoutAServerEnds(t *testing.T) {
+func TestIdleGuardExits(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
 	client := h.dial()
@@ -739,9 +745,9 @@ func TestGuardWithoutAServerEnds(t *testing.T) {
 	require.ErrorIs(t, err, guard.ErrState)
 	require.ErrorIs(t, client.Stop(h.ctx(), guard.StopFast), guard.ErrState)
 	require.NoError(t, client.Close())
-	require.Zero(t, h.code(), "with its agent")
-	h = startGuard(t, func(cfg *setup) { cfg.Patience = time.Millisecond })
-	require.Zero(t, h.code(), "without one")
+	require.Zero(t, h.code(), "exits when its agent disconnects")
+	h = startGuard(t, func(cfg *setup) { cfg.IdleTimeout = time.Millisecond })
+	require.Zero(t, h.code(), "exits when no agent connects")
 	h = startGuard(t)
 	h.signal(syscall.SIGTERM)
 	require.Zero(t, h.code())
@@ -753,12 +759,12 @@ func TestServerCannotBeStarted(t *testing.T) {
 	client := h.dial()
 	for want, edit := range map[string]func(*guard.Start){
 		"no such file":   func(s *guard.Start) { s.Argv[0] = "/nowhere/postgres" },
-		"server's log":   func(s *guard.Start) { s.Log = "/nowhere/log" },
+		"server log":     func(s *guard.Start) { s.Log = "/nowhere/log" },
 		"symbolic links": func(s *guard.Start) { s.Log = h.dir + "/link" },
 	} {
 		require.NoError(t, os.RemoveAll(h.dir+"/link"))
 		require.NoError(t, os.Symlink(h.server, h.dir+"/link"))
-		start := h.order("", never)
+		start := h.startRequest("", never)
 		edit(&start)
 		_, err := client.Start(h.ctx(), start)
 		require.ErrorIs(t, err, guard.ErrStart)
@@ -773,17 +779,17 @@ func TestServerCannotBeStarted(t *testing.T) {
 func TestCredentialAndLog(t *testing.T) {
 	t.Parallel()
 	if os.Geteuid() != 0 {
-		testbed.Skipf(t, "only root can start a server as somebody else")
+		testbed.Skipf(t, "starting a server as another user requires root")
 	}
 	const nobody = 65534
 	h := startGuard(t)
-	require.NoError(t, os.WriteFile(h.server, []byte("what was there\n"), 0o600))
-	start := h.order("", never)
+	require.NoError(t, os.WriteFile(h.server, []byte("existing content\n"), 0o600))
+	start := h.startRequest("", never)
 	start.Credential = &guard.Credential{UID: nobody, GID: nobody}
 	pid, err := h.dial().Start(h.ctx(), start)
 	require.NoError(t, err)
 	h.awaitServer("ready")
-	require.True(t, strings.HasPrefix(h.said(), "what was there\n"))
+	require.True(t, strings.HasPrefix(h.serverLog(), "existing content\n"))
 	log, err := os.Stat(h.server)
 	require.NoError(t, err)
 	process, err := os.Stat(filepath.Join("/proc", strconv.Itoa(pid)))
@@ -793,55 +799,55 @@ func TestCredentialAndLog(t *testing.T) {
 		require.True(t, ok)
 		require.EqualValues(t, nobody, stat.Uid, info.Name())
 	}
-	h.kill() // it gets its signal although it runs as somebody else
+	h.kill() // the server gets the parent-death signal although it runs as another user
 	h.awaitServer("signal quit")
-	require.Eventually(t, func() bool { return !lives(pid) }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return !alive(pid) }, waitTimeout, time.Millisecond)
 }
 
-func TestSocketIsForOneGuardOfOneUser(t *testing.T) {
+func TestSocketChecks(t *testing.T) {
 	t.Parallel()
 	h := startGuard(t)
-	require.Contains(t, refusal(t, setup{Socket: h.socket}), "another guard has this socket")
-	require.Contains(t, refusal(t, setup{Socket: "socket"}), "absolute path")
-	require.Contains(t, refusal(t, setup{Socket: h.dir + "/socket"}), "chmod it to 0700")
-	require.Contains(t, refusal(t, setup{}), "neither a server to start nor a socket")
+	require.Contains(t, startupError(t, setup{Socket: h.socket}), "another guard is using this socket")
+	require.Contains(t, startupError(t, setup{Socket: "socket"}), "absolute path")
+	require.Contains(t, startupError(t, setup{Socket: h.dir + "/socket"}), "chmod it to 0700")
+	require.Contains(t, startupError(t, setup{}), "either a server to start or a socket")
 	if os.Geteuid() == 0 {
 		require.NoError(t, os.Mkdir(h.dir+"/other", 0o700))
 		require.NoError(t, os.Chown(h.dir+"/other", 1, 1))
-		require.Contains(t, refusal(t, setup{Socket: h.dir + "/other/socket"}), "belongs to user 1")
+		require.Contains(t, startupError(t, setup{Socket: h.dir + "/other/socket"}), "is owned by user 1")
 	}
 	info, err := os.Stat(h.socket)
 	require.NoError(t, err)
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 }
 
-// refusal is what a guard says that does not come up.
-func refusal(t *testing.T, cfg setup) string {
+// startupError returns the error printed by a guard that fails to start.
+func startupError(t *testing.T, cfg setup) string {
 	t.Helper()
-	p := startProgram(t, "guard", order{Guard: cfg}, -1)
+	p := startProcess(t, "guard", roleOptions{Guard: cfg}, -1)
 	require.True(t, p.lines.Scan())
 	require.NotZero(t, p.code())
 	return p.lines.Text()
 }
 
-// The guard starts what it is configured with, and needs no agent.
+// TestRunWithoutAnAgent verifies that the guard starts a configured server without an agent.
 func TestRunWithoutAnAgent(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	h := &host{program: &program{tb: t}, dir: dir, server: filepath.Join(dir, "server.log")}
-	start := h.order("orphans", later)
-	h.program = startProgram(t, "guard", order{Guard: setup{Start: &start, KillAfter: 100 * time.Millisecond}}, -1)
+	h := &host{child: &child{tb: t}, dir: dir, server: filepath.Join(dir, "server.log")}
+	start := h.startRequest("orphans", later)
+	h.child = startProcess(t, "guard", roleOptions{Guard: setup{Start: &start, KillAfter: 100 * time.Millisecond}}, -1)
 	h.await("ready")
 	h.awaitServer("ready")
 	orphans := h.orphans()
 	require.Equal(t, 2, h.code())
 	for _, pid := range orphans {
-		require.False(t, lives(pid))
+		require.False(t, alive(pid))
 	}
 }
 
-// A file stands for the watchdog device: it is fed while the server is writable,
-// and disarmed when nothing of the server is left.
+// TestWatchdog verifies that the watchdog is fed while the server is writable, and disarmed once
+// all server processes have exited. A file stands in for the device.
 func TestWatchdog(t *testing.T) {
 	t.Parallel()
 	device := filepath.Join(t.TempDir(), "watchdog")
@@ -853,15 +859,15 @@ func TestWatchdog(t *testing.T) {
 	}
 	h := startGuard(t, func(cfg *setup) { cfg.Watchdog = guard.WatchdogConfig{Device: device, Timeout: time.Second} })
 	client := h.dial()
-	pid := h.start(client, "stubborn, orphans", 0)
+	pid := h.start(client, "ignore-signals, orphans", 0)
 	orphans := h.orphans()
 	at := guard.Now()
 	_, err := client.SetDeadline(h.ctx(), guard.Deadline{Left: 1, At: &at})
 	require.ErrorIs(t, err, guard.ErrPassed)
-	require.Empty(t, fed(), "a standby needs none")
+	require.Empty(t, fed(), "a standby needs no watchdog")
 	_, err = client.SetDeadline(h.ctx(), guard.Deadline{Left: later})
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return len(fed()) > 3 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return len(fed()) > 3 }, waitTimeout, time.Millisecond)
 	require.Equal(t, strings.Repeat(".", len(fed())), fed())
 	h.awaitGone(pid, orphans...)
 	require.Equal(t, "V", strings.Trim(fed(), "."))
@@ -874,8 +880,8 @@ func TestWatchdogThatCannotBeArmed(t *testing.T) {
 		cfg.Watchdog = guard.WatchdogConfig{Device: "/nowhere/watchdog", Timeout: 3 * time.Second}
 	})
 	client := h.dial()
-	_, err := client.Start(h.ctx(), h.order("", never))
-	require.ErrorIs(t, err, guard.ErrWatchdog, "it is not started writable without")
+	_, err := client.Start(h.ctx(), h.startRequest("", never))
+	require.ErrorIs(t, err, guard.ErrWatchdog, "a writable server is not started without the watchdog")
 	pid := h.start(client, "", 0)
 	_, err = client.SetDeadline(h.ctx(), guard.Deadline{Left: guard.Duration(2 * time.Second)})
 	require.ErrorContains(t, err, "shorter timeout")
@@ -886,30 +892,30 @@ func TestWatchdogThatCannotBeArmed(t *testing.T) {
 	require.Equal(t, guard.Status{State: guard.StateRunning, Pid: pid}, found)
 }
 
-// A guard whose log does not take anything any more stops its server all the same.
-func TestLogThatIsStuck(t *testing.T) {
+// TestBlockedLog verifies that a guard whose log is blocked still stops its server.
+func TestBlockedLog(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	h := &host{program: &program{tb: t}, dir: dir, server: filepath.Join(dir, "server.log")}
-	start := h.order("", later)
+	h := &host{child: &child{tb: t}, dir: dir, server: filepath.Join(dir, "server.log")}
+	start := h.startRequest("", later)
 	reader, writer, err := os.Pipe()
 	require.NoError(t, err)
 	defer reader.Close() //nolint:errcheck // read only
-	defer writer.Close() //nolint:errcheck // it is full
+	defer writer.Close() //nolint:errcheck // the pipe is full
 	require.NoError(t, writer.SetWriteDeadline(time.Now().Add(100*time.Millisecond)))
 	_, err = writer.Write(make([]byte, 1<<20))
 	require.ErrorIs(t, err, os.ErrDeadlineExceeded, "the pipe is full")
 	guarded := exec.Command(executable(t))
-	guarded.Env = append(os.Environ(), noSleep, roleVariable+"=guard", orderVariable+"="+text(t, order{Guard: setup{Start: &start}}))
+	guarded.Env = append(os.Environ(), noSleep, roleVariable+"=guard", optionsVariable+"="+text(t, roleOptions{Guard: setup{Start: &start}}))
 	guarded.Stderr = writer
 	require.NoError(t, guarded.Start())
 	t.Cleanup(func() { _ = guarded.Process.Kill() })
 	ended := make(chan error, 1)
 	go func() { ended <- guarded.Wait() }()
 	select {
-	case <-ended: //nolint:errcheck // a test that is over
+	case <-ended: //nolint:errcheck // the exit code is checked below
 		require.Equal(t, 2, guarded.ProcessState.ExitCode())
-	case <-time.After(patience):
-		require.Fail(t, "it waits for its log")
+	case <-time.After(waitTimeout):
+		require.Fail(t, "guard is blocked on its log")
 	}
 }

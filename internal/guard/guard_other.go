@@ -7,8 +7,8 @@ import (
 	"fmt"
 )
 
-// Run returns errors.ErrUnsupported: the guard needs signals at the death of a
-// parent, subreapers and timers of Linux.
+// Run returns errors.ErrUnsupported. The guard requires the parent-death signal, subreapers and
+// timers of Linux.
 func Run(Config) (int, error) {
-	return 0, fmt.Errorf("the guard runs on Linux only: %w", errors.ErrUnsupported)
+	return 0, fmt.Errorf("the guard requires Linux: %w", errors.ErrUnsupported)
 }

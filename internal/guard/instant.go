@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// Instant is one moment on two clocks, each in nanoseconds.
+// Instant is a point in time on two clocks, each in nanoseconds.
 type Instant struct {
-	Boot int64 `json:"boot"` // since the machine was booted, suspended or not
-	Wall int64 `json:"wall"` // since 1970
+	Boot int64 `json:"boot"` // since the host booted, including time suspended
+	Wall int64 `json:"wall"` // since the Unix epoch
 }
 
 // Add returns the instant that is d later on both clocks.
@@ -16,16 +16,15 @@ func (i Instant) Add(d time.Duration) Instant {
 	return Instant{Boot: addSaturated(i.Boot, int64(d)), Wall: addSaturated(i.Wall, int64(d))}
 }
 
-// Reached reports whether it is i already, by either clock.
+// Reached reports whether now is at or after i on either clock.
 func (i Instant) Reached(now Instant) bool { return now.Boot >= i.Boot || now.Wall >= i.Wall }
 
-// Left is how long it takes until i by the clock that gets there first; at most
-// zero if it is reached.
+// Left returns the time until either clock reaches i. It is zero or negative if i has been reached.
 func (i Instant) Left(now Instant) time.Duration {
 	return time.Duration(min(subSaturated(i.Boot, now.Boot), subSaturated(i.Wall, now.Wall)))
 }
 
-// earlier takes the earlier reading of each clock.
+// earlier returns the earlier reading of each clock.
 func (i Instant) earlier(j Instant) Instant {
 	return Instant{Boot: min(i.Boot, j.Boot), Wall: min(i.Wall, j.Wall)}
 }

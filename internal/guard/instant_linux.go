@@ -14,9 +14,9 @@ const (
 // Now reads both clocks.
 func Now() Instant {
 	var boot syscall.Timespec
-	_, _, errno := syscall.RawSyscall(syscall.SYS_CLOCK_GETTIME, clockBoottime, uintptr(unsafe.Pointer(&boot)), 0) //nolint:gosec // the kernel writes the time there
+	_, _, errno := syscall.RawSyscall(syscall.SYS_CLOCK_GETTIME, clockBoottime, uintptr(unsafe.Pointer(&boot)), 0) //nolint:gosec // the kernel writes the time through this pointer
 	if errno != 0 {
-		panic("read the clock: " + errno.Error()) // it exists since Linux 2.6.39; without it there is no deadline
+		panic("could not read CLOCK_BOOTTIME: " + errno.Error()) // available since Linux 2.6.39; deadlines cannot be enforced without it
 	}
 	return Instant{Boot: boot.Nano(), Wall: time.Now().UnixNano()}
 }

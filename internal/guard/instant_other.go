@@ -4,10 +4,11 @@ package guard
 
 import "time"
 
-// started is the origin of the clock that is never set.
+// started is the origin of the monotonic clock.
 var started = time.Now()
 
-// Now reads both clocks. There is no guard on this system to compare with.
+// Now reads both clocks. The readings are never compared with a guard's, because the guard does not
+// run on this system.
 func Now() Instant {
 	now := time.Now()
 	return Instant{Boot: int64(now.Sub(started)), Wall: now.UnixNano()}

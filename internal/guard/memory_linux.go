@@ -10,39 +10,39 @@ import (
 	"unsafe"
 )
 
-// Of mlockall: what is there, what comes, and each page when it is first used. Go
-// reserves far more than it uses.
-const lockWhatIsUsed = 1 | 2 | 4 // MCL_CURRENT, MCL_FUTURE, MCL_ONFAULT
+// lockUsedPages holds the flags for mlockall: lock current and future mappings, each page on first
+// use. Go reserves far more memory than it uses.
+const lockUsedPages = 1 | 2 | 4 // MCL_CURRENT, MCL_FUTURE, MCL_ONFAULT
 
-// stayInMemory keeps the guard from waiting for a disk when it has to act: its
-// program is read now, and what it uses is not swapped out. A user other than root
-// may not be allowed to.
-func stayInMemory() error {
-	if _, _, errno := syscall.Syscall(syscall.SYS_MLOCKALL, lockWhatIsUsed, 0, 0); errno != 0 {
-		return fmt.Errorf("keep what is used in memory: %w", errno)
+// lockMemory ensures that the guard does not wait for a disk when it has to act. It reads the whole
+// executable into memory, and prevents used pages from being swapped out. A non-root user may lack
+// the permission.
+func lockMemory() error {
+	if _, _, errno := syscall.Syscall(syscall.SYS_MLOCKALL, lockUsedPages, 0, 0); errno != 0 {
+		return fmt.Errorf("lock used pages: %w", errno)
 	}
-	program, err := os.Readlink("/proc/self/exe")
+	executable, err := os.Readlink("/proc/self/exe")
 	if err != nil {
-		return fmt.Errorf("find the own program: %w", err)
+		return fmt.Errorf("locate executable: %w", err)
 	}
 	maps, err := os.Open("/proc/self/maps")
 	if err != nil {
-		return fmt.Errorf("find the own program: %w", err)
+		return fmt.Errorf("locate executable: %w", err)
 	}
 	defer maps.Close() //nolint:errcheck // read only
 	for lines := bufio.NewScanner(maps); lines.Scan(); {
-		begin, end, is := mappingOf(lines.Text(), program)
+		begin, end, is := mappingOf(lines.Text(), executable)
 		if !is {
 			continue
 		}
 		if _, _, errno := syscall.Syscall(syscall.SYS_MLOCK, begin, end-begin, 0); errno != 0 {
-			return fmt.Errorf("keep the program in memory: %w", errno)
+			return fmt.Errorf("lock executable in memory: %w", errno)
 		}
 	}
 	return nil
 }
 
-// mappingOf reads "begin-end mode offset device inode path".
+// mappingOf parses a line of the form "begin-end mode offset device inode path".
 func mappingOf(line, path string) (begin, end uintptr, is bool) {
 	fields := strings.Fields(line)
 	if len(fields) < 6 || !strings.HasSuffix(line, " "+path) {

@@ -6,18 +6,18 @@ import (
 	"syscall"
 )
 
-// peerOf asks the kernel who is at the other end.
+// peerOf returns the peer's credentials, as reported by the kernel.
 func peerOf(conn *net.UnixConn) (uid, pid int, err error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return -1, 0, err
 	}
 	var cred *syscall.Ucred
-	var asked error
+	var sockErr error
 	err = raw.Control(func(fd uintptr) {
-		cred, asked = syscall.GetsockoptUcred(int(fd), syscall.SOL_SOCKET, syscall.SO_PEERCRED)
+		cred, sockErr = syscall.GetsockoptUcred(int(fd), syscall.SOL_SOCKET, syscall.SO_PEERCRED)
 	})
-	if err := errors.Join(err, asked); err != nil {
+	if err := errors.Join(err, sockErr); err != nil {
 		return -1, 0, err
 	}
 	return int(cred.Uid), int(cred.Pid), nil

@@ -7,5 +7,5 @@ import (
 	"net"
 )
 
-// peerOf cannot tell who is at the other end: there is no guard on this system.
+// peerOf returns errors.ErrUnsupported, because the guard does not run on this system.
 func peerOf(*net.UnixConn) (uid, pid int, err error) { return -1, 0, errors.ErrUnsupported }

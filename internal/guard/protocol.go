@@ -10,63 +10,61 @@ import (
 	"time"
 )
 
-// Version of the protocol. A guard serves agents of its own version only.
+// Version is the protocol version. A guard serves only agents of the same version.
 const Version = 1
 
-// maxLine bounds one line of the protocol, in bytes.
+// maxLine is the maximum length of a protocol line, in bytes.
 const maxLine = 1 << 20
 
-// Hello is the first thing that a guard says.
+// Hello is the first message that a guard sends.
 type Hello struct {
 	Version int    `json:"version"`
-	Pid     int    `json:"pid"` // of the guard
+	Pid     int    `json:"pid"` // the guard's process ID
 	Status  Status `json:"status"`
 }
 
-// Request is what an agent asks: exactly one of its pointers is set.
+// Request is a request from an agent. Exactly one of its pointer fields is set.
 type Request struct {
-	ID       uint64    `json:"id"` // comes back in the response
+	ID       uint64    `json:"id"` // echoed in the response
 	Start    *Start    `json:"start,omitempty"`
 	Deadline *Deadline `json:"deadline,omitempty"`
 	Stop     *Stop     `json:"stop,omitempty"`
 	Status   *struct{} `json:"status,omitempty"`
 }
 
-// Start starts the server. A guard starts one in its life.
+// Start is a request to start the server. A guard starts only one server in its lifetime.
 type Start struct {
-	Argv       []string    `json:"argv"` // the program's path first
+	Argv       []string    `json:"argv"` // starts with the path of the executable
 	Env        []string    `json:"env"`
 	Dir        string      `json:"dir,omitempty"`        // working directory; default: /
 	Credential *Credential `json:"credential,omitempty"` // default: the guard's own
-	// Log is the file that takes standard output and error, for appending. It is
-	// made if it is missing, and given to the credential's user. Default: the
-	// guard's standard error.
+	// Log is the file to which standard output and standard error are appended. It is created if
+	// missing, and its owner is set to the user in Credential. Default: the guard's standard error.
 	Log string `json:"log,omitempty"`
-	// Deadline declares the server writable from its start on.
+	// Deadline declares the server writable from startup.
 	Deadline *Deadline `json:"deadline,omitempty"`
 }
 
-// Credential is whom the server runs as, if the guard is root.
+// Credential specifies the user that the server runs as. It requires the guard to run as root.
 type Credential struct {
 	UID    uint32   `json:"uid"`
 	GID    uint32   `json:"gid"`
 	Groups []uint32 `json:"groups,omitempty"`
 }
 
-// Deadline is until when the server may run writable. Sent by itself it declares
-// the running server writable, or moves its deadline, in either direction.
+// Deadline is the time until which the server may be writable. As a request of its own, it declares
+// the running server writable, or moves its deadline in either direction.
 type Deadline struct {
-	// Left is how long it takes until the deadline. Nothing left: the right to run
-	// writable is revoked, and a server that was declared writable is stopped at
-	// once.
+	// Left is the time remaining until the deadline. Zero or less revokes the permission to write,
+	// and immediately stops a server that was declared writable.
 	Left Duration `json:"left"`
-	// At is when so much was left, read before the request was sent. Default: when
-	// the guard reads the request.
+	// At is the instant from which Left is measured, read before the request is sent. Default: the
+	// time at which the guard reads the request.
 	At *Instant `json:"at,omitempty"`
 }
 
-// until is the instant of the deadline. A reading from the future is not
-// believed.
+// until returns the instant of the deadline. Readings of At that lie in the future are clamped to
+// now.
 func (d Deadline) until(now Instant) Instant {
 	at := now
 	if d.At != nil {
@@ -75,124 +73,125 @@ func (d Deadline) until(now Instant) Instant {
 	return at.Add(time.Duration(d.Left))
 }
 
-// Ahead is how far off the deadline is, at most zero if it has passed.
+// Ahead returns the time remaining until the deadline. It is zero or negative if the deadline has
+// passed.
 func (d Deadline) Ahead(now Instant) time.Duration { return d.until(now).Left(now) }
 
-// Stop stops the server.
+// Stop is a request to stop the server.
 type Stop struct {
 	Mode StopMode `json:"mode"`
 }
 
-// StopMode is how a server is stopped.
+// StopMode is a shutdown mode.
 type StopMode string
 
 const (
-	// StopFast ends the sessions and shuts down cleanly, however long that takes.
+	// StopFast terminates all sessions and shuts down cleanly, without a time limit.
 	StopFast StopMode = "fast"
-	// StopImmediate is SIGQUIT, and SIGKILL after Config.KillAfter.
+	// StopImmediate sends SIGQUIT, followed by SIGKILL after Config.KillAfter.
 	StopImmediate StopMode = "immediate"
 )
 
-// Response answers the request of the same id: by the status after it, or by an
-// error.
+// Response is the response to the request with the same ID. It contains either the resulting status
+// or an error.
 type Response struct {
 	ID     uint64  `json:"id,omitempty"`
 	Status *Status `json:"status,omitempty"`
 	Error  *Error  `json:"error,omitempty"`
 }
 
-// Status is how guard and server are.
+// Status is the status of the guard and its server.
 type Status struct {
 	State State `json:"state"`
-	// Pid is the postmaster's, zero before its start. The number stays after its
-	// end.
+	// Pid is the process ID of the postmaster, or zero before startup. It remains set after the
+	// postmaster exits.
 	Pid int `json:"pid,omitempty"`
-	// Writable says that the server was declared writable, and Left how long its
-	// deadline is off; at most zero: it has passed.
+	// Writable reports whether the server was declared writable. Left is the time until its
+	// deadline, and is zero or negative if the deadline has passed.
 	Writable bool     `json:"writable,omitempty"`
 	Left     Duration `json:"left,omitempty"`
-	// Exit says how the postmaster has ended, once it has.
+	// Exit describes how the postmaster exited. It is empty until then.
 	Exit string `json:"exit,omitempty"`
 }
 
-// State of the server.
+// State is the state of the server.
 type State string
 
 const (
-	// StateIdle is before the start.
+	// StateIdle means that the server has not been started.
 	StateIdle State = "idle"
-	// StateRunning is from the start on.
+	// StateRunning means that the server has been started.
 	StateRunning State = "running"
-	// StateStopping is from the first signal, or the end of the postmaster, until
-	// no process is left.
+	// StateStopping lasts from the first shutdown signal, or the exit of the postmaster, until all
+	// server processes have exited.
 	StateStopping State = "stopping"
-	// StateGone is when no process is left, right before the guard ends.
+	// StateGone means that all server processes have exited and the guard is about to exit.
 	StateGone State = "gone"
 )
 
-// Event is something that happened.
+// Event is an asynchronous notification from the guard.
 type Event struct {
 	Kind EventKind `json:"kind"`
-	Exit string    `json:"exit,omitempty"` // of exited: as in Status
+	Exit string    `json:"exit,omitempty"` // for EventExited; see Status.Exit
 }
 
-// EventKind is what happened.
+// EventKind is the type of an Event.
 type EventKind string
 
 const (
-	// EventPassed says that the deadline has passed, or was revoked, and that the
-	// server is being stopped.
+	// EventPassed means that the deadline has passed or was revoked, and the server is being
+	// stopped.
 	EventPassed EventKind = "passed"
-	// EventExited says that the postmaster has ended. Processes of the server may
-	// be left.
+	// EventExited means that the postmaster has exited. Other server processes may remain.
 	EventExited EventKind = "exited"
-	// EventGone says that no process of the server is left. The guard ends now.
+	// EventGone means that all server processes have exited. The guard exits next.
 	EventGone EventKind = "gone"
 )
 
-// Error is a refusal. Compare with the Err variables by errors.Is.
+// Error is the guard's rejection of a request. Use errors.Is to compare it with the Err variables.
 type Error struct {
 	Code string `json:"code"`
 	Text string `json:"text"`
 }
 
-// The refusals.
+// Reasons for a rejection.
 var (
-	// ErrBusy says that another agent is served.
+	// ErrBusy indicates that another agent is connected.
 	ErrBusy = &Error{Code: "busy"}
-	// ErrDenied says that this user is none of those who may ask.
+	// ErrDenied indicates that the user is not authorized.
 	ErrDenied = &Error{Code: "denied"}
-	// ErrRequest says that the guard does not understand what it was told.
+	// ErrRequest indicates an invalid request.
 	ErrRequest = &Error{Code: "request"}
-	// ErrState says that there is no server to do it with, or one too many.
+	// ErrState indicates that the request requires a server and there is none, or that a server
+	// already exists.
 	ErrState = &Error{Code: "state"}
-	// ErrPassed says that the deadline has passed.
+	// ErrPassed indicates that the deadline has passed.
 	ErrPassed = &Error{Code: "passed"}
-	// ErrStart says that the server could not be started.
+	// ErrStart indicates that the server could not be started.
 	ErrStart = &Error{Code: "start"}
-	// ErrWatchdog says that the watchdog device cannot do its part.
+	// ErrWatchdog indicates that the watchdog device could not be armed.
 	ErrWatchdog = &Error{Code: "watchdog"}
 )
 
 func (e *Error) Error() string { return cmp.Or(e.Text, e.Code) }
 
-// Is reports whether target is a refusal for the same reason.
+// Is reports whether target is an *Error with the same code.
 func (e *Error) Is(target error) bool {
 	other, ok := target.(*Error)
 	return ok && other.Code == e.Code
 }
 
-// because is a refusal for the reason of one of the Err variables.
-func because(reason *Error, text string) *Error { return &Error{Code: reason.Code, Text: text} }
+// newError returns an error with the code of reason and the given text.
+func newError(reason *Error, text string) *Error { return &Error{Code: reason.Code, Text: text} }
 
-// message is a line of the guard: one of its parts.
+// message is one line sent by the guard. Only one of its parts is set.
 type message struct {
 	Hello *Hello `json:"hello,omitempty"`
 	Event *Event `json:"event,omitempty"`
 	Response
 }
 
-// Duration is a duration written as "7.5s".
+// Duration is a time.Duration that is encoded as a string such as "7.5s".
 type Duration time.Duration
 
 // MarshalText implements encoding.TextMarshaler.
@@ -205,8 +204,8 @@ func (d *Duration) UnmarshalText(text []byte) error {
 	return err
 }
 
-// decodeRequest reads one line. What it does not know it refuses: a misspelt
-// deadline must not be taken for none.
+// decodeRequest decodes one line. It rejects unknown fields, so that a misspelled deadline is not
+// treated as no deadline.
 func decodeRequest(line []byte) (Request, error) {
 	var r Request
 	decoder := json.NewDecoder(bytes.NewReader(line))
@@ -215,37 +214,37 @@ func decodeRequest(line []byte) (Request, error) {
 		return r, err
 	}
 	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
-		return r, errors.New("there is more on the line than one request")
+		return r, errors.New("unexpected data after the request")
 	}
 	return r, r.check()
 }
 
-// check refuses what cannot be meant.
+// check validates the request.
 func (r Request) check() error {
-	asked := 0
+	count := 0
 	for _, is := range []bool{r.Start != nil, r.Deadline != nil, r.Stop != nil, r.Status != nil} {
 		if is {
-			asked++
+			count++
 		}
 	}
 	switch {
-	case asked != 1:
-		return fmt.Errorf("a request is one of start, deadline, stop and status, this is %d of them", asked)
+	case count != 1:
+		return fmt.Errorf("a request must contain exactly one of start, deadline, stop and status; found %d", count)
 	case r.Start != nil && len(r.Start.Argv) == 0:
-		return errors.New("start: argv is empty, its first element is the path of the program")
+		return errors.New("start: argv is empty; its first element must be the path of the executable")
 	case r.Start != nil && r.Start.Deadline != nil:
 		return r.Start.Deadline.check()
 	case r.Deadline != nil:
 		return r.Deadline.check()
 	case r.Stop != nil && r.Stop.Mode != StopFast && r.Stop.Mode != StopImmediate:
-		return fmt.Errorf("stop: mode %q, want %s or %s", r.Stop.Mode, StopFast, StopImmediate)
+		return fmt.Errorf("stop: invalid mode %q; expected %s or %s", r.Stop.Mode, StopFast, StopImmediate)
 	}
 	return nil
 }
 
 func (d Deadline) check() error {
 	if d.At != nil && (d.At.Boot <= 0 || d.At.Wall <= 0) {
-		return errors.New("deadline: at needs the readings of both clocks, boot and wall, in nanoseconds")
+		return errors.New("deadline: at must contain readings of both clocks, boot and wall, in nanoseconds")
 	}
 	return nil
 }

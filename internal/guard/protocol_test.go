@@ -19,12 +19,12 @@ func TestInstant(t *testing.T) {
 		left    time.Duration
 		reached bool
 	}{
-		"neither clock is there":       {Instant{149, 1049}, 1, false},
-		"both are":                     {Instant{150, 1050}, 0, true},
-		"the machine was suspended":    {Instant{150, 1001}, 0, true},
-		"the wall clock was set":       {Instant{101, 9000}, 1050 - 9000, true},
-		"the wall clock was set back":  {Instant{120, 10}, 30, false},
-		"and the deadline passes then": {Instant{151, 41}, -1, true},
+		"not reached on either clock":      {Instant{149, 1049}, 1, false},
+		"reached on both clocks":           {Instant{150, 1050}, 0, true},
+		"host was suspended":               {Instant{150, 1001}, 0, true},
+		"wall clock set forward":           {Instant{101, 9000}, 1050 - 9000, true},
+		"wall clock set back":              {Instant{120, 10}, 30, false},
+		"reached with wall clock set back": {Instant{151, 41}, -1, true},
 	} {
 		require.Equal(t, test.left, deadline.Left(test.now), name)
 		require.Equal(t, test.reached, deadline.Reached(test.now), name)
@@ -52,7 +52,7 @@ func TestDeadlineIsCountedFromWhenItWasRead(t *testing.T) {
 	now := Instant{Boot: 1000, Wall: 5000}
 	require.Equal(t, now.Add(10), Deadline{Left: 10}.until(now))
 	held := Instant{Boot: 900, Wall: 4900}
-	require.True(t, Deadline{Left: 100, At: &held}.until(now).Reached(now), "it was held up for as long as it was worth")
+	require.True(t, Deadline{Left: 100, At: &held}.until(now).Reached(now), "the request was delayed for its whole duration")
 	future := Instant{Boot: 9000, Wall: 4999}
 	require.Equal(t, Instant{Boot: 1010, Wall: 5009}, Deadline{Left: 10, At: &future}.until(now))
 }
@@ -62,9 +62,9 @@ func TestDecodeRequest(t *testing.T) {
 	for line, want := range map[string]string{
 		``:                                        "EOF",
 		`hello`:                                   "invalid character",
-		`{"id":1}`:                                "this is 0 of them",
-		`{"id":1,"status":{},"stop":{}}`:          "this is 2 of them",
-		`{"id":1,"status":{}} {"id":2}`:           "more on the line",
+		`{"id":1}`:                                "found 0",
+		`{"id":1,"status":{},"stop":{}}`:          "found 2",
+		`{"id":1,"status":{}} {"id":2}`:           "unexpected data after",
 		`{"id":1,"stop":{"mode":"smart"}}`:        `mode "smart"`,
 		`{"id":1,"start":{"argv":[]}}`:            "argv is empty",
 		`{"id":1,"start":{"deadlin":{}}}`:         "unknown field",
@@ -110,7 +110,7 @@ func FuzzDecodeRequest(f *testing.F) {
 
 func TestErrorsAreCompared(t *testing.T) {
 	t.Parallel()
-	require.ErrorIs(t, because(ErrPassed, "late"), ErrPassed)
-	require.NotErrorIs(t, because(ErrPassed, "late"), ErrBusy)
+	require.ErrorIs(t, newError(ErrPassed, "late"), ErrPassed)
+	require.NotErrorIs(t, newError(ErrPassed, "late"), ErrBusy)
 	require.NotErrorIs(t, ErrNoGuard, ErrBusy)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What the document shows of the protocol is the protocol.
+// TestReadme verifies that the protocol examples and tables in the README match the implementation.
 func TestReadme(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("../../cmd/pghad-guard/README.md")
@@ -22,16 +22,16 @@ func TestReadme(t *testing.T) {
 			_, err := decodeRequest([]byte(request))
 			require.NoError(t, err, request)
 		}
-		if said, is := strings.CutPrefix(line, "> "); is {
+		if example, is := strings.CutPrefix(line, "> "); is {
 			messages++
 			var m message
-			decoder := json.NewDecoder(strings.NewReader(said))
+			decoder := json.NewDecoder(strings.NewReader(example))
 			decoder.DisallowUnknownFields()
-			require.NoError(t, decoder.Decode(&m), said)
+			require.NoError(t, decoder.Decode(&m), example)
 			again := new(bytes.Buffer)
 			encoder := json.NewEncoder(again)
 			require.NoError(t, encoder.Encode(m))
-			require.JSONEq(t, said, again.String())
+			require.JSONEq(t, example, again.String())
 		}
 	}
 	require.Equal(t, 4, requests)

@@ -16,27 +16,27 @@ import (
 	"github.com/pghad/pghad/internal/guard"
 )
 
-// roleVariable makes the test binary one of the programs of a test.
+// roleVariable selects the role in which the test binary runs as a child process.
 const roleVariable = "GUARD_TEST_ROLE"
 
-// orderVariable holds what the program is to do, as JSON.
-const orderVariable = "GUARD_TEST_ORDER"
+// optionsVariable holds the options of the child process, as JSON.
+const optionsVariable = "GUARD_TEST_OPTIONS"
 
-// order is what a program of a test does.
-type order struct {
-	Guard setup         `json:"guard"` // of the role guard; the others need its socket
-	Left  time.Duration `json:"left"`  // of the role agent: the deadlines that it gives
-	Every time.Duration `json:"every"` // and how often
-	What  string        `json:"what"`  // of the role server: stubborn, orphans, zombies
+// roleOptions configures a child process of a test.
+type roleOptions struct {
+	Guard setup         `json:"guard"` // for the guard role; other roles use its socket
+	Left  time.Duration `json:"left"`  // for the agent role: length of each deadline
+	Every time.Duration `json:"every"` // for the agent role: interval between requests
+	What  string        `json:"what"`  // for the server role: ignore-signals, orphans, zombies
 }
 
-// setup is what of a guard's Config can be told to another process.
+// setup is the serializable part of a guard's Config.
 type setup struct {
-	Socket    string               `json:"socket"`
-	Start     *guard.Start         `json:"start"`
-	KillAfter time.Duration        `json:"kill_after"`
-	Patience  time.Duration        `json:"patience"`
-	Watchdog  guard.WatchdogConfig `json:"watchdog"`
+	Socket      string               `json:"socket"`
+	Start       *guard.Start         `json:"start"`
+	KillAfter   time.Duration        `json:"kill_after"`
+	IdleTimeout time.Duration        `json:"patience"`
+	Watchdog    guard.WatchdogConfig `json:"watchdog"`
 }
 
 func TestMain(m *testing.M) {
@@ -44,60 +44,61 @@ func TestMain(m *testing.M) {
 	if role == "" {
 		os.Exit(m.Run())
 	}
-	var o order
-	err := json.Unmarshal([]byte(os.Getenv(orderVariable)), &o) //nolint:musttag // a test's own way
+	var o roleOptions
+	err := json.Unmarshal([]byte(os.Getenv(optionsVariable)), &o) //nolint:musttag // internal to the test
 	code := 0
 	if err == nil {
 		switch role {
 		case "guard":
 			runtime.LockOSThread()
 			code, err = guard.Run(guard.Config{
-				Socket: o.Guard.Socket, Start: o.Guard.Start, KillAfter: o.Guard.KillAfter, Patience: o.Guard.Patience,
-				Watchdog: o.Guard.Watchdog, Log: os.Stderr, Ready: func() { say("ready") },
+				Socket: o.Guard.Socket, Start: o.Guard.Start, KillAfter: o.Guard.KillAfter, IdleTimeout: o.Guard.IdleTimeout,
+				Watchdog: o.Guard.Watchdog, Log: os.Stderr, Ready: func() { printLine("ready") },
 			})
 		case "server":
-			code = beServer(o.What)
+			code = runServer(o.What)
 		case "agent":
-			err = beAgent(o)
+			err = runAgent(o)
 		case "stranger":
 			_, err = guard.Dial(context.Background(), o.Guard.Socket)
 		}
 	}
 	if err != nil {
-		say("error:", err)
+		printLine("error:", err)
 		code = 1
 	}
 	os.Exit(code)
 }
 
-func say(words ...any) { _, _ = fmt.Fprintln(os.Stdout, words...) } // the test may have ended
+func printLine(words ...any) { _, _ = fmt.Fprintln(os.Stdout, words...) } // the test may have exited
 
-// beServer is what PostgreSQL is for a guard: SIGINT and SIGQUIT end it.
-func beServer(what string) int {
+// runServer imitates PostgreSQL as far as a guard can tell: it exits on SIGINT and SIGQUIT.
+func runServer(what string) int {
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGHUP, syscall.SIGTERM)
 	script := ""
 	if strings.Contains(what, "orphans") {
-		// They outlive it, in sessions of their own, and no signal but one ends them.
+		// These processes outlive the server in their own sessions, and ignore the usual
+		// termination signals.
 		script = `trap "" INT QUIT TERM HUP; for i in 1 2 3; do setsid sleep 1000 & echo orphan $!; done`
 	}
 	if strings.Contains(what, "zombies") {
-		// Processes whose parent has ended, and who end soon after.
+		// These processes are orphaned and exit soon afterwards.
 		script = `for i in 1 2 3 4 5; do (sleep 0.05 &) ; done`
 	}
 	if script != "" {
 		cmd := exec.Command("sh", "-c", script)
 		cmd.Stdout = os.Stdout
 		if err := cmd.Run(); err != nil {
-			say("error:", err)
+			printLine("error:", err)
 			return 1
 		}
 	}
-	say("ready")
+	printLine("ready")
 	for s := range signals {
-		say("signal", s)
+		printLine("signal", s)
 		switch {
-		case strings.Contains(what, "stubborn"):
+		case strings.Contains(what, "ignore-signals"):
 		case s == syscall.SIGINT:
 			return 0
 		case s == syscall.SIGQUIT:
@@ -107,8 +108,8 @@ func beServer(what string) int {
 	return 0
 }
 
-// beAgent moves the deadline on until it is killed.
-func beAgent(o order) error {
+// runAgent extends the deadline until the process is killed.
+func runAgent(o roleOptions) error {
 	ctx := context.Background()
 	client, err := guard.Dial(ctx, o.Guard.Socket)
 	if err != nil {
@@ -120,7 +121,7 @@ func beAgent(o order) error {
 		if _, err := client.SetDeadline(ctx, guard.Deadline{Left: guard.Duration(o.Left), At: &at}); err != nil {
 			return err
 		}
-		say("moved")
+		printLine("moved")
 		<-pause.C
 	}
 }

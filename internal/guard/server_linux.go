@@ -9,23 +9,23 @@ import (
 	"syscall"
 )
 
-// server is the guarded server's postmaster and what it leaves behind.
+// server tracks the postmaster of the guarded server and its descendants.
 type server struct {
 	pid  int
-	exit string // how the postmaster has ended, empty while it runs
-	code int    // the exit code that tells the same
-	gone bool   // no process is left
+	exit string // how the postmaster exited; empty while it runs
+	code int    // the corresponding exit code
+	gone bool   // all processes have exited
 }
 
-// signal sends a signal to the postmaster, except after its end: only then its
-// number may be that of another process.
+// signal sends a signal to the postmaster, unless it has been reaped. After that, its PID may
+// belong to another process.
 func (s *server) signal(how syscall.Signal) {
 	if s.pid != 0 && s.exit == "" {
-		_ = syscall.Kill(s.pid, how) // a child, at worst a dead one
+		_ = syscall.Kill(s.pid, how) // our own child, at worst a zombie
 	}
 }
 
-// reap takes the exit statuses of all children that have ended.
+// reap collects the exit status of every child that has exited.
 func (s *server) reap() {
 	for {
 		var status syscall.WaitStatus
@@ -43,7 +43,7 @@ func (s *server) reap() {
 	}
 }
 
-// describe says how a process has ended.
+// describe returns a description and an exit code for a wait status.
 func describe(status syscall.WaitStatus) (text string, code int) {
 	if status.Signaled() {
 		return "signal: " + status.Signal().String(), 128 + int(status.Signal())
@@ -51,20 +51,20 @@ func describe(status syscall.WaitStatus) (text string, code int) {
 	return "exit status " + strconv.Itoa(status.ExitStatus()), status.ExitStatus()
 }
 
-// spawn starts the postmaster: in a session of its own, so that a signal to the
-// guard's terminal does not reach it, and bound to the life of the calling thread.
+// spawn starts the postmaster. It runs in its own session, so that signals from the guard's
+// terminal do not reach it, and receives SIGQUIT when the calling thread exits.
 func spawn(s Start) (int, error) {
 	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	if err != nil {
-		return 0, fmt.Errorf("start the server: %w", err)
+		return 0, fmt.Errorf("start server: %w", err)
 	}
-	defer null.Close() //nolint:errcheck // the child has its own
+	defer null.Close() //nolint:errcheck // the child has its own descriptor
 	output := os.Stderr
 	if s.Log != "" {
 		if output, err = openLog(s.Log, s.Credential); err != nil {
 			return 0, err
 		}
-		defer output.Close() //nolint:errcheck // the child has its own
+		defer output.Close() //nolint:errcheck // the child has its own descriptor
 	}
 	attr := &syscall.ProcAttr{
 		Dir:   s.Dir,
@@ -78,42 +78,41 @@ func spawn(s Start) (int, error) {
 	if c := s.Credential; c != nil {
 		attr.Sys.Credential = &syscall.Credential{Uid: c.UID, Gid: c.GID, Groups: c.Groups}
 	}
-	pid, err := syscall.ForkExec(s.Argv[0], s.Argv, attr) //nolint:gosec // what the agent, which runs as this user, has asked for
+	pid, err := syscall.ForkExec(s.Argv[0], s.Argv, attr) //nolint:gosec // requested by the agent, which runs as this user
 	if err != nil {
 		return 0, fmt.Errorf("start %s: %w", s.Argv[0], err)
 	}
 	return pid, nil
 }
 
-// openLog opens the server's log, which belongs to the server's user.
+// openLog opens the server log and makes the server's user its owner.
 func openLog(path string, owner *Credential) (*os.File, error) {
-	log, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o600) //nolint:gosec // what the agent, which runs as this user, has asked for
+	log, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o600) //nolint:gosec // requested by the agent, which runs as this user
 	if err != nil {
-		return nil, fmt.Errorf("open the server's log: %w", err)
+		return nil, fmt.Errorf("open server log: %w", err)
 	}
 	info, err := log.Stat()
 	if err == nil && owner != nil && info.Mode().IsRegular() {
 		err = log.Chown(int(owner.UID), int(owner.GID))
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("give the server's log to its user: %w", err), log.Close())
+		return nil, errors.Join(fmt.Errorf("change owner of server log: %w", err), log.Close())
 	}
 	return log, nil
 }
 
 const setChildSubreaper = 36 // PR_SET_CHILD_SUBREAPER
 
-// becomeSubreaper makes this process the parent of all descendants that lose
-// theirs.
+// becomeSubreaper makes this process the parent of all its orphaned descendants.
 func becomeSubreaper() error {
 	if _, _, errno := syscall.Syscall6(syscall.SYS_PRCTL, setChildSubreaper, 1, 0, 0, 0, 0); errno != 0 {
-		return fmt.Errorf("adopt orphaned processes: %w", errno)
+		return fmt.Errorf("become subreaper: %w", errno)
 	}
 	return nil
 }
 
-// descendants are the living children of this process, and those of the postmaster while it
-// runs: only then its number is surely its own.
+// descendants returns the live children of this process and of the postmaster. The postmaster's
+// children are included only until it is reaped, because its PID may be reused afterwards.
 func (s *server) descendants() []int {
 	proc, err := os.Open("/proc")
 	if err != nil {
@@ -135,7 +134,7 @@ func (s *server) descendants() []int {
 		if err != nil {
 			continue
 		}
-		stat, err := os.ReadFile("/proc/" + name + "/stat") //nolint:gosec // a file of /proc
+		stat, err := os.ReadFile("/proc/" + name + "/stat") //nolint:gosec // a file under /proc
 		if err == nil && (isLivingChild(stat, self) || isLivingChild(stat, postmaster)) {
 			pids = append(pids, pid)
 		}
@@ -143,7 +142,7 @@ func (s *server) descendants() []int {
 	return pids
 }
 
-// isLivingChild reads "pid (name) state parent ..."; the name may hold anything.
+// isLivingChild parses "pid (name) state parent ...". The name may contain any character.
 func isLivingChild(stat []byte, parent string) bool {
 	end := bytes.LastIndexByte(stat, ')')
 	if end < 0 {

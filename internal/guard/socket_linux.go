@@ -12,17 +12,16 @@ import (
 	"time"
 )
 
-// acceptPause is the pause after a connection that could not be accepted, for
-// example because no file descriptor was left.
+// acceptPause is the delay after a failed accept, for example when file descriptors are exhausted.
 const acceptPause = 100 * time.Millisecond
 
-// The lock of a guard that has just ended is tried again so often.
+// Retry settings for the lock, which a guard that just exited may still hold.
 const (
 	lockTries = 25
 	lockPause = 10 * time.Millisecond
 )
 
-// socket is where agents connect.
+// socket is the listening socket for agents.
 type socket struct {
 	path      string
 	listener  *net.UnixListener
@@ -31,11 +30,11 @@ type socket struct {
 	closing   sync.Once
 }
 
-// listen opens the socket, for this user only, and begins to accept connections
-// until quit is closed.
+// listen opens the socket, accessible only to this user, and accepts connections until quit is
+// closed.
 func listen(path string, quit <-chan struct{}) (*socket, error) {
 	if !filepath.IsAbs(path) {
-		return nil, fmt.Errorf("socket %s: give an absolute path", path)
+		return nil, fmt.Errorf("socket %s must be an absolute path", path)
 	}
 	if err := ownDirectory(filepath.Dir(path)); err != nil {
 		return nil, err
@@ -44,51 +43,50 @@ func listen(path string, quit <-chan struct{}) (*socket, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The lock is ours, so a socket that is there is one of a guard that was killed.
+	// This guard holds the lock, so an existing socket was left by a guard that was killed.
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, errors.Join(fmt.Errorf("socket of a former guard: %w", err), lock.Close())
+		return nil, errors.Join(fmt.Errorf("remove stale socket: %w", err), lock.Close())
 	}
 	before := syscall.Umask(0o177)
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
 	syscall.Umask(before)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open the socket for agents: %w", err), lock.Close())
+		return nil, errors.Join(fmt.Errorf("listen on socket: %w", err), lock.Close())
 	}
 	s := &socket{path: path, listener: listener, lock: lock, connected: make(chan *net.UnixConn)}
 	go s.accept(quit)
 	return s, nil
 }
 
-// ownDirectory makes the directory of the socket, or checks that no other user
-// can get at what is in it.
+// ownDirectory creates the socket directory if necessary, and checks that other users cannot access
+// it.
 func ownDirectory(dir string) error {
 	err := os.Mkdir(dir, 0o700)
 	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("make the directory of the socket: %w", err)
+		return fmt.Errorf("create socket directory: %w", err)
 	}
 	info, err := os.Lstat(dir)
 	if err != nil {
-		return fmt.Errorf("directory of the socket: %w", err)
+		return fmt.Errorf("check socket directory: %w", err)
 	}
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	switch {
 	case !info.IsDir() || !ok:
-		return fmt.Errorf("%s is not a directory: the socket needs one of its own", dir)
+		return fmt.Errorf("%s is not a directory; the socket requires a dedicated directory", dir)
 	case int(stat.Uid) != os.Geteuid():
-		return fmt.Errorf("directory %s belongs to user %d and the guard runs as %d: give the socket a directory of the guard's user", dir, stat.Uid, os.Geteuid())
+		return fmt.Errorf("directory %s is owned by user %d but the guard runs as user %d; put the socket in a directory owned by the guard's user", dir, stat.Uid, os.Geteuid())
 	case info.Mode().Perm()&0o077 != 0:
-		return fmt.Errorf("directory %s has mode %04o: others could get at the socket, chmod it to 0700", dir, info.Mode().Perm())
+		return fmt.Errorf("directory %s has mode %04o, which gives other users access to the socket; chmod it to 0700", dir, info.Mode().Perm())
 	}
 	return nil
 }
 
-// lockFile keeps other guards away from a socket for the life of this one. A
-// client that has heard the end of a guard may be faster than the kernel, which
-// has not taken back everything of it yet.
+// lockFile locks a socket against other guards for the lifetime of this one. It retries, because a
+// client can see a guard exit and start the next one before the kernel has released the old lock.
 func lockFile(path string) (*os.File, error) {
-	lock, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600) //nolint:gosec // a file beside the socket
+	lock, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600) //nolint:gosec // a file next to the socket
 	if err != nil {
-		return nil, fmt.Errorf("lock the socket: %w", err)
+		return nil, fmt.Errorf("lock socket: %w", err)
 	}
 	for range lockTries {
 		if err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err == nil {
@@ -96,7 +94,7 @@ func lockFile(path string) (*os.File, error) {
 		}
 		time.Sleep(lockPause)
 	}
-	return nil, errors.Join(fmt.Errorf("lock %s: another guard has this socket: %w", path, err), lock.Close())
+	return nil, errors.Join(fmt.Errorf("lock %s: another guard is using this socket: %w", path, err), lock.Close())
 }
 
 func (s *socket) accept(quit <-chan struct{}) {
@@ -112,17 +110,17 @@ func (s *socket) accept(quit <-chan struct{}) {
 		select {
 		case s.connected <- conn:
 		case <-quit:
-			_ = conn.Close() // no process is there to serve it
+			_ = conn.Close() // the guard is exiting
 			return
 		}
 	}
 }
 
-// close removes the socket. The file of the lock stays: removing it could take
-// away the next guard's.
+// close removes the socket. The lock file is kept, because removing it could remove the next
+// guard's lock.
 func (s *socket) close() {
 	s.closing.Do(func() {
-		_ = s.listener.Close() // removes the socket's file
+		_ = s.listener.Close() // also removes the socket file
 		_ = s.lock.Close()
 	})
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A file stands for the device.
+// device creates a file that stands in for the watchdog device.
 func device(t *testing.T) (path string, fed func() string) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "watchdog")
@@ -34,18 +34,18 @@ func TestWatchdogIsFedWhileTheDeadlineAllows(t *testing.T) {
 	deadline := now.Add(8 * time.Second)
 	next := w.feed(now, deadline)
 	require.Equal(t, now.Add(time.Second), next)
-	require.Equal(t, next, w.feed(now.Add(time.Second-1), deadline), "not before it is time to")
+	require.Equal(t, next, w.feed(now.Add(time.Second-1), deadline), "not fed before it is due")
 	require.Equal(t, ".", fed())
 	for second := 1; second < 6; second++ {
 		w.feed(now.Add(time.Duration(second)*time.Second), deadline)
 	}
-	require.Equal(t, "......", fed(), "until 5s: the reset would come at 9s, before 8s and the margin have passed")
+	require.Equal(t, "......", fed(), "fed until 5s: the reset would occur at 9s, before the deadline (8s) plus the margin")
 	for second := 6; second < 12; second++ {
 		w.feed(now.Add(time.Duration(second)*time.Second), deadline)
 	}
-	require.Equal(t, "......", fed(), "from 6s on it would come too late")
+	require.Equal(t, "......", fed(), "not fed from 6s on: the reset would be too late")
 	w.feed(now.Add(12*time.Second), now.Add(20*time.Second))
-	require.Equal(t, ".......", fed(), "the deadline was moved on in time")
+	require.Equal(t, ".......", fed(), "the deadline was extended in time")
 	w.close()
 	require.Equal(t, ".......V", fed())
 }
@@ -55,10 +55,10 @@ func TestWatchdogIsRefused(t *testing.T) {
 	path, fed := device(t)
 	_, err := openWatchdog(WatchdogConfig{Device: path, Timeout: 10 * time.Second, Margin: 2 * time.Second}, 8*time.Second)
 	require.ErrorContains(t, err, "shorter timeout")
-	require.Empty(t, fed(), "it is not armed")
+	require.Empty(t, fed(), "the device is not armed")
 	_, err = openWatchdog(WatchdogConfig{Device: "/nowhere/watchdog", Timeout: time.Second, Margin: time.Second}, time.Hour)
 	require.ErrorContains(t, err, "/nowhere/watchdog")
-	// A pipe that nobody reads is not waited for.
+	// Opening a pipe without a reader does not block.
 	pipe := filepath.Join(t.TempDir(), "pipe")
 	require.NoError(t, syscall.Mkfifo(pipe, 0o600))
 	_, err = openWatchdog(WatchdogConfig{Device: pipe, Timeout: time.Second, Margin: time.Second}, time.Hour)
@@ -83,23 +83,23 @@ func TestWatchdogOnAPipe(t *testing.T) {
 	require.Equal(t, ".V", string(text[:n]))
 }
 
-func TestAlarmGoesByEitherClock(t *testing.T) {
+func TestAlarmFiresOnEitherClock(t *testing.T) {
 	t.Parallel()
 	a, err := newAlarm()
 	require.NoError(t, err)
 	defer a.close()
 	now := Now()
 	for name, at := range map[string]Instant{
-		"boot":            {Boot: now.Boot + int64(time.Millisecond), Wall: now.Wall + int64(time.Hour)},
-		"wall":            {Boot: now.Boot + int64(time.Hour), Wall: now.Wall + int64(time.Millisecond)},
-		"long ago":        {Boot: 0, Wall: -1},
-		"farther than it": now.Add(time.Millisecond).earlier(now.Add(1<<63 - 1)),
+		"boot":           {Boot: now.Boot + int64(time.Millisecond), Wall: now.Wall + int64(time.Hour)},
+		"wall":           {Boot: now.Boot + int64(time.Hour), Wall: now.Wall + int64(time.Millisecond)},
+		"in the past":    {Boot: 0, Wall: -1},
+		"earlier of two": now.Add(time.Millisecond).earlier(now.Add(1<<63 - 1)),
 	} {
 		a.set(at, true)
 		select {
 		case <-a.fired:
 		case <-time.After(time.Minute):
-			require.Fail(t, "it does not fire", name)
+			require.Fail(t, "alarm did not fire", name)
 		}
 	}
 	a.set(Instant{}, false)
@@ -131,8 +131,8 @@ func TestIsLivingChild(t *testing.T) {
 	}
 }
 
-// What a postmaster has started is found while that is still its parent: it may hang in
-// the kernel and never end.
+// TestDescendants verifies that the children of a postmaster are found while it is still their
+// parent. The postmaster may be blocked in the kernel and never exit.
 func TestDescendants(t *testing.T) {
 	t.Parallel()
 	cmd := exec.Command("sh", "-c", "sleep 1000 & echo $!; wait")
@@ -147,8 +147,8 @@ func TestDescendants(t *testing.T) {
 	require.NoError(t, syscall.Kill(backend, syscall.SIGKILL))
 	require.Contains(t, found, cmd.Process.Pid)
 	require.Contains(t, found, backend)
-	require.NotContains(t, later, backend, "by then the number may be somebody else's")
-	_ = cmd.Wait() // the shell says how its child has ended
+	require.NotContains(t, later, backend, "the PID may have been reused by then")
+	_ = cmd.Wait() // the shell reports that its child was killed
 }
 
 func TestMappingOf(t *testing.T) {

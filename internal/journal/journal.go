@@ -1,5 +1,5 @@
-// Package journal writes a log without waiting for its reader: that may be a full
-// disk, or a pipe whose reader has stopped, and what it holds up may be a lease.
+// Package journal writes a log without blocking on its destination. The destination may be a full
+// disk or a pipe whose reader has stopped, and a blocked write could delay the handling of a lease.
 package journal
 
 import (
@@ -9,37 +9,38 @@ import (
 	"time"
 )
 
-// flush is how long Close waits for the last messages to be written.
-const flush = time.Second
+// flushTimeout is how long Close waits for buffered messages to be written.
+const flushTimeout = time.Second
 
-// Writer is an io.Writer that never waits. Each call of Write is one message. It is
-// safe for use by several goroutines at once.
+// Writer is an io.Writer that never blocks. Each call to Write is one message. It is safe for
+// concurrent use.
 type Writer struct {
-	to   io.Writer
-	says func(lost int) string
-	done chan struct{}
+	to         io.Writer
+	formatLost func(lost int) string
+	done       chan struct{}
 
-	mu      sync.Mutex // never held over anything that waits
+	mu      sync.Mutex // never held during a blocking operation
 	waiting chan message
-	lost    int // since the last message that was taken
+	lost    int // messages dropped since the last accepted one
 	closed  bool
 }
 
 type message struct {
-	lost int // this many were lost before it
+	lost int // messages dropped before this one
 	text []byte
 }
 
-// New returns a Writer that keeps up to limit messages until they are written to to.
-// Further ones are lost. says words how many were, in a message in their place. Close must
-// be called.
-func New(to io.Writer, limit int, says func(lost int) string) *Writer {
-	w := &Writer{to: to, says: says, done: make(chan struct{}), waiting: make(chan message, limit)}
+// New returns a Writer that buffers up to limit messages for to, and drops any further messages. In
+// their place it writes the text that formatLost returns for their number. The caller must call
+// Close.
+func New(to io.Writer, limit int, formatLost func(lost int) string) *Writer {
+	w := &Writer{to: to, formatLost: formatLost, done: make(chan struct{}), waiting: make(chan message, limit)}
 	go w.write()
 	return w
 }
 
-// Write takes a message, or loses it, also after Close. It returns no error.
+// Write buffers a message. It drops the message if the buffer is full or the Writer is closed, and
+// never returns an error.
 func (w *Writer) Write(text []byte) (int, error) {
 	m := message{text: slices.Clone(text)}
 	w.mu.Lock()
@@ -57,7 +58,7 @@ func (w *Writer) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// Close waits for the last messages to be written, but not for longer than a second.
+// Close waits up to one second for buffered messages to be written.
 func (w *Writer) Close() {
 	w.mu.Lock()
 	if !w.closed {
@@ -67,11 +68,12 @@ func (w *Writer) Close() {
 	w.mu.Unlock()
 	select {
 	case <-w.done:
-	case <-time.After(flush):
+	case <-time.After(flushTimeout):
 	}
 }
 
-// write ends after Close, or with the process. There is no place to report its own failure to.
+// write copies messages to the destination until Close is called or the process exits. It ignores
+// write errors, because there is nowhere to report them.
 func (w *Writer) write() {
 	defer close(w.done)
 	for m := range w.waiting {
@@ -86,6 +88,6 @@ func (w *Writer) write() {
 
 func (w *Writer) report(lost int) {
 	if lost > 0 {
-		_, _ = w.to.Write([]byte(w.says(lost)))
+		_, _ = w.to.Write([]byte(w.formatLost(lost)))
 	}
 }

@@ -12,45 +12,45 @@ import (
 	"github.com/pghad/pghad/internal/journal"
 )
 
-// stuck is a reader that has stopped until it is let go.
-type stuck struct {
+// blockedWriter is a destination that blocks until free is closed.
+type blockedWriter struct {
 	bytes.Buffer
 	free chan struct{}
 }
 
-func (s *stuck) Write(p []byte) (int, error) {
+func (s *blockedWriter) Write(p []byte) (int, error) {
 	<-s.free
 	return s.Buffer.Write(p)
 }
 
-func TestNobodyReads(t *testing.T) {
+func TestBlockedDestination(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		to := &stuck{free: make(chan struct{})}
+		to := &blockedWriter{free: make(chan struct{})}
 		w := journal.New(to, 2, func(lost int) string { return fmt.Sprintf("%d lost\n", lost) })
-		say := func(text string) {
+		write := func(text string) {
 			_, err := io.WriteString(w, text+"\n")
 			require.NoError(t, err)
 			synctest.Wait()
 		}
-		for n := range 6 { // the first is being written, and two wait
-			say(fmt.Sprint(n))
+		for n := range 6 { // one is being written and two are buffered
+			write(fmt.Sprint(n))
 		}
 		close(to.free)
 		synctest.Wait()
-		say("after")
+		write("after")
 		w.Close()
 		require.Equal(t, "0\n1\n2\n3 lost\nafter\n", to.String())
-		say("late")
+		write("late")
 		w.Close()
 		require.NotContains(t, to.String(), "late")
 	})
 }
 
-func TestCloseDoesNotWaitForLong(t *testing.T) {
+func TestCloseTimesOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		to := &stuck{free: make(chan struct{})}
+		to := &blockedWriter{free: make(chan struct{})}
 		w := journal.New(to, 1, func(lost int) string { return fmt.Sprintf("%d lost\n", lost) })
 		for range 3 {
 			_, err := io.WriteString(w, "x")

@@ -1,6 +1,6 @@
-// Package mutant plants defects into the code under test: a patch in a folder of
-// test data is one defect, and go's -overlay builds with it. A test that must
-// find the defect shows thereby that it can.
+// Package mutant injects defects into the code under test. Each patch file in a testdata directory
+// is one defect, which is compiled in with go's -overlay flag. Running a test against the mutant
+// proves that the test can detect the defect.
 package mutant
 
 import (
@@ -12,11 +12,11 @@ import (
 	"strings"
 )
 
-// Mutant is a defect, as its patch file tells: lines that begin with #, of which
-// those of the form "# Name: value" are its header, and a unified diff with paths
-// that begin with a/ and b/, from the module's root.
+// Mutant is a defect described by a patch file. The file starts with comment lines (#), of which
+// those of the form "# Name: value" make up the header. A unified diff follows, with paths relative
+// to the module root and prefixed with a/ and b/.
 type Mutant struct {
-	Name   string // of the file, without .patch
+	Name   string // file name without .patch
 	Header map[string][]string
 	files  []filePatch
 }
@@ -25,7 +25,7 @@ type Mutant struct {
 func Read(path string) (*Mutant, error) {
 	text, err := os.ReadFile(path) //nolint:gosec // the caller's test data
 	if err != nil {
-		return nil, fmt.Errorf("read the patch of a mutant: %w", err)
+		return nil, fmt.Errorf("read mutant patch: %w", err)
 	}
 	m := &Mutant{Name: strings.TrimSuffix(filepath.Base(path), ".patch"), Header: map[string][]string{}}
 	body := string(text)
@@ -42,8 +42,8 @@ func Read(path string) (*Mutant, error) {
 	return m, nil
 }
 
-// Overlay writes the patched files to dir, and beside them what go's -overlay
-// takes, whose path it returns. The paths of the patch begin at root.
+// Overlay writes the patched files and an overlay file for go's -overlay flag to dir, and returns
+// the path of the overlay file. Paths in the patch are relative to root.
 func (m *Mutant) Overlay(dir, root string) (string, error) {
 	replace := map[string]string{}
 	for n, f := range m.files {
@@ -57,7 +57,7 @@ func (m *Mutant) Overlay(dir, root string) (string, error) {
 		}
 		patched, err := f.apply(string(source))
 		if err != nil {
-			return "", fmt.Errorf("the patch of mutant %s does not apply any more: plant the same defect in the code as it is now: %w", m.Name, err)
+			return "", fmt.Errorf("the patch of mutant %s no longer applies; update it to inject the same defect into the current code: %w", m.Name, err)
 		}
 		replace[path] = filepath.Join(dir, fmt.Sprintf("%d-%s", n, filepath.Base(path)))
 		if err := os.WriteFile(replace[path], []byte(patched), 0o600); err != nil { //nolint:gosec // into the caller's directory
@@ -75,7 +75,7 @@ func (m *Mutant) Overlay(dir, root string) (string, error) {
 	return overlay, nil
 }
 
-// filePatch is what a patch does to one file.
+// filePatch is the part of a patch that applies to one file.
 type filePatch struct {
 	path  string
 	hunks []change
@@ -84,7 +84,7 @@ type filePatch struct {
 // change replaces whole lines.
 type change struct{ before, after string }
 
-// parse reads a unified diff with paths that begin with a/ and b/.
+// parse parses a unified diff whose paths are prefixed with a/ and b/.
 func parse(text string) ([]filePatch, error) {
 	var files []filePatch
 	for line := range strings.Lines(text) {
@@ -115,7 +115,7 @@ func parse(text string) ([]filePatch, error) {
 		case '+':
 			hunk.after += line[1:]
 		default:
-			return nil, fmt.Errorf("patch of %s: %q is no line of a unified diff", f.path, line)
+			return nil, fmt.Errorf("patch of %s: %q is not a valid unified diff line", f.path, line)
 		}
 	}
 	if len(files) == 0 {
@@ -124,21 +124,21 @@ func parse(text string) ([]filePatch, error) {
 	return files, nil
 }
 
-// apply carries the hunks out. Where a hunk belongs is told by the lines that it
-// shows, not by their numbers: they must be in the file, and only once.
+// apply applies the hunks. A hunk is located by its content, not by line numbers, so its lines must
+// occur exactly once in the file.
 func (f filePatch) apply(source string) (string, error) {
 	for n, hunk := range f.hunks {
 		if hunk.before == "" || hunk.before == hunk.after {
-			return "", fmt.Errorf("%s: hunk %d changes nothing, or does not say where", f.path, n+1)
+			return "", fmt.Errorf("%s: hunk %d changes nothing or has no context", f.path, n+1)
 		}
 		switch found := strings.Count("\n"+source, "\n"+hunk.before); found {
 		case 1:
 			at := strings.Index("\n"+source, "\n"+hunk.before)
 			source = source[:at] + hunk.after + source[at+len(hunk.before):]
 		case 0:
-			return "", fmt.Errorf("%s: the lines of hunk %d are not there:\n%s", f.path, n+1, hunk.before)
+			return "", fmt.Errorf("%s: lines of hunk %d not found:\n%s", f.path, n+1, hunk.before)
 		default:
-			return "", fmt.Errorf("%s: the lines of hunk %d are there %d times:\n%s", f.path, n+1, found, hunk.before)
+			return "", fmt.Errorf("%s: lines of hunk %d found %d times:\n%s", f.path, n+1, found, hunk.before)
 		}
 	}
 	return source, nil

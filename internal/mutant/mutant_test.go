@@ -14,14 +14,14 @@ func TestPatch(t *testing.T) {
 	const source = "one\ntwo\nthree\nfour\nthree\n"
 	for _, tc := range []struct{ name, patch, want, err string }{
 		{"replaces", "--- a/x\n+++ b/x\n@@ -1,2 +1,2 @@\n one\n-two\n+2\n", "one\n2\nthree\nfour\nthree\n", ""},
-		{"wherever it is now", "--- a/x\n+++ b/x\n@@ -9,2 +9,3 @@\n four\n+four and a half\n three\n", "one\ntwo\nthree\nfour\nfour and a half\nthree\n", ""},
-		{"gone", "--- a/x\n+++ b/x\n@@ -1 +1 @@\n-five\n+5\n", "", "are not there"},
-		{"not whole lines", "--- a/x\n+++ b/x\n@@ -1 +1 @@\n-ree\n+3\n", "", "are not there"},
+		{"ignores line numbers", "--- a/x\n+++ b/x\n@@ -9,2 +9,3 @@\n four\n+four and a half\n three\n", "one\ntwo\nthree\nfour\nfour and a half\nthree\n", ""},
+		{"gone", "--- a/x\n+++ b/x\n@@ -1 +1 @@\n-five\n+5\n", "", "not found"},
+		{"partial line", "--- a/x\n+++ b/x\n@@ -1 +1 @@\n-ree\n+3\n", "", "not found"},
 		{"ambiguous", "--- a/x\n+++ b/x\n@@ -1 +1 @@\n-three\n+3\n", "", "2 times"},
 		{"nothing", "--- a/x\n+++ b/x\n@@ -1 +1 @@\n one\n", "", "changes nothing"},
 		{"no diff", "one\n", "", "before the first file"},
 		{"no hunk", "--- a/x\n+++ b/x\n-one\n", "", "before the first hunk"},
-		{"no line of a diff", "--- a/x\n+++ b/x\n@@ -1 +1 @@\none\n", "", "no line of a unified diff"},
+		{"invalid diff line", "--- a/x\n+++ b/x\n@@ -1 +1 @@\none\n", "", "not a valid unified diff line"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -62,18 +62,18 @@ func TestMutant(t *testing.T) {
 	require.NoError(t, err)
 	text, err := os.ReadFile(overlay)
 	require.NoError(t, err)
-	var said struct {
+	var parsed struct {
 		Replace map[string]string `json:"Replace"`
 	}
-	require.NoError(t, json.Unmarshal(text, &said))
-	require.Len(t, said.Replace, 1)
-	patched, err := os.ReadFile(said.Replace[source])
+	require.NoError(t, json.Unmarshal(text, &parsed))
+	require.Len(t, parsed.Replace, 1)
+	patched, err := os.ReadFile(parsed.Replace[source])
 	require.NoError(t, err)
 	require.Equal(t, "two\n", string(patched))
 
 	write("p/q.go", "three\n")
 	_, err = m.Overlay(dir, root)
-	require.ErrorContains(t, err, "does not apply any more")
+	require.ErrorContains(t, err, "no longer applies")
 	require.NoError(t, os.Remove(source))
 	_, err = m.Overlay(dir, root)
 	require.ErrorIs(t, err, os.ErrNotExist)

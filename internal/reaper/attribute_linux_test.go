@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// attribute reads whether this process is a subreaper.
+// attribute returns the subreaper attribute of this process.
 func attribute(t *testing.T) int32 {
 	t.Helper()
 	var value int32

@@ -16,26 +16,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An orphan may be passed over while another part of this process holds a pidfd of it:
-// then it is looked for again soon. Else a signal says that there is one, and it is
-// looked for seldom without.
+// Sweep intervals. An orphan is skipped while another part of this process holds a pidfd for it,
+// and the sweep is then retried soon. Otherwise SIGCHLD triggers the sweep, and periodic sweeps are
+// rare.
 const (
-	againAfter = time.Second
-	sweepEvery = time.Minute
+	retryInterval = time.Second
+	sweepInterval = time.Minute
 )
 
-// Reaper reaps the orphans of this process. There should be one at a time.
+// Reaper reaps the orphans of this process. Only one should run at a time.
 type Reaper struct {
 	cfg    Config
-	before int // what the subreaper attribute was
+	before int // previous value of the subreaper attribute
 	signal chan os.Signal
 	quit   chan struct{}
 	done   chan struct{}
 	stop   sync.Once
 }
 
-// Start makes this process the subreaper of its descendants and starts reaping.
-// Stop must be called.
+// Start makes this process the subreaper of its descendants and starts reaping. The caller must
+// call Stop.
 func Start(cfg Config) (*Reaper, error) {
 	if err := probe(); err != nil {
 		return nil, err
@@ -59,27 +59,27 @@ func Start(cfg Config) (*Reaper, error) {
 	return r, nil
 }
 
-// Stop reaps what has already ended, ends the reaper and restores the subreaper
-// attribute. It waits for the reaper's goroutine. Orphans that still run stay
-// children of this process until it ends. Idempotent.
+// Stop reaps the orphans that have already exited, waits for the reaper's goroutine to exit, and
+// restores the subreaper attribute. Orphans that are still running remain children of this process
+// until it exits. Stop is idempotent.
 func (r *Reaper) Stop() {
 	r.stop.Do(func() {
 		signal.Stop(r.signal)
 		close(r.quit)
 		<-r.done
-		_ = setSubreaper(r.before) // it has been set before, so it can be set
+		_ = setSubreaper(r.before) // succeeded in Start, so it cannot fail
 	})
 }
 
 func (r *Reaper) run() {
 	defer close(r.done)
-	next := time.NewTimer(sweepEvery)
+	next := time.NewTimer(sweepInterval)
 	defer next.Stop()
 	for {
 		if r.sweep() {
-			next.Reset(sweepEvery)
+			next.Reset(sweepInterval)
 		} else {
-			next.Reset(againAfter)
+			next.Reset(retryInterval)
 		}
 		select {
 		case <-r.signal:
@@ -91,20 +91,20 @@ func (r *Reaper) run() {
 	}
 }
 
-// sweep reaps every child that has ended and has no pidfd here. The order
-// matters: a child of os/exec has its pidfd before it can be seen as ended, and
-// loses it only after it has been reaped. It reports whether none is left.
+// sweep reaps every exited child for which this process holds no pidfd, and reports whether no
+// zombie remains. The order of the checks matters: a child of os/exec has its pidfd before it can
+// be seen as exited, and keeps it until it has been reaped.
 func (r *Reaper) sweep() bool {
-	if !hasEnded() {
-		return true // a look at the whole process table is spared
+	if !hasExited() {
+		return true // avoids scanning the process table
 	}
 	ended := zombies(os.Getpid())
 	if len(ended) == 0 {
-		return false // it has been reaped, or its file could not be read
+		return false // already reaped, or its stat file was unreadable
 	}
 	own, err := withPidfd()
 	if err != nil {
-		return false // for example no file descriptor left; the next sweep may succeed
+		return false // for example, out of file descriptors; the next sweep may succeed
 	}
 	for _, pid := range ended {
 		if own[pid] {
@@ -114,17 +114,17 @@ func (r *Reaper) sweep() bool {
 			r.cfg.Reaped(pid)
 		}
 	}
-	return !hasEnded()
+	return !hasExited()
 }
 
-// hasEnded reports whether a child of this process has ended and is not reaped yet.
-func hasEnded() bool {
+// hasExited reports whether a child of this process has exited and not been reaped.
+func hasExited() bool {
 	var info unix.Siginfo
 	err := unix.Waitid(unix.P_ALL, 0, &info, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil)
 	return err == nil && info.Signo != 0 || errors.Is(err, unix.EINTR)
 }
 
-// zombies are the children of parent that have ended and are not reaped yet.
+// zombies returns the children of parent that have exited and not been reaped.
 func zombies(parent int) []int {
 	stats, err := filepath.Glob("/proc/[0-9]*/stat")
 	if err != nil {
@@ -132,9 +132,9 @@ func zombies(parent int) []int {
 	}
 	var pids []int
 	for _, path := range stats {
-		data, err := os.ReadFile(path) //nolint:gosec // a path below /proc that was just listed
+		data, err := os.ReadFile(path) //nolint:gosec // a path under /proc that was just listed
 		if err != nil {
-			continue // it has gone in the meantime
+			continue // the process is already gone
 		}
 		if pid, ppid, state, ok := parseStat(data); ok && ppid == parent && state == 'Z' {
 			pids = append(pids, pid)
@@ -143,7 +143,7 @@ func zombies(parent int) []int {
 	return pids
 }
 
-// parseStat reads "pid (name) state ppid ..."; the name may hold anything.
+// parseStat parses "pid (name) state ppid ...". The name may contain any character.
 func parseStat(data []byte) (pid, ppid int, state byte, ok bool) {
 	open, end := bytes.IndexByte(data, '('), bytes.LastIndexByte(data, ')')
 	if open < 1 || end < open {
@@ -158,16 +158,16 @@ func parseStat(data []byte) (pid, ppid int, state byte, ok bool) {
 	return pid, ppid, fields[0][0], errPid == nil && errParent == nil
 }
 
-// withPidfd are the processes for which this process holds a pidfd.
+// withPidfd returns the processes for which this process holds a pidfd.
 func withPidfd() (map[int]bool, error) {
 	fds, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
-		return nil, fmt.Errorf("list of own file descriptors: %w", err)
+		return nil, fmt.Errorf("list file descriptors: %w", err)
 	}
 	pids := make(map[int]bool)
 	for _, fd := range fds {
 		link, err := os.Readlink("/proc/self/fd/" + fd.Name())
-		// "anon_inode:[pidfd]", since Linux 6.9 "pidfd:[inode]".
+		// The link is "anon_inode:[pidfd]", or "pidfd:[inode]" since Linux 6.9.
 		if err != nil || !strings.Contains(link, "pidfd") {
 			continue
 		}
@@ -182,7 +182,7 @@ func withPidfd() (map[int]bool, error) {
 	return pids, nil
 }
 
-// pidOf reads the line "Pid:	123" of a pidfd's fdinfo.
+// pidOf parses the "Pid:" line of a pidfd's fdinfo.
 func pidOf(info []byte) (int, bool) {
 	for line := range strings.Lines(string(info)) {
 		if rest, ok := strings.CutPrefix(line, "Pid:"); ok {
@@ -193,12 +193,12 @@ func pidOf(info []byte) (int, bool) {
 	return 0, false
 }
 
-// probe asks whether the Go runtime holds pidfds here and whether they can be
-// seen: only then can children of os/exec be told from orphans.
+// probe checks that the Go runtime uses pidfds on this system and that /proc shows them. Both are
+// required to distinguish children of os/exec from orphans.
 func probe() error {
 	self, err := os.FindProcess(os.Getpid())
 	if err != nil {
-		return fmt.Errorf("%w: own process: %w", ErrUnsupported, err)
+		return fmt.Errorf("%w: find current process: %w", ErrUnsupported, err)
 	}
 	defer self.Release() //nolint:errcheck // closes a descriptor that is no longer needed
 	var (
@@ -206,7 +206,7 @@ func probe() error {
 		listErr error
 	)
 	if err := self.WithHandle(func(uintptr) { own, listErr = withPidfd() }); err != nil {
-		return fmt.Errorf("%w: no pidfds (Linux 5.4 has them, unless a sandbox forbids it): %w", ErrUnsupported, err)
+		return fmt.Errorf("%w: pidfds are not available (they require Linux 5.4 and may be blocked by a sandbox): %w", ErrUnsupported, err)
 	}
 	if listErr != nil {
 		return fmt.Errorf("%w: %w", ErrUnsupported, listErr)
@@ -219,15 +219,15 @@ func probe() error {
 
 func subreaper() (int, error) {
 	var value int32
-	if err := unix.Prctl(unix.PR_GET_CHILD_SUBREAPER, uintptr(unsafe.Pointer(&value)), 0, 0, 0); err != nil { //nolint:gosec // the kernel writes an int there
-		return 0, fmt.Errorf("%w: read the subreaper attribute: %w", ErrUnsupported, err)
+	if err := unix.Prctl(unix.PR_GET_CHILD_SUBREAPER, uintptr(unsafe.Pointer(&value)), 0, 0, 0); err != nil { //nolint:gosec // the kernel writes an int through this pointer
+		return 0, fmt.Errorf("%w: get subreaper attribute: %w", ErrUnsupported, err)
 	}
 	return int(value), nil
 }
 
 func setSubreaper(value int) error {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, uintptr(value), 0, 0, 0); err != nil {
-		return fmt.Errorf("%w: set the subreaper attribute: %w", ErrUnsupported, err)
+		return fmt.Errorf("%w: set subreaper attribute: %w", ErrUnsupported, err)
 	}
 	return nil
 }

@@ -14,10 +14,10 @@ import (
 	"github.com/pghad/pghad/internal/reaper"
 )
 
-// patience bounds the wait for an event that comes within milliseconds.
-const patience = 20 * time.Second
+// waitTimeout bounds the wait for an event that normally takes milliseconds.
+const waitTimeout = 20 * time.Second
 
-// start starts a reaper whose reaped orphans come through the channel.
+// start starts a reaper and returns a channel of the PIDs that it reaps.
 func start(t *testing.T) <-chan int {
 	t.Helper()
 	reaped := make(chan int, 100)
@@ -27,8 +27,7 @@ func start(t *testing.T) <-chan int {
 	return reaped
 }
 
-// orphan makes a process whose parent has ended, and returns it with the end
-// that keeps it alive.
+// orphan creates an orphaned process, and returns its PID and a function that makes it exit.
 func orphan(t *testing.T) (pid int, end func()) {
 	t.Helper()
 	cmd := exec.Command("sh", "-c", "exec 3<&0; (read line <&3) >/dev/null & echo $!")
@@ -49,15 +48,15 @@ func orphan(t *testing.T) (pid int, end func()) {
 func TestOrphanIsReaped(t *testing.T) {
 	reaped := start(t)
 	pid, end := orphan(t)
-	require.NoError(t, unix.Kill(pid, 0), "the orphan lives")
+	require.NoError(t, unix.Kill(pid, 0), "the orphan is running")
 	end()
 	select {
 	case got := <-reaped:
 		require.Equal(t, pid, got)
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		require.FailNow(t, "the orphan was not reaped")
 	}
-	require.ErrorIs(t, unix.Kill(pid, 0), unix.ESRCH, "nothing is left of it")
+	require.ErrorIs(t, unix.Kill(pid, 0), unix.ESRCH, "the orphan no longer exists")
 }
 
 func TestChildrenOfExecKeepTheirStatus(t *testing.T) {
@@ -68,8 +67,8 @@ func TestChildrenOfExecKeepTheirStatus(t *testing.T) {
 		cmds[i] = exec.Command("sh", "-c", "exit "+strconv.Itoa(i+1))
 		require.NoError(t, cmds[i].Start())
 	}
-	// All have ended, nobody has waited yet: the reaper has every chance. That
-	// it has looked is proven by an orphan that it reaps after the last of them.
+	// Wait until all children have exited, without reaping them, so that the reaper could take
+	// their status. Reaping an orphan afterwards proves that a sweep has run.
 	for _, cmd := range cmds {
 		var info unix.Siginfo
 		require.NoError(t, unix.Waitid(unix.P_PID, cmd.Process.Pid, &info, unix.WEXITED|unix.WNOWAIT, nil))

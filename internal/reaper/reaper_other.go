@@ -2,7 +2,7 @@
 
 package reaper
 
-// Reaper reaps the orphans of this process. It exists on Linux only.
+// Reaper reaps the orphans of this process. It is supported only on Linux.
 type Reaper struct{}
 
 // Start returns ErrUnsupported.

@@ -1,6 +1,6 @@
-// Package script plays the text scripts that the pure packages are tested with:
-// scenarios and what is decided in them, to be read without knowing Go. With -update a
-// test writes what is decided now; the difference is then read.
+// Package script runs the text scripts that test the pure packages. A script lists scenarios and
+// the expected decisions, and can be read without knowing Go. With -update, a test rewrites the
+// scripts with the current decisions, so that the diff can be reviewed.
 package script
 
 import (
@@ -13,13 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var update = flag.Bool("update", false, "write what the scripts yield into testdata")
+var update = flag.Bool("update", false, "update the expected results in testdata")
 
-// Cases plays a file of cases, which empty lines separate: "case: " and a name, lines
-// that decide understands, and "-> " with what it says.
+// Cases runs a file of cases separated by empty lines. A case consists of "case: " and a name,
+// input lines for decide, and "-> " followed by the expected result.
 func Cases(t *testing.T, file string, decide func(t *testing.T, body string) string) {
 	t.Helper()
-	text, err := os.ReadFile(file) //nolint:gosec // a test's own
+	text, err := os.ReadFile(file) //nolint:gosec // test data
 	require.NoError(t, err)
 	blocks := strings.Split(strings.TrimRight(string(text), "\n"), "\n\n")
 	cases := 0
@@ -46,9 +46,9 @@ func Cases(t *testing.T, file string, decide func(t *testing.T, body string) str
 	}
 }
 
-// Stories plays each file that a pattern names, line by line. What begin returns is
-// called for every line that is neither empty nor begins with "#"; what it says is
-// written below, indented by two.
+// Stories runs each file that matches pattern, line by line. The function that begin returns is
+// called for every line that is not empty and does not start with "#". Its output is expected below
+// that line, indented by two spaces.
 func Stories(t *testing.T, pattern string, begin func(t *testing.T) (line func(words []string) string)) {
 	t.Helper()
 	files, err := filepath.Glob(pattern)
@@ -57,32 +57,32 @@ func Stories(t *testing.T, pattern string, begin func(t *testing.T) (line func(w
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			t.Parallel()
-			text, err := os.ReadFile(file) //nolint:gosec // a test's own
+			text, err := os.ReadFile(file) //nolint:gosec // test data
 			require.NoError(t, err)
-			told := tell(string(text), begin(t))
+			rendered := render(string(text), begin(t))
 			if *update {
-				write(t, file, told)
+				write(t, file, rendered)
 				return
 			}
-			require.Equal(t, string(text), told)
+			require.Equal(t, string(text), rendered)
 		})
 	}
 }
 
-// tell is a story as it is told now.
-func tell(text string, says func(words []string) string) string {
+// render returns the script with the current results.
+func render(text string, run func(words []string) string) string {
 	var out strings.Builder
 	for line := range strings.Lines(text) {
 		if strings.HasPrefix(line, "  ") {
-			continue // an earlier result
+			continue // a previous result
 		}
 		out.WriteString(line)
 		words := strings.Fields(line)
 		if len(words) == 0 || words[0] == "#" {
 			continue
 		}
-		for said := range strings.Lines(says(words)) {
-			out.WriteString("  " + strings.TrimRight(said, "\n") + "\n")
+		for result := range strings.Lines(run(words)) {
+			out.WriteString("  " + strings.TrimRight(result, "\n") + "\n")
 		}
 	}
 	return out.String()
@@ -90,5 +90,5 @@ func tell(text string, says func(words []string) string) string {
 
 func write(t *testing.T, file, text string) {
 	t.Helper()
-	require.NoError(t, os.WriteFile(file, []byte(text), 0o600)) //nolint:gosec // a test's own
+	require.NoError(t, os.WriteFile(file, []byte(text), 0o600)) //nolint:gosec // test data
 }

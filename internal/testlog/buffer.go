@@ -1,4 +1,4 @@
-// Package testlog keeps what a test's programs log.
+// Package testlog captures log output in tests.
 package testlog
 
 import (
@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// Buffer is a log that several goroutines write. The zero value is empty.
+// Buffer is a log buffer that is safe for concurrent use. The zero value is an empty buffer.
 type Buffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -19,7 +19,7 @@ func (b *Buffer) Write(p []byte) (int, error) {
 	return b.text.Write(p)
 }
 
-// String is everything that was written so far.
+// String returns everything written so far.
 func (b *Buffer) String() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()

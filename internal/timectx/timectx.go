@@ -1,6 +1,6 @@
-// Package timectx makes contexts that end by an injected clock, with a cause.
-// The clock's own WithTimeout is not used: it supports no cause, and the mock's
-// is not cancelled synchronously with its parent.
+// Package timectx creates contexts that time out on an injected clock and carry a cause. The
+// clock's own WithTimeout is not used because it does not support a cause, and the mock's context
+// is not canceled synchronously with its parent.
 package timectx
 
 import (
@@ -11,9 +11,9 @@ import (
 	"github.com/benbjohnson/clock"
 )
 
-// With returns a context that ends after d by clk, with a cause that wraps
-// context.DeadlineExceeded and names what took too long. A d of zero or less
-// ends it at once. The cancel function must be called.
+// With returns a context that is canceled after d on clk. Its cause wraps context.DeadlineExceeded
+// and names the operation, what. If d is zero or negative, the context is canceled immediately. The
+// caller must call the cancel function.
 func With(ctx context.Context, clk clock.Clock, d time.Duration, what string) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	overdue := func() {
@@ -30,7 +30,7 @@ func With(ctx context.Context, clk clock.Clock, d time.Duration, what string) (c
 	}
 }
 
-// AfterFunc is that of clk, which is told what the timer is for if it wants to know.
+// AfterFunc calls clk.AfterFunc. If clk is a NamingClock, it also passes the purpose of the timer.
 func AfterFunc(clk clock.Clock, d time.Duration, what string, f func()) *clock.Timer {
 	if naming, ok := clk.(NamingClock); ok {
 		return naming.AfterFuncFor(d, what, f)
@@ -38,14 +38,14 @@ func AfterFunc(clk clock.Clock, d time.Duration, what string, f func()) *clock.T
 	return clk.AfterFunc(d, f)
 }
 
-// NamingClock is a clock that wants to know what its timers are for: a simulated one, in
-// which those that are armed at one instant must have an order.
+// NamingClock is a clock whose timers are labeled with their purpose. A simulated clock uses the
+// labels to order timers that are created at the same instant.
 type NamingClock interface {
 	clock.Clock
 	AfterFuncFor(d time.Duration, what string, f func()) *clock.Timer
 }
 
-// Sleep waits for d by clk or until ctx ends, and then returns its cause.
+// Sleep waits for d on clk. If ctx is done first, it returns the cause.
 func Sleep(ctx context.Context, clk clock.Clock, d time.Duration) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
@@ -63,5 +63,5 @@ func Sleep(ctx context.Context, clk clock.Clock, d time.Duration) error {
 	}
 }
 
-// Pause is Sleep by the real clock, for programs and tests that no clock is injected into.
+// Pause is Sleep on the real clock, for code that has no injected clock.
 func Pause(ctx context.Context, d time.Duration) error { return Sleep(ctx, clock.New(), d) }

@@ -49,7 +49,7 @@ func TestCheckSaysWhatIsWrong(t *testing.T) {
 			},
 			want: []string{"refuses this node", "ExpiredToken: The provided token has expired."},
 		},
-		"no table": {kind: testbed.StoreDynamoDB, env: "PGHAD_DCS_TABLE=other", want: []string{"there is no table other in us-east-1; `pghad store create-table` makes it"}},
+		"no table": {kind: testbed.StoreDynamoDB, env: "PGHAD_DCS_TABLE=other", want: []string{"table other does not exist in us-east-1; create it with `pghad store create-table`"}},
 		"DynamoDB: expired credentials": {
 			kind: testbed.StoreDynamoDB, change: func(t *testing.T, store *testbed.Store) {
 				t.Helper()
