@@ -5,7 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -15,82 +23,28 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
-// Backup is what a new cluster begins with instead of initdb.
-type Backup struct {
-	// Command fills the data directory: a program and its arguments, run as
-	// Config.User. In each argument {dir} is the directory, which exists and is empty.
-	// What it leaves is a base backup, or the data of a server that was shut down.
-	Command []string
-	// RestoreCommand is restore_command, with %f and %p, by which recovery gets WAL.
-	// Without it recovery has what Command has left.
-	RestoreCommand string
-	// Target is where recovery ends, by the name of the setting without
-	// "recovery_target_": time, lsn, name, xid; or immediate. Default: the end of the
-	// WAL that there is.
-	Target string
-	// Value is the target's value, as PostgreSQL reads it.
-	Value string
-	// Exclusive stops right before the target, not behind it.
-	Exclusive bool
-	// Timeline is recovery_target_timeline. Default: latest.
-	Timeline string
-}
+// recoverySignal makes a server start in archive recovery. PostgreSQL removes it when recovery ends.
+const recoverySignal = "recovery.signal"
 
-func (b Backup) settings() ([]conf.Setting, error) {
-	lines := []conf.Setting{
-		{Name: "restore_command", Value: b.RestoreCommand},
-		{Name: "recovery_target_timeline", Value: b.Timeline},
-		{Name: "recovery_target_action", Value: "promote"},
-		{Name: "recovery_target_inclusive", Value: "on"},
-		{Name: "listen_addresses", Value: ""},
-		{Name: "hot_standby", Value: "off"}, // whatever sizes the former server had
-		{Name: "archive_mode", Value: "off"},
-		{Name: "synchronous_standby_names", Value: ""},
-	}
-	if b.RestoreCommand == "" {
-		lines[0].Value = "false" // there must be one
-	}
-	if b.Timeline == "" {
-		lines[1].Value = "latest"
-	}
-	if b.Exclusive {
-		lines[3].Value = "off"
-	}
-	switch {
-	case b.Target == "" && b.Value == "":
-	case b.Target == "immediate" && b.Value == "":
-		lines = append(lines, conf.Setting{Name: "recovery_target", Value: "immediate"})
-	default:
-		for _, target := range targets {
-			if b.Target == target && b.Value != "" {
-				return append(lines, conf.Setting{Name: "recovery_target_" + target, Value: b.Value}), nil
-			}
-		}
-		return nil, fmt.Errorf("recovery target %q with value %q: want time, lsn, name or xid and a value, or immediate without one", b.Target, b.Value)
-	}
-	return lines, nil
-}
-
-// targets are the kinds of target that have a value.
-var targets = []string{"time", "lsn", "name", "xid"}
-
+// restore copies a base backup, chooses a timeline, runs recovery and verifies where it stopped.
 func (f *founder) restore(ctx context.Context, backup Backup) error {
-	flags, err := backup.settings()
-	if err != nil {
+	if err := backup.check(); err != nil {
 		return err
 	}
 	if len(backup.Command) == 0 {
-		return errors.New("there is no command that fills the directory: set Command")
+		return errors.New("no command to restore the backup: set Command")
 	}
-	filled, err := f.holds(ctx, backup)
+	resume, err := f.canResume(ctx, backup)
 	if err != nil {
 		return err
 	}
-	if filled {
-		f.log.Info("recovery goes on with the backup that is already restored")
-	} else if err := f.fill(ctx, backup); err != nil {
+	if resume {
+		f.log.Info("resuming recovery of the restored backup")
+		backup.reportf("resuming recovery of the restored backup")
+	} else if err := f.copyBackup(ctx, backup); err != nil {
 		return err
 	}
 	control, err := datadir.ReadControl(f.cfg.DataDir)
@@ -100,8 +54,9 @@ func (f *founder) restore(ctx context.Context, backup Backup) error {
 	if _, err := f.config.prepare(func(s *conf.State) { *s = conf.State{Revision: s.Revision} }); err != nil {
 		return err
 	}
-	if err := f.recover(ctx, backup, flags); err != nil {
-		if errors.Is(err, pg.ErrCorrupt) || errors.Is(err, pg.ErrDiverged) || errors.Is(err, pg.ErrNotStarted) { // another copy may do better
+	if err := f.recover(ctx, backup); err != nil {
+		if errors.Is(err, pg.ErrCorrupt) || errors.Is(err, pg.ErrDiverged) || errors.Is(err, pg.ErrNotStarted) {
+			// The next attempt starts with a fresh copy.
 			err = errors.Join(err, f.data.unfinishedNote().Write(swap.Unfinished{Kind: swap.UnfinishedRestore}))
 		}
 		return err
@@ -112,14 +67,8 @@ func (f *founder) restore(ctx context.Context, backup Backup) error {
 	return f.data.unfinishedNote().Remove()
 }
 
-// source names what fills the directory and where recovery ends. RestoreCommand may change while recovery is under way.
-func (b Backup) source() string {
-	return fmt.Sprintf("%q until %q %q exclusive %t on %q", b.Command, b.Target, b.Value, b.Exclusive, b.Timeline)
-}
-
-// holds reports whether the directory has been filled from this backup, and recovery has not ended: PostgreSQL removes
-// recovery.signal when it does.
-func (f *founder) holds(ctx context.Context, backup Backup) (bool, error) {
+// canResume reports whether the data directory contains an unfinished recovery of this backup.
+func (f *founder) canResume(ctx context.Context, backup Backup) (bool, error) {
 	left, found, err := f.data.unfinished()
 	if err != nil || !found || left.Kind != swap.UnfinishedRestore || left.From != backup.source() {
 		return false, err
@@ -130,11 +79,8 @@ func (f *founder) holds(ctx context.Context, backup Backup) (bool, error) {
 	return host.Exists(f.dataPath(recoverySignal))
 }
 
-// recoverySignal makes a server recover from the archive when it starts.
-const recoverySignal = "recovery.signal"
-
-// fill runs the command that restores the backup, and notes that recovery may begin.
-func (f *founder) fill(ctx context.Context, backup Backup) error {
+// copyBackup runs the command that restores the base backup, and records that recovery can start.
+func (f *founder) copyBackup(ctx context.Context, backup Backup) error {
 	if err := f.beginInit(ctx, swap.UnfinishedRestore); err != nil {
 		return err
 	}
@@ -142,10 +88,17 @@ func (f *founder) fill(ctx context.Context, backup Backup) error {
 	for i, argument := range backup.Command {
 		argv[i] = strings.ReplaceAll(argument, "{dir}", f.cfg.DataDir)
 	}
-	if _, err := f.programs.Execute(ctx, process.Tool{Argv: argv}); err != nil {
+	backup.reportf("restoring the base backup with %s", filepath.Base(argv[0]))
+	stop := f.reportPeriodically(ctx, backup, func() string { return fmt.Sprintf("restored %d MB", directorySize(f.cfg.DataDir)>>20) })
+	_, err := f.programs.Execute(ctx, process.Tool{Argv: argv})
+	stop()
+	if err != nil {
 		return diagnose.ToolFault(f.cfg.DataDir, "", err)
 	}
 	if err := f.cfg.checkVersion(f.cfg.DataDir); err != nil {
+		return err
+	}
+	if err := f.checkTargetAfterBackup(backup); err != nil {
 		return err
 	}
 	if err := f.cfg.account.RemoveDurably(f.cfg.signalFile()); err != nil {
@@ -157,19 +110,176 @@ func (f *founder) fill(ctx context.Context, backup Backup) error {
 	return f.data.unfinishedNote().Write(swap.Unfinished{Kind: swap.UnfinishedRestore, From: backup.source()})
 }
 
-// recover runs recovery to its end on a server that only the controller can reach,
-// and makes the roles.
-func (f *founder) recover(ctx context.Context, backup Backup, flags []conf.Setting) (err error) {
-	user, err := f.files.KeepUserFile()
+// checkTargetAfterBackup rejects a target that precedes the backup. PostgreSQL notices this only if
+// a transaction committed while the backup ran; otherwise it returns data from after the target.
+func (f *founder) checkTargetAfterBackup(backup Backup) error {
+	base, err := wal.ReadBackup(f.cfg.DataDir)
 	if err != nil {
 		return err
 	}
-	if err := f.cfg.account.WriteFile(f.dataPath(conf.ManagedFile), []byte(f.files.RecoveryConf(f.settings.current(), user, flags))); err != nil {
+	target, _ := backup.target() // a value that only PostgreSQL can parse is zero
+	if !target.Time.IsZero() && target.Time.Before(base.Time) || target.LSN != 0 && target.LSN < base.Checkpoint.LSN {
+		return fmt.Errorf("recovery target %s %s is before the backup, which starts at %s (LSN %s); restore an earlier backup",
+			backup.Target, backup.Value, base.Time.Format(timeLayout), base.Checkpoint.LSN)
+	}
+	return nil
+}
+
+// recover recovers the restored backup to its target and leaves the server shut down.
+func (f *founder) recover(ctx context.Context, backup Backup) error {
+	base, err := wal.ReadBackup(f.cfg.DataDir)
+	if err != nil {
 		return err
+	}
+	backup.reportf("searching the archive for timelines")
+	requested, _ := pg.ParseTimeline(backup.Timeline) // zero unless it is a number
+	archive, err := wal.OpenArchive(base, requested, func(name string) ([]byte, error) { return f.fetch(ctx, backup.RestoreCommand, name) })
+	if err != nil {
+		return err
+	}
+	timeline, err := chooseTimeline(archive, base, backup)
+	if err != nil {
+		return err
+	}
+	// PostgreSQL gives the new timeline the first number above the target that has no history file.
+	// Placeholders make it pass the skipped numbers, so that it does not reuse one beyond them.
+	placeholder := pg.History{{Timeline: timeline, At: placeholderLSN, Reason: datadir.PlaceholderReason}}.String()
+	for _, skipped := range archive.Skipped(timeline) {
+		if err := f.cfg.account.WriteFile(f.dataPath("pg_wal", datadir.HistoryName(skipped)), []byte(placeholder)); err != nil {
+			return err
+		}
+	}
+	backup.reportf("recovering along timeline %d", timeline)
+	end, err := f.runRecovery(ctx, backup, timeline)
+	if err != nil {
+		return err
+	}
+	if end.newTimeline <= archive.Newest() {
+		return f.archiveFault(fmt.Errorf("recovery started timeline %d, but the archive has timelines up to %d", end.newTimeline, archive.Newest()),
+			"check that the restore command works reliably, and retry")
+	}
+	if backup.Target == "" {
+		switch next, err := archive.ContinuesAfter(timeline, end.position.LSN); {
+		case err != nil:
+			return err
+		case next != 0:
+			return f.archiveFault(fmt.Errorf("recovery stopped at %s, but the archive continues at %s", end.position.LSN, next),
+				"repair the archive, or accept the loss by specifying an earlier target such as lsn "+cmp.Or(end.lastRecord, "of the last record"))
+		}
+	}
+	f.log.Info("recovery finished", "timeline", uint32(end.position.Timeline), "lsn", end.position.LSN.String(), "reason", end.reason,
+		"last_commit", cmp.Or(end.lastCommit, "none"), "new_timeline", uint32(end.newTimeline))
+	backup.reportf("recovery stopped at LSN %s on timeline %d (%s); last replayed commit: %s",
+		end.position.LSN, end.position.Timeline, end.reason, cmp.Or(end.lastCommit, "none"))
+	return nil
+}
+
+func (f *founder) archiveFault(err error, remedy string) error {
+	return &pg.FaultError{Kind: pg.ErrRestoreCommand, Path: f.cfg.DataDir, Err: err, Remedy: remedy}
+}
+
+// chooseTimeline returns the value of recovery_target_timeline.
+func chooseTimeline(archive *wal.Archive, base wal.Backup, backup Backup) (pg.Timeline, error) {
+	reachable := archive.Reachable()
+	if number, err := pg.ParseTimeline(backup.Timeline); err == nil {
+		if !slices.Contains(reachable, number) {
+			return 0, fmt.Errorf("could not recover to timeline %d: this backup leads only to timelines %d", number, reachable)
+		}
+		return number, nil
+	}
+	switch {
+	case backup.Timeline == "current":
+		return base.Checkpoint.Timeline, nil
+	case backup.Timeline == "latest", !archive.Branched():
+		return reachable[0], nil
+	case backup.Target == "" && reachable[0] != archive.Latest():
+		return 0, fmt.Errorf("the latest timeline is %d, which branched off before this backup; restore another backup, or specify timeline %d",
+			archive.Latest(), reachable[0])
+	case backup.Target == "":
+		return reachable[0], nil
+	case backup.Target == "immediate":
+		return archive.Consistent(), nil
+	}
+	target, err := backup.target()
+	if err != nil {
+		return 0, fmt.Errorf("could not choose among timelines %d: %w", reachable, err)
+	}
+	backup.reportf("the archive has several branches; searching their WAL for the target")
+	return archive.Locate(target)
+}
+
+// fetch returns a WAL or history file the way recovery finds it: through the restore command, or
+// else in pg_wal. It returns nil if the file does not exist.
+func (f *founder) fetch(ctx context.Context, command, name string) ([]byte, error) {
+	path := f.dataPath("pg_wal", name)
+	if command != "" {
+		// Archive tools recognize the names that PostgreSQL uses.
+		destination := "pg_wal/RECOVERYXLOG"
+		if strings.HasSuffix(name, ".history") {
+			destination = "pg_wal/RECOVERYHISTORY"
+		}
+		if err := host.RemoveIfExists(f.dataPath(destination)); err != nil {
+			return nil, err
+		}
+		defer host.RemoveIfExists(f.dataPath(destination)) //nolint:errcheck // PostgreSQL removes it too
+		command = strings.NewReplacer("%%", "%", "%f", name, "%p", destination, "%r", strings.Repeat("0", 24)).Replace(command)
+		// The command does not inherit the controller's lock, because it may leave a prefetching process behind.
+		_, err := process.Programs{User: f.cfg.account}.Execute(ctx, process.Tool{Argv: []string{"/bin/sh", "-c", command}, Dir: f.cfg.DataDir})
+		const highestNotFound = 125 // as in PostgreSQL, a higher status or a signal is an error
+		switch exit, failed := errors.AsType[*exec.ExitError](err); {
+		case err == nil, errors.Is(err, exec.ErrWaitDelay):
+			path = f.dataPath(destination)
+		case !failed:
+			return nil, err
+		case exit.ExitCode() < 0 || exit.ExitCode() > highestNotFound:
+			return nil, f.archiveFault(fmt.Errorf("could not restore %s: %w", name, err), "correct the restore command")
+		}
+	}
+	data, err := os.ReadFile(path) //nolint:gosec // a file in the data directory
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return data, err
+}
+
+// recoveryEnd describes where recovery stopped.
+type recoveryEnd struct {
+	position    pg.Position
+	reason      string // from the history file
+	lastCommit  string // the time of the last replayed transaction; empty if there was none
+	lastRecord  string // the start of the last replayed record; empty if the server did not log it
+	newTimeline pg.Timeline
+}
+
+var (
+	redoDone     = regexp.MustCompile(`redo done at ([0-9A-F]+/[0-9A-F]+)`)
+	restoredFile = regexp.MustCompile(`restored log file "([0-9A-F]{24})"`)
+	lastCommit   = regexp.MustCompile(`last completed transaction was at log time (.+)`)
+)
+
+// lastMatch returns the first group of the last match in a log.
+func lastMatch(pattern *regexp.Regexp, log string) string {
+	matches := pattern.FindAllStringSubmatch(log, -1)
+	if len(matches) == 0 {
+		return ""
+	}
+	return matches[len(matches)-1][1]
+}
+
+// runRecovery runs recovery on a server that only the controller can reach, creates the roles, and
+// shuts the server down.
+func (f *founder) runRecovery(ctx context.Context, backup Backup, timeline pg.Timeline) (end recoveryEnd, err error) {
+	user, err := f.files.KeepUserFile()
+	if err != nil {
+		return end, err
+	}
+	settings := f.files.RecoveryConf(f.settings.current(), user, backup.settings(timeline))
+	if err := f.cfg.account.WriteFile(f.dataPath(conf.ManagedFile), []byte(settings)); err != nil {
+		return end, err
 	}
 	server, err := f.server.spawnWith(ctx, process.NewChild(f.cfg.runner()), false)
 	if err != nil {
-		return err
+		return end, err
 	}
 	defer func() {
 		if err != nil {
@@ -177,50 +287,104 @@ func (f *founder) recover(ctx context.Context, backup Backup, flags []conf.Setti
 		}
 	}()
 	if err := f.awaitRecovered(ctx, server, backup); err != nil {
-		return err
+		return end, err
 	}
+	end.lastRecord = lastMatch(redoDone, f.server.messages(server))
 	session, err := f.sessions.connect(ctx)
 	if err != nil {
-		return err
+		return end, err
 	}
 	defer session.Close()
+	row, err := session.Row(ctx, "SELECT to_char(pg_last_xact_replay_timestamp() AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI:SS.US+00')")
+	if err != nil {
+		return end, fmt.Errorf("could not query the end of recovery: %w", err)
+	}
+	end.lastCommit = row[0]
 	for _, statement := range append(f.role.roleStatements(), "CHECKPOINT") {
 		if err := session.Exec(ctx, statement); err != nil {
-			return fmt.Errorf("make the roles: %w", err)
+			return end, fmt.Errorf("could not create the roles: %w", err)
 		}
 	}
 	session.Close()
 	if err := f.server.stop(ctx, pg.StopFast); err != nil {
-		return err
+		return end, err
 	}
-	disk, err := datadir.ReadControl(f.cfg.DataDir)
-	if err == nil && disk.State != datadir.StateShutDown {
-		err = fmt.Errorf("the recovered server was not shut down cleanly: %s", disk.StateName())
+	control, err := datadir.ReadControl(f.cfg.DataDir)
+	if err != nil {
+		return end, err
 	}
-	return err
+	if control.State != datadir.StateShutDown {
+		return end, fmt.Errorf("the recovered server was not shut down cleanly: %s", control.StateName())
+	}
+	history, err := datadir.ReadHistory(f.dataPath("pg_wal"), control.Timeline)
+	if err != nil || len(history) == 0 {
+		return end, cmp.Or(err, fmt.Errorf("the history file of timeline %d is empty", control.Timeline))
+	}
+	last := history[len(history)-1]
+	end.position = pg.Position{Timeline: pg.Lineage{Timeline: control.Timeline, History: history}.Owner(last.At), LSN: last.At}
+	end.reason, end.newTimeline = strings.Replace(last.Reason, "no recovery target specified", "end of the archive", 1), control.Timeline
+	return end, nil
 }
 
-// awaitRecovered waits until a server is a primary.
+// awaitRecovered waits until the server has become a primary.
 func (f *founder) awaitRecovered(ctx context.Context, server *postmaster, backup Backup) error {
+	defer f.reportPeriodically(ctx, backup, func() string {
+		return "replaying WAL " + lastMatch(restoredFile, f.server.messages(server))
+	})()
 	for {
 		if err := f.launcher.admits(ctx, true); err == nil {
 			return nil
 		} else if cause := context.Cause(ctx); cause != nil {
-			return fmt.Errorf("recovery has not ended: %w (%w)", cause, err)
+			return fmt.Errorf("recovery did not finish: %w (%w)", cause, err)
 		}
 		select {
 		case <-server.gone:
-			return cmp.Or(diagnose.MissingWAL(f.cfg.DataDir, backup.RestoreCommand, f.server.lastMessage(server), f.server.messages(server)), f.server.exitError(server))
+			message, log := f.server.lastMessage(server), f.server.messages(server)
+			if at := lastMatch(lastCommit, log); at != "" {
+				message += "; the last commit that recovery found was at " + at
+			}
+			return cmp.Or(diagnose.MissingWAL(f.cfg.DataDir, backup.RestoreCommand, message, log), f.server.exitError(server))
 		default:
 		}
 		if err := timectx.Sleep(ctx, f.clock, 4*f.cfg.Poll); err != nil {
-			return fmt.Errorf("recovery has not ended: %w", err)
+			return fmt.Errorf("recovery did not finish: %w", err)
 		}
 	}
 }
 
-// endRecovery stops a server that a killed controller has left in the recovery of a
-// backup: it runs with other settings than those in its files.
+const progressInterval = 10 * time.Second
+
+// reportPeriodically reports the progress of a long step until the returned function is called.
+func (f *founder) reportPeriodically(ctx context.Context, backup Backup, progress func() string) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var reporter sync.WaitGroup
+	reporter.Go(func() {
+		for backup.Progress != nil && timectx.Sleep(ctx, f.clock, progressInterval) == nil {
+			backup.Progress(progress())
+		}
+	})
+	return func() {
+		cancel()
+		reporter.Wait()
+	}
+}
+
+// directorySize returns the size of the files in a directory that another process is filling.
+func directorySize(dir string) (size int64) {
+	_ = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error { // the size is only an estimate
+		if err != nil || strings.HasPrefix(entry.Name(), host.BesidePrefix) {
+			return fs.SkipDir
+		}
+		if info, err := entry.Info(); err == nil {
+			size += info.Size()
+		}
+		return nil
+	})
+	return size
+}
+
+// endRecovery stops a server that a killed controller left in the middle of a restore. That server
+// runs with settings that differ from those in its files.
 func (f *founder) endRecovery() error {
 	left, found, err := f.data.unfinished()
 	if err != nil || !found || left.Kind != swap.UnfinishedRestore || f.server.running() == nil {

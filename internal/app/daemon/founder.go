@@ -22,10 +22,12 @@ func (f founder) Init(ctx context.Context) error {
 	switch f.cfg.BootstrapFrom {
 	case config.FromBackup:
 		b := f.cfg.Backup
-		return f.Restore(ctx, pgctl.Backup{
-			Command: fillTarget(b.Command, b.Target, b.Value), RestoreCommand: b.RestoreCommand,
-			Target: b.Target, Value: b.Value, Exclusive: b.Exclusive, Timeline: b.Timeline,
-		})
+		backup := pgctl.Backup{Target: b.Target, Value: b.Value, Exclusive: b.Exclusive, Timeline: b.Timeline}
+		if normal, err := backup.Normalize(); err == nil { // otherwise PostgreSQL may still accept the value
+			backup = normal
+		}
+		backup.Command, backup.RestoreCommand = fillTarget(b.Command, backup.Target, backup.Value), b.RestoreCommand
+		return f.Restore(ctx, backup)
 	case config.FromExisting:
 		return f.Adopt(ctx, existingOf(f.cfg))
 	}

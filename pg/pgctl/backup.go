@@ -1,0 +1,172 @@
+package pgctl
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/conf"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
+)
+
+// Backup specifies a base backup and the point to which Controller.Restore recovers it.
+type Backup struct {
+	// Command is the program, with its arguments, that fills the data directory. It runs as
+	// Config.User. In each argument, {dir} is replaced by the directory, which exists and is empty.
+	// The command must produce a base backup or the data of a server that was shut down.
+	Command []string
+	// RestoreCommand is the restore_command, with %f and %p. If it is empty, recovery uses only the
+	// WAL that Command restored.
+	RestoreCommand string
+	// Target is the kind of recovery target: time, lsn, name, xid or immediate. By default, recovery
+	// continues to the end of the archive.
+	Target string
+	// Value is the value of the target, in PostgreSQL's syntax or one that Normalize accepts.
+	Value string
+	// Exclusive stops recovery just before the target instead of just after it.
+	Exclusive bool
+	// Timeline is the timeline to recover: latest, current or a number. The default is the timeline
+	// that contains the target, or the latest if there is no target.
+	Timeline string
+	// Progress, if set, receives a line of text for each step, at intervals during long steps, and
+	// for the point at which recovery stopped.
+	Progress func(line string) `json:"-"`
+}
+
+// Normalize validates the target and the timeline, and returns b with Value in a form that both
+// PostgreSQL and backup tools accept. A time must include its zone, as an offset, as UTC or Z, or as
+// a name such as Europe/Berlin.
+func (b Backup) Normalize() (Backup, error) {
+	if err := b.check(); err != nil {
+		return b, err
+	}
+	target, err := b.target()
+	switch {
+	case err != nil:
+		return b, err
+	case b.Target == "time":
+		b.Value = target.Time.Format(timeLayout)
+	case b.Target == "lsn":
+		b.Value = target.LSN.String()
+	}
+	return b, nil
+}
+
+const timeLayout = "2006-01-02 15:04:05.999999-07:00"
+
+// check validates everything except Value, for which PostgreSQL accepts more forms than target does.
+func (b Backup) check() error {
+	switch b.Target {
+	case "", "immediate":
+		if b.Value != "" {
+			return fmt.Errorf("invalid recovery target %q with value %q: %s", b.Target, b.Value, wantTarget)
+		}
+	case "time", "lsn", "name", "xid":
+		if b.Value == "" {
+			return fmt.Errorf("recovery target %q has no value: %s", b.Target, wantTarget)
+		}
+	default:
+		return fmt.Errorf("invalid recovery target %q: %s", b.Target, wantTarget)
+	}
+	if _, err := pg.ParseTimeline(b.Timeline); err != nil && b.Timeline != "" && b.Timeline != "latest" && b.Timeline != "current" {
+		return fmt.Errorf("invalid timeline %q: want latest, current or a positive number", b.Timeline)
+	}
+	return nil
+}
+
+const wantTarget = "want time, lsn, name or xid and a value, or immediate without one"
+
+// target parses Value.
+func (b Backup) target() (wal.Target, error) {
+	const longestName = 63
+	target := wal.Target{Exclusive: b.Exclusive}
+	var err error
+	switch b.Target {
+	case "time":
+		target.Time, err = parseTime(b.Value)
+	case "lsn":
+		if target.LSN, err = pg.ParseLSN(strings.TrimSpace(b.Value)); err != nil || target.LSN == 0 {
+			err = errors.New("want two hexadecimal numbers such as 16/B374D848")
+		}
+	case "name":
+		if target.Name = b.Value; len(b.Value) > longestName {
+			err = fmt.Errorf("want at most %d bytes", longestName)
+		}
+	case "xid":
+		xid, invalid := strconv.ParseUint(b.Value, 0, 64)
+		if target.XID = uint32(xid); invalid != nil || target.XID == 0 { //nolint:gosec // PostgreSQL drops the epoch too
+			err = errors.New("want a positive transaction ID")
+		}
+	}
+	if err != nil {
+		return target, fmt.Errorf("invalid recovery target %s %q: %w", b.Target, b.Value, err)
+	}
+	return target, nil
+}
+
+func parseTime(text string) (time.Time, error) {
+	text = strings.Join(strings.Fields(text), " ")
+	zones, location := []string{"Z07", "Z0700", "Z07:00", " Z07", " Z0700", " Z07:00"}, time.UTC
+	if i := strings.LastIndex(text, " "); i > 0 {
+		// Other abbreviations are ambiguous: PostgreSQL's CET has no daylight saving time, and Go's has.
+		if name := text[i+1:]; name == "UTC" || name == "GMT" || strings.Contains(name, "/") {
+			if named, err := time.LoadLocation(name); err == nil {
+				text, zones, location = text[:i], []string{""}, named
+			}
+		}
+	}
+	for _, layout := range []string{"2006-01-02 15:04:05", "2006-01-02T15:04:05", "2006-01-02 15:04", "2006-01-02T15:04"} {
+		for _, zone := range zones {
+			if at, err := time.ParseInLocation(layout+zone, text, location); err == nil {
+				return at.Truncate(time.Microsecond), nil
+			}
+		}
+	}
+	return time.Time{}, errors.New("want a date, a time and a zone, such as '2026-05-04 13:59:00+02'")
+}
+
+// settings returns the PostgreSQL settings for recovery to a timeline.
+func (b Backup) settings(timeline pg.Timeline) []conf.Setting {
+	inclusive, command := "on", b.RestoreCommand
+	if b.Exclusive {
+		inclusive = "off"
+	}
+	if command == "" {
+		command = "false" // PostgreSQL requires a command
+	}
+	settings := []conf.Setting{
+		{Name: "restore_command", Value: command},
+		{Name: "recovery_target_timeline", Value: timeline.String()},
+		{Name: "recovery_target_action", Value: "promote"},
+		{Name: "recovery_target_inclusive", Value: inclusive},
+		{Name: "listen_addresses", Value: ""},
+		{Name: "hot_standby", Value: "off"}, // so that the original server's limits do not matter
+		{Name: "archive_mode", Value: "off"},
+		{Name: "synchronous_standby_names", Value: ""},
+	}
+	switch b.Target {
+	case "":
+		return settings
+	case "immediate":
+		return append(settings, conf.Setting{Name: "recovery_target", Value: "immediate"})
+	}
+	if normal, err := b.Normalize(); err == nil {
+		b = normal
+	}
+	return append(settings, conf.Setting{Name: "recovery_target_" + b.Target, Value: b.Value})
+}
+
+// source identifies the backup and the target, so that an interrupted recovery resumes only for the
+// same request. RestoreCommand may change between attempts.
+func (b Backup) source() string {
+	return fmt.Sprintf("%q until %q %q exclusive %t on %q", b.Command, b.Target, b.Value, b.Exclusive, b.Timeline)
+}
+
+func (b Backup) reportf(format string, args ...any) {
+	if b.Progress != nil {
+		b.Progress(fmt.Sprintf(format, args...))
+	}
+}

@@ -1,0 +1,209 @@
+package wal
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
+)
+
+// A restore_command cannot list the archive, so files are found by requesting them by name.
+const (
+	// timelineSearch is the number of consecutive missing history files that ends the search for
+	// timelines. An election whose winner fails before promotion skips one number.
+	timelineSearch = 100
+	// segmentSearch is the number of segments after the end of recovery that are checked for a gap.
+	segmentSearch = 32
+)
+
+const unbounded = pg.LSN(math.MaxUint64)
+
+// Archive is the set of timelines that recovery of a backup can see.
+type Archive struct {
+	backup Backup
+	fetch  func(name string) ([]byte, error)
+	// paths has an entry for the backup's timeline and for each later timeline with a history file.
+	paths map[pg.Timeline]path
+	// used has the number of every history file, including placeholders.
+	used map[pg.Timeline]bool
+}
+
+// A span is the part of a timeline that a descendant inherits.
+type span struct {
+	timeline pg.Timeline
+	from, to pg.LSN
+	// rewound is true if a point-in-time recovery started the timeline. Such a timeline omits
+	// commits of its parent, whereas the timeline of a promotion continues them.
+	rewound bool
+}
+
+// A path is the sequence of spans that recovery to a timeline replays, oldest first.
+type path []span
+
+// newPath omits the ancestors that contribute no WAL. PostgreSQL lists such ancestors when
+// recovery stops before it reaches the target timeline.
+func newPath(timeline pg.Timeline, history pg.History) path {
+	p := path{{timeline: timeline, to: unbounded}}
+	for i, s := range slices.Backward(history) {
+		if p[0].from == 0 {
+			p[0].from, p[0].rewound = s.At, isRecoveryTarget(s.Reason)
+		}
+		if i == 0 || history[i-1].At < p[0].from {
+			p = slices.Insert(p, 0, span{timeline: s.Timeline, to: p[0].from})
+		}
+	}
+	return p
+}
+
+// isRecoveryTarget reports whether the reason in a history file names a recovery target.
+// PostgreSQL does not translate these reasons.
+func isRecoveryTarget(reason string) bool {
+	return slices.ContainsFunc([]string{"before ", "after ", "at restore point", "reached consistency"}, func(prefix string) bool {
+		return strings.HasPrefix(reason, prefix)
+	})
+}
+
+func (p path) last() span { return p[len(p)-1] }
+
+func (p path) index(timeline pg.Timeline) int {
+	return slices.IndexFunc(p, func(s span) bool { return s.timeline == timeline })
+}
+
+// contains reports whether the path includes the record that starts at a position.
+func (p path) contains(at pg.Position) bool {
+	i := p.index(at.Timeline)
+	return i >= 0 && at.LSN < p[i].to
+}
+
+// spanAt returns the span that includes a position.
+func (p path) spanAt(at pg.LSN) span {
+	return p[slices.IndexFunc(p, func(s span) bool { return at < s.to })]
+}
+
+// OpenArchive finds the timelines after that of a backup. Unlike PostgreSQL, it does not stop at
+// the first missing history file. fetch returns a file, or nil if the file does not exist. The
+// timeline known, which may be zero, is requested even if the search ends before it.
+func OpenArchive(backup Backup, known pg.Timeline, fetch func(name string) ([]byte, error)) (*Archive, error) {
+	base := backup.Checkpoint.Timeline
+	a := &Archive{backup: backup, fetch: fetch, paths: map[pg.Timeline]path{base: newPath(base, nil)}, used: map[pg.Timeline]bool{base: true}}
+	for timeline := base + 1; timeline <= a.Newest()+timelineSearch || timeline <= known; timeline++ {
+		if timeline > a.Newest()+timelineSearch {
+			timeline = known
+		}
+		if err := a.readHistory(timeline); err != nil {
+			return nil, err
+		}
+		if timeline == math.MaxUint32 {
+			break
+		}
+	}
+	return a, nil
+}
+
+func (a *Archive) readHistory(timeline pg.Timeline) error {
+	text, err := a.fetch(datadir.HistoryName(timeline))
+	if err != nil || len(text) == 0 {
+		return err
+	}
+	if a.used[timeline] = true; datadir.IsPlaceholder(string(text)) {
+		return nil
+	}
+	history, err := pg.ParseHistory(string(text))
+	if err != nil {
+		return fmt.Errorf("invalid history file %s: %w", datadir.HistoryName(timeline), err)
+	}
+	a.paths[timeline] = newPath(timeline, history)
+	return nil
+}
+
+// Newest returns the highest timeline number in use, which may be only reserved.
+func (a *Archive) Newest() pg.Timeline { return slices.Max(slices.Collect(maps.Keys(a.used))) }
+
+// Latest returns the highest timeline that exists.
+func (a *Archive) Latest() pg.Timeline { return slices.Max(slices.Collect(maps.Keys(a.paths))) }
+
+// Skipped returns the numbers above a timeline and below Newest that have no history file.
+func (a *Archive) Skipped(above pg.Timeline) (skipped []pg.Timeline) {
+	for timeline := above + 1; timeline < a.Newest(); timeline++ {
+		if !a.used[timeline] {
+			skipped = append(skipped, timeline)
+		}
+	}
+	return skipped
+}
+
+// Reachable returns the timelines to which the backup can be recovered, newest first.
+func (a *Archive) Reachable() (timelines []pg.Timeline) {
+	for _, timeline := range slices.Backward(slices.Sorted(maps.Keys(a.paths))) {
+		if a.paths[timeline].contains(a.backup.Checkpoint) {
+			timelines = append(timelines, timeline)
+		}
+	}
+	return timelines
+}
+
+// Branched reports whether the choice of a timeline can change the result of recovery. It returns
+// false if each timeline after the backup continues the previous one after a promotion.
+func (a *Archive) Branched() bool {
+	newest := a.paths[a.Reachable()[0]]
+	for timeline := range a.paths {
+		if newest.index(timeline) < 0 {
+			return true
+		}
+	}
+	return slices.ContainsFunc(newest[newest.index(a.backup.Checkpoint.Timeline)+1:], func(s span) bool { return s.rewound })
+}
+
+// reader returns a reader for the WAL of a path.
+func (a *Archive) reader(p path) *Reader {
+	geometry := a.backup.Geometry
+	return &Reader{Geometry: geometry, Load: func(start pg.LSN) ([]byte, error) {
+		// The first segment of a timeline also has the end of its parent, so the newest is tried first.
+		for _, s := range slices.Backward(p) {
+			if s.from >= start+pg.LSN(geometry.Segment) || s.to <= start {
+				continue
+			}
+			data, err := a.fetch(geometry.FileName(s.timeline, start))
+			if err != nil {
+				return nil, err
+			}
+			if len(data) < longPageHeader || order.Uint64(data[shortPageHeader:]) != a.backup.system {
+				continue
+			}
+			if uint64(s.to-start) < uint64(len(data)) {
+				clear(data[s.to-start:]) // the path leaves this timeline here
+			}
+			return data, nil
+		}
+		return nil, nil
+	}}
+}
+
+// ContinuesAfter returns the position of a record of a timeline at or after end, or zero if it
+// finds none. If recovery without a target stopped at end, such a record proves that the archive
+// has a gap or that the restore command failed.
+func (a *Archive) ContinuesAfter(timeline pg.Timeline, end pg.LSN) (pg.LSN, error) {
+	p, size := a.paths[timeline], pg.LSN(a.backup.Geometry.Segment)
+	reader := a.reader(p)
+	if record, found, err := reader.read(uint64(end)); err != nil || found {
+		return record.Start, err
+	}
+	for i := range pg.LSN(segmentSearch) {
+		if record, found, err := reader.First((end/size + 1 + i) * size); err != nil || found {
+			return record.Start, err
+		}
+	}
+	for _, s := range p {
+		if s.from <= end {
+			continue
+		}
+		if record, found, err := reader.read(uint64(s.from)); err != nil || found {
+			return record.Start, err
+		}
+	}
+	return 0, nil
+}

@@ -1,0 +1,230 @@
+package pgctl_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/prove"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/pg/pgctl/internal/wal"
+)
+
+// restoreFixture is a primary with an archive and a base backup of its empty table t.
+type restoreFixture struct {
+	t       *testing.T
+	archive archive
+	primary *node
+	backup  pgctl.Backup
+}
+
+func twoPhase(cfg *pgctl.Config) { cfg.Parameters["max_prepared_transactions"] = "1" }
+
+func newRestoreFixture(t *testing.T) *restoreFixture {
+	t.Helper()
+	f := &restoreFixture{t: t, archive: newArchive(t)}
+	f.primary = newPrimary(t, "a", f.archive.command, twoPhase)
+	f.backup = pgctl.Backup{Command: []string{"cp", "-a", f.primary.copied() + "/.", "{dir}"}, RestoreCommand: "cp " + string(f.archive) + "/%f %p"}
+	return f
+}
+
+func (f *restoreFixture) to(target, value string) pgctl.Backup {
+	backup := f.backup
+	backup.Target, backup.Value = target, value
+	return backup
+}
+
+// restore recovers a new node and starts it as the primary.
+func (f *restoreFixture) restore(backup pgctl.Backup) *node {
+	f.t.Helper()
+	n := newNode(f.t, "b", twoPhase)
+	require.NoError(f.t, n.Restore(n.ctx(), backup))
+	require.NoError(f.t, n.StartPrimary(n.ctx(), warrant{}, pg.SyncSetting{}))
+	return n
+}
+
+// rows returns the distinct values in the table after a restore. switchSegment inserts a 1.
+func (f *restoreFixture) rows(backup pgctl.Backup) string {
+	f.t.Helper()
+	n := f.restore(backup)
+	rows := n.sql("SELECT string_agg(i::text, ',' ORDER BY i) FROM (SELECT DISTINCT i FROM t) s")
+	require.NoError(f.t, n.Stop(n.ctx(), pg.StopImmediate))
+	return rows
+}
+
+func (f *restoreFixture) fail(backup pgctl.Backup) error {
+	f.t.Helper()
+	n := newNode(f.t, "b", twoPhase)
+	err := n.Restore(n.ctx(), backup)
+	require.Error(f.t, err)
+	require.ErrorIs(f.t, n.StartPrimary(n.ctx(), warrant{}, pg.SyncSetting{}), pg.ErrIncompleteCopy)
+	return err
+}
+
+// retire archives the WAL of the primary and stops it.
+func (f *restoreFixture) retire() {
+	f.t.Helper()
+	f.archive.awaitArchived(f.primary, f.primary.switchSegment())
+	require.NoError(f.t, f.primary.Stop(f.t.Context(), pg.StopFast))
+}
+
+// promote makes a stopped node the archiving primary of a timeline, as an election does.
+func (f *restoreFixture) promote(n *node, timeline pg.Timeline) {
+	f.t.Helper()
+	require.NoError(f.t, n.StartStandby(n.ctx(), pg.Upstream{}))
+	require.NoError(f.t, n.Fence(n.ctx()))
+	_, err := n.Promote(n.ctx(), warrant{}, timeline, pg.Position{})
+	require.NoError(f.t, err)
+	require.NoError(f.t, n.OpenGate(n.ctx()))
+	f.primary = n
+}
+
+// branch replaces the primary by a point-in-time recovery.
+func (f *restoreFixture) branch(backup pgctl.Backup) {
+	f.t.Helper()
+	f.retire()
+	n := newNode(f.t, "b", twoPhase, f.archive.command)
+	require.NoError(f.t, n.Restore(n.ctx(), backup))
+	disk, err := n.OnDisk(n.ctx())
+	require.NoError(f.t, err)
+	f.promote(n, disk.Timeline+1)
+}
+
+// mark is a point in the WAL, expressed as each kind of target.
+type mark struct{ time, lsn, name, xid string }
+
+func (f *restoreFixture) insert(value string) mark {
+	n := f.primary
+	m := mark{name: "after " + value, xid: n.sql("INSERT INTO t VALUES (" + value + ") RETURNING txid_current()")}
+	m.lsn = n.sql("SELECT pg_current_wal_insert_lsn()")
+	n.sql("SELECT pg_create_restore_point('" + m.name + "')")
+	m.time = n.sql("SELECT clock_timestamp()")
+	return m
+}
+
+func TestRestoreChoosesTheTimelineOfTheTarget(t *testing.T) {
+	t.Parallel()
+	prove.Only(t, "servers")
+	f := newRestoreFixture(t)
+	first, second, third := f.insert("1"), f.insert("2"), f.insert("3")
+	f.primary.sql("SELECT pg_create_restore_point('twice')")
+	for range 50 { // transaction IDs that the branches do not reach
+		f.primary.sql("SELECT txid_current()")
+	}
+	f.primary.sql("BEGIN; INSERT INTO t VALUES (4); CREATE TABLE u(); DROP TABLE u; PREPARE TRANSACTION 'p'")
+	prepared := f.primary.sql("SELECT transaction FROM pg_prepared_xacts")
+	f.primary.sql("COMMIT PREPARED 'p'")
+	beyond := f.primary.sql("SELECT clock_timestamp()")
+
+	f.branch(f.to("time", first.time))
+	f.primary.sql("SELECT pg_create_restore_point('twice')")
+	branched := f.insert("10")
+	f.insert("11")
+	f.branch(f.to("time", second.time))
+	f.insert("20")
+	f.retire()
+
+	require.Equal(t, "1,2", f.rows(f.to("time", second.time)))
+	require.Equal(t, "1,2", f.rows(f.to("name", second.name)))
+	require.Equal(t, "1,2", f.rows(f.to("lsn", second.lsn)))
+	require.Equal(t, "1,2,3,4", f.rows(f.to("xid", prepared)))
+	require.Equal(t, "1,10", f.rows(f.to("time", branched.time)))
+	require.Equal(t, "1,10", f.rows(f.to("name", branched.name)))
+	require.Equal(t, "1,2,20", f.rows(f.backup))
+	require.Empty(t, f.rows(f.to("immediate", "")))
+
+	require.ErrorIs(t, f.fail(f.to("time", beyond)), wal.ErrNotFound, "the later branches have commits after that time")
+	require.ErrorIs(t, f.fail(f.to("name", "none")), wal.ErrNotFound)
+	require.ErrorIs(t, f.fail(f.to("lsn", "F/0")), wal.ErrNotFound)
+	require.ErrorIs(t, f.fail(f.to("xid", third.xid)), wal.ErrAmbiguous, "the first branch reused the transaction ID")
+	twice := f.to("name", "twice")
+	require.ErrorIs(t, f.fail(twice), wal.ErrAmbiguous)
+	twice.Timeline = "1"
+	require.Equal(t, "1,2,3", f.rows(twice))
+}
+
+func TestRestoreCrossesSkippedTimelines(t *testing.T) {
+	t.Parallel()
+	f := newRestoreFixture(t)
+	early := f.insert("1")
+	for _, timeline := range []pg.Timeline{3, 7, 40} {
+		f.retire()
+		f.promote(f.primary, timeline)
+		f.insert(timeline.String())
+	}
+	f.retire()
+	require.NotContains(t, f.archive.files(t), "00000002.history")
+
+	var progress []string
+	latest := f.backup
+	latest.Progress = func(line string) { progress = append(progress, line) }
+	require.Equal(t, "1,3,7,40", f.rows(latest))
+	require.Contains(t, progress[len(progress)-1], "on timeline 40")
+
+	own := f.to("name", early.name)
+	own.Timeline = "current"
+	require.Equal(t, pg.Timeline(41), f.restore(own).status().Timeline, "the new timeline must not reuse a number")
+}
+
+func TestRestoreRejectsAnArchiveWithAGap(t *testing.T) {
+	t.Parallel()
+	f := newRestoreFixture(t)
+	f.insert("1")
+	f.primary.switchSegment()
+	f.insert("2")
+	lost := f.primary.switchSegment()
+	f.insert("3")
+	f.retire()
+	require.NoError(t, os.Remove(filepath.Join(string(f.archive), lost)))
+
+	err := f.fail(f.backup)
+	require.ErrorIs(t, err, pg.ErrRestoreCommand)
+	words := strings.Fields(err.Error())
+	require.Equal(t, "1", f.rows(f.to("lsn", words[len(words)-1])), "the hint names a target that works")
+}
+
+func TestRestoreRejectsATargetBeforeTheBackup(t *testing.T) {
+	t.Parallel()
+	f := newRestoreFixture(t)
+	f.insert("1")
+	f.retire()
+	require.ErrorContains(t, f.fail(f.to("time", "2020-01-01T00:00:00Z")), "before the backup")
+	require.ErrorContains(t, f.fail(f.to("lsn", "0/1000028")), "before the backup")
+}
+
+func TestBackupNormalize(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"2026-12-25T19:04:45Z":            "2026-12-25 19:04:45+00:00",
+		"2026-12-25 19:04:45 UTC":         "2026-12-25 19:04:45+00:00",
+		"2026-12-25 19:04:45 +0100":       "2026-12-25 19:04:45+01:00",
+		"2026-12-25 19:04:45.25+05:30":    "2026-12-25 19:04:45.25+05:30",
+		"2026-12-25T19:04:45.123456789Z":  "2026-12-25 19:04:45.123456+00:00",
+		" 2026-12-25  19:04-03":           "2026-12-25 19:04:00-03:00",
+		"2026-07-25 19:04:45 Europe/Rome": "2026-07-25 19:04:45+02:00",
+	} {
+		got, err := pgctl.Backup{Target: "time", Value: text}.Normalize()
+		require.NoError(t, err, text)
+		require.Equal(t, want, got.Value)
+	}
+	for _, invalid := range []pgctl.Backup{
+		{Target: "time", Value: "2026-12-25 19:04:45"},
+		{Target: "time", Value: "2026-12-25 19:04:45 CET"},
+		{Target: "time", Value: "yesterday"},
+		{Target: "lsn", Value: "12345"},
+		{Target: "lsn", Value: "0/0"},
+		{Target: "xid", Value: "-1"},
+		{Target: "name", Value: strings.Repeat("x", 64)},
+		{Target: "name"},
+		{Target: "immediate", Value: "1"},
+		{Timeline: "newest"},
+		{Timeline: "0"},
+	} {
+		_, err := invalid.Normalize()
+		require.Error(t, err, "%+v", invalid)
+	}
+}
