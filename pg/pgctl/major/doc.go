@@ -1,3 +1,3 @@
-// Package major makes data of a new major version of PostgreSQL out of a server's data, with pg_upgrade. The data is made
-// beside the old, which stays as it is until a server runs on the new.
+// Package major upgrades a data directory to a new major version of PostgreSQL with pg_upgrade, and
+// builds replicas of the upgraded data from their old files.
 package major

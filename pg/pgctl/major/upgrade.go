@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -19,94 +20,130 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// Config says what is upgraded. The fields that pgctl.Config has, too, are the same.
+// Config configures an upgrade. Fields that pgctl.Config also has mean the same here.
 type Config struct {
-	OldBin, NewBin  string // PostgreSQL's programs of the two versions
-	DataDir, NewDir string // the second is made, on the same file system
+	OldBin, NewBin  string // the directories of the two versions' binaries
+	DataDir, NewDir string // NewDir is created, and must be on the same file system
 	SocketDir       string
 	Port            int
 	User            string
 	Superuser       string
-	// Copy has the new data share no files with the old.
+	// Copy copies the data files instead of linking them.
 	Copy bool
-	// Jobs is how many processes pg_upgrade uses. Default: one.
+	// Jobs is the number of processes that pg_upgrade uses. The default is one.
 	Jobs int
+	// LogDir, if set, receives the logs and reports of a pg_upgrade that failed.
+	LogDir string
+	// Progress, if set, receives the name of each step of pg_upgrade during Run.
+	Progress func(line string)
 }
 
-// Upgrade is the upgrade of one server.
+// Upgrade represents the upgrade of one server.
 type Upgrade struct {
 	cfg     Config
 	user    host.User
 	scratch string
-	of      Server
+
+	// These describe the old server.
+	of       Server
+	version  int
+	geometry datadir.Geometry
+	limits   []conf.Setting // settings that the new server needs during pg_upgrade
+	slots    []slot         // as of StopWrites
 }
 
-// Server is what a running server says about how its data was made, and what its start needs.
+// Server describes how a server's data was initialized, and what the server needs to start.
 type Server struct {
-	User                                              string // that initdb was given
+	User                                              string // the bootstrap superuser
 	Encoding, Provider, Collate, Ctype, Locale, Rules string
 	Checksums                                         bool
-	Segment                                           int // of WAL, in bytes
+	Segment                                           int // the WAL segment size in bytes
 	Libraries, Locks                                  string
 }
 
 const serverQuery = `SELECT (SELECT rolname FROM pg_roles WHERE oid = 10), pg_encoding_to_char(encoding),
  coalesce(j->>'datlocprovider', 'c'), datcollate, datctype, coalesce(j->>'datlocale', j->>'daticulocale', ''), coalesce(j->>'daticurules', ''),
  current_setting('data_checksums'), (SELECT setting FROM pg_settings WHERE name = 'wal_segment_size'),
- current_setting('shared_preload_libraries'), current_setting('max_locks_per_transaction'), pg_is_in_recovery()
+ current_setting('shared_preload_libraries'), current_setting('max_locks_per_transaction'), pg_is_in_recovery(),
+ current_setting('server_version_num'), current_setting('wal_block_size')
  FROM pg_database d, to_jsonb(d) j WHERE datname = 'template0'`
 
-// New asks the running server, which must be a primary, and makes an empty directory for what pg_upgrade writes. Close deletes it.
+// limitsQuery returns the settings without which the new server could not load the schema, the
+// logical slots or the subscriptions.
+const limitsQuery = `SELECT name, setting FROM pg_settings WHERE name IN ('shared_preload_libraries', 'max_locks_per_transaction',
+ 'max_worker_processes', 'wal_level', 'max_replication_slots', 'max_active_replication_origins')`
+
+// New queries the running server, which must be a primary, and creates a temporary directory for
+// pg_upgrade. Close deletes that directory.
 func New(ctx context.Context, cfg Config) (*Upgrade, error) {
 	user, err := host.LookupUser(cfg.User)
 	if err != nil {
 		return nil, err
 	}
 	u := &Upgrade{cfg: cfg, user: user}
-	if err := u.ask(ctx); err != nil {
-		return nil, fmt.Errorf("ask PostgreSQL how its data was made: %w", err)
+	if err := u.inspect(ctx); err != nil {
+		return nil, fmt.Errorf("could not inspect the running server: %w", err)
 	}
 	if u.scratch, err = os.MkdirTemp("", "pghad-upgrade-"); err != nil {
-		return nil, fmt.Errorf("make a directory for pg_upgrade: %w", err)
+		return nil, fmt.Errorf("could not create a directory for pg_upgrade: %w", err)
 	}
 	if err := user.Own(u.scratch); err != nil {
 		return nil, errors.Join(err, u.Close())
 	}
-	hba := filepath.Join(u.scratch, "pg_hba.conf") // the directory and its socket are the server's user's alone
-	return u, errors.Join(user.WriteFile(hba, []byte("local all all trust\n")), user.WriteFile(filepath.Join(u.scratch, "pg_ident.conf"), nil))
+	// Trust authentication is safe because only the server's user can reach the socket in this directory.
+	return u, errors.Join(user.WriteFile(u.scratchPath("pg_hba.conf"), []byte("local all all trust\n")), user.WriteFile(u.scratchPath("pg_ident.conf"), nil))
 }
 
-// Close deletes what pg_upgrade has written beside the data.
+// Close deletes the temporary files of pg_upgrade.
 func (u *Upgrade) Close() error { return os.RemoveAll(u.scratch) }
 
-func (u *Upgrade) ask(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+func (u *Upgrade) scratchPath(name string) string { return filepath.Join(u.scratch, name) }
+
+const queryTimeout = 10 * time.Second
+
+func (u *Upgrade) connect(ctx context.Context) (*client.Session, error) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	conn, err := client.Dial(ctx, client.Address{Host: u.cfg.SocketDir, Port: u.cfg.Port, User: u.cfg.Superuser, Database: "postgres"}, nil)
+	address := client.Address{Host: u.cfg.SocketDir, Port: u.cfg.Port, User: u.cfg.Superuser, Database: "postgres"}
+	conn, err := client.Dial(ctx, address, client.SettingsOf(u.version, true))
+	if err != nil {
+		return nil, err
+	}
+	return &client.Session{Conn: conn}, nil
+}
+
+func (u *Upgrade) inspect(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	s, err := u.connect(ctx)
 	if err != nil {
 		return err
 	}
-	s := &client.Session{Conn: conn}
 	defer s.Close()
 	row, err := s.Row(ctx, serverQuery)
 	if err != nil {
 		return err
 	}
 	if row[11] == "t" {
-		return errors.New("it is a standby: the primary is upgraded, and the others get a copy")
+		return errors.New("it is a standby; upgrade the primary, and the replicas will follow")
 	}
-	of := Server{
+	u.of = Server{
 		User: row[0], Encoding: row[1], Provider: row[2], Collate: row[3], Ctype: row[4], Locale: row[5], Rules: row[6],
 		Checksums: row[7] == "on", Libraries: row[9], Locks: row[10],
 	}
-	if of.Segment, err = strconv.Atoi(row[8]); err != nil {
-		return fmt.Errorf("size of a WAL file: %w", err)
+	var errs [3]error
+	u.of.Segment, errs[0] = strconv.Atoi(row[8])
+	u.version, errs[1] = strconv.Atoi(row[12])
+	u.geometry.Page, errs[2] = strconv.ParseUint(row[13], 10, 32)
+	u.geometry.Segment = uint64(u.of.Segment) //nolint:gosec // a size
+	rows, err := s.Rows(ctx, limitsQuery)
+	for _, row := range rows {
+		u.limits = append(u.limits, conf.Setting{Name: row[0], Value: row[1]})
 	}
-	u.of = of
-	return nil
+	return errors.Join(err, errors.Join(errs[:]...))
 }
 
-// initArgs are those by which initdb of a version makes data that pg_upgrade accepts.
+// initArgs returns the arguments with which initdb of a version creates data that pg_upgrade accepts.
 func (of Server) initArgs(dir string, version int) []string {
 	args := []string{
 		"-D", dir, "-U", of.User, "--auth=trust", "--no-sync", "--encoding=" + of.Encoding, "--locale=C",
@@ -131,106 +168,162 @@ func (of Server) initArgs(dir string, version int) []string {
 	return args
 }
 
-// Check makes the empty server of the new version and has pg_upgrade compare it with the old one, which goes on running. It
-// returns what is in the way.
+// Check initializes an empty cluster of the new version and runs pg_upgrade --check against the old
+// server, which keeps running. The error describes what prevents the upgrade.
 func (u *Upgrade) Check(ctx context.Context, version int) error {
+	if spaces, _ := os.ReadDir(filepath.Join(u.cfg.DataDir, "pg_tblspc")); u.cfg.Copy && len(spaces) > 0 {
+		return errors.New("copying is not supported with tablespaces, because the old and the new data would share their directories")
+	}
 	if err := errors.Join(u.user.RemoveAll(u.cfg.NewDir), u.user.MakeDir(u.cfg.NewDir, 0o700)); err != nil {
 		return err
 	}
 	if _, err := u.programs().Run(ctx, "", "initdb", u.of.initArgs(u.cfg.NewDir, version)...); err != nil {
-		return fmt.Errorf("make an empty server of the new version: %w", err)
+		return fmt.Errorf("could not initialize a cluster of the new version: %w", err)
 	}
-	if err := u.tryConfiguration(ctx); err != nil {
+	if err := errors.Join(u.checkConfiguration(ctx), u.writeSettings(version)); err != nil {
 		return err
 	}
-	return u.run(ctx, "--check")
+	return u.run(ctx, nil, "--check")
 }
 
-// refusedSetting is how a server says that it does not know a setting, or not with that value.
-var refusedSetting = regexp.MustCompile(`(unrecognized configuration parameter|invalid value for parameter) "[^"]*"`)
+// writeSettings writes the configuration of the new server during pg_upgrade. Command-line options
+// would pass through two shells, which expand a value such as $libdir.
+func (u *Upgrade) writeSettings(version int) error {
+	const originsVersion = 180000 // before it, max_replication_slots also limits replication origins
+	text := conf.Setting{Name: "include", Value: filepath.Join(u.cfg.NewDir, conf.MainFile)}.String()
+	for _, setting := range u.limits {
+		text += setting.String()
+		if setting.Name == "max_replication_slots" && u.version < originsVersion && version >= originsVersion {
+			text += conf.Setting{Name: "max_active_replication_origins", Value: setting.Value}.String()
+		}
+	}
+	return u.user.WriteFile(u.scratchPath("new.conf"), []byte(text))
+}
 
-// tryConfiguration finds settings of the user's own files with which the new version would not start.
-func (u *Upgrade) tryConfiguration(ctx context.Context) error {
+var rejectedSetting = regexp.MustCompile(`(unrecognized configuration parameter|invalid value for parameter) "[^"]*"`)
+
+// checkConfiguration finds settings in the user's files that the new version rejects.
+func (u *Upgrade) checkConfiguration(ctx context.Context) error {
 	for _, name := range []string{conf.MainFile, conf.AutoFile} {
 		text, err := host.ReadIfExists(filepath.Join(u.cfg.DataDir, name))
 		if err != nil {
 			return err
 		}
-		file := filepath.Join(u.scratch, name)
-		if err := u.user.WriteFile(file, []byte(strings.ReplaceAll(text, conf.IncludeLine, ""))); err != nil {
+		if err := u.user.WriteFile(u.scratchPath(name), []byte(strings.ReplaceAll(text, conf.IncludeLine, ""))); err != nil {
 			return err
 		}
-		output, err := u.programs().Run(ctx, "", "postgres", "-D", u.cfg.NewDir, "-c", "config_file="+file, "-C", "port")
-		if found := refusedSetting.FindString(output); err != nil && found != "" {
-			return fmt.Errorf("the new version would not start: %s; remove it from %s, or change it there", found, filepath.Join(u.cfg.DataDir, name))
+		output, err := u.programs().Run(ctx, "", "postgres", "-D", u.cfg.NewDir, "-c", "config_file="+u.scratchPath(name), "-C", "port")
+		if found := rejectedSetting.FindString(output); err != nil && found != "" {
+			return fmt.Errorf("the new version would not start: %s; remove or change it in %s", found, filepath.Join(u.cfg.DataDir, name))
 		}
 	}
 	return nil
 }
 
-// Run upgrades the data. No server may run.
-func (u *Upgrade) Run(ctx context.Context) error { return u.run(ctx) }
+// Run upgrades the data. The old server must be stopped.
+func (u *Upgrade) Run(ctx context.Context) error {
+	return u.run(ctx, func(line string) {
+		if step, ok := strings.CutSuffix(strings.TrimSpace(line), " ok"); ok && u.cfg.Progress != nil && !strings.HasPrefix(step, "Checking") && !strings.HasPrefix(step, "Setting") {
+			u.cfg.Progress(strings.TrimSpace(step))
+		}
+	})
+}
+
+// ExtensionUpdates returns, after Run, the psql commands that update outdated extensions. It returns
+// an empty string if all extensions are current.
+func (u *Upgrade) ExtensionUpdates() (string, error) {
+	return host.ReadIfExists(u.scratchPath("update_extensions.sql"))
+}
 
 func (u *Upgrade) programs() process.Programs {
 	return process.Programs{BinDir: u.cfg.NewBin, User: u.user}
 }
 
-func (u *Upgrade) run(ctx context.Context, more ...string) error {
-	in := func(name string) string { return filepath.Join(u.scratch, name) }
+func (u *Upgrade) run(ctx context.Context, line func(string), more ...string) error {
 	argv := []string{
 		filepath.Join(u.cfg.NewBin, "pg_upgrade"), "-b", u.cfg.OldBin, "-B", u.cfg.NewBin, "-d", u.cfg.DataDir, "-D", u.cfg.NewDir,
 		"-U", u.of.User, "-s", u.scratch, "-j", strconv.Itoa(max(1, u.cfg.Jobs)),
-		"-o", "-c hba_file=" + in("pg_hba.conf") + " -c ident_file=" + in("pg_ident.conf") + " -c synchronous_standby_names= -c archive_mode=off",
-		"-O", "-c max_locks_per_transaction=" + u.of.Locks + " -c shared_preload_libraries='" + strings.ReplaceAll(u.of.Libraries, "'", "") + "'",
+		"-o", "-c hba_file=" + u.scratchPath("pg_hba.conf") + " -c ident_file=" + u.scratchPath("pg_ident.conf") + " -c synchronous_standby_names= -c archive_mode=off",
+		"-O", "-c config_file=" + u.scratchPath("new.conf"),
 	}
 	if !u.cfg.Copy {
 		argv = append(argv, "--link")
 	}
-	output, err := u.programs().Execute(ctx, process.Tool{Argv: append(argv, more...), Dir: u.scratch})
-	if _, failed := errors.AsType[*process.ToolError](err); failed {
-		return errors.New("pg_upgrade: " + complaint(output))
+	output, err := u.programs().Execute(ctx, process.Tool{Argv: append(argv, more...), Dir: u.scratch, Line: line})
+	if _, failed := errors.AsType[*process.ToolError](err); !failed {
+		return err
 	}
-	return err
+	failure := "pg_upgrade failed: " + failureOf(output)
+	if u.cfg.LogDir == "" {
+		return errors.New(failure)
+	}
+	if err := u.keepLogs(output); err != nil {
+		return fmt.Errorf("%s; could not keep its logs: %w", failure, err)
+	}
+	return fmt.Errorf("%s (logs are in %s)", outputDirectory.ReplaceAllLiteralString(failure, u.cfg.LogDir+"/"), u.cfg.LogDir)
 }
 
-// complaint is what pg_upgrade says is wrong: the paragraph behind the check that has failed, and the beginning of the file
-// that it names.
-func complaint(output string) string {
-	var said []string
+// outputDirectory matches the directory in which pg_upgrade writes its logs from version 15.
+var outputDirectory = regexp.MustCompile(`/[^\s"]*pg_upgrade_output\.d/[^/\s]+/(log/)?`)
+
+// keepLogs copies the logs and reports to LogDir, because the caller deletes NewDir after a failure.
+func (u *Upgrade) keepLogs(output string) error {
+	if err := errors.Join(u.user.RemoveAll(u.cfg.LogDir), u.user.MakeDir(u.cfg.LogDir, 0o700)); err != nil {
+		return err
+	}
+	for _, root := range []string{u.scratch, filepath.Join(u.cfg.NewDir, "pg_upgrade_output.d")} {
+		err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+			if err != nil || filepath.Ext(path) != ".log" && filepath.Ext(path) != ".txt" {
+				return err
+			}
+			return u.user.CopyFile(filepath.Join(u.cfg.LogDir, entry.Name()), path)
+		})
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return u.user.WriteFile(filepath.Join(u.cfg.LogDir, "output.log"), []byte(output))
+}
+
+// failureOf extracts the cause of a failure from the output of pg_upgrade: the paragraph after the
+// step that failed, with the start of the report that it names.
+func failureOf(output string) string {
+	var parts []string
 	after := false
 	for line := range strings.Lines(output) {
 		line = strings.TrimSpace(line)
 		switch {
 		case strings.HasSuffix(line, " fatal") || strings.HasSuffix(line, "*failure*"):
-			after, said = true, []string{strings.Join(strings.Fields(strings.TrimSuffix(strings.TrimSuffix(line, "fatal"), "*failure*")), " ") + ":"}
+			after, parts = true, []string{strings.Join(strings.Fields(strings.TrimSuffix(strings.TrimSuffix(line, "fatal"), "*failure*")), " ") + ":"}
 		case line == "" || strings.HasPrefix(line, "Failure, exiting"):
 		case after && filepath.IsAbs(line):
-			said = append(said, fileStart(line))
+			parts = append(parts, excerpt(line))
 		case after:
-			said = append(said, line)
+			parts = append(parts, line)
 		}
 	}
-	if len(said) == 0 {
+	if len(parts) == 0 {
 		return process.LastLine(strings.ReplaceAll(output, "Failure, exiting", ""))
 	}
-	return strings.Join(said, " ")
+	return strings.Join(parts, " ")
 }
 
-// fileStart is the beginning of a list that pg_upgrade has written, in one line.
-func fileStart(path string) string {
-	text, err := os.ReadFile(path) //nolint:gosec // pg_upgrade names it
+// excerpt returns the start of a report of pg_upgrade as one line.
+func excerpt(path string) string {
+	text, err := os.ReadFile(path) //nolint:gosec // pg_upgrade names the file
 	if err != nil {
 		return path
 	}
-	const most = 400
+	const limit = 400
 	found := strings.Join(strings.Fields(string(text)), " ")
-	if len(found) > most {
-		found = found[:most] + " ..."
+	if len(found) > limit {
+		found = found[:limit] + " ..."
 	}
 	return found
 }
 
-// End is where the WAL of a primary ends that was shut down, and where the record of its last checkpoint begins.
+// End returns the end of the WAL of a primary that was shut down, and the start of its shutdown
+// checkpoint record.
 func End(dataDir string) (end pg.Position, checkpoint pg.LSN, err error) {
 	control, err := datadir.ReadControl(dataDir)
 	if err != nil {
