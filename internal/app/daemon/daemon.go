@@ -230,6 +230,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		}
 		found = false
 	}
+	resumePrimary(ctx, cfg, store, disk, controller, logger)
 	err = attend(ctx, node, manager, elsewhere, replacements,
 		func(ctx context.Context) { watch.run(ctx, node) },
 		(&healthWatch{cfg: cfg, store: store, logger: logger}).run,

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"strings"
 
 	"github.com/pghad/pghad/dcs"
@@ -50,7 +49,7 @@ func newWork(cfg *config.Config, node *succession.Node, cause record.GenerationC
 
 // UndoReplacement brings back the data from before an upgrade or a restore, on this node. Where that has not taken effect
 // yet, nothing is lost. Else the data takes effect when pghad is started, and what was written since is set aside.
-func UndoReplacement(ctx context.Context, cfg *config.Config, r Replacing) error {
+func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, r Replacing) error {
 	at, err := addressOf(ctx, cfg)
 	if err != nil {
 		return err
@@ -71,16 +70,9 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, r Replacing) error
 		}
 		return node.Abandon(ctx, work)
 	}
-	kept, err := node.Former()
+	back, err := node.UndoTarget(upgrade)
 	if err != nil {
 		return err
-	}
-	whole := slices.DeleteFunc(slices.Clone(kept), func(d succession.Former) bool { return d.Shared })
-	switch {
-	case len(whole) == 0 && len(kept) > 0:
-		return refused("the way back", "the old data of this node shares its files with the new: run this on another node, whose data was set aside")
-	case len(whole) == 0:
-		return refused("the way back", "this node keeps no former data")
 	}
 	store, err := OpenStore(ctx, cfg, r.Logger)
 	if err != nil {
@@ -90,7 +82,6 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, r Replacing) error
 	if err := mustBeAlone(ctx, cfg, store); err != nil {
 		return err
 	}
-	back := whole[len(whole)-1]
 	r.Say(fmt.Sprintf("The cluster goes back to PostgreSQL %d as it was: %s. What was written since is set aside on each node, and is no more part of the cluster.", back.Major, back.Dir))
 	if err := r.Confirm("Go back?"); err != nil {
 		return err

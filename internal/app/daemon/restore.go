@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"strings"
 
@@ -9,12 +10,11 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// RestoreRequest asks for the cluster as it was at a moment.
+// RestoreRequest holds the options of a point-in-time recovery.
 type RestoreRequest struct {
 	Replacing
-	Target, Value string // as backup.target and backup.value
-	Exclusive     bool
-	Timeline      string
+	// Backup has the recovery target. Restore takes the commands from the configuration.
+	Backup pgctl.Backup
 }
 
 // Restore replaces the data of this node by a backup, recovered to a moment, while pghad is off on every node. The data takes effect
@@ -47,20 +47,16 @@ func Restore(ctx context.Context, cfg *config.Config, r RestoreRequest) error {
 	case begun:
 		return refused("restore", "this has begun and not ended: "+work.Replacement.What+"; start pghad, which goes on with it, or run pghad "+commandOf(work)+" --undo")
 	}
-	moment := "the end of the backup's WAL"
-	if r.Target != "" {
-		moment = strings.TrimSpace(r.Target + " " + r.Value)
-	}
-	r.Say("The cluster goes back to " + moment + ". What was written since is set aside on each node, until pghad restore --finish.")
+	backup := r.Backup
+	target := cmp.Or(strings.TrimSpace(backup.Target+" "+backup.Value), "the end of the archive")
+	r.Say("The cluster will be restored to " + target + ". Every node retains its current data until pghad restore --finish.")
 	if err := r.Confirm("Restore the cluster " + cfg.Cluster + "?"); err != nil {
 		return err
 	}
-	if work, err = newWork(cfg, node, record.GenerationRestored, "restored to "+moment, r.By); err != nil {
+	if work, err = newWork(cfg, node, record.GenerationRestored, "restored to "+target, r.By); err != nil {
 		return err
 	}
-	b := cfg.Backup
-	work.Backup = &pgctl.Backup{
-		Command: fillTarget(b.Command, r.Target, r.Value), RestoreCommand: b.RestoreCommand, Target: r.Target, Value: r.Value, Exclusive: r.Exclusive, Timeline: r.Timeline,
-	}
+	backup.Command, backup.RestoreCommand, backup.Progress = fillTarget(cfg.Backup.Command, backup.Target, backup.Value), cfg.Backup.RestoreCommand, r.Say
+	work.Backup = &backup
 	return begin(ctx, cfg, store, node, work, r.Replacing)
 }

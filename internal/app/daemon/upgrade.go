@@ -25,120 +25,113 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
-// UpgradeRequest asks for a new major version of PostgreSQL.
+// UpgradeRequest holds the options of a major version upgrade.
 type UpgradeRequest struct {
 	Replacing
-	BinDir string // programs of the new version; "": those of postgres.bin_dir, or the newest that are installed
-	Check  bool   // only look
-	Copy   bool   // share no files with the old data
+	// BinDir has the new binaries. The default is postgres.bin_dir, or else the newest installed.
+	BinDir string
+	Check  bool // only check, and change nothing
+	Copy   bool // copy the data files instead of linking them
+	// AllowDataLoss permits the upgrade although logical slots have unread changes.
+	AllowDataLoss bool
 }
 
-// versions are the programs from which and to which a node is upgraded.
+// UpgradeReport is what the operator needs to know after an upgrade or a check.
+type UpgradeReport struct {
+	// Warnings describe the slots and subscriptions that the upgrade cannot carry over.
+	Warnings []string
+	// Steps are the tasks that remain after the agent has started.
+	Steps []string
+}
+
+// versions identifies the old and the new binaries.
 type versions struct {
 	oldBin, newBin string
 	from, to       int // major versions
 	new            int // as server_version_num
 }
 
-// Upgrade makes data of a new major version out of the primary's, while PostgreSQL runs and pghad does not. The data takes
-// effect when pghad is started. After an error the old data is as it was. With Check it changes nothing, and says what is in the way.
-func Upgrade(ctx context.Context, cfg *config.Config, r UpgradeRequest) error {
-	store, err := OpenStore(ctx, cfg, r.Logger)
+// upgrader holds the state of one call of Upgrade.
+type upgrader struct {
+	UpgradeRequest
+	cfg      *config.Config
+	store    dcs.Store
+	records  record.Cluster
+	versions versions
+	node     *succession.Node
+	server   *major.Upgrade
+	work     succession.Work
+}
+
+// Upgrade upgrades the primary's data to a new major version. PostgreSQL must be running and the
+// agent stopped. The new data takes effect when the agent starts. After an error, the old data is
+// unchanged.
+func Upgrade(ctx context.Context, cfg *config.Config, r UpgradeRequest) (report UpgradeReport, err error) {
+	u := &upgrader{UpgradeRequest: r}
+	if u.store, err = OpenStore(ctx, cfg, r.Logger); err != nil {
+		return report, err
+	}
+	defer u.store.Close()                                                     //nolint:errcheck // nothing depends on it any more
+	u.cfg = newStart(ctx, cfg, u.store, slog.New(slog.DiscardHandler)).config // includes the cluster-wide settings
+	if u.records, err = readRecords(ctx, u.cfg, u.store); err != nil {
+		return report, fmt.Errorf("could not read the records of cluster %s: %w", cfg.Cluster, err)
+	}
+	if why := notUpgradable(u.cfg, u.records, r.Check); why != "" {
+		return report, refused("upgrade", why)
+	}
+	at, err := addressOf(ctx, u.cfg)
 	if err != nil {
-		return err
+		return report, err
 	}
-	defer store.Close()                                                   //nolint:errcheck // nothing depends on it any more
-	cfg = newStart(ctx, cfg, store, slog.New(slog.DiscardHandler)).config // with the cluster's record
-	now, err := readRecords(ctx, cfg, store)
-	if err != nil {
-		return fmt.Errorf("read the records of cluster %s: %w", cfg.Cluster, err)
+	if u.versions, err = chooseVersions(u.cfg, r.BinDir); err != nil {
+		return report, err
 	}
-	if why := notUpgradable(cfg, now, r.Check); why != "" {
-		return refused("upgrade", why)
+	if u.node, err = openSuccession(u.cfg, at, r.Logger); err != nil {
+		return report, err
 	}
-	at, err := addressOf(ctx, cfg)
-	if err != nil {
-		return err
+	defer u.node.Close()
+	if err := u.prepare(ctx, at); err != nil {
+		return report, err
 	}
-	v, err := chooseVersions(cfg, r.BinDir)
-	if err != nil {
-		return err
+	defer u.server.Close() //nolint:errcheck // only temporary files
+	if report.Warnings, err = u.check(ctx); err != nil || r.Check {
+		return report, errors.Join(err, os.RemoveAll(u.work.Made))
 	}
-	node, err := openSuccession(cfg, at, r.Logger)
-	if err != nil {
-		return err
+	if report.Steps, err = u.run(ctx); err != nil {
+		return report, err
 	}
-	defer node.Close()
-	if work, begun, err := node.Work(); err != nil || begun {
-		return cmp.Or(err, refused("upgrade", "this has begun and not ended: "+work.Replacement.What+"; start pghad, which goes on with it, or run pghad "+commandOf(work)+" --undo"))
-	}
-	made, err := node.NewDir()
-	if err != nil {
-		return err
-	}
-	scratch := controllerConfig(cfg, at, "", r.Logger)
-	scratch.BinDir, scratch.DataDir = v.newBin, made
-	if err := pgctl.Check(scratch); err != nil {
-		return cfg.Problem("postgres", "PostgreSQL "+strconv.Itoa(v.to)+": "+config.InKeys(err.Error()))
-	}
-	u, err := major.New(ctx, major.Config{
-		OldBin: v.oldBin, NewBin: v.newBin, DataDir: cfg.Postgres.DataDir, NewDir: made, SocketDir: cmp.Or(cfg.Postgres.SocketDir, cfg.Postgres.StateDir),
-		Port: cfg.Postgres.Port, User: cfg.Postgres.OSUser, Superuser: cfg.Postgres.Superuser, Copy: r.Copy, Jobs: runtime.NumCPU(),
-	})
-	if err != nil {
-		return err
-	}
-	defer u.Close() //nolint:errcheck // a directory of files that may be lost
-	work, err := upgradeWork(cfg, node, now, r, v, made)
-	if err != nil {
-		return err
-	}
-	r.Say(fmt.Sprintf("checking: PostgreSQL %d (%s) to %d (%s)", v.from, v.oldBin, v.to, v.newBin))
-	if err := u.Check(ctx, v.new); err != nil || r.Check {
-		return errors.Join(err, os.RemoveAll(made))
-	}
-	if err := confirmUpgrade(cfg, now, r, v); err != nil {
-		return errors.Join(err, os.RemoveAll(made))
-	}
-	if err := errors.Join(node.Begin(work), announce(ctx, cfg, store, work.Replacement.What, r.By, r.Logger)); err != nil {
-		return err
-	}
-	if err := upgradeData(ctx, cfg, store, node, u, r, now.Quorum.Value.Config, &work); err != nil {
-		// The end of ctx does not keep the old data from its place.
-		return errors.Join(fmt.Errorf("%w; the old data is as it was: start pghad, and then run pghad maintenance disable", err), node.Abandon(context.WithoutCancel(ctx), work))
-	}
-	work.Phase = succession.Placing
-	return begin(ctx, cfg, store, node, work, r.Replacing)
+	u.work.Phase = succession.Placing
+	return report, begin(ctx, u.cfg, u.store, u.node, u.work, r.Replacing)
 }
 
 func refused(what, why string) error { return fmt.Errorf("%s %w: %s", what, admin.ErrRefused, why) }
 
-// notUpgradable says why this node cannot be upgraded now, and what to do, "" if it can. A check needs less.
+// notUpgradable returns the reason why this node cannot be upgraded now, or an empty string.
 func notUpgradable(cfg *config.Config, now record.Cluster, check bool) string {
-	said, runs := now.Member(cfg.Node)
+	member, running := now.Member(cfg.Node)
 	primary := now.Quorum.Value.Primary.Node
 	switch {
 	case now.Quorum.Value.Version == 0:
-		return "there is no cluster " + cfg.Cluster
+		return "cluster " + cfg.Cluster + " does not exist"
 	case now.Follows():
-		return "this is a standby cluster: upgrade the cluster that it follows, and then let it copy that again"
+		return "this is a standby cluster; upgrade its source cluster, and then re-clone this one"
 	case primary != cfg.Node:
-		return "the primary is " + primary + ", and the upgrade begins there"
+		return "the primary is " + primary + "; run the upgrade there"
 	case cfg.Postgres.Commands.Used():
-		return "PostgreSQL is started by postgres.commands, whose service is for one version"
+		return "PostgreSQL is started by postgres.commands, which is tied to one version"
 	case now.Generation.Value.Keeps():
-		return "the nodes keep the data from before the last one (" + now.Generation.Value.What + "): delete it with pghad upgrade --finish"
+		return "the nodes still retain the data from before the last upgrade or restore (" + now.Generation.Value.What + "); delete it with pghad upgrade --finish"
 	case check:
 		return ""
 	case now.Maintenance.Mode.Value != record.MaintenanceOn:
-		return "maintenance is off, so another node would take over: run pghad maintenance enable --wait, and then stop pghad on this node"
-	case runs && said.Place == placeOf(cfg):
-		return "pghad runs on this node: stop it, and PostgreSQL goes on in maintenance"
+		return "maintenance mode is off, so the cluster would fail over; run pghad maintenance enable --wait, and then stop pghad on this node"
+	case running && member.Place == placeOf(cfg):
+		return "pghad is running on this node; stop it (PostgreSQL keeps running in maintenance mode)"
 	}
 	return ""
 }
 
-// chooseVersions finds the programs, and refuses those that pghad could not go on with.
+// chooseVersions finds the old and the new binaries, and checks that the agent will find the new ones.
 func chooseVersions(cfg *config.Config, wanted string) (v versions, err error) {
 	const key = "postgres.bin_dir"
 	pid, err := pgctl.Running(cfg.Postgres.DataDir)
@@ -146,13 +139,13 @@ func chooseVersions(cfg *config.Config, wanted string) (v versions, err error) {
 		return v, cfg.Problem("postgres.data_dir", err.Error())
 	}
 	if pid == 0 {
-		return v, refused("upgrade", "PostgreSQL does not run on this node: start pghad, and begin anew")
+		return v, refused("upgrade", "PostgreSQL is not running on this node; start pghad, and then retry")
 	}
-	program, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
+	binary, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
 	if err != nil {
-		return v, fmt.Errorf("find the programs of the server that runs: %w", err)
+		return v, fmt.Errorf("could not find the binaries of the running server: %w", err)
 	}
-	v.oldBin = filepath.Dir(program)
+	v.oldBin = filepath.Dir(binary)
 	old, err := pgctl.Version(v.oldBin)
 	if err != nil {
 		return v, err
@@ -170,98 +163,187 @@ func chooseVersions(cfg *config.Config, wanted string) (v versions, err error) {
 		return v, refused("upgrade", fmt.Sprintf("%v; install the server package of PostgreSQL %d", err, v.to))
 	}
 	if v.to <= v.from {
-		return v, refused("upgrade", fmt.Sprintf("PostgreSQL %d runs, and %s has version %d: install a newer one, or name its programs with --bin-dir", v.from, v.newBin, v.to))
+		return v, refused("upgrade", fmt.Sprintf("PostgreSQL %d is running, and %s has version %d; install a newer version, or specify its binaries with --bin-dir", v.from, v.newBin, v.to))
 	}
 	after := cfg.Postgres.BinDir
 	if after == "" {
 		if after, err = pgctl.FindBinDirOf(v.to); err != nil {
-			return v, cfg.Problem(key, fmt.Sprintf("is not set, and pghad would not find PostgreSQL %d afterwards; write %s", v.to, v.newBin))
+			return v, cfg.Problem(key, fmt.Sprintf("is not set, and pghad would not find PostgreSQL %d after the upgrade; set it to %s", v.to, v.newBin))
 		}
 	}
 	if found, err := pgctl.Version(after); err != nil || found/10000 != v.to {
-		return v, cfg.Problem(key, fmt.Sprintf("%s is not PostgreSQL %d, with which pghad is to go on; write %s there on every node: it counts from the next start of pghad on", after, v.to, v.newBin))
+		return v, cfg.Problem(key, fmt.Sprintf("%s is not PostgreSQL %d; set it to %s on every node (the change takes effect when pghad restarts)", after, v.to, v.newBin))
 	}
 	return v, nil
 }
 
-func upgradeWork(cfg *config.Config, node *succession.Node, now record.Cluster, r UpgradeRequest, v versions, made string) (succession.Work, error) {
-	work, err := newWork(cfg, node, record.GenerationUpgraded, becomes(v.from, v.to), r.By)
-	work.Phase, work.Made, work.Shared = succession.Making, made, !r.Copy
-	if work.Replacement.Before != now.Quorum.Value.Primary {
-		err = cmp.Or(err, refused("upgrade", fmt.Sprintf("the recorded primary is %s, and the data here is that of %s", now.Quorum.Value.Primary, work.Replacement.Before)))
+// prepare plans the data replacement and inspects the running server.
+func (u *upgrader) prepare(ctx context.Context, at address) error {
+	cfg, v := u.cfg, u.versions
+	if work, begun, err := u.node.Work(); err != nil || begun {
+		return cmp.Or(err, refused("upgrade", "an operation is unfinished ("+work.Replacement.What+"); start pghad to resume it, or run pghad "+commandOf(work)+" --undo"))
 	}
-	return work, err
+	if err := u.node.Authorize(u.records); err != nil {
+		return err
+	}
+	made, err := u.node.NewDir()
+	if err != nil {
+		return err
+	}
+	upgraded := controllerConfig(cfg, at, "", u.Logger)
+	upgraded.BinDir, upgraded.DataDir = v.newBin, made
+	if err := pgctl.Check(upgraded); err != nil {
+		return cfg.Problem("postgres", "PostgreSQL "+strconv.Itoa(v.to)+": "+config.InKeys(err.Error()))
+	}
+	if u.work, err = newWork(cfg, u.node, record.GenerationUpgraded, becomes(v.from, v.to), u.By); err != nil {
+		return err
+	}
+	u.work.Phase, u.work.Made, u.work.Shared = succession.Making, made, !u.Copy
+	if primary := u.records.Quorum.Value.Primary; u.work.Replacement.Before != primary {
+		return refused("upgrade", fmt.Sprintf("the recorded primary is %s, but the data here belongs to %s", primary, u.work.Replacement.Before))
+	}
+	u.server, err = major.New(ctx, major.Config{
+		OldBin: v.oldBin, NewBin: v.newBin, DataDir: cfg.Postgres.DataDir, NewDir: made, SocketDir: cmp.Or(cfg.Postgres.SocketDir, cfg.Postgres.StateDir),
+		Port: cfg.Postgres.Port, User: cfg.Postgres.OSUser, Superuser: cfg.Postgres.Superuser, Copy: u.Copy, Jobs: runtime.NumCPU(),
+		LogDir: filepath.Join(cfg.Postgres.StateDir, "pg_upgrade"), Progress: func(line string) { u.Say("  " + line) },
+	})
+	return err
 }
 
-func confirmUpgrade(cfg *config.Config, now record.Cluster, r UpgradeRequest, v versions) error {
-	others := 0
-	for _, m := range now.Quorum.Value.D() {
-		if m.Node != cfg.Node {
-			others++
+// check runs every check that is possible without downtime, and then prompts for confirmation
+// unless only a check was requested.
+func (u *upgrader) check(ctx context.Context) (warnings []string, err error) {
+	v := u.versions
+	u.Say(fmt.Sprintf("checking the upgrade from PostgreSQL %d (%s) to %d (%s)", v.from, v.oldBin, v.to, v.newBin))
+	replication, err := u.server.CheckReplication(ctx)
+	if err != nil {
+		return nil, err
+	}
+	warnings = replication.Warnings
+	if u.Check {
+		for _, name := range replication.Unread {
+			warnings = append(warnings, "logical slot "+name+" has unread changes and no consumer; the upgrade is refused until they are read")
 		}
+		return warnings, u.server.Check(ctx, v.new)
 	}
-	r.Say(fmt.Sprintf("PostgreSQL %d is stopped, and its data becomes that of %d. Clients cannot write until pghad runs here again.", v.from, v.to))
+	if err := u.checkUnread(replication.Unread); err != nil {
+		return nil, err
+	}
+	if err := u.server.Check(ctx, v.new); err != nil {
+		return nil, err
+	}
+	for _, warning := range warnings {
+		u.Say("warning: " + warning)
+	}
+	u.Say(fmt.Sprintf("PostgreSQL %d will be stopped and upgraded to %d. Clients cannot write until you start pghad here again.", v.from, v.to))
 	switch {
-	case r.Copy:
-		r.Say("The old data stays usable beside the new: there has to be room for both.")
-	case others == 0:
-		r.Say("The new data uses the files of the old, and there is no other node: once PostgreSQL has run on it, only a backup leads back. --copy keeps the old data.")
+	case u.Copy:
+		u.Say("The old data stays usable, so the disk needs space for both copies.")
+	case len(u.records.Quorum.Value.Members) == 0:
+		u.Say("The new data shares its files with the old, and there is no replica. Once it has started, only a backup can undo the upgrade. Use --copy to keep the old data.")
 	default:
-		r.Say("The new data uses the files of the old. Replicas set their data aside and copy the new; pghad upgrade --undo on one of them leads back, until --finish.")
+		u.Say("The new data shares its files with the old. One replica retains its old data for pghad upgrade --undo until you run --finish.")
 	}
-	return r.Confirm("Upgrade the cluster " + cfg.Cluster + "?")
+	return warnings, u.Confirm("Upgrade the cluster " + u.cfg.Cluster + "?")
 }
 
-// upgradeData is the time without writes: it stops the server, and upgrades its data.
-func upgradeData(ctx context.Context, cfg *config.Config, store dcs.Store, node *succession.Node, u *major.Upgrade, r UpgradeRequest, recorded quorum.Config, work *succession.Work) error {
+// checkUnread refuses to lose the unread changes of logical slots without an override.
+func (u *upgrader) checkUnread(slots []string) error {
+	if len(slots) == 0 || u.AllowDataLoss {
+		return nil
+	}
+	return refused("upgrade", "these logical replication slots have unread changes, which would be lost: "+strings.Join(slots, ", ")+
+		"; let their consumers catch up, drop the slots, or use --allow-data-loss")
+}
+
+// run stops the server and upgrades its data. It returns the operator's remaining steps.
+func (u *upgrader) run(ctx context.Context) ([]string, error) {
+	now, err := readRecords(ctx, u.cfg, u.store)
+	if err == nil {
+		err = u.node.Start(now, u.work)
+	}
+	if err != nil {
+		return nil, errors.Join(err, os.RemoveAll(u.work.Made))
+	}
+	if err := u.upgradeData(ctx); err != nil {
+		// The old data must be put back even if ctx is canceled.
+		return nil, errors.Join(fmt.Errorf("%w; the old data is unchanged: start pghad with the binaries of PostgreSQL %d, and then run pghad maintenance disable", err, u.versions.from),
+			u.node.Abandon(context.WithoutCancel(ctx), u.work))
+	}
+	const keepsStatistics = 18
+	steps := []string{"Collect planner statistics: vacuumdb --all --analyze-in-stages"}
+	if u.versions.to >= keepsStatistics {
+		steps[0] += " --missing-stats-only, and then vacuumdb --all --analyze-only"
+	}
+	switch updates, err := u.server.ExtensionUpdates(); {
+	case err != nil:
+		steps = append(steps, "Check for outdated extensions; the report of pg_upgrade could not be read: "+err.Error())
+	case updates != "":
+		steps = append(steps, "Update the outdated extensions with psql:\n"+strings.TrimSpace(updates))
+	}
+	return steps, nil
+}
+
+// upgradeData performs the steps during which clients cannot write.
+func (u *upgrader) upgradeData(ctx context.Context) error {
+	if err := announce(ctx, u.cfg, u.store, u.work.Replacement.What, u.By, u.Logger); err != nil {
+		return err
+	}
+	if err := markStoppedForUpgrade(u.cfg); err != nil {
+		return err
+	}
+	u.Say("stopping PostgreSQL")
 	began := time.Now()
-	if err := node.Stop(ctx); err != nil {
+	if err := errors.Join(u.server.StopWrites(ctx, u.AllowDataLoss), u.node.Stop(ctx)); err != nil {
 		return err
 	}
-	end, checkpoint, err := major.End(cfg.Postgres.DataDir)
+	unread, err := u.server.Unread()
+	if err != nil && !u.AllowDataLoss {
+		return err
+	}
+	if err := u.checkUnread(unread); err != nil {
+		return err
+	}
+	end, checkpoint, err := major.End(u.cfg.Postgres.DataDir)
 	if err != nil {
-		return fmt.Errorf("look at how PostgreSQL has ended: %w", err)
+		return fmt.Errorf("could not verify the shutdown of PostgreSQL: %w", err)
 	}
-	level, err := awaitLevel(ctx, cfg, store, recorded, end)
-	if err != nil {
+	if members := u.records.Quorum.Value.Members; len(members) > 0 {
+		caughtUp, err := u.awaitReplica(ctx, members, end)
+		if err != nil {
+			return err
+		}
+		u.work.Replacement.Keeper, u.work.Ended = caughtUp[0], checkpoint
+		u.Say("stopped; all WAL has reached " + strings.Join(caughtUp, ", "))
+	}
+	u.Say("running pg_upgrade")
+	if err := u.server.Run(ctx); err != nil {
 		return err
 	}
-	if len(recorded.Members) > 0 {
-		work.Replacement.Keeper, work.Ended = level[0], checkpoint
-		r.Say("stopped; everything has arrived at " + strings.Join(level, ", "))
-	}
-	if err := u.Run(ctx); err != nil {
-		return err
-	}
-	r.Say(fmt.Sprintf("upgraded in %.1f s since the stop", time.Since(began).Seconds()))
+	u.Say(fmt.Sprintf("upgraded %.1f s after the shutdown started", time.Since(began).Seconds()))
 	return nil
 }
 
-// levelPatience is how long a standby may take to show that it has everything.
-const levelPatience = 15 * time.Second
+// replicaTimeout is the time for a replica to report that it has received all WAL.
+const replicaTimeout = 15 * time.Second
 
-// awaitLevel waits until a recorded member has all that the primary has written: its data is the way back. It goes on for a
-// moment, since the others may have it, too.
-func awaitLevel(ctx context.Context, cfg *config.Config, store dcs.Store, recorded quorum.Config, end pg.Position) (level []string, err error) {
-	if len(recorded.Members) == 0 {
-		return nil, nil
-	}
-	for until := time.Now().Add(levelPatience); time.Now().Before(until); {
-		now, err := readRecords(ctx, cfg, store)
-		if err == nil {
-			level = nil
-			for _, m := range recorded.Members {
-				if said, ok := now.Member(m.Node); ok && max(said.Received, said.Replayed, pg.LSN(said.XlogLSN)) >= end.LSN {
-					level = append(level, m.Node)
+// awaitReplica waits until at least one quorum member has all of the primary's WAL, because a
+// rollback needs that member's data. It returns the members that have caught up.
+func (u *upgrader) awaitReplica(ctx context.Context, members []quorum.Member, end pg.Position) (caughtUp []string, err error) {
+	for until := time.Now().Add(replicaTimeout); time.Now().Before(until); {
+		if now, err := readRecords(ctx, u.cfg, u.store); err == nil {
+			for _, m := range members {
+				if state, ok := now.Member(m.Node); ok && max(state.Received, state.Replayed, pg.LSN(state.XlogLSN)) >= end.LSN {
+					caughtUp = append(caughtUp, m.Node)
 				}
 			}
 		}
-		if len(level) > 0 {
-			return level, nil
+		if len(caughtUp) > 0 {
+			return caughtUp, nil
 		}
 		if err := timectx.Pause(ctx, recordEvery); err != nil {
 			return nil, err
 		}
 	}
-	return nil, refused("upgrade", fmt.Sprintf("no replica has everything up to %s, so there would be no way back", end.LSN))
+	return nil, refused("upgrade", fmt.Sprintf("no replica has received the WAL up to %s, so the upgrade could not be rolled back", end.LSN))
 }

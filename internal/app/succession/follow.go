@@ -46,7 +46,9 @@ func (n *Node) follow(ctx context.Context, now record.Cluster, stopped bool) (sa
 		step := safeguard.Next(f)
 		switch {
 		case step.Action == safeguard.Retire && stopped:
-			err = n.retire(ctx, f)
+			if err = n.retire(ctx, f); err == nil {
+				err = n.saveUndoPoint(f.Marker, step.Marker, safeguard.LastReplacement(now))
+			}
 		case step.Action == safeguard.DeleteRetired:
 			err = n.deleteRetired(ctx, f)
 		case step.Action != "" || step.Marker == f.Marker:

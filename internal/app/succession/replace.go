@@ -69,9 +69,6 @@ type refusal struct{ error }
 
 func (r refusal) Unwrap() []error { return []error{r.error, admin.ErrRefused} }
 
-// Begin is Start without the check of the records.
-func (n *Node) Begin(w Work) error { return write(n.path(workFile), w) }
-
 // Start records the start of a replacement, or of its next phase. It fails with admin.ErrRefused if
 // the records, which the caller has just read, are foreign or stale.
 func (n *Node) Start(now record.Cluster, w Work) error {
@@ -221,24 +218,39 @@ func (n *Node) place(ctx context.Context, w Work) error {
 		return n.keeper.Configure()
 	}
 	backup := *w.Backup
-	wal, err := n.keeper.WAL(w.Number)
+	kept, err := n.keeper.List()
 	if err != nil {
 		return err
 	}
-	if wal != "" {
-		backup.RestoreCommand = withLocalWAL(backup.RestoreCommand, wal)
+	var directories []string
+	for _, d := range kept { // Oldest first: a later restore has at most a copy of the same segment.
+		wal, err := n.keeper.WAL(d.Number)
+		if err != nil {
+			return err
+		}
+		if d.Major == kept[len(kept)-1].Major {
+			directories = append(directories, wal)
+		}
 	}
+	backup.RestoreCommand = withLocalWAL(backup.RestoreCommand, directories)
 	if err := controller.Restore(ctx, backup); err != nil {
 		return err
 	}
 	return n.keeper.Configure()
 }
 
-// withLocalWAL returns a restore_command that falls back to the directory wal, because the newest
-// segments were not yet archived when the cluster stopped. An exit status above 125 is passed on,
-// since it tells PostgreSQL to abort recovery.
-func withLocalWAL(command, wal string) string {
-	local := "cp '" + strings.NewReplacer("'", `'\''`, "%", "%%").Replace(wal) + "'/%f %p"
+// withLocalWAL returns a restore_command that falls back to the WAL directories of retired data,
+// because the newest segments were not yet archived when the cluster stopped. An exit status above
+// 125 is passed on, since it tells PostgreSQL to abort recovery.
+func withLocalWAL(command string, directories []string) string {
+	if len(directories) == 0 {
+		return command
+	}
+	local := "for d in"
+	for _, dir := range directories {
+		local += " '" + strings.NewReplacer("'", `'\''`, "%", "%%").Replace(dir) + "'"
+	}
+	local += `; do [ -f "$d"/%f ] && exec cp "$d"/%f %p; done; exit 1`
 	if command == "" {
 		return local
 	}
@@ -294,7 +306,11 @@ func (n *Node) Record(ctx context.Context, o *admin.Operator, records func() (re
 	if err := n.saveState(safeguard.Reset(f.State, w.Replacement.Member.Incarnation, now)); err != nil {
 		return err
 	}
-	if err := write(n.path(generationFile), safeguard.Marker{Number: w.Number}.Joined(made, now.Keys)); err != nil {
+	marker := safeguard.Marker{Number: w.Number}.Joined(made, now.Keys)
+	if err := n.saveUndoPoint(f.Marker, marker, made); err != nil {
+		return err
+	}
+	if err := write(n.path(generationFile), marker); err != nil {
 		return err
 	}
 	return remove(n.path(workFile))

@@ -3,6 +3,7 @@ package processes_test
 import (
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -83,7 +84,7 @@ func TestCollations(t *testing.T) {
 	do("UPDATE pg_database SET datcollversion = '1' WHERE datname = 'orders'")
 	require.Eventually(t, func() bool {
 		why, err := c.Command(c.patient(), "why")
-		return err == nil && strings.Contains(why, "sorts the text of database orders")
+		return err == nil && strings.Contains(why, "collation version mismatch in database orders")
 	}, patience, patience/100, "no warning")
 	g.blocks = [][]string{again}
 	const commands = "REINDEX INDEX CONCURRENTLY by_name;\nALTER DATABASE orders REFRESH COLLATION VERSION;\n"
@@ -120,7 +121,7 @@ func TestMajorUpgrade(t *testing.T) {
 	_, err = g.run("a", g.blocks[0][0])
 	require.ErrorContains(t, err, `unrecognized configuration parameter "old_snapshot_threshold"`)
 	require.NoError(t, os.WriteFile(conf, own, 0o600))
-	require.Contains(t, g.next("a"), "nothing is in the way")
+	require.Contains(t, g.next("a"), "can be upgraded")
 	c.awaitWrites()
 	c.superuser("a", "CREATE TABLE before_upgrade AS SELECT 1 AS i")
 	require.NoError(t, c.KillNode("c")) // it knows of nothing
@@ -181,6 +182,9 @@ func TestMajorUpgradeOfAll(t *testing.T) {
 	g.next("a")
 	g.next("a")
 	c.awaitWhole("a")
+	unlogged, err := c.Query(c.patient(), "a", "SELECT count(*) FROM cache")
+	require.NoError(t, err)
+	require.Equal(t, []string{"40000"}, unlogged, "the upgrade keeps unlogged tables")
 	now, err := c.Records(c.patient())
 	require.NoError(t, err)
 	keeper := now.Generation.Value.Keeper
@@ -196,6 +200,64 @@ func TestMajorUpgradeOfAll(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"0"}, rows, "as after every change of the primary")
 	c.check(grown)
+}
+
+// TestMajorUpgradeWithLogicalSlots checks that unread changes block an upgrade, whether their
+// consumer is disconnected or stalled, and that a refused upgrade keeps unlogged tables too.
+func TestMajorUpgradeWithLogicalSlots(t *testing.T) {
+	t.Parallel()
+	prove.Only(t, "guides")
+	before, after := programsOf(t, "15"), programsOf(t, "17")
+	c := startAs(t, testbed.ClusterConfig{BinDir: before}, "etcd", 3)
+	c.configureAll("postgres: {parameters: {wal_level: logical}}")
+	leader := c.awaitWhole("")
+	c.superuser(leader, "CREATE UNLOGGED TABLE cache AS SELECT 1 AS i")
+	c.superuser(leader, "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
+	c.superuser(leader, "CREATE TABLE orders AS SELECT 1 AS i")
+	g := c.follow("upgrade.md", "## Major version upgrades")
+	g.env = c.socketOf(leader)
+	run := func(commands ...string) {
+		t.Helper()
+		g.blocks = [][]string{commands}
+		g.next(leader)
+	}
+	requireUnlogged := func() {
+		t.Helper()
+		c.awaitWhole(leader)
+		rows, err := c.Query(c.patient(), leader, "SELECT count(*) FROM cache")
+		require.NoError(t, err)
+		require.Equal(t, []string{"1"}, rows)
+	}
+
+	c.setPrograms(leader, before, after)
+	require.Contains(t, g.next(leader), "logical slot cdc")
+	run("pghad maintenance enable --wait", "systemctl stop pghad")
+	_, err := g.run(leader, "pghad upgrade --yes")
+	require.ErrorContains(t, err, "unread changes, which would be lost: cdc")
+	require.NotZero(t, c.postmaster(leader), "a slot without a consumer is found before the shutdown")
+
+	// This consumer receives the changes and never confirms them.
+	consumer := exec.CommandContext(t.Context(), filepath.Join(before, "pg_recvlogical"), "-d", "postgres", "-S", "cdc", "--start", "-n", "-F", "0", "-s", "1", "-f", "-")
+	consumer.Env = append(os.Environ(), g.env...)
+	changes, err := consumer.StdoutPipe() // not read after the first byte
+	require.NoError(t, err)
+	require.NoError(t, consumer.Start())
+	t.Cleanup(func() { _ = consumer.Wait() })
+	_, err = changes.Read(make([]byte, 1))
+	require.NoError(t, err)
+	_, err = g.run(leader, "pghad upgrade --yes")
+	require.ErrorContains(t, err, "unread changes, which would be lost: cdc")
+	c.setPrograms(leader, after, before)
+	run("systemctl start pghad", "pghad maintenance disable --wait")
+	requireUnlogged()
+
+	for _, name := range c.Names() {
+		c.setPrograms(name, before, after)
+	}
+	run("pghad maintenance enable --wait", "systemctl stop pghad", "pghad upgrade --yes --allow-data-loss", "systemctl start pghad")
+	requireUnlogged()
+	require.Equal(t, "17", c.version(leader))
+	c.check(leader)
 }
 
 // linkedFiles is how many files of a node's tables belong to two data directories.

@@ -16,8 +16,9 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestBackToAMoment plays docs/backup.md: a table is dropped, and the cluster is back at the moment before, under its own name
-// and with all nodes, from a backup that was taken of a replica. Then it goes back to what it was, and again to the moment.
+// TestBackToAMoment follows docs/backup.md with a backup of a replica. After a table is dropped, the
+// cluster is restored to a time that is too early, then to a later time, then back to its original
+// data with --undo, and finally to the later time again.
 func TestBackToAMoment(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "guides")
@@ -27,7 +28,8 @@ func TestBackToAMoment(t *testing.T) {
 			testbed.Skipf(t, "pgBackRest: apt-get install pgbackrest")
 		}
 		backToAMoment(t, "## Backups with pgBackRest", func(c *cluster, dir string) (vary []string, env []string) {
-			global := "[global]\nrepo1-path=" + dir + "\nlog-path=" + dir + "\nlock-path=" + dir + "\nspool-path=" + dir + "\nbackup-standby=y\nstart-fast=y\nlog-level-console=warn\nrepo1-retention-full=4\n"
+			// A restore empties the spool directory, so that must not be the repository.
+			global := "[global]\nrepo1-path=" + dir + "/repo\nlog-path=" + dir + "\nlock-path=" + dir + "\nspool-path=" + dir + "/spool\nbackup-standby=y\nstart-fast=y\nlog-level-console=warn\nrepo1-retention-full=4\n"
 			var text strings.Builder
 			text.WriteString(global + "[orders]\n")
 			for i, node := range c.Target().Nodes {
@@ -131,29 +133,42 @@ func backToAMoment(t *testing.T, section string, prepare func(c *cluster, dir st
 	taking.next("b")
 	taking.end()
 
+	now := func() string {
+		// pgBackRest records the end of a backup in seconds, and the target must be later.
+		rows, err := c.Query(c.patient(), leader, "SELECT clock_timestamp() FROM pg_sleep(2.1)")
+		require.NoError(t, err)
+		return rows[0]
+	}
 	c.superuser(leader, "INSERT INTO paid VALUES (2)")
-	// pgBackRest knows the end of a backup by the second, and the moment has to be later.
-	rows, err := c.Query(c.patient(), leader, "SELECT clock_timestamp() FROM pg_sleep(2.1)")
-	require.NoError(t, err)
-	moment := rows[0]
-	c.awaitWrites() // recovery ends at the first commit after the moment
-	c.superuser(leader, "DROP TABLE paid")
-	c.superuser(leader, "CREATE TABLE since AS SELECT 1 AS i")
+	early := now()
+	c.superuser(leader, "INSERT INTO paid VALUES (4)")
+	late := now()
+	c.superuser(leader, "INSERT INTO paid VALUES (8)")
 	require.NoError(t, c.writers.Stop())
 	c.writers = nil
 
-	g := c.follow("backup.md", "## Point-in-time recovery")
-	g.vary = strings.NewReplacer("2026-05-04 13:59:00+02", moment)
 	others := c.others(leader)
-	g.next(append(others, leader)...)
-	g.next(leader)
-	g.next(append([]string{leader}, others...)...)
-	require.Equal(t, leader, c.awaitWhole(leader))
-	for _, name := range c.Names() {
-		rows, err := c.Query(c.patient(), name, "SELECT sum(i) FROM paid WHERE to_regclass('since') IS NULL")
-		require.NoError(t, err)
-		require.Equal(t, []string{"3"}, rows, name)
+	// restore plays the guide up to the start of the agents, with other arguments for pghad restore.
+	restore := func(arguments, sum string) *guide {
+		g := c.follow("backup.md", "## Point-in-time recovery")
+		g.vary = strings.NewReplacer("--time '2026-05-04 13:59:00+02'", arguments)
+		g.next(append(others, leader)...)
+		g.next(leader)
+		g.next(append([]string{leader}, others...)...)
+		require.Equal(t, leader, c.awaitWhole(leader))
+		for _, name := range c.Names() {
+			rows, err := c.Query(c.patient(), name, "SELECT sum(i) FROM paid")
+			require.NoError(t, err)
+			require.Equal(t, []string{sum}, rows, "%s after restore %s", name, arguments)
+		}
+		return g
 	}
+	restore("--time '"+early+"'", "3")
+	restore("--time '"+late+"'", "7")
+	g := restore("--undo", "15")
+	_, err := g.run(leader, "pghad restore --undo --yes")
+	require.ErrorContains(t, err, "nothing to undo")
+	g = restore("--time '"+late+"'", "7")
 	g.next("b")
 	g.end()
 }

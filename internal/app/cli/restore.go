@@ -1,0 +1,108 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+// targetFlags are the flags that specify a recovery target.
+type targetFlags struct {
+	time, lsn, name, xid, timeline string
+	exclusive, immediate, latest   bool
+}
+
+func (a *app) restore() *cobra.Command {
+	var (
+		flags  replaceFlags
+		target targetFlags
+	)
+	cmd := &cobra.Command{
+		Use:   "restore",
+		Short: "Restore the cluster from a backup to a point in time",
+		Long: `restore replaces the data of the cluster with a backup that is recovered to a target.
+Run it on one node while pghad is stopped on every node. The settings backup.command
+and backup.restore_command specify where the backup and the WAL archive are.
+
+Recovery follows the timeline that contains the target, and fails if it cannot reach
+the target. The command prints where recovery stopped.
+
+Afterward, start pghad on this node, which becomes the primary, and then on the others,
+which are re-cloned. Every node retains its old data until --finish. Until then, --undo
+returns to the data from before the first restore.`,
+		Example: "  pghad restore --time '2026-05-04 13:59:00+02'\n  pghad restore --undo\n  pghad restore --finish",
+		Args:    cobra.NoArgs,
+		RunE: a.command(func(cmd *cobra.Command) error {
+			if flags.undo || flags.finish {
+				if target != (targetFlags{}) {
+					return &usageError{errors.New("--undo and --finish cannot be combined with a recovery target")}
+				}
+				return endReplacement(cmd.Context(), a, flags, false)
+			}
+			backup, err := target.backup(time.Now())
+			if err != nil {
+				return &usageError{err}
+			}
+			return runRestore(cmd.Context(), a, flags, backup)
+		}),
+	}
+	flags.add(cmd, "the first restore")
+	cmd.Flags().StringVar(&target.time, "time", "", "recover to a `TIME` with a zone, such as '2026-05-04 13:59:00+02'")
+	cmd.Flags().StringVar(&target.lsn, "lsn", "", "recover to a WAL `POSITION`")
+	cmd.Flags().StringVar(&target.name, "name", "", "recover to the restore point `NAME` (see pg_create_restore_point)")
+	cmd.Flags().StringVar(&target.xid, "xid", "", "recover to the commit of a `TRANSACTION`")
+	cmd.Flags().BoolVar(&target.immediate, "immediate", false, "recover to the end of the base backup")
+	cmd.Flags().BoolVar(&target.latest, "latest", false, "recover to the end of the WAL archive")
+	cmd.Flags().BoolVar(&target.exclusive, "exclusive", false, "stop just before the target instead of just after it")
+	cmd.Flags().StringVar(&target.timeline, "timeline", "", "`TIMELINE` to recover: latest, current or a number (default: the one that contains the target)")
+	return cmd
+}
+
+// backup validates the flags, so that a mistake is found before the backup is copied.
+func (f targetFlags) backup(now time.Time) (pgctl.Backup, error) {
+	backup := pgctl.Backup{Exclusive: f.exclusive, Timeline: f.timeline}
+	count := 0
+	for target, value := range map[string]string{"time": f.time, "lsn": f.lsn, "name": f.name, "xid": f.xid} {
+		if value != "" {
+			backup.Target, backup.Value = target, value
+			count++
+		}
+	}
+	if f.immediate {
+		backup.Target = "immediate"
+		count++
+	}
+	if f.latest {
+		count++
+	}
+	if count != 1 {
+		return backup, errors.New("specify exactly one recovery target: --time, --lsn, --name, --xid, --immediate or --latest")
+	}
+	backup, err := backup.Normalize()
+	if err != nil || backup.Target != "time" {
+		return backup, err
+	}
+	if at, err := time.Parse("2006-01-02 15:04:05Z07:00", backup.Value); err == nil && at.After(now) {
+		return backup, errors.New("--time " + f.time + " is in the future")
+	}
+	return backup, nil
+}
+
+func runRestore(ctx context.Context, a *app, flags replaceFlags, backup pgctl.Backup) error {
+	if err := a.mayAsk(flags.yes); err != nil {
+		return err
+	}
+	cfg, err := loadNode(ctx, a, flags.clientFlags)
+	if err != nil {
+		return err
+	}
+	if err := daemon.Restore(ctx, cfg, daemon.RestoreRequest{Replacing: replacing(ctx, a, flags), Backup: backup}); err != nil {
+		return err
+	}
+	return a.print("restored; start pghad on this node first, then on the others\n")
+}

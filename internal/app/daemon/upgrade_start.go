@@ -1,0 +1,93 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+// stoppedFile exists in the state directory from the moment an upgrade stops PostgreSQL until the
+// agent next starts.
+const stoppedFile = "stopped-for-upgrade"
+
+func markStoppedForUpgrade(cfg *config.Config) error {
+	if err := os.WriteFile(filepath.Join(cfg.Postgres.StateDir, stoppedFile), nil, 0o600); err != nil {
+		return fmt.Errorf("could not write to the state directory: %w", err)
+	}
+	return nil
+}
+
+// handoverTimeout is how long a primary started by resumePrimary may run before the node holds a
+// write lease for it.
+const handoverTimeout = time.Minute
+
+// resumePrimary starts PostgreSQL as a primary after an upgrade, whether the upgrade succeeded or
+// not. The node would otherwise start it as a standby and promote it, and PostgreSQL empties
+// unlogged tables whenever it runs recovery. Client access stays closed until the node has resumed
+// leadership, which it does as for any running server of the recorded primary.
+//
+// After a failure the node still becomes the leader through an election, so the error is only logged.
+func resumePrimary(ctx context.Context, cfg *config.Config, store dcs.Store, disk ha.Disk, controller *pgctl.Controller, logger *slog.Logger) {
+	stopped := os.Remove(filepath.Join(cfg.Postgres.StateDir, stoppedFile)) == nil
+	data, err := controller.OnDisk(ctx)
+	if err != nil || !data.Clean || data.Standby {
+		return
+	}
+	state, err := disk.Load()
+	if err != nil || !stopped && data.Timeline != 1 { // pg_upgrade always produces timeline 1
+		return
+	}
+	now, err := readRecords(ctx, cfg, store)
+	if err == nil {
+		if !mayResumePrimary(now, state.Member(cfg.Node), data, stopped) {
+			return
+		}
+		logger.InfoContext(ctx, "starting PostgreSQL as a primary after the upgrade")
+		lease := startupLease(time.Now().Add(handoverTimeout))
+		err = controller.SetDeadline(ctx, func() time.Duration { return time.Until(lease.Until()) })
+		if err == nil || errors.Is(err, errors.ErrUnsupported) {
+			err = controller.StartPrimary(ctx, lease, now.Quorum.Value.Setting())
+		}
+	}
+	if err != nil && stopped {
+		logger.WarnContext(ctx, "could not start PostgreSQL as a primary after the upgrade; unlogged tables will be emptied", "error", err)
+	}
+}
+
+// mayResumePrimary reports whether the records guarantee that no other node has led since this
+// node's server was shut down, and that none can be elected.
+func mayResumePrimary(now record.Cluster, self quorum.Member, data pg.OnDisk, stoppedForUpgrade bool) bool {
+	if len(now.Errs) > 0 || now.Follows() || now.Quorum.Value.Primary != self || now.Initialize.Value != data.SystemID {
+		return false
+	}
+	if now.Leader.Held() && now.Leader.Holder != self.Node {
+		return false
+	}
+	generation := now.Generation.Value
+	upgraded := generation.Cause == record.GenerationUpgraded && generation.Term == now.Failover.Value.ID && len(now.Quorum.Value.Members) == 0
+	return upgraded || stoppedForUpgrade && now.Maintenance.On() && now.Failover.Value.Phase == record.PhaseTaken
+}
+
+// startupLease is a write lease that expires at a fixed time.
+type startupLease time.Time
+
+func (l startupLease) Until() time.Time { return time.Time(l) }
+
+func (l startupLease) Check() error {
+	if time.Now().After(l.Until()) {
+		return fmt.Errorf("PostgreSQL did not start within %s", handoverTimeout)
+	}
+	return nil
+}

@@ -1,0 +1,89 @@
+package succession
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/safeguard"
+)
+
+// undoFile records which retired data --undo returns to, so that the command needs no store.
+const undoFile = "undo.json"
+
+type undoPoint struct {
+	// Number is the generation of the node's data for which this file was written.
+	Number uint64 `json:"number"`
+	// Back is the generation to return to. It is nil if the node has no such data.
+	Back *uint64 `json:"back,omitempty"`
+	// Undone is true if the node's data is itself the result of --undo.
+	Undone bool `json:"undone,omitempty"`
+}
+
+// nextUndoPoint returns the undo point of a node that replaces its data, described by old, with that
+// of generation g. Consecutive restores without --finish are attempts at one recovery, and --undo
+// skips all of them. last is the previous undo point and kept is the retired data.
+func nextUndoPoint(last undoPoint, kept []Former, old safeguard.Marker, g record.Generation) undoPoint {
+	first := g
+	for first.Cause == record.GenerationRestored && first.Previous != nil && first.Previous.Cause == record.GenerationRestored && first.Previous.Keeps() {
+		first = *first.Previous
+	}
+	attempt := first.Term != g.Term && old.Term >= first.Term
+	switch {
+	case g.Cause == record.GenerationUndone:
+		return undoPoint{Undone: true}
+	case attempt && last.Number == old.Number:
+		return undoPoint{Back: last.Back}
+	case attempt && len(kept) > 0: // An earlier release made the first attempt.
+		return undoPoint{Back: &kept[0].Number}
+	case attempt, first.Previous != nil && old.Term != 0 && old.Term < first.Previous.Term: // The node never had that data.
+		return undoPoint{}
+	}
+	return undoPoint{Back: &old.Number}
+}
+
+// saveUndoPoint must be called before the marker changes from old to next.
+func (n *Node) saveUndoPoint(old, next safeguard.Marker, g record.Generation) error {
+	last, _, err := read[undoPoint](n.path(undoFile))
+	if err != nil || last.Number == next.Number {
+		return err
+	}
+	kept, err := n.keeper.List()
+	if err != nil {
+		return err
+	}
+	point := nextUndoPoint(last, kept, old, g)
+	point.Number = next.Number
+	return write(n.path(undoFile), point)
+}
+
+// UndoTarget returns the retired data that --undo takes back: the data from before the first
+// restore or, if upgrade is true, the newest data of an older major version.
+func (n *Node) UndoTarget(upgrade bool) (Former, error) {
+	kept, errKept := n.keeper.List()
+	number, errNumber := n.Number()
+	point, found, err := read[undoPoint](n.path(undoFile))
+	if err := errors.Join(errKept, errNumber, err); err != nil {
+		return Former{}, err
+	}
+	if (!found || point.Number != number) && len(kept) > 0 { // An earlier release retired the data.
+		point = undoPoint{Back: &kept[0].Number}
+	}
+	index := slices.IndexFunc(kept, func(d Former) bool { return point.Back != nil && d.Number == *point.Back })
+	if current, err := n.keeper.Inspect(); err == nil && upgrade {
+		for i, d := range kept {
+			if d.Major < current.Major {
+				index = i
+			}
+		}
+	}
+	switch {
+	case index >= 0 && kept[index].Shared:
+		return Former{}, refusal{errors.New("could not undo: the old data of this node shares its files with the upgraded data; run the command on the replica that pghad list names")}
+	case index >= 0:
+		return kept[index], nil
+	case point.Undone:
+		return Former{}, refusal{errors.New("nothing to undo: the cluster already has the data from before the last upgrade or restore")}
+	}
+	return Former{}, refusal{errors.New("could not undo: this node does not retain the data from before the last upgrade or restore")}
+}
