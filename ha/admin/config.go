@@ -15,26 +15,27 @@ import (
 	"github.com/pghad/pghad/internal/injected"
 )
 
-// ConfigView is the record of the cluster's configuration, with what each node that
-// publishes itself has made of it.
+// ConfigView holds the cluster-wide configuration record and each running node's state with respect
+// to it.
 type ConfigView struct {
 	Record record.Rec[record.Config]
-	// Err says why the record that is there cannot be read; Record then has its
-	// revision only. record.ErrNewer: it is for a newer version.
+	// Err is the error from decoding the record, in which case only Record's revision is set. It is
+	// record.ErrNewer if the record has a newer format.
 	Err   error
 	Nodes []ConfigNode // sorted by name
-	Mode  quorum.Mode  // in force in the cluster, "" if there is none yet
+	Mode  quorum.Mode  // the mode in effect; "" if the cluster has none yet
 }
 
-// ConfigNode is one node as it stands to the record. Its JSON is stable.
+// ConfigNode describes which version of the configuration a node has applied. The JSON format is
+// stable.
 type ConfigNode struct {
 	Name string `json:"name"`
 	record.ConfigState
-	// PendingRestart are PostgreSQL's settings that wait for a restart of the server.
+	// PendingRestart lists the PostgreSQL parameters that require a server restart.
 	PendingRestart []string `json:"pending_restart,omitempty"`
 }
 
-// ConfigOf is the configuration in records that were read.
+// ConfigOf extracts the ConfigView from a cluster's records.
 func ConfigOf(now record.Cluster) ConfigView {
 	view := ConfigView{Record: now.Config, Err: now.ConfigErr, Mode: now.Quorum.Value.Mode}
 	for _, h := range now.Members {
@@ -47,8 +48,8 @@ func ConfigOf(now record.Cluster) ConfigView {
 	return view
 }
 
-// next is the version of the record that is written now: above every one that a
-// node goes by, also if the store has been restored to an older one since.
+// next returns the version for a new record. It is higher than any version that a node has applied,
+// even if the store has since been restored from a backup.
 func (v ConfigView) next() uint64 {
 	highest := v.Record.Value.Version
 	for _, n := range v.Nodes {
@@ -57,22 +58,22 @@ func (v ConfigView) next() uint64 {
 	return highest + 1
 }
 
-// Config reads the record of the cluster's configuration. A record that cannot be
-// read is told in the view.
+// Config reads the cluster-wide configuration. If the record is unreadable, the error is returned
+// in ConfigView.Err.
 func (o *Operator) Config(ctx context.Context) (ConfigView, error) {
 	now, err := o.read(ctx)
 	if err != nil {
-		return ConfigView{}, fmt.Errorf("configuration: %w", err)
+		return ConfigView{}, fmt.Errorf("read configuration: %w", err)
 	}
 	return ConfigOf(now), nil
 }
 
-// WriteConfig replaces all values of the record that was read as read.Record, and
-// returns what it has written. Whether the values mean anything is the caller's to
-// check. It is not for records of a newer format: ErrRefused.
+// WriteConfig replaces all values in the record that was read as read.Record, and returns the new
+// record. The caller must validate the values. If the existing record has a newer format,
+// WriteConfig returns ErrRefused.
 //
-// dcs.ErrConflict: another client has written the record since it was read, and
-// nothing was changed. dcs.ErrAmbiguous: the outcome is not known yet.
+// It returns dcs.ErrConflict, having changed nothing, if another client has written the record
+// since it was read. It returns dcs.ErrAmbiguous if the outcome is unknown.
 func (o *Operator) WriteConfig(ctx context.Context, read ConfigView, values map[string]json.RawMessage, by string) (record.Config, error) {
 	const what = "write the configuration"
 	if errors.Is(read.Err, record.ErrNewer) {
@@ -92,10 +93,10 @@ func (o *Operator) WriteConfig(ctx context.Context, read ConfigView, values map[
 		Then: []dcs.Op{{Key: key, Value: record.Encode(next)}},
 	}
 	err = o.commit(ctx, write{
-		what: what, shown: true,
-		plan:   func(record.Cluster) (dcs.Txn, error) { return txn, nil },
-		landed: func(now record.Cluster) bool { return now.Config.Value.Nonce == nonce },
-		lost:   func(_, now record.Cluster) bool { return now.Config.Value.Version <= next.Version }, // each record has a greater one
+		what: what, previewed: true,
+		plan:    func(record.Cluster) (dcs.Txn, error) { return txn, nil },
+		applied: func(now record.Cluster) bool { return now.Config.Value.Nonce == nonce },
+		lost:    func(_, now record.Cluster) bool { return now.Config.Value.Version <= next.Version }, // versions only increase
 	})
 	if err != nil && !errors.Is(err, dcs.ErrAmbiguous) {
 		return record.Config{}, err
@@ -103,12 +104,12 @@ func (o *Operator) WriteConfig(ctx context.Context, read ConfigView, values map[
 	return next, err
 }
 
-// AwaitConfig waits until all nodes that publish themselves go by the version of
-// the record, and tells progress (which may be nil) which nodes are waited for. A node
-// that says why it cannot ends the wait: see ConfigNode.Problem.
+// AwaitConfig waits until every running node has applied the given version or reported why it
+// cannot; see ConfigNode.Problem. It calls progress, which may be nil, with the nodes that it is
+// waiting for.
 //
-// Errors, with what was seen last: the cause of ctx; ErrOvertaken if the record is
-// a newer version.
+// It returns the cause of ctx if ctx is done, or ErrOvertaken if a newer version has been written.
+// In both cases it also returns the last view that it read.
 func (o *Operator) AwaitConfig(ctx context.Context, version uint64, progress func(waiting []string)) (ConfigView, error) {
 	var (
 		view ConfigView
@@ -130,13 +131,13 @@ func (o *Operator) AwaitConfig(ctx context.Context, version uint64, progress fun
 	case err != nil:
 		return view, fmt.Errorf("wait for the nodes: %w", err)
 	case view.Record.Value.Version > version:
-		return view, fmt.Errorf("wait for the nodes: %w: the record is version %d now", ErrOvertaken, view.Record.Value.Version)
+		return view, fmt.Errorf("wait for the nodes: %w: the configuration is now at version %d", ErrOvertaken, view.Record.Value.Version)
 	}
 	return view, nil
 }
 
-// Waiting are the nodes that do not yet go by a version of the record, and have not
-// said why.
+// Waiting returns the nodes that have neither applied the given version nor reported a problem with
+// it.
 func (v ConfigView) Waiting(version uint64) []string {
 	var waiting []string
 	for _, n := range v.Nodes {
@@ -147,9 +148,10 @@ func (v ConfigView) Waiting(version uint64) []string {
 	return waiting
 }
 
-// versionText begins what a node says of a version that it does not go by.
+// versionText returns the prefix that links a node's ConfigState.Problem to a version. The prefix
+// is stored and parsed, so it must not change.
 func versionText(version uint64) string { return fmt.Sprintf("version %d: ", version) }
 
-// ConfigProblem words why a node does not go by a version of the record, for
-// record.ConfigState.
+// ConfigProblem formats the reason why a node cannot apply a version, for
+// record.ConfigState.Problem.
 func ConfigProblem(version uint64, why string) string { return versionText(version) + why }

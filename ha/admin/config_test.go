@@ -18,11 +18,12 @@ func configValues(mode string) map[string]json.RawMessage {
 	return map[string]json.RawMessage{"mode": json.RawMessage(`"` + mode + `"`)}
 }
 
-// TestWriteConfig: the second of two editors is told, and nothing is overwritten.
+// TestWriteConfig verifies that the second of two concurrent editors gets a conflict and overwrites
+// nothing.
 func TestWriteConfig(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		o, _ := d.operator("o")
 		read, err := o.Config(t.Context())
 		require.NoError(t, err)
@@ -35,10 +36,10 @@ func TestWriteConfig(t *testing.T) {
 		require.Equal(t, "jo", d.records().Config.Value.By)
 
 		_, err = o.WriteConfig(t.Context(), read, configValues("quorum"), "jim")
-		require.ErrorIs(t, err, dcs.ErrConflict, "it was read before jo wrote")
+		require.ErrorIs(t, err, dcs.ErrConflict, "the record was read before the first write")
 		require.JSONEq(t, `"async"`, string(d.records().Config.Value.Values["mode"]))
 
-		// A store that was restored shows less than nodes go by.
+		// A restored store has an older version than the nodes have applied.
 		d.put(map[string]any{d.keys.Member("b"): record.Member{Format: 1, Config: &record.ConfigState{Version: 7}}})
 		read, err = o.Config(t.Context())
 		require.NoError(t, err)
@@ -58,27 +59,31 @@ func TestWriteConfig(t *testing.T) {
 func TestWriteConfigWithoutReply(t *testing.T) {
 	t.Parallel()
 	late := storefault.Fault{Fail: true, Late: time.Minute}
-	writes := func(d *desk) func(storefault.Call) bool {
+	writes := func(d *fakeCluster) func(storefault.Call) bool {
 		return func(c storefault.Call) bool { return c.Takes(d.keys.Config()) }
 	}
 	tests := []struct {
-		name  string
-		rule  func(*desk) func(storefault.Call) storefault.Fault
-		is    error // nil: it is written
-		there bool
+		name    string
+		rule    func(*fakeCluster) func(storefault.Call) storefault.Fault
+		is      error // nil if the write must succeed
+		present bool
 	}{
-		{"the reply is lost", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"the reply is lost", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			return storefault.First(1, writes(d), storefault.Fault{Mute: true})
 		}, nil, true},
-		{"the write is lost", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"the write is lost", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			return storefault.First(1, writes(d), storefault.Fault{Lost: true})
 		}, nil, true},
-		{"the write is late", func(d *desk) func(storefault.Call) storefault.Fault { return storefault.First(1, writes(d), late) }, nil, true},
-		{"all writes are lost", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"the write is late", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
+			return storefault.First(1, writes(d), late)
+		}, nil, true},
+		{"all writes are lost", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			return storefault.First(100, writes(d), storefault.Fault{Lost: true})
 		}, dcs.ErrAmbiguous, false},
-		{"all writes are late", func(d *desk) func(storefault.Call) storefault.Fault { return storefault.First(100, writes(d), late) }, dcs.ErrAmbiguous, true},
-		{"somebody else is first", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"all writes are late", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
+			return storefault.First(100, writes(d), late)
+		}, dcs.ErrAmbiguous, true},
+		{"another client writes first", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			done := false
 			return func(c storefault.Call) storefault.Fault {
 				if !writes(d)(c) || done {
@@ -89,7 +94,7 @@ func TestWriteConfigWithoutReply(t *testing.T) {
 				return storefault.Fault{Mute: true}
 			}
 		}, dcs.ErrConflict, false},
-		{"it is overwritten while nobody knows", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"overwritten while the outcome is unknown", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			sent := 0
 			return func(c storefault.Call) storefault.Fault {
 				if !writes(d)(c) {
@@ -107,16 +112,16 @@ func TestWriteConfigWithoutReply(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				d := newDesk(t)
+				d := newFakeCluster(t)
 				o, store := d.operator("o")
 				read, err := o.Config(t.Context())
 				require.NoError(t, err)
 				store.SetRule(tt.rule(d))
 				wrote, err := o.WriteConfig(t.Context(), read, configValues("async"), "jo")
 				store.SetRule(nil)
-				time.Sleep(2 * time.Minute) // what is late has arrived
+				time.Sleep(2 * time.Minute) // let delayed writes arrive
 				now := d.records().Config.Value
-				require.Equal(t, tt.there, now.Values["mode"] != nil)
+				require.Equal(t, tt.present, now.Values["mode"] != nil)
 				if tt.is == nil {
 					require.NoError(t, err)
 					require.Equal(t, wrote.Nonce, now.Nonce)
@@ -128,11 +133,12 @@ func TestWriteConfigWithoutReply(t *testing.T) {
 	}
 }
 
-// TestAwaitConfig: nodes are waited for until they go by the version, or say why not.
+// TestAwaitConfig verifies that AwaitConfig waits until each node has applied the version or
+// reported a problem.
 func TestAwaitConfig(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		o, _ := d.operator("o")
 		read, err := o.Config(t.Context())
 		require.NoError(t, err)

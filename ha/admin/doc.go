@@ -1,6 +1,6 @@
-// Package admin is what people ask of a cluster: a switchover, a failover, maintenance,
-// another configuration, the removal of a node, and the recovery of lost records.
+// Package admin implements operator actions on a cluster: switchover, failover, maintenance mode,
+// configuration changes, node removal, and recovery of lost records.
 //
-// An Operator writes the request into the records, and follows what the nodes make of it.
-// It needs the store of the cluster and nothing else: no node and no server.
+// An Operator writes a request to the store and watches how the nodes respond. It needs only the
+// store, not a node or a PostgreSQL server.
 package admin

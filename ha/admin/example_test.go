@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// An operator needs nothing but the store of the cluster.
+// An Operator needs only the cluster's store.
 func ExampleOperator() {
 	ctx := context.Background()
 	cluster := memory.New(memory.Config{})
@@ -22,7 +22,7 @@ func ExampleOperator() {
 		fmt.Println(err)
 		return
 	}
-	// What the nodes of a cluster would have written.
+	// Write the record that the cluster's nodes would have written.
 	a := quorum.Member{Node: "a", Incarnation: "1"}
 	_, err = dcs.Put(ctx, store, keys.Quorum(), record.Encode(record.Quorum{
 		Format: record.Format, Version: 1, Nonce: "n", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: a},
@@ -48,5 +48,5 @@ func ExampleOperator() {
 	fmt.Println(err)
 	// Output:
 	// true a [a] <nil>
-	// switchover refused: no node holds `leader`
+	// switchover refused: no node holds the leader lock
 }

@@ -18,35 +18,36 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// FailoverRequest is a failover that an operator asks for.
+// FailoverRequest describes a manual failover.
 type FailoverRequest struct {
-	Candidate string // the node that is to become the primary; "": the best voter
-	By        string // the person or program that asks, recorded with what it has cost
-	// AllowLoss permits what the preview names. With it the operator states that
-	// every node of Override.Missing is off: nothing fences them.
+	Candidate string // the node to promote; "" means the best voter
+	By        string // the requesting user or program, recorded with any data loss
+	// AllowLoss permits the data loss that the preview shows. By setting it, the operator confirms
+	// that every node in Override.Missing is down, because nothing fences those nodes.
 	AllowLoss bool
 }
 
-// FailoverPreview is an election as an operator was shown it. What is decided on its
-// strength is that very election, with those very votes, or nothing.
+// FailoverPreview is the state of an election as shown to an operator. A decision based on it
+// applies only to that election with exactly those votes.
 type FailoverPreview struct {
-	Open     bool // an election is open; if not, OpenElection
+	Open     bool // an election is in progress; otherwise, call OpenElection
 	Election uint64
 	Recorded quorum.Config
-	Why      string // what the nodes make of it by themselves
-	// Override is what it comes to if it is decided now. Undecided says why it cannot
-	// be: then Override is zero.
+	Why      string // the result of the votes without operator intervention
+	// Override is the result of deciding the election now. If that is not possible, Undecided gives
+	// the reason and Override is zero.
 	Override  election.Override
 	Undecided error
-	Known     map[quorum.Member]pg.Position // what is known of the nodes that have not voted
-	// Unrecorded: the candidate's data is not recorded, because its node has lost what it remembered, or
-	// was set back. To decide for it needs no votes, and records it in place of all other copies.
+	Known     map[quorum.Member]pg.Position // last known positions, for the nodes that have not voted
+	// Unrecorded is true if the candidate's data is not in the quorum record, because the node lost
+	// its local state or was rolled back. Choosing such a candidate requires no votes, and its data
+	// replaces all other copies.
 	Unrecorded bool
 
 	now record.Cluster
 }
 
-// Loss is what the history will say of it, nil if nothing can be lost.
+// Loss returns the data loss that the history will record, or nil if nothing can be lost.
 func (p FailoverPreview) Loss() *record.Loss {
 	if !p.Override.Lossy {
 		return nil
@@ -56,9 +57,8 @@ func (p FailoverPreview) Loss() *record.Loss {
 	}
 }
 
-// PreviewFailover says how the election stands and what it would come to if an
-// operator decided it, or that there can be no failover and why (ErrRefused). It
-// writes nothing.
+// PreviewFailover returns the state of the election and the result of deciding it manually. It
+// returns ErrRefused if a failover is not possible. It writes nothing.
 func (o *Operator) PreviewFailover(ctx context.Context, req FailoverRequest) (FailoverPreview, error) {
 	now, err := o.read(ctx)
 	if err != nil {
@@ -77,15 +77,15 @@ func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, 
 	}
 	switch {
 	case len(now.Errs) > 0:
-		return refuse("records cannot be read: %v", errors.Join(now.Errs...))
+		return refuse("some records are unreadable: %v", errors.Join(now.Errs...))
 	case now.Follows():
-		return refuse("this is a standby cluster: a switchover has another node stream from the other cluster, and pghad promote-cluster makes it a cluster of its own")
+		return refuse("this is a standby cluster; use a switchover to change the standby leader, or pghad promote-cluster to make it writable")
 	case recorded.Version == 0 || state.ID == 0:
-		return refuse("there is no recorded quorum, or no record of elections: see pghad rebuild-records")
+		return refuse("the quorum or election record is missing; see pghad rebuild-records")
 	case now.Leader.Held():
-		return refuse("%s holds `leader`: ask for a switchover", now.Leader.Holder)
+		return refuse("%s is the leader; use a switchover instead", now.Leader.Holder)
 	case now.Maintenance.On():
-		return refuse("maintenance is %s: no node changes roles", now.Maintenance.Mode.Value)
+		return refuse("maintenance mode is on")
 	}
 	if stale := clusterstate.Stale(now); stale != "" {
 		return refuse("%s", stale)
@@ -112,8 +112,8 @@ func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, 
 	return p, nil
 }
 
-// knownOf is what is known of what a node holds that has not voted: what it has
-// published last, or what the primary said of it last.
+// knownOf returns the last known position of a node that has not voted, from its own record or from
+// the primary's last report.
 func knownOf(now record.Cluster, m quorum.Member) pg.Position {
 	known := now.PublishedBy(m)
 	status := now.Status.Value
@@ -136,23 +136,23 @@ func knownOf(now record.Cluster, m quorum.Member) pg.Position {
 	return known
 }
 
-// OpenElection opens an election although the nodes wait: for the end of an interval
-// between failovers, or because none of them can. It fences them; nothing is decided
-// by it. It returns its id. dcs.ErrConflict says that the election is not the one
-// that was shown any more.
+// OpenElection starts an election that the nodes have not started themselves, because the minimum
+// interval between failovers has not elapsed or because none of them can. It makes the nodes fence
+// themselves but decides nothing, and returns the election ID. It returns dcs.ErrConflict if the
+// records have changed since the preview.
 func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by string) (uint64, error) {
 	if shown.Open {
-		return 0, fmt.Errorf("failover %w: election %d is open already", ErrRefused, shown.Election)
+		return 0, fmt.Errorf("failover %w: election %d is already in progress", ErrRefused, shown.Election)
 	}
 	nonce, err := injected.Nonce(o.cfg.Rand)
 	if err != nil {
 		return 0, err
 	}
-	now, keys, by := shown.now, o.cfg.Keys, cmp.Or(by, anOperator)
+	now, keys, by := shown.now, o.cfg.Keys, cmp.Or(by, defaultRequester)
 	state := record.FailoverState{
 		Format: record.Format, ID: max(now.Failover.Value.ID, now.HighestPledge()) + 1, Nonce: nonce, Phase: record.PhaseFencing, Manager: by,
 		Electorate: now.Quorum.Value.D(), QuorumRevision: uint64(now.Quorum.Revision),
-		Deadline: record.Duration(o.cfg.Timing.ElectionTimeout), Reason: "an operator has asked for it", Opened: o.now(),
+		Deadline: record.Duration(o.cfg.Timing.ElectionTimeout), Reason: "requested by an operator", Opened: o.now(),
 		Cause: string(election.CodeOperator),
 	}
 	txn := dcs.Txn{
@@ -160,20 +160,20 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 		Then: []dcs.Op{{Key: keys.FailoverState(), Value: record.Encode(state)}},
 	}
 	err = o.commit(ctx, write{
-		what: "open an election", shown: true,
-		plan:   func(record.Cluster) (dcs.Txn, error) { return txn, nil },
-		landed: func(now record.Cluster) bool { return now.Failover.Value.Nonce == nonce },
-		lost:   func(_, now record.Cluster) bool { return now.Failover.Value.ID <= state.ID }, // each election has a greater number
+		what: "start an election", previewed: true,
+		plan:    func(record.Cluster) (dcs.Txn, error) { return txn, nil },
+		applied: func(now record.Cluster) bool { return now.Failover.Value.Nonce == nonce },
+		lost:    func(_, now record.Cluster) bool { return now.Failover.Value.ID <= state.ID }, // election IDs only increase
 	})
 	if err != nil {
 		return 0, err
 	}
-	o.cfg.Logger.InfoContext(ctx, "election opened by an operator", "election", state.ID, "by", by)
+	o.cfg.Logger.InfoContext(ctx, "election started by an operator", "election", state.ID, "by", by)
 	return state.ID, nil
 }
 
-// electionGuards are the guards under which an election may be changed: it is the
-// one that was read, and so are the quorum, maintenance and the absence of a leader.
+// electionGuards returns the guards for changing an election: there is no leader, and the election,
+// quorum and maintenance records are unchanged since they were read.
 func electionGuards(now record.Cluster, keys record.Keys) []dcs.Guard {
 	return []dcs.Guard{
 		{Key: keys.Leader(), Absent: true},
@@ -183,24 +183,23 @@ func electionGuards(now record.Cluster, keys record.Keys) []dcs.Guard {
 	}
 }
 
-// DecideElection names the winner that was shown. ErrRefused: that might lose
-// commits, and the request does not permit it, or it cannot be decided at all.
-// dcs.ErrConflict says that the election, or a vote in it, is not the one that was
-// shown any more.
+// DecideElection names the winner from the preview. It returns ErrRefused if the election cannot be
+// decided, or if commits may be lost and req does not allow that. It returns dcs.ErrConflict if the
+// election or any vote has changed since the preview.
 func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, req FailoverRequest) error {
 	switch {
 	case shown.Undecided != nil:
 		return fmt.Errorf("failover %w: %w", ErrRefused, shown.Undecided)
 	case shown.Override.Lossy && !req.AllowLoss:
-		return fmt.Errorf("failover %w: commits that were acknowledged may be lost with %s, and that is not permitted", ErrRefused, shown.Override.Winner)
+		return fmt.Errorf("failover %w: promoting %s may lose acknowledged commits, and data loss was not allowed", ErrRefused, shown.Override.Winner.Node)
 	}
 	if shown.Unrecorded {
-		return o.replace(ctx, shown, cmp.Or(req.By, anOperator))
+		return o.replace(ctx, shown, cmp.Or(req.By, defaultRequester))
 	}
 	now, keys := shown.now, o.cfg.Keys
-	by := cmp.Or(req.By, anOperator)
-	state := clusterstate.Named(now, election.Plan{
-		Code: election.CodeOperator, Winner: shown.Override.Winner, Why: fmt.Sprintf("%s has named %s", by, shown.Override.Winner),
+	by := cmp.Or(req.By, defaultRequester)
+	state := clusterstate.WithWinner(now, election.Plan{
+		Code: election.CodeOperator, Winner: shown.Override.Winner, Why: fmt.Sprintf("%s chose %s", by, shown.Override.Winner.Node),
 	})
 	state.Report.By, state.Loss = by, shown.Loss()
 	txn := dcs.Txn{
@@ -212,7 +211,7 @@ func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, re
 			txn.If = append(txn.If, dcs.Guard{Key: v.Key, Revision: v.Revision})
 		}
 	}
-	for _, m := range now.Quorum.Value.D() { // a missing node has not voted since
+	for _, m := range now.Quorum.Value.D() { // missing nodes must not have voted since
 		key := keys.Vote(state.ID, m.Node)
 		if !slices.ContainsFunc(now.Votes, func(v record.HeldVote) bool { return v.Key == key }) {
 			txn.If = append(txn.If, dcs.Guard{Key: key, Absent: true})
@@ -222,13 +221,13 @@ func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, re
 		return now.Failover.Value.ID == state.ID && now.Failover.Value.Nonce == state.Nonce
 	}
 	err := o.commit(ctx, write{
-		what: "decide an election", shown: true,
+		what: "decide an election", previewed: true,
 		plan: func(record.Cluster) (dcs.Txn, error) { return txn, nil },
-		landed: func(now record.Cluster) bool {
+		applied: func(now record.Cluster) bool {
 			is := now.Failover.Value
 			return same(now) && is.Winner == state.Winner && is.Report != nil && is.Report.By == by
 		},
-		lost: func(_, now record.Cluster) bool { return same(now) }, // no winner is replaced by another
+		lost: func(_, now record.Cluster) bool { return same(now) }, // a winner is never replaced
 	})
 	if err == nil {
 		o.cfg.Logger.WarnContext(ctx, "election decided by an operator", "election", state.ID, "winner", state.Winner.String(), "by", by, "lossy", state.Loss != nil)
@@ -236,26 +235,26 @@ func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, re
 	return err
 }
 
-// FailoverProgress is how far a failover has come.
+// FailoverProgress describes the state of a failover.
 type FailoverProgress struct {
 	Election uint64
 	Phase    record.Phase
-	Voted    []string // the nodes that have, sorted
-	Missing  []string // those of D that have not, sorted
+	Voted    []string // the nodes that have voted, sorted
+	Missing  []string // the recorded nodes that have not voted, sorted
 	Winner   string
 	Leader   string
-	StoreErr string // why the records cannot be read now
+	StoreErr string // the error from reading the store, if any
 }
 
-// AwaitVotes follows an open election until there is a leader, every recorded node has
-// voted and no winner is named all the same, or limit has passed, and returns how it then
-// stands. progress may be nil.
+// AwaitVotes watches an election and returns the latest records once there is a leader, all
+// recorded nodes have voted without producing a winner, another election has started, or limit has
+// elapsed. The progress function may be nil.
 //
-// Errors: the cause of ctx; ErrOvertaken if it is another election by now.
+// It returns the cause of ctx if ctx is done.
 func (o *Operator) AwaitVotes(ctx context.Context, id uint64, limit time.Duration, progress func(FailoverProgress)) (record.Cluster, error) {
 	bounded, cancel := timectx.With(ctx, o.cfg.Clock, limit, "waiting for votes")
 	defer cancel()
-	var all time.Time // since when all have voted
+	var all time.Time // when the last vote arrived
 	return o.followElection(bounded, ctx, progress, func(now record.Cluster) bool {
 		state := now.Failover.Value
 		if state.ID != id || now.Leader.Held() {
@@ -272,10 +271,10 @@ func (o *Operator) AwaitVotes(ctx context.Context, id uint64, limit time.Duratio
 	})
 }
 
-// AwaitFailover follows a decided election until its winner is the leader and accepts
-// clients, or another one is elected. It returns the records as they are then.
+// AwaitFailover watches a decided election until its winner or another node is the leader, or until
+// limit has elapsed. It returns the latest records.
 //
-// Errors: the cause of ctx, with what was seen last.
+// If ctx is done, it returns the cause of ctx along with the last records that it read.
 func (o *Operator) AwaitFailover(ctx context.Context, limit time.Duration, progress func(FailoverProgress)) (record.Cluster, error) {
 	bounded, cancel := timectx.With(ctx, o.cfg.Clock, limit, "waiting for the new primary")
 	defer cancel()
@@ -285,11 +284,11 @@ func (o *Operator) AwaitFailover(ctx context.Context, limit time.Duration, progr
 	})
 }
 
-// followElection follows the records until done. The end of bounded alone is no
-// error.
+// followElection watches the records until done returns true. It is not an error if only bounded
+// expires.
 func (o *Operator) followElection(bounded, ctx context.Context, progress func(FailoverProgress), done func(record.Cluster) bool) (record.Cluster, error) {
 	var last record.Cluster
-	var told *FailoverProgress
+	var reported *FailoverProgress
 	err := o.watch(bounded, func(now record.Cluster, err error) bool {
 		p := progressOf(last)
 		if err != nil {
@@ -297,10 +296,10 @@ func (o *Operator) followElection(bounded, ctx context.Context, progress func(Fa
 		} else {
 			last, p = now, progressOf(now)
 		}
-		if progress != nil && (told == nil || !equalProgress(*told, p)) {
+		if progress != nil && (reported == nil || !equalProgress(*reported, p)) {
 			progress(p)
 		}
-		told = &p
+		reported = &p
 		return err == nil && done(now)
 	})
 	if err != nil && (ctx.Err() != nil || bounded.Err() == nil) {

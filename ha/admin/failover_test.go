@@ -12,15 +12,15 @@ import (
 	"github.com/pghad/pghad/internal/storefault"
 )
 
-// TestOpenElectionWithoutReply: the election that was shown is opened once, or another
-// client was first.
+// TestOpenElectionWithoutReply verifies that the previewed election is started exactly once, unless
+// another client starts one first.
 func TestOpenElectionWithoutReply(t *testing.T) {
 	t.Parallel()
 	other := record.FailoverState{Format: 1, ID: 9, Nonce: "other", Phase: record.PhaseFencing}
 	later := record.FailoverState{Format: 1, ID: 10, Nonce: "later", Phase: record.PhaseFencing}
 	for _, tt := range []struct {
 		name    string
-		fault   storefault.Fault // of the first write
+		fault   storefault.Fault // injected into the first write
 		between map[int]record.FailoverState
 		is      error
 	}{
@@ -33,7 +33,7 @@ func TestOpenElectionWithoutReply(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				d := newDesk(t)
+				d := newFakeCluster(t)
 				d.put(map[string]any{d.keys.Leader(): nil})
 				o, store := d.operator("o")
 				shown, err := o.PreviewFailover(t.Context(), admin.FailoverRequest{})

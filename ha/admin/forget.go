@@ -10,24 +10,25 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// ForgetCluster deletes all records of the cluster with a system identifier, and returns how many there were. `initialize`
-// goes last: until then a call that was cut off can be repeated, and no node takes the cluster for a new one.
+// ForgetCluster deletes all records of the cluster with the given system identifier, and returns
+// how many it deleted. It deletes `initialize` last, so that an interrupted call can be repeated
+// and no node mistakes the cluster for a new one in the meantime.
 //
-// ErrRefused: a node runs, or the records are of another cluster by now.
+// It returns ErrRefused if a node is running or if the records now belong to another cluster.
 func (o *Operator) ForgetCluster(ctx context.Context, systemID string) (deleted int, err error) {
 	now, err := o.read(ctx)
 	if err != nil {
 		return 0, fmt.Errorf("forget the cluster: %w", err)
 	}
-	var there []string
+	var present []string
 	for _, h := range now.Members {
-		there = append(there, h.Name)
+		present = append(present, h.Name)
 	}
 	switch {
-	case len(there) > 0 || len(now.Alive) > 0 || now.Leader.Held():
-		return 0, fmt.Errorf("forgetting the cluster %w: pghad runs on %s: stop it there first", ErrRefused, strings.Join(clusterstate.Nodes(now), ", "))
+	case len(present) > 0 || len(now.Alive) > 0 || now.Leader.Held():
+		return 0, fmt.Errorf("forgetting the cluster %w: pghad is still running; stop it on all nodes first (%s)", ErrRefused, strings.Join(clusterstate.Nodes(now), ", "))
 	case now.Initialize.Value != systemID:
-		return 0, fmt.Errorf("forgetting the cluster %w: the records are those of system %s by now", ErrRefused, now.Initialize.Value)
+		return 0, fmt.Errorf("forgetting the cluster %w: the records now belong to system identifier %s", ErrRefused, now.Initialize.Value)
 	}
 	kvs, err := clusterstate.List(ctx, o.cfg.Store, o.cfg.Keys)
 	if err != nil {
@@ -52,11 +53,11 @@ func (o *Operator) ForgetCluster(ctx context.Context, systemID string) (deleted 
 	return deleted, nil
 }
 
-// forget deletes one key. It may be gone already.
+// forget deletes one key, if it still exists.
 func (o *Operator) forget(ctx context.Context, key string, guards ...dcs.Guard) error {
 	_, err := o.send(ctx, "forget "+key, dcs.Txn{If: guards, Then: []dcs.Op{{Key: key, Delete: true}}})
 	if err != nil {
-		return fmt.Errorf("forget the cluster: %w; run this again", err)
+		return fmt.Errorf("forget the cluster: %w; run the command again", err)
 	}
 	return nil
 }

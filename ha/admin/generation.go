@@ -15,16 +15,19 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Replacement is data of one node that is to take the place of all other copies: see Operator.ReplaceData.
+// Replacement describes one node's data that is to replace all other copies; see
+// Operator.ReplaceData.
 type Replacement struct {
-	// Nonce is chosen once, and names the replacement: calling again with it is a success.
+	// Nonce identifies the replacement. Repeating a call with the same nonce succeeds without
+	// further effect.
 	Nonce string                 `json:"nonce"`
 	Cause record.GenerationCause `json:"cause"`
-	// Member is the node with the incarnation of the new data, Before with that of what it had, "" if nothing.
+	// Member is the node with the incarnation of the new data. Before is the node with its previous
+	// incarnation, which is "" if it had no data.
 	Member quorum.Member `json:"member"`
 	Before quorum.Member `json:"before"`
-	// SystemID and Major are those of the new data. Timeline is the one that it is on, with the parent and the
-	// point that its history file tells, 0 for timeline 1.
+	// SystemID, Major and Timeline describe the new data. Parent and SwitchAt come from its
+	// timeline history file, and are 0 for timeline 1.
 	SystemID string      `json:"system_id"`
 	Major    int         `json:"major"`
 	Timeline pg.Timeline `json:"timeline"`
@@ -35,18 +38,20 @@ type Replacement struct {
 	// After is the generation of the node's old data. The new generation gets a higher number even if
 	// the store has lost the generation record.
 	After uint64 `json:"after,omitempty"`
-	// Keeper is the node whose old data is the way back: see record.Generation.
+	// Keeper is the node whose old data allows the replacement to be undone; see record.Generation.
 	Keeper string `json:"keeper,omitempty"`
-	What   string `json:"what,omitempty"` // for people
+	What   string `json:"what,omitempty"` // description for display
 	By     string `json:"by,omitempty"`
 }
 
-// ReplaceData records the data of one node in place of all other copies, in one transaction: from then on no other
-// data of the cluster has a vote, follows the primary, or is counted, also that of nodes which are off. The node's vote alone
-// decides the next election. It ends maintenance, which the server of no other node may have been kept writable by.
+// ReplaceData records, in one transaction, that one node's data replaces all other copies. From
+// then on, no other copy can vote, follow the primary or count toward the quorum, including those
+// on nodes that are down. That node's vote alone decides the next election. ReplaceData also ends
+// maintenance mode, provided that maintenance mode was not keeping another node's server writable.
 //
-// ErrRefused: there is a leader, or the agent of another node might have gone on with a copy that holds more. An
-// upgrade is refused unless the node is the recorded primary, which has every commit.
+// It returns ErrRefused if there is a leader, or if another node's agent might have continued with
+// more recent data. An upgrade is refused unless the node is the recorded primary, which has every
+// commit.
 func (o *Operator) ReplaceData(ctx context.Context, r Replacement) (record.Generation, error) {
 	var made record.Generation
 	nonce, err := injected.Nonce(o.cfg.Rand)
@@ -54,26 +59,26 @@ func (o *Operator) ReplaceData(ctx context.Context, r Replacement) (record.Gener
 		return made, err
 	}
 	at := o.now()
-	landed := func(now record.Cluster) bool { return now.Generation.Value.Nonce == r.Nonce }
-	err = o.commit(ctx, write{what: "replace the data of the cluster", landed: landed, plan: func(now record.Cluster) (dcs.Txn, error) {
-		if landed(now) {
+	applied := func(now record.Cluster) bool { return now.Generation.Value.Nonce == r.Nonce }
+	err = o.commit(ctx, write{what: "replace the cluster's data", applied: applied, plan: func(now record.Cluster) (dcs.Txn, error) {
+		if applied(now) {
 			made = now.Generation.Value
 			return dcs.Txn{}, nil
 		}
 		if why := notReplaceable(now, r); why != "" {
-			return dcs.Txn{}, fmt.Errorf("replacing the data %w: %s", ErrRefused, why)
+			return dcs.Txn{}, fmt.Errorf("data replacement %w: %s", ErrRefused, why)
 		}
 		txn, generation := replacing(now, r, nonce, at)
 		made = generation
 		return txn, nil
 	}})
 	if err == nil {
-		o.cfg.Logger.WarnContext(ctx, "the data of the cluster is replaced", "by", r.Member.String(), "cause", string(r.Cause), "what", r.What)
+		o.cfg.Logger.WarnContext(ctx, "replaced the cluster's data", "by", r.Member.String(), "cause", string(r.Cause), "what", r.What)
 	}
 	return made, err
 }
 
-// notReplaceable says why the data cannot be replaced now, and what to do, "" if it can.
+// notReplaceable explains why the data cannot be replaced now and what to do, or returns "".
 func notReplaceable(now record.Cluster, r Replacement) string {
 	state, recorded, node := now.Failover.Value, now.Quorum.Value, r.Member.Node
 	var others []string
@@ -85,36 +90,36 @@ func notReplaceable(now record.Cluster, r Replacement) string {
 	others = slices.Compact(slices.Sorted(slices.Values(append(others, slices.DeleteFunc(slices.Clone(now.Alive), func(n string) bool { return n == node })...))))
 	switch {
 	case len(now.Errs) > 0:
-		return "the records cannot be read: " + now.Errs[0].Error()
+		return "some records are unreadable: " + now.Errs[0].Error()
 	case now.Generation.Exists() && now.Generation.Value.Format == 0:
-		return "the record `generation` cannot be read: write back what it was, or empty it"
+		return "the generation record is unreadable; restore its previous value, or set it to an empty value"
 	case recorded.Version == 0 || !now.Initialize.Exists():
-		return "the store has no records of the cluster"
+		return "the store has no records for the cluster"
 	case now.Follows():
-		return "this is a standby cluster: do it in the cluster that it follows, and then let it copy that again"
+		return "this is a standby cluster; run the operation on the source cluster, and then re-clone this one"
 	case now.Leader.Held() && now.Leader.Holder != node:
-		return now.Leader.Holder + " leads the cluster: stop pghad there first"
+		return now.Leader.Holder + " is the leader; stop pghad there first"
 	case now.Leader.Held():
-		return "the lock `leader` of this node has not expired yet"
+		return "this node's leader lock has not expired yet"
 	case r.Cause == record.GenerationUpgraded && recorded.Primary != r.Before:
-		return fmt.Sprintf("the recorded primary is %s, and this data was made of that of %s: the cluster has gone on without it", recorded.Primary, r.Before)
+		return fmt.Sprintf("the recorded primary is %s, but this data was upgraded from %s; the cluster has moved on since then", recorded.Primary, r.Before)
 	case r.Cause == record.GenerationUpgraded && state.Phase == record.PhaseWon && state.Winner != r.Before:
-		return state.Winner.Node + " is about to lead the cluster"
+		return state.Winner.Node + " is about to become the leader"
 	case r.Cause != record.GenerationUpgraded && len(others) > 0:
-		return "stop pghad on every other node first: " + strings.Join(others, ", ")
+		return "stop pghad on all other nodes first: " + strings.Join(others, ", ")
 	case now.Maintenance.On() && cmp.Or(now.Maintenance.Master.Value, recorded.Primary.Node) != node:
-		return fmt.Sprintf("maintenance is on, and keeps PostgreSQL of %s writable: end it first", cmp.Or(now.Maintenance.Master.Value, recorded.Primary.Node))
+		return fmt.Sprintf("maintenance mode is on and keeps PostgreSQL on %s writable; turn it off first", cmp.Or(now.Maintenance.Master.Value, recorded.Primary.Node))
 	}
 	return ""
 }
 
-// replacing is the transaction, and the generation that it begins.
+// replacing returns the transaction for a replacement and the generation that it starts.
 func replacing(now record.Cluster, r Replacement, nonce, at string) (dcs.Txn, record.Generation) {
 	keys, recorded := now.Keys, now.Quorum.Value
 	next := recorded.Next(nonce, quorum.Config{Mode: recorded.Mode, Primary: r.Member})
 	state := record.FailoverState{
 		Format: record.Format, ID: max(now.Failover.Value.ID, now.HighestPledge(), r.Promised) + 1, Nonce: nonce, Phase: record.PhaseTaken,
-		Manager: r.Member.Node, Electorate: next.D(), Winner: r.Member, Opened: at, Reason: "the data was replaced: " + r.What,
+		Manager: r.Member.Node, Electorate: next.D(), Winner: r.Member, Opened: at, Reason: "data replacement: " + r.What,
 	}
 	generation := record.Generation{
 		Format: record.Format, Number: max(now.Generation.Value.Number, r.After) + 1, Nonce: r.Nonce, Cause: r.Cause, Node: r.Member.Node, Term: state.ID,
@@ -155,10 +160,11 @@ func abridged(g record.Generation, n int) *record.Generation {
 	return &g
 }
 
-// Announce shows people that a node's data is being replaced, or with what: "" that it is not any more.
+// Announce publishes, for display only, that a node's data is being replaced. If what is "", it
+// withdraws the announcement.
 func (o *Operator) Announce(ctx context.Context, node, what, by string) error {
 	at := o.now()
-	return o.commit(ctx, write{what: "announce a replacement of the data", plan: func(now record.Cluster) (dcs.Txn, error) {
+	return o.commit(ctx, write{what: "announce a data replacement", plan: func(now record.Cluster) (dcs.Txn, error) {
 		generation := now.Generation.Value
 		switch pending := generation.Pending; {
 		case what == "" && (pending == nil || pending.Node != node), now.Generation.Exists() && generation.Format == 0:
@@ -177,21 +183,22 @@ func (o *Operator) Announce(ctx context.Context, node, what, by string) error {
 	}})
 }
 
-// FinishGeneration has every node delete what it keeps of the data before the last replacement, also nodes that come
-// back later. There is no way back from then on. It is nothing where that was asked for already.
+// FinishGeneration makes every node delete the data that it retained from before the last
+// replacement, including nodes that return later. The replacement cannot be undone afterward.
+// Repeating the call has no effect.
 //
-// ErrRefused: the data was never replaced, or the store is stale.
+// It returns ErrRefused if the data was never replaced or the store is stale.
 func (o *Operator) FinishGeneration(ctx context.Context) error {
 	at := o.now()
-	return o.commit(ctx, write{what: "give up the former data", plan: func(now record.Cluster) (dcs.Txn, error) {
+	return o.commit(ctx, write{what: "release the previous data", plan: func(now record.Cluster) (dcs.Txn, error) {
 		generation := now.Generation.Value
 		switch {
 		case generation.Number == 0:
-			return dcs.Txn{}, fmt.Errorf("giving up former data %w: no upgrade or restore of this cluster is recorded", ErrRefused)
+			return dcs.Txn{}, fmt.Errorf("deleting the previous data %w: no upgrade or restore is recorded for this cluster", ErrRefused)
 		case !generation.Keeps():
 			return dcs.Txn{}, nil
 		case clusterstate.Stale(now) != "":
-			return dcs.Txn{}, fmt.Errorf("giving up former data %w: %s", ErrRefused, clusterstate.Stale(now))
+			return dcs.Txn{}, fmt.Errorf("deleting the previous data %w: %s", ErrRefused, clusterstate.Stale(now))
 		}
 		generation.Finished = at
 		return dcs.Txn{

@@ -11,19 +11,19 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// stopped is a cluster whose primary a has ended last, with b and c there or not.
-func stopped(t *testing.T, there ...string) *desk {
+// stopped returns a cluster whose last primary, a, has stopped. Only the given nodes are running.
+func stopped(t *testing.T, present ...string) *fakeCluster {
 	t.Helper()
-	d := newDesk(t)
+	d := newFakeCluster(t)
 	gone := map[string]any{d.keys.Leader(): nil, d.keys.Alive("a"): nil, d.keys.Member("a"): nil, d.keys.Member("b"): nil, d.keys.Member("c"): nil}
-	for _, node := range there {
+	for _, node := range present {
 		delete(gone, d.keys.Member(node))
 	}
 	d.put(gone)
 	return d
 }
 
-func (d *desk) asked() *admin.Operator {
+func (d *fakeCluster) newOperator() *admin.Operator {
 	o, _ := d.operator("someone")
 	return o
 }
@@ -35,12 +35,13 @@ func replacement(cause record.GenerationCause, node string) admin.Replacement {
 	}
 }
 
-// From one write on, the new data is all that has a vote, whatever the other nodes have promised or hold.
+// TestReplaceData verifies that after a single write only the new data can vote, regardless of the
+// other nodes' promises and positions.
 func TestReplaceData(t *testing.T) {
 	t.Parallel()
 	d := stopped(t, "b", "c")
 	d.put(map[string]any{d.keys.Maintenance(): string(record.MaintenanceOn), d.keys.MaintenanceMaster(): "a"})
-	o := d.asked()
+	o := d.newOperator()
 	made, err := o.ReplaceData(t.Context(), replacement(record.GenerationUpgraded, "a"))
 	require.NoError(t, err)
 	now := d.records()
@@ -51,50 +52,51 @@ func TestReplaceData(t *testing.T) {
 	require.Equal(t, "a.new", now.Quorum.Value.Primary.String())
 	require.Empty(t, now.Quorum.Value.Members)
 	require.Equal(t, 1, now.Quorum.Value.R(), "its vote alone decides")
-	for _, old := range lives {
-		require.False(t, now.Quorum.Value.InD(old), "%s has a vote", old)
+	for _, old := range members {
+		require.False(t, now.Quorum.Value.InD(old), "%s can still vote", old)
 	}
-	require.Equal(t, uint64(12), now.Failover.Value.ID, "above all that was promised")
+	require.Equal(t, uint64(12), now.Failover.Value.ID, "the term must exceed all promised terms")
 	require.False(t, now.Maintenance.On())
 	history := now.History.Value
 	require.Len(t, history, 2, "the history is kept")
 	require.True(t, history.Led("a", 1))
-	require.Greater(t, history.Newest()+1, history[0].Timeline, "no number of a timeline is used again")
+	require.Greater(t, history.Newest()+1, history[0].Timeline, "timeline numbers must not be reused")
 
 	again, err := o.ReplaceData(t.Context(), replacement(record.GenerationUpgraded, "a"))
-	require.NoError(t, err, "a reply that was lost")
+	require.NoError(t, err, "a retry after a lost reply must succeed")
 	require.Equal(t, made, again)
 	require.Equal(t, now.Quorum.Revision, d.records().Quorum.Revision)
 }
 
-// A cluster that has gone on, or may go on at another node, keeps its data.
+// TestReplaceDataRefuses verifies that the data is not replaced if the cluster has continued, or
+// may continue, on another node.
 func TestReplaceDataRefuses(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		there  []string
-		change func(d *desk) map[string]any
-		with   admin.Replacement
+		present []string
+		change  func(d *fakeCluster) map[string]any
+		with    admin.Replacement
 	}{
-		"another node leads":                 {nil, func(d *desk) map[string]any { return map[string]any{d.keys.Leader(): "b"} }, replacement(record.GenerationUpgraded, "a")},
-		"the lock of this node stands":       {nil, func(d *desk) map[string]any { return map[string]any{d.keys.Leader(): "a"} }, replacement(record.GenerationUpgraded, "a")},
-		"another node was the primary since": {nil, nil, replacement(record.GenerationUpgraded, "b")},
-		"another node is about to lead": {nil, func(d *desk) map[string]any {
-			return map[string]any{d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseWon, Winner: lives[1]}}
+		"another node is the leader":            {nil, func(d *fakeCluster) map[string]any { return map[string]any{d.keys.Leader(): "b"} }, replacement(record.GenerationUpgraded, "a")},
+		"this node still holds the leader lock": {nil, func(d *fakeCluster) map[string]any { return map[string]any{d.keys.Leader(): "a"} }, replacement(record.GenerationUpgraded, "a")},
+		"another node was the primary since":    {nil, nil, replacement(record.GenerationUpgraded, "b")},
+		"another node has won an election": {nil, func(d *fakeCluster) map[string]any {
+			return map[string]any{d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseWon, Winner: members[1]}}
 		}, replacement(record.GenerationUpgraded, "a")},
-		"a backup while nodes run": {[]string{"b"}, nil, replacement(record.GenerationRestored, "c")},
-		"a backup while maintenance keeps another server writable": {nil, func(d *desk) map[string]any {
+		"restore while nodes are running": {[]string{"b"}, nil, replacement(record.GenerationRestored, "c")},
+		"restore while maintenance keeps another server writable": {nil, func(d *fakeCluster) map[string]any {
 			return map[string]any{d.keys.Maintenance(): string(record.MaintenanceOn), d.keys.MaintenanceMaster(): "a"}
 		}, replacement(record.GenerationRestored, "c")},
-		"a record that cannot be read": {nil, func(d *desk) map[string]any { return map[string]any{d.keys.Generation(): "{"} }, replacement(record.GenerationRestored, "c")},
+		"unreadable record": {nil, func(d *fakeCluster) map[string]any { return map[string]any{d.keys.Generation(): "{"} }, replacement(record.GenerationRestored, "c")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			d := stopped(t, c.there...)
+			d := stopped(t, c.present...)
 			if c.change != nil {
 				d.put(c.change(d))
 			}
 			before := d.records()
-			_, err := d.asked().ReplaceData(t.Context(), c.with)
+			_, err := d.newOperator().ReplaceData(t.Context(), c.with)
 			require.ErrorIs(t, err, admin.ErrRefused)
 			require.Equal(t, before.Quorum, d.records().Quorum)
 			require.Equal(t, before.Initialize, d.records().Initialize)
@@ -105,7 +107,7 @@ func TestReplaceDataRefuses(t *testing.T) {
 func TestFinishGeneration(t *testing.T) {
 	t.Parallel()
 	d := stopped(t)
-	o := d.asked()
+	o := d.newOperator()
 	require.ErrorIs(t, o.FinishGeneration(t.Context()), admin.ErrRefused)
 	require.NoError(t, o.Announce(t.Context(), "a", "PostgreSQL 15 becomes 17", "op"))
 	require.Equal(t, "a", d.records().Generation.Value.Pending.Node)
@@ -119,13 +121,13 @@ func TestFinishGeneration(t *testing.T) {
 
 func TestForgetCluster(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
-	_, err := d.asked().ForgetCluster(t.Context(), "7301234567890123456")
-	require.ErrorIs(t, err, admin.ErrRefused, "its nodes run")
+	d := newFakeCluster(t)
+	_, err := d.newOperator().ForgetCluster(t.Context(), "7301234567890123456")
+	require.ErrorIs(t, err, admin.ErrRefused, "nodes are still running")
 	d = stopped(t)
-	_, err = d.asked().ForgetCluster(t.Context(), "1")
-	require.ErrorIs(t, err, admin.ErrRefused, "another cluster than the one that was shown")
-	deleted, err := d.asked().ForgetCluster(t.Context(), "7301234567890123456")
+	_, err = d.newOperator().ForgetCluster(t.Context(), "1")
+	require.ErrorIs(t, err, admin.ErrRefused, "wrong system identifier")
+	deleted, err := d.newOperator().ForgetCluster(t.Context(), "7301234567890123456")
 	require.NoError(t, err)
 	require.Positive(t, deleted)
 	kvs, err := d.admin.List(t.Context(), d.keys.Prefix())

@@ -11,38 +11,39 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// MaintenanceState is what the records say of maintenance, with what each node
-// says of it. Its JSON is stable: fields are added, never renamed or removed.
+// MaintenanceState describes maintenance mode according to the records and to each node. The JSON
+// format is stable: fields may be added but are never renamed or removed.
 type MaintenanceState struct {
 	Mode record.MaintenanceMode `json:"mode"`
-	// Since is when it was enabled, RFC 3339, and Primary the recorded
-	// primary of that time: the node that must confirm the end. Both are "" when it is off.
+	// Since is when maintenance mode was enabled (RFC 3339). Primary is the recorded primary at
+	// that time, which must confirm the end of maintenance. Both are "" when maintenance mode is
+	// off.
 	Since   string `json:"since"`
 	Primary string `json:"primary"`
-	// Nodes are all that publish themselves or are recorded, sorted by name.
+	// Nodes lists all running or recorded nodes, sorted by name.
 	Nodes []MaintenanceNode `json:"nodes"`
 }
 
-// MaintenanceNode is one node as it stands to maintenance.
+// MaintenanceNode describes one node's maintenance state.
 type MaintenanceNode struct {
 	Name    string `json:"name"`
-	Present bool   `json:"present"` // its agent publishes it now
-	Keeps   bool   `json:"keeps"`   // it says that it keeps to maintenance
-	Why     string `json:"why"`     // what it says that it does or waits for
+	Present bool   `json:"present"` // the agent is publishing its status
+	Keeps   bool   `json:"keeps"`   // the node has confirmed maintenance mode
+	Why     string `json:"why"`     // the node's status message
 }
 
-// On reports whether nodes have to keep to it, which lasts until leaving is
-// complete.
+// On reports whether maintenance mode is in effect. It remains true until the end of maintenance is
+// confirmed.
 func (s MaintenanceState) On() bool { return s.Mode != record.MaintenanceOff }
 
-// Waiting are the nodes that are present and do not yet do what the records
-// say: keep to maintenance, or not any more.
+// Waiting returns the running nodes that have not yet confirmed the current state, whether that is
+// on or off.
 func (s MaintenanceState) Waiting() []string {
 	return s.names(func(n MaintenanceNode) bool { return n.Present && n.Keeps != s.On() })
 }
 
-// Absent are the recorded nodes of which nothing is heard. They read the records
-// before they do anything, when they come back.
+// Absent returns the recorded nodes that are offline. When they return, they read the records
+// before taking any action.
 func (s MaintenanceState) Absent() []string {
 	return s.names(func(n MaintenanceNode) bool { return !n.Present })
 }
@@ -57,7 +58,7 @@ func (s MaintenanceState) names(which func(MaintenanceNode) bool) []string {
 	return names
 }
 
-// MaintenanceOf is the state of maintenance in records that were read.
+// MaintenanceOf extracts the MaintenanceState from a cluster's records.
 func MaintenanceOf(c record.Cluster) MaintenanceState {
 	s := MaintenanceState{
 		Mode: c.Maintenance.Mode.Value, Since: c.Maintenance.Since.Value, Primary: c.Maintenance.Master.Value,
@@ -73,13 +74,13 @@ func MaintenanceOf(c record.Cluster) MaintenanceState {
 		names[h.Name] = true
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		said, present := c.Member(name)
-		s.Nodes = append(s.Nodes, MaintenanceNode{Name: name, Present: present, Keeps: said.Maintenance, Why: said.Why})
+		info, present := c.Member(name)
+		s.Nodes = append(s.Nodes, MaintenanceNode{Name: name, Present: present, Keeps: info.Maintenance, Why: info.Why})
 	}
 	return s
 }
 
-// Maintenance reads the state of maintenance.
+// Maintenance reads the current maintenance state.
 func (o *Operator) Maintenance(ctx context.Context) (MaintenanceState, error) {
 	now, err := o.read(ctx)
 	if err != nil {
@@ -88,21 +89,21 @@ func (o *Operator) Maintenance(ctx context.Context) (MaintenanceState, error) {
 	return MaintenanceOf(now), nil
 }
 
-// EnableMaintenance asks all nodes not to change roles, nor to start, stop or
-// promote a server, until DisableMaintenance. There is no election either: a
-// cluster without a leader stays without one. It is nothing where maintenance
-// is on, and keeps since when that is; it takes back a leaving that is not
-// complete. The log names by, the person or program that asks for it; the records do not.
+// EnableMaintenance tells all nodes not to change roles and not to start, stop or promote a server
+// until DisableMaintenance is called. There are no elections either, so a cluster without a leader
+// stays without one. If maintenance mode is already on, the call has no effect and keeps the start
+// time. If it is ending, the call cancels that. The requesting user or program, by, is logged but
+// not recorded in the store.
 //
-// ErrRefused: there is no cluster, or a switchover is at the point where the
-// primary has handed over and the target is about to take over.
+// It returns ErrRefused if the cluster does not exist, or if the primary has handed over in a
+// switchover and the target has not taken over yet.
 func (o *Operator) EnableMaintenance(ctx context.Context, by string) error {
 	since := o.now()
 	err := o.commit(ctx, write{what: "enable maintenance", plan: func(now record.Cluster) (dcs.Txn, error) {
 		return o.enabling(now, since)
 	}})
 	if err == nil {
-		o.cfg.Logger.InfoContext(ctx, "maintenance enabled", "by", by)
+		o.cfg.Logger.InfoContext(ctx, "maintenance mode enabled", "by", by)
 	}
 	return err
 }
@@ -114,12 +115,12 @@ func (o *Operator) enabling(now record.Cluster, since string) (dcs.Txn, error) {
 	case m.Mode.Value == record.MaintenanceOn && m.Since.Value != "" && m.Master.Value != "":
 		return dcs.Txn{}, nil
 	case primary == "":
-		return dcs.Txn{}, fmt.Errorf("maintenance %w: the records name no primary; is there a cluster?", ErrRefused)
+		return dcs.Txn{}, fmt.Errorf("maintenance %w: the store has no recorded primary; check that the cluster exists", ErrRefused)
 	case now.SwitchoverState.Value == record.SwitchoverCommitted && state.Phase == record.PhaseWon && state.ID == now.Switchover.Value.Next:
-		return dcs.Txn{}, fmt.Errorf("maintenance %w: %s has handed over to %s, which is about to take over; try again when it has",
+		return dcs.Txn{}, fmt.Errorf("maintenance %w: a switchover from %s to %s is about to complete; try again afterward",
 			ErrRefused, now.Switchover.Value.Hostname, targetOf(now.Switchover.Value))
 	}
-	if m.On() { // it goes on as what it was
+	if m.On() { // keep the original start time and primary
 		since, primary = cmp.Or(m.Since.Value, since), cmp.Or(m.Master.Value, primary)
 	}
 	txn := o.writeMaintenance(m, record.MaintenanceOn, since, primary)
@@ -127,7 +128,8 @@ func (o *Operator) enabling(now record.Cluster, since string) (dcs.Txn, error) {
 	return txn, nil
 }
 
-// writeMaintenance writes the three records, guarded by the revisions read.
+// writeMaintenance returns a transaction that writes the three maintenance records, guarded by
+// their revisions.
 func (o *Operator) writeMaintenance(m record.Maintenance, mode record.MaintenanceMode, since, primary string) dcs.Txn {
 	keys := o.cfg.Keys
 	return dcs.Txn{
@@ -142,32 +144,31 @@ func (o *Operator) writeMaintenance(m record.Maintenance, mode record.Maintenanc
 	}
 }
 
-// DisableMaintenance asks for the end of maintenance. It is complete when the
-// node that was the primary at its beginning has compared its data with the
-// records and confirmed: see AwaitMaintenance. It is nothing where maintenance
-// is off or being left.
+// DisableMaintenance requests the end of maintenance mode. It ends when the node that was the
+// primary at its start has checked its data against the records and confirmed; see
+// AwaitMaintenance. The call has no effect if maintenance mode is off or already ending.
 func (o *Operator) DisableMaintenance(ctx context.Context) error {
 	err := o.commit(ctx, write{what: "disable maintenance", plan: func(now record.Cluster) (dcs.Txn, error) {
 		m := now.Maintenance
 		if !m.On() || m.Mode.Value == record.MaintenanceLeaving && m.Master.Value != "" {
 			return dcs.Txn{}, nil
 		}
-		// Records written by hand may lack the node that is to confirm.
+		// Manually written records may not name the node that must confirm.
 		primary := cmp.Or(m.Master.Value, now.Quorum.Value.Primary.Node)
 		return o.writeMaintenance(m, record.MaintenanceLeaving, m.Since.Value, primary), nil
 	}})
 	if err == nil {
-		o.cfg.Logger.InfoContext(ctx, "maintenance disabled")
+		o.cfg.Logger.InfoContext(ctx, "maintenance mode disabled")
 	}
 	return err
 }
 
-// ForceMaintenanceOff ends maintenance without the confirmation of the node that
-// was the primary at its beginning. The caller states that no server
-// of that node accepts writes: another may be promoted the next moment.
+// ForceMaintenanceOff ends maintenance mode without confirmation from the node that was the primary
+// at its start. The caller must ensure that no server on that node accepts writes, because another
+// node may be promoted immediately.
 //
-// ErrRefused: that node's agent, or its PostgreSQL, is there. It can confirm by
-// itself, or has to be stopped first.
+// It returns ErrRefused if that node's agent or PostgreSQL server is running. The node can then
+// confirm by itself, or must be stopped first.
 func (o *Operator) ForceMaintenanceOff(ctx context.Context) error {
 	err := o.commit(ctx, write{what: "force the end of maintenance", plan: func(now record.Cluster) (dcs.Txn, error) {
 		m := now.Maintenance
@@ -178,9 +179,9 @@ func (o *Operator) ForceMaintenanceOff(ctx context.Context) error {
 		_, present := now.Member(primary)
 		switch {
 		case present:
-			return dcs.Txn{}, fmt.Errorf("force %w: the agent of %s runs and can confirm the end; stop it and PostgreSQL there first", ErrRefused, primary)
+			return dcs.Txn{}, fmt.Errorf("force %w: the agent on %s is running and can confirm the end of maintenance; to force it, stop the agent and PostgreSQL there first", ErrRefused, primary)
 		case slices.Contains(now.Alive, primary):
-			return dcs.Txn{}, fmt.Errorf("force %w: PostgreSQL of %s is alive; stop it first", ErrRefused, primary)
+			return dcs.Txn{}, fmt.Errorf("force %w: PostgreSQL on %s is running; stop it first", ErrRefused, primary)
 		}
 		txn := o.writeMaintenance(m, record.MaintenanceOff, "", "")
 		if primary != "" {
@@ -190,18 +191,17 @@ func (o *Operator) ForceMaintenanceOff(ctx context.Context) error {
 		return txn, nil
 	}})
 	if err == nil {
-		o.cfg.Logger.WarnContext(ctx, "maintenance ended by force")
+		o.cfg.Logger.WarnContext(ctx, "maintenance mode ended by force")
 	}
 	return err
 }
 
-// AwaitMaintenance waits until maintenance is on, or off, and all nodes that are
-// there do accordingly, and tells progress (which may be nil) of every change.
-// Nodes that are not there are not waited for: see MaintenanceState.Absent. A
-// store that cannot be reached is waited for.
+// AwaitMaintenance waits until maintenance mode is on or off, as requested, and all running nodes
+// have confirmed that. It calls progress, which may be nil, after every change. It does not wait
+// for offline nodes (see MaintenanceState.Absent), but it keeps waiting during a store outage.
 //
-// Errors, with what was seen last: the cause of ctx; ErrOvertaken if another
-// client has asked for the opposite.
+// It returns the cause of ctx if ctx is done, or ErrOvertaken if another client has requested the
+// opposite state. In both cases it also returns the last state that it read.
 func (o *Operator) AwaitMaintenance(ctx context.Context, on bool, progress func(MaintenanceState)) (MaintenanceState, error) {
 	var (
 		state     MaintenanceState
@@ -230,14 +230,14 @@ func (o *Operator) AwaitMaintenance(ctx context.Context, on bool, progress func(
 	case err != nil:
 		return state, fmt.Errorf("wait for maintenance: %w", err)
 	case overtaken:
-		return state, fmt.Errorf("wait for maintenance: %w: it is %q now", ErrOvertaken, state.Mode)
+		return state, fmt.Errorf("wait for maintenance: %w: the mode is now %q", ErrOvertaken, state.Mode)
 	}
 	return state, nil
 }
 
-// AwaitPause waits until maintenance is on, or off, and Config.Pause says so to Patroni's tools.
-// It does not say that it is on while a node of an earlier version is there: that is not waited
-// for. The error is the cause of ctx.
+// AwaitPause waits until maintenance mode is on or off, as requested, and Config.Pause shows that
+// to Patroni's tools. It does not wait for Config.Pause while a node with an older version prevents
+// it from being set. If ctx is done, it returns the cause of ctx.
 func (o *Operator) AwaitPause(ctx context.Context, on bool) error {
 	err := o.watch(ctx, func(now record.Cluster, err error) bool {
 		return err == nil && now.Maintenance.On() == on && now.Config.Value.Pause == now.ShowsPause()

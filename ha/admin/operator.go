@@ -19,56 +19,55 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// The errors of an Operator to branch on, by errors.Is, beside those of dcs.
+// Sentinel errors of an Operator, in addition to those of package dcs. Test for them with
+// errors.Is.
 var (
-	// ErrRefused says that what was asked for is not possible now, and why.
-	// Surely nothing was written.
+	// ErrRefused means that the request is not possible now. Nothing was written.
 	ErrRefused = errors.New("refused")
-	// ErrOvertaken says that what is waited for cannot come any more, because
-	// another client has asked for something else since.
+	// ErrOvertaken means that the awaited state can no longer be reached, because another client
+	// has made a conflicting request.
 	ErrOvertaken = errors.New("overtaken")
-	// ErrNoSwitchover says, beside ErrRefused, that there is no switchover to cancel.
-	ErrNoSwitchover = errors.New("there is no such switchover under way")
+	// ErrNoSwitchover means that there is no switchover to cancel. It is returned together with
+	// ErrRefused.
+	ErrNoSwitchover = errors.New("no matching switchover is scheduled or in progress")
 )
 
-// anOperator is recorded for a request that does not say who asks.
-const anOperator = "operator"
+// defaultRequester is recorded for a request that does not name a user.
+const defaultRequester = "operator"
 
-// OperatorConfig is what an Operator needs. Store and Keys are required.
+// OperatorConfig configures an Operator. Store and Keys are required.
 type OperatorConfig struct {
 	Store dcs.Store
 	Keys  record.Keys
 
-	Timing timing.Timing    // that of the cluster: it says for how long nodes wait
-	Clock  clock.Clock      // nil: the real one
-	Wall   func() time.Time // nil: the real one; written into records, for people
-	Rand   io.Reader        // ids; nil: crypto/rand
-	Logger *slog.Logger     // nil: discarded
+	Timing timing.Timing    // the cluster's timing, which determines the timeouts
+	Clock  clock.Clock      // nil means the system clock
+	Wall   func() time.Time // wall clock for timestamps in records; nil means the system clock
+	Rand   io.Reader        // source of IDs; nil means crypto/rand
+	Logger *slog.Logger     // nil disables logging
 }
 
-// Operator writes into the records what an operator asks of a cluster, and
-// follows what the nodes make of it: switchover and maintenance. It needs no
-// node and no server, only the store, so that a command line, a REST API or
-// an agent of your own can use it anywhere.
+// Operator writes operator requests, such as a switchover or maintenance mode, to the store and
+// watches how the nodes respond. It needs only the store, so a command line, a REST API or your own
+// agent can use it from anywhere.
 //
-// Every write is one transaction guarded by what was read before it. An outcome
-// is one of three: nil says that it was written; an error for which
-// dcs.SurelyNotDone is true, or ErrRefused, says that it was not and will not
-// be; dcs.ErrAmbiguous says that the outcome is not known yet. A write without a reply is
-// sent again until it is answered, and lands at most once.
+// Every write is one transaction, guarded by the preceding read, and has one of three outcomes. A
+// nil error means that it was applied. ErrRefused, or an error for which dcs.SurelyNotDone is true,
+// means that it was not applied and never will be. dcs.ErrAmbiguous means that the outcome is
+// unknown. A write without a response is retried, and is applied at most once.
 //
-// An Operator has no goroutine of its own between two calls, and need not be
-// closed. It is safe for use by several goroutines at once.
+// An Operator runs no goroutines between calls and does not need to be closed. It is safe for
+// concurrent use.
 type Operator struct {
 	cfg    OperatorConfig
-	reader *record.Reader // it looks again and again while it waits
+	reader *record.Reader // caches records across repeated reads
 }
 
-// NewOperator checks the configuration. It does not talk to the store.
+// NewOperator validates cfg and returns an Operator. It does not contact the store.
 func NewOperator(cfg OperatorConfig) (*Operator, error) {
 	switch {
 	case cfg.Store == nil:
-		return nil, errors.New("operator: no Store")
+		return nil, errors.New("operator: Store is required")
 	case cfg.Keys == (record.Keys{}):
 		return nil, errors.New("operator: Keys is required; see record.NewKeys")
 	}
@@ -80,7 +79,7 @@ func NewOperator(cfg OperatorConfig) (*Operator, error) {
 	return &Operator{cfg: cfg, reader: record.NewReader(cfg.Keys)}, nil
 }
 
-// now is the time of day as records have it.
+// now returns the current time in the format used in records.
 func (o *Operator) now() string { return o.cfg.Wall().UTC().Format(time.RFC3339) }
 
 func (o *Operator) request(ctx context.Context, what string) (context.Context, context.CancelFunc) {
@@ -97,22 +96,21 @@ func (o *Operator) read(ctx context.Context) (record.Cluster, error) {
 	return o.reader.Parse(kvs), nil
 }
 
-// watch hands the records to look when something under the cluster's keys has
-// changed, and at least once per Observe, until look reports the end. It returns
-// the cause of ctx, or why the store will never answer again. Records that
-// cannot be read now are told to look as an error.
-func (o *Operator) watch(ctx context.Context, look func(record.Cluster, error) (done bool)) error {
-	news := make(chan struct{}, 1)
+// watch calls check with the records after every change under the cluster's prefix, and at least
+// once per Observe interval, until check returns true. Temporary read errors are passed to check.
+// It returns the cause of ctx if ctx is done, or the store's error if that is permanent.
+func (o *Operator) watch(ctx context.Context, check func(record.Cluster, error) (done bool)) error {
+	changed := make(chan struct{}, 1)
 	wake := func() {
 		select {
-		case news <- struct{}{}:
+		case changed <- struct{}{}:
 		default:
 		}
 	}
 	watching, stop := context.WithCancel(ctx)
 	var wait sync.WaitGroup
 	wait.Go(func() {
-		for range o.cfg.Store.Watch(watching, o.cfg.Keys.Prefix()) { // a hint: what counts is read
+		for range o.cfg.Store.Watch(watching, o.cfg.Keys.Prefix()) { // only a trigger; the records are read again
 			wake()
 		}
 	})
@@ -126,11 +124,11 @@ func (o *Operator) watch(ctx context.Context, look func(record.Cluster, error) (
 			return context.Cause(ctx)
 		case err != nil && (errors.Is(err, dcs.ErrClosed) || errors.Is(err, dcs.ErrInvalid)):
 			return err
-		case look(now, err):
+		case check(now, err):
 			return nil
 		}
 		timer := o.cfg.Clock.AfterFunc(o.cfg.Timing.Observe, wake)
-		<-news
+		<-changed
 		timer.Stop()
 	}
 }

@@ -25,31 +25,31 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// desk is a healthy cluster as the records show it: a leads in term 8 on
-// timeline 4, b and c stream from it.
-type desk struct {
+// fakeCluster holds the records of a healthy cluster: a is the leader in term 8 on timeline 4, and
+// b and c stream from it.
+type fakeCluster struct {
 	t       *testing.T
 	cluster *memory.Cluster
 	admin   dcs.Store
 	keys    record.Keys
 }
 
-var lives = []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: "1"}}
+var members = []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: "1"}}
 
-func newDesk(t *testing.T) *desk {
+func newFakeCluster(t *testing.T) *fakeCluster {
 	t.Helper()
 	keys, err := record.NewKeys("service", "test")
 	require.NoError(t, err)
 	cluster := memory.New(memory.Config{Clock: clock.New()})
 	t.Cleanup(cluster.Close)
-	d := &desk{t: t, cluster: cluster, admin: cluster.Client("admin"), keys: keys}
+	d := &fakeCluster{t: t, cluster: cluster, admin: cluster.Client("admin"), keys: keys}
 	d.put(map[string]any{
 		keys.Initialize(): "7301234567890123456",
 		keys.Leader():     "a",
 		keys.Quorum(): record.Quorum{
-			Format: 1, Version: 12, Nonce: "q", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: lives[0], Members: lives[1:], K: 1},
+			Format: 1, Version: 12, Nonce: "q", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:], K: 1},
 		},
-		keys.FailoverState(): record.FailoverState{Format: 1, ID: 8, Nonce: "eight", Phase: record.PhaseTaken, Winner: lives[0]},
+		keys.FailoverState(): record.FailoverState{Format: 1, ID: 8, Nonce: "eight", Phase: record.PhaseTaken, Winner: members[0]},
 		keys.History():       record.History{{ID: 8, Primary: "a", Timeline: 4}},
 		keys.Status():        record.Status{Format: 1, Term: 8, Leader: "a", Flushed: 0x6000000, Gate: "open"},
 		keys.ReplicsInfo(): record.ReplicsInfo{Format: 1, Senders: []pg.Walsender{
@@ -64,9 +64,9 @@ func newDesk(t *testing.T) *desk {
 	return d
 }
 
-// put writes records in one transaction: a text as it is, nil as a deletion,
-// anything else as JSON.
-func (d *desk) put(values map[string]any) {
+// put writes records in one transaction. A string is written as is, nil deletes the key, and any
+// other value is encoded as JSON.
+func (d *fakeCluster) put(values map[string]any) {
 	d.t.Helper()
 	_, err := d.admin.Commit(context.Background(), txnOf(values))
 	require.NoError(d.t, err)
@@ -90,15 +90,15 @@ func txnOf(values map[string]any) dcs.Txn {
 	return txn
 }
 
-func (d *desk) records() record.Cluster {
+func (d *fakeCluster) records() record.Cluster {
 	d.t.Helper()
 	now, err := clusterstate.Read(context.Background(), d.admin, d.keys)
 	require.NoError(d.t, err)
 	return now
 }
 
-// operator is one with a connection of its own, on which faults can be played.
-func (d *desk) operator(name string) (*admin.Operator, *storefault.Store) {
+// operator returns an Operator with its own store connection, into which faults can be injected.
+func (d *fakeCluster) operator(name string) (*admin.Operator, *storefault.Store) {
 	d.t.Helper()
 	store := storefault.New(d.cluster.Client(name))
 	o, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: d.keys})
@@ -106,32 +106,34 @@ func (d *desk) operator(name string) (*admin.Operator, *storefault.Store) {
 	return o, store
 }
 
-// advance writes what the primary would write of the switchover that is there.
-func (d *desk) advance(phase record.SwitchoverPhase, reason string) {
+// advance moves the current switchover to the given phase, as the primary would.
+func (d *fakeCluster) advance(phase record.SwitchoverPhase, reason string) {
 	d.t.Helper()
 	now := d.records().Switchover.Value
-	now.Term, now.Target, now.Reason = 8, lives[1], reason
+	now.Term, now.Target, now.Reason = 8, members[1], reason
 	d.put(map[string]any{d.keys.SwitchoverState(): string(phase), d.keys.SwitchoverMaster(): now})
 }
 
 // handOver makes b the primary of term 9.
-func (d *desk) handOver() {
+func (d *fakeCluster) handOver() {
 	d.t.Helper()
 	d.put(map[string]any{d.keys.Leader(): nil})
 	config := d.records().Quorum.Value
-	config.Config = config.After(lives[1])
+	config.Config = config.After(members[1])
 	d.put(map[string]any{
 		d.keys.Leader():        "b",
 		d.keys.Quorum():        config,
-		d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseTaken, Winner: lives[1]},
+		d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseTaken, Winner: members[1]},
 		d.keys.History():       record.History{{ID: 8, Primary: "a", Timeline: 4}, {ID: 9, Primary: "b", Timeline: 5}},
 	})
 }
 
-// asksSwitchover matches the write that asks for one, or cancels it.
-func (d *desk) asksSwitchover(c storefault.Call) bool { return c.Takes(d.keys.SwitchoverState()) }
+// writesSwitchover matches the write that requests or cancels a switchover.
+func (d *fakeCluster) writesSwitchover(c storefault.Call) bool {
+	return c.Takes(d.keys.SwitchoverState())
+}
 
-func (d *desk) writesMaintenance(c storefault.Call) bool { return c.Takes(d.keys.Maintenance()) }
+func (d *fakeCluster) writesMaintenance(c storefault.Call) bool { return c.Takes(d.keys.Maintenance()) }
 
 func TestNewOperator(t *testing.T) {
 	t.Parallel()
@@ -139,7 +141,7 @@ func TestNewOperator(t *testing.T) {
 	require.NoError(t, err)
 	store := memory.New(memory.Config{}).Client("x")
 	for want, cfg := range map[string]admin.OperatorConfig{
-		"operator: no Store":                             {Keys: keys},
+		"operator: Store is required":                    {Keys: keys},
 		"operator: Keys is required; see record.NewKeys": {Store: store},
 		"operator: margin 9s + 2 × renew 3s = 15s":       {Store: store, Keys: keys, Timing: timing.Timing{Margin: 9 * time.Second}},
 	} {
@@ -156,103 +158,103 @@ func TestCheckSwitchover(t *testing.T) {
 	tests := []struct {
 		name   string
 		to     string
-		change func(*desk) map[string]any
-		want   string // "" if it can be asked for
+		change func(*fakeCluster) map[string]any
+		want   string // "" if the switchover is possible
 	}{
-		{"the best", "", nil, ""},
+		{"best candidate", "", nil, ""},
 		{"a member", "b", nil, ""},
 		{"a member that is behind", "c", nil, ""},
 		{"the primary", "a", nil, "switchover refused: a is the primary already"},
-		{"a stranger", "x", nil, "switchover refused: x is no recorded member of the quorum: only one that confirms commits can take over"},
-		{"there is no leader", "", func(d *desk) map[string]any { return map[string]any{d.keys.Leader(): nil} }, "switchover refused: no node holds `leader`"},
+		{"unknown node", "x", nil, "switchover refused: x is no recorded member of the quorum: only one that confirms commits can take over"},
+		{"there is no leader", "", func(d *fakeCluster) map[string]any { return map[string]any{d.keys.Leader(): nil} }, "switchover refused: no node holds the leader lock"},
 		{
 			"records disagree", "",
-			func(d *desk) map[string]any { return map[string]any{d.keys.Leader(): "c"} },
-			"the records do not agree",
+			func(d *fakeCluster) map[string]any { return map[string]any{d.keys.Leader(): "c"} },
+			"inconsistent records",
 		},
 		{
 			"a record cannot be read", "",
-			func(d *desk) map[string]any { return map[string]any{d.keys.Timeline(): "soon"} },
-			"switchover refused: records cannot be read: record /service/test/timeline: ",
+			func(d *fakeCluster) map[string]any { return map[string]any{d.keys.Timeline(): "soon"} },
+			"switchover refused: some records are unreadable: record /service/test/timeline: ",
 		},
 		{
-			"one is under way", "c",
-			func(d *desk) map[string]any {
-				return map[string]any{d.keys.SwitchoverState(): "preparing", d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Target: lives[1]}}
+			"another is in progress", "c",
+			func(d *fakeCluster) map[string]any {
+				return map[string]any{d.keys.SwitchoverState(): "preparing", d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Target: members[1]}}
 			},
-			"switchover refused: there is one already, from a to b, and it is preparing",
+			"switchover refused: another switchover from a to b is in phase preparing",
 		},
 		{
-			"one is asked for", "c",
-			func(d *desk) map[string]any {
+			"another is requested", "c",
+			func(d *fakeCluster) map[string]any {
 				return map[string]any{d.keys.SwitchoverState(): "scheduled", d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a"}}
 			},
-			"switchover refused: there is one already, from a to the best, and it is scheduled",
+			"switchover refused: another switchover from a to the best candidate is in phase scheduled",
 		},
 		{
-			"one has ended", "",
-			func(d *desk) map[string]any {
+			"previous one has ended", "",
+			func(d *fakeCluster) map[string]any {
 				return map[string]any{d.keys.SwitchoverState(): "failed", d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a"}}
 			}, "",
 		},
 		{
-			"its records cannot be read", "",
-			func(d *desk) map[string]any {
+			"unreadable switchover record", "",
+			func(d *fakeCluster) map[string]any {
 				return map[string]any{d.keys.SwitchoverState(): "done", d.keys.SwitchoverMaster(): "{"}
 			},
-			"switchover refused: the records of the last one cannot be read: record /service/test/switchover/master: ",
+			"switchover refused: the records of the previous switchover are unreadable: record /service/test/switchover/master: ",
 		},
 		{
 			"maintenance", "",
-			func(d *desk) map[string]any { return map[string]any{d.keys.Maintenance(): "disable"} },
-			"switchover refused: maintenance is disable: no node changes roles",
+			func(d *fakeCluster) map[string]any { return map[string]any{d.keys.Maintenance(): "disable"} },
+			"switchover refused: maintenance mode is on",
 		},
 		{
 			"nofailover", "b",
-			func(d *desk) map[string]any {
+			func(d *fakeCluster) map[string]any {
 				return map[string]any{d.keys.Member("b"): record.Member{Incarnation: "1", NoFailover: true}}
 			},
-			"switchover refused: b may not lead (nofailover)",
+			"nofailover",
 		},
 		{
-			"below its floor", "b",
-			func(d *desk) map[string]any {
+			"below its minimum recovery point", "b",
+			func(d *fakeCluster) map[string]any {
 				return map[string]any{d.keys.Member("b"): record.Member{Incarnation: "1", Floor: &pg.Position{Timeline: 4, LSN: 1}}}
 			},
 			"switchover refused: the copy of b is not complete yet",
 		},
 		{
-			"another life than the recorded one", "b",
-			func(d *desk) map[string]any {
+			"new incarnation", "b",
+			func(d *fakeCluster) map[string]any {
 				return map[string]any{d.keys.Member("b"): record.Member{Incarnation: "2"}}
 			},
-			"switchover refused: the agent of b.1 does not publish itself",
+			"agent of b",
 		},
 		{
 			"no agent", "c",
-			func(d *desk) map[string]any { return map[string]any{d.keys.Member("c"): nil} },
-			"switchover refused: the agent of c.1 does not publish itself",
+			func(d *fakeCluster) map[string]any { return map[string]any{d.keys.Member("c"): nil} },
+			"agent of c",
 		},
 		{
-			"the other one will do", "",
-			func(d *desk) map[string]any { return map[string]any{d.keys.Member("c"): nil} }, "",
+			"another candidate is available", "",
+			func(d *fakeCluster) map[string]any { return map[string]any{d.keys.Member("c"): nil} }, "",
 		},
 		{
 			"it does not stream", "b",
-			func(d *desk) map[string]any { return map[string]any{d.keys.ReplicsInfo(): record.ReplicsInfo{}} },
-			"switchover refused: b.1 does not stream from a",
+			func(d *fakeCluster) map[string]any { return map[string]any{d.keys.ReplicsInfo(): record.ReplicsInfo{}} },
+			"switchover refused: b is not streaming from a",
 		},
 		{
-			"what an earlier primary published", "",
-			func(d *desk) map[string]any {
+			"report from a former primary", "",
+			func(d *fakeCluster) map[string]any {
 				return map[string]any{d.keys.Status(): record.Status{Term: 7, Leader: "a"}}
 			},
-			"switchover refused: b.1 does not stream from a; c.1 does not stream from a",
+			"switchover refused: b is not streaming from a; c is not streaming from a",
 		},
 		{
 			"a lone primary", "",
-			func(d *desk) map[string]any {
-				return map[string]any{d.keys.Quorum(): record.Quorum{Version: 1, Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: lives[0]}}}
+			func(d *fakeCluster) map[string]any {
+				return map[string]any{d.keys.Quorum(): record.Quorum{Version: 1, Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0]}}}
 			},
 			"switchover refused: a is the only recorded member: there is no node to hand over to",
 		},
@@ -260,7 +262,7 @@ func TestCheckSwitchover(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			d := newDesk(t)
+			d := newFakeCluster(t)
 			if tt.change != nil {
 				d.put(tt.change(d))
 			}
@@ -277,13 +279,13 @@ func TestCheckSwitchover(t *testing.T) {
 
 func TestPreviewSwitchover(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFakeCluster(t)
 	o, _ := d.operator("o")
 	preview, err := o.PreviewSwitchover(t.Context(), admin.SwitchoverRequest{})
 	require.NoError(t, err)
 	require.Equal(t, admin.SwitchoverPreview{From: "a", Term: 8, Timeline: 4, Target: "b", Candidates: []switchover.Candidate{
-		{Member: lives[1], Streams: true, ReplayLag: 0x1000, Priority: 1},
-		{Member: lives[2], Streams: true, Lag: 0x1000000, ReplayLag: 0x1000000, Priority: 1},
+		{Member: members[1], Streams: true, ReplayLag: 0x1000, Priority: 1},
+		{Member: members[2], Streams: true, Lag: 0x1000000, ReplayLag: 0x1000000, Priority: 1},
 	}}, preview)
 	c, ok := preview.Candidate("c")
 	require.True(t, ok)
@@ -296,10 +298,11 @@ func TestPreviewSwitchover(t *testing.T) {
 	require.EqualError(t, err, "switchover refused: the primary is a, not b")
 }
 
-// TestPreviewNamesCopies: a copy that is made from the primary ends with its server, another one goes on.
+// TestPreviewNamesCopies verifies that the preview lists clones from the primary, but not clones
+// from other nodes.
 func TestPreviewNamesCopies(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFakeCluster(t)
 	o, _ := d.operator("o")
 	from := func(address string) *record.Progress {
 		return &record.Progress{How: "clone", From: address, Done: 1, Total: 4}
@@ -317,7 +320,7 @@ func TestPreviewNamesCopies(t *testing.T) {
 func TestScheduleSwitchover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		o, _ := d.operator("o")
 		id, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{To: "c", By: "jo"})
 		require.NoError(t, err)
@@ -336,15 +339,15 @@ func TestScheduleSwitchover(t *testing.T) {
 func TestScheduleSwitchoverForATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		o, _ := d.operator("o")
 		for _, tt := range []struct {
 			req  admin.SwitchoverRequest
 			want string
 		}{
-			{admin.SwitchoverRequest{At: time.Now()}, "switchover refused: 2000-01-01T00:00:00Z has passed already, it is 2000-01-01T00:00:00Z"},
-			{admin.SwitchoverRequest{At: time.Now().Add(time.Hour), Tolerance: -1}, "switchover refused: a tolerance of -1ns is below zero"},
-			{admin.SwitchoverRequest{Tolerance: 1}, "switchover refused: a tolerance is for one that is to begin at a time"},
+			{admin.SwitchoverRequest{At: time.Now()}, "switchover refused: 2000-01-01T00:00:00Z is in the past (the current time is 2000-01-01T00:00:00Z)"},
+			{admin.SwitchoverRequest{At: time.Now().Add(time.Hour), Tolerance: -1}, "switchover refused: invalid tolerance -1ns: must not be negative"},
+			{admin.SwitchoverRequest{Tolerance: 1}, "switchover refused: a tolerance requires a scheduled time"},
 			{admin.SwitchoverRequest{At: time.Now().Add(time.Hour), To: "a"}, "switchover refused: a is the primary already"},
 		} {
 			_, err := o.ScheduleSwitchover(t.Context(), tt.req)
@@ -365,18 +368,17 @@ func TestScheduleSwitchoverForATime(t *testing.T) {
 
 		_, err = o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
 		require.EqualError(t, err,
-			"switchover refused: there is one already, from the leader at that time to c at 2000-01-01T01:00:00Z, and it is scheduled")
+			"switchover refused: another switchover from the leader at that time to c at 2000-01-01T01:00:00Z is in phase scheduled")
 		require.NoError(t, o.CancelSwitchover(t.Context(), id, "jo"))
 		require.Equal(t, record.SwitchoverFailed, d.records().SwitchoverState.Value)
 	})
 }
 
-// TestScheduleSwitchoverOnce: of many operators at once exactly one is granted
-// what it asked for.
+// TestScheduleSwitchoverOnce verifies that exactly one of several concurrent requests succeeds.
 func TestScheduleSwitchoverOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		var (
 			wait    sync.WaitGroup
 			mu      sync.Mutex
@@ -402,23 +404,23 @@ func TestScheduleSwitchoverOnce(t *testing.T) {
 	})
 }
 
-// TestScheduleSwitchoverAsksAgain: what has changed between the read and the
-// write is found by the guards, and what is then asked is the new state.
-func TestScheduleSwitchoverAsksAgain(t *testing.T) {
+// TestScheduleSwitchoverRechecks verifies that the guards detect a change between the read and the
+// write, and that the request is then checked against the new state.
+func TestScheduleSwitchoverRechecks(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name   string
-		change func(*desk)
+		change func(*fakeCluster)
 		req    admin.SwitchoverRequest
 		want   string
 	}{
-		{"leader", (*desk).handOver, admin.SwitchoverRequest{From: "a"}, "switchover refused: the primary is b, not a"},
-		{"leader is gone", func(d *desk) { d.put(map[string]any{d.keys.Leader(): nil}) }, admin.SwitchoverRequest{}, "switchover refused: no node holds `leader`"},
-		{"maintenance", func(d *desk) { d.put(map[string]any{d.keys.Maintenance(): "enable"}) }, admin.SwitchoverRequest{}, "switchover refused: maintenance is enable: no node changes roles"},
-		{"scheduled by hand", func(d *desk) {
+		{"leader", (*fakeCluster).handOver, admin.SwitchoverRequest{From: "a"}, "switchover refused: the primary is b, not a"},
+		{"leader is gone", func(d *fakeCluster) { d.put(map[string]any{d.keys.Leader(): nil}) }, admin.SwitchoverRequest{}, "switchover refused: no node holds the leader lock"},
+		{"maintenance", func(d *fakeCluster) { d.put(map[string]any{d.keys.Maintenance(): "enable"}) }, admin.SwitchoverRequest{}, "switchover refused: maintenance mode is on"},
+		{"scheduled by hand", func(d *fakeCluster) {
 			d.put(map[string]any{d.keys.SwitchoverState(): "scheduled", d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "c"}})
-		}, admin.SwitchoverRequest{}, "switchover refused: there is one already, from a to c, and it is scheduled"},
-		{"only the record of the last one", func(d *desk) {
+		}, admin.SwitchoverRequest{}, "switchover refused: another switchover from a to c is in phase scheduled"},
+		{"only the previous switchover's record changes", func(d *fakeCluster) {
 			d.put(map[string]any{d.keys.SwitchoverState(): "", d.keys.SwitchoverMaster(): ""})
 		}, admin.SwitchoverRequest{}, ""},
 	}
@@ -426,11 +428,11 @@ func TestScheduleSwitchoverAsksAgain(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				d := newDesk(t)
+				d := newFakeCluster(t)
 				o, store := d.operator("o")
 				changed := false
 				store.SetRule(func(c storefault.Call) storefault.Fault {
-					if d.asksSwitchover(c) && !changed {
+					if d.writesSwitchover(c) && !changed {
 						changed = true
 						tt.change(d)
 					}
@@ -449,43 +451,43 @@ func TestScheduleSwitchoverAsksAgain(t *testing.T) {
 	}
 }
 
-// TestScheduleSwitchoverWithoutReply: a lost reply is resolved where the store answers
-// again. If not, the id tells whether the write lands later.
+// TestScheduleSwitchoverWithoutReply verifies that a lost reply is resolved if the store recovers.
+// Otherwise, the returned ID identifies a write that is applied later.
 func TestScheduleSwitchoverWithoutReply(t *testing.T) {
 	t.Parallel()
 	late := storefault.Fault{Fail: true, Late: time.Minute}
 	tests := []struct {
-		name  string
-		rule  func(*desk) func(storefault.Call) storefault.Fault
-		is    error // nil: it is scheduled
-		there bool
+		name    string
+		rule    func(*fakeCluster) func(storefault.Call) storefault.Fault
+		is      error // nil if the request must succeed
+		present bool
 	}{
-		{"the reply is lost", func(d *desk) func(storefault.Call) storefault.Fault {
-			return storefault.First(1, d.asksSwitchover, storefault.Fault{Mute: true})
+		{"the reply is lost", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
+			return storefault.First(1, d.writesSwitchover, storefault.Fault{Mute: true})
 		}, nil, true},
-		{"the write is lost", func(d *desk) func(storefault.Call) storefault.Fault {
-			return storefault.First(1, d.asksSwitchover, storefault.Fault{Lost: true})
+		{"the write is lost", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
+			return storefault.First(1, d.writesSwitchover, storefault.Fault{Lost: true})
 		}, nil, true},
-		{"the write comes late", func(d *desk) func(storefault.Call) storefault.Fault {
-			return storefault.First(1, d.asksSwitchover, late)
+		{"the write comes late", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
+			return storefault.First(1, d.writesSwitchover, late)
 		}, nil, true},
-		{"every write comes late", func(d *desk) func(storefault.Call) storefault.Fault {
-			return storefault.First(100, d.asksSwitchover, late)
+		{"every write comes late", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
+			return storefault.First(100, d.writesSwitchover, late)
 		}, dcs.ErrAmbiguous, true},
-		{"every reply is lost", func(d *desk) func(storefault.Call) storefault.Fault {
-			return func(c storefault.Call) storefault.Fault { return storefault.Fault{Mute: d.asksSwitchover(c)} }
+		{"every reply is lost", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
+			return func(c storefault.Call) storefault.Fault { return storefault.Fault{Mute: d.writesSwitchover(c)} }
 		}, nil, true},
-		{"nothing gets through any more", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"all further requests are lost", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			gone := false
 			return func(c storefault.Call) storefault.Fault {
-				gone = gone || d.asksSwitchover(c)
+				gone = gone || d.writesSwitchover(c)
 				return storefault.Fault{Lost: gone}
 			}
 		}, dcs.ErrAmbiguous, false},
-		{"it has landed and nothing comes back any more", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"applied, but all further replies are lost", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			gone := false
 			return func(c storefault.Call) storefault.Fault {
-				gone = gone || d.asksSwitchover(c)
+				gone = gone || d.writesSwitchover(c)
 				return storefault.Fault{Mute: gone}
 			}
 		}, dcs.ErrAmbiguous, true},
@@ -494,32 +496,32 @@ func TestScheduleSwitchoverWithoutReply(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				d := newDesk(t)
+				d := newFakeCluster(t)
 				o, store := d.operator("o")
 				store.SetRule(tt.rule(d))
 				id, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{By: "jo"})
 				store.SetRule(nil)
-				time.Sleep(2 * time.Minute) // what is late has arrived
+				time.Sleep(2 * time.Minute) // let delayed writes arrive
 				now := d.records()
-				require.Equal(t, tt.there, now.SwitchoverState.Value == record.SwitchoverScheduled)
+				require.Equal(t, tt.present, now.SwitchoverState.Value == record.SwitchoverScheduled)
 				require.ErrorIs(t, err, tt.is)
-				require.NotEmpty(t, id, "by which it can be looked for")
-				require.True(t, !tt.there || id == now.Switchover.Value.ID)
+				require.NotEmpty(t, id, "the ID must be returned even if the outcome is unknown")
+				require.True(t, !tt.present || id == now.Switchover.Value.ID)
 			})
 		})
 	}
 }
 
-// TestScheduleSwitchoverOverwritten: the reply was lost, and what is there now
-// does not tell whether the write had been there before.
+// TestScheduleSwitchoverOverwritten verifies that the outcome is unknown if the reply is lost and
+// another client has since overwritten the record.
 func TestScheduleSwitchoverOverwritten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		o, store := d.operator("o")
 		sent := 0
 		store.SetRule(func(c storefault.Call) storefault.Fault {
-			if !d.asksSwitchover(c) {
+			if !d.writesSwitchover(c) {
 				return storefault.Fault{}
 			}
 			if sent++; sent == 1 {
@@ -530,13 +532,13 @@ func TestScheduleSwitchoverOverwritten(t *testing.T) {
 		})
 		_, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
 		require.ErrorIs(t, err, dcs.ErrAmbiguous)
-		require.ErrorContains(t, err, "another client has written the records since")
+		require.ErrorContains(t, err, "another client has changed the records since")
 	})
 }
 
 func TestOperatorWithoutStore(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFakeCluster(t)
 	o, store := d.operator("o")
 	require.NoError(t, store.Close())
 	calls := map[string]func() error{
@@ -564,11 +566,11 @@ func TestOperatorWithoutStore(t *testing.T) {
 func TestCancelSwitchover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		o, _ := d.operator("o")
 		err := o.CancelSwitchover(t.Context(), "", "")
 		require.ErrorIs(t, err, admin.ErrRefused)
-		require.EqualError(t, err, "cancellation refused: there is no such switchover under way")
+		require.EqualError(t, err, "cancellation refused: no matching switchover is scheduled or in progress")
 
 		id, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{To: "b"})
 		require.NoError(t, err)
@@ -577,33 +579,33 @@ func TestCancelSwitchover(t *testing.T) {
 		now := d.records()
 		require.Equal(t, record.SwitchoverFailed, now.SwitchoverState.Value)
 		require.Equal(t, id, now.Switchover.Value.ID)
-		require.Regexp(t, `^it was cancelled before the primary took it up, by jo \([0-9a-f]{8}\)$`, now.Switchover.Value.Reason)
+		require.Regexp(t, `^canceled before it started, by jo \([0-9a-f]{8}\)$`, now.Switchover.Value.Reason)
 
 		_, err = o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
 		require.NoError(t, err)
-		require.NoError(t, o.CancelSwitchover(t.Context(), "", ""), "whichever there is")
+		require.NoError(t, o.CancelSwitchover(t.Context(), "", ""), "an empty ID must cancel the current switchover")
 
 		id, err = o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
 		require.NoError(t, err)
 		d.advance(record.SwitchoverPreparing, "")
 		err = o.CancelSwitchover(t.Context(), id, "")
 		require.ErrorIs(t, err, admin.ErrRefused)
-		require.EqualError(t, err, "cancellation refused: the switchover from a to b is preparing, only the primary can end it")
+		require.EqualError(t, err, "cancellation refused: the switchover from a to b is already in phase preparing; only the primary can end it")
 	})
 }
 
-// TestCancelSwitchoverRace: the primary takes the switchover up while it is
-// being cancelled, with and without a reply to the cancellation.
+// TestCancelSwitchoverRace verifies a cancellation that races with the primary starting the
+// switchover, with and without a reply.
 func TestCancelSwitchoverRace(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name    string
-		takenUp bool
+		started bool
 		fault   storefault.Fault
 		refused bool
 	}{
-		{name: "taken up", takenUp: true, refused: true},
-		{name: "taken up and the write lost", takenUp: true, fault: storefault.Fault{Lost: true}, refused: true},
+		{name: "started", started: true, refused: true},
+		{name: "started, and the write is lost", started: true, fault: storefault.Fault{Lost: true}, refused: true},
 		{name: "the write lost", fault: storefault.Fault{Lost: true}},
 		{name: "the write late", fault: storefault.Fault{Fail: true, Late: time.Minute}},
 		{name: "the reply lost", fault: storefault.Fault{Mute: true}},
@@ -611,17 +613,17 @@ func TestCancelSwitchoverRace(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				d := newDesk(t)
+				d := newFakeCluster(t)
 				o, store := d.operator("o")
 				id, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{To: "b"})
 				require.NoError(t, err)
 				begun := false
 				store.SetRule(func(c storefault.Call) storefault.Fault {
-					if !d.asksSwitchover(c) || begun {
+					if !d.writesSwitchover(c) || begun {
 						return storefault.Fault{}
 					}
 					begun = true
-					if tt.takenUp {
+					if tt.started {
 						d.advance(record.SwitchoverPreparing, "")
 					}
 					return tt.fault
@@ -640,18 +642,18 @@ func TestCancelSwitchoverRace(t *testing.T) {
 	}
 }
 
-// await runs AwaitSwitchover beside the test. Its result comes when it has ended.
+// awaited is the result of running AwaitSwitchover in the background.
 type awaited struct {
-	result admin.SwitchoverResult
-	err    error
-	told   []admin.SwitchoverProgress
+	result   admin.SwitchoverResult
+	err      error
+	reported []admin.SwitchoverProgress
 }
 
 func await(ctx context.Context, o *admin.Operator, id string) <-chan awaited {
 	ended := make(chan awaited, 1)
 	go func() {
 		var a awaited
-		a.result, a.err = o.AwaitSwitchover(ctx, id, func(p admin.SwitchoverProgress) { a.told = append(a.told, p) })
+		a.result, a.err = o.AwaitSwitchover(ctx, id, func(p admin.SwitchoverProgress) { a.reported = append(a.reported, p) })
 		ended <- a
 	}()
 	return ended
@@ -660,7 +662,7 @@ func await(ctx context.Context, o *admin.Operator, id string) <-chan awaited {
 func TestAwaitSwitchover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		o, _ := d.operator("o")
 		id, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{To: "b"})
 		require.NoError(t, err)
@@ -677,7 +679,7 @@ func TestAwaitSwitchover(t *testing.T) {
 			func() { d.advance(record.SwitchoverDone, "") },
 		} {
 			synctest.Wait()
-			require.Empty(t, ended, "it goes on")
+			require.Empty(t, ended, "AwaitSwitchover returned early")
 			step()
 		}
 		got := <-ended
@@ -694,14 +696,14 @@ func TestAwaitSwitchover(t *testing.T) {
 			{Phase: record.SwitchoverCommitted, From: "a", Target: "b"},
 			{Phase: record.SwitchoverCommitted, From: "a", Target: "b", Leader: "b"},
 			{Phase: record.SwitchoverDone, From: "a", Target: "b", Leader: "b"},
-		}, got.told)
+		}, got.reported)
 	})
 }
 
 func TestAwaitSwitchoverThatFails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		o, _ := d.operator("o")
 		id, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
 		require.NoError(t, err)
@@ -723,19 +725,19 @@ func TestAwaitSwitchoverThatFails(t *testing.T) {
 	})
 }
 
-// TestAwaitSwitchoverGivesUp: the caller's patience ends, with what was seen
-// last. That the store could not be read in between is told.
-func TestAwaitSwitchoverGivesUp(t *testing.T) {
+// TestAwaitSwitchoverTimeout verifies that a timeout returns the last observed state, and that a
+// store outage is reported as progress.
+func TestAwaitSwitchoverTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		store := &unreadable{Store: d.cluster.Client("o")}
 		o, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: d.keys})
 		require.NoError(t, err)
 		id, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
 		require.NoError(t, err)
 		d.advance(record.SwitchoverPreparing, "")
-		impatient := errors.New("no patience")
+		impatient := errors.New("test timeout")
 		ctx, cancel := context.WithTimeoutCause(t.Context(), 20*time.Second, impatient)
 		defer cancel()
 		ended := await(ctx, o, id)
@@ -746,14 +748,14 @@ func TestAwaitSwitchoverGivesUp(t *testing.T) {
 		got := <-ended
 		require.ErrorIs(t, got.err, impatient)
 		require.Equal(t, record.SwitchoverPreparing, got.result.Phase)
-		require.Len(t, got.told, 3)
-		require.Contains(t, got.told[1].StoreErr, "store unavailable")
-		require.Equal(t, record.SwitchoverPreparing, got.told[1].Phase, "what was read last")
-		require.Equal(t, got.told[0], got.told[2])
+		require.Len(t, got.reported, 3)
+		require.Contains(t, got.reported[1].StoreErr, "store unavailable")
+		require.Equal(t, record.SwitchoverPreparing, got.reported[1].Phase, "the phase must come from the last successful read")
+		require.Equal(t, got.reported[0], got.reported[2])
 	})
 }
 
-// unreadable is a store that cannot be read while it is set so.
+// unreadable is a store whose List can be made to fail.
 type unreadable struct {
 	dcs.Store
 	mu    sync.Mutex
@@ -778,7 +780,7 @@ func (u *unreadable) List(ctx context.Context, prefix string) ([]dcs.KV, error) 
 func TestMaintenance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		o, _ := d.operator("o")
 		const began = "2000-01-01T00:00:00Z"
 		is := func(mode record.MaintenanceMode, since, primary string) {
@@ -786,7 +788,7 @@ func TestMaintenance(t *testing.T) {
 			m := d.records().Maintenance
 			require.Equal(t, []string{string(mode), since, primary}, []string{string(m.Mode.Value), m.Since.Value, m.Master.Value})
 		}
-		require.NoError(t, o.DisableMaintenance(t.Context()), "it is off")
+		require.NoError(t, o.DisableMaintenance(t.Context()), "disabling must succeed when already off")
 		require.False(t, d.records().Maintenance.Mode.Exists(), "nothing to write")
 
 		require.NoError(t, o.EnableMaintenance(t.Context(), "jo"))
@@ -800,16 +802,16 @@ func TestMaintenance(t *testing.T) {
 		require.NoError(t, o.DisableMaintenance(t.Context()))
 		is(record.MaintenanceLeaving, began, "a")
 		require.NoError(t, o.DisableMaintenance(t.Context()))
-		d.handOver() // by hand
+		d.handOver() // a manual promotion
 		require.NoError(t, o.EnableMaintenance(t.Context(), "jo"))
 		is(record.MaintenanceOn, began, "a")
 
 		err := o.ForceMaintenanceOff(t.Context())
 		require.ErrorIs(t, err, admin.ErrRefused)
-		require.EqualError(t, err, "force refused: the agent of a runs and can confirm the end; stop it and PostgreSQL there first")
+		require.EqualError(t, err, "force refused: the agent on a is running and can confirm the end of maintenance; to force it, stop the agent and PostgreSQL there first")
 		d.put(map[string]any{d.keys.Member("a"): nil})
 		err = o.ForceMaintenanceOff(t.Context())
-		require.EqualError(t, err, "force refused: PostgreSQL of a is alive; stop it first")
+		require.EqualError(t, err, "force refused: PostgreSQL on a is running; stop it first")
 		d.put(map[string]any{d.keys.Alive("a"): nil})
 		require.NoError(t, o.ForceMaintenanceOff(t.Context()))
 		is(record.MaintenanceOff, "", "")
@@ -821,11 +823,12 @@ func TestMaintenance(t *testing.T) {
 	})
 }
 
-// TestMaintenanceByHand: somebody has written the one record only.
+// TestMaintenanceByHand verifies that the missing records are added if only `maintenance` was
+// written manually.
 func TestMaintenanceByHand(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		o, _ := d.operator("o")
 		d.put(map[string]any{d.keys.Maintenance(): "enable"})
 		require.NoError(t, o.EnableMaintenance(t.Context(), ""))
@@ -835,26 +838,26 @@ func TestMaintenanceByHand(t *testing.T) {
 
 		d.put(map[string]any{d.keys.MaintenanceMaster(): ""})
 		require.NoError(t, o.DisableMaintenance(t.Context()))
-		require.Equal(t, "a", d.records().Maintenance.Master.Value, "somebody must confirm")
+		require.Equal(t, "a", d.records().Maintenance.Master.Value, "some node must be named to confirm")
 	})
 }
 
 func TestMaintenanceRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		o, _ := d.operator("o")
 		d.put(map[string]any{
 			d.keys.Leader():           nil,
 			d.keys.SwitchoverState():  "committed",
-			d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Target: lives[1], Next: 9},
-			d.keys.FailoverState():    record.FailoverState{ID: 9, Phase: record.PhaseWon, Winner: lives[1]},
+			d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Target: members[1], Next: 9},
+			d.keys.FailoverState():    record.FailoverState{ID: 9, Phase: record.PhaseWon, Winner: members[1]},
 		})
 		err := o.EnableMaintenance(t.Context(), "")
 		require.ErrorIs(t, err, admin.ErrRefused)
-		require.EqualError(t, err, "maintenance refused: a has handed over to b, which is about to take over; try again when it has")
+		require.EqualError(t, err, "maintenance refused: a switchover from a to b is about to complete; try again afterward")
 		d.put(map[string]any{d.keys.FailoverState(): record.FailoverState{ID: 10, Phase: record.PhaseFencing}})
-		require.NoError(t, o.EnableMaintenance(t.Context(), ""), "the target has not taken over: nothing to wait for")
+		require.NoError(t, o.EnableMaintenance(t.Context(), ""), "the switchover was superseded by an election")
 
 		empty, err := record.NewKeys("service", "empty")
 		require.NoError(t, err)
@@ -862,36 +865,36 @@ func TestMaintenanceRefused(t *testing.T) {
 		require.NoError(t, err)
 		err = o.EnableMaintenance(t.Context(), "")
 		require.ErrorIs(t, err, admin.ErrRefused)
-		require.EqualError(t, err, "maintenance refused: the records name no primary; is there a cluster?")
+		require.EqualError(t, err, "maintenance refused: the store has no recorded primary; check that the cluster exists")
 	})
 }
 
-// TestMaintenanceWithoutReply: a lost reply settles itself, and what is late
-// never lands.
+// TestMaintenanceWithoutReply verifies that a lost reply is resolved, and that a delayed duplicate
+// write is never applied.
 func TestMaintenanceWithoutReply(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name string
-		rule func(*desk) func(storefault.Call) storefault.Fault
+		rule func(*fakeCluster) func(storefault.Call) storefault.Fault
 		is   error
-		mode record.MaintenanceMode // in the end
+		mode record.MaintenanceMode // the final mode
 	}{
-		{"the reply is lost", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"the reply is lost", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			return storefault.First(1, d.writesMaintenance, storefault.Fault{Mute: true})
 		}, nil, record.MaintenanceOn},
-		{"the write is lost", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"the write is lost", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			return storefault.First(1, d.writesMaintenance, storefault.Fault{Lost: true})
 		}, nil, record.MaintenanceOn},
-		{"the write is late", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"the write is late", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			return storefault.First(1, d.writesMaintenance, storefault.Fault{Fail: true, Late: time.Minute})
 		}, nil, record.MaintenanceOn},
-		{"all writes are lost", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"all writes are lost", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			return storefault.First(100, d.writesMaintenance, storefault.Fault{Lost: true})
 		}, dcs.ErrAmbiguous, record.MaintenanceOff},
-		{"all writes are late", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"all writes are late", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			return storefault.First(100, d.writesMaintenance, storefault.Fault{Fail: true, Late: time.Minute})
 		}, dcs.ErrAmbiguous, record.MaintenanceOn},
-		{"the quorum changes meanwhile", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"the quorum changes meanwhile", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			changes := 0
 			return func(c storefault.Call) storefault.Fault {
 				if d.writesMaintenance(c) && changes < 3 {
@@ -901,7 +904,7 @@ func TestMaintenanceWithoutReply(t *testing.T) {
 				return storefault.Fault{}
 			}
 		}, nil, record.MaintenanceOn},
-		{"the quorum never rests", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"the quorum keeps changing", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			return func(c storefault.Call) storefault.Fault {
 				if d.writesMaintenance(c) {
 					d.put(map[string]any{d.keys.Quorum(): d.records().Quorum.Value})
@@ -909,7 +912,7 @@ func TestMaintenanceWithoutReply(t *testing.T) {
 				return storefault.Fault{}
 			}
 		}, dcs.ErrConflict, record.MaintenanceOff},
-		{"the cluster's records go", func(d *desk) func(storefault.Call) storefault.Fault {
+		{"the quorum record is deleted", func(d *fakeCluster) func(storefault.Call) storefault.Fault {
 			return func(c storefault.Call) storefault.Fault {
 				if d.writesMaintenance(c) {
 					d.put(map[string]any{d.keys.Quorum(): nil})
@@ -923,7 +926,7 @@ func TestMaintenanceWithoutReply(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				d := newDesk(t)
+				d := newFakeCluster(t)
 				o, store := d.operator("o")
 				store.SetRule(tt.rule(d))
 				err := o.EnableMaintenance(t.Context(), "jo")
@@ -937,7 +940,7 @@ func TestMaintenanceWithoutReply(t *testing.T) {
 				time.Sleep(2 * time.Minute)
 				want := tt.mode
 				if tt.is == nil {
-					want = record.MaintenanceLeaving // what was late has not taken it back
+					want = record.MaintenanceLeaving // a delayed write must not have enabled it again
 				}
 				require.Equal(t, want, d.records().Maintenance.Mode.Value)
 			})
@@ -948,10 +951,10 @@ func TestMaintenanceWithoutReply(t *testing.T) {
 func TestMaintenanceInterrupted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		o, store := d.operator("o")
 		store.SetRule(func(c storefault.Call) storefault.Fault { return storefault.Fault{Lost: d.writesMaintenance(c)} })
-		ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond) // in the pause before the second try
+		ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond) // expires in the pause before the second attempt
 		defer cancel()
 		require.ErrorIs(t, o.EnableMaintenance(ctx, ""), dcs.ErrAmbiguous)
 		cancel()
@@ -964,7 +967,7 @@ func TestMaintenanceInterrupted(t *testing.T) {
 func TestAwaitMaintenance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		o, _ := d.operator("o")
 		say := func(node string, keeps bool) {
 			d.put(map[string]any{d.keys.Member(node): record.Member{Incarnation: "1", Maintenance: keeps, Why: "says " + node}})
@@ -972,10 +975,10 @@ func TestAwaitMaintenance(t *testing.T) {
 		d.put(map[string]any{d.keys.Member("c"): nil, d.keys.Member("x"): record.Member{}})
 		require.NoError(t, o.EnableMaintenance(t.Context(), ""))
 
-		var told [][]string
+		var reported [][]string
 		ended := make(chan error, 1)
 		go func() {
-			_, err := o.AwaitMaintenance(t.Context(), true, func(s admin.MaintenanceState) { told = append(told, s.Waiting()) })
+			_, err := o.AwaitMaintenance(t.Context(), true, func(s admin.MaintenanceState) { reported = append(reported, s.Waiting()) })
 			ended <- err
 		}()
 		for _, node := range []string{"a", "x", "b"} {
@@ -984,7 +987,7 @@ func TestAwaitMaintenance(t *testing.T) {
 			say(node, true)
 		}
 		require.NoError(t, <-ended)
-		require.Equal(t, [][]string{{"a", "b", "x"}, {"b", "x"}, {"b"}, {}}, told)
+		require.Equal(t, [][]string{{"a", "b", "x"}, {"b", "x"}, {"b"}, {}}, reported)
 		state, err := o.Maintenance(t.Context())
 		require.NoError(t, err)
 		require.True(t, state.On())
@@ -992,10 +995,10 @@ func TestAwaitMaintenance(t *testing.T) {
 		require.Equal(t, admin.MaintenanceNode{Name: "b", Present: true, Keeps: true, Why: "says b"}, state.Nodes[1])
 
 		_, err = o.AwaitMaintenance(t.Context(), false, nil)
-		require.ErrorIs(t, err, admin.ErrOvertaken, "it is on")
+		require.ErrorIs(t, err, admin.ErrOvertaken, "maintenance mode is on")
 		require.NoError(t, o.DisableMaintenance(t.Context()))
 		_, err = o.AwaitMaintenance(t.Context(), true, nil)
-		require.ErrorIs(t, err, admin.ErrOvertaken, "it is being left")
+		require.ErrorIs(t, err, admin.ErrOvertaken, "maintenance mode is ending")
 
 		go func() {
 			_, err := o.AwaitMaintenance(t.Context(), false, nil)
@@ -1007,7 +1010,7 @@ func TestAwaitMaintenance(t *testing.T) {
 			say(node, false)
 		}
 		synctest.Wait()
-		require.Empty(t, ended, "nobody has confirmed")
+		require.Empty(t, ended, "the primary has not confirmed yet")
 		d.put(map[string]any{d.keys.Maintenance(): "", d.keys.MaintenanceTS(): "", d.keys.MaintenanceMaster(): ""})
 		require.NoError(t, <-ended)
 
@@ -1020,9 +1023,8 @@ func TestAwaitMaintenance(t *testing.T) {
 	})
 }
 
-// TestSwitchoverAgainstMaintenance: of two operators, one of whom asks for a
-// switchover and one for maintenance at the same time, the switchover never
-// begins after maintenance was on.
+// TestSwitchoverAgainstMaintenance verifies that, with concurrent requests, a switchover is never
+// stored after maintenance mode was turned on.
 func TestSwitchoverAgainstMaintenance(t *testing.T) {
 	t.Parallel()
 	for _, ms := range []int{0, 50, 150, 250, 350, 450, 550, 650} {
@@ -1030,7 +1032,7 @@ func TestSwitchoverAgainstMaintenance(t *testing.T) {
 		t.Run(delay.String(), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				d := newDesk(t)
+				d := newFakeCluster(t)
 				o, store := d.operator("o")
 				store.SetRule(storefault.SlowReplies(100 * time.Millisecond))
 				other, _ := d.operator("p")

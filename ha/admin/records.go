@@ -11,30 +11,30 @@ import (
 	"github.com/pghad/pghad/internal/injected"
 )
 
-// RebuildRequest asks for the records of a cluster whose store was emptied or
-// restored to an older copy.
+// RebuildRequest requests new records for a cluster whose store was emptied or restored from a
+// backup.
 type RebuildRequest struct {
-	By string // the person or program that asks, recorded
-	// Without are nodes that have not said what they remember, of which the operator
-	// states that they are off for good.
+	By string // the requesting user or program, which is recorded
+	// Without lists the nodes to ignore. The operator confirms that they are permanently down.
 	Without []string
 }
 
-// RebuildProposal are records that are above everything that the nodes remember.
+// RebuildProposal is a set of records that supersedes everything the nodes have cached.
 type RebuildProposal struct {
 	SystemID string
 	Quorum   record.Quorum
 	Failover record.FailoverState
 	History  record.History
-	Config   *record.Config // of the cluster, where the store has lost it
-	Said     []string       // the nodes that remember more than the store shows, sorted
-	Silent   []string       // nodes of D that have not said so, sorted
-	// Maintenance is on by what the nodes remember, and is so written, too: it must not end
-	// unnoticed, because by it a primary that is cut off serves on; nor come back with a copy
-	// that was made during an earlier one.
+	Config   *record.Config // the cluster-wide configuration, if the store has lost it
+	Said     []string       // the nodes that reported newer cached records, sorted
+	Silent   []string       // the recorded nodes that did not report, sorted
+	// Maintenance is the maintenance state according to the nodes, which is written too.
+	// Maintenance mode must not end unnoticed, because it allows a partitioned primary to keep
+	// accepting writes. Nor may it come back with a backup of the store that was taken during
+	// earlier maintenance.
 	Maintenance bool
 
-	now record.Cluster // the records that it was made of
+	now record.Cluster // the store contents that the proposal is based on
 }
 
 func proposalOf(r clusterstate.Rebuild) RebuildProposal {
@@ -52,13 +52,13 @@ func (p RebuildProposal) txn(keys record.Keys) dcs.Txn {
 	return r.Txn(keys)
 }
 
-// ProposeRecords makes the records of the cluster from what the nodes remember. They
-// publish that as soon as a store answers that shows less. It writes nothing.
+// ProposeRecords reconstructs the cluster's records from the nodes' cached copies, which the nodes
+// publish as soon as they find that the store is stale. It writes nothing.
 //
-// ErrRefused says why there is nothing to be rebuilt, what the nodes contradict each
-// other in, or which of them are still to be heard: as many nodes of D as one of them
-// surely has seen the newest record, and holds each commit; all of them where the recorded
-// primary is silent, or a node has voted since.
+// It returns ErrRefused if there is nothing to rebuild, if the cached copies conflict, or if too
+// few nodes have reported. Enough recorded nodes must report to include one that has seen the
+// newest record and a copy of every commit. All of them must report if the recorded primary has
+// not, or if a node has voted since.
 func (o *Operator) ProposeRecords(ctx context.Context, req RebuildRequest) (RebuildProposal, error) {
 	now, err := o.read(ctx)
 	if err != nil {
@@ -70,21 +70,21 @@ func (o *Operator) ProposeRecords(ctx context.Context, req RebuildRequest) (Rebu
 	}
 	p, err := clusterstate.ProposeRebuild(now, req.Without)
 	if err != nil {
-		return proposalOf(p), fmt.Errorf("rebuild of the records %w: %w", ErrRefused, err)
+		return proposalOf(p), fmt.Errorf("rebuild %w: %w", ErrRefused, err)
 	}
-	p.Sign(cmp.Or(req.By, anOperator), nonce, o.now())
+	p.Sign(cmp.Or(req.By, defaultRequester), nonce, o.now())
 	return proposalOf(p), nil
 }
 
-// WriteRecords writes a proposal, in one transaction guarded by the records as they
-// were when it was made. It makes no node the leader: the recorded primary goes on, if it runs,
-// or an election decides.
+// WriteRecords writes a proposal in one transaction, guarded by the records that it was based on.
+// It does not make any node the leader: the recorded primary continues if it is running, and
+// otherwise the nodes hold an election.
 func (o *Operator) WriteRecords(ctx context.Context, p RebuildProposal) error {
 	err := o.commit(ctx, write{
-		what: "rebuild the records", shown: true,
+		what: "rebuild the records", previewed: true,
 		plan: func(record.Cluster) (dcs.Txn, error) { return p.txn(o.cfg.Keys), nil },
-		landed: func(now record.Cluster) bool {
-			term, ok := now.History.Value.Find(p.Failover.ID) // it stays, also if another node leads by now
+		applied: func(now record.Cluster) bool {
+			term, ok := now.History.Value.Find(p.Failover.ID) // the entry remains even after another node becomes the leader
 			return ok && term.Cause == record.CauseRebuilt && term.Primary == p.Quorum.Primary.Node
 		},
 		lost: func(before, now record.Cluster) bool { return now.History.Revision == before.History.Revision },

@@ -12,13 +12,12 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// RemoveNode takes a node that is dead or retired out of the cluster: the primary
-// removes it from the quorum, by an ordinary step, and every node drops the slot that
-// it keeps for it, which otherwise holds WAL back. What the node has is not touched;
-// an agent that is started there again brings it back, and it may need another copy of
-// the data. It is nothing where the node has been taken out already.
+// RemoveNode removes a dead or retired node from the cluster. The primary takes it out of the
+// quorum with a normal quorum change, and every node drops the replication slot that retains WAL
+// for it. The node's data is not touched. If its agent is started again, the node rejoins and may
+// need to be re-cloned. The call has no effect if the node has already been removed.
 //
-// ErrRefused: no record names the node, it is alive, it is the recorded primary, or there is no
+// It returns ErrRefused if the node is unknown, running or the recorded primary, or if there is no
 // leader.
 func (o *Operator) RemoveNode(ctx context.Context, node, by string) error {
 	removal := record.Removal{Format: record.Format, By: by, At: o.cfg.Wall().UTC()}
@@ -26,7 +25,7 @@ func (o *Operator) RemoveNode(ctx context.Context, node, by string) error {
 		return o.removing(now, node, removal)
 	}})
 	if err == nil {
-		o.cfg.Logger.InfoContext(ctx, "node is removed", "node", node, "by", by)
+		o.cfg.Logger.InfoContext(ctx, "node removed", "node", node, "by", by)
 	}
 	return err
 }
@@ -47,7 +46,7 @@ func (o *Operator) removing(now record.Cluster, node string, removal record.Remo
 	}, nil
 }
 
-// notRemovable says why a node cannot be taken out now, and what to do, "" if it can.
+// notRemovable explains why a node cannot be removed now and what to do, or returns "".
 func notRemovable(now record.Cluster, node string) string {
 	if err := record.ValidName("node", node); err != nil {
 		return err.Error()
@@ -55,21 +54,21 @@ func notRemovable(now record.Cluster, node string) string {
 	_, present := now.Member(node)
 	switch {
 	case present || slices.Contains(now.Alive, node):
-		return node + " is alive, and a node that is alive joins by itself: stop pghad on it first, and keep it from being started again"
+		return node + " is running and would rejoin automatically; stop and disable pghad on it first"
 	case now.Quorum.Value.Primary.Node == node:
-		return node + " is the recorded primary: let another node take over first"
+		return node + " is the recorded primary; promote another node first"
 	case !slices.Contains(clusterstate.Nodes(now), node):
-		return fmt.Sprintf("there is no node %s; the cluster has %s", node, strings.Join(clusterstate.Nodes(now), ", "))
+		return fmt.Sprintf("unknown node %s; the nodes are %s", node, strings.Join(clusterstate.Nodes(now), ", "))
 	case !now.Leader.Held():
-		return "the cluster has no leader, and only the leader removes nodes: pghad why says what the cluster waits for"
+		return "the cluster has no leader, and only the leader can remove nodes; see pghad why"
 	}
 	return ""
 }
 
-// AwaitRemoval waits until the primary has taken a node out of the quorum, and tells
-// progress (which may be nil) of what it says that it waits for.
+// AwaitRemoval waits until the primary has taken a node out of the quorum. It calls progress, which
+// may be nil, with the status of the primary's quorum tracker.
 //
-// Errors: the cause of ctx; ErrOvertaken if the node is back.
+// It returns the cause of ctx if ctx is done, or ErrOvertaken if the node has rejoined.
 func (o *Operator) AwaitRemoval(ctx context.Context, node string, progress func(tracker string)) error {
 	back, last := false, ""
 	err := o.watch(ctx, func(now record.Cluster, err error) bool {
@@ -88,7 +87,7 @@ func (o *Operator) AwaitRemoval(ctx context.Context, node string, progress func(
 	case err != nil:
 		return fmt.Errorf("removal of %s: %w", node, err)
 	case back:
-		return fmt.Errorf("removal of %s: %w: it is back", node, ErrOvertaken)
+		return fmt.Errorf("removal of %s: %w: the node has rejoined", node, ErrOvertaken)
 	}
 	return nil
 }

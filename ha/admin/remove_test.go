@@ -16,30 +16,30 @@ import (
 
 func TestRemoveNode(t *testing.T) {
 	t.Parallel()
-	gone := func(d *desk) { d.put(map[string]any{d.keys.Member("c"): nil}) }
+	gone := func(d *fakeCluster) { d.put(map[string]any{d.keys.Member("c"): nil}) }
 	for name, c := range map[string]struct {
 		node    string
-		prepare func(d *desk)
-		refused string // "" if it is taken out
+		prepare func(d *fakeCluster)
+		refused string // "" if the removal must succeed
 	}{
-		"dead":                      {node: "c", prepare: gone},
-		"of which nothing is known": {node: "z", prepare: gone, refused: "there is no node z; the cluster has a, b, c"},
-		"taken out already": {node: "c", prepare: func(d *desk) {
+		"dead":         {node: "c", prepare: gone},
+		"unknown node": {node: "z", prepare: gone, refused: "unknown node z; the nodes are a, b, c"},
+		"already removed": {node: "c", prepare: func(d *fakeCluster) {
 			gone(d)
 			d.put(map[string]any{d.keys.Removed("c"): record.Removal{Format: 1}})
 		}},
-		"back since": {node: "c", prepare: func(d *desk) {
+		"rejoined after removal": {node: "c", prepare: func(d *fakeCluster) {
 			d.put(map[string]any{d.keys.Removed("c"): record.Removal{Format: 1}})
-		}, refused: "c is alive"},
-		"alive":             {node: "b", prepare: gone, refused: "b is alive, and a node that is alive joins by itself: stop pghad on it first"},
-		"server alive":      {node: "c", prepare: func(d *desk) { gone(d); d.put(map[string]any{d.keys.Alive("c"): "c"}) }, refused: "c is alive"},
-		"recorded primary":  {node: "a", prepare: func(d *desk) { d.put(map[string]any{d.keys.Member("a"): nil, d.keys.Alive("a"): nil}) }, refused: "a is the recorded primary: let another node take over first"},
-		"no leader":         {node: "c", prepare: func(d *desk) { gone(d); d.put(map[string]any{d.keys.Leader(): nil}) }, refused: "the cluster has no leader"},
-		"not a node's name": {node: "C!", prepare: gone, refused: "node name"},
+		}, refused: "c is running"},
+		"alive":            {node: "b", prepare: gone, refused: "b is running"},
+		"server alive":     {node: "c", prepare: func(d *fakeCluster) { gone(d); d.put(map[string]any{d.keys.Alive("c"): "c"}) }, refused: "c is running"},
+		"recorded primary": {node: "a", prepare: func(d *fakeCluster) { d.put(map[string]any{d.keys.Member("a"): nil, d.keys.Alive("a"): nil}) }, refused: "a is the recorded primary"},
+		"no leader":        {node: "c", prepare: func(d *fakeCluster) { gone(d); d.put(map[string]any{d.keys.Leader(): nil}) }, refused: "the cluster has no leader"},
+		"invalid name":     {node: "C!", prepare: gone, refused: "node name"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			d := newDesk(t)
+			d := newFakeCluster(t)
 			c.prepare(d)
 			o, _ := d.operator("operator")
 			err := o.RemoveNode(t.Context(), c.node, "test")
@@ -57,26 +57,26 @@ func TestRemoveNode(t *testing.T) {
 	}
 }
 
-// The wait ends when the quorum no longer names the node, or when the node is back.
+// TestAwaitRemoval verifies that the wait ends when the node has left the quorum or has rejoined.
 func TestAwaitRemoval(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFakeCluster(t)
 		d.put(map[string]any{d.keys.Member("c"): nil})
 		o, _ := d.operator("operator")
 		ended := make(chan error, 1)
-		var said []string
+		var info []string
 		go func() {
-			ended <- o.AwaitRemoval(t.Context(), "c", func(tracker string) { said = append(said, tracker) })
+			ended <- o.AwaitRemoval(t.Context(), "c", func(tracker string) { info = append(info, tracker) })
 		}()
 		synctest.Wait()
-		d.put(map[string]any{d.keys.Status(): record.Status{Format: 1, Term: 8, Leader: "a", Tracker: "c.1 is gone and is removed"}})
+		d.put(map[string]any{d.keys.Status(): record.Status{Format: 1, Term: 8, Leader: "a", Tracker: "removing c.1"}})
 		time.Sleep(2 * time.Second)
 		d.put(map[string]any{d.keys.Quorum(): record.Quorum{
-			Format: 1, Version: 13, Nonce: "r", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: lives[0], Members: lives[1:2], K: 1},
+			Format: 1, Version: 13, Nonce: "r", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:2], K: 1},
 		}})
 		require.NoError(t, <-ended)
-		require.Equal(t, []string{"c.1 is gone and is removed"}, said)
+		require.Equal(t, []string{"removing c.1"}, info)
 
 		d.put(map[string]any{d.keys.Member("b"): nil})
 		go func() { ended <- o.AwaitRemoval(t.Context(), "b", nil) }()

@@ -11,8 +11,8 @@ import (
 	"github.com/pghad/pghad/internal/injected"
 )
 
-// unrecorded finds the data of the node that an operator has named, if that is not recorded. Without a name
-// it is the best, where no recorded data is left.
+// unrecorded returns the candidate's position if its data is not in the quorum record. Without a
+// candidate, it returns the best such node, but only if no recorded data is left.
 func unrecorded(now record.Cluster, candidate string) (clusterstate.Holding, bool) {
 	if candidate == "" && !clusterstate.NoneLeft(now) {
 		return clusterstate.Holding{}, false
@@ -25,8 +25,9 @@ func unrecorded(now record.Cluster, candidate string) (clusterstate.Holding, boo
 	return clusterstate.Holding{}, false
 }
 
-// replace records the winner that was shown as the primary, and no other copy: its vote alone decides the
-// next election, and the other nodes join it anew. The term says what was lost; no node leads in it.
+// replace records the previewed winner as the primary and only copy. Its vote alone decides the
+// next election, and the other nodes rejoin it. The history entry records the data loss; no node is
+// the leader in that term.
 func (o *Operator) replace(ctx context.Context, shown FailoverPreview, by string) error {
 	nonce, err := injected.Nonce(o.cfg.Rand)
 	if err != nil {
@@ -38,7 +39,7 @@ func (o *Operator) replace(ctx context.Context, shown FailoverPreview, by string
 	state := record.FailoverState{
 		Format: record.Format, ID: max(now.Failover.Value.ID, now.HighestPledge()) + 1, Nonce: nonce, Phase: record.PhaseTaken,
 		Manager: by, Electorate: next.D(), Winner: winner, Opened: o.now(), Loss: shown.Loss(),
-		Reason: fmt.Sprintf("%s has recorded the data of %s in place of all other copies", by, winner.Node),
+		Reason: fmt.Sprintf("%s chose the data of %s to replace all other copies", by, winner.Node),
 	}
 	term := record.Term{
 		ID: state.ID, Primary: winner.Node, Timeline: shown.Override.Position.Timeline, At: state.Opened, Loss: state.Loss, Cause: record.CauseOperator,
@@ -52,16 +53,16 @@ func (o *Operator) replace(ctx context.Context, shown FailoverPreview, by string
 		},
 	}
 	err = o.commit(ctx, write{
-		what: "record other data", shown: true,
+		what: "record the replacement data", previewed: true,
 		plan: func(record.Cluster) (dcs.Txn, error) { return txn, nil },
-		landed: func(now record.Cluster) bool {
+		applied: func(now record.Cluster) bool {
 			_, ok := now.History.Value.Find(state.ID)
 			return ok
 		},
 		lost: func(before, now record.Cluster) bool { return now.History.Revision == before.History.Revision },
 	})
 	if err == nil {
-		o.cfg.Logger.WarnContext(ctx, "data recorded by an operator in place of all other copies", "primary", winner.String(), "by", by)
+		o.cfg.Logger.WarnContext(ctx, "operator chose one node's data to replace all other copies", "primary", winner.String(), "by", by)
 	}
 	return err
 }

@@ -13,51 +13,50 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// timelineLeap is how many numbers of timelines a standby cluster leaves out when it is promoted. The
-// cluster that it followed may go on, and uses the next ones for promotions of its own.
-const timelineLeap = 16
+// timelineGap is the number of timelines that a standby cluster skips when it is promoted. The
+// source cluster may keep running and use the next numbers for its own promotions.
+const timelineGap = 16
 
-// PromoteCluster makes a standby cluster a cluster of its own: from then on it follows no other one. Its
-// nodes elect a primary, which is the one that holds the most of those that run, and commits wait for
-// others from the first one on. It is nothing where the cluster follows no other one: see AwaitFailover
-// for the primary.
+// PromoteCluster turns a standby cluster into an independent cluster. Its nodes elect the running
+// node with the most WAL as the primary, and commits wait for standbys from the start. The call has
+// no effect if the cluster is not a standby cluster. Use AwaitFailover to wait for the primary.
 //
-// ErrRefused: no node has data that could be promoted.
+// It returns ErrRefused if no node has data that can be promoted.
 func (o *Operator) PromoteCluster(ctx context.Context, by string) error {
 	nonce, err := injected.Nonce(o.cfg.Rand)
 	if err != nil {
 		return fmt.Errorf("promote the cluster: %w", err)
 	}
 	err = o.commit(ctx, write{what: "promote the cluster", plan: func(now record.Cluster) (dcs.Txn, error) {
-		return o.founding(now, nonce, by)
+		return o.promotionTxn(now, nonce, by)
 	}})
 	if err == nil {
-		o.cfg.Logger.InfoContext(ctx, "cluster follows no other one any more", "by", by)
+		o.cfg.Logger.InfoContext(ctx, "promoted the standby cluster", "by", by)
 	}
 	return err
 }
 
-// founding makes the records of an ordinary cluster, as if the node that streamed from the other cluster
-// had led it and were gone: then an election begins, with the votes of all.
-func (o *Operator) founding(now record.Cluster, nonce, by string) (dcs.Txn, error) {
+// promotionTxn creates the records of an ordinary cluster as if the standby leader had been its
+// primary and had failed. That triggers an election in which all nodes vote.
+func (o *Operator) promotionTxn(now record.Cluster, nonce, by string) (dcs.Txn, error) {
 	switch {
 	case len(now.Errs) > 0:
-		return dcs.Txn{}, fmt.Errorf("promotion %w: records cannot be read: %w", ErrRefused, now.Errs[0])
+		return dcs.Txn{}, fmt.Errorf("promotion %w: some records are unreadable: %w", ErrRefused, now.Errs[0])
 	case now.Quorum.Value.Version == 0:
-		return dcs.Txn{}, fmt.Errorf("promotion %w: there is no such cluster yet", ErrRefused)
+		return dcs.Txn{}, fmt.Errorf("promotion %w: the cluster does not exist", ErrRefused)
 	case !now.Follows():
 		return dcs.Txn{}, nil
 	}
-	first, newest, err := founders(now)
+	first, newest, err := initialQuorum(now)
 	if err != nil {
 		return dcs.Txn{}, err
 	}
 	keys, id := o.cfg.Keys, max(now.Failover.Value.ID, now.HighestPledge())+1
 	state := record.FailoverState{
 		Format: record.Format, ID: id, Nonce: nonce, Phase: record.PhaseTaken, Electorate: first.D(), Winner: first.Primary,
-		Reason: "the standby cluster was promoted by " + by,
+		Reason: "standby cluster promoted by " + by,
 	}
-	term := record.Term{ID: id, Primary: first.Primary.Node, Timeline: newest + timelineLeap, At: o.now(), Cause: record.CausePromoted}
+	term := record.Term{ID: id, Primary: first.Primary.Node, Timeline: newest + timelineGap, At: o.now(), Cause: record.CausePromoted}
 	term.Origin = record.Origin(now.History.Value, now.Quorum.Value)
 	txn := dcs.Txn{
 		If: []dcs.Guard{
@@ -77,17 +76,17 @@ func (o *Operator) founding(now record.Cluster, nonce, by string) (dcs.Txn, erro
 	return txn, nil
 }
 
-// founders are the nodes that elect the first primary, and the newest timeline among them: all that run
-// with complete data, and may be waited for by commits.
-func founders(now record.Cluster) (quorum.Config, pg.Timeline, error) {
+// initialQuorum returns the nodes that elect the first primary, and their newest timeline. These
+// are all running nodes that have complete data and can be synchronous standbys.
+func initialQuorum(now record.Cluster) (quorum.Config, pg.Timeline, error) {
 	able := slices.DeleteFunc(slices.Clone(now.Members), func(h record.Host) bool {
-		said := h.Value
-		return said.Incarnation == "" || said.Role != "replica" || said.Timeline == 0 || !slices.Contains(now.Alive, h.Name) ||
-			said.NoSync || said.Tags.ReplicateFrom != ""
+		info := h.Value
+		return info.Incarnation == "" || info.Role != "replica" || info.Timeline == 0 || !slices.Contains(now.Alive, h.Name) ||
+			info.NoSync || info.Tags.ReplicateFrom != ""
 	})
 	first := quorum.Config{Mode: now.Quorum.Value.Mode}
 	if len(able) == 0 {
-		return first, 0, fmt.Errorf("promotion %w: no node of the cluster runs with complete data", ErrRefused)
+		return first, 0, fmt.Errorf("promotion %w: no running node has complete data", ErrRefused)
 	}
 	newest := slices.MaxFunc(able, func(a, b record.Host) int { return cmp.Compare(a.Value.Timeline, b.Value.Timeline) }).Value.Timeline
 	at := slices.IndexFunc(able, func(h record.Host) bool { return h.Name == now.StandbyLeader.Holder })
@@ -106,38 +105,39 @@ func founders(now record.Cluster) (quorum.Config, pg.Timeline, error) {
 	return first, newest, nil
 }
 
-// DemoteCluster is DemoteClusterWith without a permission to lose commits.
+// DemoteCluster is like DemoteClusterWith, but never allows data loss.
 func (o *Operator) DemoteCluster(ctx context.Context, by string) error {
 	return o.DemoteClusterWith(ctx, DemotionRequest{By: by})
 }
 
-// DemotionRequest asks that a cluster become a standby cluster.
+// DemotionRequest requests that a cluster become a standby cluster.
 type DemotionRequest struct {
-	By string // the person or program that asks
-	// AllowDataLoss permits that commits are lost which the other cluster does not hold.
+	By string // the requesting user or program
+	// AllowDataLoss permits the loss of commits that the other cluster does not have.
 	AllowDataLoss bool
 }
 
-// DemoteClusterWith asks the leader to make its cluster a standby cluster, of the one that the configuration of
-// its nodes names (ha.Settings.Source). Where that one is a standby cluster of this one, the leader first sends it
-// everything, and refuses if it cannot. Where that one has a primary of its own, what only this cluster holds is
-// discarded. It is nothing where the cluster follows another one already: see AwaitDemotion for the outcome.
+// DemoteClusterWith asks the leader to turn the cluster into a standby cluster of the source in the
+// nodes' configuration (ha.Settings.Source). If that source is currently a standby cluster of this
+// one, the leader first sends it all WAL, and refuses if it cannot. If the source has its own
+// primary, data that only this cluster has is discarded. The call has no effect if the cluster is
+// already a standby cluster. Use AwaitDemotion to wait for the result.
 //
-// ErrRefused: there is no leader, maintenance is on, or a node runs a version that knows no standby clusters,
-// or is away and may.
+// It returns ErrRefused if there is no leader, if maintenance mode is on, or if a node is offline
+// or runs a version without support for standby clusters.
 func (o *Operator) DemoteClusterWith(ctx context.Context, req DemotionRequest) error {
 	nonce, err := injected.Nonce(o.cfg.Rand)
 	if err != nil {
 		return fmt.Errorf("demote the cluster: %w", err)
 	}
-	asked := record.Demotion{Format: record.Format, ID: nonce, By: req.By, At: o.cfg.Wall().UTC(), AllowDataLoss: req.AllowDataLoss}
+	request := record.Demotion{Format: record.Format, ID: nonce, By: req.By, At: o.cfg.Wall().UTC(), AllowDataLoss: req.AllowDataLoss}
 	return o.commit(ctx, write{what: "demote the cluster", plan: func(now record.Cluster) (dcs.Txn, error) {
-		return o.demoting(now, asked)
+		return o.demoting(now, request)
 	}})
 }
 
-func (o *Operator) demoting(now record.Cluster, asked record.Demotion) (dcs.Txn, error) {
-	if now.Follows() || now.Demotion.Value.ID == asked.ID {
+func (o *Operator) demoting(now record.Cluster, request record.Demotion) (dcs.Txn, error) {
+	if now.Follows() || now.Demotion.Value.ID == request.ID {
 		return dcs.Txn{}, nil
 	}
 	if why := notDemotable(now); why != "" {
@@ -149,34 +149,34 @@ func (o *Operator) demoting(now record.Cluster, asked record.Demotion) (dcs.Txn,
 			dcs.Held(keys.Leader(), now.Leader.Created), now.Quorum.Guard(keys.Quorum()), now.Demotion.Guard(keys.Demotion()),
 			now.Maintenance.Mode.Guard(keys.Maintenance()),
 		},
-		Then: []dcs.Op{{Key: keys.Demotion(), Value: record.Encode(asked)}},
+		Then: []dcs.Op{{Key: keys.Demotion(), Value: record.Encode(request)}},
 	}, nil
 }
 
-// notDemotable says why the cluster cannot become a standby cluster now, "" if it can. An older version would
-// take the records of one for lost, and could write them anew.
+// notDemotable explains why the cluster cannot become a standby cluster now, or returns "". An
+// older version would mistake a standby cluster's records for lost ones and might rebuild them.
 func notDemotable(now record.Cluster) string {
 	if _, err := now.InOffice(); err != nil {
 		return "there is no leader: " + err.Error()
 	}
 	if now.Maintenance.On() {
-		return "maintenance is on"
+		return "maintenance mode is on"
 	}
 	for _, h := range now.Members {
 		if !h.Value.StandbyClusters {
-			return h.Name + " runs a version of pghad that knows no standby clusters: upgrade it first"
+			return h.Name + " runs a pghad version that does not support standby clusters; upgrade it first"
 		}
 	}
 	for _, m := range now.Quorum.Value.D() {
-		if _, there := now.Member(m.Node); !there {
-			return m.Node + " is away, and may run a version that knows no standby clusters: start it, or remove it (pghad remove)"
+		if _, present := now.Member(m.Node); !present {
+			return m.Node + " is offline and may run a version that does not support standby clusters; start it, or remove it with pghad remove"
 		}
 	}
 	return ""
 }
 
-// AwaitDemotion waits until the cluster is a standby cluster. ErrRefused: the leader says why it is not to be
-// one. Other errors are the cause of ctx.
+// AwaitDemotion waits until the cluster is a standby cluster. It returns ErrRefused with the
+// leader's reason if the leader refuses, or the cause of ctx if ctx is done.
 func (o *Operator) AwaitDemotion(ctx context.Context) error {
 	refused := ""
 	err := o.watch(ctx, func(now record.Cluster, err error) bool {
@@ -191,7 +191,7 @@ func (o *Operator) AwaitDemotion(ctx context.Context) error {
 	})
 	switch {
 	case err != nil:
-		return fmt.Errorf("wait for the standby cluster: %w", err)
+		return fmt.Errorf("wait for the demotion: %w", err)
 	case refused != "":
 		return fmt.Errorf("demotion %w: %s", ErrRefused, refused)
 	}

@@ -10,79 +10,81 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// previewStandby is what a switchover in a standby cluster would come to: another node streams from the other
-// cluster, and the rest from that node.
+// previewStandby previews a switchover in a standby cluster. The target starts streaming from the
+// source cluster, and the other nodes stream from the target.
 func previewStandby(c record.Cluster, req SwitchoverRequest) (SwitchoverPreview, error) {
 	leader := c.StandbyLeader.Holder
-	said, _ := c.Member(leader)
-	p := SwitchoverPreview{Standby: true, From: leader, Timeline: said.Timeline}
+	info, _ := c.Member(leader)
+	p := SwitchoverPreview{Standby: true, From: leader, Timeline: info.Timeline}
 	refuse := func(format string, args ...any) (SwitchoverPreview, error) {
 		return p, fmt.Errorf("switchover %w: %s", ErrRefused, fmt.Sprintf(format, args...))
 	}
 	switch state := c.SwitchoverState.Value; {
 	case leader == "":
-		return refuse("no node of this standby cluster streams from the other cluster")
+		return refuse("this standby cluster has no standby leader")
 	case !req.At.IsZero():
-		return refuse("this is a standby cluster, where one begins at once: ask for it without a time")
+		return refuse("a switchover in a standby cluster cannot be scheduled; omit the time")
 	case req.From != "" && req.From != leader:
 		return refuse("the standby leader is %s, not %s", leader, req.From)
 	case req.To == leader:
-		return refuse("%s is the standby leader already", leader)
+		return refuse("%s is already the standby leader", leader)
 	case c.SwitchoverErr != nil:
-		return refuse("the records of the last one cannot be read: %v", c.SwitchoverErr)
+		return refuse("the records of the previous switchover are unreadable: %v", c.SwitchoverErr)
 	case state.Open():
-		return refuse("there is one already, %s, and it is %s", fromTo(c.Switchover.Value), state)
+		return refuse("another switchover %s is in phase %s", fromTo(c.Switchover.Value), state)
 	}
 	p.Candidates = standbyCandidates(c)
 	target, ok := switchover.Choose(p.Candidates, req.To)
-	if named, there := p.Candidate(req.To); there && named.NoFailover {
-		return refuse("%s may not lead (nofailover)", req.To)
+	if named, present := p.Candidate(req.To); present && named.NoFailover {
+		return refuse("%s has the nofailover tag", req.To)
 	}
 	switch {
 	case !ok && req.To != "":
-		return refuse("%s does not stream from %s", req.To, leader)
+		return refuse("%s is not streaming from %s", req.To, leader)
 	case !ok:
-		return refuse("no node that may lead streams from %s", leader)
+		return refuse("no eligible node is streaming from %s", leader)
 	}
 	p.Target = target.Node
 	return p, nil
 }
 
-// standbyCandidates are the other nodes of a standby cluster, as they say themselves.
+// standbyCandidates returns the other nodes of a standby cluster as candidates, based on their own
+// records.
 func standbyCandidates(c record.Cluster) []switchover.Candidate {
 	report, _ := clusterstate.LeaderReport(c)
 	var candidates []switchover.Candidate
 	for _, h := range c.Members {
-		said := h.Value
+		info := h.Value
 		if h.Name == c.StandbyLeader.Holder {
 			continue
 		}
 		at := report.Flushed
 		candidates = append(candidates, switchover.Candidate{
-			Member:  quorum.Member{Node: h.Name, Incarnation: said.Incarnation},
-			Streams: said.State == "streaming" && said.Follows == c.StandbyLeader.Holder, NoFailover: said.NoFailover, Priority: said.Priority,
-			Lag: uint64(at) - min(uint64(at), said.XlogLSN), ReplayLag: said.XlogLSN - min(said.XlogLSN, uint64(said.Replayed)),
+			Member:  quorum.Member{Node: h.Name, Incarnation: info.Incarnation},
+			Streams: info.State == "streaming" && info.Follows == c.StandbyLeader.Holder, NoFailover: info.NoFailover, Priority: info.Priority,
+			Lag: uint64(at) - min(uint64(at), info.XlogLSN), ReplayLag: info.XlogLSN - min(info.XlogLSN, uint64(info.Replayed)),
 		})
 	}
 	return candidates
 }
 
-// leads is the lock of the node that hands over: the leader, or the standby leader.
-func leads(c record.Cluster) (key string, lock record.Lock) {
+// leaderLock returns the leader lock, or the standby leader lock in a standby cluster.
+func leaderLock(c record.Cluster) (key string, lock record.Lock) {
 	if c.Follows() {
 		return c.Keys.StandbyLeader(), c.StandbyLeader
 	}
 	return c.Keys.Leader(), c.Leader
 }
 
-// endOpenSwitchover ends a switchover that was asked of the standby leader: there will be none any more.
+// endOpenSwitchover marks a pending switchover of the standby leader as failed, because a promoted
+// cluster has no standby leader.
 func endOpenSwitchover(c record.Cluster, txn *dcs.Txn) {
-	keys, asked := c.Keys, c.Switchover.Value
+	keys, request := c.Keys, c.Switchover.Value
 	if !c.SwitchoverState.Value.Open() {
 		return
 	}
-	asked.Reason = "the standby cluster was promoted"
+	request.Reason = "the standby cluster was promoted"
 	txn.If = append(txn.If, c.SwitchoverState.Guard(keys.SwitchoverState()), c.Switchover.Guard(keys.SwitchoverMaster()))
 	txn.Then = append(txn.Then, dcs.Op{Key: keys.SwitchoverState(), Value: []byte(record.SwitchoverFailed)},
-		dcs.Op{Key: keys.SwitchoverMaster(), Value: record.Encode(asked)})
+		dcs.Op{Key: keys.SwitchoverMaster(), Value: record.Encode(request)})
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// followAnother makes the cluster of the desk a standby cluster, of which b streams from the other one.
-func (d *desk) followAnother() {
+// makeStandby turns the cluster into a standby cluster with b as the standby leader.
+func (d *fakeCluster) makeStandby() {
 	d.t.Helper()
 	member := func(at uint64) record.Member {
 		return record.Member{Format: 1, Role: "replica", State: "streaming", Incarnation: "1", Timeline: 5, XlogLSN: at}
@@ -27,63 +27,64 @@ func (d *desk) followAnother() {
 
 func TestPromoteCluster(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
-	d.followAnother()
+	d := newFakeCluster(t)
+	d.makeStandby()
 	o, _ := d.operator("operator")
 	require.NoError(t, o.PromoteCluster(t.Context(), "me"))
 	now := d.records()
 	require.Empty(t, now.Errs)
 	require.False(t, now.Follows())
-	require.Equal(t, quorum.Config{Mode: quorum.ModeQuorum, Primary: lives[1], Members: []quorum.Member{lives[0], lives[2]}, K: 1}, now.Quorum.Value.Config)
-	require.EqualValues(t, 14, now.Quorum.Value.Version, "versions go on")
+	require.Equal(t, quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: []quorum.Member{members[0], members[2]}, K: 1}, now.Quorum.Value.Config)
+	require.EqualValues(t, 14, now.Quorum.Value.Version, "the version must keep increasing")
 	term := now.History.Value[0]
 	require.Equal(t, record.CausePromoted, term.Cause)
 	require.Equal(t, term.ID, now.Failover.Value.ID)
-	require.Greater(t, term.Timeline, now.Timeline.Value+1, "the other cluster may use the next numbers")
-	require.False(t, now.Leader.Held(), "an election decides")
-	require.True(t, clusterstate.Election(now).Founding, "all that are present have to vote")
+	require.Greater(t, term.Timeline, now.Timeline.Value+1, "the source cluster may use the next timelines")
+	require.False(t, now.Leader.Held(), "the primary must be elected")
+	require.True(t, clusterstate.Election(now).Founding, "all running nodes must vote")
 
-	require.NoError(t, o.PromoteCluster(t.Context(), "me"), "it is nothing the second time")
+	require.NoError(t, o.PromoteCluster(t.Context(), "me"), "a second call must have no effect")
 	require.Equal(t, now.Quorum.Value, d.records().Quorum.Value)
 }
 
-// TestPromoteClusterOfFew: a node that is off, or of no use for commits, is no part of the first quorum.
-func TestPromoteClusterOfFew(t *testing.T) {
+// TestPromoteClusterWithMissingNodes verifies that nodes that are down or cannot be synchronous
+// standbys are left out of the first quorum.
+func TestPromoteClusterWithMissingNodes(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		change  func(d *desk)
+		change  func(d *fakeCluster)
 		want    quorum.Config
 		refused string
 	}{
-		"the leader is off": {
-			change: func(d *desk) { d.put(map[string]any{d.keys.StandbyLeader(): nil, d.keys.Alive("b"): nil}) },
-			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: lives[0], Members: lives[2:], K: 1},
+		"the standby leader is down": {
+			change: func(d *fakeCluster) { d.put(map[string]any{d.keys.StandbyLeader(): nil, d.keys.Alive("b"): nil}) },
+			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[2:], K: 1},
 		},
 		"one is left": {
-			change: func(d *desk) { d.put(map[string]any{d.keys.Alive("a"): nil, d.keys.Alive("c"): nil}) },
-			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: lives[1]},
+			change: func(d *fakeCluster) { d.put(map[string]any{d.keys.Alive("a"): nil, d.keys.Alive("c"): nil}) },
+			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1]},
 		},
 		"one has no data": {
-			change: func(d *desk) {
+			change: func(d *fakeCluster) {
 				d.put(map[string]any{d.keys.Member("a"): record.Member{Format: 1, Role: "uninitialized", Incarnation: "1"}})
 			},
-			want: quorum.Config{Mode: quorum.ModeQuorum, Primary: lives[1], Members: lives[2:], K: 1},
+			want: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: members[2:], K: 1},
 		},
 		"none is left": {
-			change: func(d *desk) {
+			change: func(d *fakeCluster) {
 				d.put(map[string]any{d.keys.Alive("a"): nil, d.keys.Alive("b"): nil, d.keys.Alive("c"): nil})
 			},
-			refused: "no node of the cluster runs with complete data",
+			refused: "no running node has complete data",
 		},
 		"records cannot be read": {
-			change:  func(d *desk) { d.put(map[string]any{d.keys.History(): "rubbish"}) },
-			refused: "records cannot be read",
+			change:  func(d *fakeCluster) { d.put(map[string]any{d.keys.History(): "rubbish"}) },
+			refused: "unreadable",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			d := newDesk(t)
-			d.followAnother()
+			d := newFakeCluster(t)
+			d.makeStandby()
 			c.change(d)
 			o, _ := d.operator("operator")
 			err := o.PromoteCluster(t.Context(), "me")
@@ -99,12 +100,12 @@ func TestPromoteClusterOfFew(t *testing.T) {
 	}
 }
 
-// TestSwitchoverOfStandbyLeader: it is asked of the node that streams from the other cluster, for one that
-// streams from that.
+// TestSwitchoverOfStandbyLeader verifies that the request is addressed to the standby leader, and
+// that the target must stream from it.
 func TestSwitchoverOfStandbyLeader(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
-	d.followAnother()
+	d := newFakeCluster(t)
+	d.makeStandby()
 	follower := record.Member{Format: 1, Role: "replica", State: "streaming", Incarnation: "1", Timeline: 5, XlogLSN: 90, Follows: "b"}
 	barred := follower
 	barred.NoFailover = true
@@ -114,10 +115,10 @@ func TestSwitchoverOfStandbyLeader(t *testing.T) {
 		ask  admin.SwitchoverRequest
 		want string
 	}{
-		{admin.SwitchoverRequest{To: "b"}, "b is the standby leader already"},
+		{admin.SwitchoverRequest{To: "b"}, "b is already the standby leader"},
 		{admin.SwitchoverRequest{From: "c", To: "a"}, "the standby leader is b, not c"},
-		{admin.SwitchoverRequest{To: "a"}, "a may not lead (nofailover)"},
-		{admin.SwitchoverRequest{To: "x"}, "x does not stream from b"},
+		{admin.SwitchoverRequest{To: "a"}, "a has the nofailover tag"},
+		{admin.SwitchoverRequest{To: "x"}, "x is not streaming from b"},
 	} {
 		_, err := o.ScheduleSwitchover(t.Context(), c.ask)
 		require.ErrorIs(t, err, admin.ErrRefused)
@@ -126,28 +127,28 @@ func TestSwitchoverOfStandbyLeader(t *testing.T) {
 
 	id, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{By: "me"})
 	require.NoError(t, err)
-	asked := d.records()
-	require.Equal(t, record.SwitchoverScheduled, asked.SwitchoverState.Value)
-	require.Equal(t, "b", asked.Switchover.Value.Hostname)
-	require.Equal(t, lives[2], asked.Switchover.Value.Target)
+	request := d.records()
+	require.Equal(t, record.SwitchoverScheduled, request.SwitchoverState.Value)
+	require.Equal(t, "b", request.Switchover.Value.Hostname)
+	require.Equal(t, members[2], request.Switchover.Value.Target)
 	_, err = o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
-	require.ErrorContains(t, err, "there is one already")
+	require.ErrorContains(t, err, "another switchover")
 
 	require.NoError(t, o.PromoteCluster(t.Context(), "me"))
 	now := d.records()
-	require.Equal(t, record.SwitchoverFailed, now.SwitchoverState.Value, "the first primary is not to carry it out")
+	require.Equal(t, record.SwitchoverFailed, now.SwitchoverState.Value, "the first primary must not run the old switchover")
 	require.Equal(t, id, now.Switchover.Value.ID)
 }
 
-// TestAwaitSwitchoverOfStandbyLeader: its leader has no term.
+// TestAwaitSwitchoverOfStandbyLeader verifies the result for a standby leader, which has no term.
 func TestAwaitSwitchoverOfStandbyLeader(t *testing.T) {
 	t.Parallel()
 	for phase, leader := range map[record.SwitchoverPhase]string{record.SwitchoverDone: "c", record.SwitchoverFailed: "b"} {
-		d := newDesk(t)
-		d.followAnother()
+		d := newFakeCluster(t)
+		d.makeStandby()
 		d.put(map[string]any{
 			d.keys.StandbyLeader(): leader, d.keys.SwitchoverState(): string(phase),
-			d.keys.SwitchoverMaster(): record.Switchover{Format: 1, ID: "1", Hostname: "b", Target: lives[2]},
+			d.keys.SwitchoverMaster(): record.Switchover{Format: 1, ID: "1", Hostname: "b", Target: members[2]},
 		})
 		o, _ := d.operator("operator")
 		result, err := o.AwaitSwitchover(t.Context(), "1", nil)
@@ -160,27 +161,27 @@ func TestAwaitSwitchoverOfStandbyLeader(t *testing.T) {
 
 func TestDemoteCluster(t *testing.T) {
 	t.Parallel()
-	upgrade := func(d *desk, nodes ...string) {
+	upgrade := func(d *fakeCluster, nodes ...string) {
 		for _, name := range nodes {
 			d.put(map[string]any{d.keys.Member(name): record.Member{Format: 1, Role: "replica", Incarnation: "1", StandbyClusters: true}})
 		}
 	}
 	for name, c := range map[string]struct {
-		prepare func(d *desk)
-		refused string // "" if the leader is asked
+		prepare func(d *fakeCluster)
+		refused string // "" if the request must be stored
 	}{
-		"healthy":            {prepare: func(d *desk) { upgrade(d, "a", "b", "c") }},
-		"an older version":   {prepare: func(d *desk) { upgrade(d, "a", "b") }, refused: "c runs a version of pghad that knows no standby clusters: upgrade it first"},
-		"a member is away":   {prepare: func(d *desk) { upgrade(d, "a", "b"); d.put(map[string]any{d.keys.Member("c"): nil}) }, refused: "c is away"},
-		"there is no leader": {prepare: func(d *desk) { upgrade(d, "a", "b", "c"); d.put(map[string]any{d.keys.Leader(): nil}) }, refused: "there is no leader"},
-		"maintenance": {prepare: func(d *desk) {
+		"healthy":             {prepare: func(d *fakeCluster) { upgrade(d, "a", "b", "c") }},
+		"an older version":    {prepare: func(d *fakeCluster) { upgrade(d, "a", "b") }, refused: "c runs a pghad version that does not support standby clusters; upgrade it first"},
+		"a member is offline": {prepare: func(d *fakeCluster) { upgrade(d, "a", "b"); d.put(map[string]any{d.keys.Member("c"): nil}) }, refused: "c is offline"},
+		"there is no leader":  {prepare: func(d *fakeCluster) { upgrade(d, "a", "b", "c"); d.put(map[string]any{d.keys.Leader(): nil}) }, refused: "there is no leader"},
+		"maintenance": {prepare: func(d *fakeCluster) {
 			upgrade(d, "a", "b", "c")
 			d.put(map[string]any{d.keys.Maintenance(): "enable"})
-		}, refused: "maintenance is on"},
+		}, refused: "maintenance mode is on"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			d := newDesk(t)
+			d := newFakeCluster(t)
 			c.prepare(d)
 			o, _ := d.operator("operator")
 			err := o.DemoteCluster(t.Context(), "me")
@@ -191,16 +192,16 @@ func TestDemoteCluster(t *testing.T) {
 				return
 			}
 			require.NoError(t, err)
-			asked := d.records().Demotion.Value
-			require.True(t, asked.Asked())
-			asked.Refused = "no server of the other cluster answers" // as the leader writes it
-			d.put(map[string]any{d.keys.Demotion(): asked})
+			request := d.records().Demotion.Value
+			require.True(t, request.Asked())
+			request.Refused = "no server of the other cluster answers" // as written by the leader
+			d.put(map[string]any{d.keys.Demotion(): request})
 			err = o.AwaitDemotion(t.Context())
 			require.ErrorIs(t, err, admin.ErrRefused)
-			require.ErrorContains(t, err, asked.Refused)
-			d.followAnother()
+			require.ErrorContains(t, err, request.Refused)
+			d.makeStandby()
 			require.NoError(t, o.AwaitDemotion(t.Context()))
-			require.NoError(t, o.DemoteCluster(t.Context(), "me"), "it is nothing the second time")
+			require.NoError(t, o.DemoteCluster(t.Context(), "me"), "a second call must have no effect")
 		})
 	}
 }

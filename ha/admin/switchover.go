@@ -20,50 +20,52 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// SwitchoverRequest asks for a switchover.
+// SwitchoverRequest describes a switchover.
 type SwitchoverRequest struct {
-	From string // the primary that is meant; "": the present one
-	To   string // the node that is to take over; "": the primary chooses the best
-	By   string // the person or program that asks
+	From string // the expected primary; "" means the current one
+	To   string // the target; "" lets the primary choose the best candidate
+	By   string // the requesting user or program
 
-	// At is when it is to begin; zero: at once. Then From only guards the request:
-	// the primary of that time hands over, if To still fits, when its wall clock says
-	// that the time has come. A clock that is wrong begins it too early or too late.
+	// At is the scheduled start time; zero means immediately. For a scheduled switchover, From is
+	// checked only when the request is made. Whichever node is the primary at that time hands over,
+	// if To is still eligible. That node's wall clock determines the start, so a wrong clock makes
+	// it start early or late.
 	At time.Time
-	// Tolerance is for how long after At it may still begin, where there was no leader at that
-	// time; then it fails. 0: switchover.DefaultTolerance.
+	// Tolerance is how long after At the switchover may still start, for example if there was no
+	// leader at that time. After that it fails. Zero means switchover.DefaultTolerance.
 	Tolerance time.Duration
 
-	// Prepare is how long the primary may wait until the target is close, while writes go on. 0: the
-	// election timeout. A large checkpoint, or a replica that is far behind, takes longer.
+	// Prepare is how long the primary may wait for the target to catch up while writes continue.
+	// Zero means the election timeout. A large checkpoint or a lagging replica needs more time.
 	Prepare time.Duration
 }
 
-// ErrNoStream is why a switchover is refused that may be possible a moment later: the node that is to take over does not
-// stream from the primary. It comes with ErrRefused.
-var ErrNoStream = errors.New("no replica that could take over streams from the primary")
+// ErrNoStream means that a switchover was refused because the target is not streaming from the
+// primary, so a retry may succeed shortly. It is returned together with ErrRefused.
+var ErrNoStream = errors.New("no eligible replica is streaming from the primary")
 
-// CutCopy is a copy of the data that a node makes from the primary. It ends with the primary's server, and begins anew.
+// CutCopy is a clone or rewind from the primary that a switchover would interrupt. It must then
+// start over.
 type CutCopy struct {
 	Node     string
 	Progress record.Progress
 }
 
-// SwitchoverPreview is what a switchover would come to if it began now. The
-// positions are those that the primary has published last.
+// SwitchoverPreview describes a switchover as it would happen now. The positions are the ones that
+// the primary last published.
 type SwitchoverPreview struct {
 	From       string
 	Term       uint64
 	Timeline   pg.Timeline
 	Target     string                 // the node that would take over
-	Candidates []switchover.Candidate // all recorded members but the primary, sorted by name
-	Copies     []CutCopy              // that the switchover cuts off, sorted by name of their nodes
-	// Standby says that this is a standby cluster: From is the standby leader, there is no term, and no
-	// server is promoted.
+	Candidates []switchover.Candidate // all quorum members except the primary, sorted by name
+	Copies     []CutCopy              // the copies that would be interrupted, sorted by node
+	// Standby is true in a standby cluster. From is then the standby leader, there is no term, and
+	// no server is promoted.
 	Standby bool
 }
 
-// Candidate is the one of that name.
+// Candidate returns the candidate with the given node name.
 func (p SwitchoverPreview) Candidate(node string) (switchover.Candidate, bool) {
 	i := slices.IndexFunc(p.Candidates, func(c switchover.Candidate) bool { return c.Member.Node == node })
 	if i < 0 {
@@ -72,17 +74,17 @@ func (p SwitchoverPreview) Candidate(node string) (switchover.Candidate, bool) {
 	return p.Candidates[i], true
 }
 
-// SwitchoverBound is for how long a switchover can be under way: a TTL until
-// the primary has taken it up, ElectionTimeout to prepare, half of that to stop,
-// and ElectionTimeout again until the target has taken over.
+// SwitchoverBound returns the maximum duration of a switchover: a TTL for the primary to start it,
+// ElectionTimeout to prepare, half of that to stop, and another ElectionTimeout for the target to
+// take over.
 func (o *Operator) SwitchoverBound() time.Duration {
 	t := o.cfg.Timing
 	return t.TTL + t.ElectionTimeout + t.ElectionTimeout/2 + t.ElectionTimeout
 }
 
-// PreviewSwitchover says what a switchover would come to, or that it is not
-// possible and why (ErrRefused). One for a time is refused if it were not possible
-// now, or if the time has passed by this Operator's wall clock. It writes nothing.
+// PreviewSwitchover describes the switchover that req would cause, or returns ErrRefused if it is
+// not possible. A scheduled switchover is refused if it would not be possible now, or if its time
+// is in the past by this Operator's wall clock. PreviewSwitchover writes nothing.
 func (o *Operator) PreviewSwitchover(ctx context.Context, req SwitchoverRequest) (SwitchoverPreview, error) {
 	if err := o.checkTime(req); err != nil {
 		return SwitchoverPreview{}, err
@@ -94,22 +96,22 @@ func (o *Operator) PreviewSwitchover(ctx context.Context, req SwitchoverRequest)
 	return previewSwitchover(now, req)
 }
 
-// checkTime refuses a time that has passed.
+// checkTime validates the request's schedule.
 func (o *Operator) checkTime(req SwitchoverRequest) error {
 	switch now := o.cfg.Wall(); {
 	case req.At.IsZero() && req.Tolerance != 0:
-		return fmt.Errorf("switchover %w: a tolerance is for one that is to begin at a time", ErrRefused)
+		return fmt.Errorf("switchover %w: a tolerance requires a scheduled time", ErrRefused)
 	case req.Tolerance < 0:
-		return fmt.Errorf("switchover %w: a tolerance of %s is below zero", ErrRefused, req.Tolerance)
+		return fmt.Errorf("switchover %w: invalid tolerance %s: must not be negative", ErrRefused, req.Tolerance)
 	case !req.At.IsZero() && !req.At.After(now):
-		return fmt.Errorf("switchover %w: %s has passed already, it is %s", ErrRefused,
+		return fmt.Errorf("switchover %w: %s is in the past (the current time is %s)", ErrRefused,
 			req.At.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
 	return nil
 }
 
-// CheckSwitchover says why a switchover to a node ("": the best) is not possible
-// now; nil if it is. The error wraps ErrRefused.
+// CheckSwitchover returns an error that wraps ErrRefused if a switchover to the given node is not
+// possible now. An empty name means the best candidate.
 func CheckSwitchover(records record.Cluster, to string) error {
 	_, err := previewSwitchover(records, SwitchoverRequest{To: to})
 	return err
@@ -121,7 +123,7 @@ func previewSwitchover(c record.Cluster, req SwitchoverRequest) (SwitchoverPrevi
 		return p, fmt.Errorf("switchover %w: %s", ErrRefused, fmt.Sprintf(format, args...))
 	}
 	if len(c.Errs) > 0 {
-		return refuse("records cannot be read: %v", errors.Join(c.Errs...))
+		return refuse("some records are unreadable: %v", errors.Join(c.Errs...))
 	}
 	if c.Follows() {
 		return previewStandby(c, req)
@@ -133,11 +135,11 @@ func previewSwitchover(c record.Cluster, req SwitchoverRequest) (SwitchoverPrevi
 	case req.From != "" && req.From != c.Leader.Holder:
 		return refuse("the primary is %s, not %s", c.Leader.Holder, req.From)
 	case c.SwitchoverErr != nil:
-		return refuse("the records of the last one cannot be read: %v", c.SwitchoverErr)
+		return refuse("the records of the previous switchover are unreadable: %v", c.SwitchoverErr)
 	case state.Open():
-		return refuse("there is one already, %s, and it is %s", fromTo(c.Switchover.Value), state)
+		return refuse("another switchover %s is in phase %s", fromTo(c.Switchover.Value), state)
 	case c.Maintenance.On():
-		return refuse("maintenance is %s: no node changes roles", c.Maintenance.Mode.Value)
+		return refuse("maintenance mode is on")
 	}
 	p.Term, p.Timeline = term.ID, term.Timeline
 	recorded := c.Quorum.Value.Config
@@ -158,16 +160,16 @@ func previewSwitchover(c record.Cluster, req SwitchoverRequest) (SwitchoverPrevi
 	return p, nil
 }
 
-// noStreamError is also ErrNoStream, and says what it said without that.
+// noStreamError makes an error match ErrNoStream without changing its message.
 type noStreamError struct{ error }
 
 func (e noStreamError) Unwrap() []error { return []error{e.error, ErrNoStream} }
 
-// copiesFrom are the copies that nodes make from the server of a node.
+// copiesFrom returns the clones and rewinds that use the given node as their source.
 func copiesFrom(c record.Cluster, node string) []CutCopy {
-	source, there := c.Member(node)
+	source, present := c.Member(node)
 	host, port, err := source.Address()
-	if !there || err != nil {
+	if !present || err != nil {
 		return nil
 	}
 	var copies []CutCopy
@@ -179,7 +181,7 @@ func copiesFrom(c record.Cluster, node string) []CutCopy {
 	return copies
 }
 
-// fromTo is which switchover it is, in words.
+// fromTo describes a switchover by its nodes and scheduled time.
 func fromTo(s record.Switchover) string {
 	from := s.Hostname
 	if from == "" && !s.Due.IsZero() {
@@ -192,7 +194,7 @@ func fromTo(s record.Switchover) string {
 	return text
 }
 
-// targetOf is the node that is to take over, in words.
+// targetOf describes the target of a switchover.
 func targetOf(s record.Switchover) string {
 	switch {
 	case s.Target != (quorum.Member{}):
@@ -200,18 +202,18 @@ func targetOf(s record.Switchover) string {
 	case s.Destination != "":
 		return s.Destination
 	}
-	return "the best"
+	return "the best candidate"
 }
 
-// hasAgent reports whether this incarnation of a node has an agent that publishes it:
-// without one the server would not be promoted.
+// hasAgent reports whether an agent is publishing this incarnation of a node. Without an agent, the
+// server would not be promoted.
 func hasAgent(c record.Cluster, m quorum.Member) bool {
-	said, ok := c.Member(m.Node)
-	return ok && said.Incarnation == m.Incarnation
+	info, ok := c.Member(m.Node)
+	return ok && info.Incarnation == m.Incarnation
 }
 
-// candidatesOf are the members as the primary has published last how they
-// stream. What a former primary has published is worth nothing.
+// candidatesOf returns the quorum members with the replication state that the current primary last
+// published. It ignores reports from a former primary.
 func candidatesOf(c record.Cluster) []switchover.Candidate {
 	var primary pg.Status
 	if status := c.Status.Value; status.Leader == c.Leader.Holder && status.Term == c.Failover.Value.ID {
@@ -220,24 +222,24 @@ func candidatesOf(c record.Cluster) []switchover.Candidate {
 	return clusterstate.Candidates(c, primary)
 }
 
-// noTarget says why no member can take over now.
+// noTarget explains why no member can take over now.
 func noTarget(c record.Cluster, candidates []switchover.Candidate, to string) string {
 	var why []string
 	for _, m := range candidates {
 		switch node := m.Member.Node; {
 		case to != "" && node != to, m.NoFailover, m.BelowFloor:
 		case !hasAgent(c, m.Member):
-			why = append(why, fmt.Sprintf("the agent of %s does not publish itself", m.Member))
+			why = append(why, fmt.Sprintf("the agent of %s is offline, or its data was replaced", node))
 		default:
-			why = append(why, fmt.Sprintf("%s does not stream from %s", m.Member, c.Leader.Holder))
+			why = append(why, fmt.Sprintf("%s is not streaming from %s", node, c.Leader.Holder))
 		}
 	}
 	return strings.Join(why, "; ")
 }
 
-// ScheduleSwitchover asks the primary to hand over, at once or at a time. It returns the id by which
-// AwaitSwitchover and CancelSwitchover know this one; with dcs.ErrAmbiguous too,
-// for the switchover may have been written then, or may be yet.
+// ScheduleSwitchover asks the primary to hand over, immediately or at req.At. It returns an ID for
+// AwaitSwitchover and CancelSwitchover. It also returns the ID with dcs.ErrAmbiguous, because the
+// request may have been stored or may still be.
 func (o *Operator) ScheduleSwitchover(ctx context.Context, req SwitchoverRequest) (id string, err error) {
 	if err := o.checkTime(req); err != nil {
 		return "", err
@@ -246,17 +248,17 @@ func (o *Operator) ScheduleSwitchover(ctx context.Context, req SwitchoverRequest
 		return "", err
 	}
 	err = o.commit(ctx, write{
-		what:   "ask for a switchover",
-		plan:   func(now record.Cluster) (dcs.Txn, error) { return o.scheduling(now, req, id) },
-		landed: func(now record.Cluster) bool { return now.Switchover.Value.ID == id },
-		lost:   func(before, now record.Cluster) bool { return now.Switchover.Revision == before.Switchover.Revision },
+		what:    "request a switchover",
+		plan:    func(now record.Cluster) (dcs.Txn, error) { return o.scheduling(now, req, id) },
+		applied: func(now record.Cluster) bool { return now.Switchover.Value.ID == id },
+		lost:    func(before, now record.Cluster) bool { return now.Switchover.Revision == before.Switchover.Revision },
 	})
 	if err == nil {
 		when := "now"
 		if !req.At.IsZero() {
 			when = req.At.UTC().Format(time.RFC3339)
 		}
-		o.cfg.Logger.InfoContext(ctx, "switchover asked for", "id", id, "to", req.To, "at", when, "by", req.By)
+		o.cfg.Logger.InfoContext(ctx, "switchover requested", "id", id, "to", req.To, "at", when, "by", req.By)
 		return id, nil
 	}
 	if errors.Is(err, dcs.ErrAmbiguous) {
@@ -265,25 +267,25 @@ func (o *Operator) ScheduleSwitchover(ctx context.Context, req SwitchoverRequest
 	return "", err
 }
 
-// scheduling is the transaction that asks for a switchover: nothing that it
-// depends on has changed since it was read.
+// scheduling returns the transaction that requests a switchover, guarded by all the records that
+// the request depends on.
 func (o *Operator) scheduling(now record.Cluster, req SwitchoverRequest, id string) (dcs.Txn, error) {
 	preview, err := previewSwitchover(now, req)
 	if err != nil {
 		return dcs.Txn{}, err
 	}
 	keys := o.cfg.Keys
-	asked := record.Switchover{
+	request := record.Switchover{
 		Format: record.Format, Hostname: preview.From, Timeline: preview.Timeline, Destination: req.To,
 		ID: id, By: req.By, At: o.now(), Prepare: record.Duration(req.Prepare),
 	}
 	if target, _ := preview.Candidate(preview.Target); preview.Standby {
-		asked.Target = target.Member
+		request.Target = target.Member
 	}
-	lock, leader := leads(now)
-	if !req.At.IsZero() { // another node may lead then
-		asked.Hostname, asked.Timeline, asked.Due = "", 0, req.At.UTC().Truncate(time.Second)
-		asked.Tolerance = record.Duration(cmp.Or(req.Tolerance, switchover.DefaultTolerance))
+	lock, leader := leaderLock(now)
+	if !req.At.IsZero() { // another node may be the leader by then
+		request.Hostname, request.Timeline, request.Due = "", 0, req.At.UTC().Truncate(time.Second)
+		request.Tolerance = record.Duration(cmp.Or(req.Tolerance, switchover.DefaultTolerance))
 	}
 	return dcs.Txn{
 		If: []dcs.Guard{
@@ -294,125 +296,124 @@ func (o *Operator) scheduling(now record.Cluster, req SwitchoverRequest, id stri
 		},
 		Then: []dcs.Op{
 			{Key: keys.SwitchoverState(), Value: []byte(record.SwitchoverScheduled)},
-			{Key: keys.SwitchoverMaster(), Value: record.Encode(asked)},
+			{Key: keys.SwitchoverMaster(), Value: record.Encode(request)},
 		},
 	}, nil
 }
 
-// CancelSwitchover takes a switchover back that the primary has not taken up
-// yet; an empty id means whichever that is. ErrRefused says that there is none,
-// or that it is under way: then only the primary can end it.
+// CancelSwitchover cancels a switchover that the primary has not started yet. An empty id means the
+// current switchover. It returns ErrRefused if there is none, or if it is already in progress, in
+// which case only the primary can end it.
 func (o *Operator) CancelSwitchover(ctx context.Context, id, by string) error {
 	nonce, err := injected.Nonce(o.cfg.Rand)
 	if err != nil {
 		return err
 	}
-	reason := "it was cancelled before the primary took it up"
+	reason := "canceled before it started"
 	if by != "" {
 		reason += ", by " + by
 	}
-	reason += " (" + nonce[:8] + ")" // by which this cancellation is known
+	reason += " (" + nonce[:8] + ")" // identifies this cancellation
 	err = o.commit(ctx, write{
 		what: "cancel a switchover",
 		plan: func(now record.Cluster) (dcs.Txn, error) {
 			id = cmp.Or(id, now.Switchover.Value.ID)
 			return o.cancelling(now, id, reason)
 		},
-		landed: func(now record.Cluster) bool {
+		applied: func(now record.Cluster) bool {
 			return now.SwitchoverState.Value == record.SwitchoverFailed && now.Switchover.Value.Reason == reason
 		},
-		// What has been cancelled is never taken up.
+		// A canceled switchover is never started.
 		lost: func(_, now record.Cluster) bool { return now.Switchover.Value.ID == id },
 	})
 	if err == nil {
-		o.cfg.Logger.InfoContext(ctx, "switchover cancelled", "id", id, "by", by)
+		o.cfg.Logger.InfoContext(ctx, "switchover canceled", "id", id, "by", by)
 	}
 	return err
 }
 
 func (o *Operator) cancelling(now record.Cluster, id, reason string) (dcs.Txn, error) {
-	state, asked, keys := now.SwitchoverState.Value, now.Switchover.Value, o.cfg.Keys
+	state, request, keys := now.SwitchoverState.Value, now.Switchover.Value, o.cfg.Keys
 	switch {
-	case !state.Open() || (id != "" && asked.ID != id):
+	case !state.Open() || (id != "" && request.ID != id):
 		return dcs.Txn{}, fmt.Errorf("cancellation %w: %w", ErrRefused, ErrNoSwitchover)
 	case state != record.SwitchoverScheduled:
-		return dcs.Txn{}, fmt.Errorf("cancellation %w: the switchover %s is %s, only the primary can end it",
-			ErrRefused, fromTo(asked), state)
+		return dcs.Txn{}, fmt.Errorf("cancellation %w: the switchover %s is already in phase %s; only the primary can end it",
+			ErrRefused, fromTo(request), state)
 	}
-	asked.Format, asked.Reason = record.Format, reason
+	request.Format, request.Reason = record.Format, reason
 	return dcs.Txn{
 		If: []dcs.Guard{now.SwitchoverState.Guard(keys.SwitchoverState()), now.Switchover.Guard(keys.SwitchoverMaster())},
 		Then: []dcs.Op{
 			{Key: keys.SwitchoverState(), Value: []byte(record.SwitchoverFailed)},
-			{Key: keys.SwitchoverMaster(), Value: record.Encode(asked)},
+			{Key: keys.SwitchoverMaster(), Value: record.Encode(request)},
 		},
 	}, nil
 }
 
-// SwitchoverProgress is how far a switchover has come.
+// SwitchoverProgress describes the state of a switchover.
 type SwitchoverProgress struct {
 	Phase    record.SwitchoverPhase
-	From     string // "": it is scheduled for the primary of the time when it is due
-	Target   string // the node that takes over, "" until the primary has chosen
-	Leader   string // holds `leader` now, "" if no node does
-	Reason   string // what is waited for
-	StoreErr string // why the records cannot be read now; the rest is what was read last
-	Standby  bool   // it is one in a standby cluster
+	From     string // "" for a scheduled switchover that has not started
+	Target   string // "" until the primary has chosen the target
+	Leader   string // the current holder of the leader lock, or ""
+	Reason   string // what the switchover is waiting for
+	StoreErr string // the store's error, if any; the other fields are then from the last read
+	Standby  bool   // the cluster is a standby cluster
 }
 
-// SwitchoverResult is how a switchover has ended, or how far it was seen.
+// SwitchoverResult is the outcome of a switchover, or its last observed state.
 type SwitchoverResult struct {
-	Phase    record.SwitchoverPhase // done or failed, if it has ended
+	Phase    record.SwitchoverPhase // done or failed once the switchover has ended
 	From     string
 	Target   string
 	Reason   string      // why it failed
-	Leader   string      // the leader then, "" if there was none
-	Term     uint64      // of that leader; 0 if there was none, or not yet
-	Timeline pg.Timeline // of that term
-	Standby  bool        // it was one in a standby cluster: Leader is the standby leader, and has no term
+	Leader   string      // the leader at that point, or ""
+	Term     uint64      // the leader's term; 0 if there is no confirmed leader
+	Timeline pg.Timeline // the timeline of that term
+	Standby  bool        // in a standby cluster, Leader is the standby leader and has no term
 }
 
 // Done reports whether the target has taken over.
 func (r SwitchoverResult) Done() bool { return r.Phase == record.SwitchoverDone }
 
-// RolledBack reports whether it failed and the primary is the one that it was.
+// RolledBack reports whether the switchover failed and the primary is unchanged.
 func (r SwitchoverResult) RolledBack() bool {
 	return r.Phase == record.SwitchoverFailed && r.Leader == r.From && (r.Term > 0 || r.Standby && r.Leader != "")
 }
 
-// AwaitSwitchover follows a switchover to its end, done or failed, and tells
-// progress (which may be nil) of every change. A store that cannot be reached
-// is waited for.
+// AwaitSwitchover waits until a switchover is done or has failed. It calls progress, which may be
+// nil, after every change. It keeps waiting during a store outage.
 //
-// Errors: the cause of ctx, with what was seen last; ErrOvertaken if the records
-// are those of another switchover: how this one has ended is not known then.
+// If ctx is done, it returns the cause of ctx and the last observed state. It returns ErrOvertaken
+// if the records now describe another switchover, in which case the outcome of this one is unknown.
 func (o *Operator) AwaitSwitchover(ctx context.Context, id string, progress func(SwitchoverProgress)) (SwitchoverResult, error) {
 	var (
-		told      *SwitchoverProgress
+		reported  *SwitchoverProgress
 		result    SwitchoverResult
 		overtaken bool
 	)
-	tell := func(p SwitchoverProgress) {
-		if progress != nil && (told == nil || *told != p) {
+	notify := func(p SwitchoverProgress) {
+		if progress != nil && (reported == nil || *reported != p) {
 			progress(p)
 		}
-		told = &p
+		reported = &p
 	}
 	err := o.watch(ctx, func(now record.Cluster, err error) bool {
 		if err != nil {
 			var last SwitchoverProgress
-			if told != nil {
-				last = *told
+			if reported != nil {
+				last = *reported
 			}
 			last.StoreErr = err.Error()
-			tell(last)
+			notify(last)
 			return false
 		}
 		if overtaken = now.Switchover.Value.ID != id; overtaken {
 			return o.unchanged(ctx, now)
 		}
 		result = switchoverResult(now)
-		tell(SwitchoverProgress{
+		notify(SwitchoverProgress{
 			Phase: result.Phase, From: result.From, Target: result.Target, Leader: result.Leader, Reason: result.Reason, Standby: result.Standby,
 		})
 		return !result.Phase.Open() && o.unchanged(ctx, now)
@@ -421,16 +422,16 @@ func (o *Operator) AwaitSwitchover(ctx context.Context, id string, progress func
 	case err != nil:
 		return result, fmt.Errorf("switchover %s: %w", id, err)
 	case overtaken:
-		return result, fmt.Errorf("switchover %s: %w: the records are those of another one", id, ErrOvertaken)
+		return result, fmt.Errorf("switchover %s: %w: the records now describe another switchover", id, ErrOvertaken)
 	}
 	return result, nil
 }
 
 func switchoverResult(now record.Cluster) SwitchoverResult {
-	asked := now.Switchover.Value
-	_, leader := leads(now)
+	request := now.Switchover.Value
+	_, leader := leaderLock(now)
 	result := SwitchoverResult{
-		Phase: now.SwitchoverState.Value, From: asked.Hostname, Target: asked.Target.Node, Reason: asked.Reason,
+		Phase: now.SwitchoverState.Value, From: request.Hostname, Target: request.Target.Node, Reason: request.Reason,
 		Leader: leader.Holder, Standby: now.Follows(),
 	}
 	if term, err := now.InOffice(); err == nil {
@@ -439,16 +440,16 @@ func switchoverResult(now record.Cluster) SwitchoverResult {
 	return result
 }
 
-// unchanged reports whether the records of the switchover and the leader's lock
-// were at one moment what has been read: a list is no snapshot.
+// unchanged reports whether the switchover records and the leader lock all had the values in now at
+// a single point in time. A listing alone is not a snapshot.
 func (o *Operator) unchanged(ctx context.Context, now record.Cluster) bool {
 	keys := o.cfg.Keys
-	lock, holder := leads(now)
+	lock, holder := leaderLock(now)
 	leader := dcs.Guard{Key: lock, Absent: true}
 	if holder.Held() {
 		leader = dcs.Held(lock, holder.Created)
 	}
-	return o.sendOnce(ctx, "compare the records of the switchover", dcs.Txn{If: []dcs.Guard{
+	return o.sendOnce(ctx, "verify the switchover records", dcs.Txn{If: []dcs.Guard{
 		leader,
 		now.SwitchoverState.Guard(keys.SwitchoverState()),
 		now.Switchover.Guard(keys.SwitchoverMaster()),

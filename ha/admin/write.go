@@ -10,43 +10,44 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// tries is how often a transaction is sent that gets no reply, and how often it is
-// planned anew when another client has written between the read and the write.
-const tries = 5
+// maxAttempts limits how often a transaction is sent without getting a response, and how often it
+// is planned again after a conflict with another client.
+const maxAttempts = 5
 
-// write is one change of the records that an operator asks for.
+// write describes one change to the records.
 type write struct {
 	what string
-	// plan makes the transaction from records just read. It is guarded by the revisions
-	// of what it replaces, so that it lands at most once, however often it is sent. One
-	// without operations: the records are already as they are to be.
+	// plan builds the transaction from freshly read records. The transaction must be guarded by the
+	// revisions of the records that it replaces, so that it is applied at most once however often
+	// it is sent. A transaction without operations means that no change is needed.
 	plan func(now record.Cluster) (dcs.Txn, error)
-	// landed reports whether the records show the write, or what has followed from it.
-	// Nil: plan sees that.
-	landed func(now record.Cluster) bool
-	// lost reports whether records that do not show the write prove that it never
-	// landed. before are those that it was planned from. Nil: they never do.
+	// applied reports whether the records show the write or its consequences. If it is nil, an
+	// empty plan means that the write was applied.
+	applied func(now record.Cluster) bool
+	// lost reports whether records that do not show the write prove that it was never applied. The
+	// before argument holds the records that it was planned from. If lost is nil, there is never
+	// such proof.
 	lost func(before, now record.Cluster) bool
-	// shown says that the transaction rests on what the operator was shown. It is not
-	// planned anew: dcs.ErrConflict says that the records have changed since.
-	shown bool
+	// previewed is true if the transaction is based on a preview that the operator saw. It is then
+	// never planned again; dcs.ErrConflict means that the records have changed since the preview.
+	previewed bool
 }
 
-// commit carries out a write. nil says that it has landed, dcs.ErrAmbiguous that it
-// may have, or may yet; after any other error it has not and will not.
+// commit performs a write. It returns nil if the write was applied, and dcs.ErrAmbiguous if it may
+// have been or still may be. After any other error, the write was not applied and never will be.
 func (o *Operator) commit(ctx context.Context, w write) error {
-	var doubt error // of an earlier transaction, which may have landed
+	var ambiguous error // the error of an earlier transaction that may have been applied
 	for try := 1; ; try++ {
 		before, err := o.read(ctx)
 		if err != nil {
-			return inDoubt(doubt, fmt.Errorf("%s: %w", w.what, err))
+			return preferAmbiguous(ambiguous, fmt.Errorf("%s: %w", w.what, err))
 		}
 		txn, err := w.plan(before)
 		if err != nil || len(txn.Then) == 0 {
-			return inDoubt(doubt, err)
+			return preferAmbiguous(ambiguous, err)
 		}
 		unanswered, err := o.send(ctx, w.what, txn)
-		refused := errors.Is(err, dcs.ErrConflict) // then no copy of the transaction can land any more
+		refused := errors.Is(err, dcs.ErrConflict) // no copy of the transaction can be applied anymore
 		if err == nil || unanswered == nil && !refused {
 			return err
 		}
@@ -54,33 +55,33 @@ func (o *Operator) commit(ctx context.Context, w write) error {
 			now, readErr := o.read(context.WithoutCancel(ctx))
 			switch {
 			case readErr != nil:
-				return inDoubt(unanswered, readErr)
-			case w.isThere(now):
+				return preferAmbiguous(unanswered, readErr)
+			case w.isApplied(now):
 				return nil
 			case !refused:
 				return unanswered
-			case w.landed == nil:
-				doubt = unanswered
+			case w.applied == nil:
+				ambiguous = unanswered
 			case w.lost == nil || !w.lost(before, now):
-				return fmt.Errorf("%w; another client has written the records since", unanswered)
+				return fmt.Errorf("%w; another client has changed the records since", unanswered)
 			}
 		}
-		if w.shown || try == tries {
-			return inDoubt(doubt, err)
+		if w.previewed || try == maxAttempts {
+			return preferAmbiguous(ambiguous, err)
 		}
 	}
 }
 
-func (w write) isThere(now record.Cluster) bool {
-	if w.landed != nil {
-		return w.landed(now)
+func (w write) isApplied(now record.Cluster) bool {
+	if w.applied != nil {
+		return w.applied(now)
 	}
 	txn, err := w.plan(now)
 	return err == nil && len(txn.Then) == 0
 }
 
-// send sends a transaction until it is answered. unanswered is the error of an attempt
-// that had no reply, if there was one.
+// send retries a transaction until it gets a response, at most maxAttempts times. It returns as
+// unanswered the error of an attempt that got no response, if there was one.
 func (o *Operator) send(ctx context.Context, what string, txn dcs.Txn) (unanswered, err error) {
 	for try := 1; ; try++ {
 		err := o.sendOnce(ctx, what, txn)
@@ -92,14 +93,14 @@ func (o *Operator) send(ctx context.Context, what string, txn dcs.Txn) (unanswer
 		case unanswered == nil:
 			return nil, err
 		}
-		if try == tries || timectx.Sleep(ctx, o.cfg.Clock, o.cfg.Timing.Request/4) != nil {
+		if try == maxAttempts || timectx.Sleep(ctx, o.cfg.Clock, o.cfg.Timing.Request/4) != nil {
 			return unanswered, unanswered
 		}
 	}
 }
 
-// sendOnce makes one attempt. An error that does not prove that nothing was written
-// becomes dcs.ErrAmbiguous.
+// sendOnce makes one attempt. Any error that does not prove that nothing was written is converted
+// to dcs.ErrAmbiguous.
 func (o *Operator) sendOnce(ctx context.Context, what string, txn dcs.Txn) error {
 	ctx, cancel := o.request(ctx, what)
 	defer cancel()
@@ -113,11 +114,11 @@ func (o *Operator) sendOnce(ctx context.Context, what string, txn dcs.Txn) error
 	return fmt.Errorf("%s: %w: %w", what, dcs.ErrAmbiguous, err)
 }
 
-// inDoubt is err, or the doubt of an earlier attempt if there is one: an unknown outcome
-// is nothing else.
-func inDoubt(doubt, err error) error {
-	if doubt == nil || err == nil {
+// preferAmbiguous returns err, unless an earlier attempt had an unknown outcome. In that case the
+// result matches only the earlier error, so that callers cannot mistake it for a definite failure.
+func preferAmbiguous(ambiguous, err error) error {
+	if ambiguous == nil || err == nil {
 		return err
 	}
-	return fmt.Errorf("%w; trying again: %v", doubt, err) //nolint:errorlint // see above
+	return fmt.Errorf("%w; retry failed: %v", ambiguous, err) //nolint:errorlint // err must not be matchable
 }

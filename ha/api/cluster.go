@@ -13,15 +13,15 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// ClusterReporter says what a node has read of its cluster. NodeCluster makes one of an
-// *ha.Node.
+// ClusterReporter provides the cluster records that a node has read. NodeCluster adapts an *ha.Node
+// to it.
 type ClusterReporter interface {
-	// Cluster returns the name of the cluster and its records as they were read last, and when
-	// that was; nil if they never were. It must not wait for the store.
+	// Cluster returns the cluster name, the most recently read records, and the time of that read.
+	// The records are nil before the first read. Cluster must not wait for the store.
 	Cluster() (name string, records *record.Cluster, read time.Time)
 }
 
-// NodeCluster reports for a node: an *ha.Node, or what passes its Status on.
+// NodeCluster returns a ClusterReporter for an *ha.Node, or for a wrapper that forwards its Status.
 func NodeCluster(node interface{ Status() ha.NodeStatus }) ClusterReporter { return nodeHealth{node} }
 
 // Cluster implements ClusterReporter.
@@ -30,19 +30,19 @@ func (n nodeHealth) Cluster() (name string, records *record.Cluster, read time.T
 	return status.Cluster, status.Records, status.ReadAt
 }
 
-// clusterBody is the answer of /cluster, as Patroni writes it.
+// clusterBody is the response to /cluster, in Patroni's format.
 type clusterBody struct {
 	Members    []clusterMember      `json:"members"`
 	Scope      string               `json:"scope"`
 	Pause      bool                 `json:"pause,omitempty"`
 	Switchover *scheduledSwitchover `json:"scheduled_switchover,omitempty"`
 	StoreSeen  int64                `json:"dcs_last_seen"`
-	// What follows is not Patroni's.
+	// The remaining fields are pghad extensions.
 	Verdict clusterstate.Verdict `json:"verdict"`
 	Absent  []absentMember       `json:"absent,omitempty"`
 }
 
-// absentMember is a node that publishes nothing, until it is removed.
+// absentMember describes a node that is not publishing its status and has not been removed.
 type absentMember struct {
 	Name     string    `json:"name"`
 	LastSeen time.Time `json:"last_seen,omitzero"`
@@ -72,7 +72,7 @@ type clusterMember struct {
 	*positions
 }
 
-// positions are those of a standby: in PostgreSQL's form, and in bytes behind the leader.
+// positions holds a standby's WAL positions and its lag behind the leader in bytes.
 type positions struct {
 	LSN        any `json:"lsn"`
 	Lag        any `json:"lag"`
@@ -82,7 +82,7 @@ type positions struct {
 	ReplayLag  any `json:"replay_lag"`
 }
 
-// clusterOf writes down what the records say of all nodes.
+// clusterOf builds the response to /cluster.
 func (h *Handler) clusterOf(ctx context.Context, name string, records *record.Cluster, read time.Time) clusterBody {
 	body := clusterBody{
 		Members: []clusterMember{}, Scope: name, Pause: records.Maintenance.On(), StoreSeen: read.Unix(),
@@ -139,8 +139,8 @@ func roleIn(records *record.Cluster, h record.Host) string {
 	}
 }
 
-// behind is a position, and how many bytes it is behind the leader's; "unknown" where a node
-// has not said it.
+// positionAndLag returns a WAL position and its lag behind the leader in bytes. A value that has
+// not been reported is "unknown".
 func behind(leader, at pg.LSN) (position, lag any) {
 	switch {
 	case at == 0:
@@ -175,10 +175,10 @@ func historyOf(history record.History) [][]any {
 	return ends
 }
 
-// unread says that a node knows nothing of its cluster yet.
-const unread = "the records of the cluster have not been read yet; ask again when the store answers"
+// noRecordsYet is the error message for a node that has not read the store yet.
+const unread = "the cluster records have not been read yet; retry when the store is available"
 
-// cluster answers what the records say, as body writes it.
+// cluster returns a handler that responds with body's view of the most recently read records.
 func (h *Handler) cluster(body func(ctx context.Context, name string, records *record.Cluster, read time.Time) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name, records, read := h.cfg.Cluster.Cluster()
@@ -195,7 +195,7 @@ func (h *Handler) cluster(body func(ctx context.Context, name string, records *r
 	}
 }
 
-// stateRoutes are the endpoints about the node and its cluster that Patroni has, too.
+// stateRoutes returns the Patroni-compatible endpoints that describe the node and its cluster.
 func (h *Handler) stateRoutes() map[string]http.HandlerFunc {
 	routes := map[string]http.HandlerFunc{}
 	if h.cfg.Health != nil {

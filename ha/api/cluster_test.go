@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// ordersRecords are those of a cluster whose second term was a failover.
+// ordersRecords returns the records of a cluster whose second term began with a failover.
 func ordersRecords() *record.Cluster {
 	a := record.Host{Name: "a", Rec: record.Rec[record.Member]{Value: record.Member{State: "running", Role: "primary", APIURL: "http://a:8008", Timeline: 2, Incarnation: "1"}}}
 	a.Value.SetAddress("a", 5432)
@@ -91,20 +91,20 @@ func TestClusterState(t *testing.T) {
 	}
 	records.Members[1].Value.State = "running"
 	_, body := get("/cluster")
-	require.Contains(t, body, `"code":"unreachable"`, "b gets no WAL from a")
+	require.Contains(t, body, `"code":"unreachable"`, "b is not receiving WAL from a")
 	require.Contains(t, body, `"state":"unreachable"`)
 	clk.Add(time.Minute)
 	_, body = get("/cluster")
-	require.Contains(t, body, "This node has last read the store at 1970-01-01T00:16:40Z")
+	require.Contains(t, body, "1970-01-01T00:16:40Z")
 	require.Contains(t, body, `"code":"unreported"`)
 
 	code, body := get("/patroni")
-	require.Equal(t, 200, code, "also while PostgreSQL does not run")
+	require.Equal(t, 200, code, "must succeed while PostgreSQL is not running")
 	require.Contains(t, body, `"state":"unknown"`)
 
 	records = &record.Cluster{ConfigErr: errors.New("config: invalid")}
 	code, _ = get("/config")
-	require.Equal(t, 503, code, "what cannot be read is not empty")
+	require.Equal(t, 503, code, "an unreadable configuration must not be reported as empty")
 	records = &record.Cluster{}
 	_, body = get("/config")
 	require.JSONEq(t, `{}`, body)

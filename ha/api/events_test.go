@@ -118,7 +118,7 @@ func TestEvents(t *testing.T) {
 	feed.Note(gone)
 	feed.Note(gone)
 	begun := second.next()
-	require.Equal(t, "outage|a|begun|no primary is accepting connections: no node holds `leader`", brief(begun))
+	require.Equal(t, "outage|a|begun|no primary is accepting connections: no node holds the leader lock", brief(begun))
 	require.Equal(t, begun, first.next(), "all clients must get the same events")
 	second.close()
 	back := inOffice("b", 8)

@@ -40,7 +40,7 @@ func TestSecondAgentOfAName(t *testing.T) {
 
 		w.Start("d")
 		require.True(t, w.RunUntil(5*time.Second, func() bool { return len(read().Namesakes) == 1 }), "it says so at once")
-		require.Contains(t, read().Namesakes[0].String(), "a second agent was started under the name c, on d")
+		require.Contains(t, read().Namesakes[0].String(), "duplicate node name c: a second agent on d")
 		w.RunFor(time.Minute)
 		now := read()
 		require.True(t, counted(now, "c"), "c goes on")

@@ -548,7 +548,7 @@ func (e *Elector) pledge(id uint64, nonce string) error {
 
 // name records the winner.
 func (e *Elector) name(ctx context.Context, now record.Cluster, plan election.Plan) error {
-	state := clusterstate.Named(now, plan)
+	state := clusterstate.WithWinner(now, plan)
 	if plan.Lossy {
 		primary := now.Quorum.Value.Primary
 		state.Loss = &record.Loss{Of: primary, Published: now.PublishedBy(primary), Bytes: plan.Lag}

@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Rec is a decoded record with the revision that guards its next write. A
-// record that does not exist has revision zero.
+// Rec is a decoded record together with its revision, which guards the next write. A record that
+// does not exist has revision zero.
 type Rec[T any] struct {
 	Value    T
 	Revision dcs.Revision
@@ -23,7 +23,7 @@ type Rec[T any] struct {
 // Exists reports whether the key exists.
 func (r Rec[T]) Exists() bool { return r.Revision != 0 }
 
-// Guard is the guard of the record's next write: it has not been written since.
+// Guard returns a guard that holds if the record has not changed since it was read.
 func (r Rec[T]) Guard(key string) dcs.Guard {
 	if r.Revision == 0 {
 		return dcs.Guard{Key: key, Absent: true}
@@ -31,7 +31,7 @@ func (r Rec[T]) Guard(key string) dcs.Guard {
 	return dcs.Guard{Key: key, Revision: r.Revision}
 }
 
-// Lock is a lock key as it was read; Holder is its plain value.
+// Lock is the state of a lock key as it was read. Holder is the key's value.
 type Lock struct {
 	Holder  string
 	Created dcs.Revision
@@ -41,24 +41,24 @@ type Lock struct {
 // Held reports whether a node holds the lock.
 func (l Lock) Held() bool { return l.Created != 0 }
 
-// Host is a node's name with its record, and the session that this vanishes with.
+// Host is a node's name and member record, with the session that the record is attached to.
 type Host struct {
 	Name string
 	Rec[Member]
 	Session dcs.SessionID
 }
 
-// Cluster is everything that the store holds of a cluster, decoded. It is what
-// one List returned, which is not a snapshot across keys: a write that builds
-// on several of its records is guarded by their revisions.
+// Cluster holds all decoded records of a cluster. It is the result of a single List, which is not a
+// consistent snapshot across keys, so a write that depends on several records must guard on their
+// revisions.
 type Cluster struct {
 	Keys Keys
 
 	Leader        Lock
-	LeaderTwin    Lock // stands alone where a person has deleted `leader`: its holder may still work
+	LeaderTwin    Lock // remains if `leader` was deleted manually; its holder may still be active
 	EpochManager  Lock
-	StandbyLeader Lock            // of the node of a standby cluster that streams from the other cluster
-	SyncReplica   Lock            // of the one member in mode sync, a sign that grants nothing
+	StandbyLeader Lock            // held by the standby cluster's node that streams from the source cluster
+	SyncReplica   Lock            // held by the one member in sync mode; informational only
 	Alive         []string        // hosts that hold alive/<host>, sorted
 	QuorumMembers []quorum.Member // holders of quorum/members/<host>, sorted
 
@@ -70,47 +70,46 @@ type Cluster struct {
 	Promoting  Rec[Promoting]
 	Status     Rec[Status]
 	Replics    Rec[ReplicsInfo]
-	// SwitchoverErr says why `switchover/master` or its state cannot be read. It
-	// concerns the switchover only, hence it is not one of Errs.
+	// The switchover records. SwitchoverErr is the error from decoding `switchover/master` or
+	// `switchover/state`. It affects only the switchover, so it is not included in Errs.
 	SwitchoverLock  Lock
 	SwitchoverState Rec[SwitchoverPhase]
 	Switchover      Rec[Switchover]
 	SwitchoverErr   error
-	// PatroniFailover is what Patroni's tools are shown of a switchover. Nodes do not go by it:
-	// see ShownSwitchover.
+	// PatroniFailover is the record that shows a scheduled switchover to Patroni's tools. Nodes do
+	// not act on it; see ShownSwitchover.
 	PatroniFailover Rec[string]
 	Demotion        Rec[Demotion]
 	Generation      Rec[Generation]
 	Maintenance     Maintenance
-	// ConfigErr says why `config` cannot be read. Nodes keep what they have then,
-	// hence it is not one of Errs.
+	// The cluster-wide configuration. ConfigErr is the error from decoding `config`. Nodes keep
+	// their current configuration in that case, so it is not included in Errs.
 	Config    Rec[Config]
 	ConfigErr error
 	Members   []Host     // sorted by name
-	Removals  []string   // nodes that an operator has taken out, sorted: see Removed
-	Namesakes []Namesake // agents that keep still because another one runs under their name
-	Votes     []HeldVote // of all elections that are still there
-	Errs      []error    // records that could not be read; their values are zero
-	// Spoilt are the names of those among them that no version could read, below the
-	// prefix and sorted: they were overwritten with something that cannot be read.
+	Removals  []string   // nodes that an operator has removed, sorted; see Removed
+	Namesakes []Namesake // duplicate agents, which stay idle because their node name is in use
+	Votes     []HeldVote // votes of all elections that are still in the store
+	Errs      []error    // errors for unreadable records, whose values are zero
+	// Spoilt lists the records in Errs that are corrupt, as opposed to being in a newer format. The
+	// names are relative to the prefix and sorted.
 	Spoilt []string
-	// Garbled are the nodes whose record could not be read, sorted: only its revision is
-	// known, for the node that writes it anew.
+	// Garbled lists the nodes whose member records are unreadable, sorted by name. Only the
+	// revision is known, which lets the node overwrite its record.
 	Garbled []Host
-	// Ignored are what nodes say of themselves that could not be read: such a node
-	// counts as one that says nothing.
+	// Ignored holds the errors for unreadable records that do not block the cluster, such as a
+	// node's own records. Such a node is treated as if it had published nothing.
 	Ignored []error
 }
 
-// HeldVote is a vote with its key, by which it is deleted.
+// HeldVote is a stored vote with the key and revision that are needed to delete it.
 type HeldVote struct {
 	Key      string
 	Revision dcs.Revision
 	Vote
 }
 
-// Removed are the nodes that an operator has taken out, and that have not come back
-// since.
+// Removed returns the nodes that an operator has removed and that have not rejoined.
 func (c Cluster) Removed() []string {
 	return slices.DeleteFunc(slices.Clone(c.Removals), func(host string) bool {
 		_, back := c.Member(host)
@@ -118,21 +117,21 @@ func (c Cluster) Removed() []string {
 	})
 }
 
-// Parse decodes what a List of keys.Prefix() returned.
+// Parse decodes the result of listing keys.Prefix().
 func Parse(keys Keys, kvs []dcs.KV) Cluster { return parse(keys, kvs, nil) }
 
-func parse(keys Keys, kvs []dcs.KV, known decoded) Cluster {
-	c := parser{Cluster: Cluster{Keys: keys}, known: known}
+func parse(keys Keys, kvs []dcs.KV, cache decodeCache) Cluster {
+	c := parser{Cluster: Cluster{Keys: keys}, cache: cache}
 	members, folder := 0, keys.Member("")
 	for _, kv := range kvs {
 		if strings.HasPrefix(kv.Key, folder) {
 			members++
 		}
 	}
-	c.Members = slices.Grow(c.Members, members) // they are large
+	c.Members = slices.Grow(c.Members, members) // preallocate, because members are large
 	for _, kv := range kvs {
 		if err := c.add(kv); err != nil {
-			c.Errs = append(c.Errs, withRemedy(keys, kv.Key, err))
+			c.Errs = append(c.Errs, withHint(keys, kv.Key, err))
 			if !errors.Is(err, ErrNewer) {
 				c.Spoilt = append(c.Spoilt, strings.TrimPrefix(kv.Key, keys.Prefix()))
 			}
@@ -142,10 +141,10 @@ func parse(keys Keys, kvs []dcs.KV, known decoded) Cluster {
 	return c.Cluster
 }
 
-// parser is a Cluster that is being read.
+// parser builds a Cluster.
 type parser struct {
 	Cluster
-	known decoded // nil: nothing is remembered
+	cache decodeCache // nil disables caching
 }
 
 func (c *parser) add(kv dcs.KV) error {
@@ -177,9 +176,9 @@ func (c *parser) add(kv dcs.KV) error {
 	case "failover":
 		c.PatroniFailover = Rec[string]{string(kv.Value), kv.Revision}
 	case "history":
-		return decodeInto(c.known, &c.History, kv)
+		return decodeInto(c.cache, &c.History, kv)
 	case "quorum":
-		if err := decodeInto(c.known, &c.Quorum, kv); err != nil {
+		if err := decodeInto(c.cache, &c.Quorum, kv); err != nil {
 			return err
 		}
 		if c.Quorum.Value.Version > 0 && !c.Follows() {
@@ -188,26 +187,26 @@ func (c *parser) add(kv dcs.KV) error {
 			}
 		}
 	case "failover_state":
-		return decodeInto(c.known, &c.Failover, kv)
+		return decodeInto(c.cache, &c.Failover, kv)
 	case "current_promoting_host":
-		return decodeInto(c.known, &c.Promoting, kv)
+		return decodeInto(c.cache, &c.Promoting, kv)
 	case "status":
-		return decodeInto(c.known, &c.Status, kv)
+		return decodeInto(c.cache, &c.Status, kv)
 	case "config":
-		config := recall(c.known, kv, DecodeConfig)
+		config := decodeCached(c.cache, kv, DecodeConfig)
 		c.Config.Revision = kv.Revision
 		c.Config.Value, _ = config.value.(Config)
-		c.ConfigErr = withRemedy(c.Keys, kv.Key, config.err)
+		c.ConfigErr = withHint(c.Keys, kv.Key, config.err)
 	case "demotion":
-		if err := decodeInto(c.known, &c.Demotion, kv); err != nil {
-			c.Ignored = append(c.Ignored, withRemedy(c.Keys, kv.Key, err))
+		if err := decodeInto(c.cache, &c.Demotion, kv); err != nil {
+			c.Ignored = append(c.Ignored, withHint(c.Keys, kv.Key, err))
 		}
 	case "generation":
-		if err := decodeInto(c.known, &c.Generation, kv); err != nil {
-			c.Ignored = append(c.Ignored, withRemedy(c.Keys, kv.Key, err))
+		if err := decodeInto(c.cache, &c.Generation, kv); err != nil {
+			c.Ignored = append(c.Ignored, withHint(c.Keys, kv.Key, err))
 		}
 	case "replics_info":
-		return decodeInto(c.known, &c.Replics, kv)
+		return decodeInto(c.cache, &c.Replics, kv)
 	default:
 		if strings.HasPrefix(name, "switchover/") {
 			c.addSwitchover(name, kv)
@@ -217,7 +216,7 @@ func (c *parser) add(kv dcs.KV) error {
 			return c.addMaintenance(name, kv)
 		}
 		if err := c.addChild(name, kv); err != nil {
-			c.Ignored = append(c.Ignored, withRemedy(c.Keys, kv.Key, err))
+			c.Ignored = append(c.Ignored, withHint(c.Keys, kv.Key, err))
 		}
 	}
 	return nil
@@ -234,12 +233,12 @@ func (c *parser) addSwitchover(name string, kv dcs.KV) {
 		case SwitchoverNone, SwitchoverDone, SwitchoverFailed:
 		default:
 			if !phase.Open() {
-				c.SwitchoverErr = withRemedy(c.Keys, kv.Key, fmt.Errorf("record %s: %.40q is no phase of a switchover", kv.Key, phase))
+				c.SwitchoverErr = withHint(c.Keys, kv.Key, fmt.Errorf("record %s: unknown switchover phase %.40q", kv.Key, phase))
 			}
 		}
 	case "switchover/master":
-		if err := decodeInto(c.known, &c.Switchover, kv); err != nil {
-			c.SwitchoverErr = withRemedy(c.Keys, kv.Key, err)
+		if err := decodeInto(c.cache, &c.Switchover, kv); err != nil {
+			c.SwitchoverErr = withHint(c.Keys, kv.Key, err)
 		}
 	}
 }
@@ -252,7 +251,7 @@ func (c *parser) addMaintenance(name string, kv dcs.KV) error {
 		switch MaintenanceMode(text) {
 		case MaintenanceOff, MaintenanceOn, MaintenanceLeaving:
 		default:
-			return fmt.Errorf("record %s: %.40q is neither %q nor %q nor empty", kv.Key, text, MaintenanceOn, MaintenanceLeaving)
+			return fmt.Errorf("record %s: invalid value %.40q: expected %q, %q or an empty value", kv.Key, text, MaintenanceOn, MaintenanceLeaving)
 		}
 	case "maintenance/ts":
 		c.Maintenance.Since = Rec[string]{text, kv.Revision}
@@ -266,7 +265,7 @@ func (c *parser) addChild(name string, kv dcs.KV) error {
 	folder, host := path.Split(name)
 	folder = strings.TrimSuffix(folder, "/")
 	switch {
-	case strings.HasSuffix(host, TwinSuffix): // says nothing that its key does not say
+	case strings.HasSuffix(host, TwinSuffix): // a companion key carries no additional information
 	case folder == "alive":
 		c.Alive = append(c.Alive, host)
 	case folder == "removed":
@@ -278,22 +277,22 @@ func (c *parser) addChild(name string, kv dcs.KV) error {
 		}
 		c.QuorumMembers = append(c.QuorumMembers, member)
 	case folder == "members":
-		said := Host{Name: host, Session: kv.Session}
-		if err := decodeInto(c.known, &said.Rec, kv); err != nil {
-			said.Value = Member{}
-			c.Garbled = append(c.Garbled, said)
+		info := Host{Name: host, Session: kv.Session}
+		if err := decodeInto(c.cache, &info.Rec, kv); err != nil {
+			info.Value = Member{}
+			c.Garbled = append(c.Garbled, info)
 			return err
 		}
-		c.Members = append(c.Members, said)
+		c.Members = append(c.Members, info)
 	case folder == "namesakes":
-		idle, err := meaningOf[Namesake](c.known, kv)
+		duplicate, err := decodeValue[Namesake](c.cache, kv)
 		if err != nil {
 			return err
 		}
-		idle.Node = host
-		c.Namesakes = append(c.Namesakes, idle)
+		duplicate.Node = host
+		c.Namesakes = append(c.Namesakes, duplicate)
 	case strings.HasPrefix(folder, "election/"):
-		vote, err := meaningOf[Vote](c.known, kv)
+		vote, err := decodeValue[Vote](c.cache, kv)
 		if err != nil {
 			return err
 		}
@@ -302,13 +301,13 @@ func (c *parser) addChild(name string, kv dcs.KV) error {
 	return nil
 }
 
-func decodeInto[T any](known decoded, target *Rec[T], kv dcs.KV) error {
-	value, err := meaningOf[T](known, kv)
+func decodeInto[T any](cache decodeCache, target *Rec[T], kv dcs.KV) error {
+	value, err := decodeValue[T](cache, kv)
 	*target = Rec[T]{Value: value, Revision: kv.Revision}
 	return err
 }
 
-// Member returns what a node says of itself.
+// Member returns the record that a node has published about itself.
 func (c Cluster) Member(host string) (Member, bool) {
 	for _, h := range c.Members {
 		if h.Name == host {
@@ -318,13 +317,13 @@ func (c Cluster) Member(host string) (Member, bool) {
 	return Member{}, false
 }
 
-// PublishedBy is what a life of a node last said that it holds, zero if it has not
-// said so. What it says of itself is gone with its session, like its lock; what it has
-// said of the cluster as the leader is not.
+// PublishedBy returns the last WAL position that an incarnation of a node has published, or zero if
+// there is none. The node's member record disappears with its session, like its locks, but the
+// cluster status that it published as the leader remains.
 func (c Cluster) PublishedBy(m quorum.Member) pg.Position {
 	var published pg.Position
-	if said, ok := c.Member(m.Node); ok && said.Incarnation == m.Incarnation {
-		published = pg.Position{Timeline: said.Timeline, LSN: pg.LSN(said.XlogLSN)}
+	if info, ok := c.Member(m.Node); ok && info.Incarnation == m.Incarnation {
+		published = pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}
 	}
 	status := c.Status.Value
 	if term, ok := c.History.Value.Find(status.Term); ok && status.Leader == m.Node && term.Primary == m.Node {
@@ -335,16 +334,17 @@ func (c Cluster) PublishedBy(m quorum.Member) pg.Position {
 	return published
 }
 
-// SeenBy is ReplicsInfo.Seen as the leader of a timeline goes on with it, whose server has flushed its
-// WAL up to flushed. A standby has flushed what it has replayed, and so has the primary that has sent it. An
-// incarnation whose data ends before that was set back, with its disk, to an older state.
+// SeenBy returns the updated value of ReplicsInfo.Seen for a leader on the given timeline whose
+// server has flushed WAL up to flushed. WAL that a standby has replayed has been flushed both by
+// that standby and by the primary that sent it. If an incarnation's WAL later ends before that
+// position, its disk was rolled back to an older state.
 //
-// Only the standbys of the cluster count, and nothing that the primary itself does not have: any client of the
-// replication protocol reports positions. A logical subscriber gets WAL before synchronous standbys do, and
-// reports how far it is to a new primary, too, which has less.
+// Any replication client can report positions, so only the cluster's own standbys count, and only
+// up to the primary's flush position. For example, a logical subscriber receives WAL before the
+// synchronous standbys do, and may report that position to a new primary that has less WAL.
 func (c Cluster) SeenBy(timeline pg.Timeline, flushed pg.LSN, senders []pg.Walsender) map[string]pg.Position {
 	recorded, lineage, seen := c.Quorum.Value.Config, c.History.Value.Lineage(timeline), map[string]pg.Position{}
-	if flushed == 0 { // it has not answered
+	if flushed == 0 { // the server did not respond
 		senders, flushed = nil, math.MaxUint64
 	}
 	end := pg.Position{Timeline: timeline, LSN: flushed}
@@ -357,13 +357,13 @@ func (c Cluster) SeenBy(timeline pg.Timeline, flushed pg.LSN, senders []pg.Walse
 		name := m.String()
 		if before, ok := c.Replics.Value.Seen[name]; ok {
 			seen[name] = before
-			if before.Compare(end) > 0 { // earlier versions believed every client
+			if before.Compare(end) > 0 { // older versions trusted any replication client
 				seen[name] = end
 			}
 		}
 		for _, standby := range recorded.D() {
 			at := replayed[standby.String()]
-			if at == 0 || count[standby.String()] > 1 || m != standby && m != recorded.Primary { // two under one name: whose data is it?
+			if at == 0 || count[standby.String()] > 1 || m != standby && m != recorded.Primary { // a duplicate name is ambiguous
 				continue
 			}
 			if at := (pg.Position{Timeline: lineage.Owner(at), LSN: at}); at.Compare(seen[name]) > 0 {
@@ -374,14 +374,14 @@ func (c Cluster) SeenBy(timeline pg.Timeline, flushed pg.LSN, senders []pg.Walse
 	return seen
 }
 
-// Seen is SeenBy for a primary of which it is not known what it has flushed.
+// Seen is like SeenBy for a primary whose flush position is unknown.
 //
 // Deprecated: use SeenBy.
 func (c Cluster) Seen(timeline pg.Timeline, senders []pg.Walsender) map[string]pg.Position {
 	return c.SeenBy(timeline, math.MaxUint64, senders)
 }
 
-// HighestPledge is the highest promised term that any node has published.
+// HighestPledge returns the highest promised term that any node has published.
 func (c Cluster) HighestPledge() uint64 {
 	var highest uint64
 	for _, h := range c.Members {
@@ -390,8 +390,8 @@ func (c Cluster) HighestPledge() uint64 {
 	return highest
 }
 
-// ValidVotes returns the votes of the election that failover_state describes,
-// sorted by member: the right id, nonce and electorate.
+// ValidVotes returns the votes that match the ID, nonce and electorate of the election in
+// `failover_state`, sorted by member.
 func (c Cluster) ValidVotes() []Vote {
 	state := c.Failover.Value
 	var votes []Vote
@@ -404,23 +404,23 @@ func (c Cluster) ValidVotes() []Vote {
 	return votes
 }
 
-// InOffice is the term of the present holder of `leader`: the last election has
-// ended, its winner holds the lock and is the recorded primary. Otherwise it
-// says why no node is known to lead.
+// InOffice returns the term of the current leader. That requires that the last election has
+// finished, and that its winner holds the leader lock and is the recorded primary. Otherwise
+// InOffice returns an error that explains why there is no confirmed leader.
 func (c Cluster) InOffice() (Term, error) {
 	state, recorded := c.Failover.Value, c.Quorum.Value
 	switch {
 	case !c.Leader.Held():
-		return Term{}, fmt.Errorf("no node holds `leader`")
+		return Term{}, fmt.Errorf("no node holds the leader lock")
 	case state.Phase != PhaseTaken:
-		return Term{}, fmt.Errorf("`leader` is %s while election %d is %s: the records are being changed", c.Leader.Holder, state.ID, state.Phase)
+		return Term{}, fmt.Errorf("%s holds the leader lock, but election %d is still in phase %s", c.Leader.Holder, state.ID, state.Phase)
 	case state.Winner.Node != c.Leader.Holder || recorded.Primary != state.Winner:
-		return Term{}, fmt.Errorf("`leader` is %s, the winner of election %d is %s, the recorded primary is %s: the records do not agree",
+		return Term{}, fmt.Errorf("inconsistent records: %s holds the leader lock, election %d was won by %s, and the recorded primary is %s",
 			c.Leader.Holder, state.ID, state.Winner, recorded.Primary)
 	}
 	term, ok := c.History.Value.Find(state.ID)
 	if !ok {
-		return Term{}, fmt.Errorf("`history` has no entry for term %d", state.ID)
+		return Term{}, fmt.Errorf("the history record has no entry for term %d", state.ID)
 	}
 	return term, nil
 }

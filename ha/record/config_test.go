@@ -23,10 +23,10 @@ func TestDecodeConfig(t *testing.T) {
 	require.Zero(t, empty, "emptied")
 
 	for text, want := range map[string]string{
-		`{"format":2,"version":1}`:                   "format 2, this version reads up to 1; upgrade this node",
+		`{"format":2,"version":1}`:                   "upgrade this node",
 		`{"format":1,"version":1,"tttl":5}`:          `unknown field "tttl"`,
-		`{"format":1,"version":0}`:                   "format 1, version 0: both begin with 1",
-		`{"version":1}`:                              "format 0, version 1: both begin with 1",
+		`{"format":1,"version":0}`:                   "invalid format 1 or version 0",
+		`{"version":1}`:                              "invalid format 0 or version 1",
 		`{"format":1,"version":1} {"format":1}`:      "invalid character",
 		`{"format":1,"version":1,"values":["mode"]}`: "cannot unmarshal array",
 		`[]`: "cannot unmarshal array",
@@ -41,7 +41,8 @@ func TestDecodeConfig(t *testing.T) {
 	require.ErrorIs(t, err, ErrNewer)
 }
 
-// TestConfigOfPatronictl: what patronictl edit-config writes beside the rest, or alone, keeps no node from its configuration.
+// TestConfigOfPatronictl verifies that keys written by patronictl edit-config do not make the
+// record unreadable.
 func TestConfigOfPatronictl(t *testing.T) {
 	t.Parallel()
 	read, err := DecodeConfig("config", []byte(`{"format":1,"version":3,"nonce":"x","changed":"2026-11-20T10:00:00Z","values":{"mode":"async"},"ttl":20,"postgresql":{"parameters":{"work_mem":"8MB"}}}`))
@@ -54,7 +55,7 @@ func TestConfigOfPatronictl(t *testing.T) {
 	require.Equal(t, Config{Pause: true, Patroni: map[string]json.RawMessage{"ttl": json.RawMessage("20")}}, alone)
 }
 
-// TestConfigPause: `config` says whether maintenance is on, and is what it was beside that.
+// TestConfigPause verifies that WithPause sets the pause flag and preserves the rest of the record.
 func TestConfigPause(t *testing.T) {
 	t.Parallel()
 	set := Config{Format: 1, Version: 3, Nonce: "x", Values: map[string]json.RawMessage{"mode": json.RawMessage(`"async"`)}}
@@ -67,22 +68,22 @@ func TestConfigPause(t *testing.T) {
 			require.Equal(t, want, after)
 		}
 	}
-	require.Empty(t, Config{}.WithPause(false), "which is a record that the first version can read, too")
+	require.Empty(t, Config{}.WithPause(false), "the record must be readable by the oldest version")
 	require.NotContains(t, string(set.WithPause(false)), "pause")
 }
 
 func TestShowsPause(t *testing.T) {
 	t.Parallel()
-	able, unable := Host{Rec: Rec[Member]{Value: Member{Pause: new(bool)}}}, Host{}
+	supported, unable := Host{Rec: Rec[Member]{Value: Member{Pause: new(bool)}}}, Host{}
 	for _, test := range []struct {
 		mode    MaintenanceMode
 		members []Host
 		want    bool
 	}{
-		{MaintenanceOff, []Host{able, able}, false},
-		{MaintenanceOn, []Host{able, able}, true},
-		{MaintenanceLeaving, []Host{able, able}, true},
-		{MaintenanceOn, []Host{able, unable}, false},
+		{MaintenanceOff, []Host{supported, supported}, false},
+		{MaintenanceOn, []Host{supported, supported}, true},
+		{MaintenanceLeaving, []Host{supported, supported}, true},
+		{MaintenanceOn, []Host{supported, unable}, false},
 	} {
 		now := Cluster{Maintenance: Maintenance{Mode: Rec[MaintenanceMode]{Value: test.mode}}, Members: test.members}
 		require.Equal(t, test.want, now.ShowsPause(), "%+v", test)

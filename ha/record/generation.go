@@ -1,25 +1,29 @@
 package record
 
-// Generation is the value of `generation`: an operator has had the data of one node take the place of all other
-// copies, by a major upgrade of PostgreSQL or by going back to a backup. There is none before the first time. A node
-// whose data is of an earlier generation keeps it aside, and joins with a copy.
+// Generation is the value of `generation`. It records the most recent data replacement, in which
+// one node's data replaced all other copies through a major upgrade or a restore from backup. The
+// record does not exist before the first replacement. A node with data of an earlier generation
+// retains that data and re-clones.
 type Generation struct {
 	Format int             `json:"format"`
-	Number uint64          `json:"number"` // the first one is 1
+	Number uint64          `json:"number"` // starts at 1
 	Nonce  string          `json:"nonce"`
 	Cause  GenerationCause `json:"cause"`
-	Node   string          `json:"node"`             // whose data it is
-	Term   uint64          `json:"term"`             // that it began with
-	Major  int             `json:"major"`            // version of PostgreSQL of the data
-	Former string          `json:"former,omitempty"` // system identifier of the data before
-	// Keeper is the node whose old data has to stay usable, "" where that is not known. Others may make their new data of it.
+	Node   string          `json:"node"`             // the node that provided the data
+	Term   uint64          `json:"term"`             // the first term of this generation
+	Major  int             `json:"major"`            // PostgreSQL major version of the data
+	Former string          `json:"former,omitempty"` // system identifier of the previous data
+	// Keeper is the node whose old data must remain usable, or "" if unknown. Other nodes may reuse
+	// their old data files to build their new data.
 	Keeper string `json:"keeper,omitempty"`
-	What   string `json:"what,omitempty"` // for people: what the data became
-	By     string `json:"by,omitempty"`   // who has asked for it
-	At     string `json:"at,omitempty"`   // RFC 3339, for people
-	// Pending is a replacement that is being made, nil for none. It is for people: nodes do not go by it.
+	What   string `json:"what,omitempty"` // description of the replacement, for display
+	By     string `json:"by,omitempty"`   // the user who requested it
+	At     string `json:"at,omitempty"`   // RFC 3339, for display
+	// Pending describes a replacement in progress, or is nil. It is only for display; nodes do not
+	// act on it.
 	Pending *PendingReplacement `json:"pending,omitempty"`
-	// Finished is when the operator gave up the data before, RFC 3339. Until then every node keeps what it has of it.
+	// Finished is when the operator released the previous data (RFC 3339). Until then, every node
+	// retains its copy.
 	Finished string `json:"finished,omitempty"`
 	// Previous is the generation that this one replaced, or nil. The chain can be incomplete: its
 	// length is limited, and earlier releases drop it when they write the record.
@@ -36,22 +40,22 @@ func (g Generation) Chain() []Generation {
 	return chain
 }
 
-// PendingReplacement is data that is being made on a node to take the place of the cluster's.
+// PendingReplacement describes a data replacement that is being prepared on a node.
 type PendingReplacement struct {
 	Node string `json:"node"`
-	What string `json:"what"` // the data becomes
+	What string `json:"what"` // description of the replacement
 	By   string `json:"by"`
 	At   string `json:"at"` // RFC 3339
 }
 
-// GenerationCause says why the data was replaced. Stable.
+// GenerationCause is the reason for a data replacement. The values are stable.
 type GenerationCause string
 
 const (
-	GenerationUpgraded GenerationCause = "upgraded"   // pg_upgrade has made it of the data before
-	GenerationRestored GenerationCause = "restored"   // it comes from a backup
-	GenerationUndone   GenerationCause = "taken-back" // it is the data from before an upgrade or a restore
+	GenerationUpgraded GenerationCause = "upgraded"   // converted from the previous data by pg_upgrade
+	GenerationRestored GenerationCause = "restored"   // restored from a backup
+	GenerationUndone   GenerationCause = "taken-back" // the data from before an upgrade or restore
 )
 
-// Keeps reports whether nodes keep the data of the generation before.
+// Keeps reports whether nodes still retain the data of the previous generation.
 func (g Generation) Keeps() bool { return g.Number > 0 && g.Finished == "" }

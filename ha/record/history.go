@@ -9,55 +9,55 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Term is one entry of `history`: which node led the term, on which timeline.
-// Timeline is reserved before the promotion; SwitchAt is added after it and
-// says where Timeline begins, on which parent.
+// Term is an entry in `history`. It records which node was the leader in a term, and on which
+// timeline. Timeline is reserved before the promotion. SwitchAt is added afterward and gives the
+// point at which Timeline branches off from Parent.
 type Term struct {
 	ID       uint64
 	Primary  string
 	Timeline pg.Timeline
-	Parent   pg.Timeline // 0 where the term goes on with the timeline it had
-	SwitchAt pg.LSN      // 0 until the promotion is done
-	Begins   pg.LSN      // where the promotion is to begin Timeline; 0 in entries of older versions
-	At       string      // RFC 3339, for people
-	Loss     *Loss       // what may have been lost where the term began
-	Cause    Cause       // how the term came to be; "" in entries of older versions
-	Report   *Report     // of the election, where there was one and it is not long ago
+	Parent   pg.Timeline // 0 if the term continued on the existing timeline
+	SwitchAt pg.LSN      // 0 until the promotion has finished
+	Begins   pg.LSN      // expected switch point; 0 in entries from older versions
+	At       string      // RFC 3339, for display
+	Loss     *Loss       // data that may have been lost at the start of the term
+	Cause    Cause       // "" in entries from older versions
+	Report   *Report     // election report; kept only for recent terms
 	// Origin identifies the cluster. Only the first entry of a history has it: see [Origin].
 	Origin string
 }
 
-// Cause says how a term came to be. Stable.
+// Cause is the reason why a term began. The values are stable.
 type Cause string
 
 const (
-	CauseCreated    Cause = "created"     // with the cluster
-	CauseFailover   Cause = "failover"    // by an election that the nodes decided
-	CauseOperator   Cause = "operator"    // by an election that an operator decided
-	CauseSwitchover Cause = "switchover"  // handed over
-	CauseReturned   Cause = "returned"    // the recorded primary had never stopped
-	CauseRolledBack Cause = "rolled-back" // a switchover was taken back
-	CausePromoted   Cause = "promoted"    // the cluster had followed another one, and an operator has promoted it
-	CauseRebuilt    Cause = "rebuilt"     // the records were written anew, from what the nodes remembered
-	CauseReplaced   Cause = "replaced"    // other data has taken the place of the cluster's: see Generation
+	CauseCreated    Cause = "created"     // the cluster was bootstrapped
+	CauseFailover   Cause = "failover"    // the nodes decided an election
+	CauseOperator   Cause = "operator"    // an operator decided an election
+	CauseSwitchover Cause = "switchover"  // the previous primary handed over
+	CauseReturned   Cause = "returned"    // the recorded primary resumed without having stopped
+	CauseRolledBack Cause = "rolled-back" // a switchover was rolled back
+	CausePromoted   Cause = "promoted"    // an operator promoted a standby cluster
+	CauseRebuilt    Cause = "rebuilt"     // the records were rebuilt from the nodes' cached copies
+	CauseReplaced   Cause = "replaced"    // the data was replaced; see Generation
 )
 
 const (
-	// keptTerms is how many terms a history keeps: it must fit into one value of the store, and
-	// is written with each change of the primary.
+	// keptTerms is the number of terms that a history retains. The history must fit in one store
+	// value and is rewritten whenever the primary changes.
 	keptTerms = 250
-	// keptReports is how many of the newest ones keep the report of their election.
+	// keptReports is the number of recent terms that retain their election report.
 	keptReports = 10
 )
 
-// History is the value of `history`: one entry a term, oldest first. Entries are added, and the
-// oldest ones dropped where there are many: see Cluster.Began. Its JSON is an array of arrays whose first five elements are Patroni's
-// (timeline that ended, LSN, reason, time, new leader), followed by an object
-// with what only this software knows.
+// History is the value of `history`, with one entry per term, oldest first. New entries are
+// appended, and the oldest are eventually dropped; see Cluster.Began. In JSON, each entry is an
+// array with Patroni's five elements (previous timeline, switch LSN, reason, time, new leader),
+// followed by an object with pghad's own fields.
 type History []Term
 
-// With returns the history with one more entry; h itself is not touched. Entries
-// that are old by now lose their report.
+// With returns a copy of h with term appended. Entries that are no longer recent lose their
+// election report.
 func (h History) With(term Term) History {
 	next := append(slices.Clone(h), term)
 	for i := range max(0, len(next)-keptReports) {
@@ -66,22 +66,22 @@ func (h History) With(term Term) History {
 	return next
 }
 
-// Began is the history with one more entry. It keeps the newest 250, once every node of the
-// cluster says that it can read a history without its beginning (Member.ShortHistory): others
-// would take what is missing for lost.
+// Began returns the history with term appended. It drops all but the newest 250 entries, but only
+// if every node reports that it supports a truncated history (Member.ShortHistory). Older versions
+// would consider the missing entries lost.
 func (c Cluster) Began(term Term) History {
 	next := c.History.Value.With(term)
-	able := func(node string) bool {
-		said, ok := c.Member(node)
-		return ok && said.ShortHistory
+	supported := func(node string) bool {
+		info, ok := c.Member(node)
+		return ok && info.ShortHistory
 	}
 	for _, m := range c.Quorum.Value.D() {
-		if !able(m.Node) {
+		if !supported(m.Node) {
 			return next
 		}
 	}
 	for _, h := range c.Members {
-		if !able(h.Name) {
+		if !supported(h.Name) {
 			return next
 		}
 	}
@@ -110,8 +110,9 @@ func Origin(history History, recorded Quorum) string {
 	}
 }
 
-// Reused is the history of a cluster whose data gives way to other data on a timeline. The terms stay, and those
-// whose numbers the other data may use again do not say any more where their timelines began.
+// Reused returns the history for a cluster whose data is replaced by data on the given timeline.
+// All terms are kept, but those whose timeline numbers the new data may reuse lose their switch
+// points.
 func (h History) Reused(timeline pg.Timeline) History {
 	h = slices.Clone(h)
 	for i := range h {
@@ -132,7 +133,7 @@ type termExtra struct {
 	Origin   string      `json:"origin,omitempty"`
 }
 
-// MarshalJSON writes the entry as described at History.
+// MarshalJSON encodes the entry in the format described for History.
 func (t Term) MarshalJSON() ([]byte, error) {
 	reason := "failover"
 	switch {
@@ -146,14 +147,14 @@ func (t Term) MarshalJSON() ([]byte, error) {
 	return json.Marshal([]any{t.Parent, uint64(t.SwitchAt), reason, t.At, t.Primary, termExtra{t.ID, t.Timeline, uint64(t.Begins), t.Loss, t.Cause, t.Report, t.Origin}})
 }
 
-// UnmarshalJSON reads what MarshalJSON writes.
+// UnmarshalJSON decodes the format that MarshalJSON writes.
 func (t *Term) UnmarshalJSON(data []byte) error {
 	var fields []json.RawMessage
 	if err := json.Unmarshal(data, &fields); err != nil {
 		return err
 	}
 	if len(fields) < 6 {
-		return fmt.Errorf("history entry %s: want 6 elements, the last one an object with term and timeline", data)
+		return fmt.Errorf("invalid history entry %s: expected 6 elements, ending with an object that contains term and timeline", data)
 	}
 	var (
 		extra  termExtra
@@ -170,7 +171,7 @@ func (t *Term) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// Find returns the entry of a term.
+// Find returns the entry for a term.
 func (h History) Find(id uint64) (Term, bool) {
 	for _, t := range h {
 		if t.ID == id {
@@ -180,10 +181,10 @@ func (h History) Find(id uint64) (Term, bool) {
 	return Term{}, false
 }
 
-// Lost returns the first timeline that was begun by h and not by now, a later state of the
-// same history; 0 if there is none. Entries that now has dropped with its beginning are not
-// lost. Others are only where the records were written anew without the nodes that had gone by
-// an older copy of the store.
+// Lost returns the first timeline that was started according to h but not according to now, a later
+// version of the same history. It returns 0 if there is none. Entries that were truncated from now
+// do not count. A timeline can be lost only if the records were rebuilt without the nodes that had
+// acted on an outdated copy of the store.
 func (h History) Lost(now History) pg.Timeline {
 	for _, t := range h {
 		if len(now) == 0 || t.ID > now[len(now)-1].ID {
@@ -200,9 +201,9 @@ func (h History) Lost(now History) pg.Timeline {
 	return 0
 }
 
-// Forked returns the first timeline that h has begun and now does not tell of, although its
-// records were not written anew since: a node has gone on by an older copy of the store, as
-// far as to numbers that look newer. 0 if there is none.
+// Forked is like Lost, but returns 0 if the records have been rebuilt since h. A nonzero result
+// means that a node has continued from an outdated copy of the store for so long that its term
+// numbers look newer.
 func (h History) Forked(now History) pg.Timeline {
 	lost := h.Lost(now)
 	if lost == 0 || slices.ContainsFunc(now, func(t Term) bool { return t.Cause == CauseRebuilt && t.ID > h[len(h)-1].ID }) {
@@ -211,8 +212,8 @@ func (h History) Forked(now History) pg.Timeline {
 	return lost
 }
 
-// Promotion returns the entry of the term that has begun a timeline; later terms
-// may have gone on with it.
+// Promotion returns the entry of the term that started a timeline. Later terms may have continued
+// on that timeline.
 func (h History) Promotion(timeline pg.Timeline) (Term, bool) {
 	for _, t := range h {
 		if t.Timeline == timeline && t.Parent != 0 {
@@ -222,36 +223,37 @@ func (h History) Promotion(timeline pg.Timeline) (Term, bool) {
 	return Term{}, false
 }
 
-// reservedAt is where a timeline begins by a history file that only reserves its number, which a
-// promotion to a later one has left and replicas have fetched. No WAL lies there.
+// reservedAt is the switch point in a timeline history file that only reserves a timeline number. A
+// promotion to a later timeline leaves such files, and replicas fetch them. There is no WAL at this
+// position.
 const reservedAt pg.LSN = 1
 
-// Unrecorded says why the newest timeline of a server's data is none that the cluster has
-// begun, "" if it is one: no term has that number, or the cluster's timeline of that number
-// begins elsewhere. Such data comes from a promotion that no election has decided. h must have
-// been read after the server was asked.
+// Unrecorded explains why the newest timeline of a server's data was not started by the cluster, or
+// returns "" if it was. Either no term has that timeline number, or the cluster's timeline with
+// that number has a different switch point. Such data comes from a promotion without an election.
+// The caller must read h after querying the server.
 func (h History) Unrecorded(data pg.Lineage) string {
-	if len(h) == 0 || data.Timeline <= h[0].Timeline { // what is older was there before the cluster
+	if len(h) == 0 || data.Timeline <= h[0].Timeline { // older timelines predate the cluster
 		return ""
 	}
 	term, known := h.Promotion(data.Timeline)
 	if !known {
-		return fmt.Sprintf("no term of the cluster has begun timeline %d", data.Timeline)
+		return fmt.Sprintf("timeline %d is not in the cluster's history", data.Timeline)
 	}
 	at, recorded := data.Begin(data.Timeline), cmp.Or(term.SwitchAt, term.Begins)
 	if at <= reservedAt || recorded == 0 || at == recorded {
 		return ""
 	}
-	return fmt.Sprintf("its timeline %d begins at %s, and that of the cluster at %s", data.Timeline, at, recorded)
+	return fmt.Sprintf("its timeline %d starts at %s, but the cluster's starts at %s", data.Timeline, at, recorded)
 }
 
-// Led reports whether a node has led the cluster on a timeline.
+// Led reports whether a node has been the leader on a timeline.
 func (h History) Led(node string, timeline pg.Timeline) bool {
 	return slices.ContainsFunc(h, func(t Term) bool { return t.Primary == node && t.Timeline == timeline })
 }
 
-// Switched is h with the switch LSNs that a promotion tells: its own, and those of ancestors
-// whose promotion was cut off before it was recorded.
+// Switched returns h with the switch points that a finished promotion reports: its own, and those
+// of ancestor timelines whose promotions were interrupted before they were recorded.
 func (h History) Switched(done pg.Promotion) History {
 	h = slices.Clone(h)
 	for i := range h {
@@ -267,8 +269,8 @@ func (h History) Switched(done pg.Promotion) History {
 	return h
 }
 
-// Lineage is how a timeline came to be, as far as it is recorded: it ends at a
-// promotion whose switch was not recorded.
+// Lineage returns the recorded ancestry of a timeline. It stops at the first promotion whose switch
+// point was not recorded.
 func (h History) Lineage(timeline pg.Timeline) pg.Lineage {
 	lineage := pg.Lineage{Timeline: timeline}
 	for _, t := range slices.Backward(h) {
@@ -280,8 +282,7 @@ func (h History) Lineage(timeline pg.Timeline) pg.Lineage {
 	return lineage
 }
 
-// Unpromoted are the newest terms, back to the last one that began without a promotion or
-// whose promotion was seen to end.
+// Unpromoted returns the most recent consecutive terms whose promotions were not seen to finish.
 func (h History) Unpromoted() []Term {
 	n := len(h)
 	for n > 0 && h[n-1].Parent != 0 && h[n-1].SwitchAt == 0 {
@@ -290,7 +291,7 @@ func (h History) Unpromoted() []Term {
 	return h[n:]
 }
 
-// Newest is the highest timeline number that was ever reserved.
+// Newest returns the highest timeline number that has been reserved.
 func (h History) Newest() pg.Timeline {
 	var newest pg.Timeline
 	for _, t := range h {

@@ -1,21 +1,20 @@
-// Package record holds the keys of a cluster and the versioned values under
-// them, shared by Node, API and command line. Values are JSON, except where
-// pgconsul or Patroni have plain text. A record of a newer format than this
-// code knows is an error (ErrNewer), never guessed at.
+// Package record defines the keys of a cluster in the store and the versioned values under them.
+// Node, the REST API and the command line share it. Values are JSON, except where pgconsul or
+// Patroni use plain text. A record in a newer format is always an error (ErrNewer).
 //
-// Cluster is all of it, as Parse decodes what one List has returned. That is no snapshot
-// across keys, hence the caller's duties:
+// Parse decodes the result of one List into a Cluster. That is not a consistent snapshot across
+// keys, so callers must follow these rules:
 //
-//   - A write names what it replaces: the Guard of each record that it builds on, and the
-//     token of `leader` for what only the primary writes.
-//   - Errs is looked at first. A record that could not be read has the zero value, which
-//     means something else: a cluster that has none.
-//   - After a write of unknown outcome the record is read and written again, before
-//     anything is built on it: see package dcs.
+//   - Guard each write on every record that it depends on. A write that only the primary may make
+//     must also be guarded on the fencing token of `leader`.
+//   - Check Errs first. An unreadable record has the zero value, which otherwise means that the
+//     record does not exist.
+//   - After a write with an unknown outcome, read and rewrite the record before relying on it; see
+//     package dcs.
 //
-// LSNs in JSON are text or, where Patroni has numbers, bytes; durations have their unit.
-// Everything here is a value, and safe for use by several goroutines as values are; only a
-// Reader belongs to one.
+// In JSON, an LSN is a string, or a number of bytes where Patroni uses one. Durations include their
+// unit. The types in this package are plain values that can be read concurrently. Only a Reader has
+// internal state.
 package record
 
 import (
@@ -26,11 +25,11 @@ import (
 	"github.com/pghad/pghad/internal/leasing"
 )
 
-// Keys are the names of a cluster's keys: /<namespace>/<cluster>/...
+// Keys generates the names of a cluster's keys, /<namespace>/<cluster>/...
 type Keys struct{ prefix string }
 
-// NewKeys checks both names: 1 to 63 of a-z, 0-9, '-', '_' each, starting with
-// a letter or digit.
+// NewKeys returns the keys of a cluster. Each name must have 1 to 63 characters from a-z, 0-9, '-'
+// and '_', and must start with a letter or digit.
 func NewKeys(namespace, cluster string) (Keys, error) {
 	if err := ValidName("namespace", namespace); err != nil {
 		return Keys{}, err
@@ -41,31 +40,30 @@ func NewKeys(namespace, cluster string) (Keys, error) {
 	return Keys{prefix: "/" + namespace + "/" + cluster + "/"}, nil
 }
 
-// ValidName checks a namespace, cluster or node name. A node's name, with its
-// incarnation, must fit PostgreSQL's limit of 63 bytes for application_name,
-// hence at most 48.
+// ValidName validates a namespace, cluster or node name. A node name is limited to 48 characters,
+// because together with its incarnation it must fit in PostgreSQL's 63-byte application_name.
 func ValidName(what, name string) error {
 	limit := 63
 	if what == "node" {
 		limit = 48
 		if len(name) <= limit && len(SlotName(name)) > 63 && strings.ContainsAny(name, "-_") {
-			return fmt.Errorf("node name %q: too long with its - and _, which count twice in the name of a replication slot", name)
+			return fmt.Errorf("node name %q: too long for a replication slot name, in which each - and _ takes two characters", name)
 		}
 	}
 	if name == "" || len(name) > limit || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_") != "" ||
 		strings.ContainsAny(name[:1], "-_") {
-		return fmt.Errorf("%s name %q: want 1 to %d of a-z, 0-9, - and _, starting with a letter or digit", what, name, limit)
+		return fmt.Errorf("%s name %q: must have 1 to %d characters from a-z, 0-9, - and _, starting with a letter or digit", what, name, limit)
 	}
 	return nil
 }
 
-// TwinSuffix is what the name of the second key of a lock ends with.
+// TwinSuffix is the suffix of a lock's companion key.
 const TwinSuffix = leasing.TwinSuffix // .twin
 
-// Prefix is what all keys start with.
+// Prefix returns the common prefix of all keys.
 func (k Keys) Prefix() string { return k.prefix }
 
-// Locks.
+// Lock keys.
 func (k Keys) Leader() string               { return k.prefix + "leader" }
 func (k Keys) EpochManager() string         { return k.prefix + "epoch_manager" }
 func (k Keys) Alive(host string) string     { return k.prefix + "alive/" + host }
@@ -76,7 +74,7 @@ func (k Keys) Remaster() string             { return k.prefix + "remaster" }
 func (k Keys) Namesake(host string) string  { return k.prefix + "namesakes/" + host }
 func (k Keys) SwitchoverLock() string       { return k.prefix + "switchover/lock" }
 
-// Records.
+// Record keys.
 func (k Keys) Initialize() string           { return k.prefix + "initialize" }
 func (k Keys) Timeline() string             { return k.prefix + "timeline" }
 func (k Keys) History() string              { return k.prefix + "history" }
@@ -97,17 +95,17 @@ func (k Keys) Config() string               { return k.prefix + "config" }
 func (k Keys) Member(host string) string    { return k.prefix + "members/" + host }
 func (k Keys) Removed(host string) string   { return k.prefix + "removed/" + host }
 
-// Vote is the key of host's vote in election id.
+// Vote returns the key of host's vote in election id.
 func (k Keys) Vote(id uint64, host string) string {
 	return k.prefix + "election/" + strconv.FormatUint(id, 10) + "/" + host
 }
 
-// SlotPrefix begins the names of slots that are kept for nodes.
+// SlotPrefix is the prefix of the replication slots that pghad maintains for nodes.
 const SlotPrefix = "pghad_"
 
-// SlotName is the name of the physical slot kept for a node. Slot names allow
-// a-z, 0-9 and _ only, hence "_" becomes "__" and "-" becomes "_m": different
-// nodes never share a slot. ValidName keeps it within PostgreSQL's 63 bytes.
+// SlotName returns the name of the physical replication slot for a node. Slot names may contain
+// only a-z, 0-9 and _, so "_" is escaped as "__" and "-" as "_m". Different nodes never share a
+// slot, and ValidName keeps the name within PostgreSQL's limit of 63 bytes.
 func SlotName(node string) string { return SlotPrefix + slotEscape.Replace(node) }
 
 var (
@@ -115,7 +113,7 @@ var (
 	slotUnescape = strings.NewReplacer("__", "_", "_m", "-")
 )
 
-// SlotNode is the node that a physical slot is kept for, false for any other slot.
+// SlotNode is the inverse of SlotName. It returns false for any other slot.
 func SlotNode(slot string) (node string, ok bool) {
 	escaped, ok := strings.CutPrefix(slot, SlotPrefix)
 	node = slotUnescape.Replace(escaped)

@@ -5,33 +5,33 @@ import (
 	"time"
 )
 
-// MaintenanceMode is the value of `maintenance`, in plain text.
+// MaintenanceMode is the plain-text value of `maintenance`.
 type MaintenanceMode string
 
 const (
 	MaintenanceOff     MaintenanceMode = ""
 	MaintenanceOn      MaintenanceMode = "enable"
-	MaintenanceLeaving MaintenanceMode = "disable" // it ends when the node of `maintenance/master` has confirmed
+	MaintenanceLeaving MaintenanceMode = "disable" // ends when the node in `maintenance/master` confirms
 )
 
-// Maintenance is what the three maintenance records say together.
+// Maintenance holds the three maintenance records.
 type Maintenance struct {
 	Mode   Rec[MaintenanceMode]
-	Since  Rec[string] // RFC 3339, as written
-	Master Rec[string] // which node was the primary then
+	Since  Rec[string] // RFC 3339, unparsed
+	Master Rec[string] // the primary when maintenance began
 }
 
-// On reports whether no node may change roles, or start or stop a server, of its
-// own accord. It stays true until leaving is complete.
+// On reports whether maintenance mode is in effect, so that no node may change its role or start or
+// stop its server automatically. It remains true until the end of maintenance is confirmed.
 func (m Maintenance) On() bool { return m.Mode.Value != MaintenanceOff }
 
-// ShowsPause reports whether Config.Pause is to say that maintenance is on. It does not while a
-// node is there that cannot read a record with it.
+// ShowsPause reports whether Config.Pause should be set. It is false while any running node is too
+// old to read a record with that field.
 func (c Cluster) ShowsPause() bool {
 	return c.Maintenance.On() && !slices.ContainsFunc(c.Members, func(h Host) bool { return h.Value.Pause == nil })
 }
 
-// Time is Since as a time, zero if it cannot be read.
+// Time returns Since as a time, or zero if it is invalid.
 func (m Maintenance) Time() time.Time {
 	at, err := time.Parse(time.RFC3339, m.Since.Value)
 	if err != nil {

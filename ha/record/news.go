@@ -9,14 +9,14 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Standing is the record without what changes all the time: positions, and when they
-// were sampled.
+// Standing returns the record without the fields that change constantly: positions, progress and
+// the sample time.
 func (m Member) Standing() Member {
 	m.XlogLSN, m.Received, m.Replayed, m.Sampled, m.Progress = 0, 0, 0, time.Time{}, nil
 	return m
 }
 
-// Standing is the record without what changes all the time: positions and lags.
+// Standing returns the record without the fields that change constantly: positions and lags.
 func (s Status) Standing() Status {
 	s.Flushed, s.Slots = 0, nil
 	if s.Source != nil {
@@ -32,8 +32,8 @@ func (s Status) Standing() Status {
 	return s
 }
 
-// Standing is the record without what changes all the time: positions, and when they
-// were sampled.
+// Standing returns the record without the fields that change constantly: positions and the sample
+// time.
 func (r ReplicsInfo) Standing() ReplicsInfo {
 	r.Sampled, r.Seen = time.Time{}, nil
 	r.Senders = slices.Clone(r.Senders)
@@ -43,23 +43,24 @@ func (r ReplicsInfo) Standing() ReplicsInfo {
 	return r
 }
 
-// News is the state of a cluster's keys without what changes all the time: positions.
-type News []sign
+// News is a fingerprint of a cluster's keys that ignores constantly changing fields, such as WAL
+// positions.
+type News []keyFingerprint
 
-// sign of a key is another one when there is news of it: whenever it is written, but not
-// if only positions have changed.
-type sign struct {
+// keyFingerprint changes whenever its key is written, unless only positions have changed.
+type keyFingerprint struct {
 	key      string
 	created  dcs.Revision
 	session  dcs.SessionID
-	written  dcs.Revision // zero where standing says enough
+	written  dcs.Revision // zero if standing is set
 	standing string
 }
 
-// Equal reports whether nothing has happened between the two.
+// Equal reports whether the two fingerprints are the same, which means that nothing significant has
+// changed.
 func (n News) Equal(other News) bool { return slices.Equal(n, other) }
 
-// News are those of keys that were read, in their order.
+// News returns the fingerprint of kvs. It depends on their order.
 func (r *Reader) News(kvs []dcs.KV) News {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -73,13 +74,13 @@ func (r *Reader) News(kvs []dcs.KV) News {
 		standing := ""
 		switch {
 		case kv.Key == status:
-			standing = standingOf[Status](r.known, kv)
+			standing = standingOf[Status](r.cache, kv)
 		case kv.Key == replics:
-			standing = standingOf[ReplicsInfo](r.known, kv)
+			standing = standingOf[ReplicsInfo](r.cache, kv)
 		case strings.HasPrefix(kv.Key, members):
-			standing = standingOf[Member](r.known, kv)
+			standing = standingOf[Member](r.cache, kv)
 		}
-		news[i] = sign{key: kv.Key, created: kv.Created, session: kv.Session, standing: standing}
+		news[i] = keyFingerprint{key: kv.Key, created: kv.Created, session: kv.Session, standing: standing}
 		if standing == "" {
 			news[i].written = kv.Revision
 		}
@@ -88,10 +89,10 @@ func (r *Reader) News(kvs []dcs.KV) News {
 	return news
 }
 
-// standingOf is the text of a record without what changes all the time, "" if it cannot
-// be read.
-func standingOf[T interface{ Standing() T }](known decoded, kv dcs.KV) string {
-	m := recall(known, kv, Decode[T])
+// standingOf returns the encoded record without its constantly changing fields, or "" if the record
+// is unreadable.
+func standingOf[T interface{ Standing() T }](cache decodeCache, kv dcs.KV) string {
+	m := decodeCached(cache, kv, Decode[T])
 	if value, ok := m.value.(T); ok && m.err == nil && m.standing == "" {
 		m.standing = string(Encode(value.Standing()))
 	}

@@ -41,31 +41,31 @@ func TestNews(t *testing.T) {
 		m.XlogLSN, m.Received, m.Replayed, m.Sampled = 2, 2, 2, now.Add(1)
 		s.Flushed, s.Nodes["b"] = 2, record.NodeStatus{Health: "alive", Lag: 2}
 		r.Sampled, r.Senders[0].Flush, r.Senders[0].Replay = now.Add(1), 2, 2
-	}), "positions are no news")
+	}), "position changes must be ignored")
 	for name, change := range map[string]func(*record.Member, *record.Status, *record.ReplicsInfo){
-		"a question": func(m *record.Member, _ *record.Status, _ *record.ReplicsInfo) { m.Rejoin = "x" },
-		"a pledge":   func(m *record.Member, _ *record.Status, _ *record.ReplicsInfo) { m.Pledge = 8 },
-		"an answer": func(_ *record.Member, s *record.Status, _ *record.ReplicsInfo) {
+		"rejoin request": func(m *record.Member, _ *record.Status, _ *record.ReplicsInfo) { m.Rejoin = "x" },
+		"promised term":  func(m *record.Member, _ *record.Status, _ *record.ReplicsInfo) { m.Pledge = 8 },
+		"rejoin response": func(_ *record.Member, s *record.Status, _ *record.ReplicsInfo) {
 			s.Spared = map[string]string{"b": "x"}
 		},
-		"a stream": func(_ *record.Member, _ *record.Status, r *record.ReplicsInfo) { r.Senders[0].State = "catchup" },
+		"walsender state": func(_ *record.Member, _ *record.Status, r *record.ReplicsInfo) { r.Senders[0].State = "catchup" },
 	} {
 		require.NotEqual(t, before, write(6, change), name)
 	}
-	require.Equal(t, uint64(1), status.Nodes["b"].Lag, "the record itself stays")
+	require.Equal(t, uint64(1), status.Nodes["b"].Lag, "the original record must not be modified")
 	leader := func(revision dcs.Revision) record.News {
 		return reader.News([]dcs.KV{{Key: keys.Leader(), Value: []byte("a"), Created: 1, Revision: revision}})
 	}
 	require.True(t, leader(1).Equal(leader(1)))
-	require.False(t, leader(1).Equal(leader(2)), "each write of another key is news")
+	require.False(t, leader(1).Equal(leader(2)), "any write to another key must count")
 	broken := func(revision dcs.Revision) record.News {
 		return reader.News([]dcs.KV{{Key: keys.Status(), Value: []byte("{"), Revision: revision}})
 	}
-	require.NotEqual(t, broken(1), broken(2), "what cannot be read is news each time")
+	require.NotEqual(t, broken(1), broken(2), "any write of an unreadable record must count")
 }
 
-// TestMemberVersion: Patroni's tools find a version of Patroni in the record of a node, pghad finds its own, and that of a
-// node of an earlier version.
+// TestMemberVersion verifies that Patroni's tools see a Patroni version in a member record, and
+// that pghad reads its own version from both current and older records.
 func TestMemberVersion(t *testing.T) {
 	t.Parallel()
 	member := record.Member{Format: 1, Role: "replica", Version: "1.2"}

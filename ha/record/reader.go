@@ -8,25 +8,24 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Reader parses what was read of one cluster again and again, and decodes only what has
-// changed since: at rest that is little. The values that it returns share memory with
-// those that it has returned before, hence they must not be changed, nor what was read. It
-// may be used by several goroutines.
+// Reader parses repeated listings of one cluster and decodes only the values that have changed,
+// which are few in an idle cluster. Its results share memory with earlier results, so callers must
+// modify neither the results nor the input. It is safe for concurrent use.
 type Reader struct {
 	keys   Keys
 	mu     sync.Mutex
-	known  decoded
-	states []*state // the last ones, at most remembered of them
+	cache  decodeCache
+	states []*state // the most recent listings, at most cacheDepth
 }
 
-// state is what was read at once: a watch often shows what was read already.
+// state caches the results for one listing. A watch often delivers a listing that was already read.
 type state struct {
 	kvs    []dcs.KV
-	parsed *Cluster // nil: not asked for yet
+	parsed *Cluster // nil until first requested
 	news   News
 }
 
-// state finds that of what was read. The caller holds mu.
+// state returns the cache entry for a listing. The caller must hold mu.
 func (r *Reader) state(kvs []dcs.KV) *state {
 	same := func(a, b dcs.KV) bool {
 		return a.Revision == b.Revision && a.Created == b.Created && a.Session == b.Session && a.Key == b.Key && bytes.Equal(a.Value, b.Value)
@@ -36,73 +35,73 @@ func (r *Reader) state(kvs []dcs.KV) *state {
 			return s
 		}
 	}
-	r.known.trim(len(kvs))
+	r.cache.trim(len(kvs))
 	s := &state{kvs: kvs}
-	r.states = append([]*state{s}, r.states[:min(len(r.states), remembered-1)]...)
+	r.states = append([]*state{s}, r.states[:min(len(r.states), cacheDepth-1)]...)
 	return s
 }
 
-// NewReader returns a Reader that has read nothing yet.
-func NewReader(keys Keys) *Reader { return &Reader{keys: keys, known: decoded{}} }
+// NewReader returns a Reader with an empty cache.
+func NewReader(keys Keys) *Reader { return &Reader{keys: keys, cache: decodeCache{}} }
 
-// Keys are those of the cluster that is read.
+// Keys returns the keys of the Reader's cluster.
 func (r *Reader) Keys() Keys { return r.keys }
 
-// Parse is the function Parse.
+// Parse is like the function Parse, but uses the Reader's cache.
 func (r *Reader) Parse(kvs []dcs.KV) Cluster {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.state(kvs)
 	if s.parsed == nil {
-		parsed := parse(r.keys, kvs, r.known)
+		parsed := parse(r.keys, kvs, r.cache)
 		s.parsed = &parsed
 	}
 	return *s.parsed
 }
 
-// decoded remembers by key what its last few values mean: a watch shows what was read a
-// while ago, and one that is late what was before. It compares values, not revisions: a
-// store that was restored from an older copy may count those anew.
-type decoded map[string][]*meaning
+// decodeCache holds the last few decoded values of each key, because watches can deliver values
+// that were read earlier. It compares values instead of revisions, because a store that was
+// restored from a backup may reuse revisions.
+type decodeCache map[string][]*cachedValue
 
-// remembered is how many values of a key, and states of all of them, are remembered.
-const remembered = 4
+// cacheDepth is the number of values per key, and the number of listings, that a Reader caches.
+const cacheDepth = 4
 
-type meaning struct {
+type cachedValue struct {
 	data     []byte
 	value    any
 	err      error
-	standing string // text of value.Standing(), once it was asked for
+	standing string // encoded value.Standing(), computed on demand
 }
 
-// trim forgets everything once most of it must be of keys that are gone.
-func (d decoded) trim(keys int) {
+// trim clears the cache once most of its entries must belong to deleted keys.
+func (d decodeCache) trim(keys int) {
 	if len(d) > 2*keys+8 {
 		clear(d)
 	}
 }
 
-// recall is what decode makes of the value of a key, or has made of it before. What
-// type that is depends on the key alone. A nil d remembers nothing.
-func recall[T any](d decoded, kv dcs.KV, decode func(key string, data []byte) (T, error)) *meaning {
-	known := d[kv.Key]
-	for _, m := range known {
+// decodeCached returns the result of decode for a key's value, from the cache if possible. Each key
+// must always be decoded to the same type. A nil cache stores nothing.
+func decodeCached[T any](d decodeCache, kv dcs.KV, decode func(key string, data []byte) (T, error)) *cachedValue {
+	cache := d[kv.Key]
+	for _, m := range cache {
 		if bytes.Equal(m.data, kv.Value) {
 			return m
 		}
 	}
 	value, err := decode(kv.Key, kv.Value)
-	m := &meaning{value: value, err: err}
+	m := &cachedValue{value: value, err: err}
 	if d != nil {
 		m.data = bytes.Clone(kv.Value)
-		d[kv.Key] = append([]*meaning{m}, known[:min(len(known), remembered-1)]...)
+		d[kv.Key] = append([]*cachedValue{m}, cache[:min(len(cache), cacheDepth-1)]...)
 	}
 	return m
 }
 
-// meaningOf is recall for callers that need the value only.
-func meaningOf[T any](d decoded, kv dcs.KV) (T, error) {
-	m := recall(d, kv, Decode[T])
+// decodeValue is like decodeCached for callers that need only the value.
+func decodeValue[T any](d decodeCache, kv dcs.KV) (T, error) {
+	m := decodeCached(d, kv, Decode[T])
 	value, _ := m.value.(T)
 	return value, m.err
 }

@@ -63,18 +63,19 @@ func history() record.History {
 	}
 }
 
-// TestHistoryKeepsWhereATimelineIsToBegin is separate from history, which has entries as older
-// versions write them.
-func TestHistoryKeepsWhereATimelineIsToBegin(t *testing.T) {
+// TestHistoryKeepsBegins verifies that Term.Begins survives a round trip. The entries in history
+// are in the older format, which lacks it.
+func TestHistoryKeepsBegins(t *testing.T) {
 	t.Parallel()
 	requireRoundTrip(t, record.History{{ID: 9, Primary: "d", Timeline: 5, Parent: 4, Begins: 0x7000000}})
 }
 
-// TestHistoryLosesItsBeginning once all nodes can read it so, and nothing counts as lost by that.
-func TestHistoryLosesItsBeginning(t *testing.T) {
+// TestHistoryTruncation verifies that the history is truncated only when all nodes support that,
+// and that truncated entries do not count as lost.
+func TestHistoryTruncation(t *testing.T) {
 	t.Parallel()
-	able := record.Host{Name: "a", Rec: record.Rec[record.Member]{Value: record.Member{ShortHistory: true}}}
-	c := record.Cluster{Members: []record.Host{able}}
+	supported := record.Host{Name: "a", Rec: record.Rec[record.Member]{Value: record.Member{ShortHistory: true}}}
+	c := record.Cluster{Members: []record.Host{supported}}
 	c.Quorum.Value.Primary = member("a")
 	var whole record.History
 	for id := range uint64(300) {
@@ -86,18 +87,18 @@ func TestHistoryLosesItsBeginning(t *testing.T) {
 	require.Equal(t, whole[50:], c.History.Value)
 	require.Zero(t, whole.Lost(c.History.Value))
 	require.Zero(t, whole.Forked(c.History.Value))
-	require.Equal(t, pg.Timeline(299), whole.Lost(append(c.History.Value[:248:248], whole[299])), "a later one is")
-	require.Empty(t, c.History.Value.Unrecorded(pg.Lineage{Timeline: 7}), "nothing is known of it")
+	require.Equal(t, pg.Timeline(299), whole.Lost(append(c.History.Value[:248:248], whole[299])), "a missing later entry must count as lost")
+	require.Empty(t, c.History.Value.Unrecorded(pg.Lineage{Timeline: 7}), "a truncated timeline must not be reported")
 
 	old := record.Host{Name: "b"}
 	c.Members = append(c.Members, old)
-	require.Len(t, c.Began(record.Term{ID: 301}), 251, "an older version would take the rest for lost")
+	require.Len(t, c.Began(record.Term{ID: 301}), 251, "an older version would consider truncated entries lost")
 	c.Members = nil
-	require.Len(t, c.Began(record.Term{ID: 301}), 251, "nobody knows what the node can read that is away")
+	require.Len(t, c.Began(record.Term{ID: 301}), 251, "an offline node's version is unknown")
 }
 
-// TestUnrecordedTimelines: data of a promotion by hand is told from the cluster's own by the
-// number of its timeline, or by where that begins.
+// TestUnrecordedTimelines verifies that data from a manual promotion is detected by its timeline
+// number or switch point.
 func TestUnrecordedTimelines(t *testing.T) {
 	t.Parallel()
 	h := append(history(), record.Term{ID: 9, Primary: "d", Timeline: 5, Parent: 4, Begins: 0x7000000})
@@ -106,17 +107,17 @@ func TestUnrecordedTimelines(t *testing.T) {
 		data pg.Lineage
 		why  string
 	}{
-		"the first one":                        {pg.Lineage{Timeline: 1}, ""},
-		"not known":                            {pg.Lineage{}, ""},
-		"one of the cluster's":                 {pg.Lineage{Timeline: 3, History: from(1, 0x5000148)}, ""},
-		"its history file is lost":             {pg.Lineage{Timeline: 3}, ""},
-		"its history file only reserves it":    {pg.Lineage{Timeline: 3, History: from(1, 1)}, ""},
-		"no term's":                            {pg.Lineage{Timeline: 2, History: from(1, 0x5000148)}, "no term of the cluster has begun timeline 2"},
-		"newer than all":                       {pg.Lineage{Timeline: 6}, "no term of the cluster has begun timeline 6"},
-		"the same number, begun before":        {pg.Lineage{Timeline: 3, History: from(1, 0x5000100)}, "its timeline 3 begins at 0/5000100, and that of the cluster at 0/5000148"},
-		"the cluster's begins at no known LSN": {pg.Lineage{Timeline: 4, History: from(3, 0x6000000)}, ""},
-		"reserved, and where it is to begin":   {pg.Lineage{Timeline: 5, History: from(4, 0x7000000)}, ""},
-		"reserved, and begun elsewhere":        {pg.Lineage{Timeline: 5, History: from(4, 0x6000000)}, "its timeline 5 begins at 0/6000000, and that of the cluster at 0/7000000"},
+		"first timeline":                    {pg.Lineage{Timeline: 1}, ""},
+		"not known":                         {pg.Lineage{}, ""},
+		"recorded timeline":                 {pg.Lineage{Timeline: 3, History: from(1, 0x5000148)}, ""},
+		"its history file is lost":          {pg.Lineage{Timeline: 3}, ""},
+		"its history file only reserves it": {pg.Lineage{Timeline: 3, History: from(1, 1)}, ""},
+		"timeline without a term":           {pg.Lineage{Timeline: 2, History: from(1, 0x5000148)}, "timeline 2 is not in the cluster's history"},
+		"newer than all":                    {pg.Lineage{Timeline: 6}, "timeline 6 is not in the cluster's history"},
+		"same number, earlier switch point": {pg.Lineage{Timeline: 3, History: from(1, 0x5000100)}, "its timeline 3 starts at 0/5000100, but the cluster's starts at 0/5000148"},
+		"recorded switch point unknown":     {pg.Lineage{Timeline: 4, History: from(3, 0x6000000)}, ""},
+		"reserved, expected switch point":   {pg.Lineage{Timeline: 5, History: from(4, 0x7000000)}, ""},
+		"reserved, different switch point":  {pg.Lineage{Timeline: 5, History: from(4, 0x6000000)}, "its timeline 5 starts at 0/6000000, but the cluster's starts at 0/7000000"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -124,14 +125,15 @@ func TestUnrecordedTimelines(t *testing.T) {
 			require.Empty(t, record.History(nil).Unrecorded(c.data), "nothing is recorded")
 		})
 	}
-	taken := record.History{{ID: 1, Primary: "a", Timeline: 7}} // of a cluster that was there before
+	taken := record.History{{ID: 1, Primary: "a", Timeline: 7}} // an adopted cluster with older timelines
 	require.Empty(t, taken.Unrecorded(pg.Lineage{Timeline: 3}))
 	require.True(t, h.Led("c", 4))
 	require.False(t, h.Led("c", 3))
 }
 
-// Patroni's readers take the first five elements.
-func TestHistoryIsPatronisWithMore(t *testing.T) {
+// TestHistoryExtendsPatroniFormat verifies the JSON format. Patroni's tools read the first five
+// elements.
+func TestHistoryExtendsPatroniFormat(t *testing.T) {
 	t.Parallel()
 	require.JSONEq(t, `[
 		[0, 0, "same timeline", "2024-05-06T07:08:09Z", "a", {"term": 1, "timeline": 1}],
@@ -147,10 +149,10 @@ func TestHistoryIsPatronisWithMore(t *testing.T) {
 	require.False(t, ok)
 }
 
-func TestHistoryRefusesWhatItDoesNotKnow(t *testing.T) {
+func TestHistoryRejectsInvalidEntries(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{
-		`[[1, 2, "no recovery target specified", "2024-05-06T07:08:09Z", "a"]]`, // Patroni's own, without term
+		`[[1, 2, "no recovery target specified", "2024-05-06T07:08:09Z", "a"]]`, // Patroni's own format, without a term
 		`[[1, 2, "r", "t", "a", 7]]`, `[{"term": 1}]`, `[["x", 2, "r", "t", "a", {}]]`, `[[-1, 2, "r", "t", "a", {}]]`, `{}`,
 	} {
 		_, err := record.Decode[record.History]("/service/x/history", []byte(text))
@@ -165,7 +167,7 @@ func TestNewerFormatIsAnError(t *testing.T) {
 	require.ErrorIs(t, err, record.ErrNewer)
 	require.ErrorContains(t, err, "record quorum")
 	_, err = record.Decode[record.Quorum]("quorum", append([]byte("\n "), newer...))
-	require.ErrorIs(t, err, record.ErrNewer, "white space hides nothing")
+	require.ErrorIs(t, err, record.ErrNewer, "leading whitespace must not hide the format")
 	_, err = record.Decode[record.Vote]("vote", newer)
 	require.ErrorIs(t, err, record.ErrNewer)
 }
@@ -181,22 +183,22 @@ func TestDecode(t *testing.T) {
 		require.NotErrorIs(t, err, record.ErrNewer)
 	}
 	more, err := record.Decode[record.Quorum]("quorum", []byte(`{"format": 1, "version": 3, "colour": "red"}`))
-	require.NoError(t, err, "a field that came with a later version of the same format")
+	require.NoError(t, err, "unknown fields in the same format must be ignored")
 	require.Equal(t, uint64(3), more.Version)
 	_, err = record.Decode[record.FailoverState]("failover_state", []byte(`{"deadline": "10"}`))
-	require.Error(t, err, "a duration has a unit")
+	require.Error(t, err, "a duration requires a unit")
 }
 
-// What a primary has said of itself goes with its session when it is lost; what it has
-// said as the leader stays.
-func TestWhatWasPublishedStays(t *testing.T) {
+// TestPublishedByOutlivesSession verifies that the position that a primary published as the leader
+// is still known after its member record has expired.
+func TestPublishedByOutlivesSession(t *testing.T) {
 	t.Parallel()
 	a := quorum.Member{Node: "a", Incarnation: "1"}
 	cluster := record.Cluster{}
 	require.Zero(t, cluster.PublishedBy(a))
 
 	cluster.Status.Value = record.Status{Term: 7, Leader: "a", Flushed: 0x5000}
-	require.Zero(t, cluster.PublishedBy(a), "a term of which nothing is known")
+	require.Zero(t, cluster.PublishedBy(a), "the term is not in the history")
 
 	cluster.History.Value = record.History{{ID: 7, Primary: "a", Timeline: 3}}
 	require.Equal(t, pg.Position{Timeline: 3, LSN: 0x5000}, cluster.PublishedBy(a))
@@ -258,7 +260,8 @@ func TestKeys(t *testing.T) {
 	}
 }
 
-// Two nodes never share a slot, and a slot's name is one that PostgreSQL takes.
+// TestSlotNamesAreInjective verifies that slot names are valid in PostgreSQL and that no two nodes
+// share one.
 func TestSlotNamesAreInjective(t *testing.T) {
 	t.Parallel()
 	const alphabet = "am_-0"
@@ -296,8 +299,8 @@ func FuzzSlotName(f *testing.F) {
 	})
 }
 
-// FuzzDecode: whatever stands in the store, decoding ends, and what it accepts
-// comes back the same once it has been written by this version.
+// FuzzDecode verifies that decoding terminates for any input, and that any accepted value survives
+// a round trip.
 func FuzzDecode(f *testing.F) {
 	f.Add(record.Encode(record.Quorum{Format: 1, Config: quorum.Config{Primary: member("a"), Members: []quorum.Member{member("b")}}}))
 	f.Add(record.Encode(record.FailoverState{Format: 1, Deadline: 1, Electorate: []quorum.Member{{}}}))
@@ -355,7 +358,7 @@ func TestAddress(t *testing.T) {
 	}
 }
 
-func TestTimelinesThatAHistoryHasLost(t *testing.T) {
+func TestHistoryLostTimelines(t *testing.T) {
 	t.Parallel()
 	first := record.Term{ID: 1, Primary: "a", Timeline: 1}
 	second := record.Term{ID: 2, Primary: "b", Timeline: 2, Parent: 1, SwitchAt: 0x100}
@@ -366,24 +369,24 @@ func TestTimelinesThatAHistoryHasLost(t *testing.T) {
 		before, now record.History
 		lost        pg.Timeline
 	}{
-		"nothing was kept":                 {nil, record.History{first, second}, 0},
+		"empty earlier history":            {nil, record.History{first, second}, 0},
 		"it has grown":                     {record.History{first, second}, record.History{first, second, returned, third}, 0},
-		"the switch was added":             {record.History{first, {ID: 2, Primary: "b", Timeline: 2, Parent: 1}}, record.History{first, second}, 0},
-		"somebody has deleted it":          {record.History{first, second}, nil, 0},
+		"switch point added":               {record.History{first, {ID: 2, Primary: "b", Timeline: 2, Parent: 1}}, record.History{first, second}, 0},
+		"history deleted":                  {record.History{first, second}, nil, 0},
 		"an older copy":                    {record.History{first, second, returned, third}, record.History{first, second}, 0},
-		"another has begun the timeline":   {record.History{first, by(second, "c"), by(third, "c")}, record.History{first, second, returned, third}, 2},
-		"nobody has":                       {record.History{first, second, third}, record.History{first, second, {ID: 9, Primary: "b", Timeline: 2}}, 3},
-		"a return on a timeline of before": {record.History{first, second, returned}, record.History{first, second, third}, 0},
+		"timeline started by another node": {record.History{first, by(second, "c"), by(third, "c")}, record.History{first, second, returned, third}, 2},
+		"timeline missing":                 {record.History{first, second, third}, record.History{first, second, {ID: 9, Primary: "b", Timeline: 2}}, 3},
+		"term without a promotion":         {record.History{first, second, returned}, record.History{first, second, third}, 0},
 	} {
 		require.Equal(t, c.lost, c.before.Lost(c.now), name)
 		require.Equal(t, c.lost, c.before.Forked(c.now), name)
-		anew := append(slices.Clone(c.now), record.Term{ID: 1000, Primary: "b", Timeline: 2, Cause: record.CauseRebuilt})
-		require.Zero(t, c.before.Forked(anew), name)
+		rebuilt := append(slices.Clone(c.now), record.Term{ID: 1000, Primary: "b", Timeline: 2, Cause: record.CauseRebuilt})
+		require.Zero(t, c.before.Forked(rebuilt), name)
 	}
 }
 
-// TestSwitched: a promotion tells also where the timelines before it began, of which one was
-// cut off before its switch was recorded.
+// TestSwitched verifies that a promotion also supplies the switch points of ancestor timelines
+// whose promotions were interrupted.
 func TestSwitched(t *testing.T) {
 	t.Parallel()
 	h := record.History{
@@ -392,8 +395,8 @@ func TestSwitched(t *testing.T) {
 	done := pg.Promotion{Timeline: 5, SwitchAt: 0x200, History: pg.History{{Timeline: 1, At: 0x100}, {Timeline: 2, At: 0x200}}}
 	now := h.Switched(done)
 	require.Equal(t, pg.Lineage{Timeline: 5, History: done.History}, now.Lineage(5))
-	require.Zero(t, now[3].SwitchAt, "what became of timeline 3 nobody knows")
-	require.Zero(t, h[1].SwitchAt, "the record that was read stays as it was")
+	require.Zero(t, now[3].SwitchAt, "timeline 3 is not an ancestor")
+	require.Zero(t, h[1].SwitchAt, "the original history must not be modified")
 
 	done.History = nil
 	require.Equal(t, pg.LSN(0x200), h.Switched(done)[4].SwitchAt)

@@ -10,8 +10,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestOnlyStandbysShowWhatWasHeld: any client of the replication protocol reports positions.
-func TestOnlyStandbysShowWhatWasHeld(t *testing.T) {
+// TestSeenByCountsOnlyStandbys verifies that positions reported by other replication clients are
+// ignored.
+func TestSeenByCountsOnlyStandbys(t *testing.T) {
 	t.Parallel()
 	var c record.Cluster
 	c.History.Value = record.History{{ID: 1, Primary: "a", Timeline: 1}}
@@ -21,21 +22,21 @@ func TestOnlyStandbysShowWhatWasHeld(t *testing.T) {
 	}
 	c.Replics.Value.Seen = map[string]pg.Position{"a.1": {Timeline: 1, LSN: 900}, "c.1": {Timeline: 1, LSN: 80}}
 	const flushed = 200
-	require.Equal(t, c.Replics.Value.Seen, c.SeenBy(1, 0, nil), "a server that does not answer proves nothing")
-	anew := c
-	anew.Replics.Value.Seen = nil
-	require.Equal(t, pg.LSN(150), anew.SeenBy(1, flushed, []pg.Walsender{{Name: "b.1", Replay: 150}, {Name: "sales", Replay: 190}})["a.1"].LSN)
+	require.Equal(t, c.Replics.Value.Seen, c.SeenBy(1, 0, nil), "an unresponsive server must not change anything")
+	rebuilt := c
+	rebuilt.Replics.Value.Seen = nil
+	require.Equal(t, pg.LSN(150), rebuilt.SeenBy(1, flushed, []pg.Walsender{{Name: "b.1", Replay: 150}, {Name: "sales", Replay: 190}})["a.1"].LSN)
 	for name, test := range map[string]struct {
 		senders []pg.Walsender
 		a, b, c pg.LSN
 	}{
-		"a standby":                           {[]pg.Walsender{{Name: "b.1", Replay: 150}}, 200, 150, 80},
-		"a subscriber that was ahead":         {[]pg.Walsender{{Name: "b.1", Replay: 150}, {Name: "sales", Replay: 700}}, 200, 150, 80},
-		"a receiver under a member's name":    {[]pg.Walsender{{Name: "b.1", Replay: 700}}, 200, 200, 80},
-		"two under one name":                  {[]pg.Walsender{{Name: "b.1", Replay: 150}, {Name: "b.1", Replay: 100}}, 200, 0, 80},
-		"another incarnation":                 {[]pg.Walsender{{Name: "b.2", Replay: 150}}, 200, 0, 80},
-		"one that has not said anything yet":  {[]pg.Walsender{{Name: "b.1"}}, 200, 0, 80},
-		"a member that was seen further back": {[]pg.Walsender{{Name: "c.1", Replay: 60}}, 200, 0, 80},
+		"a standby":                          {[]pg.Walsender{{Name: "b.1", Replay: 150}}, 200, 150, 80},
+		"a subscriber that was ahead":        {[]pg.Walsender{{Name: "b.1", Replay: 150}, {Name: "sales", Replay: 700}}, 200, 150, 80},
+		"a receiver under a member's name":   {[]pg.Walsender{{Name: "b.1", Replay: 700}}, 200, 200, 80},
+		"duplicate name":                     {[]pg.Walsender{{Name: "b.1", Replay: 150}, {Name: "b.1", Replay: 100}}, 200, 0, 80},
+		"another incarnation":                {[]pg.Walsender{{Name: "b.2", Replay: 150}}, 200, 0, 80},
+		"no position reported yet":           {[]pg.Walsender{{Name: "b.1"}}, 200, 0, 80},
+		"a member reports an older position": {[]pg.Walsender{{Name: "c.1", Replay: 60}}, 200, 0, 80},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

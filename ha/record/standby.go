@@ -6,22 +6,22 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// StandbyFormat is the format of a `quorum` record with Standby. A version that knows no standby
-// clusters refuses it, so that its nodes promote nothing.
+// StandbyFormat is the format of a `quorum` record with Standby. Versions without support for
+// standby clusters reject it, so their nodes cannot promote a server.
 const StandbyFormat = 2
 
-// Standby is in the record of the quorum for as long as the cluster is a standby cluster: it follows
-// another one, has no commits of its own, and none of its nodes is promoted. The record names no
-// primary and no members then.
+// Standby is present in the quorum record of a standby cluster. Such a cluster replicates from a
+// source cluster, has no commits of its own, and never promotes a node. Its quorum record has no
+// primary and no members.
 type Standby struct {
-	Since string `json:"since,omitempty"` // RFC 3339, for people
-	By    string `json:"by,omitempty"`    // the person or program that has asked for it
+	Since string `json:"since,omitempty"` // RFC 3339, for display
+	By    string `json:"by,omitempty"`    // the user or program that requested it
 	// Origin identifies a cluster that was demoted, and so has no history: see [Origin].
 	Origin string `json:"origin,omitempty"`
 }
 
-// Follow is the next version of the record, of a standby cluster. Its mode is the one that the
-// cluster has when it is promoted.
+// Follow returns the next version of the record, for a standby cluster. It keeps the replication
+// mode, which applies when the cluster is promoted.
 func (q Quorum) Follow(nonce string, standby Standby) Quorum {
 	next := Quorum{Format: StandbyFormat, Version: q.Version + 1, Nonce: nonce, Standby: &standby}
 	next.Mode = q.Mode
@@ -31,30 +31,30 @@ func (q Quorum) Follow(nonce string, standby Standby) Quorum {
 // Follows reports whether the cluster is a standby cluster.
 func (c Cluster) Follows() bool { return c.Quorum.Value.Standby != nil }
 
-// Source is what the leader of a standby cluster knows of the server that it streams from.
+// Source describes the upstream server of a standby leader.
 type Source struct {
 	Address  string      `json:"address"` // host:port
-	Primary  bool        `json:"primary"` // and not a standby itself
+	Primary  bool        `json:"primary"` // the server is a primary, not a standby
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	Streams  bool        `json:"streams"`
-	// Lag is the WAL in bytes that the source had and the leader had not.
+	// Lag is the number of bytes of WAL by which the standby leader is behind the source.
 	Lag uint64 `json:"lag_bytes"`
-	// Trouble says why there is no stream, "" if there is one.
+	// Trouble explains why the standby leader is not streaming, or is "".
 	Trouble string `json:"trouble,omitempty"`
 }
 
-// Demotion is the value of `demotion`: an operator asks the leader to make the cluster a standby cluster.
-// It is emptied when that is done.
+// Demotion is the value of `demotion`, an operator's request that the leader turn the cluster into
+// a standby cluster. The record is emptied when the demotion is complete.
 type Demotion struct {
 	Format int       `json:"format"`
 	ID     string    `json:"id"`
 	By     string    `json:"by,omitempty"`
 	At     time.Time `json:"at"`
-	// AllowDataLoss: commits that the other cluster does not hold may be lost.
+	// AllowDataLoss permits the loss of commits that the other cluster does not have.
 	AllowDataLoss bool `json:"allow_data_loss,omitempty"`
-	// Refused says why the leader has not done it, "" while it may yet.
+	// Refused is the leader's reason for refusing the request, or "" if it has not refused.
 	Refused string `json:"refused,omitempty"`
 }
 
-// Asked reports whether the leader has yet to answer.
+// Asked reports whether the request is still pending.
 func (d Demotion) Asked() bool { return d.ID != "" && d.Refused == "" }

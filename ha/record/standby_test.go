@@ -11,8 +11,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// TestStandbyRecord: the record that a cluster follows another one is read whole, and is of a format
-// that versions without standby clusters refuse.
+// TestStandbyRecord verifies that a standby cluster's quorum record survives a round trip, and has
+// a format that older versions reject.
 func TestStandbyRecord(t *testing.T) {
 	t.Parallel()
 	keys, err := record.NewKeys("service", "demo")
@@ -34,9 +34,9 @@ func TestStandbyRecord(t *testing.T) {
 		Format int `json:"format"`
 	}
 	require.NoError(t, json.Unmarshal(record.Encode(next), &head))
-	require.Greater(t, head.Format, record.Format, "an older version has to refuse it")
+	require.Greater(t, head.Format, record.Format, "an older version must reject the record")
 
-	next.Standby = nil // format 2 of some other kind
+	next.Standby = nil // format 2 without Standby is unknown
 	now = parse(record.Encode(next))
 	require.Len(t, now.Errs, 1)
 	require.ErrorIs(t, now.Errs[0], record.ErrNewer)

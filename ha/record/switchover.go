@@ -7,22 +7,21 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// SwitchoverPhase is the value of `switchover/state`, in plain text: how far the
-// running or last switchover has come. It is always written together with
-// `switchover/master`.
+// SwitchoverPhase is the plain-text value of `switchover/state`, the phase of the current or most
+// recent switchover. It is always written together with `switchover/master`.
 type SwitchoverPhase string
 
 const (
-	SwitchoverNone      SwitchoverPhase = ""          // none was ever asked for
-	SwitchoverScheduled SwitchoverPhase = "scheduled" // asked for; writing this starts a switchover, at once or when it is due
-	SwitchoverPreparing SwitchoverPhase = "preparing" // the primary waits for the target; writes go on
-	SwitchoverStopping  SwitchoverPhase = "stopping"  // the primary stops its server; it can still go back
-	SwitchoverCommitted SwitchoverPhase = "committed" // the target is to take over: only forward
+	SwitchoverNone      SwitchoverPhase = ""          // no switchover has ever been requested
+	SwitchoverScheduled SwitchoverPhase = "scheduled" // requested; starts immediately or when it is due
+	SwitchoverPreparing SwitchoverPhase = "preparing" // the primary waits for the target; writes continue
+	SwitchoverStopping  SwitchoverPhase = "stopping"  // the primary is stopping its server; rollback is still possible
+	SwitchoverCommitted SwitchoverPhase = "committed" // the target must take over; rollback is no longer possible
 	SwitchoverDone      SwitchoverPhase = "done"
-	SwitchoverFailed    SwitchoverPhase = "failed" // refused, or rolled back; Switchover.Reason says why
+	SwitchoverFailed    SwitchoverPhase = "failed" // refused or rolled back; see Switchover.Reason
 )
 
-// Open reports whether a switchover is asked for or under way.
+// Open reports whether a switchover is requested or in progress.
 func (p SwitchoverPhase) Open() bool {
 	switch p {
 	case SwitchoverScheduled, SwitchoverPreparing, SwitchoverStopping, SwitchoverCommitted:
@@ -32,41 +31,40 @@ func (p SwitchoverPhase) Open() bool {
 	}
 }
 
-// Switchover is the value of `switchover/master`. Hostname, Timeline and
-// Destination are written by the command that asks for it, as in pgconsul, with
-// an ID by which it knows its own; the rest is written by the primary.
+// Switchover is the value of `switchover/master`. The requesting command writes Hostname, Timeline
+// and Destination, as in pgconsul, and an ID to recognize its request. The primary writes the rest.
 //
-// One that is Due at a time names no Hostname: it is for the primary of that time,
-// which enters itself when it takes it up or refuses it. A reader that knows nothing
-// of Due takes it for one that names no primary, and ends it as failed; it does not
-// carry it out before its time.
+// A scheduled switchover has Due but no Hostname. It applies to whichever node is the primary at
+// that time, and that node fills in Hostname when it starts or refuses the switchover. A version
+// that does not support Due sees a request without a primary and marks it as failed, so it never
+// runs the switchover early.
 type Switchover struct {
 	Format      int         `json:"format,omitempty"`
-	Hostname    string      `json:"hostname"`              // the primary that is to hand over
-	Timeline    pg.Timeline `json:"timeline,omitempty"`    // its timeline; 0: any
-	Destination string      `json:"destination,omitempty"` // "": the best
+	Hostname    string      `json:"hostname"`              // the primary that must hand over
+	Timeline    pg.Timeline `json:"timeline,omitempty"`    // its timeline; 0 means any
+	Destination string      `json:"destination,omitempty"` // "" means the best candidate
 	ID          string      `json:"id,omitempty"`
-	By          string      `json:"by,omitempty"` // for people
-	At          string      `json:"at,omitempty"` // when it was asked for, RFC 3339, for people
+	By          string      `json:"by,omitempty"` // the requesting user, for display
+	At          string      `json:"at,omitempty"` // time of the request (RFC 3339), for display
 
-	// Due is when it is to begin, by the wall clock of the primary of that time (RFC
-	// 3339, UTC); absent: at once. Tolerance is for how long after that it may still
-	// begin; absent: switchover.DefaultTolerance.
+	// Due is the scheduled start time (RFC 3339, UTC) by the primary's wall clock. If it is absent,
+	// the switchover starts immediately. Tolerance is the maximum delay after Due; the default is
+	// switchover.DefaultTolerance.
 	Due       time.Time `json:"due,omitzero"`
 	Tolerance Duration  `json:"tolerance,omitempty"`
 
-	// Prepare is how long the primary may wait until the target is close, while writes go on; absent:
-	// the election timeout.
+	// Prepare is how long the primary may wait for the target to catch up while writes continue.
+	// The default is the election timeout.
 	Prepare Duration `json:"prepare,omitempty"`
 
-	Term   uint64        `json:"term,omitempty"`   // in which the primary has accepted it
+	Term   uint64        `json:"term,omitempty"`   // the term in which the primary accepted the request
 	Target quorum.Member `json:"target,omitzero"`  // the node that takes over
-	Next   uint64        `json:"next,omitempty"`   // the term of the target, from the commit point on
-	Reason string        `json:"reason,omitempty"` // what is waited for, or why it failed
+	Next   uint64        `json:"next,omitempty"`   // the target's term; set at the commit point
+	Reason string        `json:"reason,omitempty"` // what the switchover is waiting for, or why it failed
 }
 
-// ShownSwitchover is what PatroniFailover is to say: which switchover is scheduled for a time, ""
-// if none is.
+// ShownSwitchover returns the value that PatroniFailover should have: the scheduled switchover in
+// Patroni's format, or "" if there is none.
 func (c Cluster) ShownSwitchover() string {
 	asked := c.Switchover.Value
 	if c.SwitchoverState.Value != SwitchoverScheduled || asked.Due.IsZero() {

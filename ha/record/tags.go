@@ -7,12 +7,12 @@ import (
 	"slices"
 )
 
-// Tags are what a node says of its use, as it publishes them: names and values as
-// Patroni has them. nofailover and failover_priority are fields of Member.
+// Tags holds a node's published tags, with the same names and values as in Patroni. The tags
+// nofailover and failover_priority are fields of Member instead.
 type Tags struct {
-	NoLoadBalance bool   // no reads should be sent to it
-	CloneFrom     bool   // others may copy their data from it, to spare the primary
-	ReplicateFrom string // the node that it streams from in place of the primary
+	NoLoadBalance bool   // load balancers should not send reads to the node
+	CloneFrom     bool   // other nodes may clone from it instead of the primary
+	ReplicateFrom string // the node that it streams from instead of the primary
 	Free          map[string]string
 }
 
@@ -22,54 +22,53 @@ const (
 	tagReplicateFrom = "replicatefrom"
 )
 
-// reservedTags are names that a free tag cannot have: they mean something, here or
-// in Patroni.
+// reservedTags lists the names that custom tags cannot use because pghad or Patroni defines them.
 var reservedTags = []string{
 	tagNoLoadBalance, tagCloneFrom, tagReplicateFrom, "nofailover", "failover_priority", "nosync", "sync_priority", "nostream",
 }
 
-// maxFreeTags and maxTag bound what every reader of a member's record has to read.
+// maxFreeTags and maxTag limit the size of a member record, which every node must read.
 const (
 	maxFreeTags = 32
 	maxTag      = 256
 )
 
-// IsZero reports whether there are none.
+// IsZero reports whether no tag is set.
 func (t Tags) IsZero() bool {
 	return !t.NoLoadBalance && !t.CloneFrom && t.ReplicateFrom == "" && len(t.Free) == 0
 }
 
-// Equal reports whether both say the same.
+// Equal reports whether t and other have the same tags.
 func (t Tags) Equal(other Tags) bool {
 	return t.NoLoadBalance == other.NoLoadBalance && t.CloneFrom == other.CloneFrom &&
 		t.ReplicateFrom == other.ReplicateFrom && maps.Equal(t.Free, other.Free)
 }
 
-// Check says what is wrong with the tags of a node.
+// Check validates the tags of the given node.
 func (t Tags) Check(node string) error {
 	if t.ReplicateFrom != "" {
 		if err := ValidName("node", t.ReplicateFrom); err != nil {
 			return fmt.Errorf("%s: %w", tagReplicateFrom, err)
 		}
 		if t.ReplicateFrom == node {
-			return fmt.Errorf("%s: %s is this node itself; name another one", tagReplicateFrom, node)
+			return fmt.Errorf("%s: %s is this node; specify another node", tagReplicateFrom, node)
 		}
 	}
 	if len(t.Free) > maxFreeTags {
-		return fmt.Errorf("%d tags of your own: up to %d are possible", len(t.Free), maxFreeTags)
+		return fmt.Errorf("too many custom tags: %d, the limit is %d", len(t.Free), maxFreeTags)
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.Free)) {
 		switch {
 		case name == "" || len(name) > maxTag || len(t.Free[name]) > maxTag:
-			return fmt.Errorf("tag %.40q: name and value have up to %d bytes, and the name at least one", name, maxTag)
+			return fmt.Errorf("invalid tag %.40q: the name must not be empty, and name and value are limited to %d bytes", name, maxTag)
 		case slices.Contains(reservedTags, name):
-			return fmt.Errorf("tag %s has a meaning of its own: a free tag needs another name", name)
+			return fmt.Errorf("tag %s is reserved; use another name for a custom tag", name)
 		}
 	}
 	return nil
 }
 
-// Map is the tags by name, true ones as true.
+// Map returns the tags by name. Boolean tags are included only if they are true.
 func (t Tags) Map() map[string]any {
 	all := make(map[string]any, len(t.Free)+3)
 	for name, text := range t.Free {
@@ -87,7 +86,7 @@ func (t Tags) Map() map[string]any {
 	return all
 }
 
-// MarshalJSON writes one flat object.
+// MarshalJSON encodes the tags as one flat object.
 func (t Tags) MarshalJSON() ([]byte, error) {
 	data, err := json.Marshal(t.Map())
 	if err != nil {
@@ -96,7 +95,7 @@ func (t Tags) MarshalJSON() ([]byte, error) {
 	return data, nil
 }
 
-// UnmarshalJSON reads one. What is no text is kept as the JSON that it is.
+// UnmarshalJSON decodes a flat object. A custom tag that is not a string is kept as its JSON text.
 func (t *Tags) UnmarshalJSON(data []byte) error {
 	var all map[string]json.RawMessage
 	if err := json.Unmarshal(data, &all); err != nil {

@@ -22,7 +22,7 @@ func TestTagsAreOneFlatObject(t *testing.T) {
 	require.NotContains(t, string(record.Encode(record.Member{})), "tags")
 }
 
-func TestTagsOfOthers(t *testing.T) {
+func TestUnmarshalForeignTags(t *testing.T) {
 	t.Parallel()
 	var tags record.Tags
 	require.NoError(t, json.Unmarshal([]byte(`{"weight": 3, "clonefrom": false, "nosync": true}`), &tags))
@@ -38,14 +38,14 @@ func TestTagsCheck(t *testing.T) {
 		many[string(c)] = ""
 	}
 	for want, tags := range map[string]record.Tags{
-		"":                                     {NoLoadBalance: true, ReplicateFrom: "b", Free: map[string]string{"rack": "1"}},
-		"replicatefrom: a is this node itself": {ReplicateFrom: "a"},
-		"replicatefrom: node name":             {ReplicateFrom: "B!"},
-		"tag clonefrom has a meaning":          {Free: map[string]string{"clonefrom": "true"}},
-		"tag nosync has a meaning":             {Free: map[string]string{"nosync": "true"}},
-		"tag \"\"":                             {Free: map[string]string{"": "x"}},
-		"up to 256 bytes":                      {Free: map[string]string{"x": strings.Repeat("y", 257)}},
-		"36 tags of your own":                  {Free: many},
+		"":                              {NoLoadBalance: true, ReplicateFrom: "b", Free: map[string]string{"rack": "1"}},
+		"replicatefrom: a is this node": {ReplicateFrom: "a"},
+		"replicatefrom: node name":      {ReplicateFrom: "B!"},
+		"tag clonefrom is reserved":     {Free: map[string]string{"clonefrom": "true"}},
+		"tag nosync is reserved":        {Free: map[string]string{"nosync": "true"}},
+		"tag \"\"":                      {Free: map[string]string{"": "x"}},
+		"256 bytes":                     {Free: map[string]string{"x": strings.Repeat("y", 257)}},
+		"too many custom tags: 36":      {Free: many},
 	} {
 		if err := tags.Check("a"); want == "" {
 			require.NoError(t, err)

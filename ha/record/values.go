@@ -15,58 +15,59 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Format is the format number that this code writes and the newest that it reads.
+// Format is the record format that this version writes, and the newest that it can read.
 const Format = 1
 
-// ErrNewer says that a record was written by a newer version of the software.
+// ErrNewer means that a record was written in a format that is too new for this version.
 var ErrNewer = errors.New("record of a newer format")
 
-// Quorum is the value of `quorum`. It is changed when a node becomes leader and
-// by the steps of the QuorumTracker, by nothing else. Versions carry a nonce:
-// equal numbers with other nonces are not equal.
+// Quorum is the value of `quorum`. It changes only when a node becomes the leader and through the
+// steps of the QuorumTracker. Each version has a nonce that distinguishes different records with
+// the same version number.
 type Quorum struct {
 	Format  int    `json:"format"`
 	Version uint64 `json:"version"`
 	Nonce   string `json:"nonce"`
 	quorum.Config
-	// Deposable: the primary has waived its lease, and accepts writes only as long as its members promise
-	// not to vote. So they may elect another one as soon as enough of them miss it. Each other write of the record leaves this out.
+	// Deposable is true if the primary has waived its lease and accepts writes only while its
+	// members promise not to vote. The members may then elect another primary as soon as enough of
+	// them suspect that it has failed. Any other write of the record clears this field.
 	Deposable bool `json:"deposable,omitempty"`
-	// Standby is there while the cluster follows another one.
+	// Standby is set in a standby cluster.
 	Standby *Standby `json:"standby,omitempty"`
 }
 
-// Next is the next version of the record, with config.
+// Next returns the next version of the record, with the given configuration.
 func (q Quorum) Next(nonce string, config quorum.Config) Quorum {
 	return Quorum{Format: Format, Version: q.Version + 1, Nonce: nonce, Config: config}
 }
 
-// Phase is how far an election has come.
+// Phase is the phase of an election.
 type Phase string
 
 const (
-	PhaseFencing Phase = "fencing" // open: nodes fence and vote
-	PhaseWon     Phase = "won"     // a winner is named and is not yet the leader
-	PhaseTaken   Phase = "taken"   // the winner has created `leader`: the election has ended
+	PhaseFencing Phase = "fencing" // nodes are fencing themselves and voting
+	PhaseWon     Phase = "won"     // there is a winner, but it is not the leader yet
+	PhaseTaken   Phase = "taken"   // the winner has acquired the leader lock; the election is over
 )
 
-// FailoverState is the value of `failover_state`: the running or last election.
+// FailoverState is the value of `failover_state`, the current or most recent election.
 type FailoverState struct {
 	Format         int             `json:"format"`
-	ID             uint64          `json:"id"` // the term of who wins
+	ID             uint64          `json:"id"` // becomes the winner's term
 	Nonce          string          `json:"nonce"`
 	Phase          Phase           `json:"phase"`
-	Manager        string          `json:"manager,omitempty"` // the node that opened it
+	Manager        string          `json:"manager,omitempty"` // the node that started the election
 	Electorate     []quorum.Member `json:"electorate,omitempty"`
-	QuorumRevision uint64          `json:"quorum_revision,omitempty"` // the frozen one
-	Deadline       Duration        `json:"deadline,omitempty"`        // counted by each node from when it first saw the id
+	QuorumRevision uint64          `json:"quorum_revision,omitempty"` // revision of `quorum` when the election started
+	Deadline       Duration        `json:"deadline,omitempty"`        // measured by each node from when it first saw the ID
 	Winner         quorum.Member   `json:"winner,omitzero"`
-	Reason         string          `json:"reason,omitempty"` // for people
-	Opened         string          `json:"opened,omitempty"` // RFC 3339, for people
-	Cause          string          `json:"cause,omitempty"`  // why it was opened: an election.Code
-	Report         *Report         `json:"report,omitempty"` // from when a winner is named
-	// Handover is set where no votes were cast: the primary of the term before
-	// has named its successor, see package switchover.
+	Reason         string          `json:"reason,omitempty"` // for display
+	Opened         string          `json:"opened,omitempty"` // RFC 3339, for display
+	Cause          string          `json:"cause,omitempty"`  // why it was started, as an election.Code
+	Report         *Report         `json:"report,omitempty"` // set once there is a winner
+	// Handover is set if there was no vote because the previous primary chose its successor; see
+	// package switchover.
 	Handover *Handover `json:"handover,omitempty"`
 	// Loss is set if the winner may lack acknowledged commits.
 	Loss *Loss `json:"loss,omitempty"`
@@ -76,10 +77,10 @@ type FailoverState struct {
 // permission, or because it relied on doubtful votes. Commits that the primary acknowledged after
 // it last published its position are not counted.
 type Loss struct {
-	Of        quorum.Member `json:"of"`        // the primary before, or who is known to hold the most
-	Published pg.Position   `json:"published"` // by it or of it, last
-	Bytes     uint64        `json:"bytes"`     // of WAL up to there that the winner does not hold
-	// Unknown: nothing is known of what Of holds, or it is on another timeline.
+	Of        quorum.Member `json:"of"`        // the previous primary, or the node with the most WAL
+	Published pg.Position   `json:"published"` // that node's last known position
+	Bytes     uint64        `json:"bytes"`     // WAL up to that position that the winner lacks
+	// Unknown is true if the position of Of is unknown or on another timeline.
 	Unknown bool `json:"unknown,omitempty"`
 	// Missing lists the members that did not vote. If an operator decided the election, the
 	// operator confirmed that they were down.
@@ -89,63 +90,64 @@ type Loss struct {
 	Doubtful []quorum.Member `json:"doubtful,omitempty"`
 }
 
-// Report explains a past election.
+// Report explains the result of an election.
 type Report struct {
-	Opened  string   `json:"opened,omitempty"`  // RFC 3339, of the clock of Manager
-	Manager string   `json:"manager,omitempty"` // the node that opened it
-	Cause   string   `json:"cause"`             // why: an election.Code
-	Why     string   `json:"why,omitempty"`     // the same in words
-	Choice  string   `json:"choice"`            // why this winner: an election.Code
-	Because string   `json:"because,omitempty"` // the same in words
-	Needed  int      `json:"needed"`            // votes, unless the recorded primary had voted
-	By      string   `json:"by,omitempty"`      // the operator who has decided it
-	Ballots []Ballot `json:"ballots"`           // one for each node of D
+	Opened  string   `json:"opened,omitempty"`  // RFC 3339, on Manager's clock
+	Manager string   `json:"manager,omitempty"` // the node that started the election
+	Cause   string   `json:"cause"`             // why it was started, as an election.Code
+	Why     string   `json:"why,omitempty"`     // Cause in words
+	Choice  string   `json:"choice"`            // why the winner was chosen, as an election.Code
+	Because string   `json:"because,omitempty"` // Choice in words
+	Needed  int      `json:"needed"`            // votes required, unless the recorded primary voted
+	By      string   `json:"by,omitempty"`      // the operator who forced the result
+	Ballots []Ballot `json:"ballots"`           // one for each node in the quorum record
 }
 
-// Ballot is what came of one node in an election.
+// Ballot is the election result for one node.
 type Ballot struct {
 	Member   quorum.Member `json:"member"`
-	Position pg.Position   `json:"position,omitzero"` // zero without one
+	Position pg.Position   `json:"position,omitzero"` // zero if the node reported none
 	Priority int           `json:"priority,omitempty"`
 	Verdict  string        `json:"verdict"` // an election.Verdict
 }
 
-// Handover says where the WAL of a primary ends that has handed over its term.
+// Handover records the final WAL position of a primary that has handed over.
 type Handover struct {
 	From     quorum.Member `json:"from"`
 	Position pg.Position   `json:"position"` // the end of its shutdown checkpoint
 }
 
-// Open reports whether the election has not ended yet.
+// Open reports whether the election is in progress.
 func (f FailoverState) Open() bool { return f.Phase == PhaseFencing || f.Phase == PhaseWon }
 
-// Vote is one atomic vote: what a fenced node holds.
+// Vote is the vote of a fenced node. It is written atomically and contains the node's WAL position.
 type Vote struct {
 	Format      int           `json:"format"`
 	ID          uint64        `json:"id"`
-	Nonce       string        `json:"nonce"` // of the election
+	Nonce       string        `json:"nonce"` // the election's nonce
 	Member      quorum.Member `json:"member"`
 	Position    pg.Position   `json:"position"`
-	HasPosition bool          `json:"has_position"` // false: its fence counts, it cannot win
+	HasPosition bool          `json:"has_position"` // if false, the vote counts, but the node cannot win
 	Priority    int           `json:"priority"`
 	MayWin      bool          `json:"may_win"`
-	// Delayed: it holds WAL that it replays later on purpose (recovery_min_apply_delay).
+	// Delayed is true if the node has WAL whose replay is deliberately delayed
+	// (recovery_min_apply_delay).
 	Delayed bool `json:"delayed,omitempty"`
-	// Whole: its data holds, beyond doubt, all that the node had flushed. If not, Doubt says why. Earlier
-	// versions say neither.
+	// Whole is true if the node definitely still has all the WAL that it flushed. Otherwise the
+	// vote is doubtful, and Doubt gives the reason. Older versions set neither field.
 	Whole bool   `json:"whole,omitempty"`
 	Doubt string `json:"doubt,omitempty"`
 }
 
-// Promoting is the value of `current_promoting_host`: this host finishes this
-// term, any other lets go.
+// Promoting is the value of `current_promoting_host`. Only this host may complete the promotion for
+// this term; any other host must abandon its attempt.
 type Promoting struct {
 	Host string `json:"host"`
 	Term uint64 `json:"term"`
 }
 
-// Member is the value of `members/<host>`: what a node says of itself.
-// conn_url, api_url, role, state, xlog_location and timeline are as in Patroni.
+// Member is the value of `members/<host>`, which each node publishes about itself. The fields
+// conn_url, api_url, role, state, xlog_location and timeline are the same as in Patroni.
 type Member struct {
 	ConnURL     string       `json:"conn_url"`
 	APIURL      string       `json:"api_url,omitempty"`
@@ -154,68 +156,71 @@ type Member struct {
 	XlogLSN     uint64       `json:"xlog_location,omitempty"`
 	Timeline    pg.Timeline  `json:"timeline,omitempty"`
 	Format      int          `json:"format"`
-	Version     string       `json:"version"` // of pghad
+	Version     string       `json:"version"` // the pghad version
 	Server      int          `json:"server_version,omitempty"`
 	Received    pg.LSN       `json:"received_lsn,omitempty"`
 	Replayed    pg.LSN       `json:"replayed_lsn,omitempty"`
 	Pledge      uint64       `json:"pledge"`
 	Incarnation string       `json:"incarnation,omitempty"`
-	Origin      string       `json:"origin,omitempty"` // the first incarnation that the agent's state has known
-	Place       string       `json:"place,omitempty"`  // machine and directory of that state
-	Why         string       `json:"why,omitempty"`    // what the node does or waits for
-	Since       time.Time    `json:"since,omitzero"`   // when it got into State and began to say Why
+	Origin      string       `json:"origin,omitempty"` // the first incarnation in the agent's local state
+	Place       string       `json:"place,omitempty"`  // host and directory of the agent's local state
+	Why         string       `json:"why,omitempty"`    // what the node is doing or waiting for
+	Since       time.Time    `json:"since,omitzero"`   // when the current State and Why began
 	Floor       *pg.Position `json:"floor,omitempty"`
 	Priority    int          `json:"priority,omitempty"`
 	NoFailover  bool         `json:"nofailover,omitempty"`
-	NoSync      bool         `json:"nosync,omitempty"` // commits never wait for it
-	// SeenQuorum is the version of `quorum` that the node has on disk, with its nonce.
+	NoSync      bool         `json:"nosync,omitempty"` // commits never wait for this node
+	// SeenQuorum and SeenQuorumNonce identify the version of `quorum` that the node has saved to
+	// disk.
 	SeenQuorum      uint64       `json:"seen_quorum,omitempty"`
 	SeenQuorumNonce string       `json:"seen_quorum_nonce,omitempty"`
 	Tags            Tags         `json:"tags,omitzero"`
 	Pending         []string     `json:"pending_restart,omitempty"`
-	Rejoin          string       `json:"rejoin,omitempty"` // nonce of a question: is my copy needed?
+	Rejoin          string       `json:"rejoin,omitempty"` // nonce of a request to the leader for permission to discard the node's data
 	Upstream        string       `json:"upstream,omitempty"`
-	Follows         string       `json:"follows,omitempty"`     // the node whose server that is
-	Maintenance     bool         `json:"maintenance,omitempty"` // the node has seen it and keeps to it
+	Follows         string       `json:"follows,omitempty"`     // the node that Upstream belongs to
+	Maintenance     bool         `json:"maintenance,omitempty"` // the node has confirmed maintenance mode
 	Config          *ConfigState `json:"config,omitempty"`
-	// Pause is Maintenance as Patroni's tools read it. It is nil in records of earlier versions,
-	// which cannot read a `config` that has Config.Pause.
+	// Pause duplicates Maintenance for Patroni's tools. It is nil in records from older versions,
+	// which cannot read a `config` record that contains Config.Pause.
 	Pause *bool `json:"pause,omitempty"`
-	// Remembers is there while the store shows less than the node has read before.
+	// Remembers is set while the store is older than the records that the node has cached.
 	Remembers *Remembered `json:"remembers,omitempty"`
-	TTL       Duration    `json:"ttl,omitempty"` // that its agent is configured with
-	// Silence is the Timing.Silence of its agent, zero if that has none. Missing is the term whose primary
-	// the node misses: its promise has run out, and the primary's server does not answer either.
+	TTL       Duration    `json:"ttl,omitempty"` // the agent's configured TTL
+	// Silence is the agent's Timing.Silence, or zero if that is disabled. Missing is the term whose
+	// primary the node suspects has failed: the node's promise has expired, and the primary's
+	// server does not respond either.
 	Silence Duration `json:"silence,omitempty"`
 	Missing uint64   `json:"missing,omitempty"`
 	// Unreachable is the term whose primary's server does not respond to this node, whether or not
 	// heartbeats arrive. Reaches lists the other replicas that responded during that time.
 	Unreachable uint64   `json:"primary_unreachable,omitempty"`
 	Reaches     []string `json:"reaches,omitempty"`
-	// NoRoom: the server can hardly write, since a disk is full. Such a node is not given the
-	// lead for the sake of one that has the same trouble.
+	// NoRoom is true if the server can barely write because a disk is full. A leader with a full
+	// disk does not hand over to such a node.
 	NoRoom bool `json:"no_room,omitempty"`
-	// ShortHistory: the node can read a history that has lost its oldest entries.
+	// ShortHistory is true if the node can read a history whose oldest entries were dropped.
 	ShortHistory bool `json:"short_history,omitempty"`
-	// StandbyClusters: the node can be one of a standby cluster.
+	// StandbyClusters is true if the node supports standby clusters.
 	StandbyClusters bool `json:"standby_clusters,omitempty"`
-	// ScheduledRestart is the restart of the server that an operator has scheduled.
+	// ScheduledRestart is the server restart that an operator has scheduled, if any.
 	ScheduledRestart *ScheduledRestart `json:"scheduled_restart,omitempty"`
-	// Progress is how far a copy of the data to this node is, nil while none is made.
+	// Progress is the progress of a running clone, rewind or recovery, or nil.
 	Progress *Progress `json:"progress,omitempty"`
-	// CopyFailed says why a copy of the data that an operator has asked for is not there yet. The node goes on with the
-	// data that it had, and tries again.
+	// CopyFailed is the error from a re-clone that an operator requested. The node keeps its
+	// previous data and retries.
 	CopyFailed string `json:"copy_failed,omitempty"`
-	// Warnings say what is wrong on the node and stops nothing yet.
+	// Warnings lists problems on the node that have no effect yet.
 	Warnings []string  `json:"warnings,omitempty"`
 	Sampled  time.Time `json:"sampled"`
 }
 
-// PatroniVersion is the version of Patroni whose tools can read the records and the REST API.
+// PatroniVersion is the Patroni version whose tools can read the records and the REST API.
 const PatroniVersion = "4.1.4"
 
-// MarshalJSON writes Version as `pghad_version`: Patroni's tools take `version` for Patroni's, and refuse one that they
-// do not know. They also have other names for positions.
+// MarshalJSON encodes Version as `pghad_version`, because Patroni's tools interpret `version` as
+// Patroni's version and reject one that they do not know. It also adds the positions under the
+// names that those tools expect.
 func (m Member) MarshalJSON() ([]byte, error) {
 	type plain Member
 	return json.Marshal(struct {
@@ -227,7 +232,8 @@ func (m Member) MarshalJSON() ([]byte, error) {
 	}{plain(m), PatroniVersion, m.Version, uint64(m.Received), uint64(m.Replayed)})
 }
 
-// UnmarshalJSON also reads what earlier versions have written, with their own version as `version`.
+// UnmarshalJSON also accepts records from older versions, which stored the pghad version in
+// `version`.
 func (m *Member) UnmarshalJSON(data []byte) error {
 	type plain Member
 	read := struct {
@@ -243,25 +249,25 @@ func (m *Member) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// ScheduledRestart is a restart of a node's server at a time, if the server is then as the other fields say;
-// those that are zero say nothing. As in Patroni.
+// ScheduledRestart is a server restart at a given time, as in Patroni. The restart happens only if
+// the server then matches all of the other fields that are not zero.
 type ScheduledRestart struct {
 	At        time.Time `json:"schedule"`
 	Role      string    `json:"role,omitempty"`             // primary or replica
-	OlderThan int       `json:"postgres_version,omitempty"` // like 150018
-	Pending   bool      `json:"restart_pending,omitempty"`  // settings wait for a restart
+	OlderThan int       `json:"postgres_version,omitempty"` // only if the server is older than this version, such as 150018
+	Pending   bool      `json:"restart_pending,omitempty"`  // only if changed settings require a restart
 }
 
-// Progress is how far a rewind or clone is, or the recovery of a server that starts.
+// Progress is the progress of a rewind, a clone, or a server's crash recovery.
 type Progress struct {
 	How   string   `json:"how"`  // rewind, clone or recovery
-	From  string   `json:"from"` // host and port of the source, "" for a recovery
+	From  string   `json:"from"` // host:port of the source; "" for a recovery
 	Done  uint64   `json:"done_bytes"`
-	Total uint64   `json:"total_bytes"` // as far as it is known
+	Total uint64   `json:"total_bytes"` // may be an estimate
 	Left  Duration `json:"left,omitzero"`
 }
 
-// Percent is how much of the data is there.
+// Percent returns the completed percentage.
 func (p Progress) Percent() int {
 	if p.Total == 0 {
 		return 0
@@ -269,7 +275,7 @@ func (p Progress) Percent() int {
 	return int(100 * float64(p.Done) / float64(p.Total))
 }
 
-// Address is where the node's server is reached, from ConnURL.
+// Address returns the host and port of the node's server, from ConnURL.
 func (m Member) Address() (host string, port int, err error) {
 	parsed, err := url.Parse(m.ConnURL)
 	if err != nil {
@@ -287,51 +293,52 @@ func (m *Member) SetAddress(host string, port int) {
 	m.ConnURL = (&url.URL{Scheme: "postgres", Host: net.JoinHostPort(host, strconv.Itoa(port)), Path: "/postgres"}).String()
 }
 
-// Namesake is the value of the lock `namesakes/<host>`: an agent that was started under
-// the name of a running one, and does nothing else to the cluster.
+// Namesake is the value of the lock `namesakes/<host>`. It identifies a duplicate node: an agent
+// that was started with the name of a running one. Such an agent takes no other action in the
+// cluster.
 type Namesake struct {
-	Node    string `json:"-"` // the name, from the key
+	Node    string `json:"-"` // the node name, taken from the key
 	Format  int    `json:"format"`
 	Place   string `json:"place,omitempty"` // see Member
 	ConnURL string `json:"conn_url,omitempty"`
 	Version string `json:"version,omitempty"`
 }
 
-// String says what is wrong, and what to do.
+// String describes the problem and how to fix it.
 func (n Namesake) String() string {
-	return fmt.Sprintf("a second agent was started under the name %s, on %s: it does nothing to the cluster; stop it, or give it a name of its own (node)",
-		n.Node, cmp.Or(n.Place, n.ConnURL, "an unknown machine"))
+	return fmt.Sprintf("duplicate node name %s: a second agent on %s is using it and will stay idle; stop that agent, or give it a unique name (the node setting)",
+		n.Node, cmp.Or(n.Place, n.ConnURL, "an unknown host"))
 }
 
-// Removal is the value of `removed/<host>`: an operator has taken the node out. It is
-// deleted by the node itself, when it comes back.
+// Removal is the value of `removed/<host>`, which records that an operator has removed the node.
+// The node deletes the record if it rejoins.
 type Removal struct {
 	Format int       `json:"format"`
 	By     string    `json:"by,omitempty"`
 	At     time.Time `json:"at"`
 }
 
-// Remembered is what a node has read of the cluster's records, last, from a store
-// that it believed: what records can be rebuilt from.
+// Remembered is a node's cached copy of the cluster records, as last read from a store that it
+// trusted. The records can be rebuilt from these copies.
 type Remembered struct {
 	SystemID  string  `json:"system_id"`
-	Term      uint64  `json:"term"` // the highest election
+	Term      uint64  `json:"term"` // the highest election ID
 	TermNonce string  `json:"term_nonce"`
 	Quorum    Quorum  `json:"quorum"`
 	History   History `json:"history"`
-	Config    *Config `json:"config,omitempty"` // of the cluster, nil if it had none
-	// Maintenance was on when the node last believed the store.
+	Config    *Config `json:"config,omitempty"` // the cluster-wide configuration, if any
+	// Maintenance is true if maintenance mode was on when the node last trusted the store.
 	Maintenance bool   `json:"maintenance,omitempty"`
-	Why         string `json:"why"` // the store is not believed
+	Why         string `json:"why"` // why the node does not trust the store
 }
 
-// Status is the value of `status`: the leader's opinion of the cluster.
+// Status is the value of `status`, the leader's view of the cluster.
 type Status struct {
 	Format  int                   `json:"format"`
 	Term    uint64                `json:"term"`
 	Leader  string                `json:"leader"`
 	Flushed pg.LSN                `json:"flushed_lsn"`
-	Gate    string                `json:"gate"` // open, or why clients are not admitted
+	Gate    string                `json:"gate"` // "open", or why client access is closed
 	Tracker string                `json:"tracker"`
 	Nodes   map[string]NodeStatus `json:"nodes"`
 	// Stalled means that commits are waiting and too few members flush WAL. It prompts the replicas
@@ -339,69 +346,69 @@ type Status struct {
 	Stalled bool `json:"stalled,omitempty"`
 	// CannotCommit is the reason why the primary has been unable to commit for half a TTL, or "".
 	CannotCommit string `json:"cannot_commit,omitempty"`
-	// Spared answers the members that asked whether their copy is needed: host
-	// to the nonce of the question. It is given when k other members have
-	// flushed a position that was read after the question had been seen.
+	// Spared maps each member that may discard its data to the nonce of its request
+	// (Member.Rejoin). The leader grants a request once k other members have flushed a position
+	// that it read after seeing the request.
 	Spared map[string]string `json:"spared,omitempty"`
-	// Slots are the permanent physical slots of the leader, and from where on each
-	// keeps WAL there: as far others let go of it in theirs.
+	// Slots maps each permanent physical slot on the leader to the position from which it retains
+	// WAL. Other nodes advance their copies of the slot to that position.
 	Slots map[string]pg.LSN `json:"slots,omitempty"`
-	// Source is the server that the leader of a standby cluster streams from, nil in any other cluster.
+	// Source is the upstream server of a standby leader. It is nil in other clusters.
 	Source *Source `json:"source,omitempty"`
-	// Beside answers those of them whose copy is needed, and without whose
-	// acknowledgements k cannot be reached: they are to copy beside it.
+	// Beside is like Spared, but lists the members whose data is still needed and without whose
+	// acknowledgments k cannot be reached. They must clone alongside their existing data.
 	Beside map[string]string `json:"beside,omitempty"`
 }
 
-// NodeStatus is the leader's opinion of one node.
+// NodeStatus is the leader's view of one node.
 type NodeStatus struct {
 	Health string `json:"health"` // alive, unknown
 	Stream string `json:"stream"` // state of its walsender, or "none"
 	Lag    uint64 `json:"lag_bytes"`
 	Sync   string `json:"sync_state,omitempty"`
-	// LagTime is for how long the leader has had WAL that the node has not replayed, in whole seconds.
+	// LagTime is the age of the oldest WAL that the node has not replayed, in whole seconds.
 	LagTime Duration `json:"lag_time,omitzero"`
-	// HeldWAL is how much WAL the leader keeps for a node that does not stream, by its
-	// replication slot. SlotLost is when the leader found that the slot had reached its limit
-	// and keeps nothing any more: the node's data has to be copied anew. Both are zero in
-	// records of earlier versions.
+	// HeldWAL is the amount of WAL that the leader's replication slot retains for a node that is
+	// not streaming. SlotLost is when the leader found that the slot had exceeded its limit and was
+	// invalidated, which means that the node must be re-cloned. Both are zero in records from older
+	// versions.
 	HeldWAL  uint64    `json:"held_wal_bytes,omitempty"`
 	SlotLost time.Time `json:"slot_lost,omitzero"`
-	// Seen is when there was a sign of life last of a node that publishes nothing, and Said what it
-	// waited for then. Both are zero in records of earlier versions.
+	// Seen is when an offline node was last seen, and Said is its last status message. Both are
+	// zero in records from older versions.
 	Seen time.Time `json:"seen,omitzero"`
 	Said string    `json:"said,omitempty"`
 }
 
-// ReplicsInfo is the value of `replics_info`: pg_stat_replication of the
-// primary. A hint, never proof.
+// ReplicsInfo is the value of `replics_info`, the primary's pg_stat_replication. It is only a hint
+// and never proves anything.
 type ReplicsInfo struct {
 	Format  int            `json:"format"`
 	Sampled time.Time      `json:"sampled"`
 	Senders []pg.Walsender `json:"senders"`
-	// Seen says up to where each recorded incarnation was seen to hold the cluster's WAL, also
-	// one that is away: see Cluster.SeenBy.
+	// Seen holds the highest WAL position that each recorded incarnation, including offline ones,
+	// is known to have had; see Cluster.SeenBy.
 	Seen map[string]pg.Position `json:"seen,omitempty"`
 }
 
-// Encode returns the JSON of a value.
+// Encode returns the JSON encoding of a record.
 func Encode(v any) []byte {
 	data, err := json.Marshal(v)
 	if err != nil {
-		panic(fmt.Sprintf("record: %T cannot be encoded: %v", v, err)) // our own types only
+		panic(fmt.Sprintf("record: could not encode %T: %v", v, err)) // record types can always be encoded
 	}
 	return data
 }
 
-// Decode reads the JSON of key's value into T. An empty value is the zero T.
+// Decode decodes the JSON value of key into a T. An empty value decodes to the zero T.
 func Decode[T any](key string, data []byte) (T, error) {
 	var value T
 	if len(data) == 0 {
 		return value, nil
 	}
 	err := json.Unmarshal(data, &value)
-	format, says := formatOf(value)
-	if err != nil || !says { // a newer one may be of another shape
+	format, ok := formatOf(value)
+	if err != nil || !ok { // a newer format may have a different structure
 		format = formatIn(data)
 	}
 	newest := Format
@@ -410,7 +417,7 @@ func Decode[T any](key string, data []byte) (T, error) {
 	}
 	if format > newest {
 		var none T
-		return none, fmt.Errorf("record %s: %w: format %d, this version reads up to %d; upgrade this node",
+		return none, fmt.Errorf("record %s: %w: format %d, but this version supports up to %d; upgrade this node",
 			key, ErrNewer, format, Format)
 	}
 	if err != nil {
@@ -419,8 +426,8 @@ func Decode[T any](key string, data []byte) (T, error) {
 	return value, nil
 }
 
-// formatOf is the format of a record that was decoded, for the types that keep it.
-func formatOf(value any) (format int, says bool) {
+// formatOf returns the format of a decoded record, for the types that it knows.
+func formatOf(value any) (format int, ok bool) {
 	switch v := value.(type) {
 	case Quorum:
 		return v.Format, true
@@ -439,24 +446,24 @@ func formatOf(value any) (format int, says bool) {
 	}
 }
 
-// formatIn is the format that a record says it has, whatever else stands in it.
+// formatIn extracts the format field from an encoded record and ignores everything else.
 func formatIn(data []byte) int {
 	var head struct {
 		Format int `json:"format"`
 	}
 	if bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) && json.Unmarshal(data, &head) != nil {
-		return 0 // nor can the record be read, then
+		return 0 // decoding the whole record fails too
 	}
 	return head.Format
 }
 
-// Duration is a time.Duration that JSON shows with its unit: "10s".
+// Duration is a time.Duration that is encoded in JSON with its unit, such as "10s".
 type Duration time.Duration
 
-// MarshalText writes the duration with its unit.
+// MarshalText formats the duration with its unit.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(time.Duration(d).String()), nil }
 
-// UnmarshalText reads a duration with its unit.
+// UnmarshalText parses a duration with its unit.
 func (d *Duration) UnmarshalText(text []byte) error {
 	parsed, err := time.ParseDuration(string(text))
 	*d = Duration(parsed)

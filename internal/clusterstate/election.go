@@ -89,7 +89,7 @@ func Votes(now record.Cluster) []election.Vote {
 
 // Named returns the election record updated with the plan's winner and a report of how the
 // winner was chosen.
-func Named(now record.Cluster, plan election.Plan) record.FailoverState {
+func WithWinner(now record.Cluster, plan election.Plan) record.FailoverState {
 	state, recorded := now.Failover.Value, now.Quorum.Value.Config
 	report := &record.Report{
 		Opened: state.Opened, Manager: state.Manager, Cause: state.Cause, Why: state.Reason,

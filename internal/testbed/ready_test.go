@@ -27,7 +27,7 @@ func TestLacks(t *testing.T) {
 	t.Parallel()
 	require.NoError(t, Lacks(wholeRecords(), 3, quorum.ModeQuorum))
 	tests := map[string]func(*record.Cluster){
-		"no node holds `leader`":               func(r *record.Cluster) { r.Leader = record.Lock{} },
+		"no node holds the leader lock":        func(r *record.Cluster) { r.Leader = record.Lock{} },
 		"does not admit clients yet: it waits": func(r *record.Cluster) { r.Status.Value.Gate = "it waits" },
 		"does not admit clients yet: open":     func(r *record.Cluster) { r.Status.Value.Term = 0 }, // said of an earlier term
 		"the recorded quorum is":               func(r *record.Cluster) { r.Quorum.Value.Members = r.Quorum.Value.Members[:1] },

@@ -20,28 +20,28 @@ func TestEditConfigUsage(t *testing.T) {
 	t.Parallel()
 	const where = " --cluster x --dcs-endpoints http://127.0.0.1:1"
 	for args, want := range map[string]string{
-		"edit-config":                                   "there is no terminal to ask on: write --yes",
-		"edit-config --yes --timeout 5s":                "--timeout needs --wait",
-		"edit-config --yes --wait --timeout -1s":        "--timeout -1s is not above zero",
-		"edit-config --yes --replace x --set mode=sync": "--replace sets everything: leave out --set and --unset",
-		"edit-config --replace -":                       "standard input is the record, so it cannot answer a question: write --yes",
-		"edit-config --yes -o toml":                     `--output "toml" is unknown: write table, json or yaml`,
-		"show-config --record --local":                  "--record shows the cluster's record alone: leave out --local and --explain",
-		"show-config -o json":                           "-o is for --record",
+		"edit-config":                                   "cannot prompt for confirmation without a terminal; use --yes",
+		"edit-config --yes --timeout 5s":                "--timeout requires --wait",
+		"edit-config --yes --wait --timeout -1s":        "invalid --timeout -1s: must be positive",
+		"edit-config --yes --replace x --set mode=sync": "--replace cannot be combined with --set or --unset",
+		"edit-config --replace -":                       "--replace - requires --yes, because standard input is not available for confirmation",
+		"edit-config --yes -o toml":                     `invalid --output "toml": expected table, json or yaml`,
+		"show-config --record --local":                  "--record cannot be combined with --local or --explain",
+		"show-config -o json":                           "--output requires --record",
 	} {
 		got := pghad(t.Context(), strings.Fields(args+where)...)
 		require.Equal(t, result{2, "", "pghad: " + want + "; see pghad --help\n"}, got, args)
 	}
 	got := pghad(t.Context(), strings.Fields("edit-config --yes --set mode=async"+where)...)
 	require.Equal(t, 3, got.code)
-	require.Contains(t, got.err, "cluster x cannot be read from the store at http://127.0.0.1:1: ")
+	require.Contains(t, got.err, "could not read cluster x from the store at http://127.0.0.1:1: ")
 }
 
-// TestEditConfig: what is asked for is checked, shown, confirmed and written, once.
+// TestEditConfig verifies that a change is validated, shown, confirmed and written exactly once.
 func TestEditConfig(t *testing.T) {
 	t.Parallel()
 	s := newStage(t, testbed.StartEtcd(t), "orders")
-	require.Equal(t, result{0, `# The cluster has no record yet: nothing is set for all nodes.
+	require.Equal(t, result{0, `# No cluster-wide configuration has been set.
 # node a has applied version 0
 # node b has applied version 0
 # node c has applied version 0
@@ -52,8 +52,8 @@ func TestEditConfig(t *testing.T) {
 	require.Equal(t, `+ postgres.parameters.work_mem: "64MB"
 + timing.ttl: 20s
 + mode: async
-timing.ttl takes effect at the next start of each pghad.
-In mode async a failover may lose commits that were acknowledged.
+timing.ttl takes effect on each node when pghad restarts.
+Warning: in async mode, a failover may lose acknowledged commits.
 `, got.err)
 	require.JSONEq(t, `{"version": 1, "changed": [
 		{"key": "postgres.parameters.work_mem", "before": "", "after": "\"64MB\"", "live": true},
@@ -64,10 +64,10 @@ In mode async a failover may lose commits that were acknowledged.
 	require.EqualValues(t, 1, held.Version)
 	require.Regexp(t, "^jo@", held.By)
 
-	require.Equal(t, result{0, "the cluster's record is version 1\n", "Nothing changes.\n"},
+	require.Equal(t, result{0, "the cluster-wide configuration is at version 1\n", "No changes.\n"},
 		s.run(t.Context(), "edit-config", "--yes", "--set", "mode=async", "--unset", "strict"))
 	got = s.run(t.Context(), "edit-config", "--yes", "--unset", "mode")
-	require.Equal(t, result{0, "the cluster's record is version 2\n", "- mode: async\nThe mode stays as it is; mode: in a node's file is for a new cluster.\n"}, got)
+	require.Equal(t, result{0, "the cluster-wide configuration is at version 2\n", "- mode: async\nThe current mode stays in effect; the mode in a node's file applies only to a new cluster.\n"}, got)
 
 	for args, want := range map[string]string{
 		"--set mode=semi":                      `--set: mode: "semi" is unknown; write one of quorum, sync, async`,
@@ -99,28 +99,28 @@ In mode async a failover may lose commits that were acknowledged.
 	})
 	got = s.run(t.Context(), "show-config", "--record")
 	require.Equal(t, 0, got.code, got.err)
-	require.Equal(t, `# The cluster's record: version 3, of TIME, by jo@HOST.
-# node a has applied version 3; not in force until a restart of pghad: timing.ttl; not in force until a restart of PostgreSQL: max_connections
+	require.Equal(t, `# Cluster-wide configuration: version 3, changed at TIME by jo@HOST.
+# node a has applied version 3; pending a restart of pghad: timing.ttl; pending a restart of PostgreSQL: max_connections
 # node b has applied version 2; version 3: it does not fit
 postgres:
   parameters: {work_mem: "64MB"}
 timing:
   ttl: 20s
 strict: false
-`, regexp.MustCompile(`of [-0-9T:]+Z, by [a-z]+@[^ ]+\.`).ReplaceAllString(got.out, "of TIME, by jo@HOST."))
+`, regexp.MustCompile(`at [-0-9T:]+Z by [a-z]+@[^ ]+\.`).ReplaceAllString(got.out, "at TIME by jo@HOST."))
 	s.put(map[string]any{s.keys.Quorum(): record.Quorum{Format: 1, Version: 1, Nonce: "n", Config: quorum.Config{Mode: quorum.ModeAsync, Primary: quorum.Member{Node: "a", Incarnation: "1"}}}})
 	file, env := configFile(t)
 	node := pghadEnv(t.Context(), env, append([]string{"show-config", "-c", file}, s.flags...)...)
 	require.Equal(t, 0, node.code, node.err)
-	require.Contains(t, node.out, "\nmode: async\n", "the mode in force, though neither the record nor the file has it")
+	require.Contains(t, node.out, "\nmode: async\n", "must show the effective mode, although neither the record nor the file sets it")
 	require.Contains(t, node.err, "change the mode with pghad edit-config --set mode=quorum")
 	got = s.run(t.Context(), "show-config", "--record", "-o", "json")
 	require.Equal(t, 0, got.code, got.err)
 	require.Contains(t, compact(t, got.out), `"values":{"postgres.parameters":{"work_mem":"64MB"},"strict":false,"timing.ttl":"20s"}`)
 }
 
-// TestEditConfigReplace: from a file or from standard input, and what cannot be read
-// can only be replaced.
+// TestEditConfigReplace verifies replacement from a file and from standard input, and that an
+// unreadable record can only be replaced.
 func TestEditConfigReplace(t *testing.T) {
 	t.Parallel()
 	s := newStage(t, testbed.StartEtcd(t), "orders")
@@ -138,13 +138,13 @@ func TestEditConfigReplace(t *testing.T) {
 		cli.Streams{In: strings.NewReader("strict: false\n"), Out: &out, Err: &errs})
 	require.Equal(t, 0, code, errs.String())
 	require.Equal(t, "- timing.ttl: 20s\n- mode: async\n+ strict: false\n"+
-		"timing.ttl takes effect at the next start of each pghad.\nThe mode stays as it is; mode: in a node's file is for a new cluster.\n", errs.String())
+		"timing.ttl takes effect on each node when pghad restarts.\nThe current mode stays in effect; the mode in a node's file applies only to a new cluster.\n", errs.String())
 
 	s.put(map[string]any{s.keys.Config(): `{"format":1,"version":7,"nonce":"x","changed":"2026-11-20T10:00:00Z","values":{"shiny":1}}`})
 	got = s.run(t.Context(), "edit-config", "--yes", "--set", "strict=true")
 	require.Equal(t, 1, got.code)
 	require.Contains(t, got.err, "cluster's record, version 7: shiny: unknown key; ")
-	require.Contains(t, got.err, "nothing was changed: write the whole record with --replace")
+	require.Contains(t, got.err, "nothing was changed; use --replace")
 	got = s.run(t.Context(), "show-config", "--record")
 	require.Equal(t, 3, got.code)
 	require.NoError(t, os.WriteFile(file, nil, 0o600))
@@ -156,11 +156,11 @@ func TestEditConfigReplace(t *testing.T) {
 	s.put(map[string]any{s.keys.Config(): `{"format":9}`})
 	got = s.run(t.Context(), "edit-config", "--yes", "--replace", file)
 	require.Equal(t, 1, got.code)
-	require.Contains(t, got.err, "format 9, this version reads up to 1; upgrade this node; nothing was changed")
+	require.Contains(t, got.err, "format 9, but this version supports up to 1; upgrade this node; nothing was changed")
 }
 
-// TestEditConfigInEditor: the editor gets the record, and two of them cannot overwrite
-// each other.
+// TestEditConfigInEditor verifies that the editor receives the record and that concurrent edits
+// cannot overwrite each other.
 func TestEditConfigInEditor(t *testing.T) {
 	t.Parallel()
 	s := newStage(t, testbed.StartEtcd(t), "orders")
@@ -174,16 +174,16 @@ func TestEditConfigInEditor(t *testing.T) {
 		return pghadEnv(t.Context(), env, append(append([]string{"edit-config", "--yes"}, more...), s.flags...)...)
 	}
 	got := edit(editor("first", `cp "$1" `+dir+`/seen; echo "mode: async" >> "$1"`))
-	require.Equal(t, result{0, "the cluster's record is version 1\n", "+ mode: async\nIn mode async a failover may lose commits that were acknowledged.\n"}, got)
+	require.Equal(t, result{0, "the cluster-wide configuration is at version 1\n", "+ mode: async\nWarning: in async mode, a failover may lose acknowledged commits.\n"}, got)
 	seen, err := os.ReadFile(filepath.Join(dir, "seen"))
 	require.NoError(t, err)
-	require.Contains(t, string(seen), "# Settings for all nodes of cluster orders, version 0. They override files and environment.\n")
+	require.Contains(t, string(seen), "# Cluster-wide configuration of orders, version 0. It overrides each node's file and environment.\n")
 	require.Contains(t, string(seen), "#   maximum_lag_on_failover: in mode async, ")
-	require.Equal(t, result{0, "the cluster's record is version 1\n", "Nothing changes.\n"}, edit(editor("idle", "exit 0")))
+	require.Equal(t, result{0, "the cluster-wide configuration is at version 1\n", "No changes.\n"}, edit(editor("idle", "exit 0")))
 
 	got = edit(editor("wrong", `echo "shiny: 1" >> "$1"`))
 	require.Equal(t, 2, got.code)
-	kept := regexp.MustCompile(`Your text is kept in (.*); apply it with --replace\.`).FindStringSubmatch(got.err)
+	kept := regexp.MustCompile(`Your changes were saved in (.*); apply them with --replace\.`).FindStringSubmatch(got.err)
 	require.NotNil(t, kept, got.err)
 	require.Contains(t, got.err, kept[1]+":")
 	require.Contains(t, got.err, ": shiny: unknown key; ")
@@ -196,7 +196,7 @@ func TestEditConfigInEditor(t *testing.T) {
 	require.Equal(t, 3, got.code)
 	require.Contains(t, got.err, "exit status 7; nothing was changed\n")
 
-	// While this editor is open, jim changes something.
+	// Another user changes the configuration while this editor is open.
 	slow := editor("slow", `touch `+dir+`/open; while [ ! -e `+dir+`/go ]; do sleep 0.01; done; echo "strict: false" >> "$1"`)
 	done := make(chan result, 1)
 	go func() { done <- edit(slow) }()
@@ -208,17 +208,18 @@ func TestEditConfigInEditor(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "go"), nil, 0o600))
 	got = <-done
 	require.Equal(t, 1, got.code)
-	require.Regexp(t, `pghad: the configuration has changed in the meantime: it is version 2 now, by jo@[^;]*; nothing was changed, look and try again\n$`, got.err)
+	require.Regexp(t, `pghad: the configuration was changed concurrently \(now version 2, by jo@[^;]*\); nothing was written; review it and try again\n$`, got.err)
 	require.NotContains(t, string(s.records().Config.Value.Values["strict"]), "false")
 }
 
-// TestEditConfigWaits: until the nodes go by it, and says which do not.
+// TestEditConfigWaits verifies that --wait waits for the nodes and names those that have not
+// applied the change.
 func TestEditConfigWaits(t *testing.T) {
 	t.Parallel()
 	s := newStage(t, testbed.StartEtcd(t), "orders")
 	got := s.run(t.Context(), "edit-config", "--yes", "--set", "strict=false", "--wait", "--timeout", "300ms")
 	require.Equal(t, 3, got.code)
-	require.Contains(t, got.err, "pghad: not complete in 300ms; version 1 is written, and these nodes have not applied it yet: a, b, c\n")
+	require.Contains(t, got.err, "pghad: timed out after 300ms; version 1 was written, but these nodes have not applied it yet: a, b, c\n")
 	state := func(version uint64, problem string) record.Member {
 		return record.Member{Format: 1, Config: &record.ConfigState{Version: version, Problem: problem}}
 	}
@@ -228,18 +229,18 @@ func TestEditConfigWaits(t *testing.T) {
 	got = s.run(t.Context(), "edit-config", "--yes", "--set", "strict=true", "--wait")
 	wait()
 	require.Equal(t, 0, got.code, got.err)
-	require.Contains(t, got.out, "the cluster's record is version 2\n# node a has applied version 2\n")
+	require.Contains(t, got.out, "the cluster-wide configuration is at version 2\n# node a has applied version 2\n")
 	wait = s.when(func(now record.Cluster) bool { return now.Config.Value.Version == 3 }, func() {
 		s.put(map[string]any{s.keys.Member("a"): state(3, ""), s.keys.Member("b"): state(2, "version 3: no"), s.keys.Member("c"): state(3, "")})
 	})
 	got = s.run(t.Context(), "edit-config", "--yes", "--set", "strict=false", "--wait")
 	wait()
 	require.Equal(t, 3, got.code)
-	require.Contains(t, got.err, "pghad: version 3 is written, but node b has not applied it: version 3: no\n")
+	require.Contains(t, got.err, "pghad: version 3 was written, but node b could not apply it: version 3: no\n")
 }
 
-// TestEditConfigTriesParameters: on a machine with a node PostgreSQL looks at its settings before they are written
-// for all nodes.
+// TestEditConfigTriesParameters verifies that, on a node's host, PostgreSQL validates parameters
+// before they are stored.
 func TestEditConfigTriesParameters(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)

@@ -15,7 +15,8 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// Who is interrupted while he waits for what he has asked for hears that it stands.
+// TestInterruptedWait verifies that an interrupt after a request was stored is not reported as
+// "nothing was changed".
 func TestInterruptedWait(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())

@@ -34,7 +34,7 @@ func TestFailover(t *testing.T) {
 		t.Parallel()
 		got := newStage(t, server, "leads").run(t.Context(), "failover", "--yes")
 		require.Equal(t, 1, got.code)
-		require.Equal(t, "pghad: failover refused: a holds `leader`: ask for a switchover\n", got.err)
+		require.Equal(t, "pghad: failover refused: a is the leader; use a switchover instead\n", got.err)
 	})
 	t.Run("data loss  not allowed", func(t *testing.T) {
 		t.Parallel()

@@ -20,8 +20,8 @@ ten terms: why each was started, the votes, and why each node won or lost.
 
 Times come from the nodes' clocks. To see the current state, use pghad why.`,
 		show: func(namespace, cluster string, reading clusterstate.Reading, _ []string) (any, func(io.Writer) error) {
-			past := clusterview.Tell(namespace, cluster, reading.Cluster)
-			return past, func(w io.Writer) error { return clusterview.WritePast(w, past) }
+			history := clusterview.BuildHistory(namespace, cluster, reading.Cluster)
+			return history, func(w io.Writer) error { return clusterview.WriteHistory(w, history) }
 		},
 	})
 }

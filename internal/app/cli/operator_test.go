@@ -307,7 +307,7 @@ func TestSwitchover(t *testing.T) {
 	t.Run("no cluster", func(t *testing.T) {
 		t.Parallel()
 		got := pghad(t.Context(), "switchover", "--yes", "--cluster", "nowhere", "--dcs-endpoints", server.Endpoints()[0])
-		require.Equal(t, result{1, "", "pghad: switchover refused: no node holds `leader`\n"}, got)
+		require.Equal(t, result{1, "", "pghad: switchover refused: no node holds the leader lock\n"}, got)
 	})
 }
 
@@ -317,7 +317,7 @@ func TestSwitchoverAtATime(t *testing.T) {
 	s := newStage(t, server, "orders")
 	got := s.run(t.Context(), "switchover", "--to", "b", "--yes", "--at", "2026-01-02T03:04:05+01:00")
 	require.Equal(t, 1, got.code)
-	require.Regexp(t, `^pghad: switchover refused: 2026-01-02T02:04:05Z has passed already, it is \S+Z\n$`, got.err)
+	require.Regexp(t, `^pghad: switchover refused: 2026-01-02T02:04:05Z is in the past \(the current time is \S+Z\)\n$`, got.err)
 	require.False(t, s.records().SwitchoverState.Exists(), "nothing was written")
 
 	got = s.run(t.Context(), "switchover", "--to", "b", "--yes", "--at", "2126-01-02T03:04:05+01:00", "--tolerance", "10m")
@@ -340,7 +340,7 @@ func TestSwitchoverAtATime(t *testing.T) {
 	}
 
 	got = s.run(t.Context(), "switchover", "--yes")
-	require.Equal(t, result{1, "", "pghad: switchover refused: there is one already, from the leader at that time to b at 2126-01-02T02:04:05Z, and it is scheduled\n"}, got)
+	require.Equal(t, result{1, "", "pghad: switchover refused: another switchover from the leader at that time to b at 2126-01-02T02:04:05Z is in phase scheduled\n"}, got)
 	require.Equal(t, 0, s.run(t.Context(), "switchover", "--cancel").code)
 	require.Equal(t, record.SwitchoverFailed, s.records().SwitchoverState.Value)
 
@@ -366,7 +366,7 @@ func TestSwitchoverGivenUp(t *testing.T) {
 		require.Equal(t, "pghad: timed out after 1s: canceled the switchover before it started; nothing was changed", lastLine(got.err))
 		now := s.records()
 		require.Equal(t, record.SwitchoverFailed, now.SwitchoverState.Value)
-		require.Contains(t, now.Switchover.Value.Reason, "it was cancelled before the primary took it up, by jo@")
+		require.Contains(t, now.Switchover.Value.Reason, "canceled before it started, by jo@")
 	})
 
 	t.Run("interrupted", func(t *testing.T) {
@@ -400,7 +400,7 @@ func TestSwitchoverCancel(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
 	s := newStage(t, server, "orders")
-	require.Equal(t, result{1, "", "pghad: cancellation refused: there is no such switchover under way\n"}, s.run(t.Context(), "switchover", "--cancel"))
+	require.Equal(t, result{1, "", "pghad: cancellation refused: no matching switchover is scheduled or in progress\n"}, s.run(t.Context(), "switchover", "--cancel"))
 	s.put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "b"}})
 	require.Equal(t, result{0, "canceled: the switchover had not started\n", ""}, s.run(t.Context(), "switchover", "--cancel"))
 	require.Equal(t, record.SwitchoverFailed, s.records().SwitchoverState.Value)
@@ -411,7 +411,7 @@ func TestSwitchoverCancel(t *testing.T) {
 	require.Contains(t, got.out, `"outcome": "cancelled"`)
 
 	s.put(map[string]any{s.keys.SwitchoverState(): "stopping", s.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "b"}})
-	require.Equal(t, result{1, "", "pghad: cancellation refused: the switchover from a to b is stopping, only the primary can end it\n"},
+	require.Equal(t, result{1, "", "pghad: cancellation refused: the switchover from a to b is already in phase stopping; only the primary can end it\n"},
 		s.run(t.Context(), "switchover", "--cancel"))
 }
 
@@ -516,13 +516,13 @@ func TestMaintenance(t *testing.T) {
 		{"name": "c", "present": false, "keeps": false, "why": ""}]}`, got.out)
 
 	got = s.run(t.Context(), "switchover", "--yes")
-	require.Equal(t, result{1, "", "pghad: switchover refused: maintenance is enable: no node changes roles\n"}, got)
+	require.Equal(t, result{1, "", "pghad: switchover refused: maintenance mode is on\n"}, got)
 
 	got = s.run(t.Context(), "maintenance", "disable")
 	require.Equal(t, 0, got.code, got.err)
 	require.Contains(t, got.out, "maintenance mode is ending; waiting for a to confirm\n")
 	got = s.run(t.Context(), "maintenance", "disable", "--force", "--yes")
-	require.Equal(t, result{1, "", "pghad: force refused: the agent of a runs and can confirm the end; stop it and PostgreSQL there first\n"}, got)
+	require.Equal(t, result{1, "", "pghad: force refused: the agent on a is running and can confirm the end of maintenance; to force it, stop the agent and PostgreSQL there first\n"}, got)
 
 	wait = s.when(func(now record.Cluster) bool { return now.Maintenance.Mode.Value == record.MaintenanceLeaving }, func() {
 		keep(false, "b", "a")

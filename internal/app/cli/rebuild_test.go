@@ -21,7 +21,7 @@ func TestRebuildRecords(t *testing.T) {
 		s.put(map[string]any{s.keys.Member("b"): said})
 		got := s.run(t.Context(), "rebuild-records", "--yes")
 		require.Equal(t, 1, got.code)
-		require.Equal(t, "pghad: rebuild of the records refused: cannot rebuild the records while a holds the leader lock\n", got.err)
+		require.Equal(t, "pghad: rebuild refused: cannot rebuild the records while a holds the leader lock\n", got.err)
 	})
 	t.Run("an emptied store", func(t *testing.T) {
 		t.Parallel()

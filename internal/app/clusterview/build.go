@@ -32,7 +32,7 @@ func Read(ctx context.Context, store dcs.Store, namespace, cluster string) (View
 
 // Build creates a View from the records.
 func Build(namespace, cluster string, reading clusterstate.Reading) View {
-	reading.Cluster = inKeys(reading.Cluster)
+	reading.Cluster = withConfigKeys(reading.Cluster)
 	records := reading.Cluster
 	v := View{
 		Namespace:   namespace,
@@ -73,13 +73,13 @@ func Build(namespace, cluster string, reading clusterstate.Reading) View {
 
 // withConfigKeys replaces library field names in the nodes' messages with the corresponding
 // configuration keys.
-func inKeys(records record.Cluster) record.Cluster {
+func withConfigKeys(records record.Cluster) record.Cluster {
 	records.Members = slices.Clone(records.Members)
 	for i := range records.Members {
-		said := &records.Members[i].Value
-		said.Why, said.Warnings = config.InKeys(said.Why), slices.Clone(said.Warnings)
-		for k, warning := range said.Warnings {
-			said.Warnings[k] = config.InKeys(warning)
+		info := &records.Members[i].Value
+		info.Why, info.Warnings = config.InKeys(info.Why), slices.Clone(info.Warnings)
+		for k, warning := range info.Warnings {
+			info.Warnings[k] = config.InKeys(warning)
 		}
 	}
 	return records
@@ -95,20 +95,20 @@ func problems(records record.Cluster) []string {
 	if records.SwitchoverErr != nil {
 		texts = append(texts, records.SwitchoverErr.Error())
 	}
-	for _, idle := range records.Namesakes {
-		texts = append(texts, idle.String())
+	for _, duplicate := range records.Namesakes {
+		texts = append(texts, duplicate.String())
 	}
 	for _, h := range records.Members {
 		for _, warning := range h.Value.Warnings {
 			texts = append(texts, h.Name+": "+warning)
 		}
 	}
-	return append(texts, voiceless(records)...)
+	return append(texts, missingAgents(records)...)
 }
 
 // missingAgents lists the nodes whose servers are streaming from the leader but whose agents are
 // not publishing to the store.
-func voiceless(records record.Cluster) (texts []string) {
+func missingAgents(records record.Cluster) (texts []string) {
 	status, ok := clusterstate.LeaderReport(records)
 	if !ok {
 		return nil
@@ -155,8 +155,8 @@ func buildQuorum(records record.Cluster) *Quorum {
 	for _, m := range recorded.Members {
 		q.Members = append(q.Members, Life(m))
 	}
-	if said, there := records.Member(recorded.Primary.Node); there && recorded.Deposable {
-		q.Silence = time.Duration(said.Silence).String()
+	if info, there := records.Member(recorded.Primary.Node); there && recorded.Deposable {
+		q.Silence = time.Duration(info.Silence).String()
 	}
 	return q
 }
@@ -196,26 +196,26 @@ func buildElection(records record.Cluster) *Election {
 }
 
 func buildSwitchover(records record.Cluster) *Switchover {
-	phase, asked := records.SwitchoverState.Value, records.Switchover.Value
+	phase, request := records.SwitchoverState.Value, records.Switchover.Value
 	if phase == record.SwitchoverNone {
 		return nil
 	}
 	s := &Switchover{
-		ID:     asked.ID,
+		ID:     request.ID,
 		Phase:  string(phase),
 		Open:   phase.Open(),
-		From:   asked.Hostname,
-		To:     asked.Destination,
-		Target: asked.Target.Node,
-		By:     asked.By,
-		At:     asked.At,
-		Term:   asked.Term,
-		Next:   asked.Next,
-		Reason: asked.Reason,
+		From:   request.Hostname,
+		To:     request.Destination,
+		Target: request.Target.Node,
+		By:     request.By,
+		At:     request.At,
+		Term:   request.Term,
+		Next:   request.Next,
+		Reason: request.Reason,
 	}
-	if !asked.Due.IsZero() {
-		s.Due = asked.Due.UTC().Format(time.RFC3339)
-		s.Tolerance = clusterstate.SwitchoverTolerance(asked).String()
+	if !request.Due.IsZero() {
+		s.Due = request.Due.UTC().Format(time.RFC3339)
+		s.Tolerance = clusterstate.SwitchoverTolerance(request).String()
 	}
 	return s
 }
@@ -242,7 +242,7 @@ func buildMaintenance(records record.Cluster) *Maintenance {
 
 func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.Verdict) Node {
 	records := reading.Cluster
-	said, present := records.Member(name)
+	info, present := records.Member(name)
 	n := Node{
 		Name:          name,
 		Present:       present,
@@ -250,46 +250,46 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 		Role:          "unknown",
 		State:         "absent",
 		Alive:         slices.Contains(records.Alive, name),
-		Timeline:      said.Timeline,
-		Received:      said.Received,
-		Replayed:      said.Replayed,
-		Quorum:        membership(records.Quorum.Value, name, said.Incarnation),
-		Incarnation:   said.Incarnation,
-		Pledge:        said.Pledge,
-		Why:           said.Why,
-		Since:         clusterstate.Time(said.Since),
-		Maintenance:   said.Maintenance,
-		ConnURL:       said.ConnURL,
-		APIURL:        said.APIURL,
-		Upstream:      said.Upstream,
-		Priority:      said.Priority,
-		NoFailover:    said.NoFailover,
-		NoSync:        said.NoSync,
-		Tags:          said.Tags.Map(),
-		Progress:      said.Progress,
-		Restart:       said.ScheduledRestart,
-		Pending:       append([]string{}, said.Pending...),
-		ServerVersion: said.Server,
-		Version:       said.Version,
+		Timeline:      info.Timeline,
+		Received:      info.Received,
+		Replayed:      info.Replayed,
+		Quorum:        membership(records.Quorum.Value, name, info.Incarnation),
+		Incarnation:   info.Incarnation,
+		Pledge:        info.Pledge,
+		Why:           info.Why,
+		Since:         clusterstate.Time(info.Since),
+		Maintenance:   info.Maintenance,
+		ConnURL:       info.ConnURL,
+		APIURL:        info.APIURL,
+		Upstream:      info.Upstream,
+		Priority:      info.Priority,
+		NoFailover:    info.NoFailover,
+		NoSync:        info.NoSync,
+		Tags:          info.Tags.Map(),
+		Progress:      info.Progress,
+		Restart:       info.ScheduledRestart,
+		Pending:       append([]string{}, info.Pending...),
+		ServerVersion: info.Server,
+		Version:       info.Version,
 	}
 	if present {
-		n.Role, n.State = or(said.Role, "unknown"), or(said.State, "unknown")
+		n.Role, n.State = or(info.Role, "unknown"), or(info.State, "unknown")
 	}
 	if records.Follows() && records.StandbyLeader.Holder == name {
 		n.Role = StandbyLeader
 	}
-	if host, port, err := said.Address(); err == nil {
+	if host, port, err := info.Address(); err == nil {
 		n.Host = net.JoinHostPort(host, strconv.Itoa(port))
 	}
-	if said.Role == "primary" {
-		n.Flushed = pg.LSN(said.XlogLSN)
+	if info.Role == "primary" {
+		n.Flushed = pg.LSN(info.XlogLSN)
 	}
 	addReport(&n, records)
-	silence := reading.ProbeError(name)
-	if n.Leader && verdict.Code == clusterstate.Unreachable || !n.Leader && present && n.State == "streaming" && silence != "" {
+	probeErr := reading.ProbeError(name)
+	if n.Leader && verdict.Code == clusterstate.Unreachable || !n.Leader && present && n.State == "streaming" && probeErr != "" {
 		n.State = "unreachable"
-		if n.Why == "" && silence != "" {
-			n.Why, n.Since = "PostgreSQL is not reachable from this host: "+silence, ""
+		if n.Why == "" && probeErr != "" {
+			n.Why, n.Since = "PostgreSQL is not reachable from this host: "+probeErr, ""
 		}
 	}
 	return n
@@ -320,7 +320,7 @@ func membership(recorded record.Quorum, name, incarnation string) string {
 		case m.Node != name:
 		case incarnation != "" && m.Incarnation != incarnation:
 			if result == NotCounted {
-				result = FormerLife
+				result = OldIncarnation
 			}
 		case m == recorded.Primary:
 			return InQuorumPrimary

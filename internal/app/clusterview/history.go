@@ -10,82 +10,82 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Past is the history of a cluster: every term that it has had, the newest last.
-// Its JSON is stable as that of View.
-type Past struct {
-	Namespace string     `json:"namespace"`
-	Cluster   string     `json:"cluster"`
-	Terms     []PastTerm `json:"terms"`
-	Problems  []string   `json:"problems"`
+// History lists the terms of a cluster, oldest first. The JSON format is stable, like that of View.
+type History struct {
+	Namespace string        `json:"namespace"`
+	Cluster   string        `json:"cluster"`
+	Terms     []HistoryTerm `json:"terms"`
+	Problems  []string      `json:"problems"`
 }
 
-// PastTerm is one term, with its primary and its cause.
-type PastTerm struct {
+// HistoryTerm describes one term, with its primary and its cause.
+type HistoryTerm struct {
 	ID       uint64      `json:"id"`
-	Since    string      `json:"since"` // RFC 3339, by the primary's clock
+	Since    string      `json:"since"` // RFC 3339, on the primary's clock
 	Primary  string      `json:"primary"`
 	Timeline pg.Timeline `json:"timeline"`
-	// Parent and SwitchLSN say where the timeline begins; both are zero where the term
-	// went on with the timeline that there was, the LSN also until the promotion is done.
-	Parent    pg.Timeline `json:"parent_timeline"`
-	SwitchLSN pg.LSN      `json:"switch_lsn"`
-	Cause     string      `json:"cause"`  // a record.Cause; "" if the entry was written by an older version
-	Loss      *PastLoss   `json:"loss"`   // null if nothing that was acknowledged may have been lost
-	Report    *Report     `json:"report"` // of its election; null if there was none, or not any more
+	// Parent and SwitchLSN give the point where the timeline branches off. Both are zero if the
+	// term continued on the existing timeline. SwitchLSN is also zero until the promotion has
+	// finished.
+	Parent    pg.Timeline  `json:"parent_timeline"`
+	SwitchLSN pg.LSN       `json:"switch_lsn"`
+	Cause     string       `json:"cause"`  // a record.Cause; "" if an older version wrote the entry
+	Loss      *HistoryLoss `json:"loss"`   // null if no acknowledged commit can have been lost
+	Report    *Report      `json:"report"` // null if there was no election or its report has been dropped
 }
 
-// PastLoss is what may have been lost where a term begins.
-type PastLoss struct {
-	Of       string      `json:"of"`       // the node that held it
-	Timeline pg.Timeline `json:"timeline"` // of what it had published
+// HistoryLoss describes the data that may have been lost at the start of a term.
+type HistoryLoss struct {
+	Of       string      `json:"of"`       // the node that had the data
+	Timeline pg.Timeline `json:"timeline"` // with LSN, that node's last published position
 	LSN      pg.LSN      `json:"lsn"`
-	Bytes    uint64      `json:"bytes"`   // of WAL up to there that the winner did not hold
-	Unknown  bool        `json:"unknown"` // how much it was is not known at all
+	Bytes    uint64      `json:"bytes"`   // WAL up to that position that the winner lacked
+	Unknown  bool        `json:"unknown"` // the amount is unknown
 	Missing  []string    `json:"missing"` // the nodes that did not vote
 	// Doubtful lists the voters whose disks may have lost WAL. If it is set, commits were lost only
 	// if one of those disks really lost WAL.
 	Doubtful []string `json:"doubtful,omitempty"`
 }
 
-// Report says how the winner of an election was chosen.
+// Report describes how the winner of an election was chosen.
 type Report struct {
 	Opened  string   `json:"opened"`
-	Manager string   `json:"manager"` // the node that opened it
-	Cause   string   `json:"cause"`   // a code
+	Manager string   `json:"manager"` // the node that started the election
+	Cause   string   `json:"cause"`   // an election.Code
 	Why     string   `json:"why"`
-	Choice  string   `json:"choice"` // a code
+	Choice  string   `json:"choice"` // an election.Code
 	Because string   `json:"because"`
 	Needed  int      `json:"votes_needed"`
-	By      string   `json:"by"` // the operator that has decided it
+	By      string   `json:"by"` // the operator who forced the result
 	Ballots []Ballot `json:"ballots"`
 }
 
-// Ballot is the outcome for one node.
+// Ballot is the election result for one node.
 type Ballot struct {
 	Node     string      `json:"node"`
 	Timeline pg.Timeline `json:"timeline"`
 	LSN      pg.LSN      `json:"lsn"`
 	Priority int         `json:"priority"`
-	Verdict  string      `json:"verdict"` // a code
+	Verdict  string      `json:"verdict"` // an election.Verdict
 }
 
-// Tell makes the history from the records alone.
-func Tell(namespace, cluster string, records record.Cluster) Past {
-	past := Past{Namespace: namespace, Cluster: cluster, Terms: []PastTerm{}, Problems: problems(records)}
+// BuildHistory creates a History from the records.
+func BuildHistory(namespace, cluster string, records record.Cluster) History {
+	history := History{Namespace: namespace, Cluster: cluster, Terms: []HistoryTerm{}, Problems: problems(records)}
 	for _, t := range records.History.Value {
-		past.Terms = append(past.Terms, PastTerm{
+		history.Terms = append(history.Terms, HistoryTerm{
 			ID: t.ID, Since: t.At, Primary: t.Primary, Timeline: t.Timeline, Parent: t.Parent, SwitchLSN: t.SwitchAt,
 			Cause: string(t.Cause), Loss: buildLoss(t.Loss), Report: buildReport(t.Report),
 		})
 	}
-	return past
+	return history
 }
 
-func buildLoss(l *record.Loss) *PastLoss {
+func buildLoss(l *record.Loss) *HistoryLoss {
 	if l == nil {
 		return nil
 	}
-	built := &PastLoss{
+	built := &HistoryLoss{
 		Of: l.Of.Node, Timeline: l.Published.Timeline, LSN: l.Published.LSN, Bytes: l.Bytes, Unknown: l.Unknown, Missing: []string{},
 	}
 	for _, m := range l.Missing {
@@ -113,16 +113,15 @@ func buildReport(r *record.Report) *Report {
 	return built
 }
 
-// WritePast writes the history for people: a line for each term, and under it how
-// its election went.
-func WritePast(w io.Writer, p Past) error {
+// WriteHistory writes the history as text: a table of terms, followed by the election reports.
+func WriteHistory(w io.Writer, p History) error {
 	var text strings.Builder
-	rows := [][]string{{"TERM", "SINCE", "PRIMARY", "TIMELINE", "BEGINS AT", "CAUSE", "LOSS"}}
+	rows := [][]string{{"TERM", "SINCE", "PRIMARY", "TIMELINE", "SWITCH POINT", "CAUSE", "LOSS"}}
 	for _, t := range p.Terms {
 		begins := "-"
 		switch {
 		case t.SwitchLSN != 0:
-			begins = fmt.Sprintf("%s of %s", t.SwitchLSN, t.Parent)
+			begins = fmt.Sprintf("%s on timeline %s", t.SwitchLSN, t.Parent)
 		case t.Parent != 0:
 			begins = "not promoted"
 		}
@@ -131,7 +130,7 @@ func WritePast(w io.Writer, p Past) error {
 			loss = lossText(*t.Loss)
 		}
 		rows = append(rows, []string{
-			fmt.Sprint(t.ID), or(t.Since, "-"), t.Primary, t.Timeline.String(), begins, or(t.Cause, "not recorded"), loss,
+			fmt.Sprint(t.ID), or(t.Since, "-"), t.Primary, t.Timeline.String(), begins, or(t.Cause, "unknown"), loss,
 		})
 	}
 	columns(&text, rows)
@@ -145,12 +144,12 @@ func WritePast(w io.Writer, p Past) error {
 		fmt.Fprintf(&text, "\nproblem: %s\n", oneLine(problem))
 	}
 	if _, err := io.WriteString(w, clusterstate.Printable(text.String())); err != nil {
-		return fmt.Errorf("write the history of cluster %s: %w", p.Cluster, err)
+		return fmt.Errorf("could not write the history of cluster %s: %w", p.Cluster, err)
 	}
 	return nil
 }
 
-func lossText(l PastLoss) string {
+func lossText(l HistoryLoss) string {
 	if len(l.Doubtful) > 0 {
 		text := "possible, if flushed WAL was lost on " + strings.Join(l.Doubtful, ", ")
 		if l.Bytes > 0 {
@@ -161,25 +160,23 @@ func lossText(l PastLoss) string {
 		}
 		return text
 	}
-	text := fmt.Sprintf("possible, of %s: %d bytes up to %s on timeline %s, and everything that it wrote after that", l.Of, l.Bytes, l.LSN, l.Timeline)
+	text := fmt.Sprintf("possible: %s was %d bytes ahead (%s on timeline %s), plus anything it wrote later", l.Of, l.Bytes, l.LSN, l.Timeline)
 	if l.LSN == 0 || l.Unknown {
-		text = fmt.Sprintf("possible, of %s, amount not known", l.Of)
+		text = fmt.Sprintf("possible: unknown amount from %s", l.Of)
 	}
 	if len(l.Missing) > 0 {
-		text += "; off: " + strings.Join(l.Missing, ", ")
+		text += "; declared down: " + strings.Join(l.Missing, ", ")
 	}
 	return text
 }
 
-// writeReport describes an election that has had a winner.
+// writeReport writes the report of an election that had a winner.
 func writeReport(text *strings.Builder, r Report) {
-	rows := [][]string{{"opened", or(r.Cause, "no reason recorded")}}
-	for _, part := range []struct{ before, text string }{{": ", oneLine(r.Why)}, {", by ", r.Manager}, {", at ", r.Opened}} {
-		if part.text != "" {
-			rows[0][1] += part.before + part.text
-		}
+	rows := [][]string{
+		{"started", fmt.Sprintf("%s by %s", or(r.Opened, "at an unknown time"), or(r.Manager, "an unknown node"))},
+		{"reason", fmt.Sprintf("%s (%s)", or(oneLine(r.Why), "not recorded"), or(r.Cause, "unknown"))},
 	}
-	rows = append(rows, []string{"decided", fmt.Sprintf("%s: %s; %s needed", r.Choice, oneLine(r.Because), count(r.Needed, "vote"))})
+	rows = append(rows, []string{"result", fmt.Sprintf("%s (%s; %s required)", oneLine(r.Because), r.Choice, count(r.Needed, "vote"))})
 	if r.By != "" {
 		rows = append(rows, []string{"operator", r.By})
 	}
@@ -189,21 +186,21 @@ func writeReport(text *strings.Builder, r Report) {
 		case b.LSN != 0:
 			held = fmt.Sprintf("%s on timeline %s, priority %d", b.LSN, b.Timeline, b.Priority)
 		case b.Verdict != "missing":
-			held = "without a position"
+			held = "no WAL position"
 		}
 		rows = append(rows, []string{b.Node, held + ": " + verdictText(b.Verdict)})
 	}
 	columns(text, rows)
 }
 
-// verdictText says what a verdict means, beside its code.
+// verdictText returns a ballot's verdict code followed by an explanation.
 func verdictText(code string) string {
 	meaning := map[string]string{
-		"behind": "it held less WAL", "ahead": "it held more WAL", "priority": "a lower priority", "name": "same position and priority, sorted later by name",
-		"nofailover": "it may not win", "no-position": "its vote counted, it could not win",
+		"behind": "less WAL than the winner", "ahead": "more WAL than the winner", "priority": "lower failover priority", "name": "same position and priority, but its name sorts later",
+		"nofailover": "not eligible for promotion", "no-position": "vote counted, but not eligible for promotion",
 	}[code]
 	if meaning == "" {
 		return code
 	}
-	return code + ", " + meaning
+	return code + " (" + meaning + ")"
 }

@@ -19,10 +19,10 @@ func TestHistoryReportsDoubtfulVotes(t *testing.T) {
 		ID: 2, Primary: "db3", Timeline: 2, Parent: 1, SwitchAt: 4096, Cause: record.CauseFailover,
 		Loss: &record.Loss{Of: crashed, Unknown: true, Doubtful: []quorum.Member{crashed}, Missing: []quorum.Member{absent}},
 	}}
-	past := clusterview.Tell("service", "orders", records)
-	require.Equal(t, &clusterview.PastLoss{Of: "db1", Unknown: true, Doubtful: []string{"db1"}, Missing: []string{"db2"}}, past.Terms[0].Loss)
+	history := clusterview.BuildHistory("service", "orders", records)
+	require.Equal(t, &clusterview.HistoryLoss{Of: "db1", Unknown: true, Doubtful: []string{"db1"}, Missing: []string{"db2"}}, history.Terms[0].Loss)
 
 	var text strings.Builder
-	require.NoError(t, clusterview.WritePast(&text, past))
+	require.NoError(t, clusterview.WriteHistory(&text, history))
 	require.Regexp(t, `possible.*db1.*db2`, text.String())
 }

@@ -20,7 +20,7 @@ type column struct {
 	title string
 	cells []string // one per node; "" if empty
 	// noteLabel, if set, lets the column move into the notes below a table that is too wide.
-	below string
+	noteLabel string
 }
 
 // writeNodes writes the node table, followed by notes that are too long for a table cell.
@@ -30,15 +30,15 @@ func writeNodes(text *strings.Builder, v View) {
 	for i := range v.Nodes {
 		notes[i] = v.notes(&v.Nodes[i])
 	}
-	for i := len(columns) - 1; i > 0 && widthOf(columns) > lineWidth; i-- {
+	for i := len(columns) - 1; i > 0 && tableWidth(columns) > lineWidth; i-- {
 		wide := columns[i]
-		if wide.below == "" {
+		if wide.noteLabel == "" {
 			continue
 		}
 		columns = slices.Delete(columns, i, i+1)
 		for k, cell := range wide.cells {
 			if cell != "" {
-				notes[k] = append([]string{wide.below + " " + cell}, notes[k]...)
+				notes[k] = append([]string{wide.noteLabel + " " + cell}, notes[k]...)
 			}
 		}
 	}
@@ -59,8 +59,8 @@ func writeNodes(text *strings.Builder, v View) {
 		text.WriteString(strings.TrimRight(line, " \n") + "\n")
 	}
 	first := true
-	for i, said := range notes {
-		for _, note := range said {
+	for i, info := range notes {
+		for _, note := range info {
 			if first {
 				text.WriteByte('\n')
 				first = false
@@ -71,7 +71,7 @@ func writeNodes(text *strings.Builder, v View) {
 }
 
 // tableWidth returns the width of the table in characters.
-func widthOf(columns []column) int {
+func tableWidth(columns []column) int {
 	width := -2
 	for _, c := range columns {
 		most := len(c.title)
@@ -86,8 +86,8 @@ func widthOf(columns []column) int {
 // nodeColumns returns the columns that have a value for at least one node.
 func nodeColumns(v View) []column {
 	var columns []column
-	add := func(title, below string, cell func(*Node) string) {
-		c := column{title: title, below: below, cells: make([]string, len(v.Nodes))}
+	add := func(title, noteLabel string, cell func(*Node) string) {
+		c := column{title: title, noteLabel: noteLabel, cells: make([]string, len(v.Nodes))}
 		for i := range v.Nodes {
 			c.cells[i] = cell(&v.Nodes[i])
 		}
@@ -96,7 +96,7 @@ func nodeColumns(v View) []column {
 		}
 	}
 	add("NODE", "", func(n *Node) string { return n.Name })
-	add("HOST", "host", func(n *Node) string { return strings.TrimSuffix(n.Host, v.usualPort()) })
+	add("HOST", "host", func(n *Node) string { return strings.TrimSuffix(n.Host, v.defaultPortSuffix()) })
 	add("ROLE", "", v.roleText)
 	add("STATE", "", func(n *Node) string { return n.State })
 	add("TIMELINE", "", func(n *Node) string { return number(uint64(n.Timeline)) })
@@ -122,7 +122,7 @@ func nodeColumns(v View) []column {
 }
 
 // defaultPortSuffix returns ":5432" if all nodes use PostgreSQL's default port, and "" otherwise.
-func (v View) usualPort() string {
+func (v View) defaultPortSuffix() string {
 	for _, n := range v.Nodes {
 		if _, port, err := net.SplitHostPort(n.Host); err == nil && port != "5432" {
 			return ""
@@ -213,7 +213,7 @@ func (v View) notes(n *Node) []string {
 	if n.Progress != nil {
 		texts = append(texts, ProgressText(*n.Progress))
 	}
-	if n.Quorum == FormerLife {
+	if n.Quorum == OldIncarnation {
 		texts = append(texts, "not in the quorum yet: its data was replaced since it was last a member")
 	}
 	if len(n.Pending) > 0 {

@@ -155,8 +155,8 @@ const (
 	InQuorumMember  = "member"
 	// OldIncarnation means that the quorum contains an earlier incarnation of the node. The current
 	// incarnation does not count.
-	FormerLife = "former life"
-	NotCounted = ""
+	OldIncarnation = "former life"
+	NotCounted     = ""
 )
 
 // Node describes one node, as reported by the node itself and by the leader.

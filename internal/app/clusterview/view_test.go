@@ -106,10 +106,10 @@ func TestGolden(t *testing.T) {
 			if filepath.Base(base) != "past" {
 				return
 			}
-			past := clusterview.Tell("service", "orders", read.Cluster)
-			compare(t, base+".history.json", pretty(t, past))
+			history := clusterview.BuildHistory("service", "orders", read.Cluster)
+			compare(t, base+".history.json", pretty(t, history))
 			text.Reset()
-			require.NoError(t, clusterview.WritePast(&text, past))
+			require.NoError(t, clusterview.WriteHistory(&text, history))
 			compare(t, base+".history.txt", text.Bytes())
 		})
 	}
@@ -124,7 +124,7 @@ func pretty(t *testing.T, value any) []byte {
 
 // TestDamagedRecords verifies that a View and an Explanation can be built and printed when any
 // record is missing, empty or corrupt.
-func TestAnyRecords(t *testing.T) {
+func TestDamagedRecords(t *testing.T) {
 	t.Parallel()
 	inputs, err := filepath.Glob("testdata/*.records.json")
 	require.NoError(t, err)
@@ -175,7 +175,7 @@ func compare(t *testing.T, file string, got []byte) {
 	require.Equal(t, string(want), string(got))
 }
 
-func TestReadSaysWhatItRead(t *testing.T) {
+func TestReadErrors(t *testing.T) {
 	t.Parallel()
 	cluster := memory.New(memory.Config{})
 	store := cluster.Client("test")

@@ -23,13 +23,13 @@ type Explanation struct {
 	// not. It is "" if the leader has not reported yet.
 	Gate string `json:"gate"`
 	// Quorum is null before the cluster has been created.
-	Quorum      *Arithmetic  `json:"quorum"`
-	Election    *Account     `json:"election"` // null if there has been none
-	Switchover  *Switchover  `json:"switchover"`
-	Maintenance *Maintenance `json:"maintenance"`
-	Data        *Data        `json:"data,omitempty"` // see View
-	Nodes       []Words      `json:"nodes"`          // every node in any record, sorted by name
-	Problems    []string     `json:"problems"`
+	Quorum      *QuorumDetail   `json:"quorum"`
+	Election    *ElectionDetail `json:"election"` // null if there has been none
+	Switchover  *Switchover     `json:"switchover"`
+	Maintenance *Maintenance    `json:"maintenance"`
+	Data        *Data           `json:"data,omitempty"` // see View
+	Nodes       []NodeStatus    `json:"nodes"`          // every node in any record, sorted by name
+	Problems    []string        `json:"problems"`
 }
 
 // Lock describes a lock. Holder is "" if the lock is free.
@@ -49,7 +49,7 @@ type Term struct {
 }
 
 // QuorumDetail extends Quorum with the numbers that determine the required votes.
-type Arithmetic struct {
+type QuorumDetail struct {
 	Quorum
 	Nodes  int `json:"nodes"`  // the members plus the primary
 	Copies int `json:"copies"` // copies of each acknowledged commit
@@ -58,16 +58,16 @@ type Arithmetic struct {
 }
 
 // ElectionDetail extends Election with the status of the nodes that have not voted.
-type Account struct {
+type ElectionDetail struct {
 	Election
-	Needed  int     `json:"votes_needed"` // unless the recorded primary votes
-	Why     string  `json:"why"`          // the result of the votes so far
-	Waiting []Words `json:"waiting"`      // nodes that have yet to vote
-	Report  *Report `json:"report"`       // how the winner was chosen; null without a winner
+	Needed  int          `json:"votes_needed"` // unless the recorded primary votes
+	Why     string       `json:"why"`          // the result of the votes so far
+	Waiting []NodeStatus `json:"waiting"`      // nodes that have yet to vote
+	Report  *Report      `json:"report"`       // how the winner was chosen; null without a winner
 }
 
 // NodeStatus is the status that a node reports.
-type Words struct {
+type NodeStatus struct {
 	Node        string `json:"node"`
 	Present     bool   `json:"present"` // the agent is publishing its status
 	Alive       bool   `json:"alive"`   // PostgreSQL is running
@@ -88,7 +88,7 @@ type Words struct {
 
 // Explain creates an Explanation from the records.
 func Explain(namespace, cluster string, reading clusterstate.Reading) Explanation {
-	reading.Cluster = inKeys(reading.Cluster)
+	reading.Cluster = withConfigKeys(reading.Cluster)
 	records := reading.Cluster
 	e := Explanation{
 		Namespace: namespace,
@@ -98,18 +98,18 @@ func Explain(namespace, cluster string, reading clusterstate.Reading) Explanatio
 			buildLock("epoch_manager", records.EpochManager),
 			buildLock("switchover/lock", records.SwitchoverLock),
 		},
-		Quorum:      buildArithmetic(records),
+		Quorum:      buildQuorumDetail(records),
 		Switchover:  buildSwitchover(records),
 		Maintenance: buildMaintenance(records),
 		Data:        buildData(records),
-		Nodes:       []Words{},
+		Nodes:       []NodeStatus{},
 		Problems:    problems(records),
 		Verdict:     reading.Judge(),
 	}
 	for _, name := range clusterstate.Nodes(records) {
-		e.Nodes = append(e.Nodes, buildWords(reading, name, e.Verdict))
+		e.Nodes = append(e.Nodes, buildNodeStatus(reading, name, e.Verdict))
 	}
-	e.Election = buildAccount(reading, e.Nodes)
+	e.Election = buildElectionDetail(reading, e.Nodes)
 	if term, err := clusterstate.CurrentTerm(records); err == nil {
 		e.Term = &Term{ID: term.ID, Primary: term.Primary, Timeline: term.Timeline, Since: term.At}
 		if report, ok := clusterstate.LeaderReport(records); ok {
@@ -125,13 +125,13 @@ func buildLock(name string, lock record.Lock) Lock {
 
 func token(r dcs.Revision) uint64 { return uint64(r) }
 
-func buildArithmetic(records record.Cluster) *Arithmetic {
+func buildQuorumDetail(records record.Cluster) *QuorumDetail {
 	q := buildQuorum(records)
 	if q == nil {
 		return nil
 	}
 	recorded := records.Quorum.Value.Config
-	a := &Arithmetic{Quorum: *q, Nodes: len(recorded.D()), Copies: recorded.W(), Streaming: []string{}}
+	a := &QuorumDetail{Quorum: *q, Nodes: len(recorded.D()), Copies: recorded.W(), Streaming: []string{}}
 	if report, ok := clusterstate.LeaderReport(records); ok {
 		a.Tracker = report.Tracker
 	}
@@ -141,30 +141,30 @@ func buildArithmetic(records record.Cluster) *Arithmetic {
 	return a
 }
 
-func buildWords(reading clusterstate.Reading, name string, verdict clusterstate.Verdict) Words {
+func buildNodeStatus(reading clusterstate.Reading, name string, verdict clusterstate.Verdict) NodeStatus {
 	n := buildNode(reading, name, verdict)
-	return Words{
+	return NodeStatus{
 		Node: n.Name, Present: n.Present, Alive: n.Alive, Leader: n.Leader, Role: n.Role, State: n.State,
 		Quorum: n.Quorum, Pledge: n.Pledge, NoFailover: n.NoFailover, NoSync: n.NoSync, Maintenance: n.Maintenance, Why: n.Why,
 		Since: n.Since, Away: n.Away,
 	}
 }
 
-func buildAccount(reading clusterstate.Reading, nodes []Words) *Account {
+func buildElectionDetail(reading clusterstate.Reading, nodes []NodeStatus) *ElectionDetail {
 	built := buildElection(reading.Cluster)
 	if built == nil {
 		return nil
 	}
 	recorded := reading.Quorum.Value
-	a := &Account{Election: *built, Waiting: []Words{}, Report: buildReport(reading.Failover.Value.Report), Why: reading.Outcome()}
+	a := &ElectionDetail{Election: *built, Waiting: []NodeStatus{}, Report: buildReport(reading.Failover.Value.Report), Why: reading.Outcome()}
 	if recorded.Version > 0 {
 		a.Needed = recorded.R()
 	}
 	for _, name := range a.Missing {
-		if i := slices.IndexFunc(nodes, func(w Words) bool { return w.Node == name }); i >= 0 {
+		if i := slices.IndexFunc(nodes, func(w NodeStatus) bool { return w.Node == name }); i >= 0 {
 			a.Waiting = append(a.Waiting, nodes[i])
 		} else {
-			a.Waiting = append(a.Waiting, Words{Node: name, Role: "unknown", State: "absent"})
+			a.Waiting = append(a.Waiting, NodeStatus{Node: name, Role: "unknown", State: "absent"})
 		}
 	}
 	return a

@@ -10,7 +10,7 @@ import (
 
 // TestWhyDuringCatchUp verifies that no operator action is suggested while an election is making
 // progress: b has the most WAL but is not eligible, and c is streaming the difference from b.
-func TestWhyLeavesAnElectionAloneThatGoesOn(t *testing.T) {
+func TestWhyDuringCatchUp(t *testing.T) {
 	t.Parallel()
 	why := clusterview.Explain("service", "orders", reading(t, "testdata/election-catching-up.records.json"))
 	require.Contains(t, why.Election.Why, "0/5FFFF00")

@@ -27,14 +27,14 @@ func WriteExplanation(w io.Writer, e Explanation) error {
 	}
 	writeLocks(&text, e)
 	if e.Quorum != nil {
-		writeArithmetic(&text, e)
+		writeQuorumDetail(&text, e)
 	}
 	if e.Election != nil {
-		writeAccount(&text, e)
+		writeElectionDetail(&text, e)
 	}
 	writeSwitchover(&text, e.Switchover)
 	writeMaintenance(&text, e)
-	writeWords(&text, e)
+	writeNodeStatuses(&text, e)
 	if len(e.Problems) > 0 {
 		heading(&text, "problems")
 		for _, problem := range e.Problems {
@@ -87,7 +87,7 @@ func writeLocks(text *strings.Builder, e Explanation) {
 	columns(text, rows)
 }
 
-func writeArithmetic(text *strings.Builder, e Explanation) {
+func writeQuorumDetail(text *strings.Builder, e Explanation) {
 	q := e.Quorum
 	heading(text, "quorum")
 	d := []string{q.Primary.Node + "." + q.Primary.Incarnation + " (primary)"}
@@ -123,7 +123,7 @@ func count(n int, what string) string {
 	return fmt.Sprintf("%d %ss", n, what)
 }
 
-func writeAccount(text *strings.Builder, e Explanation) {
+func writeElectionDetail(text *strings.Builder, e Explanation) {
 	a := e.Election
 	title := fmt.Sprintf("election %d: %s", a.ID, a.status())
 	if a.Manager != "" {
@@ -141,17 +141,17 @@ func writeAccount(text *strings.Builder, e Explanation) {
 		if a.Report != nil {
 			break // the report below includes the votes
 		}
-		said := "voted without a WAL position; the vote counts, but the node is not eligible for promotion"
+		info := "voted without a WAL position; the vote counts, but the node is not eligible for promotion"
 		if vote.HasPosition {
-			said = fmt.Sprintf("voted: %s on timeline %s, priority %d", vote.LSN, vote.Timeline, vote.Priority)
+			info = fmt.Sprintf("voted: %s on timeline %s, priority %d", vote.LSN, vote.Timeline, vote.Priority)
 			if !vote.MayWin {
-				said += ", not eligible for promotion"
+				info += ", not eligible for promotion"
 			}
 		}
-		rows = append(rows, []string{vote.Node, said})
+		rows = append(rows, []string{vote.Node, info})
 	}
 	for _, w := range a.Waiting {
-		rows = append(rows, []string{w.Node, "no vote; " + inOwnWords(w)})
+		rows = append(rows, []string{w.Node, "no vote; " + statusClause(w)})
 	}
 	columns(text, rows)
 	if a.Report != nil {
@@ -163,7 +163,7 @@ func writeAccount(text *strings.Builder, e Explanation) {
 }
 
 // statusClause returns a node's status as a clause that can follow a semicolon.
-func inOwnWords(w Words) string {
+func statusClause(w NodeStatus) string {
 	switch {
 	case !w.Present && !w.Alive:
 		return "node is offline"
@@ -200,7 +200,7 @@ func writeSwitchover(text *strings.Builder, s *Switchover) {
 	case s.Term != 0:
 		rows = append(rows, []string{"term", fmt.Sprint(s.Term)})
 	}
-	meaning := meaningOf[record.SwitchoverPhase(s.Phase)]
+	meaning := phaseDescriptions[record.SwitchoverPhase(s.Phase)]
 	if s.Due != "" && s.Phase == string(record.SwitchoverScheduled) {
 		meaning = "waiting for the scheduled time; can still be canceled"
 	}
@@ -214,7 +214,7 @@ func writeSwitchover(text *strings.Builder, s *Switchover) {
 }
 
 // phaseDescriptions explains each phase of a switchover in progress.
-var meaningOf = map[record.SwitchoverPhase]string{
+var phaseDescriptions = map[record.SwitchoverPhase]string{
 	record.SwitchoverScheduled: "waiting for the primary to start it; can still be canceled",
 	record.SwitchoverPreparing: "waiting for the target to catch up; writes continue",
 	record.SwitchoverStopping:  "stopping PostgreSQL on the primary; can still be rolled back",
@@ -233,20 +233,20 @@ func writeMaintenance(text *strings.Builder, e Explanation) {
 	}
 	heading(text, title)
 	rows := [][]string{{"since", or(m.Since, "not recorded")}, {"primary", or(m.Primary, "not recorded")}}
-	var keeping []string
+	var confirmed []string
 	for _, w := range e.Nodes {
 		if w.Maintenance {
-			keeping = append(keeping, w.Node)
+			confirmed = append(confirmed, w.Node)
 		}
 	}
-	rows = append(rows, []string{"confirmed", or(strings.Join(keeping, ", "), "none")})
+	rows = append(rows, []string{"confirmed", or(strings.Join(confirmed, ", "), "none")})
 	if len(m.Waiting) > 0 {
 		rows = append(rows, []string{"unconfirmed", strings.Join(m.Waiting, ", ")})
 	}
 	columns(text, rows)
 }
 
-func writeWords(text *strings.Builder, e Explanation) {
+func writeNodeStatuses(text *strings.Builder, e Explanation) {
 	if len(e.Nodes) == 0 {
 		return
 	}
@@ -261,7 +261,7 @@ func writeWords(text *strings.Builder, e Explanation) {
 		case e.Verdict.Code == clusterstate.StandbyCluster: // a standby cluster has no quorum
 		case w.Quorum == NotCounted:
 			what = append(what, "not in the quorum")
-		case w.Quorum == FormerLife:
+		case w.Quorum == OldIncarnation:
 			what = append(what, "not in the quorum yet (data was replaced)")
 		}
 		if w.NoFailover {

@@ -22,8 +22,8 @@ func TestParseNodes(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []Node{{"n1", "10.0.0.11"}, {"n2", "fd00::2"}, {"n3", "db3.example.com"}}, nodes)
 	for text, want := range map[string]string{
-		"":                        `node name "": want 1 to 48`,
-		"N1=10.0.0.11":            `node name "N1": want 1 to 48`,
+		"":                        `node name "": must have 1 to 48`,
+		"N1=10.0.0.11":            `node name "N1": must have 1 to 48`,
 		"n1":                      `node n1: "" is no IP address`,
 		"n1=10.0.0.11:5432":       `write n1=10.0.0.11, without a port`,
 		"n1=10.0.0":               `"10.0.0" is no IP address`,

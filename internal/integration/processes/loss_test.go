@@ -61,7 +61,7 @@ func TestFailoverWithALoss(t *testing.T) {
 	require.ElementsMatch(t, []string{"a", "c"}, outcome.Missing)
 	past, err := c.Command(c.patient(), "history")
 	require.NoError(t, err)
-	require.Contains(t, past, "operator  possible, of a: ")
+	require.Contains(t, past, "operator  possible: a was ")
 
 	t.Log("b waits for somebody who acknowledges, and a new machine does")
 	c.startWriters()

@@ -26,7 +26,7 @@ func TestStandbySwitchover(t *testing.T) {
 	}
 
 	_, err := site.Command(site.patient(), "switchover", "--to", leader, "--yes")
-	require.ErrorContains(t, err, leader+" is the standby leader already")
+	require.ErrorContains(t, err, leader+" is already the standby leader")
 	to := site.other(leader)
 	out, err := site.Command(site.patient(), "switchover", "--to", to, "--yes")
 	require.NoError(t, err)
