@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -95,6 +96,9 @@ func (f *follower) rebuild(ctx context.Context, v observation, term followed, to
 	}
 	now, err := f.askAgain(ctx, term)
 	if err != nil {
+		return err
+	}
+	if err := safeguard.Check(safeguard.Overwrite, f.facts(v, now, term)); err != nil {
 		return err
 	}
 	if v.data == role.DataPresent {

@@ -13,7 +13,7 @@ import (
 func (f *follower) facts(v observation, now record.Cluster, term followed) safeguard.Facts {
 	name, question, status := f.cfg.Name, f.replica.Question, v.records.Status.Value
 	return safeguard.Facts{
-		Node: name, State: f.memory.State(), Records: now,
+		Node: name, State: f.memory.State(), Records: now, Ordered: f.ordered(v),
 		Data:     safeguard.Data{Present: v.data == role.DataPresent, SystemID: cmp.Or(v.server.SystemID, v.disk.SystemID)},
 		Released: f.hasAsked(term) && status.Term == term.ID && (status.Spared[name] == question || status.Beside[name] == question),
 	}

@@ -1,13 +1,14 @@
 package ha
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -33,6 +34,12 @@ func (o *observer) learn(v observation, leads bool) lesson {
 		l.timeline, l.strayed = o.strayed(v)
 	}
 	if v.storeErr != nil || v.forgotten != "" || v.rested {
+		return l
+	}
+	// After an upgrade, the remembered system identifier proves that this node's data belonged to the
+	// cluster, so it is kept until the data has been retired.
+	if own, now := o.memory.State().SystemID, v.records.Initialize.Value; own != "" && now != "" && own != now && !leads &&
+		own == cmp.Or(v.server.SystemID, v.disk.SystemID) {
 		return l
 	}
 	if lost, why := o.onLostBranch(v); why != nil {
@@ -150,22 +157,7 @@ func (o *observer) remembers(v observation) *record.Remembered {
 	return &kept
 }
 
-// forgotten says why the store cannot be believed: it shows less than this node
-// has read before, or the same number of another origin.
+// forgotten describes how the store is behind the records that this node has read, or returns "".
 func (o *observer) forgotten(records record.Cluster) string {
-	local, state, recorded := o.memory.State(), records.Failover.Value, records.Quorum.Value
-	switch {
-	case state.ID < local.SeenTerm || (state.ID == local.SeenTerm && state.Nonce != local.SeenTermNonce):
-		return fmt.Sprintf("`failover_state`: the store shows election %d (%s) and this node has seen %d (%s): it was restored or is another one", state.ID, state.Nonce, local.SeenTerm, local.SeenTermNonce)
-	case local.Misses(recorded):
-		return fmt.Sprintf("`quorum`: the store shows version %d (%s) and this node has seen %d (%s): it was restored or is another one", recorded.Version, recorded.Nonce, local.SeenQuorum, local.SeenQuorumNonce)
-	}
-	kept, history := o.keptHistory(records), records.History.Value
-	if len(kept) > 0 && len(history) > 0 && history[len(history)-1].ID < kept[len(kept)-1].ID {
-		return fmt.Sprintf("`history`: the store shows term %d as the last one and this node has seen %d: it was restored or is another one", history[len(history)-1].ID, kept[len(kept)-1].ID)
-	}
-	if lost := kept.Forked(history); lost != 0 {
-		return fmt.Sprintf("`history`: this node has seen timeline %s begun, of which the store does not tell: it was restored from a backup, and a primary has gone on with it", lost)
-	}
-	return ""
+	return safeguard.Stale(o.memory.State(), o.keptHistory(records), records)
 }

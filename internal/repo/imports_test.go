@@ -72,6 +72,7 @@ func TestRulesFindViolations(t *testing.T) {
 		"a pure package that":   direct("ha/internal/follow", ours+"ha/record"),
 		"a pure package does":   direct("ha/quorum", "math/rand/v2"),
 		"what is published":     direct("ha/internal/publish", ours+"dcs/lock"),
+		"the check that":        direct("internal/safeguard", "os"),
 		"etcd's client":         indirect("dcs/zk", "go.etcd.io/etcd/client/v3"),
 		"ZooKeeper's client":    direct("dcs/etcd", "github.com/go-zookeeper/zk"),
 		"pgx stays":             direct("pg/pgtest", "github.com/jackc/pgx/v5/pgconn"),

@@ -112,6 +112,11 @@ var rules = []rule{
 		neverDirectly: []string{"context", "sync/...", "math/rand/...", "crypto/rand", "os/...", "net/...", "syscall", "runtime/..."},
 	},
 	{
+		says:          "the check that precedes the destruction of data is a pure decision",
+		from:          []string{"./internal/safeguard"},
+		neverDirectly: []string{"context", "sync/...", "math/rand/...", "crypto/rand", "os/...", "net/...", "syscall", "time", "./dcs/..."},
+	},
+	{
 		says:   "etcd's client stays in dcs/etcd",
 		from:   []string{"./dcs/...", "./pg/...", "./ha/..."},
 		except: []string{"./dcs/etcd/..."},
@@ -150,7 +155,8 @@ var rules = []rule{
 		from: []string{"./examples/agent", "./examples/simulation"},
 		only: []string{
 			"std", "./dcs", "./dcs/lock", "./dcs/internal/...", "./pg", "./ha/...",
-			"./internal/clusterstate", "./internal/injected", "./internal/leasing", "./internal/timectx", "github.com/benbjohnson/clock",
+			"./internal/clusterstate", "./internal/injected", "./internal/leasing", "./internal/safeguard", "./internal/timectx",
+			"github.com/benbjohnson/clock",
 		},
 	},
 	{

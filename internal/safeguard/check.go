@@ -69,6 +69,8 @@ type Facts struct {
 	// Released is true if the primary has confirmed, in its current term, that this node may discard
 	// its copy or must clone alongside it.
 	Released bool
+	// Ordered is true if an operator has asked this node to re-clone its data.
+	Ordered bool
 }
 
 // Check returns nil if the node may perform the action. Otherwise, the error wraps one of the
@@ -145,6 +147,8 @@ func (f Facts) overwrite() error {
 		return nil
 	case f.Data.SystemID != "" && f.Data.SystemID != now.Initialize.Value:
 		return f.otherSystem()
+	case f.State.Ahead && !f.Ordered:
+		return fmt.Errorf("%w: this standby may hold commits that the primary lost", ErrNotOrdered)
 	case now.Follows(): // The data is a copy of another cluster's data.
 		return nil
 	}

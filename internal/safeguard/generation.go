@@ -100,8 +100,14 @@ func Next(f Facts) Step {
 // firstMarker completes a marker that is missing or was written by an earlier release.
 func (f Facts) firstMarker() Marker {
 	now, marker := f.Records, f.Marker
-	g, seen := LastReplacement(now), Remembered(f.State).Term
-	missed := f.Data.Present && (seen != 0 && seen < g.Term || f.Data.SystemID != "" && f.Data.SystemID != now.Initialize.Value)
+	g := LastReplacement(now)
+	// A node promises a primary's term before it follows or clones that primary. Standby clusters
+	// have no terms.
+	promised := f.State.Pledge
+	if now.Follows() {
+		promised = Remembered(f.State).Term
+	}
+	missed := f.Data.Present && (promised != 0 && promised < g.Term || f.Data.SystemID != "" && f.Data.SystemID != now.Initialize.Value)
 	switch {
 	case g.Term == 0:
 		marker.Term = max(now.Failover.Value.ID, 1)
