@@ -36,6 +36,8 @@ type follower struct {
 	// findPrimary asks the servers of the cluster that this one follows.
 	findPrimary func(ctx context.Context, v observation) *follow.Primary
 
+	primaryServer follow.Pointed // the last known address of the primary of a term
+
 	replica follow.State
 	renewed func()    // tells an operator that the copy which was ordered begins
 	failing time.Time // since when copies have failed, by the wall clock

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/internal/follow"
+	"github.com/pghad/pghad/ha/internal/reach"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/pg"
 )
 
 // preparePromises says whether this node may promise its primary not to vote, and stores on disk
@@ -20,6 +20,9 @@ func (f *follower) preparePromises(v observation) {
 		p.Deny("this node follows no primary")
 	case v.storeErr == nil && !f.disbelieves(v) && (state.ID != local.Pledge || state.Nonce != local.PledgeNonce || state.Phase != record.PhaseTaken):
 		p.Deny(fmt.Sprintf("this node sees election %d (%s)", state.ID, state.Phase))
+	// A primary that cannot reach the store does not learn that it should hand over.
+	case v.storeErr == nil && !v.records.Leader.Held() && v.forgotten == "" && replacement(v.records, local.Pledge) != "":
+		p.Deny("the standbys cannot reach the primary's server")
 	default:
 		p.Allow(f.self(), local.Pledge, local.PledgeNonce)
 		if f.armPromises(v.storeErr != nil) {
@@ -31,20 +34,42 @@ func (f *follower) preparePromises(v observation) {
 	}
 }
 
-// aimAtPrimary says whose server answers for a primary that is silent. One that asks for no brief promises is not missed.
+// aimAtPrimary tells the failure detector which primary to monitor. Without the store, the detector
+// continues with the addresses that it has.
 func (f *follower) aimAtPrimary(v observation, local LocalState) {
 	if v.storeErr != nil || !v.server.IsStandby() {
 		return
 	}
-	leader := v.records.Leader.Holder
-	said, there := v.records.Member(leader)
-	server, err := f.upstreamOf(v, leader)
-	switch term := v.records.Failover.Value; {
-	case leader == "" || leader == f.cfg.Name || term.ID != local.Pledge || term.Phase != record.PhaseTaken || f.server.following.Term != term.ID:
-		f.primary.Aim(0, pg.Upstream{})
-	case there && err == nil && said.Silence > 0:
-		f.primary.Aim(term.ID, server)
+	recorded, term := v.recorded(), v.records.Failover.Value
+	primary := recorded.Primary.Node
+	if primary == "" || primary == f.cfg.Name || term.Phase != record.PhaseTaken {
+		f.primary.Aim(reach.Watched{})
+		return
 	}
+	server, err := f.upstreamOf(v, primary)
+	if err == nil {
+		f.primaryServer = follow.Pointed{Term: term.ID, Node: primary, Upstream: server}
+	}
+	if f.primaryServer.Term != term.ID { // its address is gone with its session, and was never seen
+		f.primary.Aim(reach.Watched{})
+		return
+	}
+	said, _ := v.records.Member(primary)
+	status := v.records.Status.Value
+	watched := reach.Watched{
+		Term: term.ID, Server: f.primaryServer.Upstream, Voters: recorded.R() - 1,
+		Heartbeats: said.Silence > 0 && term.ID == local.Pledge && f.server.following.Term == term.ID && recorded.InD(f.self()),
+		Doubted:    status.Term == term.ID && status.Stalled || !v.server.Streams(),
+	}
+	for _, h := range v.records.Members {
+		if h.Name == primary || h.Name == f.cfg.Name {
+			continue
+		}
+		if peer, err := f.upstreamOf(v, h.Name); err == nil {
+			watched.Peers = append(watched.Peers, reach.Target{Node: h.Name, Server: peer})
+		}
+	}
+	f.primary.Aim(watched)
 }
 
 // disbelieves reports whether the store shows less than this node remembers, and no

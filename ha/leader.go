@@ -58,7 +58,7 @@ func (l *leader) lead(ctx context.Context, v observation) (time.Duration, error)
 	view := l.view(v)
 	for {
 		plan := o.state.Step(view)
-		l.why = plan.Why
+		l.why, o.cannotCommit = plan.Why, o.state.CannotCommit(view)
 		switch plan.Action {
 		case lead.LetGo:
 			l.release(leading, o.Lease)
@@ -117,7 +117,7 @@ func (l *leader) lead(ctx context.Context, v observation) (time.Duration, error)
 		case lead.Resolve:
 			return 0, l.resolveSwitchover(leading, v)
 		case lead.GiveWay, lead.StepDown, lead.Resign:
-			if view.Lonely { // it takes no part in the next election: it could win, and be as lonely as before
+			if plan.Abstain {
 				l.forsaken = view.Now
 			}
 			if plan.Written != (pg.Position{}) {
@@ -177,6 +177,7 @@ func (l *leader) prepare(ctx context.Context, setting pg.SyncSetting) error {
 // promote turns the standby into the primary of the reserved timeline. The former position is that of keptByFormer.
 func (l *leader) promote(ctx context.Context, former pg.Position) (done pg.Promotion, err error) {
 	o, began := l.office, l.cfg.Clock.Now()
+	l.server.writable = true
 	err = l.cfg.Effects.Run("server/promote", func() error {
 		if err := l.setDeadline(ctx, o); err != nil {
 			return err
@@ -319,11 +320,16 @@ func (l *leader) status(v observation) (status record.Status, open bool) {
 	if !v.server.GateOpen {
 		gate = "closed: " + l.why
 	}
-	status = record.Status{Term: o.Term, Gate: gate, Tracker: o.tracking}
+	status = record.Status{Term: o.Term, Gate: gate, Tracker: o.tracking, Stalled: l.stalled(), CannotCommit: o.cannotCommit}
 	status.Spared, status.Beside, open = o.spares.Answer(leadership.SparesSeen{
 		Office: o.Office, Records: v.records, Server: v.server, Admitted: o.state.Admitted || v.server.GateOpen,
 	})
 	return status, open
+}
+
+// stalled reports whether two successive observations have shown commits waiting without progress.
+func (l *leader) stalled() bool {
+	return l.office.state.Stalled(l.cfg.Clock.Now()) >= l.cfg.Timing.Observe*3/4
 }
 
 // newSpares answers the members of a new term.
@@ -334,7 +340,7 @@ func (l *leader) newSpares() leadership.Spares {
 
 // admit opens client access. Enough members hold the WAL up to the barrier.
 func (l *leader) admit(ctx context.Context) error {
-	if err := l.office.warrant.Check(); err != nil {
+	if err := l.office.warrant.Check(); err != nil || l.office.warrant.Suspended() {
 		return err
 	}
 	if err := l.cfg.Effects.Run("server/open-gate", func() error { return l.cfg.Postgres.OpenGate(ctx) }); err != nil {

@@ -22,25 +22,26 @@ import (
 // office is this node's term, with what the node remembers of it.
 type office struct {
 	Office
-	warrant     *writelease.Warrant
-	keeper      writelease.Keeper
-	ctx         context.Context // ends with the write lease
-	cancel      context.CancelCauseFunc
-	asking      sync.WaitGroup // the goroutines that ask for promises and keep the guard's deadline
-	enforced    chan struct{}  // closed when the goroutine that enforces the write lease has ended
-	stopErr     error          // of that goroutine's stop; valid once enforced is closed
-	state       lead.State
-	start       *starting.Start     // of the server in place, nil if none is under way
-	check       *lead.RecoveryCheck // for the next restart in place; complete once start is nil
-	connURLs    map[string]string   // last published address of each node, kept for store outages
-	tracker     *QuorumTracker
-	tracked     uint64        // the server's generation that the tracker knows
-	tracking    string        // what the tracker did or waits for
-	others      []record.Host // what the nodes said of themselves when the tracker was called
-	widening    widening
-	trackerIdle bool // the tracker had nothing to do and nothing to wait for
-	leaving     bool // the server is about to be stopped for a switchover
-	spares      leadership.Spares
+	warrant      *writelease.Warrant
+	keeper       writelease.Keeper
+	ctx          context.Context // ends with the write lease
+	cancel       context.CancelCauseFunc
+	asking       sync.WaitGroup // the goroutines that ask for promises and keep the guard's deadline
+	enforced     chan struct{}  // closed when the goroutine that enforces the write lease has ended
+	stopErr      error          // of that goroutine's stop; valid once enforced is closed
+	state        lead.State
+	start        *starting.Start     // of the server in place, nil if none is under way
+	check        *lead.RecoveryCheck // for the next restart in place; complete once start is nil
+	connURLs     map[string]string   // last published address of each node, kept for store outages
+	tracker      *QuorumTracker
+	tracked      uint64        // the server's generation that the tracker knows
+	tracking     string        // what the tracker did or waits for
+	others       []record.Host // what the nodes said of themselves when the tracker was called
+	widening     widening
+	cannotCommit string // see lead.State.CannotCommit
+	trackerIdle  bool   // the tracker had nothing to do and nothing to wait for
+	leaving      bool   // the server is about to be stopped for a switchover
+	spares       leadership.Spares
 }
 
 // enterOffice begins the term: from now on a goroutine that does nothing else
@@ -56,17 +57,7 @@ func (l *leader) enterOffice(ctx context.Context, won *Office) {
 	l.server.detached()
 	go func() {
 		defer close(o.enforced)
-		o.stopErr = o.warrant.Enforce(func(cause error) error {
-			o.cancel(cause)
-			err := l.cfg.Postgres.Stop(context.WithoutCancel(ctx), pg.StopImmediate)
-			term := o.warrant.Term() // o itself belongs to the loop
-			// Only now: the reader of the log may hang.
-			l.cfg.Logger.WarnContext(ctx, "write lease expired, stopping PostgreSQL", "term", term, "cause", cause)
-			if err != nil {
-				l.cfg.Logger.ErrorContext(ctx, "PostgreSQL not stopped", "term", term, "error", err)
-			}
-			return err
-		})
+		o.stopErr = o.warrant.Enforce(context.WithoutCancel(ctx), l.enforcement(context.WithoutCancel(ctx), o))
 		l.poke()
 	}()
 	o.asking.Go(func() { l.askPromises(o) })
@@ -164,7 +155,7 @@ func (l *leader) stepDown(ctx context.Context, server pg.Status, cause error) er
 		// If that fails, or hangs, others may lead when the lease has ended: the
 		// server can acknowledge nothing without the quorum.
 		l.server.stuck.Store(true)
-		if err := l.server.stop(ctx, pg.StopImmediate); err != nil {
+		if err := l.disableServer(ctx); err != nil {
 			return err
 		}
 	}

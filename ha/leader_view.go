@@ -22,7 +22,7 @@ func (l *leader) view(v observation) lead.View {
 		Now: l.cfg.Clock.Now(), Timing: l.cfg.Timing, Maintenance: local.Maintenance,
 		Term: o.Term, Lease: o.Lease.Check() == nil, Lasts: lasts, Pledged: l.coordinator.Pledged(o.Office),
 		Quorum: recorded, Settled: settled, Kept: settled && l.observer.keeps(recorded),
-		Server: v.server, Reserved: o.Timeline, WasStandby: v.disk.Standby, Recovery: l.recovery(v),
+		Suspended: o.warrant.Suspended(), Server: v.server, Reserved: o.Timeline, WasStandby: v.disk.Standby, Recovery: l.recovery(v),
 	}
 	if _, can := l.cfg.Postgres.(pg.RecoveryChecker); can && !v.disk.Clean {
 		view.Unverified = true
@@ -45,7 +45,7 @@ func (l *leader) view(v observation) lead.View {
 	view.Begun = ok && (term.Parent == 0 || term.SwitchAt != 0)
 	promotion, ok := history.Promotion(o.Timeline)
 	view.Switched = !ok || promotion.SwitchAt != 0
-	view.Former, view.Lonely, view.Refuge = keptByFormer(v.records), l.isLonely(v), refuge(v)
+	view.Former, view.Replacement, view.Refuge = keptByFormer(v.records), replacement(v.records, o.Term), refuge(v)
 	return view
 }
 
@@ -71,17 +71,11 @@ func (l *leader) members(v observation) []lead.Member {
 		said, there := v.records.Member(m.Node)
 		there = there && said.Incarnation == m.Incarnation
 		members = append(members, lead.Member{
-			There: there, Misses: there && said.Missing == l.office.Term, Silence: there && said.Silence > 0, NoFailover: said.NoFailover,
+			Misses: there && said.Missing == l.office.Term, Silence: there && said.Silence > 0, NoFailover: said.NoFailover,
 			Streams: quorum.Streams(pg.SyncView{Setting: v.server.Sync, Flush: v.server.Flushed, Senders: v.server.Senders}, m),
 		})
 	}
 	return members
-}
-
-// isLonely reports whether no member can be reached, and all that the store shows miss this node.
-func (l *leader) isLonely(v observation) bool {
-	o := l.office
-	return o.state.Admitted && !o.warrant.Waived() && o.keeper.Unheard() && lead.Lonely(v.recorded(), l.members(v))
 }
 
 // recovery is what keeps the server from being written to after a crash, and which member can lead meanwhile.

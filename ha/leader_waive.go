@@ -7,11 +7,15 @@ import (
 	"github.com/pghad/pghad/ha/internal/lead"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/injected"
+	"github.com/pghad/pghad/pg"
 )
 
 // waive gives the members the right to elect another node as soon as they miss this one, when all is well.
 func (l *leader) waive(ctx context.Context, v observation) error {
 	o, recorded := l.office, v.records.Quorum
+	if _, canSuspend := l.cfg.Postgres.(pg.Suspender); !canSuspend {
+		return nil
+	}
 	if !l.idle || !o.keeper.MayWaive() || l.memory.State().Maintenance || l.switches(v) || v.forgotten != "" {
 		return nil
 	}

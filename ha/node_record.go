@@ -25,9 +25,11 @@ func (n *Node) publishView(v observation) publish.View {
 		Maintenance: maintenance, Pause: &maintenance,
 
 		Why: n.status.Why, Warnings: n.warnings(), Rejoin: n.follower.replica.Question, CopyFailed: n.follower.replica.Copies.Renewal.Failed,
-		Upstream: following.Upstream.Host, Follows: following.Node, Missing: n.follower.primary.Missing(),
+		Upstream: following.Upstream.Host, Follows: following.Node,
 		Progress: cmp.Or(n.publisher.progress, n.publisher.recovery),
 	}
+	suspicion := n.follower.primary.Suspicion()
+	own.Missing, own.Unreachable, own.Reaches = suspicion.Missing, suspicion.Unreachable, suspicion.Reaches
 	own.SetAddress(n.cfg.Host, n.cfg.Port)
 	if !local.Restart.At.IsZero() {
 		own.ScheduledRestart = &local.Restart

@@ -57,6 +57,8 @@ type NodeStatus struct {
 	// Leaving says that this node is about to stop its server for a switchover: it still serves its clients, and no new ones should
 	// be led to it.
 	Leaving bool
+	// CannotCommit is the reason why the primary has been unable to commit for half a TTL, or "".
+	CannotCommit string
 
 	Cluster      string
 	AgentVersion string   // NodeConfig.Version
@@ -73,7 +75,7 @@ func (n *Node) Status() NodeStatus {
 	n.mu.Lock()
 	status, right := n.status, n.right
 	n.mu.Unlock()
-	if right != nil && right.Check() == nil {
+	if right != nil && right.Check() == nil && !right.Suspended() {
 		status.WritableUntil = right.Until()
 	}
 	if err := n.progress.check(); err != nil {
@@ -111,6 +113,7 @@ func (n *Node) announce(ctx context.Context, plan role.Plan, v observation) {
 	if n.leader.office != nil {
 		status.Term, status.Until, status.Tracker = n.leader.office.Term, n.leader.office.Lease.Until(), n.leader.office.tracking
 		status.Admitted, status.Leaving, right = n.leader.office.state.Admitted, n.leader.office.leaving, n.leader.office.warrant
+		status.CannotCommit = n.leader.office.cannotCommit
 	}
 	before := n.status
 	if full := v.server.DiskFull; full != "" {

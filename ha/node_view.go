@@ -27,7 +27,8 @@ func (n *Node) view(v observation) role.View {
 	}
 	// A server that does not say what it is, and that this process did not
 	// start as a standby, may be writable: an orphan of an earlier agent.
-	if v.server.Role == pg.RoleUnknown && n.server.writable && !v.server.Ended() {
+	silent := v.server.Role == pg.RoleUnknown || v.server.Role == "" && v.server.Process == pg.ProcessRunning
+	if silent && n.server.writable && !v.server.Ended() {
 		view.Role, view.Silent = pg.RolePrimary, true
 	}
 	if v.storeErr != nil {

@@ -14,10 +14,7 @@ func (n *Node) Promise(_ context.Context, ask PromiseRequest) (Promise, error) {
 	}
 	promise := n.follower.promiser.Promise(ask)
 	if promise.Given {
-		select {
-		case n.follower.primary.Promised <- struct{}{}:
-		default: // it was not received yet
-		}
+		n.follower.primary.Heard()
 	}
 	return promise, nil
 }

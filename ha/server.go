@@ -32,6 +32,9 @@ type server struct {
 // seen takes an observation. A server that does not run replays as before when it runs again.
 func (s *server) seen(v observation) {
 	s.dormant = dormant(v.recorded(), s.cfg.Name)
+	if v.server.IsStandby() {
+		s.writable = false
+	}
 	if status := v.server; status.Health == pg.HealthAlive {
 		s.delayed = status.Delayed() || s.delayed && status.Role == pg.RoleStandby && status.Backlog() > 0
 	}

@@ -140,7 +140,7 @@ func (h Health) answer(now time.Time, l limits) answers {
 func (h Health) isPrimary(now time.Time) bool {
 	s := h.Server
 	switch {
-	case !now.Before(h.WritableUntil) || !s.GateOpen || h.Leaving:
+	case !now.Before(h.WritableUntil) || !s.GateOpen || h.Leaving || h.CannotCommit:
 		return false
 	case s.Health == pg.HealthAlive:
 		return s.Role == pg.RolePrimary

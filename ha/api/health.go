@@ -37,6 +37,9 @@ type Health struct {
 	// Leaving is true if the server is about to be stopped for a switchover. It is then no longer
 	// reported as the primary.
 	Leaving bool
+	// CannotCommit is true if the primary has been unable to commit for TTL/2. It is then no longer
+	// reported as the primary.
+	CannotCommit bool
 	// Hangs is true if the agent is stuck and should be restarted.
 	Hangs bool
 
@@ -75,6 +78,7 @@ func (n nodeHealth) Health() Health {
 		Cluster: status.Cluster, Name: status.Name, Version: status.AgentVersion,
 		Server: status.Server, Copying: status.Local.Copying,
 		WritableUntil: status.WritableUntil, Admitted: status.Admitted, Leaving: status.Leaving, Hangs: status.Hangs != "",
+		CannotCommit: status.CannotCommit != "",
 		Maintenance: status.Local.Maintenance, SeenStore: status.ReadAt, TTL: status.Timing.TTL,
 		MaxLag: settings.MaxLag, Tags: tagsOf(settings.Tags, settings.NoFailover, settings.NoSync, settings.Priority),
 	}

@@ -123,8 +123,8 @@ var sights = map[string]sight{
 	"quorum":        {wanted: names, got: func(s *simulation, _ string) string { return nodesOf(s.records.Quorum.Value.Members) }},
 	"k":             {wanted: amount, got: func(s *simulation, _ string) string { return strconv.Itoa(s.records.Quorum.Value.K) }},
 	"running":       {wanted: amount, got: func(s *simulation, _ string) string { return strconv.Itoa(s.running()) }},
-	"server":        {of: true, got: func(s *simulation, of string) string { return string(s.servers.cluster.Server(of).Process) }},
-	"role":          {of: true, got: func(s *simulation, of string) string { return string(s.servers.cluster.Server(of).Role) }},
+	"server":        {of: true, got: func(s *simulation, of string) string { return s.unlessSuspended(of, string(s.servers.cluster.Server(of).Process)) }},
+	"role":          {of: true, got: func(s *simulation, of string) string { return s.unlessSuspended(of, string(s.servers.cluster.Server(of).Role)) }},
 	"streams":       {of: true, got: func(s *simulation, of string) string { return s.servers.cluster.Server(of).Receiver }},
 	"copy-of":       {of: true, got: func(s *simulation, of string) string { return s.servers.cluster.Server(of).Origin }},
 	"slots":         {wanted: names, of: true, got: func(s *simulation, of string) string { return s.slotsOf(of) }},
@@ -372,6 +372,14 @@ func (s *simulation) unmet(e Expectation, got string) {
 
 func (s *simulation) sees(e Expectation) string {
 	return cmp.Or(sights[e.What].got(s, e.Of), "nobody")
+}
+
+// unlessSuspended returns "suspended" if the server of a node is suspended, and otherwise state.
+func (s *simulation) unlessSuspended(node, state string) string {
+	if s.servers.cluster.Server(node).Suspended {
+		return "suspended"
+	}
+	return state
 }
 
 // serving are the hosts whose servers take writes of clients.

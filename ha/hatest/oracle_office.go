@@ -272,7 +272,7 @@ func (s *simulation) inTime(h *host) bool {
 
 // serves reports whether a server takes writes of clients.
 func serves(server pgtest.Server) bool {
-	return server.Writable && server.GateOpen && server.Process == pg.ProcessRunning
+	return server.Writable && server.GateOpen && !server.Suspended && server.Process == pg.ProcessRunning
 }
 
 // mayServe: a server is started as a primary only by the holder of the leader

@@ -41,6 +41,10 @@ func stateGauges() []gauge {
 			read: func(v view, emit func(float64, ...string)) { emit(number(v.Server.DiskFull != "")) },
 		},
 		{
+			name: "pghad_cannot_commit", help: "1 if this node is the primary and has been unable to commit for half of timing.ttl.",
+			read: func(v view, tell func(float64, ...string)) { tell(number(v.CannotCommit != "")) },
+		},
+		{
 			name: "pghad_write_lease_remaining_seconds", help: "Time until this node's write lease expires unless it is renewed; 0 on a replica, +Inf if unlimited (as in maintenance mode).",
 			read: readLease,
 		},

@@ -149,6 +149,12 @@ func (r Reading) withLeader(term record.Term) Verdict {
 			Details: []string{fmt.Sprintf("Commits wait for %s; currently reachable: %s.", anyOf(recorded.K, recorded.Members), or(Names(reachable), "none"))},
 		}
 	}
+	if report.CannotCommit != "" && !leader.NoRoom {
+		return Verdict{
+			Code: Stalled, Text: "Commits are blocked: " + primaryText + " cannot commit.",
+			Details: []string{"Reason: " + sentence(report.CannotCommit)},
+		}
+	}
 	if leader.NoRoom {
 		return Verdict{
 			Code: Full, Since: Time(leader.Since), Text: "Writes that need disk space are failing: the disk of " + primaryText + " is full.",

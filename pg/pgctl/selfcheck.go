@@ -2,7 +2,10 @@ package pgctl
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
+	"syscall"
 	"time"
 
 	"github.com/pghad/pghad/internal/timectx"
@@ -81,6 +84,31 @@ func (s *selfChecks) selfWrite() (*selfWrite, error) {
 		w.err = s.sessions.withProbe(s.lifetime, "session", func(p *probe) error {
 			return p.Exec(s.lifetime, "SELECT pg_logical_emit_message(true, 'pghad', 'self-check')")
 		})
+		if err := s.probeDataDir(); err != nil {
+			w.err = err
+		}
 	})
 	return w, nil
+}
+
+// probeFile is written by each self-check, because WAL may be on a different disk than the data.
+// PostgreSQL's tools and backup programs skip names that begin with pgsql_tmp.
+const probeFile = "base/pgsql_tmp.pghad"
+
+// probeDataDir writes one byte to the data directory and flushes it. A full disk is not a failure
+// here; Status reports it.
+func (s *selfChecks) probeDataDir() error {
+	path := s.dataPath(probeFile)
+	f, err := os.OpenFile(path, os.O_WRONLY|syscall.O_NOFOLLOW|syscall.O_DSYNC, 0) //nolint:gosec // in the configured directory
+	switch {
+	case errors.Is(err, os.ErrNotExist):
+		err = s.cfg.account.WriteFile(path, []byte{'\n'})
+	case err == nil:
+		_, err = f.Write([]byte{'\n'})
+		err = errors.Join(err, f.Close())
+	}
+	if err == nil || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		return nil
+	}
+	return fmt.Errorf("could not write to the data directory: %w", err)
 }

@@ -136,7 +136,7 @@ func (k *Controller) session(ctx context.Context, name string, use func(*process
 	}
 	err := k.await(ctx, "an answer of the postmaster", func() bool {
 		p := k.s.proc
-		return p == nil || !p.postmaster.frozen
+		return p == nil || !p.unresponsive()
 	})
 	if err != nil {
 		return err
@@ -198,7 +198,7 @@ func (k *Controller) configure(ctx context.Context, name string, edit func(*sett
 		return err
 	}
 	err = k.await(ctx, "the new configuration", func() bool {
-		return !k.s.running() || !k.s.proc.postmaster.frozen && k.s.proc.postmaster.read.Revision >= revision
+		return !k.s.running() || !k.s.proc.unresponsive() && k.s.proc.postmaster.read.Revision >= revision
 	})
 	if err == nil && !k.running() {
 		return pg.ErrNotRunning
@@ -262,6 +262,9 @@ func (k *Controller) answers() bool {
 	p := k.s.proc
 	if p == nil || !p.postmaster.alive || p.postmaster.stopping != "" {
 		return true
+	}
+	if p.suspended() {
+		return false
 	}
 	if p == k.kept && !p.starting() && !k.c.without(RuleFrozenPostmaster) {
 		return true // C18: a frozen postmaster does not disturb open sessions

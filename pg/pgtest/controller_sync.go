@@ -59,7 +59,7 @@ func (k *Controller) remote(ctx context.Context, name string, up pg.Upstream, us
 		if s != nil && k.c.without(RuleCopyNeedsItsSource) && (s.proc == nil || !s.proc.admits()) {
 			return false
 		}
-		return s != nil && k.c.reachable(k.s.Name, s.Name) && (s.proc == nil || !s.proc.postmaster.frozen)
+		return s != nil && k.c.reachable(k.s.Name, s.Name) && (s.proc == nil || !s.proc.unresponsive())
 	})
 	if err != nil {
 		return err

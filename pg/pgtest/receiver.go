@@ -85,7 +85,7 @@ func (r *receiver) events(a *agenda) {
 	case receiverConnecting:
 		upstream := p.s.c.at(r.up)
 		answers := upstream != nil && p.s.c.reachable(p.s.Name, upstream.Name) &&
-			(upstream.proc == nil || !upstream.proc.postmaster.frozen)
+			(upstream.proc == nil || !upstream.proc.unresponsive())
 		a.may(answers, r.label, "connect", func() { r.connect(upstream) })
 		a.may(!answers, r.label, actionTimeout, r.exit)
 	case receiverStreaming:

@@ -57,6 +57,7 @@ type process struct {
 	phase   phase
 	started time.Time
 	pid     int
+	sigstop bool // see suspended
 
 	postmaster   postmaster
 	checkpointer checkpointer
@@ -200,7 +201,7 @@ func (p *process) writable() bool { return p.phase == phasePrimary && !p.postmas
 // admits reports whether a session that begins now is let in by the postmaster.
 // Frozen, it neither lets in nor refuses.
 func (p *process) admits() bool {
-	return p.postmaster.alive && !p.postmaster.frozen && p.postmaster.stopping == "" && !p.starting()
+	return p.postmaster.alive && !p.unresponsive() && p.postmaster.stopping == "" && !p.starting()
 }
 
 // starting reports whether recovery keeps everybody out.
@@ -282,6 +283,12 @@ func (p *process) available() pg.LSN {
 func (s *server) events(a *agenda) {
 	p := s.proc
 	if p == nil || p.postmaster.frozen && s.c.without(RuleFrozenPostmaster) {
+		return
+	}
+	if p.suspended() { // only the SIGKILL that follows an immediate stop has an effect
+		if a.concerns(processPostmaster) {
+			a.may(p.postmaster.stopping == pg.StopImmediate, processPostmaster, "quit", func() { p.end(pg.ProcessStopped) })
+		}
 		return
 	}
 	if a.concerns(processPostmaster) {

@@ -15,6 +15,7 @@ type Server struct {
 	Promoting  bool
 	Writable   bool // sessions can commit, were they admitted
 	GateOpen   bool // clients are admitted, as the postmaster has read it
+	Suspended  bool // its processes are paused; see Controller.Suspend
 	Generation uint64
 	Signal     bool // standby.signal is there: the next start is one as a standby
 
@@ -61,6 +62,7 @@ func (s *server) truth() Server {
 	}
 	t.Process = s.status(nil).Process
 	t.Writable, t.GateOpen = p.writable(), p.postmaster.read.GateOpen
+	t.Suspended = p.suspended()
 	t.Setting, t.Commits, t.Replayed = p.postmaster.read.Sync, p.sync.defined, p.replayed
 	t.Promoting = p.phase == phasePromoting || p.startup != nil && p.startup.promote
 	switch p.phase {

@@ -64,14 +64,15 @@ type View struct {
 	Kept    bool // that record is on this node's disk
 
 	// The server.
-	Server     pg.Status
-	Lonely     bool        // no member can be reached, and they can elect another leader: see Lonely
-	Reserved   pg.Timeline // the timeline of the term
-	Former     pg.Position // after a switchover: where it begins, if the copy of the former primary is enough to admit clients; else zero
-	WasStandby bool        // a server that has ended had not been promoted
-	Begun      bool        // the history says where the data of this term begins
-	Switched   bool        // and the same of the promotion to the server's timeline, if there was one
-	Recovery   Recovery    // of a server that has ended, or is being started in place
+	Server      pg.Status
+	Suspended   bool        // the server is paused until the primary knows whether it has been replaced
+	Replacement string      // see Replacement
+	Reserved    pg.Timeline // the timeline of the term
+	Former      pg.Position // after a switchover: where it begins, if the copy of the former primary is enough to admit clients; else zero
+	WasStandby  bool        // a server that has ended had not been promoted
+	Begun       bool        // the history says where the data of this term begins
+	Switched    bool        // and the same of the promotion to the server's timeline, if there was one
+	Recovery    Recovery    // of a server that has ended, or is being started in place
 	// Unverified means that the server crashed as a primary and that a RecoveryCheck is possible.
 	// Check is the result of that check, or nil before it has run.
 	Unverified bool
@@ -131,6 +132,8 @@ type Plan struct {
 	// Written is set when the leader resigns because its WAL is damaged. It is the highest position
 	// that the primary is known to have written.
 	Written pg.Position
+	// Abstain keeps a resigning node out of the next election, which it would otherwise win.
+	Abstain bool
 }
 
 // String is for people and tests.
@@ -151,6 +154,8 @@ type State struct {
 
 	failures int // starts in place that have failed one after another
 	barrier  barrier
+	acks     acks
+	failure  string    // the latest symptom since unwell
 	tried    time.Time // when it was last tried whether the server can write
 	unwell   time.Time // since when it could not answer or write, zero if it can
 }
@@ -158,7 +163,12 @@ type State struct {
 // Step says what the leader does next.
 func (s *State) Step(v View) Plan {
 	s.barrier.note(v)
+	s.acks.note(v)
 	switch {
+	case v.Suspended && v.StoreErr == "" && !v.Same:
+		return Plan{Action: GiveWay, Why: "the leader lock was lost while PostgreSQL was suspended"}
+	case v.Suspended:
+		return Plan{Action: Watch, Why: "PostgreSQL is suspended until the standbys or the store confirm that it is still the primary"}
 	case v.Vanished:
 		return Plan{Action: LetGo}
 	case v.StoreErr != "":
@@ -235,8 +245,8 @@ func (s *State) serve(v View) Plan {
 	}
 	s.Promoted, s.Served = true, v.Server
 	switch {
-	case v.Lonely && !v.Maintenance:
-		return Plan{Action: Resign, Why: "no member answers this node, and they miss it: they can elect another primary"}
+	case v.Replacement != "" && s.Stalled(v.Now) >= 2*v.Timing.Observe && !v.Maintenance:
+		return Plan{Action: Resign, Abstain: true, Why: "commits are stalled because the standbys cannot reach this primary, and " + v.Replacement + " can replace it"}
 	case !v.Switched:
 		return Plan{Action: RecordSwitch}
 	case !v.Server.GateOpen:
@@ -254,6 +264,9 @@ func (s *State) tryWrite(v View, plan Plan) Plan {
 	switch {
 	case v.Stopping:
 	case v.CannotWrite != nil:
+		if s.unwell.IsZero() {
+			s.unwell = s.tried
+		}
 		return s.doubt(v, "self-check: "+v.CannotWrite.Error(), plan.Action)
 	case v.Tried:
 		s.unwell = time.Time{}
@@ -270,6 +283,7 @@ func (s *State) doubt(v View, why string, meanwhile Action) Plan {
 	if s.unwell.IsZero() {
 		s.unwell = v.Now
 	}
+	s.failure = why
 	plan := Plan{Action: meanwhile, Why: why}
 	if v.Now.Sub(s.unwell) >= v.Timing.TTL {
 		return s.resign(v, plan)

@@ -8,7 +8,6 @@ import (
 
 // Member is a recorded member as the leader sees it.
 type Member struct {
-	There      bool // its node has a session
 	Misses     bool // it says that it misses the leader
 	Silence    bool // it can miss one
 	NoFailover bool // it may not win an election

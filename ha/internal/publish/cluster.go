@@ -68,6 +68,9 @@ func (v View) awaitedStatus(status record.Status) string {
 	if said.Format == 0 || v.Records.Replics.Value.Format == 0 {
 		return "there is no record"
 	}
+	if said.Stalled != status.Stalled {
+		return "stalled commits"
+	}
 	for _, answers := range []struct{ next, said map[string]string }{{status.Spared, said.Spared}, {status.Beside, said.Beside}} {
 		for _, node := range slices.Sorted(maps.Keys(answers.next)) {
 			if answers.said[node] != answers.next[node] {

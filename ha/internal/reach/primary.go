@@ -2,6 +2,7 @@ package reach
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -12,58 +13,104 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Primary is what a member knows of its primary without the store: whether it misses it. A primary
-// asks its members all the time to promise not to vote. It is missed when such a promise has run out,
-// and its server does not answer either: an agent alone may just be restarted.
+// Primary is a replica's failure detector for the primary. It needs no store.
+//
+// When the primary's heartbeats are late, or replication is in doubt, it probes the primary's server.
+// If that does not respond, it also probes the other replicas. A replica that cannot reach them
+// either draws no conclusion, because the fault may be in its own link or in the whole network.
 type Primary struct {
-	Pinger pg.Pinger            // nil: no primary is missed
-	Bound  func() time.Duration // for how long this node has promised not to vote
-	Tell   func()               // is called when that has changed which Missing returns
-	// Promised receives when Bound has grown. So nothing has to look whether it has: for a process at rest that costs
-	// more than what it then does. nil: it is looked at when it could have run out.
+	Pinger pg.Pinger            // nil disables the detector
+	Bound  func() time.Duration // remaining time of this node's promise not to vote
+	Tell   func()               // called when the result of Suspicion has changed
+	// Promised wakes the detector after a heartbeat, while the process is awake anyway. That costs
+	// less than a timer of its own. It may be nil.
 	Promised chan struct{}
+	Timing   timing.Timing
+	Clock    clock.Clock
 
-	Timing timing.Timing
-	Clock  clock.Clock
-
-	mu      sync.Mutex // guards what follows
-	term    uint64     // zero: this node follows no primary that asks all the time
-	server  pg.Upstream
-	missing uint64
+	mu        sync.Mutex // guards the fields below
+	watched   Watched
+	suspicion Suspicion
 }
 
-// Aim notes the term that this node follows, and where its primary's server is. Term 0: none.
-func (p *Primary) Aim(term uint64, server pg.Upstream) {
+// Watched describes the primary that a replica monitors.
+type Watched struct {
+	Term   uint64 // zero if there is no primary to monitor
+	Server pg.Upstream
+	// Heartbeats means that the primary sends heartbeats to this node.
+	Heartbeats bool
+	// Doubted means that the primary reports stalled commits or that this node is not streaming.
+	Doubted bool
+	// Peers are the other replicas, and Voters is how many of them an election needs.
+	Peers  []Target
+	Voters int
+}
+
+// Suspicion is what a replica has concluded about the primary.
+type Suspicion struct {
+	// Missing is the term whose primary sends no heartbeats and whose server does not respond, or zero.
+	Missing uint64
+	// Unreachable is the term whose primary's server has not responded for a whole detection window,
+	// or zero. Reaches are the replicas that responded throughout that time.
+	Unreachable uint64
+	Reaches     []string
+}
+
+// Aim sets the primary to monitor.
+func (p *Primary) Aim(watched Watched) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.term != term {
-		p.missing = 0
+	before := p.watched
+	if before.Term != watched.Term {
+		p.suspicion = Suspicion{}
 	}
-	p.term, p.server = term, server
-}
-
-// Missing is the term whose primary is missed, 0 if none is.
-func (p *Primary) Missing() uint64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.missing
-}
-
-// note says whether the primary of a term is missed.
-func (p *Primary) note(term uint64, missed bool) {
-	p.mu.Lock()
-	before := p.missing
-	if p.missing = 0; missed && p.term == term {
-		p.missing = term
-	}
-	changed := p.missing != before
+	p.watched = watched
 	p.mu.Unlock()
-	if changed {
+	if watched.Doubted && !before.Doubted {
+		p.wake()
+	}
+}
+
+// Suspicion returns the current conclusion.
+func (p *Primary) Suspicion() Suspicion {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.suspicion
+}
+
+// Heard records a heartbeat. It withdraws Missing at once, without waiting for a running probe.
+func (p *Primary) Heard() {
+	p.mu.Lock()
+	missed := p.suspicion.Missing != 0
+	p.suspicion.Missing = 0
+	p.mu.Unlock()
+	if missed {
+		p.Tell()
+	}
+	p.wake()
+}
+
+func (p *Primary) wake() {
+	select {
+	case p.Promised <- struct{}{}:
+	default:
+	}
+}
+
+// conclude publishes a conclusion, unless the term has changed since the probe began.
+func (p *Primary) conclude(term uint64, s Suspicion) {
+	p.mu.Lock()
+	before := p.suspicion
+	if p.watched.Term != term {
+		s = Suspicion{}
+	}
+	p.suspicion = s
+	p.mu.Unlock()
+	if s.Missing != before.Missing || s.Unreachable != before.Unreachable || !slices.Equal(s.Reaches, before.Reaches) {
 		p.Tell()
 	}
 }
 
-// wait returns after a pause, or when Bound has grown.
+// wait returns after a pause, or earlier if the detector is woken.
 func (p *Primary) wait(ctx context.Context, pause time.Duration) error {
 	timer := p.Clock.Timer(pause)
 	defer timer.Stop()
@@ -75,28 +122,130 @@ func (p *Primary) wait(ctx context.Context, pause time.Duration) error {
 	return context.Cause(ctx)
 }
 
-// Watch asks the server of a primary whose last question is late, again and again.
+// Watch runs the detector until ctx is done.
 func (p *Primary) Watch(ctx context.Context) {
-	every, promise := p.Timing.AskEvery(), p.Timing.Promise()
-	if p.Pinger == nil || promise <= 0 {
+	if p.Pinger == nil {
 		return
 	}
+	t := p.Timing
+	if t.Silence <= 0 {
+		t.Silence = t.Observe // without heartbeats, only the length of the window is needed
+	}
+	every, window := t.AskEvery(), t.Promise()
+	var failed outage
+	var answered time.Time // when the primary's server last responded
 	for pause := every; p.wait(ctx, pause) == nil; {
 		p.mu.Lock()
-		term, server := p.term, p.server
+		w := p.watched
 		p.mu.Unlock()
-		if pause = p.Bound() - promise/2; pause > 0 || term == 0 {
-			p.note(term, false)
-			pause = max(pause, every)
+		if failed.term != w.Term {
+			failed = outage{term: w.Term}
+		}
+		heartbeats, bound := w.Heartbeats && p.Timing.Silence > 0, p.Bound()
+		late := heartbeats && bound <= window/2
+		if w.Term == 0 || !late && (!w.Doubted || p.Clock.Since(answered) < t.Observe) {
+			failed = outage{}
+			p.conclude(w.Term, Suspicion{})
+			if pause = t.Observe; heartbeats {
+				pause = max(bound-window/2, every)
+			}
 			continue
 		}
-		asked, cancel := timectx.With(ctx, p.Clock, max(p.Bound(), every), "an answer of the primary's server")
-		err := p.Pinger.Ping(asked, server)
-		cancel()
-		left := p.Bound()
-		p.note(term, err != nil && left <= 0)
-		if pause = every; left > 0 {
-			pause = min(left, every)
+		timeout := window
+		if late && bound > 0 {
+			timeout = max(bound, every) // the result is needed when the promise expires
+		}
+		began := p.Clock.Now()
+		if reached, ok := p.probe(ctx, w, timeout, every/2); ok {
+			failed, answered = outage{}, p.Clock.Now()
+		} else {
+			failed.add(began, p.Clock.Now(), reached, w.Voters)
+		}
+		bound = p.Bound()
+		p.conclude(w.Term, failed.suspicion(p.Clock.Now(), t, heartbeats && bound <= 0))
+		if pause = every; bound > 0 {
+			pause = min(bound, every)
 		}
 	}
+}
+
+// probe reports whether the primary's server responds. If it fails or takes longer than headStart,
+// the peers are probed too, and probe returns those that responded.
+func (p *Primary) probe(ctx context.Context, w Watched, timeout, headStart time.Duration) (reached []string, ok bool) {
+	ctx, cancel := timectx.With(ctx, p.Clock, timeout, "probe of the primary's server")
+	defer cancel()
+	waiting, failed := context.WithCancel(ctx)
+	defer failed()
+	responded := make([]bool, len(w.Peers))
+	var wait sync.WaitGroup
+	for i, peer := range w.Peers {
+		wait.Go(func() {
+			_ = timectx.Sleep(waiting, p.Clock, headStart) // ends early when the primary has failed
+			responded[i] = ctx.Err() == nil && p.Pinger.Ping(ctx, peer.Server) == nil
+		})
+	}
+	if ok = p.Pinger.Ping(ctx, w.Server) == nil; ok {
+		cancel()
+	}
+	failed()
+	wait.Wait()
+	for i, peer := range w.Peers {
+		if responded[i] {
+			reached = append(reached, peer.Node)
+		}
+	}
+	return reached, ok
+}
+
+// outage is a series of probes to which the primary's server did not respond.
+type outage struct {
+	term    uint64
+	since   time.Time            // start of the first probe
+	reached map[string]time.Time // for each peer that responds, the start of its first successful probe
+	contact time.Time            // end of the first probe that reached enough peers for an election
+	alone   bool                 // an earlier probe did not
+}
+
+func (o *outage) add(began, ended time.Time, reached []string, voters int) {
+	if o.since.IsZero() {
+		o.since = began
+	}
+	before := o.reached
+	o.reached = map[string]time.Time{}
+	for _, node := range reached {
+		if o.reached[node] = before[node]; o.reached[node].IsZero() {
+			o.reached[node] = began
+		}
+	}
+	switch {
+	case !o.contact.IsZero():
+	case len(reached) >= voters:
+		o.contact = ended
+	default:
+		o.alone = true
+	}
+}
+
+// recoveryGrace is how long a primary has to make contact again, in units of Timing.Silence, after a
+// replica that could reach no other node has regained contact with its peers. TCP connections resume
+// only with their next retransmission.
+const recoveryGrace = 3
+
+// suspicion evaluates the outage. silent means that heartbeats were expected and have stopped.
+func (o *outage) suspicion(now time.Time, t timing.Timing, silent bool) Suspicion {
+	var s Suspicion
+	if silent && !o.contact.IsZero() && (!o.alone || now.Sub(o.contact) >= recoveryGrace*t.Silence) {
+		s.Missing = o.term
+	}
+	if o.since.IsZero() || now.Sub(o.since) < t.Promise() {
+		return s
+	}
+	s.Unreachable = o.term
+	for node, since := range o.reached {
+		if now.Sub(since) >= t.Promise() {
+			s.Reaches = append(s.Reaches, node)
+		}
+	}
+	slices.Sort(s.Reaches)
+	return s
 }

@@ -3,8 +3,8 @@ package reach
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,85 +16,128 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// pinged is a server that answers, refuses at once, or is silent.
-type pinged struct {
-	refuses, silent atomic.Bool
-	count           atomic.Int64
+// network is the surroundings of replica c: the primary a and the replica b.
+type network struct {
+	*Primary
+	mu         sync.Mutex // guards the fields below
+	down       []string   // servers that do not respond
+	refuse     bool       // they refuse connections instead of timing out
+	heartbeats bool
+	heard      time.Time
+	pings      int
 }
 
-func (p *pinged) Ping(ctx context.Context, _ pg.Upstream) error {
-	p.count.Add(1)
-	if p.silent.Load() {
+func (n *network) Ping(ctx context.Context, up pg.Upstream) error {
+	n.mu.Lock()
+	down, refuse := slices.Contains(n.down, up.Host), n.refuse
+	n.pings++
+	n.mu.Unlock()
+	if !down {
+		return nil
+	}
+	if !refuse {
 		<-ctx.Done()
-		return ctx.Err()
 	}
-	if p.refuses.Load() {
-		return errors.New("connection refused")
-	}
-	return nil
+	return errors.New("no response")
 }
 
-// TestPrimaryIsMissed when it asks for no promise any more and its server does not answer either: neither alone is enough.
-func TestPrimaryIsMissed(t *testing.T) {
+// set changes whether heartbeats arrive and which servers are down.
+func (n *network) set(heartbeats bool, down ...string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.heartbeats, n.down = heartbeats, down
+}
+
+func (n *network) after(d time.Duration) Suspicion {
+	time.Sleep(d)
+	synctest.Wait()
+	return n.Suspicion()
+}
+
+func (n *network) aim(doubted bool) {
+	n.Aim(Watched{
+		Term: 7, Server: pg.Upstream{Host: "a"}, Heartbeats: true, Doubted: doubted,
+		Peers: []Target{{Node: "b", Server: pg.Upstream{Host: "b"}}}, Voters: 1,
+	})
+}
+
+// monitor runs a test against a detector that has monitored a healthy primary for a while.
+func monitor(t *testing.T, refuse bool, test func(*testing.T, *network)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		n := &network{refuse: refuse, heartbeats: true, heard: time.Now()}
+		n.Primary = &Primary{Pinger: n, Timing: timing.Timing{}.Defaults(), Clock: clock.New(), Tell: func() {}, Bound: func() time.Duration {
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			return max(n.Timing.Promise()-time.Since(n.heard), 0)
+		}}
+		ctx, stop := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer stop()
+		running.Go(func() { n.Watch(ctx) })
+		running.Go(func() {
+			for ; ctx.Err() == nil; time.Sleep(n.Timing.AskEvery()) {
+				n.mu.Lock()
+				arrives := n.heartbeats
+				if arrives {
+					n.heard = time.Now()
+				}
+				n.mu.Unlock()
+				if arrives {
+					n.Heard()
+				}
+			}
+		})
+		n.aim(false)
+		require.Zero(t, n.after(5*time.Second+1))
+		require.Zero(t, n.pings, "a primary that sends heartbeats is not probed")
+		test(t, n)
+	})
+}
+
+func TestPrimaryIsSuspectedWhenThePromiseExpires(t *testing.T) {
 	t.Parallel()
-	for name, lose := range map[string]func(*pinged){
-		"machine dead":     func(p *pinged) { p.silent.Store(true) },
-		"processes killed": func(p *pinged) { p.refuses.Store(true) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				server, times := timing.Timing{}.Defaults(), 0
-				postgres, asked := &pinged{}, time.Now()
-				var mu sync.Mutex
-				promise := func() {
-					mu.Lock()
-					defer mu.Unlock()
-					asked = time.Now()
-				}
-				p := &Primary{
-					Pinger: postgres, Timing: server, Clock: clock.New(), Tell: func() { times++ },
-					Bound: func() time.Duration {
-						mu.Lock()
-						defer mu.Unlock()
-						return max(server.Promise()-time.Since(asked), 0)
-					},
-				}
-				ctx, end := context.WithCancel(t.Context())
-				var wait sync.WaitGroup
-				wait.Go(func() { p.Watch(ctx) })
-				time.Sleep(5 * time.Second)
-				require.Zero(t, p.Missing(), "this node follows no primary that asks")
-				p.Aim(7, pg.Upstream{Host: "a"})
-				time.Sleep(5 * time.Second)
-				require.Zero(t, p.Missing(), "its server answers: the agent alone is away")
-				require.Positive(t, postgres.count.Load())
-
-				promise()
-				before := postgres.count.Load()
-				time.Sleep(server.AskEvery())
-				require.Equal(t, before, postgres.count.Load(), "as long as it asks, its server is left alone")
-				promise()
-				lose(postgres)
-				lost := time.Now()
-				for p.Missing() == 0 {
-					time.Sleep(time.Millisecond)
-				}
-				synctest.Wait()
-				require.EqualValues(t, 7, p.Missing())
-				require.GreaterOrEqual(t, time.Since(lost), server.Promise())
-				require.Less(t, time.Since(lost), server.Promise()+server.AskEvery())
-				require.Equal(t, 1, times)
-
-				postgres.refuses.Store(false)
-				postgres.silent.Store(false)
-				time.Sleep(2 * server.AskEvery())
-				synctest.Wait()
-				require.Zero(t, p.Missing())
-				require.Equal(t, 2, times)
-				end()
-				wait.Wait()
-			})
+	for _, refuse := range []bool{false, true} {
+		monitor(t, refuse, func(t *testing.T, n *network) {
+			n.set(false, "a")
+			require.Zero(t, n.after(n.Timing.Promise()-2).Missing)
+			require.EqualValues(t, 7, n.after(n.Timing.AskEvery()).Missing)
+			n.set(true, "a")
+			require.Zero(t, n.after(n.Timing.AskEvery()).Missing, "one heartbeat withdraws the suspicion")
 		})
 	}
+}
+
+func TestPrimaryIsNotSuspectedIfOnlyItsAgentIsDown(t *testing.T) {
+	t.Parallel()
+	monitor(t, false, func(t *testing.T, n *network) {
+		n.set(false)
+		require.Zero(t, n.after(time.Minute))
+	})
+}
+
+func TestOutageOfTheWholeNetworkDoesNotCount(t *testing.T) {
+	t.Parallel()
+	monitor(t, false, func(t *testing.T, n *network) {
+		n.set(false, "a", "b")
+		during := n.after(time.Minute)
+		require.Zero(t, during.Missing)
+		require.Empty(t, during.Reaches)
+		n.set(false, "a")
+		require.Zero(t, n.after(recoveryGrace*n.Timing.Silence).Missing, "the primary has time to reconnect")
+		require.EqualValues(t, 7, n.after(n.Timing.TTL/2).Missing)
+	})
+}
+
+func TestBlockedPortIsReportedDespiteHeartbeats(t *testing.T) {
+	t.Parallel()
+	monitor(t, false, func(t *testing.T, n *network) {
+		n.set(true, "a")
+		n.aim(true)
+		require.Zero(t, n.after(n.Timing.Promise()-1))
+		require.Equal(t, Suspicion{Unreachable: 7, Reaches: []string{"b"}}, n.after(2*n.Timing.Promise()))
+		n.set(true)
+		require.Zero(t, n.after(2*n.Timing.Promise()))
+	})
 }

@@ -36,9 +36,12 @@ func (k *Keeper) Ask(ctx context.Context, run func(func())) {
 	for k.Works() && ctx.Err() == nil {
 		pause, patience := k.Timing.AskEvery(), k.Timing.Silence
 		left, falters := k.Warrant.Falters()
-		if falters {
+		if k.Warrant.Suspended() {
+			patience = max(patience, k.Timing.Request) // the network may only be slow
+		} else if falters {
 			pause, patience = pause/4, pause
 		}
+		k.Warrant.noteLatency()
 		if left <= pause {
 			awake(k.Warrant.falters)
 		}
@@ -79,8 +82,13 @@ func (k *Keeper) Reclaim(ctx context.Context) error {
 	if !waived {
 		return nil
 	}
-	// An attempt that gets no answer must leave time for another one.
-	ctx, cancel := timectx.With(ctx, k.Clock, min(k.Timing.Request, k.Timing.Silence/2), "taking the lease back")
+	// A request that gets no response must leave time for a retry before the promises expire. Once
+	// they have, the two requests get their full timeouts, which a slow network needs.
+	timeout := min(k.Timing.Request, k.Timing.Silence/2)
+	if k.Warrant.Suspended() {
+		timeout = 2 * k.Timing.Request
+	}
+	ctx, cancel := timectx.With(ctx, k.Clock, timeout, "taking the lease back")
 	defer cancel()
 	kv, err := k.Store.Get(ctx, k.Key)
 	var recorded record.Quorum
@@ -108,14 +116,6 @@ func (k *Keeper) TellEnded(ctx context.Context) {
 	ctx, cancel := timectx.With(ctx, k.Clock, k.Timing.AskEvery(), "telling the members that the term has ended")
 	defer cancel()
 	k.Warrant.tellEnded(ctx, k.Peers)
-}
-
-// Unheard reports whether no member has answered for as long as a brief promise lasts, not even by a refusal.
-func (k *Keeper) Unheard() bool {
-	w := k.Warrant
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return k.Works() && w.clocks.Clock.Since(w.heard) >= w.brief
 }
 
 // MayWaive reports whether the lease may be waived again: not at once after it was taken back.

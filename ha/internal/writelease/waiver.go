@@ -10,7 +10,6 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/ha/leadership"
-	"github.com/pghad/pghad/internal/leasing"
 )
 
 // ErrWaived says that the lease does not count, because the leader has waived it.
@@ -22,13 +21,10 @@ var errSilence = fmt.Errorf("%w: too few members have renewed their promise not 
 // waiver says whether a leader relies on its lease. A leader that has waived it, and has written so into
 // `quorum`, can be deposed by members that miss it, before its lease ends.
 type waiver struct {
-	on     bool
-	nonce  string          // for the record that ends it
-	asked  bool            // to end it, since when that is tried
-	ended  time.Time       // when the last one ended
-	ran    leasing.Instant // when the end of the write lease was last looked at
-	stood  bool            // this process was found not to have run when the promises ended, at thawed
-	thawed leasing.Instant
+	on    bool
+	nonce string    // for the record that ends it
+	asked bool      // to end it, since when that is tried
+	ended time.Time // when the last one ended
 }
 
 func (r *waiver) end() { *r = waiver{ended: r.ended} }
@@ -43,7 +39,7 @@ func (w *Warrant) Waive(nonce string) bool {
 	if w.brief == 0 || w.ended != nil || w.maintenance || alone || len(w.claims) != 1 || left <= w.brief/2 {
 		return false
 	}
-	w.waiver = waiver{on: true, nonce: nonce, ran: w.clocks.Now()}
+	w.waiver = waiver{on: true, nonce: nonce}
 	w.Poke()
 	return true
 }
@@ -54,6 +50,7 @@ func (w *Warrant) Reclaimed() {
 	defer w.mu.Unlock()
 	if w.waiver.on {
 		w.waiver = waiver{ended: w.clocks.Clock.Now()}
+		awake(w.wake) // a suspended server may resume
 	}
 }
 
@@ -86,17 +83,14 @@ func (w *Warrant) Falters() (left time.Duration, now bool) {
 	return max(left, 0), left <= 0 || w.waiver.asked
 }
 
-// thaw is how much longer a lease counts that is waived, now that the promises have ended: a process that did not run when they
-// did has a moment to reclaim it. The caller holds mu.
-func (w *Warrant) thaw() time.Duration {
-	grace := w.brief * 3 / 10 // the members are asked again within less
-	if !w.waiver.stood {
-		if w.clocks.Since(w.waiver.ran) < w.brief*3/4 {
-			return 0
-		}
-		w.waiver.stood, w.waiver.thawed = true, w.clocks.Now()
+// noteLatency postpones the next waiver if heartbeats are answered so late that it would soon have to
+// be revoked. On a slow network the primary therefore relies on its lease.
+func (w *Warrant) noteLatency() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if left, _ := w.byPromises(); !w.waiver.on && left > 0 && left <= w.brief/2 {
+		w.waiver.ended = w.clocks.Clock.Now()
 	}
-	return grace - w.clocks.Since(w.waiver.thawed)
 }
 
 // Right is the right to write what only the leader writes, for as long as its lease is not waived: a change of the quorum under a

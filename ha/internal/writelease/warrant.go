@@ -44,10 +44,11 @@ type Warrant struct {
 	fit         bool // the server was seen to serve at the last look
 	maintenance bool
 	waiver      waiver
-	heard       time.Time // when a member last answered, or none had to be asked
-	free        bool      // the guard of the server has been told that it has no deadline
-	ended       error     // final
-	left        bool      // the term has been left: the server does not belong to this term any more
+	suspended   bool // Enforce has suspended the server
+	suspendedAt leasing.Instant
+	free        bool  // the guard of the server has been told that it has no deadline
+	ended       error // final
+	left        bool  // the term has been left: the server does not belong to this term any more
 	// kept is what the warrant was worth when the term was left without the server's
 	// being stopped: its guard goes by that, and may be told only now.
 	kept promised
@@ -83,7 +84,6 @@ func New(locker *lock.Locker, lease *lock.Lease, recorded quorum.Config, request
 // void.
 func (w *Warrant) Renewed(lease *lock.Lease, recorded quorum.Config, request leadership.PromiseRequest) {
 	w.mu.Lock()
-	w.heard = w.clocks.Clock.Now()
 	if request.Term != w.request.Term {
 		clear(w.promises)
 	}
@@ -123,36 +123,46 @@ func (w *Warrant) Until() time.Time {
 	return w.clocks.Clock.Now().Add(left)
 }
 
-// Lasts is how long the write lease lasts if nothing renews it, and why not
-// longer. Zero is final.
+// Lasts returns the time until the term ends and its server is stopped, unless something renews the
+// write lease, and the reason for that limit. Zero is final. The server may be suspended meanwhile.
 func (w *Warrant) Lasts() (time.Duration, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.ended != nil {
 		return 0, w.ended
 	}
-	if w.maintenance {
-		return Unlimited, nil
+	left, err := w.valid(), w.lease.Check()
+	switch {
+	case left > 0:
+	case w.suspended:
+		left, err = w.timing.TTL-w.clocks.Since(w.suspendedAt), errSilence
+	case w.waiver.on: // Enforce is about to suspend the server
+		left, err = leasing.LeaseOf(w.lease).Remaining(), errSilence
 	}
-	err := w.lease.Check()
-	left, _ := w.byPromises()
-	switch lease := leasing.LeaseOf(w.lease).Remaining(); {
-	case !w.waiver.on:
-		left = max(left, lease)
-	case left <= 0:
-		err = errSilence
-		left = min(w.thaw(), lease)
-	default:
-		w.waiver.stood = false
-	}
-	w.waiver.ran = w.clocks.Now()
 	if left <= 0 {
-		if err == nil {
-			err = lock.ErrExpired
-		}
-		w.ended = err // whatever comes now comes too late
+		w.end(cmp.Or(err, lock.ErrExpired))
+		return 0, w.ended
 	}
 	return left, err
+}
+
+// valid returns for how long the server may serve clients. The caller holds mu.
+func (w *Warrant) valid() time.Duration {
+	if w.maintenance && !w.suspended { // maintenance does not prove that a suspended primary was not replaced
+		return Unlimited
+	}
+	left, _ := w.byPromises()
+	if !w.waiver.on {
+		left = max(left, leasing.LeaseOf(w.lease).Remaining())
+	}
+	return left
+}
+
+// end makes the expiry of the write lease final. The caller holds mu.
+func (w *Warrant) end(cause error) {
+	if w.ended == nil {
+		w.ended = cause
+	}
 }
 
 // byPromises is how long no other node can win an election: as long as k members
@@ -206,9 +216,7 @@ func (w *Warrant) StandsAlone() bool {
 func (w *Warrant) Leave(cause error) {
 	w.mu.Lock()
 	w.left = true
-	if w.ended == nil {
-		w.ended = cause
-	}
+	w.end(cause)
 	w.mu.Unlock()
 	w.Poke()
 }
@@ -270,37 +278,11 @@ func (w *Warrant) Seen(fit, maintenance bool, peers []leadership.Peer) {
 	}
 }
 
-// Enforce stops the server when the write lease expires, whatever the loop is
-// waiting for. It returns when that is done, or nil at once when the term has
-// been left.
-func (w *Warrant) Enforce(stop func(cause error) error) error {
-	look := max(w.timing.Margin/2, 1)
-	for {
-		left, err := w.Lasts()
-		switch {
-		case w.HasLeft():
-			return nil
-		case left <= 0:
-			w.Poke() // the guard may go by a lease that was waived
-			return stop(err)
-		}
-		// Promises are counted by both clocks, of which a timer sees only one.
-		if w.Waived() {
-			left = min(left, w.brief/2)
-		} else if w.LeaseLeft() <= 0 {
-			left = min(left, look)
-		}
-		timer := timectx.AfterFunc(w.clocks.Clock, left, "the end of the write lease", func() { awake(w.wake) })
-		<-w.wake
-		timer.Stop()
-	}
-}
-
 // Ask asks all members of the records that may be in force for promises, and
 // counts those that come. It returns when all have answered or their time is up.
 func (w *Warrant) Ask(ctx context.Context, peers leadership.Peers) {
 	var wait sync.WaitGroup
-	for _, q := range w.questions() {
+	for _, q := range w.questions(false) {
 		wait.Go(func() {
 			if w.ask(ctx, peers, q, w.timing.Window(q.ask.For)) {
 				w.Poke()
@@ -314,13 +296,13 @@ func (w *Warrant) Ask(ctx context.Context, peers leadership.Peers) {
 // wait for each, for as long as patience. The server's guard is told of such promises only when the renewal of the lease is overdue:
 // members may take until the lease has ended to get ready for longer ones.
 func (w *Warrant) AskBriefly(ctx context.Context, peers leadership.Peers, patience time.Duration, run func(func())) {
-	for _, q := range w.questions() {
+	for _, q := range w.questions(true) {
 		q.ask.For = w.brief
 		run(func() {
 			ctx, cancel := timectx.With(ctx, w.clocks.Clock, patience, "asking "+q.peer.Name+" for a brief promise")
 			defer cancel()
 			moved := w.ask(ctx, peers, q, w.timing.Window(w.brief)+w.timing.Margin) // the server is stopped within the time of an election
-			if moved && w.LeaseLeft() < w.timing.Doubt() {
+			if moved && (w.LeaseLeft() < w.timing.Doubt() || w.Suspended()) {
 				w.Poke()
 			}
 		})
@@ -335,18 +317,11 @@ func (w *Warrant) ask(ctx context.Context, peers leadership.Peers, q promiseQues
 		w.log.DebugContext(ctx, "no answer to a request for a follower lease", "member", m.String(), "error", err)
 		return false
 	}
-	w.hear()
 	if !promise.Given || promise.Member != m {
 		w.log.DebugContext(ctx, "follower lease refused", "member", m.String(), "why", promise.Why)
 		return false
 	}
 	return w.count(q.ask.Term, m, promised{sent: sent, window: window})
-}
-
-func (w *Warrant) hear() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.heard = w.clocks.Clock.Now()
 }
 
 func (w *Warrant) count(term uint64, m quorum.Member, p promised) (longer bool) {
@@ -365,17 +340,17 @@ type promiseQuestion struct {
 	ask  leadership.PromiseRequest
 }
 
-// questions are what to ask whom; none if the server does not serve.
-func (w *Warrant) questions() (questions []promiseQuestion) {
+// questions returns the promise requests to send. A primary that does not serve sends none, so that
+// it cannot delay an election. The exception is heartbeats while the lease is waived: they only stand
+// in for that lease, and they are how a suspended server can resume.
+func (w *Warrant) questions(heartbeats bool) []promiseQuestion {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.fit && w.ended == nil {
-		questions = w.toMembers()
+	forLease := heartbeats && (w.suspended || w.waiver.on && leasing.LeaseOf(w.lease).Remaining() > 0)
+	if w.ended != nil || !w.fit && !forLease {
+		return nil
 	}
-	if len(questions) == 0 {
-		w.heard = w.clocks.Clock.Now()
-	}
-	return questions
+	return w.toMembers()
 }
 
 // toMembers is the request to each member of the records that may be in force, sorted. The caller holds mu.

@@ -3,6 +3,8 @@ package writelease
 import (
 	"context"
 	"errors"
+	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -247,7 +249,7 @@ func TestWarrantGuardStopsWhenTheLastPromiseEnds(t *testing.T) {
 		w.Ask(t.Context(), tellers{})
 		asked, stopped := time.Now(), make(chan time.Time, 1)
 		go func() {
-			_ = w.Enforce(func(error) error { stopped <- time.Now(); return nil })
+			_ = w.Enforce(t.Context(), Server{Stop: func(error) error { stopped <- time.Now(); return nil }})
 		}()
 		require.True(t, store.Expire(w.lease.Session()))
 		require.Equal(t, asked.Add(w.timing.Window(10*time.Second)), <-stopped)
@@ -263,7 +265,9 @@ func TestWarrantGuardOutlivesALeaseThatWasReleased(t *testing.T) {
 				w.Ask(t.Context(), tellers{})
 			}
 			stopped := make(chan error, 1)
-			go func() { _ = w.Enforce(func(cause error) error { stopped <- cause; return nil }) }()
+			go func() {
+				_ = w.Enforce(t.Context(), Server{Stop: func(cause error) error { stopped <- cause; return nil }})
+			}()
 			loseLease(t, w)
 			require.ErrorIs(t, <-stopped, lock.ErrReleased, "its key is gone, and the server serves")
 		})
@@ -275,7 +279,7 @@ func TestWarrantGuardLeavesTheServerOfATermThatWasLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := inOffice(t, 1)
 		ended := make(chan error, 1)
-		go func() { ended <- w.Enforce(func(error) error { panic("stopped") }) }()
+		go func() { ended <- w.Enforce(t.Context(), Server{}) }()
 		w.Leave(errors.New("resigned"))
 		require.NoError(t, <-ended)
 	})
@@ -379,24 +383,91 @@ func TestLeaseDoesNotCountWhileItIsWaived(t *testing.T) {
 	})
 }
 
-// TestWarrantEndsWithBriefPromises: the server is stopped as soon as another node may have been elected.
-func TestWarrantEndsWithBriefPromises(t *testing.T) {
+// enforced runs Enforce and returns a function that lists what it has done to the server so far.
+func enforced(t *testing.T, w *Warrant, suspendErr error) func() []string {
+	t.Helper()
+	var mu sync.Mutex
+	var done []string
+	do := func(action string, err error) error {
+		mu.Lock()
+		defer mu.Unlock()
+		done = append(done, action)
+		return err
+	}
+	var running sync.WaitGroup
+	running.Go(func() {
+		_ = w.Enforce(t.Context(), Server{
+			Stop:    func(error) error { return do("stop", nil) },
+			Suspend: func(context.Context) error { return do("suspend", suspendErr) },
+			Resume:  func(context.Context) error { return do("resume", nil) },
+		})
+	})
+	t.Cleanup(func() {
+		w.Leave(errors.New("the test is over"))
+		running.Wait()
+	})
+	return func() []string {
+		synctest.Wait()
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Clone(done)
+	}
+}
+
+// TestServerIsSuspendedWhenPromisesExpire verifies that the server stops serving as soon as another
+// node may be elected, and continues only with proof that none was.
+func TestServerIsSuspendedWhenPromisesExpire(t *testing.T) {
+	t.Parallel()
+	heartbeat := func(t *testing.T, w *Warrant) {
+		w.AskBriefly(t.Context(), tellers{}, time.Second, func(ask func()) { ask() })
+	}
+	for name, tc := range map[string]struct {
+		then func(*testing.T, *Warrant)
+		want string
+	}{
+		"new promises":          {heartbeat, "resume"},
+		"the waiver is revoked": {func(_ *testing.T, w *Warrant) { w.Reclaimed() }, "resume"},
+		"new promises after the lease has ended": {func(t *testing.T, w *Warrant) {
+			loseLease(t, w)
+			w.Seen(false, false, nil) // a suspended server does not respond
+			heartbeat(t, w)
+		}, "resume"},
+		"no proof": {func(_ *testing.T, w *Warrant) { time.Sleep(w.timing.TTL) }, "stop"},
+		"maintenance is no proof": {func(_ *testing.T, w *Warrant) {
+			w.Seen(true, true, nil)
+			time.Sleep(w.timing.TTL)
+		}, "stop"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := waived(t)
+				actions := enforced(t, w, nil)
+				time.Sleep(worth(w) - 1)
+				require.Empty(t, actions())
+				time.Sleep(1)
+				require.Equal(t, []string{"suspend"}, actions())
+				require.True(t, w.Suspended())
+				require.Equal(t, w.timing.TTL, w.Deadline(), "the guard leaves a suspended server alone")
+				tc.then(t, w)
+				require.Equal(t, []string{"suspend", tc.want}, actions())
+				require.Less(t, w.Deadline(), w.timing.TTL-w.timing.Margin)
+				heartbeat(t, w)
+				require.Equal(t, tc.want == "stop", w.Check() != nil, "a stop is final")
+			})
+		})
+	}
+}
+
+// TestServerIsStoppedIfItCannotBeSuspended verifies the fallback when the promises expire.
+func TestServerIsStoppedIfItCannotBeSuspended(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := waived(t)
-		began, stopped := time.Now(), make(chan error, 1)
-		go func() { _ = w.Enforce(func(cause error) error { stopped <- cause; return nil }) }()
-		select {
-		case cause := <-stopped:
-			require.ErrorContains(t, cause, "too few members have renewed their promise")
-		case <-time.After(time.Minute):
-			w.Leave(errors.New("the test is over"))
-			t.Fatal("the server may still be written to")
-		}
-		require.Equal(t, worth(w), time.Since(began))
+		actions := enforced(t, w, errors.New("operation not permitted"))
+		time.Sleep(worth(w))
+		require.Equal(t, []string{"suspend", "stop"}, actions())
 		require.Zero(t, w.Deadline())
-		w.AskBriefly(t.Context(), tellers{}, time.Second, func(ask func()) { ask() })
-		require.Error(t, w.Check(), "an end is final")
 	})
 }
 
@@ -419,21 +490,6 @@ func TestGuardHearsOfBriefPromises(t *testing.T) {
 			default:
 			}
 		}
-	})
-}
-
-// TestProcessThatStoodStillHasAMoment to take its lease back, once.
-func TestProcessThatStoodStillHasAMoment(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := waived(t)
-		time.Sleep(3 * time.Second) // nothing has looked at the write lease meanwhile
-		left, _ := w.Lasts()
-		require.Equal(t, brief*3/10, left)
-		_, now := w.Falters()
-		require.True(t, now)
-		time.Sleep(left)
-		require.Error(t, w.Check())
 	})
 }
 

@@ -1,0 +1,101 @@
+package lead
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/pg"
+)
+
+// acks tracks whether the quorum keeps up with the primary's WAL. The self-check writes WAL once per
+// Timing.Observe, so a stall also shows on an idle primary.
+type acks struct {
+	highest pg.LSN    // the highest position that k members have flushed
+	since   time.Time // when it last advanced, if WAL is waiting for acknowledgment; otherwise zero
+}
+
+func (a *acks) note(v View) {
+	if v.Suspended || !v.Server.IsPrimary() || v.Quorum.K == 0 {
+		*a = acks{}
+		return
+	}
+	flushed := make([]pg.LSN, len(v.Quorum.Members))
+	for i, m := range v.Quorum.Members {
+		name := m.String()
+		for _, sender := range v.Server.Senders {
+			if sender.Name == name {
+				flushed[i] = max(flushed[i], sender.Flush)
+			}
+		}
+	}
+	slices.Sort(flushed)
+	acked := flushed[max(len(flushed)-v.Quorum.K, 0)]
+	switch {
+	case acked >= v.Server.Flushed:
+		a.since = time.Time{}
+	case acked > a.highest || a.since.IsZero():
+		a.since = v.Now
+	}
+	a.highest = max(a.highest, acked)
+}
+
+// Stalled returns for how long no commit could be acknowledged because too few members flush WAL.
+func (s *State) Stalled(now time.Time) time.Duration {
+	if s.acks.since.IsZero() {
+		return 0
+	}
+	return now.Sub(s.acks.since)
+}
+
+// CannotCommit returns why the primary has been unable to commit for half a TTL, or "" if it has not.
+// Shorter interruptions are not reported, because load balancers would end sessions that survive them.
+func (s *State) CannotCommit(v View) string {
+	switch {
+	case s.IsFailing(v.Now, v.Timing):
+		return s.failure
+	case s.Stalled(v.Now) >= v.Timing.TTL/2:
+		return fmt.Sprintf("fewer than %d of its standbys acknowledge commits", v.Quorum.K)
+	}
+	return ""
+}
+
+// Replica describes another node of the cluster, according to its record.
+type Replica struct {
+	Node   string
+	Votes  bool // it is a recorded member with a running server
+	MayWin bool
+	MayAck bool // it may become a synchronous standby
+	// CutOff means that it cannot reach the primary's server, while it does reach the nodes in Reaches.
+	CutOff  bool
+	Reaches []string
+}
+
+// Replacement returns a node that would do better than a primary whose commits are stalled, or "".
+// The other nodes must be able to elect without the primary, and k of them must reach the replacement,
+// so that it can commit. Only nodes that cannot reach the primary count: the others are able to resume
+// replication by themselves.
+func Replacement(recorded quorum.Config, replicas []Replica) string {
+	voters := 0
+	for _, r := range replicas {
+		if r.Votes {
+			voters++
+		}
+	}
+	if recorded.K == 0 || voters < recorded.R() {
+		return ""
+	}
+	for _, candidate := range replicas {
+		standbys := 0
+		for _, r := range replicas {
+			if r.MayAck && r.CutOff && slices.Contains(r.Reaches, candidate.Node) {
+				standbys++
+			}
+		}
+		if candidate.Votes && candidate.MayWin && candidate.CutOff && standbys >= recorded.K {
+			return candidate.Node
+		}
+	}
+	return ""
+}

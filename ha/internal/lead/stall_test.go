@@ -1,0 +1,75 @@
+package lead_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/ha/internal/lead"
+	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/pg"
+)
+
+// TestStalledPrimaryHandsOver verifies that a primary resigns only if its commits make no progress
+// and another node would do better.
+func TestStalledPrimaryHandsOver(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		replacement          string
+		progress             pg.LSN // of the standby, per second
+		maintenance, resigns bool
+	}{
+		"stalled, with a replacement":    {replacement: "b", resigns: true},
+		"stalled, without a replacement": {},
+		"lagging, but making progress":   {replacement: "b", progress: 1},
+		"stalled in maintenance mode":    {replacement: "b", maintenance: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := serving()
+			v := &n.view
+			v.Server.Flushed, v.Replacement, v.Maintenance, v.Tried = 0x1000, tc.replacement, tc.maintenance, true
+			for second := range 60 {
+				plan := n.state.Step(*v)
+				require.Equal(t, tc.resigns && second >= 2, plan.Action == lead.Resign && plan.Abstain, "after %d s: %s", second, plan)
+				require.Equal(t, tc.progress == 0 && second >= 5, n.state.CannotCommit(*v) != "", "after %d s", second)
+				v.Now = v.Now.Add(time.Second)
+				v.Server.Senders[0].Flush += tc.progress
+			}
+		})
+	}
+}
+
+func TestReplacement(t *testing.T) {
+	t.Parallel()
+	recorded := func(k, members int) quorum.Config {
+		return quorum.Config{Mode: quorum.ModeQuorum, K: k, Primary: quorum.Member{Node: "a"}, Members: make([]quorum.Member, members)}
+	}
+	cutOff := func(node string, reaches ...string) lead.Replica {
+		return lead.Replica{Node: node, Votes: true, MayWin: true, MayAck: true, CutOff: true, Reaches: reaches}
+	}
+	with := func(r lead.Replica, change func(*lead.Replica)) lead.Replica {
+		change(&r)
+		return r
+	}
+	b, c := cutOff("b", "c"), cutOff("c", "b")
+	noVote := func(r *lead.Replica) { r.Votes = false }
+	for name, tc := range map[string]struct {
+		recorded quorum.Config
+		replicas []lead.Replica
+		want     string
+	}{
+		"both replicas are cut off":       {recorded(1, 2), []lead.Replica{b, c}, "b"},
+		"they do not reach each other":    {recorded(1, 2), []lead.Replica{cutOff("b"), cutOff("c")}, ""},
+		"one still reaches the primary":   {recorded(1, 2), []lead.Replica{b, with(c, func(r *lead.Replica) { r.CutOff = false })}, ""},
+		"one may not win":                 {recorded(1, 2), []lead.Replica{with(b, func(r *lead.Replica) { r.MayWin = false }), c}, "c"},
+		"too few votes":                   {recorded(1, 2), []lead.Replica{b, with(c, noVote)}, ""},
+		"a former member can acknowledge": {recorded(1, 1), []lead.Replica{b, with(c, noVote)}, "b"},
+		"two nodes":                       {recorded(1, 1), []lead.Replica{cutOff("b")}, ""},
+		"five nodes, one link":            {recorded(2, 4), []lead.Replica{b, c, cutOff("d"), cutOff("e")}, ""},
+		"five nodes, three connected":     {recorded(2, 4), []lead.Replica{b, c, cutOff("d", "b"), cutOff("e")}, "b"},
+	} {
+		require.Equal(t, tc.want, lead.Replacement(tc.recorded, tc.replicas), name)
+	}
+}

@@ -1,0 +1,100 @@
+package writelease
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pghad/pghad/internal/timectx"
+)
+
+// Server is the primary on which Enforce acts. Suspend and Resume are called only if the lease of
+// the leader lock has been waived.
+type Server struct {
+	Stop    func(cause error) error
+	Suspend func(ctx context.Context) error
+	Resume  func(ctx context.Context) error
+}
+
+// Enforce keeps the server from serving without a valid write lease, independently of the node's
+// loop. It returns after it has stopped the server, or as soon as the term has been left.
+//
+// If the promises expire while the lease is waived, the other nodes may elect a new primary, but
+// they may just as well be unable to reach each other. The server is then suspended instead of
+// stopped. It resumes when new promises or a confirmed write to the store prove that it has not been
+// replaced, and is stopped if no such proof arrives within one TTL.
+func (w *Warrant) Enforce(ctx context.Context, server Server) error {
+	look := max(w.timing.Margin/2, 1)
+	for {
+		left, err := w.Lasts()
+		w.mu.Lock()
+		valid, suspended := w.valid(), w.suspended
+		w.mu.Unlock()
+		switch {
+		case w.HasLeft():
+			return nil
+		case left <= 0:
+			w.Poke() // the guard's deadline may be later
+			return server.Stop(err)
+		case valid <= 0 && !suspended:
+			w.suspend(ctx, server, left)
+			continue
+		case valid > 0 && suspended:
+			w.resume(ctx, server, valid)
+			continue
+		}
+		// Promises are measured by both clocks, and a timer follows only one of them.
+		if w.Waived() {
+			left = min(left, w.brief/2)
+		} else if w.LeaseLeft() <= 0 {
+			left = min(left, look)
+		}
+		timer := timectx.AfterFunc(w.clocks.Clock, left, "the end of the write lease", func() { awake(w.wake) })
+		<-w.wake
+		timer.Stop()
+	}
+}
+
+// suspend pauses the server, or ends the write lease if that is not possible within limit.
+func (w *Warrant) suspend(ctx context.Context, server Server, limit time.Duration) {
+	ctx, cancel := timectx.With(ctx, w.clocks.Clock, min(limit, w.brief/4), "suspension of the server")
+	defer cancel()
+	err := server.Suspend(ctx)
+	w.mu.Lock()
+	if err != nil {
+		w.end(fmt.Errorf("%w: %w", errSilence, err))
+	} else {
+		w.suspended, w.suspendedAt = true, w.clocks.Now()
+	}
+	w.mu.Unlock()
+	w.Poke()
+}
+
+// resume lets the server continue while the write lease is known to last for valid. After a failure
+// the state of the server is unknown, so it is suspended again.
+func (w *Warrant) resume(ctx context.Context, server Server, valid time.Duration) {
+	w.mu.Lock()
+	since := w.suspendedAt
+	w.suspended = false // from now on, Deadline returns the deadline of a running server
+	w.mu.Unlock()
+	bounded, cancel := timectx.With(ctx, w.clocks.Clock, min(valid, w.timing.Request), "resumption of the server")
+	defer cancel()
+	err := server.Resume(bounded)
+	if err == nil {
+		return
+	}
+	w.suspend(ctx, server, w.brief)
+	w.mu.Lock()
+	if w.suspendedAt = since; w.clocks.Since(since) >= w.timing.TTL {
+		w.end(err)
+	}
+	w.mu.Unlock()
+	<-bounded.Done() // do not retry at once
+}
+
+// Suspended reports whether the server is suspended, or is about to be.
+func (w *Warrant) Suspended() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.suspended || w.valid() <= 0
+}
