@@ -79,7 +79,7 @@ func (n nodeHealth) Health() Health {
 		Server: status.Server, Copying: status.Local.Copying,
 		WritableUntil: status.WritableUntil, Admitted: status.Admitted, Leaving: status.Leaving, Hangs: status.Hangs != "",
 		CannotCommit: status.CannotCommit != "",
-		Maintenance: status.Local.Maintenance, SeenStore: status.ReadAt, TTL: status.Timing.TTL,
+		Maintenance:  status.Local.Maintenance, SeenStore: status.ReadAt, TTL: status.Timing.TTL,
 		MaxLag: settings.MaxLag, Tags: tagsOf(settings.Tags, settings.NoFailover, settings.NoSync, settings.Priority),
 	}
 	if health.MaxLag == 0 {

@@ -123,12 +123,16 @@ var sights = map[string]sight{
 	"quorum":        {wanted: names, got: func(s *simulation, _ string) string { return nodesOf(s.records.Quorum.Value.Members) }},
 	"k":             {wanted: amount, got: func(s *simulation, _ string) string { return strconv.Itoa(s.records.Quorum.Value.K) }},
 	"running":       {wanted: amount, got: func(s *simulation, _ string) string { return strconv.Itoa(s.running()) }},
-	"server":        {of: true, got: func(s *simulation, of string) string { return s.unlessSuspended(of, string(s.servers.cluster.Server(of).Process)) }},
-	"role":          {of: true, got: func(s *simulation, of string) string { return s.unlessSuspended(of, string(s.servers.cluster.Server(of).Role)) }},
-	"streams":       {of: true, got: func(s *simulation, of string) string { return s.servers.cluster.Server(of).Receiver }},
-	"copy-of":       {of: true, got: func(s *simulation, of string) string { return s.servers.cluster.Server(of).Origin }},
-	"slots":         {wanted: names, of: true, got: func(s *simulation, of string) string { return s.slotsOf(of) }},
-	"says":          {wanted: text, of: true, got: (*simulation).says},
+	"server": {of: true, got: func(s *simulation, of string) string {
+		return s.unlessSuspended(of, string(s.servers.cluster.Server(of).Process))
+	}},
+	"role": {of: true, got: func(s *simulation, of string) string {
+		return s.unlessSuspended(of, string(s.servers.cluster.Server(of).Role))
+	}},
+	"streams": {of: true, got: func(s *simulation, of string) string { return s.servers.cluster.Server(of).Receiver }},
+	"copy-of": {of: true, got: func(s *simulation, of string) string { return s.servers.cluster.Server(of).Origin }},
+	"slots":   {wanted: names, of: true, got: func(s *simulation, of string) string { return s.slotsOf(of) }},
+	"says":    {wanted: text, of: true, got: (*simulation).says},
 
 	"failovers": {wanted: amount, counter: true, got: func(s *simulation, _ string) string { return strconv.Itoa(s.result.Failovers) }},
 	"terms":     {wanted: amount, counter: true, got: func(s *simulation, _ string) string { return strconv.Itoa(len(s.records.History.Value)) }},

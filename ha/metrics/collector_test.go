@@ -48,6 +48,7 @@ patroni_xlog_paused gauge
 patroni_xlog_received_location counter
 patroni_xlog_replayed_location counter
 pghad_build_info gauge version
+pghad_cannot_commit gauge
 pghad_data_copies_total counter method result
 pghad_disk_full gauge
 pghad_election_duration_seconds histogram
@@ -155,7 +156,7 @@ func TestPrimary(t *testing.T) {
 		"patroni_xlog_location": 4096, "patroni_xlog_received_location": 0, "patroni_postgres_timeline": 3, "patroni_postgres_server_version": 150018,
 		"patroni_postmaster_start_time": float64(now.Unix() - 3600), "patroni_dcs_last_seen": float64(now.Unix()), "patroni_pending_restart": 1,
 		"patroni_cluster_unlocked": 0, "patroni_is_paused": 0, "patroni_failsafe_mode_is_active": 0,
-		"pghad_build_info,version=1.2": 1, "pghad_warnings": 1, "pghad_hung": 0, "pghad_disk_full": 0, "pghad_write_lease_remaining_seconds": 7,
+		"pghad_build_info,version=1.2": 1, "pghad_warnings": 1, "pghad_hung": 0, "pghad_disk_full": 0, "pghad_cannot_commit": 0, "pghad_write_lease_remaining_seconds": 7,
 		"pghad_quorum_nodes": 3, "pghad_quorum_acks_required": 2, "pghad_quorum_acks_available": 1, "pghad_quorum_acks_missing": 1,
 		"pghad_member_flush_lag_bytes,member=b": 96, "pghad_member_replay_lag_bytes,member=b": 100,
 		"pghad_member_flush_lag_bytes,member=c": 1096, "pghad_member_replay_lag_bytes,member=c": 2096,
