@@ -14,41 +14,41 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// Archive is how WAL is archived. Only a primary whose gate is open archives: not
-// one that is being started, promoted, stopped or fenced, whose end of WAL may turn
-// out not to be the cluster's. Under a guard the permission ends with the deadline,
-// whatever becomes of the controller.
+// Archive configures WAL archiving. Only a primary with client access open archives WAL. A server
+// that is being started, promoted, stopped or fenced does not, because the end of its WAL may not
+// become part of the cluster's history. Under a guard, the permission to archive expires with the
+// deadline, even if the controller has died.
 //
-// After a promotion the WAL before it is sent to the archive again, because it is
-// not known how much of it the former primary had archived.
+// After a promotion, the preceding WAL is archived again, because the former primary may not have
+// archived all of it.
 type Archive struct {
-	// Command is archive_command, with %p and %f. It must succeed, and change
-	// nothing, for a file that the archive already has with the same content, and fail
-	// for one with another content, as PostgreSQL's documentation asks for. Default:
-	// nothing is archived.
+	// Command is the archive_command, with the placeholders %p and %f. As the PostgreSQL
+	// documentation requires, it must succeed without changes if the archive already has the file
+	// with identical content, and fail if the content differs. Default: archiving is disabled.
 	Command string
-	// Resend is how many bytes of WAL before a promotion are sent again. Default: 1 GiB.
+	// Resend is the number of bytes of WAL to archive again after a promotion. Default: 1 GiB.
 	Resend uint64
 }
 
-// defaultResend is as much as wal_keep_size and some checkpoints leave.
+// defaultResend covers the WAL that wal_keep_size and a few checkpoints retain.
 const defaultResend = 1 << 30
 
-// archiver gives the server its permission to archive WAL, and takes it back.
+// archiver grants and revokes the server's permission to archive WAL.
 type archiver struct {
 	*base
-	archived time.Time // until when the guard lets the server archive, zero without a guard; guarded by mu
-	// unarchived is from where on the WAL of this primary is not in the archive yet; guarded by mu.
+	archived time.Time // when the permission expires; zero without a guard; protected by mu
+	// unarchived is the start of the WAL that this primary has not archived yet. It is protected by
+	// mu.
 	unarchived         pg.LSN
-	upstreamUnarchived pg.LSN // the same of the primary that this standby follows, zero if that is not known; needs the turn
+	upstreamUnarchived pg.LSN // the upstream's unarchived position; zero if unknown; protected by the operation lock
 }
 
-// noteUnarchived looks at what waits for the archive on a primary, and returns from where on WAL does, zero if that
-// cannot be read.
+// noteUnarchived records and returns the start of the WAL that a primary has not archived yet. It
+// returns zero if the archive status cannot be read.
 func (a *archiver) noteUnarchived(segment uint64, flushed pg.LSN) pg.LSN {
 	from, err := datadir.Unarchived(a.cfg.DataDir, segment, flushed)
 	if err != nil {
-		a.log.Debug("the files that wait for the archive cannot be read", "error", err)
+		a.log.Debug("could not read WAL archive status", "error", err)
 		return 0
 	}
 	a.mu.Lock()
@@ -57,12 +57,13 @@ func (a *archiver) noteUnarchived(segment uint64, flushed pg.LSN) pg.LSN {
 	return from
 }
 
-// archivePermit is the file whose content is the permission to archive: archiveOpen,
-// or the second, since 1970, until which it holds.
+// archivePermit returns the path of the file that permits archiving. The file contains either
+// archiveOpen or the Unix time at which the permission expires.
 func (a *archiver) archivePermit() string { return a.statePath("archive.permit") }
 
-// archiveCommand is the user's command behind the question for the permission. In
-// archive_command a percent sign is doubled. It is "" if nothing is archived.
+// archiveCommand returns the archive_command, which checks the permit and then runs the user's
+// command. Literal percent signs are doubled, as archive_command requires. It returns "" if
+// archiving is disabled.
 func (a *archiver) archiveCommand() string {
 	if a.cfg.Archive.Command == "" {
 		return ""
@@ -72,7 +73,8 @@ func (a *archiver) archiveCommand() string {
 		permit, archiveOpen, notPermitted, a.cfg.Archive.Command)
 }
 
-// permitPrimary lets a primary with an open gate archive, if it serves. The reload that follows wakes its archiver.
+// permitPrimary allows a primary with client access open to archive, unless it is being stopped.
+// The caller's subsequent reload wakes the archiver.
 func (a *archiver) permitPrimary(serving func() bool) error {
 	if a.cfg.Archive.Command == "" {
 		return nil
@@ -90,19 +92,20 @@ func (a *archiver) permitPrimary(serving func() bool) error {
 	return a.cfg.account.WriteFile(a.archivePermit(), []byte(permitText(until)))
 }
 
-// forbidArchiving takes the permission back. It does not wait for a file that is
-// being archived.
+// forbidArchiving revokes the permission to archive. It does not wait for a running archive
+// command.
 func (a *archiver) forbidArchiving() error {
 	if a.cfg.Archive.Command == "" {
 		return nil
 	}
 	if err := a.cfg.account.RemoveDurably(a.archivePermit()); err != nil {
-		return fmt.Errorf("forbid archiving: %w", host.FileFault(a.archivePermit(), err))
+		return fmt.Errorf("revoke archive permit: %w", host.FileFault(a.archivePermit(), err))
 	}
 	return nil
 }
 
-// forbidArchivingQuickly is forbidArchiving for a stop, which no file system may hold up.
+// forbidArchivingQuickly calls forbidArchiving with a short timeout, because a hung file system
+// must not delay a shutdown.
 func (a *archiver) forbidArchivingQuickly() {
 	if a.cfg.Archive.Command == "" {
 		return
@@ -111,7 +114,7 @@ func (a *archiver) forbidArchivingQuickly() {
 	a.tasks.Go(func() {
 		defer close(done)
 		if err := a.forbidArchiving(); err != nil {
-			a.log.Warn("stopped server may still archive WAL", "error", err.Error())
+			a.log.Warn("could not revoke archive permit; the stopping server may still archive WAL", "error", err.Error())
 		}
 	})
 	timer := a.clock.Timer(forbidTimeout)
@@ -119,11 +122,11 @@ func (a *archiver) forbidArchivingQuickly() {
 	select {
 	case <-done:
 	case <-timer.C:
-		a.log.Warn("stopped server may still archive WAL: the state directory does not respond")
+		a.log.Warn("could not revoke archive permit because the state directory is not responding; the stopping server may still archive WAL")
 	}
 }
 
-// archiveDeadline moves the end of a permission on, together with that of the guard.
+// archiveDeadline updates the permit's expiration to match the guard's deadline.
 func (a *archiver) archiveDeadline(left time.Duration) error {
 	if a.cfg.Archive.Command == "" {
 		return nil
@@ -132,43 +135,43 @@ func (a *archiver) archiveDeadline(left time.Duration) error {
 	a.mu.Lock()
 	a.archived = until
 	a.mu.Unlock()
-	// In place and not durably: it matters only as long as the machine runs.
+	// Write in place and without fsync, because the permit is irrelevant after a reboot.
 	f, err := os.OpenFile(a.archivePermit(), os.O_WRONLY|os.O_TRUNC, 0)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil // there is no permission
+		return nil // archiving is not currently permitted
 	}
 	if err != nil {
-		return fmt.Errorf("move the permission to archive on: %w", err)
+		return fmt.Errorf("extend archive permit: %w", err)
 	}
 	_, err = f.WriteString(permitText(until))
 	if err := errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("move the permission to archive on: %w", err)
+		return fmt.Errorf("extend archive permit: %w", err)
 	}
 	return nil
 }
 
-// resendArchive has the server archive what is left of the WAL before a promotion:
-// complete files of its own lineage, and the histories of its ancestors. PostgreSQL
-// sends the incomplete last file and the new history by itself.
+// resendArchive queues the remaining WAL from before a promotion for archiving: the complete
+// segments of the server's lineage and the history files of its ancestors. PostgreSQL itself
+// archives the partial last segment and the new history file.
 func (a *archiver) resendArchive(timeline pg.Timeline, history pg.History) error {
 	if a.cfg.Archive.Command == "" {
 		return nil
 	}
 	unsent, err := datadir.FindUnsent(a.dataPath("pg_wal"), pg.Lineage{Timeline: timeline, History: history}, a.upstreamUnarchived, a.cfg.Archive.Resend)
 	if err != nil {
-		return fmt.Errorf("archive the WAL before the promotion: %w", err)
+		return fmt.Errorf("queue pre-promotion WAL for archiving: %w", err)
 	}
 	if unsent.Gap.To > 0 {
 		unsent.Gap.Found = a.clock.Now()
-		a.log.Error("archive has a gap", "problem", unsent.Gap.String())
+		a.log.Error("WAL archive has a gap", "problem", unsent.Gap.String())
 		if err := a.gapFile().Write(unsent.Gap); err != nil {
-			return fmt.Errorf("archive the WAL before the promotion: %w", err)
+			return fmt.Errorf("queue pre-promotion WAL for archiving: %w", err)
 		}
 	}
 	if err := datadir.SendAgain(a.cfg.account, a.cfg.DataDir, unsent.Files); err != nil {
-		return fmt.Errorf("archive the WAL before the promotion: %w", err)
+		return fmt.Errorf("queue pre-promotion WAL for archiving: %w", err)
 	}
-	a.log.Info("archiving the WAL before the promotion again", "files", len(unsent.Files))
+	a.log.Info("re-archiving WAL from before the promotion", "files", len(unsent.Files))
 	return nil
 }
 
@@ -176,8 +179,9 @@ func (a *archiver) gapFile() host.Note[datadir.Gap] {
 	return host.NewNote[datadir.Gap](a.cfg.account, a.statePath("archive-gap.json"))
 }
 
-// withSlot adds the slot that holds the WAL which is not in the archive yet. On a primary it goes by the files that wait.
-// A standby is told where that of the primary stands: after a promotion it has to send the rest.
+// withSlot adds the slot that retains unarchived WAL to the requested slots. On a primary, its
+// position comes from the archive status. On a standby, the caller supplies the primary's position,
+// which withSlot records so that the standby can archive the remaining WAL after a promotion.
 func (a *archiver) withSlot(asked []pg.Slot) ([]pg.Slot, error) {
 	standby, err := host.Exists(a.cfg.signalFile())
 	if err != nil {
@@ -196,12 +200,12 @@ func (a *archiver) withSlot(asked []pg.Slot) ([]pg.Slot, error) {
 	return asked, nil
 }
 
-// notPermitted is the exit status of the archive command without permission. One
-// above 128 ends the archiver at once: it does not hold up a shutdown by trying
-// again, and is started anew ten seconds later.
+// notPermitted is the exit status of the archive command when archiving is not permitted. A status
+// above 128 makes the archiver exit immediately instead of retrying, so it cannot delay a shutdown.
+// The postmaster restarts it after ten seconds.
 const notPermitted = 130
 
-// archiveOpen is the content of a permit that has no deadline.
+// archiveOpen is the content of a permit that does not expire.
 const archiveOpen = "open"
 
 func permitText(until time.Time) string {
@@ -211,5 +215,5 @@ func permitText(until time.Time) string {
 	return strconv.FormatInt(until.Unix(), 10)
 }
 
-// forbidTimeout is how long a stop waits for a file to be removed.
+// forbidTimeout is how long a shutdown waits for the permit to be removed.
 const forbidTimeout = 100 * time.Millisecond

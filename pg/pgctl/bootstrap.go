@@ -17,7 +17,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
-// founder makes the first data of a cluster: by initdb, from a backup, or from an existing server.
+// bootstrapper creates a cluster's initial data with initdb, from a backup, or from an existing
+// server.
 type founder struct {
 	*base
 	settings *settingsRecord
@@ -30,7 +31,7 @@ type founder struct {
 	role     *replicationRole
 	data     *data
 	swap     *swap.Replacement
-	roles    bool // takeOver has made them
+	roles    bool // takeOver has already created the roles
 }
 
 func (f *founder) init(ctx context.Context) error {
@@ -47,30 +48,30 @@ func (f *founder) initdb(ctx context.Context) error {
 	if _, err := f.programs.Run(ctx, "", "initdb", f.initArgs(f.cfg.DataDir)...); err != nil {
 		return diagnose.ToolFault(f.cfg.DataDir, "", err)
 	}
-	// The managed settings come before the first start already, so that the
-	// control file has the sizes that a standby is checked against.
+	// Write the managed settings before the first start, so that the control file records the
+	// parameter values that standbys are checked against.
 	if _, err := f.config.prepare(func(s *conf.State) { s.Upstream, s.GateOpen = pg.Upstream{}, false }); err != nil {
 		return err
 	}
 	if err := f.role.createRole(ctx, true); err != nil {
-		return fmt.Errorf("create the replication role: %w", err)
+		return fmt.Errorf("create replication role: %w", err)
 	}
 	control, err := datadir.ReadControl(f.cfg.DataDir)
 	if err != nil {
 		return err
 	}
 	if control.State != datadir.StateShutDown {
-		return errors.New("the standalone server that creates the replication role was not shut down cleanly")
+		return errors.New("the single-user backend that created the replication role did not shut down cleanly")
 	}
 	return f.data.belong(control.SystemID())
 }
 
-// initArgs are all arguments of initdb for a data directory.
+// initArgs returns the initdb arguments for a data directory.
 func (f *founder) initArgs(dir string) []string {
 	args := []string{"-D", dir, "-U", f.cfg.Superuser, "--auth=reject"}
 	for _, argument := range f.cfg.InitArgs {
 		if argument == noChecksums && f.cfg.version < noChecksumsVersion {
-			continue // there are none without being asked for
+			continue // older versions lack this flag and disable checksums by default
 		}
 		args = append(args, argument)
 	}
@@ -82,8 +83,8 @@ const (
 	noChecksumsVersion = 180000
 )
 
-// beginInit prepares an empty data directory, or one that an interrupted call of the
-// same kind has begun to fill, and notes that it is not to be started.
+// beginInit prepares an empty data directory and marks it as unfinished, so that it cannot be
+// started. It first clears anything that an interrupted initdb or restore left behind.
 func (f *founder) beginInit(ctx context.Context, kind string) error {
 	if err := f.mustBeIdle(ctx); err != nil {
 		return err
@@ -93,7 +94,7 @@ func (f *founder) beginInit(ctx context.Context, kind string) error {
 		return err
 	}
 	if interrupted && (left.Kind == swap.UnfinishedInit || left.Kind == swap.UnfinishedRestore) {
-		f.log.Warn("repeating an interrupted operation", "what", left.Kind)
+		f.log.Warn("repeating interrupted operation", "what", left.Kind)
 		if err := f.cfg.account.EmptyDir(f.cfg.DataDir); err != nil {
 			return err
 		}
@@ -103,7 +104,7 @@ func (f *founder) beginInit(ctx context.Context, kind string) error {
 		return host.FileFault(f.cfg.DataDir, err)
 	}
 	if !empty {
-		return &pg.FaultError{Kind: pg.ErrNotEmpty, Path: f.cfg.DataDir, Remedy: "move its content away if it is not needed"}
+		return &pg.FaultError{Kind: pg.ErrNotEmpty, Path: f.cfg.DataDir, Remedy: "move its contents elsewhere, or remove them if they are not needed"}
 	}
 	if err := f.cfg.account.MakeDir(f.cfg.DataDir, 0o700); err != nil {
 		return err
@@ -111,12 +112,13 @@ func (f *founder) beginInit(ctx context.Context, kind string) error {
 	return f.data.unfinishedNote().Write(swap.Unfinished{Kind: kind})
 }
 
-// mustBeIdle refuses where a server runs, and waits for what a killed controller has left.
+// requireIdle returns an error if a server is running, and waits for the processes left by a killed
+// controller to exit.
 func (f *founder) mustBeIdle(ctx context.Context) error {
 	if server, err := f.server.adopt(); err != nil || server != nil {
-		return cmp.Or(err, errors.New("a server runs on it"))
+		return cmp.Or(err, errors.New("a server is running on this directory"))
 	}
-	// What is left of an initdb whose controller was killed ends without it.
+	// The backends of an initdb whose controller was killed exit by themselves.
 	if err := f.server.drain(ctx); err != nil {
 		return err
 	}
@@ -124,7 +126,7 @@ func (f *founder) mustBeIdle(ctx context.Context) error {
 }
 
 func (f *founder) adoptData(ctx context.Context, existing Existing) error {
-	if err := f.server.requireUnused(ctx, "stop it first, fast, and make sure that nothing starts it again"); err != nil {
+	if err := f.server.requireUnused(ctx, "stop it with a fast shutdown, and make sure that nothing restarts it"); err != nil {
 		return err
 	}
 	if err := f.swap.Repair(); err != nil {
@@ -142,33 +144,34 @@ func (f *founder) adoptData(ctx context.Context, existing Existing) error {
 	}
 	if !f.roles {
 		if err := f.role.createRole(ctx, false); err != nil {
-			return fmt.Errorf("create the replication role: %w", err)
+			return fmt.Errorf("create replication role: %w", err)
 		}
 	}
 	return f.data.belong(disk.SystemID)
 }
 
-// keepFormer keeps the configuration that a server has been run with.
+// keepFormer preserves the configuration that the server was previously run with.
 func (f *founder) keepFormer(existing Existing) error {
 	var others []string
-	if f.cfg.Commands != nil { // the service that runs the server on each machine has a file of its own
+	if f.cfg.Commands != nil { // each host's service has its own PID file
 		others = append(others, "external_pid_file")
 	}
 	return f.files.KeepFormer(existing.ConfigFile, others...)
 }
 
-// CheckInit finds what initdb would refuse of InitArgs, such as a locale that this machine
-// does not have, and changes nothing.
+// CheckInit checks that initdb accepts InitArgs, for example that the locale exists on this host.
+// It makes no changes.
 func CheckInit(config Config) error {
 	config.Effects = Effects{}
 	cfg, err := config.complete()
 	if err != nil {
 		return err
 	}
-	return withTempDir("try the arguments of initdb", func(dir string) error {
+	return withTempDir("test initdb arguments", func(dir string) error {
 		c := assemble(cfg, nil)
 		defer c.end()
-		// A directory that is not empty is what initdb refuses last, before it writes anything.
+		// initdb checks that the directory is empty after it has validated its arguments and before
+		// it writes anything.
 		full := filepath.Join(dir, "full")
 		if err := errors.Join(cfg.account.MakeDir(full, 0o700), cfg.account.WriteFile(filepath.Join(full, "file"), nil)); err != nil {
 			return err
@@ -182,7 +185,7 @@ func CheckInit(config Config) error {
 	})
 }
 
-// initComplaint is what initdb says of its arguments, without its name.
+// initComplaint extracts initdb's error message from its output, without the program name.
 func initComplaint(output string) string {
 	for line := range strings.Lines(output) {
 		if _, said, found := strings.Cut(line, "initdb: "); found {
@@ -192,15 +195,16 @@ func initComplaint(output string) string {
 	return process.LastLine(output)
 }
 
-// Existing is a server that was not made and run by a controller.
+// Existing describes a server that was not created or run by a controller.
 type Existing struct {
-	// ConfigFile is its postgresql.conf, where that is not in the data directory
-	// (Debian has it in /etc/postgresql). Default: the one in DataDir. Files that it
-	// includes are taken in with it.
+	// ConfigFile is the path of the server's postgresql.conf if that is outside the data directory,
+	// as on Debian (/etc/postgresql). Its included files are adopted too. Default: the file in
+	// DataDir.
 	ConfigFile string
 }
 
-// CheckExisting finds what Adopt would refuse, and changes nothing.
+// CheckExisting returns the error that Adopt would return for the data and its configuration. It
+// makes no changes.
 func CheckExisting(config Config, existing Existing) error {
 	config.Effects = Effects{}
 	cfg, err := config.complete()
@@ -213,7 +217,7 @@ func CheckExisting(config Config, existing Existing) error {
 	c := assemble(cfg, nil)
 	defer c.end()
 	if _, err := c.data.checkAdoptable(); err != nil {
-		return fmt.Errorf("take over the data in %s: %w", cfg.DataDir, err)
+		return fmt.Errorf("take over data in %s: %w", cfg.DataDir, err)
 	}
 	_, err = c.files.Former(existing.ConfigFile)
 	return err

@@ -60,7 +60,7 @@ func TestRestoreToAPointInTime(t *testing.T) {
 	}
 	wrong := from
 	wrong.Target = "moon"
-	require.ErrorContains(t, b.Restore(b.ctx(), wrong), "want time, lsn, name or xid")
+	require.ErrorContains(t, b.Restore(b.ctx(), wrong), "use time, lsn, name or xid")
 	wrong = from
 	wrong.Command = nil
 	require.ErrorContains(t, b.Restore(b.ctx(), wrong), "set Command")
@@ -184,7 +184,7 @@ func TestAdoptAnExistingServer(t *testing.T) {
 	b := newNode(t, "b", quick)
 	_, err = b.Clone(b.ctx(), a.up("b"))
 	require.NoError(t, err)
-	require.ErrorContains(t, b.Adopt(b.ctx(), pgctl.Existing{}), "a standby's")
+	require.ErrorContains(t, b.Adopt(b.ctx(), pgctl.Existing{}), "belongs to a standby")
 }
 
 func TestAdoptRejectsExistingArchiveCommand(t *testing.T) {

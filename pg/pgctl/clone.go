@@ -19,7 +19,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
-// copier replaces the data by a copy of another server.
+// copier replaces the data with a copy from another server.
 type copier struct {
 	*base
 	config   *configuration
@@ -29,7 +29,7 @@ type copier struct {
 	data     *data
 	swap     *swap.Replacement
 	attempts *attemptLimit
-	copies   copyTracker // the rewind or clone under way
+	copies   copyTracker // the current rewind or clone
 }
 
 func (c *copier) clone(ctx context.Context, source pg.Upstream) (floor pg.Position, err error) {
@@ -55,25 +55,26 @@ func (c *copier) clone(ctx context.Context, source pg.Upstream) (floor pg.Positi
 	if err != nil {
 		return floor, err
 	}
-	// From here on the new data is what counts, whatever happens to the old.
+	// From here on, the new data is authoritative, even if the old data cannot be removed.
 	if err := c.swap.Finish(); err != nil {
-		c.log.Warn("cleanup after a clone postponed", "error", err.Error())
+		c.log.Warn("could not clean up after clone; will retry later", "error", err.Error())
 	}
 	return floor, nil
 }
 
-// copyPlan is what is copied, and where to.
+// copyPlan describes the source and the target directories of a clone.
 type copyPlan struct {
 	source   pg.Upstream
 	systemID string
-	sites    []swap.Site // the data directory first
+	sites    []swap.Site // starting with the data directory
 }
 
-// dir is the new data directory, until it takes the place of the old one.
+// dir returns the directory that receives the copy before it replaces the data directory.
 func (p copyPlan) dir() string { return p.sites[0].NewDir() }
 
-// plan says where a copy of the source goes, and refuses one that would find no place, or replace what is
-// needed. Where the user's own command puts tablespaces and WAL is not known.
+// plan determines the target directories for a copy of source. It fails if the copy has no usable
+// location or would replace data that must be kept. With a CloneCommand, the locations of
+// tablespaces and WAL are unknown.
 func (c *copier) plan(ctx context.Context, source pg.Upstream) (copyPlan, error) {
 	remote, err := c.peers.identify(ctx, source)
 	if err != nil {
@@ -93,18 +94,18 @@ func (c *copier) plan(ctx context.Context, source pg.Upstream) (copyPlan, error)
 		return copyPlan{}, err
 	}
 	defer s.Close()
-	asked, cancel := c.withStatementTimeout(ctx, "look at the tablespaces of "+source.Address())
+	asked, cancel := c.withStatementTimeout(ctx, "tablespace query on "+source.Address())
 	defer cancel()
 	spaces, err := swap.Tablespaces(asked, s)
 	if err != nil {
-		return copyPlan{}, fmt.Errorf("look at the tablespaces of %s: %w", source.Address(), err)
+		return copyPlan{}, fmt.Errorf("list tablespaces of %s: %w", source.Address(), err)
 	}
 	plan.sites, err = c.swap.SitesFor(spaces, source)
 	return plan, err
 }
 
-// replace has a complete copy of the source made beside the data, and has it replace that. On an error the
-// data is what it was.
+// replace calls fill to create a complete copy of the source alongside the data, and then swapIn to
+// put it in place. After an error, the original data is unchanged.
 func (c *copier) replace(ctx context.Context, plan copyPlan, fill func(context.Context, copyPlan) error, swapIn func(swap.Journal) error) (floor pg.Position, err error) {
 	finish, err := c.attempts.attempt(copyClone)
 	if err != nil {
@@ -135,8 +136,8 @@ func (c *copier) replace(ctx context.Context, plan copyPlan, fill func(context.C
 	return floor, swapIn(journal)
 }
 
-// checkReplaceable refuses to replace what is not a copy of this cluster's data, or the
-// beginning of one: other files, or another cluster's data.
+// checkReplaceable returns an error unless the data directory is empty or holds complete or partial
+// data of this cluster. Unrelated files and another cluster's data are never replaced.
 func (c *copier) checkReplaceable(systemID string, source pg.Upstream) error {
 	known, found, err := c.data.known()
 	if err != nil {
@@ -155,8 +156,8 @@ func (c *copier) checkReplaceable(systemID string, source pg.Upstream) error {
 	}
 	control, err := datadir.ReadControl(c.cfg.DataDir)
 	if err != nil {
-		c.log.Warn("data to be replaced cannot be read", "error", err.Error())
-		return nil // damaged data is what a copy is for
+		c.log.Warn("could not read the data that will be replaced", "error", err.Error())
+		return nil // replacing corrupt data is the purpose of a clone
 	}
 	if control.SystemID() != systemID {
 		return c.foreign(control.SystemID(), systemID, source)
@@ -164,16 +165,17 @@ func (c *copier) checkReplaceable(systemID string, source pg.Upstream) error {
 	return nil
 }
 
-// foreign says that the data here and the server there are of two clusters.
+// foreign returns the error for local data that belongs to a different cluster than the source.
 func (c *copier) foreign(here, there string, source pg.Upstream) error {
 	return &pg.FaultError{
 		Kind: pg.ErrForeign, Path: c.cfg.DataDir, Address: source.Address(),
-		Err:    fmt.Errorf("the data is of system %s, and the server at %s of %s", here, source.Address(), there),
-		Remedy: "set DataDir and StateDir to those of the same cluster, or move away what is in both if it is not needed",
+		Err:    fmt.Errorf("local data has system identifier %s, but the server at %s has %s", here, source.Address(), there),
+		Remedy: "set DataDir and StateDir to directories of the same cluster, or empty both if their contents are not needed",
 	}
 }
 
-// checkSpace refuses a copy for which there is no room. Where the user's own command copies to is not known.
+// checkSpace returns an error if there is not enough disk space for a copy. It skips the check for
+// a CloneCommand, whose target locations are unknown.
 func (c *copier) checkSpace(ctx context.Context, plan copyPlan) error {
 	if len(c.cfg.CloneCommand) > 0 {
 		return nil
@@ -183,20 +185,20 @@ func (c *copier) checkSpace(ctx context.Context, plan copyPlan) error {
 		return err
 	}
 	defer s.Close()
-	asked, cancel := timectx.With(ctx, c.clock, c.cfg.SourceTimeout, "size of the source's data")
+	asked, cancel := timectx.With(ctx, c.clock, c.cfg.SourceTimeout, "size query on the clone source")
 	defer cancel()
 	sizes, err := swap.Sizes(asked, s)
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
 	}
 	if err != nil {
-		c.log.Warn("size of the source's data not known, free disk space not checked", "error", err.Error())
+		c.log.Warn("could not determine size of the source data; skipping the disk space check", "error", err.Error())
 		return nil
 	}
 	return c.swap.MustHaveRoom(plan.sites, sizes)
 }
 
-// copyBase makes the copy beside the data.
+// copyBase takes a base backup into the plan's directories.
 func (c *copier) copyBase(ctx context.Context, plan copyPlan) error {
 	dir, source := plan.dir(), plan.source
 	if err := c.cfg.account.MakeDir(dir, 0o700); err != nil {
@@ -222,7 +224,7 @@ func (c *copier) copyBase(ctx context.Context, plan copyPlan) error {
 	return err
 }
 
-// cloneCommand is the user's own command, with what it needs to know filled in.
+// cloneCommand returns Config.CloneCommand with its placeholders expanded.
 func (c *copier) cloneCommand(source pg.Upstream, dir string) []string {
 	fill := strings.NewReplacer("{dir}", dir, "{host}", source.Host, "{port}", strconv.Itoa(source.Port),
 		"{user}", c.cfg.ReplicationUser, "{passfile}", c.cfg.passfile(), "{conninfo}", c.peers.sourceConninfo(source, ""))
@@ -233,30 +235,29 @@ func (c *copier) cloneCommand(source pg.Upstream, dir string) []string {
 	return argv
 }
 
-// checkCopy refuses a copy that this server could not be started on, before the old
-// data gives way to it.
+// checkCopy verifies the version and system identifier of a copy before it replaces the old data.
 func (c *copier) checkCopy(plan copyPlan) error {
 	dir := plan.dir()
 	if err := c.cfg.checkVersion(dir); err != nil {
-		return fmt.Errorf("the copy: %w", err)
+		return fmt.Errorf("check cloned data: %w", err)
 	}
 	control, err := datadir.ReadControl(dir)
 	if err != nil {
-		return fmt.Errorf("the copy: %w", err)
+		return fmt.Errorf("check cloned data: %w", err)
 	}
 	if control.SystemID() != plan.systemID {
-		return fmt.Errorf("the copy: %w", c.foreign(control.SystemID(), plan.systemID, plan.source))
+		return fmt.Errorf("check cloned data: %w", c.foreign(control.SystemID(), plan.systemID, plan.source))
 	}
 	return host.SyncDir(dir)
 }
 
-// copyHistories fetches the history files that the source has and a base backup
-// leaves out: a standby on an older timeline that will follow this server asks
-// for each between its own and the newest.
+// copyHistories fetches the source's timeline history files that the base backup omitted. A standby
+// on an older timeline that later follows this server requests every history file between its own
+// timeline and the newest.
 func (c *copier) copyHistories(ctx context.Context, plan copyPlan) error {
 	s, newest, err := c.peers.openReplication(ctx, plan.source)
 	if err != nil {
-		return fmt.Errorf("fetch the histories of timelines: %w", err)
+		return fmt.Errorf("fetch timeline history files: %w", err)
 	}
 	defer s.Close()
 	for timeline := pg.Timeline(2); timeline <= newest.Lineage.Timeline; timeline++ {
@@ -269,7 +270,7 @@ func (c *copier) copyHistories(ctx context.Context, plan copyPlan) error {
 		}
 		text, err := historyText(ctx, s, timeline)
 		if client.SQLState(err) == client.UndefinedFile {
-			continue // it was a copy itself once
+			continue // the source may itself be a clone that lacks the file
 		}
 		if err != nil {
 			return err
@@ -281,8 +282,9 @@ func (c *copier) copyHistories(ctx context.Context, plan copyPlan) error {
 	return nil
 }
 
-// putInPlace puts the finished copy in the place of the old data, and ends in a phase: what
-// is to become of that. An error leaves the rest to repair.
+// putInPlace swaps the finished copy with the old data and advances the journal to the given phase,
+// which determines whether the old data is kept or removed. After an error, the caller must call
+// Repair.
 func (c *copier) putInPlace(journal swap.Journal, end string) error {
 	if err := c.swap.Exchange(&journal); err != nil {
 		return err
@@ -301,9 +303,9 @@ func (c *copier) putInPlace(journal swap.Journal, end string) error {
 	return c.swap.JournalNote().Write(journal)
 }
 
-// configureCopy turns the copy in the data directory into this server's own,
-// before the note that keeps it from being started goes: its own files, the
-// managed settings, nothing of the source's roles, always a standby.
+// configureCopy turns the copy in the data directory into this node's data. It restores the node's
+// own files, writes the managed settings, removes the source's placeholder history files, and marks
+// the data as a standby. It must run before the marker that prevents a start is removed.
 func (c *copier) configureCopy() error {
 	if err := c.swap.RestoreOwnFiles(); err != nil {
 		return err
@@ -318,11 +320,11 @@ func (c *copier) configureCopy() error {
 	return err
 }
 
-// floor is the source's position after the copy.
+// floor returns the minimum recovery point, which is the source's WAL position after the copy.
 func (c *copier) floor(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	remote, err := c.peers.identify(ctx, source)
 	if err != nil {
-		return pg.Position{}, fmt.Errorf("read the minimum consistent position: %w", err)
+		return pg.Position{}, fmt.Errorf("read minimum recovery point: %w", err)
 	}
 	return pg.Position{Timeline: remote.Lineage.Timeline, LSN: remote.Flushed}, nil
 }

@@ -12,16 +12,17 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
-// data is the data directory while no server runs on it: whose it is, and whether it may be started.
+// data inspects and prepares the data directory of a stopped server. It checks which cluster the
+// data belongs to and whether it can be started.
 type data struct{ *base }
 
-// identity is whose data this state directory belongs to.
+// identity records the cluster that this state directory belongs to.
 type identity struct {
 	SystemID string `json:"system_id"`
 }
 
-// placeholders are the history files that a promotion in progress has reserved
-// timeline numbers with.
+// placeholders records the history files with which a promotion in progress has reserved timeline
+// IDs.
 type placeholders struct {
 	Next  pg.Timeline `json:"next"`
 	Files []string    `json:"files"`
@@ -39,8 +40,8 @@ func (d *data) placeholderFile() host.Note[placeholders] {
 	return host.NewNote[placeholders](d.cfg.account, d.statePath("placeholders.json"))
 }
 
-// known is the system whose data this state directory belongs to. Where the note is damaged the data directory
-// tells, if it can.
+// known returns the system identifier recorded in the state directory. If that file is corrupt, it
+// falls back to the data directory's control file.
 func (d *data) known() (systemID string, found bool, err error) {
 	noted, found, err := d.identityFile().Read()
 	if !errors.Is(err, host.ErrDamaged) {
@@ -48,32 +49,32 @@ func (d *data) known() (systemID string, found bool, err error) {
 	}
 	control, unreadable := datadir.ReadControl(d.cfg.DataDir)
 	if unreadable != nil {
-		d.log.Warn("not known whose data was here", "error", err.Error())
-		return "", false, nil //nolint:nilerr // there is no data yet, or it is damaged, which its start says
+		d.log.Warn("could not determine the previous system identifier", "error", err.Error())
+		return "", false, nil //nolint:nilerr // the data is missing or corrupt, which a start will report
 	}
-	d.log.Warn("system of the data is taken from the data directory", "system", control.SystemID(), "error", err.Error())
+	d.log.Warn("using the system identifier from the data directory", "system", control.SystemID(), "error", err.Error())
 	return control.SystemID(), true, nil
 }
 
-// unfinished is what is being done to the data in place.
+// unfinished returns the in-place operation on the data directory that has not finished, if any.
 func (d *data) unfinished() (swap.Unfinished, bool, error) {
 	return swap.ReadUnfinished(d.cfg.account, d.cfg.StateDir)
 }
 
-// checkSystemID refuses a system that is not the one that this state directory was
-// used for before.
+// checkSystemID returns an error if this state directory was previously used with a different
+// system identifier.
 func (d *data) checkSystemID(systemID, place string) error {
 	known, found, err := d.known()
 	if err != nil || !found || known == systemID {
 		return err
 	}
 	return &pg.FaultError{
-		Kind: pg.ErrForeign, Path: place, Err: fmt.Errorf("it is of system %s, and the data here was of %s", systemID, known),
-		Remedy: "set DataDir and StateDir to those of one server, or remove " + d.identityFile().Path + " if the change is meant",
+		Kind: pg.ErrForeign, Path: place, Err: fmt.Errorf("system identifier is %s, but this node previously had %s", systemID, known),
+		Remedy: "set DataDir and StateDir to directories of the same server, or remove " + d.identityFile().Path + " if the change is intended",
 	}
 }
 
-// belong notes whose data this is from now on.
+// recordSystemID records the system identifier of the data in the state directory.
 func (d *data) belong(systemID string) error {
 	if known, found, err := d.identityFile().Read(); err == nil && found && known.SystemID == systemID {
 		return nil
@@ -81,22 +82,23 @@ func (d *data) belong(systemID string) error {
 	return d.identityFile().Write(identity{SystemID: systemID})
 }
 
-// checkNotInterrupted refuses to keep what a copy or an init has left half-made.
+// checkNotInterrupted returns an error if an interrupted operation left the data incomplete, in
+// which case it is not worth retaining.
 func (d *data) checkNotInterrupted() error {
 	left, found, err := d.unfinished()
 	if err == nil && found {
-		err = &pg.FaultError{Kind: pg.ErrIncompleteCopy, Path: d.cfg.DataDir, Err: errors.New(left.Kind + " was interrupted"), Remedy: "clone it in its place"}
+		err = &pg.FaultError{Kind: pg.ErrIncompleteCopy, Path: d.cfg.DataDir, Err: errors.New(left.Kind + " was interrupted"), Remedy: "re-clone the node without retaining its data"}
 	}
 	return err
 }
 
-// checkComplete refuses data that must not be started: pg.ErrNoData, pg.ErrNotData,
-// pg.ErrIncompleteCopy, pg.ErrForeign, another version's or another user's.
+// checkComplete returns an error if the data must not be started: pg.ErrNoData, pg.ErrNotData,
+// pg.ErrIncompleteCopy, pg.ErrForeign, or an error for the wrong version or owner.
 func (d *data) checkComplete() error {
 	if left, found, err := d.unfinished(); err != nil {
 		return err
 	} else if found {
-		remedy := "clone it from another server"
+		remedy := "re-clone the node from another server"
 		if left.Kind == swap.UnfinishedInit || left.Kind == swap.UnfinishedRestore {
 			remedy = "run " + left.Kind + " again"
 		}
@@ -110,12 +112,12 @@ func (d *data) checkComplete() error {
 	}
 	control, err := datadir.ReadControl(d.cfg.DataDir)
 	if err != nil {
-		return nil //nolint:nilerr // the function that needs it reports what is wrong with it
+		return nil //nolint:nilerr // callers that need the control file report this error
 	}
 	return d.checkSystemID(control.SystemID(), d.cfg.DataDir)
 }
 
-// onDisk is OnDisk without Kept.
+// onDisk implements Controller.OnDisk, except for the Kept field.
 func (d *data) onDisk() (pg.OnDisk, error) {
 	if err := d.checkComplete(); err != nil {
 		return pg.OnDisk{}, err
@@ -125,7 +127,7 @@ func (d *data) onDisk() (pg.OnDisk, error) {
 		err = &pg.FaultError{Kind: pg.ErrCorrupt, Path: d.cfg.DataDir, Err: err, Remedy: datadir.CloneRemedy}
 	}
 	if err != nil {
-		return pg.OnDisk{}, fmt.Errorf("look at the data directory: %w", err)
+		return pg.OnDisk{}, fmt.Errorf("inspect data directory: %w", err)
 	}
 	disk := pg.OnDisk{SystemID: control.SystemID(), State: control.StateName(), Clean: control.Clean(), Timeline: control.Timeline}
 	if disk.Version, err = datadir.Major(d.cfg.DataDir); err != nil {
@@ -138,37 +140,37 @@ func (d *data) onDisk() (pg.OnDisk, error) {
 	return disk, err
 }
 
-// checkAdoptable refuses data that is not a primary's that was shut down.
+// checkAdoptable returns an error unless the data belongs to a primary that shut down cleanly.
 func (d *data) checkAdoptable() (pg.OnDisk, error) {
 	disk, err := d.onDisk()
 	switch {
 	case err != nil:
 		return disk, err
 	case disk.Standby:
-		return disk, errors.New("it is a standby's: adopt the primary, and clone it here")
+		return disk, errors.New("data belongs to a standby; adopt the primary instead, and clone this node from it")
 	case !disk.Clean:
-		return disk, fmt.Errorf("it was not shut down cleanly (%s): start it as it was, and stop it fast", disk.State)
+		return disk, fmt.Errorf("server did not shut down cleanly (%s); start it with its previous configuration, and stop it with a fast shutdown", disk.State)
 	}
 	return disk, nil
 }
 
-// fillWAL gives WAL files that a power failure has left too short their size again. PostgreSQL takes zeros for the end
-// of WAL, and streams what is missing.
+// fillWAL pads WAL files that a power failure truncated back to their full size. PostgreSQL treats
+// the zeros as the end of the WAL and streams the missing part.
 func (d *data) fillWAL() error {
 	short, size, err := datadir.ShortSegments(d.cfg.DataDir)
 	if err != nil {
 		return err
 	}
 	for _, path := range short {
-		d.log.Warn("a WAL file has lost its end, filling it with zeros", "path", path)
+		d.log.Warn("padding truncated WAL file with zeros", "path", path)
 		if err := os.Truncate(path, size); err != nil {
-			return fmt.Errorf("fill a damaged WAL file: %w", host.FileFault(path, err))
+			return fmt.Errorf("pad truncated WAL file: %w", host.FileFault(path, err))
 		}
 	}
 	return nil
 }
 
-// placeSignal makes the data start as a standby, or not.
+// placeSignal creates or removes standby.signal, and removes any recovery.signal.
 func (d *data) placeSignal(standby bool) error {
 	if err := d.cfg.account.RemoveDurably(d.dataPath("recovery.signal")); err != nil {
 		return err
@@ -184,13 +186,13 @@ func (d *data) placeSignal(standby bool) error {
 	return d.cfg.account.WriteFile(path, nil)
 }
 
-// removePlaceholders removes the placeholder history files of an interrupted
-// promotion and their note, and reports whether there was either: a server that
-// ran with them has to be restarted.
+// removePlaceholders removes the placeholder history files of an interrupted promotion and the
+// state file that lists them. It reports whether either existed, in which case a running server
+// must be restarted.
 func (d *data) removePlaceholders() (bool, error) {
 	_, noted, err := d.placeholderFile().Read()
 	if errors.Is(err, host.ErrDamaged) {
-		noted, err = true, nil // the files are found without it
+		noted, err = true, nil // the placeholders can be found without the state file
 	}
 	if err != nil {
 		return false, err
@@ -203,9 +205,9 @@ func (d *data) removePlaceholders() (bool, error) {
 		return false, nil
 	}
 	for _, path := range found {
-		d.log.Info("removed a placeholder history file", "file", filepath.Base(path))
+		d.log.Info("removing placeholder history file", "file", filepath.Base(path))
 		if err := d.cfg.effects.Run("remove placeholder", func() error { return host.RemoveIfExists(path) }); err != nil {
-			return true, fmt.Errorf("remove a placeholder history file: %w", err)
+			return true, fmt.Errorf("remove placeholder history file: %w", err)
 		}
 	}
 	if len(found) > 0 {
@@ -216,8 +218,8 @@ func (d *data) removePlaceholders() (bool, error) {
 	return true, d.placeholderFile().Remove()
 }
 
-// removePlaceholdersIfAny is removePlaceholders for a directory that may have no
-// data yet.
+// removePlaceholdersIfAny is like removePlaceholders, but tolerates a directory that has no data
+// yet.
 func (d *data) removePlaceholdersIfAny() error {
 	exists, err := host.Exists(d.dataPath("pg_wal"))
 	if err != nil || !exists {

@@ -171,7 +171,7 @@ func TestCloneCommand(t *testing.T) {
 	}
 	use("sh", "-c", "echo 15 > {dir}/PG_VERSION")
 	_, err := b.Clone(b.ctx(), a.up("b"))
-	require.ErrorContains(t, err, "the copy")
+	require.ErrorContains(t, err, "check cloned data")
 	use("sh", "-c", "cp -a "+backup+"/. {dir} && echo 12 > {dir}/PG_VERSION")
 	_, err = b.Clone(b.ctx(), a.up("b"))
 	require.ErrorIs(t, err, pg.ErrUnsupported)

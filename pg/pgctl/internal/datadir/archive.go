@@ -98,7 +98,7 @@ func (g Gap) String() string {
 // that need archiving. It selects every segment from unarchivedFrom onward, which the former
 // primary had not archived, and adds older segments until at least the newest resend bytes are
 // covered. unarchivedFrom is zero if the position is unknown.
-func FindUnsent(directory string, lineage pg.Lineage, owed pg.LSN, resend uint64) (found Unsent, _ error) {
+func FindUnsent(directory string, lineage pg.Lineage, unarchivedFrom pg.LSN, resend uint64) (found Unsent, _ error) {
 	entries, err := os.ReadDir(directory)
 	if err != nil {
 		return found, err
@@ -120,7 +120,7 @@ func FindUnsent(directory string, lineage pg.Lineage, owed pg.LSN, resend uint64
 		case ok && timeline != lineage.Timeline && lineage.Contains(pg.Position{Timeline: timeline, LSN: end}):
 			size = uint64(info.Size()) //nolint:gosec // SegmentEnd rejects a size of zero
 			ends[end] = true
-			if end > owed && owed > 0 || resend >= size {
+			if end > unarchivedFrom && unarchivedFrom > 0 || resend >= size {
 				resend -= min(resend, size)
 				segments = append(segments, name)
 			}
@@ -131,8 +131,8 @@ func FindUnsent(directory string, lineage pg.Lineage, owed pg.LSN, resend uint64
 		}
 	}
 	found.Files = append(found.Files, segments...)
-	if owed > 0 && size > 0 {
-		found.Gap = gapIn(ends, owed, lineage.Begin(lineage.Timeline), pg.LSN(size))
+	if unarchivedFrom > 0 && size > 0 {
+		found.Gap = gapIn(ends, unarchivedFrom, lineage.Begin(lineage.Timeline), pg.LSN(size))
 	}
 	return found, nil
 }

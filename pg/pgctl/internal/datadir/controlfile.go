@@ -66,18 +66,18 @@ func ReadControlFile(path string) (Control, error) {
 		stateAt      = 16 // after the system identifier and two version numbers
 		checkpointAt = 32 // after the time of the last update
 		timelineAt   = 48 // in the copy of the checkpoint record, after its redo pointer
-		most         = 8 << 10
+		maxSize      = 8 << 10
 	)
 	f, err := os.Open(path) //nolint:gosec // the path is in a configured directory
 	if err != nil {
 		return Control{}, host.FileFault(path, err)
 	}
 	defer f.Close() //nolint:errcheck // opened read-only
-	content, err := io.ReadAll(io.LimitReader(f, most))
+	content, err := io.ReadAll(io.LimitReader(f, maxSize))
 	if err != nil {
 		return Control{}, fmt.Errorf("read pg_control: %w", host.FileFault(path, err))
 	}
-	if !bearsChecksum(content) {
+	if !hasValidChecksum(content) {
 		return Control{}, &pg.FaultError{Kind: pg.ErrCorrupt, Path: path, Err: errors.New("checksum mismatch"), Remedy: CloneRemedy}
 	}
 	return Control{
@@ -90,7 +90,7 @@ func ReadControlFile(path string) (Control, error) {
 
 // hasValidChecksum reports whether a control file is intact. The checksum follows the data that it
 // covers, whose length depends on the PostgreSQL version, so every plausible length is tried.
-func bearsChecksum(content []byte) bool {
+func hasValidChecksum(content []byte) bool {
 	const shortest, longest = 128, 1024 // 288 to 300 bytes in PostgreSQL 13 to 18
 	for length := shortest; length <= longest && length+4 <= len(content); length += 4 {
 		if crc32.Checksum(content[:length], castagnoli) == binary.NativeEndian.Uint32(content[length:]) {
@@ -165,8 +165,8 @@ func (r *recordReader) checkpoint() (found checkpointRecord, err error) {
 		return found, err
 	}
 	length := binary.NativeEndian.Uint32(header)
-	const most = 1 << 10 // a checkpoint record is about 100 bytes
-	if length < recordHeaderSize+2+12 || length > most {
+	const maxSize = 1 << 10 // a checkpoint record is about 100 bytes
+	if length < recordHeaderSize+2+12 || length > maxSize {
 		return found, fmt.Errorf("invalid record length %d", length)
 	}
 	data, err := r.read(int(length - recordHeaderSize))

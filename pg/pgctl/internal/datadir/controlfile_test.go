@@ -85,7 +85,7 @@ func TestShutdownRecordEnd(t *testing.T) {
 	}
 }
 
-func TestShutdownRecordIsNotOne(t *testing.T) {
+func TestInvalidShutdownRecord(t *testing.T) {
 	t.Parallel()
 	resum := func(record []byte) {
 		sum := crc32.Update(crc32.Checksum(record[recordHeaderSize:], castagnoli), castagnoli, record[:recordCRCAt])

@@ -33,7 +33,7 @@ const (
 // returns nil if the file cannot be read or has an unknown layout.
 func LeastRequired(dataDir string) map[string]int {
 	content, err := os.ReadFile(filepath.Join(dataDir, "global", "pg_control")) //nolint:gosec // the path is in a configured directory
-	if err != nil || len(content) < 512 || !bearsChecksum(content) {
+	if err != nil || len(content) < 512 || !hasValidChecksum(content) {
 		return nil
 	}
 	if math.Float64frombits(binary.NativeEndian.Uint64(content[floatFormatAt:])) != floatFormat {

@@ -85,9 +85,9 @@ func fileWith(directory string, entries []os.DirEntry, geometry Geometry, at pg.
 			return known, unknown, err
 		}
 		best := &unknown
-		if there, err := host.Exists(filepath.Join(directory, HistoryName(timeline))); err != nil {
+		if exists, err := host.Exists(filepath.Join(directory, HistoryName(timeline))); err != nil {
 			return known, unknown, err
-		} else if there || timeline == 1 {
+		} else if exists || timeline == 1 {
 			best = &known
 		}
 		if state > best.state {

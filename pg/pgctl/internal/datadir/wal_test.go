@@ -30,39 +30,39 @@ func TestTimelineOf(t *testing.T) {
 	t.Parallel()
 	const segment = pg.LSN(64 << 10)
 	directory := t.TempDir()
-	ask := func(end pg.LSN) pg.Timeline {
+	timelineAt := func(end pg.LSN) pg.Timeline {
 		t.Helper()
 		timeline, err := TimelineOf(directory, testGeometry, end)
 		require.NoError(t, err)
 		return timeline
 	}
-	require.Zero(t, ask(5*segment+1), "no file")
+	require.Zero(t, timelineAt(5*segment+1), "no file")
 	writeSegment(t, directory, 1, 5*segment, 5*segment+20000)
-	require.Equal(t, pg.Timeline(1), ask(5*segment+20000))
-	require.Equal(t, pg.Timeline(1), ask(6*segment), "a segment switch leaves zeros up to the end of the segment")
-	require.Zero(t, ask(6*segment+1))
-	require.Zero(t, ask(0))
+	require.Equal(t, pg.Timeline(1), timelineAt(5*segment+20000))
+	require.Equal(t, pg.Timeline(1), timelineAt(6*segment), "a segment switch leaves zeros up to the end of the segment")
+	require.Zero(t, timelineAt(6*segment+1))
+	require.Zero(t, timelineAt(0))
 
 	// Timeline 2 begins at +12000. This server has received the segment again on timeline 2, first
 	// up to +9000 and later beyond the switch point.
 	require.NoError(t, os.WriteFile(filepath.Join(directory, "00000002.history"), []byte(pg.History{{Timeline: 1, At: 5*segment + 12000, Reason: "test"}}.String()), 0o600))
 	writeSegment(t, directory, 2, 5*segment, 5*segment+9000)
-	require.Equal(t, pg.Timeline(1), ask(5*segment+9000), "WAL copied from the ancestor belongs to the ancestor")
-	require.Equal(t, pg.Timeline(1), ask(5*segment+12000))
-	require.Equal(t, pg.Timeline(1), ask(5*segment+20000), "only the older file contains this page")
+	require.Equal(t, pg.Timeline(1), timelineAt(5*segment+9000), "WAL copied from the ancestor belongs to the ancestor")
+	require.Equal(t, pg.Timeline(1), timelineAt(5*segment+12000))
+	require.Equal(t, pg.Timeline(1), timelineAt(5*segment+20000), "only the older file contains this page")
 	writeSegment(t, directory, 2, 5*segment, 5*segment+14000)
-	require.Equal(t, pg.Timeline(2), ask(5*segment+12001))
+	require.Equal(t, pg.Timeline(2), timelineAt(5*segment+12001))
 
 	// An interrupted promotion copied the segment but did not write a history file.
 	writeSegment(t, directory, 4, 5*segment, 5*segment+14000)
-	require.Equal(t, pg.Timeline(2), ask(5*segment+14000))
+	require.Equal(t, pg.Timeline(2), timelineAt(5*segment+14000))
 	writeSegment(t, directory, 4, 7*segment, 7*segment+14000)
-	require.Equal(t, pg.Timeline(4), ask(7*segment+14000), "a file without a history file is used if it is the only one")
+	require.Equal(t, pg.Timeline(4), timelineAt(7*segment+14000), "a file without a history file is used if it is the only one")
 
 	// A recycled file on an even higher timeline has a different page at that position.
 	writeSegment(t, directory, 3, 4*segment, 5*segment)
 	require.NoError(t, os.Rename(filepath.Join(directory, testGeometry.FileName(3, 4*segment)), filepath.Join(directory, testGeometry.FileName(3, 5*segment))))
-	require.Equal(t, pg.Timeline(2), ask(5*segment+14000))
+	require.Equal(t, pg.Timeline(2), timelineAt(5*segment+14000))
 }
 
 func TestWalFileName(t *testing.T) {

@@ -10,30 +10,31 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Flags of a page header (xlp_info) in access/xlog_internal.h.
+// These offsets and flags are from access/xlog_internal.h and access/xlogrecord.h.
 const (
 	pageInfoAt       = 2
 	pageRemainderAt  = 16   // xlp_rem_len
-	pageContinues    = 0x01 // it begins with the rest of a record
-	pageOverwrites   = 0x08 // it begins anew where the rest of a record was expected, which never came
+	pageContinues    = 0x01 // the page starts with the continuation of a record
+	pageOverwrites   = 0x08 // the page overwrites a continuation that was never written
 	resourceXLOG     = 0
 	recordPreviousAt = 8
-	infoSwitch       = 0x40 // XLOG_SWITCH: the rest of the segment is left empty
+	infoSwitch       = 0x40 // XLOG_SWITCH: the rest of the segment is unused
 )
 
-// End is the end of the last whole record of WAL in directory. At from a record begins, or the
-// WAL ends. It is what a standby would have replayed if it replayed all that it holds.
+// End returns the end of the last complete WAL record in directory, which is the position that a
+// standby reaches by replaying all of its local WAL. The from argument must be the start of a
+// record or the end of the WAL.
 //
-// Only the last segments are read: WAL is received in order, so those before them are whole.
+// Only the last segments are read. WAL is received in order, so the earlier ones are complete.
 func End(directory string, geometry Geometry, from pg.LSN) (pg.LSN, error) {
 	entries, err := os.ReadDir(directory)
 	if err != nil {
-		return 0, fmt.Errorf("look for the end of the WAL after %s: %w", from, err)
+		return 0, fmt.Errorf("find end of WAL after %s: %w", from, err)
 	}
 	s := &walScan{directory: directory, geometry: geometry, entries: entries}
 	end, err := s.end(uint64(from))
 	if err != nil {
-		return 0, fmt.Errorf("look for the end of the WAL after %s: %w", from, err)
+		return 0, fmt.Errorf("find end of WAL after %s: %w", from, err)
 	}
 	return pg.LSN(end), nil
 }
@@ -43,8 +44,8 @@ type walScan struct {
 	directory string
 	geometry  Geometry
 	entries   []os.DirEntry
-	page      []byte // the one that was loaded last
-	address   uint64 // of it
+	page      []byte // the most recently loaded page
+	address   uint64 // the address of page
 
 	// readAhead is the number of bytes to read at once. With zero, each page is looked up separately
 	// among the files of all timelines.
@@ -60,17 +61,17 @@ func (s *walScan) end(from uint64) (uint64, error) {
 	first := from / s.geometry.Segment
 	last := first
 	for {
-		there, err := s.load((last + 1) * s.geometry.Segment)
+		exists, err := s.load((last + 1) * s.geometry.Segment)
 		if err != nil {
 			return 0, err
 		}
-		if !there {
+		if !exists {
 			break
 		}
 		last++
 	}
 	at := from
-	for segment := last - 1; last > 0 && segment > first; segment-- { // the last one may have only half a record
+	for segment := last - 1; last > 0 && segment > first; segment-- { // the last segment may hold only part of a record
 		begin, found, err := s.firstRecord(segment * s.geometry.Segment)
 		if err != nil {
 			return 0, err
@@ -90,7 +91,7 @@ func (s *walScan) end(from uint64) (uint64, error) {
 	}
 }
 
-// load reads the page at an address, and reports whether it has been written.
+// load reads the page at an address and reports whether it has been written.
 func (s *walScan) load(address uint64) (bool, error) {
 	if address == s.address {
 		return true, nil
@@ -116,7 +117,7 @@ func (s *walScan) load(address uint64) (bool, error) {
 	offset := address % s.geometry.Segment
 	buffer := make([]byte, min(max(s.readAhead, s.geometry.Page), s.geometry.Segment-offset))
 	path := filepath.Join(s.directory, s.geometry.FileName(known.timeline, pg.LSN(address)))
-	if err := ReadAt(path, buffer, int64(offset)); err != nil { //nolint:gosec // below the segment's size
+	if err := ReadAt(path, buffer, int64(offset)); err != nil { //nolint:gosec // less than the segment size
 		return false, err
 	}
 	s.address, s.page, s.buffered, s.buffer = address, buffer[:s.geometry.Page], address, buffer
@@ -132,7 +133,8 @@ func (s *walScan) headerSize(page uint64) uint64 {
 
 func (s *walScan) flags() uint16 { return binary.NativeEndian.Uint16(s.page[pageInfoAt:]) }
 
-// remainder is how much of a record from the pages before the loaded page begins with.
+// remainder returns the number of bytes that remain of a record that continues onto the loaded
+// page.
 func (s *walScan) remainder() uint64 {
 	if s.flags()&pageContinues == 0 {
 		return 0
@@ -140,11 +142,11 @@ func (s *walScan) remainder() uint64 {
 	return uint64(binary.NativeEndian.Uint32(s.page[pageRemainderAt:]))
 }
 
-// firstRecord is where the first record begins after the start of a page.
+// firstRecord returns the start of the first record that begins on or after the given page.
 func (s *walScan) firstRecord(page uint64) (uint64, bool, error) {
 	for {
-		there, err := s.load(page)
-		if err != nil || !there {
+		exists, err := s.load(page)
+		if err != nil || !exists {
 			return 0, false, err
 		}
 		begin := page + s.headerSize(page) + aligned(s.remainder())
@@ -155,12 +157,13 @@ func (s *walScan) firstRecord(page uint64) (uint64, bool, error) {
 	}
 }
 
-// record reads the record that begins at an address, or behind the header of the page there. It
-// returns where it begins, and where the next one does: zero if there is no whole record.
-// previous is where the one before begins, zero if that is not known.
+// record reads the record at an address, skipping the page header if the address is a page
+// boundary. It returns the start of the record and the start of the next one. Both are zero if
+// there is no complete record. The previous argument is the start of the preceding record, or zero
+// if that is unknown.
 func (s *walScan) record(at, previous uint64) (begin, next uint64, err error) {
 	page := at / s.geometry.Page * s.geometry.Page
-	if there, err := s.load(page); err != nil || !there {
+	if exists, err := s.load(page); err != nil || !exists {
 		return 0, 0, err
 	}
 	if at == page {
@@ -174,11 +177,11 @@ func (s *walScan) record(at, previous uint64) (begin, next uint64, err error) {
 		return 0, 0, nil
 	}
 	begin = at
-	data := take(nil, s.page[at-page:], length)
+	data := appendRecordData(nil, s.page[at-page:], length)
 	at += uint64(len(data))
 	for uint64(len(data)) < length {
 		page += s.geometry.Page
-		if there, err := s.load(page); err != nil || !there {
+		if exists, err := s.load(page); err != nil || !exists {
 			if len(data) < recordHeaderSize || binary.NativeEndian.Uint64(data[recordPreviousAt:]) == previous {
 				s.missingPage = page
 			}
@@ -191,8 +194,8 @@ func (s *walScan) record(at, previous uint64) (begin, next uint64, err error) {
 			return 0, 0, nil
 		}
 		header, had := s.headerSize(page), len(data)
-		data = take(data, s.page[header:], length)
-		at = page + header + uint64(len(data)-had) //nolint:gosec // it has grown
+		data = appendRecordData(data, s.page[header:], length)
+		at = page + header + uint64(len(data)-had) //nolint:gosec // data has only grown
 	}
 	if !isRecord(data, begin, previous) {
 		return 0, 0, nil
@@ -204,13 +207,13 @@ func (s *walScan) record(at, previous uint64) (begin, next uint64, err error) {
 	return begin, next, nil
 }
 
-// take appends what a page has of a record, up to the record's length.
-func take(data, page []byte, length uint64) []byte {
+// appendRecordData appends bytes from page to data until data reaches the record's length.
+func appendRecordData(data, page []byte, length uint64) []byte {
 	return append(data, page[:min(uint64(len(page)), length-uint64(len(data)))]...)
 }
 
-// isRecord reports whether data is a record that was written at begin, and not what a recycled
-// file has had there.
+// isRecord reports whether data is a valid record written at begin, rather than old content of a
+// recycled segment.
 func isRecord(data []byte, begin, previous uint64) bool {
 	before := binary.NativeEndian.Uint64(data[recordPreviousAt:])
 	if before >= begin || previous != 0 && before != previous {
