@@ -20,9 +20,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-type benched struct{}
+type benchNode struct{}
 
-func (benched) Status() ha.NodeStatus {
+func (benchNode) Status() ha.NodeStatus {
 	return ha.NodeStatus{
 		Name: "a", Cluster: "orders", WritableUntil: time.Now().Add(time.Minute), Timing: ha.Timing{}.Defaults(), Records: &record.Cluster{}, ReadAt: time.Now(),
 		Server: pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, GateOpen: true, Flushed: 4096, Timeline: 3, Version: 150018},
@@ -43,7 +43,7 @@ func processorTime(b *testing.B) time.Duration {
 func BenchmarkHealthCheck(b *testing.B) {
 	server, err := Listen(b.Context(), ServerConfig{Address: "127.0.0.1:0"})
 	require.NoError(b, err)
-	handler, err := NewHandler(HandlerConfig{Promiser: member(willing), Health: NodeHealth(benched{})})
+	handler, err := NewHandler(HandlerConfig{Promiser: member(alwaysPromise), Health: NodeHealth(benchNode{})})
 	require.NoError(b, err)
 	handler.limiter = newLimiter(clock.New(), rate{1e9, 1e9}, rate{1e9, 1e9})
 	served := make(chan error, 1)

@@ -21,7 +21,7 @@ import (
 var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 
 // healthyPrimary returns the Health of a primary that accepts writes.
-func leading() Health {
+func healthyPrimary() Health {
 	return Health{
 		Cluster: "orders", Name: "a", Version: "1.0",
 		Server: pg.Status{
@@ -35,7 +35,7 @@ func leading() Health {
 
 // healthyReplica returns the Health of a streaming replica whose replay is 1 MiB behind. It has
 // received half of the missing WAL.
-func following() Health {
+func healthyReplica() Health {
 	return Health{
 		Cluster: "orders", Name: "b", Version: "1.0",
 		Server: pg.Status{
@@ -62,51 +62,51 @@ func TestChecks(t *testing.T) {
 		change func(*Health)
 		want   string
 	}{
-		{"primary", leading, func(*Health) {}, primaryPaths + " " + readPaths + " /health /liveness /readiness"},
-		{"primary during a store outage", leading, func(h *Health) { h.SeenStore = noon.Add(-time.Hour) }, primaryPaths + " " + readPaths + " /health /liveness /readiness"},
-		{"primary with an expired write lease", leading, func(h *Health) { h.WritableUntil = noon }, "/health /liveness"},
-		{"primary without a write lease", leading, func(h *Health) { h.WritableUntil = time.Time{} }, "/health /liveness"},
-		{"primary that is about to be stopped for a switchover", leading, func(h *Health) { h.Leaving = true }, "/health /liveness"},
-		{"primary not yet open to clients", leading, func(h *Health) { h.Server.GateOpen = false }, "/health /liveness"},
+		{"primary", healthyPrimary, func(*Health) {}, primaryPaths + " " + readPaths + " /health /liveness /readiness"},
+		{"primary during a store outage", healthyPrimary, func(h *Health) { h.SeenStore = noon.Add(-time.Hour) }, primaryPaths + " " + readPaths + " /health /liveness /readiness"},
+		{"primary with an expired write lease", healthyPrimary, func(h *Health) { h.WritableUntil = noon }, "/health /liveness"},
+		{"primary without a write lease", healthyPrimary, func(h *Health) { h.WritableUntil = time.Time{} }, "/health /liveness"},
+		{"primary that is about to be stopped for a switchover", healthyPrimary, func(h *Health) { h.Leaving = true }, "/health /liveness"},
+		{"primary not yet open to clients", healthyPrimary, func(h *Health) { h.Server.GateOpen = false }, "/health /liveness"},
 		{
-			"primary briefly unresponsive", leading,
+			"primary briefly unresponsive", healthyPrimary,
 			func(h *Health) {
 				h.Server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, GateOpen: true, UnknownSince: noon.Add(-time.Second)}
 			},
 			primaryPaths + " " + readPaths + " /liveness /readiness",
 		},
 		{
-			"primary unresponsive for half a TTL", leading,
+			"primary unresponsive for half a TTL", healthyPrimary,
 			func(h *Health) {
 				h.Server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, GateOpen: true, UnknownSince: noon.Add(-5 * time.Second)}
 			},
 			"/liveness",
 		},
 		{
-			"unresponsive before it was opened to clients", leading,
+			"unresponsive before it was opened to clients", healthyPrimary,
 			func(h *Health) {
 				h.Admitted = false
 				h.Server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, GateOpen: true, UnknownSince: noon.Add(-time.Second)}
 			},
 			"/liveness",
 		},
-		{"primary whose server has crashed", leading, func(h *Health) {
+		{"primary whose server has crashed", healthyPrimary, func(h *Health) {
 			h.Server = pg.Status{Process: pg.ProcessCrashed, Health: pg.HealthDead, GateOpen: true}
 		}, "/liveness"},
-		{"quorum standby", following, func(*Health) {}, replicaPaths + " /quorum /read-only-quorum /health /liveness /readiness"},
-		{"sync standby", following, func(h *Health) { h.Mode = quorum.ModeSync }, replicaPaths + " /sync /synchronous /read-only-sync /read-only-synchronous /health /liveness /readiness"},
-		{"asynchronous standby", following, func(h *Health) { h.Member = false }, replicaPaths + " /async /asynchronous /health /liveness /readiness"},
-		{"leader of a standby cluster", following, func(h *Health) { h.Leader, h.StandbyLeader, h.Member, h.Mode = "b", true, false, "" }, "/leader /standby-leader /standby_leader /read-only /health /liveness /readiness"},
-		{"standby leader during a store outage", following, func(h *Health) {
+		{"quorum standby", healthyReplica, func(*Health) {}, replicaPaths + " /quorum /read-only-quorum /health /liveness /readiness"},
+		{"sync standby", healthyReplica, func(h *Health) { h.Mode = quorum.ModeSync }, replicaPaths + " /sync /synchronous /read-only-sync /read-only-synchronous /health /liveness /readiness"},
+		{"asynchronous standby", healthyReplica, func(h *Health) { h.Member = false }, replicaPaths + " /async /asynchronous /health /liveness /readiness"},
+		{"leader of a standby cluster", healthyReplica, func(h *Health) { h.Leader, h.StandbyLeader, h.Member, h.Mode = "b", true, false, "" }, "/leader /standby-leader /standby_leader /read-only /health /liveness /readiness"},
+		{"standby leader during a store outage", healthyReplica, func(h *Health) {
 			h.Leader, h.StandbyLeader, h.SeenStore = "b", true, noon.Add(-time.Hour)
 		}, replicaPaths + " /health /liveness /readiness"},
-		{"standby about to be promoted", following, func(h *Health) { h.WritableUntil = noon.Add(time.Second) }, replicaPaths + " /quorum /read-only-quorum /health /liveness /readiness"},
-		{"standby during a store outage", following, func(h *Health) { h.SeenStore = noon.Add(-10 * time.Second) }, replicaPaths + " /health /liveness /readiness"},
-		{"standby that does not stream", following, func(h *Health) { h.Server.Receiver = nil }, replicaPaths + " /quorum /read-only-quorum /health /liveness"},
-		{"standby with noloadbalance", following, func(h *Health) { h.Tags["noloadbalance"] = true }, "/health /liveness /readiness"},
-		{"standby that is far behind", following, func(h *Health) { h.MaxLag = 1<<20 - 1 }, replicaPaths + " /quorum /read-only-quorum /health /liveness"},
-		{"standby whose agent hangs", following, func(h *Health) { h.Hangs = true }, "/health"},
-		{"standby whose agent hangs in maintenance mode", following, func(h *Health) { h.Hangs, h.Maintenance = true, true }, "/health /liveness"},
+		{"standby about to be promoted", healthyReplica, func(h *Health) { h.WritableUntil = noon.Add(time.Second) }, replicaPaths + " /quorum /read-only-quorum /health /liveness /readiness"},
+		{"standby during a store outage", healthyReplica, func(h *Health) { h.SeenStore = noon.Add(-10 * time.Second) }, replicaPaths + " /health /liveness /readiness"},
+		{"standby that does not stream", healthyReplica, func(h *Health) { h.Server.Receiver = nil }, replicaPaths + " /quorum /read-only-quorum /health /liveness"},
+		{"standby with noloadbalance", healthyReplica, func(h *Health) { h.Tags["noloadbalance"] = true }, "/health /liveness /readiness"},
+		{"standby that is far behind", healthyReplica, func(h *Health) { h.MaxLag = 1<<20 - 1 }, replicaPaths + " /quorum /read-only-quorum /health /liveness"},
+		{"standby whose agent hangs", healthyReplica, func(h *Health) { h.Hangs = true }, "/health"},
+		{"standby whose agent hangs in maintenance mode", healthyReplica, func(h *Health) { h.Hangs, h.Maintenance = true, true }, "/health /liveness"},
 		{"unknown state", func() Health { return Health{} }, func(*Health) {}, "/liveness"},
 	}
 	for _, tt := range tests {
@@ -128,7 +128,7 @@ func TestChecks(t *testing.T) {
 
 // TestNoPrimaryWithoutWriteLease verifies the primary and replica checks for every combination of
 // their inputs.
-func TestNoPrimaryWithoutRight(t *testing.T) {
+func TestNoPrimaryWithoutWriteLease(t *testing.T) {
 	t.Parallel()
 	both := []bool{false, true}
 	count := 0
@@ -139,7 +139,7 @@ func TestNoPrimaryWithoutRight(t *testing.T) {
 					for _, gate := range both {
 						for _, admitted := range both {
 							for _, since := range []time.Time{{}, noon.Add(-time.Second), noon.Add(-time.Hour)} {
-								h := leading()
+								h := healthyPrimary()
 								h.WritableUntil, h.Admitted = until, admitted
 								h.Server = pg.Status{Process: process, Health: health, Role: role, GateOpen: gate, UnknownSince: since}
 								a := h.answer(noon, limits{})
@@ -192,7 +192,7 @@ func TestCheckLimits(t *testing.T) {
 		require.NoError(t, err)
 		l, err := readLimits(query)
 		require.NoError(t, err, tt.query)
-		h := following()
+		h := healthyReplica()
 		if tt.change != nil {
 			tt.change(&h)
 		}
@@ -205,7 +205,7 @@ func TestCheckLimits(t *testing.T) {
 		require.NoError(t, err)
 		l, err := readLimits(values)
 		require.NoError(t, err)
-		return following().answer(noon, l).ready
+		return healthyReplica().answer(noon, l).ready
 	}
 	require.False(t, ready("lag=600kB"))
 	require.False(t, ready("lag=600kB&mode=apply"))
@@ -243,7 +243,7 @@ func TestChecksHaveAllNames(t *testing.T) {
 // limited, and do not use up the limit for other requests.
 func TestChecksOfManyBalancers(t *testing.T) {
 	t.Parallel()
-	handler, err := NewHandler(HandlerConfig{Promiser: member(willing), Health: NodeHealth(benched{}), Clock: clock.NewMock()})
+	handler, err := NewHandler(HandlerConfig{Promiser: member(alwaysPromise), Health: NodeHealth(benchNode{}), Clock: clock.NewMock()})
 	require.NoError(t, err)
 	ask := func(method, path string, body io.Reader) int {
 		w := httptest.NewRecorder()

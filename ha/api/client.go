@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	askTimeout        = 5 * time.Second
-	clientIdleTimeout = 30 * time.Second
+	defaultClientTimeout = 5 * time.Second
+	clientIdleTimeout    = 30 * time.Second
 )
 
 // ClientConfig configures a Client. The zero value is sufficient for nodes that require no
@@ -47,10 +47,10 @@ type Client struct {
 	cfg  ClientConfig
 	http *http.Client
 
-	repeaters *repeaters // idle upgraded connections for promise renewals
+	renewalPool *renewalPool // idle upgraded connections for promise renewals
 
-	mu   sync.Mutex // guards used; never held while blocking
-	used *material  // the credentials that the idle connections were opened with
+	mu   sync.Mutex     // guards used; never held while blocking
+	used *credentialSet // the credentials that the idle connections were opened with
 }
 
 var (
@@ -61,12 +61,12 @@ var (
 // NewClient returns a Client. It does not open any connection.
 func NewClient(cfg ClientConfig) *Client {
 	if cfg.Timeout <= 0 {
-		cfg.Timeout = askTimeout
+		cfg.Timeout = defaultClientTimeout
 	}
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New()
 	}
-	c := &Client{cfg: cfg, repeaters: &repeaters{}, used: cfg.Credentials.version()}
+	c := &Client{cfg: cfg, renewalPool: &renewalPool{}, used: cfg.Credentials.version()}
 	transport := &http.Transport{
 		Proxy:                  nil, // ignore proxy settings in the environment
 		DialContext:            c.dialer().DialContext,
@@ -89,7 +89,7 @@ func NewClient(cfg ClientConfig) *Client {
 // Close closes idle connections.
 func (c *Client) Close() {
 	c.http.CloseIdleConnections()
-	c.repeaters.close(c.cfg.Clock.Now())
+	c.renewalPool.close(c.cfg.Clock.Now())
 }
 
 // dialer returns a Dialer with its own timeout, because a connection attempt can outlive the
@@ -123,7 +123,7 @@ func (c *Client) AskPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseReq
 // request path, from the certificate to the name of the responding node.
 func (c *Client) ProbePeer(ctx context.Context, peer ha.Peer, cluster string) error {
 	nobody := quorum.Member{Node: peer.Name, Incarnation: "probe"}
-	q := newQuestion(ha.PromiseRequest{Cluster: cluster, Term: math.MaxUint64, Nonce: "probe", Primary: nobody, Member: nobody, For: 1})
+	q := newWireRequest(ha.PromiseRequest{Cluster: cluster, Term: math.MaxUint64, Nonce: "probe", Primary: nobody, Member: nobody, For: 1})
 	return c.exchange(ctx, peer, func(ctx context.Context, where string) error {
 		body, _, err := c.post(ctx, where+promisePath, q, false)
 		if err != nil {
@@ -142,7 +142,7 @@ func (c *Client) exchange(ctx context.Context, peer ha.Peer, ask func(ctx contex
 	}
 	ctx, cancel := timectx.With(ctx, c.cfg.Clock, c.cfg.Timeout, "waiting for the response")
 	defer cancel()
-	c.repeaters.close(c.cfg.Clock.Now().Add(-clientIdleTimeout))
+	c.renewalPool.close(c.cfg.Clock.Now().Add(-clientIdleTimeout))
 	if err := ask(ctx, where); err != nil {
 		return fmt.Errorf("%s: %w", where, err)
 	}
@@ -167,9 +167,9 @@ func (c *Client) address(published string) (string, error) {
 
 // post sends a promise request and returns the response body. If the server agreed to the renewal
 // protocol, it also returns the upgraded connection.
-func (c *Client) post(ctx context.Context, where string, q question, again bool) ([]byte, *repeater, error) {
+func (c *Client) post(ctx context.Context, where string, q wireRequest, again bool) ([]byte, *renewalConn, error) {
 	c.renew()
-	shown := c.cfg.Credentials.version()
+	credentials := c.cfg.Credentials.version()
 	text, err := json.Marshal(q)
 	if err != nil {
 		return nil, nil, fmt.Errorf("encode request: %w", err)
@@ -182,7 +182,7 @@ func (c *Client) post(ctx context.Context, where string, q question, again bool)
 	request.Header.Set("User-Agent", "pghad")
 	if again {
 		request.Header.Set("Connection", "Upgrade")
-		request.Header.Set("Upgrade", repetition)
+		request.Header.Set("Upgrade", renewalProtocol)
 	}
 	// The request is idempotent, so let net/http retry it if an idle connection turns out to be
 	// closed. A header with a nil value is not sent.
@@ -192,7 +192,7 @@ func (c *Client) post(ctx context.Context, where string, q question, again bool)
 		return nil, nil, cause(ctx, err)
 	}
 	if conn, changed := response.Body.(io.ReadWriteCloser); changed && again {
-		kept := &repeater{ReadWriteCloser: conn, question: q, answers: bufio.NewReaderSize(conn, maxBody), shown: shown}
+		kept := &renewalConn{ReadWriteCloser: conn, wireRequest: q, answers: bufio.NewReaderSize(conn, maxBody), credentials: credentials}
 		body, err := kept.first(ctx)
 		if err != nil {
 			_ = kept.Close()
@@ -201,12 +201,12 @@ func (c *Client) post(ctx context.Context, where string, q question, again bool)
 		return body, kept, nil
 	}
 	defer response.Body.Close() //nolint:errcheck // read-only
-	body, err := answerIn(ctx, response)
+	body, err := responseBody(ctx, response)
 	return body, nil, err
 }
 
 // responseBody returns the body of a successful JSON response, and an error for any other response.
-func answerIn(ctx context.Context, response *http.Response) ([]byte, error) {
+func responseBody(ctx context.Context, response *http.Response) ([]byte, error) {
 	body, err := readBody(response.Body)
 	switch {
 	case err != nil:
@@ -257,11 +257,11 @@ func (c *Client) renew() {
 // refusal converts a response with an error status into an error.
 func refusal(response *http.Response, body []byte) error {
 	status := fmt.Sprintf("status %d", response.StatusCode)
-	var said failure
-	if err := json.Unmarshal(body, &said); err != nil || said.Error == "" {
+	var info failure
+	if err := json.Unmarshal(body, &info); err != nil || info.Error == "" {
 		return fmt.Errorf("unexpected response: %s (%s)", status, cmp.Or(http.StatusText(response.StatusCode), "unknown"))
 	}
-	return fmt.Errorf("unexpected response: %s: %q", status, said.Error)
+	return fmt.Errorf("unexpected response: %s: %q", status, info.Error)
 }
 
 // cause returns the reason why a request failed: the context's cause if ctx is done, and otherwise

@@ -54,7 +54,7 @@ func (c *Client) Ask(ctx context.Context, peer ha.Peer, method, path string, bod
 	text, err := io.ReadAll(io.LimitReader(response.Body, maxReply))
 	switch {
 	case err != nil:
-		err = inDoubt(method, cause(ctx, err))
+		err = markAmbiguous(method, cause(ctx, err))
 	case response.StatusCode >= http.StatusMultipleChoices:
 		err = statusError(response.StatusCode, text)
 	case into != nil:
@@ -86,13 +86,13 @@ func (c *Client) send(ctx context.Context, method, url string, body any) (*http.
 	request.Header.Set("User-Agent", "pghad")
 	response, err := c.do(request)
 	if err != nil {
-		return nil, inDoubt(method, cause(ctx, err))
+		return nil, markAmbiguous(method, cause(ctx, err))
 	}
 	return response, nil
 }
 
 // markAmbiguous marks err as an unknown outcome, unless the request was read-only.
-func inDoubt(method string, err error) error {
+func markAmbiguous(method string, err error) error {
 	if method == http.MethodGet || method == http.MethodHead {
 		return err
 	}
@@ -100,10 +100,10 @@ func inDoubt(method string, err error) error {
 }
 
 func statusError(status int, text []byte) error {
-	var said failure
-	_ = json.Unmarshal(text, &said) // the response may come from another program
-	e := &StatusError{Status: status, Text: cmp.Or(said.Error, http.StatusText(status), "unknown")}
-	switch outcome(said.Outcome) {
+	var info failure
+	_ = json.Unmarshal(text, &info) // the response may come from another program
+	e := &StatusError{Status: status, Text: cmp.Or(info.Error, http.StatusText(status), "unknown")}
+	switch outcome(info.Outcome) {
 	case outcomeRefused:
 		e.kind = admin.ErrRefused
 	case outcomeUnknown:

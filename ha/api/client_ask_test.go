@@ -21,11 +21,11 @@ func TestAsk(t *testing.T) {
 	keeper := server{}
 	listening, err := api.Listen(t.Context(), api.ServerConfig{Address: "127.0.0.1:0", Credentials: credentials})
 	require.NoError(t, err)
-	handler := newHandler(t, api.HandlerConfig{Promiser: member(willing), Operator: newDesk(t).operator, Feed: feed, Server: &keeper, Credentials: credentials})
+	handler := newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise), Operator: newTestStore(t).operator, Feed: feed, Server: &keeper, Credentials: credentials})
 	served := make(chan error, 1)
 	go func() { served <- listening.Serve(handler) }()
 	peer := ha.Peer{Name: "b", APIURL: api.URL(listening.Addr().String(), false)}
-	client, ctx := newClient(t, credentials), within(t, patience)
+	client, ctx := newClient(t, credentials), within(t, testTimeout)
 
 	var config map[string]any
 	require.NoError(t, client.Ask(ctx, peer, http.MethodPatch, "/config", map[string]any{"mode": "async"}, &config))
@@ -45,13 +45,13 @@ func TestAsk(t *testing.T) {
 	err = newClient(t, nil).Ask(ctx, peer, http.MethodPost, "/restart", nil, nil)
 	require.ErrorContains(t, err, "status 401: user name and password are required")
 
-	feed.Note(inOffice("a", 7))
+	feed.Note(statusWithLeader("a", 7))
 	enough := errors.New("enough")
 	var seen []api.Event
 	follow := func(after string, count int) error {
 		return client.Follow(ctx, peer, after, func(e api.Event) error {
 			if seen = append(seen, e); len(seen) == 1 {
-				feed.Note(inOffice("b", 8))
+				feed.Note(statusWithLeader("b", 8))
 			}
 			if len(seen) == count {
 				return enough
@@ -63,7 +63,7 @@ func TestAsk(t *testing.T) {
 	require.ErrorIs(t, follow(seen[1].ID, 3), enough)
 	require.Equal(t, []api.EventType{api.EventState, api.EventElection, api.EventLeader}, []api.EventType{seen[0].Type, seen[1].Type, seen[2].Type})
 
-	require.NoError(t, listening.Close(within(t, patience)))
+	require.NoError(t, listening.Close(within(t, testTimeout)))
 	require.NoError(t, <-served)
 	err = client.Ask(ctx, peer, http.MethodPost, "/restart", nil, nil)
 	require.ErrorIs(t, err, dcs.ErrAmbiguous, "a request without a response has an unknown outcome")
@@ -72,7 +72,7 @@ func TestAsk(t *testing.T) {
 
 // FuzzCommands verifies that any body for a command gets a JSON response and never an internal
 // error.
-func FuzzOrders(f *testing.F) {
+func FuzzCommands(f *testing.F) {
 	endpoints := []string{
 		"PATCH /config", "PUT /config", "POST /switchover", "POST /failover", "POST /restart", "POST /reinitialize", "POST /reload", "DELETE /switchover", "DELETE /restart",
 		"POST /peer/promise",
@@ -86,7 +86,7 @@ func FuzzOrders(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, which uint8, body []byte) {
-		h := whole(t, newDesk(t))
+		h := fullHandler(t, newTestStore(t))
 		method, path, _ := strings.Cut(endpoints[int(which)%len(endpoints)], " ")
 		answer := do(h, request(method, path, string(body)))
 		require.NotEqual(t, http.StatusInternalServerError, answer.Code, answer.Body)

@@ -14,15 +14,15 @@ import (
 
 func (c *Client) askPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseRequest) (promise ha.Promise, err error) {
 	err = c.exchange(ctx, peer, func(ctx context.Context, where string) error {
-		key := asked{where, ask}
+		key := renewalKey{where, ask}
 		promise, err = c.repeat(ctx, key)
-		if !errors.Is(err, errNotRepeated) {
+		if !errors.Is(err, errNoRenewal) {
 			return err
 		}
-		q := newQuestion(ask)
+		q := newWireRequest(ask)
 		body, conn, err := c.post(ctx, where+promisePath, q, !ask.Ended)
 		if err == nil {
-			promise, err = readAnswer(body, q)
+			promise, err = readResponse(body, q)
 		}
 		if conn != nil {
 			c.keep(key, conn, err == nil && promise.Given)
@@ -34,16 +34,16 @@ func (c *Client) askPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseReq
 
 // errNoRenewal means that no upgraded connection was available or usable, so the caller must send a
 // full request.
-var errNotRepeated = errors.New("no usable connection for promise renewal")
+var errNoRenewal = errors.New("no usable connection for promise renewal")
 
 // repeat renews a promise over an idle upgraded connection.
-func (c *Client) repeat(ctx context.Context, key asked) (promise ha.Promise, err error) {
+func (c *Client) repeat(ctx context.Context, key renewalKey) (promise ha.Promise, err error) {
 	c.renew()
-	conn := c.repeaters.take(key)
+	conn := c.renewalPool.take(key)
 	if conn == nil {
-		return promise, errNotRepeated
+		return promise, errNoRenewal
 	}
-	stop := conn.endWith(ctx)
+	stop := conn.closeOnDone(ctx)
 	other, err := conn.repeat() //nolint:bodyclose // closed with the connection
 	if err == nil && other == nil {
 		c.keep(key, conn, stop())
@@ -52,52 +52,52 @@ func (c *Client) repeat(ctx context.Context, key asked) (promise ha.Promise, err
 	defer stop()
 	defer conn.Close()                                                                   //nolint:errcheck // read-only
 	if ctx.Err() == nil && (err != nil || other.StatusCode == http.StatusUnauthorized) { // this node's password may have changed
-		return promise, errNotRepeated
+		return promise, errNoRenewal
 	}
 	if err != nil {
 		return promise, cause(ctx, err)
 	}
-	body, err := answerIn(ctx, other)
+	body, err := responseBody(ctx, other)
 	if err != nil {
 		return promise, err
 	}
-	return readAnswer(body, conn.question)
+	return readResponse(body, conn.wireRequest)
 }
 
 // keep returns a connection to the pool if it is reusable, and closes it otherwise.
-func (c *Client) keep(key asked, conn *repeater, good bool) {
-	if !good || conn.shown != c.cfg.Credentials.version() {
+func (c *Client) keep(key renewalKey, conn *renewalConn, good bool) {
+	if !good || conn.credentials != c.cfg.Credentials.version() {
 		_ = conn.Close()
 		return
 	}
 	conn.used = c.cfg.Clock.Now()
-	c.repeaters.put(key, conn)
+	c.renewalPool.put(key, conn)
 }
 
 // renewalConn is the client side of a connection that was upgraded to renewalProtocol.
-type repeater struct {
+type renewalConn struct {
 	io.ReadWriteCloser
-	question question
-	answers  *bufio.Reader
-	shown    *material // the credentials that the connection was opened with
-	turn     byte
-	used     time.Time
+	wireRequest wireRequest
+	answers     *bufio.Reader
+	credentials *credentialSet // the credentials that the connection was opened with
+	turn        byte
+	used        time.Time
 }
 
 // closeOnDone closes the connection if ctx is done before stop is called.
-func (r *repeater) endWith(ctx context.Context) (stop func() bool) {
+func (r *renewalConn) closeOnDone(ctx context.Context) (stop func() bool) {
 	return context.AfterFunc(ctx, func() { _ = r.Close() })
 }
 
 // first reads the response to the request that upgraded the connection.
-func (r *repeater) first(ctx context.Context) ([]byte, error) {
-	defer r.endWith(ctx)()
+func (r *renewalConn) first(ctx context.Context) ([]byte, error) {
+	defer r.closeOnDone(ctx)()
 	return r.answers.ReadSlice('\n')
 }
 
 // repeat sends a renewal. It returns a nil response if the promise was renewed, the server's HTTP
 // response if it was not, and an error if there was no response.
-func (r *repeater) repeat() (*http.Response, error) {
+func (r *renewalConn) repeat() (*http.Response, error) {
 	r.turn = (r.turn + 1) % 'A' // stay below 'A', because an HTTP response starts with a letter
 	if _, err := r.Write([]byte{r.turn}); err != nil {
 		return nil, err
@@ -113,19 +113,19 @@ func (r *repeater) repeat() (*http.Response, error) {
 // renewalPool holds idle upgraded connections. One request can have several connections: if a
 // response is late, the next renewal uses another connection instead of waiting for a slow TCP
 // retransmission.
-type repeaters struct {
+type renewalPool struct {
 	mu   sync.Mutex // guards idle
-	idle map[asked][]*repeater
+	idle map[renewalKey][]*renewalConn
 }
 
 // renewalKey identifies a promise request to the node at a given URL.
-type asked struct {
+type renewalKey struct {
 	where string
 	ask   ha.PromiseRequest
 }
 
 // take removes and returns an idle connection, or nil if there is none.
-func (r *repeaters) take(key asked) *repeater {
+func (r *renewalPool) take(key renewalKey) *renewalConn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	idle := r.idle[key]
@@ -138,21 +138,21 @@ func (r *repeaters) take(key asked) *repeater {
 }
 
 // put adds an idle connection.
-func (r *repeaters) put(key asked, c *repeater) {
+func (r *renewalPool) put(key renewalKey, c *renewalConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.idle == nil {
-		r.idle = map[asked][]*repeater{}
+		r.idle = map[renewalKey][]*renewalConn{}
 	}
 	r.idle[key] = append(r.idle[key], c)
 }
 
 // close closes the connections that have not been used after since.
-func (r *repeaters) close(since time.Time) {
+func (r *renewalPool) close(since time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for key, all := range r.idle {
-		var kept []*repeater
+		var kept []*renewalConn
 		for _, c := range all {
 			if c.used.After(since) {
 				kept = append(kept, c)

@@ -14,11 +14,11 @@ import (
 )
 
 // serveCounting serves a node and counts its HTTP requests.
-func counted(t *testing.T, node member) (peer ha.Peer, requests *atomic.Int64) {
+func serveCounting(t *testing.T, node member) (peer ha.Peer, requests *atomic.Int64) {
 	t.Helper()
 	handler := newHandler(t, api.HandlerConfig{Promiser: node})
 	requests = new(atomic.Int64)
-	peer = impostor(t, func(w http.ResponseWriter, r *http.Request) {
+	peer = fakePeer(t, func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
 		handler.ServeHTTP(w, r)
 	})
@@ -28,11 +28,11 @@ func counted(t *testing.T, node member) (peer ha.Peer, requests *atomic.Int64) {
 
 // TestPromiseRenewal verifies that renewals need only one HTTP request but still reach the node
 // every time, and that a refusal includes its reason and can be retried.
-func TestPromiseAgain(t *testing.T) {
+func TestPromiseRenewal(t *testing.T) {
 	t.Parallel()
 	const refused = "this node sees election 8"
 	asked, gives := 0, true
-	peer, requests := counted(t, func(_ context.Context, q ha.PromiseRequest) (ha.Promise, error) {
+	peer, requests := serveCounting(t, func(_ context.Context, q ha.PromiseRequest) (ha.Promise, error) {
 		asked++
 		if q.Ended || gives {
 			return ha.Promise{Given: true, Member: q.Member}, nil
@@ -52,31 +52,31 @@ func TestPromiseAgain(t *testing.T) {
 	} {
 		gives, asked = step.gives, 0
 		for range step.times {
-			q := ask()
+			q := promiseRequest()
 			q.Ended = step.ended
-			promise, err := client.AskPromise(within(t, patience), peer, q)
+			promise, err := client.AskPromise(within(t, testTimeout), peer, q)
 			require.NoError(t, err)
 			require.Equal(t, step.gives, promise.Given)
-			require.Equal(t, ask().Member, promise.Member)
+			require.Equal(t, promiseRequest().Member, promise.Member)
 			require.Equal(t, !step.gives, promise.Why == refused)
 		}
 		require.Equal(t, step.times, asked)
 		require.Equal(t, step.requests, requests.Load())
 	}
-	other := ask()
+	other := promiseRequest()
 	other.Term++
-	_, err := client.AskPromise(within(t, patience), peer, other)
+	_, err := client.AskPromise(within(t, testTimeout), peer, other)
 	require.NoError(t, err)
 	require.Equal(t, int64(5), requests.Load(), "a different promise needs a full request")
 }
 
 // TestLatePromiseDoesNotBlockOthers verifies that a request does not wait for the response to the
 // previous one.
-func TestLatePromiseHoldsUpNone(t *testing.T) {
+func TestLatePromiseDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	var asked atomic.Int64
 	entered, leave := make(chan struct{}), make(chan struct{})
-	peer, _ := counted(t, func(_ context.Context, q ha.PromiseRequest) (ha.Promise, error) {
+	peer, _ := serveCounting(t, func(_ context.Context, q ha.PromiseRequest) (ha.Promise, error) {
 		if asked.Add(1) == 2 {
 			close(entered)
 			<-leave
@@ -85,7 +85,7 @@ func TestLatePromiseHoldsUpNone(t *testing.T) {
 	})
 	client := newClient(t, nil)
 	asks := func() error {
-		_, err := client.AskPromise(within(t, patience), peer, ask())
+		_, err := client.AskPromise(within(t, testTimeout), peer, promiseRequest())
 		return err
 	}
 	require.NoError(t, asks())
@@ -104,18 +104,18 @@ func TestLatePromiseHoldsUpNone(t *testing.T) {
 // every time.
 func TestPromiseOfOlderNode(t *testing.T) {
 	t.Parallel()
-	handler := newHandler(t, api.HandlerConfig{Promiser: member(willing)})
+	handler := newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise)})
 	var requests atomic.Int64
-	peer := impostor(t, func(w http.ResponseWriter, r *http.Request) {
+	peer := fakePeer(t, func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
 		r.Header.Del("Upgrade")
 		handler.ServeHTTP(w, r)
 	})
 	client := newClient(t, nil)
 	for range 3 {
-		promise, err := client.AskPromise(within(t, patience), peer, ask())
+		promise, err := client.AskPromise(within(t, testTimeout), peer, promiseRequest())
 		require.NoError(t, err)
-		require.Equal(t, ha.Promise{Given: true, Member: ask().Member}, promise)
+		require.Equal(t, ha.Promise{Given: true, Member: promiseRequest().Member}, promise)
 	}
 	require.Equal(t, int64(3), requests.Load())
 }
@@ -125,15 +125,15 @@ func TestPromiseOfOlderNode(t *testing.T) {
 func TestPromiseAfterRestart(t *testing.T) {
 	t.Parallel()
 	var handler atomic.Pointer[api.Handler]
-	peer := impostor(t, func(w http.ResponseWriter, r *http.Request) { handler.Load().ServeHTTP(w, r) })
+	peer := fakePeer(t, func(w http.ResponseWriter, r *http.Request) { handler.Load().ServeHTTP(w, r) })
 	client := newClient(t, nil)
 	for range 3 {
-		former := handler.Swap(newHandler(t, api.HandlerConfig{Promiser: member(willing)}))
+		former := handler.Swap(newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise)}))
 		if former != nil {
 			former.Close()
 		}
 		for range 2 {
-			_, err := client.AskPromise(within(t, patience), peer, ask())
+			_, err := client.AskPromise(within(t, testTimeout), peer, promiseRequest())
 			require.NoError(t, err)
 		}
 	}
@@ -141,10 +141,10 @@ func TestPromiseAfterRestart(t *testing.T) {
 }
 
 // TestRenewalTimeout verifies that the timeout also applies on an upgraded connection.
-func TestUnansweredPromiseEnds(t *testing.T) {
+func TestRenewalTimeout(t *testing.T) {
 	t.Parallel()
 	asked, leave := 0, make(chan struct{})
-	peer, _ := counted(t, func(_ context.Context, q ha.PromiseRequest) (ha.Promise, error) {
+	peer, _ := serveCounting(t, func(_ context.Context, q ha.PromiseRequest) (ha.Promise, error) {
 		if asked++; asked == 2 {
 			<-leave
 		}
@@ -152,9 +152,9 @@ func TestUnansweredPromiseEnds(t *testing.T) {
 	})
 	t.Cleanup(func() { close(leave) })
 	client := newClient(t, nil)
-	_, err := client.AskPromise(within(t, patience), peer, ask())
+	_, err := client.AskPromise(within(t, testTimeout), peer, promiseRequest())
 	require.NoError(t, err)
-	_, err = client.AskPromise(within(t, 50*time.Millisecond), peer, ask())
+	_, err = client.AskPromise(within(t, 50*time.Millisecond), peer, promiseRequest())
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.ErrorContains(t, err, "request promise from b: "+peer.APIURL+": no response: ")
 }

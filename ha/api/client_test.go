@@ -25,7 +25,7 @@ import (
 )
 
 // TestClientRoundTrip verifies that requests and responses arrive unchanged.
-func TestClientAsks(t *testing.T) {
+func TestClientRoundTrip(t *testing.T) {
 	t.Parallel()
 	asked := make(chan ha.PromiseRequest, 1)
 	answers := make(chan ha.Promise, 1)
@@ -35,14 +35,14 @@ func TestClientAsks(t *testing.T) {
 	}, nil, nil)
 	client := newClient(t, nil)
 	for _, want := range []ha.Promise{
-		{Given: true, Member: ask().Member},
-		{Given: false, Member: ask().Member, Why: "this node sees election 8 (fencing)"},
+		{Given: true, Member: promiseRequest().Member},
+		{Given: false, Member: promiseRequest().Member, Why: "this node sees election 8 (fencing)"},
 	} {
 		answers <- want
-		got, err := client.AskPromise(t.Context(), peer, ask())
+		got, err := client.AskPromise(t.Context(), peer, promiseRequest())
 		require.NoError(t, err)
 		require.Equal(t, want, got)
-		require.Equal(t, ask(), <-asked)
+		require.Equal(t, promiseRequest(), <-asked)
 	}
 	for want, given := range map[string]ha.Promise{
 		`response is from member "b.3", not "b.2": "new incarnation"`: {Given: true, Member: quorum.Member{Node: "b", Incarnation: "3"}, Why: "new incarnation"},
@@ -50,14 +50,14 @@ func TestClientAsks(t *testing.T) {
 		`response is from member "", not "b.2": ""`:                   {Given: true},
 	} {
 		answers <- given
-		_, err := client.AskPromise(t.Context(), peer, ask())
+		_, err := client.AskPromise(t.Context(), peer, promiseRequest())
 		require.EqualError(t, err, "request promise from b: "+peer.APIURL+": "+want)
 		<-asked
 	}
 }
 
 // fakePeer returns a peer that is served by the given handler.
-func impostor(t *testing.T, answer http.HandlerFunc) ha.Peer {
+func fakePeer(t *testing.T, answer http.HandlerFunc) ha.Peer {
 	t.Helper()
 	server := httptest.NewServer(answer)
 	t.Cleanup(server.Close)
@@ -97,7 +97,7 @@ func text(status int, contentType, body string) http.HandlerFunc {
 
 // TestClientRejectsInvalidResponses verifies that every invalid response causes a descriptive
 // error.
-func TestClientTakesNothingElseForAnAnswer(t *testing.T) {
+func TestClientRejectsInvalidResponses(t *testing.T) {
 	t.Parallel()
 	const kind = "application/json"
 	tests := []struct {
@@ -114,7 +114,7 @@ func TestClientTakesNothingElseForAnAnswer(t *testing.T) {
 		{"another request", reply(map[string]any{"id": "old"}), "response belongs to another request"},
 		{"given is missing", reply(map[string]any{"given": nil}), "unexpected response: \"given\" is missing"},
 		{"null", reply(map[string]any{"given": json.RawMessage("null")}), "unexpected response: \"given\" is missing"},
-		{"given is not a boolean", reply(map[string]any{"given": "yes"}), "unexpected response: invalid JSON: json: cannot unmarshal string into Go struct field answer.given of type bool"},
+		{"given is not a boolean", reply(map[string]any{"given": "yes"}), "unexpected response: invalid JSON: json: cannot unmarshal string into Go struct field wireResponse.given of type bool"},
 		{"unknown field", reply(map[string]any{"unless": "it rains"}), `unexpected response: invalid JSON: json: unknown field "unless"`},
 		{"later format", reply(map[string]any{"format": 2}), "unexpected response: unsupported format 2; this node supports format 1"},
 		{"empty", text(200, kind, ""), "unexpected response: invalid JSON: unexpected end of JSON input"},
@@ -152,14 +152,14 @@ func TestClientTakesNothingElseForAnAnswer(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			peer := impostor(t, tt.answer)
-			_, err := newClient(t, nil).AskPromise(within(t, patience), peer, ask())
+			peer := fakePeer(t, tt.answer)
+			_, err := newClient(t, nil).AskPromise(within(t, testTimeout), peer, promiseRequest())
 			require.EqualError(t, err, "request promise from b: "+peer.APIURL+": "+tt.want)
 		})
 	}
 	t.Run("valid response", func(t *testing.T) {
 		t.Parallel()
-		promise, err := newClient(t, nil).AskPromise(within(t, patience), impostor(t, reply(nil)), ask())
+		promise, err := newClient(t, nil).AskPromise(within(t, testTimeout), fakePeer(t, reply(nil)), promiseRequest())
 		require.NoError(t, err)
 		require.True(t, promise.Given)
 	})
@@ -191,7 +191,7 @@ func TestClientAgainstOtherProtocols(t *testing.T) {
 				}
 			})
 			t.Cleanup(func() { require.NoError(t, listener.Close()); wait.Wait() })
-			_, err = newClient(t, nil).AskPromise(within(t, patience), ha.Peer{Name: "b", APIURL: "http://" + listener.Addr().String()}, ask())
+			_, err = newClient(t, nil).AskPromise(within(t, testTimeout), ha.Peer{Name: "b", APIURL: "http://" + listener.Addr().String()}, promiseRequest())
 			require.ErrorContains(t, err, "no response: ")
 		})
 	}
@@ -211,22 +211,22 @@ func TestClientAddress(t *testing.T) {
 		"unix:///tmp/x":          bad,
 		"http://127.0.0.1:70000": "http://127.0.0.1:70000: no response: dial tcp: address 70000: invalid port",
 	} {
-		_, err := client.AskPromise(within(t, patience), ha.Peer{Name: "b", APIURL: url}, ask())
+		_, err := client.AskPromise(within(t, testTimeout), ha.Peer{Name: "b", APIURL: url}, promiseRequest())
 		require.EqualError(t, err, "request promise from b: "+want, url)
 	}
-	peer := serve(t, willing, nil, nil)
+	peer := serve(t, alwaysPromise, nil, nil)
 	for _, rest := range []string{"", "/", "/patroni", "/x?y#z"} {
-		_, err := client.AskPromise(within(t, patience), ha.Peer{Name: "b", APIURL: peer.APIURL + rest}, ask())
+		_, err := client.AskPromise(within(t, testTimeout), ha.Peer{Name: "b", APIURL: peer.APIURL + rest}, promiseRequest())
 		require.NoError(t, err, "the path and query must be ignored")
 	}
 	client.Close()
-	_, err := client.AskPromise(within(t, patience), peer, ask())
+	_, err := client.AskPromise(within(t, testTimeout), peer, promiseRequest())
 	require.NoError(t, err, "a client must remain usable after Close")
 }
 
 // TestClientTimeout verifies that a request to an unresponsive member times out, and that the next
 // request uses a new connection.
-func TestClientWaitsNoLonger(t *testing.T) {
+func TestClientTimeout(t *testing.T) {
 	t.Parallel()
 	mock := clock.NewMock()
 	arrived, release := make(chan struct{}), make(chan struct{})
@@ -237,14 +237,14 @@ func TestClientWaitsNoLonger(t *testing.T) {
 			close(release)
 			return ha.Promise{}, ctx.Err()
 		case <-release:
-			return willing(ctx, ask)
+			return alwaysPromise(ctx, ask)
 		}
 	}, nil, nil)
 	client := api.NewClient(api.ClientConfig{Clock: mock, Timeout: time.Second})
 	t.Cleanup(client.Close)
 	failed := make(chan error, 1)
 	go func() {
-		_, err := client.AskPromise(t.Context(), peer, ask())
+		_, err := client.AskPromise(t.Context(), peer, promiseRequest())
 		failed <- err
 	}()
 	<-arrived
@@ -253,12 +253,12 @@ func TestClientWaitsNoLonger(t *testing.T) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.EqualError(t, err, "request promise from b: "+peer.APIURL+": no response: waiting for the response took longer than 1s: context deadline exceeded")
 	<-release
-	_, err = client.AskPromise(t.Context(), peer, ask())
+	_, err = client.AskPromise(t.Context(), peer, promiseRequest())
 	require.NoError(t, err)
 
 	ended, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("the term has ended"))
-	_, err = client.AskPromise(ended, peer, ask())
+	_, err = client.AskPromise(ended, peer, promiseRequest())
 	require.EqualError(t, err, "request promise from b: "+peer.APIURL+": no response: the term has ended")
 }
 
@@ -281,11 +281,11 @@ func TestClientKeepsConnections(t *testing.T) {
 	client := newClient(t, nil)
 	peer := ha.Peer{Name: "b", APIURL: server.URL}
 	for range 5 {
-		_, err := client.AskPromise(within(t, patience), peer, ask())
+		_, err := client.AskPromise(within(t, testTimeout), peer, promiseRequest())
 		require.NoError(t, err)
 	}
 	server.CloseClientConnections()
-	_, err := client.AskPromise(within(t, patience), peer, ask())
+	_, err := client.AskPromise(within(t, testTimeout), peer, promiseRequest())
 	require.NoError(t, err)
 	mu.Lock()
 	defer mu.Unlock()
@@ -295,14 +295,14 @@ func TestClientKeepsConnections(t *testing.T) {
 // TestClientUsesNoProxy verifies that the client ignores proxy settings in the environment.
 func TestClientUsesNoProxy(t *testing.T) {
 	proxied := make(chan string, 10)
-	proxy := impostor(t, func(w http.ResponseWriter, r *http.Request) {
+	proxy := fakePeer(t, func(w http.ResponseWriter, r *http.Request) {
 		proxied <- r.Host
 		w.WriteHeader(http.StatusTeapot)
 	})
 	t.Setenv("HTTP_PROXY", proxy.APIURL)
 	t.Setenv("http_proxy", proxy.APIURL)
 	// The name does not resolve, so only a proxy could return a response.
-	_, err := newClient(t, nil).AskPromise(within(t, patience), ha.Peer{Name: "b", APIURL: "http://pghad.invalid:8008"}, ask())
+	_, err := newClient(t, nil).AskPromise(within(t, testTimeout), ha.Peer{Name: "b", APIURL: "http://pghad.invalid:8008"}, promiseRequest())
 	require.Error(t, err)
 	require.NotContains(t, err.Error(), fmt.Sprint(http.StatusTeapot))
 	require.Empty(t, proxied)

@@ -94,9 +94,9 @@ func (h *Handler) clusterOf(ctx context.Context, name string, records *record.Cl
 	if s := records.Switchover.Value; records.SwitchoverState.Value == record.SwitchoverScheduled && !s.Due.IsZero() {
 		body.Switchover = &scheduledSwitchover{At: s.Due, From: s.Hostname, To: s.Destination}
 	}
-	leader, leads := records.Status.Value.Flushed, records.Leader.Holder
+	leader, leaderName := records.Status.Value.Flushed, records.Leader.Holder
 	if records.Follows() {
-		leads = records.StandbyLeader.Holder
+		leaderName = records.StandbyLeader.Holder
 	}
 	for _, host := range records.Members {
 		m := host.Value
@@ -107,14 +107,14 @@ func (h *Handler) clusterOf(ctx context.Context, name string, records *record.Cl
 		if host, port, err := m.Address(); err == nil {
 			member.Host, member.Port = host, port
 		}
-		if host.Name == leads && body.Verdict.Code == clusterstate.Unreachable {
+		if host.Name == leaderName && body.Verdict.Code == clusterstate.Unreachable {
 			member.State = "unreachable"
 		}
-		if host.Name != leads {
+		if host.Name != leaderName {
 			p := positions{}
-			p.LSN, p.Lag = behind(leader, max(m.Received, m.Replayed))
-			p.ReceiveLSN, p.ReceiveLag = behind(leader, m.Received)
-			p.ReplayLSN, p.ReplayLag = behind(leader, m.Replayed)
+			p.LSN, p.Lag = positionAndLag(leader, max(m.Received, m.Replayed))
+			p.ReceiveLSN, p.ReceiveLag = positionAndLag(leader, m.Received)
+			p.ReplayLSN, p.ReplayLag = positionAndLag(leader, m.Replayed)
 			member.positions = &p
 		}
 		body.Members = append(body.Members, member)
@@ -141,7 +141,7 @@ func roleIn(records *record.Cluster, h record.Host) string {
 
 // positionAndLag returns a WAL position and its lag behind the leader in bytes. A value that has
 // not been reported is "unknown".
-func behind(leader, at pg.LSN) (position, lag any) {
+func positionAndLag(leader, at pg.LSN) (position, lag any) {
 	switch {
 	case at == 0:
 		return "unknown", "unknown"
@@ -176,14 +176,14 @@ func historyOf(history record.History) [][]any {
 }
 
 // noRecordsYet is the error message for a node that has not read the store yet.
-const unread = "the cluster records have not been read yet; retry when the store is available"
+const noRecordsYet = "the cluster records have not been read yet; retry when the store is available"
 
 // cluster returns a handler that responds with body's view of the most recently read records.
 func (h *Handler) cluster(body func(ctx context.Context, name string, records *record.Cluster, read time.Time) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name, records, read := h.cfg.Cluster.Cluster()
 		if records == nil {
-			fail(w, http.StatusServiceUnavailable, unread)
+			fail(w, http.StatusServiceUnavailable, noRecordsYet)
 			return
 		}
 		answer, err := body(r.Context(), name, records, read)

@@ -49,14 +49,14 @@ func ordersRecords() *record.Cluster {
 func TestClusterState(t *testing.T) {
 	t.Parallel()
 	records := ordersRecords()
-	node := watched(func() ha.NodeStatus {
+	node := statusFunc(func() ha.NodeStatus {
 		return ha.NodeStatus{Name: "a", Cluster: "orders", Records: records, ReadAt: time.Unix(1000, 0)}
 	})
 	credentials := open(t, api.CredentialsConfig{Username: "pghad", Password: "x"})
 	clk := clock.NewMock()
 	clk.Set(time.Unix(1001, 0))
 	h := newHandler(t, api.HandlerConfig{
-		Promiser: member(willing), Health: api.NodeHealth(node), Cluster: api.NodeCluster(node), Credentials: credentials, Clock: clk,
+		Promiser: member(alwaysPromise), Health: api.NodeHealth(node), Cluster: api.NodeCluster(node), Credentials: credentials, Clock: clk,
 	})
 	get := func(path string) (int, string) {
 		r := request(http.MethodGet, path, "")

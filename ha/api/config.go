@@ -65,10 +65,10 @@ func (h *Handler) writeConfig(replace bool) http.HandlerFunc {
 	if rules == nil {
 		rules = MergeConfig
 	}
-	return h.orderRoute(maxConfig, http.StatusConflict, func(ctx context.Context, o order) (done, error) {
+	return h.commandRoute(maxConfig, http.StatusConflict, func(ctx context.Context, o command) (commandResult, error) {
 		body, err := readConfigBody(o.body)
 		if err != nil {
-			return done{}, err
+			return commandResult{}, err
 		}
 		if body.alone && !replace {
 			return h.pause(ctx, *body.pause, o.by)
@@ -77,29 +77,29 @@ func (h *Handler) writeConfig(replace bool) http.HandlerFunc {
 		defer cancel()
 		maintenance, err := h.cfg.Operator.Maintenance(ctx)
 		if err != nil {
-			return done{}, err
+			return commandResult{}, err
 		}
 		if body.pause != nil && *body.pause != maintenance.On() {
-			return done{}, refused(http.StatusBadRequest, "%s is currently %t; to change it, send a PATCH with no other keys", pauseKey, maintenance.On())
+			return commandResult{}, refused(http.StatusBadRequest, "%s is currently %t; to change it, send a PATCH with no other keys", pauseKey, maintenance.On())
 		}
 		for try := 1; ; try++ {
 			view, err := h.cfg.Operator.Config(ctx)
 			if err != nil {
-				return done{}, err
+				return commandResult{}, err
 			}
 			if view.Err != nil && !replace {
-				return done{}, refused(http.StatusConflict, "the current configuration is unreadable; replace it with PUT: %v", view.Err)
+				return commandResult{}, refused(http.StatusConflict, "the current configuration is unreadable; replace it with PUT: %v", view.Err)
 			}
 			values, err := rules(view.Record.Value, body.rest, replace)
 			if err != nil {
-				return done{}, refused(http.StatusBadRequest, "%v", err)
+				return commandResult{}, refused(http.StatusBadRequest, "%v", err)
 			}
 			wrote, err := h.cfg.Operator.WriteConfig(ctx, view, values, o.by)
 			if err == nil {
-				return done{http.StatusOK, configWith(wrote, maintenance.On())}, nil
+				return commandResult{http.StatusOK, configWith(wrote, maintenance.On())}, nil
 			}
 			if !errors.Is(err, dcs.ErrConflict) || try == configTries {
-				return done{}, err
+				return commandResult{}, err
 			}
 		}
 	})

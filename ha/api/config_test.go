@@ -20,7 +20,7 @@ import (
 )
 
 // testStore is a store with an Operator and an optional override for Commit.
-type desk struct {
+type testStore struct {
 	dcs.Store
 
 	keys     record.Keys
@@ -28,20 +28,20 @@ type desk struct {
 	commit   func(context.Context, dcs.Txn) (dcs.Revision, error) // nil uses the store's Commit
 }
 
-func (d *desk) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
+func (d *testStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 	if d.commit != nil {
 		return d.commit(ctx, txn)
 	}
 	return d.Store.Commit(ctx, txn)
 }
 
-func newDesk(tb testing.TB) *desk {
+func newTestStore(tb testing.TB) *testStore {
 	tb.Helper()
 	keys, err := record.NewKeys("service", "orders")
 	require.NoError(tb, err)
 	cluster := memory.New(memory.Config{Clock: clock.New()})
 	tb.Cleanup(cluster.Close)
-	d := &desk{Store: cluster.Client("api"), keys: keys}
+	d := &testStore{Store: cluster.Client("api"), keys: keys}
 	d.operator, err = admin.NewOperator(admin.OperatorConfig{Store: d, Keys: keys})
 	require.NoError(tb, err)
 	return d
@@ -49,7 +49,7 @@ func newDesk(tb testing.TB) *desk {
 
 // put writes records. A string is written as is, nil deletes the key, and any other value is
 // encoded as JSON.
-func (d *desk) put(t *testing.T, values map[string]any) {
+func (d *testStore) put(t *testing.T, values map[string]any) {
 	t.Helper()
 	var txn dcs.Txn
 	for key, value := range values {
@@ -68,7 +68,7 @@ func (d *desk) put(t *testing.T, values map[string]any) {
 	require.NoError(t, err)
 }
 
-func (d *desk) records(t *testing.T) record.Cluster {
+func (d *testStore) records(t *testing.T) record.Cluster {
 	t.Helper()
 	now, err := ha.ReadRecords(t.Context(), d.Store, d.keys)
 	require.NoError(t, err)
@@ -76,26 +76,26 @@ func (d *desk) records(t *testing.T) record.Cluster {
 }
 
 // apiResult is a response with its error fields decoded.
-type said struct {
+type apiResult struct {
 	status         int
 	error, outcome string
 	body           string
 }
 
-func send(h http.Handler, method, path, body string) said {
+func send(h http.Handler, method, path, body string) apiResult {
 	response := do(h, request(method, path, body))
 	var failure struct {
 		Error   string `json:"error"`
 		Outcome string `json:"outcome"`
 	}
 	_ = json.Unmarshal(response.Body.Bytes(), &failure)
-	return said{response.Code, failure.Error, failure.Outcome, strings.TrimSpace(response.Body.String())}
+	return apiResult{response.Code, failure.Error, failure.Outcome, strings.TrimSpace(response.Body.String())}
 }
 
 func TestWriteConfig(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
-	h := newHandler(t, api.HandlerConfig{Promiser: member(willing), Operator: d.operator})
+	d := newTestStore(t)
+	h := newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise), Operator: d.operator})
 	for _, step := range []struct{ method, body, want string }{
 		{http.MethodPatch, `{"mode":"async","postgres.parameters":{"a":"1","b":"2"}}`, `{"mode":"async","postgres.parameters":{"a":"1","b":"2"}}`},
 		{http.MethodPatch, `{"mode":null,"postgres.parameters":{"a":null,"c":"3"}}`, `{"postgres.parameters":{"b":"2","c":"3"}}`},
@@ -136,29 +136,29 @@ func TestWriteConfigErrors(t *testing.T) {
 		{"store unavailable", "refused", dcs.ErrUnavailable, 503},
 		{"the reply is lost", "unknown", dcs.ErrAmbiguous, 503},
 	} {
-		d := newDesk(t)
+		d := newTestStore(t)
 		d.commit = func(context.Context, dcs.Txn) (dcs.Revision, error) { return 0, test.err }
-		h := newHandler(t, api.HandlerConfig{Promiser: member(willing), Operator: d.operator})
+		h := newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise), Operator: d.operator})
 		answer := send(h, http.MethodPatch, "/config", `{"mode":"async"}`)
 		require.Equal(t, test.status, answer.status, test.name)
 		require.Equal(t, test.outcome, answer.outcome, test.name)
 	}
-	d := newDesk(t)
+	d := newTestStore(t)
 	h := newHandler(t, api.HandlerConfig{
-		Promiser: member(willing), Operator: d.operator,
+		Promiser: member(alwaysPromise), Operator: d.operator,
 		ConfigRules: func(record.Config, []byte, bool) (map[string]json.RawMessage, error) {
 			return nil, errors.New("mode: is wrong")
 		},
 	})
-	require.Equal(t, said{400, "mode: is wrong", "refused", `{"error":"mode: is wrong","outcome":"refused"}`}, send(h, http.MethodPut, "/config", `{"mode":1}`))
+	require.Equal(t, apiResult{400, "mode: is wrong", "refused", `{"error":"mode: is wrong","outcome":"refused"}`}, send(h, http.MethodPut, "/config", `{"mode":1}`))
 }
 
 // TestWriteFromAnotherSite verifies that another site's page in a local browser cannot change the
 // cluster.
 func TestWriteFromAnotherSite(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
-	h := newHandler(t, api.HandlerConfig{Promiser: member(willing), Operator: d.operator})
+	d := newTestStore(t)
+	h := newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise), Operator: d.operator})
 	r := request(http.MethodPatch, "/config", `{"mode":"async"}`)
 	r.Header.Set("Sec-Fetch-Site", "cross-site")
 	require.Equal(t, 403, do(h, r).Code)

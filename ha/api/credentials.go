@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	lookEvery = 5 * time.Second
-	soon      = 7 * 24 * time.Hour // how long before a certificate expires to warn
+	defaultReloadInterval = 5 * time.Second
+	expiryWarning         = 7 * 24 * time.Hour // how long before a certificate expires to warn
 )
 
 // CredentialsConfig configures how a node authenticates itself to others and what it requires from
@@ -87,7 +87,7 @@ type Credentials struct {
 	clock   clock.Clock
 	logger  *slog.Logger
 	every   time.Duration
-	current atomic.Pointer[material]
+	current atomic.Pointer[credentialSet]
 
 	refresh sync.Mutex // serializes reloads and guards fault
 	fault   string     // the last warning that was logged
@@ -115,7 +115,7 @@ func OpenCredentials(cfg CredentialsConfig) (*Credentials, error) {
 		return nil, fmt.Errorf("credentials: %w", err)
 	}
 	if cfg.LookEvery <= 0 {
-		cfg.LookEvery = lookEvery
+		cfg.LookEvery = defaultReloadInterval
 	}
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New()
@@ -181,7 +181,7 @@ func (c *Credentials) stateIsOpen() bool { return c != nil && c.current.Load().c
 
 // isOwnHost reports whether host, with or without a port, is an IP address or a known name of this
 // host.
-func (c *Credentials) knows(host string) bool {
+func (c *Credentials) isOwnHost(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}
@@ -237,7 +237,7 @@ func (c *Credentials) identities() []*url.Userinfo {
 }
 
 // version returns a pointer that changes whenever the credentials change.
-func (c *Credentials) version() *material {
+func (c *Credentials) version() *credentialSet {
 	if c == nil {
 		return nil
 	}
@@ -247,7 +247,7 @@ func (c *Credentials) version() *material {
 // denial is the reason why a request was denied.
 type denial struct {
 	status   int
-	sentence string
+	reason   string
 	expected bool // not logged, because the client will retry with the new password
 }
 
@@ -264,20 +264,20 @@ func (c *Credentials) admit(r *http.Request) *denial {
 	m := c.current.Load()
 	if m.cfg.RequireClientCertificates {
 		if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
-			return &denial{status: http.StatusForbidden, sentence: "a client certificate is required"}
+			return &denial{status: http.StatusForbidden, reason: "a client certificate is required"}
 		}
 		chain := r.TLS.PeerCertificates
 		if err := verify(chain[0], chain[1:], m.authorities, c.clock.Now(), "", x509.ExtKeyUsageClientAuth); err != nil {
-			return &denial{status: http.StatusForbidden, sentence: "invalid client certificate: " + err.Error()}
+			return &denial{status: http.StatusForbidden, reason: "invalid client certificate: " + err.Error()}
 		}
 	}
 	if m.cfg.Username != "" {
 		user, password, given := r.BasicAuth()
 		switch {
 		case !given:
-			return &denial{status: http.StatusUnauthorized, sentence: "user name and password are required"}
-		case !same(user, m.cfg.Username) || !m.accepts(password, c.clock.Now()): // do not reveal which one is wrong
-			return &denial{http.StatusUnauthorized, "invalid user name or password", same(user, m.cfg.Username) && m.mayFollow(password, c.clock.Now())}
+			return &denial{status: http.StatusUnauthorized, reason: "user name and password are required"}
+		case !secureEqual(user, m.cfg.Username) || !m.accepts(password, c.clock.Now()): // do not reveal which one is wrong
+			return &denial{http.StatusUnauthorized, "invalid user name or password", secureEqual(user, m.cfg.Username) && m.mayRetry(password, c.clock.Now())}
 		}
 	}
 	return nil
@@ -288,7 +288,7 @@ func (c *Credentials) admitAddress(r *http.Request) *denial {
 	if c == nil || c.current.Load().cfg.allows(r.RemoteAddr) {
 		return nil
 	}
-	return &denial{status: http.StatusForbidden, sentence: "the client address is not in the allowlist"}
+	return &denial{status: http.StatusForbidden, reason: "the client address is not in the allowlist"}
 }
 
 // allows reports whether the client address (host:port) is allowed.
@@ -306,7 +306,7 @@ func (cfg CredentialsConfig) allows(remote string) bool {
 
 // secureEqual compares two strings in constant time, without revealing whether their lengths
 // differ.
-func same(a, b string) bool {
+func secureEqual(a, b string) bool {
 	x, y := sha256.Sum256([]byte(a)), sha256.Sum256([]byte(b))
 	return subtle.ConstantTimeCompare(x[:], y[:]) == 1
 }
@@ -344,7 +344,7 @@ func (c *Credentials) Refresh() error {
 		c.warn("could not reload, keeping the previous credentials: " + err.Error())
 		return fmt.Errorf("credentials: %w", err)
 	}
-	if m.succeed(before, c.clock.Now()); !m.files.equal(before.files) {
+	if m.inheritPassword(before, c.clock.Now()); !m.files.equal(before.files) {
 		c.current.Store(m)
 		c.logger.Info("reloaded changed API credentials")
 	}
@@ -372,7 +372,7 @@ func (c *Credentials) Replace(cfg CredentialsConfig) error {
 	if err != nil {
 		return fmt.Errorf("credentials: %w", err)
 	}
-	m.succeed(c.current.Load(), c.clock.Now())
+	m.inheritPassword(c.current.Load(), c.clock.Now())
 	c.current.Store(m)
 	c.logger.Info("replaced API credentials")
 	c.warn(c.faultOf(m))
@@ -391,7 +391,7 @@ func (c *Credentials) warn(fault string) {
 
 // faultOf returns the reason why other nodes reject this node's certificate or soon will, or "" if
 // there is none.
-func (c *Credentials) faultOf(m *material) string {
+func (c *Credentials) faultOf(m *credentialSet) string {
 	if m.certificate == nil {
 		return ""
 	}
@@ -399,7 +399,7 @@ func (c *Credentials) faultOf(m *material) string {
 	switch end := leaf.NotAfter.UTC().Format(time.RFC3339); {
 	case now.After(leaf.NotAfter):
 		return fmt.Sprintf("the certificate in %s expired at %s; replace it", name, end)
-	case now.Add(min(soon, leaf.NotAfter.Sub(leaf.NotBefore)/5)).After(leaf.NotAfter): // warn later for short-lived certificates
+	case now.Add(min(expiryWarning, leaf.NotAfter.Sub(leaf.NotBefore)/5)).After(leaf.NotAfter): // warn later for short-lived certificates
 		return fmt.Sprintf("the certificate in %s expires at %s; replace it", name, end)
 	}
 	if err := c.verifyOwn(m); err != nil {
@@ -417,7 +417,7 @@ func (c *Credentials) Verify() error {
 	return c.verifyOwn(c.current.Load())
 }
 
-func (c *Credentials) verifyOwn(m *material) error {
+func (c *Credentials) verifyOwn(m *credentialSet) error {
 	usages := []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
 	if m.cfg.RequireClientCertificates {
 		usages = append(usages, x509.ExtKeyUsageClientAuth)
@@ -427,7 +427,7 @@ func (c *Credentials) verifyOwn(m *material) error {
 		if usage == x509.ExtKeyUsageServerAuth {
 			host = m.cfg.Host
 		}
-		if err := verify(m.certificate.Leaf, parsed(m.certificate.Certificate[1:]), m.authorities, c.clock.Now(), host, usage); err != nil {
+		if err := verify(m.certificate.Leaf, parseChain(m.certificate.Certificate[1:]), m.authorities, c.clock.Now(), host, usage); err != nil {
 			return fmt.Errorf("nodes with the same CAs would reject the certificate in %s: %w", m.cfg.CertFile, err)
 		}
 	}
@@ -435,7 +435,7 @@ func (c *Credentials) verifyOwn(m *material) error {
 }
 
 // parseChain parses a certificate chain, skipping invalid certificates.
-func parsed(chain [][]byte) []*x509.Certificate {
+func parseChain(chain [][]byte) []*x509.Certificate {
 	var certificates []*x509.Certificate
 	for _, der := range chain {
 		if certificate, err := x509.ParseCertificate(der); err == nil {

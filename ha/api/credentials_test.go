@@ -48,16 +48,16 @@ func TestMutualTLS(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			book := newLogbook()
-			peer := serve(t, willing, tt.server, book.logger())
-			promise, err := newClient(t, tt.client).AskPromise(within(t, patience), peer, ask())
+			logs := newTestLog()
+			peer := serve(t, alwaysPromise, tt.server, logs.logger())
+			promise, err := newClient(t, tt.client).AskPromise(within(t, testTimeout), peer, promiseRequest())
 			switch {
 			case tt.asked != "":
 				require.ErrorContains(t, err, "request promise from b: "+peer.APIURL+": no response: tls: failed to verify certificate: "+tt.asked)
 			case tt.served != "":
 				// The client also gets a TLS alert, but may lose it when the connection closes.
 				require.ErrorContains(t, err, "request promise from b: "+peer.APIURL+": no response: ")
-				book.await(t, "tls: failed to verify certificate: "+tt.served)
+				logs.await(t, "tls: failed to verify certificate: "+tt.served)
 			default:
 				require.NoError(t, err)
 				require.True(t, promise.Given)
@@ -71,8 +71,8 @@ func TestMutualTLS(t *testing.T) {
 func TestClientWithoutCertificate(t *testing.T) {
 	t.Parallel()
 	ours := newAuthority(t, "ours")
-	book := newLogbook()
-	peer := serve(t, willing, open(t, newNode(t, ours, ours).mutual()), book.logger())
+	logs := newTestLog()
+	peer := serve(t, alwaysPromise, open(t, newNode(t, ours, ours).mutual()), logs.logger())
 	roots := x509.NewCertPool()
 	roots.AddCert(ours.certificate)
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}}
@@ -82,7 +82,7 @@ func TestClientWithoutCertificate(t *testing.T) {
 		require.NoError(t, response.Body.Close())
 	}
 	require.Error(t, err)
-	book.await(t, "tls: client didn't provide a certificate")
+	logs.await(t, "tls: client didn't provide a certificate")
 }
 
 // TestOldTLS verifies that versions before TLS 1.2 are rejected.
@@ -91,7 +91,7 @@ func TestOldTLS(t *testing.T) {
 	ours := newAuthority(t, "ours")
 	cfg := newNode(t, ours, ours).CredentialsConfig
 	cfg.Username, cfg.Password = "pghad", "x"
-	peer := serve(t, willing, open(t, cfg), nil)
+	peer := serve(t, alwaysPromise, open(t, cfg), nil)
 	dial := func(newest uint16) error {
 		conn, err := tls.Dial("tcp", strings.TrimPrefix(peer.APIURL, "https://"),
 			&tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS10, MaxVersion: newest})
@@ -107,16 +107,16 @@ func TestOldTLS(t *testing.T) {
 
 // TestNoPlaintextFallback verifies that a node with a certificate neither sends nor accepts plain
 // HTTP.
-func TestEncryptionIsNotGivenUp(t *testing.T) {
+func TestNoPlaintextFallback(t *testing.T) {
 	t.Parallel()
 	ours := newAuthority(t, "ours")
 	secure := open(t, newNode(t, ours, ours).mutual())
-	plain := serve(t, willing, nil, nil)
-	_, err := newClient(t, secure).AskPromise(within(t, patience), plain, ask())
+	plain := serve(t, alwaysPromise, nil, nil)
+	_, err := newClient(t, secure).AskPromise(within(t, testTimeout), plain, promiseRequest())
 	require.EqualError(t, err, "request promise from b: "+plain.APIURL+" does not use TLS, but this node does; configure certificates on all nodes")
 
-	encrypted := serve(t, willing, secure, nil)
-	_, err = newClient(t, nil).AskPromise(within(t, patience), ha.Peer{Name: "b", APIURL: "http" + encrypted.APIURL[len("https"):]}, ask())
+	encrypted := serve(t, alwaysPromise, secure, nil)
+	_, err = newClient(t, nil).AskPromise(within(t, testTimeout), ha.Peer{Name: "b", APIURL: "http" + encrypted.APIURL[len("https"):]}, promiseRequest())
 	require.ErrorContains(t, err, "unexpected response: status 400")
 }
 
@@ -131,14 +131,14 @@ func TestPasswordOverTLS(t *testing.T) {
 		}
 		return open(t, cfg)
 	}
-	peer := serve(t, willing, with("right"), nil)
-	_, err := newClient(t, with("right")).AskPromise(within(t, patience), peer, ask())
+	peer := serve(t, alwaysPromise, with("right"), nil)
+	_, err := newClient(t, with("right")).AskPromise(within(t, testTimeout), peer, promiseRequest())
 	require.NoError(t, err)
 	for password, want := range map[string]string{
 		"wrong": `unexpected response: status 401: "invalid user name or password"`,
 		"":      `unexpected response: status 401: "user name and password are required"`,
 	} {
-		_, err := newClient(t, with(password)).AskPromise(within(t, patience), peer, ask())
+		_, err := newClient(t, with(password)).AskPromise(within(t, testTimeout), peer, promiseRequest())
 		require.EqualError(t, err, "request promise from b: "+peer.APIURL+": "+want)
 	}
 }
@@ -154,23 +154,23 @@ func TestPasswordRotates(t *testing.T) {
 	}
 	a, fileA := with("a")
 	b, fileB := with("b")
-	peer, client := serve(t, willing, b, nil), newClient(t, a)
-	_, err := client.AskPromise(within(t, patience), peer, ask())
+	peer, client := serve(t, alwaysPromise, b, nil), newClient(t, a)
+	_, err := client.AskPromise(within(t, testTimeout), peer, promiseRequest())
 	require.NoError(t, err)
 
 	write(t, fileB, []byte("second"))
 	require.NoError(t, b.Refresh())
-	_, err = client.AskPromise(within(t, patience), peer, ask())
+	_, err = client.AskPromise(within(t, testTimeout), peer, promiseRequest())
 	require.ErrorContains(t, err, "status 401")
 	write(t, fileA, []byte("second\r\n"))
 	require.NoError(t, a.Refresh())
-	_, err = client.AskPromise(within(t, patience), peer, ask())
+	_, err = client.AskPromise(within(t, testTimeout), peer, promiseRequest())
 	require.NoError(t, err)
 
 	for _, broken := range []string{"", "\n", "two\nlines"} {
 		write(t, fileB, []byte(broken))
 		require.EqualError(t, b.Refresh(), "credentials: PasswordFile: "+fileB+" must contain exactly one line with the password")
-		_, err = client.AskPromise(within(t, patience), peer, ask())
+		_, err = client.AskPromise(within(t, testTimeout), peer, promiseRequest())
 		require.NoError(t, err, "the previous password must stay in use")
 	}
 }
@@ -184,17 +184,17 @@ func TestPasswordsOverlap(t *testing.T) {
 		return api.CredentialsConfig{Username: "pghad", Password: password, Overlap: time.Minute, Clock: wait}
 	}
 	a, b := open(t, with("one")), open(t, with("one"))
-	peerA, peerB := serve(t, willing, a, nil), serve(t, willing, b, nil)
+	peerA, peerB := serve(t, alwaysPromise, a, nil), serve(t, alwaysPromise, b, nil)
 	refused := func() string { // returns what a logs when it rejects the first password
-		book := newLogbook()
-		h := newHandler(t, api.HandlerConfig{Promiser: member(willing), Credentials: a, Clock: wait, Logger: book.logger()})
+		logs := newTestLog()
+		h := newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise), Credentials: a, Clock: wait, Logger: logs.logger()})
 		r := request(http.MethodPost, "/peer/promise", goodBody)
 		r.SetBasicAuth("pghad", "one")
 		require.Equal(t, http.StatusUnauthorized, do(h, r).Code)
-		return book.lines()[0]
+		return logs.lines()[0]
 	}
 	asked := func(by *api.Credentials, peer ha.Peer) error {
-		_, err := newClient(t, by).AskPromise(within(t, patience), peer, ask())
+		_, err := newClient(t, by).AskPromise(within(t, testTimeout), peer, promiseRequest())
 		return err
 	}
 	require.NoError(t, a.Replace(with("two")))
@@ -203,7 +203,7 @@ func TestPasswordsOverlap(t *testing.T) {
 	restarted := open(t, with("two"))
 	require.ErrorContains(t, asked(restarted, peerB), "401")
 	require.NoError(t, b.Replace(with("two")))
-	require.NoError(t, asked(a, serve(t, willing, restarted, nil)), "the restarted node knows only the new password")
+	require.NoError(t, asked(a, serve(t, alwaysPromise, restarted, nil)), "the restarted node knows only the new password")
 	require.NoError(t, asked(a, peerB))
 	require.NoError(t, asked(b, peerA))
 	former := open(t, with("one"))
@@ -224,9 +224,9 @@ func TestCertificatesRotate(t *testing.T) {
 	first, second := newAuthority(t, "first"), newAuthority(t, "second")
 	nodeA, nodeB := newNode(t, first, first), newNode(t, first, first)
 	a, b := open(t, nodeA.mutual()), open(t, nodeB.mutual())
-	peer, client := serve(t, willing, b, nil), newClient(t, a)
+	peer, client := serve(t, alwaysPromise, b, nil), newClient(t, a)
 	asks := func() error {
-		_, err := client.AskPromise(within(t, patience), peer, ask())
+		_, err := client.AskPromise(within(t, testTimeout), peer, promiseRequest())
 		return err
 	}
 	require.NoError(t, asks())
@@ -264,54 +264,54 @@ func TestCertificatesRotate(t *testing.T) {
 
 // TestCertificateExpiresDuringConnection verifies that an open connection is rejected once its
 // client certificate has expired.
-func TestCertificateEndsUnderConnection(t *testing.T) {
+func TestCertificateExpiresDuringConnection(t *testing.T) {
 	t.Parallel()
 	mock := clock.NewMock()
 	mock.Set(time.Now())
 	ours := newAuthority(t, "ours")
 	server := newNode(t, ours, ours).mutual()
 	server.Clock = mock
-	book := newLogbook()
-	server.Logger = book.logger()
+	logs := newTestLog()
+	server.Logger = logs.logger()
 	credentials := open(t, server)
-	peer := serve(t, willing, credentials, nil)
+	peer := serve(t, alwaysPromise, credentials, nil)
 	client := newClient(t, open(t, newNode(t, ours, ours).mutual()))
-	_, err := client.AskPromise(within(t, patience), peer, ask())
+	_, err := client.AskPromise(within(t, testTimeout), peer, promiseRequest())
 	require.NoError(t, err)
 	mock.Add(60 * 24 * time.Hour)
-	_, err = client.AskPromise(within(t, patience), peer, ask())
+	_, err = client.AskPromise(within(t, testTimeout), peer, promiseRequest())
 	require.ErrorContains(t, err, `unexpected response: status 403: "invalid client certificate: x509: certificate has expired`)
 	require.NoError(t, credentials.Refresh())
-	book.await(t, "the certificate in "+server.CertFile+" expired at ")
+	logs.await(t, "the certificate in "+server.CertFile+" expired at ")
 }
 
 // TestCredentialsFollowTheirFiles verifies that changed files are reloaded automatically.
 func TestCredentialsFollowTheirFiles(t *testing.T) {
 	t.Parallel()
-	book := newLogbook()
+	logs := newTestLog()
 	file := filepath.Join(t.TempDir(), "password")
 	write(t, file, []byte("first"))
 	credentials := open(t, api.CredentialsConfig{
-		Username: "pghad", PasswordFile: file, LookEvery: time.Millisecond, Logger: book.logger(),
+		Username: "pghad", PasswordFile: file, LookEvery: time.Millisecond, Logger: logs.logger(),
 	})
-	peer := serve(t, willing, credentials, nil)
+	peer := serve(t, alwaysPromise, credentials, nil)
 	old := newClient(t, open(t, api.CredentialsConfig{Username: "pghad", Password: "first"}))
-	_, err := old.AskPromise(within(t, patience), peer, ask())
+	_, err := old.AskPromise(within(t, testTimeout), peer, promiseRequest())
 	require.NoError(t, err)
 
 	require.NoError(t, os.Remove(file))
-	book.await(t, "keeping the previous credentials: PasswordFile: open "+file+": no such file or directory")
-	_, err = old.AskPromise(within(t, patience), peer, ask())
+	logs.await(t, "keeping the previous credentials: PasswordFile: open "+file+": no such file or directory")
+	_, err = old.AskPromise(within(t, testTimeout), peer, promiseRequest())
 	require.NoError(t, err)
 
 	// Replace the file atomically.
 	write(t, file+".new", []byte("second"))
 	require.NoError(t, os.Rename(file+".new", file))
-	book.await(t, "reloaded changed API credentials")
-	_, err = old.AskPromise(within(t, patience), peer, ask())
+	logs.await(t, "reloaded changed API credentials")
+	_, err = old.AskPromise(within(t, testTimeout), peer, promiseRequest())
 	require.ErrorContains(t, err, "status 401")
-	require.Len(t, book.lines(), 2, "each change must be logged once")
-	require.NotContains(t, book.lines(), "second")
+	require.Len(t, logs.lines(), 2, "each change must be logged once")
+	require.NotContains(t, logs.lines(), "second")
 }
 
 func TestCredentialsWarn(t *testing.T) {
@@ -338,11 +338,11 @@ func TestCredentialsWarn(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			book := newLogbook()
+			logs := newTestLog()
 			cfg := tt.node.CredentialsConfig
-			cfg.RequireClientCertificates, cfg.Host, cfg.Logger = tt.mutual, "127.0.0.1", book.logger()
+			cfg.RequireClientCertificates, cfg.Host, cfg.Logger = tt.mutual, "127.0.0.1", logs.logger()
 			open(t, cfg)
-			got := book.lines()
+			got := logs.lines()
 			require.Len(t, got, 1)
 			if tt.want == "" {
 				require.Empty(t, got[0])
@@ -413,10 +413,10 @@ func TestReplace(t *testing.T) {
 	t.Parallel()
 	server := open(t, api.CredentialsConfig{Username: "pghad", Password: "one"})
 	client := open(t, api.CredentialsConfig{Username: "pghad", Password: "one"})
-	peer := serve(t, willing, server, nil)
+	peer := serve(t, alwaysPromise, server, nil)
 	asking := newClient(t, client)
 	answered := func() error {
-		_, err := asking.AskPromise(within(t, patience), peer, ask())
+		_, err := asking.AskPromise(within(t, testTimeout), peer, promiseRequest())
 		return err
 	}
 	require.NoError(t, answered())
@@ -457,9 +457,9 @@ func TestAllow(t *testing.T) {
 		log := &testlog.Buffer{}
 		server := open(t, api.CredentialsConfig{Username: "pghad", Password: "one"})
 		require.NoError(t, server.Replace(cfg))
-		peer := serve(t, willing, server, slog.New(slog.NewTextHandler(log, nil)))
+		peer := serve(t, alwaysPromise, server, slog.New(slog.NewTextHandler(log, nil)))
 		asking := newClient(t, open(t, api.CredentialsConfig{Username: "pghad", Password: "one"}))
-		_, err := asking.AskPromise(within(t, patience), peer, ask())
+		_, err := asking.AskPromise(within(t, testTimeout), peer, promiseRequest())
 		if allow.admitted {
 			require.NoError(t, err, allow.networks)
 			continue

@@ -13,7 +13,7 @@ const (
 	// maxStreams is the maximum number of concurrent event streams.
 	maxStreams = 32
 	// streamKeepAlive is the idle time after which a stream sends a keepalive comment.
-	streamPause = 15 * time.Second
+	streamKeepAlive = 15 * time.Second
 )
 
 // events streams server-sent events until the client disconnects or a write blocks for
@@ -27,7 +27,7 @@ func (h *Handler) events(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusServiceUnavailable, "too many event streams; retry later")
 		return
 	}
-	ctx, stop := h.patient(w, r)
+	ctx, stop := h.longRunning(w, r)
 	defer stop()
 	position := r.Header.Get("Last-Event-ID")
 	if position == "" {
@@ -38,7 +38,7 @@ func (h *Handler) events(w http.ResponseWriter, r *http.Request) {
 	var text bytes.Buffer
 	text.WriteString("retry: 1000\n\n")
 	for ctx.Err() == nil {
-		events, next, news := h.cfg.Feed.since(position, h.cfg.Wall())
+		events, next, changed := h.cfg.Feed.since(position, h.cfg.Wall())
 		for _, e := range events {
 			data, err := json.Marshal(e)
 			if err != nil { // an Event can always be encoded
@@ -50,19 +50,19 @@ func (h *Handler) events(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		text.Reset()
-		if position = next; !h.awaitNews(ctx, news) {
+		if position = next; !h.awaitEvents(ctx, changed) {
 			text.WriteString(": keepalive\n\n")
 		}
 	}
 }
 
 // awaitEvents waits for new events. It returns false if none arrive within streamKeepAlive.
-func (h *Handler) awaitNews(ctx context.Context, news <-chan struct{}) bool {
+func (h *Handler) awaitEvents(ctx context.Context, changed <-chan struct{}) bool {
 	quiet := make(chan struct{})
-	timer := h.cfg.Clock.AfterFunc(streamPause, func() { close(quiet) })
+	timer := h.cfg.Clock.AfterFunc(streamKeepAlive, func() { close(quiet) })
 	defer timer.Stop()
 	select {
-	case <-news:
+	case <-changed:
 		return true
 	case <-quiet:
 		return false

@@ -20,7 +20,7 @@ import (
 )
 
 // statusWithLeader returns a node's view of a cluster with the given leader and term.
-func inOffice(leader string, term uint64) ha.NodeStatus {
+func statusWithLeader(leader string, term uint64) ha.NodeStatus {
 	winner := quorum.Member{Node: leader, Incarnation: "1"}
 	records := &record.Cluster{Leader: record.Lock{Holder: leader, Created: 1}}
 	records.Failover.Value = record.FailoverState{ID: term, Phase: record.PhaseTaken, Winner: winner}
@@ -32,7 +32,7 @@ func inOffice(leader string, term uint64) ha.NodeStatus {
 }
 
 // eventClient is a client of GET /events.
-type streamed struct {
+type eventClient struct {
 	t      *testing.T
 	body   io.Closer
 	lines  *bufio.Scanner
@@ -40,9 +40,9 @@ type streamed struct {
 }
 
 // follow requests the events after the given position.
-func follow(t *testing.T, url, after string) *streamed {
+func follow(t *testing.T, url, after string) *eventClient {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/events", nil)
 	require.NoError(t, err)
 	if after != "" {
@@ -52,18 +52,18 @@ func follow(t *testing.T, url, after string) *streamed {
 	require.NoError(t, err)
 	require.Equal(t, 200, response.StatusCode)
 	require.Equal(t, "text/event-stream; charset=utf-8", response.Header.Get("Content-Type"))
-	s := &streamed{t: t, body: response.Body, lines: bufio.NewScanner(response.Body), cancel: cancel}
+	s := &eventClient{t: t, body: response.Body, lines: bufio.NewScanner(response.Body), cancel: cancel}
 	t.Cleanup(s.close)
 	return s
 }
 
-func (s *streamed) close() {
+func (s *eventClient) close() {
 	s.cancel()
 	_ = s.body.Close()
 }
 
 // next returns the next event.
-func (s *streamed) next() api.Event {
+func (s *eventClient) next() api.Event {
 	s.t.Helper()
 	var id, kind string
 	for s.lines.Scan() {
@@ -99,7 +99,7 @@ func TestEvents(t *testing.T) {
 	feed := api.NewFeed()
 	server, err := api.Listen(t.Context(), api.ServerConfig{Address: "127.0.0.1:0"})
 	require.NoError(t, err)
-	handler := newHandler(t, api.HandlerConfig{Promiser: member(willing), Feed: feed})
+	handler := newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise), Feed: feed})
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(handler) }()
 	url := api.URL(server.Addr().String(), false)
@@ -107,13 +107,13 @@ func TestEvents(t *testing.T) {
 	first := follow(t, url, "")
 	require.Equal(t, "state||begun|the cluster records have not been read yet", brief(first.next()))
 	feed.Note(ha.NodeStatus{})
-	feed.Note(inOffice("a", 7))
+	feed.Note(statusWithLeader("a", 7))
 	second := follow(t, url, "")
 	start := second.next()
 	require.Equal(t, "state|a|over|a is the leader", brief(start))
 	require.Equal(t, [2]uint64{7, 3}, [2]uint64{start.Term, uint64(start.Timeline)})
 
-	gone := inOffice("a", 7)
+	gone := statusWithLeader("a", 7)
 	gone.Records.Leader = record.Lock{}
 	feed.Note(gone)
 	feed.Note(gone)
@@ -121,7 +121,7 @@ func TestEvents(t *testing.T) {
 	require.Equal(t, "outage|a|begun|no primary is accepting connections: no node holds the leader lock", brief(begun))
 	require.Equal(t, begun, first.next(), "all clients must get the same events")
 	second.close()
-	back := inOffice("b", 8)
+	back := statusWithLeader("b", 8)
 	back.At = back.At.Add(2500 * time.Millisecond)
 	feed.Note(back)
 
@@ -136,7 +136,7 @@ func TestEvents(t *testing.T) {
 		require.Equal(t, e, first.next())
 	}
 	require.Equal(t, "state|b|over|b is the leader; events after \"elsewhere-7\" are not available on this node", brief(follow(t, url, "elsewhere-7").next()))
-	away := inOffice("b", 8)
+	away := statusWithLeader("b", 8)
 	for n := range 3000 {
 		if away.StoreErr = ""; n%2 == 0 {
 			away.StoreErr = errors.New("no route").Error()
@@ -145,7 +145,7 @@ func TestEvents(t *testing.T) {
 	}
 	require.Contains(t, follow(t, url, begun.ID).next().Text, "not available", "the position has been discarded")
 
-	require.NoError(t, server.Close(within(t, patience)), "Close must end the streams")
+	require.NoError(t, server.Close(within(t, testTimeout)), "Close must end the streams")
 	require.NoError(t, <-served)
 }
 
@@ -156,7 +156,7 @@ func TestEventsOfACluster(t *testing.T) {
 		stream := s.begin("c", http.MethodGet, "/events", "")
 		answer := s.ask("a", http.MethodPost, "/switchover", `{"leader":"a","candidate":"b"}`)
 		require.Equal(t, 200, answer.status, answer.body)
-		s.await("a healthy cluster", s.well)
+		s.await("a healthy cluster", s.healthy)
 		s.RunFor(5 * time.Second)
 		stream.cancel()
 		s.await("the end of the stream", stream.answered)

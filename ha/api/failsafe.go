@@ -6,8 +6,8 @@ import "github.com/pghad/pghad/ha/record"
 func failsafeOf(records *record.Cluster) map[string]string {
 	nodes := map[string]string{}
 	for _, m := range records.Quorum.Value.D() {
-		if said, there := records.Member(m.Node); there && said.Incarnation == m.Incarnation && said.APIURL != "" {
-			nodes[m.Node] = said.APIURL
+		if info, there := records.Member(m.Node); there && info.Incarnation == m.Incarnation && info.APIURL != "" {
+			nodes[m.Node] = info.APIURL
 		}
 	}
 	return nodes

@@ -74,21 +74,21 @@ const maxEvents = 1024
 type Feed struct {
 	run string // random prefix that distinguishes this Feed's positions from those of others
 
-	mu     sync.Mutex // guards the fields below; never held while blocking
-	scene  *scene     // nil until the node has read the records
-	events []Event    // oldest first
-	last   uint64     // sequence number of the last event
-	begun  time.Time  // start of the current outage; zero if unknown
-	news   chan struct{}
+	mu       sync.Mutex // guards the fields below; never held while blocking
+	snapshot *snapshot  // nil until the node has read the records
+	events   []Event    // oldest first
+	last     uint64     // sequence number of the last event
+	begun    time.Time  // start of the current outage; zero if unknown
+	changed  chan struct{}
 }
 
 // NewFeed returns an empty Feed. Pass its Note method as ha.Events.Status.
 func NewFeed() *Feed {
-	return &Feed{run: rand.Text()[:8], news: make(chan struct{})}
+	return &Feed{run: rand.Text()[:8], changed: make(chan struct{})}
 }
 
 // snapshot is the cluster state that a Feed compares to detect events.
-type scene struct {
+type snapshot struct {
 	leader      string
 	term        record.Term // the leader's term; zero if there is no leader
 	open        bool        // the primary accepts connections
@@ -102,9 +102,9 @@ type scene struct {
 }
 
 // snapshotOf extracts a snapshot from a node's status.
-func sceneOf(status ha.NodeStatus) *scene {
+func snapshotOf(status ha.NodeStatus) *snapshot {
 	r := status.Records
-	s := &scene{
+	s := &snapshot{
 		leader: r.Leader.Holder, election: r.Failover.Value, switchover: r.Switchover.Value, phase: r.SwitchoverState.Value,
 		maintenance: r.Maintenance.Mode.Value, roles: make(map[string]string, len(r.Members)), away: status.StoreErr,
 	}
@@ -112,14 +112,14 @@ func sceneOf(status ha.NodeStatus) *scene {
 		s.roles[m.Name] = m.Value.Role
 	}
 	term, err := r.InOffice()
-	said := r.Status.Value
+	info := r.Status.Value
 	switch {
 	case err != nil:
 		s.why = err.Error()
-	case said.Leader != s.leader || said.Term != term.ID:
+	case info.Leader != s.leader || info.Term != term.ID:
 		s.term, s.why = term, s.leader+" has not reported that it accepts connections yet"
 	default:
-		s.term, s.open, s.why = term, said.Gate == "open", said.Gate
+		s.term, s.open, s.why = term, info.Gate == "open", info.Gate
 	}
 	return s
 }
@@ -129,11 +129,11 @@ func (f *Feed) Note(status ha.NodeStatus) {
 	if status.Records == nil {
 		return
 	}
-	now := sceneOf(status)
+	now := snapshotOf(status)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	before := f.scene
-	f.scene = now
+	before := f.snapshot
+	f.snapshot = now
 	if before == nil {
 		if !now.open {
 			f.begun = status.At
@@ -149,15 +149,15 @@ func (f *Feed) Note(status ha.NodeStatus) {
 		if len(f.events) >= 2*maxEvents { // copy, so that the old array can be freed
 			f.events = slices.Clone(f.events[len(f.events)-maxEvents:])
 		}
-		close(f.news)
-		f.news = make(chan struct{})
+		close(f.changed)
+		f.changed = make(chan struct{})
 	}
 }
 
 func (f *Feed) position(number uint64) string { return f.run + "-" + strconv.FormatUint(number, 10) }
 
 // changes returns the events between two snapshots.
-func (f *Feed) changes(before, now *scene, at time.Time) []Event {
+func (f *Feed) changes(before, now *snapshot, at time.Time) []Event {
 	var events []Event
 	add := func(is bool, e Event) {
 		if is {
@@ -248,27 +248,27 @@ const fromBegin = "begin"
 // since returns the events after position, the position of the last event, and a channel that is
 // closed when the next event arrives. If position is unknown or too old, it returns a single
 // EventState event instead.
-func (f *Feed) since(position string, now time.Time) (events []Event, next string, news <-chan struct{}) {
+func (f *Feed) since(position string, now time.Time) (events []Event, next string, changed <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	next = f.position(f.last)
 	first := f.last + 1 - uint64(len(f.events)) // sequence number of the oldest retained event
 	if position == fromBegin && len(f.events) > 0 {
-		return slices.Clone(f.events), next, f.news
+		return slices.Clone(f.events), next, f.changed
 	}
 	number, known := strings.CutPrefix(position, f.run+"-")
 	after, err := strconv.ParseUint(number, 10, 64)
 	if known && err == nil && after <= f.last && after+1 >= first {
-		return slices.Clone(f.events[after+1-first:]), next, f.news
+		return slices.Clone(f.events[after+1-first:]), next, f.changed
 	}
-	return []Event{f.state(next, position, now)}, next, f.news
+	return []Event{f.state(next, position, now)}, next, f.changed
 }
 
 // state returns the EventState event for a client that requested the events after the given
 // position.
 func (f *Feed) state(position, after string, now time.Time) Event {
 	e := Event{ID: position, Type: EventState, At: now, State: outageBegun, Text: "the cluster records have not been read yet"}
-	if s := f.scene; s != nil {
+	if s := f.snapshot; s != nil {
 		e.Node, e.Term, e.Timeline = s.leader, s.term.ID, s.term.Timeline
 		if e.Text = leaderText(s.leader); s.open {
 			e.State = outageOver

@@ -31,7 +31,7 @@ func FuzzHandler(f *testing.F) {
 			return
 		}
 		var log bytes.Buffer
-		handler, err := api.NewHandler(api.HandlerConfig{Promiser: member(willing), Credentials: credentials, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		handler, err := api.NewHandler(api.HandlerConfig{Promiser: member(alwaysPromise), Credentials: credentials, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		require.NoError(t, err)
 		r := httptest.NewRequest(http.MethodPost, "http://127.0.0.1/", bytes.NewReader(body))
 		r.Method, r.URL = method, at

@@ -24,14 +24,14 @@ import (
 // limits: they are served from memory, many load balancers may share one address, and a load
 // balancer treats a refused check as a failed node.
 var (
-	requestsOfOne = rate{perSecond: 50, burst: 100}
-	requestsOfAll = rate{perSecond: 500, burst: 1000}
-	checksOfOne   = rate{perSecond: 1000, burst: 2000}
-	checksOfAll   = rate{perSecond: 2000, burst: 4000}
+	requestsPerAddress = rate{perSecond: 50, burst: 100}
+	requestsTotal      = rate{perSecond: 500, burst: 1000}
+	checksPerAddress   = rate{perSecond: 1000, burst: 2000}
+	checksTotal        = rate{perSecond: 2000, burst: 4000}
 )
 
 // maxConcurrentPromises is the maximum number of concurrent calls to the Promiser.
-const maxAtOnce = 16
+const maxConcurrentPromises = 16
 
 // Promiser gives promises on behalf of a node. *ha.Node implements it.
 type Promiser interface {
@@ -85,19 +85,19 @@ type HandlerConfig struct {
 // Handler serves a node's REST API. Run it in a Server, or in your own http.Server with
 // Credentials.ServerTLS as its TLSConfig.
 type Handler struct {
-	cfg     HandlerConfig
-	routes  map[string]route // by exact path
-	limiter *limiter
-	checks  map[string]check // health checks by path
-	checked *limiter         // rate limiter for health checks
-	places  chan struct{}    // semaphore for promise requests
-	orders  chan struct{}    // semaphore for commands
-	streams chan struct{}    // semaphore for event streams
-	origin  *http.CrossOriginProtection
-	denied  *seldom
+	cfg          HandlerConfig
+	routes       map[string]route // by exact path
+	limiter      *limiter
+	checks       map[string]check // health checks by path
+	checked      *limiter         // rate limiter for health checks
+	promiseSlots chan struct{}    // semaphore for promise requests
+	commandSlots chan struct{}    // semaphore for commands
+	streams      chan struct{}    // semaphore for event streams
+	origin       *http.CrossOriginProtection
+	denied       *throttledLog
 
-	life context.Context // canceled by Close
-	end  context.CancelFunc
+	lifetime context.Context // canceled by Close
+	end      context.CancelFunc
 }
 
 // route holds the endpoints of one path, by method.
@@ -132,17 +132,17 @@ func NewHandler(cfg HandlerConfig) (*Handler, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	h := &Handler{
-		cfg:     cfg,
-		limiter: newLimiter(cfg.Clock, requestsOfOne, requestsOfAll),
-		checks:  checks(),
-		checked: newLimiter(cfg.Clock, checksOfOne, checksOfAll),
-		places:  make(chan struct{}, maxAtOnce),
-		orders:  make(chan struct{}, maxOrders),
-		streams: make(chan struct{}, maxStreams),
-		origin:  http.NewCrossOriginProtection(),
-		denied:  &seldom{clock: cfg.Clock, logger: cfg.Logger, message: "API request denied"},
+		cfg:          cfg,
+		limiter:      newLimiter(cfg.Clock, requestsPerAddress, requestsTotal),
+		checks:       checks(),
+		checked:      newLimiter(cfg.Clock, checksPerAddress, checksTotal),
+		promiseSlots: make(chan struct{}, maxConcurrentPromises),
+		commandSlots: make(chan struct{}, maxCommands),
+		streams:      make(chan struct{}, maxStreams),
+		origin:       http.NewCrossOriginProtection(),
+		denied:       &throttledLog{clock: cfg.Clock, logger: cfg.Logger, message: "API request denied"},
 	}
-	h.life, h.end = context.WithCancel(context.Background())
+	h.lifetime, h.end = context.WithCancel(context.Background())
 	h.routes = map[string]route{
 		promisePath: {http.MethodPost: {accessProtected, h.promise}},
 	}
@@ -170,17 +170,17 @@ func NewHandler(cfg HandlerConfig) (*Handler, error) {
 	if cfg.Operator != nil {
 		h.add(http.MethodPatch, "/config", h.writeConfig(false))
 		h.add(http.MethodPut, "/config", h.writeConfig(true))
-		h.add(http.MethodPost, "/switchover", h.orderRoute(maxOrder, http.StatusPreconditionFailed, h.switchover))
-		h.add(http.MethodDelete, "/switchover", h.orderRoute(maxOrder, http.StatusConflict, h.cancelSwitchover))
-		h.add(http.MethodPost, "/failover", h.orderRoute(maxOrder, http.StatusPreconditionFailed, h.failover))
+		h.add(http.MethodPost, "/switchover", h.commandRoute(maxCommandBody, http.StatusPreconditionFailed, h.switchover))
+		h.add(http.MethodDelete, "/switchover", h.commandRoute(maxCommandBody, http.StatusConflict, h.cancelSwitchover))
+		h.add(http.MethodPost, "/failover", h.commandRoute(maxCommandBody, http.StatusPreconditionFailed, h.failover))
 	}
 	if cfg.Server != nil {
-		h.add(http.MethodPost, "/restart", h.orderRoute(maxOrder, http.StatusServiceUnavailable, h.restart))
-		h.add(http.MethodDelete, "/restart", h.orderRoute(maxOrder, http.StatusServiceUnavailable, h.cancelRestart))
-		h.add(http.MethodPost, "/reinitialize", h.orderRoute(maxOrder, http.StatusServiceUnavailable, h.reinitialize))
+		h.add(http.MethodPost, "/restart", h.commandRoute(maxCommandBody, http.StatusServiceUnavailable, h.restart))
+		h.add(http.MethodDelete, "/restart", h.commandRoute(maxCommandBody, http.StatusServiceUnavailable, h.cancelRestart))
+		h.add(http.MethodPost, "/reinitialize", h.commandRoute(maxCommandBody, http.StatusServiceUnavailable, h.reinitialize))
 	}
 	if cfg.Reload != nil {
-		h.add(http.MethodPost, "/reload", h.orderRoute(maxOrder, http.StatusServiceUnavailable, h.reload))
+		h.add(http.MethodPost, "/reload", h.commandRoute(maxCommandBody, http.StatusServiceUnavailable, h.reload))
 	}
 	return h, nil
 }
@@ -199,14 +199,14 @@ func (h *Handler) Close() { h.end() }
 
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	defer h.survive(w, r)
+	defer h.recoverPanic(w, r)
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	limiter := h.limiter
 	if _, check := h.checks[r.URL.Path]; check {
 		limiter = h.checked
 	}
-	if !passes(w, r, limiter) {
+	if !withinRateLimit(w, r, limiter) {
 		return
 	}
 	at, known := h.routes[r.URL.Path]
@@ -231,7 +231,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // withinRateLimit reports whether a request is within the rate limit. If it is not, it sends the
 // error response.
-func passes(w http.ResponseWriter, r *http.Request, limiter *limiter) bool {
+func withinRateLimit(w http.ResponseWriter, r *http.Request, limiter *limiter) bool {
 	if limiter.allow(sourceOf(r.RemoteAddr)) {
 		return true
 	}
@@ -262,9 +262,9 @@ func (h *Handler) admit(r *http.Request, to access) *denial {
 		local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		switch {
 		case !isLoopback(local):
-			return &denial{status: http.StatusForbidden, sentence: ErrUnprotected.Error()}
-		case r.Header.Get("Origin") != "" && !credentials.knows(r.Host): // browsers send Origin with every request that can change state
-			return &denial{status: http.StatusForbidden, sentence: fmt.Sprintf("%q is not a known name of this host, and no password is set; open the web UI by IP address or as localhost", r.Host)}
+			return &denial{status: http.StatusForbidden, reason: ErrUnprotected.Error()}
+		case r.Header.Get("Origin") != "" && !credentials.isOwnHost(r.Host): // browsers send Origin with every request that can change state
+			return &denial{status: http.StatusForbidden, reason: fmt.Sprintf("%q is not a known name of this host, and no password is set; open the web UI by IP address or as localhost", r.Host)}
 		}
 	}
 	return credentials.admit(r)
@@ -272,16 +272,16 @@ func (h *Handler) admit(r *http.Request, to access) *denial {
 
 func (h *Handler) deny(w http.ResponseWriter, r *http.Request, d *denial) {
 	if !d.expected {
-		h.denied.warn(r.Context(), "path", r.URL.Path, "from", r.RemoteAddr, "reason", d.sentence)
+		h.denied.warn(r.Context(), "path", r.URL.Path, "from", r.RemoteAddr, "reason", d.reason)
 	}
 	if d.status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Basic realm="pghad", charset="UTF-8"`)
 	}
-	fail(w, d.status, d.sentence)
+	fail(w, d.status, d.reason)
 }
 
 // recoverPanic logs a handler's panic and responds with status 500. The node keeps running.
-func (h *Handler) survive(w http.ResponseWriter, r *http.Request) {
+func (h *Handler) recoverPanic(w http.ResponseWriter, r *http.Request) {
 	reason := recover()
 	if reason == nil {
 		return
@@ -329,24 +329,24 @@ func (h *Handler) promise(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusBadRequest, "could not read request body: "+err.Error())
 		return
 	}
-	q, err := readQuestion(body)
+	q, err := readRequest(body)
 	if err != nil {
 		fail(w, http.StatusBadRequest, err.Error())
 		return
 	}
 	promise, answered := h.askNode(w, r, q)
-	if !answered || promise.Given && wantsRepetition(r) && h.repeatPromise(w, r, q, promise) {
+	if !answered || promise.Given && wantsRenewal(r) && h.serveRenewals(w, r, q, promise) {
 		return
 	}
-	reply(w, http.StatusOK, answerTo(q, promise))
+	reply(w, http.StatusOK, responseTo(q, promise))
 }
 
 // askNode requests a promise from the node. If the node makes no decision, it sends the error
 // response.
-func (h *Handler) askNode(w http.ResponseWriter, r *http.Request, q question) (promise ha.Promise, answered bool) {
+func (h *Handler) askNode(w http.ResponseWriter, r *http.Request, q wireRequest) (promise ha.Promise, answered bool) {
 	select {
-	case h.places <- struct{}{}:
-		defer func() { <-h.places }()
+	case h.promiseSlots <- struct{}{}:
+		defer func() { <-h.promiseSlots }()
 	default:
 		w.Header().Set("Retry-After", "1")
 		fail(w, http.StatusServiceUnavailable, "too many concurrent promise requests; retry later")
@@ -359,8 +359,8 @@ func (h *Handler) askNode(w http.ResponseWriter, r *http.Request, q question) (p
 	return promise, err == nil
 }
 
-func fail(w http.ResponseWriter, status int, sentence string) {
-	reply(w, status, failure{Error: sentence})
+func fail(w http.ResponseWriter, status int, text string) {
+	reply(w, status, failure{Error: text})
 }
 
 func reply(w http.ResponseWriter, status int, body any) {

@@ -39,14 +39,14 @@ func do(h http.Handler, r *http.Request) *httptest.ResponseRecorder {
 }
 
 // errorMessage returns the error of a response. The body must contain no other field.
-func sentence(t *testing.T, response *httptest.ResponseRecorder) string {
+func errorMessage(t *testing.T, response *httptest.ResponseRecorder) string {
 	t.Helper()
 	require.Equal(t, "application/json", response.Header().Get("Content-Type"))
 	require.Equal(t, "no-store", response.Header().Get("Cache-Control"))
-	var said map[string]string
-	require.NoError(t, json.NewDecoder(response.Body).Decode(&said))
-	require.Len(t, said, 1)
-	return said["error"]
+	var fields map[string]string
+	require.NoError(t, json.NewDecoder(response.Body).Decode(&fields))
+	require.Len(t, fields, 1)
+	return fields["error"]
 }
 
 func newHandler(t *testing.T, cfg api.HandlerConfig) *api.Handler {
@@ -56,7 +56,7 @@ func newHandler(t *testing.T, cfg api.HandlerConfig) *api.Handler {
 	return h
 }
 
-func TestHandlerAnswers(t *testing.T) {
+func TestHandlerPromise(t *testing.T) {
 	t.Parallel()
 	asked := make(chan ha.PromiseRequest, 2)
 	h := newHandler(t, api.HandlerConfig{Promiser: member(func(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
@@ -66,7 +66,7 @@ func TestHandlerAnswers(t *testing.T) {
 	response := do(h, request(http.MethodPost, "/peer/promise", goodBody))
 	require.Equal(t, http.StatusOK, response.Code)
 	require.JSONEq(t, `{"format":1,"id":"x","cluster":"/service/orders/","term":7,"member":"b.2","given":true,"why":"<why>"}`, response.Body.String())
-	want := ask()
+	want := promiseRequest()
 	want.Nonce = "n"
 	require.Equal(t, want, <-asked)
 
@@ -128,7 +128,7 @@ func TestHandlerRefuses(t *testing.T) {
 			t.Parallel()
 			response := do(h, tt.r)
 			require.Equal(t, tt.status, response.Code)
-			require.Contains(t, sentence(t, response), tt.want)
+			require.Contains(t, errorMessage(t, response), tt.want)
 			if tt.status == http.StatusMethodNotAllowed {
 				require.Equal(t, "POST", response.Header().Get("Allow"))
 			}
@@ -140,7 +140,7 @@ func TestHandlerRefuses(t *testing.T) {
 // non-loopback addresses.
 func TestHandlerWithoutCredentials(t *testing.T) {
 	t.Parallel()
-	h := newHandler(t, api.HandlerConfig{Promiser: member(willing)})
+	h := newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise)})
 	for ip, want := range map[string]int{"127.0.0.1": 200, "::1": 200, "10.0.0.1": 403, "0.0.0.0": 403} {
 		response := do(h, request(http.MethodPost, "/peer/promise", goodBody).WithContext(local(ip)))
 		require.Equal(t, want, response.Code, ip)
@@ -148,16 +148,16 @@ func TestHandlerWithoutCredentials(t *testing.T) {
 	r := request(http.MethodPost, "/peer/promise", goodBody).WithContext(context.Background())
 	response := do(h, r)
 	require.Equal(t, 403, response.Code, "an unknown local address must be treated as public")
-	require.Equal(t, api.ErrUnprotected.Error(), sentence(t, response))
+	require.Equal(t, api.ErrUnprotected.Error(), errorMessage(t, response))
 }
 
 func TestHandlerPassword(t *testing.T) {
 	t.Parallel()
-	book := newLogbook()
+	logs := newTestLog()
 	mock := clock.NewMock()
 	h := newHandler(t, api.HandlerConfig{
-		Promiser: member(willing), Credentials: open(t, api.CredentialsConfig{Username: "pghad", Password: "hunter2"}),
-		Clock: mock, Logger: book.logger(),
+		Promiser: member(alwaysPromise), Credentials: open(t, api.CredentialsConfig{Username: "pghad", Password: "hunter2"}),
+		Clock: mock, Logger: logs.logger(),
 	})
 	tests := []struct{ user, password, want string }{
 		{"pghad", "hunter2", ""},
@@ -178,7 +178,7 @@ func TestHandlerPassword(t *testing.T) {
 		}
 		require.Equal(t, http.StatusUnauthorized, response.Code)
 		require.Equal(t, `Basic realm="pghad", charset="UTF-8"`, response.Header().Get("WWW-Authenticate"))
-		require.Equal(t, tt.want, sentence(t, response))
+		require.Equal(t, tt.want, errorMessage(t, response))
 	}
 	require.Equal(t, http.StatusUnauthorized, do(h, request(http.MethodGet, "/peer/promise", "")).Code, "authentication must be checked before the method")
 
@@ -188,24 +188,24 @@ func TestHandlerPassword(t *testing.T) {
 	require.Equal(t, []string{
 		`level=WARN msg="API request denied" path=/peer/promise from=127.0.0.1:4711 reason="invalid user name or password" others_not_logged=0`,
 		`level=WARN msg="API request denied" path=/peer/promise from=127.0.0.1:4711 reason="user name and password are required" others_not_logged=4`,
-	}, book.lines())
+	}, logs.lines())
 }
 
 func TestHandlerSurvivesPanic(t *testing.T) {
 	t.Parallel()
-	book := newLogbook()
-	h := newHandler(t, api.HandlerConfig{Logger: book.logger(), Promiser: member(func(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
+	logs := newTestLog()
+	h := newHandler(t, api.HandlerConfig{Logger: logs.logger(), Promiser: member(func(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
 		if ask.Nonce == "n" {
 			panic("oh")
 		}
-		return willing(t.Context(), ask)
+		return alwaysPromise(t.Context(), ask)
 	})})
 	for range 20 { // more than maxConcurrentPromises
 		response := do(h, request(http.MethodPost, "/peer/promise", goodBody))
 		require.Equal(t, 500, response.Code)
-		require.Equal(t, "internal error; see the agent's log", sentence(t, response))
+		require.Equal(t, "internal error; see the agent's log", errorMessage(t, response))
 	}
-	require.Contains(t, book.lines()[0], "panic=oh")
+	require.Contains(t, logs.lines()[0], "panic=oh")
 	response := do(h, request(http.MethodPost, "/peer/promise", strings.Replace(goodBody, `"n"`, `"m"`, 1)))
 	require.Equal(t, http.StatusOK, response.Code)
 }
@@ -214,7 +214,7 @@ func TestHandlerSurvivesPanic(t *testing.T) {
 func TestHandlerLimits(t *testing.T) {
 	t.Parallel()
 	mock := clock.NewMock()
-	h := newHandler(t, api.HandlerConfig{Promiser: member(willing), Clock: mock})
+	h := newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise), Clock: mock})
 	status := func(remote string) int {
 		r := request(http.MethodPost, "/peer/promise", goodBody)
 		r.RemoteAddr = remote
@@ -234,14 +234,14 @@ func TestHandlerLimits(t *testing.T) {
 
 // TestHandlerConcurrencyLimit verifies that excess concurrent requests are rejected instead of
 // queued.
-func TestHandlerAnswersSoManyAtOnce(t *testing.T) {
+func TestHandlerConcurrencyLimit(t *testing.T) {
 	t.Parallel()
 	const most = 16
 	entered, release := make(chan struct{}, most), make(chan struct{})
 	h := newHandler(t, api.HandlerConfig{Promiser: member(func(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
 		entered <- struct{}{}
 		<-release
-		return willing(context.Background(), ask)
+		return alwaysPromise(context.Background(), ask)
 	})})
 	statuses := make(chan int, most)
 	for range most {
@@ -253,7 +253,7 @@ func TestHandlerAnswersSoManyAtOnce(t *testing.T) {
 	response := do(h, request(http.MethodPost, "/peer/promise", goodBody))
 	require.Equal(t, 503, response.Code)
 	require.Equal(t, "1", response.Header().Get("Retry-After"))
-	require.Equal(t, "too many concurrent promise requests; retry later", sentence(t, response))
+	require.Equal(t, "too many concurrent promise requests; retry later", errorMessage(t, response))
 	close(release)
 	for range most {
 		require.Equal(t, 200, <-statuses)

@@ -22,9 +22,9 @@ import (
 )
 
 // statusFunc adapts a function to the Status method of a node.
-type watched func() ha.NodeStatus
+type statusFunc func() ha.NodeStatus
 
-func (w watched) Status() ha.NodeStatus { return w() }
+func (w statusFunc) Status() ha.NodeStatus { return w() }
 
 // primaryStatus returns the status of a primary that accepts clients.
 func primaryStatus() ha.NodeStatus {
@@ -58,7 +58,7 @@ func standbyStatus() ha.NodeStatus {
 
 func healthOf(t *testing.T, status func() ha.NodeStatus, credentials *api.Credentials) http.Handler {
 	t.Helper()
-	return newHandler(t, api.HandlerConfig{Promiser: member(willing), Health: api.NodeHealth(watched(status)), Credentials: credentials})
+	return newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise), Health: api.NodeHealth(statusFunc(status)), Credentials: credentials})
 }
 
 func TestHealthOfPrimary(t *testing.T) {
@@ -127,7 +127,7 @@ func TestHealthMethods(t *testing.T) {
 	}
 	response = do(h, request(http.MethodGet, "/replica?lag=much", ""))
 	require.Equal(t, 400, response.Code)
-	require.Equal(t, `invalid lag: "much" is not a size; use a number of bytes or a number with a unit, such as 16kB or 10MB`, sentence(t, response))
+	require.Equal(t, `invalid lag: "much" is not a size; use a number of bytes or a number with a unit, such as 16kB or 10MB`, errorMessage(t, response))
 }
 
 // TestHealthNeedsNoPassword verifies that health checks require no password but respect the
@@ -148,11 +148,11 @@ func TestHealthNeedsNoPassword(t *testing.T) {
 }
 
 // TestHealthWithHAProxyRequests verifies that HTTP/1.0 requests without a Host header work.
-func TestHealthAsHAProxyAsks(t *testing.T) {
+func TestHealthWithHAProxyRequests(t *testing.T) {
 	t.Parallel()
 	server, err := api.Listen(t.Context(), api.ServerConfig{Address: "127.0.0.1:0"})
 	require.NoError(t, err)
-	handler, err := api.NewHandler(api.HandlerConfig{Promiser: member(willing), Health: api.NodeHealth(watched(primaryStatus))})
+	handler, err := api.NewHandler(api.HandlerConfig{Promiser: member(alwaysPromise), Health: api.NodeHealth(statusFunc(primaryStatus))})
 	require.NoError(t, err)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(handler) }()
@@ -191,7 +191,7 @@ func TestSummary(t *testing.T) {
 		{standbyStatus(), api.Summary{State: "running", Role: "replica", Streaming: true, SyncStandby: true}},
 		{stopped, api.Summary{State: "crashed", Role: "replica", SyncStandby: true}},
 	} {
-		health := api.NodeHealth(watched(func() ha.NodeStatus { return test.status })).Health()
+		health := api.NodeHealth(statusFunc(func() ha.NodeStatus { return test.status })).Health()
 		require.Equal(t, test.want, health.Summary(time.Now()))
 	}
 }
@@ -204,12 +204,12 @@ func TestStateNeedsNoPassword(t *testing.T) {
 	metrics := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "up 1\n") })
 	status := primaryStatus()
 	status.Records = ordersRecords()
-	node := watched(func() ha.NodeStatus { return status })
+	node := statusFunc(func() ha.NodeStatus { return status })
 	answers := func(cfg api.CredentialsConfig) map[string]int {
 		cfg.Username, cfg.Password = "pghad", "x"
 		h := newHandler(t, api.HandlerConfig{
-			Promiser: member(willing), Health: api.NodeHealth(node), Cluster: api.NodeCluster(node), Metrics: metrics,
-			Operator: newDesk(t).operator, Credentials: open(t, cfg),
+			Promiser: member(alwaysPromise), Health: api.NodeHealth(node), Cluster: api.NodeCluster(node), Metrics: metrics,
+			Operator: newTestStore(t).operator, Credentials: open(t, cfg),
 		})
 		codes := map[string]int{}
 		for _, path := range []string{"/cluster", "/config", "/failsafe", "/history", "/metrics", "/patroni"} {
@@ -234,9 +234,9 @@ func TestStateNeedsNoPassword(t *testing.T) {
 
 // TestUnknownHost verifies that, without a password, browser requests for an unknown host name are
 // denied (DNS rebinding).
-func TestStrangeHost(t *testing.T) {
+func TestUnknownHost(t *testing.T) {
 	t.Parallel()
-	h := newHandler(t, api.HandlerConfig{Promiser: member(willing), Health: api.NodeHealth(watched(primaryStatus)), Credentials: open(t, api.CredentialsConfig{Host: "db1"})})
+	h := newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise), Health: api.NodeHealth(statusFunc(primaryStatus)), Credentials: open(t, api.CredentialsConfig{Host: "db1"})})
 	for host, want := range map[string]int{
 		"127.0.0.1:8008": 200, "[::1]:8008": 200, "[::1]": 200, "localhost": 200, "LOCALHOST:8008": 200, "db1:8008": 200,
 		"evil.example:8008": 403, "evil.example": 403, "127.0.0.1.evil.example": 403,

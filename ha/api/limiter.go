@@ -45,8 +45,8 @@ func (l *limiter) allow(source netip.Addr) bool {
 	defer l.mu.Unlock()
 	now := l.clock.Now()
 	own := l.source(source, now)
-	own.settle(now, l.each)
-	l.whole.settle(now, l.all)
+	own.drain(now, l.each)
+	l.whole.drain(now, l.all)
 	if own.used+1 > l.each.burst || l.whole.used+1 > l.all.burst {
 		return false
 	}
@@ -62,7 +62,7 @@ func (l *limiter) source(source netip.Addr, now time.Time) *bucket {
 	}
 	if len(l.sources) >= maxSources {
 		for address, b := range l.sources {
-			if b.settle(now, l.each); b.used == 0 { // an empty bucket equals a new one
+			if b.drain(now, l.each); b.used == 0 { // an empty bucket equals a new one
 				delete(l.sources, address)
 			}
 		}
@@ -76,7 +76,7 @@ func (l *limiter) source(source netip.Addr, now time.Time) *bucket {
 }
 
 // drain reduces the usage according to the elapsed time.
-func (b *bucket) settle(now time.Time, r rate) {
+func (b *bucket) drain(now time.Time, r rate) {
 	if passed := now.Sub(b.at); passed > 0 {
 		b.used = math.Max(0, b.used-passed.Seconds()*r.perSecond)
 		b.at = now

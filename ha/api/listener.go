@@ -21,8 +21,8 @@ const acceptPause = 50 * time.Millisecond
 // Connection rate limits. Nodes reuse their connections, but health checkers may reconnect for
 // every check.
 var (
-	connectionsOfOne = rate{perSecond: 200, burst: 400}
-	connectionsOfAll = rate{perSecond: 500, burst: 1000}
+	connectionsPerAddress = rate{perSecond: 200, burst: 400}
+	connectionsTotal      = rate{perSecond: 500, burst: 1000}
 )
 
 // listener limits the number of open connections and the connection rate, per address and in total.
@@ -30,45 +30,45 @@ var (
 // fails only after Close.
 type listener struct {
 	net.Listener
-	most, mostOfOne int
-	limiter         *limiter
-	refused, failed *seldom
-	life            context.Context // canceled by Close
-	end             context.CancelFunc
-	close           func() error // closes the underlying listener once
+	most, maxPerAddress int
+	limiter             *limiter
+	refused, failed     *throttledLog
+	lifetime            context.Context // canceled by Close
+	end                 context.CancelFunc
+	close               func() error // closes the underlying listener once
 
-	mu     sync.Mutex // guards the fields below; never held while blocking
-	open   map[netip.Addr]int
-	all    int
-	silent []*counted // connections without a complete request, oldest first
+	mu              sync.Mutex // guards the fields below; never held while blocking
+	open            map[netip.Addr]int
+	all             int
+	awaitingRequest []*trackedConn // connections without a complete request, oldest first
 }
 
 // Accept implements net.Listener.
 func (l *listener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
-		if errors.Is(err, net.ErrClosed) || l.life.Err() != nil {
+		if errors.Is(err, net.ErrClosed) || l.lifetime.Err() != nil {
 			if err == nil {
 				_ = conn.Close()
 			}
 			return nil, net.ErrClosed
 		}
 		if err != nil { // the error may be transient, so retry
-			l.failed.warn(l.life, "error", err)
-			_ = timectx.Sleep(l.life, l.limiter.clock, acceptPause)
+			l.failed.warn(l.lifetime, "error", err)
+			_ = timectx.Sleep(l.lifetime, l.limiter.clock, acceptPause)
 			continue
 		}
-		entering := &counted{Conn: conn, listener: l, source: sourceOf(conn.RemoteAddr().String())}
-		former, ok := l.enter(entering)
-		if former != nil {
-			_ = former.Conn.Close()
+		tracked := &trackedConn{Conn: conn, listener: l, source: sourceOf(conn.RemoteAddr().String())}
+		evicted, ok := l.enter(tracked)
+		if evicted != nil {
+			_ = evicted.Conn.Close()
 		}
 		if !ok {
-			l.refused.warn(l.life, "reason", "too many connections", "from", conn.RemoteAddr())
+			l.refused.warn(l.lifetime, "reason", "too many connections", "from", conn.RemoteAddr())
 			_ = conn.Close()
 			continue
 		}
-		return entering, nil
+		return tracked, nil
 	}
 }
 
@@ -80,34 +80,34 @@ func (l *listener) Close() error {
 
 // enter registers a connection if there is room for it. If that evicts another connection, the
 // caller must close it.
-func (l *listener) enter(c *counted) (former *counted, ok bool) {
+func (l *listener) enter(c *trackedConn) (evicted *trackedConn, ok bool) {
 	if !l.limiter.allow(c.source) {
 		return nil, false
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if full := l.open[c.source] >= l.mostOfOne; full || l.all >= l.most {
-		n := slices.IndexFunc(l.silent, func(s *counted) bool { return !full || s.source == c.source })
+	if full := l.open[c.source] >= l.maxPerAddress; full || l.all >= l.most {
+		n := slices.IndexFunc(l.awaitingRequest, func(s *trackedConn) bool { return !full || s.source == c.source })
 		if n < 0 {
 			return nil, false
 		}
-		former = l.silent[n]
-		l.remove(former)
+		evicted = l.awaitingRequest[n]
+		l.remove(evicted)
 	}
 	l.all++
 	l.open[c.source]++
-	l.silent = append(l.silent, c)
-	c.inside = true
-	return former, true
+	l.awaitingRequest = append(l.awaitingRequest, c)
+	c.counted = true
+	return evicted, true
 }
 
 // remove unregisters a connection. The caller must hold mu.
-func (l *listener) remove(c *counted) {
-	if !c.inside {
+func (l *listener) remove(c *trackedConn) {
+	if !c.counted {
 		return
 	}
-	c.inside = false
-	l.heard(c)
+	c.counted = false
+	l.markActive(c)
 	l.all--
 	if l.open[c.source]--; l.open[c.source] == 0 {
 		delete(l.open, c.source)
@@ -115,20 +115,20 @@ func (l *listener) remove(c *counted) {
 }
 
 // markActive records that a connection has sent a complete request. The caller must hold mu.
-func (l *listener) heard(c *counted) {
-	l.silent = slices.DeleteFunc(l.silent, func(s *counted) bool { return s == c })
+func (l *listener) markActive(c *trackedConn) {
+	l.awaitingRequest = slices.DeleteFunc(l.awaitingRequest, func(s *trackedConn) bool { return s == c })
 }
 
 // trackedConn is a connection that counts against the limits until it is closed.
-type counted struct {
+type trackedConn struct {
 	net.Conn
 	listener *listener
 	source   netip.Addr
-	inside   bool // currently counted; guarded by listener.mu
+	counted  bool // currently counted; guarded by listener.mu
 }
 
 // Close implements net.Conn.
-func (c *counted) Close() error {
+func (c *trackedConn) Close() error {
 	err := c.Conn.Close()
 	c.listener.mu.Lock()
 	defer c.listener.mu.Unlock()
@@ -148,11 +148,11 @@ func withConnection(ctx context.Context, conn net.Conn) context.Context {
 }
 
 // trackRequests wraps next so that a connection is protected from eviction once it sends a request.
-func hearing(next http.Handler) http.Handler {
+func trackRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if c, ok := r.Context().Value(connectionKey{}).(*counted); ok {
+		if c, ok := r.Context().Value(connectionKey{}).(*trackedConn); ok {
 			c.listener.mu.Lock()
-			c.listener.heard(c)
+			c.listener.markActive(c)
 			c.listener.mu.Unlock()
 		}
 		next.ServeHTTP(w, r)

@@ -42,13 +42,13 @@ func (s *timedServer) Status(ctx context.Context) (pg.Status, error) {
 }
 
 // countingNode counts the health checks of a node.
-type askedNode struct {
+type countingNode struct {
 	*ha.Node
 
 	times atomic.Int64
 }
 
-func (n *askedNode) Status() ha.NodeStatus {
+func (n *countingNode) Status() ha.NodeStatus {
 	n.times.Add(1)
 	return n.Node.Status()
 }
@@ -75,7 +75,7 @@ func BenchmarkLoop(b *testing.B) {
 	})
 	server, err := Listen(b.Context(), ServerConfig{Address: "127.0.0.1:0"})
 	require.NoError(b, err)
-	asked := &askedNode{Node: node}
+	asked := &countingNode{Node: node}
 	handler, err := NewHandler(HandlerConfig{Promiser: node, Health: NodeHealth(asked)})
 	require.NoError(b, err)
 	handler.limiter = newLimiter(clock.New(), rate{1e9, 1e9}, rate{1e9, 1e9}) // disable rate limiting

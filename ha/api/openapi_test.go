@@ -124,16 +124,16 @@ func (s server) CancelRestart(context.Context) error                        { re
 func (s server) Reinitialize(context.Context, ha.ReinitializeRequest) error { return s.err }
 
 // fullHandler returns a Handler with all endpoints enabled.
-func whole(tb testing.TB, d *desk) *api.Handler {
+func fullHandler(tb testing.TB, d *testStore) *api.Handler {
 	tb.Helper()
-	node := watched(func() ha.NodeStatus {
+	node := statusFunc(func() ha.NodeStatus {
 		status := primaryStatus()
 		status.Records = ordersRecords()
 		return status
 	})
 	feed := api.NewFeed()
 	h, err := api.NewHandler(api.HandlerConfig{
-		Promiser: member(willing), Health: api.NodeHealth(node), Cluster: api.NodeCluster(node), Feed: feed, Operator: d.operator, Server: server{}, Reload: func() {},
+		Promiser: member(alwaysPromise), Health: api.NodeHealth(node), Cluster: api.NodeCluster(node), Feed: feed, Operator: d.operator, Server: server{}, Reload: func() {},
 		Explain: func() (any, string) {
 			return map[string]any{"verdict": map[string]any{"code": "accepting", "text": "Accepting writes."}}, "Accepting writes.\n"
 		},
@@ -152,7 +152,7 @@ func TestOpenAPI(t *testing.T) {
 	t.Parallel()
 	var file description
 	require.NoError(t, json.Unmarshal(api.OpenAPI(), &file))
-	h := whole(t, newDesk(t))
+	h := fullHandler(t, newTestStore(t))
 	var described []string
 	ids := map[string]bool{}
 	for _, path := range slices.Sorted(maps.Keys(file.Paths)) {
@@ -171,16 +171,16 @@ func TestOpenAPI(t *testing.T) {
 				answer := do(h, r)
 				cancel()
 				what := fmt.Sprintf("%s %s with %q: %d %s", method, path, body, answer.Code, answer.Body)
-				said, there := operation.Responses[strconv.Itoa(answer.Code)]
+				documented, there := operation.Responses[strconv.Itoa(answer.Code)]
 				require.True(t, there, "undocumented status: %s", what)
-				if name, is := strings.CutPrefix(said.Ref, "#/components/responses/"); is {
-					said = file.Components.Responses[name]
+				if name, is := strings.CutPrefix(documented.Ref, "#/components/responses/"); is {
+					documented = file.Components.Responses[name]
 				}
 				kind, _, _ := strings.Cut(answer.Header().Get("Content-Type"), ";")
-				if method == "head" || method == "options" || len(said.Content) == 0 || path == "/events" {
+				if method == "head" || method == "options" || len(documented.Content) == 0 || path == "/events" {
 					continue
 				}
-				form, there := said.Content[kind]
+				form, there := documented.Content[kind]
 				require.True(t, there, "%q is not described: %s", kind, what)
 				if kind == "application/json" {
 					var value any
@@ -196,5 +196,5 @@ func TestOpenAPI(t *testing.T) {
 
 func TestFailsafe(t *testing.T) {
 	t.Parallel()
-	require.JSONEq(t, `{"a":"http://a:8008"}`, send(whole(t, newDesk(t)), http.MethodGet, "/failsafe", "").body)
+	require.JSONEq(t, `{"a":"http://a:8008"}`, send(fullHandler(t, newTestStore(t)), http.MethodGet, "/failsafe", "").body)
 }

@@ -44,7 +44,7 @@ func explained(t *testing.T, explain api.Explainer, path, accept string) (status
 
 // TestPageIsSelfContained verifies that the web UI loads nothing from other sites, that its policy
 // forbids doing so, and that it never inserts HTML.
-func TestPageIsComplete(t *testing.T) {
+func TestPageIsSelfContained(t *testing.T) {
 	t.Parallel()
 	explain := func() (any, string) { return nil, "" }
 	for path, kind := range map[string]string{"/ui": "text/html", "/ui/page.js": "javascript", "/ui/events.js": "javascript", "/ui/page.css": "text/css"} {

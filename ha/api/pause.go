@@ -44,28 +44,28 @@ func readConfigBody(body []byte) (configBody, error) {
 }
 
 // pause turns maintenance mode on or off.
-func (h *Handler) pause(ctx context.Context, on bool, by string) (done, error) {
-	asking, cancel := h.request(ctx, configTimeout, "changing maintenance mode")
+func (h *Handler) pause(ctx context.Context, on bool, by string) (commandResult, error) {
+	requestCtx, cancel := h.request(ctx, configTimeout, "changing maintenance mode")
 	defer cancel()
 	var err error
 	if on {
-		err = h.cfg.Operator.EnableMaintenance(asking, by)
+		err = h.cfg.Operator.EnableMaintenance(requestCtx, by)
 	} else {
-		err = h.cfg.Operator.DisableMaintenance(asking)
+		err = h.cfg.Operator.DisableMaintenance(requestCtx)
 	}
 	if err != nil {
-		return done{}, err
+		return commandResult{}, err
 	}
 	// The request is stored. Wait briefly so that the client's next read is likely to see the
 	// change.
-	waiting, cancel := timectx.With(ctx, h.cfg.Clock, pauseTimeout, "waiting for maintenance mode to change")
+	waitCtx, cancel := timectx.With(ctx, h.cfg.Clock, pauseTimeout, "waiting for maintenance mode to change")
 	defer cancel()
-	_ = h.cfg.Operator.AwaitPause(waiting, on)
-	view, err := h.cfg.Operator.Config(asking)
+	_ = h.cfg.Operator.AwaitPause(waitCtx, on)
+	view, err := h.cfg.Operator.Config(requestCtx)
 	if err != nil {
-		return done{http.StatusOK, configWith(record.Config{}, on)}, nil
+		return commandResult{http.StatusOK, configWith(record.Config{}, on)}, nil
 	}
-	return done{http.StatusOK, configWith(view.Record.Value, on)}, nil
+	return commandResult{http.StatusOK, configWith(view.Record.Value, on)}, nil
 }
 
 // configWith returns the values of the cluster configuration, adding pauseKey in maintenance mode.

@@ -25,7 +25,7 @@ func TestPause(t *testing.T) {
 		shows(`{}`)
 
 		answer := s.ask("b", http.MethodPatch, "/config", `{"pause":true}`)
-		require.Equal(t, said{status: 200, body: `{"pause":true}`}, answer)
+		require.Equal(t, apiResult{status: 200, body: `{"pause":true}`}, answer)
 		now = s.records()
 		require.Equal(t, record.MaintenanceOn, now.Maintenance.Mode.Value)
 		require.Equal(t, record.Config{Pause: true}, now.Config.Value)
@@ -56,12 +56,12 @@ func TestPause(t *testing.T) {
 		s.await("the record to show maintenance mode", func() bool { return s.records().Config.Value.Pause })
 
 		answer = s.ask("c", http.MethodPatch, "/config", `{"pause":null}`)
-		require.Equal(t, said{status: 200, body: `{}`}, answer)
+		require.Equal(t, apiResult{status: 200, body: `{}`}, answer)
 		now = s.records()
 		require.False(t, now.Maintenance.On())
 		require.False(t, now.Config.Value.Pause)
 		require.EqualValues(t, 2, now.Config.Value.Version)
-		s.await("a healthy cluster", s.well)
+		s.await("a healthy cluster", s.healthy)
 	})
 }
 

@@ -25,18 +25,18 @@ const (
 )
 
 // wireRequest is the body of a promise request.
-type question struct {
+type wireRequest struct {
 	Format int    `json:"format"`
 	ID     string `json:"id"`
 	ha.PromiseRequest
 }
 
-func newQuestion(ask ha.PromiseRequest) question {
-	return question{Format: format, ID: rand.Text(), PromiseRequest: ask}
+func newWireRequest(ask ha.PromiseRequest) wireRequest {
+	return wireRequest{Format: format, ID: rand.Text(), PromiseRequest: ask}
 }
 
 // wireResponse is the body of the response to a promise request.
-type answer struct {
+type wireResponse struct {
 	Format  int           `json:"format"`
 	ID      string        `json:"id"`
 	Cluster string        `json:"cluster"`
@@ -54,31 +54,31 @@ type failure struct {
 }
 
 // readRequest parses and validates a promise request. Its error is sent to the client.
-func readQuestion(body []byte) (question, error) {
-	var q question
+func readRequest(body []byte) (wireRequest, error) {
+	var q wireRequest
 	if err := decode(body, &q); err != nil {
-		return question{}, err
+		return wireRequest{}, err
 	}
 	switch {
 	case q.ID == "" || len(q.ID) > maxID:
-		return question{}, fmt.Errorf("id must have 1 to %d characters", maxID)
+		return wireRequest{}, fmt.Errorf("id must have 1 to %d characters", maxID)
 	case q.Cluster == "":
-		return question{}, errors.New("cluster is required")
+		return wireRequest{}, errors.New("cluster is required")
 	case q.Term == 0:
-		return question{}, errors.New("term is required")
+		return wireRequest{}, errors.New("term is required")
 	case q.Primary == quorum.Member{}:
-		return question{}, errors.New("primary is required")
+		return wireRequest{}, errors.New("primary is required")
 	case q.Member == quorum.Member{}:
-		return question{}, errors.New("member is required")
+		return wireRequest{}, errors.New("member is required")
 	case q.For <= 0 || q.For > maxFor:
-		return question{}, fmt.Errorf("invalid value %d for \"for\": expected a positive number of nanoseconds, at most %s", q.For, maxFor)
+		return wireRequest{}, fmt.Errorf("invalid value %d for \"for\": expected a positive number of nanoseconds, at most %s", q.For, maxFor)
 	}
 	return q, nil
 }
 
 // responseTo returns the response that carries a promise.
-func answerTo(q question, promise ha.Promise) answer {
-	return answer{
+func responseTo(q wireRequest, promise ha.Promise) wireResponse {
+	return wireResponse{
 		Format: format, ID: q.ID, Cluster: q.Cluster, Term: q.Term,
 		Member: promise.Member, Given: &promise.Given, Why: promise.Why,
 	}
@@ -86,8 +86,8 @@ func answerTo(q question, promise ha.Promise) answer {
 
 // decodeResponse parses a response and checks that it belongs to q. It does not check which member
 // sent it.
-func decodeAnswer(body []byte, q question) (answer, error) {
-	var a answer
+func decodeResponse(body []byte, q wireRequest) (wireResponse, error) {
+	var a wireResponse
 	if err := decode(body, &a); err != nil {
 		return a, fmt.Errorf("unexpected response: %w", err)
 	}
@@ -106,8 +106,8 @@ func decodeAnswer(body []byte, q question) (answer, error) {
 
 // readProbe validates the response to a probe. A node that has not given a promise yet does not
 // identify itself.
-func readProbe(body []byte, q question, name string) error {
-	a, err := decodeAnswer(body, q)
+func readProbe(body []byte, q wireRequest, name string) error {
+	a, err := decodeResponse(body, q)
 	if err == nil && a.Member.Node != "" && a.Member.Node != name {
 		err = fmt.Errorf("response is from node %s, not %s; each node needs its own API address", a.Member.Node, name)
 	}
@@ -115,8 +115,8 @@ func readProbe(body []byte, q question, name string) error {
 }
 
 // readResponse parses a response and checks that it comes from the member that q addresses.
-func readAnswer(body []byte, q question) (ha.Promise, error) {
-	a, err := decodeAnswer(body, q)
+func readResponse(body []byte, q wireRequest) (ha.Promise, error) {
+	a, err := decodeResponse(body, q)
 	if err != nil {
 		return ha.Promise{}, err
 	}

@@ -33,61 +33,61 @@ type restartBody struct {
 const restartTimeout = 5 * time.Minute
 
 // restart serves POST /restart.
-func (h *Handler) restart(ctx context.Context, o order) (done, error) {
+func (h *Handler) restart(ctx context.Context, o command) (commandResult, error) {
 	var body restartBody
 	if err := o.read(&body); err != nil {
-		return done{}, err
+		return commandResult{}, err
 	}
 	req := ha.RestartRequest{Role: body.Role, Pending: body.Pending}
 	if req.Role != "" && req.Role != "primary" && req.Role != "replica" {
-		return done{}, refused(http.StatusBadRequest, "invalid role %.40q: expected primary or replica", req.Role)
+		return commandResult{}, refused(http.StatusBadRequest, "invalid role %.40q: expected primary or replica", req.Role)
 	}
 	var err error
 	if req.OlderThan, err = readVersion(body.Version); err != nil {
-		return done{}, err
+		return commandResult{}, err
 	}
-	limit, err := readWait(body.Timeout)
+	limit, err := readTimeoutValue(body.Timeout)
 	if err != nil {
-		return done{}, err
+		return commandResult{}, err
 	}
 	if body.Schedule != "" {
-		if req.At, err = readMoment("schedule", body.Schedule, h.cfg.Wall()); err != nil {
-			return done{}, err
+		if req.At, err = parseScheduleTime("schedule", body.Schedule, h.cfg.Wall()); err != nil {
+			return commandResult{}, err
 		}
 	}
 	ctx, cancel := timectx.With(ctx, h.cfg.Clock, limit, "waiting for the restart")
 	defer cancel()
 	switch err = h.cfg.Server.Restart(ctx, req); {
 	case errors.Is(err, ha.ErrRestartScheduled):
-		return done{}, refused(http.StatusConflict, "%v", err)
+		return commandResult{}, refused(http.StatusConflict, "%v", err)
 	case err != nil:
-		return done{}, unfinished(err)
+		return commandResult{}, markUnfinished(err)
 	case !req.At.IsZero():
-		return done{http.StatusAccepted, message{"Restart scheduled"}}, nil
+		return commandResult{http.StatusAccepted, message{"Restart scheduled"}}, nil
 	}
-	return done{http.StatusOK, message{"restarted successfully"}}, nil
+	return commandResult{http.StatusOK, message{"restarted successfully"}}, nil
 }
 
 // markUnfinished reports ha.ErrUnfinished as an unknown outcome. Other errors are unchanged.
-func unfinished(err error) error {
+func markUnfinished(err error) error {
 	if errors.Is(err, ha.ErrUnfinished) {
-		return &orderError{status: http.StatusServiceUnavailable, outcome: outcomeUnknown, text: err.Error(), err: err}
+		return &commandError{status: http.StatusServiceUnavailable, outcome: outcomeUnknown, text: err.Error(), err: err}
 	}
 	return err
 }
 
 // cancelRestart serves DELETE /restart.
-func (h *Handler) cancelRestart(ctx context.Context, _ order) (done, error) {
+func (h *Handler) cancelRestart(ctx context.Context, _ command) (commandResult, error) {
 	ctx, cancel := timectx.With(ctx, h.cfg.Clock, configTimeout, "canceling the restart")
 	defer cancel()
 	err := h.cfg.Server.CancelRestart(ctx)
 	if errors.Is(err, ha.ErrNoRestartScheduled) {
-		return done{}, refused(http.StatusNotFound, "%v", ha.ErrNoRestartScheduled)
+		return commandResult{}, refused(http.StatusNotFound, "%v", ha.ErrNoRestartScheduled)
 	}
 	if err != nil {
-		return done{}, unfinished(err)
+		return commandResult{}, markUnfinished(err)
 	}
-	return done{http.StatusOK, message{"scheduled restart deleted"}}, nil
+	return commandResult{http.StatusOK, message{"scheduled restart deleted"}}, nil
 }
 
 // readVersion parses a PostgreSQL version, either dotted (15.18, 9.6.24) or numeric (150018).
@@ -118,7 +118,7 @@ func readVersion(text string) (int, error) {
 }
 
 // readTimeoutValue parses the timeout of a restart request.
-func readWait(value any) (time.Duration, error) {
+func readTimeoutValue(value any) (time.Duration, error) {
 	text := fmt.Sprint(value)
 	if value == nil {
 		return restartTimeout, nil
@@ -140,29 +140,29 @@ type reinitializeBody struct {
 }
 
 // reinitialize serves POST /reinitialize.
-func (h *Handler) reinitialize(ctx context.Context, o order) (done, error) {
+func (h *Handler) reinitialize(ctx context.Context, o command) (commandResult, error) {
 	var body reinitializeBody
 	if err := o.read(&body); err != nil {
-		return done{}, err
+		return commandResult{}, err
 	}
 	ctx, cancel := timectx.With(ctx, h.cfg.Clock, restartTimeout, "waiting for the re-clone to start")
 	defer cancel()
 	if err := h.cfg.Server.Reinitialize(ctx, ha.ReinitializeRequest{FromLeader: body.FromLeader}); err != nil {
-		return done{}, unfinished(err)
+		return commandResult{}, markUnfinished(err)
 	}
-	return done{http.StatusOK, message{"reinitialize started"}}, nil
+	return commandResult{http.StatusOK, message{"reinitialize started"}}, nil
 }
 
 // reload serves POST /reload.
-func (h *Handler) reload(_ context.Context, o order) (done, error) {
+func (h *Handler) reload(_ context.Context, o command) (commandResult, error) {
 	if err := o.read(&struct{}{}); err != nil {
-		return done{}, err
+		return commandResult{}, err
 	}
 	if h.cfg.CheckReload != nil {
 		if err := h.cfg.CheckReload(); err != nil {
-			return done{}, refused(http.StatusServiceUnavailable, "could not reload the configuration: %v", err)
+			return commandResult{}, refused(http.StatusServiceUnavailable, "could not reload the configuration: %v", err)
 		}
 	}
 	h.cfg.Reload()
-	return done{http.StatusAccepted, message{"reload scheduled"}}, nil
+	return commandResult{http.StatusAccepted, message{"reload scheduled"}}, nil
 }

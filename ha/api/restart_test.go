@@ -11,7 +11,7 @@ import (
 func TestRestart(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(s *simulated) {
-		for body, want := range map[string]said{
+		for body, want := range map[string]apiResult{
 			`{"role":"master"}`:                         {status: 400, error: `invalid role "master": expected primary or replica`},
 			`{"postgres_version":"new"}`:                {status: 400, error: `invalid postgres_version "new"; use a format like 15.18`},
 			`{"timeout":0}`:                             {status: 400, error: `invalid timeout "0s": expected a positive duration of at most 24h, in seconds or with a unit such as 2m`},
@@ -31,9 +31,9 @@ func TestRestart(t *testing.T) {
 		for _, node := range []string{"b", "a"} {
 			before := s.nodes[node].Status().Server.Generation
 			answer := s.ask(node, http.MethodPost, "/restart", `{"timeout":"2m"}`)
-			require.Equal(t, said{status: 200, body: `{"message":"restarted successfully"}`}, answer)
+			require.Equal(t, apiResult{status: 200, body: `{"message":"restarted successfully"}`}, answer)
 			require.Greater(t, s.nodes[node].Status().Server.Generation, before)
-			s.await("a healthy cluster", s.well)
+			s.await("a healthy cluster", s.healthy)
 			require.Equal(t, "a", s.records().Leader.Holder, "a restart must not cause a failover")
 			require.EqualValues(t, 1, s.records().Failover.Value.ID)
 		}
@@ -52,7 +52,7 @@ func TestScheduledRestart(t *testing.T) {
 	simulate(t, func(s *simulated) {
 		const soon = `{"schedule":"2000-01-01T00:10:00Z","role":"replica"}`
 		require.Equal(t, 404, s.ask("b", http.MethodDelete, "/restart", "").status)
-		require.Equal(t, said{status: 202, body: `{"message":"Restart scheduled"}`}, s.ask("b", http.MethodPost, "/restart", soon))
+		require.Equal(t, apiResult{status: 202, body: `{"message":"Restart scheduled"}`}, s.ask("b", http.MethodPost, "/restart", soon))
 		require.Equal(t, 409, s.ask("b", http.MethodPost, "/restart", soon).status)
 		s.RunFor(5 * time.Second)
 		require.Contains(t, s.ask("c", http.MethodGet, "/cluster", "").body, `"scheduled_restart":{"schedule":"2000-01-01T00:10:00Z","role":"replica"}`)
@@ -67,7 +67,7 @@ func TestScheduledRestart(t *testing.T) {
 		before := s.nodes["b"].Status().Server.Generation
 		s.RunUntil(20*time.Minute, func() bool { return s.nodes["b"].Status().Server.Generation > before })
 		require.GreaterOrEqual(t, s.Now(), 10*time.Minute)
-		s.await("a healthy cluster", s.well)
+		s.await("a healthy cluster", s.healthy)
 		require.Equal(t, 404, s.ask("b", http.MethodDelete, "/restart", "").status)
 	})
 }
@@ -81,8 +81,8 @@ func TestReinitialize(t *testing.T) {
 
 		before := s.nodes["b"].Status().Local.Incarnation
 		answer = s.ask("b", http.MethodPost, "/reinitialize", `{"from_leader":true,"force":true}`)
-		require.Equal(t, said{status: 200, body: `{"message":"reinitialize started"}`}, answer)
-		s.await("a healthy cluster", s.well)
+		require.Equal(t, apiResult{status: 200, body: `{"message":"reinitialize started"}`}, answer)
+		s.await("a healthy cluster", s.healthy)
 		require.NotEqual(t, before, s.nodes["b"].Status().Local.Incarnation, "a re-clone must create a new incarnation")
 
 		// Without c, commits wait for b.

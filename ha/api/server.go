@@ -74,16 +74,16 @@ func Listen(ctx context.Context, cfg ServerConfig) (*Server, error) {
 		_ = socket.Close()
 		return nil, fmt.Errorf("could not listen on %s: %w", cfg.Address, ErrUnprotected)
 	}
-	refused := &seldom{clock: cfg.Clock, logger: cfg.Logger, message: "API connection rejected"}
-	life, end := context.WithCancel(context.Background())
+	refused := &throttledLog{clock: cfg.Clock, logger: cfg.Logger, message: "API connection rejected"}
+	lifetime, end := context.WithCancel(context.Background())
 	s := &Server{
 		credentials: cfg.Credentials,
 		listener: &listener{
-			Listener: socket, most: cfg.MaxConnections, mostOfOne: max(1, cfg.MaxConnections/4),
-			limiter: newLimiter(cfg.Clock, connectionsOfOne, connectionsOfAll),
-			refused: refused,
-			failed:  &seldom{clock: cfg.Clock, logger: cfg.Logger, message: "could not accept API connection; retrying"},
-			life:    life, end: end, close: sync.OnceValue(socket.Close), open: make(map[netip.Addr]int),
+			Listener: socket, most: cfg.MaxConnections, maxPerAddress: max(1, cfg.MaxConnections/4),
+			limiter:  newLimiter(cfg.Clock, connectionsPerAddress, connectionsTotal),
+			refused:  refused,
+			failed:   &throttledLog{clock: cfg.Clock, logger: cfg.Logger, message: "could not accept API connection; retrying"},
+			lifetime: lifetime, end: end, close: sync.OnceValue(socket.Close), open: make(map[netip.Addr]int),
 		},
 		http: &http.Server{
 			ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
@@ -109,7 +109,7 @@ func (s *Server) Serve(handler *Handler) error {
 	if handler.cfg.Credentials != s.credentials {
 		return errors.New("serve: Handler and Server must have the same Credentials")
 	}
-	s.http.Handler = hearing(handler)
+	s.http.Handler = trackRequests(handler)
 	s.http.RegisterOnShutdown(handler.Close)
 	var accepting net.Listener = s.listener
 	if security := s.credentials.ServerTLS(); security != nil {

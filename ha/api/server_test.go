@@ -28,7 +28,7 @@ func (m member) Promise(ctx context.Context, ask ha.PromiseRequest) (ha.Promise,
 	return m(ctx, ask)
 }
 
-func willing(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
+func alwaysPromise(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
 	return ha.Promise{Given: true, Member: ask.Member}, nil
 }
 
@@ -97,18 +97,18 @@ func TestListenRefuses(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, server.Close(t.Context()))
 
-	handler, err := NewHandler(HandlerConfig{Promiser: member(willing)})
+	handler, err := NewHandler(HandlerConfig{Promiser: member(alwaysPromise)})
 	require.NoError(t, err)
 	require.EqualError(t, server.Serve(handler), "serve: Handler and Server must have the same Credentials")
 }
 
 // TestServerClosesSlowConnections verifies that the server closes a connection that is idle or
 // stalls in the header or the body.
-func TestServerClosesWhatIsSlow(t *testing.T) {
+func TestServerClosesSlowConnections(t *testing.T) {
 	t.Parallel()
 	server := listen(t, ServerConfig{})
 	server.http.ReadHeaderTimeout, server.http.ReadTimeout, server.http.IdleTimeout = 20*time.Millisecond, 40*time.Millisecond, 20*time.Millisecond
-	serve(t, server, willing)
+	serve(t, server, alwaysPromise)
 	for name, begun := range map[string]string{
 		"nothing":       "",
 		"half a header": "POST /peer/pro",
@@ -128,7 +128,7 @@ func TestServerClosesWhatIsSlow(t *testing.T) {
 func TestServerLimitsConnections(t *testing.T) {
 	t.Parallel()
 	server := listen(t, ServerConfig{MaxConnections: 8}) // 2 per address
-	serve(t, server, willing)
+	serve(t, server, alwaysPromise)
 	talk := func(conn net.Conn) int {
 		_, err := io.WriteString(conn, onWire(wireBody))
 		require.NoError(t, err)
@@ -158,10 +158,10 @@ func TestServerLimitsConnections(t *testing.T) {
 
 // TestIdleConnectionsAreEvicted verifies that connections without a complete request do not lock
 // out any address, and that connections with one are kept.
-func TestSilentConnectionsGiveWay(t *testing.T) {
+func TestIdleConnectionsAreEvicted(t *testing.T) {
 	t.Parallel()
 	server := listen(t, ServerConfig{MaxConnections: 16}) // 4 per address
-	serve(t, server, willing)
+	serve(t, server, alwaysPromise)
 	from := func(last byte) net.Conn {
 		dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, last)}}
 		conn, err := dialer.DialContext(t.Context(), "tcp", server.Addr().String())
@@ -191,9 +191,9 @@ func TestServerFlood(t *testing.T) {
 	t.Parallel()
 	mock := clock.NewMock()
 	server := listen(t, ServerConfig{Clock: mock, MaxConnections: 1000})
-	serve(t, server, willing)
+	serve(t, server, alwaysPromise)
 	served := 0
-	for range int(connectionsOfOne.burst) + 20 {
+	for range int(connectionsPerAddress.burst) + 20 {
 		conn := dial(t, server)
 		_, _ = io.WriteString(conn, onWire(wireBody))
 		if response, err := http.ReadResponse(bufio.NewReader(conn), nil); err == nil {
@@ -202,7 +202,7 @@ func TestServerFlood(t *testing.T) {
 		}
 		require.NoError(t, conn.Close())
 	}
-	require.Equal(t, int(connectionsOfOne.burst), served)
+	require.Equal(t, int(connectionsPerAddress.burst), served)
 }
 
 // TestServerClose verifies that Close waits for an active request until its context is done.
@@ -219,7 +219,7 @@ func TestServerClose(t *testing.T) {
 				case <-release:
 				case <-ctx.Done():
 				}
-				return willing(ctx, ask)
+				return alwaysPromise(ctx, ask)
 			})})
 			require.NoError(t, err)
 			var wait sync.WaitGroup
@@ -262,11 +262,11 @@ func (l *brokenListener) Accept() (net.Conn, error) {
 }
 
 // TestServerSurvivesAcceptErrors verifies that the server keeps running after Accept fails.
-func TestServerOutlivesErrors(t *testing.T) {
+func TestServerSurvivesAcceptErrors(t *testing.T) {
 	t.Parallel()
 	server := listen(t, ServerConfig{Logger: slog.New(slog.DiscardHandler)})
 	server.listener.Listener = &brokenListener{Listener: server.listener.Listener, failures: 2}
-	serve(t, server, willing)
+	serve(t, server, alwaysPromise)
 	conn := dial(t, server)
 	_, err := io.WriteString(conn, onWire(wireBody))
 	require.NoError(t, err)
@@ -314,12 +314,12 @@ func TestSourceOf(t *testing.T) {
 	}
 }
 
-func FuzzReadQuestion(f *testing.F) {
+func FuzzReadRequest(f *testing.F) {
 	f.Add([]byte(wireBody))
 	f.Add([]byte(`{"format":1}`))
 	f.Add([]byte(`null`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		q, err := readQuestion(body)
+		q, err := readRequest(body)
 		if err != nil {
 			require.Zero(t, q)
 			return
@@ -328,13 +328,13 @@ func FuzzReadQuestion(f *testing.F) {
 	})
 }
 
-func FuzzReadAnswer(f *testing.F) {
+func FuzzReadResponse(f *testing.F) {
 	f.Add([]byte(`{"format":1,"id":"x","cluster":"/c/","term":7,"member":"b.2","given":true}`))
 	f.Add([]byte(`{"format":1,"given":true}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		q, err := readQuestion([]byte(wireBody))
+		q, err := readRequest([]byte(wireBody))
 		require.NoError(t, err)
-		promise, err := readAnswer(body, q)
+		promise, err := readResponse(body, q)
 		if err != nil {
 			require.Zero(t, promise)
 			return
@@ -347,11 +347,11 @@ var errNever = errors.New("never")
 
 // TestThrottledLogBacksOff verifies that a persistent event is logged immediately and then at
 // increasing intervals.
-func TestSeldomFallsSilent(t *testing.T) {
+func TestThrottledLogBacksOff(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	mock := clock.NewMock()
-	s := &seldom{clock: mock, logger: slog.New(slog.NewTextHandler(&out, nil)), message: "it happened"}
+	s := &throttledLog{clock: mock, logger: slog.New(slog.NewTextHandler(&out, nil)), message: "it happened"}
 	lines := func() int { return strings.Count(out.String(), "\n") }
 	for range 2 * 60 * 24 {
 		s.warn(t.Context())
@@ -368,11 +368,11 @@ func TestSeldomFallsSilent(t *testing.T) {
 }
 
 // TestThrottledLogCounts verifies that suppressed events are counted.
-func TestSeldomCounts(t *testing.T) {
+func TestThrottledLogCounts(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	mock := clock.NewMock()
-	s := &seldom{clock: mock, logger: slog.New(slog.NewTextHandler(&out, nil)), message: "it happened"}
+	s := &throttledLog{clock: mock, logger: slog.New(slog.NewTextHandler(&out, nil)), message: "it happened"}
 	for range 3 {
 		s.warn(t.Context(), "error", errNever)
 	}

@@ -46,7 +46,7 @@ func simulate(t *testing.T, drive func(*simulated)) {
 	hatest.Run(t, cfg, func(w *hatest.World) {
 		s.World = w
 		w.Start()
-		s.await("a healthy cluster", s.well)
+		s.await("a healthy cluster", s.healthy)
 		drive(s)
 	})
 }
@@ -90,7 +90,7 @@ func (s *simulated) records() record.Cluster {
 }
 
 // healthy reports whether the primary accepts clients and two replicas stream from it.
-func (s *simulated) well() bool {
+func (s *simulated) healthy() bool {
 	now := s.records()
 	_, err := now.InOffice()
 	streaming := 0
@@ -111,22 +111,22 @@ func (s *simulated) await(what string, is func() bool) {
 }
 
 // pendingRequest is a request in progress.
-type asked struct {
+type pendingRequest struct {
 	mu     sync.Mutex
-	answer *said
+	answer *apiResult
 	cancel context.CancelFunc
 }
 
-func (a *asked) answered() bool {
+func (a *pendingRequest) answered() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.answer != nil
 }
 
 // begin sends a request to a node without waiting for the response.
-func (s *simulated) begin(node, method, path, body string) *asked {
+func (s *simulated) begin(node, method, path, body string) *pendingRequest {
 	ctx, cancel := context.WithCancel(local("127.0.0.1"))
-	a := &asked{cancel: cancel}
+	a := &pendingRequest{cancel: cancel}
 	s.mu.Lock()
 	handler := s.handlers[node]
 	s.mu.Unlock()
@@ -135,7 +135,7 @@ func (s *simulated) begin(node, method, path, body string) *asked {
 		r.RemoteAddr = "127.0.0.1:4711"
 		w := httptest.NewRecorder()
 		handler.ServeHTTP(w, r)
-		answer := said{status: w.Code, body: strings.TrimSpace(w.Body.String())}
+		answer := apiResult{status: w.Code, body: strings.TrimSpace(w.Body.String())}
 		var failure struct {
 			Error   string `json:"error"`
 			Outcome string `json:"outcome"`
@@ -152,7 +152,7 @@ func (s *simulated) begin(node, method, path, body string) *asked {
 }
 
 // ask sends a request to a node and waits for the response.
-func (s *simulated) ask(node, method, path, body string) said {
+func (s *simulated) ask(node, method, path, body string) apiResult {
 	s.t.Helper()
 	a := s.begin(node, method, path, body)
 	s.await("the response to "+method+" "+path, a.answered)
@@ -163,7 +163,7 @@ func (s *simulated) ask(node, method, path, body string) said {
 func TestSwitchover(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(s *simulated) {
-		for body, want := range map[string]said{
+		for body, want := range map[string]apiResult{
 			``:                                {status: 400, error: "leader is required; specify the current leader"},
 			`{"leader":"a","candidate":"a"}`:  {status: 400, error: "invalid candidate: a is also given as the leader"},
 			`{"leader":"b"}`:                  {status: 412, error: "switchover refused: the primary is a, not b"},
@@ -187,7 +187,7 @@ func TestSwitchover(t *testing.T) {
 		answer := s.ask("a", http.MethodPost, "/switchover", `{"leader":"a","candidate":"b"}`)
 		require.Equal(t, 200, answer.status, answer.body)
 		require.JSONEq(t, `{"message":"Successfully switched over to \"b\"","leader":"b","term":2,"timeline":2}`, answer.body)
-		s.await("a healthy cluster", s.well)
+		s.await("a healthy cluster", s.healthy)
 		answer = s.ask("c", http.MethodPost, "/failover", `{"candidate":"a"}`)
 		require.Equal(t, 200, answer.status, "a failover with a leader present must be a switchover: %s", answer.body)
 		require.Equal(t, "a", s.records().Leader.Holder)
@@ -197,17 +197,17 @@ func TestSwitchover(t *testing.T) {
 func TestScheduledSwitchover(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(s *simulated) {
-		require.Equal(t, said{404, "no switchover is scheduled", "refused", `{"error":"no switchover is scheduled","outcome":"refused"}`}, s.ask("b", http.MethodDelete, "/switchover", ""))
+		require.Equal(t, apiResult{404, "no switchover is scheduled", "refused", `{"error":"no switchover is scheduled","outcome":"refused"}`}, s.ask("b", http.MethodDelete, "/switchover", ""))
 		const tomorrow = `{"leader":"a","candidate":"c","scheduled_at":"2000-01-02 01:00+01"}`
 		answer := s.ask("b", http.MethodPost, "/switchover", tomorrow)
-		require.Equal(t, said{status: 202, body: `{"message":"Switchover scheduled"}`}, answer)
+		require.Equal(t, apiResult{status: 202, body: `{"message":"Switchover scheduled"}`}, answer)
 		require.Equal(t, 412, s.ask("b", http.MethodPost, "/switchover", tomorrow).status, "a switchover is already scheduled")
 		require.Equal(t, time.Date(2000, 1, 2, 0, 0, 0, 0, time.UTC), s.records().Switchover.Value.Due)
 		s.await("the record for Patroni's tools", func() bool {
 			return s.records().PatroniFailover.Value == `{"member":"c","scheduled_at":"2000-01-02T00:00:00Z"}`
 		})
 		answer = s.ask("c", http.MethodDelete, "/switchover", "")
-		require.Equal(t, said{status: 200, body: `{"message":"scheduled switchover deleted"}`}, answer)
+		require.Equal(t, apiResult{status: 200, body: `{"message":"scheduled switchover deleted"}`}, answer)
 		require.Equal(t, 404, s.ask("c", http.MethodDelete, "/switchover", "").status)
 		s.await("the record for Patroni's tools to be empty", func() bool { return s.records().PatroniFailover.Value == "" })
 

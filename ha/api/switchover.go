@@ -34,20 +34,20 @@ type newPrimary struct {
 }
 
 // switchover serves POST /switchover.
-func (h *Handler) switchover(ctx context.Context, o order) (done, error) {
+func (h *Handler) switchover(ctx context.Context, o command) (commandResult, error) {
 	body, err := readSwitchover(o)
 	switch {
 	case err != nil:
-		return done{}, err
+		return commandResult{}, err
 	case body.Leader == "":
-		return done{}, refused(http.StatusBadRequest, "leader is required; specify the current leader")
+		return commandResult{}, refused(http.StatusBadRequest, "leader is required; specify the current leader")
 	case body.AllowDataLoss:
-		return done{}, refused(http.StatusBadRequest, "allow_data_loss does not apply to a switchover, which never loses data; see /failover")
+		return commandResult{}, refused(http.StatusBadRequest, "allow_data_loss does not apply to a switchover, which never loses data; see /failover")
 	}
 	return h.handOver(ctx, o, body)
 }
 
-func readSwitchover(o order) (switchoverBody, error) {
+func readSwitchover(o command) (switchoverBody, error) {
 	var body switchoverBody
 	if err := o.read(&body); err != nil {
 		return body, err
@@ -60,44 +60,44 @@ func readSwitchover(o order) (switchoverBody, error) {
 }
 
 // handOver requests a switchover and, unless it is scheduled for later, waits for it to finish.
-func (h *Handler) handOver(ctx context.Context, o order, body switchoverBody) (done, error) {
+func (h *Handler) handOver(ctx context.Context, o command, body switchoverBody) (commandResult, error) {
 	operator := h.cfg.Operator
 	ask := admin.SwitchoverRequest{From: body.Leader, To: body.Candidate, By: o.by}
 	if body.At != "" {
 		var err error
-		if ask.At, err = readMoment("scheduled_at", body.At, h.cfg.Wall()); err != nil {
-			return done{}, err
+		if ask.At, err = parseScheduleTime("scheduled_at", body.At, h.cfg.Wall()); err != nil {
+			return commandResult{}, err
 		}
 	}
 	limit := operator.SwitchoverBound()
-	asking, cancel := h.request(ctx, limit, "requesting the switchover")
+	requestCtx, cancel := h.request(ctx, limit, "requesting the switchover")
 	defer cancel()
-	id, err := operator.ScheduleSwitchover(asking, ask)
+	id, err := operator.ScheduleSwitchover(requestCtx, ask)
 	if err != nil {
-		return done{}, err
+		return commandResult{}, err
 	}
 	if !ask.At.IsZero() {
-		return done{http.StatusAccepted, message{"Switchover scheduled"}}, nil
+		return commandResult{http.StatusAccepted, message{"Switchover scheduled"}}, nil
 	}
-	waiting, cancel := timectx.With(ctx, h.cfg.Clock, limit, "waiting for the switchover")
+	waitCtx, cancel := timectx.With(ctx, h.cfg.Clock, limit, "waiting for the switchover")
 	defer cancel()
-	result, err := operator.AwaitSwitchover(waiting, id, nil)
+	result, err := operator.AwaitSwitchover(waitCtx, id, nil)
 	if err != nil {
-		return done{}, h.giveUp(ctx, id, o.by, err)
+		return commandResult{}, h.abandonSwitchover(ctx, id, o.by, err)
 	}
 	if !result.Done() {
-		return done{}, &orderError{
+		return commandResult{}, &commandError{
 			status: http.StatusServiceUnavailable, outcome: outcomeFailed,
 			text: fmt.Sprintf("Switchover failed: %s; current leader: %s", cmp.Or(result.Reason, "no reason recorded"), cmp.Or(result.Leader, "none")),
 		}
 	}
-	return done{http.StatusOK, newPrimary{
-		Message: changed("switched", body.Candidate, result.Target), Leader: result.Target, Term: result.Term, Timeline: result.Timeline,
+	return commandResult{http.StatusOK, newPrimary{
+		Message: successMessage("switched", body.Candidate, result.Target), Leader: result.Target, Term: result.Term, Timeline: result.Timeline,
 	}}, nil
 }
 
 // successMessage returns Patroni's message for a successful switchover or failover.
-func changed(how, wanted, leader string) string {
+func successMessage(how, wanted, leader string) string {
 	if wanted != "" && wanted != leader {
 		return fmt.Sprintf("Successfully %s over to %q instead of %q", how, leader, wanted)
 	}
@@ -106,52 +106,52 @@ func changed(how, wanted, leader string) string {
 
 // abandonSwitchover tries to cancel a switchover after waiting for it failed. That is possible only
 // if the primary has not started it.
-func (h *Handler) giveUp(ctx context.Context, id, by string, cause error) error {
-	ending, cancel := h.request(ctx, h.cfg.Operator.SwitchoverBound(), "canceling the switchover")
+func (h *Handler) abandonSwitchover(ctx context.Context, id, by string, cause error) error {
+	cancelCtx, cancel := h.request(ctx, h.cfg.Operator.SwitchoverBound(), "canceling the switchover")
 	defer cancel()
-	if h.cfg.Operator.CancelSwitchover(ending, id, by) == nil {
-		return &orderError{
+	if h.cfg.Operator.CancelSwitchover(cancelCtx, id, by) == nil {
+		return &commandError{
 			status: http.StatusServiceUnavailable, outcome: outcomeRefused, err: cause,
 			text: "Switchover canceled before the primary started it: " + cause.Error(),
 		}
 	}
-	return &orderError{
+	return &commandError{
 		status: http.StatusServiceUnavailable, outcome: outcomeUnknown, err: cause,
 		text: "Switchover status unknown: " + cause.Error() + "; see /cluster",
 	}
 }
 
 // cancelSwitchover serves DELETE /switchover.
-func (h *Handler) cancelSwitchover(ctx context.Context, o order) (done, error) {
+func (h *Handler) cancelSwitchover(ctx context.Context, o command) (commandResult, error) {
 	ctx, cancel := h.request(ctx, h.cfg.Operator.SwitchoverBound(), "canceling the switchover")
 	defer cancel()
 	err := h.cfg.Operator.CancelSwitchover(ctx, "", o.by)
 	if errors.Is(err, admin.ErrNoSwitchover) {
-		return done{}, refused(http.StatusNotFound, "no switchover is scheduled")
+		return commandResult{}, refused(http.StatusNotFound, "no switchover is scheduled")
 	}
 	if err != nil {
-		return done{}, err
+		return commandResult{}, err
 	}
-	return done{http.StatusOK, message{"scheduled switchover deleted"}}, nil
+	return commandResult{http.StatusOK, message{"scheduled switchover deleted"}}, nil
 }
 
 // failover serves POST /failover. It performs a switchover if there is a leader, and otherwise
 // decides an election in favor of the candidate.
-func (h *Handler) failover(ctx context.Context, o order) (done, error) {
+func (h *Handler) failover(ctx context.Context, o command) (commandResult, error) {
 	body, err := readSwitchover(o)
 	switch {
 	case err != nil:
-		return done{}, err
+		return commandResult{}, err
 	case body.Candidate == "":
-		return done{}, refused(http.StatusBadRequest, "candidate is required: Failover could be performed only to a specific candidate")
+		return commandResult{}, refused(http.StatusBadRequest, "candidate is required: Failover could be performed only to a specific candidate")
 	case body.At != "":
-		return done{}, refused(http.StatusBadRequest, "Failover can't be scheduled: use /switchover")
+		return commandResult{}, refused(http.StatusBadRequest, "Failover can't be scheduled: use /switchover")
 	}
-	looking, cancel := h.request(ctx, configTimeout, "reading the records")
+	readCtx, cancel := h.request(ctx, configTimeout, "reading the records")
 	defer cancel()
-	now, err := h.cfg.Operator.PreviewSwitchover(looking, admin.SwitchoverRequest{To: body.Candidate})
+	now, err := h.cfg.Operator.PreviewSwitchover(readCtx, admin.SwitchoverRequest{To: body.Candidate})
 	if err != nil && !errors.Is(err, admin.ErrRefused) {
-		return done{}, err
+		return commandResult{}, err
 	}
 	if now.From != "" || body.Leader != "" {
 		return h.handOver(ctx, o, body)
@@ -160,28 +160,28 @@ func (h *Handler) failover(ctx context.Context, o order) (done, error) {
 }
 
 // elect makes the candidate the winner of an election in a cluster without a leader.
-func (h *Handler) elect(ctx context.Context, o order, body switchoverBody) (done, error) {
+func (h *Handler) elect(ctx context.Context, o command, body switchoverBody) (commandResult, error) {
 	operator, limit := h.cfg.Operator, h.cfg.Operator.SwitchoverBound()
 	ask := admin.FailoverRequest{Candidate: body.Candidate, By: o.by, AllowLoss: body.AllowDataLoss}
 	id, err := h.openElection(ctx, ask)
 	if err != nil {
-		return done{}, err
+		return commandResult{}, err
 	}
 	now, err := operator.AwaitVotes(ctx, id, limit, nil)
 	if err != nil {
-		return done{}, err
+		return commandResult{}, err
 	}
 	if !now.Leader.Held() {
-		var shown admin.FailoverPreview
-		if shown, err = operator.PreviewFailover(ctx, ask); err != nil {
-			return done{}, err
+		var preview admin.FailoverPreview
+		if preview, err = operator.PreviewFailover(ctx, ask); err != nil {
+			return commandResult{}, err
 		}
-		if shown.Undecided == nil && shown.Override.Lossy && !ask.AllowLoss {
-			return done{}, refused(http.StatusPreconditionFailed, "%s lacks commits that %s may have acknowledged (%s); set allow_data_loss: true to accept the loss and to confirm that every node that has not voted is down",
-				shown.Override.Winner.Node, shown.Override.Of.Node, lossText(shown.Loss()))
+		if preview.Undecided == nil && preview.Override.Lossy && !ask.AllowLoss {
+			return commandResult{}, refused(http.StatusPreconditionFailed, "%s lacks commits that %s may have acknowledged (%s); set allow_data_loss: true to accept the loss and to confirm that every node that has not voted is down",
+				preview.Override.Winner.Node, preview.Override.Of.Node, lossText(preview.Loss()))
 		}
-		if err := operator.DecideElection(ctx, shown, ask); err != nil {
-			return done{}, err
+		if err := operator.DecideElection(ctx, preview, ask); err != nil {
+			return commandResult{}, err
 		}
 	}
 	return h.awaitElected(ctx, body.Candidate, limit)
@@ -191,11 +191,11 @@ func (h *Handler) elect(ctx context.Context, o order, body switchoverBody) (done
 // start one concurrently.
 func (h *Handler) openElection(ctx context.Context, ask admin.FailoverRequest) (uint64, error) {
 	for try := 1; ; try++ {
-		shown, err := h.cfg.Operator.PreviewFailover(ctx, ask)
-		if err != nil || shown.Open {
-			return shown.Election, err
+		preview, err := h.cfg.Operator.PreviewFailover(ctx, ask)
+		if err != nil || preview.Open {
+			return preview.Election, err
 		}
-		id, err := h.cfg.Operator.OpenElection(ctx, shown, ask.By)
+		id, err := h.cfg.Operator.OpenElection(ctx, preview, ask.By)
 		if !errors.Is(err, dcs.ErrConflict) || try == configTries {
 			return id, err
 		}
@@ -209,17 +209,17 @@ func lossText(loss *record.Loss) string {
 	return fmt.Sprintf("%d bytes of WAL up to %s", loss.Bytes, loss.Published)
 }
 
-func (h *Handler) awaitElected(ctx context.Context, candidate string, limit time.Duration) (done, error) {
+func (h *Handler) awaitElected(ctx context.Context, candidate string, limit time.Duration) (commandResult, error) {
 	now, err := h.cfg.Operator.AwaitFailover(ctx, limit, nil)
 	if err == nil {
 		var term record.Term
 		if term, err = now.InOffice(); err == nil {
-			return done{http.StatusOK, newPrimary{
-				Message: changed("failed", candidate, term.Primary), Leader: term.Primary, Term: term.ID, Timeline: term.Timeline,
+			return commandResult{http.StatusOK, newPrimary{
+				Message: successMessage("failed", candidate, term.Primary), Leader: term.Primary, Term: term.ID, Timeline: term.Timeline,
 			}}, nil
 		}
 	}
-	return done{}, &orderError{
+	return commandResult{}, &commandError{
 		status: http.StatusServiceUnavailable, outcome: outcomeUnknown, err: err, text: "Failover status unknown: " + err.Error() + "; see /cluster",
 	}
 }

@@ -15,21 +15,21 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// standbyFlags are the flags of promote-cluster.
+// standbyFlags holds the flags shared by promote-cluster and demote-cluster.
 type standbyFlags struct {
 	clientFlags
 	yes     bool
-	timeout time.Duration // 0: the sum of the phases' limits
+	timeout time.Duration // 0 derives the timeout from the timing settings
 }
 
 func (f *standbyFlags) add(cmd *cobra.Command, until string) {
 	f.clientFlags.add(cmd)
-	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "do not ask")
-	cmd.Flags().BoolVar(&f.yes, "force", false, "the same, as patronictl has it")
-	addDuration(cmd.Flags(), &f.timeout, "timeout", 0, "wait for `TIME` at most until "+until+", like 1m; without it for the sum of the phases' limits")
+	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&f.yes, "force", false, "alias for --yes, as in patronictl")
+	addDuration(cmd.Flags(), &f.timeout, "timeout", 0, "maximum `DURATION` to wait for "+until+", such as 1m; defaults to twice the TTL plus twice the election timeout")
 }
 
-// promotedCluster is what promote-cluster prints. Its JSON is stable.
+// promotedCluster is the output of promote-cluster -o json. The JSON format is stable.
 type promotedCluster struct {
 	Outcome  string `json:"outcome"` // done, unknown
 	Leader   string `json:"leader"`
@@ -41,27 +41,27 @@ func (a *app) promoteCluster() *cobra.Command {
 	var flags standbyFlags
 	cmd := &cobra.Command{
 		Use:   "promote-cluster",
-		Short: "Make a standby cluster a cluster of its own, with a primary",
-		Long: `promote-cluster ends what a standby cluster is there for: from then on it follows no
-other cluster. Its nodes elect a primary, the one that holds the most of those that
-run, and it accepts writes.
+		Short: "Promote a standby cluster so that it accepts writes",
+		Long: `promote-cluster turns a standby cluster into an independent cluster. It stops
+replicating from the source cluster, and its nodes elect the running node with the most
+WAL as the primary.
 
-The cluster that was followed is not asked, and nothing keeps it from accepting
-writes: see that no client writes there any more, or make it a standby cluster of
-this one (demote-cluster).
+The source cluster is not contacted, and nothing stops it from accepting writes. Make
+sure that no client writes to it anymore, or turn it into a standby cluster of this one
+with pghad demote-cluster.
 
-Exit codes: 0 a primary leads, 1 refused, 2 usage or configuration, 3 failed or
-unreachable, 4 how it ended is not known.`,
+Exit codes: 0 the cluster has a primary, 1 refused, 2 usage or configuration error,
+3 failed or unreachable, 4 outcome unknown.`,
 		Args: cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error { return a.runPromoteCluster(cmd.Context(), flags) }),
 	}
-	flags.add(cmd, "there is a primary")
+	flags.add(cmd, "a primary")
 	return cmd
 }
 
 func (a *app) runPromoteCluster(ctx context.Context, flags standbyFlags) error {
 	if flags.timeout < 0 {
-		return &usageError{fmt.Errorf("--timeout %s is not above zero", flags.timeout)}
+		return &usageError{fmt.Errorf("invalid --timeout %s: must be positive", flags.timeout)}
 	}
 	c, o, err := a.openOperator(ctx, flags.clientFlags)
 	if err != nil {
@@ -80,10 +80,10 @@ func (a *app) runPromoteCluster(ctx context.Context, flags standbyFlags) error {
 	case err != nil:
 		return c.words(ctx, err)
 	case now.Quorum.Value.Version > 0 && !now.Follows():
-		return &outcomeError{code: ExitRefused, err: fmt.Errorf("cluster %s follows no other cluster: there is nothing to promote", c.cfg.Cluster)}
+		return &outcomeError{code: ExitRefused, err: fmt.Errorf("cluster %s is not a standby cluster", c.cfg.Cluster)}
 	case !flags.yes:
 		a.sayf("%s", clusterstate.Following(now).Text)
-		if err := a.confirm(ctx, "Promote this cluster? Nothing keeps the other one from accepting writes."); err != nil {
+		if err := a.confirm(ctx, "Promote this cluster? This does not stop the source cluster from accepting writes."); err != nil {
 			return err
 		}
 	}
@@ -98,14 +98,14 @@ func (a *app) awaitPromotion(ctx context.Context, c *client, o *admin.Operator, 
 	t := c.cfg.Timing
 	now, err := o.AwaitFailover(ctx, cmp.Or(timeout, 2*t.TTL+2*t.ElectionTimeout), func(p admin.FailoverProgress) {
 		if p.Phase != "" {
-			a.sayf("election %d is %s: voted %s, missing %s", p.Election, p.Phase, listText(p.Voted), listText(p.Missing))
+			a.sayf("election %d: voted: %s; missing: %s", p.Election, listText(p.Voted), listText(p.Missing))
 		}
 	})
 	term, officeErr := now.InOffice()
 	result := promotedCluster{Outcome: outcomeDone, Leader: term.Primary, Term: term.ID, Timeline: uint64(term.Timeline)}
 	if err = cmp.Or(err, officeErr); err != nil {
 		result.Outcome = outcomeUnknown
-		err = &outcomeError{code: ExitUnknown, err: fmt.Errorf("the cluster follows no other one any more, and there is no primary yet: %w; see pghad why", err)}
+		err = &outcomeError{code: ExitUnknown, err: fmt.Errorf("the cluster was promoted but has no primary yet: %w; see pghad why", err)}
 	}
 	if c.json {
 		return errors.Join(err, a.printJSON(result))
@@ -113,7 +113,7 @@ func (a *app) awaitPromotion(ctx context.Context, c *client, o *admin.Operator, 
 	if err != nil {
 		return err
 	}
-	return a.print(fmt.Sprintf("done: %s leads in term %d on timeline %d\n", result.Leader, result.Term, result.Timeline))
+	return a.print(fmt.Sprintf("done: %s is the primary (timeline %d)\n", result.Leader, result.Timeline))
 }
 
 func (a *app) demoteCluster() *cobra.Command {
@@ -123,30 +123,30 @@ func (a *app) demoteCluster() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "demote-cluster",
-		Short: "Make a cluster a standby cluster, which follows another one",
-		Long: `demote-cluster stops the primary, and has all nodes follow the cluster at --hosts, or
-that of standby_cluster.hosts. It accepts no writes from then on.
+		Short: "Turn a cluster into a standby cluster that replicates from another",
+		Long: `demote-cluster stops the primary and makes the cluster replicate from the source cluster
+given by --hosts or standby_cluster.hosts. The cluster becomes read-only.
 
-Where the other cluster is a standby cluster of this one, nothing is lost: the primary
-sends it everything before it stops. If the other one does not receive that, the primary
-goes on, and this is refused with how much is missing. Run pghad promote-cluster there
-after this, and the two have changed places.
+If the source cluster is currently a standby cluster of this one, no data is lost: the
+primary sends it all WAL before stopping. If that fails, the primary keeps running, and
+the command refuses and reports how much WAL is missing. To swap the roles of the two
+clusters, run pghad promote-cluster on the other cluster afterward.
 
-Where the other cluster has a primary of its own, what only this one holds is discarded.
+If the source cluster has its own primary, data that only this cluster has is discarded.
 
-Exit codes: 0 it is a standby cluster, 1 refused, 2 usage or configuration, 3 failed or
-unreachable, 4 how it ended is not known.`,
+Exit codes: 0 the cluster is a standby cluster, 1 refused, 2 usage or configuration
+error, 3 failed or unreachable, 4 outcome unknown.`,
 		Example: "  pghad demote-cluster --hosts 10.2.0.11,10.2.0.12",
 		Args:    cobra.NoArgs,
 		RunE:    a.command(func(cmd *cobra.Command) error { return a.runDemoteCluster(cmd.Context(), flags, hosts) }),
 	}
-	flags.add(cmd, "it is one")
-	cmd.Flags().BoolVar(&flags.allowLoss, "allow-data-loss", false, "accept that commits are lost which the other cluster has not received")
-	cmd.Flags().StringSliceVar(&hosts, "hosts", nil, "`ADDRESSES` of the nodes of the other cluster, host or host:port, for all nodes (standby_cluster.hosts)")
+	flags.add(cmd, "the demotion")
+	cmd.Flags().BoolVar(&flags.allowLoss, "allow-data-loss", false, "accept the loss of commits that the other cluster has not received")
+	cmd.Flags().StringSliceVar(&hosts, "hosts", nil, "`ADDRESSES` (host or host:port) of the source cluster's nodes; sets standby_cluster.hosts cluster-wide")
 	return cmd
 }
 
-// demotionFlags are the flags of demote-cluster.
+// demotionFlags holds the flags of demote-cluster.
 type demotionFlags struct {
 	standbyFlags
 	allowLoss bool
@@ -154,7 +154,7 @@ type demotionFlags struct {
 
 func (a *app) runDemoteCluster(ctx context.Context, flags demotionFlags, hosts []string) error {
 	if flags.timeout < 0 {
-		return &usageError{fmt.Errorf("--timeout %s is not above zero", flags.timeout)}
+		return &usageError{fmt.Errorf("invalid --timeout %s: must be positive", flags.timeout)}
 	}
 	if err := a.mayAsk(flags.yes); err != nil {
 		return err
@@ -165,8 +165,8 @@ func (a *app) runDemoteCluster(ctx context.Context, flags demotionFlags, hosts [
 	}
 	defer c.close()
 	if !flags.yes {
-		a.sayf("%s stops accepting writes. If the other cluster has a primary of its own, what only %[1]s holds is discarded.", c.cfg.Cluster)
-		if err := a.confirm(ctx, "Make it a standby cluster?"); err != nil {
+		a.sayf("%s will stop accepting writes. If the other cluster has its own primary, data that only %[1]s has will be discarded.", c.cfg.Cluster)
+		if err := a.confirm(ctx, "Demote it to a standby cluster?"); err != nil {
 			return err
 		}
 	}
@@ -175,7 +175,7 @@ func (a *app) runDemoteCluster(ctx context.Context, flags demotionFlags, hosts [
 	if len(hosts) > 0 {
 		edit := editConfigFlags{clientFlags: flags.clientFlags, set: []string{"standby_cluster.hosts=" + strings.Join(hosts, ",")}, yes: true, wait: true, timeout: limit}
 		quiet := *a
-		quiet.Out = a.Err // the result is that of this command
+		quiet.Out = a.Err // keep standard output for this command's result
 		if err := quiet.runEditConfig(ctx, edit); err != nil {
 			return err
 		}
@@ -183,11 +183,11 @@ func (a *app) runDemoteCluster(ctx context.Context, flags demotionFlags, hosts [
 	if err := o.DemoteClusterWith(ctx, admin.DemotionRequest{By: a.by(), AllowDataLoss: flags.allowLoss}); err != nil {
 		return c.words(ctx, err)
 	}
-	waiting, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("not complete in %s", limit))
+	waiting, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %s", limit))
 	defer cancel()
 	if err := o.AwaitDemotion(waiting); err != nil {
 		if waiting.Err() != nil {
-			return &outcomeError{code: ExitUnknown, err: fmt.Errorf("%w; the request stands; see pghad why", endOf(waiting))}
+			return &outcomeError{code: ExitUnknown, err: fmt.Errorf("%w; the request remains in effect; see pghad why", endOf(waiting))}
 		}
 		return c.words(ctx, err)
 	}
@@ -196,5 +196,5 @@ func (a *app) runDemoteCluster(ctx context.Context, flags demotionFlags, hosts [
 			Outcome string `json:"outcome"`
 		}{outcomeDone})
 	}
-	return a.print("done: it follows the other cluster; pghad list shows how far it is\n")
+	return a.print("done: the cluster is now a standby cluster; pghad list shows its lag\n")
 }

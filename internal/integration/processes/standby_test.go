@@ -110,7 +110,7 @@ func TestStandbyCluster(t *testing.T) {
 	require.NoError(t, err)
 	out, err = site.Command(site.patient(), "promote-cluster", "--yes")
 	require.Error(t, err)
-	require.Contains(t, strings.ToLower(out+err.Error()), "follows no other cluster")
+	require.Contains(t, strings.ToLower(out+err.Error()), "is not a standby cluster")
 }
 
 // TestSitesChangePlaces: a cluster becomes a standby cluster of the one that has followed it, and that is

@@ -17,37 +17,37 @@ import (
 // HTTP request is the same each time, so the client sends a single byte instead. The server
 // authorizes the client and calls the node as for a full request. It echoes the byte if the promise
 // is renewed; otherwise it sends an HTTP response and closes the connection.
-const repetition = "pghad-promise/1"
+const renewalProtocol = "pghad-promise/1"
 
 // wantsRenewal reports whether the client requested an upgrade to renewalProtocol.
-func wantsRepetition(r *http.Request) bool {
-	return strings.EqualFold(r.Header.Get("Connection"), "upgrade") && r.Header.Get("Upgrade") == repetition
+func wantsRenewal(r *http.Request) bool {
+	return strings.EqualFold(r.Header.Get("Connection"), "upgrade") && r.Header.Get("Upgrade") == renewalProtocol
 }
 
 // serveRenewals upgrades the connection, sends the first response, and then serves renewals. It
 // returns false, without having responded, if the connection cannot be upgraded.
-func (h *Handler) repeatPromise(w http.ResponseWriter, r *http.Request, q question, first ha.Promise) bool {
-	if h.life.Err() != nil {
+func (h *Handler) serveRenewals(w http.ResponseWriter, r *http.Request, q wireRequest, first ha.Promise) bool {
+	if h.lifetime.Err() != nil {
 		return false
 	}
 	conn, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		return false
 	}
-	defer conn.Close()                                             //nolint:errcheck // all responses have been flushed
-	defer context.AfterFunc(h.life, func() { _ = conn.Close() })() // unblocks the read below
+	defer conn.Close()                                                 //nolint:errcheck // all responses have been flushed
+	defer context.AfterFunc(h.lifetime, func() { _ = conn.Close() })() // unblocks the read below
 	idle := timectx.AfterFunc(h.cfg.Clock, idleTimeout, "waiting for the next promise renewal", func() { _ = conn.Close() })
 	defer idle.Stop()
 	_, _ = fmt.Fprintf(buffered, "HTTP/1.1 %d %s\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n%s",
-		http.StatusSwitchingProtocols, http.StatusText(http.StatusSwitchingProtocols), repetition, encode(answerTo(q, first)))
+		http.StatusSwitchingProtocols, http.StatusText(http.StatusSwitchingProtocols), renewalProtocol, encode(responseTo(q, first)))
 	for buffered.Flush() == nil {
 		turn, err := buffered.ReadByte()
 		if err != nil {
 			break
 		}
 		idle.Reset(idleTimeout)
-		var other response
-		if !h.givesAgain(&other, r, q) {
+		var other bufferedResponse
+		if !h.renewPromise(&other, r, q) {
 			_ = other.send(buffered)
 			_ = buffered.Flush()
 			break
@@ -59,26 +59,26 @@ func (h *Handler) repeatPromise(w http.ResponseWriter, r *http.Request, q questi
 
 // renewPromise reports whether the node renews the promise. If it does not, the response is written
 // to w.
-func (h *Handler) givesAgain(w http.ResponseWriter, r *http.Request, q question) bool {
-	if !passes(w, r, h.limiter) || !h.admits(w, r, accessProtected) {
+func (h *Handler) renewPromise(w http.ResponseWriter, r *http.Request, q wireRequest) bool {
+	if !withinRateLimit(w, r, h.limiter) || !h.admits(w, r, accessProtected) {
 		return false
 	}
 	promise, answered := h.askNode(w, r, q)
 	if answered && !promise.Given {
-		reply(w, http.StatusOK, answerTo(q, promise))
+		reply(w, http.StatusOK, responseTo(q, promise))
 	}
 	return answered && promise.Given
 }
 
 // bufferedResponse is an http.ResponseWriter that collects a response to be sent later.
-type response struct {
+type bufferedResponse struct {
 	header http.Header
 	status int
 	body   bytes.Buffer
 }
 
 // Header implements http.ResponseWriter.
-func (r *response) Header() http.Header {
+func (r *bufferedResponse) Header() http.Header {
 	if r.header == nil {
 		r.header = http.Header{}
 	}
@@ -86,12 +86,12 @@ func (r *response) Header() http.Header {
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (r *response) WriteHeader(status int) { r.status = status }
+func (r *bufferedResponse) WriteHeader(status int) { r.status = status }
 
 // Write implements http.ResponseWriter.
-func (r *response) Write(text []byte) (int, error) { return r.body.Write(text) }
+func (r *bufferedResponse) Write(text []byte) (int, error) { return r.body.Write(text) }
 
-func (r *response) send(to io.Writer) error {
+func (r *bufferedResponse) send(to io.Writer) error {
 	whole := http.Response{
 		StatusCode: r.status, ProtoMajor: 1, ProtoMinor: 1, Header: r.header, Body: io.NopCloser(&r.body), ContentLength: int64(r.body.Len()), Close: true,
 	}

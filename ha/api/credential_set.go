@@ -15,7 +15,7 @@ import (
 const maxFile = 1 << 20
 
 // credentialSet is an immutable snapshot of the credential files.
-type material struct {
+type credentialSet struct {
 	cfg         CredentialsConfig // the configuration that named the files
 	files       files
 	certificate *tls.Certificate // nil without TLS
@@ -28,7 +28,7 @@ type material struct {
 }
 
 // inheritPassword carries over the previous password for the duration of Overlap.
-func (m *material) succeed(before *material, now time.Time) {
+func (m *credentialSet) inheritPassword(before *credentialSet, now time.Time) {
 	switch {
 	case m.cfg.Username != before.cfg.Username || m.cfg.Overlap <= 0:
 	case m.password != before.password:
@@ -39,15 +39,15 @@ func (m *material) succeed(before *material, now time.Time) {
 }
 
 // accepts reports whether password is the current password, or the previous one before it expires.
-func (m *material) accepts(password string, now time.Time) bool {
-	return same(password, m.password) || now.Before(m.until) && same(password, m.former)
+func (m *credentialSet) accepts(password string, now time.Time) bool {
+	return secureEqual(password, m.password) || now.Before(m.until) && secureEqual(password, m.former)
 }
 
 // mayRetry reports whether a client that sends this password will probably retry with the current
 // one. A node that changed its password later than this one keeps sending the previous password
 // first, for up to one more Overlap.
-func (m *material) mayFollow(password string, now time.Time) bool {
-	return !m.until.IsZero() && now.Before(m.until.Add(m.cfg.Overlap)) && same(password, m.former)
+func (m *credentialSet) mayRetry(password string, now time.Time) bool {
+	return !m.until.IsZero() && now.Before(m.until.Add(m.cfg.Overlap)) && secureEqual(password, m.former)
 }
 
 // files holds the contents of the credential files. Files that are not configured are nil.
@@ -58,8 +58,8 @@ func (f files) equal(o files) bool {
 }
 
 // read loads and parses the credential files.
-func (c *Credentials) read(cfg CredentialsConfig) (*material, error) {
-	m := &material{cfg: cfg, password: cfg.Password}
+func (c *Credentials) read(cfg CredentialsConfig) (*credentialSet, error) {
+	m := &credentialSet{cfg: cfg, password: cfg.Password}
 	for _, f := range []struct {
 		field, path string
 		data        *[]byte

@@ -7,14 +7,14 @@ import (
 )
 
 // timeLayouts are the accepted formats for a time in a request: RFC 3339 and some variants.
-var moments = []string{"2006-01-02T15:04:05Z07:00", "2006-01-02T15:04:05Z0700", "2006-01-02T15:04:05Z07", "2006-01-02T15:04Z07:00", "2006-01-02T15:04Z0700", "2006-01-02T15:04Z07"}
+var timeLayouts = []string{"2006-01-02T15:04:05Z07:00", "2006-01-02T15:04:05Z0700", "2006-01-02T15:04:05Z07", "2006-01-02T15:04Z07:00", "2006-01-02T15:04Z0700", "2006-01-02T15:04Z07"}
 
 // parseScheduleTime parses the time of a scheduled operation. The time must be in the future and
 // include a time zone.
-func readMoment(key, text string, now time.Time) (time.Time, error) {
+func parseScheduleTime(key, text string, now time.Time) (time.Time, error) {
 	form := strings.Replace(strings.TrimSpace(text), " ", "T", 1)
 	form = strings.ReplaceAll(form, " ", "") // allow a space before the time zone
-	for _, layout := range moments {
+	for _, layout := range timeLayouts {
 		at, err := time.Parse(layout, form)
 		switch {
 		case err != nil:

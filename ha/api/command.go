@@ -21,11 +21,11 @@ import (
 )
 
 const (
-	maxOrder  = 16 << 10  // maximum body size of a command, in bytes
-	maxConfig = 256 << 10 // maximum size of a configuration, which may include all of pg_hba.conf
+	maxCommandBody = 16 << 10  // maximum body size of a command, in bytes
+	maxConfig      = 256 << 10 // maximum size of a configuration, which may include all of pg_hba.conf
 
 	// maxCommands is the maximum number of concurrent commands.
-	maxOrders = 16
+	maxCommands = 16
 )
 
 // outcome classifies an unsuccessful command.
@@ -38,29 +38,29 @@ const (
 )
 
 // commandError describes an unsuccessful command and its HTTP status.
-type orderError struct {
+type commandError struct {
 	status  int
 	outcome outcome
 	text    string
 	err     error // may be nil
 }
 
-func (e *orderError) Error() string { return e.text }
+func (e *commandError) Error() string { return e.text }
 
-func (e *orderError) Unwrap() error { return e.err }
+func (e *commandError) Unwrap() error { return e.err }
 
 // refused returns the error for a command that changed nothing.
 func refused(status int, format string, args ...any) error {
-	return &orderError{status: status, outcome: outcomeRefused, text: fmt.Sprintf(format, args...)}
+	return &commandError{status: status, outcome: outcomeRefused, text: fmt.Sprintf(format, args...)}
 }
 
 // asCommandError assigns an HTTP status and an outcome to err. It uses the status refusal for
 // admin.ErrRefused.
-func asOrderError(err error, refusal int) *orderError {
-	if e, ok := errors.AsType[*orderError](err); ok {
+func asCommandError(err error, refusal int) *commandError {
+	if e, ok := errors.AsType[*commandError](err); ok {
 		return e
 	}
-	e := &orderError{status: http.StatusServiceUnavailable, outcome: outcomeFailed, text: err.Error(), err: err}
+	e := &commandError{status: http.StatusServiceUnavailable, outcome: outcomeFailed, text: err.Error(), err: err}
 	switch {
 	case errors.Is(err, dcs.ErrAmbiguous):
 		e.outcome = outcomeUnknown
@@ -75,7 +75,7 @@ func asOrderError(err error, refusal int) *orderError {
 }
 
 // commandResult is the response to a command that succeeded or was scheduled.
-type done struct {
+type commandResult struct {
 	status int
 	body   any
 }
@@ -86,13 +86,13 @@ type message struct {
 }
 
 // command is a request that changes the node or the cluster.
-type order struct {
+type command struct {
 	body []byte // a JSON object, or empty
 	by   string // the requesting user, for display
 }
 
 // read decodes the body and rejects unknown keys. An empty body is treated as an empty object.
-func (o order) read(into any) error {
+func (o command) read(into any) error {
 	body := bytes.TrimSpace(o.body)
 	if len(body) == 0 {
 		return nil
@@ -109,14 +109,14 @@ func (o order) read(into any) error {
 		}
 	}
 	if err != nil {
-		return refused(http.StatusBadRequest, "invalid JSON: %s", jsonFault(err))
+		return refused(http.StatusBadRequest, "invalid JSON: %s", describeJSONError(err))
 	}
 	return nil
 }
 
 // duplicateKey returns a key that occurs twice in one JSON object, or "" if there is none. Package
 // json would silently use the last occurrence.
-func repeated(text []byte) string {
+func duplicateKey(text []byte) string {
 	type object struct {
 		keys map[string]bool // nil for an array
 		odd  bool            // a key was read, so the next token is its value
@@ -153,7 +153,7 @@ func repeated(text []byte) string {
 }
 
 // describeJSONError describes a decoding error in terms of JSON types instead of Go types.
-func jsonFault(err error) string {
+func describeJSONError(err error) string {
 	wrong, is := errors.AsType[*json.UnmarshalTypeError](err)
 	if !is {
 		return strings.TrimPrefix(err.Error(), "json: ")
@@ -164,15 +164,15 @@ func jsonFault(err error) string {
 
 // commandRoute returns a handler that runs execute. The body is limited to maxSize bytes, and
 // admin.ErrRefused is reported with the status refusal.
-func (h *Handler) orderRoute(most int64, refusal int, carryOut func(context.Context, order) (done, error)) http.HandlerFunc {
+func (h *Handler) commandRoute(most int64, refusal int, execute func(context.Context, command) (commandResult, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := h.origin.Check(r); err != nil {
 			fail(w, http.StatusForbidden, "cross-origin request denied: "+err.Error())
 			return
 		}
 		select {
-		case h.orders <- struct{}{}:
-			defer func() { <-h.orders }()
+		case h.commandSlots <- struct{}{}:
+			defer func() { <-h.commandSlots }()
 		default:
 			w.Header().Set("Retry-After", "1")
 			fail(w, http.StatusServiceUnavailable, "too many concurrent requests; retry later")
@@ -187,16 +187,16 @@ func (h *Handler) orderRoute(most int64, refusal int, carryOut func(context.Cont
 			fail(w, http.StatusBadRequest, "could not read request body: "+err.Error())
 			return
 		}
-		ctx, stop := h.patient(w, r)
+		ctx, stop := h.longRunning(w, r)
 		defer stop()
-		var answer done
-		if name := repeated(body); name != "" {
+		var answer commandResult
+		if name := duplicateKey(body); name != "" {
 			err = refused(http.StatusBadRequest, "invalid JSON: duplicate key %q", name)
 		} else {
-			answer, err = carryOut(ctx, order{body: body, by: orderedBy(r)})
+			answer, err = execute(ctx, command{body: body, by: requestedBy(r)})
 		}
 		if err != nil {
-			e := asOrderError(err, refusal)
+			e := asCommandError(err, refusal)
 			reply(w, e.status, failure{Error: e.text, Outcome: string(e.outcome)})
 			return
 		}
@@ -206,12 +206,12 @@ func (h *Handler) orderRoute(most int64, refusal int, carryOut func(context.Cont
 
 // longRunning removes the server's read and write deadlines from a request. The returned context is
 // canceled when the connection or the Handler is closed.
-func (h *Handler) patient(w http.ResponseWriter, r *http.Request) (context.Context, context.CancelFunc) {
+func (h *Handler) longRunning(w http.ResponseWriter, r *http.Request) (context.Context, context.CancelFunc) {
 	control := http.NewResponseController(w)
 	_ = control.SetReadDeadline(time.Time{}) // if this is unsupported, the response may be cut off
 	_ = control.SetWriteDeadline(time.Time{})
 	ctx, cancel := context.WithCancelCause(r.Context())
-	unhook := context.AfterFunc(h.life, func() { cancel(errEnding) })
+	unhook := context.AfterFunc(h.lifetime, func() { cancel(errShuttingDown) })
 	return ctx, func() {
 		unhook()
 		cancel(nil)
@@ -219,7 +219,7 @@ func (h *Handler) patient(w http.ResponseWriter, r *http.Request) (context.Conte
 }
 
 // errShuttingDown is the cause with which Close cancels long-running requests.
-var errEnding = errors.New("the agent is shutting down")
+var errShuttingDown = errors.New("the agent is shutting down")
 
 // request returns a context with a timeout for a command's store requests. It is not canceled when
 // the client disconnects.
@@ -228,7 +228,7 @@ func (h *Handler) request(ctx context.Context, limit time.Duration, what string)
 }
 
 // requestedBy describes the client of a request, for display.
-func orderedBy(r *http.Request) string {
+func requestedBy(r *http.Request) string {
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
 	if address, bad := netip.ParseAddr(host); err != nil || bad != nil {
 		host = "an unknown address"

@@ -14,44 +14,44 @@ import (
 // doubles up to maxLogInterval. For example, a node with the wrong password keeps sending requests
 // for as long as it runs.
 const (
-	sayEvery  = time.Minute
-	saySeldom = time.Hour
+	minLogInterval = time.Minute
+	maxLogInterval = time.Hour
 )
 
 // throttledLog logs the first occurrence of an event immediately and later ones at increasing
 // intervals. It counts the occurrences that it suppresses.
-type seldom struct {
+type throttledLog struct {
 	clock   clock.Clock
 	logger  *slog.Logger
 	message string
 
-	mu      sync.Mutex // guards the fields below; never held while blocking
-	said    time.Time  // zero if nothing has been logged
-	every   time.Duration
-	skipped int
+	mu         sync.Mutex // guards the fields below; never held while blocking
+	lastLogged time.Time  // zero if nothing has been logged
+	every      time.Duration
+	skipped    int
 }
 
-func (s *seldom) warn(ctx context.Context, attributes ...any) {
+func (s *throttledLog) warn(ctx context.Context, attributes ...any) {
 	s.mu.Lock()
 	now := s.clock.Now()
-	switch since := now.Sub(s.said); {
-	case s.said.IsZero() || since >= 2*s.every:
-		s.every = sayEvery
+	switch since := now.Sub(s.lastLogged); {
+	case s.lastLogged.IsZero() || since >= 2*s.every:
+		s.every = minLogInterval
 	case since < s.every:
 		s.skipped++
 		s.mu.Unlock()
 		return
 	default:
-		s.every = min(2*s.every, saySeldom)
+		s.every = min(2*s.every, maxLogInterval)
 	}
 	skipped := s.skipped
-	s.said, s.skipped = now, 0
+	s.lastLogged, s.skipped = now, 0
 	s.mu.Unlock()
 	s.logger.WarnContext(ctx, s.message, append(attributes, "others_not_logged", skipped)...) //nolint:sloglint // every caller sets message to a constant
 }
 
 // Write implements io.Writer for http.Server.ErrorLog, which reports failed connections.
-func (s *seldom) Write(line []byte) (int, error) {
+func (s *throttledLog) Write(line []byte) (int, error) {
 	s.warn(context.Background(), "reason", string(bytes.TrimSpace(line)))
 	return len(line), nil
 }

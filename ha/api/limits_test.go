@@ -32,7 +32,7 @@ func protected(t *testing.T, password string) (*Server, *testlog.Buffer) {
 	require.NoError(t, err)
 	mock := clock.NewMock()
 	server := listen(t, ServerConfig{Credentials: credentials, Logger: logger, Clock: mock})
-	handler, err := NewHandler(HandlerConfig{Promiser: member(willing), Credentials: credentials, Logger: logger, Clock: mock})
+	handler, err := NewHandler(HandlerConfig{Promiser: member(alwaysPromise), Credentials: credentials, Logger: logger, Clock: mock})
 	require.NoError(t, err)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(handler) }()
@@ -45,7 +45,7 @@ func protected(t *testing.T, password string) (*Server, *testlog.Buffer) {
 }
 
 // requestWithPassword returns a raw promise request with the given password.
-func with(password, body string, length int) string {
+func requestWithPassword(password, body string, length int) string {
 	request, _ := http.NewRequestWithContext(context.Background(), http.MethodPost, "http://b/", nil)
 	request.SetBasicAuth("pghad", password)
 	return fmt.Sprintf("POST %s HTTP/1.1\r\nHost: b\r\nContent-Type: application/json\r\nAuthorization: %s\r\nContent-Length: %d\r\n\r\n%s",
@@ -54,15 +54,15 @@ func with(password, body string, length int) string {
 
 // TestRepeatedWrongPassword verifies that repeated wrong passwords are denied and then rate
 // limited, that they do not flood the log, and that no password is logged.
-func TestWrongPasswordOften(t *testing.T) {
+func TestRepeatedWrongPassword(t *testing.T) {
 	t.Parallel()
 	const password = "sEcReTmArK"
 	server, log := protected(t, password)
 	conn := dial(t, server)
 	reader := bufio.NewReader(conn)
 	refused := map[int]int{}
-	for n := range 2 * int(requestsOfOne.burst) {
-		if _, err := io.WriteString(conn, with(fmt.Sprintf("guess-%d", n), wireBody, len(wireBody))); err != nil {
+	for n := range 2 * int(requestsPerAddress.burst) {
+		if _, err := io.WriteString(conn, requestWithPassword(fmt.Sprintf("guess-%d", n), wireBody, len(wireBody))); err != nil {
 			break
 		}
 		response, err := http.ReadResponse(reader, nil)
@@ -75,7 +75,7 @@ func TestWrongPasswordOften(t *testing.T) {
 		require.NotContains(t, string(body), "guess-")
 		refused[response.StatusCode]++
 	}
-	require.Equal(t, map[int]int{http.StatusUnauthorized: int(requestsOfOne.burst), http.StatusTooManyRequests: 1}, refused)
+	require.Equal(t, map[int]int{http.StatusUnauthorized: int(requestsPerAddress.burst), http.StatusTooManyRequests: 1}, refused)
 	require.LessOrEqual(t, strings.Count(log.String(), "\n"), 3)
 	require.NotContains(t, log.String(), "guess-")
 	require.NotContains(t, log.String(), password)
@@ -89,7 +89,7 @@ func TestHugeBody(t *testing.T) {
 	server, _ := protected(t, password)
 	for _, given := range []string{password, "wrong"} {
 		conn := dial(t, server)
-		_, err := io.WriteString(conn, with(given, "", huge))
+		_, err := io.WriteString(conn, requestWithPassword(given, "", huge))
 		require.NoError(t, err)
 		piece, sent := bytes.Repeat([]byte("x"), 64<<10), 0
 		require.NoError(t, conn.SetWriteDeadline(time.Now().Add(time.Minute)))
@@ -112,7 +112,7 @@ func TestManySlowConnections(t *testing.T) {
 	server, log := protected(t, password)
 	good := dial(t, server)
 	talk := func() int {
-		_, err := io.WriteString(good, with(password, wireBody, len(wireBody)))
+		_, err := io.WriteString(good, requestWithPassword(password, wireBody, len(wireBody)))
 		require.NoError(t, err)
 		return status(t, good)
 	}
@@ -143,12 +143,12 @@ func heap() int64 {
 
 // TestSlowEventClient verifies that a client that does not read its event stream is disconnected
 // and does not block the Feed.
-func TestSlowListener(t *testing.T) {
+func TestSlowEventClient(t *testing.T) {
 	t.Parallel()
 	mock := clock.NewMock()
 	server := listen(t, ServerConfig{Clock: mock})
 	feed := NewFeed()
-	handler, err := NewHandler(HandlerConfig{Promiser: member(willing), Feed: feed, Clock: mock})
+	handler, err := NewHandler(HandlerConfig{Promiser: member(alwaysPromise), Feed: feed, Clock: mock})
 	require.NoError(t, err)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(handler) }()

@@ -27,7 +27,7 @@ import (
 )
 
 // testTimeout limits waits for events that are expected to happen.
-const patience = 30 * time.Second
+const testTimeout = 30 * time.Second
 
 func within(t *testing.T, d time.Duration) context.Context {
 	t.Helper()
@@ -37,7 +37,7 @@ func within(t *testing.T, d time.Duration) context.Context {
 }
 
 // promiseRequest returns a typical request from a primary.
-func ask() ha.PromiseRequest {
+func promiseRequest() ha.PromiseRequest {
 	return ha.PromiseRequest{
 		Cluster: "/service/orders/", Term: 7, Nonce: "nonce",
 		Primary: quorum.Member{Node: "a", Incarnation: "1"},
@@ -54,7 +54,7 @@ func (m member) Promise(ctx context.Context, ask ha.PromiseRequest) (ha.Promise,
 }
 
 // alwaysPromise gives every promise.
-func willing(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
+func alwaysPromise(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
 	return ha.Promise{Given: true, Member: ask.Member}, nil
 }
 
@@ -68,7 +68,7 @@ func serve(t *testing.T, node member, credentials *api.Credentials, logger *slog
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(handler) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		require.NoError(t, server.Close(ctx))
 		require.NoError(t, <-served)
@@ -78,7 +78,7 @@ func serve(t *testing.T, node member, credentials *api.Credentials, logger *slog
 
 func newClient(t *testing.T, credentials *api.Credentials) *api.Client {
 	t.Helper()
-	client := api.NewClient(api.ClientConfig{Credentials: credentials, Timeout: patience})
+	client := api.NewClient(api.ClientConfig{Credentials: credentials, Timeout: testTimeout})
 	t.Cleanup(client.Close)
 	return client
 }
@@ -189,15 +189,15 @@ func (n node) mutual() api.CredentialsConfig {
 }
 
 // testLog is a log whose contents a test can wait for.
-type logbook struct {
+type testLog struct {
 	mu   sync.Mutex // guards the fields below
 	text bytes.Buffer
 	news chan struct{} // closed by the next write
 }
 
-func newLogbook() *logbook { return &logbook{news: make(chan struct{})} }
+func newTestLog() *testLog { return &testLog{news: make(chan struct{})} }
 
-func (b *logbook) logger() *slog.Logger {
+func (b *testLog) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(b, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key == slog.TimeKey {
 			return slog.Attr{}
@@ -206,7 +206,7 @@ func (b *logbook) logger() *slog.Logger {
 	}}))
 }
 
-func (b *logbook) Write(line []byte) (int, error) {
+func (b *testLog) Write(line []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	close(b.news)
@@ -214,16 +214,16 @@ func (b *logbook) Write(line []byte) (int, error) {
 	return b.text.Write(line)
 }
 
-func (b *logbook) lines() []string {
+func (b *testLog) lines() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return strings.Split(strings.TrimSpace(b.text.String()), "\n")
 }
 
 // await waits until the log contains text.
-func (b *logbook) await(t *testing.T, text string) {
+func (b *testLog) await(t *testing.T, text string) {
 	t.Helper()
-	ctx := within(t, patience)
+	ctx := within(t, testTimeout)
 	for {
 		b.mu.Lock()
 		there, news := strings.Contains(b.text.String(), text), b.news
