@@ -1,5 +1,5 @@
-// Command pghad runs a node of a highly available PostgreSQL cluster, and shows
-// and demonstrates one. "pghad --help" says what it can do.
+// Command pghad runs a node of a highly available PostgreSQL cluster. It also inspects and manages
+// clusters and runs a demo. Run "pghad --help" for the list of commands.
 package main
 
 import (
@@ -14,10 +14,10 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	context.AfterFunc(ctx, stop) // a second signal terminates the process immediately
 	env := os.Environ()
-	for _, name := range config.SecretVariables() { // no other program that this one starts gets them
-		_ = os.Unsetenv(name) // fails for names that are none
+	for _, name := range config.SecretVariables() { // keep secrets out of child processes
+		_ = os.Unsetenv(name) // fails only for invalid names
 	}
 	os.Exit(cli.Run(ctx, os.Args[1:], cli.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: env}))
 }

@@ -72,7 +72,7 @@ func (f *Failure) readable() []string {
 		line = strings.TrimRight(line, "\n")
 		if call, refused := strings.CutSuffix(line, dcs.ErrConflict.Error()); refused {
 			if _, call, _ = strings.Cut(strings.TrimSpace(call), " "); lines != nil {
-				call, _, _ = strings.Cut(strings.Replace(call, " hears ", " sends ", 1), ":")
+				call, _, _ = strings.Cut(strings.Replace(call, " receives ", " sends ", 1), ":")
 				if n := len(lines) - 1; strings.HasSuffix(lines[n], call) {
 					lines = lines[:n]
 				}
@@ -80,7 +80,7 @@ func (f *Failure) readable() []string {
 			continue
 		}
 		usual := strings.Contains(line, " timer of ") || strings.Contains(line, " sends commit ?") || strings.Contains(line, " sends close ") ||
-			strings.Contains(line, " hears ") && !strings.Contains(line, ": ")
+			strings.Contains(line, " receives ") && !strings.Contains(line, ": ")
 		if !usual {
 			lines = append(lines, line)
 		}

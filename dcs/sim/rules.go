@@ -12,9 +12,9 @@ const repeatEvery = 20
 // brokenRule returns an error if a run shows that the program violates the rules for programs.
 func (s *Simulation) brokenRule(t *testing.T, out outcome, repeat bool) error {
 	t.Helper()
-	if out.unruly != "" {
+	if out.realTimerUse != "" {
 		return fmt.Errorf("seed %d: the program waits using package time, which the simulator does not control; use Env.Clock.\n"+
-			"Its first action after waking up: %s", out.plan.seed, out.unruly)
+			"Its first action after waking up: %s", out.plan.seed, out.realTimerUse)
 	}
 	if !repeat {
 		return nil

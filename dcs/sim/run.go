@@ -54,7 +54,7 @@ type outcome struct {
 	inconclusive error // why the run was inconclusive
 	effects      []Effect
 	trace        uint64
-	unruly       string
+	realTimerUse string
 	injected     int
 }
 
@@ -104,9 +104,9 @@ func (r *run) drive(p Plan) {
 			w.Machines()[n].Time.Rate = rate
 		}
 	}
-	troubles := simworld.NewTroubles(w, r)
+	injector := simworld.NewInjector(w, r)
 	wrote := false
-	w.OnMark = append(w.OnMark, troubles.Hook)
+	w.OnMark = append(w.OnMark, injector.Hook)
 	w.OnChange = append(w.OnChange, func([]string) { r.dirty = true })
 	w.OnCommit = append(w.OnCommit, func(host string, txn dcs.Txn) {
 		if wrote = wrote || len(txn.Then) > 0; len(txn.Then) > 0 && len(w.Effects) == 0 {
@@ -114,11 +114,11 @@ func (r *run) drive(p Plan) {
 		}
 	})
 	w.Background = append(w.Background, r.runChecks)
-	troubles.Await(p.incidents)
+	injector.Await(p.incidents)
 	w.Start()
 	failed := func() bool { return r.out.err != nil }
 	if !w.RunUntil(p.length, failed) {
-		troubles.Heal()
+		injector.Heal()
 		w.Printf("=== all faults have ended")
 		r.view.Calm, r.dirty = w.Now(), true
 		if r.Eventually != nil {
@@ -128,7 +128,7 @@ func (r *run) drive(p Plan) {
 	if r.out.err == nil && r.out.inconclusive == nil && len(w.Effects) == 0 && !wrote {
 		r.out.inconclusive = errIdle
 	}
-	r.out.effects, r.out.trace, r.out.unruly = r.view.Effects, uint64(w.Trace), w.Unruly
+	r.out.effects, r.out.trace, r.out.realTimerUse = r.view.Effects, uint64(w.Trace), w.RealTimerUse
 }
 
 // recover waits until Eventually succeeds or the recovery time runs out.

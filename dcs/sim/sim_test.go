@@ -344,8 +344,8 @@ func TestPlans(t *testing.T) {
 		"timing ttl=10s":                            `plan line 4 "timing ttl=10s": unknown keyword "timing"`,
 		"nodes 0":                                   "nodes (1 to 26) and length are required",
 		"at 3s slow a much":                         "invalid duration",
-		"at 3s crash":                               "the line ends too early",
-		"from soon on \"after effect\" any 1 crash": "want a time",
+		"at 3s crash":                               "unexpected end of line",
+		"from soon on \"after effect\" any 1 crash": "expected a time",
 	} {
 		_, err := ParsePlan("seed 1\nnodes 3\nlength 1m\n" + line)
 		require.ErrorContains(t, err, want, line)

@@ -103,6 +103,6 @@ func TestAnEffectThatIsGivenUpDoesNotHappen(t *testing.T) {
 		w.Start()
 		w.RunFor(time.Minute)
 	})
-	require.Contains(t, said.String(), "has given up sync/settings")
+	require.Contains(t, said.String(), "abandoned sync/settings")
 	require.NotContains(t, said.String(), "does sync/settings")
 }

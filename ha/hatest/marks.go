@@ -21,7 +21,7 @@ const (
 	markSilentWatch    = simworld.MarkSilentWatch
 	markTornList       = simworld.MarkTornList
 	markReset          = simworld.MarkReset
-	markUntrue         = simworld.MarkUntrue
+	markUntrue         = simworld.MarkFalseFailure
 	markLeaderExpired  = "leader lock gone, primary serves"
 	markLockDeleted    = "an operator deletes the key of a lock"
 
@@ -76,7 +76,7 @@ const (
 	// Of promises and maintenance.
 	markPromise      = "promise given"
 	markPromiseNot   = "promise refused"
-	markLateQuestion = simworld.MarkLateQuestion
+	markLateQuestion = simworld.MarkLatePeerRequest
 	markMaintenance  = "maintenance on"
 	markLeaving      = "maintenance being left"
 

@@ -130,7 +130,7 @@ func simulate(t *testing.T, plan Plan, agent Agent, transcript io.Writer, carefu
 
 // simulation is one run of a plan.
 type simulation struct {
-	*simworld.Troubles
+	*simworld.Injector
 
 	world    *world
 	plan     Plan
@@ -173,7 +173,7 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 		return nil, err
 	}
 	s := &simulation{world: w, plan: plan, timing: plan.slowest(), destroyed: map[quorum.Member]bool{}, spoilt: map[string]dcs.KV{}, damaged: map[quorum.Member]bool{}, workload: newNoise(plan.Seed, streamWorkload)}
-	s.Troubles = simworld.NewTroubles(w.World, scene{s})
+	s.Injector = simworld.NewInjector(w.World, scene{s})
 	var err error
 	if s.keys, err = record.NewKeys("service", cluster); err != nil {
 		return nil, fmt.Errorf("simulation: %w", err)
@@ -300,7 +300,7 @@ func (s *simulation) wellSince() time.Duration {
 	o := &s.oracle
 	if now := s.world.Now(); o.looked < 0 || now-o.looked > lookEvery {
 		o.looked = now
-		if s.tidy(); s.world.Stirred {
+		if s.tidy(); s.world.AgentsChanged {
 			s.world.Settle() // an operator has begun outside of any event
 		}
 		if s.unwell() != "" {

@@ -65,8 +65,8 @@ func Run(t *testing.T, cfg Config, drive func(w *World)) {
 	cfg.careful = true
 	run(t, cfg, func(w *world) error {
 		drive(&World{world: w})
-		if w.Unruly != "" {
-			t.Logf("hatest: an agent waits by package time, so that a seed may have several runs: take Env.Clock. What it did when it was woken so: %s", w.Unruly)
+		if w.RealTimerUse != "" {
+			t.Logf("hatest: an agent waits by package time, so that a seed may have several runs: take Env.Clock. What it did when it was woken so: %s", w.RealTimerUse)
 		}
 		return nil
 	})

@@ -17,96 +17,96 @@ import (
 	"github.com/pghad/pghad/internal/simworld/noise"
 )
 
-// ErrDead is what every call of an agent to the world returns after the agent
-// has been killed. Nothing that it does has an effect any more.
+// ErrDead is returned by every call that a killed agent makes to the world. Its calls no longer
+// have any effect.
 var ErrDead = errors.New("this agent has been killed")
 
-// Host is a machine: its clocks, and at most one living agent.
+// Host is a simulated host, with its own clocks and at most one running agent.
 type Host struct {
 	Name    string
 	Time    hosttime.Time // guarded by World.Mu
-	Agent   *Agent        // that was started last; nil: none was
-	Lives   int           // how many were
-	Down    bool          // the machine is off
-	Halted  bool          // all its processes are stopped
-	Thawed  time.Duration // when it last stood still
-	Started time.Duration // when the last agent was
-	File    []byte        // what its agents have saved, where they need no more than that
-	// Attached is told what becomes of the machine; nil: nothing.
+	Agent   *Agent        // most recently started agent, or nil
+	Lives   int           // number of agents started
+	Down    bool          // the host is powered off
+	Halted  bool          // all its processes are paused
+	Thawed  time.Duration // when the host last resumed from a pause
+	Started time.Duration // when the last agent was started
+	File    []byte        // data saved by its agents, if a single file is enough
+	// Attached, if not nil, is notified of changes to the host.
 	Attached Attached
 
-	// SlowDisk is how much longer at most it takes to write to its disk.
+	// SlowDisk is the maximum extra latency of a disk write.
 	SlowDisk time.Duration
 
 	world  *World
 	clock  *Clock
-	frozen []*Item // timers that wait for the monotonic clock to go on
-	parked []*Item // what its other processes would do
-	// The next agent is started when the processes go on.
-	awaited bool
-	// Incidents that go on: see incident_network.go.
-	slow, starved time.Duration // how much longer things take at most
-	deaf          int
-	unheard       []*watch
-	// sessions are all that agents of this host were granted.
+	frozen []*Item // timers waiting for the monotonic clock to resume
+	parked []*Item // pending actions of its other processes while halted
+	// startPending means that the next agent starts when the host resumes.
+	startPending bool
+	// Ongoing incidents; see incident_network.go.
+	slow, starved  time.Duration // maximum extra latency
+	watchesDelayed int
+	delayedWatches []*watch
+	// sessions lists all sessions granted to agents of this host.
 	sessions []dcs.SessionID
-	// What its agents write does not reach the store, or no news reach them, while
-	// more than zero.
+	// While positive, these drop the agents' writes to the store and their watch updates,
+	// respectively.
 	unwritable, muted int
-	untrue            int // of its agents' next writes the store says that they were not carried out, and they were
+	falseFailures     int // number of upcoming writes that are applied but reported as failed
 }
 
-// Attached is what else a machine has than agents: servers, and what guards them.
+// Attached represents what runs on a host besides agents: servers and their guards.
 type Attached interface {
-	// Ends is told that the machine crashes, before its clocks go on, and Ended afterwards.
+	// Ends is called when the host crashes, before its clocks resume. Ended is called afterwards.
 	Ends()
 	Ended()
-	// TimeChanges is told that its clocks run in another way.
+	// TimeChanges is called when the behavior of the host's clocks changes.
 	TimeChanges()
-	// GoesOn is told that its processes are not stopped any more.
+	// GoesOn is called when the host's processes resume after a pause.
 	GoesOn()
 }
 
-// Agent is one life of the program on a host.
+// Agent is one run of the program on a host, from start to exit.
 type Agent struct {
 	Host  *Host
 	Life  int
-	Name  string // of its connection to the store
+	Name  string // also names its connection to the store
 	Clock *Clock
 	Ctx   context.Context
-	// Own is what the maker of the world knows it by.
+	// Own holds data that the creator of the world associates with the agent.
 	Own any
-	// Looked is the time of the state that it has read from the store first, 0: none yet.
+	// Looked is the time of the first state that the agent read from the store, or 0 if it has not
+	// read any.
 	Looked atomic.Int64
 
 	world  *World
 	cancel context.CancelCauseFunc
 	dead   bool // guarded by World.Mu
 	paused bool
-	held   []*Item // what waits for the end of a pause
-	tasks  []*Task // under way; guarded by World.Mu
+	held   []*Item // items waiting for the end of a pause
+	tasks  []*Task // in progress; guarded by World.Mu
 	ended  bool    // the program has returned
 }
 
 // Dead reports whether the agent was killed.
 func (a *Agent) Dead() bool { return a.dead }
 
-// Task is one exchange of an agent with the world, for which a goroutine of the
-// agent waits.
+// Task is one operation of an agent on the world. A goroutine of the agent waits for it.
 type Task struct {
 	agent *Agent
 	done  chan struct{}
 	err   error
-	call  *carriage // to the store, whose connection may break; nil: it is none
-	over  bool      // done, or given up; guarded by World.Mu
+	call  *storeCall // the store call, which a connection reset can break; nil for other tasks
+	over  bool       // finished or abandoned; guarded by World.Mu
 }
 
-// Over reports whether the agent does not wait for it any more.
+// Over reports whether the agent has stopped waiting for the task.
 func (t *Task) Over() bool { return t.over }
 
-// Exchange brings an operation to the bus and waits until the world has
-// finished it, or ctx has ended (gaveUp, with its cause), or the agent is dead.
-// Begin is called by the driver.
+// Exchange submits an operation to the bus. It waits until the world has finished the operation,
+// the agent is killed, or ctx is done, in which case it returns gaveUp and the cause. The driver
+// calls begin.
 func (a *Agent) Exchange(ctx context.Context, kind, key string, begin func(t *Task, id ID)) (gaveUp bool, err error) {
 	w := a.world
 	t := &Task{agent: a, done: make(chan struct{})}
@@ -135,7 +135,7 @@ func (a *Agent) Exchange(ctx context.Context, kind, key string, begin func(t *Ta
 	return true, context.Cause(ctx)
 }
 
-// forget takes a task off the list. The caller holds World.Mu.
+// forget removes a task from the agent's list. The caller must hold World.Mu.
 func (a *Agent) forget(t *Task) {
 	t.over = true
 	for i, other := range a.tasks {
@@ -147,14 +147,15 @@ func (a *Agent) forget(t *Task) {
 	}
 }
 
-// Finish schedules the end of a task: the agent's goroutine goes on with err.
+// Finish schedules the end of a task. The agent's goroutine then continues with the error that
+// result returns.
 func (t *Task) Finish(due time.Duration, id ID, label func() string, result func() error) {
 	t.agent.world.Schedule(&Item{Due: due, ID: id.Str("finish"), agent: t.agent, Label: label, Run: func() {
 		t.End(result())
 	}})
 }
 
-// End lets the agent's goroutine go on. It is called by the driver.
+// End resumes the agent's goroutine with err. It must be called by the driver.
 func (t *Task) End(err error) {
 	w := t.agent.world
 	w.Mu.Lock()
@@ -166,8 +167,8 @@ func (t *Task) End(err error) {
 	}
 }
 
-// Kill ends the agent as kill -9 does: nothing that it still does reaches the
-// world. It may be called by the agent's own goroutine, from a crash point.
+// Kill kills the agent like SIGKILL: nothing it does afterwards reaches the world. The agent's own
+// goroutine may call it from a crash point.
 func (a *Agent) Kill() {
 	w := a.world
 	w.Mu.Lock()
@@ -175,7 +176,7 @@ func (a *Agent) Kill() {
 		w.Mu.Unlock()
 		return
 	}
-	a.dead, a.paused, w.Stirred = true, false, true
+	a.dead, a.paused, w.AgentsChanged = true, false, true
 	for _, t := range a.tasks {
 		t.over, t.err = true, ErrDead
 		close(t.done)
@@ -185,17 +186,18 @@ func (a *Agent) Kill() {
 	a.cancel(ErrDead)
 }
 
-// Stop asks the agent to end, as SIGTERM does.
+// Stop asks the agent to exit, like SIGTERM.
 func (a *Agent) Stop(cause error) {
-	a.world.Stirred = true
+	a.world.AgentsChanged = true
 	a.cancel(cause)
 }
 
-// Pause stops the agent's program like SIGSTOP: no reply, timer or news reaches
-// it. What it has sent goes on.
+// Pause pauses the agent like SIGSTOP. No reply, timer or watch update reaches it, but requests
+// that it has already sent are still delivered.
 func (a *Agent) Pause() { a.paused = true }
 
-// Resume lets it go on. Everything that has come due is there at once.
+// Resume resumes a paused agent. Everything that became due during the pause is delivered
+// immediately.
 func (a *Agent) Resume() {
 	if !a.paused {
 		return
@@ -208,7 +210,7 @@ func (a *Agent) Resume() {
 	a.held = nil
 }
 
-// Alive reports whether the host runs an agent that has not been killed.
+// Alive reports whether the host has a running agent.
 func (h *Host) Alive() bool { return h.Agent != nil && !h.Agent.dead && !h.Agent.ended }
 
 // Start starts a new agent on the host.
@@ -218,7 +220,7 @@ func (h *Host) Start() {
 		return
 	}
 	if h.Halted {
-		h.awaited = true
+		h.startPending = true
 		return
 	}
 	a := h.NewAgent()
@@ -226,7 +228,7 @@ func (h *Host) Start() {
 	a.Run(w.cfg.Program(a))
 }
 
-// NewAgent makes another life of a program on the host.
+// NewAgent creates an agent on the host without running it.
 func (h *Host) NewAgent() *Agent {
 	h.Lives++
 	a := &Agent{Host: h, world: h.world, Life: h.Lives, Name: fmt.Sprintf("%s.%d", h.Name, h.Lives)}
@@ -239,7 +241,7 @@ func (h *Host) NewAgent() *Agent {
 // Run runs the program.
 func (a *Agent) Run(program func(context.Context)) {
 	w := a.world
-	w.Stirred = true
+	w.AgentsChanged = true
 	go func() {
 		program(a.Ctx)
 		w.Mu.Lock()
@@ -248,12 +250,12 @@ func (a *Agent) Run(program func(context.Context)) {
 	}()
 }
 
-// Rand are random bytes that differ for each life of an agent, and are the same in each run.
+// Rand returns a source of random bytes that is different for each agent and the same in every run.
 func (a *Agent) Rand() io.Reader {
 	return &noise.Reader{Noise: a.world.jitter, ID: NewID().Str(a.Host.Name).Num(uint64(a.Life))} //nolint:gosec // small
 }
 
-// Logger writes into the transcript.
+// Logger returns a logger that writes to the transcript.
 func (a *Agent) Logger() *slog.Logger {
 	if a.world.cfg.Transcript == nil {
 		return slog.New(slog.DiscardHandler)
@@ -261,7 +263,7 @@ func (a *Agent) Logger() *slog.Logger {
 	return slog.New(&logHandler{agent: a, level: slog.LevelInfo})
 }
 
-// OpenStore is the agent's connection to the store of the world.
+// OpenStore returns the agent's connection to the simulated store.
 func (a *Agent) OpenStore(clk clock.Clock) dcs.Store {
 	if shared, is := a.world.DCS.(*memory.Cluster); is {
 		return &store{agent: a, client: shared.Client(a.Name)}
@@ -269,7 +271,7 @@ func (a *Agent) OpenStore(clk clock.Clock) dcs.Store {
 	return a.objectStore(a.world.cell, clk)
 }
 
-// Mark is a crash point.
+// Mark records that the agent has reached a crash point.
 func (a *Agent) Mark(name, when string) {
 	w := a.world
 	w.Mu.Lock()
@@ -285,16 +287,16 @@ func (a *Agent) Mark(name, when string) {
 	}
 }
 
-// Save lets write happen to what the agent keeps on its host's disk. It has when Save returns.
-// A crash before that leaves the old state or the new one.
+// Save simulates a write to the host's disk by calling write, which has happened when Save returns.
+// A crash before then leaves either the old state or the new one.
 func (a *Agent) Save(says func() string, write func()) error {
 	h, w := a.Host, a.world
 	_, err := a.Exchange(context.Background(), "disk", "save", func(t *Task, id ID) {
 		took := w.Durations.Of("fsync", id).Spread(100*time.Microsecond, 10*time.Millisecond) + h.OnDisk("flush", id)
 		written := w.Durations.Of("written", id).Between(0, took)
 		w.After(written, id, nil, func() {
-			// An agent that died meanwhile has written, unless its machine has
-			// died, or another one runs.
+			// The write completes even if the agent was killed in the meantime, unless the host has
+			// crashed or another agent has started.
 			if h.Agent == a && !h.Down {
 				write()
 			}

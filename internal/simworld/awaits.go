@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// await is a condition that a goroutine of an agent waits for.
+// await is a condition that a goroutine of an agent is waiting for.
 type await struct {
 	task *Task
 	id   ID
 	cond func() bool
 }
 
-// wakeAwaits lets those go on whose condition holds.
+// wakeAwaits resumes the goroutines whose condition holds.
 func (w *World) wakeAwaits() {
 	if len(w.awaits) == 0 {
 		return
@@ -32,7 +32,7 @@ func (w *World) wakeAwaits() {
 	w.awaits = kept
 }
 
-// Await waits until the condition holds. A limit that is not zero ends it with late.
+// Await waits until cond holds. If limit is not zero, it returns late after that long.
 func (a *Agent) Await(ctx context.Context, what string, cond func() bool, limit time.Duration, late error) error {
 	w := a.world
 	_, err := a.Exchange(ctx, "await", what, func(t *Task, id ID) {
@@ -44,19 +44,20 @@ func (a *Agent) Await(ctx context.Context, what string, cond func() bool, limit 
 	return err
 }
 
-// Effect is something that an agent does to another program, which takes its time, and longer
-// than that at least. Due is called by the driver right before the agent goes on, with its
-// error, unless the agent has given it up: then the effect does not happen.
+// Effect simulates an operation of the agent on another process. The operation takes a random time,
+// and at least what longer returns. The driver calls due immediately before the agent continues,
+// and the agent receives its error. If the agent has abandoned the operation, due is not called and
+// the effect does not happen.
 func (a *Agent) Effect(ctx context.Context, name string, longer func() time.Duration, due func() error) error {
 	w := a.world
 	_, err := a.Exchange(ctx, "effect", name, func(t *Task, id ID) {
 		does := func() string {
 			if t.over {
-				return a.Name + " has given up " + name
+				return a.Name + " abandoned " + name
 			}
 			return a.Name + " does " + name
 		}
-		t.Finish(w.Now()+max(w.took(id), longer()), id, does, func() error {
+		t.Finish(w.Now()+max(w.effectDuration(id), longer()), id, does, func() error {
 			if t.over {
 				return nil
 			}
@@ -66,7 +67,7 @@ func (a *Agent) Effect(ctx context.Context, name string, longer func() time.Dura
 	return err
 }
 
-// took is how long an effect takes.
-func (w *World) took(id ID) time.Duration {
+// effectDuration returns how long an effect takes.
+func (w *World) effectDuration(id ID) time.Duration {
 	return time.Duration(float64(w.Durations.Of("took", id).Spread(200*time.Microsecond, 10*time.Millisecond)) * w.cfg.SlowDown)
 }

@@ -10,25 +10,25 @@ import (
 	"time"
 )
 
-// Identity says what an operation is, independently of when it arrives. Two
-// operations that arrive at one instant are put in order by it.
+// Identity identifies an operation independently of when it arrives. It orders operations that
+// arrive at the same instant.
 type Identity struct {
 	Host string
-	Life int // of the agent
+	Life int // sequence number of the agent on its host
 	Kind string
 	Key  string
-	Nth  int // among what one place brings at once
+	Nth  int // index among the operations that one caller submits together
 
-	after time.Duration // of a timer, of which the key is what it is for
-	// stack is that of the caller, which is looked at when all else is equal: two
-	// goroutines of an agent that ask the same at one instant, from two places. Timers are
-	// often equal, all else hardly ever: there it is kept in careful worlds only.
+	after time.Duration // duration of a timer; Key is then its purpose
+	// stack is the caller's stack. It breaks the tie when two goroutines of an agent submit the
+	// same operation at the same instant from different places. Ties are common for timers and rare
+	// otherwise, so for other operations it is recorded only with Config.Careful.
 	stack *[stackDepth]uintptr
 }
 
 const stackDepth = 10
 
-// kindTimer is the kind of the arrivals that are timers.
+// kindTimer is the Kind of arrivals that are timers.
 const kindTimer = "timer"
 
 func (id *Identity) id() ID {
@@ -46,8 +46,8 @@ func compareIdentities(a, b *Identity) int {
 	)
 }
 
-// callers describes a stack by names and lines: program counters differ from
-// one build to the next.
+// callers describes a stack by function names and line numbers, because program counters differ
+// between builds.
 func (w *World) callers(stack *[stackDepth]uintptr) string {
 	if text, ok := w.stacks[*stack]; ok {
 		return text
@@ -63,39 +63,39 @@ func (w *World) callers(stack *[stackDepth]uintptr) string {
 	return w.stacks[*stack]
 }
 
-// Arrival is an operation that a goroutine of an agent has brought to the bus
-// and that the driver has not looked at yet.
+// Arrival is an operation that a goroutine of an agent has submitted to the bus, and that the
+// driver has not processed yet.
 type Arrival struct {
 	Identity
-	Enter func(id ID) // by the driver: schedules what follows
+	Enter func(id ID) // called by the driver to schedule the operation
 }
 
-// Item is something that the driver will do at a time.
+// Item is an action that the driver performs at a scheduled time.
 type Item struct {
 	Due time.Duration // world time
 	ID  ID
-	// Process is not nil for what another program than an agent does: Run is nil then.
+	// Process is set for an action of a process other than an agent. Run is then nil.
 	Process Process
 	Label   func() string
 	Run     func()
 
-	agent *Agent // not nil: not while it is paused, not when it is dead
-	late  bool   // has waited for an agent that is starved
-	timer *timer // not nil: only by its own clock, and not when it was stopped
-	quiet bool   // wakes no goroutine, and changes nothing in the store
+	agent *Agent // if set, the item is held while the agent is paused and dropped if it is dead
+	late  bool   // already delayed because the agent is starved
+	timer *timer // if set, the item is due by the timer's own clock and dropped if the timer was stopped
+	quiet bool   // wakes no goroutine and does not change the store
 }
 
-// Process is one thing that a program may do which is no agent: not while its machine is
-// halted, and not if it is no longer possible. It wakes no agent.
+// Process is a possible action of a process other than an agent. It is delayed while its host is
+// halted, and dropped if it is no longer possible. It never wakes an agent.
 type Process interface {
 	Machine() *Host
-	Gone() bool   // it is no longer possible
-	Forget()      // is called when it is gone, or has happened
-	Happen() bool // reports whether it was possible
+	Gone() bool   // reports whether the action is no longer possible
+	Forget()      // called once the action is gone or has happened
+	Happen() bool // performs the action and reports whether it was possible
 	String() string
 }
 
-// text is what the transcript says of it, "" for nothing.
+// text returns the item's line in the transcript, or "" for none.
 func (it *Item) text() string {
 	switch {
 	case it.Process != nil:
@@ -108,8 +108,8 @@ func (it *Item) text() string {
 	return ""
 }
 
-// Arrive brings an operation to the bus. It may be called from any goroutine of
-// the bubble, and does not block.
+// Arrive submits an operation to the bus. It may be called from any goroutine in the bubble, and
+// does not block.
 func (w *World) Arrive(a *Arrival) {
 	if w.cfg.Careful || a.Kind == kindTimer {
 		a.stack = new([stackDepth]uintptr)
@@ -120,8 +120,8 @@ func (w *World) Arrive(a *Arrival) {
 	w.Mu.Unlock()
 }
 
-// intake schedules what has arrived. In what order it arrived makes no
-// difference.
+// intake schedules the operations that have arrived. The result does not depend on their order of
+// arrival.
 func (w *World) intake() {
 	w.Mu.Lock()
 	batch := w.inbox
@@ -137,7 +137,8 @@ func (w *World) intake() {
 	}
 	var id ID
 	for i, a := range batch {
-		// Equal timers of one instant have one id: most are stopped before they are due.
+		// Identical timers created at the same instant share an ID. Most are stopped before they
+		// are due.
 		if a.Kind != kindTimer || i == 0 || compareIdentities(&a.Identity, &batch[i-1].Identity) != 0 {
 			id = w.Count(a.id())
 		}
@@ -147,7 +148,7 @@ func (w *World) intake() {
 	w.spare = batch
 }
 
-// compareStacks puts what is equal in order by who asks for it.
+// compareStacks orders arrivals with equal identities by their callers.
 func (w *World) compareStacks(a, b *Arrival) int {
 	switch {
 	case a.stack == nil:
@@ -159,29 +160,29 @@ func (w *World) compareStacks(a, b *Arrival) int {
 	return strings.Compare(w.callers(a.stack), w.callers(b.stack))
 }
 
-// Count makes the identities of operations that happen several times distinct.
+// Count derives a distinct ID for each repetition of an operation.
 func (w *World) Count(id ID) ID {
 	w.counts[id]++
 	return id.Num(w.counts[id])
 }
 
-// Schedule makes it so that Run is called at a time, by the driver.
+// Schedule queues an item for the driver to run when it is due.
 func (w *World) Schedule(it *Item) {
 	w.queue.Push(it.Due, it)
 }
 
-// After schedules something that belongs to no agent.
+// After schedules an action that belongs to no agent.
 func (w *World) After(d time.Duration, id ID, label func() string, run func()) {
 	w.Schedule(&Item{Due: w.Now() + max(d, 0), ID: id, Label: label, Run: run})
 }
 
-// Quietly is After for what wakes no goroutine and changes nothing in the store.
+// Quietly is like After, for an action that wakes no goroutine and does not change the store.
 func (w *World) Quietly(d time.Duration, id ID, run func()) {
 	w.Schedule(&Item{Due: w.Now() + max(d, 0), ID: id, Run: run, quiet: true})
 }
 
-// step does the next thing that is due at until or before, and reports false
-// if there is none: then it is until.
+// step runs the next item that is due at or before until. If there is none, it advances the time to
+// until and returns false.
 func (w *World) step(until time.Duration) bool {
 	for {
 		it := w.next(until)
@@ -195,8 +196,8 @@ func (w *World) step(until time.Duration) bool {
 	}
 }
 
-// next takes the earliest item that is due at until or before. Without one it
-// lets the time until then pass.
+// next removes and returns the earliest item that is due at or before until. If there is none, it
+// advances the time to until and returns nil.
 func (w *World) next(until time.Duration) *Item {
 	if w.queue.Len() == 0 || w.queue.Next() > until {
 		w.time = max(w.time, until)
@@ -206,8 +207,8 @@ func (w *World) next(until time.Duration) *Item {
 	return w.queue.Pop()
 }
 
-// release does one thing, and lets everything that follows from it come to
-// rest. It reports false if the thing was obsolete or must wait longer.
+// release runs one item and waits for the world to settle. It returns false if the item was
+// obsolete or had to be postponed.
 func (w *World) release(it *Item) bool {
 	if it.timer != nil && !w.timerDue(it) {
 		return false
@@ -242,8 +243,9 @@ func (w *World) release(it *Item) bool {
 	if it.agent == nil || !it.agent.dead {
 		w.record(it)
 	}
-	// A process wakes no agent: wakeAwaits tells those that wait for what it does.
-	if (it.Process != nil || it.quiet) && !w.Stirred && !w.cfg.Careful {
+	// A process never wakes an agent directly. wakeAwaits notifies the agents that wait for its
+	// effects.
+	if (it.Process != nil || it.quiet) && !w.AgentsChanged && !w.cfg.Careful {
 		happened := w.do(it)
 		w.follow()
 		if it.Process != nil && happened {
@@ -257,7 +259,7 @@ func (w *World) release(it *Item) bool {
 	return true
 }
 
-// do reports whether it happened.
+// do runs an item and reports whether it happened.
 func (w *World) do(it *Item) bool {
 	if it.Process != nil {
 		return it.Process.Happen()
@@ -266,19 +268,19 @@ func (w *World) do(it *Item) bool {
 	return true
 }
 
-// passTime lets the clock of the bubble catch up with the world's. It stands still
-// while only servers do something.
+// passTime advances the bubble's clock to world time. The bubble's clock does not advance while
+// only servers are active.
 func (w *World) passTime() {
 	if wait := w.time - w.base.Since(w.began); wait > 0 {
 		time.Sleep(wait)
-		w.lookForUnruly()
+		w.detectRealTimers()
 	}
 }
 
-// lookForUnruly finds agents that have done something while time passed, in which nothing wakes them
-// but timers of package time.
-func (w *World) lookForUnruly() {
-	if !w.cfg.Careful || w.Unruly != "" || w.draining {
+// detectRealTimers detects agents that acted while time was advancing. Only a timer of package time
+// can have woken them.
+func (w *World) detectRealTimers() {
+	if !w.cfg.Careful || w.RealTimerUse != "" || w.draining {
 		return
 	}
 	synctest.Wait()
@@ -288,11 +290,11 @@ func (w *World) lookForUnruly() {
 		a := w.inbox[0]
 		by := strings.Fields(w.callers(a.stack)) // function:line
 		own := slices.IndexFunc(by, func(frame string) bool { return !strings.Contains(frame, "/internal/simworld.") })
-		w.Unruly = fmt.Sprintf("%s, called by %s", strings.TrimSpace(a.Kind+" "+a.Key), by[max(own, 0)])
+		w.RealTimerUse = fmt.Sprintf("%s, called by %s", strings.TrimSpace(a.Kind+" "+a.Key), by[max(own, 0)])
 	}
 }
 
-// record makes an item part of the trace.
+// record adds an item to the trace and the transcript.
 func (w *World) record(it *Item) {
 	w.Events++
 	w.Trace = w.Trace.Num(uint64(w.Now())).Num(uint64(it.ID)) //nolint:gosec // not negative
@@ -303,19 +305,19 @@ func (w *World) record(it *Item) {
 	}
 }
 
-// Settle waits until every goroutine waits for the world, takes in what they
-// have brought, and looks which conditions hold now.
+// Settle waits until every goroutine is blocked on the world, schedules the operations that they
+// submitted, and reevaluates the awaited conditions.
 func (w *World) Settle() {
 	synctest.Wait()
-	w.Stirred = false // agents that were started or ended by then have come to rest
+	w.AgentsChanged = false // agents that were started or stopped have now settled
 	w.intake()
-	w.listen()
+	w.collectReports()
 	w.deliverChanges()
 	w.follow()
 }
 
-// follow lets those go on whose condition holds now, schedules what servers may do
-// next, and asks the oracles.
+// follow resumes the goroutines whose condition now holds, schedules the servers' next possible
+// actions, and runs the oracles.
 func (w *World) follow() {
 	w.wakeAwaits()
 	for _, f := range w.Background {

@@ -10,32 +10,32 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Epoch is world time zero: the instant at which every bubble begins.
+// Epoch is world time zero, the instant at which every synctest bubble starts.
 var Epoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// Never is so far away that no run gets there.
+// Never is a duration longer than any run.
 const Never = 100 * 365 * 24 * time.Hour
 
-// afterlife is how far the clock of a dead agent jumps: its goroutines find
-// that everything they had has expired, and end.
-const afterlife = 1000 * time.Hour
+// deadClockJump is how far the clock of a killed agent jumps forward, so that its goroutines see
+// all their deadlines expire and exit.
+const deadClockJump = 1000 * time.Hour
 
-// timer is one armed timer of a node's clock.
+// timer is an armed timer on a host's clock.
 type timer struct {
 	host     *Host
-	after    time.Duration // it was armed
-	deadline time.Duration // by the host's monotonic clock
-	handle   *clock.Timer  // the runtime's, which only serves to be stopped
+	after    time.Duration // duration with which it was armed
+	deadline time.Duration // on the host's monotonic clock
+	handle   *clock.Timer  // a runtime timer, used only to detect Stop
 	fire     func()
 }
 
 func (t *timer) String() string { return fmt.Sprintf("%s timer of %s", t.host.Name, t.after) }
 
-// take reports whether the timer is still armed, and disarms it.
+// take disarms the timer and reports whether it was still armed.
 func (t *timer) take() bool { return t.handle.Stop() }
 
-// timerDue reports whether the timer's own clock has reached its deadline, and
-// puts it back if not.
+// timerDue reports whether the timer's own clock has reached its deadline. If not, it requeues the
+// timer.
 func (w *World) timerDue(it *Item) bool {
 	h := it.timer.host
 	if h.Time.Suspended {
@@ -50,24 +50,24 @@ func (w *World) timerDue(it *Item) bool {
 	return true
 }
 
-// Clock is the clock of one agent: that of its host. Timers and tickers are released by
-// the bus, one at a time. They must not be Reset (make a new one per wait).
+// Clock is an agent's view of its host's clock. The bus fires timers and tickers one at a time.
+// They must not be Reset; create a new one for each wait.
 type Clock struct {
 	world *World
 	host  *Host
-	agent *Agent // nil: a clock of the world's own parts
+	agent *Agent // nil for the world's own clocks
 	base  clock.Clock
 }
 
 var _ timectx.NamingClock = (*Clock)(nil)
 
-// elapsed is what the two clocks show.
+// elapsed returns the readings of the monotonic clock and the wall clock.
 func (c *Clock) elapsed() (mono, wall time.Duration) {
 	c.world.Mu.Lock()
 	defer c.world.Mu.Unlock()
 	mono, wall = c.host.Time.At(c.world.Now())
 	if c.agent != nil && c.agent.dead {
-		mono, wall = mono+afterlife, wall+afterlife
+		mono, wall = mono+deadClockJump, wall+deadClockJump
 	}
 	return mono, wall
 }
@@ -77,7 +77,7 @@ func (c *Clock) Now() time.Time {
 	return Epoch.Add(mono)
 }
 
-// Wall is the host's time of day.
+// Wall returns the host's wall-clock time.
 func (c *Clock) Wall() time.Time {
 	_, wall := c.elapsed()
 	return Epoch.Add(wall)
@@ -86,7 +86,7 @@ func (c *Clock) Wall() time.Time {
 func (c *Clock) Since(t time.Time) time.Duration { return c.Now().Sub(t) }
 func (c *Clock) Until(t time.Time) time.Duration { return t.Sub(c.Now()) }
 
-// arm makes a timer that the bus releases.
+// arm creates a timer that the bus fires.
 func (c *Clock) arm(d time.Duration, what string, fire func()) *clock.Timer {
 	handle := c.base.AfterFunc(Never, func() {})
 	mono, _ := c.elapsed()
@@ -136,8 +136,9 @@ func (c *Clock) Sleep(d time.Duration) {
 
 func (c *Clock) Tick(d time.Duration) <-chan time.Time { return c.Ticker(d).C }
 
-// Ticker ticks by the host's clock. The runtime's own only serves to be stopped: it ticks so
-// often that it has done so since the last tick, unless it was.
+// Ticker returns a ticker that follows the host's clock. The underlying runtime ticker is used only
+// to detect Stop: it runs fast enough to have ticked since the last simulated tick, unless it was
+// stopped.
 func (c *Clock) Ticker(d time.Duration) *clock.Ticker {
 	t := c.base.Ticker(max(d/fastest, 1))
 	runs, ch := t.C, make(chan time.Time, 1)
@@ -151,7 +152,7 @@ func (c *Clock) Ticker(d time.Duration) *clock.Ticker {
 		}
 		select {
 		case ch <- c.Now():
-		default: // the last one was not read
+		default: // the previous tick was not read
 			if c.agent != nil && c.agent.dead {
 				t.Stop()
 				return
@@ -163,7 +164,7 @@ func (c *Clock) Ticker(d time.Duration) *clock.Ticker {
 	return t
 }
 
-// fastest is more than the highest rate of a host's clock.
+// fastest exceeds the highest possible rate of a host's clock.
 const fastest = 12
 
 func (c *Clock) WithTimeout(parent context.Context, d time.Duration) (context.Context, context.CancelFunc) {

@@ -9,20 +9,20 @@ import (
 	"github.com/pghad/pghad/internal/simworld/words"
 )
 
-// Incident is something that happens to the world: at a time, or when an
-// agent passes a crash point for the nth time since then.
+// Incident is a fault that is injected into the world, either at a given time or when an agent
+// passes a crash point for the nth time after that time.
 type Incident struct {
 	At    time.Duration
-	Point string // "before election/vote", "does yield/signal"; empty: at the time At
-	Host  string // whose agent passes Point; "any"
+	Point string // such as "before election/vote" or "does yield/signal"; empty to trigger at At
+	Host  string // host whose agent passes Point, or "any"
 	Nth   int
 
 	Verb string
 	Args []string
-	For  time.Duration // zero: for good, or at once
+	For  time.Duration // duration; zero means permanent or instantaneous
 }
 
-// String is the line of a plan.
+// String formats the incident as a line of a plan.
 func (i Incident) String() string {
 	var b strings.Builder
 	switch {
@@ -43,7 +43,7 @@ func (i Incident) String() string {
 	return b.String()
 }
 
-// ParseIncident reads the line of a plan. Verbs says how many arguments each takes.
+// ParseIncident parses a line of a plan. verbs maps each verb to its number of arguments.
 func ParseIncident(line string, verbs map[string]int) (Incident, error) {
 	var i Incident
 	trigger, rest, _ := strings.Cut(line, " ")
@@ -52,14 +52,14 @@ func ParseIncident(line string, verbs map[string]int) (Incident, error) {
 		var err error
 		when, rest, _ = strings.Cut(rest, " on ")
 		if i.At, err = time.ParseDuration(when); err != nil {
-			return i, fmt.Errorf("want a time and \"on\": %w", err)
+			return i, fmt.Errorf("expected a time and \"on\": %w", err)
 		}
 		trigger = "on"
 	}
 	if trigger == "on" {
 		quoted, err := strconv.QuotedPrefix(rest)
 		if err != nil {
-			return i, fmt.Errorf("want a crash point in quotes: %w", err)
+			return i, fmt.Errorf("expected a crash point in quotes: %w", err)
 		}
 		i.Point, _ = strconv.Unquote(quoted)
 		rest = rest[len(quoted):]
@@ -80,7 +80,7 @@ func ParseIncident(line string, verbs map[string]int) (Incident, error) {
 	}
 	if len(r.Words) > 0 {
 		if word := r.Word(); word != "for" {
-			return i, fmt.Errorf("want \"for\" and a duration, not %q", word)
+			return i, fmt.Errorf("expected \"for\" and a duration, not %q", word)
 		}
 		i.For = r.Duration()
 	}

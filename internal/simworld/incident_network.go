@@ -9,8 +9,7 @@ import (
 	"github.com/pghad/pghad/internal/simworld/hosttime"
 )
 
-// slowness is how much longer than usual one leg between a host and the store, or
-// another agent, takes.
+// slowness returns the extra latency of one leg between a host and the store or another agent.
 func (w *World) slowness(leg string, id ID, hosts ...string) time.Duration {
 	var longer time.Duration
 	for _, name := range hosts {
@@ -21,25 +20,25 @@ func (w *World) slowness(leg string, id ID, hosts ...string) time.Duration {
 	return longer
 }
 
-// deafen lets watches of a host's agent say nothing, not even that they are broken.
-// What has happened meanwhile they tell when that has ended.
-func (h *Host) deafen() (undo func()) {
-	h.deaf++
+// delayWatches silences the watches of the host's agent, including their errors. They deliver the
+// missed changes when the incident ends.
+func (h *Host) delayWatches() (undo func()) {
+	h.watchesDelayed++
 	return func() {
-		if h.deaf--; h.deaf > 0 {
+		if h.watchesDelayed--; h.watchesDelayed > 0 {
 			return
 		}
-		unheard := h.unheard
-		h.unheard = nil
-		for _, wa := range unheard {
+		delayedWatches := h.delayedWatches
+		h.delayedWatches = nil
+		for _, wa := range delayedWatches {
 			wa.pending = false
 			wa.schedule()
 		}
 	}
 }
 
-// reset breaks the connection of a host's agent to the store: what is under way is
-// not answered any more, and its caller hears so at once.
+// reset resets the connection between the host's agent and the store. Calls in progress fail
+// immediately and receive no reply.
 func (h *Host) reset() (undo func()) {
 	if !h.Alive() {
 		return nil
@@ -47,7 +46,7 @@ func (h *Host) reset() (undo func()) {
 	w := h.world
 	w.Mu.Lock()
 	var broken []*Task
-	for _, t := range h.Agent.tasks { // in no order: all go on at once
+	for _, t := range h.Agent.tasks { // order does not matter: all resume together
 		if t.call != nil {
 			broken = append(broken, t)
 		}
@@ -57,19 +56,19 @@ func (h *Host) reset() (undo func()) {
 		t.End(t.call.broken())
 	}
 	w.ReachIf(len(broken) > 0, MarkReset)
-	w.Stirred = true
+	w.AgentsChanged = true
 	return func() {}
 }
 
-// broken is what a call to the store returns whose connection was reset.
-func (c *carriage) broken() error {
+// broken returns the error of a store call whose connection was reset.
+func (c *storeCall) broken() error {
 	if c.write {
 		return fmt.Errorf("%s of %s: %w: connection reset", c.kind, c.key, dcs.ErrAmbiguous)
 	}
 	return fmt.Errorf("%s of %s: %w: connection reset", c.kind, c.key, dcs.ErrUnavailable)
 }
 
-// beginOnNetwork does what befalls connections and the store, like World.begin.
+// beginOnNetwork is the part of World.Begin that handles network and store incidents.
 func (w *World) beginOnNetwork(i Incident, h *Host) (undo func(), known bool) {
 	nothing := func() {}
 	switch i.Verb {
@@ -79,7 +78,7 @@ func (w *World) beginOnNetwork(i Incident, h *Host) (undo func(), known bool) {
 		return w.Part(h.Name, i.Args[1], i.Verb == "part"), true
 	case "dcs-cut":
 		return w.Part(h.Name, StoreHost, true), true
-	case "ring": // each sees one of its neighbours only
+	case "ring": // each host reaches only one of its neighbors
 		return w.ring(), true
 	case "peers-cut":
 		w.CutPeers(h.Name)
@@ -92,7 +91,7 @@ func (w *World) beginOnNetwork(i Incident, h *Host) (undo func(), known bool) {
 	case "dcs-reset":
 		return h.reset(), true
 	case "dcs-untrue":
-		return h.misjudge(), true
+		return h.failNextWrite(), true
 	case "dcs-readonly":
 		h.unwritable++
 		return func() { h.unwritable-- }, true
@@ -100,12 +99,12 @@ func (w *World) beginOnNetwork(i Incident, h *Host) (undo func(), known bool) {
 		h.muted++
 		return func() { h.muted-- }, true
 	case "watch-lag":
-		return h.deafen(), true
+		return h.delayWatches(), true
 	}
 	return w.beginSlow(i, h)
 }
 
-// beginSlow does what makes things take longer, like World.begin.
+// beginSlow is the part of World.Begin that handles incidents that add latency.
 func (w *World) beginSlow(i Incident, h *Host) (undo func(), known bool) {
 	if !slices.Contains([]string{"slow", "dcs-slow", "slow-disk", "starve"}, i.Verb) {
 		return nil, false
@@ -129,7 +128,7 @@ func (w *World) beginSlow(i Incident, h *Host) (undo func(), known bool) {
 	return func() { *how -= by }, true
 }
 
-// Part cuts the link between two machines, one way or both.
+// Part cuts the link between two hosts, in one or both directions.
 func (w *World) Part(from, to string, both bool) func() {
 	if from == to || w.Host(to) == nil {
 		return nil
@@ -146,7 +145,7 @@ func (w *World) Part(from, to string, both bool) func() {
 	}
 }
 
-// Isolate cuts a machine off from all others.
+// Isolate cuts a host off from all others.
 func (w *World) Isolate(h *Host) func() {
 	var undo []func()
 	for _, other := range w.hosts {
@@ -157,19 +156,19 @@ func (w *World) Isolate(h *Host) func() {
 	return all(undo)
 }
 
-// ring lets each machine reach one of its neighbours only.
+// ring lets each host reach only one of its neighbors.
 func (w *World) ring() func() {
 	var undo []func()
-	machines := w.Machines()
-	for n, from := range machines {
-		if heal := w.Part(from.Name, machines[(n+1)%len(machines)].Name, false); heal != nil {
+	agentHosts := w.Machines()
+	for n, from := range agentHosts {
+		if heal := w.Part(from.Name, agentHosts[(n+1)%len(agentHosts)].Name, false); heal != nil {
 			undo = append(undo, heal)
 		}
 	}
 	return all(undo)
 }
 
-// all calls each function.
+// all returns a function that calls each of the given functions.
 func all(undo []func()) func() {
 	return func() {
 		for _, f := range undo {
@@ -178,8 +177,8 @@ func all(undo []func()) func() {
 	}
 }
 
-// loseStore is the loss of the store's majority: no request is answered, and no
-// session expires meanwhile.
+// loseStore simulates the store losing its quorum. It answers no requests, and no session expires
+// in the meantime.
 func (w *World) loseStore() func() {
 	h := w.Host(StoreHost)
 	w.StoreDown++

@@ -10,9 +10,9 @@ import (
 	"github.com/pghad/pghad/internal/simworld/hosttime"
 )
 
-// Begin does what can happen to any program: to its process, its machine, its connections and
-// the store. It returns how to end it, nil if it could not be done, and reports whether the
-// incident is of that kind.
+// Begin starts an incident that applies to any program: one that affects its process, its host, its
+// connections or the store. It returns a function that ends the incident, or nil if the incident
+// could not be started, and reports whether the verb is known.
 func (w *World) Begin(i Incident, h *Host) (undo func(), known bool) {
 	nothing := func() {}
 	switch i.Verb {
@@ -57,7 +57,8 @@ func (w *World) Begin(i Incident, h *Host) (undo func(), known bool) {
 	return w.beginOnNetwork(i, h)
 }
 
-// Crash is the end of the machine: what was not flushed is lost. It returns nil if the machine is down.
+// Crash crashes the host, which loses all data that was not flushed. It returns nil if the host is
+// already down.
 func (h *Host) Crash() (undo func()) {
 	if h.Down {
 		return nil
@@ -65,7 +66,7 @@ func (h *Host) Crash() (undo func()) {
 	if h.Agent != nil {
 		h.Agent.Kill()
 	}
-	h.Down, h.Halted, h.awaited = true, false, false
+	h.Down, h.Halted, h.startPending = true, false, false
 	if h.Attached != nil {
 		h.Attached.Ends()
 	}
@@ -83,7 +84,7 @@ func (h *Host) Crash() (undo func()) {
 	}
 }
 
-// PauseAgent stops the program of a host as SIGSTOP does.
+// PauseAgent pauses the host's agent, like SIGSTOP.
 func (h *Host) PauseAgent() (undo func()) {
 	if !h.Alive() || h.Agent.paused {
 		return nil
@@ -93,7 +94,7 @@ func (h *Host) PauseAgent() (undo func()) {
 	return a.Resume
 }
 
-// StopAgent lets an agent end. The next one is started when it has.
+// StopAgent asks the host's agent to exit. undo starts the next agent once it has exited.
 func (h *Host) StopAgent(cause error) (undo func()) {
 	if !h.Alive() || h.Agent.paused {
 		return nil
@@ -113,8 +114,7 @@ func (h *Host) StopAgent(cause error) (undo func()) {
 	return next
 }
 
-// Pause stops all processes of a machine; a machine that is suspended also
-// does not count the time.
+// Pause pauses all processes on the host. If suspend is set, the host's monotonic clock stops too.
 func (h *Host) Pause(suspend bool) func() {
 	if h.Halted || h.Down {
 		return nil
@@ -137,14 +137,14 @@ func (h *Host) Pause(suspend bool) func() {
 		if resume != nil {
 			resume()
 		}
-		if h.awaited {
-			h.awaited = false
+		if h.startPending {
+			h.startPending = false
 			h.Start()
 		}
 	}
 }
 
-// ChangeTime changes how the host's clocks run, from now on.
+// ChangeTime changes the behavior of the host's clocks from now on.
 func (h *Host) ChangeTime(change func(*hosttime.Time)) {
 	w := h.world
 	w.Mu.Lock()
@@ -166,7 +166,7 @@ func (h *Host) ChangeTime(change func(*hosttime.Time)) {
 	}
 }
 
-// requeue makes items due now that have waited for a machine.
+// requeue reschedules items that were waiting for a host, no earlier than now.
 func (w *World) requeue(items []*Item) {
 	for _, it := range items {
 		it.Due = max(it.Due, w.Now())
@@ -174,7 +174,7 @@ func (w *World) requeue(items []*Item) {
 	}
 }
 
-// Expire ends the sessions of a host early.
+// Expire expires the host's sessions early.
 func (h *Host) Expire() func() {
 	done := false
 	for _, id := range h.sessions {
@@ -187,7 +187,7 @@ func (h *Host) Expire() func() {
 	return func() {}
 }
 
-// OnDisk is how much longer something takes that writes to the host's disk.
+// OnDisk returns the extra latency of an action that writes to the host's disk.
 func (h *Host) OnDisk(action string, id ID) time.Duration {
 	if h.SlowDisk == 0 || !strings.Contains(action, "flush") {
 		return 0

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// logHandler writes what an agent logs into the transcript.
+// logHandler writes an agent's log to the transcript.
 type logHandler struct {
 	agent *Agent
 	level slog.Level
@@ -37,6 +37,6 @@ func (h *logHandler) Handle(_ context.Context, r slog.Record) error {
 		add(a)
 	}
 	r.Attrs(add)
-	h.agent.tell(b.String(), nil)
+	h.agent.queueReport(b.String(), nil)
 	return nil
 }

@@ -1,17 +1,17 @@
 package simworld
 
-// The situations of the store and of messages that a run can visit: World.Reached counts them.
+// Coverage marks for situations involving the store and messages. World.Reached counts them.
 const (
-	MarkLateRequest    = "request applied late"
-	MarkAppliedCommit  = "commit applied, reply lost"
-	MarkLostCommit     = "commit lost"
-	MarkAppliedRenew   = "renewal applied, reply lost"
-	MarkLostRenew      = "renewal lost"
-	MarkAppliedSession = "session granted, reply lost"
-	MarkStaleWatch     = "watch shows an old state"
-	MarkSilentWatch    = "watch says nothing"
-	MarkTornList       = "list shows keys of different moments"
-	MarkReset          = "connection to the store reset under way"
-	MarkUntrue         = "write refused after it was carried out"
-	MarkLateQuestion   = "question of a peer delivered late"
+	MarkLateRequest     = "request applied late"
+	MarkAppliedCommit   = "commit applied, reply lost"
+	MarkLostCommit      = "commit lost"
+	MarkAppliedRenew    = "renewal applied, reply lost"
+	MarkLostRenew       = "renewal lost"
+	MarkAppliedSession  = "session granted, reply lost"
+	MarkStaleWatch      = "watch delivered a stale state"
+	MarkSilentWatch     = "watch update withheld"
+	MarkTornList        = "list was not a snapshot"
+	MarkReset           = "store connection reset during a call"
+	MarkFalseFailure    = "write applied but reported as failed"
+	MarkLatePeerRequest = "peer request delivered late"
 )

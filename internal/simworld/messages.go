@@ -6,63 +6,63 @@ import (
 	"time"
 )
 
-// ErrRefused says that no agent has taken a message: surely nothing came of it.
+// ErrRefused indicates that no agent accepted a message, so it definitely had no effect.
 var ErrRefused = errors.New("connection refused")
 
-// Message is what an agent asks the one on another host, and the answer. It travels, is answered by
-// whatever agent runs there when it arrives, and the answer travels; at each of these moments the
-// link may be cut or the agent dead, and then nothing comes. A message that arrives at an agent that
-// is paused is answered afterwards.
+// Message is a request to the agent on another host, and its reply. The request travels, the agent
+// that is running on arrival answers it, and the reply travels back. At each step the link may be
+// cut or the agent dead, and then no reply arrives. A paused agent answers after it resumes.
 type Message struct {
-	To   string // the host
-	Key  string // what is asked: equal messages of one instant are put in order by it
-	Asks string // the same for the transcript, after the name of the sender
+	To   string // destination host
+	Key  string // content of the request; orders messages sent at the same instant
+	Asks string // description for the transcript, printed after the sender's name
 
-	// Serves reports whether an agent answers such messages.
+	// Serves reports whether an agent handles messages of this kind.
 	Serves func(to *Agent) bool
-	// Answer is called on a goroutine of the agent that answers.
+	// Answer is called on a goroutine of the receiving agent.
 	Answer func(to *Agent)
-	// Answered is called by the driver when the agent has; nil: nothing is.
+	// Answered, if not nil, is called by the driver after the agent has answered.
 	Answered func(m *Message)
-	// Says is the answer for the transcript. Refused is ErrRefused if there is none.
+	// Says formats the reply for the transcript. refused is ErrRefused if there is no reply.
 	Says func(refused error) string
-	// Heard is called by the driver right before the sender goes on, with its error.
+	// Heard is called by the driver immediately before the sender continues, and returns the
+	// sender's error.
 	Heard func(m *Message, refused error) error
 
-	Sent  time.Duration // when it was
-	Given time.Duration // when it was answered
-	By    *Agent        // that has answered
+	Sent  time.Duration // when the request was sent
+	Given time.Duration // when the request was answered
+	By    *Agent        // the agent that answered
 
-	asker *Agent
-	task  *Task
-	id    ID
-	late  bool
+	sender *Agent
+	task   *Task
+	id     ID
+	late   bool
 }
 
-// Over reports whether the sender does not wait any more.
+// Over reports whether the sender has stopped waiting.
 func (m *Message) Over() bool { return m.task.over }
 
-// Ask sends a message and waits for the answer, until ctx ends (gaveUp, with its cause): whether
-// it has arrived is not known then.
+// Ask sends a message and waits for the reply. If ctx is done first, it returns gaveUp and the
+// cause, and it is unknown whether the message arrived.
 func (a *Agent) Ask(ctx context.Context, m *Message) (gaveUp bool, err error) {
-	m.asker = a
+	m.sender = a
 	return a.Exchange(ctx, "peer", m.Key, m.send)
 }
 
 func (m *Message) label(what string) func() string {
-	return func() string { return m.asker.Name + " " + what }
+	return func() string { return m.sender.Name + " " + what }
 }
 
-// send lets the message travel.
+// send puts the request on the network.
 func (m *Message) send(t *Task, id ID) {
-	w := m.asker.world
+	w := m.sender.world
 	m.task, m.id, m.Sent = t, id, w.Now()
-	w.After(w.peerLatency("request", id)+w.slowness("request", id, m.asker.Host.Name, m.To), id, m.label(m.Asks), m.arrive)
+	w.After(w.peerLatency("request", id)+w.slowness("request", id, m.sender.Host.Name, m.To), id, m.label(m.Asks), m.arrive)
 }
 
-// arrive is when the message would reach the other agent's machine.
+// arrive runs when the request would reach the destination host.
 func (m *Message) arrive() {
-	w, from := m.asker.world, m.asker.Host.Name
+	w, from := m.sender.world, m.sender.Host.Name
 	if !w.peersReach(from, m.To) || (!m.late && w.Network.Of("lost request", m.id).Chance(w.cfg.Network.Loss)) {
 		if again := w.Network.Of("late", m.id); !m.late && again.Chance(0.5) {
 			m.late = true
@@ -84,17 +84,17 @@ func (m *Message) arrive() {
 	w.Schedule(&Item{Due: w.Now(), ID: m.id.Str("asked"), agent: life, Run: func() { m.deliver(life) }})
 }
 
-// deliver lets the other agent answer. It may take its time.
+// deliver lets the receiving agent answer, which may take time.
 func (m *Message) deliver(to *Agent) {
-	w := m.asker.world
+	w := m.sender.world
 	m.By, m.Given = to, w.Now()
 	if m.late {
-		w.Reach(MarkLateQuestion)
+		w.Reach(MarkLatePeerRequest)
 	}
 	go func() {
 		m.Answer(to)
 		w.Arrive(&Arrival{
-			Identity: Identity{Host: to.Host.Name, Life: to.Life, Kind: "peer answer", Key: m.asker.Name},
+			Identity: Identity{Host: to.Host.Name, Life: to.Life, Kind: "peer answer", Key: m.sender.Name},
 			Enter: func(ID) {
 				if to.dead {
 					return
@@ -108,26 +108,26 @@ func (m *Message) deliver(to *Agent) {
 	}()
 }
 
-// reply lets the answer travel.
+// reply puts the reply on the network.
 func (m *Message) reply(refused error) {
-	w := m.asker.world
-	said := m.Says(refused)
-	w.Trace = w.Trace.Str(said)
-	w.After(w.peerLatency("reply", m.id)+w.slowness("reply", m.id, m.asker.Host.Name, m.To), m.id.Str("reply"), nil, func() {
+	w := m.sender.world
+	replyText := m.Says(refused)
+	w.Trace = w.Trace.Str(replyText)
+	w.After(w.peerLatency("reply", m.id)+w.slowness("reply", m.id, m.sender.Host.Name, m.To), m.id.Str("reply"), nil, func() {
 		lost := w.Network.Of("lost reply", m.id).Chance(w.cfg.Network.Loss)
-		if lost || !w.peersReach(m.To, m.asker.Host.Name) {
+		if lost || !w.peersReach(m.To, m.sender.Host.Name) {
 			return
 		}
-		m.task.Finish(w.Now(), m.id, m.label("hears from "+m.To+": "+said), func() error { return m.Heard(m, refused) })
+		m.task.Finish(w.Now(), m.id, m.label("receives from "+m.To+": "+replyText), func() error { return m.Heard(m, refused) })
 	})
 }
 
-// CutPeers keeps the agent of a host from being asked by others, and from
-// asking them: its server and its connection to the store are not concerned. It
-// must be called as often to HealPeers.
+// CutPeers blocks messages between the host's agent and other agents, in both directions. Its
+// server and its store connection are not affected. Each call must be undone by one call to
+// HealPeers.
 func (w *World) CutPeers(name string) { w.peerCuts[name]++ }
 
-// HealPeers takes back one CutPeers.
+// HealPeers undoes one call to CutPeers.
 func (w *World) HealPeers(name string) {
 	if w.peerCuts[name]--; w.peerCuts[name] <= 0 {
 		delete(w.peerCuts, name)

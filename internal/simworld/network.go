@@ -7,29 +7,29 @@ import (
 	"github.com/pghad/pghad/internal/simworld/words"
 )
 
-// Network is how the network of a world behaves while nothing is cut. The zero
-// value is a good network.
+// Network describes how the network behaves while no link is cut. The zero value is a reliable
+// network.
 type Network struct {
-	// Latency of one leg of a call to the store, and of its news: spread between
-	// the two; default 0.2 to 2 ms. One leg in a hundred takes up to Tail.
+	// The latency of one leg of a store call, or of a watch update, lies between LatencyMin and
+	// LatencyMax (default 0.2 to 2 ms). One leg in a hundred takes up to Tail.
 	LatencyMin, LatencyMax, Tail time.Duration
-	// Loss is the chance that a request or a reply is lost. Half of the lost
-	// requests arrive later, when their senders have given them up.
+	// Loss is the probability that a request or reply is lost. Half of the lost requests arrive
+	// later, after their senders have given up.
 	Loss float64
-	// Stale is the chance that a watch delivers a state that is already old.
+	// Stale is the probability that a watch delivers an outdated state.
 	Stale float64
-	// Torn is the chance that a list, or what a watch shows, is no snapshot: some keys are
-	// as they were when the call began, and others as they are a little later. The lists of
-	// ZooKeeper are so always.
+	// Torn is the probability that a list or watch update is not a snapshot: some keys have their
+	// values from the start of the call, and others from slightly later. ZooKeeper lists always
+	// behave this way.
 	Torn float64
-	// Dated is the chance that, after a node has renewed its session, its watches say as of when what
-	// they show is true: the stores that are made of one object do so always.
+	// Dated is the probability that, after a node renews its session, its watches report how recent
+	// their state is (Update.AsOf). Single-object stores always do.
 	Dated float64
-	// Peers, where not zero, is the longest that one leg takes between two agents.
+	// Peers, if not zero, is the maximum latency of one leg between two agents.
 	Peers time.Duration
 }
 
-// String is what the line of a plan says of it.
+// String formats the settings for a line of a plan.
 func (n Network) String() string {
 	text := fmt.Sprintf("min=%s max=%s tail=%s loss=%g stale=%g", n.LatencyMin, n.LatencyMax, n.Tail, n.Loss, n.Stale)
 	if n.Torn > 0 {
@@ -44,7 +44,7 @@ func (n Network) String() string {
 	return text
 }
 
-// Read reads what String has written.
+// Read parses the output of String.
 func (n *Network) Read(r *words.Reader) {
 	r.Pairs(map[string]any{
 		"min": &n.LatencyMin, "max": &n.LatencyMax, "tail": &n.Tail, "loss": &n.Loss, "stale": &n.Stale, "torn": &n.Torn, "dated": &n.Dated, "peers": &n.Peers,
@@ -64,10 +64,10 @@ func (n Network) defaults() Network {
 	return n
 }
 
-// link is one direction between two machines.
+// link is one direction of the connection between two hosts.
 type link struct{ from, to string }
 
-// latency is how long one leg takes.
+// latency returns the latency of one leg.
 func (w *World) latency(leg string, id ID) time.Duration {
 	n := w.cfg.Network
 	roll := w.Network.Of(leg, id)
@@ -77,7 +77,7 @@ func (w *World) latency(leg string, id ID) time.Duration {
 	return roll.Spread(n.LatencyMin, n.LatencyMax)
 }
 
-// peerLatency is how long one leg takes between two agents.
+// peerLatency returns the latency of one leg between two agents.
 func (w *World) peerLatency(leg string, id ID) time.Duration {
 	if longest := w.cfg.Network.Peers; longest > 0 {
 		return w.Network.Of(leg, id).Between(w.cfg.Network.LatencyMin, longest)
@@ -85,14 +85,14 @@ func (w *World) peerLatency(leg string, id ID) time.Duration {
 	return w.latency(leg, id)
 }
 
-// Cut cuts the link from one machine to another, one way. It must be called as
-// often to Heal. The store's machine is called "dcs".
+// Cut cuts the link from one host to another, in one direction. Each call must be undone by one
+// call to Heal. The store's host is named "dcs".
 func (w *World) Cut(from, to string) {
 	w.cuts[link{from, to}]++
 	w.linksChanged()
 }
 
-// Heal takes back one Cut.
+// Heal undoes one call to Cut.
 func (w *World) Heal(from, to string) {
 	l := link{from, to}
 	if w.cuts[l]--; w.cuts[l] <= 0 {
@@ -101,14 +101,14 @@ func (w *World) Heal(from, to string) {
 	w.linksChanged()
 }
 
-// linksChanged tells who reaches whom by another way than agents do.
+// linksChanged notifies components that do not communicate through the bus.
 func (w *World) linksChanged() {
 	if w.OnLinks != nil {
 		w.OnLinks()
 	}
 }
 
-// Reachable reports whether what one machine sends arrives at another one.
+// Reachable reports whether traffic from one host reaches another.
 func (w *World) Reachable(from, to string) bool {
 	return len(w.cuts) == 0 || from == to || w.cuts[link{from, to}] == 0
 }
@@ -117,8 +117,8 @@ func (w *World) storeReachable(from, to string) bool {
 	return w.StoreDown == 0 && w.Reachable(from, to)
 }
 
-// storeRefuses reports whether a request is refused at once, as a connection to
-// a closed port is.
+// storeRefuses reports whether a request is refused immediately, like a connection to a closed
+// port.
 func (w *World) storeRefuses(from string, id ID) bool {
 	if w.StoreDown == 0 || !w.Reachable(from, StoreHost) {
 		return false

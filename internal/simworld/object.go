@@ -20,7 +20,7 @@ import (
 	"github.com/pghad/pghad/internal/simworld/noise"
 )
 
-// authority is what the clients of a world share.
+// authority is the store state that all clients of a world share.
 type authority interface {
 	Expire(id dcs.SessionID) bool
 	Snapshot() memory.Snapshot
@@ -28,7 +28,8 @@ type authority interface {
 	Close()
 }
 
-// cell is the one object of a store that each client makes of it for itself, with dcs/object: sessions end by the clocks of clients.
+// cell is the single object on which each client runs its own store with dcs/object. Sessions
+// expire by the clients' clocks.
 type cell struct {
 	world *World
 
@@ -36,10 +37,11 @@ type cell struct {
 	version uint64
 	content []byte
 	entries map[string]entry // content, decoded once per write
-	reader  *object.Store    // of the oracles and of operators
+	reader  *object.Store    // used by oracles and operators
 }
 
-// newCell makes the object, and a client that is always there, takes no time and ends no session: its clock stands still.
+// newCell creates the object, and a client that is always connected and has no latency. That
+// client's clock is stopped, so it never expires a session.
 func newCell(w *World) (*cell, error) {
 	c := &cell{world: w}
 	var err error
@@ -47,7 +49,7 @@ func newCell(w *World) (*cell, error) {
 	return c, err
 }
 
-// random draws numbers that are the same in each run.
+// random returns a generator whose numbers are the same in every run.
 func (w *World) random(name string) func() uint64 {
 	r := &noise.Reader{Noise: w.jitter, ID: NewID().Str("object").Str(name)}
 	var mu sync.Mutex
@@ -55,7 +57,7 @@ func (w *World) random(name string) func() uint64 {
 		mu.Lock()
 		defer mu.Unlock()
 		var b [8]byte
-		_, _ = io.ReadFull(r, b[:]) // it never fails
+		_, _ = io.ReadFull(r, b[:]) // never fails
 		n := uint64(0)
 		for i, c := range b {
 			n |= uint64(c) << (8 * i)
@@ -83,7 +85,7 @@ func (c *cell) Replace(_ context.Context, old object.Version, content []byte) (o
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if versionOf(c.version) != old {
-		return "", fmt.Errorf("it has version %d: %w", c.version, dcs.ErrConflict)
+		return "", fmt.Errorf("current version is %d: %w", c.version, dcs.ErrConflict)
 	}
 	before, now := c.entries, entriesOf(content)
 	c.version++
@@ -107,65 +109,67 @@ type entry struct {
 	Revision uint64 `json:"revision"`
 }
 
-// entriesOf are the keys in a content.
+// entriesOf decodes the keys in the object's content.
 func entriesOf(content []byte) map[string]entry {
 	var state struct {
 		Keys map[string]entry `json:"keys"`
 	}
-	_ = json.Unmarshal(content, &state) // nothing is there
+	_ = json.Unmarshal(content, &state) // fails only for empty content
 	return state.Keys
 }
 
-// Expire implements authority: no operator can end a session of such a store.
+// Expire implements authority. An operator cannot expire a session of a single-object store.
 func (c *cell) Expire(dcs.SessionID) bool { return false }
 
 // Snapshot implements authority.
 func (c *cell) Snapshot() memory.Snapshot { return memory.Snapshot{} }
 
-// Restore implements authority: plans do not do it to such a store.
+// Restore implements authority. Plans never restore a single-object store.
 func (c *cell) Restore(memory.Snapshot) {}
 
 // Close implements authority.
 func (c *cell) Close() { _ = c.reader.Close() }
 
-// objectStore is an agent's store, where each client makes its own of one object.
+// objectStore is an agent's store when Config.Object is set.
 type objectStore struct {
 	*object.Store
 	cell  *cell
-	store *store // the way to the object
+	store *store // connection to the object
 
 	mu       sync.Mutex
-	underway []dcs.Txn // asked for, and not carried out yet
+	inFlight []dcs.Txn // submitted and not yet applied
 }
 
 func (a *Agent) objectStore(c *cell, clk clock.Clock) *objectStore {
 	s := &objectStore{cell: c, store: &store{agent: a}}
 	var err error
-	if s.Store, err = object.Open(object.Config{Object: way{s}, Clock: clk, Random: a.world.random(a.Name), Calm: calmRead}); err != nil {
-		panic(err) // cannot be: Object is given
+	if s.Store, err = object.Open(object.Config{Object: remoteObject{s}, Clock: clk, Random: a.world.random(a.Name), Calm: calmRead}); err != nil {
+		panic(err) // unreachable: Object is set
 	}
 	return s
 }
 
-// calmRead is how often an agent at rest reads the object, as that of a cluster with default timings does.
+// calmRead is the interval at which an idle agent reads the object, as in a cluster with default
+// timing.
 const calmRead = 9 * time.Second / 2
 
-// Commit notes the transaction for the oracles, which hear of it when it is carried out.
+// Commit records the transaction, so that the oracles can be notified when it is applied.
 func (s *objectStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 	if len(txn.Then) > 0 && txn.Validate() == nil {
 		s.mu.Lock()
-		s.underway = append(s.underway, txn)
+		s.inFlight = append(s.inFlight, txn)
 		s.mu.Unlock()
 	}
 	return s.Store.Commit(ctx, txn)
 }
 
-// Watch brings its news to the bus: one answer of the object ends calls and is news at once, and which of
-// the agent's goroutines goes on first must not matter.
+// Watch passes its updates through the bus. A single response from the object both completes calls
+// and produces an update, and the result must not depend on which of the agent's goroutines runs
+// first.
 func (s *objectStore) Watch(ctx context.Context, prefix string) <-chan dcs.Update {
-	news, a := make(chan dcs.Update, 1), s.store.agent
+	updates, a := make(chan dcs.Update, 1), s.store.agent
 	go func() {
-		defer close(news)
+		defer close(updates)
 		for update := range s.Store.Watch(ctx, prefix) {
 			gaveUp, err := a.Exchange(ctx, "news", prefix, func(t *Task, id ID) {
 				t.Finish(a.world.Now(), id, nil, func() error { return nil })
@@ -173,21 +177,22 @@ func (s *objectStore) Watch(ctx context.Context, prefix string) <-chan dcs.Updat
 			if gaveUp || err != nil {
 				return
 			}
-			select { // what has not been read is replaced
-			case <-news:
+			select { // replace an unread update
+			case <-updates:
 			default:
 			}
-			news <- update
+			updates <- update
 		}
 	}()
-	return news
+	return updates
 }
 
-// carriedOut tells the oracles of the transactions that a replacement has carried out. It is called by the driver.
-func (s *objectStore) carriedOut(before, now map[string]entry) {
+// notifyApplied notifies the oracles of the transactions that a replacement applied. It is called
+// by the driver.
+func (s *objectStore) notifyApplied(before, now map[string]entry) {
 	s.mu.Lock()
 	var done []dcs.Txn
-	s.underway = slices.DeleteFunc(s.underway, func(txn dcs.Txn) bool {
+	s.inFlight = slices.DeleteFunc(s.inFlight, func(txn dcs.Txn) bool {
 		in := !slices.ContainsFunc(txn.Then, func(op dcs.Op) bool {
 			e, there := now[op.Key]
 			return there == op.Delete || !op.Delete && (e.Revision == before[op.Key].Revision || !bytes.Equal(e.Value, op.Value))
@@ -203,10 +208,10 @@ func (s *objectStore) carriedOut(before, now map[string]entry) {
 	}
 }
 
-// way is an agent's path to the object.
-type way struct{ *objectStore }
+// remoteObject is the object as an agent sees it over the network.
+type remoteObject struct{ *objectStore }
 
-func (y way) Read(ctx context.Context) (object.Version, []byte, error) {
+func (y remoteObject) Read(ctx context.Context) (object.Version, []byte, error) {
 	var version object.Version
 	var content []byte
 	err := y.store.do(ctx, "get", "object", false, nil, func(ctx context.Context) (err error) {
@@ -219,19 +224,19 @@ func (y way) Read(ctx context.Context) (object.Version, []byte, error) {
 	return version, content, nil
 }
 
-func (y way) Replace(ctx context.Context, old object.Version, content []byte) (object.Version, error) {
+func (y remoteObject) Replace(ctx context.Context, old object.Version, content []byte) (object.Version, error) {
 	var written object.Version
 	err := y.store.do(ctx, "commit", "object", true, func(d ID) ID { return d.Bytes(content) }, func(ctx context.Context) (err error) {
 		before := y.cell.entries
 		written, err = y.cell.Replace(ctx, old, content)
 		if err == nil {
-			y.carriedOut(before, y.cell.entries)
+			y.notifyApplied(before, y.cell.entries)
 		}
 		return y.store.agent.Host.answer(dcs.Txn{Then: []dcs.Op{{}}}, err)
 	})
 	switch {
-	case errors.Is(err, errUntrue): // as the stores of ours word what a gateway says
-		return "", fmt.Errorf("%w: %v", dcs.ErrAmbiguous, err) //nolint:errorlint // an unknown outcome is nothing else
+	case errors.Is(err, errFalseFailure): // the real stores report a gateway error as an unknown outcome
+		return "", fmt.Errorf("%w: %v", dcs.ErrAmbiguous, err) //nolint:errorlint // an unknown outcome must match no other error
 	case err != nil:
 		return "", err
 	}

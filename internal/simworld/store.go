@@ -12,26 +12,25 @@ import (
 	"github.com/pghad/pghad/dcs/lock"
 )
 
-// store is an agent's connection to the store of the world. Each call has three
-// moments: the request travels, the authority carries it out, the reply
-// travels; at each of them the link may be cut, and the caller may have given
-// up or died.
+// store is an agent's connection to the simulated store. Each call has three steps: the request
+// travels, the authority applies it, and the reply travels back. At each step the link may be cut,
+// and the caller may have given up or died.
 type store struct {
 	agent  *Agent
 	client dcs.Store
-	shares bool // what it lists with others: the agent changes nothing of that
+	shares bool // list results are shared with other agents and must not be modified
 }
 
 var _ dcs.Store = (*store)(nil)
 
-// do carries out a call. What says adds goes into the trace; apply is called by
-// the driver, at the authority.
-func (s *store) do(ctx context.Context, kind, key string, write bool, says func(ID) ID, apply func(context.Context) error) error {
-	return s.carry(ctx, &carriage{kind: kind, key: key, write: write, says: says, apply: apply})
+// do performs a call. traced adds its content to the trace, and the driver calls apply at the
+// authority.
+func (s *store) do(ctx context.Context, kind, key string, write bool, traced func(ID) ID, apply func(context.Context) error) error {
+	return s.perform(ctx, &storeCall{kind: kind, key: key, write: write, traced: traced, apply: apply})
 }
 
-// carry is do for a call that is put together already.
-func (s *store) carry(ctx context.Context, c *carriage) error {
+// perform is like do, for a call that has already been constructed.
+func (s *store) perform(ctx context.Context, c *storeCall) error {
 	c.store = s
 	kind, key, write := c.kind, c.key, c.write
 	if cause := context.Cause(ctx); cause != nil {
@@ -49,15 +48,15 @@ func (s *store) carry(ctx context.Context, c *carriage) error {
 	return err
 }
 
-// carriage is one call on its way.
-type carriage struct {
-	store *store
-	kind  string
-	key   string
-	write bool
-	says  func(ID) ID // what is written, for the trace
-	apply func(context.Context) error
-	begun func(id ID) (takes time.Duration) // where not nil, is called by the driver when the request is sent
+// storeCall is a call in progress.
+type storeCall struct {
+	store  *store
+	kind   string
+	key    string
+	write  bool
+	traced func(ID) ID // adds the written data to the trace
+	apply  func(context.Context) error
+	begun  func(id ID) (takes time.Duration) // if not nil, called by the driver when the request is sent
 
 	task    *Task
 	id      ID
@@ -65,39 +64,39 @@ type carriage struct {
 	err     error
 }
 
-func (c *carriage) notSent(cause error) error {
+func (c *storeCall) notSent(cause error) error {
 	if !c.write {
 		return fmt.Errorf("%s of %s: %w", c.kind, c.key, cause)
 	}
 	return fmt.Errorf("%s of %s was not sent: %w: %w", c.kind, c.key, dcs.ErrUnavailable, cause)
 }
 
-func (c *carriage) world() *World { return c.store.agent.world }
-func (c *carriage) from() string  { return c.store.agent.Host.Name }
+func (c *storeCall) world() *World { return c.store.agent.world }
+func (c *storeCall) from() string  { return c.store.agent.Host.Name }
 
-func (c *carriage) label(what string) func() string {
+func (c *storeCall) label(what string) func() string {
 	return func() string {
 		if often := c.kind == "renew" || c.kind == "list" || c.kind == "get"; often && !c.world().cfg.Detailed {
 			return ""
 		}
 		text := fmt.Sprintf("%s %s %s %s", c.store.agent.Name, what, c.kind, c.key)
-		if what == "hears" && c.err != nil {
+		if what == "receives" && c.err != nil {
 			text += ": " + c.err.Error()
 		}
 		return text
 	}
 }
 
-// send lets the request travel.
-func (c *carriage) send(t *Task, id ID) {
+// send puts the request on the network.
+func (c *storeCall) send(t *Task, id ID) {
 	w := c.world()
 	c.task, c.id = t, id
 	w.StoreCalls++
 	if c.kind == "list" || c.kind == "get" {
 		w.StoreReads++
 	}
-	if c.says != nil {
-		w.Trace = c.says(w.Trace)
+	if c.traced != nil {
+		w.Trace = c.traced(w.Trace)
 	}
 	delay := w.latency("request", id) + w.slowness("request", id, c.from(), StoreHost)
 	w.Mu.Lock()
@@ -105,7 +104,7 @@ func (c *carriage) send(t *Task, id ID) {
 	w.Mu.Unlock()
 	if refused := w.storeRefuses(c.from(), id); refused {
 		c.err = c.notSent(errors.New("connection refused"))
-		t.Finish(w.Now()+delay, id, c.label("hears"), func() error { return c.err })
+		t.Finish(w.Now()+delay, id, c.label("receives"), func() error { return c.err })
 		return
 	}
 	if c.begun != nil {
@@ -114,15 +113,14 @@ func (c *carriage) send(t *Task, id ID) {
 	w.After(delay, id, c.label("sends"), c.arrive)
 }
 
-// arrive is the moment at which the authority would carry the call out.
-func (c *carriage) arrive() {
+// arrive runs when the request would reach the authority.
+func (c *storeCall) arrive() {
 	w := c.world()
 	if c.write && c.store.agent.Host.unwritable > 0 {
 		return
 	}
 	if !w.storeReachable(c.from(), StoreHost) || (!c.retried && w.Network.Of("lost request", c.id).Chance(w.cfg.Network.Loss)) {
-		// Lost, or held back by the network and delivered when its sender has
-		// given it up.
+		// The request is lost, or is delayed by the network until after its sender has given up.
 		if !c.retried {
 			c.visit(MarkLostCommit, MarkLostRenew, "")
 		}
@@ -149,12 +147,12 @@ func (c *carriage) arrive() {
 			}
 			return
 		}
-		c.task.Finish(w.Now(), c.id, c.label("hears"), func() error { return c.err })
+		c.task.Finish(w.Now(), c.id, c.label("receives"), func() error { return c.err })
 	})
 }
 
-// visit marks what becomes of a call, by what kind of call it is.
-func (c *carriage) visit(commit, renew, session string) {
+// visit records the coverage mark that corresponds to the kind of call.
+func (c *storeCall) visit(commit, renew, session string) {
 	what := map[string]string{"commit": commit, "renew": renew, "session": session}[c.kind]
 	c.world().ReachIf(what != "", what)
 }
@@ -179,7 +177,7 @@ func (s *store) List(ctx context.Context, prefix string) (kvs []dcs.KV, err erro
 		torn = s.tear(id, prefix)
 		return torn.takes()
 	}
-	err = s.carry(ctx, &carriage{kind: "list", key: prefix, begun: begun, apply: func(ctx context.Context) (err error) {
+	err = s.perform(ctx, &storeCall{kind: "list", key: prefix, begun: begun, apply: func(ctx context.Context) (err error) {
 		at = s.agent.world.Now()
 		found, err = s.list(ctx, prefix)
 		found = torn.with(found)
@@ -192,7 +190,8 @@ func (s *store) List(ctx context.Context, prefix string) (kvs []dcs.KV, err erro
 	return kvs, err
 }
 
-// Share lets what a connection lists be shared with others: its agent changes nothing of that.
+// Share lets a connection share list results with other connections. Its agent must not modify
+// them.
 func Share(shared dcs.Store) {
 	if s, ok := shared.(*store); ok {
 		s.shares = true
@@ -212,16 +211,16 @@ func (s *store) list(ctx context.Context, prefix string) ([]dcs.KV, error) {
 	return kvs, err
 }
 
-// tornList is a list that is no snapshot: each of its keys is as it was when the list began,
-// or as it was when that ended. Nil is a list that is one.
+// tornList is a list that is not a snapshot: each key has its value from either the start or the
+// end of the call. A nil tornList is a snapshot.
 type tornList struct {
 	world *World
 	id    ID
 	began []dcs.KV
 }
 
-// tear begins a list under prefix, which is no snapshot as often as the network says. It is
-// called by the driver.
+// tear starts a list of prefix, which is torn with probability Network.Torn. It is called by the
+// driver.
 func (s *store) tear(id ID, prefix string) *tornList {
 	w := s.agent.world
 	if !w.Network.Of("torn", id).Chance(w.cfg.Network.Torn) {
@@ -234,7 +233,7 @@ func (s *store) tear(id ID, prefix string) *tornList {
 	return &tornList{world: w, id: id, began: began}
 }
 
-// takes is how much longer it takes than a snapshot.
+// takes returns how much longer the list takes than a snapshot.
 func (l *tornList) takes() time.Duration {
 	if l == nil {
 		return 0
@@ -242,7 +241,7 @@ func (l *tornList) takes() time.Duration {
 	return l.world.Network.Of("how torn", l.id).Spread(time.Millisecond, 300*time.Millisecond)
 }
 
-// with is the list that ends with what there is now.
+// with returns the result of the list, given the state at its end.
 func (l *tornList) with(now []dcs.KV) []dcs.KV {
 	if l == nil {
 		return now
@@ -273,7 +272,7 @@ func (s *store) Commit(ctx context.Context, txn dcs.Txn) (rev dcs.Revision, err 
 	}
 	txn = dcs.Txn{If: slices.Clone(txn.If), Then: slices.Clone(txn.Then)}
 	var written dcs.Revision
-	says := func(d ID) ID {
+	traced := func(d ID) ID {
 		for _, op := range txn.Then {
 			if !isTwin(op.Key) {
 				d = d.Str(op.Key).Bytes(op.Value).Str(string(op.Session))
@@ -283,7 +282,7 @@ func (s *store) Commit(ctx context.Context, txn dcs.Txn) (rev dcs.Revision, err 
 	}
 	w := s.agent.world
 	marks := w.cfg.Writes && len(txn.Then) > 0
-	err = s.do(ctx, "commit", txnName(txn), true, says, func(ctx context.Context) (err error) {
+	err = s.do(ctx, "commit", txnName(txn), true, traced, func(ctx context.Context) (err error) {
 		written, err = s.client.Commit(ctx, txn)
 		if err == nil {
 			w.committed(s.agent, txn)
@@ -299,9 +298,9 @@ func (s *store) Commit(ctx context.Context, txn dcs.Txn) (rev dcs.Revision, err 
 	return rev, err
 }
 
-// txnName names a transaction by the keys that it writes, or guards. Twins of locks
-// are no part of what a call is, besides their keys: it takes as long as it would
-// without, so that plans keep the schedules for which they were written.
+// txnName names a transaction by the keys that it writes or, failing that, by the keys in its
+// conditions. The twin keys of locks are left out. A call therefore takes as long as it would
+// without them, and stored plans keep the schedules they were written for.
 func txnName(txn dcs.Txn) string {
 	var names []string
 	for _, op := range txn.Then {
@@ -336,10 +335,10 @@ func (s *store) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session,
 	return &session{store: s, Session: granted}, nil
 }
 
-// Close does nothing: the connection ends with the agent.
+// Close does nothing. The connection is closed when the agent exits.
 func (s *store) Close() error { return nil }
 
-// session is an agent's side of a session.
+// session is the agent's side of a session.
 type session struct {
 	dcs.Session
 	store *store
@@ -356,8 +355,8 @@ func (s *session) Renew(ctx context.Context) error {
 	})
 }
 
-// date has the watches of an agent say that they are not older than a request that is being answered, as often as
-// the network says. It is called by the driver.
+// date makes the agent's watches report, with probability Network.Dated, that their state is no
+// older than the request being answered. It is called by the driver.
 func (s *store) date(sent time.Time) {
 	w := s.agent.world
 	for _, wa := range w.watches {
@@ -372,8 +371,8 @@ func (s *session) Close(ctx context.Context) error {
 	return s.store.do(ctx, "close", string(s.ID()), true, nil, s.Session.Close)
 }
 
-// Watch delivers states under prefix, late, with gaps, and sometimes as they
-// were before the last change.
+// Watch delivers the states under prefix with a delay. It may skip states, and sometimes delivers
+// the state from before the last change.
 func (s *store) Watch(ctx context.Context, prefix string) <-chan dcs.Update {
 	w := s.agent.world
 	watch := &watch{store: s, prefix: prefix, ch: make(chan dcs.Update, 1)}
@@ -396,19 +395,19 @@ func (s *store) Watch(ctx context.Context, prefix string) <-chan dcs.Update {
 	return watch.ch
 }
 
-// watch is one open watch.
+// watch is an open watch.
 type watch struct {
 	store   *store
 	prefix  string
 	id      ID
 	ch      chan dcs.Update
 	closed  bool // guarded by world.Mu
-	pending bool // a delivery is on its way
+	pending bool // an update is in flight
 	count   uint64
-	asOf    time.Time // a moment that the next delivery is not older than, if the store says so
+	asOf    time.Time // if set, the next update is at least this recent
 }
 
-// schedule sends the news on its way.
+// schedule puts an update on the network.
 func (wa *watch) schedule() {
 	if wa.pending || wa.closed {
 		return
@@ -429,8 +428,8 @@ func (wa *watch) schedule() {
 	torn := wa.store.tear(id, wa.prefix)
 	delay += torn.takes()
 	w.Schedule(&Item{Due: w.Now() + delay, ID: id, agent: wa.store.agent, Run: func() {
-		if h.deaf > 0 {
-			h.unheard = append(h.unheard, wa)
+		if h.watchesDelayed > 0 {
+			h.delayedWatches = append(h.delayedWatches, wa)
 			w.Reach(MarkSilentWatch)
 			return
 		}
@@ -447,18 +446,18 @@ func (wa *watch) schedule() {
 		if isStale {
 			w.Reach(MarkStaleWatch)
 			wa.deliver(dcs.Update{KVs: stale, AsOf: asOf})
-			wa.schedule() // the present state follows
+			wa.schedule() // the current state follows
 			return
 		}
 		kvs, err := wa.store.list(context.Background(), wa.prefix)
 		wa.deliver(dcs.Update{KVs: torn.with(kvs), Err: err, AsOf: asOf})
 		if torn != nil {
-			wa.schedule() // the latest state is shown in the end
+			wa.schedule() // the latest state is eventually delivered
 		}
 	}})
 }
 
-// deliver replaces what has not been read.
+// deliver sends an update, replacing any unread one.
 func (wa *watch) deliver(u dcs.Update) {
 	w := wa.store.agent.world
 	w.Mu.Lock()

@@ -1,14 +1,14 @@
-// Package simworld simulates programs: the code that ships, unchanged and with its goroutines, on
-// machines, clocks, disks, a network and a store that exist only in memory. Packages dcs/sim and
-// ha/hatest stand on it.
+// Package simworld runs unmodified production code, including its goroutines, on simulated hosts,
+// clocks, disks, network and store. Packages dcs/sim and ha/hatest are built on it.
 //
-// A World lives in a testing/synctest bubble. Whatever an agent does that leaves its own memory
-// goes through a bus (bus.go): each leg of a call to the store, news of a watch, a message to
-// another agent, a save to disk, and the firing of a timer. The goroutine waits; one driver lets
-// everything come to rest, takes the one thing that is due next, lets it happen, and waits for
-// rest again. When something is due follows from a hash of the seed and of what it is, not from
-// the order in which things were asked for, so that no race of goroutines shows, and one thing
-// taken out of a run leaves the rest as it was.
+// A World runs in a testing/synctest bubble. Every interaction of an agent with the outside goes
+// through a bus (bus.go): each leg of a store call, watch updates, messages to other agents, disk
+// writes and timers. The calling goroutine blocks. A single driver waits until all goroutines are
+// blocked, runs the one item that is due next, and repeats.
+//
+// The due time of an item is derived from a hash of the seed and the item's identity, not from the
+// order in which operations were submitted. Races between goroutines therefore do not affect a run,
+// and removing one event leaves the rest unchanged.
 package simworld
 
 import (
@@ -35,113 +35,113 @@ import (
 	"github.com/pghad/pghad/internal/simworld/noise"
 )
 
-// StoreHost is the name of the machine that the store runs on, for links and
-// clocks.
+// StoreHost is the name of the store's host, for use with links and clocks.
 const StoreHost = "dcs"
 
-// ID says what something is.
+// ID identifies an operation or an event.
 type ID = digest.Digest
 
-// NewID is the beginning of an ID.
+// NewID returns an empty ID to build on.
 func NewID() ID { return digest.New() }
 
 // Config describes a world. Hosts and Program are required.
 type Config struct {
 	Seed  uint64
-	Hosts []string // names of the machines
-	More  []string // names of machines on which nothing runs by itself
-	// Program makes the program that runs on each of Hosts, for each start. It is called by the driver.
+	Hosts []string // names of the hosts
+	More  []string // additional hosts on which nothing is started automatically
+	// Program returns the program to run on a host. The driver calls it for every start on each of
+	// Hosts.
 	Program func(a *Agent) func(ctx context.Context)
 
 	Network Network
-	// SlowDown multiplies the durations of what servers and disks do; default 1.
+	// SlowDown multiplies the durations of server and disk operations. Default: 1.
 	SlowDown float64
-	// Transcript is told everything that happens, a line each; nil: nothing.
+	// Transcript, if not nil, receives a line for every event.
 	Transcript io.Writer
-	// Detailed has the transcript tell of reads and renewals, too.
+	// Detailed includes reads and renewals in the transcript.
 	Detailed bool
-	// Object makes the store of one object: see cell.
+	// Object selects a single-object store; see cell.
 	Object bool
-	// Writes makes a crash point "after write" right after each write to the store was carried out,
-	// of which the agent has not heard yet.
+	// Writes adds the crash point "after write", which is reached after a write to the store has
+	// been applied and before the agent receives the reply.
 	Writes bool
-	// Careful lets the world wait for all goroutines after everything that happens,
-	// also where none can have been woken, and keep for each arrival where it comes
-	// from. Without it World.Ambiguous says whether a run was of the few in which
-	// that would have made a difference. The runs are the same, and take longer.
+	// Careful makes the world wait for all goroutines after every event, even if none can have been
+	// woken, and record the stack of every arrival. Without it, World.Ambiguous reports whether a
+	// run was one of the few in which this would have made a difference. Runs are otherwise the
+	// same, but slower.
 	Careful bool
 }
 
-// World is machines with clocks and disks, a network, and a store. It is driven by one
-// goroutine, which lets one thing happen at a time.
+// World consists of hosts with clocks and disks, a network, and a store. A single goroutine, the
+// driver, runs one event at a time.
 //
-// What is exported is for that goroutine, and for what the World itself calls.
+// The exported fields and methods are for the driver and for callbacks that the World invokes.
 type World struct {
 	DCS       authority
 	Durations noise.Noise
 	Network   noise.Noise
 
-	Mu sync.Mutex // held for moments only, never over anything that waits
+	Mu sync.Mutex // held only briefly, never during a blocking operation
 
-	Background []func()                         // are called after everything that happens
-	OnMark     []func(a *Agent, point string)   // at each crash point
-	OnCommit   []func(host string, txn dcs.Txn) // after each transaction that was carried out
-	OnChange   []func(keys []string)            // of the store
-	OnLinks    func()                           // links were cut or healed; nil: nothing
+	Background []func()                         // called after every event
+	OnMark     []func(a *Agent, point string)   // called at each crash point
+	OnCommit   []func(host string, txn dcs.Txn) // called after each applied transaction
+	OnChange   []func(keys []string)            // called when keys in the store change
+	OnLinks    func()                           // if not nil, called when links are cut or healed
 
 	StoreDown         int
 	StoreStalledUntil time.Duration
 
-	Effects    []Effect // outside of the world, as agents have told
+	Effects    []Effect // external effects reported by agents
 	Trace      ID
 	Events     uint64
-	StoreCalls uint64         // calls sent, and news delivered
-	StoreReads uint64         // calls that only read
+	StoreCalls uint64         // calls sent and watch updates delivered
+	StoreReads uint64         // read-only calls
 	Points     map[string]int // crash points passed; guarded by Mu
-	Reached    map[string]int // situations visited
-	// Unruly is where an agent was first woken by the clock of package time, which no pause of its
-	// program and no clock of its machine has power over; empty: it never was. It is known of
-	// careful worlds.
-	Unruly    string
-	Stirred   bool // an agent was started or ended since the last look
-	Ambiguous bool // two arrivals were equal but for their stacks, which were not kept
+	Reached    map[string]int // coverage marks reached
+	// RealTimerUse describes where an agent was first woken by a timer of package time, which
+	// ignores simulated pauses and host clocks. It is empty if that never happened, and is set only
+	// with Config.Careful.
+	RealTimerUse  string
+	AgentsChanged bool // an agent was started or stopped since the last Settle
+	Ambiguous     bool // two arrivals differed at most in their stacks, which were not recorded
 
 	cfg   Config
-	base  clock.Clock // the bubble's
+	base  clock.Clock // the bubble's clock
 	began time.Time
-	time  time.Duration // since then; changed by the driver while everybody waits
-	cell  *cell         // of Config.Object; nil: the store has a clock of its own, and sessions
-	store dcs.Store     // of the oracles
+	time  time.Duration // time since began; changed by the driver while all goroutines are blocked
+	cell  *cell         // set with Config.Object; otherwise the store has its own clock and sessions
+	store dcs.Store     // used by the oracles
 	hosts []*Host
 
 	jitter noise.Noise
 
-	told  []told // guarded by Mu
-	inbox []*Arrival
+	reports []report // guarded by Mu
+	inbox   []*Arrival
 
 	spare   []*Arrival
 	queue   agenda.Queue[Item]
 	counts  map[ID]uint64
-	agents  []*Agent // that were ever started
+	agents  []*Agent // all agents ever started
 	awaits  []*await
 	watches []*watch
-	changed []string // keys of the store that have changed since the last look
-	// listed is what an agent that shares has listed since the last change; nil: nothing.
+	changed []string // store keys changed since the last Settle
+	// listed caches the result of a shared list until the next change, or is nil.
 	listed      []dcs.KV
 	listedUnder string
 	cuts        map[link]int
 	peerCuts    map[string]int
 
-	stacks   map[[stackDepth]uintptr]string // names and lines of those compared
+	stacks   map[[stackDepth]uintptr]string // cached descriptions of compared stacks
 	draining bool
-	drained  time.Duration // how far the timers of dead agents have been released
+	drained  time.Duration // time up to which the timers of dead agents have fired
 }
 
-// Run makes a world inside a bubble of its own and calls drive, which decides
-// what happens when, and for how long. When drive returns everything is ended.
+// Run creates a world in its own bubble and calls drive, which decides what happens and for how
+// long. When drive returns, Run shuts everything down.
 func Run(t *testing.T, cfg Config, drive func(w *World) error) {
 	t.Helper()
-	defer enterAlone()()
+	defer useSingleProc()()
 	defer reportLeaks(t)
 	synctest.Test(t, func(t *testing.T) {
 		w, err := newWorld(cfg)
@@ -155,7 +155,7 @@ func Run(t *testing.T, cfg Config, drive func(w *World) error) {
 	})
 }
 
-// reportLeaks turns the panic of a bubble in which goroutines are left into a failure of the test.
+// reportLeaks converts the panic of a bubble with leaked goroutines into a test failure.
 func reportLeaks(t *testing.T) {
 	t.Helper()
 	reason := recover()
@@ -172,7 +172,7 @@ func reportLeaks(t *testing.T) {
 			left = append(left, stack)
 		}
 	}
-	t.Fatalf("goroutines of a program still wait after it was killed. They must end when its context does, and when its calls fail; the first are\n\n%s",
+	t.Fatalf("goroutines are still blocked after their program was killed. They must exit when the program's context is done or its calls fail. The first ones are:\n\n%s",
 		strings.Join(left, "\n\n"))
 }
 
@@ -193,7 +193,7 @@ func newWorld(cfg Config) (*World, error) {
 	w.began = w.base.Now()
 	for _, name := range slices.Concat(cfg.Hosts, cfg.More, []string{StoreHost}) {
 		if w.Host(name) != nil {
-			return nil, fmt.Errorf("two hosts are called %q (%q is the store's)", name, StoreHost)
+			return nil, fmt.Errorf("duplicate host name %q (%q is reserved for the store)", name, StoreHost)
 		}
 		h := &Host{world: w, Name: name, Time: hosttime.Time{Rate: 1}}
 		h.clock = &Clock{world: w, host: h, base: w.base}
@@ -216,7 +216,7 @@ func newWorld(cfg Config) (*World, error) {
 	return w, nil
 }
 
-// linger lets some sessions live longer than promised.
+// linger lets some sessions outlive their TTL.
 func (w *World) linger(id dcs.SessionID) time.Duration {
 	roll := w.Network.Of("linger", w.Count(NewID().Str("linger").Str(string(id))))
 	if !roll.Chance(0.3) {
@@ -225,7 +225,7 @@ func (w *World) linger(id dcs.SessionID) time.Duration {
 	return w.Network.Of("how long", ID(roll)).Spread(50*time.Millisecond, 3*time.Second)
 }
 
-// Host is the machine of a name, nil if there is none.
+// Host returns the host with the given name, or nil.
 func (w *World) Host(name string) *Host {
 	for _, h := range w.hosts {
 		if h.Name == name {
@@ -235,20 +235,20 @@ func (w *World) Host(name string) *Host {
 	return nil
 }
 
-// Machines are the hosts that agents run on.
+// Machines returns the hosts that run agents.
 func (w *World) Machines() []*Host { return w.hosts[:len(w.cfg.Hosts)] }
 
-// Names are those of the machines that agents run on, sorted.
+// Names returns the sorted names of the hosts that run agents.
 func (w *World) Names() []string {
 	names := slices.Clone(w.cfg.Hosts)
 	slices.SortFunc(names, cmp.Compare[string])
 	return names
 }
 
-// Now is the time since the beginning, by a clock that no host has.
+// Now returns the world time, which no host can read.
 func (w *World) Now() time.Duration { return w.time }
 
-// Start starts an agent on each host, or on those named.
+// Start starts an agent on each named host, or on all hosts if none is named.
 func (w *World) Start(hosts ...string) {
 	for _, h := range w.Machines() {
 		if len(hosts) == 0 || slices.Contains(hosts, h.Name) {
@@ -258,8 +258,7 @@ func (w *World) Start(hosts ...string) {
 	w.Settle()
 }
 
-// RunUntil lets things happen until done, for at most d, and reports whether
-// it was done.
+// RunUntil runs the world until done returns true, for at most d, and reports whether it did.
 func (w *World) RunUntil(d time.Duration, done func() bool) bool {
 	until := w.Now() + d
 	for !done() {
@@ -270,18 +269,18 @@ func (w *World) RunUntil(d time.Duration, done func() bool) bool {
 	return true
 }
 
-// Store is a connection to the store that is always there and takes no time:
-// for oracles, and for what operators do.
+// Store returns a connection to the store that is always available and has no latency, for oracles
+// and operator actions.
 func (w *World) Store() dcs.Store { return w.store }
 
-// committed is told of every transaction that was carried out.
+// committed is called for every applied transaction.
 func (w *World) committed(a *Agent, txn dcs.Txn) {
 	for _, f := range w.OnCommit {
 		f(a.Host.Name, txn)
 	}
 }
 
-// deliverChanges sends the news of the store on their way.
+// deliverChanges schedules watch updates for the changed keys.
 func (w *World) deliverChanges() {
 	if len(w.changed) == 0 {
 		return
@@ -301,17 +300,17 @@ func (w *World) deliverChanges() {
 	}
 }
 
-// Reach marks a situation as visited.
+// Reach records a coverage mark.
 func (w *World) Reach(what string) { w.Reached[what]++ }
 
-// ReachIf marks a situation where it is one.
+// ReachIf records a coverage mark if the condition is true.
 func (w *World) ReachIf(is bool, what string) {
 	if is {
 		w.Reach(what)
 	}
 }
 
-// Printf writes a line of the transcript.
+// Printf writes a line to the transcript.
 func (w *World) Printf(format string, args ...any) {
 	if w.cfg.Transcript == nil {
 		return
@@ -321,17 +320,17 @@ func (w *World) Printf(format string, args ...any) {
 	w.writeLine(fmt.Sprintf(format, args...))
 }
 
-// writeLine writes a line of the transcript. The caller holds Mu.
+// writeLine writes a line to the transcript. The caller must hold Mu.
 func (w *World) writeLine(line string) {
 	if !w.draining {
 		_, _ = fmt.Fprintf(w.cfg.Transcript, "%12.6f %s\n", w.Now().Seconds(), line)
 	}
 }
 
-// end kills everything and waits until no goroutine is left.
+// end kills all agents and waits until their goroutines have exited.
 func (w *World) end() {
 	w.Mu.Lock()
-	w.draining, w.drained = true, w.time // what is asked for from now on comes after what was before
+	w.draining, w.drained = true, w.time // timers created from now on fire after the earlier ones
 	w.Mu.Unlock()
 	for _, a := range w.agents {
 		a.Kill()
@@ -345,15 +344,15 @@ func (w *World) end() {
 	}
 	for _, h := range w.hosts {
 		h.Time.Rebase(w.time)
-		h.Time.Suspended = false // else its clock never shows that a timer is due
+		h.Time.Suspended = false // otherwise its timers would never be due
 		w.requeue(h.frozen)
 		h.frozen = nil
 	}
-	// What an agent waits for since it has died is due by the time of its afterlife, behind
-	// all that others of its goroutines would ask for until then.
+	// Timers that an agent created after it was killed include deadClockJump. Remove that offset,
+	// or they would be queued behind every timer that its other goroutines create until then.
 	w.queue.Reorder(func(it *Item) time.Duration {
-		if it.timer != nil && it.timer.deadline >= afterlife {
-			it.Due = max(it.timer.host.Time.When(it.timer.deadline-afterlife), w.time)
+		if it.timer != nil && it.timer.deadline >= deadClockJump {
+			it.Due = max(it.timer.host.Time.When(it.timer.deadline-deadClockJump), w.time)
 		}
 		return it.Due
 	})
@@ -365,9 +364,9 @@ func (w *World) end() {
 			w.Settle()
 		}
 	}
-	time.Sleep(time.Minute) // for goroutines that wait by package time, against the rules
+	time.Sleep(time.Minute) // for goroutines that incorrectly wait on package time
 }
 
-// drainLimit is how many timers of dead agents are released before the test is
-// left to fail because of the goroutines that still wait.
+// drainLimit is the maximum number of dead agents' timers to fire. After that, the remaining
+// blocked goroutines fail the test.
 const drainLimit = 100_000

@@ -1,14 +1,14 @@
-// Package agenda keeps what a simulation will do, by time.
+// Package agenda implements the time-ordered event queue of a simulation.
 package agenda
 
 import "time"
 
-// Queue is a heap of items by due time, then by the order in which they were pushed. Each item
-// has four below it, and the keys stand beside the pointers: most of what a simulation waits for
-// is memory. The zero value is empty.
+// Queue is a heap of items ordered by due time, then by insertion order. Simulations are mostly
+// bound by memory latency, so it is a 4-ary heap that stores the keys next to the pointers. The
+// zero value is an empty queue.
 type Queue[T any] struct {
 	heap []entry[T]
-	last uint64 // number of the last push
+	last uint64 // sequence number of the last push
 }
 
 type entry[T any] struct {
@@ -21,13 +21,13 @@ func (a *entry[T]) before(b *entry[T]) bool {
 	return a.due < b.due || a.due == b.due && a.seq < b.seq
 }
 
-// Len is how many items there are.
+// Len returns the number of items.
 func (q *Queue[T]) Len() int { return len(q.heap) }
 
-// Next is when the first item is due. The queue is not empty.
+// Next returns the due time of the first item. The queue must not be empty.
 func (q *Queue[T]) Next() time.Duration { return q.heap[0].due }
 
-// Push adds an item, behind all that are due at the same time.
+// Push adds an item after all items with the same due time.
 func (q *Queue[T]) Push(due time.Duration, it *T) {
 	q.last++
 	q.push(entry[T]{due, q.last, it})
@@ -47,7 +47,7 @@ func (q *Queue[T]) push(e entry[T]) {
 	}
 }
 
-// Pop takes the first item off a queue that is not empty.
+// Pop removes and returns the first item. The queue must not be empty.
 func (q *Queue[T]) Pop() *T {
 	h := q.heap
 	first, last := h[0].it, h[len(h)-1]
@@ -78,8 +78,8 @@ func (q *Queue[T]) Pop() *T {
 	return first
 }
 
-// Reorder gives all items other times. Those that are due at one time stay in the order in
-// which they were pushed.
+// Reorder assigns new due times to all items. Items with equal due times keep their insertion
+// order.
 func (q *Queue[T]) Reorder(due func(it *T) time.Duration) {
 	old := q.heap
 	q.heap = make([]entry[T], 0, cap(old))

@@ -1,4 +1,4 @@
-// Package digest has the hash by which a simulation names what happens in it.
+// Package digest implements the hash that identifies events in a simulation.
 package digest
 
 const (
@@ -6,13 +6,13 @@ const (
 	prime  = 1099511628211
 )
 
-// Digest is an FNV-1a hash that is built up without allocating.
+// Digest is an FNV-1a hash that is built incrementally without allocating.
 type Digest uint64
 
-// New is the hash of nothing.
+// New returns the hash of empty input.
 func New() Digest { return offset }
 
-// Str adds a text and its end: "ab", "c" is not "a", "bc".
+// Str adds a string and a terminator, so that "ab", "c" differs from "a", "bc".
 func (d Digest) Str(s string) Digest {
 	for i := range len(s) {
 		d = (d ^ Digest(s[i])) * prime
@@ -20,7 +20,7 @@ func (d Digest) Str(s string) Digest {
 	return (d ^ 0xff) * prime
 }
 
-// Bytes is Str for bytes.
+// Bytes is like Str, for a byte slice.
 func (d Digest) Bytes(b []byte) Digest {
 	for _, c := range b {
 		d = (d ^ Digest(c)) * prime

@@ -1,4 +1,4 @@
-// Package hosttime says what the clocks of one simulated machine show.
+// Package hosttime models the clocks of a simulated host.
 package hosttime
 
 import (
@@ -6,19 +6,18 @@ import (
 	"time"
 )
 
-// Time is how the clocks of a machine run. World time is that of the simulation, which no
-// machine can read.
+// Time describes how the clocks of a host run relative to world time, which no host can read.
 type Time struct {
-	Rate      float64       // of all its clocks, 1 is exact
-	Suspended bool          // the monotonic clock stands still
-	Wall      time.Duration // the time of day at base
+	Rate      float64       // rate of all clocks; 1 is exact
+	Suspended bool          // the monotonic clock is stopped
+	Wall      time.Duration // wall clock at base
 
 	base time.Duration // world time of the last change
 	mono time.Duration // monotonic clock at base
-	boot time.Duration // monotonic clock that does not stand still, at base
+	boot time.Duration // boot clock (which includes suspended time) at base
 }
 
-// At is what the monotonic clock and the time of day show.
+// At returns the readings of the monotonic clock and the wall clock.
 func (t *Time) At(now time.Duration) (mono, wall time.Duration) {
 	passed := time.Duration(float64(now-t.base) * t.Rate)
 	wall = t.Wall + passed
@@ -28,20 +27,20 @@ func (t *Time) At(now time.Duration) (mono, wall time.Duration) {
 	return t.mono + passed, wall
 }
 
-// BootAt is the clock that counts while the machine is suspended, too.
+// BootAt returns the reading of the clock that also advances while the host is suspended.
 func (t *Time) BootAt(now time.Duration) time.Duration {
 	return t.boot + time.Duration(float64(now-t.base)*t.Rate)
 }
 
-// Rebase makes now the point from which the clocks are counted. It comes before each change.
+// Rebase makes now the reference point of the clocks. It must be called before each change.
 func (t *Time) Rebase(now time.Duration) {
 	t.boot = t.BootAt(now)
 	t.mono, t.Wall = t.At(now)
 	t.base = now
 }
 
-// When is the world time at which the monotonic clock, which must not be
-// suspended, shows mono: rounded up.
+// When returns the world time, rounded up, at which the monotonic clock reads mono. The clock must
+// not be suspended.
 func (t *Time) When(mono time.Duration) time.Duration {
 	left := mono - t.mono
 	if left <= 0 {

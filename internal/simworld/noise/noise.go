@@ -1,5 +1,5 @@
-// Package noise has the randomness of a simulation: numbers that depend on what they are for, not on the order in which they are
-// drawn.
+// Package noise provides random numbers for a simulation that depend on their purpose, not on the
+// order in which they are drawn.
 package noise
 
 import (
@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/internal/simworld/digest"
 )
 
-// SplitMix is one step of SplitMix64: a bijection that scatters.
+// SplitMix is one step of SplitMix64, a bijective mixing function.
 func SplitMix(x uint64) uint64 {
 	x += 0x9e3779b97f4a7c15
 	x = (x ^ (x >> 30)) * 0xbf58476d1ce4e5b9
@@ -18,47 +18,48 @@ func SplitMix(x uint64) uint64 {
 	return x ^ (x >> 31)
 }
 
-// Noise is randomness by identity: the same thing that happens in two runs of a
-// seed gets the same number, whatever else happens in them. It is what makes a
-// plan shrink: without one of its events everything else stays as it was.
+// Noise derives random numbers from identities. The same event gets the same number in any two runs
+// of a seed, whatever else happens in them. This makes plans shrinkable, because removing one event
+// leaves the others unchanged.
 type Noise struct{ seed uint64 }
 
-// New is the noise of a seed.
+// New returns the noise for a seed.
 func New(seed uint64) Noise { return Noise{seed} }
 
-// Stream is the noise for one purpose of a run: a draw for one never shifts another.
+// Stream returns independent noise for one purpose within a run. Drawing from one stream never
+// affects another.
 func Stream(seed uint64, purpose string) Noise { return New(streamSeed(seed, purpose)) }
 
-// Rand is a generator for what is drawn in order for one purpose, as a plan is.
+// Rand returns a sequential generator for one purpose, such as generating a plan.
 func Rand(seed uint64, purpose string) *rand.Rand {
 	first := streamSeed(seed, purpose)
-	return rand.New(rand.NewPCG(first, SplitMix(first))) //nolint:gosec // repeatable on purpose
+	return rand.New(rand.NewPCG(first, SplitMix(first))) //nolint:gosec // must be reproducible
 }
 
 func streamSeed(seed uint64, purpose string) uint64 {
 	return SplitMix(seed ^ uint64(digest.New().Str(purpose)))
 }
 
-// Of is the noise of one identity, for what.
+// Of returns the random number for an identity and a purpose, what.
 func (n Noise) Of(what string, id digest.Digest) Roll {
 	return Roll(SplitMix(n.seed ^ uint64(digest.New().Str(what).Num(uint64(id)))))
 }
 
-// Roll is one number of noise.
+// Roll is one random number.
 type Roll uint64
 
-// Unit is from 0 (included) to 1 (excluded).
+// Unit returns a number in [0, 1).
 func (r Roll) Unit() float64 { return float64(r>>11) / (1 << 53) }
 
-// Chance is true for such a share of all numbers.
+// Chance returns true with probability p.
 func (r Roll) Chance(p float64) bool { return r.Unit() < p }
 
-// Between spreads evenly.
+// Between returns a uniformly distributed duration between low and high.
 func (r Roll) Between(low, high time.Duration) time.Duration {
 	return low + time.Duration(r.Unit()*float64(high-low))
 }
 
-// Spread is logarithmic: as often between 1 and 10 ms as between 10 and 100.
+// Spread returns a log-uniformly distributed duration between low and high.
 func (r Roll) Spread(low, high time.Duration) time.Duration {
 	if low <= 0 || high <= low {
 		return max(low, 0)
@@ -66,7 +67,7 @@ func (r Roll) Spread(low, high time.Duration) time.Duration {
 	return time.Duration(float64(low) * math.Exp(r.Unit()*math.Log(float64(high)/float64(low))))
 }
 
-// Reader gives a node random bytes that depend on nothing but their place.
+// Reader produces random bytes that depend only on the noise, the ID and their position.
 type Reader struct {
 	Noise Noise
 	ID    digest.Digest

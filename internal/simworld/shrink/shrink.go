@@ -1,10 +1,11 @@
-// Package shrink looks for the few of many things that are needed.
+// Package shrink reduces a list to the elements needed to reproduce a failure.
 package shrink
 
 import "slices"
 
-// Drop is ddmin: it drops halves, then quarters, and so on; single ones for as long as any of them
-// can be dropped. Now is what is left so far, and still reports whether that is so without some.
+// Drop implements ddmin. It tries to drop halves, then quarters and so on, and then single elements
+// until none can be dropped. now returns the current list. still reports whether the failure
+// persists with only the elements in left.
 func Drop[T any](now func() []T, still func(left []T) bool) {
 	for size := max(len(now())/2, 1); ; {
 		dropped := false

@@ -1,4 +1,4 @@
-// Package words reads the lines of a plan.
+// Package words parses the lines of a plan.
 package words
 
 import (
@@ -9,23 +9,23 @@ import (
 	"time"
 )
 
-// Reader takes the words of a line one by one and remembers the first error.
+// Reader reads the words of a line one at a time and records the first error.
 type Reader struct {
 	Words []string
 	Err   error
 }
 
-// Fail remembers an error.
+// Fail records err, unless an error has already been recorded.
 func (r *Reader) Fail(err error) {
 	if r.Err == nil && err != nil {
 		r.Err = err
 	}
 }
 
-// Word is the next word.
+// Word returns the next word.
 func (r *Reader) Word() string {
 	if len(r.Words) == 0 {
-		r.Fail(errors.New("the line ends too early"))
+		r.Fail(errors.New("unexpected end of line"))
 		return ""
 	}
 	word := r.Words[0]
@@ -33,28 +33,28 @@ func (r *Reader) Word() string {
 	return word
 }
 
-// Uint is the next word as a number.
+// Uint parses the next word as an unsigned integer.
 func (r *Reader) Uint() uint64 {
 	n, err := strconv.ParseUint(r.Word(), 10, 64)
 	r.Fail(err)
 	return n
 }
 
-// Float is a word as a number.
+// Float parses word as a floating-point number.
 func (r *Reader) Float(word string) float64 {
 	f, err := strconv.ParseFloat(word, 64)
 	r.Fail(err)
 	return f
 }
 
-// Duration is the next word as a duration.
+// Duration parses the next word as a duration.
 func (r *Reader) Duration() time.Duration {
 	d, err := time.ParseDuration(r.Word())
 	r.Fail(err)
 	return d
 }
 
-// Pairs reads the rest of the line as key=value.
+// Pairs parses the rest of the line as key=value pairs.
 func (r *Reader) Pairs(targets map[string]any) {
 	for len(r.Words) > 0 {
 		key, value, _ := strings.Cut(r.Word(), "=")
@@ -71,10 +71,10 @@ func (r *Reader) Pairs(targets map[string]any) {
 	}
 }
 
-// End reports the first error, or that there are more words.
+// End returns the first error, or an error if any words remain.
 func (r *Reader) End() error {
 	if r.Err == nil && len(r.Words) > 0 {
-		return fmt.Errorf("%q is too much", strings.Join(r.Words, " "))
+		return fmt.Errorf("unexpected %q at end of line", strings.Join(r.Words, " "))
 	}
 	return r.Err
 }

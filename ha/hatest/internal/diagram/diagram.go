@@ -82,12 +82,12 @@ func (d *diagram) line(line string) {
 		add(step{from: host, to: host, text: what})
 	case verb == "sends":
 		add(step{from: host, to: storeHost, arrow: "->>", text: object})
-	case verb == "hears" && !strings.HasPrefix(object, "from "):
+	case verb == "receives" && !strings.HasPrefix(object, "from "):
 		add(step{from: storeHost, to: host, arrow: "-->>", text: object})
 	case verb == "asks":
 		whom, why, _ := strings.Cut(object, " ")
 		add(step{from: host, to: whom, arrow: "->>", text: why})
-	case verb == "hears":
+	case verb == "receives":
 		whom, said, _ := strings.Cut(strings.TrimPrefix(object, "from "), ": ")
 		add(step{from: whom, to: host, arrow: "-->>", text: said})
 	case verb == "does" && !strings.HasPrefix(object, "look/"):

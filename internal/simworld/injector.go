@@ -5,37 +5,39 @@ import (
 	"slices"
 )
 
-// Troubles lets the incidents of a plan happen to a world: at their times, and at crash points.
-type Troubles struct {
-	Healed bool // nothing more happens
+// Injector injects the incidents of a plan into a world, at their scheduled times and at crash
+// points.
+type Injector struct {
+	Healed bool // no further incidents are injected
 
 	world   *World
 	scene   Scene
-	waiting []Incident        // for a crash point
-	open    map[uint64]func() // how to end those that go on
-	strikes uint64
+	waiting []Incident        // incidents waiting for a crash point
+	open    map[uint64]func() // undo functions of ongoing incidents
+	started uint64
 }
 
-// Scene is what incidents happen to: a cluster, or programs of any kind.
+// Scene is the target of incidents: a cluster, or arbitrary programs.
 type Scene interface {
-	// Aim replaces the words that stand for a node, and reports false if the incident is not to happen.
+	// Aim resolves placeholders to node names. It returns false if the incident should be skipped.
 	Aim(i Incident) (Incident, bool)
-	// Begin does it. It returns how to end it, or nil if it could not be done.
+	// Begin starts the incident. It returns a function that ends it, or nil if it could not be
+	// started.
 	Begin(aimed Incident) (undo func())
-	// Disturb and Note remember that it goes on until it is undone.
+	// Disturb and Note record that the incident is ongoing until it is undone.
 	Disturb(aimed Incident, undo func()) func()
 	Note(i, aimed Incident, undo func()) func()
-	// Touch is told that something has ended.
+	// Touch is called when an incident has ended.
 	Touch()
 }
 
-// NewTroubles lets them happen on a scene.
-func NewTroubles(w *World, on Scene) *Troubles {
-	return &Troubles{world: w, scene: on, open: map[uint64]func(){}}
+// NewInjector returns an Injector for a scene.
+func NewInjector(w *World, on Scene) *Injector {
+	return &Injector{world: w, scene: on, open: map[uint64]func(){}}
 }
 
-// Await lets incidents happen when their time or their crash point comes.
-func (t *Troubles) Await(incidents []Incident) {
+// Await schedules incidents for their time or their crash point.
+func (t *Injector) Await(incidents []Incident) {
 	for n, i := range incidents {
 		if i.Point != "" {
 			t.waiting = append(t.waiting, i)
@@ -45,8 +47,8 @@ func (t *Troubles) Await(incidents []Incident) {
 	}
 }
 
-// Strike begins an incident, and schedules its end.
-func (t *Troubles) Strike(i Incident) {
+// Strike starts an incident and schedules its end.
+func (t *Injector) Strike(i Incident) {
 	w := t.world
 	if t.Healed {
 		return
@@ -60,7 +62,7 @@ func (t *Troubles) Strike(i Incident) {
 	if undo == nil {
 		return
 	}
-	n := t.goesOn(t.scene.Note(i, aimed, t.scene.Disturb(aimed, undo)))
+	n := t.register(t.scene.Note(i, aimed, t.scene.Disturb(aimed, undo)))
 	w.Printf("--- %s", i)
 	if i.For > 0 {
 		id := NewID().Str("undo").Num(n)
@@ -68,15 +70,15 @@ func (t *Troubles) Strike(i Incident) {
 	}
 }
 
-// goesOn keeps how to end an incident, under a number.
-func (t *Troubles) goesOn(undo func()) uint64 {
-	t.strikes++
-	t.open[t.strikes] = undo
-	return t.strikes
+// register stores the undo function of an incident and returns its number.
+func (t *Injector) register(undo func()) uint64 {
+	t.started++
+	t.open[t.started] = undo
+	return t.started
 }
 
-// undo ends an incident, once.
-func (t *Troubles) undo(n uint64) {
+// undo ends an incident, unless it has already ended.
+func (t *Injector) undo(n uint64) {
 	if undo := t.open[n]; undo != nil {
 		delete(t.open, n)
 		undo()
@@ -84,17 +86,17 @@ func (t *Troubles) undo(n uint64) {
 	}
 }
 
-// Heal ends everything that still goes on.
-func (t *Troubles) Heal() {
+// Heal ends all ongoing incidents.
+func (t *Injector) Heal() {
 	t.Healed = true
-	for n := uint64(1); n <= t.strikes; n++ {
+	for n := uint64(1); n <= t.started; n++ {
 		t.undo(n)
 	}
 	t.world.Settle()
 }
 
-// Hook strikes what waits for a crash point.
-func (t *Troubles) Hook(a *Agent, point string) {
+// Hook starts the incidents that are waiting for a crash point.
+func (t *Injector) Hook(a *Agent, point string) {
 	for k := range t.waiting {
 		i := &t.waiting[k]
 		if i.Verb == "" || i.Point != point || (i.Host != "any" && i.Host != a.Host.Name) || t.world.Now() < i.At {
@@ -113,7 +115,7 @@ func (t *Troubles) Hook(a *Agent, point string) {
 			}
 		}
 		if strike.Verb == "kill-agent" && strike.Args[0] == a.Host.Name {
-			a.Kill() // exactly here
+			a.Kill() // at exactly this point
 			t.restart(a.Host, strike)
 			continue
 		}
@@ -126,14 +128,14 @@ func (t *Troubles) Hook(a *Agent, point string) {
 	}
 }
 
-// restart schedules the next life of an agent that was killed at a crash point.
-func (t *Troubles) restart(h *Host, i Incident) {
+// restart schedules the restart of an agent that was killed at a crash point.
+func (t *Injector) restart(h *Host, i Incident) {
 	w := t.world
 	w.Arrive(&Arrival{
 		Identity: Identity{Host: h.Name, Kind: "incident", Key: "restart"},
 		Enter: func(id ID) {
 			w.Printf("--- %s (here)", i)
-			n := t.goesOn(t.scene.Note(i, i, h.Start))
+			n := t.register(t.scene.Note(i, i, h.Start))
 			if i.For > 0 {
 				w.After(i.For, id, func() string { return "--- end of " + i.String() }, func() { t.undo(n) })
 			}
