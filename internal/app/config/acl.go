@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// ACL is one element of dcs.acl: the permissions on a node in ZooKeeper.
+// ACL is one entry of dcs.acl, which grants permissions on ZooKeeper znodes.
 type ACL struct {
 	Scheme, ID  string
 	Permissions string // letters of "cdrwa": create, delete, read, write, admin
@@ -14,55 +14,55 @@ type ACL struct {
 
 const (
 	allPermissions = "cdrwa"
-	// neededPermissions are those without which pghad cannot work.
+	// neededPermissions are the permissions that pghad itself requires.
 	neededPermissions = "cdrw"
 )
 
-// ParseACL reads scheme:id:permissions, as ZooKeeper's shell has it; the id may
-// contain colons. The error is the rest of a sentence that begins with the key.
+// ParseACL parses an entry in the scheme:id:permissions syntax of the ZooKeeper shell. The ID may
+// contain colons. The error is worded to follow the name of the key.
 func ParseACL(text string) (ACL, error) {
 	scheme, rest, _ := strings.Cut(text, ":")
 	at := strings.LastIndexByte(rest, ':')
 	if scheme == "" || at < 0 {
-		return ACL{}, fmt.Errorf("%q is not scheme:id:permissions; write it like auth::cdrwa or world:anyone:r", text)
+		return ACL{}, fmt.Errorf("%q is not a valid ACL entry; use scheme:id:permissions, as in auth::cdrwa or world:anyone:r", text)
 	}
 	acl := ACL{Scheme: scheme, ID: rest[:at], Permissions: rest[at+1:]}
 	for _, letter := range acl.Permissions {
 		if !strings.ContainsRune(allPermissions, letter) {
-			return ACL{}, fmt.Errorf("%q permits %q, which is none of c (create), d (delete), r (read), w (write) and a (admin)", text, string(letter))
+			return ACL{}, fmt.Errorf("%q contains the unknown permission %q; use c (create), d (delete), r (read), w (write) or a (admin)", text, string(letter))
 		}
 	}
 	if acl.Permissions == "" {
-		return ACL{}, fmt.Errorf("%q permits nothing; write letters of cdrwa after the last colon", text)
+		return ACL{}, fmt.Errorf("%q grants no permissions; add letters from cdrwa after the last colon", text)
 	}
 	return acl, acl.check(text)
 }
 
-// check looks at ids of the schemes that every ZooKeeper has.
+// check validates the ID for ZooKeeper's built-in schemes.
 func (a ACL) check(text string) error {
 	switch a.Scheme {
 	case "world":
 		if a.ID != "anyone" {
-			return fmt.Errorf("%q: the scheme world has one id only; write world:anyone:%s", text, a.Permissions)
+			return fmt.Errorf("%q: the only ID in the world scheme is anyone; use world:anyone:%s", text, a.Permissions)
 		}
 	case "auth":
 		if a.ID != "" {
-			return fmt.Errorf("%q: the scheme auth means the logged-in user, and has no id; write auth::%s", text, a.Permissions)
+			return fmt.Errorf("%q: the auth scheme refers to the authenticated user and takes no ID; use auth::%s", text, a.Permissions)
 		}
 	case "digest":
 		user, hash, _ := strings.Cut(a.ID, ":")
 		raw, err := base64.StdEncoding.DecodeString(hash)
 		if err != nil || len(raw) != 20 || user == "" {
-			return fmt.Errorf("the scheme digest needs the user and the hash of user:password, never the password itself; write digest:user:hash:permissions, or auth::%s for dcs.username",
-				a.Permissions) // it may hold a password: not repeated
+			return fmt.Errorf("the digest scheme requires the hash of user:password, not the password itself; use digest:user:hash:permissions, or auth::%s for dcs.username",
+				a.Permissions) // do not print the entry, which may contain a password
 		}
 	}
 	return nil
 }
 
-// own reports whether it certainly is about who logs in as user, or certainly
-// not. About other schemes only the server knows.
-func (a ACL) own(user string) (ours, known bool) {
+// appliesTo reports whether the entry applies to a client that logs in as user. known is false for
+// schemes that only the server can evaluate.
+func (a ACL) appliesTo(user string) (ours, known bool) {
 	switch a.Scheme {
 	case "world":
 		return true, true
@@ -78,7 +78,7 @@ func (l *loader) checkACL() {
 	c := l.config.DCS
 	if len(c.ACL) == 0 {
 		if l.isSet("dcs.acl") {
-			l.at("dcs.acl", "grants no permission; write a list, like [auth::cdrwa], or remove the key")
+			l.at("dcs.acl", "must not be empty; add an entry such as auth::cdrwa, or remove the key")
 		}
 		return
 	}
@@ -91,10 +91,10 @@ func (l *loader) checkACL() {
 			return
 		}
 		if acl.Scheme == "auth" && c.Username == "" {
-			l.at("dcs.acl", fmt.Sprintf("%q is for logged-in users, and pghad has no user; set dcs.username and dcs.password_file, or write another scheme", text))
+			l.at("dcs.acl", fmt.Sprintf("%q applies to authenticated users, but no user is configured; set dcs.username and dcs.password_file, or use another scheme", text))
 			return
 		}
-		ours, known := acl.own(c.Username)
+		ours, known := acl.appliesTo(c.Username)
 		if ours {
 			permitted.WriteString(acl.Permissions)
 		}
@@ -113,5 +113,5 @@ func (l *loader) checkACL() {
 	if c.Username != "" {
 		add = "auth::cdrwa"
 	}
-	l.at("dcs.acl", fmt.Sprintf("does not permit pghad itself to create, delete, read and write (%s is missing); add %s", missing, add))
+	l.at("dcs.acl", fmt.Sprintf("must allow pghad to create, delete, read and write (missing: %s); add %s", missing, add))
 }

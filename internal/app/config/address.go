@@ -8,15 +8,15 @@ import (
 	"strings"
 )
 
-// everywhere is an element of postgres.listen: every address of this machine.
+// everywhere is the wildcard in postgres.listen that stands for all local addresses.
 const everywhere = "*"
 
-// Reached is the address that other nodes and clients are given of this node's server,
-// as far as the configuration says it; host is "" where it is the address from which the
-// store is reached.
+// Reached returns the address that other nodes and clients use to connect to this node's server.
+// host is empty if the configuration does not determine it, in which case the caller uses the local
+// address of its connection to the store.
 func (p Postgres) Reached() (host string, port int) {
 	if p.ConnectAddress != "" {
-		host, port, _ = splitConnect(p.ConnectAddress) // has been checked
+		host, port, _ = splitConnect(p.ConnectAddress) // already validated
 		if port == 0 {
 			port = p.Port
 		}
@@ -33,7 +33,7 @@ func (p Postgres) Reached() (host string, port int) {
 	return p.Listen[0], p.Port
 }
 
-// listensAt reports whether the server may listen at an address of this machine.
+// listensAt reports whether the server may listen on the given local address.
 func (p Postgres) listensAt(host string) bool {
 	return len(p.Listen) == 0 || slices.Contains(p.Listen, host) || slices.ContainsFunc(p.Listen, isWildcard)
 }
@@ -44,8 +44,7 @@ func isWildcard(address string) bool {
 	return address == everywhere || (ip != nil && ip.IsUnspecified())
 }
 
-// isLoopback reports whether an address leads every machine to itself, as far as it can
-// be known without a question to a name server.
+// isLoopback reports whether address is localhost or a loopback IP address. It does not use DNS.
 func isLoopback(address string) bool {
 	ip := net.ParseIP(address)
 	return strings.EqualFold(address, "localhost") || (ip != nil && ip.IsLoopback())
@@ -54,8 +53,8 @@ func isLoopback(address string) bool {
 func (l *loader) checkAddresses() {
 	pg := l.config.Postgres
 	for _, address := range pg.Listen {
-		if !isWildcard(address) && reachSentence(address) != "" {
-			l.at("postgres.listen", reachSentence(address))
+		if !isWildcard(address) && advertisedHostProblem(address) != "" {
+			l.at("postgres.listen", advertisedHostProblem(address))
 		}
 	}
 	if pg.ConnectAddress == "" {
@@ -63,15 +62,15 @@ func (l *loader) checkAddresses() {
 	}
 	host, _, sentence := splitConnect(pg.ConnectAddress)
 	if sentence == "" {
-		sentence = reachSentence(host)
+		sentence = advertisedHostProblem(host)
 	}
 	if sentence != "" {
 		l.at("postgres.connect_address", sentence)
 	}
 }
 
-// splitConnect reads host or host:port, port 0 where there is none. Its sentence says
-// what is wrong with it, "" if nothing is.
+// splitConnect parses host or host:port, and returns port 0 if there is no port. The third result
+// describes the problem, or is "" if the address is valid.
 func splitConnect(text string) (host string, port int, sentence string) {
 	if net.ParseIP(text) != nil || !strings.Contains(text, ":") {
 		return text, 0, ""
@@ -81,19 +80,19 @@ func splitConnect(text string) (host string, port int, sentence string) {
 		port, err = strconv.Atoi(digits)
 	}
 	if err != nil || host == "" || port < 1 || port > 65535 {
-		return "", 0, fmt.Sprintf("%q is neither host nor host:port; write it like 10.0.0.11 or 10.0.0.11:5432", text)
+		return "", 0, fmt.Sprintf("%q is not a valid host or host:port; use the form 10.0.0.11 or 10.0.0.11:5432", text)
 	}
 	return host, port, ""
 }
 
-// reachSentence says what is wrong with an address that others are to reach: it must be
-// one that can be told to them.
-func reachSentence(address string) string {
+// advertisedHostProblem validates a host that is advertised to other nodes. It returns a
+// description of the problem, or "" if the host is valid.
+func advertisedHostProblem(address string) string {
 	switch {
 	case isWildcard(address):
-		return fmt.Sprintf("%q is no address that other nodes could reach; write this node's own", address)
+		return fmt.Sprintf("%q is a wildcard address, which other nodes cannot connect to; use a specific address", address)
 	case address == "" || (net.ParseIP(address) == nil && strings.ContainsAny(address, ":/, \t'\"\\")):
-		return fmt.Sprintf("%q is not one address; write one name or IP address, without a port", address)
+		return fmt.Sprintf("%q is not a valid host; use a single host name or IP address without a port", address)
 	}
 	return ""
 }

@@ -9,12 +9,11 @@ import (
 	"strings"
 )
 
-// APIPort is where the API listens if nothing else is said.
+// APIPort is the default port of the REST API.
 const APIPort = 8008
 
-// Addresses returns where the API listens and where others reach it, both
-// host:port, on a node whose PostgreSQL others reach at host. Port 0 means any
-// that is free, for both.
+// Addresses returns the API's listen and advertised addresses, both as host:port, for a node whose
+// PostgreSQL connect address is host. In both results, port 0 stands for any free port.
 func (a API) Addresses(host string) (listen, advertise string) {
 	listen = cmp.Or(a.Listen, net.JoinHostPort(host, strconv.Itoa(APIPort)))
 	if a.Advertise != "" {
@@ -22,7 +21,7 @@ func (a API) Addresses(host string) (listen, advertise string) {
 	}
 	at, port, err := net.SplitHostPort(listen)
 	if err != nil {
-		return listen, listen // has been checked
+		return listen, listen // already validated
 	}
 	if ip := net.ParseIP(at); ip != nil && ip.IsUnspecified() {
 		at = host
@@ -30,7 +29,7 @@ func (a API) Addresses(host string) (listen, advertise string) {
 	return listen, net.JoinHostPort(at, port)
 }
 
-// Allowed are the networks of api.allow, which has been checked.
+// Allowed returns the networks in api.allow. The configuration must have been validated.
 func (a API) Allowed() []netip.Prefix {
 	var networks []netip.Prefix
 	for _, text := range a.Allow {
@@ -41,7 +40,7 @@ func (a API) Allowed() []netip.Prefix {
 	return networks
 }
 
-// parseNetwork reads an address or a network.
+// parseNetwork parses an IP address or a CIDR prefix.
 func parseNetwork(text string) (netip.Prefix, error) {
 	if address, err := netip.ParseAddr(text); err == nil && address.Zone() == "" {
 		address = address.Unmap()
@@ -49,7 +48,7 @@ func parseNetwork(text string) (netip.Prefix, error) {
 	}
 	network, err := netip.ParsePrefix(text)
 	if err != nil || network.Addr().Is4In6() {
-		return netip.Prefix{}, fmt.Errorf("%q is neither an address nor a network; write it like 10.0.0.11 or 10.0.0.0/24", text)
+		return netip.Prefix{}, fmt.Errorf("%q is not a valid IP address or network; use the form 10.0.0.11 or 10.0.0.0/24", text)
 	}
 	return network, nil
 }
@@ -64,24 +63,24 @@ func (l *loader) checkAPI() {
 	l.checkAPIAddresses()
 	switch {
 	case !a.Password.IsZero() && a.Username == "":
-		l.at("api.password", "has no user; set api.username")
+		l.at("api.password", "requires a user name; set api.username")
 	case a.Password.IsZero() && a.Username != "":
-		l.at("api.username", "has no password; set api.password_file")
+		l.at("api.username", "requires a password; set api.password_file")
 	case strings.Contains(a.Username, ":"):
-		l.at("api.username", fmt.Sprintf("%q has a colon in it, which HTTP does not permit; write another name", a.Username))
+		l.at("api.username", fmt.Sprintf("%q contains a colon, which HTTP basic authentication does not allow; choose another name", a.Username))
 	}
 	switch {
 	case (a.TLS.CertFile == "") != (a.TLS.KeyFile == ""):
-		l.at("api.tls", "cert_file and key_file belong together; give both or none")
+		l.at("api.tls", "cert_file and key_file must be set together")
 	case a.TLS.CAFile != "" && a.TLS.CertFile == "":
-		l.at("api.tls.ca_file", "has no use without api.tls.cert_file; set it and api.tls.key_file too")
+		l.at("api.tls.ca_file", "requires a certificate; set api.tls.cert_file and api.tls.key_file")
 	case a.TLS.ClientCertificates && a.TLS.CAFile == "":
-		l.at("api.tls.client_certificates", "does not say whose certificates are good; set api.tls.ca_file")
+		l.at("api.tls.client_certificates", "requires a CA to verify the certificates; set api.tls.ca_file")
 	}
 }
 
-// checkAPIAddresses looks at what can be known without asking for names. What
-// it cannot know, the API finds when it listens.
+// checkAPIAddresses validates the API addresses as far as possible without DNS lookups. Any other
+// problem is detected when the API starts to listen.
 func (l *loader) checkAPIAddresses() {
 	a, pg := l.config.API, l.config.Postgres
 	if a.Advertise != "" {
@@ -90,9 +89,9 @@ func (l *loader) checkAPIAddresses() {
 		case sentence != "":
 			l.at("api.advertise", sentence)
 		case port == 0:
-			l.at("api.advertise", fmt.Sprintf("%q has no port that others could reach; write it like 10.0.0.11:8008", a.Advertise))
-		case reachSentence(host) != "":
-			l.at("api.advertise", reachSentence(host))
+			l.at("api.advertise", fmt.Sprintf("%q needs a port other than 0, as in 10.0.0.11:8008", a.Advertise))
+		case advertisedHostProblem(host) != "":
+			l.at("api.advertise", advertisedHostProblem(host))
 		}
 	}
 	reached, _ := pg.Reached()
@@ -108,30 +107,30 @@ func (l *loader) checkAPIAddresses() {
 	case ip != nil && !ip.IsLoopback() && !a.Protected():
 		l.at("api.listen", OpenAPISentence(listen))
 	case port == pg.Port && (pg.listensAt(host) || (ip != nil && ip.IsUnspecified())):
-		l.at("api.listen", fmt.Sprintf("%d is PostgreSQL's port (postgres.port); write another one", port))
+		l.at("api.listen", fmt.Sprintf("port %d is already used by postgres.port; choose another port", port))
 	}
 }
 
-// OpenAPISentence is the error for an API without authentication at an address
-// that other machines can reach.
+// OpenAPISentence returns the error message for an API that listens on a non-loopback address
+// without authentication.
 func OpenAPISentence(listen string) string {
-	return fmt.Sprintf("other machines can reach %s, and the API requires no authentication; "+
-		"set api.username and api.password_file, or api.tls with client_certificates: true, or write an address inside this machine", listen)
+	return fmt.Sprintf("%s is reachable from other hosts, but the API has no authentication; "+
+		"set api.username and api.password_file, enable api.tls.client_certificates, or listen on a loopback address", listen)
 }
 
-// address reads host:port. Its sentence says what is wrong with it, "" if
-// nothing is.
+// address parses host:port. The third result describes the problem, or is "" if the address is
+// valid.
 func address(text string) (host string, port int, sentence string) {
 	host, digits, err := net.SplitHostPort(text)
 	if err != nil || host == "" || host == "*" {
-		return "", 0, fmt.Sprintf("%q is not host:port; write it like 10.0.0.11:8008, or like 0.0.0.0:8008 for all addresses of this machine", text)
+		return "", 0, fmt.Sprintf("%q is not a valid host:port; use the form 10.0.0.11:8008, or 0.0.0.0:8008 for all addresses", text)
 	}
 	port, err = strconv.Atoi(digits)
 	if err != nil || port < 0 || port > 65535 {
-		return "", 0, fmt.Sprintf("%q has no port from 1 to 65535; write it like 10.0.0.11:8008", text)
+		return "", 0, fmt.Sprintf("%q needs a port between 1 and 65535, as in 10.0.0.11:8008", text)
 	}
 	if net.ParseIP(host) == nil && strings.ContainsAny(host, ":/, \t'\"\\") {
-		return "", 0, fmt.Sprintf("%q is not one name or IP address; write it like 10.0.0.11:8008", host)
+		return "", 0, fmt.Sprintf("%q is not a valid host name or IP address; use the form 10.0.0.11:8008", host)
 	}
 	return host, port, ""
 }

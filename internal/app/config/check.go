@@ -13,10 +13,10 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// maxSocketPath is the longest path of a Unix socket on Linux, in bytes.
+// maxSocketPath is the maximum length of a Unix socket path on Linux, in bytes.
 const maxSocketPath = 107
 
-// derive fills the defaults that depend on other keys.
+// derive fills in the defaults that depend on other keys.
 func (l *loader) derive() {
 	pg := &l.config.Postgres
 	if pg.DataDir == "" {
@@ -31,7 +31,8 @@ func (l *loader) derive() {
 	}
 }
 
-// check looks at values that have the right type.
+// check validates the values and the relationships between them. It assumes that all values have
+// the correct type.
 func (l *loader) check() {
 	l.checkNames()
 	l.checkDCS()
@@ -39,12 +40,12 @@ func (l *loader) check() {
 	l.checkTiming()
 	l.checkPaths()
 	l.checkSettings()
-	l.checkDuties()
+	l.checkManagement()
 	l.checkStandby()
 	if !l.opts.Client {
 		l.checkDirectories()
 		l.checkPostgres()
-		l.checkOrigin()
+		l.checkBootstrap()
 		l.checkAPI()
 		l.checkEmbedded()
 	}
@@ -57,7 +58,7 @@ func (l *loader) checkNames() {
 			continue
 		}
 		if bare := strings.Trim(name.value, "/"); bare != name.value && record.ValidName(name.key, bare) == nil {
-			l.at(name.key, fmt.Sprintf("%q has slashes, which pghad adds itself; write %s", name.value, bare))
+			l.at(name.key, fmt.Sprintf("%q must not start or end with a slash; use %s", name.value, bare))
 		} else if err := record.ValidName(name.key, name.value); err != nil {
 			l.at(name.key, strings.TrimPrefix(err.Error(), name.key+" name "))
 		}
@@ -67,23 +68,23 @@ func (l *loader) checkNames() {
 func (l *loader) checkChoices() {
 	for _, key := range l.keys {
 		if text, ok := key.field(l.config).(*string); ok && len(key.OneOf) > 0 && !slices.Contains(key.OneOf, *text) {
-			l.at(key.Name, fmt.Sprintf("%q is unknown; write one of %s", *text, strings.Join(key.OneOf, ", ")))
+			l.at(key.Name, fmt.Sprintf("invalid value %q; valid values are %s", *text, strings.Join(key.OneOf, ", ")))
 		}
 	}
 	if n := l.config.MaximumLagOnFailover; n < 1 {
-		l.at("maximum_lag_on_failover", fmt.Sprintf("%d is no bound; write a number of bytes above zero", n))
+		l.at("maximum_lag_on_failover", fmt.Sprintf("%d is not a valid limit; use a number of bytes greater than zero", n))
 	}
 	if l.config.OnExit == string(ha.ExitKeep) && l.config.Guard.Use == GuardNever {
-		l.at("on_exit", "keep leaves PostgreSQL to its guard, and guard.use is never; write guard.use: always, or on_exit: stop")
+		l.at("on_exit", "keep requires the guard, but guard.use is never; set guard.use: always or on_exit: stop")
 	}
 	if d := l.config.Guard.WatchdogTimeout; d < time.Second || d%time.Second != 0 {
-		l.at("guard.watchdog_timeout", fmt.Sprintf("%s is not what a device can be told; write whole seconds, at least 1s", d))
+		l.at("guard.watchdog_timeout", fmt.Sprintf("%s is not a valid watchdog timeout; use a whole number of seconds, at least 1s", d))
 	}
 	if _, err := ha.ParseSlots(l.config.Postgres.Slots); err != nil {
 		l.at("postgres.slots", err.Error())
 	}
 	if p := l.config.Tags.FailoverPriority; p < 0 {
-		l.at("tags.failover_priority", fmt.Sprintf("%d is below zero; write 0 for never, or a number above it", p))
+		l.at("tags.failover_priority", fmt.Sprintf("%d must not be negative; use 0 to prevent promotion", p))
 	}
 	if err := (record.Tags{ReplicateFrom: l.config.Tags.ReplicateFrom}).Check(l.config.Node); err != nil {
 		l.at("tags.replicatefrom", strings.TrimPrefix(err.Error(), "replicatefrom: "))
@@ -121,7 +122,7 @@ func (l *loader) checkPaths() {
 		{"initdb.password_file", l.config.Initdb.PasswordFile},
 	} {
 		if p.path != "" && l.isSet(p.key) && !filepath.IsAbs(p.path) {
-			l.at(p.key, fmt.Sprintf("%q depends on where pghad is started; write the path from the root, with / at the front", p.path))
+			l.at(p.key, fmt.Sprintf("%q is a relative path; use an absolute path", p.path))
 		}
 	}
 }
@@ -129,20 +130,20 @@ func (l *loader) checkPaths() {
 func (l *loader) checkDirectories() {
 	pg := l.config.Postgres
 	if inside(pg.StateDir, pg.DataDir) {
-		l.at("postgres.state_dir", fmt.Sprintf("%s is inside data_dir, so a copy of the data would copy it too; write a directory beside it", pg.StateDir))
+		l.at("postgres.state_dir", fmt.Sprintf("%s is inside data_dir and would be copied by a clone; choose a directory outside it", pg.StateDir))
 	}
 	if inside(pg.DataDir, pg.StateDir) {
-		l.at("postgres.data_dir", fmt.Sprintf("%s is inside state_dir; write a directory beside it", pg.DataDir))
+		l.at("postgres.data_dir", fmt.Sprintf("%s is inside state_dir; choose a directory outside it", pg.DataDir))
 	}
 	if pg.Log != "" && inside(pg.Log, pg.DataDir) {
-		l.at("postgres.log", fmt.Sprintf("%s is inside data_dir, so a copy of the data would remove it; write a path outside", pg.Log))
+		l.at("postgres.log", fmt.Sprintf("%s is inside data_dir and would be deleted by a re-clone; choose a path outside it", pg.Log))
 	}
 	if n := len(pg.SocketDir) + len(fmt.Sprintf("/.s.PGSQL.%d", pg.Port)); n > maxSocketPath {
-		l.at("postgres.socket_dir", fmt.Sprintf("the path of the socket would have %d bytes, and %d are possible; set a shorter directory", n, maxSocketPath))
+		l.at("postgres.socket_dir", fmt.Sprintf("the socket path would be %d bytes long, but the maximum is %d; choose a shorter directory", n, maxSocketPath))
 	}
 }
 
-// inside reports whether path is dir or below it.
+// inside reports whether path is dir or is located under dir.
 func inside(path, dir string) bool {
 	rel, err := filepath.Rel(dir, path)
 	return err == nil && rel != ".." && !strings.HasPrefix(rel, ".."+string(filepath.Separator))
@@ -151,57 +152,57 @@ func inside(path, dir string) bool {
 func (l *loader) checkPostgres() {
 	pg := l.config.Postgres
 	if pg.Port < 1 || pg.Port > 65535 {
-		l.at("postgres.port", fmt.Sprintf("%d is not a port; write a number from 1 to 65535", pg.Port))
+		l.at("postgres.port", fmt.Sprintf("%d is not a valid port; use a number between 1 and 65535", pg.Port))
 	}
 	l.checkAddresses()
 	if pg.Replication.Password.IsZero() {
 		l.at("postgres.replication.password_file",
-			"is missing (nodes copy from each other with this password, the same on all of them); set it in the file or by PGHAD_POSTGRES_REPLICATION_PASSWORD")
+			"is required (the replication password, which must be the same on all nodes); set it in the file, or set PGHAD_POSTGRES_REPLICATION_PASSWORD")
 	}
 	l.checkCommands()
 	l.checkReplicationTLS()
 	if pg.Replication.User == pg.Superuser {
-		l.at("postgres.replication.user", fmt.Sprintf("%q is the superuser too; write another name", pg.Superuser))
+		l.at("postgres.replication.user", fmt.Sprintf("%q is already used by postgres.superuser; choose another name", pg.Superuser))
 	}
 }
 
-// checkReplicationTLS looks at how the connections between nodes are secured.
+// checkReplicationTLS validates the TLS settings for connections between nodes.
 func (l *loader) checkReplicationTLS() {
 	const cert, root = "postgres.replication.sslcert", "postgres.replication.sslrootcert"
 	r := l.config.Postgres.Replication
 	switch {
 	case r.SSLRootCert == "" && (r.SSLMode == sslVerifyCA || r.SSLMode == sslVerifyFull):
-		l.at("postgres.replication.sslmode", r.SSLMode+" needs the authorities that sign the nodes' certificates; set "+root)
+		l.at("postgres.replication.sslmode", r.SSLMode+" requires a CA to verify the server certificates; set "+root)
 	case (r.SSLCert == "") != (r.SSLKey == ""):
-		l.at(cert, "and postgres.replication.sslkey belong together; give both or none")
+		l.at(cert, "must be set together with postgres.replication.sslkey")
 	case r.SSLCert != "" && !r.Encrypted():
-		l.at(cert, "has no use with sslmode "+r.SSLMode+"; write postgres.replication.sslmode: verify-full")
+		l.at(cert, "cannot be used with sslmode "+r.SSLMode+"; set postgres.replication.sslmode: verify-full")
 	case r.SSLCert != "" && r.SSLRootCert == "":
-		l.at(cert, "needs the authorities that sign the other nodes' certificates; set "+root)
+		l.at(cert, "requires a CA to verify the other nodes' certificates; set "+root)
 	}
 }
 
-// checkCommands looks at the commands by which a service runs the server. They take the place of
-// the guard process.
+// checkCommands validates postgres.commands. A server that runs as a system service has no guard,
+// so the settings that require the guard are rejected.
 func (l *loader) checkCommands() {
 	commands, guard := l.config.Postgres.Commands, l.config.Guard
 	if d := commands.Timeout; d <= 0 {
-		l.at("postgres.commands.timeout", fmt.Sprintf("%s is no time limit; write one above zero", d))
+		l.at("postgres.commands.timeout", fmt.Sprintf("%s is not a valid timeout; use a duration greater than zero", d))
 	}
 	const start = "postgres.commands.start"
 	if !commands.Used() {
 		for _, key := range []string{start, "postgres.commands.stop", "postgres.commands.status"} {
 			if l.isSet(key) {
-				l.at(key, "needs a program in postgres.commands.start; write one, or remove what is below postgres.commands")
+				l.at(key, "requires postgres.commands.start; set it, or remove the postgres.commands section")
 				return
 			}
 		}
 		return
 	}
-	const without = "has no use with postgres.commands.start, because a server that a service runs has no guard process; remove one of them"
+	const without = "cannot be combined with postgres.commands.start, because a system service does not run under the guard; remove one of them"
 	switch {
 	case len(commands.Stop) == 0:
-		l.at(start, "needs the command that stops the server; set postgres.commands.stop")
+		l.at(start, "requires a stop command; set postgres.commands.stop")
 	case guard.Use == GuardAlways:
 		l.at("guard.use", "always "+without)
 	case guard.Program != "":
@@ -213,7 +214,7 @@ func (l *loader) checkCommands() {
 	}
 }
 
-// checkSettings looks at what PostgreSQL is to be told.
+// checkSettings validates the PostgreSQL parameters and the pg_hba.conf and pg_ident.conf entries.
 func (l *loader) checkSettings() {
 	pg := l.config.Postgres
 	if err := pgctl.CheckSettings(pgctl.Settings{Parameters: pg.Parameters}); err != nil {
@@ -224,23 +225,23 @@ func (l *loader) checkSettings() {
 		text []string
 	}{{"postgres.hba", pg.HBA}, {"postgres.ident", pg.Ident}} {
 		if slices.ContainsFunc(lines.text, func(line string) bool { return strings.ContainsAny(line, "\r\n\x00") }) {
-			l.at(lines.key, "an element has several lines; write one element for each line")
+			l.at(lines.key, "an entry contains a line break; make each line a separate list element")
 		}
 	}
 	for _, line := range pg.HBA {
 		if err := pgctl.CheckHBA(line); err != nil {
-			l.at("postgres.hba", fmt.Sprintf("PostgreSQL would refuse the line %q: %v", line, err))
+			l.at("postgres.hba", fmt.Sprintf("invalid pg_hba.conf entry %q: %v", line, err))
 		}
 	}
 }
 
-func (l *loader) checkDuties() {
+func (l *loader) checkManagement() {
 	pg := l.config.Postgres
 	if n := pg.Rejoin.Attempts; n < 1 {
-		l.at("postgres.rejoin.attempts", fmt.Sprintf("%d permits no copy at all; write a number above zero", n))
+		l.at("postgres.rejoin.attempts", fmt.Sprintf("%d allows no attempts; use a number greater than zero", n))
 	}
 	if n := pg.Archive.Resend; n < 1 {
-		l.at("postgres.archive.resend", fmt.Sprintf("%d is not a number of bytes above zero; write one, at least as much as the former primary may not have archived yet", n))
+		l.at("postgres.archive.resend", fmt.Sprintf("%d is not a valid size; use a number of bytes greater than zero", n))
 	}
 	for _, command := range []struct {
 		key  string
@@ -248,21 +249,21 @@ func (l *loader) checkDuties() {
 	}{{"postgres.clone_command", pg.CloneCommand}, {"backup.command", l.config.Backup.Command}} {
 		switch {
 		case l.isSet(command.key) && len(command.argv) == 0:
-			l.at(command.key, "names no program; write a list of it and its arguments, or remove the key")
+			l.at(command.key, "must not be empty; list the program and its arguments, or remove the key")
 		case len(command.argv) > 0 && !filepath.IsAbs(command.argv[0]):
-			l.at(command.key, fmt.Sprintf("%q depends on where pghad is started; write the program's path from the root, with / at the front", command.argv[0]))
+			l.at(command.key, fmt.Sprintf("%q is a relative path; use the absolute path of the program", command.argv[0]))
 		case len(command.argv) > 0 && !slices.ContainsFunc(command.argv, func(a string) bool { return strings.Contains(a, "{dir}") }):
-			l.at(command.key, "does not say where to; write {dir} in the argument that is the directory to be filled")
+			l.at(command.key, "has no target directory; use {dir} in one of the arguments")
 		}
 	}
 }
 
-// targets are the values of backup.target that have a value of their own.
+// targets lists the values of backup.target that require backup.value.
 var targets = []string{"time", "lsn", "name", "xid"}
 
-func (l *loader) checkOrigin() {
+func (l *loader) checkBootstrap() {
 	for _, origin := range []string{FromInitdb, FromBackup} {
-		if l.config.BootstrapFrom != origin && l.isForAnother(origin) {
+		if l.config.BootstrapFrom != origin && l.rejectUnusedSection(origin) {
 			return
 		}
 	}
@@ -271,62 +272,64 @@ func (l *loader) checkOrigin() {
 	if l.config.BootstrapFrom != FromBackup {
 		return
 	}
-	if len(b.Command) == 0 && !l.complained("backup.command") {
-		l.at("backup.command", "is missing; write the program and its arguments that fill {dir} from the backup")
+	if len(b.Command) == 0 && !l.hasProblem("backup.command") {
+		l.at("backup.command", "is required; set it to a command that restores the backup into {dir}")
 	}
 	switch named := slices.Contains(targets, b.Target); {
 	case !named && b.Target != "" && b.Target != "immediate":
-		l.at("backup.target", fmt.Sprintf("%q is unknown; write time, lsn, name, xid or immediate", b.Target))
+		l.at("backup.target", fmt.Sprintf("invalid value %q; valid values are time, lsn, name, xid, immediate", b.Target))
 	case named && b.Value == "":
-		l.at("backup.target", fmt.Sprintf("%s needs a value; set backup.value", b.Target))
+		l.at("backup.target", fmt.Sprintf("%s requires a value; set backup.value", b.Target))
 	case !named && b.Value != "":
-		l.at("backup.value", "has no target that needs it; write backup.target: time, lsn, name or xid")
+		l.at("backup.value", "requires a recovery target; set backup.target to time, lsn, name or xid")
 	}
 }
 
-// forRestore are keys of a backup that a cluster of any origin may go back to: pghad restore.
+// forRestore lists the backup keys that pghad restore uses. They are valid with any value of
+// bootstrap_from.
 var forRestore = []string{"backup.command", "backup.restore_command"}
 
-// isForAnother reports a problem with the first key below origin that is not at its default:
-// a cluster that begins with something else does not go by it.
-func (l *loader) isForAnother(origin string) bool {
+// rejectUnusedSection checks the section of a bootstrap method that is not selected. If one of its
+// keys differs from the default, it records a problem for the first such key and returns true.
+func (l *loader) rejectUnusedSection(origin string) bool {
 	for _, key := range l.keys {
 		if shown, isSet := l.config.show(key); isSet && shown != key.Default && strings.HasPrefix(key.Name, origin+".") && !slices.Contains(forRestore, key.Name) {
-			l.at(key.Name, fmt.Sprintf("is for bootstrap_from %s, and that is %s; remove it, or write bootstrap_from: %[1]s", origin, l.config.BootstrapFrom))
+			l.at(key.Name, fmt.Sprintf("applies only to bootstrap_from %s, but the value is %s; remove the key or set bootstrap_from: %[1]s", origin, l.config.BootstrapFrom))
 			return true
 		}
 	}
 	return false
 }
 
-// ownInitdb are the arguments of initdb that pghad gives itself, or that would leave data
-// which does not outlast a crash.
-var ownInitdb = []string{
+// reservedInitdbOptions lists the initdb options that pghad sets itself or that would make the new
+// data directory unsafe in a crash.
+var reservedInitdbOptions = []string{
 	"-D", "--pgdata", "-U", "--username", "-A", "--auth", "--auth-host", "--auth-local", "-W", "--pwprompt", "--pwfile", "-N", "--no-sync", "-S", "--sync-only", "-s", "--show",
 }
 
-// checkInitdb looks at what initdb would not refuse itself.
+// checkInitdb checks for mistakes that initdb would not report itself.
 func (l *loader) checkInitdb() {
 	for _, argument := range l.config.Initdb.Arguments {
 		name, _, _ := strings.Cut(argument, "=")
-		short := len(name) > 2 && !strings.HasPrefix(name, "--") // -D/data
+		short := len(name) > 2 && !strings.HasPrefix(name, "--") // for example, -D/data
 		switch {
 		case !strings.HasPrefix(name, "-"):
-			l.at("initdb.arguments", fmt.Sprintf("%q is no option; write an option and its value as one element, like --wal-segsize=64", argument))
-		case slices.Contains(ownInitdb, name), short && slices.Contains(ownInitdb, name[:2]):
-			l.at("initdb.arguments", fmt.Sprintf("%s is pghad's own affair; remove it", name))
+			l.at("initdb.arguments", fmt.Sprintf("%q is not an option; give each option and its value as one element, as in --wal-segsize=64", argument))
+		case slices.Contains(reservedInitdbOptions, name), short && slices.Contains(reservedInitdbOptions, name[:2]):
+			l.at("initdb.arguments", fmt.Sprintf("the option %s is reserved by pghad; remove it", name))
 		}
 	}
 	l.checkFirstDatabase()
 }
 
-// checkFirstDatabase refuses names that PostgreSQL or pghad uses itself: the new cluster would not come into being.
+// checkFirstDatabase rejects database and role names that PostgreSQL or pghad already uses, because
+// they would make the bootstrap fail.
 func (l *loader) checkFirstDatabase() {
 	first, pg := l.config.Initdb, l.config.Postgres
 	if first.Database == "" {
 		for _, key := range []string{"initdb.owner", "initdb.password_file"} {
 			if l.isSet(key) {
-				l.at(key, "is for the role that owns initdb.database; set that too")
+				l.at(key, "requires an application database; set initdb.database")
 			}
 		}
 		return
@@ -334,12 +337,12 @@ func (l *loader) checkFirstDatabase() {
 	const longest = 63
 	switch owner := first.Role(); {
 	case slices.Contains([]string{"postgres", "template0", "template1", pg.Database}, first.Database) || len(first.Database) > longest:
-		l.at("initdb.database", fmt.Sprintf("%q is PostgreSQL's own, or longer than 63 bytes; write another name", first.Database))
+		l.at("initdb.database", fmt.Sprintf("%q is a reserved database name or is longer than 63 bytes; choose another name", first.Database))
 	case slices.Contains([]string{pg.Superuser, pg.Replication.User, pg.MonitorUser}, owner) || strings.HasPrefix(owner, "pg_") || len(owner) > longest:
 		key := "initdb.owner"
 		if first.Owner == "" {
 			key = "initdb.database"
 		}
-		l.at(key, fmt.Sprintf("%q is a role of PostgreSQL's or pghad's own, or longer than 63 bytes; write another name", owner))
+		l.at(key, fmt.Sprintf("%q is a reserved role name or is longer than 63 bytes; choose another name", owner))
 	}
 }

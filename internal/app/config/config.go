@@ -9,8 +9,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// Config is a checked configuration. The comments in the table of Keys say
-// what each field means.
+// Config is a validated configuration. [Keys] describes the meaning of each field.
 type Config struct {
 	Namespace               string
 	Cluster                 string
@@ -36,14 +35,14 @@ type Config struct {
 	Pooler                  Pooler
 	Log                     Log
 
-	file    string            // "" if there is none
-	env     func() []string   // the environment, "NAME=value"; a function, since no formatting shows what that returns
-	origins map[string]origin // of the keys that are not at their default
+	file    string            // empty if there is no file
+	env     func() []string   // "NAME=value" entries; a function, so that formatting a Config cannot reveal secrets
+	origins map[string]origin // origin of each key that is set explicitly
 	record  *Record
 	base    *base
 }
 
-// The values of bootstrap_from.
+// These constants are the values of bootstrap_from.
 const (
 	FromInitdb   = "initdb"
 	FromBackup   = "backup"
@@ -51,44 +50,45 @@ const (
 	FromStandby  = "standby"
 )
 
-// Initdb says how the data of a new cluster is made. Nothing of it counts afterwards.
+// Initdb holds the settings for initializing a new cluster. They have no effect on an existing one.
 type Initdb struct {
 	Locale        string
 	Encoding      string
 	DataChecksums bool
 	Arguments     []string
-	Database      string // "" for none
-	Owner         string // of Database, "" is a role of the same name
-	PasswordFile  string // of Owner
+	Database      string // optional application database
+	Owner         string // owner of Database; defaults to a role with the same name
+	PasswordFile  string // contains the password of Owner
 }
 
-// Role is the role that owns Database, "" if there is none.
+// Role returns the role that owns Database, or "" if no database is configured.
 func (i Initdb) Role() string { return cmp.Or(i.Owner, i.Database) }
 
-// Backup is what a new cluster begins with, where bootstrap_from says so.
+// Backup holds the settings for restoring a backup, either to bootstrap a cluster or for pghad
+// restore.
 type Backup struct {
 	Command        []string
 	RestoreCommand string
-	Target         string // time, lsn, name, xid or immediate; "" is the end of the WAL
-	Value          string // of the target
+	Target         string // time, lsn, name, xid or immediate; empty for the end of the WAL
+	Value          string // value of the recovery target
 	Exclusive      bool
-	Timeline       string // "" is the latest
+	Timeline       string // empty for the latest timeline
 }
 
-// Existing is a server that pghad takes over.
+// Existing identifies a server that pghad takes over.
 type Existing struct {
-	ConfigFile string // "" is the one in the data directory
-	Patroni    string // configuration of the Patroni that runs it, "" if none does
+	ConfigFile string // defaults to postgresql.conf in the data directory
+	Patroni    string // Patroni's configuration file, if Patroni manages the server
 }
 
-// Postgres describes the local server.
+// Postgres holds the settings of the local PostgreSQL server.
 type Postgres struct {
 	BinDir         string
 	DataDir        string
 	StateDir       string
 	SocketDir      string
-	Listen         []string // none: see Reached
-	ConnectAddress string   // host or host:port, "" for none
+	Listen         []string // may be empty; see Reached
+	ConnectAddress string   // optional host or host:port
 	Port           int
 	OSUser         string
 	Superuser      string
@@ -97,20 +97,20 @@ type Postgres struct {
 	Parameters     map[string]string
 	HBA            []string
 	Ident          []string
-	Log            string // "" is the default
+	Log            string // empty for the default log file
 	Commands       Commands
 
-	MonitorUser      string // "" for none
+	MonitorUser      string // optional
 	SelfCheckTimeout time.Duration
-	MemberSlotsTTL   time.Duration // 0 is for ever
+	MemberSlotsTTL   time.Duration // 0 keeps the slots indefinitely
 	Slots            map[string]string
 	Archive          Archive
-	CloneCommand     []string // none: pg_basebackup
+	CloneCommand     []string // empty to use pg_basebackup
 	Rejoin           Rejoin
 }
 
-// Commands run the server as a service of the system, in place of pghad. The zero value is
-// none.
+// Commands holds the commands that control PostgreSQL as a system service. With the zero value,
+// pghad runs PostgreSQL as a child process.
 type Commands struct {
 	Start   []string
 	Stop    []string
@@ -118,48 +118,48 @@ type Commands struct {
 	Timeout time.Duration
 }
 
-// Used reports whether the server is run by commands.
+// Used reports whether PostgreSQL runs as a system service.
 func (c Commands) Used() bool { return len(c.Start) > 0 }
 
-// Archive is how WAL is archived.
+// Archive holds the WAL archiving settings.
 type Archive struct {
-	Command string // "" is not at all
+	Command string // empty to disable archiving
 	Resend  Size
 }
 
-// Rejoin bounds the rewinds and clones that fail.
+// Rejoin limits the number of failed rewinds and clones.
 type Rejoin struct {
 	Attempts int
 	Within   time.Duration
 	Then     string
 }
 
-// Replication is the role by which nodes copy from each other.
+// Replication holds the role and TLS settings for connections between nodes.
 type Replication struct {
 	User         string
 	Password     Secret
 	PasswordFile string
 	ManageRole   bool
 
-	SSLMode     string // of libpq, as the files
+	SSLMode     string // the SSL fields have the same meaning as in libpq
 	SSLRootCert string
 	SSLCert     string
 	SSLKey      string
 }
 
-// Encrypted reports whether nodes connect to each other by TLS only.
+// Encrypted reports whether connections between nodes require TLS.
 func (r Replication) Encrypted() bool {
 	return slices.Contains([]string{"require", sslVerifyCA, sslVerifyFull}, r.SSLMode)
 }
 
-// The values of postgres.replication.sslmode that verify certificates.
+// These are the values of postgres.replication.sslmode that verify the server certificate.
 const (
 	sslVerifyCA   = "verify-ca"
 	sslVerifyFull = "verify-full"
 )
 
-// API says where this node can be asked directly, and by whom. The zero value is
-// no API of one's own choice.
+// API holds the settings of the REST API. The zero value means that the user has not configured the
+// API.
 type API struct {
 	Listen       string // host:port
 	Advertise    string // host:port
@@ -167,11 +167,11 @@ type API struct {
 	Username     string
 	Password     Secret
 	PasswordFile string
-	Allow        []string // addresses and networks, see Allowed
-	ProtectState bool     // GET /cluster and its like need the password, too
+	Allow        []string // addresses and networks; see Allowed
+	ProtectState bool     // require the password for GET /cluster and similar endpoints
 }
 
-// APITLS says how the line between nodes is encrypted, in both directions.
+// APITLS holds the TLS settings for both incoming and outgoing API connections.
 type APITLS struct {
 	CertFile           string
 	KeyFile            string
@@ -179,73 +179,74 @@ type APITLS struct {
 	ClientCertificates bool
 }
 
-// IsZero reports whether nothing is configured.
+// IsZero reports whether no API setting is present.
 func (a API) IsZero() bool { return reflect.ValueOf(a).IsZero() }
 
 // Protected reports whether the API requires authentication.
 func (a API) Protected() bool { return a.Username != "" || a.TLS.ClientCertificates }
 
-// Guard says whether pghad-guard is the parent of the local server.
+// Guard holds the settings of pghad-guard, the parent process of the local server.
 type Guard struct {
 	Use             string // auto, always or never
-	Program         string // "" is the one that is found
-	Watchdog        string // device, "" for none
+	Program         string // empty to search for the binary
+	Watchdog        string // optional watchdog device
 	WatchdogTimeout time.Duration
 }
 
-// The values of guard.use.
+// These constants are the values of guard.use.
 const (
 	GuardAuto   = "auto"
 	GuardAlways = "always"
 	GuardNever  = "never"
 )
 
-// Tags say what this node may become.
+// Tags control which roles this node can take.
 type Tags struct {
 	NoFailover       bool
 	NoSync           bool
 	FailoverPriority int
 	NoLoadBalance    bool
 	CloneFrom        bool
-	ReplicateFrom    string // "" is the primary
+	ReplicateFrom    string // empty to stream from the primary
 	Free             map[string]string
 }
 
-// Published are those of which a node only tells others.
+// Published returns the tags that the node publishes for other nodes and clients.
 func (t Tags) Published() record.Tags {
 	return record.Tags{NoLoadBalance: t.NoLoadBalance, CloneFrom: t.CloneFrom, ReplicateFrom: t.ReplicateFrom, Free: t.Free}
 }
 
-// MayWin reports whether this node may win an election.
+// MayWin reports whether this node is eligible for promotion.
 func (t Tags) MayWin() bool { return !t.NoFailover && t.FailoverPriority > 0 }
 
-// Callbacks are commands of the site, each with its arguments, that are told what becomes of the server.
+// Callbacks holds the user's commands, with their arguments, that run when the state of the server
+// changes.
 type Callbacks struct {
 	OnStart      []string
 	OnStop       []string
 	OnRestart    []string
 	OnReload     []string
 	OnRoleChange []string
-	Timeout      time.Duration // also of the pooler's commands
+	Timeout      time.Duration // also applies to the pooler commands
 }
 
-// Pooler has the commands that open and close a connection pooler with the role.
+// Pooler holds the commands that open and close a connection pooler when the node's role changes.
 type Pooler struct {
 	Open  []string
 	Close []string
 }
 
-// Log says what is logged, and how.
+// Log holds the logging settings.
 type Log struct {
 	Level  string
 	Format string
 }
 
-// File is the file that the configuration was read from, "" if there is none.
+// File returns the path of the configuration file, or "" if there is none.
 func (c *Config) File() string { return c.file }
 
-// Where says for people where the value of a key comes from: "FILE:LINE:COLUMN:
-// KEY", "VARIABLE: KEY", or the key alone where it is the default.
+// Where describes the source of a key's value, as "FILE:LINE:COLUMN: KEY" or "VARIABLE: KEY". For a
+// default value it returns only the key.
 func (c *Config) Where(key string) string {
 	from, ok := c.origins[key]
 	if !ok {
@@ -254,13 +255,13 @@ func (c *Config) Where(key string) string {
 	return from.String() + ": " + key
 }
 
-// Problem makes an error about the value of a key that was found only when it
-// was used: a port that is taken, a directory that cannot be written.
+// Problem returns an error for a value that turned out to be invalid when it was used, such as a
+// port that is in use or a directory that is not writable.
 func (c *Config) Problem(key, sentence string) error {
 	return &Error{Problems: []Problem{c.Remark(key, sentence)}}
 }
 
-// Remark says something about the value of a key that is no error.
+// Remark returns a warning about the value of a key.
 func (c *Config) Remark(key, sentence string) Problem {
 	return Problem{Where: c.origins[key].String(), Key: key, Sentence: sentence}
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// minimal is what a node cannot do without.
+// minimal is the smallest valid configuration for a node.
 const minimal = `cluster: orders
 node: a
 dcs:
@@ -30,7 +30,7 @@ postgres:
     password: hunter2
 `
 
-// write puts text into a file and returns its path.
+// write writes text to a temporary file and returns its path.
 func write(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "pghad.yaml")
@@ -51,7 +51,7 @@ func TestDefaults(t *testing.T) {
 	require.Equal(t, "service", cfg.Namespace)
 	require.Equal(t, "orders", cfg.Cluster)
 	require.Equal(t, "a", cfg.Node)
-	require.False(t, cfg.Bootstrap, "a new cluster is never implied")
+	require.False(t, cfg.Bootstrap, "bootstrap must be enabled explicitly")
 	require.Equal(t, config.DCS{Type: "etcd", Endpoints: []string{"http://127.0.0.1:2379"}}, cfg.DCS)
 	require.Equal(t, config.Postgres{
 		DataDir: "/data", StateDir: "/data.pghad", SocketDir: "/data.pghad/socket",
@@ -86,7 +86,7 @@ log: {level: debug}
 	cfg := load(t, text)
 	require.Equal(t, map[string]string{
 		"max_connections": "50", "work_mem": "4MB", "jit": "off", "random_page_cost": "1.10", "search_path": `"$user", public`,
-	}, cfg.Postgres.Parameters, "values stay as they were written")
+	}, cfg.Postgres.Parameters, "values keep their original spelling")
 	require.Equal(t, []string{"host all all 10.0.0.0/8 scram-sha-256", "host db1,db2 app samenet scram-sha-256"}, cfg.Postgres.HBA)
 	require.Equal(t, 90*time.Second, cfg.Timing.TTL)
 
@@ -106,10 +106,10 @@ log: {level: debug}
 	require.Equal(t, []string{"http://x:1", "http://y:2"}, cfg.DCS.Endpoints)
 	require.Equal(t, map[string]string{"max_connections": "60"}, cfg.Postgres.Parameters, "a map is replaced, not merged")
 	require.Equal(t, []string{"host a,b all samenet md5", "host c all samenet md5"}, cfg.Postgres.HBA)
-	require.Equal(t, " #[x: ", cfg.Postgres.Replication.Password.Reveal(), "a secret is taken as it is")
+	require.Equal(t, " #[x: ", cfg.Postgres.Replication.Password.Reveal(), "a secret is not parsed or trimmed")
 	require.Equal(t, 20*time.Second, cfg.Timing.TTL)
 	require.True(t, cfg.Bootstrap)
-	require.Equal(t, "debug", cfg.Log.Level, "an empty variable is none")
+	require.Equal(t, "debug", cfg.Log.Level, "an empty variable is treated as unset")
 	require.Equal(t, "PGHAD_NODE: node", cfg.Where("node"))
 	require.Equal(t, cfg.File()+":1:10: cluster", cfg.Where("cluster"))
 	require.Equal(t, "strict", cfg.Where("strict"))
@@ -137,28 +137,29 @@ func TestEverythingByEnvironment(t *testing.T) {
 	require.Equal(t, []string{"http://x:1"}, cfg.DCS.Endpoints)
 }
 
-func TestClientNeedsLess(t *testing.T) {
+func TestClientRequiresFewerKeys(t *testing.T) {
 	t.Parallel()
 	file := write(t, "cluster: orders\ndcs: {endpoints: [\"http://x:1\"]}\npostgres: {replication: {password_file: /not/readable/here}}\n")
 	_, err := config.Load(config.Options{File: file, Client: true})
 	require.NoError(t, err)
 	_, err = config.Load(config.Options{Client: true})
-	require.EqualError(t, err, "cluster: is missing (name of the cluster, the same on all its nodes); set it in the file or by PGHAD_CLUSTER\n"+
-		"dcs.endpoints: is missing (addresses of the store's servers, http://host:port or https://host:port each, for zookeeper host:port or host); set it in the file or by PGHAD_DCS_ENDPOINTS")
+	require.EqualError(t, err, "cluster: is required (name of the cluster, which must be the same on all nodes); set it in the file, or set PGHAD_CLUSTER\n"+
+		"dcs.endpoints: is required (addresses of the store's servers, as http://host:port or https://host:port, or as host[:port] for ZooKeeper); set it in the file, or set PGHAD_DCS_ENDPOINTS")
 }
 
-// TestListInBraces: a list of addresses may stand in one line.
-// TestInvisibleCauses: what cannot be seen in a refused text is named.
+// TestInvisibleCauses verifies that errors point out non-breaking spaces and quotes around
+// environment values.
 func TestInvisibleCauses(t *testing.T) {
 	t.Parallel()
 	file := write(t, strings.Replace(minimal, "cluster: ", "cluster:\u00a0", 1))
 	_, err := config.Load(config.Options{File: file})
-	require.ErrorContains(t, err, "a no-break space (U+00A0) stands here")
+	require.ErrorContains(t, err, "non-breaking space (U+00A0)")
 	_, err = config.Load(config.Options{File: write(t, minimal), Env: []string{`PGHAD_POSTGRES_PORT="5432"`}})
 	require.ErrorContains(t, err, "PGHAD_POSTGRES_PORT: postgres.port: ")
-	require.ErrorContains(t, err, "the value is in quotes, which docker --env-file keeps: leave them out")
+	require.ErrorContains(t, err, "remove the quotes")
 }
 
+// TestListInBraces verifies that a list of URLs can be written inside a flow mapping.
 func TestListInBraces(t *testing.T) {
 	t.Parallel()
 	text := strings.Replace(minimal, "dcs:\n  endpoints: [http://127.0.0.1:2379]\n", "dcs: {endpoints: [http://127.0.0.1:2379, http://db1:2379]}\n", 1)
@@ -170,7 +171,7 @@ func TestSecretFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	good, empty, long := filepath.Join(dir, "good"), filepath.Join(dir, "empty"), filepath.Join(dir, "long")
-	require.NoError(t, os.WriteFile(good, []byte("\ufefffrom file\r\n"), 0o600)) // as Windows saves it
+	require.NoError(t, os.WriteFile(good, []byte("\ufefffrom file\r\n"), 0o600)) // byte order mark and CRLF, as saved on Windows
 	require.NoError(t, os.WriteFile(empty, []byte("\n"), 0o600))
 	require.NoError(t, os.WriteFile(long, []byte("a\nb\n"), 0o600))
 	text := func(file string) string {
@@ -181,8 +182,8 @@ func TestSecretFiles(t *testing.T) {
 	require.Equal(t, "from file", load(t, minimal, "PGHAD_POSTGRES_REPLICATION_PASSWORD_FILE="+good).Postgres.Replication.Password.Reveal())
 
 	for file, want := range map[string]string{
-		empty:        empty + ": does not hold exactly one line; write the password into it and nothing else",
-		long:         long + ": does not hold exactly one line; write the password into it and nothing else",
+		empty:        empty + ": invalid password file; it must contain only the password, on one line",
+		long:         long + ": invalid password file; it must contain only the password, on one line",
 		dir + "/not": dir + "/not: no such file",
 	} {
 		path := write(t, text(file))
@@ -200,7 +201,7 @@ func TestSecretsAreNeverPrinted(t *testing.T) {
 		fmt.Fprintf(&out, verb, cfg)
 		fmt.Fprintf(&out, verb, cfg.DCS.Password)
 	}
-	require.NoError(t, json.NewEncoder(&out).Encode(cfg)) //nolint:musttag // any encoding must hide secrets
+	require.NoError(t, json.NewEncoder(&out).Encode(cfg)) //nolint:musttag // the test encodes an untagged struct on purpose
 	slog.New(slog.NewTextHandler(&out, nil)).Info("x", "config", cfg, "password", cfg.DCS.Password, "dcs", cfg.DCS)
 	slog.New(slog.NewJSONHandler(&out, nil)).Info("x", "config", cfg, "password", cfg.DCS.Password, "dcs", cfg.DCS)
 	require.NotContains(t, out.String(), "hunter2")
@@ -228,19 +229,19 @@ func TestAPI(t *testing.T) {
 	cfg = load(t, minimal, "PGHAD_API_USERNAME=u", "PGHAD_API_PASSWORD=x", "PGHAD_API_TLS_CERT_FILE=/c", "PGHAD_API_TLS_KEY_FILE=/k")
 	require.Equal(t, "x", cfg.API.Password.Reveal())
 	require.True(t, cfg.API.Protected())
-	// What anybody on this machine may ask needs no secret.
+	// A loopback address does not require authentication.
 	for _, listen := range []string{"127.0.0.1:8008", "[::1]:8008", "localhost:8008", "127.0.0.1:0"} {
 		cfg = load(t, minimal, "PGHAD_API_LISTEN="+listen)
 		require.False(t, cfg.API.Protected())
 	}
-	// Only a node needs the secret.
+	// Client commands do not read the password file.
 	_, err := config.Load(config.Options{
 		File: write(t, minimal+"api: {username: u, password_file: /not/readable/here}\n"), Client: true,
 	})
 	require.NoError(t, err)
 }
 
-// TestListen: a list, or a text as PostgreSQL has it.
+// TestListen verifies that postgres.listen accepts a list or a comma-separated string.
 func TestListen(t *testing.T) {
 	t.Parallel()
 	with := func(text string) *config.Config { return load(t, minimal+"    user: x\n  listen: "+text+"\n") }
@@ -280,9 +281,9 @@ func TestAPIAddresses(t *testing.T) {
 	require.Equal(t, listen, advertise)
 }
 
-// TestTableHoldsTheStruct: every exported leaf of Config is the field of
-// exactly one key, of the name that its path suggests.
-func TestTableHoldsTheStruct(t *testing.T) {
+// TestKeysMatchConfigFields verifies that every exported leaf field of Config corresponds to
+// exactly one key with a matching name.
+func TestKeysMatchConfigFields(t *testing.T) {
 	t.Parallel()
 	var leaves []string
 	var walk func(path string, typ reflect.Type)
@@ -305,7 +306,7 @@ func TestTableHoldsTheStruct(t *testing.T) {
 		require.NotContains(t, envs, key.Env())
 		envs = append(envs, key.Env())
 		require.NotEmpty(t, key.Doc)
-		require.NotContains(t, key.Doc, ". ", "one sentence")
+		require.NotContains(t, key.Doc, ". ", "the description must be one sentence")
 		require.Regexp(t, `^[a-z_]+(\.[a-z_]+)*$`, key.Name)
 		if key.Required() || key.Secret() {
 			require.Empty(t, key.Default)
@@ -317,12 +318,12 @@ func TestTableHoldsTheStruct(t *testing.T) {
 	require.ElementsMatch(t, leaves, names)
 }
 
-// TestEveryKeyIsStoredAlone sets each key by its variable and expects exactly
-// its own field to change.
-func TestEveryKeyIsStoredAlone(t *testing.T) {
+// TestEachKeySetsOneField sets each key through its environment variable and verifies that only the
+// corresponding field changes.
+func TestEachKeySetsOneField(t *testing.T) {
 	t.Parallel()
 	values := map[string]string{
-		"true or false": "true", "number": "7", "size": "7MB", "duration": "9s", "list": "http://z:9", "map": "{a: b}", "secret": "s3cret", "text": "/z",
+		"boolean": "true", "integer": "7", "size": "7MB", "duration": "9s", "list": "http://z:9", "map": "{a: b}", "secret": "s3cret", "string": "/z",
 	}
 	special := map[string]string{
 		"namespace": "zz", "cluster": "zz", "node": "zz", "strict": "false", "postgres.replication.manage_role": "false", "log.level": "warn", "log.format": "json", "postgres.listen": "zz", "postgres.hba": "local all all peer", "postgres.connect_address": "zz:9",
@@ -331,7 +332,7 @@ func TestEveryKeyIsStoredAlone(t *testing.T) {
 		"initdb.data_checksums": "false", "initdb.database": "zz", "initdb.arguments": "--no-clean", "guard.use": "always", "on_exit": "stop", "mode": "async", "bootstrap_from": "existing",
 		"postgres.rejoin.then": "hold", "postgres.clone_command": "/copy,{dir}", "tags.replicatefrom": "zz", "postgres.slots": "{z: physical}", "standby_cluster.hosts": "zz:9", "standby_cluster.slot": "z", "api.allow": "10.0.0.0/8",
 	}
-	// Restricted values, and those on which other fields depend, have tests of their own.
+	// Skip the keys that have restricted values or affect other fields. Other tests cover them.
 	skip := regexp.MustCompile(`^(backup\..*|initdb\.(owner|password_file)|dcs\.(type|chroot|acl|username|password|password_file|kubeconfig|register_service|bucket|table|region)|dcs\.(tls|embedded)\..*|postgres\.replication\.(password_file|ssl[a-z]*)|postgres\.commands\.(start|stop|status)|postgres\.(data|state)_dir|api\.(username|password|password_file)|api\.tls\..*)$`)
 	plain := load(t, minimal)
 	for _, key := range config.Keys() {
@@ -348,7 +349,7 @@ func TestEveryKeyIsStoredAlone(t *testing.T) {
 	}
 }
 
-// diff names the exported leaves in which two values differ.
+// diff returns the names of the exported leaf fields in which two values differ.
 func diff(path string, a, b reflect.Value) []string {
 	var names []string
 	for f, va := range a.Fields() {
@@ -374,9 +375,8 @@ func TestReferenceNamesEveryKey(t *testing.T) {
 	}
 }
 
-// TestExamples holds the example files against the table: as they stand they are
-// valid but for their password files. With every key that they show switched on
-// they name all keys, those with a default at their default.
+// TestExamples verifies that the example files are valid once their password files exist. With all
+// commented-out keys enabled, the examples must cover every key and show the correct defaults.
 func TestExamples(t *testing.T) {
 	t.Parallel()
 	password := filepath.Join(t.TempDir(), "password")
@@ -391,14 +391,14 @@ func TestExamples(t *testing.T) {
 	}
 	main := read("pghad.yaml")
 	load(t, main)
-	full := load(t, strings.ReplaceAll(switchOn(main), "http://", "https://")) // dcs.tls is shown too
+	full := load(t, strings.ReplaceAll(switchOn(main), "http://", "https://")) // the example also sets dcs.tls
 	shown := []*config.Config{full}
 	for _, name := range []string{"pghad-zookeeper.yaml", "pghad-embedded.yaml", "pghad-debian.yaml"} {
 		text := read(name)
 		load(t, text)
 		shown = append(shown, load(t, switchOn(text)))
 	}
-	object := read("pghad-object.yaml") // its keys are each for the stores that the remark behind them names
+	object := read("pghad-object.yaml") // each key's trailing comment lists the stores that it applies to
 	load(t, object)
 	for _, kind := range []string{"kubernetes", "consul", "s3", "dynamodb"} {
 		text := regexp.MustCompile(`(?m)^  #(.*# [^:\n]*\b`+kind+`\b)`).ReplaceAllString(strings.Replace(object, "type: consul", "type: "+kind, 1), "  $1")
@@ -406,7 +406,7 @@ func TestExamples(t *testing.T) {
 	}
 	for _, key := range config.Keys() {
 		named := slices.ContainsFunc(shown, func(cfg *config.Config) bool { return cfg.Where(key.Name) != key.Name })
-		require.True(t, named || key.Secret(), "%s is not in the examples", key.Name)
+		require.True(t, named || key.Secret(), "%s is missing from the example files", key.Name)
 	}
 	plain := load(t, minimal)
 	require.Equal(t, plain.DCS.Type, full.DCS.Type)
@@ -423,7 +423,7 @@ func TestExamples(t *testing.T) {
 	require.Equal(t, plain.Postgres.Replication.User, full.Postgres.Replication.User)
 }
 
-// TestStores: what is said of each kind of store is there.
+// TestStores verifies that the settings of each store type are loaded.
 func TestStores(t *testing.T) {
 	t.Parallel()
 	section := func(text string) string {
@@ -437,7 +437,7 @@ func TestStores(t *testing.T) {
 	acl, err := config.ParseACL(zookeeper.ACL[2])
 	require.NoError(t, err)
 	require.Equal(t, config.ACL{Scheme: "x509", ID: "CN=a,O=b", Permissions: "cdrwa"}, acl)
-	load(t, section("type: zookeeper\nendpoints: [zk1]\nchroot: /\nacl: ['x509:CN=me:r']")) // whom it is about, only the server knows
+	load(t, section("type: zookeeper\nendpoints: [zk1]\nchroot: /\nacl: ['x509:CN=me:r']")) // only the server can evaluate an x509 entry
 
 	three := "type: embedded\nendpoints: [https://10.0.0.1:1, https://b:1, https://c:1]\ntls: {ca_file: /ca, cert_file: /c, key_file: /k}\n" +
 		"embedded: {listen: https://10.0.0.1:1, members: {a: https://10.0.0.1:2, b: https://b:2, c: https://c:2}}"
@@ -446,7 +446,7 @@ func TestStores(t *testing.T) {
 	require.Equal(t, config.Embedded{
 		Listen: "https://10.0.0.1:1", DataDir: "/data.etcd", Members: map[string]string{"a": "https://10.0.0.1:2", "b": "https://b:2", "c": "https://c:2"},
 	}, embedded.Embedded)
-	// Who only looks at the cluster has no member.
+	// A client command does not have to run on an etcd member.
 	_, err = config.Load(config.Options{File: write(t, section(three)), Env: []string{"PGHAD_NODE=x"}, Client: true})
 	require.NoError(t, err)
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// TestContainerExamples: the nodes of the examples for containers, which have no file, start with the variables that they are given.
+// TestContainerExamples verifies that the environment variables in the Compose and Kubernetes
+// examples form a valid configuration without a file.
 func TestContainerExamples(t *testing.T) {
 	t.Parallel()
 	var compose struct {
@@ -50,7 +51,7 @@ func TestContainerExamples(t *testing.T) {
 			}
 		}
 	}
-	decode(t, "kubernetes/cluster.yaml", &set) // the first document
+	decode(t, "kubernetes/cluster.yaml", &set) // decodes only the first document
 	password := filepath.Join(t.TempDir(), "password")
 	require.NoError(t, os.WriteFile(password, []byte("x"), 0o600))
 	fields := map[string]string{"metadata.name": "orders-0", "status.podIP": "10.0.0.1"}
@@ -71,7 +72,7 @@ func decode(t *testing.T, name string, into any) {
 	t.Helper()
 	file, err := os.Open("../../../examples/" + name)
 	require.NoError(t, err)
-	defer file.Close() //nolint:errcheck // it was read
-	// A merged key and its override count as duplicates.
+	defer file.Close() //nolint:errcheck // the file is only read
+	// The decoder would treat an override of a merged key as a duplicate.
 	require.NoError(t, yaml.NewDecoder(file, yaml.AllowDuplicateMapKey()).Decode(into))
 }

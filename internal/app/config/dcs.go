@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// What DCS.Type may be.
+// These constants are the values of dcs.type.
 const (
 	StoreEtcd      = "etcd"
 	StoreZooKeeper = "zookeeper"
@@ -25,39 +25,39 @@ const (
 	StoreDynamoDB   = "dynamodb"
 )
 
-// stores are the kinds of stores.
+// stores returns all values of dcs.type.
 func stores() []string {
 	return []string{StoreEtcd, StoreZooKeeper, StoreEmbedded, StoreKubernetes, StoreConsul, StoreS3, StoreDynamoDB}
 }
 
-// zooKeeperPort is ZooKeeper's usual port.
+// zooKeeperPort is ZooKeeper's default client port.
 const zooKeeperPort = 2181
 
-// DCS says where the configuration store is.
+// DCS holds the settings for connecting to the store.
 type DCS struct {
 	Type         string
 	Endpoints    []string
-	Chroot       string   // of ZooKeeper
-	ACL          []string // of ZooKeeper; see ParseACL
+	Chroot       string   // ZooKeeper only
+	ACL          []string // ZooKeeper only; see ParseACL
 	Username     string
 	Password     Secret
 	PasswordFile string
 	TLS          TLS
 	Embedded     Embedded
 
-	Kubeconfig      string // of Kubernetes, "": that of the pod
-	Bucket          string // of S3
-	Table           string // of DynamoDB
-	Region          string // of AWS
-	RegisterService bool   // at Consul
+	Kubeconfig      string // Kubernetes only; empty to use the pod's service account
+	Bucket          string // S3 only
+	Table           string // DynamoDB only
+	Region          string // S3 and DynamoDB only
+	RegisterService bool   // Consul only
 }
 
-// named reports whether the store is found without dcs.endpoints.
-func (d DCS) named() bool {
+// endpointsOptional reports whether the store can be located without dcs.endpoints.
+func (d DCS) endpointsOptional() bool {
 	return slices.Contains([]string{StoreKubernetes, StoreConsul, StoreS3, StoreDynamoDB}, d.Type)
 }
 
-// TLS says how to encrypt and authenticate.
+// TLS holds the TLS settings for connections to the store.
 type TLS struct {
 	CAFile     string
 	CertFile   string
@@ -65,22 +65,22 @@ type TLS struct {
 	ServerName string
 }
 
-// IsZero reports whether nothing is configured.
+// IsZero reports whether no TLS setting is present.
 func (t TLS) IsZero() bool { return t == TLS{} }
 
-// Embedded describes the etcd that the nodes themselves consist of.
+// Embedded holds the settings of the embedded etcd.
 type Embedded struct {
-	Members map[string]string // node to peer URL
+	Members map[string]string // peer URLs by node name
 	Listen  string            // client URL of this node's member
 	DataDir string
 }
 
-// Addresses are host and port of each endpoint.
+// Addresses returns each endpoint as host:port.
 func (d DCS) Addresses() []string {
 	addresses := make([]string, 0, len(d.Endpoints))
 	for _, endpoint := range d.Endpoints {
 		if d.Type != StoreZooKeeper {
-			if u, err := url.Parse(endpoint); err == nil { // checked before
+			if u, err := url.Parse(endpoint); err == nil { // already validated
 				addresses = append(addresses, u.Host)
 			}
 			continue
@@ -97,35 +97,35 @@ func (d DCS) Addresses() []string {
 func (l *loader) checkDCS() {
 	c := l.config.DCS
 	if !slices.Contains(stores(), c.Type) {
-		return // checkChoices says it, and nothing else is known
+		return // checkChoices reports the unknown type
 	}
 	l.checkEndpoints()
 	switch {
 	case !c.Password.IsZero() && c.Username == "" && c.Type != StoreConsul:
-		l.at("dcs.password", "has no user; set dcs.username")
+		l.at("dcs.password", "requires a user name; set dcs.username")
 	case c.Password.IsZero() && c.Username != "":
-		l.at("dcs.username", "has no password; set dcs.password_file")
+		l.at("dcs.username", "requires a password; set dcs.password_file")
 	}
 	if (c.TLS.CertFile == "") != (c.TLS.KeyFile == "") {
-		l.at("dcs.tls", "cert_file and key_file belong together; give both or none")
+		l.at("dcs.tls", "cert_file and key_file must be set together")
 	}
 	if c.Type == StoreZooKeeper {
 		l.checkZooKeeper()
 	}
 	for _, key := range l.keys {
-		if of := onlyOf(key.Name); len(of) > 0 && !slices.Contains(of, c.Type) && l.isSet(key.Name) && !reflect.ValueOf(key.field(l.config)).Elem().IsZero() {
-			l.at(key.Name, fmt.Sprintf("is for dcs.type %s, and that is %s; remove it, or write dcs.type: %s", strings.Join(of, " and "), c.Type, of[0]))
+		if of := storesFor(key.Name); len(of) > 0 && !slices.Contains(of, c.Type) && l.isSet(key.Name) && !reflect.ValueOf(key.field(l.config)).Elem().IsZero() {
+			l.at(key.Name, fmt.Sprintf("applies only to dcs.type %s, but the type is %s; remove the key or set dcs.type: %s", strings.Join(of, " and "), c.Type, of[0]))
 		}
 	}
 	for _, place := range []struct{ kind, key, value string }{{StoreS3, "dcs.bucket", c.Bucket}, {StoreDynamoDB, "dcs.table", c.Table}} {
 		if c.Type == place.kind && place.value == "" {
-			l.at(place.key, "is missing; write the name of one that exists")
+			l.at(place.key, "is required; set it to an existing bucket or table")
 		}
 	}
 }
 
-// onlyOf are the kinds of stores that a key is for, none for all.
-func onlyOf(key string) []string {
+// storesFor returns the store types that a key applies to, or nil if it applies to all of them.
+func storesFor(key string) []string {
 	switch {
 	case key == "dcs.chroot" || key == "dcs.acl":
 		return []string{StoreZooKeeper}
@@ -140,59 +140,60 @@ func onlyOf(key string) []string {
 
 func (l *loader) checkEndpoints() {
 	c := l.config.DCS
-	example, look := "http://10.0.0.1:2379", l.endpoint
+	example, validate := "http://10.0.0.1:2379", l.endpoint
 	if c.Type == StoreZooKeeper {
-		example, look = "10.0.0.1:2181", zooKeeperEndpoint
+		example, validate = "10.0.0.1:2181", zooKeeperEndpoint
 	}
-	if c.named() {
-		example, look = "https://10.0.0.1:8501", serviceEndpoint
+	if c.endpointsOptional() {
+		example, validate = "https://10.0.0.1:8501", serviceEndpoint
 	}
 	if c.Type == StoreKubernetes && len(c.Endpoints) > 0 {
-		l.at("dcs.endpoints", "is not for kubernetes; the pod knows its API server, or dcs.kubeconfig names it")
+		l.at("dcs.endpoints", "must not be set for kubernetes; the API server is taken from the pod's environment or from dcs.kubeconfig")
 		return
 	}
-	if len(c.Endpoints) == 0 && !c.named() {
-		l.at("dcs.endpoints", "names no server; write a list, like ["+example+"]")
+	if len(c.Endpoints) == 0 && !c.endpointsOptional() {
+		l.at("dcs.endpoints", "must list at least one server, for example ["+example+"]")
 	}
 	for _, endpoint := range c.Endpoints {
-		if sentence := look(endpoint); sentence != "" {
+		if sentence := validate(endpoint); sentence != "" {
 			l.at("dcs.endpoints", sentence)
 		}
 	}
 }
 
-// endpoint says what is wrong with an address of etcd. It never repeats a
-// password.
+// endpoint validates an etcd URL. It returns a description of the problem, or "" if the URL is
+// valid. The description never contains a password.
 func (l *loader) endpoint(text string) string {
 	u, err := url.Parse(text)
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" {
-		return fmt.Sprintf("%q is not an address; write it like http://10.0.0.1:2379", redactUser(text))
+		return fmt.Sprintf("%q is not a valid URL; use the form http://10.0.0.1:2379", redactUser(text))
 	}
 	port, err := strconv.Atoi(u.Port())
 	switch {
 	case u.User != nil:
-		return "an address holds a user or password; write them as dcs.username and dcs.password_file"
+		return "must not contain credentials; use dcs.username and dcs.password_file"
 	case err != nil || port < 1 || port > 65535:
-		return fmt.Sprintf("%q has no port from 1 to 65535; write it like http://10.0.0.1:2379", text)
+		return fmt.Sprintf("%q needs a port between 1 and 65535, as in http://10.0.0.1:2379", text)
 	case (u.Path != "" && u.Path != "/") || u.RawQuery != "" || u.Fragment != "":
-		return fmt.Sprintf("%q has something after the port; remove it", text)
+		return fmt.Sprintf("%q must end after the port; remove the rest", text)
 	case u.Scheme == "http" && !l.config.DCS.TLS.IsZero():
-		return fmt.Sprintf("%q is not encrypted, but dcs.tls is set; write https, or remove dcs.tls", text)
+		return fmt.Sprintf("%q uses http, but dcs.tls is set; use https or remove dcs.tls", text)
 	}
 	return ""
 }
 
-// serviceEndpoint says what is wrong with an address of a store that speaks HTTP.
+// serviceEndpoint validates the URL of an HTTP-based store. It returns a description of the
+// problem, or "" if the URL is valid.
 func serviceEndpoint(text string) string {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil {
-		return fmt.Sprintf("%q is not an address; write it like https://10.0.0.1:8501", redactUser(text))
+		return fmt.Sprintf("%q is not a valid URL; use the form https://10.0.0.1:8501", redactUser(text))
 	}
 	return ""
 }
 
-// zooKeeperEndpoint says what is wrong with an address of ZooKeeper, which often
-// is taken from elsewhere: from a connection string, or from etcd.
+// zooKeeperEndpoint validates a ZooKeeper address and returns a description of the problem, or "".
+// It recognizes common mistakes, such as an etcd URL or a whole ZooKeeper connection string.
 func zooKeeperEndpoint(text string) string {
 	host, digits, err := net.SplitHostPort(text)
 	if err != nil {
@@ -201,15 +202,15 @@ func zooKeeperEndpoint(text string) string {
 	port, err := strconv.Atoi(digits)
 	switch {
 	case strings.Contains(text, "://"):
-		return fmt.Sprintf("%q is not an address of ZooKeeper; write it like 10.0.0.1:2181", redactUser(text))
+		return fmt.Sprintf("%q is a URL, but ZooKeeper needs host:port, as in 10.0.0.1:2181", redactUser(text))
 	case strings.Contains(text, ","):
-		return fmt.Sprintf("%q holds several addresses; write each as an element of the list", redactUser(text))
+		return fmt.Sprintf("%q contains several addresses; make each one a separate list element", redactUser(text))
 	case strings.Contains(text, "/"):
-		return fmt.Sprintf("%q has a path after the port; write that as dcs.chroot", redactUser(text))
+		return fmt.Sprintf("%q contains a path; move the path to dcs.chroot", redactUser(text))
 	case err != nil || port < 1 || port > 65535:
-		return fmt.Sprintf("%q has no port from 1 to 65535; write it like 10.0.0.1:2181", redactUser(text))
+		return fmt.Sprintf("%q needs a port between 1 and 65535, as in 10.0.0.1:2181", redactUser(text))
 	case host == "" || (net.ParseIP(host) == nil && strings.ContainsAny(host, ":@ \t'\"\\")):
-		return fmt.Sprintf("%q is not an address; write it like 10.0.0.1:2181", redactUser(text))
+		return fmt.Sprintf("%q is not a valid address; use the form 10.0.0.1:2181", redactUser(text))
 	}
 	return ""
 }
@@ -224,22 +225,22 @@ func redactUser(text string) string {
 func (l *loader) checkZooKeeper() {
 	c := l.config.DCS
 	if strings.Contains(c.Username, ":") {
-		l.at("dcs.username", fmt.Sprintf("%q has a colon in it, after which ZooKeeper would read the password; write another name", c.Username))
+		l.at("dcs.username", fmt.Sprintf("%q contains a colon, which ZooKeeper treats as the start of the password; choose another name", c.Username))
 	}
 	if c.Chroot != "" && c.Chroot != "/" {
 		err := dcs.ValidateKey(c.Chroot)
 		switch {
 		case err != nil:
 			sentence := strings.TrimSuffix(strings.TrimPrefix(err.Error(), "key "), ": "+dcs.ErrInvalid.Error())
-			l.at("dcs.chroot", sentence+"; write it like /pghad")
+			l.at("dcs.chroot", sentence+"; use a path such as /pghad")
 		case c.Chroot == "/zookeeper" || strings.HasPrefix(c.Chroot, "/zookeeper/"):
-			l.at("dcs.chroot", fmt.Sprintf("%q is ZooKeeper's own; write another path, like /pghad", c.Chroot))
+			l.at("dcs.chroot", fmt.Sprintf("%q is reserved by ZooKeeper; choose another path, such as /pghad", c.Chroot))
 		}
 	}
 	l.checkACL()
 }
 
-// checkEmbedded looks at what a node needs that has a member of the store.
+// checkEmbedded validates the settings of a node that runs an embedded etcd member.
 func (l *loader) checkEmbedded() {
 	c := l.config.DCS
 	if c.Type != StoreEmbedded || !l.checkMembers() {
@@ -249,27 +250,28 @@ func (l *loader) checkEmbedded() {
 		{"dcs.embedded.listen", c.Embedded.Listen},
 		{"dcs.embedded.members", c.Embedded.Members[l.config.Node]},
 	} {
-		if sentence := c.memberSentence(address.text); sentence != "" {
+		if sentence := c.memberProblem(address.text); sentence != "" {
 			l.at(address.key, sentence)
 		}
 	}
 	if inside(c.Embedded.DataDir, l.config.Postgres.DataDir) {
-		l.at("dcs.embedded.data_dir", fmt.Sprintf("%s is inside postgres.data_dir, so a copy of the data would copy it too; write a directory beside it", c.Embedded.DataDir))
+		l.at("dcs.embedded.data_dir", fmt.Sprintf("%s is inside postgres.data_dir and would be copied by a clone; choose a directory outside it", c.Embedded.DataDir))
 	}
 }
 
-// checkMembers looks at who the members are and reports whether this node is one.
+// checkMembers validates the list of embedded etcd members. It reports whether this node is a
+// member with a valid client URL.
 func (l *loader) checkMembers() bool {
 	const members, listen = "dcs.embedded.members", "dcs.embedded.listen"
 	c, node := l.config.DCS, l.config.Node
 	switch n := len(c.Embedded.Members); {
 	case n == 0:
-		l.at(members, "is missing; write where the members reach each other, like {a: https://10.0.0.1:2380, b: https://10.0.0.2:2380, c: https://10.0.0.3:2380}")
+		l.at(members, "is required; list the peer URL of each member, for example {db1: https://10.0.0.1:2380, db2: https://10.0.0.2:2380, db3: https://10.0.0.3:2380}")
 		return false
 	case n%2 == 0:
-		l.at(members, fmt.Sprintf("names %d nodes, of which as few may be lost as of %d; write an odd number, three or five", n, n-1))
+		l.at(members, fmt.Sprintf("lists %d members, which tolerate no more failures than %d; use three or five members", n, n-1))
 	case n != len(c.Endpoints):
-		l.at(members, fmt.Sprintf("names %d nodes, and dcs.endpoints has %d addresses; write one for each member", n, len(c.Endpoints)))
+		l.at(members, fmt.Sprintf("lists %d members, but dcs.endpoints has %d addresses; provide one endpoint for each member", n, len(c.Endpoints)))
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.Embedded.Members)) {
 		if sentence := l.endpoint(c.Embedded.Members[name]); sentence != "" {
@@ -278,34 +280,34 @@ func (l *loader) checkMembers() bool {
 	}
 	switch _, member := c.Embedded.Members[node]; {
 	case !member:
-		l.at(members, fmt.Sprintf("does not name this node, %s; write dcs.type: etcd on nodes that have no member", node))
+		l.at(members, fmt.Sprintf("does not include this node (%s); use dcs.type: etcd on a node that runs no etcd member", node))
 	case c.Embedded.Listen == "":
-		l.at(listen, "is missing; write the one of dcs.endpoints that is this node's own")
+		l.at(listen, "is required; set it to this node's entry in dcs.endpoints")
 	case !slices.Contains(c.Endpoints, c.Embedded.Listen):
-		l.at(listen, fmt.Sprintf("%q is none of dcs.endpoints; write the one that is this node's own", redactUser(c.Embedded.Listen)))
+		l.at(listen, fmt.Sprintf("%q is not in dcs.endpoints; set it to this node's entry in that list", redactUser(c.Embedded.Listen)))
 	default:
 		return true
 	}
 	return false
 }
 
-// memberSentence says what is wrong with an address at which this node's member
-// listens.
-func (d DCS) memberSentence(address string) string {
+// memberProblem validates a listen URL of this node's etcd member. It returns a description of the
+// problem, or "" if the URL is valid.
+func (d DCS) memberProblem(address string) string {
 	u, err := url.Parse(address)
 	if err != nil {
-		return "" // has been said
+		return "" // already reported by checkMembers
 	}
 	ip := net.ParseIP(u.Hostname())
 	switch {
 	case ip == nil || ip.IsUnspecified():
-		return fmt.Sprintf("%q is where this node's member listens, and that must be one IP address; write it like https://10.0.0.1:2379", address)
+		return fmt.Sprintf("%q must contain a specific IP address for the etcd member to listen on, as in https://10.0.0.1:2379", address)
 	case !ip.IsLoopback() && !d.TLS.mutual():
-		return fmt.Sprintf("other machines can reach %s, and could change the cluster's records; "+
-			"set dcs.tls with ca_file, cert_file and key_file, with which members and nodes authenticate", address)
+		return fmt.Sprintf("%s is reachable from other hosts, which could modify the cluster's records without authentication; "+
+			"set ca_file, cert_file and key_file in dcs.tls", address)
 	}
 	return ""
 }
 
-// mutual reports whether both ends can show who they are.
+// mutual reports whether all files for mutual TLS authentication are configured.
 func (t TLS) mutual() bool { return t.CAFile != "" && t.CertFile != "" && t.KeyFile != "" }

@@ -1,22 +1,21 @@
-// Package config reads the configuration of pghad.
+// Package config loads and validates the configuration of pghad.
 //
-// A value comes from the cluster's record (Record), where the key is one that can be
-// set for the whole cluster, else from the environment, else from the file, else it is
-// the default. One table (Keys) says for every key what it is called, what type it
-// has, what its default is and what it means; the file, the environment, the
-// defaults and the reference shown to people are all derived from it. Nothing
-// is guessed: an unknown key, a duration without a unit or a list where a text
-// belongs is a Problem that names file, line, column and key, says what to
-// write instead, and never changes anything on disk.
+// Each value comes from the first of these sources that sets it: the cluster-wide configuration
+// ([Record]), a command-line flag, the environment, the file, or the default. One table, [Keys],
+// defines the name, type, default and description of every key. The parsers and the documentation
+// are all derived from that table.
 //
-// The environment variable of a key is PGHAD_ and the key in capitals, with _
-// for each dot: dcs.tls.ca_file is PGHAD_DCS_TLS_CA_FILE. An empty variable is
-// no variable. Lists and maps are written there as YAML, ["a", "b"] and
-// {key: value}; a list also as elements separated by commas, postgres.hba by
-// line ends. An unknown variable that starts with PGHAD_ is a Problem like an
-// unknown key, except PGHAD_SERVICE_* and PGHAD_PORT*, which Kubernetes sets
-// for a service of that name.
+// Loading is strict and has no side effects. An unknown key, a duration without a unit or a value
+// of the wrong type results in a [Problem], which gives the file, line, column and key and suggests
+// a fix.
 //
-// Secrets come from the environment or from a file whose name ends in _file
-// here, and print as [redacted] whatever prints them.
+// The environment variable for a key is PGHAD_ followed by the key in upper case, with underscores
+// for dots. For example, dcs.tls.ca_file is PGHAD_DCS_TLS_CA_FILE. An empty variable is treated as
+// unset. Lists and maps use YAML flow syntax, as in ["a", "b"] and {key: value}. A list can also be
+// separated by commas, or by newlines for postgres.hba. An unknown variable that starts with PGHAD_
+// is an error, except for PGHAD_SERVICE_* and PGHAD_PORT*, which Kubernetes sets for a service
+// named pghad.
+//
+// Passwords can be given directly or in a file that a key ending in _file refers to. They are
+// stored as a [Secret], which always prints as [redacted].
 package config

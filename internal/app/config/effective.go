@@ -7,22 +7,22 @@ import (
 	"strings"
 )
 
-// WithRecord returns the configuration as it is with what a record sets for the
-// whole cluster, in place of the record that it was made with. Its error is an
-// *Error: the values of the record and those of this node do not fit together.
+// WithRecord returns a copy of the configuration that uses r as its cluster-wide configuration. If
+// r conflicts with this node's settings, the error is an [*Error].
 func (c *Config) WithRecord(r *Record) (*Config, error) {
 	l := &loader{opts: c.base.opts, keys: Keys(), config: c.base.config.clone()}
 	return l.finish(r)
 }
 
-// WithMode returns the configuration with the mode that the cluster runs in, which neither a file nor the record sets.
+// WithMode returns a copy of the configuration with the mode that the cluster is actually running
+// in. It is used when neither the file nor the cluster-wide configuration sets the mode.
 func (c *Config) WithMode(mode string) *Config {
 	running := c.clone()
 	running.Mode, running.origins["mode"] = mode, origin{variable: "the running cluster"}
 	return running
 }
 
-// Record is the record that the configuration was made with, nil for none.
+// Record returns the cluster-wide configuration that c includes, or nil if there is none.
 func (c *Config) Record() *Record { return c.record }
 
 func (c *Config) clone() *Config {
@@ -31,7 +31,7 @@ func (c *Config) clone() *Config {
 	return &copied
 }
 
-// fromRecord stores what is set for the whole cluster. Maps are merged by name.
+// fromRecord applies the cluster-wide values. Maps are merged by entry.
 func (l *loader) fromRecord(r *Record) {
 	for _, v := range r.all() {
 		at := v.value.at
@@ -40,7 +40,7 @@ func (l *loader) fromRecord(r *Record) {
 		}
 		if held, ok := v.key.field(l.config).(*map[string]string); ok {
 			set := map[string]string{}
-			_ = storeMap(&set, v.value) // has been checked
+			_ = storeMap(&set, v.value) // already validated
 			*held = mergeFold(*held, set)
 		} else if err := store(v.key.field(l.config), v.value); err != nil {
 			l.problem(v.value.at, v.key.Name, err.Error())
@@ -50,7 +50,8 @@ func (l *loader) fromRecord(r *Record) {
 	}
 }
 
-// mergeFold is under with over laid on it, by names that know no case.
+// mergeFold merges two maps. Entries in over replace entries in under whose names match
+// case-insensitively.
 func mergeFold(under, over map[string]string) map[string]string {
 	merged := maps.Clone(over)
 	for name, text := range under {
@@ -61,11 +62,13 @@ func mergeFold(under, over map[string]string) map[string]string {
 	return merged
 }
 
-// Effective is what an agent that runs by c can put in force of wanted without a
-// restart. keys are those whose change came into force, pending those that keep their
-// value until a restart. fixed begin the names of keys that this agent cannot change
-// although they are live. Its error is an *Error: the mixture of both does not hold
-// together, and nothing of it is to be put in force.
+// Effective returns the configuration that results when an agent running with c applies wanted
+// without a restart. keys lists the keys that changed, and pending lists the keys that keep their
+// old value until a restart. fixed contains prefixes of keys that this agent cannot change even
+// though they are normally live.
+//
+// If the combination of old and new values is invalid, the error is an [*Error] and the caller must
+// not apply any change.
 func (c *Config) Effective(wanted *Config, fixed ...string) (mixed *Config, keys, pending []string, err error) {
 	mixed = wanted.clone()
 	for _, key := range Keys() {
@@ -73,7 +76,7 @@ func (c *Config) Effective(wanted *Config, fixed ...string) (mixed *Config, keys
 		switch {
 		case reflect.DeepEqual(now, then):
 		case key.Name == "dcs.password" && c.DCS.PasswordFile != "" && c.DCS.PasswordFile == wanted.DCS.PasswordFile:
-			// Its file is read anew whenever the store asks for the password.
+			// The password file is reread at every login, so there is nothing to apply.
 		case key.Live && !slices.ContainsFunc(fixed, func(f string) bool { return strings.HasPrefix(key.Name, f) }):
 			keys = append(keys, key.Name)
 		default:
@@ -93,7 +96,7 @@ func (c *Config) Effective(wanted *Config, fixed ...string) (mixed *Config, keys
 	return mixed, keys, pending, nil
 }
 
-// hasFold reports whether a name is there, in whatever case.
+// hasFold reports whether names contains name, ignoring case.
 func hasFold(names map[string]string, name string) bool {
 	for other := range names {
 		if strings.EqualFold(other, name) {

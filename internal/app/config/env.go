@@ -7,14 +7,14 @@ import (
 
 const envPrefix = "PGHAD_"
 
-// FileVariable names the configuration file where the command line does not.
+// FileVariable is the environment variable that sets the default configuration file.
 const FileVariable = envPrefix + "CONFIG"
 
-// foreignPrefixes begin variables that Kubernetes sets in every container for
-// a service called pghad.
+// foreignPrefixes lists the prefixes of the variables that Kubernetes sets in every container for a
+// service named pghad.
 var foreignPrefixes = []string{envPrefix + "SERVICE_", envPrefix + "PORT"}
 
-// SecretVariables are the names of the environment variables that hold secrets.
+// SecretVariables returns the names of the environment variables that contain secrets.
 func SecretVariables() []string {
 	var names []string
 	for _, key := range Keys() {
@@ -25,7 +25,8 @@ func SecretVariables() []string {
 	return names
 }
 
-// WithoutSecrets is env ("NAME=value") for another program.
+// WithoutSecrets returns a copy of env without the secret variables, for passing to another
+// program.
 func WithoutSecrets(env []string) []string {
 	secret := SecretVariables()
 	return slices.DeleteFunc(slices.Clone(env), func(entry string) bool {
@@ -34,10 +35,11 @@ func WithoutSecrets(env []string) []string {
 	})
 }
 
-// Environment is the environment that the configuration was read from, for another process of this program.
+// Environment returns the environment that the configuration was loaded from, for passing to
+// another pghad process.
 func (c *Config) Environment() []string { return c.env() }
 
-// fromEnv stores what env ("NAME=value") says.
+// fromEnv applies the PGHAD_ variables in env.
 func (l *loader) fromEnv(env []string) {
 	names := make([]string, len(l.keys))
 	for i, key := range l.keys {
@@ -52,9 +54,9 @@ func (l *loader) fromEnv(env []string) {
 		at := origin{variable: name}
 		i := slices.Index(names, name)
 		if i < 0 {
-			sentence := "unknown variable; remove it, or see pghad help config for those that exist"
-			if meant := nearest(name, lower(names)); meant != "" {
-				sentence = "unknown variable; did you mean " + strings.ToUpper(meant) + "?"
+			sentence := "unknown environment variable; remove it, or run pghad help config to list the valid ones"
+			if suggestion := nearest(name, lower(names)); suggestion != "" {
+				sentence = "unknown environment variable; did you mean " + strings.ToUpper(suggestion) + "?"
 			}
 			l.problem(at, "", sentence)
 			continue
@@ -63,7 +65,7 @@ func (l *loader) fromEnv(env []string) {
 	}
 }
 
-// fromText stores the text of a variable or flag.
+// fromText applies the value of an environment variable or flag.
 func (l *loader) fromText(name string, at origin, text string) {
 	i := slices.IndexFunc(l.keys, func(k Key) bool { return k.Name == name })
 	v, problem := l.keys[i].parse(at, text)
@@ -82,8 +84,8 @@ func lower(names []string) []string {
 	return out
 }
 
-// parse reads the text of a variable or flag. Only lists and maps are YAML: a
-// password may contain anything.
+// parse parses the value of an environment variable or flag. Only lists and maps are parsed as
+// YAML, because a password can contain any character.
 func (k Key) parse(at origin, text string) (value, *Problem) {
 	trimmed := strings.TrimSpace(text)
 	switch k.field(&Config{}).(type) {
@@ -93,7 +95,7 @@ func (k Key) parse(at origin, text string) (value, *Problem) {
 		}
 	case *map[string]string:
 		if !strings.HasPrefix(trimmed, "{") {
-			return value{}, &Problem{Where: at.String(), Key: k.Name, Sentence: "not a map; write {name: value, name: value}"}
+			return value{}, &Problem{Where: at.String(), Key: k.Name, Sentence: "expected a map; use the form {name: value, name: value}"}
 		}
 	default:
 		return value{at: at, kind: scalar, text: text}, nil
@@ -106,7 +108,7 @@ func (k Key) parse(at origin, text string) (value, *Problem) {
 	return v, nil
 }
 
-// parseFlow reads "[...]" or "{...}".
+// parseFlow parses a YAML flow sequence or mapping, that is, "[...]" or "{...}".
 func parseFlow(text string) (value, *Problem) {
 	v, problem := parse("", []byte("value: "+text))
 	if problem != nil {

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// fieldKeys are the keys that set the fields of pgctl.Config, which its errors speak
-// of.
+// fieldKeys maps the field names of pgctl.Config, which appear in pgctl's errors, to the
+// configuration keys that set them.
 var fieldKeys = map[string]string{
 	"StreamTimeout":         "timing.election_timeout",
 	"Archive":               "postgres.archive.command",
@@ -48,12 +48,12 @@ var fieldKeys = map[string]string{
 	"User":                  "postgres.os_user",
 }
 
-// fieldWord is a word that may be a field: with a capital, and not in a path or in
-// quotes, where it is the user's or PostgreSQL's.
+// fieldWord matches a capitalized word that may be a field name. It does not match inside paths or
+// quotes, where the word comes from the user or from PostgreSQL.
 var fieldWord = regexp.MustCompile(`(^|[\s(])([A-Z][A-Za-z]+(\.[A-Z][A-Za-z]+)?)`)
 
-// InKeys words an error of pgctl, which speaks of the fields of its Config, in
-// the keys of the configuration.
+// InKeys rewrites an error message from pgctl, replacing the field names of pgctl.Config with
+// configuration keys.
 func InKeys(text string) string {
 	return fieldWord.ReplaceAllStringFunc(text, func(found string) string {
 		word := strings.TrimLeft(found, " \t\n(")

@@ -13,13 +13,12 @@ import (
 	"github.com/goccy/go-yaml/token"
 )
 
-// parse reads one YAML document into a mapping. Anchors, aliases, merges and
-// tags are refused: they have no use here, and a key that means something else
-// than it seems to has no place in this file.
+// parse parses one YAML document into a mapping. It rejects anchors, aliases, merge keys and tags,
+// because the configuration does not need them and they can obscure the meaning of a key.
 func parse(name string, data []byte) (value, *Problem) {
-	data = bytes.TrimPrefix(data, []byte("\ufeff")) // editors of Windows begin a file with it
+	data = bytes.TrimPrefix(data, []byte("\ufeff")) // Windows editors add a byte order mark
 	if !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0 {
-		return value{}, &Problem{Where: name, Sentence: "not text in UTF-8; save the file as UTF-8"}
+		return value{}, &Problem{Where: name, Sentence: "invalid encoding; save the file as UTF-8"}
 	}
 	file, err := parser.ParseBytes(data, 0)
 	if err != nil {
@@ -29,7 +28,7 @@ func parse(name string, data []byte) (value, *Problem) {
 	var body ast.Node
 	for i, doc := range file.Docs {
 		if i > 0 {
-			return value{}, &Problem{Where: position(name, doc.Start).String(), Sentence: "a second YAML document begins here; write one only"}
+			return value{}, &Problem{Where: position(name, doc.Start).String(), Sentence: "unexpected second YAML document; the file must contain only one"}
 		}
 		body = doc.Body
 	}
@@ -38,7 +37,7 @@ func parse(name string, data []byte) (value, *Problem) {
 	}
 	v, problem := convert(name, body)
 	if problem == nil && v.kind != mapping {
-		problem = &Problem{Where: v.at.String(), Sentence: "the file holds " + string(v.kind) + "; write keys, like cluster: NAME"}
+		problem = &Problem{Where: v.at.String(), Sentence: "expected keys such as cluster: NAME, but found " + string(v.kind)}
 	}
 	return v, problem
 }
@@ -49,9 +48,9 @@ func syntaxProblem(name string, err error) *Problem {
 		where, message = position(name, syntax.GetToken()), syntax.GetMessage()
 	}
 	if strings.Contains(message, "character '\t'") {
-		message = "a tab stands here; indent with spaces"
+		message = "found a tab; indent with spaces"
 	}
-	return &Problem{Where: where.String(), Sentence: "not valid YAML: " + message}
+	return &Problem{Where: where.String(), Sentence: "invalid YAML: " + message}
 }
 
 func position(name string, tk *token.Token) origin {
@@ -88,15 +87,15 @@ func convert(name string, node ast.Node) (value, *Problem) {
 	case *ast.LiteralNode:
 		v.kind, v.text = scalar, n.Value.Value
 	case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode, *ast.InfinityNode, *ast.NanNode:
-		v.kind, v.text = scalar, node.GetToken().Value // as it was written
+		v.kind, v.text = scalar, node.GetToken().Value // keep the original spelling
 	default:
-		return value{}, &Problem{Where: v.at.String(), Sentence: fmt.Sprintf("YAML's %s is not supported here; write the value out", node.Type())}
+		return value{}, &Problem{Where: v.at.String(), Sentence: fmt.Sprintf("the YAML feature %s is not supported; specify the value directly", node.Type())}
 	}
 	return v, nil
 }
 
-// textWithColon returns an element of a list like [http://10.0.0.1:2379]. Inside braces the parser takes it for a map.
-// A key of a map has a space after its colon.
+// textWithColon recovers a list element such as http://10.0.0.1:2379, which the YAML parser
+// misreads as a map when the list is inside braces. A real map key has a space after its colon.
 func textWithColon(item ast.Node) (string, bool) {
 	whole, is := item.(*ast.MappingNode)
 	if !is || len(whole.Values) != 1 || whole.Start.Type == token.MappingStartType {
@@ -119,7 +118,7 @@ func convertMapping(name string, v value, pairs []*ast.MappingValueNode) (value,
 		at := position(name, pair.Key.GetToken())
 		key, ok := keyText(pair.Key)
 		if !ok {
-			return value{}, &Problem{Where: at.String(), Sentence: "not a plain key; write a name and a colon"}
+			return value{}, &Problem{Where: at.String(), Sentence: "invalid key; use a plain name followed by a colon"}
 		}
 		converted, problem := convert(name, pair.Value)
 		if problem != nil {

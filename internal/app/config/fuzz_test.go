@@ -13,12 +13,12 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// secretMark must stand in nothing that is said.
+// secretMark is a password that must not appear in any output.
 const secretMark = "sEcReTmArK"
 
-// sayNothing checks what is said of a configuration: never the secret, also where a good
-// one is printed.
-func sayNothing(t *testing.T, cfg *config.Config, err error) {
+// requireNoSecret verifies that neither the error nor the formatted configuration contains
+// secretMark.
+func requireNoSecret(t *testing.T, cfg *config.Config, err error) {
 	t.Helper()
 	if err != nil {
 		require.NotContains(t, err.Error(), secretMark)
@@ -27,8 +27,8 @@ func sayNothing(t *testing.T, cfg *config.Config, err error) {
 	require.NotContains(t, fmt.Sprintf("%+v %#v", *cfg, *cfg), secretMark)
 }
 
-// FuzzFile: whatever follows in a file that holds a secret, loading ends, and no error
-// tells the secret.
+// FuzzFile verifies that loading terminates and does not leak a password, whatever follows the
+// password in the file.
 func FuzzFile(f *testing.F) {
 	const before = "postgres:\n  data_dir: /data\n  replication:\n    password: " + secretMark + "\n"
 	f.Add(before, "cluster: orders\nnode: a\ndcs:\n  endpoints: [http://127.0.0.1:2379]\n")
@@ -45,19 +45,20 @@ func FuzzFile(f *testing.F) {
 		if len(before)+len(after) > 1<<16 {
 			return
 		}
-		// The mark is a secret where one is written; elsewhere it is a text like others.
+		// Check only inputs in which secretMark appears once, as a password. Elsewhere it is
+		// ordinary text that an error may quote.
 		text := before + after
 		secret := strings.Contains(before, "password: "+secretMark) && !strings.Contains(after, secretMark)
 		path := filepath.Join(t.TempDir(), "pghad.yaml")
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 		cfg, err := config.Load(config.Options{File: path})
 		if secret && strings.Count(before, secretMark) == 1 && strings.HasPrefix(before, "postgres:\n  data_dir: /data\n  replication:\n    password: "+secretMark+"\n") {
-			sayNothing(t, cfg, err)
+			requireNoSecret(t, cfg, err)
 		}
 	})
 }
 
-// FuzzEnvironment: the same for variables, of which one is a secret.
+// FuzzEnvironment verifies that no environment variable can cause a panic or leak a password.
 func FuzzEnvironment(f *testing.F) {
 	for _, key := range config.Keys() {
 		f.Add("PGHAD_"+strings.ToUpper(strings.ReplaceAll(key.Name, ".", "_")), "1")
@@ -74,12 +75,11 @@ func FuzzEnvironment(f *testing.F) {
 			"PGHAD_POSTGRES_REPLICATION_PASSWORD=" + secretMark, "PGHAD_DCS_PASSWORD=" + secretMark, "PGHAD_API_PASSWORD=" + secretMark,
 			name + "=" + text,
 		}})
-		sayNothing(t, cfg, err)
+		requireNoSecret(t, cfg, err)
 	})
 }
 
-// FuzzRecord: whatever stands in the cluster's record, a node finds out whether it can
-// be used.
+// FuzzRecord verifies that no cluster-wide record can cause a panic or leak a password.
 func FuzzRecord(f *testing.F) {
 	f.Add([]byte(`{"format":1,"version":3,"nonce":"x","values":{"timing.ttl":"20s"}}`))
 	f.Add([]byte(`{"format":1,"values":{"postgres.parameters":{"work_mem":"1MB"},"mode":"async","nothing":[null]}}`))
@@ -99,6 +99,6 @@ func FuzzRecord(f *testing.F) {
 			return
 		}
 		cfg, err := base.WithRecord(decoded)
-		sayNothing(t, cfg, err)
+		requireNoSecret(t, cfg, err)
 	})
 }

@@ -13,25 +13,25 @@ import (
 	"unicode/utf8"
 )
 
-// Options say where a configuration comes from.
+// Options specifies the sources of a configuration.
 type Options struct {
-	File   string   // "" for none: everything comes from the environment
-	Env    []string // "NAME=value", as os.Environ returns it
-	Flags  []Flag   // win over both
-	Record *Record  // what is set for the whole cluster; wins over all of them
-	Asks   bool     // with Client: to ask nodes, for which their API's password is read
-	Client bool     // only to look at a cluster: what only a node needs may be missing, and its secrets are not read
+	File   string   // empty to use only the environment
+	Env    []string // "NAME=value" entries, as returned by os.Environ
+	Flags  []Flag   // override the file and the environment
+	Record *Record  // cluster-wide configuration; overrides all other sources
+	Asks   bool     // with Client, also read the API password in order to query the nodes
+	Client bool     // load for a client command: node settings are optional and node secrets are not read
 }
 
-// Flag is a value given on the command line.
+// Flag is a configuration value from the command line.
 type Flag struct {
-	Name string // as the user knows it: "--cluster"
+	Name string // the flag as typed, such as "--cluster"
 	Key  string
-	Text string // as an environment variable would have it
+	Text string // same syntax as an environment variable
 }
 
-// Load reads and checks a configuration. It changes nothing. Its error is an
-// *Error that holds every problem found.
+// Load reads and validates a configuration without side effects. The error is an [*Error] that
+// lists all problems.
 func Load(opts Options) (*Config, error) {
 	l := &loader{opts: opts, keys: Keys(), config: &Config{file: opts.File, env: func() []string { return opts.Env }, origins: map[string]origin{}}}
 	l.defaults()
@@ -47,9 +47,9 @@ func Load(opts Options) (*Config, error) {
 	return l.finish(opts.Record)
 }
 
-// finish adds the record, and looks at the whole.
+// finish applies the cluster-wide configuration and validates the result.
 func (l *loader) finish(r *Record) (*Config, error) {
-	// Not the environment and the flags, which may hold secrets.
+	// Do not keep the environment and flags, which may contain secrets.
 	l.config.base = &base{opts: Options{File: l.opts.File, Client: l.opts.Client}, config: l.config.clone()}
 	l.config.record = r
 	l.fromRecord(r)
@@ -63,17 +63,18 @@ func (l *loader) finish(r *Record) (*Config, error) {
 	return l.config, nil
 }
 
-// withCauses are the problems, with what cannot be seen in the text that made them.
+// withCauses returns the problems with added hints about causes that are hard to see: non-breaking
+// spaces and quotes around environment values.
 func (l *loader) withCauses() []Problem {
 	var problems []Problem
 	if l.noBreak != "" {
-		problems = append(problems, Problem{Where: l.noBreak, Sentence: "a no-break space (U+00A0) stands here, which is part of a word in YAML; write an ordinary space"})
+		problems = append(problems, Problem{Where: l.noBreak, Sentence: "found a non-breaking space (U+00A0), which YAML does not treat as whitespace; replace it with a normal space"})
 	}
 	for _, problem := range l.problems {
 		for _, entry := range l.opts.Env {
 			name, text, _ := strings.Cut(entry, "=")
 			if name == problem.Where && len(text) > 1 && text[0] == text[len(text)-1] && (text[0] == '"' || text[0] == '\'') {
-				problem.Sentence += "; the value is in quotes, which docker --env-file keeps: leave them out"
+				problem.Sentence += "; remove the quotes around the value, which docker --env-file does not strip"
 			}
 		}
 		problems = append(problems, problem)
@@ -81,7 +82,7 @@ func (l *loader) withCauses() []Problem {
 	return problems
 }
 
-// base is a configuration before a record was added to it.
+// base is a configuration without the cluster-wide values.
 type base struct {
 	opts   Options
 	config *Config
@@ -91,16 +92,16 @@ type loader struct {
 	opts     Options
 	keys     []Key
 	config   *Config
-	unread   bool // the file could not be read: what is missing is not known
+	unread   bool // the file could not be read, so missing keys are not reported
 	problems []Problem
-	noBreak  string // where the file has a no-break space in place of one that separates
+	noBreak  string // position of the first non-breaking space that is used as a separator
 }
 
 func (l *loader) problem(at origin, key, sentence string) {
 	l.problems = append(l.problems, Problem{Where: at.String(), Key: key, Sentence: sentence})
 }
 
-// at reports a problem with the value that a key has.
+// at records a problem with a key, at the position where the key was set.
 func (l *loader) at(key, sentence string) {
 	where, ok := l.config.origins[key]
 	if !ok {
@@ -109,7 +110,7 @@ func (l *loader) at(key, sentence string) {
 	l.problem(where, key, sentence)
 }
 
-// isSet reports whether a key was given.
+// isSet reports whether a key was set explicitly.
 func (l *loader) isSet(key string) bool {
 	_, ok := l.config.origins[key]
 	return ok
@@ -121,16 +122,16 @@ func (l *loader) defaults() {
 			continue
 		}
 		if err := store(key.field(l.config), value{kind: scalar, text: key.Default}); err != nil {
-			panic(fmt.Sprintf("config: default of %s %s", key.Name, err)) // the table is ours
+			panic(fmt.Sprintf("config: invalid default for %s: %s", key.Name, err)) // a bug in the key table
 		}
 	}
 }
 
 func (l *loader) fromFile(name string) {
-	data, err := os.ReadFile(name) //nolint:gosec // the operator names the file
+	data, err := os.ReadFile(name) //nolint:gosec // the operator chooses the file
 	if err != nil {
 		l.unread = true
-		l.problem(origin{file: name}, "", fileSentence(err))
+		l.problem(origin{file: name}, "", fileProblem(err))
 		return
 	}
 	for i, line := range strings.Split(string(data), "\n") {
@@ -147,16 +148,17 @@ func (l *loader) fromFile(name string) {
 	l.walk("", v)
 }
 
-// noBreakSpace is one where YAML wants a space: in the indentation, or behind a key or dash.
+// noBreakSpace matches a non-breaking space where YAML expects whitespace: in the indentation, or
+// after a key or a dash.
 var noBreakSpace = regexp.MustCompile(`^(\s*|\s*-|[^#"']*:)\x{00a0}`)
 
-// fileSentence is the reason without the path, which the reader knows.
-func fileSentence(err error) string {
+// fileProblem describes a file error without repeating the path.
+func fileProblem(err error) string {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return "no such file"
 	case errors.Is(err, fs.ErrPermission):
-		return "no permission to read it; make it readable for the user that pghad runs as"
+		return "permission denied; make the file readable by the user that runs pghad"
 	}
 	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		return path.Err.Error()
@@ -164,7 +166,7 @@ func fileSentence(err error) string {
 	return err.Error()
 }
 
-// walk stores the fields of a mapping whose keys begin with prefix.
+// walk applies the fields of a mapping. prefix is the path of the enclosing section.
 func (l *loader) walk(prefix string, v value) {
 	for _, f := range v.fields {
 		name := prefix + f.name
@@ -172,42 +174,42 @@ func (l *loader) walk(prefix string, v value) {
 		group := slices.ContainsFunc(l.keys, func(k Key) bool { return strings.HasPrefix(k.Name, name+".") })
 		switch {
 		case i < 0 && !group:
-			l.problem(f.at, name, cmp.Or(fromPatroni(name), "unknown key; "+l.instead(prefix, f.name)))
+			l.problem(f.at, name, cmp.Or(fromPatroni(name), "unknown key; "+l.suggest(prefix, f.name)))
 		case group && f.kind == mapping:
 			l.walk(name+".", f.value)
-		case group && f.kind != null: // nothing under a heading is nothing
-			l.problem(f.value.at, name, fmt.Sprintf("has %s; write keys below it: %s", f.kind, strings.Join(l.names(name+"."), ", ")))
+		case group && f.kind != null: // an empty section is ignored
+			l.problem(f.value.at, name, fmt.Sprintf("found %s, but expected a section with the keys %s", f.kind, strings.Join(l.names(name+"."), ", ")))
 		case !group && f.kind == null:
-			l.problem(f.at, name, "has no value; write one or remove the key")
+			l.problem(f.at, name, "has no value; add one or remove the key")
 		case !group:
 			l.set(l.keys[i], f.value)
 		}
 	}
 }
 
-// instead says what to write in place of an unknown key.
-func (l *loader) instead(prefix, name string) string {
+// suggest returns a hint for an unknown key.
+func (l *loader) suggest(prefix, name string) string {
 	names := l.names(prefix)
-	if meant := nearest(name, names); meant != "" {
-		return "did you mean " + meant + "?"
+	if suggestion := nearest(name, names); suggestion != "" {
+		return "did you mean " + suggestion + "?"
 	}
 	if i := slices.IndexFunc(names, func(n string) bool { return len(name) > 2 && strings.HasPrefix(n, name) }); i >= 0 && prefix != "" {
 		return "did you mean " + names[i] + "?"
 	}
 	if prefix == "tags." {
-		return "write tags of your own into tags.free, like {rack: r12}; those of pghad are " + strings.Join(names, ", ")
+		return "put custom tags in tags.free, as in {rack: r12}; the built-in tags are " + strings.Join(names, ", ")
 	}
-	for _, part := range []string{"postgres.", ""} { // PostgreSQL's own are meant more often
+	for _, part := range []string{"postgres.", ""} { // prefer postgres.* keys, which are the most likely
 		for _, key := range l.keys {
 			if last := key.Name[strings.LastIndexByte(key.Name, '.')+1:]; last == name && strings.HasPrefix(key.Name, part) {
 				return "did you mean " + key.Name + "?"
 			}
 		}
 	}
-	return "the keys here are " + strings.Join(names, ", ")
+	return "valid keys here are " + strings.Join(names, ", ")
 }
 
-// names are the words that may follow prefix, in the order of the table.
+// names returns the path components that can follow prefix, in table order.
 func (l *loader) names(prefix string) []string {
 	var names []string
 	for _, key := range l.keys {
@@ -222,19 +224,19 @@ func (l *loader) names(prefix string) []string {
 }
 
 func (l *loader) set(key Key, v value) {
-	if key.orText && v.kind == scalar {
+	if key.allowString && v.kind == scalar {
 		v = key.splitText(v.at, v.text)
 	}
 	if err := store(key.field(l.config), v); err != nil {
 		sentence := err.Error()
 		if key.Name == "bootstrap" && v.kind == mapping {
-			sentence = "has Patroni's settings for a new cluster; write true on one node, and see initdb, postgres.parameters and postgres.hba"
+			sentence = "looks like Patroni's bootstrap section, but pghad expects a boolean; set it to true on one node, and move the settings to initdb, postgres.parameters and postgres.hba"
 		}
 		l.problem(v.at, key.Name, sentence)
 		return
 	}
 	if text, is := key.field(l.config).(*string); is {
-		for _, choice := range key.OneOf { // INFO and WARNING are Patroni's
+		for _, choice := range key.OneOf { // also accept Patroni's spellings, such as INFO and WARNING
 			if strings.EqualFold(choice, *text) || choice == "warn" && strings.EqualFold("warning", *text) {
 				*text = choice
 			}
@@ -243,7 +245,7 @@ func (l *loader) set(key Key, v value) {
 	l.config.origins[key.Name] = v.at
 }
 
-// secrets reads the files that hold secrets.
+// secrets reads the password files.
 func (l *loader) secrets() {
 	l.secret("dcs.password", &l.config.DCS.Password, &l.config.DCS.PasswordFile)
 	if !l.opts.Client {
@@ -254,8 +256,8 @@ func (l *loader) secrets() {
 	}
 }
 
-// secret fills a secret from its file. Where both are given, the one from the
-// environment wins; from the same source they contradict each other.
+// secret reads a secret from its file. If both the secret and its file are set, the one from the
+// environment wins. Setting both in the same source is an error.
 func (l *loader) secret(key string, secret *Secret, file *string) {
 	if *file == "" {
 		return
@@ -265,7 +267,7 @@ func (l *loader) secret(key string, secret *Secret, file *string) {
 		direct, viaFile := l.config.origins[key].variable != "", l.config.origins[fileKey].variable != ""
 		switch {
 		case direct == viaFile:
-			l.at(fileKey, "contradicts "+key+"; give one of them")
+			l.at(fileKey, "conflicts with "+key+"; set only one of them")
 			return
 		case direct:
 			*file = ""
@@ -280,45 +282,45 @@ func (l *loader) secret(key string, secret *Secret, file *string) {
 	*secret = found
 }
 
-// ReadSecretFile reads a file that holds a password. Its error begins with the file's
-// name, and shows nothing of what is in it.
+// ReadSecretFile reads a password file. The error starts with the path and never contains any of
+// the file's content.
 func ReadSecretFile(path string) (Secret, error) {
-	file, err := os.Open(path) //nolint:gosec // of the user's configuration
+	file, err := os.Open(path) //nolint:gosec // the path comes from the user's configuration
 	if err != nil {
-		return Secret{}, fmt.Errorf("%s: %s", path, fileSentence(err))
+		return Secret{}, fmt.Errorf("%s: %s", path, fileProblem(err))
 	}
-	defer file.Close() //nolint:errcheck // read only
+	defer file.Close() //nolint:errcheck // the file is only read
 	data, err := io.ReadAll(io.LimitReader(file, maxSecret+1))
 	if err != nil {
-		return Secret{}, fmt.Errorf("%s: %s", path, fileSentence(err))
+		return Secret{}, fmt.Errorf("%s: %s", path, fileProblem(err))
 	}
-	text := strings.TrimRight(strings.TrimPrefix(string(data), "\ufeff"), "\r\n") // editors of Windows begin a file with that mark
+	text := strings.TrimRight(strings.TrimPrefix(string(data), "\ufeff"), "\r\n") // Windows editors add a byte order mark
 	if text == "" || len(text) > maxSecret || strings.ContainsAny(text, "\r\n\x00") {
-		return Secret{}, fmt.Errorf("%s: does not hold exactly one line; write the password into it and nothing else", path)
+		return Secret{}, fmt.Errorf("%s: invalid password file; it must contain only the password, on one line", path)
 	}
 	return NewSecret(text), nil
 }
 
-// maxSecret is far beyond any password: a file that is longer is another one.
+// maxSecret limits the size of a password file. A larger file is almost certainly the wrong file.
 const maxSecret = 64 << 10
 
-// required reports the keys that are missing.
+// required records a problem for each required key that is missing.
 func (l *loader) required() {
 	if l.unread {
 		return
 	}
 	for _, key := range l.keys {
-		if key.Name == "dcs.endpoints" && l.config.DCS.named() {
+		if key.Name == "dcs.endpoints" && l.config.DCS.endpointsOptional() {
 			continue
 		}
-		if key.need == optional || (l.opts.Client && key.need != forClient) || l.isSet(key.Name) || l.complained(key.Name) {
+		if key.need == optional || (l.opts.Client && key.need != forClient) || l.isSet(key.Name) || l.hasProblem(key.Name) {
 			continue
 		}
-		l.problem(origin{file: l.opts.File}, key.Name, "is missing ("+key.Doc+"); set it in the file or by "+key.Env())
+		l.problem(origin{file: l.opts.File}, key.Name, "is required ("+key.Doc+"); set it in the file, or set "+key.Env())
 	}
 }
 
-// complained reports whether a problem with the key has been found already.
-func (l *loader) complained(name string) bool {
+// hasProblem reports whether a problem has already been recorded for the key.
+func (l *loader) hasProblem(name string) bool {
 	return slices.ContainsFunc(l.problems, func(p Problem) bool { return p.Key == name })
 }

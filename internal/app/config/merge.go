@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// Merge returns the record with the changes that a JSON object makes, as HTTP's PATCH has it: null takes
-// away a key, an element of a map, or all below a heading; elements of maps are merged by name. name is
-// what problems call the object. Its error is an *Error.
+// Merge returns the record with a JSON merge patch applied. A null value removes a key, a map entry
+// or a whole section, and maps are merged by entry. name identifies the patch in error messages.
+// The error is an [*Error].
 func (r *Record) Merge(name string, change []byte) (*Record, error) {
 	root, err := objectOf(name, change)
 	if err != nil {
@@ -19,8 +19,8 @@ func (r *Record) Merge(name string, change []byte) (*Record, error) {
 	for _, v := range r.all() {
 		fields[v.key.Name] = field{name: v.key.Name, at: v.value.at, value: v.value}
 	}
-	for _, heading := range cleared("", root.fields) {
-		maps.DeleteFunc(fields, func(key string, _ field) bool { return strings.HasPrefix(key, heading) })
+	for _, section := range cleared("", root.fields) {
+		maps.DeleteFunc(fields, func(key string, _ field) bool { return strings.HasPrefix(key, section) })
 	}
 	for _, f := range flatten("", root.fields) {
 		before := fields[f.name]
@@ -43,20 +43,20 @@ func (r *Record) Merge(name string, change []byte) (*Record, error) {
 	return newRecord(all)
 }
 
-// cleared are the headings whose value is null, each with a dot at its end.
+// cleared returns the names of the sections that are set to null, each with a trailing dot.
 func cleared(prefix string, fields []field) []string {
-	var headings []string
+	var sections []string
 	for _, f := range fields {
 		if f.kind == null {
-			headings = append(headings, prefix+f.name+".")
+			sections = append(sections, prefix+f.name+".")
 		}
-		headings = append(headings, cleared(prefix+f.name+".", f.fields)...)
+		sections = append(sections, cleared(prefix+f.name+".", f.fields)...)
 	}
-	return headings
+	return sections
 }
 
-// RecordOf reads a record from a JSON object whose keys are written as in the store, or under headings as
-// in a file. name is what problems call it. Its error is an *Error.
+// RecordOf parses a record from a JSON object. The keys can be dotted, as in the store, or nested,
+// as in a file. name identifies the object in error messages. The error is an [*Error].
 func RecordOf(name string, object []byte) (*Record, error) {
 	root, err := objectOf(name, object)
 	if err != nil {
@@ -68,8 +68,8 @@ func RecordOf(name string, object []byte) (*Record, error) {
 func objectOf(name string, text []byte) (value, error) {
 	at := origin{variable: name}
 	var whole json.RawMessage
-	if err := json.Unmarshal(text, &whole); err != nil { // fromJSON reads the first value only
-		return value{}, &Error{[]Problem{{Where: at.String(), Sentence: "cannot be read: " + err.Error()}}}
+	if err := json.Unmarshal(text, &whole); err != nil { // fromJSON would ignore trailing data
+		return value{}, &Error{[]Problem{{Where: at.String(), Sentence: "invalid JSON: " + err.Error()}}}
 	}
 	root, err := fromJSON(at, whole)
 	switch {
@@ -85,7 +85,8 @@ func isClusterKey(name string) bool {
 	return slices.ContainsFunc(clusterKeys(), func(k Key) bool { return k.Name == name })
 }
 
-// mergeElements changes the elements of a map. Names of PostgreSQL's settings know no case.
+// mergeElements applies changes to the entries of a map. Names are compared case-insensitively,
+// like PostgreSQL parameter names.
 func mergeElements(before, change value) value {
 	after := value{at: change.at, kind: mapping}
 	for _, f := range before.fields {

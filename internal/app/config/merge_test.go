@@ -33,11 +33,11 @@ func TestMerge(t *testing.T) {
 	}
 	for change, want := range map[string]string{
 		`[1]`:                     "body: is not a JSON object",
-		`{"mode":"sync"} {}`:      "body: cannot be read",
-		``:                        "body: cannot be read",
-		`{"postgres":{"port":1}}`: "body: postgres.port: is not cluster-wide",
-		`{"loop_wait":5}`:         "body: loop_wait: is a key of Patroni; here set timing.observe",
-		`{"postgresql":{"parameters":{"a":"b"}}}`: "body: postgresql: is a key of Patroni; here write postgres",
+		`{"mode":"sync"} {}`:      "body: invalid JSON",
+		``:                        "body: invalid JSON",
+		`{"postgres":{"port":1}}`: "body: postgres.port: cannot be set cluster-wide",
+		`{"loop_wait":5}`:         "body: loop_wait: is a Patroni key; set timing.observe",
+		`{"postgresql":{"parameters":{"a":"b"}}}`: "body: postgresql: is a Patroni key; use postgres",
 		`{"pause":true}`: "pghad maintenance enable",
 		`{"mode":"sync","timing":{"ttl":{"a":1}}}`: "timing.ttl",
 	} {

@@ -8,8 +8,9 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// FromPatroni translates a change that is written with Patroni's keys, as patronictl and programs for Patroni's REST API
-// do. What has no meaning here stays as it is: Merge then says what to write instead.
+// FromPatroni translates a configuration change from Patroni's keys, as sent by patronictl and
+// other clients of Patroni's REST API. Keys without an equivalent are passed through, so that
+// [Record.Merge] rejects them with a hint.
 func FromPatroni(change map[string]json.RawMessage) map[string]json.RawMessage {
 	ours := map[string]json.RawMessage{}
 	for key, value := range change {
@@ -33,7 +34,7 @@ func FromPatroni(change map[string]json.RawMessage) map[string]json.RawMessage {
 	return ours
 }
 
-// inSeconds is a length of time that Patroni has as a number.
+// inSeconds converts a number of seconds, as used by Patroni, to a duration string.
 func inSeconds(value json.RawMessage) json.RawMessage {
 	if text := strings.Trim(string(value), `" `); text != "" && strings.Trim(text, "0123456789.") == "" {
 		return record.Encode(text + "s")
@@ -48,10 +49,10 @@ func modeOf(value json.RawMessage) json.RawMessage {
 	case "false", "off":
 		return record.Encode("async")
 	}
-	return value // quorum, or null
+	return value // "quorum" and null need no translation
 }
 
-// fromPostgresql translates what stands below postgresql.
+// fromPostgresql translates Patroni's postgresql section.
 func fromPostgresql(value json.RawMessage) map[string]json.RawMessage {
 	var below map[string]json.RawMessage
 	if json.Unmarshal(value, &below) != nil || below == nil {
@@ -71,11 +72,11 @@ func fromPostgresql(value json.RawMessage) map[string]json.RawMessage {
 	return ours
 }
 
-// patroniKeys are names of Patroni's configuration, with what to write here.
+// patroniKeys maps Patroni's configuration keys to a hint about the equivalent in pghad.
 var patroniKeys = map[string]string{
-	"scope":                                  "write cluster; pghad migrate --from-patroni FILE writes the whole file",
-	"name":                                   "write node",
-	"restapi":                                "write api",
+	"scope":                                  "use cluster, or convert the whole file with pghad migrate --from-patroni FILE",
+	"name":                                   "use node",
+	"restapi":                                "use api",
 	"restapi.connect_address":                "set api.advertise",
 	"restapi.certfile":                       "set api.tls.cert_file",
 	"restapi.keyfile":                        "set api.tls.key_file",
@@ -88,57 +89,57 @@ var patroniKeys = map[string]string{
 	"zookeeper":                              "set dcs.type: zookeeper and dcs.endpoints",
 	"consul":                                 "set dcs.type: consul and dcs.endpoints",
 	"kubernetes":                             "set dcs.type: kubernetes",
-	"raft":                                   "set dcs.type: embedded, for an etcd that the nodes run themselves",
+	"raft":                                   "set dcs.type: embedded to let the nodes run their own etcd",
 	"exhibitor":                              "set dcs.type: zookeeper and dcs.endpoints",
-	"ctl":                                    "leave it out: commands read this file, too",
-	"citus":                                  "leave it out: Citus is not supported",
+	"ctl":                                    "remove it, because the commands use the same settings as the agent",
+	"citus":                                  "remove it, because Citus is not supported",
 	"watchdog":                               "set guard.watchdog",
-	"log.dir":                                "leave it out: the log goes to standard error",
-	"tags.nostream":                          "leave it out: replicas always stream",
+	"log.dir":                                "remove it, because the log is written to standard error",
+	"tags.nostream":                          "remove it, because replicas always stream",
 	"loop_wait":                              "set timing.observe",
 	"retry_timeout":                          "set timing.request, with a unit",
 	"synchronous_mode":                       "set mode to quorum, sync or async",
 	"synchronous_mode_strict":                "set strict",
-	"synchronous_node_count":                 "leave it out: the number follows from mode and from the number of nodes",
+	"synchronous_node_count":                 "remove it, because the count is derived from mode and the number of nodes",
 	"slots":                                  "set postgres.slots",
 	"permanent_slots":                        "set postgres.slots",
 	"permanent_replication_slots":            "set postgres.slots",
-	"ignore_slots":                           "leave it out: unknown slots are never removed",
-	"pause":                                  "use pghad maintenance enable and disable",
-	"failsafe_mode":                          "leave it out: members keep a primary writable while the store is away",
-	"check_timeline":                         "leave it out: elections always compare timelines",
-	"primary_start_timeout":                  "leave it out: a primary whose server does not start again gives way by itself",
-	"master_start_timeout":                   "leave it out: a primary whose server does not start again gives way by itself",
-	"primary_stop_timeout":                   "leave it out: a primary that has lost its lease is always stopped in time",
+	"ignore_slots":                           "remove it, because unknown slots are never dropped",
+	"pause":                                  "use pghad maintenance enable or pghad maintenance disable",
+	"failsafe_mode":                          "remove it, because failsafe behavior is always enabled",
+	"check_timeline":                         "remove it, because elections always compare timelines",
+	"primary_start_timeout":                  "remove it, because a primary that fails to restart is replaced automatically",
+	"master_start_timeout":                   "remove it, because a primary that fails to restart is replaced automatically",
+	"primary_stop_timeout":                   "remove it, because a primary is always stopped when its lease expires",
 	"postgresql.parameters":                  "set postgres.parameters",
 	"postgresql.pg_hba":                      "set postgres.hba",
-	"postgresql.use_pg_rewind":               "leave it out: pg_rewind is used where it can help",
-	"postgresql.use_slots":                   "leave it out: replicas always have slots",
+	"postgresql.use_pg_rewind":               "remove it, because pg_rewind is always used when possible",
+	"postgresql.use_slots":                   "remove it, because replicas always use slots",
 	"postgresql.recovery_conf":               "set postgres.parameters",
 	"postgresql.pg_ident":                    "set postgres.ident",
 	"postgresql.authentication":              "set postgres.replication and postgres.superuser",
-	"postgresql.pgpass":                      "leave it out: it is made in postgres.state_dir",
-	"postgresql.config_dir":                  "leave it out: the configuration is in postgres.data_dir",
-	"postgresql.custom_conf":                 "write its settings into postgres.parameters",
-	"postgresql.basebackup":                  "set postgres.clone_command, if pg_basebackup needs other options",
+	"postgresql.pgpass":                      "remove it, because the password file is created in postgres.state_dir",
+	"postgresql.config_dir":                  "remove it, because the configuration files are kept in postgres.data_dir",
+	"postgresql.custom_conf":                 "move its settings to postgres.parameters",
+	"postgresql.basebackup":                  "set postgres.clone_command if you need other pg_basebackup options",
 	"postgresql.create_replica_methods":      "set postgres.clone_command",
-	"postgresql.pg_ctl_timeout":              "leave it out: a start may take as long as recovery does",
-	"maximum_lag_on_syncnode":                "leave it out: mode decides which replicas commits wait for",
-	"postgresql.callbacks":                   "write callbacks at the top level",
-	"postgresql":                             "write postgres",
+	"postgresql.pg_ctl_timeout":              "remove it, because startup waits for as long as recovery takes",
+	"maximum_lag_on_syncnode":                "remove it, because mode determines which replicas commits wait for",
+	"postgresql.callbacks":                   "use callbacks at the top level",
+	"postgresql":                             "use postgres",
 	"standby_cluster.host":                   "set standby_cluster.hosts",
-	"standby_cluster.port":                   "write it in standby_cluster.hosts, host:port",
+	"standby_cluster.port":                   "add the port to standby_cluster.hosts, as host:port",
 	"standby_cluster.primary_slot_name":      "set standby_cluster.slot",
 	"standby_cluster.create_replica_methods": "set postgres.clone_command",
-	"standby_cluster.restore_command":        "leave it out: a standby cluster gets its WAL by streaming",
+	"standby_cluster.restore_command":        "remove it, because a standby cluster always streams its WAL",
 	"postgresql.remove_data_directory_on_rewind_failure":     "set postgres.rejoin.then",
 	"postgresql.remove_data_directory_on_diverged_timelines": "set postgres.rejoin.then",
 }
 
-// fromPatroni says what to write in place of a key of Patroni, "" if it is none. It may stand below
-// a heading that was renamed already.
+// fromPatroni returns a hint if name is a Patroni key, and "" otherwise. It also recognizes a
+// Patroni key inside a section that the user has already renamed, such as postgres.use_pg_rewind.
 func fromPatroni(name string) string {
-	const is = "is a key of Patroni; here "
+	const is = "is a Patroni key; "
 	for ours, theirs := range map[string]string{"postgres.": "postgresql.", "api.": "restapi."} {
 		if rest, ok := strings.CutPrefix(name, ours); ok && patroniKeys[theirs+rest] != "" {
 			return is + patroniKeys[theirs+rest]

@@ -5,14 +5,14 @@ import (
 	"strings"
 )
 
-// Problem is one thing that is wrong with a configuration.
+// Problem describes one error in a configuration.
 type Problem struct {
 	Where    string // "FILE:LINE:COLUMN", "FILE" or an environment variable; may be empty
 	Key      string // may be empty
-	Sentence string // what is wrong, and what to do
+	Sentence string // description of the problem and how to fix it
 }
 
-// String returns "WHERE: KEY: SENTENCE".
+// String formats the problem as "WHERE: KEY: SENTENCE", omitting empty parts.
 func (p Problem) String() string {
 	parts := make([]string, 0, 3)
 	for _, part := range []string{p.Where, p.Key, p.Sentence} {
@@ -23,8 +23,8 @@ func (p Problem) String() string {
 	return strings.Join(parts, ": ")
 }
 
-// Error holds everything that is wrong, in the order of the file, then of the
-// table of Keys. It has at least one problem.
+// Error lists all problems in a configuration, first in file order and then in the order of [Keys].
+// It contains at least one problem.
 type Error struct{ Problems []Problem }
 
 // Error returns one line per problem.
@@ -36,12 +36,12 @@ func (e *Error) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// origin is where a value comes from: a place in a file, or a variable.
+// origin is the source of a value, such as a position in a file or an environment variable.
 type origin struct {
 	file         string
-	line, column int    // 0 if the whole file is meant
-	variable     string // or what else is no file
-	over         string // where the value would come from otherwise, "" for nowhere
+	line, column int    // 0 to refer to the whole file
+	variable     string // environment variable, flag or other source that is not a file
+	over         string // source of the value that this one overrides, if any
 }
 
 func (o origin) String() string {

@@ -14,13 +14,12 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// Record is what is set for the whole cluster: values of the keys that are marked
-// Cluster in the table of Keys. It is never changed once it is made; nil is an empty
-// one.
+// Record is the cluster-wide configuration. It contains values for keys that have [Key.Cluster]
+// set. A Record is immutable, and a nil Record is empty.
 type Record struct {
 	version uint64
 	nonce   string
-	values  []recordValue // in the order of the table
+	values  []recordValue // in the order of Keys
 }
 
 type recordValue struct {
@@ -28,7 +27,8 @@ type recordValue struct {
 	value value
 }
 
-// Version is that of the record in the store, 0 where it is not from there.
+// Version returns the record's version in the store, or 0 if the record did not come from the
+// store.
 func (r *Record) Version() uint64 {
 	if r == nil {
 		return 0
@@ -36,7 +36,7 @@ func (r *Record) Version() uint64 {
 	return r.version
 }
 
-// Nonce tells records of the same version apart.
+// Nonce returns the random value that distinguishes records with the same version.
 func (r *Record) Nonce() string {
 	if r == nil {
 		return ""
@@ -44,12 +44,12 @@ func (r *Record) Nonce() string {
 	return r.nonce
 }
 
-// Sets reports whether a key is set.
+// Sets reports whether the record sets the key.
 func (r *Record) Sets(key string) bool {
 	return slices.ContainsFunc(r.all(), func(v recordValue) bool { return v.key.Name == key })
 }
 
-// Empty reports whether nothing is set.
+// Empty reports whether the record sets no keys.
 func (r *Record) Empty() bool { return r == nil || len(r.values) == 0 }
 
 func (r *Record) all() []recordValue {
@@ -59,14 +59,13 @@ func (r *Record) all() []recordValue {
 	return r.values
 }
 
-// recordOrigin is where the values of a record come from.
+// recordOrigin returns the origin of the values in the given version of the record.
 func recordOrigin(version uint64) origin {
-	return origin{variable: fmt.Sprintf("cluster's record, version %d", version)}
+	return origin{variable: fmt.Sprintf("cluster-wide configuration, version %d", version)}
 }
 
-// DecodeRecord reads what the store holds. Its error is an *Error that names every
-// key which this version does not know, which is not cluster-wide, or whose value is
-// not of its type.
+// DecodeRecord decodes the record from the store. The error is an [*Error] that lists every key
+// that is unknown to this release, is not cluster-wide, or has a value of the wrong type.
 func DecodeRecord(stored record.Config) (*Record, error) {
 	at := recordOrigin(stored.Version)
 	root := value{at: at, kind: mapping}
@@ -85,8 +84,8 @@ func DecodeRecord(stored record.Config) (*Record, error) {
 	return r, nil
 }
 
-// ParseRecord reads a record as a person writes it: YAML like the file of a node.
-// name is what problems call it. Its error is an *Error.
+// ParseRecord parses a record in the YAML syntax of the configuration file. name identifies the
+// input in error messages. The error is an [*Error].
 func ParseRecord(name string, data []byte) (*Record, error) {
 	root, problem := parse(name, data)
 	if problem != nil {
@@ -95,16 +94,16 @@ func ParseRecord(name string, data []byte) (*Record, error) {
 	return newRecord(flatten("", root.fields))
 }
 
-// flatten gives the fields of nested headings their full names.
+// flatten converts nested sections into fields with dotted names.
 func flatten(prefix string, fields []field) []field {
 	var flat []field
 	for _, f := range fields {
 		f.name = prefix + f.name
-		heading := slices.ContainsFunc(Keys(), func(k Key) bool { return strings.HasPrefix(k.Name, f.name+".") })
+		section := slices.ContainsFunc(Keys(), func(k Key) bool { return strings.HasPrefix(k.Name, f.name+".") })
 		switch {
-		case heading && f.kind == mapping:
+		case section && f.kind == mapping:
 			flat = append(flat, flatten(f.name+".", f.fields)...)
-		case heading && f.kind == null: // nothing under a heading is nothing
+		case section && f.kind == null: // an empty section is ignored
 		default:
 			flat = append(flat, f)
 		}
@@ -112,7 +111,7 @@ func flatten(prefix string, fields []field) []field {
 	return flat
 }
 
-// newRecord checks names and types.
+// newRecord builds a record and validates the names and types of its fields.
 func newRecord(fields []field) (*Record, error) {
 	l := &loader{keys: clusterKeys(), config: &Config{origins: map[string]origin{}}}
 	r := &Record{}
@@ -122,9 +121,9 @@ func newRecord(fields []field) (*Record, error) {
 		case i < 0:
 			l.problem(f.at, f.name, notClusterWide(f.name))
 		case f.kind == null:
-			l.problem(f.at, f.name, "has no value; write one or remove the key")
+			l.problem(f.at, f.name, "has no value; add one or remove the key")
 		case l.isSet(f.name):
-			l.problem(f.at, f.name, "is there twice; remove one")
+			l.problem(f.at, f.name, "is set twice; remove one of the values")
 		default:
 			before := len(l.problems)
 			l.set(l.keys[i], f.value)
@@ -147,15 +146,15 @@ func (r *Record) sort() {
 	slices.SortFunc(r.values, func(a, b recordValue) int { return cmp.Compare(order(a), order(b)) })
 }
 
-// clusterKeys are the keys that a record may hold.
+// clusterKeys returns the keys that can be set cluster-wide.
 func clusterKeys() []Key {
 	return slices.DeleteFunc(Keys(), func(k Key) bool { return !k.Cluster })
 }
 
-// notClusterWide says why a key cannot be in a record, and what to write instead.
+// notClusterWide explains why a key is not allowed in a record and suggests an alternative.
 func notClusterWide(name string) string {
 	if slices.ContainsFunc(Keys(), func(k Key) bool { return k.Name == name }) {
-		return "is not cluster-wide; set it in the file of each node"
+		return "cannot be set cluster-wide; set it in the configuration file of each node"
 	}
 	if advice := fromPatroni(name); advice != "" {
 		return advice
@@ -164,8 +163,8 @@ func notClusterWide(name string) string {
 	for _, key := range clusterKeys() {
 		names = append(names, key.Name)
 	}
-	if meant := nearest(name, names); meant != "" {
-		return "unknown key; did you mean " + meant + "?"
+	if suggestion := nearest(name, names); suggestion != "" {
+		return "unknown key; did you mean " + suggestion + "?"
 	}
 	for _, wide := range names {
 		if wide[strings.LastIndexByte(wide, '.')+1:] == name {
@@ -175,14 +174,13 @@ func notClusterWide(name string) string {
 	return "unknown key; the cluster-wide keys are " + strings.Join(names, ", ")
 }
 
-// fromJSON reads a value of the store. Its error is the rest of a sentence that
-// begins with the key.
+// fromJSON decodes one JSON value. The error is worded to follow the name of the key.
 func fromJSON(at origin, raw json.RawMessage) (value, error) {
 	decoder := json.NewDecoder(bytes.NewReader(raw))
 	decoder.UseNumber()
 	var decoded any
 	if err := decoder.Decode(&decoded); err != nil {
-		return value{}, fmt.Errorf("cannot be read: %w", err)
+		return value{}, fmt.Errorf("invalid JSON: %w", err)
 	}
 	return valueOf(at, decoded), nil
 }
@@ -212,17 +210,17 @@ func valueOf(at origin, decoded any) value {
 	return v
 }
 
-// config is a configuration that holds the record's values and nothing else.
+// config returns a Config that contains only the record's values.
 func (r *Record) config() *Config {
 	c := &Config{origins: map[string]origin{}}
 	for _, v := range r.all() {
-		_ = store(v.key.field(c), v.value) // has been checked
+		_ = store(v.key.field(c), v.value) // already validated
 		c.origins[v.key.Name] = v.value.at
 	}
 	return c
 }
 
-// Values are the record as the store keeps it.
+// Values returns the record in the form in which it is stored.
 func (r *Record) Values() map[string]json.RawMessage {
 	values, c := map[string]json.RawMessage{}, r.config()
 	for _, v := range r.all() {
@@ -235,7 +233,7 @@ func (r *Record) Values() map[string]json.RawMessage {
 	return values
 }
 
-// YAML is the record as a person edits it; "" if it is empty.
+// YAML returns the record as YAML for editing, or "" if the record is empty.
 func (r *Record) YAML() string {
 	var lines yamlWriter
 	c := r.config()
@@ -246,27 +244,27 @@ func (r *Record) YAML() string {
 	return lines.String()
 }
 
-// ClusterKeys are the keys that a record may hold, in the order of the table.
+// ClusterKeys returns the keys that can be set cluster-wide, in the order of [Keys].
 func ClusterKeys() []Key { return clusterKeys() }
 
-// Edit is a change of one key, or of one element of a map: postgres.parameters.NAME.
+// Edit is a change to one key or to one map entry, such as postgres.parameters.NAME.
 type Edit struct {
 	Key   string
-	Text  string // as an environment variable would have it
+	Text  string // same syntax as an environment variable
 	Unset bool
 }
 
-// ParseEdit reads "KEY=VALUE".
+// ParseEdit parses "KEY=VALUE".
 func ParseEdit(text string) (Edit, error) {
 	key, value, ok := strings.Cut(text, "=")
 	if !ok || strings.TrimSpace(key) == "" {
-		return Edit{}, fmt.Errorf("%q is not KEY=VALUE", text)
+		return Edit{}, fmt.Errorf("invalid setting %q; use KEY=VALUE", text)
 	}
 	return Edit{Key: strings.TrimSpace(key), Text: value}, nil
 }
 
-// With returns a record with edits made, in their order. Its error is an *Error.
-// What is to be removed and is not there is no error.
+// With returns a new record with the edits applied in order. Unsetting a key that is not set is not
+// an error. The error is an [*Error].
 func (r *Record) With(edits []Edit) (*Record, error) {
 	fields := map[string]field{}
 	for _, v := range r.all() {
@@ -314,8 +312,8 @@ func (e Edit) apply(fields map[string]field) *Problem {
 	return &Problem{Where: at.String(), Key: e.Key, Sentence: notClusterWide(e.Key)}
 }
 
-// applyElement changes one element of a map. Names of PostgreSQL's settings know no
-// case.
+// applyElement changes one map entry. Names are compared case-insensitively, like PostgreSQL
+// parameter names.
 func (e Edit) applyElement(fields map[string]field, name, element string, at origin) {
 	changed := value{at: at, kind: mapping}
 	for _, f := range fields[name].fields {
@@ -333,15 +331,15 @@ func (e Edit) applyElement(fields map[string]field, name, element string, at ori
 	fields[name] = field{name: name, at: at, value: changed}
 }
 
-// Change is one difference between two records. Its JSON is stable.
+// Change is one difference between two records. Its JSON encoding is a stable interface.
 type Change struct {
-	Key    string `json:"key"`    // or postgres.parameters.NAME
-	Before string `json:"before"` // as YAML, "" if it was not set
-	After  string `json:"after"`  // "" if it is not set any more
-	Live   bool   `json:"live"`   // false: comes into force when an agent starts
+	Key    string `json:"key"`    // a key or a map entry, such as postgres.parameters.NAME
+	Before string `json:"before"` // YAML value; empty if the key was not set
+	After  string `json:"after"`  // YAML value; empty if the key was removed
+	Live   bool   `json:"live"`   // false if the change requires a restart of the agent
 }
 
-// Changes are the differences from one record to another, in the order of the table.
+// Changes returns the differences between two records, in the order of [Keys].
 func Changes(from, to *Record) []Change {
 	changes := []Change{}
 	before, after := from.shown(), to.shown()

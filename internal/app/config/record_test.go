@@ -31,7 +31,7 @@ func parseRecord(t *testing.T, text string) *config.Record {
 	return r
 }
 
-// stored is a record as it comes back from the store.
+// stored returns the record after a round trip through the store's encoding.
 func stored(t *testing.T, text string, version uint64) *config.Record {
 	t.Helper()
 	r, err := config.DecodeRecord(record.Config{Format: 1, Version: version, Nonce: "n", Values: parseRecord(t, text).Values()})
@@ -39,7 +39,7 @@ func stored(t *testing.T, text string, version uint64) *config.Record {
 	return r
 }
 
-func TestRecordThereAndBack(t *testing.T) {
+func TestRecordRoundTrip(t *testing.T) {
 	t.Parallel()
 	edited := parseRecord(t, fullRecord)
 	data, err := json.Marshal(edited.Values())
@@ -65,18 +65,18 @@ strict: false
 	require.Empty(t, none.Values())
 }
 
-func TestRecordThatIsRefused(t *testing.T) {
+func TestInvalidRecord(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"mode: async\nttl: 5s\n":                   "edited:2:1: ttl: unknown key; did you mean timing.ttl?",
 		"modes: async\n":                           "edited:1:1: modes: unknown key; did you mean mode?",
-		"node: b\n":                                "edited:1:1: node: is not cluster-wide; set it in the file of each node",
-		"postgres: {data_dir: /x}\n":               "edited:1:12: postgres.data_dir: is not cluster-wide; set it in the file of each node",
-		"timing: {ttl: 20}\n":                      "edited:1:15: timing.ttl: 20 has no unit; write 20s",
-		"mode:\n":                                  "edited:1:1: mode: has no value; write one or remove the key",
-		"mode: [a]\n":                              "edited:1:7: mode: has a list; write a single value",
-		"mode: async\n---\nmode: quorum\n":         "edited:2:1: a second YAML document begins here; write one only",
-		"postgres:\n  parameters: {work_mem: [1]}": "edited:2:16: postgres.parameters: has a list as value of work_mem; write a single value",
+		"node: b\n":                                "edited:1:1: node: cannot be set cluster-wide; set it in the configuration file of each node",
+		"postgres: {data_dir: /x}\n":               "edited:1:12: postgres.data_dir: cannot be set cluster-wide; set it in the configuration file of each node",
+		"timing: {ttl: 20}\n":                      "edited:1:15: timing.ttl: 20 has no unit; did you mean 20s?",
+		"mode:\n":                                  "edited:1:1: mode: has no value; add one or remove the key",
+		"mode: [a]\n":                              "edited:1:7: mode: found a list, but expected a single value",
+		"mode: async\n---\nmode: quorum\n":         "edited:2:1: unexpected second YAML document; the file must contain only one",
+		"postgres:\n  parameters: {work_mem: [1]}": "edited:2:16: postgres.parameters: found a list in entry work_mem, but expected a single value",
 	} {
 		_, err := config.ParseRecord("edited", []byte(text))
 		require.EqualError(t, err, want, text)
@@ -87,15 +87,16 @@ func TestRecordThatIsRefused(t *testing.T) {
 	_, err = config.DecodeRecord(record.Config{Format: 1, Version: 4, Values: map[string]json.RawMessage{
 		"mode": json.RawMessage(`"async"`), "shiny": json.RawMessage(`1`), "glossy": json.RawMessage(`2`),
 	}})
-	require.ErrorContains(t, err, "cluster's record, version 4: glossy: unknown key; ")
-	require.ErrorContains(t, err, "\ncluster's record, version 4: shiny: unknown key; ", "both are named")
+	require.ErrorContains(t, err, "cluster-wide configuration, version 4: glossy: unknown key; ")
+	require.ErrorContains(t, err, "\ncluster-wide configuration, version 4: shiny: unknown key; ", "the error lists both keys")
 	_, err = config.DecodeRecord(record.Config{Format: 1, Version: 4, Values: map[string]json.RawMessage{"strict": json.RawMessage(`null`)}})
-	require.EqualError(t, err, "cluster's record, version 4: strict: has no value; write one or remove the key")
+	require.EqualError(t, err, "cluster-wide configuration, version 4: strict: has no value; add one or remove the key")
 	_, err = config.DecodeRecord(record.Config{Format: 1, Version: 4, Values: map[string]json.RawMessage{"strict": json.RawMessage(`1`)}})
-	require.EqualError(t, err, `cluster's record, version 4: strict: "1" is neither true nor false`)
+	require.EqualError(t, err, `cluster-wide configuration, version 4: strict: "1" is not a valid boolean; use true or false`)
 }
 
-// TestRecordWins: over environment and file, element by element in a map.
+// TestRecordWins verifies that cluster-wide values override the environment and the file, and that
+// maps are merged by entry.
 func TestRecordWins(t *testing.T) {
 	t.Parallel()
 	cfg := load(t, minimal+"  parameters: {work_mem: 4MB, jit: off}\nstrict: true\n", "PGHAD_TIMING_TTL=12s")
@@ -105,34 +106,34 @@ func TestRecordWins(t *testing.T) {
 	require.False(t, mixed.Strict)
 	require.Equal(t, 20*time.Second, mixed.Timing.TTL)
 	require.Equal(t, map[string]string{"Work_Mem": "64MB", "max_connections": "50", "jit": "off"}, mixed.Postgres.Parameters)
-	require.Equal(t, 12*time.Second, cfg.Timing.TTL, "what it was made of stays")
+	require.Equal(t, 12*time.Second, cfg.Timing.TTL, "the original configuration is unchanged")
 	require.Equal(t, map[string]string{"work_mem": "4MB", "jit": "off"}, cfg.Postgres.Parameters)
 
 	text := written(t, mixed, true)
-	require.Contains(t, text, "(cluster's record, version 3, over PGHAD_TIMING_TTL)\n  ttl: 20s\n")
-	require.Contains(t, text, "(cluster's record, version 3)\nmode: async\n")
-	require.Regexp(t, `\(cluster's record, version 3, over /[^ ]*pghad.yaml:\d+:\d+\)`, text)
+	require.Contains(t, text, "(cluster-wide configuration, version 3, overriding PGHAD_TIMING_TTL)\n  ttl: 20s\n")
+	require.Contains(t, text, "(cluster-wide configuration, version 3)\nmode: async\n")
+	require.Regexp(t, `\(cluster-wide configuration, version 3, overriding /[^ ]*pghad.yaml:\d+:\d+\)`, text)
 
 	back, err := mixed.WithRecord(nil)
 	require.NoError(t, err)
 	require.Equal(t, written(t, cfg, true), written(t, back, true))
 }
 
-// TestRecordThatDoesNotFit: values that are good in themselves and not with those
-// of a node are refused with the arithmetic.
-func TestRecordThatDoesNotFit(t *testing.T) {
+// TestRecordConflictsWithNode verifies that a record is rejected if its values are invalid in
+// combination with the node's settings.
+func TestRecordConflictsWithNode(t *testing.T) {
 	t.Parallel()
 	cfg := load(t, minimal+"timing: {margin: 3s}\n")
 	_, err := cfg.WithRecord(stored(t, "timing: {ttl: 9s}\n", 3))
 	require.ErrorContains(t, err, "margin 3s + 2 × renew 3s = 9s ≥ ttl 9s")
 	_, err = cfg.WithRecord(stored(t, "postgres: {parameters: {listen_addresses: \"*\"}}\n", 3))
-	require.ErrorContains(t, err, "cluster's record, version 3: postgres.parameters: listen_addresses is managed by pghad")
+	require.ErrorContains(t, err, "cluster-wide configuration, version 3: postgres.parameters: listen_addresses is managed by pghad")
 	_, err = cfg.WithRecord(stored(t, "mode: semi\n", 3))
-	require.EqualError(t, err, `cluster's record, version 3: mode: "semi" is unknown; write one of quorum, sync, async`)
+	require.EqualError(t, err, `cluster-wide configuration, version 3: mode: invalid value "semi"; valid values are quorum, sync, async`)
 	client, err := config.Load(config.Options{Client: true, Env: []string{"PGHAD_CLUSTER=x", "PGHAD_DCS_ENDPOINTS=http://127.0.0.1:1"}})
 	require.NoError(t, err)
 	_, err = client.WithRecord(stored(t, "postgres: {hba: [\"a\\nb\"]}\n", 3))
-	require.ErrorContains(t, err, "postgres.hba: an element has several lines")
+	require.ErrorContains(t, err, "postgres.hba: an entry contains a line break")
 }
 
 func TestEdits(t *testing.T) {
@@ -171,14 +172,14 @@ func TestEdits(t *testing.T) {
 	require.True(t, empty.Empty())
 	last, err := empty.With([]config.Edit{edit("postgres.parameters.jit=off"), {Key: "postgres.parameters.JIT", Unset: true}})
 	require.NoError(t, err)
-	require.True(t, last.Empty(), "a map without elements is none")
+	require.True(t, last.Empty(), "removing the last entry removes the map")
 
 	for text, want := range map[string]string{
-		"strict=maybe":               "--set: strict: \"maybe\" is neither true nor false",
-		"node=b":                     "--set: node: is not cluster-wide; set it in the file of each node",
+		"strict=maybe":               "--set: strict: \"maybe\" is not a valid boolean; use true or false",
+		"node=b":                     "--set: node: cannot be set cluster-wide; set it in the configuration file of each node",
 		"mod=async":                  "--set: mod: unknown key; did you mean mode?",
-		"postgres.parameters=x":      "--set: postgres.parameters: not a map; write {name: value, name: value}",
-		"maximum_lag_on_failover=1M": `--set: maximum_lag_on_failover: "1M" is not a size; write a number of bytes, or one with a unit (kB, MB, GB or TB)`,
+		"postgres.parameters=x":      "--set: postgres.parameters: expected a map; use the form {name: value, name: value}",
+		"maximum_lag_on_failover=1M": `--set: maximum_lag_on_failover: "1M" is not a valid size; use a number of bytes, or a number with a unit (kB, MB, GB or TB)`,
 	} {
 		_, err := before.With([]config.Edit{edit(text)})
 		require.EqualError(t, err, want, text)
@@ -191,8 +192,8 @@ func TestEdits(t *testing.T) {
 	}
 }
 
-// TestEffective: what can change without a restart does, the rest keeps its value
-// and is named.
+// TestEffective verifies that live keys are applied, and that other keys keep their value and are
+// reported as pending.
 func TestEffective(t *testing.T) {
 	t.Parallel()
 	running := load(t, minimal+"  port: 5433\nlog: {level: warn}\n", "PGHAD_API_PASSWORD=one", "PGHAD_API_USERNAME=u")
@@ -213,16 +214,16 @@ func TestEffective(t *testing.T) {
 	require.Equal(t, []string{"postgres.port", "timing.ttl"}, pending)
 	require.Equal(t, mixed.Postgres, again.Postgres)
 
-	// Good for a start, and not for what runs.
+	// The new configuration is valid at startup, but not in combination with the running guard.use.
 	guarded := load(t, minimal+"guard: {use: never}\n")
 	mixed, _, _, err = guarded.Effective(load(t, minimal+"guard: {use: always}\non_exit: keep\n"))
 	require.Nil(t, mixed)
-	require.ErrorContains(t, err, "on_exit: keep leaves PostgreSQL to its guard, and guard.use is never")
+	require.ErrorContains(t, err, "on_exit: keep requires the guard")
 }
 
-// TestPasswordOfTheStore: one from a file is read anew by the store, any other needs a
-// restart.
-func TestPasswordOfTheStore(t *testing.T) {
+// TestStorePasswordChange verifies that a new store password requires a restart unless it comes
+// from the same password file.
+func TestStorePasswordChange(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "password")
 	with := func(content string, env ...string) *config.Config {

@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// WriteReference writes what every key means, for people.
+// WriteReference writes a plain-text description of every key, for the help and the manual page.
 func WriteReference(w io.Writer) error {
 	var text strings.Builder
-	text.WriteString(`The configuration is a YAML file. Every key can also be set by the environment
-variable beside it, which then wins. Durations have a unit: 500ms, 10s, 2m.
+	text.WriteString(`The configuration file uses YAML. Each key can be overridden by the environment
+variable shown next to it. Durations require a unit, as in 500ms, 10s or 2m.
 `)
 	for _, key := range Keys() {
 		fmt.Fprintf(&text, "\n%s (%s)  %s\n    %s.\n", key.Name, key.Type(), key.Env(), capital(key.Doc))
@@ -30,30 +30,29 @@ variable beside it, which then wins. Durations have a unit: 500ms, 10s, 2m.
 		}
 	}
 	if _, err := io.WriteString(w, text.String()); err != nil {
-		return fmt.Errorf("write the reference of the configuration: %w", err)
+		return fmt.Errorf("could not write the configuration reference: %w", err)
 	}
 	return nil
 }
 
-// changes says where else a key can be set than in file and environment, and when
-// a change takes effect; "" for a key of the file of which a change needs a
-// restart of pghad.
+// changes describes whether the key can be set cluster-wide and when a change takes effect. It
+// returns "" for the common case: a local key that requires a restart of pghad.
 func (k Key) changes() string {
 	switch {
 	case k.Cluster && k.Live:
-		return "Can be set for the whole cluster by pghad edit-config; a change takes effect without a restart"
+		return "Can be set cluster-wide with pghad edit-config. Changes take effect without a restart"
 	case k.Cluster:
-		return "Can be set for the whole cluster by pghad edit-config; a change takes effect at the next start of each pghad"
+		return "Can be set cluster-wide with pghad edit-config. Changes take effect when pghad restarts"
 	case k.Live:
-		return "A change takes effect when pghad reads its file again (SIGHUP)"
+		return "Changes take effect when pghad reloads its configuration (SIGHUP)"
 	}
 	return ""
 }
 
-// WriteTable writes the keys as a table in Markdown, in the order of the reference.
+// WriteTable writes a Markdown table of all keys.
 func WriteTable(w io.Writer) error {
 	var text strings.Builder
-	text.WriteString("| key | type | default | cluster-wide | change | meaning |\n|---|---|---|---|---|---|\n")
+	text.WriteString("| Key | Type | Default | Cluster-wide | Change | Description |\n|---|---|---|---|---|---|\n")
 	for _, key := range Keys() {
 		preset, wide, change := key.Default, "", "restart"
 		switch {
@@ -70,7 +69,7 @@ func WriteTable(w io.Writer) error {
 		if key.Live {
 			change = "live"
 		}
-		doc := key.Doc
+		doc := capital(key.Doc)
 		if len(key.OneOf) > 0 {
 			doc += " (one of " + strings.Join(key.OneOf, ", ") + ")"
 		}
@@ -81,7 +80,7 @@ func WriteTable(w io.Writer) error {
 		fmt.Fprintf(&text, "| %s |\n", strings.Join(cells, " | "))
 	}
 	if _, err := io.WriteString(w, text.String()); err != nil {
-		return fmt.Errorf("write the table of the configuration: %w", err)
+		return fmt.Errorf("could not write the table of configuration keys: %w", err)
 	}
 	return nil
 }

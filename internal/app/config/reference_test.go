@@ -12,10 +12,12 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-var update = flag.Bool("update", false, "write the table of keys into docs/configuration.md")
+var update = flag.Bool("update", false, "regenerate the table of keys in docs/configuration.md")
 
-// TestDocumentHasTheTable: the document for people says what the code does.
-// "go test ./internal/app/config -run TestDocumentHasTheTable -update" writes it.
+// TestDocumentHasTheTable verifies that the table in docs/configuration.md matches the code. To
+// regenerate the table, run:
+//
+//	go test ./internal/app/config -run TestDocumentHasTheTable -update
 func TestDocumentHasTheTable(t *testing.T) {
 	t.Parallel()
 	const (
@@ -26,9 +28,9 @@ func TestDocumentHasTheTable(t *testing.T) {
 	data, err := os.ReadFile(name)
 	require.NoError(t, err)
 	before, rest, ok := strings.Cut(string(data), begin)
-	require.True(t, ok, "the document has lost the mark where the table begins")
+	require.True(t, ok, "the start marker of the table is missing")
 	held, after, ok := strings.Cut(rest, end)
-	require.True(t, ok, "the document has lost the mark where the table ends")
+	require.True(t, ok, "the end marker of the table is missing")
 	var table bytes.Buffer
 	require.NoError(t, config.WriteTable(&table))
 	if *update {

@@ -8,20 +8,20 @@ import (
 
 const redacted = "[redacted]"
 
-// Secret is a text that no formatting, log or encoding shows. The zero value
-// is no secret.
+// Secret is a string that is redacted whenever it is formatted, logged or encoded. The zero value
+// is an unset secret.
 type Secret struct{ text string }
 
-// NewSecret wraps text.
+// NewSecret returns a Secret that contains text.
 func NewSecret(text string) Secret { return Secret{text: text} }
 
-// Reveal returns the text: for the code that sends it, never for output.
+// Reveal returns the plain text. Use it only for authentication, never for output.
 func (s Secret) Reveal() string { return s.text }
 
-// IsZero reports whether there is no secret.
+// IsZero reports whether the secret is unset.
 func (s Secret) IsZero() bool { return s.text == "" }
 
-// String returns "[redacted]", or "" if there is no secret.
+// String returns "[redacted]", or "" if the secret is unset.
 func (s Secret) String() string {
 	if s.IsZero() {
 		return ""
@@ -29,11 +29,11 @@ func (s Secret) String() string {
 	return redacted
 }
 
-// Format writes String for every verb, so that not even %d or %#v shows it.
+// Format implements [fmt.Formatter]. It redacts the secret for every verb, including %d and %#v.
 func (s Secret) Format(state fmt.State, _ rune) { _, _ = io.WriteString(state, s.String()) }
 
-// LogValue logs String.
+// LogValue implements [slog.LogValuer] and redacts the secret.
 func (s Secret) LogValue() slog.Value { return slog.StringValue(s.String()) }
 
-// MarshalText encodes String: into JSON, for example.
+// MarshalText redacts the secret in text encodings such as JSON.
 func (s Secret) MarshalText() ([]byte, error) { return []byte(s.String()), nil }

@@ -11,11 +11,10 @@ import (
 	"time"
 )
 
-// Write writes the configuration in force as a file that means the same, without
-// what is not set and without secrets. With explain it has all keys, and says of
-// each where its value comes from and what it means.
+// Write writes the effective configuration as an equivalent YAML file, omitting secrets and unset
+// keys. With explain, it includes every key along with its description and source.
 //
-// pending are keys that are said not to be in force until a restart.
+// The keys in pending are marked as requiring a restart.
 func (c *Config) Write(w io.Writer, explain bool, pending ...string) error {
 	var text yamlWriter
 	for _, key := range Keys() {
@@ -28,7 +27,7 @@ func (c *Config) Write(w io.Writer, explain bool, pending ...string) error {
 			comment = fmt.Sprintf("%s (%s)", key.Doc, c.source(key))
 		}
 		if slices.Contains(pending, key.Name) {
-			comment = strings.TrimPrefix(comment+"; not in force until a restart of pghad", "; ")
+			comment = strings.TrimPrefix(comment+"; takes effect when pghad restarts", "; ")
 		}
 		text.comment(key.Name, comment)
 		if isSet && !key.Secret() {
@@ -38,18 +37,19 @@ func (c *Config) Write(w io.Writer, explain bool, pending ...string) error {
 		}
 	}
 	if _, err := io.WriteString(w, text.String()); err != nil {
-		return fmt.Errorf("write the configuration: %w", err)
+		return fmt.Errorf("could not write the configuration: %w", err)
 	}
 	return nil
 }
 
-// yamlWriter writes keys with dots as nested headings.
+// yamlWriter writes dotted keys as nested YAML sections.
 type yamlWriter struct {
 	strings.Builder
-	open []string // the headings that the last line stands under
+	open []string // sections that enclose the last line written
 }
 
-// under opens the headings of a key and returns its indentation and last word.
+// under writes any section headers that the key needs, and returns the key's indentation and last
+// component.
 func (y *yamlWriter) under(name string) (indent, last string) {
 	path := strings.Split(name, ".")
 	same := 0
@@ -68,7 +68,8 @@ func (y *yamlWriter) line(name, shown string) {
 	fmt.Fprintf(y, "%s%s: %s\n", indent, last, shown)
 }
 
-// comment writes a comment where the key stands, "" is none.
+// comment writes a comment at the position of the key. If text is empty, it writes only the section
+// headers.
 func (y *yamlWriter) comment(name, text string) {
 	indent, _ := y.under(name)
 	if text != "" {
@@ -76,12 +77,12 @@ func (y *yamlWriter) comment(name, text string) {
 	}
 }
 
-// source says where the value of a key comes from.
+// source describes where the value of a key comes from.
 func (c *Config) source(key Key) string {
 	from, given := c.origins[key.Name]
 	switch {
 	case given && from.over != "":
-		return from.String() + ", over " + from.over
+		return from.String() + ", overriding " + from.over
 	case given:
 		return from.String()
 	case key.Default != "":
@@ -92,7 +93,7 @@ func (c *Config) source(key Key) string {
 	return "not set"
 }
 
-// show is the value of a key as YAML, and whether there is one.
+// show returns the value of a key as YAML and reports whether the key has a value.
 func (c *Config) show(key Key) (string, bool) {
 	switch v := key.field(c).(type) {
 	case *Secret:
@@ -120,14 +121,14 @@ func (c *Config) show(key Key) (string, bool) {
 		}
 		return "{" + strings.Join(pairs, ", ") + "}", len(pairs) > 0
 	default:
-		panic(fmt.Sprintf("config: no rule to show a field of type %T", v)) // the table is ours
+		panic(fmt.Sprintf("config: cannot format a field of type %T", v)) // a bug in the key table
 	}
 }
 
-// bare are the texts that YAML takes as they stand, wherever they stand.
+// bare matches strings that need no quotes in any YAML context.
 var bare = regexp.MustCompile(`^[A-Za-z/][A-Za-z0-9_./-]*$`)
 
-// plain is a text as YAML.
+// plain formats a string as a YAML scalar, with quotes if necessary.
 func plain(text string) string {
 	if bare.MatchString(text) {
 		return text

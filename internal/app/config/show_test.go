@@ -19,9 +19,9 @@ func written(t *testing.T, cfg *config.Config, explain bool) string {
 	return out.String()
 }
 
-// TestWrittenConfigMeansTheSame: what is written is read back as it was, but for
-// secrets, which are not written.
-func TestWrittenConfigMeansTheSame(t *testing.T) {
+// TestWriteRoundTrip verifies that loading the output of Write gives the same configuration, and
+// that the output contains no secrets.
+func TestWriteRoundTrip(t *testing.T) {
 	t.Parallel()
 	const strange = "it's \"50 %\": #1 {\\}\tä"
 	cfg := load(t, minimal, "PGHAD_BOOTSTRAP=true", "PGHAD_TIMING_OBSERVE=1500ms",

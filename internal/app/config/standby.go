@@ -8,51 +8,51 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// StandbyCluster says which cluster this one follows while it is a standby cluster.
+// StandbyCluster identifies the source cluster of a standby cluster.
 type StandbyCluster struct {
 	Hosts []string // host or host:port
-	Slot  string   // "" for none
+	Slot  string   // optional replication slot on the source cluster
 }
 
 func standbyKeys() []Key {
 	return []Key{
 		{
-			Name: "standby_cluster.hosts", Cluster: true, Live: true, orText: true, field: func(c *Config) any { return &c.StandbyCluster.Hosts },
-			Doc: "nodes of the cluster that this one follows, host or host:port each; the primary is found among them, also after a failover there; without effect unless this is a standby cluster (standby.md)",
+			Name: "standby_cluster.hosts", Cluster: true, Live: true, allowString: true, field: func(c *Config) any { return &c.StandbyCluster.Hosts },
+			Doc: "nodes of the source cluster, as host or host:port, among which the standby leader finds the current primary; used only in a standby cluster (see standby.md)",
 		},
 		{
 			Name: "standby_cluster.slot", Cluster: true, Live: true, Note: "none", field: func(c *Config) any { return &c.StandbyCluster.Slot },
-			Doc: "physical replication slot that each of these nodes keeps for this cluster, by its own postgres.slots",
+			Doc: "physical replication slot to use on the source cluster, which must be listed in that cluster's postgres.slots",
 		},
 	}
 }
 
-// Servers are the nodes of that cluster.
+// Servers returns the nodes of the source cluster.
 func (s StandbyCluster) Servers() []pg.Upstream {
 	var servers []pg.Upstream
 	for _, text := range s.Hosts {
-		host, port, _ := splitConnect(text) // has been checked
+		host, port, _ := splitConnect(text) // already validated
 		servers = append(servers, pg.Upstream{Host: host, Port: cmp.Or(port, 5432), Slot: s.Slot})
 	}
 	return servers
 }
 
-// checkStandby looks at the cluster that is followed.
+// checkStandby validates the standby_cluster section.
 func (l *loader) checkStandby() {
 	followed := l.config.StandbyCluster
 	for _, text := range followed.Hosts {
 		host, _, sentence := splitConnect(text)
 		if sentence == "" {
-			sentence = reachSentence(host)
+			sentence = advertisedHostProblem(host)
 		}
 		if sentence != "" {
 			l.at("standby_cluster.hosts", sentence)
 		}
 	}
 	if _, err := pg.ParseSlot(followed.Slot, "physical"); err != nil && followed.Slot != "" {
-		l.at("standby_cluster.slot", fmt.Sprintf("%q is no name of a slot; write 1 to 63 of a-z, 0-9 and _", followed.Slot))
+		l.at("standby_cluster.slot", fmt.Sprintf("%q is not a valid slot name; use 1 to 63 characters from a-z, 0-9 and _", followed.Slot))
 	}
-	if l.config.BootstrapFrom == FromStandby && len(followed.Hosts) == 0 && !l.opts.Client && !l.complained("standby_cluster.hosts") {
-		l.at("standby_cluster.hosts", "is missing; write the nodes of the cluster that the new one follows, like "+strings.Join([]string{"10.0.0.11:5432", "10.0.0.12:5432"}, ", "))
+	if l.config.BootstrapFrom == FromStandby && len(followed.Hosts) == 0 && !l.opts.Client && !l.hasProblem("standby_cluster.hosts") {
+		l.at("standby_cluster.hosts", "is required; list the nodes of the source cluster, for example "+strings.Join([]string{"10.0.0.11:5432", "10.0.0.12:5432"}, ", "))
 	}
 }

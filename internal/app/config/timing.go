@@ -9,7 +9,7 @@ import (
 	"github.com/pghad/pghad/ha"
 )
 
-// Timing holds the durations of the protocol.
+// Timing holds the protocol's intervals and timeouts.
 type Timing struct {
 	TTL             time.Duration
 	Renew           time.Duration
@@ -21,8 +21,8 @@ type Timing struct {
 	Silence         time.Duration
 }
 
-// HA is the same as the protocol's pieces take it. How far clocks may drift is
-// no key of the configuration.
+// HA converts t to an [ha.Timing]. The maximum clock drift is not configurable and keeps its
+// default.
 func (t Timing) HA() ha.Timing {
 	silence := min(t.Silence, t.TTL/4)
 	if silence <= 0 {
@@ -43,8 +43,8 @@ func (t Timing) HA() ha.Timing {
 func (l *loader) checkTiming() {
 	for _, key := range l.keys {
 		d, ok := key.field(l.config).(*time.Duration)
-		if ok && (*d < 0 || *d == 0 && !key.off) && (key.Default != "" || l.isSet(key.Name)) {
-			l.at(key.Name, fmt.Sprintf("%s is not above zero; write a time like %s", *d, cmp.Or(key.Default, "24h")))
+		if ok && (*d < 0 || *d == 0 && !key.zeroDisables) && (key.Default != "" || l.isSet(key.Name)) {
+			l.at(key.Name, fmt.Sprintf("%s must be greater than zero, for example %s", *d, cmp.Or(key.Default, "24h")))
 			return
 		}
 	}
@@ -52,12 +52,12 @@ func (l *loader) checkTiming() {
 	if err == nil {
 		return
 	}
-	for sentence := range strings.SplitSeq(err.Error(), "\n") { // one relation a line
+	for sentence := range strings.SplitSeq(err.Error(), "\n") { // one violated constraint per line
 		l.problem(l.timingOrigin(), "timing", sentence)
 	}
 }
 
-// timingOrigin is where the first of the timing keys is set.
+// timingOrigin returns the origin of the first timing key that is set explicitly.
 func (l *loader) timingOrigin() origin {
 	for _, key := range l.keys {
 		if from, ok := l.config.origins[key.Name]; ok && strings.HasPrefix(key.Name, "timing.") {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// kind is the shape of a value, before it is known which key it is for.
+// kind is the syntactic type of a parsed value. Its text appears in error messages.
 type kind string
 
 const (
@@ -18,11 +18,11 @@ const (
 	mapping kind = "a map"
 )
 
-// value is what a file or a variable holds.
+// value is a parsed value from a file, an environment variable or the store.
 type value struct {
 	at     origin
 	kind   kind
-	text   string // of a scalar
+	text   string // set for scalars
 	items  []value
 	fields []field
 }
@@ -33,8 +33,8 @@ type field struct {
 	value
 }
 
-// store writes v to the field that target points to. Its error is the rest of
-// a sentence that begins with the key.
+// store converts v and assigns it to the field that target points to. The error is worded to follow
+// the name of the key.
 func store(target any, v value) error {
 	switch t := target.(type) {
 	case *[]string:
@@ -43,7 +43,7 @@ func store(target any, v value) error {
 		return storeMap(t, v)
 	}
 	if v.kind != scalar {
-		return fmt.Errorf("has %s; write a single value", v.kind)
+		return fmt.Errorf("found %s, but expected a single value", v.kind)
 	}
 	switch t := target.(type) {
 	case *string:
@@ -55,7 +55,7 @@ func store(target any, v value) error {
 	case *int:
 		n, err := strconv.Atoi(v.text)
 		if err != nil {
-			return fmt.Errorf("%q is not a whole number", v.text)
+			return fmt.Errorf("%q is not a valid integer", v.text)
 		}
 		*t = n
 	case *Size:
@@ -63,19 +63,19 @@ func store(target any, v value) error {
 	case *time.Duration:
 		return storeDuration(t, v.text)
 	default:
-		panic(fmt.Sprintf("config: no rule for a field of type %T", target)) // the table is ours
+		panic(fmt.Sprintf("config: cannot parse a field of type %T", target)) // a bug in the key table
 	}
 	return nil
 }
 
 func storeBool(target *bool, text string) error {
-	switch strings.ToLower(text) { // as the versions of YAML have them, and programs that write it
+	switch strings.ToLower(text) { // accept the spellings of both YAML 1.1 and YAML 1.2
 	case "true", "yes", "on":
 		*target = true
 	case "false", "no", "off":
 		*target = false
 	default:
-		return fmt.Errorf("%q is neither true nor false", text)
+		return fmt.Errorf("%q is not a valid boolean; use true or false", text)
 	}
 	return nil
 }
@@ -83,18 +83,18 @@ func storeBool(target *bool, text string) error {
 // Size is a number of bytes.
 type Size int
 
-// sizeUnits are PostgreSQL's.
+// sizeUnits contains the memory units that PostgreSQL accepts.
 var sizeUnits = map[string]int{"": 1, "b": 1, "kb": 1 << 10, "mb": 1 << 20, "gb": 1 << 30, "tb": 1 << 40}
 
 func storeSize(target *Size, text string) error {
 	digits := strings.TrimRight(text, "KMGTBkmgtb ")
 	unit := sizeUnits[strings.ToLower(strings.TrimSpace(text[len(digits):]))]
 	n, err := strconv.Atoi(digits)
-	if part, partErr := strconv.ParseFloat(digits, 64); err != nil && partErr == nil && unit > 1 && part >= 0 && part < 1<<20 { // 1.5GB
+	if part, partErr := strconv.ParseFloat(digits, 64); err != nil && partErr == nil && unit > 1 && part >= 0 && part < 1<<20 { // a fraction, such as 1.5GB
 		n, unit, err = int(part*float64(unit)), 1, nil
 	}
 	if err != nil || unit == 0 || n > math.MaxInt/unit {
-		return fmt.Errorf("%q is not a size; write a number of bytes, or one with a unit (kB, MB, GB or TB)", text)
+		return fmt.Errorf("%q is not a valid size; use a number of bytes, or a number with a unit (kB, MB, GB or TB)", text)
 	}
 	*target = Size(n * unit)
 	return nil
@@ -102,9 +102,9 @@ func storeSize(target *Size, text string) error {
 
 func storeDuration(target *time.Duration, text string) error {
 	if _, err := strconv.ParseFloat(text, 64); err == nil {
-		return fmt.Errorf("%s has no unit; write %ss", text, text)
+		return fmt.Errorf("%s has no unit; did you mean %ss?", text, text)
 	}
-	// PostgreSQL writes 5min, 5 min and 7d, too.
+	// Also accept PostgreSQL's spellings, such as 5min, 5 min and 7d.
 	bare := strings.TrimSuffix(text, "in")
 	if number, unit, ok := strings.Cut(bare, " "); ok && strings.Trim(unit, "mshd") == "" {
 		bare = number + unit
@@ -116,7 +116,7 @@ func storeDuration(target *time.Duration, text string) error {
 	}
 	d, err := time.ParseDuration(bare)
 	if err != nil {
-		return fmt.Errorf("%q is not a duration; write a number and a unit (ms, s, m, h or d), like 10s or 500ms", text)
+		return fmt.Errorf("%q is not a valid duration; use a number with a unit (ms, s, m, h or d), such as 10s or 500ms", text)
 	}
 	*target = d
 	return nil
@@ -124,12 +124,12 @@ func storeDuration(target *time.Duration, text string) error {
 
 func storeList(target *[]string, v value) error {
 	if v.kind != list {
-		return fmt.Errorf("has %s; write a list, like [a, b]", v.kind)
+		return fmt.Errorf("found %s, but expected a list, such as [a, b]", v.kind)
 	}
 	items := make([]string, len(v.items))
 	for i, item := range v.items {
 		if item.kind != scalar {
-			return fmt.Errorf("has %s as element %d; write a single value%s", item.kind, i+1, colonHint(item.kind))
+			return fmt.Errorf("found %s in element %d, but expected a single value%s", item.kind, i+1, colonHint(item.kind))
 		}
 		items[i] = item.text
 	}
@@ -139,12 +139,12 @@ func storeList(target *[]string, v value) error {
 
 func storeMap(target *map[string]string, v value) error {
 	if v.kind != mapping {
-		return fmt.Errorf("has %s; write a map, like {name: value}", v.kind)
+		return fmt.Errorf("found %s, but expected a map, such as {name: value}", v.kind)
 	}
 	pairs := make(map[string]string, len(v.fields))
 	for _, f := range v.fields {
 		if f.kind != scalar {
-			return fmt.Errorf("has %s as value of %s; write a single value%s", f.kind, f.name, colonHint(f.kind))
+			return fmt.Errorf("found %s in entry %s, but expected a single value%s", f.kind, f.name, colonHint(f.kind))
 		}
 		pairs[f.name] = f.text
 	}
@@ -152,15 +152,15 @@ func storeMap(target *map[string]string, v value) error {
 	return nil
 }
 
-// colonHint helps where a text with a colon in it was read as a map.
+// colonHint returns a hint for a string that was parsed as a map because it contains a colon.
 func colonHint(k kind) string {
 	if k == mapping {
-		return ", in quotes if it has a colon in it"
+		return "; quote values that contain a colon"
 	}
 	return ""
 }
 
-// nearest is the name that was probably meant, "" if none comes close.
+// nearest returns the name that is most similar to name, or "" if none is similar enough.
 func nearest(name string, names []string) string {
 	best, bestDistance := "", 3
 	for _, candidate := range names {
@@ -171,7 +171,7 @@ func nearest(name string, names []string) string {
 	return best
 }
 
-// distance counts the letters to insert, delete or replace.
+// distance returns the Levenshtein distance between a and b.
 func distance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {

@@ -7,8 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestValuesAsPeopleWriteThem: templates print True, and PostgreSQL has units of its own.
-func TestValuesAsPeopleWriteThem(t *testing.T) {
+// TestAlternativeSpellings verifies that the spellings used by templates, such as True, and
+// PostgreSQL's units are accepted.
+func TestAlternativeSpellings(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]bool{"true": true, "True": true, "YES": true, "on": true, "False": false, "no": false, "off": false} {
 		require.Equal(t, want, load(t, minimal+"strict: "+text+"\n").Strict, text)
