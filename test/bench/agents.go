@@ -18,8 +18,8 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// agents are the nodes of a peer: a program each that sees to a PostgreSQL, in a
-// directory that stands for its machine and belongs to PostgreSQL's user.
+// agents manages the nodes of a competing product. Each node has one agent process and one
+// directory, which stands in for its host and is owned by the PostgreSQL user.
 type agents struct {
 	machines
 
@@ -27,15 +27,15 @@ type agents struct {
 	hosts    map[string]*testbed.Host
 	binDir   string
 	account  testbed.Account
-	password string // of clients, and of the servers' own roles
+	password string // for clients and for the servers' internal roles
 	ports    map[string]int
 	children map[string]*testbed.Child
-	command  func(name string) *exec.Cmd // starts the agent of a node
+	command  func(name string) *exec.Cmd // returns the command that starts a node's agent
 }
 
-// newAgents also gives hosts to those that the nodes need beside them.
-func newAgents(dir string, network *testbed.Net, beside ...string) (*agents, error) {
-	places, err := hosts(network, append(beside, names...)...)
+// newAgents prepares the nodes. It also allocates a host for each name in extra, such as a monitor.
+func newAgents(dir string, network *testbed.Net, extra ...string) (*agents, error) {
+	places, err := hosts(network, append(extra, names...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +61,7 @@ func newAgents(dir string, network *testbed.Net, beside ...string) (*agents, err
 	return a, nil
 }
 
-// makeDirs makes the directory of a node, and folders in it.
+// makeDirs creates the directory of a node and the given subdirectories.
 func (a *agents) makeDirs(name string, folders ...string) error {
 	for _, path := range append([]string{""}, folders...) {
 		if err := a.account.MakeDir(filepath.Join(a.dir, name, path)); err != nil {
@@ -71,12 +71,12 @@ func (a *agents) makeDirs(name string, folders ...string) error {
 	return nil
 }
 
-// at is a port of a node, as host:port.
+// at returns the address of a port on a node, as host:port.
 func (a *agents) at(name string, port int) string {
 	return net.JoinHostPort(a.hosts[name].Address(), strconv.Itoa(port))
 }
 
-// socket is the directory of a node's socket.
+// socket returns the directory of a node's Unix socket.
 func (a *agents) socket(name string) string { return filepath.Join(a.dir, name, "socket") }
 
 func (a *agents) target() workload.Target {
@@ -87,10 +87,9 @@ func (a *agents) target() workload.Target {
 	return target
 }
 
-// createClientRole waits for the first node to take writes, and makes the role of
-// clients there.
+// createClientRole waits until the first node accepts writes and creates the client role there.
 func (a *agents) createClientRole(ctx context.Context) error {
-	return testbed.Until(ctx, 200*time.Millisecond, "the first node to take writes", func(ctx context.Context) error {
+	return testbed.Until(ctx, 200*time.Millisecond, "the first node to accept writes", func(ctx context.Context) error {
 		_, err := testbed.QuerySocket(ctx, a.socket(names[0]), a.ports[names[0]], testbed.ClientRoleSQL(clientRole, a.password))
 		return err
 	})
@@ -102,7 +101,7 @@ func (a *agents) startNode(ctx context.Context, name string) error {
 		select {
 		case <-child.Done():
 		case <-ctx.Done():
-			return fmt.Errorf("the agent of %s does not end: %w", name, context.Cause(ctx))
+			return fmt.Errorf("previous agent of %s did not exit: %w", name, context.Cause(ctx))
 		}
 	}
 	child, err := a.launch(name, a.command(name))
@@ -125,7 +124,7 @@ func (a *agents) revive(ctx context.Context) error {
 	return nil
 }
 
-// launch starts a program that goes on, with its output in the log of a node.
+// launch starts a background process and appends its output to the node's log.
 func (a *agents) launch(name string, cmd *exec.Cmd) (*testbed.Child, error) {
 	log, err := os.OpenFile(a.log(name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -138,7 +137,7 @@ func (a *agents) launch(name string, cmd *exec.Cmd) (*testbed.Child, error) {
 
 func (a *agents) log(name string) string { return filepath.Join(a.dir, name+".log") }
 
-// run runs a program to its end, with its output in the log of a node.
+// run runs a command to completion and appends its output to the node's log.
 func (a *agents) run(ctx context.Context, name string, cmd *exec.Cmd) error {
 	child, err := a.launch(name, cmd)
 	if err != nil {
@@ -151,7 +150,7 @@ func (a *agents) run(ctx context.Context, name string, cmd *exec.Cmd) error {
 		err = errors.Join(context.Cause(ctx), child.Kill())
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w; the log ends:\n%s", filepath.Base(cmd.Path), err, testbed.Tail(a.log(name)))
+		return fmt.Errorf("%s: %w; end of the log:\n%s", filepath.Base(cmd.Path), err, testbed.Tail(a.log(name)))
 	}
 	return nil
 }

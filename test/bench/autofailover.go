@@ -17,21 +17,21 @@ import (
 
 const autoctlProgram = "/usr/bin/pg_autoctl"
 
-// monitorName is the folder of the monitor beside those of the nodes.
+// monitorName is the name of the monitor's host and directory.
 const monitorName = "monitor"
 
-// autoFailover is a cluster of pg_auto_failover, which is synchronous by its own
-// default. Its store is a monitor, a PostgreSQL of its own.
+// autoFailover is a pg_auto_failover cluster, which uses synchronous replication by default. Its
+// store is the monitor, a separate PostgreSQL server.
 type autoFailover struct {
 	*agents
 
-	// monitor are settings of the monitor, and node those of each agent; both empty are
-	// the defaults.
+	// monitor and node hold the settings of the monitor and of each agent. Empty maps select the
+	// defaults.
 	monitor map[string]string
 	node    map[string]string
-	tuned   bool // with the settings of quick
+	tuned   bool // also apply tunedParameters
 
-	port    int // of the monitor
+	port    int // port of the monitor
 	running *testbed.Child
 }
 
@@ -49,7 +49,7 @@ func newAutoFailover(at place) (*autoFailover, error) {
 	return f, nil
 }
 
-// tune gives the cluster the shortest times with which it still worked here.
+// tune selects the shortest timeouts with which the cluster was stable in this benchmark.
 func (f *autoFailover) tune() {
 	f.tuned = true
 	f.monitor = map[string]string{ // milliseconds
@@ -60,8 +60,8 @@ func (f *autoFailover) tune() {
 	f.node = map[string]string{"timeout.network_partition_timeout": "3"} // seconds
 }
 
-// autoctl is a command of pg_autoctl for a node or the monitor, all of whose files are
-// in the folder of that.
+// autoctl returns a pg_autoctl command for a node or the monitor. The command keeps all of its
+// files in that node's directory.
 func (f *autoFailover) autoctl(name string, args ...string) *exec.Cmd {
 	dir := filepath.Join(f.dir, name)
 	cmd := f.account.Command(autoctlProgram, append(args, "--pgdata", filepath.Join(dir, "data"))...)
@@ -81,7 +81,7 @@ func (f *autoFailover) start(ctx context.Context) error {
 		if err := f.create(ctx, name); err != nil {
 			return err
 		}
-		if i == 0 { // the others copy its files
+		if i == 0 { // the other nodes clone this configuration
 			if err := f.configure(name); err != nil {
 				return err
 			}
@@ -91,7 +91,7 @@ func (f *autoFailover) start(ctx context.Context) error {
 		}
 		if i == 0 {
 			if err := f.createClientRole(ctx); err != nil {
-				return fmt.Errorf("%w; the log ends:\n%s", err, testbed.Tail(f.log(name)))
+				return fmt.Errorf("%w; end of the log:\n%s", err, testbed.Tail(f.log(name)))
 			}
 		}
 	}
@@ -107,7 +107,7 @@ func (f *autoFailover) startMonitor(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// It would listen on every address.
+	// By default the monitor listens on all addresses.
 	if err := f.run(ctx, monitorName, f.autoctl(monitorName, "config", "set", "postgresql.listen_addresses", f.hosts[monitorName].Address())); err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (f *autoFailover) startMonitor(ctx context.Context) error {
 	if err := f.restore(ctx); err != nil {
 		return err
 	}
-	// An agent that finds no monitor ends.
+	// An agent exits if the monitor is not available yet.
 	return testbed.Until(ctx, 100*time.Millisecond, "the monitor", func(ctx context.Context) error {
 		_, err := f.requests(ctx)
 		return err
@@ -143,31 +143,31 @@ func (f *autoFailover) create(ctx context.Context, name string) error {
 	return nil
 }
 
-// configure writes what a user would write into the files of the first node.
+// configure edits the first node's configuration files, as a user would.
 func (f *autoFailover) configure(name string) error {
 	settings := parameters()
 	if f.tuned {
-		maps.Copy(settings, quick())
+		maps.Copy(settings, tunedParameters())
 	}
 	if err := f.appendSettings(name, settings); err != nil {
 		return err
 	}
-	// Clients prove who they are as on the other systems: that takes time.
+	// Use SCRAM authentication, as the other systems do, because it adds to the connection time.
 	file := filepath.Join(f.machines[name].Data, "pg_hba.conf")
-	rules, err := os.ReadFile(file) //nolint:gosec // a file of our own
+	rules, err := os.ReadFile(file) //nolint:gosec // the file belongs to the benchmark
 	if err == nil {
-		err = os.WriteFile(file, append([]byte("host all "+clientRole+" "+f.hosts[name].Neighbours()+" scram-sha-256\n"), rules...), 0o600) //nolint:gosec // it exists, and keeps its owner
+		err = os.WriteFile(file, append([]byte("host all "+clientRole+" "+f.hosts[name].Neighbours()+" scram-sha-256\n"), rules...), 0o600) //nolint:gosec // the existing file keeps its owner
 	}
 	return err
 }
 
-// appendSettings adds lines to postgresql.conf, where the last one counts.
+// appendSettings appends settings to postgresql.conf, where they override earlier lines.
 func (f *autoFailover) appendSettings(name string, settings map[string]string) error {
 	var text strings.Builder
 	for key, value := range settings {
 		fmt.Fprintf(&text, "%s = '%s'\n", key, value)
 	}
-	file, err := os.OpenFile(filepath.Join(f.dir, name, "data", "postgresql.conf"), os.O_APPEND|os.O_WRONLY, 0) //nolint:gosec // a file of our own
+	file, err := os.OpenFile(filepath.Join(f.dir, name, "data", "postgresql.conf"), os.O_APPEND|os.O_WRONLY, 0) //nolint:gosec // the file belongs to the benchmark
 	if err != nil {
 		return fmt.Errorf("configure %s: %w", name, err)
 	}
@@ -175,7 +175,7 @@ func (f *autoFailover) appendSettings(name string, settings map[string]string) e
 	return errors.Join(err, file.Close())
 }
 
-// ready implements system: each node has reached the state that the monitor wants.
+// ready implements system. The cluster is ready when every node has reached its goal state.
 func (f *autoFailover) ready(ctx context.Context) (string, error) {
 	states, err := f.ask(ctx, `SELECT nodename || ' ' || reportedstate || ' ' || goalstate FROM pgautofailover.node`)
 	if err != nil {
@@ -193,12 +193,12 @@ func (f *autoFailover) ready(ctx context.Context) (string, error) {
 		}
 	}
 	if leader == "" || others != len(names)-1 {
-		return "", fmt.Errorf("the monitor says: %q", states)
+		return "", fmt.Errorf("node states on the monitor: %q", states)
 	}
 	return leader, nil
 }
 
-// ask runs SQL on the monitor.
+// ask runs a query on the monitor.
 func (f *autoFailover) ask(ctx context.Context, sql string) ([]string, error) {
 	return testbed.QuerySocketDatabase(ctx, f.socket(monitorName), f.port, "pg_auto_failover", sql)
 }
@@ -207,7 +207,7 @@ func (f *autoFailover) switchover(ctx context.Context, _ string) error {
 	return f.run(ctx, monitorName, f.autoctl(monitorName, "perform", "switchover"))
 }
 
-func (f *autoFailover) rest() rest { return rest{nodes: f.machines, store: f} }
+func (f *autoFailover) components() components { return components{nodes: f.machines, store: f} }
 
 func (f *autoFailover) machine() testbed.Machine {
 	dir := filepath.Join(f.dir, monitorName)
@@ -222,7 +222,7 @@ func (f *autoFailover) restore(ctx context.Context) error {
 		select {
 		case <-f.running.Done():
 		case <-ctx.Done():
-			return fmt.Errorf("the monitor does not end: %w", context.Cause(ctx))
+			return fmt.Errorf("previous monitor did not exit: %w", context.Cause(ctx))
 		}
 	}
 	var err error
@@ -230,7 +230,7 @@ func (f *autoFailover) restore(ctx context.Context) error {
 	return err
 }
 
-// requests are the transactions of the monitor.
+// requests returns the number of transactions on the monitor.
 func (f *autoFailover) requests(ctx context.Context) (int64, error) {
 	sum, err := f.ask(ctx, `SELECT sum(xact_commit + xact_rollback) FROM pg_stat_database`)
 	if err != nil {

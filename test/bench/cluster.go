@@ -14,26 +14,25 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// cluster is a contender that runs.
+// cluster is a running instance of a contender.
 type cluster struct {
 	contender
 
 	system system
-	parent string // where its directories go
+	parent string // parent of the cluster's directories
 	place
-	logs  string // where its logs are kept; empty: nowhere
-	lives int
-	began time.Time // of the whole run
-	// recovery is held while a node of some cluster comes back.
+	logs   string // directory in which to keep the logs; empty to discard them
+	starts int
+	began  time.Time // start of the whole benchmark run
+	// recovery is a semaphore shared by all clusters. It is held while a failed node rejoins.
 	recovery chan struct{}
 }
 
-// start makes the cluster anew, in a directory of its own, and returns when it is
-// whole.
+// start creates the cluster in a new directory and waits until it is healthy.
 func (c *cluster) start(ctx context.Context) error {
-	c.lives++
-	c.dir = filepath.Join(c.parent, fmt.Sprintf("%s-%d", c.name, c.lives))
-	if err := os.Mkdir(c.dir, 0o755); err != nil { //nolint:gosec // searched by the servers' user
+	c.starts++
+	c.dir = filepath.Join(c.parent, fmt.Sprintf("%s-%d", c.name, c.starts))
+	if err := os.Mkdir(c.dir, 0o755); err != nil { //nolint:gosec // the PostgreSQL user needs access
 		return err
 	}
 	if testbed.Isolated() {
@@ -46,8 +45,8 @@ func (c *cluster) start(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("prepare %s: %w", c.name, err)
 	}
-	c.system = made // else it would hold a nil pointer, and not be nil
-	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("not done within %s", patience))
+	c.system = made // assign only on success, to avoid a typed nil
+	ctx, cancel := context.WithTimeoutCause(ctx, scenarioTimeout, fmt.Errorf("timed out after %s", scenarioTimeout))
 	defer cancel()
 	if err = c.system.start(ctx); err == nil {
 		_, err = c.awaitReady(ctx)
@@ -61,17 +60,17 @@ func (c *cluster) start(ctx context.Context) error {
 	return nil
 }
 
-// stop ends the cluster and removes its files.
+// stop stops the cluster and removes its files.
 func (c *cluster) stop() error {
 	if c.dir == "" {
-		return nil // it has been stopped, or was never started
+		return nil // not running
 	}
 	var err error
 	if c.system != nil {
 		err = c.system.stop()
 	}
 	c.system = nil
-	// What a killed program had started may have started something since.
+	// A child of a killed process may have started further processes in the meantime.
 	ctx, cancel := context.WithTimeout(context.Background(), cleanUpTime)
 	defer cancel()
 	err = errors.Join(err, testbed.Machine{Dir: c.dir}.Kill(ctx))
@@ -84,7 +83,7 @@ func (c *cluster) stop() error {
 	return err
 }
 
-// keepLogs copies the logs of all agents and servers, if they are wanted.
+// keepLogs copies the logs of all agents and servers to the -logs directory, if one was given.
 func (c *cluster) keepLogs() error {
 	if c.logs == "" {
 		return nil
@@ -93,7 +92,7 @@ func (c *cluster) keepLogs() error {
 		if err != nil || found.IsDir() || filepath.Ext(path) != ".log" {
 			return err
 		}
-		text, err := os.ReadFile(path) //nolint:gosec // a file of our own
+		text, err := os.ReadFile(path) //nolint:gosec // the file belongs to the benchmark
 		if err != nil {
 			return err
 		}
@@ -103,25 +102,26 @@ func (c *cluster) keepLogs() error {
 		}
 		kept := filepath.Join(c.logs, name)
 		return errors.Join(
-			os.MkdirAll(filepath.Dir(kept), 0o755), //nolint:gosec // to be read by anybody
-			os.WriteFile(kept, text, 0o644),        //nolint:gosec // see above
+			os.MkdirAll(filepath.Dir(kept), 0o755), //nolint:gosec // the logs are not secret
+			os.WriteFile(kept, text, 0o644),        //nolint:gosec // the logs are not secret
 		)
 	})
 }
 
-// target is the cluster as clients reach it. They are patient with a server that takes
-// its time to let them in: where many try again too soon, none gets in.
+// target returns the connection settings for clients. The connect timeout is generous, because
+// clients that retry too quickly can overload a slow server so that none of them gets in.
 func (c *cluster) target() workload.Target {
 	target := c.system.target()
 	target.ConnectTimeout = connectTimeout
 	return target
 }
 
-// connectTimeout does not hold up a client that looks for a primary: each node is asked for itself.
+// connectTimeout does not delay the search for a primary, because clients try each node
+// independently.
 const connectTimeout = 2 * time.Second
 
-// awaitReady waits until the cluster is whole: by its own records, and because its
-// servers say so. It returns who leads.
+// awaitReady waits until both the system's own records and its servers show a healthy cluster. It
+// returns the name of the leader.
 func (c *cluster) awaitReady(ctx context.Context) (string, error) {
 	looker, err := workload.NewLooker(c.target())
 	if err != nil {
@@ -129,24 +129,24 @@ func (c *cluster) awaitReady(ctx context.Context) (string, error) {
 	}
 	defer looker.Close()
 	var leader string
-	err = testbed.Until(ctx, 100*time.Millisecond, "the cluster to be whole", func(ctx context.Context) error {
+	err = testbed.Until(ctx, 100*time.Millisecond, "the cluster to be healthy", func(ctx context.Context) error {
 		if err := c.system.revive(ctx); err != nil {
 			return err
 		}
-		writes, err := workload.Whole(looker.Look(ctx)) // first: it costs less
+		writes, err := workload.Whole(looker.Look(ctx)) // run the cheaper check first
 		if err != nil {
 			return err
 		}
 		if leader, err = c.system.ready(ctx); err == nil && writes.Node != leader {
-			err = fmt.Errorf("%s leads and %s takes writes", leader, writes.Node)
+			err = fmt.Errorf("the leader is %s, but %s accepts writes", leader, writes.Node)
 		}
 		return err
 	})
 	return leader, err
 }
 
-// awaitStreaming waits until all nodes stream from the primary, whatever the agents
-// think of it.
+// awaitStreaming waits until all replicas stream from the primary, regardless of what the agents
+// report.
 func (c *cluster) awaitStreaming(ctx context.Context) error {
 	looker, err := workload.NewLooker(c.target())
 	if err != nil {
@@ -159,9 +159,9 @@ func (c *cluster) awaitStreaming(ctx context.Context) error {
 	})
 }
 
-// measureRest says what the cluster takes at rest.
-func (c *cluster) measureRest(ctx context.Context, length time.Duration) (cost, error) {
-	parts := c.system.rest()
+// measureIdle measures the resource usage of the idle cluster.
+func (c *cluster) measureIdle(ctx context.Context, length time.Duration) (cost, error) {
+	parts := c.system.components()
 	before, err := parts.spent(ctx)
 	if err != nil {
 		return cost{}, err
@@ -181,13 +181,13 @@ func (c *cluster) measureRest(ctx context.Context, length time.Duration) (cost, 
 	}, err
 }
 
-// spent is what the parts of a cluster have taken so far.
+// spent is the cumulative resource usage of a cluster's agents and store.
 type spent struct {
 	nodes, store testbed.Usage
 	requests     int64
 }
 
-func (r rest) spent(ctx context.Context) (spent, error) {
+func (r components) spent(ctx context.Context) (spent, error) {
 	var sum spent
 	for _, machine := range r.nodes {
 		used, err := machine.AgentUsage()

@@ -11,14 +11,16 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// etcd is the store of one cluster, with etcd's own timing: it grants no lease below 2 s.
+// etcd is the store of one cluster. It uses etcd's default timing, under which the minimum lease
+// TTL is 2 s.
 type etcd struct {
 	*testbed.Store
 
 	dir string
 }
 
-// startEtcd makes the directory dir, and starts an etcd in it, on a host of its own if there is a network.
+// startEtcd creates dir and starts an etcd server in it. If network is not nil, the server gets its
+// own host.
 func startEtcd(ctx context.Context, dir string, network *testbed.Net) (*etcd, error) {
 	server, err := testbed.NewStore(testbed.StoreConfig{Dir: dir, Net: network, Settings: []string{"--heartbeat-interval=100", "--election-timeout=1000"}})
 	if err != nil {
@@ -31,7 +33,7 @@ func (e *etcd) lose(context.Context) error        { return e.Kill() }
 func (e *etcd) restore(ctx context.Context) error { return e.Start(ctx) }
 func (e *etcd) machine() testbed.Machine          { return testbed.Machine{Dir: e.dir} }
 
-// received is a line of etcd's metrics: requests, and the messages of streams.
+// received matches the etcd metric that counts requests and stream messages.
 var received = regexp.MustCompile(`^grpc_server_msg_received_total\{.*\} (\S+)$`)
 
 func (e *etcd) requests(ctx context.Context) (int64, error) {
@@ -41,9 +43,9 @@ func (e *etcd) requests(ctx context.Context) (int64, error) {
 	}
 	answer, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return 0, fmt.Errorf("etcd's metrics: %w", err)
+		return 0, fmt.Errorf("read etcd metrics: %w", err)
 	}
-	defer func() { _ = answer.Body.Close() }() // it was read
+	defer func() { _ = answer.Body.Close() }() // the body is only read
 	var sum float64
 	lines := bufio.NewScanner(answer.Body)
 	for lines.Scan() {
@@ -53,7 +55,7 @@ func (e *etcd) requests(ctx context.Context) (int64, error) {
 		}
 		n, err := strconv.ParseFloat(found[1], 64)
 		if err != nil {
-			return 0, fmt.Errorf("etcd's metrics: %w", err)
+			return 0, fmt.Errorf("parse etcd metrics: %w", err)
 		}
 		sum += n
 	}

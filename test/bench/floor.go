@@ -12,8 +12,8 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// floor is what no system can beat: three servers without any agent, and this program,
-// which knows at once what has happened and does nothing but what then has to be done.
+// floor is the baseline: three PostgreSQL servers without an agent. The benchmark itself reacts to
+// each fault, with no detection delay and only the steps that are strictly necessary.
 type floor struct {
 	machines
 
@@ -29,7 +29,7 @@ func newFloor(dir string, network *testbed.Net) (*floor, error) {
 	}
 	f := &floor{machines: newMachines(dir), dir: dir, servers: make(map[string]*testbed.PostgresServer), leader: names[0]}
 	settings := parameters()
-	maps.Copy(settings, quick())
+	maps.Copy(settings, tunedParameters())
 	settings["synchronous_standby_names"] = "ANY 1 (*)"
 	for _, name := range names {
 		server, err := testbed.NewPostgres(testbed.PostgresConfig{Dir: filepath.Join(dir, name), Host: places[name], Parameters: settings})
@@ -43,10 +43,10 @@ func newFloor(dir string, network *testbed.Net) (*floor, error) {
 
 func (f *floor) start(ctx context.Context) error {
 	for _, name := range names {
-		if err := os.Mkdir(filepath.Join(f.dir, name), 0o755); err != nil { //nolint:gosec // searched by the server's user
+		if err := os.Mkdir(filepath.Join(f.dir, name), 0o755); err != nil { //nolint:gosec // the PostgreSQL user needs access
 			return err
 		}
-		f.servers[name].Password = f.servers[f.leader].Password // copies have it
+		f.servers[name].Password = f.servers[f.leader].Password // clones inherit the password
 	}
 	leader := f.servers[f.leader]
 	if err := leader.Init(ctx); err != nil {
@@ -63,7 +63,7 @@ func (f *floor) start(ctx context.Context) error {
 	return nil
 }
 
-// copy makes a node a fresh standby.
+// copy re-clones a node as a standby.
 func (f *floor) copy(ctx context.Context, name string) error {
 	server, leader := f.servers[name], f.servers[f.leader]
 	err := errors.Join(testbed.RemoveAll(filepath.Join(f.dir, name, "data")), os.RemoveAll(filepath.Join(f.dir, name, "run")))
@@ -90,7 +90,7 @@ func (f *floor) target() workload.Target {
 
 func (f *floor) ready(context.Context) (string, error) { return f.leader, nil }
 
-// killPostmaster is answered by a start in place.
+// killPostmaster kills the server and restarts it in place.
 func (f *floor) killPostmaster(ctx context.Context, name string) error {
 	return errors.Join(f.servers[name].Kill(), f.servers[name].Start(ctx))
 }
@@ -109,7 +109,7 @@ func (f *floor) freezeNode(ctx context.Context, name string) error {
 	return f.promote(ctx)
 }
 
-// thawNode copies the node anew: nothing there would keep it from going on.
+// thawNode re-clones the node, because nothing would stop the old primary from accepting writes.
 func (f *floor) thawNode(ctx context.Context, name string) error {
 	if err := f.servers[name].Kill(); err != nil {
 		return err
@@ -135,7 +135,7 @@ func (f *floor) switchover(ctx context.Context, leader string) error {
 	return errors.Join(old.Follow(f.servers[f.leader]), old.Start(ctx))
 }
 
-// promote lets the standby lead that has the most, and the other one follow it.
+// promote promotes the standby with the most WAL and points the other standby at it.
 func (f *floor) promote(ctx context.Context) error {
 	best, most := "", ""
 	for _, name := range names {
@@ -144,7 +144,7 @@ func (f *floor) promote(ctx context.Context) error {
 		}
 		received, err := f.servers[name].Query(ctx, `SELECT lpad((pg_last_wal_receive_lsn() - '0/0')::text, 20, '0')`)
 		if err != nil {
-			return fmt.Errorf("ask %s what it has: %w", name, err)
+			return fmt.Errorf("read the WAL position of %s: %w", name, err)
 		}
 		if received[0] > most {
 			best, most = name, received[0]
@@ -163,7 +163,7 @@ func (f *floor) promote(ctx context.Context) error {
 	return nil
 }
 
-func (f *floor) rest() rest { return rest{} }
+func (f *floor) components() components { return components{} }
 
 func (f *floor) stop() error {
 	var errs []error

@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// describeMachine says what it is measured on.
+// describeMachine describes the hardware and operating system of this host.
 func describeMachine() string {
 	parts := []string{fmt.Sprintf("%d cores", runtime.NumCPU())}
 	if model := valueIn("/proc/cpuinfo", "model name", ":"); model != "" {
@@ -37,13 +37,13 @@ func describeMachine() string {
 	return strings.Join(parts, ", ")
 }
 
-// busy is the CPU time that the machine has worked so far, and that which went to this
-// process and to all that it has started and waited for.
+// busy returns the CPU time used by the whole host, and the CPU time used by this process and its
+// reaped children.
 func busy() (all, own time.Duration, err error) {
 	fields := strings.Fields(valueIn("/proc/stat", "cpu", "  "))
 	const idle, iowait, steal, tick = 3, 4, 7, 10 * time.Millisecond // USER_HZ is 100
 	if len(fields) <= steal {
-		return 0, 0, errors.New("/proc/stat does not say how busy the machine is")
+		return 0, 0, errors.New("could not parse the CPU times in /proc/stat")
 	}
 	for i, field := range fields[:steal] {
 		n, err := strconv.ParseInt(field, 10, 64)
@@ -64,9 +64,9 @@ func busy() (all, own time.Duration, err error) {
 	return all, own, nil
 }
 
-// valueIn is what stands behind a key in a file of lines, or nothing.
+// valueIn returns the value of a key in a file of key-value lines, or "" if the key is not found.
 func valueIn(path, key, separator string) string {
-	text, err := os.ReadFile(path) //nolint:gosec // a file of the system
+	text, err := os.ReadFile(path) //nolint:gosec // the path is a system file
 	if err != nil {
 		return ""
 	}
@@ -78,23 +78,23 @@ func valueIn(path, key, separator string) string {
 	return ""
 }
 
-// versions of all programs that take part, as far as they are installed.
+// versions returns the versions of all installed programs that the benchmark uses.
 func versions(ctx context.Context, patroni string) map[string]string {
 	found := map[string]string{"Go": strings.TrimPrefix(runtime.Version(), "go")}
-	say := func(name string, words int, program string, args ...string) {
-		output, err := exec.CommandContext(ctx, program, args...).Output() //nolint:gosec // programs that are named here
+	probe := func(name string, words int, program string, args ...string) {
+		output, err := exec.CommandContext(ctx, program, args...).Output() //nolint:gosec // the programs are fixed or come from a flag
 		first, _, _ := strings.Cut(string(output), "\n")
 		if fields := strings.Fields(first); err == nil && len(fields) > words {
 			found[name] = fields[words]
 		}
 	}
-	// The last commit that has changed what runs.
-	say("pghad", 0, "git", "log", "-1", "--format=%h", "--", "cmd", "dcs", "ha", "pg", "internal/app", "internal/guard")
+	// Identify pghad by the last commit that changed the product code.
+	probe("pghad", 0, "git", "log", "-1", "--format=%h", "--", "cmd", "dcs", "ha", "pg", "internal/app", "internal/guard")
 	if dir, err := testbed.PostgresBinDir(); err == nil {
-		say("PostgreSQL", 2, filepath.Join(dir, "postgres"), "--version")
+		probe("PostgreSQL", 2, filepath.Join(dir, "postgres"), "--version")
 	}
-	say("etcd", 2, "etcd", "--version")
-	say("Patroni", 1, patroni, "--version")
-	say("pg_auto_failover", 2, autoctlProgram, "--version")
+	probe("etcd", 2, "etcd", "--version")
+	probe("Patroni", 1, patroni, "--version")
+	probe("pg_auto_failover", 2, autoctlProgram, "--version")
 	return found
 }

@@ -1,13 +1,14 @@
-// Command bench measures how long clients cannot write when something happens to a
-// cluster: of pghad, and beside it of what a user would pick instead, on one machine in
-// one run. It writes docs/benchmarks.md, and what that is made of as JSON.
+// Command bench measures the write downtime that various failures cause in a cluster. It runs pghad
+// and its alternatives on the same host in one run, and writes the report to docs/benchmarks.md and
+// the raw results to docs/benchmarks.json.
 //
 //	scripts/install-deps bench
 //	go run ./test/bench
 //	go run ./test/bench -systems pghad,patroni -scenarios kill-node -repeats 1
-//	go run ./test/bench -systems patroni-async -scenarios kill-agent # two writers; in no whole run
+//	go run ./test/bench -systems patroni-async -scenarios kill-agent # shows two writers
 //
-// A run of a selection prints its page, and writes files only where -out says.
+// With -systems or -scenarios, the command prints the report and writes files only if -out is
+// given.
 package main
 
 import (
@@ -36,7 +37,7 @@ func main() {
 	}
 }
 
-// options are what the flags say.
+// options holds the command-line flags.
 type options struct {
 	systems   []string
 	scenarios []string
@@ -50,10 +51,10 @@ type options struct {
 	patroni   string
 	logs      string
 	sweep     string
-	command   string // this one again, as far as it matters for the results
+	command   string // the command line, without the flags that do not affect the results
 }
 
-// pages is where a whole run writes.
+// pages is the directory to which a full run writes its report.
 const pages = "docs"
 
 func parse(args []string, stderr io.Writer) (options, error) {
@@ -61,23 +62,23 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	var systems, plays string
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(stderr)
-	flags.StringVar(&systems, "systems", "", "only these, with commas: "+strings.Join(namesOf(contenders(), func(c contender) string { return c.name }), ", "))
-	flags.StringVar(&plays, "scenarios", "", "only these, with commas: "+strings.Join(namesOf(scenarios(), func(s scenario) string { return s.name }), ", "))
-	flags.IntVar(&o.repeats, "repeats", 4, "how often each scenario is played that one cluster has the machine for")
-	flags.IntVar(&o.waits, "waits", 1, "how often at least each scenario is played that is made of waiting; clusters play most of these side by side until the slowest is done")
-	flags.DurationVar(&o.rest, "rest", time.Minute, "how long it is measured what the clusters cost at rest; 0: not at all")
-	flags.DurationVar(&o.limit, "limit", 23*time.Minute, "begin nothing new after this time, of which each profile has half; 0: no limit")
-	flags.StringVar(&o.out, "out", "", "directory for benchmarks.md and benchmarks.json; default: "+pages+" for a whole run, none for a selection")
-	flags.StringVar(&o.from, "from", "", "measure nothing, and write the page of the results in this file")
-	flags.StringVar(&o.program, "pghad", "", "this program pghad, with pghad-guard beside it, in place of one built now")
-	flags.StringVar(&o.patroni, "patroni", patroniProgram, "this program Patroni")
+	flags.StringVar(&systems, "systems", "", "comma-separated systems to run: "+strings.Join(namesOf(contenders(), func(c contender) string { return c.name }), ", "))
+	flags.StringVar(&plays, "scenarios", "", "comma-separated scenarios to run: "+strings.Join(namesOf(scenarios(), func(s scenario) string { return s.name }), ", "))
+	flags.IntVar(&o.repeats, "repeats", 4, "number of runs of each short scenario")
+	flags.IntVar(&o.waits, "waits", 1, "minimum number of runs of each long scenario; most of these run on all clusters concurrently until the slowest cluster has finished")
+	flags.DurationVar(&o.rest, "rest", time.Minute, "duration of the idle resource measurement; 0 skips it")
+	flags.DurationVar(&o.limit, "limit", 23*time.Minute, "time after which no new scenario starts, divided equally among the profiles; 0 means no limit")
+	flags.StringVar(&o.out, "out", "", "directory for benchmarks.md and benchmarks.json; the default is "+pages+" for a full run and none for a partial run")
+	flags.StringVar(&o.from, "from", "", "generate the report from this results file instead of measuring")
+	flags.StringVar(&o.program, "pghad", "", "use this pghad binary, and the pghad-guard next to it, instead of building them")
+	flags.StringVar(&o.patroni, "patroni", patroniProgram, "path of the Patroni executable")
 	flags.StringVar(&o.logs, "logs", "", "keep the logs of all clusters in this directory")
-	flags.StringVar(&o.sweep, "sweep", "", "for its own use: wait until standard input ends, and remove this directory with all that runs in it")
+	flags.StringVar(&o.sweep, "sweep", "", "internal: wait for the end of standard input, then kill all processes in this directory and remove it")
 	if err := flags.Parse(args); err != nil {
 		return o, err
 	}
 	if flags.NArg() > 0 {
-		return o, fmt.Errorf("%q is no flag", flags.Arg(0))
+		return o, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
 	o.command = "go run ./test/bench"
 	flags.Visit(func(f *flag.Flag) {
@@ -86,14 +87,14 @@ func parse(args []string, stderr io.Writer) (options, error) {
 		}
 	})
 	if o.repeats < 1 || o.waits < 1 {
-		return o, errors.New("-repeats and -waits must be 1 at least")
+		return o, errors.New("-repeats and -waits must be at least 1")
 	}
 	var err error
 	if o.systems, err = choose(systems, namesOf(contenders(), func(c contender) string { return c.name })); err != nil {
 		return o, err
 	}
 	if systems == "" {
-		o.systems = wholeRun()
+		o.systems = defaultSystems()
 	}
 	if o.scenarios, err = choose(plays, namesOf(scenarios(), func(s scenario) string { return s.name })); err != nil {
 		return o, err
@@ -112,7 +113,7 @@ func namesOf[T any](all []T, name func(T) string) []string {
 	return found
 }
 
-// choose reads a list with commas; an empty one is all.
+// choose parses a comma-separated list of known names. An empty list selects all of them.
 func choose(list string, known []string) ([]string, error) {
 	if list == "" {
 		return known, nil
@@ -120,7 +121,7 @@ func choose(list string, known []string) ([]string, error) {
 	chosen := strings.Split(list, ",")
 	for _, name := range chosen {
 		if !slices.Contains(known, name) {
-			return nil, fmt.Errorf("there is no %q; there are %s", name, strings.Join(known, ", "))
+			return nil, fmt.Errorf("unknown name %q; valid names are %s", name, strings.Join(known, ", "))
 		}
 	}
 	return chosen, nil
@@ -138,8 +139,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if o.from != "" {
 		r, err = readResults(o.from)
 	} else {
-		if isolated := testbed.IsolateBuilder(ctx); isolated != nil { // else this process begins anew
-			_, _ = fmt.Fprintf(stderr, "%v: all nodes are on loopback, and cannot be cut off\n", isolated)
+		if isolated := testbed.IsolateBuilder(ctx); isolated != nil { // on success, the process re-executes itself
+			_, _ = fmt.Fprintf(stderr, "%v: running all nodes on loopback and skipping the network partition scenarios\n", isolated)
 		}
 		r, err = measure(ctx, o, stderr)
 	}
@@ -149,8 +150,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	return publish(r, o.out, stdout)
 }
 
-// sweepGrace is how long the agents of a run that was killed may take to end: the kernel
-// has asked them to.
+// sweepGrace is the time that agents get to exit after the benchmark was killed. The kernel has
+// already sent them their parent-death signal.
 const sweepGrace = 2 * time.Second
 
 func startSweeper(dir string) (*testbed.Sweeper, error) {
@@ -161,8 +162,8 @@ func startSweeper(dir string) (*testbed.Sweeper, error) {
 	return testbed.StartSweeper(program, "-sweep", dir)
 }
 
-// sweep waits until the run has died that has the other end of alive, and removes what it
-// has left.
+// sweep waits until the benchmark process that holds the other end of alive has exited, and then
+// removes its processes and files.
 func sweep(ctx context.Context, dir string, alive io.Reader) error {
 	ctx = context.WithoutCancel(ctx)
 	testbed.Orphaned(ctx, alive)

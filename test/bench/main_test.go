@@ -16,10 +16,10 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// asProgram makes the test binary the program itself.
+// asProgram is the environment variable that makes the test binary run main instead of the tests.
 const asProgram = "PGHAD_BENCH_AS_PROGRAM"
 
-// TestMain is also the program that the tests start.
+// TestMain runs main when a test starts the test binary as the benchmark or as its sweeper.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "-sweep" || os.Getenv(asProgram) != "" {
 		main()
@@ -32,27 +32,27 @@ func TestFlags(t *testing.T) {
 	t.Parallel()
 	o, err := parse(nil, nil)
 	require.NoError(t, err)
-	require.Equal(t, pages, o.out, "a whole run writes the page")
+	require.Equal(t, pages, o.out, "a full run writes the report")
 	require.Contains(t, o.systems, "patroni")
-	require.NotContains(t, o.systems, "patroni-async", "nobody has asked for it")
+	require.NotContains(t, o.systems, "patroni-async", "patroni-async runs only on request")
 
 	o, err = parse([]string{"-systems", "pghad,floor", "-scenarios", "kill-node"}, nil)
 	require.NoError(t, err)
-	require.Empty(t, o.out, "a selection does not replace the page of a whole run")
+	require.Empty(t, o.out, "a partial run must not overwrite the report")
 	require.Equal(t, []string{"pghad", "floor"}, o.systems)
 	require.Equal(t, []string{"kill-node"}, o.scenarios)
 	require.Equal(t, "go run ./test/bench -scenarios kill-node -systems pghad,floor", o.command)
 
 	for flag, want := range map[string]string{
-		"-systems=stolon": `there is no "stolon"; there are pghad, `, "-scenarios=rain": `there is no "rain"; there are kill-postmaster, `,
-		"-repeats=0": "must be 1 at least", "rain": `"rain" is no flag`,
+		"-systems=stolon": `unknown name "stolon"; valid names are pghad, `, "-scenarios=rain": `unknown name "rain"; valid names are kill-postmaster, `,
+		"-repeats=0": "must be at least 1", "rain": `unexpected argument "rain"`,
 	} {
 		_, err := parse([]string{flag}, new(bytes.Buffer))
 		require.ErrorContains(t, err, want)
 	}
 }
 
-// One run with pghad alone.
+// TestShortRun runs one scenario against pghad.
 func TestShortRun(t *testing.T) {
 	prove.Only(t, "programs")
 	testbed.NeedPostgres(t)
@@ -60,25 +60,25 @@ func TestShortRun(t *testing.T) {
 	found := runOnce(t, "pghad", "kill-postmaster")
 	require.Zero(t, found.Lost)
 	require.Zero(t, found.TwoWriters)
-	require.Positive(t, found.Outage, "nobody answers while a server starts")
+	require.Positive(t, found.Outage, "a restart must cause measurable downtime")
 }
 
-// The check finds two writers where there are two: nothing stops the server that a killed
-// agent of Patroni's leaves behind, and without its synchronous mode that server goes on
-// to acknowledge writes when another node leads.
+// TestTwoWriters verifies that the benchmark detects two writers. When Patroni's agent is killed,
+// its server keeps running, and in asynchronous mode that server still acknowledges writes after
+// another node has taken over.
 func TestTwoWriters(t *testing.T) {
 	prove.Only(t, "patroni")
 	testbed.NeedPostgres(t)
 	if missing := (contender{needs: []string{patroniProgram, etcdProgram}}).missing(patroniProgram); missing != "" {
-		testbed.Skipf(t, "there is no %s here; install it with: scripts/install-deps patroni", missing) // also in CI: not every system has it
+		testbed.Skipf(t, "%s is not installed; run scripts/install-deps patroni", missing) // also skip in CI, because some distributions do not package it
 	}
 	found := runOnce(t, "patroni-async", "kill-agent")
 	require.Positive(t, found.TwoWriters)
-	require.Contains(t, found.Conflict, "later than the newer timeline", "another node had taken over before")
+	require.Contains(t, found.Conflict, "later than the newer timeline", "the conflict must follow a takeover")
 }
 
-// runOnce plays a scenario on a system, as a user does. It sees to the page that comes of
-// it, and to what is left behind.
+// runOnce runs one scenario against one system through the command line. It checks the generated
+// report and that nothing is left behind.
 func runOnce(t *testing.T, system, scenario string) measured {
 	t.Helper()
 	out, temporary := t.TempDir(), testbed.Dir(t)
@@ -97,7 +97,7 @@ func runOnce(t *testing.T, system, scenario string) measured {
 	return r.Runs[0]
 }
 
-// Nothing is left of a run that is interrupted or killed, whatever it was doing.
+// TestInterrupted verifies that an interrupted or killed run leaves no processes or files behind.
 func TestInterrupted(t *testing.T) {
 	prove.Only(t, "programs")
 	testbed.NeedPostgres(t)
@@ -110,9 +110,9 @@ func TestInterrupted(t *testing.T) {
 			require.NoError(t, err)
 			require.NoError(t, cmd.Start())
 			buffer := make([]byte, 4096)
-			n, err := progress.Read(buffer) // the first thing that it says
+			n, err := progress.Read(buffer) // wait for the first progress line
 			require.NoError(t, err)
-			require.Contains(t, string(buffer[:n]), "floor is whole")
+			require.Contains(t, string(buffer[:n]), "floor is healthy")
 			require.NoError(t, cmd.Process.Signal(sig))
 			require.Error(t, cmd.Wait())
 			requireNothingLeft(t, temporary)
@@ -120,7 +120,8 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
-// program is this program, with its temporary files in a directory.
+// program returns a command that runs the benchmark with its temporary files in the given
+// directory.
 func program(t *testing.T, temporary string, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
@@ -130,7 +131,7 @@ func program(t *testing.T, temporary string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// requireNothingLeft waits for the end of what cleans up.
+// requireNothingLeft waits until the cleanup has removed all files and processes.
 func requireNothingLeft(t *testing.T, temporary string) {
 	t.Helper()
 	require.Eventually(t, func() bool {

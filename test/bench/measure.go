@@ -19,38 +19,37 @@ import (
 )
 
 const (
-	// Writers send a row each so often. Where several clusters are hit at once, they
-	// share the machine. Even writers that have come into step leave no pause that counts.
+	// Each writer inserts one row per interval. The interval is longer when several clusters run
+	// scenarios concurrently, because they share the host. Both intervals are below the threshold
+	// for downtime, even if all writers become synchronized.
 	everyAlone      = 10 * time.Millisecond
 	everySideBySide = 60 * time.Millisecond
-	// floorRounds is how often a cluster without agents plays, which waits for nothing.
+	// floorRounds is the number of rounds for the baseline, which has no timeouts to wait for.
 	floorRounds = 3
-	// everyPinned is how often it is tried at each node whether it takes writes.
+	// everyPinned is the interval at which each node is probed for a second writer.
 	everyPinned = 250 * time.Millisecond
-	// settling is how long the clusters are left alone before it is measured what they
-	// cost.
-	settling = 10 * time.Second
+	// warmUp is the delay before the idle measurement starts.
+	warmUp = 10 * time.Second
 )
 
-// bench is one run of this program.
+// bench holds the state of one benchmark run.
 type bench struct {
 	options
 
 	dir      string
 	began    time.Time
 	clusters []*cluster
-	deadline time.Duration // from then on nothing new begins in the present group; 0: never
+	deadline time.Duration // time after which the current group starts no new scenario; 0 for no limit
 
 	mu      sync.Mutex // guards results and stderr
 	results results
 	stderr  io.Writer
 }
 
-// measure starts the clusters, plays all scenarios, and leaves nothing behind.
+// measure starts the clusters, runs all scenarios, and cleans up.
 func measure(ctx context.Context, o options, stderr io.Writer) (_ *results, err error) {
 	b := &bench{options: o, began: time.Now(), stderr: stderr}
-	// Orphans are reaped at once: a dead postmaster that was not reaped keeps its lock
-	// file alive.
+	// Reap orphans immediately, because a zombie postmaster keeps its lock file valid.
 	reaping, err := reaper.Start(reaper.Config{})
 	if err != nil {
 		return nil, err
@@ -93,8 +92,8 @@ func measure(ctx context.Context, o options, stderr io.Writer) (_ *results, err 
 	return &b.results, nil
 }
 
-// groups are the chosen systems by what is compared with each other. Each group has the
-// machine for itself: even clusters at rest take some of it.
+// groups splits the selected systems into the groups that are compared with each other. The groups
+// run one after the other, because even idle clusters use resources.
 func (b *bench) groups() [][]contender {
 	var slow, fast []contender
 	for _, c := range contenders() {
@@ -109,12 +108,12 @@ func (b *bench) groups() [][]contender {
 	return slices.DeleteFunc([][]contender{slow, fast}, func(group []contender) bool { return len(group) == 0 })
 }
 
-// measureGroup plays all scenarios on a group of systems.
+// measureGroup runs all scenarios against a group of systems.
 func (b *bench) measureGroup(ctx context.Context, group []contender) error {
 	if err := b.start(ctx, group); err != nil {
 		return err
 	}
-	if err := b.measureRest(ctx); err != nil {
+	if err := b.measureIdle(ctx); err != nil {
 		return err
 	}
 	chosen := slices.DeleteFunc(scenarios(), func(s scenario) bool { return !slices.Contains(b.scenarios, s.name) })
@@ -123,15 +122,15 @@ func (b *bench) measureGroup(ctx context.Context, group []contender) error {
 		by[s.turns] = append(by[s.turns], s)
 	}
 	b.playAlone(ctx, by[alone], b.repeats)
-	b.playAlone(ctx, by[seldom], b.waits)
+	b.playAlone(ctx, by[aloneLong], b.waits)
 	b.playSideBySide(ctx, by[sideBySide])
 	err := b.stop()
 	b.clusters = nil
 	return err
 }
 
-// countOthers notes what else the machine has done since. All that was started here has
-// ended, or its time would be taken for that of others.
+// countOthers records the share of CPU time that unrelated processes used during the run. All child
+// processes must have been reaped, or their time is counted as unrelated.
 func (b *bench) countOthers(allBefore, ownBefore time.Duration) error {
 	all, own, err := busy()
 	whole := time.Since(b.began) * time.Duration(runtime.NumCPU())
@@ -139,20 +138,20 @@ func (b *bench) countOthers(allBefore, ownBefore time.Duration) error {
 	return err
 }
 
-// sayf tells a line of progress.
-func (b *bench) sayf(format string, args ...any) {
+// logf prints a progress line.
+func (b *bench) logf(format string, args ...any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	_, _ = fmt.Fprintf(b.stderr, "%7.1fs  %s\n", time.Since(b.began).Seconds(), fmt.Sprintf(format, args...)) // nobody to tell
+	_, _ = fmt.Fprintf(b.stderr, "%7.1fs  %s\n", time.Since(b.began).Seconds(), fmt.Sprintf(format, args...)) // there is nowhere to report the error
 }
 
-// start starts the clusters of a group, as far as they are installed.
+// start starts the clusters of a group, skipping the systems that are not installed.
 func (b *bench) start(ctx context.Context, group []contender) error {
 	var starts sync.WaitGroup
 	recovery := make(chan struct{}, 1)
 	for _, c := range group {
 		if missing := c.missing(b.patroni); missing != "" {
-			b.sayf("NOT COMPARED WITH %s: there is no %s here; install it with scripts/install-deps bench", c.name, missing)
+			b.logf("SKIPPING %s: %s is not installed; run scripts/install-deps bench", c.name, missing)
 			b.results.Missing = append(b.results.Missing, c.name)
 			continue
 		}
@@ -167,17 +166,16 @@ func (b *bench) start(ctx context.Context, group []contender) error {
 	return context.Cause(ctx)
 }
 
-// startCluster starts a cluster. One that cannot be started is tried again when it is to
-// play.
+// startCluster starts a cluster. If that fails, it is retried before the cluster's next scenario.
 func (b *bench) startCluster(ctx context.Context, c *cluster) {
 	err := c.start(ctx)
 	if err == nil {
-		b.sayf("%s is whole", c.name)
+		b.logf("%s is healthy", c.name)
 		return
 	}
-	b.sayf("%v", err)
+	b.logf("%v", err)
 	if err := c.stop(); err != nil {
-		b.sayf("%s: %v", c.name, err)
+		b.logf("%s: %v", c.name, err)
 	}
 }
 
@@ -191,49 +189,49 @@ func (b *bench) stop() error {
 	return errors.Join(errs...)
 }
 
-// measureRest looks at all clusters at the same time, before anything has happened to
-// them.
-func (b *bench) measureRest(ctx context.Context) error {
+// measureIdle measures the idle resource usage of all clusters at the same time, before any fault
+// is injected.
+func (b *bench) measureIdle(ctx context.Context) error {
 	if b.rest == 0 {
 		return nil
 	}
-	b.sayf("at rest for %s", settling+b.rest)
-	if err := timectx.Pause(ctx, settling); err != nil {
+	b.logf("measuring idle usage for %s", warmUp+b.rest)
+	if err := timectx.Pause(ctx, warmUp); err != nil {
 		return err
 	}
 	costs, errs := make([]cost, len(b.clusters)), make([]error, len(b.clusters))
-	var looks sync.WaitGroup
+	var probes sync.WaitGroup
 	for i, c := range b.clusters {
 		if !c.agentless && c.system != nil {
-			looks.Go(func() { costs[i], errs[i] = c.measureRest(ctx, b.rest) })
+			probes.Go(func() { costs[i], errs[i] = c.measureIdle(ctx, b.rest) })
 		}
 	}
-	looks.Wait()
+	probes.Wait()
 	for i, err := range errs {
-		if err != nil { // no reason to do without everything else
+		if err != nil { // continue with the rest of the benchmark
 			costs[i] = cost{}
-			b.sayf("%-24s what it costs at rest is not known: %v", b.clusters[i].name, err)
+			b.logf("%-24s could not measure idle usage: %v", b.clusters[i].name, err)
 		}
 	}
 	b.results.Rest = append(b.results.Rest, slices.DeleteFunc(costs, func(c cost) bool { return c.System == "" })...)
 	return context.Cause(ctx)
 }
 
-// playAlone plays each scenario on one cluster after the other, in another order each
-// time: what changes on the machine meanwhile hits all alike.
+// playAlone runs each scenario on one cluster at a time. The order is random, so that changes in
+// the host's load affect all systems equally.
 func (b *bench) playAlone(ctx context.Context, chosen []scenario, times int) {
 	for range times {
 		for _, s := range chosen {
-			for _, at := range rand.Perm(len(b.clusters)) { //nolint:gosec // not a secret
+			for _, at := range rand.Perm(len(b.clusters)) { //nolint:gosec // not used for security
 				b.play(ctx, b.clusters[at], s, everyAlone)
 			}
 		}
 	}
 }
 
-// playSideBySide lets each cluster play all scenarios in an order of its own, until the
-// slowest has played each often enough. The others go on as long, so that none has the
-// machine for itself.
+// playSideBySide runs the scenarios on all clusters concurrently, each in a random order, until the
+// slowest cluster has completed the required rounds. The faster clusters keep running, so that no
+// cluster has the host to itself.
 func (b *bench) playSideBySide(ctx context.Context, chosen []scenario) {
 	if len(chosen) == 0 {
 		return
@@ -248,9 +246,9 @@ func (b *bench) playSideBySide(ctx context.Context, chosen []scenario) {
 					busy.Add(-1)
 				}
 				if c.agentless && round >= max(b.waits, floorRounds) {
-					return // its copies would keep the machine busy
+					return // its re-clones would overload the host
 				}
-				for _, at := range rand.Perm(len(chosen)) { //nolint:gosec // not a secret
+				for _, at := range rand.Perm(len(chosen)) { //nolint:gosec // not used for security
 					if b.over() || round >= b.waits && busy.Load() == 0 {
 						return
 					}
@@ -262,11 +260,11 @@ func (b *bench) playSideBySide(ctx context.Context, chosen []scenario) {
 	lanes.Wait()
 }
 
-// over reports whether the time of the present group is up.
+// over reports whether the current group has used up its time.
 func (b *bench) over() bool { return b.deadline > 0 && time.Since(b.began) > b.deadline }
 
-// play plays a scenario once, and notes the result. A cluster that did not come through
-// is made anew.
+// play runs a scenario once and records the result. A cluster that does not recover is recreated
+// before its next scenario.
 func (b *bench) play(ctx context.Context, c *cluster, s scenario, every time.Duration) {
 	if ctx.Err() != nil || b.over() || s.agents && c.agentless || s.cuts && !testbed.Isolated() {
 		return
@@ -281,13 +279,13 @@ func (b *bench) play(ctx context.Context, c *cluster, s scenario, every time.Dur
 	if ctx.Err() != nil {
 		return
 	}
-	b.sayf("%-24s %-16s %s", c.name, s.name, result)
+	b.logf("%-24s %-16s %s", c.name, s.name, result)
 	b.mu.Lock()
 	b.results.Runs = append(b.results.Runs, result)
 	b.mu.Unlock()
 	if result.Error != "" || result.Stuck != "" {
 		if err := c.stop(); err != nil {
-			b.sayf("%s: %v", c.name, err)
+			b.logf("%s: %v", c.name, err)
 		}
 	}
 }

@@ -11,52 +11,53 @@ import (
 	"time"
 )
 
-// milestone is a line that an agent of pghad logs on the way through an outage.
+// milestone is a log message that marks a phase of an outage in pghad.
 type milestone struct{ line, title string }
 
-// milestones are those of each scenario that is taken apart, in their order.
+// milestones returns the milestones of a scenario in order, or nil if the scenario has no
+// breakdown.
 func milestones(scenario string) []milestone {
 	promotion := []milestone{
-		{`msg="became leader"`, "the successor holds the leader lock"},
-		{`msg="promoting PostgreSQL"`, "it is told to promote its server"},
-		{`msg=promoted`, "that is the primary"},
-		{`msg="open to clients"`, "open to clients"},
+		{`msg="became leader"`, "new leader has acquired the lock"},
+		{`msg="promoting PostgreSQL"`, "promotion has started"},
+		{`msg=promoted`, "promotion is complete"},
+		{`msg="open to clients"`, "client access is open"},
 	}
 	switch scenario {
 	case "kill-postmaster":
 		return []milestone{
-			{`msg="PostgreSQL has ended`, "no process of the server is left"},
-			{`msg="starting the server in place"`, "the agent has read the records and starts it again"},
-			{`msg="PostgreSQL is started"`, "its postmaster is there"},
-			{`msg="open to clients"`, "clients are admitted: a standby streams"},
+			{`msg="PostgreSQL has ended`, "all server processes have exited"},
+			{`msg="starting the server in place"`, "agent has read the records and restarts the server"},
+			{`msg="PostgreSQL is started"`, "postmaster is running"},
+			{`msg="open to clients"`, "a standby is streaming, and client access is open"},
 		}
 	case "switchover":
 		return append([]milestone{
-			{`msg="PostgreSQL is being stopped"`, "the primary is told to stop"},
-			{`msg="PostgreSQL has ended"`, "no process of it is left"},
-			{`msg=switchover phase=committed`, "the term is handed over"},
+			{`msg="PostgreSQL is being stopped"`, "shutdown of the primary has started"},
+			{`msg="PostgreSQL has ended"`, "all server processes have exited"},
+			{`msg=switchover phase=committed`, "handover is committed"},
 		}, promotion...)
 	case "kill-node", "cut-node", "cut-members", "kill-agent":
 		return append([]milestone{
-			{`msg="election opened"`, "the others miss the primary, and an election begins"},
-			{`msg="election won"`, "enough have voted"},
+			{`msg="election opened"`, "failure is detected, and an election is open"},
+			{`msg="election won"`, "election is decided"},
 		}, promotion...)
 	}
 	return nil
 }
 
-// logLine is a line of an agent's log.
+// logLine is one line of an agent's log.
 type logLine struct {
 	at   time.Time
 	text string
 }
 
-// passed says how long after from each milestone was passed for the first time after the
-// one before it; nothing if one of them was not.
+// passed returns the time of each milestone relative to from, using its first occurrence after the
+// previous milestone. It returns nil if any milestone is missing.
 func passed(lines []logLine, on []milestone, from, to time.Time) []time.Duration {
 	slices.SortStableFunc(lines, func(a, b logLine) int { return a.at.Compare(b.at) })
 	var times []time.Duration
-	since := from.Add(-time.Millisecond) // the log counts whole ones
+	since := from.Add(-time.Millisecond) // log timestamps are truncated to milliseconds
 	for _, m := range on {
 		i := slices.IndexFunc(lines, func(l logLine) bool {
 			return !l.at.Before(since) && !l.at.After(to) && strings.Contains(l.text, m.line)
@@ -70,11 +71,11 @@ func passed(lines []logLine, on []milestone, from, to time.Time) []time.Duration
 	return times
 }
 
-// agentLogs are the lines of all agents of a cluster of pghad.
+// agentLogs returns the log lines of all agents in a pghad cluster.
 func agentLogs(dir string) []logLine {
 	var lines []logLine
 	for _, name := range names {
-		text, _ := os.ReadFile(filepath.Join(dir, name, "pghad.log")) //nolint:gosec // a file of our own; without it milestones are missing
+		text, _ := os.ReadFile(filepath.Join(dir, name, "pghad.log")) //nolint:gosec // the file belongs to the benchmark; without it, only the milestones are missing
 		for scanner := bufio.NewScanner(bytes.NewReader(text)); scanner.Scan(); {
 			stamp, rest, _ := strings.Cut(strings.TrimPrefix(scanner.Text(), "time="), " ")
 			if at, err := time.Parse(time.RFC3339Nano, stamp); err == nil {
@@ -85,14 +86,14 @@ func agentLogs(dir string) []logLine {
 	return lines
 }
 
-// writeMilestones tells where the time of an outage of pghad's goes.
+// writeMilestones writes the breakdown of pghad's downtime into phases.
 func (r *results) writeMilestones(text *strings.Builder) {
 	var tables strings.Builder
 	for _, s := range scenarios() {
-		on := append(milestones(s.name), milestone{title: "a write is acknowledged"})
-		head, rule, rows := "| |", "|---|", make([]string, len(on))
+		on := append(milestones(s.name), milestone{title: "first write is acknowledged"})
+		head, rule, rows := "| Phase |", "|---|", make([]string, len(on))
 		for _, system := range r.Systems {
-			times := r.way(system.Name, s.name)
+			times := r.phases(system.Name, s.name)
 			if len(times) != len(on) {
 				continue
 			}
@@ -110,13 +111,13 @@ func (r *results) writeMilestones(text *strings.Builder) {
 		}
 	}
 	if tables.Len() > 0 {
-		fmt.Fprintf(text, "## Where the time goes\n\nThe way of pghad through an outage, by the logs of its agents. Seconds since the last acknowledgement, medians.\n%s\n", &tables)
+		fmt.Fprintf(text, "## Breakdown of pghad's downtime\n\nThe phases are taken from the agents' logs. Values are median seconds since the last acknowledged write.\n%s\n", &tables)
 	}
 }
 
-// way are the medians of when the milestones of a scenario were passed, and of the whole
-// outage; nothing if no run has seen them all.
-func (r *results) way(system, scenario string) []time.Duration {
+// phases returns the median time of each milestone in a scenario, followed by the median downtime.
+// It returns nil if no run recorded all milestones.
+func (r *results) phases(system, scenario string) []time.Duration {
 	on := milestones(scenario)
 	whole := results{Runs: slices.DeleteFunc(slices.Clone(r.Runs), func(m measured) bool { return len(m.Milestones) != len(on) })}
 	outages := whole.series(system, scenario, outage)

@@ -8,61 +8,68 @@ import (
 	"time"
 )
 
-// page is docs/benchmarks.md. All that it says of measurements comes from the results.
+// page returns the content of docs/benchmarks.md. Every measured figure in it comes from r.
 func page(r *results) string {
 	var text strings.Builder
 	text.WriteString("# Benchmarks\n\n")
-	fmt.Fprintf(&text, "Written by `%s` on %s; do not edit. It took %s.\n\n", r.Command, r.Began.Format(time.DateOnly), r.Took)
-	fmt.Fprintf(&text, "How long clients cannot write when something happens to a cluster of three nodes, of pghad and of what one would use instead. "+
-		"All on one machine, in one run, with the same clients, the same PostgreSQL settings and commits that wait for one standby: %s.\n\n", r.Machine)
-	fmt.Fprintf(&text, "Other work took %.0f %% of the machine's CPU time meanwhile.\n\n", 100*r.Others)
+	fmt.Fprintf(&text, "This page is generated; do not edit it. The results are from `%s` on %s, which took %s.\n\n", r.Command, r.Began.Format(time.DateOnly), r.Took)
+	fmt.Fprintf(&text, "The benchmark measures how long clients cannot write after a failure in a three-node cluster. All systems ran on one host\n"+
+		"with the same clients and PostgreSQL settings, and every commit waited for one standby. The host:\n%s.\n\n", r.Machine)
+	fmt.Fprintf(&text, "Other processes used %.0f%% of the host's CPU time during the run.\n\n", 100*r.Others)
 	if r.Others > quiet {
-		text.WriteString("**The machine was not quiet. These figures are too high, the small ones many times; measure again before you rely on them.**\n\n")
+		text.WriteString("**The host was busy. These figures are too high, the small ones by a large factor. Repeat the run before you rely on them.**\n\n")
 	}
 	for _, name := range r.Missing {
-		fmt.Fprintf(&text, "**Not compared with %s, which was not installed.**\n\n", name)
+		fmt.Fprintf(&text, "**%s was not installed and is not included.**\n\n", name)
 	}
 	r.writeSummary(&text)
+	for _, note := range r.Notes {
+		fmt.Fprintf(&text, "%s\n\n", note)
+	}
 	r.writeScenarios(&text)
 	r.writeMilestones(&text)
-	r.writeRest(&text)
+	r.writeIdle(&text)
 	r.writeFailures(&text)
 	r.writeSystems(&text)
 	text.WriteString(method)
 	return text.String()
 }
 
-// quiet is how much of the machine other work may take without a warning.
+// quiet is the share of CPU time that other processes may use before the report shows a warning.
 const quiet = 0.05
 
-// method is what does not depend on the results.
-var method = fmt.Sprintf(`## How it is measured
+// method is the part of the report that does not depend on the results.
+var method = fmt.Sprintf(`## Method
 
-Four clients insert a row each in a transaction of its own, every %s, or every %s where several clusters are hit at the same time. A client whose write fails, or has
-no answer within 1 s, looks for the node that takes writes at all three, as libpq does with several hosts and `+"`target_session_attrs=read-write`"+`. A pause is the
-longest time without any acknowledgement, of all clients together, from the last one before the fault; one of less than 100 ms counts as none. Faults come
-at a random moment of the agents' loops.
+Four clients each insert one row per transaction every %s, or every %s when several clusters run scenarios at the
+same time. When a write fails or takes more than 1 s, the client searches all three nodes for the primary, as libpq does
+with `+"`target_session_attrs=read-write`"+`. Downtime is the longest interval in which no client receives an
+acknowledgment, starting with the last one before the fault. An interval of less than 100 ms counts as zero. Faults are
+injected at a random point in the agents' main loop.
 
-The systems of one profile run at the same time, and nothing else does; the script runs with the fastest. Scenarios that are over in a moment are played on one
-cluster after the other, in another order each time, while the others are at rest. In the others nearly all time is waiting, and several clusters may be hit at
-the same time. They share a disk: pauses of some tenths of a second that more than one has at one moment are the machine's.
+The systems of one profile run at the same time, and the baseline runs with the fastest profile. Short scenarios run on
+one cluster at a time, in random order, while the other clusters are idle. Long scenarios consist mostly of waiting and
+run on several clusters concurrently. The clusters share a disk, so a delay of a few tenths of a second in several
+clusters at once is caused by the host.
 
-After each run every row that was acknowledged must be on every node. "Two writers" counts acknowledgements of a node after another one had taken over.
+After each run, every acknowledged row must exist on every node. "Two writers" counts the writes that a node acknowledged
+after another node had taken over.
 
-After a loss of the store, and after the measurement, Patroni's agents are started again: of version 3.0 the leader otherwise may never name a synchronous
-standby again.
+After the store outage has been measured, Patroni's agents are restarted. Otherwise the leader in Patroni 3.0 may never
+select a synchronous standby again.
 
-What this does not show: a slow network, a store of several members, a database with much to recover or to copy. Processes are
-killed, not machines: of a dead machine clients hear nothing, as of one that stands still.
+The benchmark does not cover slow networks, a store with several members (such as the embedded etcd), or databases that
+take long to recover or clone. It kills processes, not hosts. A dead host does not reset connections, so the frozen-node
+scenario is closer to a power failure.
 
 `+"```"+`
-scripts/install-deps bench       # Patroni and pg_auto_failover, from Debian's packages
-make bench                       # all of it, with the newest Patroni that Debian has; writes this page
+scripts/install-deps bench       # installs Patroni and pg_auto_failover from Debian's packages
+make bench                       # runs everything, with the newest Patroni in Debian, and writes this page
 make bench ARGS="-systems pghad,patroni -scenarios kill-node -repeats 1"
 `+"```"+`
 `, everyAlone, everySideBySide)
 
-// seconds are for people: two digits behind the point, and 0 for no pause.
+// seconds formats a duration in seconds with two decimals, or as "0" if there was no downtime.
 func seconds(d time.Duration) string {
 	if d == 0 {
 		return "0"
@@ -70,34 +77,35 @@ func seconds(d time.Duration) string {
 	return fmt.Sprintf("%.2f", d.Seconds())
 }
 
-// outage and rejoin are figures of a run.
+// outage and rejoin each select one figure from a run.
 func outage(m measured) time.Duration { return m.Outage }
 func rejoin(m measured) time.Duration { return m.Rejoin }
 
-// bar is a figure with what pghad is to reach in it.
+// bar is a reported figure together with pghad's target for it.
 type bar struct {
 	scenario, title string
 	figure          func(measured) time.Duration
 	target          map[string]time.Duration
 }
 
-// bars are all figures of outages, and the time that a node takes to come back.
+// bars returns the downtime figure of every scenario, and the time that a killed node takes to
+// rejoin.
 func bars() []bar {
 	var all []bar
 	for _, s := range scenarios() {
 		all = append(all, bar{s.name, s.title, outage, s.target})
 		if s.name == "kill-node" {
 			target := map[string]time.Duration{profileDefault: rejoinTarget, profileFastest: rejoinTarget}
-			all = append(all, bar{s.name, "That node is started again: until it streams", rejoin, target})
+			all = append(all, bar{s.name, "Rejoin of the killed node, until it streams", rejoin, target})
 		}
 	}
 	return all
 }
 
 func (r *results) writeSummary(text *strings.Builder) {
-	text.WriteString("## In short\n\nSeconds, medians. The best peer is the one with the shortest median in the same profile: all as installed (default), or with the " +
-		"shortest times that the documentation allows (fastest).\n\n")
-	text.WriteString("| what happens | profile | pghad | aim | best peer | ratio |\n|---|---|---|---|---|---|\n")
+	text.WriteString("## Summary\n\nValues are median seconds. The best alternative is the system with the lowest median in the same profile: `default` uses\n" +
+		"each system's default timing, and `fastest` uses the shortest timeouts that it supports. The ratio is the alternative's time\ndivided by pghad's. Many figures are based on only one or two runs; see the [results by scenario](#results-by-scenario).\n\n")
+	text.WriteString("| Scenario | Profile | pghad | Target | Best alternative | Ratio |\n|---|---|---|---|---|---|\n")
 	for _, b := range bars() {
 		for _, profile := range []string{profileDefault, profileFastest} {
 			own, found := r.best(b, profile, true)
@@ -112,7 +120,7 @@ func (r *results) writeSummary(text *strings.Builder) {
 	text.WriteString("\n")
 }
 
-// ranked is a system by its median.
+// ranked is a product and its median for one figure.
 type ranked struct {
 	product string
 	median  time.Duration
@@ -125,7 +133,8 @@ func (p ranked) text(found bool) string {
 	return seconds(p.median) + " " + p.product
 }
 
-// best is the system with the shortest median: of pghad, or of the others.
+// best returns the system with the lowest median, among the pghad configurations if own is true and
+// among the other products otherwise.
 func (r *results) best(b bar, profile string, own bool) (ranked, bool) {
 	var all []ranked
 	for _, s := range r.Systems {
@@ -142,16 +151,16 @@ func (r *results) best(b bar, profile string, own bool) (ranked, bool) {
 	return slices.MinFunc(all, func(a, b ranked) int { return int(a.median - b.median) }), true
 }
 
-// aim says what was to be reached, and whether it was.
+// aim formats the target and whether it was met.
 func (b bar) aim(profile string, median time.Duration) string {
 	target, set := b.target[profile]
 	switch {
 	case !set:
 		return "–"
 	case median <= target && target == 0:
-		return "0, reached"
+		return "0, met"
 	case median <= target:
-		return "≤ " + seconds(target) + ", reached"
+		return "≤ " + seconds(target) + ", met"
 	case target == 0:
 		return "0, **missed**"
 	default:
@@ -159,24 +168,24 @@ func (b bar) aim(profile string, median time.Duration) string {
 	}
 }
 
-// ratio is how many times longer the peer takes.
+// ratio formats the alternative's time divided by pghad's.
 func ratio(own, peer time.Duration, compared bool) string {
 	switch {
 	case !compared:
 		return "–"
 	case own == 0 && peer == 0:
-		return "both none"
+		return "no downtime"
 	case own == 0:
-		return "none against some"
+		return "only the alternative is down"
 	case peer == 0:
-		return "**some against none**"
+		return "**only pghad is down**"
 	default:
 		return fmt.Sprintf("%.1f", peer.Seconds()/own.Seconds())
 	}
 }
 
 func (r *results) writeScenarios(text *strings.Builder) {
-	text.WriteString("## Each scenario\n\nSeconds without an acknowledged write. Lost rows and two writers are sums over all runs.\n")
+	text.WriteString("## Results by scenario\n\nValues are seconds without an acknowledged write. Lost rows and two writers are totals over all runs.\n")
 	for _, b := range bars() {
 		var rows strings.Builder
 		for _, s := range r.Systems {
@@ -195,19 +204,19 @@ func (r *results) writeScenarios(text *strings.Builder) {
 				seconds(values[len(values)-1]), len(values), lost, second)
 		}
 		if rows.Len() > 0 {
-			fmt.Fprintf(text, "\n### %s\n\n| system | profile | median | least | most | runs | lost rows | two writers |\n|---|---|---|---|---|---|---|---|\n%s", b.title, &rows)
+			fmt.Fprintf(text, "\n### %s\n\n| System | Profile | Median | Minimum | Maximum | Runs | Lost rows | Two writers |\n|---|---|---|---|---|---|---|---|\n%s", b.title, &rows)
 		}
 	}
 	text.WriteString("\n")
 }
 
-func (r *results) writeRest(text *strings.Builder) {
+func (r *results) writeIdle(text *strings.Builder) {
 	if len(r.Rest) == 0 {
 		return
 	}
-	text.WriteString("## At rest\n\nWhat a cluster takes at rest, beside its three PostgreSQL: memory by proportional share (PSS), CPU as a part of one core. " +
-		"The store is an etcd; of pg_auto_failover it is the monitor, whose transactions are the requests.\n\n" +
-		"| system | profile | a node, MiB | a node, CPU | store, MiB | store, CPU | requests per second |\n|---|---|---|---|---|---|---|\n")
+	text.WriteString("## Idle resource usage\n\nThe figures exclude the three PostgreSQL servers. Memory is the proportional set size (PSS), and CPU is a percentage of one\n" +
+		"core. The store is etcd, except for pg_auto_failover, where it is the monitor and each transaction counts as a request.\n\n" +
+		"| System | Profile | MiB per node | CPU per node | Store MiB | Store CPU | Requests per second |\n|---|---|---|---|---|---|---|\n")
 	for _, c := range r.Rest {
 		at := slices.IndexFunc(r.Systems, func(s entry) bool { return s.Name == c.System })
 		if at < 0 {
@@ -220,10 +229,10 @@ func (r *results) writeRest(text *strings.Builder) {
 	text.WriteString("\n")
 }
 
-// writeFailures tells of runs that are in no table, and of those that never began.
+// writeFailures lists the runs that failed and the scenarios that were skipped.
 func (r *results) writeFailures(text *strings.Builder) {
 	if unplayed := r.unplayed(); len(unplayed) > 0 {
-		fmt.Fprintf(text, "## Not measured\n\nFor lack of time, or because the cluster could not be made anew: %s.\n\n", strings.Join(unplayed, "; "))
+		fmt.Fprintf(text, "## Not measured\n\nThese were skipped because time ran out or the cluster could not be recreated:\n%s.\n\n", strings.Join(unplayed, "; "))
 	}
 	failed := make(map[string]int)
 	for _, run := range r.Runs {
@@ -231,20 +240,21 @@ func (r *results) writeFailures(text *strings.Builder) {
 			failed[run.System+" in "+run.Scenario+", not counted"]++
 		}
 		if run.Stuck != "" {
-			failed[run.System+" in "+run.Scenario+", not whole again by itself: its rows were not compared"]++
+			failed[run.System+" in "+run.Scenario+", did not recover, so its rows were not checked"]++
 		}
 	}
 	if len(failed) == 0 {
 		return
 	}
-	text.WriteString("## Runs that did not end well\n\nThe cluster was made anew after them. The results say what was wrong.\n\n")
+	text.WriteString("## Failed runs\n\nThe cluster was recreated after each of these runs. benchmarks.json contains the errors.\n\n")
 	for _, what := range slices.Sorted(maps.Keys(failed)) {
 		fmt.Fprintf(text, "- %s: %d\n", what, failed[what])
 	}
 	text.WriteString("\n")
 }
 
-// unplayed are the scenarios that a system has never played, and another one has.
+// unplayed returns the scenarios that ran for some systems, together with each system that skipped
+// them.
 func (r *results) unplayed() []string {
 	var all []string
 	for _, s := range scenarios() {
@@ -261,7 +271,7 @@ func (r *results) unplayed() []string {
 }
 
 func (r *results) writeSystems(text *strings.Builder) {
-	text.WriteString("## Systems\n\n| system | profile | configuration |\n|---|---|---|\n")
+	text.WriteString("## Systems\n\n| System | Profile | Configuration |\n|---|---|---|\n")
 	for _, s := range r.Systems {
 		fmt.Fprintf(text, "| %s | %s | %s |\n", s.Product, s.Profile, s.About)
 	}

@@ -10,19 +10,19 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The page in the repository is what this program makes of the results beside it: no
-// figure in it is typed by hand.
-func TestPageIsMadeOfResults(t *testing.T) {
+// TestPageMatchesResults verifies that docs/benchmarks.md is generated from docs/benchmarks.json,
+// so that no figure in it is edited manually.
+func TestPageMatchesResults(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join("..", "..", pages)
 	r, err := readResults(filepath.Join(dir, "benchmarks.json"))
 	require.NoError(t, err)
 	text, err := os.ReadFile(filepath.Join(dir, "benchmarks.md"))
 	require.NoError(t, err)
-	require.Equal(t, page(r), string(text), "write it anew: go run ./test/bench -from docs/benchmarks.json -out docs")
+	require.Equal(t, page(r), string(text), "regenerate the page: go run ./test/bench -from docs/benchmarks.json -out docs")
 }
 
-// recorded are results with all that a page tells of.
+// recorded returns results that exercise every part of the report.
 func recorded() *results {
 	runs := func(system, scenario string, milliseconds ...int64) []measured {
 		var all []measured
@@ -35,12 +35,12 @@ func recorded() *results {
 		Began: time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC), Took: 90 * time.Second, Command: "go run ./test/bench", Machine: "2 cores",
 		Versions: map[string]string{"pghad": "abc", "Patroni": "3.0"}, Missing: []string{"pg_auto_failover"},
 		Systems: []entry{
-			{Name: "pghad", Product: ours, Profile: profileDefault, About: "as it is"},
-			{Name: "patroni", Product: "Patroni", Profile: profileDefault, About: "as it is, too"},
+			{Name: "pghad", Product: ours, Profile: profileDefault, About: "default settings"},
+			{Name: "patroni", Product: "Patroni", Profile: profileDefault, About: "default settings"},
 			{Name: "pghad-fastest", Product: ours, Profile: profileFastest},
 			{Name: "patroni-fastest", Product: "Patroni", Profile: profileFastest},
-			{Name: "patroni-beyond", Product: "Patroni beyond its minimum", Profile: profileFastest, Beyond: true},
-			{Name: "floor", Product: "a script that knows at once", Profile: profileFloor},
+			{Name: "patroni-beyond", Product: "Patroni below its minimum TTL", Profile: profileFastest, Beyond: true},
+			{Name: "floor", Product: "baseline script", Profile: profileFloor},
 		},
 		Rest: []cost{{System: "pghad", NodeMemory: 30 << 20, NodeCPU: 0.0025, StoreMemory: 20 << 20, StoreCPU: 0.01, Requests: 3}},
 	}
@@ -55,7 +55,7 @@ func recorded() *results {
 	for _, at := range []time.Duration{10 * time.Millisecond, 20 * time.Millisecond, 60 * time.Millisecond} {
 		r.Runs = append(r.Runs, measured{System: "pghad", Scenario: "kill-postmaster", Outage: 10 * at, Milestones: []time.Duration{at, 2 * at, 3 * at, 4 * at}})
 	}
-	r.Runs = append(r.Runs, measured{System: "patroni", Scenario: "switchover", Outage: 1, Error: "it did not come back"})
+	r.Runs = append(r.Runs, measured{System: "patroni", Scenario: "switchover", Outage: 1, Error: "did not recover"})
 	for i := range r.Runs {
 		switch r.Runs[i].System {
 		case "pghad-fastest":
@@ -72,33 +72,33 @@ func recorded() *results {
 func TestPage(t *testing.T) {
 	t.Parallel()
 	r := recorded()
-	require.NotContains(t, page(r), "was not quiet")
+	require.NotContains(t, page(r), "host was busy")
 	r.Others = 0.3
 	text := page(r)
 	for _, line := range []string{
-		"Other work took 30 %", "**The machine was not quiet.",
-		"**Not compared with pg_auto_failover, which was not installed.**",
-		// The median of four is between the two in the middle; a failed run does not count.
-		"| Planned switchover | default | 0.25 | ≤ 0.40, reached | 3.00 Patroni | 12.0 |",
+		"Other processes used 30%", "**The host was busy.",
+		"**pg_auto_failover was not installed and is not included.**",
+		// The median of four values is the mean of the middle two. A failed run is excluded.
+		"| Planned switchover | default | 0.25 | ≤ 0.40, met | 3.00 Patroni | 12.0 |",
 		"| pghad | default | 0.25 | 0.10 | 0.40 | 4 | 0 | 0 |",
 		"| Patroni | default | 3.00 | 2.00 | 5.00 | 3 | 8 | 0 |",
 		"- patroni in switchover, not counted: 1",
-		// Nobody is compared with what its own documentation forbids.
-		"| Everything on the primary's node is killed | fastest | 4.00 | ≤ 2.00, **missed** | 20.00 Patroni | 5.0 |",
-		"| Patroni beyond its minimum | fastest | 1.00 | 1.00 | 1.00 | 1 | 0 | 0 |",
-		"| That node is started again: until it streams | fastest | 2.00 | ≤ 3.00, reached | 5.00 Patroni | 2.5 |",
-		"| The primary's agent is killed, and started again after 0.1 s as by systemd | default | 0 | 0, reached | 0 Patroni | both none |",
-		"| The store is away for 40 s | default | 0 | 0, reached | 29.00 Patroni | none against some |",
-		"| The primary's agent is killed and not started again for 40 s | default | 3.00 | – | 0 Patroni | **some against none** |",
+		// A configuration below the documented minimum is excluded from the comparison.
+		"| All processes on the primary's node killed | fastest | 4.00 | ≤ 2.00, **missed** | 20.00 Patroni | 5.0 |",
+		"| Patroni below its minimum TTL | fastest | 1.00 | 1.00 | 1.00 | 1 | 0 | 0 |",
+		"| Rejoin of the killed node, until it streams | fastest | 2.00 | ≤ 3.00, met | 5.00 Patroni | 2.5 |",
+		"| Primary's agent killed and restarted after 0.1 s | default | 0 | 0, met | 0 Patroni | no downtime |",
+		"| Store unavailable for 40 s | default | 0 | 0, met | 29.00 Patroni | only the alternative is down |",
+		"| Primary's agent killed and down for 40 s | default | 3.00 | – | 0 Patroni | **only pghad is down** |",
 		"| pghad | default | 30.0 | 0.25 % | 20.0 | 1.00 % | 3.0 |",
-		"| | default |\n|---|---|\n| no process of the server is left | 0.02 |\n", "| clients are admitted: a standby streams | 0.08 |\n| a write is acknowledged | 0.20 |\n",
+		"| Phase | default |\n|---|---|\n| all server processes have exited | 0.02 |\n", "| a standby is streaming, and client access is open | 0.08 |\n| first write is acknowledged | 0.20 |\n",
 		"Versions: Patroni 3.0, pghad abc.",
 	} {
 		require.Contains(t, text, line)
 	}
 }
 
-// Milestones are taken in their order, and only from the outage.
+// TestMilestones verifies that milestones are matched in order and only within the outage.
 func TestMilestones(t *testing.T) {
 	t.Parallel()
 	dir, began := t.TempDir(), time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -106,12 +106,12 @@ func TestMilestones(t *testing.T) {
 		require.NoError(t, os.MkdirAll(filepath.Join(dir, node), 0o755))
 		require.NoError(t, os.WriteFile(filepath.Join(dir, node, "pghad.log"), []byte(strings.Join(lines, "\n")), 0o644))
 	}
-	log("a", `time=2030-01-02T03:04:04.900Z level=INFO msg="open to clients" term=1`, `no line of a log`,
+	log("a", `time=2030-01-02T03:04:04.900Z level=INFO msg="open to clients" term=1`, `not a log line`,
 		`time=2030-01-02T03:04:05.030Z level=INFO msg="PostgreSQL has ended unexpectedly" pid=7`)
 	log("b", `time=2030-01-02T03:04:05.020Z level=INFO msg="starting the server in place"`, `time=2030-01-02T03:04:05.050Z level=INFO msg="starting the server in place"`,
 		`time=2030-01-02T03:04:05.070Z level=INFO msg="PostgreSQL is started"`, `time=2030-01-02T03:04:05.110Z level=INFO msg="open to clients"`)
 	on := milestones("kill-postmaster")
 	times := passed(agentLogs(dir), on, began, began.Add(time.Second))
 	require.Equal(t, []time.Duration{30 * time.Millisecond, 50 * time.Millisecond, 70 * time.Millisecond, 110 * time.Millisecond}, times)
-	require.Empty(t, passed(agentLogs(dir), on, began, began.Add(100*time.Millisecond)), "the last one came later")
+	require.Empty(t, passed(agentLogs(dir), on, began, began.Add(100*time.Millisecond)), "the last milestone is after the end of the outage")
 }

@@ -20,29 +20,29 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// patroniProgram is used where the flag -patroni names no other one. Debian's programs are called by their paths: another
-// Python that comes first in PATH lacks Patroni's modules.
+// patroniProgram is the default for the -patroni flag. It is an absolute path, because another
+// Python installation earlier in PATH may lack Patroni's modules.
 const patroniProgram = "/usr/bin/patroni"
 
-// patroniTiming is the part of Patroni's dynamic configuration that makes it slow or
-// fast: how long it waits for things, and whether commits wait for a standby.
+// patroniTiming holds the settings of Patroni's dynamic configuration that affect downtime: its
+// timeouts and its replication mode.
 type patroniTiming struct {
 	ttl, loopWait, retryTimeout int // seconds
 
 	failsafe bool
-	tuned    bool // with the settings of quick
-	async    bool // in place of the strict synchronous mode
+	tuned    bool // also apply tunedParameters
+	async    bool // use asynchronous replication instead of strict synchronous mode
 }
 
-// patroni is a cluster of Patroni's.
+// patroni is a Patroni cluster.
 type patroni struct {
 	*agents
 
 	network *testbed.Net
 	timing  patroniTiming
 	store   *etcd
-	api     map[string]int // ports
-	stale   bool           // the store was away
+	api     map[string]int // REST API port of each node
+	stale   bool           // the agents need a restart after a store outage
 }
 
 func newPatroni(at place, timing patroniTiming) (*patroni, error) {
@@ -88,12 +88,12 @@ func (p *patroni) start(ctx context.Context) error {
 			return fmt.Errorf("configure Patroni: %w", err)
 		}
 	}
-	// The first node is to create the cluster. In strict mode nothing is committed before
-	// another one streams.
+	// Start the first node alone, so that it bootstraps the cluster. In strict mode it cannot
+	// commit until another node is streaming.
 	if err := p.startNode(ctx, names[0]); err != nil {
 		return err
 	}
-	err = testbed.Until(ctx, 200*time.Millisecond, "the first node to serve", func(ctx context.Context) error {
+	err = testbed.Until(ctx, 200*time.Millisecond, "the first node to accept connections", func(ctx context.Context) error {
 		_, err := testbed.QuerySocket(ctx, p.socket(names[0]), p.ports[names[0]], "SELECT 1")
 		return err
 	})
@@ -104,16 +104,16 @@ func (p *patroni) start(ctx context.Context) error {
 		err = p.createClientRole(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("%w; the log ends:\n%s", err, testbed.Tail(p.log(names[0])))
+		return fmt.Errorf("%w; end of the log:\n%s", err, testbed.Tail(p.log(names[0])))
 	}
 	return nil
 }
 
-// settings are a node's configuration file.
+// settings returns the content of a node's configuration file.
 func (p *patroni) settings(name string) map[string]any {
 	server := parameters()
 	if p.timing.tuned {
-		maps.Copy(server, quick())
+		maps.Copy(server, tunedParameters())
 	}
 	near := p.hosts[name].Neighbours()
 	login := func(user string) map[string]string {
@@ -143,17 +143,17 @@ func (p *patroni) settings(name string) map[string]any {
 	}
 }
 
-// ready implements system: a standby must be there that may take over.
+// ready implements system. The cluster is ready when it has a leader and a failover candidate.
 func (p *patroni) ready(ctx context.Context) (string, error) {
 	leader, standby, err := p.roles(ctx)
 	if err == nil && (leader == "" || standby == "") {
-		err = fmt.Errorf("the leader is %q, the standby that may take over %q", leader, standby)
+		err = fmt.Errorf("need a leader and a failover candidate, got %q and %q", leader, standby)
 	}
 	return leader, err
 }
 
-// roles asks any node for the leader and a standby that may take over: in synchronous
-// mode only one that Patroni has recorded as synchronous.
+// roles queries any node for the leader and a failover candidate. In synchronous mode, the
+// candidate must be the standby that Patroni has recorded as synchronous.
 func (p *patroni) roles(ctx context.Context) (leader, standby string, err error) {
 	var body []byte
 	for _, name := range names {
@@ -172,10 +172,10 @@ func (p *patroni) roles(ctx context.Context) (leader, standby string, err error)
 		} `json:"members"`
 	}
 	if err := json.Unmarshal(body, &cluster); err != nil {
-		return "", "", fmt.Errorf("Patroni's cluster: %w", err) //nolint:staticcheck // a name
+		return "", "", fmt.Errorf("decode Patroni's /cluster response: %w", err)
 	}
 	if len(cluster.Members) != len(names) {
-		return "", "", fmt.Errorf("Patroni has %d members", len(cluster.Members)) //nolint:staticcheck // a name
+		return "", "", fmt.Errorf("Patroni has %d members", len(cluster.Members)) //nolint:staticcheck // Patroni is a proper noun
 	}
 	successor := "sync_standby"
 	if p.timing.async {
@@ -204,7 +204,7 @@ func (p *patroni) call(ctx context.Context, method, name, path string, body []by
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = answer.Body.Close() }() // it was read
+	defer func() { _ = answer.Body.Close() }() // the body is only read
 	text, err := io.ReadAll(answer.Body)
 	if err == nil && answer.StatusCode != http.StatusOK {
 		err = fmt.Errorf("%s %s on %s: %s: %s", method, path, name, answer.Status, text)
@@ -225,9 +225,11 @@ func (p *patroni) switchover(ctx context.Context, leader string) error {
 	return err
 }
 
-func (p *patroni) rest() rest { return rest{nodes: p.machines, store: patroniStore{p.store, p}} }
+func (p *patroni) components() components {
+	return components{nodes: p.machines, store: patroniStore{p.store, p}}
+}
 
-// patroniStore notes when it is lost.
+// patroniStore is an etcd store that records an outage in its cluster.
 type patroniStore struct {
 	*etcd
 
@@ -239,8 +241,8 @@ func (s patroniStore) lose(ctx context.Context) error {
 	return s.etcd.lose(ctx)
 }
 
-// revive also starts all agents again after the store was away: version 3.0 may go on
-// with an old revision of the key sync then, and never names a synchronous standby again.
+// revive also restarts all agents after a store outage. Otherwise Patroni 3.0 may keep an old
+// revision of the sync key and never select a synchronous standby again.
 func (p *patroni) revive(ctx context.Context) error {
 	if p.stale {
 		for _, name := range names {

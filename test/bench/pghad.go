@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// pghad is a cluster of this project's daemon, with guards.
+// pghad is a pghad cluster that runs with guards.
 type pghad struct {
 	machines
 
@@ -24,8 +24,7 @@ type pghad struct {
 	cluster *testbed.Cluster
 }
 
-// shortest is the timing for a lease of 2 s, below which an etcd with its own settings
-// does not go.
+// shortest is the timing for a TTL of 2 s, the minimum that etcd grants with its default settings.
 var shortest = ha.Timing{
 	TTL: 2 * time.Second, RenewEvery: 600 * time.Millisecond, Margin: 700 * time.Millisecond, Observe: 500 * time.Millisecond,
 	Request: 500 * time.Millisecond, RemovalDelay: 2 * time.Second, ElectionTimeout: 5 * time.Second,
@@ -60,14 +59,14 @@ func (p *pghad) ready(ctx context.Context) (string, error) {
 	return records.Leader.Holder, err
 }
 
-// killAgent leaves the guard alone, which is there for this.
+// killAgent kills the agent but not the guard, whose purpose is to handle this case.
 func (p *pghad) killAgent(_ context.Context, name string) error { return p.cluster.KillAgent(name) }
 
 func (p *pghad) startNode(ctx context.Context, name string) error {
 	select {
 	case <-p.cluster.AgentDone(name):
 	case <-ctx.Done():
-		return fmt.Errorf("the agent of %s does not end: %w", name, context.Cause(ctx))
+		return fmt.Errorf("previous agent of %s did not exit: %w", name, context.Cause(ctx))
 	}
 	return p.cluster.StartNode(name)
 }
@@ -79,7 +78,7 @@ func (p *pghad) switchover(ctx context.Context, _ string) error {
 	return err
 }
 
-func (p *pghad) rest() rest { return rest{nodes: p.machines, store: p.store} }
+func (p *pghad) components() components { return components{nodes: p.machines, store: p.store} }
 
 func (p *pghad) stop() error {
 	err := p.killAll()

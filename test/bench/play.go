@@ -18,19 +18,19 @@ import (
 type play struct {
 	*cluster
 
-	leader  string // which node is hit
-	ledger  *workload.Ledger
-	writers *workload.Writers
-	pinned  *workload.PinnedWriters
-	fault   time.Duration // when, by the ledger
-	settled bool
-	result  measured
+	leader         string // the node that the fault is injected into
+	ledger         *workload.Ledger
+	writers        *workload.Writers
+	pinned         *workload.PinnedWriters
+	fault          time.Duration // time of the fault on the ledger's clock
+	outageRecorded bool
+	result         measured
 }
 
-// play lets clients write, plays a scenario, and says what they saw.
+// play starts the clients, runs a scenario, and returns what the clients observed.
 func (c *cluster) play(ctx context.Context, s scenario, every time.Duration) measured {
 	p := &play{cluster: c, result: measured{System: c.name, Scenario: s.name, At: time.Since(c.began)}}
-	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("nothing more came within %s", patience))
+	ctx, cancel := context.WithTimeoutCause(ctx, scenarioTimeout, fmt.Errorf("scenario timed out after %s", scenarioTimeout))
 	defer cancel()
 	if err := p.perform(ctx, s, every); err != nil {
 		p.result.Error = err.Error()
@@ -49,8 +49,8 @@ func (p *play) perform(ctx context.Context, s scenario, every time.Duration) (er
 	defer func() { err = errors.Join(err, p.ledger.Close(), os.Remove(path)) }()
 	err = p.startClients(ctx, every)
 	if err == nil {
-		// A fault in step with the agents' timers would measure their phase.
-		err = timectx.Pause(ctx, steady+rand.N(p.loop+time.Millisecond)) //nolint:gosec // not a secret
+		// Add a random delay, so that the fault is not synchronized with the agents' timers.
+		err = timectx.Pause(ctx, steady+rand.N(p.loop+time.Millisecond)) //nolint:gosec // not used for security
 	}
 	if err == nil {
 		p.fault = p.ledger.Now()
@@ -60,7 +60,7 @@ func (p *play) perform(ctx context.Context, s scenario, every time.Duration) (er
 		err = timectx.Pause(ctx, steady)
 	}
 	if err == nil {
-		p.settle()
+		p.recordOutage()
 	}
 	if err = errors.Join(err, p.stopClients()); err != nil {
 		return err
@@ -68,8 +68,8 @@ func (p *play) perform(ctx context.Context, s scenario, every time.Duration) (er
 	return p.check(ctx, path)
 }
 
-// startClients returns when a write was acknowledged: a pause is counted from one to the
-// next.
+// startClients starts the clients and waits for the first acknowledgment, because downtime is
+// measured between acknowledgments.
 func (p *play) startClients(ctx context.Context, every time.Duration) error {
 	var err error
 	target := p.target()
@@ -81,7 +81,7 @@ func (p *play) startClients(ctx context.Context, every time.Duration) error {
 	}
 	return testbed.Until(ctx, 5*time.Millisecond, "the first write", func(context.Context) error {
 		if _, begun := p.writers.Gaps().Last(); !begun {
-			return errors.New("nothing was acknowledged")
+			return errors.New("no write has been acknowledged")
 		}
 		return nil
 	})
@@ -98,12 +98,12 @@ func (p *play) stopClients() error {
 	return errors.Join(errs...)
 }
 
-// settle takes the outage as it is now: what comes later is no part of it.
-func (p *play) settle() {
-	if p.settled {
+// recordOutage records the downtime observed so far. Later interruptions are not counted.
+func (p *play) recordOutage() {
+	if p.outageRecorded {
 		return
 	}
-	p.settled = true
+	p.outageRecorded = true
 	longest := p.writers.Gaps().Longest(p.fault)
 	p.result.Outage = max(longest.Length(), p.writers.Gaps().Open(p.ledger.Now()))
 	if p.product == ours {
@@ -112,25 +112,25 @@ func (p *play) settle() {
 	}
 }
 
-// awaitWrites waits until clients have found a primary after the fault.
+// awaitWrites waits until the clients have written successfully after the fault.
 func (p *play) awaitWrites(ctx context.Context) error {
-	return testbed.Until(ctx, 5*time.Millisecond, "writes to go on", func(context.Context) error {
+	return testbed.Until(ctx, 5*time.Millisecond, "writes to resume", func(context.Context) error {
 		if !p.writers.Resumed(p.fault) {
-			return errors.New("no session that was opened since the fault has acknowledged anything")
+			return errors.New("no write has been acknowledged on a session that was opened after the fault")
 		}
 		return nil
 	})
 }
 
-// check compares what clients were promised with the rows on all nodes.
+// check compares the acknowledged writes with the rows on all nodes.
 func (p *play) check(ctx context.Context, path string) error {
-	healing, cancel := context.WithTimeoutCause(ctx, healTime, fmt.Errorf("not within %s", healTime))
+	healing, cancel := context.WithTimeoutCause(ctx, healTime, fmt.Errorf("timed out after %s", healTime))
 	defer cancel()
 	leader, err := p.awaitReady(healing)
 	if err != nil {
 		p.result.Stuck = err.Error()
 		cancel()
-		ctx = healing // no time is left to compare rows; what clients have seen counts all the same
+		ctx = healing // skip the row comparison, but still check the clients' history
 	}
 	report, err := workload.Check(ctx, workload.CheckConfig{Ledger: path, Target: p.target(), Primary: leader})
 	p.result.Acknowledged, p.result.Unknown, p.result.Failed = report.Acknowledged, report.Unknown, report.Failed
@@ -139,7 +139,7 @@ func (p *play) check(ctx context.Context, path string) error {
 		p.result.Conflict = report.Conflicts[0].String()
 	}
 	if p.result.Stuck != "" && errors.Is(err, workload.ErrNoPrimary) {
-		return nil // which is known
+		return nil // already reported in Stuck
 	}
 	return err
 }

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 )
 
-// publish writes the page and the results to a directory, or prints the page if there
-// is none.
+// publish writes the report and the raw results to dir. If dir is empty, it prints the report
+// instead.
 func publish(r *results, dir string, stdout io.Writer) error {
 	text := page(r)
 	if dir == "" {
@@ -16,8 +16,8 @@ func publish(r *results, dir string, stdout io.Writer) error {
 		return err
 	}
 	return errors.Join(
-		os.MkdirAll(dir, 0o755), //nolint:gosec // to be read by anybody
+		os.MkdirAll(dir, 0o755), //nolint:gosec // the results are not secret
 		r.write(filepath.Join(dir, "benchmarks.json")),
-		os.WriteFile(filepath.Join(dir, "benchmarks.md"), []byte(text), 0o644), //nolint:gosec // to be read by anybody
+		os.WriteFile(filepath.Join(dir, "benchmarks.md"), []byte(text), 0o644), //nolint:gosec // the results are not secret
 	)
 }

@@ -8,22 +8,22 @@ import (
 	"time"
 )
 
-// results are everything that a run of this program has measured. The page is made of
-// nothing else.
+// results holds all measurements of one benchmark run. The report is generated from it alone.
 type results struct {
 	Began    time.Time         `json:"began"`
 	Took     time.Duration     `json:"took"`
 	Command  string            `json:"command"`
 	Machine  string            `json:"machine"`
-	Others   float64           `json:"others"` // part of the machine's CPU time that other work took meanwhile
+	Others   float64           `json:"others"` // share of the host's CPU time used by unrelated processes
 	Versions map[string]string `json:"versions"`
 	Systems  []entry           `json:"systems"`
-	Missing  []string          `json:"missing,omitempty"` // systems that were to be compared with and are not installed
+	Missing  []string          `json:"missing,omitempty"` // selected systems that are not installed
 	Runs     []measured        `json:"runs"`
 	Rest     []cost            `json:"rest,omitempty"`
+	Notes    []string          `json:"notes,omitempty"` // remarks added to the file after the run
 }
 
-// entry is a contender that took part.
+// entry describes a contender that took part in the run.
 type entry struct {
 	Name    string `json:"name"`
 	Product string `json:"product"`
@@ -32,35 +32,36 @@ type entry struct {
 	Beyond  bool   `json:"beyond,omitempty"`
 }
 
-// measured is one fault and what clients saw of it.
+// measured is the result of one run of a scenario.
 type measured struct {
 	System   string        `json:"system"`
 	Scenario string        `json:"scenario"`
-	At       time.Duration `json:"at"` // since the beginning
+	At       time.Duration `json:"at"` // time since the start of the benchmark
 
-	Outage time.Duration `json:"outage"`           // longest time without an acknowledgement; 0 below 100 ms
-	Rejoin time.Duration `json:"rejoin,omitempty"` // from the start of the node that was hit until all stream again
-	// Milestones are when those of the scenario were passed, since the last acknowledgement.
+	Outage time.Duration `json:"outage"`           // longest time without an acknowledgment; 0 if below 100 ms
+	Rejoin time.Duration `json:"rejoin,omitempty"` // time from the restart of the failed node until all replicas stream
+	// Milestones holds the time of each of the scenario's milestones, relative to the last
+	// acknowledgment before the outage.
 	Milestones   []time.Duration `json:"milestones,omitempty"`
 	Acknowledged int             `json:"acknowledged"`
 	Unknown      int             `json:"unknown"`
 	Failed       int             `json:"failed"`
-	Lost         int             `json:"lost"`               // acknowledged rows that a node lacks
-	TwoWriters   int             `json:"two_writers"`        // acknowledgements that only two writers at one time explain
-	Conflict     string          `json:"conflict,omitempty"` // what convicts the first of them
-	Stuck        string          `json:"stuck,omitempty"`    // why the cluster was not whole again in time; the outage was measured before
-	Error        string          `json:"error,omitempty"`    // why there is no figure
+	Lost         int             `json:"lost"`               // acknowledged rows that are missing on a node
+	TwoWriters   int             `json:"two_writers"`        // acknowledgments that prove that two nodes accepted writes at once
+	Conflict     string          `json:"conflict,omitempty"` // description of the first such acknowledgment
+	Stuck        string          `json:"stuck,omitempty"`    // why the cluster did not recover in time; Outage is still valid
+	Error        string          `json:"error,omitempty"`    // why the run produced no result
 }
 
-// cost is what a cluster takes at rest.
+// cost is the resource usage of an idle cluster.
 type cost struct {
 	System string `json:"system"`
 
-	NodeMemory  int64   `json:"node_memory"`  // bytes of one node's agents, without PostgreSQL
-	NodeCPU     float64 `json:"node_cpu"`     // of one node's agents, as a part of a core
-	StoreMemory int64   `json:"store_memory"` // of the store, or of the monitor with its PostgreSQL
+	NodeMemory  int64   `json:"node_memory"`  // bytes per node, excluding PostgreSQL
+	NodeCPU     float64 `json:"node_cpu"`     // fraction of one core per node, excluding PostgreSQL
+	StoreMemory int64   `json:"store_memory"` // bytes used by etcd, or by the monitor and its PostgreSQL server
 	StoreCPU    float64 `json:"store_cpu"`
-	Requests    float64 `json:"requests"` // of the cluster to the store, per second
+	Requests    float64 `json:"requests"` // store requests per second from the whole cluster
 }
 
 func (r *results) write(path string) error {
@@ -68,26 +69,25 @@ func (r *results) write(path string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(path, append(text, '\n'), 0o644) //nolint:gosec // to be read by anybody
+	return os.WriteFile(path, append(text, '\n'), 0o644) //nolint:gosec // the results are not secret
 }
 
 func readResults(path string) (*results, error) {
-	text, err := os.ReadFile(path) //nolint:gosec // the caller's own path
+	text, err := os.ReadFile(path) //nolint:gosec // the user chooses the path
 	if err != nil {
 		return nil, err
 	}
 	r := new(results)
 	if err := json.Unmarshal(text, r); err != nil {
-		return nil, fmt.Errorf("results in %s: %w", path, err)
+		return nil, fmt.Errorf("parse results in %s: %w", path, err)
 	}
 	return r, nil
 }
 
-// series are the figures of several runs.
+// series holds the sorted values of one figure from several runs.
 type series []time.Duration
 
-// series collects a figure of the runs of a system in a scenario that went as they
-// should.
+// series collects one figure from all successful runs of a scenario on a system.
 func (r *results) series(system, scenario string, figure func(measured) time.Duration) series {
 	var s series
 	for _, run := range r.Runs {
@@ -99,14 +99,14 @@ func (r *results) series(system, scenario string, figure func(measured) time.Dur
 	return s
 }
 
-// median is half-way between the two in the middle where there is no one.
+// median returns the middle value, or the mean of the two middle values.
 func (s series) median() time.Duration { return (s[len(s)/2] + s[(len(s)-1)/2]) / 2 }
 
-// String tells it in one line.
+// String summarizes the result in one line.
 func (m measured) String() string {
 	text := fmt.Sprintf("%d ms", m.Outage.Milliseconds())
 	if m.Rejoin > 0 {
-		text += fmt.Sprintf(", back after %d ms", m.Rejoin.Milliseconds())
+		text += fmt.Sprintf(", rejoined after %d ms", m.Rejoin.Milliseconds())
 	}
 	text += fmt.Sprintf("; %d acknowledged, %d lost, %d by a second writer", m.Acknowledged, m.Lost, m.TwoWriters)
 	if m.Stuck != "" {

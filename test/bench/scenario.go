@@ -12,49 +12,52 @@ import (
 )
 
 const (
-	// steady is how long clients write undisturbed before and after a fault.
+	// steady is how long the clients write before and after a fault.
 	steady = time.Second
-	// absence is how long the store, or an agent that is not started again, stays away.
-	absence = 40 * time.Second
-	// restarted is how long an agent stays away that its service manager starts again:
-	// systemd's default.
-	restarted = 100 * time.Millisecond
-	// thawed is for how long others leave a node that went on alone.
-	thawed = 15 * time.Second
-	// severed is how long a network is cut at most: a cluster without writes waits for its end then.
-	severed = time.Minute
-	// patience bounds the wait for writes to go on, and for a cluster to be whole.
-	patience = 3 * time.Minute
-	// healTime is how long a cluster may take to be whole after a scenario.
+	// outageLength is the length of a store outage or a long agent outage.
+	outageLength = 40 * time.Second
+	// restartDelay is the delay before a service manager restarts the agent. It is systemd's default.
+	restartDelay = 100 * time.Millisecond
+	// rejoinWait is how long a resumed node may take to rejoin before other clusters may start their
+	// recovery.
+	rejoinWait = 15 * time.Second
+	// maxPartition is the maximum length of a network partition. A cluster that does not fail over stays
+	// down until the partition ends.
+	maxPartition = time.Minute
+	// scenarioTimeout is the timeout for starting a cluster and for running a scenario.
+	scenarioTimeout = 3 * time.Minute
+	// healTime is the timeout for a cluster to become healthy after a scenario.
 	healTime = 90 * time.Second
 )
 
-// scenario is something that happens to a cluster while clients write.
+// scenario is a fault or an operation that is applied to a cluster while clients write.
 type scenario struct {
 	name, title string
-	// how the clusters of a group share the machine
+	// turns determines how the clusters of a group share the host.
 	turns turns
-	// agents: it needs agents or a store.
+	// agents is true if the scenario needs agents or a store.
 	agents bool
-	// cuts: it needs a network that can be cut.
+	// cuts is true if the scenario needs network partitions.
 	cuts bool
-	// target is what pghad is to reach in a profile; 0 is no pause at all.
+	// target is pghad's downtime target for each profile. Zero means no downtime.
 	target map[string]time.Duration
 
 	play func(p *play, ctx context.Context) error
 }
 
-// turns is how clusters that share a machine play a scenario.
+// turns determines how clusters that share a host run a scenario.
 type turns int
 
 const (
-	// sideBySide: each at moments of its own. What lasts long is made of waiting.
+	// sideBySide runs the scenario on all clusters concurrently. It is for long scenarios that
+	// consist mostly of waiting.
 	sideBySide turns = iota
-	// alone: one cluster after the other, because the figures are small.
+	// alone runs the scenario on one cluster at a time, because the measured times are short.
 	alone
-	// seldom: alone, as often as what is made of waiting. No server is to notice anything,
-	// but would: all commits wait for the disk while a server elsewhere recovers.
-	seldom
+	// aloneLong is like alone, but uses the -waits count. It is for long scenarios that should
+	// cause no downtime, where the disk load from another cluster's recovery would distort the
+	// result.
+	aloneLong
 )
 
 func scenarios() []scenario {
@@ -63,33 +66,33 @@ func scenarios() []scenario {
 	}
 	return []scenario{
 		{
-			name: "kill-postmaster", title: "The primary's postmaster is killed", turns: alone, target: both(500 * time.Millisecond),
+			name: "kill-postmaster", title: "Primary's postmaster killed", turns: alone, target: both(500 * time.Millisecond),
 			play: (*play).killPostmaster,
 		},
 		{name: "switchover", title: "Planned switchover", turns: alone, target: both(400 * time.Millisecond), play: (*play).switchover},
-		{name: "kill-node", title: "Everything on the primary's node is killed", target: both(2 * time.Second), play: (*play).killNode},
+		{name: "kill-node", title: "All processes on the primary's node killed", target: both(2 * time.Second), play: (*play).killNode},
 		{
-			name: "freeze-node", title: "The primary's node stands still, with its connections open", target: both(2200 * time.Millisecond),
+			name: "freeze-node", title: "Primary's node frozen, with its connections open", target: both(2200 * time.Millisecond),
 			play: (*play).freezeNode,
 		},
 		{
-			name: "cut-node", title: "The primary's node is cut off from all others", agents: true, cuts: true, target: both(2200 * time.Millisecond),
+			name: "cut-node", title: "Primary's node isolated from the network", agents: true, cuts: true, target: both(2200 * time.Millisecond),
 			play: (*play).cutNode,
 		},
 		{
-			name: "cut-members", title: "The primary's node is cut off from the other two only", agents: true, cuts: true, target: both(2500 * time.Millisecond),
+			name: "cut-members", title: "Primary's node partitioned from the replicas only", agents: true, cuts: true, target: both(2500 * time.Millisecond),
 			play: (*play).cutMembers,
 		},
 		{
-			name: "restart-agent", title: "The primary's agent is killed, and started again after 0.1 s as by systemd", turns: seldom, agents: true, target: both(0),
+			name: "restart-agent", title: "Primary's agent killed and restarted after 0.1 s", turns: aloneLong, agents: true, target: both(0),
 			play: (*play).restartAgent,
 		},
-		{name: "kill-agent", title: "The primary's agent is killed and not started again for 40 s", agents: true, play: (*play).killAgent},
-		{name: "dcs-outage", title: "The store is away for 40 s", turns: seldom, agents: true, target: both(0), play: (*play).loseStore},
+		{name: "kill-agent", title: "Primary's agent killed and down for 40 s", agents: true, play: (*play).killAgent},
+		{name: "dcs-outage", title: "Store unavailable for 40 s", turns: aloneLong, agents: true, target: both(0), play: (*play).loseStore},
 	}
 }
 
-// rejoinTarget is for a killed node that is started again.
+// rejoinTarget is the target time for a killed node to rejoin after its restart.
 const rejoinTarget = 3 * time.Second
 
 func (p *play) killPostmaster(ctx context.Context) error {
@@ -103,7 +106,7 @@ func (p *play) switchover(ctx context.Context) error {
 	return p.awaitWrites(ctx)
 }
 
-// killNode also measures how long the node takes to come back.
+// killNode kills the primary's node and also measures how long the node takes to rejoin.
 func (p *play) killNode(ctx context.Context) error {
 	if err := p.system.killNode(ctx, p.leader); err != nil {
 		return err
@@ -114,7 +117,7 @@ func (p *play) killNode(ctx context.Context) error {
 	if err := timectx.Pause(ctx, steady); err != nil {
 		return err
 	}
-	p.settle()
+	p.recordOutage()
 	return p.undisturbed(ctx, func() error {
 		began := time.Now()
 		if err := p.system.startNode(ctx, p.leader); err != nil {
@@ -123,15 +126,15 @@ func (p *play) killNode(ctx context.Context) error {
 		if err := p.awaitStreaming(ctx); err != nil {
 			return err
 		}
-		if !p.agentless { // the script copies everything anew, which is no floor
+		if !p.agentless { // the baseline always re-clones, so its time is not a lower bound
 			p.result.Rejoin = time.Since(began)
 		}
 		return nil
 	})
 }
 
-// undisturbed lets a node come back while none of another cluster does: that takes the disk
-// and the processors of all.
+// undisturbed runs comeBack while no other cluster is recovering a node, because a recovery loads
+// the shared disk and CPUs.
 func (p *play) undisturbed(ctx context.Context, comeBack func() error) error {
 	select {
 	case p.recovery <- struct{}{}:
@@ -152,24 +155,25 @@ func (p *play) freezeNode(ctx context.Context) error {
 	if err := timectx.Pause(ctx, steady); err != nil {
 		return err
 	}
-	p.settle()
+	p.recordOutage()
 	return p.undisturbed(ctx, func() error {
 		if err := p.system.thawNode(ctx, p.leader); err != nil {
 			return err
 		}
-		p.giveTime(ctx)
+		p.awaitRejoin(ctx)
 		return nil
 	})
 }
 
-// giveTime waits for a node that is back to stream. The check waits for longer, and says if it never does.
-func (p *play) giveTime(ctx context.Context) {
-	soon, cancel := context.WithTimeout(ctx, thawed)
+// awaitRejoin waits briefly for a returning node to stream. The final check waits longer and
+// reports a node that never does.
+func (p *play) awaitRejoin(ctx context.Context) {
+	soon, cancel := context.WithTimeout(ctx, rejoinWait)
 	defer cancel()
 	_ = p.awaitStreaming(soon)
 }
 
-// cutNode cuts off clients, too.
+// cutNode isolates the primary's node from all hosts, including the clients.
 func (p *play) cutNode(ctx context.Context) error {
 	return p.cut(ctx, testbed.Cut{From: []string{p.leader}})
 }
@@ -184,7 +188,7 @@ func (p *play) cut(ctx context.Context, what testbed.Cut) error {
 	if err != nil {
 		return err
 	}
-	soon, cancel := context.WithTimeout(ctx, severed)
+	soon, cancel := context.WithTimeout(ctx, maxPartition)
 	defer cancel()
 	if p.awaitWrites(soon) != nil {
 		return errors.Join(heal(), p.awaitWrites(ctx))
@@ -192,15 +196,15 @@ func (p *play) cut(ctx context.Context, what testbed.Cut) error {
 	if err := timectx.Pause(ctx, steady); err != nil {
 		return errors.Join(err, heal())
 	}
-	p.settle()
+	p.recordOutage()
 	return p.undisturbed(ctx, func() error {
-		defer p.giveTime(ctx)
+		defer p.awaitRejoin(ctx)
 		return heal()
 	})
 }
 
-func (p *play) restartAgent(ctx context.Context) error { return p.loseAgent(ctx, restarted) }
-func (p *play) killAgent(ctx context.Context) error    { return p.loseAgent(ctx, absence) }
+func (p *play) restartAgent(ctx context.Context) error { return p.loseAgent(ctx, restartDelay) }
+func (p *play) killAgent(ctx context.Context) error    { return p.loseAgent(ctx, outageLength) }
 
 func (p *play) loseAgent(ctx context.Context, away time.Duration) error {
 	if err := p.system.killAgent(ctx, p.leader); err != nil {
@@ -212,25 +216,25 @@ func (p *play) loseAgent(ctx context.Context, away time.Duration) error {
 	if err := p.system.startNode(ctx, p.leader); err != nil {
 		return err
 	}
-	// What a start does wrong is seen some seconds later.
+	// Problems caused by the restart may take a few seconds to appear.
 	return timectx.Pause(ctx, 3*steady)
 }
 
 func (p *play) loseStore(ctx context.Context) error {
-	store := p.system.rest().store
+	store := p.system.components().store
 	if err := store.lose(ctx); err != nil {
 		return err
 	}
-	if err := timectx.Pause(ctx, absence); err != nil {
+	if err := timectx.Pause(ctx, outageLength); err != nil {
 		return err
 	}
 	if err := store.restore(ctx); err != nil {
 		return err
 	}
 	back := p.ledger.Now()
-	return testbed.Until(ctx, 20*time.Millisecond, "writes to go on", func(context.Context) error {
+	return testbed.Until(ctx, 20*time.Millisecond, "writes to resume", func(context.Context) error {
 		if last, _ := p.writers.Gaps().Last(); last < back {
-			return errors.New("nothing was acknowledged since the store is back")
+			return errors.New("no write has been acknowledged since the store came back")
 		}
 		return nil
 	})

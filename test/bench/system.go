@@ -10,15 +10,15 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// system is a cluster of three nodes of some make.
+// system is a three-node cluster of one product.
 type system interface {
-	// start makes the cluster. Its methods may be called from then on, and by one
-	// goroutine at a time.
+	// start creates the cluster. Call the other methods only afterwards, from one goroutine at a
+	// time.
 	start(ctx context.Context) error
-	// target is the cluster as clients reach it.
+	// target returns the connection settings for clients.
 	target() workload.Target
-	// ready says who leads. The error is what is missing until the cluster can take the
-	// next fault, as its own records have it.
+	// ready returns the leader. It returns an error if the system's own records show that the
+	// cluster is not ready for the next fault.
 	ready(ctx context.Context) (leader string, err error)
 
 	killPostmaster(ctx context.Context, name string) error
@@ -26,44 +26,42 @@ type system interface {
 	freezeNode(ctx context.Context, name string) error
 	thawNode(ctx context.Context, name string) error
 	killAgent(ctx context.Context, name string) error
-	// startNode starts the agent of a node, as a service manager does after a boot or
-	// after the agent's end.
+	// startNode starts a node's agent, as a service manager does after a boot or a crash.
 	startNode(ctx context.Context, name string) error
-	// revive starts every agent that has ended by itself, as a service manager does.
+	// revive restarts every agent that has exited, as a service manager does.
 	revive(ctx context.Context) error
-	// switchover lets another node lead, as the documentation says that it is done.
+	// switchover moves the primary to another node, using the product's documented procedure.
 	switchover(ctx context.Context, leader string) error
 
-	// rest is what costs something while the cluster is at rest.
-	rest() rest
-	// stop ends everything as a crash does.
+	// components returns the processes whose idle resource usage is measured.
+	components() components
+	// stop kills all processes.
 	stop() error
 }
 
-// rest are the processes of a cluster that are not its databases.
-type rest struct {
+// components holds the parts of a cluster other than its PostgreSQL servers.
+type components struct {
 	nodes machines
 	store store
 }
 
-// store is where a cluster keeps its records: an etcd, or a monitor.
+// store is the component that holds a cluster's state: etcd, or the monitor of pg_auto_failover.
 type store interface {
 	lose(ctx context.Context) error
 	restore(ctx context.Context) error
 	machine() testbed.Machine
-	// requests is how many it has answered so far.
+	// requests returns the number of requests served so far.
 	requests(ctx context.Context) (int64, error)
 }
 
-// names of the nodes. The first one creates the cluster.
+// names lists the node names. The first node bootstraps the cluster.
 var names = []string{"a", "b", "c"}
 
-// machines are the nodes of a cluster as things that can be hit. What is done to them
-// is the same for all systems.
+// machines maps node names to the targets of process-level faults, which are the same for all
+// systems.
 type machines map[string]testbed.Machine
 
-// newMachines are the nodes with directories of their own below dir, and their data
-// in a folder there.
+// newMachines returns one machine for each node, with its own directory under dir.
 func newMachines(dir string) machines {
 	m := make(machines)
 	for _, name := range names {
@@ -80,7 +78,7 @@ func (m machines) freezeNode(_ context.Context, name string) error  { return m[n
 func (m machines) thawNode(_ context.Context, name string) error    { return m[name].Thaw() }
 func (m machines) killAgent(ctx context.Context, name string) error { return m[name].KillAgents(ctx) }
 
-// killAll ends all nodes.
+// killAll kills all processes on all nodes.
 func (m machines) killAll() error {
 	ctx, cancel := context.WithTimeout(context.Background(), cleanUpTime)
 	defer cancel()
@@ -91,11 +89,11 @@ func (m machines) killAll() error {
 	return errors.Join(errs...)
 }
 
-// cleanUpTime bounds the end of killed processes.
+// cleanUpTime is the timeout for killed processes to exit.
 const cleanUpTime = 30 * time.Second
 
-// parameters are PostgreSQL's settings, the same for all systems. All others are
-// PostgreSQL's defaults, or what the system sets by itself.
+// parameters returns the PostgreSQL settings that all systems share. Other settings keep
+// PostgreSQL's or the system's defaults.
 func parameters() map[string]string {
 	return map[string]string{
 		"shared_buffers":  "64MB",
@@ -104,14 +102,14 @@ func parameters() map[string]string {
 	}
 }
 
-// quick are settings that pghad gives its servers by itself, and that make the others
-// faster, too: standbys look for their upstream more often, a server that has crashed
-// starts sooner, and the first WAL file of a new timeline is there at once.
-func quick() map[string]string {
+// tunedParameters returns the settings that pghad applies automatically and that also speed up the
+// other systems. They make standbys reconnect sooner, shorten crash recovery, and avoid
+// zero-filling the first WAL segment of a new timeline.
+func tunedParameters() map[string]string {
 	return map[string]string{"wal_retrieve_retry_interval": "100ms", "recovery_init_sync_method": "syncfs", "wal_init_zero": "off"}
 }
 
-// hosts are the machines of the nodes on a network, or loopback without one.
+// hosts returns a host on the network for each name, or loopback hosts if network is nil.
 func hosts(network *testbed.Net, names ...string) (map[string]*testbed.Host, error) {
 	found := make(map[string]*testbed.Host)
 	for _, name := range names {
@@ -124,5 +122,5 @@ func hosts(network *testbed.Net, names ...string) (map[string]*testbed.Host, err
 	return found, nil
 }
 
-// clientRole is who the clients are on the peers' servers.
+// clientRole is the role that clients use on the other products' servers.
 const clientRole = "client"
