@@ -1,85 +1,84 @@
-# golangci-lint v2.15.0 (the version is pinned in scripts/lint). Every linter is on unless it stands below with the
-# reason why it is off: a new linter of a later version has to be answered, not overlooked.
+# Configuration for golangci-lint v2.15.0, the version pinned in scripts/lint. All linters are enabled unless they are
+# listed below with a reason, so that an upgrade forces a decision about each new linter.
 version: "2"
 
 run:
   timeout: 10m
-  # The build cache is shared with go test; two cores are enough for both, one after the other.
+  # Allow several lint runs at once, for example in different clones.
   allow-parallel-runners: true
 
 issues:
-  # All findings at once: a capped list makes the next run a surprise.
+  # Report all findings, so that fixing some does not reveal more.
   max-issues-per-linter: 0
   max-same-issues: 0
 
 linters:
   default: all
   disable:
-    # Superseded under the same roof.
+    # Deprecated in favor of other linters.
     - exhaustruct # superseded by exhaustruct_v5, which is off for the reason below
     - gomodguard # superseded by gomodguard_v2
     - wsl # superseded by wsl_v5, which is off for the reason below
 
-    # They contradict how this project is written.
-    - exhaustruct_v5 # a zero field of a Config means "the default": leaving it out is the documented way
-    - err113 # errors carry the operation and the object in a sentence; sentinels exist where callers branch, not for each text
-    - wrapcheck # an error is wrapped where context is added; wrapping at every package border repeats it
-    - ireturn # dcs.Store and dcs.Session are returned as interfaces on purpose: implementations are exchangeable
-    - interfacebloat # dcs.Store and pg.Controller are the two wide contracts; both are a union of small interfaces or documented as a whole
-    - nonamedreturns # named results document what a function with two results of one type returns
+    # These conflict with the project's conventions.
+    - exhaustruct_v5 # a zero field in a Config selects the default, so omitting fields is intended
+    - err113 # sentinel errors exist only where callers need to distinguish an error
+    - wrapcheck # errors are wrapped where there is context to add, not at every package boundary
+    - ireturn # dcs.Store and dcs.Session are returned as interfaces so that implementations are interchangeable
+    - interfacebloat # dcs.Store and pg.Controller are deliberately wide interfaces
+    - nonamedreturns # named results document functions that return several values of one type
     - noinlineerr # "if err := f(); err != nil" keeps err in the smallest scope
-    - embeddedstructfieldcheck # the place of a mutex among the fields says what it guards
-    - funcorder # a file reads top-down: a helper stands below its only caller, exported or not
-    - contextcheck # a lease, a session and a clean-up outlive the context of the call that began them, on purpose
-    - containedctx # the object whose lifetime is a context keeps it; a review sees each such field
-    - recvcheck # a value type with one method that changes it (decode, add) is idiomatic
-    - gochecknoglobals # sentinel errors and compiled tables are package variables; mutable ones are found in review
-    - depguard # import rules go across layers and are transitive: internal/repo tests them by `go list`
-    - gomodguard_v2 # the dependencies are few, and each comes with a commit of its own that says why
+    - embeddedstructfieldcheck # the position of a mutex shows which fields it guards
+    - funcorder # files read top-down, with each helper below its caller
+    - contextcheck # leases, sessions and cleanup deliberately outlive the context of the call that started them
+    - containedctx # an object whose lifetime is defined by a context stores that context
+    - recvcheck # a value type may have one pointer method, such as a decoder
+    - gochecknoglobals # sentinel errors and lookup tables are package variables
+    - depguard # the import rules are transitive, so internal/repo checks them with `go list`
+    - gomodguard_v2 # there are few dependencies, and each is added in its own commit with a reason
 
-    # Length and complexity: internal/repo limits the methods of a type and the lines of a package. A function may be as
-    # long as a flat decision has to be: cut into pieces, it would have to be read in as many places.
+    # Length and complexity. A flat decision function is easier to read in one piece than split up to meet a limit.
     - funlen
     - cyclop # see funlen
     - gocognit # see funlen
     - gocyclo # see funlen
     - maintidx # see funlen
-    - lll # gofumpt and reviewers keep lines readable; doc tables and SQL may be long
+    - lll # tables in comments and SQL may need long lines
 
-    # Style that gofumpt and reviews decide better.
-    - wsl_v5 # blank lines follow the sense of the text, not its syntax
+    # Style that is left to gofumpt and code review.
+    - wsl_v5 # blank lines should separate logical steps, which syntax does not reveal
     - nlreturn # see wsl_v5
     - varnamelen # short names in short scopes are idiomatic Go
-    - mnd # most literals are bit widths, buffer sizes and powers of ten beside their use; timings are named fields
-    - godoclint # revive's exported rule asks for doc comments; the wording is for people
-    - testpackage # tests of unexported pure functions live in the package, tests of contracts outside
-    - paralleltest # tests in a synctest bubble and tests that own a server decide for themselves
-    - tagliatelle # JSON keys are a wire format: pgconsul's and Patroni's spelling is kept
+    - mnd # most literals are bit widths, buffer sizes and powers of ten; timings have names
+    - godoclint # revive's exported rule already requires doc comments
+    - testpackage # unexported pure functions are tested from inside their package
+    - paralleltest # synctest tests and tests that own a server cannot always run in parallel
+    - tagliatelle # JSON keys must keep the spelling used by pgconsul and Patroni
 
-    - goconst # a word that occurs three times in sentences is not a constant; values with a meaning have a type
-    - prealloc # no list here is long enough to matter
+    - goconst # repeated words in messages are not constants, and meaningful values already have a type
+    - prealloc # the slices are too short for preallocation to matter
 
-    # Nothing to find in this module: it uses no such library.
+    # These do not apply to this module.
     - arangolint # no ArangoDB
     - clickhouselint # no ClickHouse
     - ginkgolinter # no ginkgo, tests use the testing package with testify's require
     - zerologlint # no zerolog, logging is log/slog
-    - protogetter # getters guard against nil messages; etcd's client returns plain structs that it has filled
+    - protogetter # the etcd client returns fully populated structs, so nil-safe getters are unnecessary
     - spancheck # no OpenTelemetry spans of our own
-    - gosmopolitan # no user interface texts in other scripts than Latin
-    - goheader # the licence stands in LICENSE, files carry no header
-    - promlinter # metric names that Patroni has given are kept as they are
+    - gosmopolitan # all user-facing text is in English
+    - goheader # the license is in LICENSE, and files have no header
+    - promlinter # Patroni's metric names must keep their spelling
 
   settings:
     dupword:
-      ignore: [all] # "host all all" is a line of pg_hba.conf
+      ignore: [all] # "host all all" is valid in pg_hba.conf
     errcheck:
       check-type-assertions: true
     exhaustive:
-      # A default branch answers for values that come later (a newer version's state in a record).
+      # A default branch handles unknown values, such as a state written by a newer release.
       default-signifies-exhaustive: true
-    # The clock belongs to the configuration: library code that asks the real one cannot be simulated. The rule is
-    # for dcs, ha, pg and internal/timectx; see exclusions below for the socket and process code.
+    # Library code must use the injected clock, because code that reads the real clock cannot be simulated. The rule
+    # applies to dcs, ha, pg and internal/timectx. The exclusions below exempt socket and process code.
     forbidigo:
       analyze-types: true
       exclude-godoc-examples: true
@@ -92,7 +91,7 @@ linters:
           msg: "clock rule: use internal/timectx with the injected clock"
         - pattern: ^clock\.Clock\.With(Timeout|Deadline)$
           pkg: ^github\.com/benbjohnson/clock$
-          msg: "clock rule: use internal/timectx, which ends with a cause and with its parent"
+          msg: "clock rule: use internal/timectx, which sets a cause and honors the parent context"
         - pattern: ^clock\.(NewMock|Mock)$
           pkg: ^github\.com/benbjohnson/clock$
           msg: "test rule: a mock clock belongs in a test"
@@ -103,15 +102,15 @@ linters:
           msg: "output rule: log through the injected *slog.Logger"
     gosec:
       excludes:
-        - G104 # unhandled errors: errcheck finds them, and knows the exceptions
+        - G104 # errcheck already reports unhandled errors, with better exceptions
     govet:
       enable-all: true
       disable:
-        - fieldalignment # fields are ordered for the reader; none of the structs exists in millions
-        - shadow # an err in an inner scope is idiomatic; the compiler finds unused ones
+        - fieldalignment # fields are ordered for readability, and no struct is allocated in large numbers
+        - shadow # shadowing err is idiomatic
     iface:
       enable:
-        - identical # an unused interface is no finding: consumers live in other packages and modules
+        - identical # do not report unused interfaces, which other modules may use
     inamedparam:
       skip-single-param: true
     nestif:
@@ -120,7 +119,7 @@ linters:
       require-explanation: true
       require-specific: true
     perfsprint:
-      # Only the cases that are also easier to read: a number in a sentence stays in the format string.
+      # Keep only the suggestions that also improve readability.
       integer-format: false
       int-conversion: false
       string-format: false
@@ -139,7 +138,7 @@ linters:
         - name: error-strings
         - name: errorf
         - name: exported
-          # A constant explains itself beside its value or by its block's type; a row of one-line accessors shares a heading.
+          # Constants and groups of one-line accessors may share a comment.
           arguments: [disableChecksOnConstants, disableChecksOnMethods]
         - name: increment-decrement
         - name: indent-error-flow
@@ -162,25 +161,26 @@ linters:
     staticcheck:
       checks:
         - all
-        - -ST1000 # package comments: revive's package-comments says it better
-        - -ST1020 # the form of doc comments: revive's exported says it, with the exceptions above
+        - -ST1000 # covered by revive's package-comments rule
+        - -ST1020 # covered by revive's exported rule, with the exceptions above
         - -ST1021
         - -ST1022
-        - -QF1008 # naming the embedded field says whose method it is
-        - -ST1003 # names of PostgreSQL and etcd fields are kept (revive checks the rest)
+        - -QF1008 # naming the embedded field makes the receiver explicit
+        - -ST1003 # some names follow the spelling of PostgreSQL and etcd
     testifylint:
       enable-all: true
       disable:
         - require-error # only require is used, never assert
     thelper:
-      # A body handed to a bubble or a cluster has the shape of a helper, but its line is where the test failed.
+      # A test body that is passed to a helper looks like a helper itself, but failures should be reported at its own
+      # lines.
       test: &names-only
         begin: false
       benchmark: *names-only
       tb: *names-only
       fuzz: *names-only
     usetesting:
-      # A test in a synctest bubble must make its contexts itself.
+      # A test in a synctest bubble must create its own contexts.
       context-background: false
       context-todo: true
 
@@ -191,33 +191,33 @@ linters:
       - path-except: ^(dcs|ha|pg|internal/timectx)/
         linters: [forbidigo]
         text: "clock rule"
-      # Socket and process code talks to a world that runs on the real clock.
+      # Socket and process code interacts with systems that run in real time.
       - path: ^(dcs/etcd|dcs/zk|pg/pgctl)/
         linters: [forbidigo]
         text: "clock rule"
-      # Tests run in a bubble, where the time package is the bubble's own clock.
+      # Tests run in a synctest bubble, where the time package uses a fake clock.
       - path: (_test\.go$|^(dcs/dcstest|dcs/sim|internal/simworld|pg/pgtest|ha/hatest)/)
         linters: [forbidigo]
         text: "(clock rule|test rule)"
-      # A program prints; it gets its writers from main.
+      # Programs may print, using the writers that they get from main.
       - path: ^(cmd|examples|internal/app)/
         linters: [forbidigo]
         text: "output rule"
-      # Output for people goes to a terminal or a buffer: whoever closed the pipe does not want to hear of it.
+      # Write errors on a terminal or a closed pipe cannot be reported usefully.
       - path: ^(cmd|examples|internal/app)/
         linters: [errcheck]
         text: "fmt\\.Fprint"
       # Table tests and scenarios are long, repeat themselves and use numbers freely.
       - path: _test\.go$
         linters: [dupl, dupword, errname, gosec, nestif, unparam, forcetypeassert, noctx]
-      # Servers outlive the context that they are started under, and a listener on loopback does not wait.
+      # Servers outlive the context that starts them, and listening on loopback does not block.
       - linters: [noctx]
         text: "(exec\\.Command|net\\.Listen) must not be called"
-      # In a bubble one nanosecond is just the next instant.
+      # In a synctest bubble, sleeping for one nanosecond is a deliberate way to advance time.
       - path: _test\.go$
         linters: [staticcheck]
         text: "SA1004"
-      # Conformance suites and test clusters are test code that ships.
+      # The conformance suites and test clusters are test code outside _test.go files.
       - path: ^(dcs/dcstest|pg/pgtest|ha/hatest|internal/testbed|internal/workload)/
         linters: [dupl]
 

@@ -1,10 +1,11 @@
--- Lists the indexes of a database that are in another order than this machine sorts text now, after an upgrade of the
--- operating system for example, as the commands that rebuild them. Run it in each database, on the primary:
+-- Prints the statements that rebuild the indexes affected by a collation change, for example after
+-- an operating system upgrade. Run it on the primary, in each database:
 --
---   psql -d orders -f collations.sql              # look
+--   psql -d orders -f collations.sql                         # list
 --   psql -d orders -At -f collations.sql | psql -d orders    # rebuild
 --
--- Before PostgreSQL 15 the version of a database's own collation is not known: all indexes that go by it are listed.
+-- Before version 15, PostgreSQL does not track the version of a database's default collation, so
+-- all indexes that use it are listed.
 \set QUIET on
 \pset format unaligned
 \pset tuples_only on

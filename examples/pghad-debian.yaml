@@ -1,13 +1,13 @@
-# A node whose PostgreSQL is run by the service of Debian and Ubuntu. All other keys are in
-# pghad.yaml, and how the passwords are made. Once on each node, as root:
+# A node that runs PostgreSQL through the Debian or Ubuntu service. See pghad.yaml for the other
+# keys and for how to create the password files. Run these commands once on each node, as root:
 #
-#   pg_createcluster 15 main    # unless there is one; then stop it, and empty its data directory unless this node keeps the data
+#   pg_createcluster 15 main    # if it does not exist; stop it, and empty its data directory on the replicas
 #   echo manual > /etc/postgresql/15/main/start.conf
 #   echo "include '/var/lib/postgresql/15/main/postgresql.conf'" >> /etc/postgresql/15/main/postgresql.conf
 cluster: orders
 node: orders-1
 bootstrap: true               # on one node only
-#bootstrap_from: existing     # the data that the service has had so far, after a stop
+#bootstrap_from: existing     # keep the service's existing data; stop the service first
 #existing:
   #config_file: /etc/postgresql/15/main/postgresql.conf
 dcs:

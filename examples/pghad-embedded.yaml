@@ -1,24 +1,21 @@
-# A node of three that need no store beside them: each runs a member of an etcd, as a
-# process of its own. Only what differs from pghad.yaml is explained here.
+# One node of a three-node cluster that uses the embedded etcd instead of an external store. This
+# file explains only the differences from pghad.yaml.
 #
-# "pghad init" writes such a file for each node, with the certificates and passwords
-# that it names.
+# "pghad init" generates a file like this for each node, along with the certificates and passwords.
 cluster: orders
 node: orders-1
 bootstrap: true
 #initdb:
   #locale: C.UTF-8
   #arguments: [--wal-segsize=64]
-  #database: orders           # created with the cluster, and a role that owns it
+  #database: orders           # created during bootstrap, together with its owner
   #owner: orders
   #password_file: /etc/pghad/database-password
 
-# endpoints and members are the same on all nodes; listen is the endpoint of this
-# one. Members show each other, and nodes show the members, certificates that are
-# signed by one authority. A member ends with its node's pghad and is started with
-# it, so that a majority of the three must run: with less than two of them no node
-# can be elected. A further node has no member: it writes type: etcd, the same endpoints
-# and tls, and nothing below embedded.
+# endpoints and members must be the same on all nodes, and listen is this node's endpoint. All
+# connections use certificates from one CA. Each member starts and stops with its node's agent, and
+# a failover requires two of the three. On an additional node without a member, use type: etcd with
+# the same endpoints and tls, and omit the embedded section.
 dcs:
   type: embedded
   endpoints: [https://10.0.0.1:2379, https://10.0.0.2:2379, https://10.0.0.3:2379]
@@ -41,7 +38,7 @@ postgres:
   hba:
     - host all all 10.0.0.0/24 scram-sha-256
 
-# By this line a primary stays writable while the store is away.
+# The nodes use the API to keep the primary writable during a store outage.
 api:
   username: pghad
   password_file: /etc/pghad/api-password

@@ -1,14 +1,13 @@
-# A node whose cluster is recorded in ZooKeeper. Only what differs from pghad.yaml
-# is explained here.
+# A node that uses ZooKeeper as its store. This file explains only the differences from pghad.yaml.
 cluster: orders
 node: orders-1
 bootstrap: true
 
-# The servers, and the node below which all keys are. Users are those of the digest
-# scheme. Without acl, a user alone may touch what pghad makes, and without a user
-# everybody may. Any key below tls makes the servers be reached by TLS, at their
-# secureClientPort. Each server needs autopurge.snapRetainCount=3 and
-# autopurge.purgeInterval=1 in its zoo.cfg: without them its disk fills up.
+# chroot is the znode under which all keys are stored, and username uses digest authentication.
+# Without acl, only that user can access pghad's znodes, or everyone can if no user is set. Setting
+# any key under tls enables TLS, which requires the servers' secureClientPort. Set
+# autopurge.snapRetainCount=3 and autopurge.purgeInterval=1 in each server's zoo.cfg, or its disk
+# will fill up.
 dcs:
   type: zookeeper
   endpoints: [10.0.0.1:2181, 10.0.0.2:2181, 10.0.0.3:2181]
@@ -29,8 +28,7 @@ postgres:
   hba:
     - host all all 10.0.0.0/24 scram-sha-256
 
-# Servers that are not configured otherwise grant sessions from 4 s to 40 s (from two
-# ticks to twenty), and end them up to a tick of 2 s late. What they grant at most
-# bounds the ttl.
+# By default, ZooKeeper grants session timeouts from 4 s to 40 s (2 to 20 ticks) and expires
+# sessions up to one tick (2 s) late. ttl must not exceed the maximum session timeout.
 timing:
   ttl: 10s

@@ -1,31 +1,28 @@
-# A node of a cluster run by pghad.
+# Sample configuration for one pghad node.
 #
-# A # right before a key shows the key at its default or as an example. Every key can
-# also be set by an environment variable, which then wins: PGHAD_ and the key in
-# capitals, for example PGHAD_POSTGRES_DATA_DIR. "pghad help config" explains all
-# of them. Durations have a unit; an unknown key is an error.
+# Commented-out keys show the default or an example. An environment variable overrides each key; for
+# example, PGHAD_POSTGRES_DATA_DIR overrides postgres.data_dir. Durations require a unit, and
+# unknown keys are errors. Run "pghad help config" for a description of every key.
 #
-# "pghad init" writes a shorter file for each node of a new cluster, with the passwords
-# and certificates that it names. Without it, make the passwords once, and copy them to
-# all nodes:
+# "pghad init" generates a shorter file for each node, along with passwords and certificates. For a
+# manual setup, create the password files once and copy them to all nodes:
 #
 #   install -d /etc/pghad
 #   openssl rand -hex 16 | install -m 600 -o postgres /dev/stdin /etc/pghad/replication-password
 #   openssl rand -hex 16 | install -m 600 -o postgres /dev/stdin /etc/pghad/api-password
 
-# Which cluster, and which of its nodes. Names consist of a-z, 0-9, - and _.
+# The names of the cluster and of this node. Names may contain a-z, 0-9, - and _.
 cluster: orders
 node: orders-1
-#namespace: service          # the keys in the store begin with /service/orders/
+#namespace: service          # keys in the store then start with /service/orders/
 
-# Permission to create a new cluster from this node, if the store does not know one
-# by that name. Set it on one node only; the others copy from it. It begins with
-# nothing (initdb); or with a backup, recovered to a point in time; or with the data
-# of a server that ran without pghad: shut it down, disable its unit, and write
-# bootstrap_from: existing.
+# Allows this node to create the cluster if it does not exist in the store. Set it on one node only;
+# the others clone that node. The initial data can be empty (initdb), a backup recovered to a point
+# in time (backup), or the data of a standalone server (existing), which you must first stop and
+# disable.
 bootstrap: true
 #initdb:
-  #locale: C                  # knows the case of ASCII only; C.UTF-8, for example, of all letters
+  #locale: C                  # C handles only ASCII; C.UTF-8 supports all letters
   #encoding: UTF8
   #data_checksums: true
 #bootstrap_from: backup       # initdb, backup or existing
@@ -38,18 +35,18 @@ bootstrap: true
   #timeline: latest
 #existing:
   #config_file: /etc/postgresql/15/main/postgresql.conf
-  #patroni: /etc/patroni/config.yml   # while Patroni is paused: docs/migration.md
+  #patroni: /etc/patroni/config.yml   # migrates from a paused Patroni; see docs/migration.md
 
-# The configuration store, which must be running already. For ZooKeeper see
-# pghad-zookeeper.yaml, for an etcd that the nodes run themselves pghad-embedded.yaml.
-# Every member of etcd needs --auto-compaction-mode=periodic --auto-compaction-retention=1h:
-# without them it keeps all that was ever written, and refuses writes at 2 GiB.
+# The store, which must already be running. See pghad-zookeeper.yaml for ZooKeeper and
+# pghad-embedded.yaml for the embedded etcd. Start every etcd member with
+# --auto-compaction-mode=periodic --auto-compaction-retention=1h. Otherwise etcd keeps all revisions
+# and rejects writes at 2 GiB.
 dcs:
   #type: etcd
   endpoints: [http://10.0.0.1:2379, http://10.0.0.2:2379, http://10.0.0.3:2379]
   #username: pghad
   #password_file: /etc/pghad/dcs-password
-  #tls:                       # with https:// in the endpoints
+  #tls:                       # requires https:// endpoints
     #ca_file: /etc/pghad/dcs-ca.pem
     #cert_file: /etc/pghad/dcs.pem
     #key_file: /etc/pghad/dcs.key
@@ -60,117 +57,117 @@ postgres:
   #state_dir: /var/lib/postgresql/orders.pghad
   #bin_dir: /usr/lib/postgresql/15/bin
   #socket_dir: /var/lib/postgresql/orders.pghad/socket
-  #listen: [10.0.0.11, localhost]  # or '*'; by default this node's address alone
-  #connect_address: 10.0.0.11 # where other nodes and clients reach this one
+  #listen: [10.0.0.11, localhost]  # or '*'; the default is connect_address
+  #connect_address: 10.0.0.11 # advertised to other nodes and clients
   #port: 5432
   #os_user: postgres
   #superuser: postgres
   #database: postgres
   #log: /var/lib/postgresql/orders.pghad/postgresql.log
 
-  # By this role nodes copy from each other. The same on all of them.
+  # The role for replication and cloning. It must be the same on all nodes.
   replication:
     #user: replicator
-    #manage_role: true # false: you keep its rights and password, and pghad says what is missing
+    #manage_role: true # if false, you maintain the role and pghad only reports problems
     password_file: /etc/pghad/replication-password
-    #sslmode: verify-full      # prefer by default; needs ssl, ssl_cert_file and ssl_key_file below
+    #sslmode: verify-full      # default: prefer; requires the ssl parameters below
     #sslrootcert: /etc/pghad/nodes-ca.pem
-    #sslcert: /etc/pghad/node.pem   # with it nodes demand certificates of each other
+    #sslcert: /etc/pghad/node.pem   # also makes this node require client certificates
     #sslkey: /etc/pghad/node.key
 
-  # Your own settings, as in postgresql.conf.
+  # PostgreSQL parameters, as in postgresql.conf.
   parameters:
     shared_buffers: 256MB
     max_connections: 200
 
-  # Who may connect, as in pg_hba.conf. Without any line only pghad can.
+  # pg_hba.conf entries for your clients. If there are none, only pghad can connect.
   hba:
     - host all all 10.0.0.0/24 scram-sha-256
-  #ident: [example operator orders]  # lines of pg_ident.conf
+  #ident: [example operator orders]  # pg_ident.conf entries
 
-  # WAL goes to the archive from the primary only, and only while it has the right to
-  # write. The command succeeds for a file that is there already with the same content.
+  # Only the primary archives WAL, and only while it holds a write lease. The command must succeed
+  # if the archive already contains an identical file.
   #archive:
     #command: /usr/bin/pgbackrest --stanza=orders archive-push "%p"
-    #resend: 1073741824       # bytes of WAL before a promotion that are sent again
+    #resend: 1073741824       # bytes of WAL from before a promotion to archive again
 
-  # How another node's data is copied; by default by pg_basebackup.
+  # The command that clones another node. The default is pg_basebackup.
   #clone_command: [/usr/bin/pgbackrest, --stanza=orders, "--pg1-path={dir}", --type=standby, restore]
-  #rejoin:                    # so many rewinds or clones may fail
+  #rejoin:                    # limits failed rewinds and clones
     #attempts: 10
     #within: 1h
     #then: clone              # clone, alert or hold
 
-  #monitor_user: monitor      # a role without superuser's rights asks how the server is
-  #self_check_timeout: 2s     # a primary that takes longer for a small write cannot write
-  #member_slots_ttl: 168h     # by default the slot of a node that has left is kept
-  #slots:                     # always there: physical on all nodes, logical on the primary
+  #monitor_user: monitor      # non-superuser role for status queries
+  #self_check_timeout: 2s     # timeout for the test write on the primary
+  #member_slots_ttl: 168h     # by default, the slot of a departed node is kept indefinitely
+  #slots:                     # permanent replication slots
     #barman: physical
     #cdc: logical app pgoutput
 
-# The direct line between the nodes. While the store is away, a primary stays
-# writable on what the other nodes promise it over this line. User and password, or
-# certificates of one authority, are the same on all nodes; files are read anew when
-# they change. Other nodes must show one of them.
+# The REST API, which also carries requests between nodes. During a store outage, these requests
+# keep the primary writable. All nodes must use the same user name and password, or certificates
+# from the same CA. The files are reloaded when they change.
 api:
-  #listen: 10.0.0.11:8008     # by default port 8008 of postgres.connect_address
-  #advertise: 10.0.0.11:8008  # where other nodes reach it, if elsewhere
+  #listen: 10.0.0.11:8008     # default: port 8008 on postgres.connect_address
+  #advertise: 10.0.0.11:8008  # the address that other nodes use, if it differs
   username: pghad
   password_file: /etc/pghad/api-password
-  #protect_state: true # demand the password for GET /cluster and /metrics, too
-  #tls:                       # without it the password is sent as it is
+  #protect_state: true # also require the password for GET /cluster and /metrics
+  #tls:                       # without TLS, the password is sent in plain text
     #cert_file: /etc/pghad/node.pem
     #key_file: /etc/pghad/node.key
     #ca_file: /etc/pghad/nodes-ca.pem
     #client_certificates: true
-  #allow: [10.0.0.0/24]       # from where others may ask, all nodes among them
+  #allow: [10.0.0.0/24]       # must include all nodes and load balancers
 
-# How long things take. margin + 2 × renew must stay below ttl.
+# Intervals and timeouts. margin + 2 × renew must be less than ttl.
 #timing:
-  #ttl: 10s                   # a dead holder's lock blocks the others for so long
+  #ttl: 10s                   # a lock expires after this time unless it is renewed
   #renew: 3s
-  #margin: 2s                 # kept back for stopping PostgreSQL
+  #margin: 2s                 # reserved for stopping PostgreSQL before the lock expires
   #observe: 1s
   #request: 2s
   #removal_delay: 5s
   #election_timeout: 10s
-  #silence: 1s                # after which a lost primary is replaced
+  #silence: 1s                # an unreachable primary is replaced after this time
 
-# Every acknowledged commit is on more than one node. In mode async it is on the
-# primary alone, and a failover may lose the last ones.
+# In quorum and sync mode, commits wait for standbys. In async mode they do not, and a failover can
+# lose the most recent ones. See docs/guarantees.md.
 #mode: quorum
-#strict: true                 # rather wait than acknowledge what only the primary has
-#maximum_lag_on_failover: 1048576  # bytes; mode async only
-#minimum_failover_interval: 1m     # after an automatic failover, before the next one; none without it
+#strict: true                 # block commits while no standby is available
+#maximum_lag_on_failover: 1048576  # in bytes; async mode only
+#minimum_failover_interval: 1m     # between automatic failovers; no minimum by default
 
-# A standby cluster follows another one, for example in another data centre, until
-# pghad promote-cluster. The node that creates it has bootstrap_from: standby.
+# A standby cluster replicates from another cluster until you run pghad promote-cluster. Set
+# bootstrap_from: standby on the node that creates it.
 #standby_cluster:
   #hosts: [10.0.0.11, 10.0.0.12, 10.0.0.13]
-  #slot: site_b               # kept by the other cluster: postgres.slots {site_b: physical} there
+  #slot: site_b               # the source cluster needs postgres.slots: {site_b: physical}
 
-# The parent of PostgreSQL stops it when pghad's right to write ends and pghad, killed
-# or frozen, cannot.
+# The guard is PostgreSQL's parent process. It stops the primary if the lease expires while pghad is
+# dead or frozen.
 #guard:
-  #use: auto                  # auto, always or never; auto: where pghad-guard is found
+  #use: auto                  # auto, always or never; auto uses the guard if it is installed
   #program: /usr/local/bin/pghad-guard
-  #watchdog: /dev/watchdog    # resets a machine that is frozen as a whole
+  #watchdog: /dev/watchdog    # resets the host if it freezes
   #watchdog_timeout: 5s
 
-# What becomes of PostgreSQL when pghad is told to end.
-#on_exit: hand-over           # hand-over, stop, or keep: leave it to its guard
+# What to do with PostgreSQL when pghad stops.
+#on_exit: hand-over           # hand-over, stop, or keep (leave it running under the guard)
 
 #tags:
   #nofailover: false
-  #nosync: false              # true: commits never wait for this node
-  #failover_priority: 1       # decides between nodes with the same data; 0 means never
-  #noloadbalance: false       # true: tell load balancers to send it no reads
-  #clonefrom: false           # true: other nodes may copy their data from it
-  #replicatefrom: b           # streams from node b in place of the primary; never becomes it
-  #free: {rack: r12}          # tags of your own
+  #nosync: false              # if true, commits never wait for this node
+  #failover_priority: 1       # breaks ties in elections; 0 prevents promotion
+  #noloadbalance: false       # if true, health checks for reads fail on this node
+  #clonefrom: false           # if true, other nodes may clone this one
+  #replicatefrom: b           # stream from node b; a cascading replica is never promoted
+  #free: {rack: r12}          # custom tags
 
-# Your own commands, told what becomes of PostgreSQL here: each gets the action (on_start and so on), primary
-# or replica, and the name of the cluster as its last arguments, like Patroni's. Nothing waits for them.
+# Commands to run when the state of PostgreSQL changes. As in Patroni, each one receives the action
+# (such as on_start), the role (primary or replica) and the cluster name as its last arguments.
+# pghad does not wait for them.
 #callbacks:
   #on_start: /usr/local/bin/floating-ip
   #on_stop: /usr/local/bin/floating-ip
@@ -178,9 +175,9 @@ api:
   #on_reload: [/usr/local/bin/notify, --quiet]
   #on_role_change: /usr/local/bin/floating-ip
   #timeout: 1m
-#pooler:                      # run until they succeed
-  #open: systemctl start pgbouncer    # where the primary admits clients
-  #close: systemctl stop pgbouncer    # elsewhere
+#pooler:                      # both commands are retried until they succeed
+  #open: systemctl start pgbouncer    # runs on the primary once it accepts clients
+  #close: systemctl stop pgbouncer    # runs on all other nodes
 
 #log:
   #level: info                # debug, info, warn or error

@@ -1,9 +1,9 @@
-# An image with PostgreSQL and pghad, for one node:
+# Builds an image that runs one node, with PostgreSQL and pghad:
 #
 #   make package && docker build -t pghad -f packaging/Dockerfile bin
 #   docker run --init --network host --stop-timeout 60 -v /etc/pghad.yaml:/etc/pghad.yaml:ro -v /etc/pghad:/etc/pghad:ro -v orders:/var/lib/postgresql pghad
 #
-# --init collects what callbacks leave behind; a primary hands over before it stops, for which it has the 60 seconds.
+# --init reaps processes that callbacks leave behind. The stop timeout gives a primary time to switch over.
 FROM debian:bookworm-slim
 COPY pghad_*.deb /tmp/
 RUN apt-get update \

@@ -1,6 +1,7 @@
-# The packages of pghad, as nfpm reads them (https://nfpm.goreleaser.com). scripts/package makes the files.
+# Package definition for nfpm (https://nfpm.goreleaser.com). scripts/package builds the files.
 #
-# There is no /etc/pghad.yaml in it: each node's is its own, so no package may replace, ask about or remove one.
+# The package does not include /etc/pghad.yaml. That file is specific to each node, so an upgrade or
+# removal must not replace it, delete it, or prompt about it.
 name: pghad
 arch: ${ARCH}
 version: ${VERSION}
@@ -9,11 +10,11 @@ section: database
 maintainer: pghad maintainers <pghad@users.noreply.github.com>
 description: |-
   high availability for PostgreSQL
-  pghad keeps a cluster of PostgreSQL servers available: it notices that the
-  primary is lost, elects a replica, promotes it, and brings the others back in
-  line. In its default mode no automatic failover loses an acknowledged commit.
+  pghad manages a cluster of PostgreSQL servers. When the primary fails, it
+  elects and promotes a replica, and reconfigures the other nodes to follow it.
+  By default it uses quorum-based synchronous replication.
   .
-  It needs PostgreSQL 13 or newer, and a store such as etcd, or none.
+  It requires PostgreSQL 13 or later, and uses an embedded etcd or an external store.
 homepage: https://github.com/pghad/pghad
 license: Apache-2.0
 suggests: [postgresql, etcd-server]

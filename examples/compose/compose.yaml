@@ -1,11 +1,11 @@
-# A cluster on one machine, to be tried and broken: see README.md.
+# A local cluster for experimenting with failures. See README.md.
 name: pghad
 
 x-node: &node
   image: pghad
-  init: true              # collects what callbacks leave behind
-  stop_grace_period: 60s  # in which a primary hands over
-  environment: &settings  # every key of docs/configuration.md can be set so
+  init: true              # reaps processes that callbacks leave behind
+  stop_grace_period: 60s  # gives a primary time to switch over
+  environment: &settings  # any key in docs/configuration.md can be set this way
     PGHAD_CLUSTER: orders
     PGHAD_DCS_ENDPOINTS: http://10.213.77.2:2379
     PGHAD_POSTGRES_DATA_DIR: /var/lib/postgresql/orders
@@ -20,7 +20,7 @@ services:
     environment:
       <<: *settings
       PGHAD_NODE: n1
-      PGHAD_BOOTSTRAP: "true"  # may make the cluster; the others copy it
+      PGHAD_BOOTSTRAP: "true"  # this node creates the cluster, and the others clone it
       PGHAD_INITDB_DATABASE: orders
     volumes: ["n1:/var/lib/postgresql"]
     ports: ["127.0.0.1:8001:8008"]
@@ -56,7 +56,7 @@ services:
     volumes: ["store:/data"]
     networks: {default: {ipv4_address: 10.213.77.2}}
 
-  # The file for real clusters, with the addresses of these nodes.
+  # Uses the HAProxy example, with its addresses changed to those of these nodes.
   haproxy:
     image: haproxy:3.2
     command: ["sh", "-c", "sed 's/10[.]0[.]0[.]/10.213.77./' /haproxy.cfg >/tmp/haproxy.cfg && exec haproxy -f /tmp/haproxy.cfg"]

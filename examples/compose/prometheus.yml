@@ -1,4 +1,4 @@
-# As examples/monitoring/prometheus.yml, for the nodes of compose.yaml, and more often.
+# Like examples/monitoring/prometheus.yml, but for the nodes in compose.yaml and with shorter intervals.
 global:
   scrape_interval: 3s
   evaluation_interval: 3s

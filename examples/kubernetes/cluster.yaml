@@ -1,25 +1,25 @@
-# A cluster of three nodes: see README.md. rbac.yaml has the rights that they need.
+# A three-node cluster. See README.md, and rbac.yaml for the required permissions.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: orders}
 spec:
   replicas: 3
   serviceName: orders-nodes
-  podManagementPolicy: Parallel # after an outage nodes need each other to become ready
+  podManagementPolicy: Parallel # after an outage, no node can become ready without the others
   selector: {matchLabels: {app: orders}}
   template:
     metadata: {labels: {app: orders}}
     spec:
       serviceAccountName: pghad
-      terminationGracePeriodSeconds: 60 # in which a primary hands over
-      securityContext: {fsGroup: 999, fsGroupChangePolicy: OnRootMismatch} # Always would open the data to the group, which PostgreSQL refuses
-      topologySpreadConstraints: # each node on a machine of its own
+      terminationGracePeriodSeconds: 60 # gives a primary time to switch over
+      securityContext: {fsGroup: 999, fsGroupChangePolicy: OnRootMismatch} # Always would make the data group-writable, which PostgreSQL rejects
+      topologySpreadConstraints: # spread the pods across hosts
         - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: orders}}}
       containers:
         - name: pghad
           image: pghad
-          command: [sh, -c, '[ $PGHAD_NODE != orders-0 ] || export PGHAD_BOOTSTRAP=true; exec pghad run'] # one node makes the cluster
-          env: # every key of docs/configuration.md can be set so
+          command: [sh, -c, '[ $PGHAD_NODE != orders-0 ] || export PGHAD_BOOTSTRAP=true; exec pghad run'] # only the first pod bootstraps the cluster
+          env: # any key in docs/configuration.md can be set this way
             - {name: PGHAD_CLUSTER, value: orders}
             - {name: PGHAD_NODE, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: PGHAD_DCS_TYPE, value: kubernetes}
@@ -43,12 +43,12 @@ spec:
             - {name: shm, mountPath: /dev/shm}
       volumes:
         - {name: passwords, secret: {secretName: orders, defaultMode: 0440}}
-        - {name: shm, emptyDir: {medium: Memory}} # parallel queries need more than the 64 MB of a container
+        - {name: shm, emptyDir: {medium: Memory}} # parallel queries need more than a container's default of 64 MB
   volumeClaimTemplates:
     - metadata: {name: data}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 10Gi}}}
 ---
-# Writes: the pod that pghad has labelled as the primary.
+# Service for writes, which selects the pod that pghad has labeled as the primary.
 apiVersion: v1
 kind: Service
 metadata: {name: orders}
@@ -56,7 +56,7 @@ spec:
   selector: {app: orders, role: primary}
   ports: [{port: 5432}]
 ---
-# Reads.
+# Service for reads.
 apiVersion: v1
 kind: Service
 metadata: {name: orders-replicas}
@@ -64,7 +64,7 @@ spec:
   selector: {app: orders, role: replica}
   ports: [{port: 5432}]
 ---
-# Each node by its name, for monitoring: orders-0.orders-nodes.
+# Headless Service that gives each node a DNS name for monitoring, such as orders-0.orders-nodes.
 apiVersion: v1
 kind: Service
 metadata: {name: orders-nodes}
@@ -74,7 +74,7 @@ spec:
   selector: {app: orders}
   ports: [{name: api, port: 8008}]
 ---
-# Machines are drained one after another.
+# Allow only one pod to be evicted at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: orders}

@@ -1,5 +1,5 @@
-# What the pods of a cluster need, and no more: a ConfigMap for its records, and the label of
-# each pod by which a Service finds the primary.
+# The minimum permissions for a cluster's pods. They store the records in a ConfigMap and set the
+# role label that Services use to find the primary.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: pghad}

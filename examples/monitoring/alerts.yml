@@ -1,9 +1,9 @@
-# What to do at each alert: docs/monitoring.md. The label scope is the cluster, name the node.
+# See docs/monitoring.md for how to respond to each alert. The scope label is the cluster, and name is the node.
 groups:
   - name: pghad
     rules:
       - alert: PghadNoPrimary
-        # The second part is for a cluster of which no node answers. A cluster that was taken out of prometheus.yml raises no alert.
+        # The second clause covers a cluster in which no node responds, unless it was removed from prometheus.yml.
         expr: |
           max by (scope) (patroni_primary) == 0
           or max by (scope) (max_over_time(patroni_primary[1w]) and on (job, instance) up) unless on (scope) patroni_primary
@@ -11,7 +11,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }} has no primary"
-          description: No node accepts writes. `pghad why` says what the cluster waits for.
+          description: No node accepts writes. Run `pghad why` to see what the cluster is waiting for.
 
       - alert: PghadTwoPrimaries
         expr: sum by (scope) (patroni_primary) > 1
@@ -19,57 +19,57 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }} has {{ $value }} primaries"
-          description: More than one node says that it accepts writes, or two clusters have the same name.
+          description: More than one node reports that it is the primary, or two clusters have the same name.
 
       - alert: PghadCommitsWait
         expr: pghad_quorum_acks_missing > 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.scope }}: commits wait for {{ $value }} more replicas"
-          description: Too few replicas stream from {{ $labels.name }}, so that no commit is acknowledged.
+          summary: "{{ $labels.scope }}: commits are blocked (missing standbys: {{ $value }})"
+          description: Too few replicas are streaming from {{ $labels.name }}, so commits cannot be acknowledged.
 
       - alert: PghadDiskFull
         expr: pghad_disk_full == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.scope }}: PostgreSQL on {{ $labels.name }} has no room to write"
+          summary: "{{ $labels.scope }}: PostgreSQL on {{ $labels.name }} is out of disk space"
 
       - alert: PghadStoreAway
         expr: time() - patroni_dcs_last_seen > 60
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.scope }}: the store does not answer {{ $labels.name }}"
-          description: Without the store there is no failover, and the primary serves only as long as the other nodes answer it.
+          summary: "{{ $labels.scope }}: {{ $labels.name }} cannot reach the store"
+          description: Failover is not possible, and the primary accepts writes only while it can reach the other nodes.
 
       - alert: PghadHung
         expr: pghad_hung == 1
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.scope }}: pghad hangs on {{ $labels.name }}"
-          description: The agent sees to nothing any more, often because of a disk that does not answer.
+          summary: "{{ $labels.scope }}: pghad is hung on {{ $labels.name }}"
+          description: The agent is no longer managing PostgreSQL. A common cause is an unresponsive disk.
 
       - alert: PghadNodeDown
         expr: up{job="pghad"} == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "pghad does not answer at {{ $labels.instance }}"
+          summary: "pghad is not responding at {{ $labels.instance }}"
 
       - alert: PghadFailover
         expr: increase(pghad_outage_duration_seconds_count{cause="failover"}[10m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.scope }} has failed over to {{ $labels.name }}"
-          description: "`pghad history` says why, and whether commits were lost."
+          description: "Run `pghad history` to see the cause and whether commits were lost."
 
       - alert: PghadReplicaAway
         expr: patroni_replica == 1 and patroni_postgres_streaming == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.scope }}: the replica {{ $labels.name }} does not stream"
+          summary: "{{ $labels.scope }}: replica {{ $labels.name }} is not streaming"
 
       - alert: PghadReplicaLag
         expr: pghad_member_replay_lag_bytes > 256 * 1024 * 1024
@@ -83,27 +83,27 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.scope }}: the slot {{ $labels.slot }} keeps {{ $value | humanize1024 }}B of WAL on {{ $labels.name }}"
+          summary: "{{ $labels.scope }}: slot {{ $labels.slot }} retains {{ $value | humanize1024 }}B of WAL on {{ $labels.name }}"
 
       - alert: PghadRestarts
-        # A server starts once more whenever its node changes its role.
+        # Subtract role changes, each of which can cause one start.
         expr: increase(pghad_postgres_starts_total[15m]) - on (scope, name) changes(patroni_primary[15m]) > 5
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.scope }}: PostgreSQL is started again and again on {{ $labels.name }}"
+          summary: "{{ $labels.scope }}: PostgreSQL is restarting repeatedly on {{ $labels.name }}"
 
       - alert: PghadWarnings
         expr: pghad_warnings > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.scope }}: {{ $labels.name }} warns of what can keep a failover from working"
-          description: "`pghad why` lists the warnings."
+          summary: "{{ $labels.scope }}: {{ $labels.name }} reports problems that could prevent a failover"
+          description: "Run `pghad why` to see the warnings."
 
       - alert: PghadMaintenance
         expr: max by (scope) (patroni_is_paused) == 1
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.scope }} is in maintenance"
-          description: There is no failover until `pghad maintenance disable`.
+          summary: "{{ $labels.scope }} is in maintenance mode"
+          description: Failover is disabled until you run `pghad maintenance disable`.

@@ -5,7 +5,7 @@ rule_files:
 evaluation_interval: 15s
 
 tests:
-  - name: a healthy cluster, with a switchover, is silent
+  - name: a switchover in a healthy cluster raises no alert
     interval: 15s
     input_series:
       - {series: 'up{job="pghad",instance="db1:8008"}', values: 1x480}
@@ -24,7 +24,7 @@ tests:
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 25m30s, exp_samples: []}
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 2h, exp_samples: []}
 
-  - name: the primary is lost, and another node follows
+  - name: the primary fails and another node takes over
     interval: 15s
     input_series:
       - {series: 'up{job="pghad",instance="db1:8008"}', values: 1x4 0x40}
@@ -39,22 +39,22 @@ tests:
           - exp_labels: {scope: orders, severity: critical}
             exp_annotations:
               summary: orders has no primary
-              description: No node accepts writes. `pghad why` says what the cluster waits for.
+              description: No node accepts writes. Run `pghad why` to see what the cluster is waiting for.
       - {alertname: PghadNoPrimary, eval_time: 4m, exp_alerts: []}
       - alertname: PghadNodeDown
         eval_time: 4m
         exp_alerts:
           - exp_labels: {job: pghad, instance: "db1:8008", severity: warning}
-            exp_annotations: {summary: "pghad does not answer at db1:8008"}
+            exp_annotations: {summary: "pghad is not responding at db1:8008"}
       - alertname: PghadFailover
         eval_time: 5m
         exp_alerts:
           - exp_labels: {scope: orders, name: b, cause: failover, severity: warning}
             exp_annotations:
               summary: orders has failed over to b
-              description: "`pghad history` says why, and whether commits were lost."
+              description: "Run `pghad history` to see the cause and whether commits were lost."
 
-  - name: a whole cluster is away, and another one was taken out of prometheus.yml
+  - name: one cluster is down and another was removed from prometheus.yml
     interval: 15s
     input_series:
       - {series: 'up{job="pghad",instance="db1:8008"}', values: 1x20 0x300}
@@ -71,9 +71,9 @@ tests:
           - exp_labels: {scope: orders, severity: critical}
             exp_annotations:
               summary: orders has no primary
-              description: No node accepts writes. `pghad why` says what the cluster waits for.
+              description: No node accepts writes. Run `pghad why` to see what the cluster is waiting for.
 
-  - name: seven switchovers in a quarter of an hour are no trouble with PostgreSQL
+  - name: frequent switchovers do not count as restarts
     interval: 15s
     input_series:
       - {series: 'patroni_primary{scope="orders",name="a"}', values: 1x4 0x4 1x4 0x4 1x4 0x4 1x4 0x4 1x4 0x4 1x4 0x4 1x4 0x4}
@@ -94,9 +94,9 @@ tests:
           - exp_labels: {scope: orders, severity: critical}
             exp_annotations:
               summary: orders has 2 primaries
-              description: More than one node says that it accepts writes, or two clusters have the same name.
+              description: More than one node reports that it is the primary, or two clusters have the same name.
 
-  - name: the store goes away
+  - name: the store becomes unavailable
     interval: 15s
     input_series:
       - {series: 'patroni_dcs_last_seen{scope="orders",name="a"}', values: 0+15x8 120x20}
@@ -107,10 +107,10 @@ tests:
         exp_alerts:
           - exp_labels: {scope: orders, name: a, severity: critical}
             exp_annotations:
-              summary: "orders: the store does not answer a"
-              description: Without the store there is no failover, and the primary serves only as long as the other nodes answer it.
+              summary: "orders: a cannot reach the store"
+              description: Failover is not possible, and the primary accepts writes only while it can reach the other nodes.
 
-  - name: what each node says of itself
+  - name: alerts about individual nodes
     interval: 15s
     input_series:
       - {series: 'pghad_quorum_acks_missing{scope="orders",name="a"}', values: 0x4 1x40}
@@ -129,26 +129,26 @@ tests:
         exp_alerts:
           - exp_labels: {scope: orders, name: a, severity: critical}
             exp_annotations:
-              summary: "orders: commits wait for 1 more replicas"
-              description: Too few replicas stream from a, so that no commit is acknowledged.
+              summary: "orders: commits are blocked (missing standbys: 1)"
+              description: Too few replicas are streaming from a, so commits cannot be acknowledged.
       - alertname: PghadDiskFull
         eval_time: 10m
         exp_alerts:
           - exp_labels: {scope: orders, name: a, severity: critical}
-            exp_annotations: {summary: "orders: PostgreSQL on a has no room to write"}
+            exp_annotations: {summary: "orders: PostgreSQL on a is out of disk space"}
       - alertname: PghadHung
         eval_time: 10m
         exp_alerts:
           - exp_labels: {scope: orders, name: b, severity: critical}
             exp_annotations:
-              summary: "orders: pghad hangs on b"
-              description: The agent sees to nothing any more, often because of a disk that does not answer.
+              summary: "orders: pghad is hung on b"
+              description: The agent is no longer managing PostgreSQL. A common cause is an unresponsive disk.
       - {alertname: PghadReplicaAway, eval_time: 6m, exp_alerts: []}
       - alertname: PghadReplicaAway
         eval_time: 10m
         exp_alerts:
           - exp_labels: {scope: orders, name: b, severity: warning}
-            exp_annotations: {summary: "orders: the replica b does not stream"}
+            exp_annotations: {summary: "orders: replica b is not streaming"}
       - alertname: PghadReplicaLag
         eval_time: 10m
         exp_alerts:
@@ -158,21 +158,21 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: {scope: orders, name: a, slot: pghad_b, severity: warning}
-            exp_annotations: {summary: "orders: the slot pghad_b keeps 20GiB of WAL on a"}
+            exp_annotations: {summary: "orders: slot pghad_b retains 20GiB of WAL on a"}
       - alertname: PghadRestarts
         eval_time: 10m
         exp_alerts:
           - exp_labels: {scope: orders, name: b, severity: warning}
-            exp_annotations: {summary: "orders: PostgreSQL is started again and again on b"}
+            exp_annotations: {summary: "orders: PostgreSQL is restarting repeatedly on b"}
       - alertname: PghadWarnings
         eval_time: 10m30s
         exp_alerts:
           - exp_labels: {scope: orders, name: b, severity: warning}
             exp_annotations:
-              summary: "orders: b warns of what can keep a failover from working"
-              description: "`pghad why` lists the warnings."
+              summary: "orders: b reports problems that could prevent a failover"
+              description: "Run `pghad why` to see the warnings."
 
-  - name: maintenance that is left on
+  - name: maintenance mode is left on
     interval: 1m
     input_series:
       - {series: 'patroni_is_paused{scope="orders",name="a"}', values: 0x10 1x200}
@@ -184,5 +184,5 @@ tests:
         exp_alerts:
           - exp_labels: {scope: orders, severity: warning}
             exp_annotations:
-              summary: orders is in maintenance
-              description: There is no failover until `pghad maintenance disable`.
+              summary: orders is in maintenance mode
+              description: Failover is disabled until you run `pghad maintenance disable`.
