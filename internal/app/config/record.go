@@ -258,7 +258,7 @@ type Edit struct {
 func ParseEdit(text string) (Edit, error) {
 	key, value, ok := strings.Cut(text, "=")
 	if !ok || strings.TrimSpace(key) == "" {
-		return Edit{}, fmt.Errorf("invalid setting %q; use KEY=VALUE", text)
+		return Edit{}, fmt.Errorf("%q is not in the form KEY=VALUE", text)
 	}
 	return Edit{Key: strings.TrimSpace(key), Text: value}, nil
 }
