@@ -1,27 +1,28 @@
-// Package agent is an agent of one's own: a loop that keeps a PostgreSQL cluster
-// available, built of the pieces of package ha, and not of ha.Node.
+// Package agent implements a custom high availability agent. It uses the individual pieces of
+// package ha with its own control loop, instead of [ha.Node].
 //
-// It is a start for an agent of your own, or for another policy. Here the policy is
-// plain: a primary that cannot serve gives its term up, and data that has diverged is
-// copied anew once the primary has said that it is not needed. ha.Node does more: it starts a crashed
-// primary in place, rewinds, serves on while the store is away, knows maintenance, and goes on where an
-// earlier agent ended. It also copies beside data that is still needed: without that, a cluster in which no more than two
-// nodes count can come to wait for a person.
+// The policy is deliberately simple: a primary that cannot serve resigns, and a diverged replica is
+// re-cloned once the primary has confirmed that its data is not needed. In addition, ha.Node
+// restarts a crashed primary in place, rewinds, keeps serving during a store outage, supports
+// maintenance mode, and resumes the term of a previous agent. It can also build a new copy
+// alongside data that is still needed. Without that, a cluster with only two recorded nodes can get
+// stuck until an operator intervenes.
 //
-// What this loop owes to the pieces stands at each step. Four things carry the promise
-// that no acknowledged commit is lost:
+// The comments at each step describe what the pieces require from the loop. Four rules protect
+// acknowledged commits:
 //
-//   - a server is started or promoted with its synchronous setting in force, never an
-//     empty one (see startStandby and promote);
-//   - the gate opens when the quorum has flushed what clients would see (openGate);
-//   - a node that follows a primary has promised its term before (localstate.Memory.Pledge), and
-//     a node that votes does not stream (elect);
-//   - data is destroyed only while the record does not count on it, or when the primary has said that enough
-//     others have it (leadership.Spares), and the new copy is another life, which counts from its floor on (rebuild).
+//   - A server is started or promoted only with a non-empty synchronous_standby_names in effect
+//     (see startStandby and promote).
+//   - Client access opens only after the quorum has flushed everything that clients could see (see
+//     openGate).
+//   - A node stores a primary's term as its promised term before following it
+//     (localstate.Memory.Pledge), and a node that votes does not stream (see elect).
+//   - Data is destroyed only if it is not in the quorum record, or if the primary has confirmed
+//     that enough other copies exist (leadership.Spares). The new copy gets a new incarnation and
+//     counts only from its minimum recovery point (see rebuild).
 //
-// It imports neither a store nor a controller: run/ is a program that opens etcd, starts
-// PostgreSQL by commands of its own and serves Handler, and examples/simulation runs the
-// same code in a simulated cluster.
+// The package imports no store or controller implementation. The program in run/ connects it to
+// etcd and real servers, and examples/simulation runs the same code in the simulator.
 package agent
 
 import (
@@ -48,32 +49,31 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Config is what an Agent needs. Cluster, Name, Host, Port, Store, Postgres and Disk are
-// required.
+// Config configures an [Agent]. Cluster, Name, Host, Port, Store, Postgres and Disk are required.
 type Config struct {
 	Cluster string
-	Name    string // of this node
-	Host    string // where the other nodes reach the server
+	Name    string // name of this node
+	Host    string // address at which other nodes reach the server
 	Port    int
-	Create  bool // this agent may create the cluster
+	Create  bool // allow this agent to bootstrap the cluster
 
 	Store    dcs.Store
 	Postgres ha.PostgresController
 	Disk     ha.Disk
 	Timing   ha.Timing
 
-	Clock   clock.Clock      // nil: the real one
-	Wall    func() time.Time // nil: that of Clock
-	Rand    io.Reader        // nil: crypto/rand
-	Logger  *slog.Logger     // nil: discarded
+	Clock   clock.Clock      // defaults to the real clock
+	Wall    func() time.Time // defaults to Clock.Now
+	Rand    io.Reader        // defaults to crypto/rand
+	Logger  *slog.Logger     // defaults to discarding the log
 	Effects ha.Effects
 
-	// Hurry is a bug to be found: a new primary admits clients at once, and its synchronous
-	// setting is left to the quorum tracker.
+	// Hurry enables a deliberate bug for the simulator to find: a new primary accepts clients
+	// immediately, before the quorum tracker has set synchronous_standby_names.
 	Hurry bool
 }
 
-// Agent keeps one node of a cluster.
+// Agent manages one node of a cluster.
 type Agent struct {
 	cfg         Config
 	keys        record.Keys
@@ -83,22 +83,22 @@ type Agent struct {
 	coordinator *leadership.SwitchoverCoordinator
 	wake        chan struct{}
 
-	// What follows belongs to the goroutine of Run.
-	office     *office
-	memberLock *lock.Lease // quorum/members/<name>
-	following  following
-	dried      int    // restarts since the server has last had a lasting stream
-	question   string // to the primary, whether the copy here is needed, "" if none is asked
-	published  record.Member
-	publishAt  time.Time // when it was written
-	writable   bool      // the server may be one that takes writes
-	why        string
+	// The following fields are owned by the goroutine that calls Run.
+	office         *office
+	memberLock     *lock.Lease // quorum/members/<name>
+	following      following
+	streamRestarts int    // server restarts since replication was last stable
+	question       string // pending request to the primary for permission to discard the data, if any
+	published      record.Member
+	publishAt      time.Time // time of the last publication
+	writable       bool      // the server may be accepting writes
+	why            string
 
 	mu     sync.Mutex
 	report Report
 }
 
-// New checks the configuration and loads what the node must not forget.
+// New validates the configuration and loads the node's persistent state.
 func New(cfg Config) (*Agent, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New()
@@ -143,18 +143,18 @@ func New(cfg Config) (*Agent, error) {
 	return a, err
 }
 
-// Run keeps the node until ctx ends, and then stops the server.
+// Run manages the node until ctx is canceled, and then stops the server.
 func (a *Agent) Run(ctx context.Context) error {
 	watching, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var wait sync.WaitGroup
 	wait.Go(func() { a.watchStore(watching) })
 	wait.Go(func() { a.watchServer(watching) })
-	unhook := context.AfterFunc(ctx, a.poke)
+	unhook := context.AfterFunc(ctx, a.wakeLoop)
 	var err error
 	for ctx.Err() == nil && !errors.Is(err, ha.ErrForeignData) {
 		var pause time.Duration
-		pause, err = a.turn(ctx)
-		a.rest(pause)
+		pause, err = a.step(ctx)
+		a.sleep(pause)
 	}
 	unhook()
 	end := a.shutdown(context.WithoutCancel(ctx))
@@ -166,22 +166,22 @@ func (a *Agent) Run(ctx context.Context) error {
 	return errors.Join(err, end)
 }
 
-// watchStore looks again when the records have changed, which is a hint only: what counts is
-// read. Positions are no news: a loop that wakes up for those, and then publishes its own, is
-// never idle.
+// watchStore wakes the loop when the records change. The watch is only a hint, and the loop reads
+// the records itself. Changes of WAL positions are ignored, because agents that woke each other by
+// publishing positions would never become idle.
 func (a *Agent) watchStore(ctx context.Context) {
 	var known record.News
 	reader := record.NewReader(a.keys)
 	for update := range a.cfg.Store.Watch(ctx, a.keys.Prefix()) {
 		news := reader.News(update.KVs)
 		if update.Err != nil || !news.Equal(known) {
-			a.poke()
+			a.wakeLoop()
 		}
 		known = news
 	}
 }
 
-// watchServer looks again as soon as the postmaster has started or ended.
+// watchServer wakes the loop when the postmaster starts or exits.
 func (a *Agent) watchServer(ctx context.Context) {
 	var seen uint64
 	for ctx.Err() == nil {
@@ -191,49 +191,49 @@ func (a *Agent) watchServer(ctx context.Context) {
 			continue
 		}
 		seen = next
-		a.poke()
+		a.wakeLoop()
 	}
 }
 
-// poke lets the loop observe again at once. It never blocks.
-func (a *Agent) poke() {
+// wakeLoop makes the loop run its next step immediately. It never blocks.
+func (a *Agent) wakeLoop() {
 	select {
 	case a.wake <- struct{}{}:
 	default:
 	}
 }
 
-func (a *Agent) rest(d time.Duration) {
+func (a *Agent) sleep(d time.Duration) {
 	if d > 0 {
-		timer := a.cfg.Clock.AfterFunc(d, a.poke)
+		timer := a.cfg.Clock.AfterFunc(d, a.wakeLoop)
 		<-a.wake
 		timer.Stop()
 	}
 }
 
-// short is the pause while something is under way.
+// short is the polling interval while an operation is in progress.
 const short = 50 * time.Millisecond
 
-// turn looks, decides and does one thing.
-func (a *Agent) turn(ctx context.Context) (time.Duration, error) {
-	v := a.look(ctx)
+// step observes the node and the cluster, decides what to do, and performs one action.
+func (a *Agent) step(ctx context.Context) (time.Duration, error) {
+	v := a.observe(ctx)
 	plan := role.Decide(a.view(v))
 	a.why = ""
 	pause, err := a.act(ctx, plan, v)
 	if err != nil {
 		a.why = err.Error()
 		pause = max(pause, short)
-		a.cfg.Logger.DebugContext(ctx, "turn cut short", "plan", string(plan.Action), "error", err)
+		a.cfg.Logger.DebugContext(ctx, "step failed", "plan", string(plan.Action), "error", err)
 	}
 	a.publish(ctx, v)
-	a.tell(plan, v)
+	a.updateReport(plan, v)
 	return pause, err
 }
 
-func (a *Agent) act(ctx context.Context, plan role.Plan, v look) (time.Duration, error) {
+func (a *Agent) act(ctx context.Context, plan role.Plan, v observation) (time.Duration, error) {
 	if plan.Action != role.Elect {
 		if err := a.elector.Leave(ctx); err != nil {
-			a.cfg.Logger.DebugContext(ctx, "manager's lock not released", "error", err)
+			a.cfg.Logger.DebugContext(ctx, "could not release the election coordinator's lock", "error", err)
 		}
 	}
 	if plan.Action == role.Elect || plan.Action == role.Stand {
@@ -256,13 +256,14 @@ func (a *Agent) act(ctx context.Context, plan role.Plan, v look) (time.Duration,
 		}
 	case role.Foreign:
 		return 0, fmt.Errorf("%w: %s", ha.ErrForeignData, plan.Why)
-	default: // role.Wait. The others need what this agent never has: a term to go on with, maintenance.
+	default: // role.Wait; this agent never resumes a term or enters maintenance mode
 		a.why = plan.Why
 	}
 	return a.cfg.Timing.Observe, nil
 }
 
-// shutdown stops the server, and then lets go of the locks: never the other way round.
+// shutdown stops the server and then releases the locks. The order is essential, because another
+// node may be promoted as soon as the locks are free.
 func (a *Agent) shutdown(ctx context.Context) error {
 	bounded, cancel := a.within(ctx, a.cfg.Timing.TTL)
 	err := a.stop(bounded, pg.StopFast)
@@ -271,10 +272,10 @@ func (a *Agent) shutdown(ctx context.Context) error {
 		err = a.stop(ctx, pg.StopImmediate)
 	}
 	if err != nil {
-		return fmt.Errorf("the server still runs, its locks are left to expire: %w", err)
+		return fmt.Errorf("could not stop the server, so its locks are left to expire: %w", err)
 	}
 	if a.office != nil {
-		a.leaveOffice(ctx)
+		a.endTerm(ctx)
 	}
 	closing, cancel := a.within(ctx, a.cfg.Timing.Request)
 	defer cancel()
@@ -289,11 +290,11 @@ func (a *Agent) stop(ctx context.Context, mode pg.StopMode) error {
 	return nil
 }
 
-// startStandby starts the server as a standby of up, or fenced.
+// startStandby starts the server as a standby of up, or isolated if up is the zero value.
 //
-// A standby has a setting too, though nothing waits for it: should it be promoted, it
-// acknowledges nothing before the setting of its term is in force.
-func (a *Agent) startStandby(ctx context.Context, v look, up pg.Upstream) error {
+// It sets synchronous_standby_names even though a standby does not use it. If the server is
+// promoted later, it then acknowledges no commit before the setting for its term is in effect.
+func (a *Agent) startStandby(ctx context.Context, v observation, up pg.Upstream) error {
 	setting := pg.SyncSetting{Method: pg.SyncAny, K: 1, Names: []string{"nobody"}}
 	if names := v.records.Quorum.Value.After(a.self()).Setting().Names; len(names) > 0 {
 		setting.Names = names
@@ -304,7 +305,7 @@ func (a *Agent) startStandby(ctx context.Context, v look, up pg.Upstream) error 
 	if err := a.cfg.Postgres.SetSync(ctx, setting); err != nil {
 		return err
 	}
-	ctx, cancel := a.within(ctx, a.cfg.Timing.ElectionTimeout) // a longer recovery goes on without being waited for
+	ctx, cancel := a.within(ctx, a.cfg.Timing.ElectionTimeout) // a longer recovery continues in the background
 	defer cancel()
 	if err := a.cfg.Postgres.StartStandby(ctx, up); err != nil {
 		return err
@@ -313,13 +314,13 @@ func (a *Agent) startStandby(ctx context.Context, v look, up pg.Upstream) error 
 	return nil
 }
 
-// elect lets the elector do one step. A voter is isolated from WAL. Before that it has released
-// its lock quorum/members/<name>; it is still a recorded member.
-func (a *Agent) elect(ctx context.Context, v look) (time.Duration, error) {
+// elect runs one step of the election. A voter is isolated from its WAL source, so it first
+// releases quorum/members/<name>. It remains a recorded member.
+func (a *Agent) elect(ctx context.Context, v observation) (time.Duration, error) {
 	a.releaseMemberLock(ctx)
 	below := a.memory.State().BelowFloor()
 	if v.data != role.DataPresent && !below {
-		return a.cfg.Timing.Observe, errors.New("this node is a recorded member and has no data to vote with")
+		return a.cfg.Timing.Observe, errors.New("cannot vote: this node is a quorum member but has no data")
 	}
 	if v.stopped() && !below {
 		return 0, a.startStandby(ctx, v, pg.Upstream{})
@@ -327,9 +328,9 @@ func (a *Agent) elect(ctx context.Context, v look) (time.Duration, error) {
 	out, err := a.elector.Step(ctx, v.records)
 	switch {
 	case errors.Is(err, leadership.ErrRolledBack):
-		return 0, errors.Join(err, a.beginLife(v, false))
+		return 0, errors.Join(err, a.newIncarnation(v, false))
 	case out.Office != nil:
-		a.enterOffice(ctx, out.Office)
+		a.startTerm(ctx, out.Office)
 		return 0, nil
 	case out.Again:
 		return 0, err
@@ -338,9 +339,9 @@ func (a *Agent) elect(ctx context.Context, v look) (time.Duration, error) {
 	return short, err
 }
 
-// beginLife gives the data another name, under which it is not counted, and binds it to
-// the newest election.
-func (a *Agent) beginLife(v look, copying bool) error {
+// newIncarnation gives the data a new incarnation, which is not in the quorum record, and stores
+// the latest election as the promised term.
+func (a *Agent) newIncarnation(v observation, copying bool) error {
 	name, err := a.nonce()
 	if err != nil {
 		return err
@@ -367,7 +368,7 @@ func (a *Agent) nonce() (string, error) {
 	return hex.EncodeToString(raw[:]), nil
 }
 
-// within bounds a call by the agent's own clock.
+// within returns a context with a timeout that is measured by the agent's clock.
 func (a *Agent) within(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := a.cfg.Clock.AfterFunc(d, func() { cancel(context.DeadlineExceeded) })

@@ -16,20 +16,20 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// following is the primary that the server was last pointed at.
+// following identifies the primary that the server was last configured to follow.
 type following struct {
-	term uint64
-	up   pg.Upstream
-	dry  time.Time // since when there has been no lasting stream, zero while there is one
-	flow time.Time // since when each look has shown a stream, zero if the last one has not
+	term           uint64
+	up             pg.Upstream
+	stalledSince   time.Time // start of the period without stable replication; zero while it is stable
+	streamingSince time.Time // start of uninterrupted streaming; zero if the last check saw none
 }
 
-// maxDry is how often a standby that gets no stream from a primary that is there is restarted
-// before it is taken for one that cannot follow: the WAL that it needs is gone there.
-const maxDry = 3
+// maxStreamRestarts limits the restarts of a standby that cannot stream from a reachable primary.
+// After that, the agent assumes that the primary has removed the required WAL.
+const maxStreamRestarts = 3
 
-// follow brings the server to stream from the holder of `leader`.
-func (a *Agent) follow(ctx context.Context, v look) (time.Duration, error) {
+// follow makes the server stream from the leader.
+func (a *Agent) follow(ctx context.Context, v observation) (time.Duration, error) {
 	term, err := v.records.InOffice()
 	if err != nil {
 		a.releaseMemberLock(ctx)
@@ -49,7 +49,7 @@ func (a *Agent) follow(ctx context.Context, v look) (time.Duration, error) {
 	}
 	switch plan.Action {
 	case rejoin.Follow:
-		// The promise comes first: from then on this node streams from no older primary.
+		// Store the promised term first, so that this node can never follow an older primary again.
 		if err := a.memory.Pledge(term.ID, v.records.Failover.Value.Nonce); err != nil {
 			return short, err
 		}
@@ -67,36 +67,37 @@ func (a *Agent) follow(ctx context.Context, v look) (time.Duration, error) {
 		return 0, err
 	case rejoin.Clone, rejoin.Rewind:
 		return 0, a.rebuild(ctx, v, term, up)
-	case rejoin.Ask: // the question is published, and the next look may find an answer
+	case rejoin.Ask: // publish the request; a later step reads the answer
 		if !leadership.Asks(a.question, term.ID) {
 			if a.question, err = leadership.NewQuestion(term.ID, a.cfg.Rand); err != nil {
 				return short, err
 			}
 		}
 		a.why = plan.Why
-	case rejoin.Wait, rejoin.Beside: // to keep a copy beside another one is not offered here: View.Beside
+	case rejoin.Wait, rejoin.Beside: // this agent cannot copy alongside old data (View.Beside)
 		a.why = plan.Why
 	}
 	return short, nil
 }
 
-// remember keeps which cluster the data belongs to.
-func (a *Agent) remember(v look) error {
+// remember stores the system identifier of the cluster that the data belongs to.
+func (a *Agent) remember(v observation) error {
 	return a.memory.Update(func(s *localstate.LocalState) { s.SystemID, s.Creating = v.records.Initialize.Value, false })
 }
 
-// plan compares what this node holds, at rest, with what the primary is.
-func (a *Agent) plan(ctx context.Context, v look, term record.Term, up pg.Upstream) (rejoin.Plan, error) {
+// plan isolates the local server, compares its WAL with the primary's history, and decides how to
+// rejoin.
+func (a *Agent) plan(ctx context.Context, v observation, term record.Term, up pg.Upstream) (rejoin.Plan, error) {
 	local := a.memory.State()
 	view := rejoin.View{
-		HasData: v.data == role.DataPresent && !local.Creating, Expected: term.Timeline, NoRewind: "this agent copies anew",
-		Recorded: v.records.Quorum.Value.InD(a.self()), ElectionOpen: v.records.Failover.Value.Open(), Spared: a.spared(v.records, term),
+		HasData: v.data == role.DataPresent && !local.Creating, Expected: term.Timeline, NoRewind: "this agent always re-clones",
+		Recorded: v.records.Quorum.Value.InD(a.self()), ElectionOpen: v.records.Failover.Value.Open(), Spared: a.mayDiscard(v.records, term),
 	}
-	if a.dried >= maxDry {
-		view.NoStream = fmt.Sprintf("no stream from %s after %d attempts: the WAL that is needed may be gone there", up.Address(), a.dried)
+	if a.streamRestarts >= maxStreamRestarts {
+		view.NoStream = fmt.Sprintf("could not stream from %s after %d attempts; the required WAL may have been removed", up.Address(), a.streamRestarts)
 	}
 	if local.BelowFloor() {
-		view.HasData = false // it is not counted, and cannot be opened without its source
+		view.HasData = false // an inconsistent clone does not count and cannot start without its source
 	}
 	if view.HasData {
 		if v.stopped() {
@@ -114,50 +115,51 @@ func (a *Agent) plan(ctx context.Context, v look, term record.Term, up pg.Upstre
 			return rejoin.Plan{}, err
 		}
 	}
-	asked, cancel := a.within(ctx, a.cfg.Timing.Request)
+	requestCtx, cancel := a.within(ctx, a.cfg.Timing.Request)
 	defer cancel()
-	remote, err := a.cfg.Postgres.Identify(asked, up)
+	remote, err := a.cfg.Postgres.Identify(requestCtx, up)
 	switch {
 	case err != nil:
 		return rejoin.Plan{}, err
 	case remote.SystemID != v.records.Initialize.Value:
-		return rejoin.Plan{}, fmt.Errorf("the server at %s is of system %s and not of this cluster", up.Address(), remote.SystemID)
+		return rejoin.Plan{}, fmt.Errorf("the server at %s belongs to another cluster (system identifier %s)", up.Address(), remote.SystemID)
 	case remote.Standby:
-		return rejoin.Plan{Action: rejoin.Wait, Why: term.Primary + " is not promoted yet"}, nil
+		return rejoin.Plan{Action: rejoin.Wait, Why: term.Primary + " has not been promoted yet"}, nil
 	}
 	view.Remote, view.Checkpointed = remote.Lineage, remote.CheckpointTimeline
 	return rejoin.Decide(view), nil
 }
 
-// spared reports whether the primary of the term has said that this node's copy is not needed.
-func (a *Agent) spared(records record.Cluster, term record.Term) bool {
+// mayDiscard reports whether the primary of the term has confirmed that this node's data is not
+// needed.
+func (a *Agent) mayDiscard(records record.Cluster, term record.Term) bool {
 	status := records.Status.Value
 	return leadership.Asks(a.question, term.ID) && status.Term == term.ID && status.Spared[a.cfg.Name] == a.question
 }
 
-// keepFollowing is a turn of a replica that was pointed at its primary.
-func (a *Agent) keepFollowing(ctx context.Context, v look, up pg.Upstream) (time.Duration, error) {
+// keepFollowing runs one step for a replica that is already configured to follow the primary.
+func (a *Agent) keepFollowing(ctx context.Context, v observation, up pg.Upstream) (time.Duration, error) {
 	now := a.cfg.Clock.Now()
 	switch {
 	case v.stopped():
 		return 0, a.startStandby(ctx, v, up)
 	case !v.is(pg.RoleStandby) || !v.server.Streams():
 		a.releaseMemberLock(ctx)
-		a.following.flow = time.Time{}
-		if a.following.dry.IsZero() {
-			a.following.dry = now
+		a.following.streamingSince = time.Time{}
+		if a.following.stalledSince.IsZero() {
+			a.following.stalledSince = now
 		}
-		if now.Sub(a.following.dry) >= a.cfg.Timing.ElectionTimeout {
-			a.following = following{} // compare anew
-			a.dried++
+		if now.Sub(a.following.stalledSince) >= a.cfg.Timing.ElectionTimeout {
+			a.following = following{} // compare the histories again
+			a.streamRestarts++
 			return 0, a.stop(ctx, pg.StopImmediate)
 		}
-		a.why = "waiting for the stream from " + up.Address()
+		a.why = "waiting for replication from " + up.Address()
 		return short, nil
-	case a.following.flow.IsZero():
-		a.following.flow = now
-	case now.Sub(a.following.flow) >= a.cfg.Timing.Observe:
-		a.following.dry, a.dried = time.Time{}, 0 // where WAL is gone, streaming begins each time, and ends at once
+	case a.following.streamingSince.IsZero():
+		a.following.streamingSince = now
+	case now.Sub(a.following.streamingSince) >= a.cfg.Timing.Observe:
+		a.following.stalledSince, a.streamRestarts = time.Time{}, 0 // wait for a stable stream: without the WAL, streaming starts but ends at once
 	}
 	local, held := a.memory.State(), v.server.Held()
 	if local.Floor != (pg.Position{}) {
@@ -175,25 +177,24 @@ func (a *Agent) keepFollowing(ctx context.Context, v look, up pg.Upstream) (time
 	return a.cfg.Timing.Observe, nil
 }
 
-// rebuild replaces the data by a copy of the primary's. It is another life: it is not
-// counted before it has reached its minimum consistent position, and it is a member only
-// after that.
-func (a *Agent) rebuild(ctx context.Context, v look, term record.Term, up pg.Upstream) error {
-	asked, cancel := a.within(ctx, a.cfg.Timing.Request)
-	now, err := ha.ReadRecords(asked, a.cfg.Store, a.keys) // the last look before something is destroyed
+// rebuild re-clones the node from the primary. The new copy has a new incarnation and can become a
+// quorum member only after it has reached its minimum recovery point.
+func (a *Agent) rebuild(ctx context.Context, v observation, term record.Term, up pg.Upstream) error {
+	requestCtx, cancel := a.within(ctx, a.cfg.Timing.Request)
+	now, err := ha.ReadRecords(requestCtx, a.cfg.Store, a.keys) // reread the records before destroying data
 	cancel()
 	if err != nil {
 		return err
 	}
 	again, err := now.InOffice()
-	needed := v.data == role.DataPresent && now.Quorum.Value.InD(a.self()) && !a.spared(now, term)
+	needed := v.data == role.DataPresent && now.Quorum.Value.InD(a.self()) && !a.mayDiscard(now, term)
 	if err != nil || again.ID != term.ID || needed {
-		return errors.Join(err, errors.New("the records have changed: nothing is destroyed"))
+		return errors.Join(err, errors.New("re-clone canceled because the records have changed"))
 	}
 	if err := a.stop(ctx, pg.StopImmediate); err != nil {
 		return err
 	}
-	if err := a.beginLife(v, true); err != nil {
+	if err := a.newIncarnation(v, true); err != nil {
 		return err
 	}
 	a.cfg.Logger.InfoContext(ctx, "copying", "from", term.Primary, "term", term.ID)
@@ -206,12 +207,12 @@ func (a *Agent) rebuild(ctx context.Context, v look, term record.Term, up pg.Ups
 	if err != nil {
 		return err
 	}
-	a.following, a.dried, a.question = following{term: term.ID, up: up}, 0, ""
+	a.following, a.streamRestarts, a.question = following{term: term.ID, up: up}, 0, ""
 	return a.startStandby(ctx, v, up)
 }
 
-// upstream is the server of another node, as that has published it.
-func (a *Agent) upstream(v look, host string) (pg.Upstream, error) {
+// upstream returns the published address of another node's server.
+func (a *Agent) upstream(v observation, host string) (pg.Upstream, error) {
 	member, ok := v.records.Member(host)
 	if !ok {
 		return pg.Upstream{}, fmt.Errorf("%s has not published its address", host)
@@ -220,8 +221,8 @@ func (a *Agent) upstream(v look, host string) (pg.Upstream, error) {
 	return pg.Upstream{Host: address, Port: port, Name: a.self().String(), Slot: record.SlotName(a.cfg.Name)}, err
 }
 
-// slots are for every other node, so that the WAL that it needs stays.
-func (a *Agent) slots(v look) []pg.Slot {
+// slots returns one replication slot for every other node, to retain the WAL that it needs.
+func (a *Agent) slots(v observation) []pg.Slot {
 	var slots []pg.Slot
 	for _, h := range v.records.Members {
 		if h.Name != a.cfg.Name {
@@ -231,15 +232,15 @@ func (a *Agent) slots(v look) []pg.Slot {
 	return slots
 }
 
-// takeMemberLock says that this incarnation streams and may be recorded as a member.
+// takeMemberLock announces that this incarnation is streaming and may be added to the quorum.
 func (a *Agent) takeMemberLock(ctx context.Context) {
 	if a.memberLock != nil && a.memberLock.Check() == nil {
 		return
 	}
 	a.releaseMemberLock(ctx)
-	asked, cancel := a.within(ctx, a.cfg.Timing.Request)
+	requestCtx, cancel := a.within(ctx, a.cfg.Timing.Request)
 	defer cancel()
-	lease, err := a.locker.TryAcquire(asked, a.keys.QuorumMember(a.cfg.Name), []byte(a.self().String()))
+	lease, err := a.locker.TryAcquire(requestCtx, a.keys.QuorumMember(a.cfg.Name), []byte(a.self().String()))
 	if err == nil {
 		a.memberLock = lease
 	}
@@ -249,17 +250,17 @@ func (a *Agent) releaseMemberLock(ctx context.Context) {
 	if a.memberLock == nil {
 		return
 	}
-	asked, cancel := a.within(context.WithoutCancel(ctx), a.cfg.Timing.Request)
+	requestCtx, cancel := a.within(context.WithoutCancel(ctx), a.cfg.Timing.Request)
 	defer cancel()
-	if err := a.memberLock.Release(asked); err != nil {
-		a.cfg.Logger.DebugContext(ctx, "lock of a member not released, it expires", "error", err)
+	if err := a.memberLock.Release(requestCtx); err != nil {
+		a.cfg.Logger.DebugContext(ctx, "could not release the member lock; it will expire", "error", err)
 	}
 	a.memberLock = nil
 }
 
-// publish says under members/<name> where the server is and what it holds, when that has
-// changed. It vanishes with the session.
-func (a *Agent) publish(ctx context.Context, v look) {
+// publish writes the server's address and WAL position to members/<name> when they have changed.
+// The record is deleted when the session ends.
+func (a *Agent) publish(ctx context.Context, v observation) {
 	if v.storeErr != nil || len(v.records.Errs) > 0 {
 		return
 	}
@@ -282,26 +283,27 @@ func (a *Agent) publish(ctx context.Context, v look) {
 		}
 	}
 	guard = before.Guard(key)
-	// What others may wait for is written at once, positions in their time.
+	// Changes that other nodes may be waiting for are written immediately. Positions are written at
+	// most once per interval.
 	same := func(x, y record.Member) bool { return string(record.Encode(x)) == string(record.Encode(y)) }
 	early := a.cfg.Clock.Since(a.publishAt) < a.cfg.Timing.Observe
 	if before.Exists() && same(member.Standing(), a.published.Standing()) && (early || same(member, a.published)) {
 		return
 	}
-	asked, cancel := a.within(ctx, a.cfg.Timing.Request)
+	requestCtx, cancel := a.within(ctx, a.cfg.Timing.Request)
 	defer cancel()
-	session, err := a.locker.Session(asked)
+	session, err := a.locker.Session(requestCtx)
 	if err == nil {
-		err = a.commit(asked, dcs.Txn{If: []dcs.Guard{guard}, Then: []dcs.Op{{Key: key, Value: record.Encode(member), Session: session}}})
+		err = a.commit(requestCtx, dcs.Txn{If: []dcs.Guard{guard}, Then: []dcs.Op{{Key: key, Value: record.Encode(member), Session: session}}})
 	}
 	if err != nil {
-		a.cfg.Logger.DebugContext(ctx, "own record not published", "error", err)
+		a.cfg.Logger.DebugContext(ctx, "could not publish the node's record", "error", err)
 		return
 	}
 	a.published, a.publishAt = member, a.cfg.Clock.Now()
 }
 
-func (a *Agent) role(v look) string {
+func (a *Agent) role(v observation) string {
 	switch {
 	case v.data != role.DataPresent:
 		return "uninitialized"

@@ -9,30 +9,30 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Report is what the agent knew at its last look.
+// Report is the agent's state as of its most recent step.
 type Report struct {
 	Name    string `json:"name"`
-	Role    string `json:"role"` // primary, replica, uninitialized
+	Role    string `json:"role"` // primary, replica or uninitialized
 	Plan    string `json:"plan"`
 	Because string `json:"because"`
 	Waits   string `json:"waits,omitempty"`
 	Leader  string `json:"leader,omitempty"`
 	Term    uint64 `json:"term,omitempty"`
-	Quorum  string `json:"quorum,omitempty"` // as recorded
+	Quorum  string `json:"quorum,omitempty"` // the recorded quorum
 	Server  string `json:"server"`
-	Open    bool   `json:"open"` // clients are admitted
+	Open    bool   `json:"open"` // whether client access is open
 	Alive   bool   `json:"alive"`
 }
 
-// Report returns the last look, from memory.
+// Report returns the most recent state without contacting the server or the store.
 func (a *Agent) Report() Report {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.report
 }
 
-// tell makes the turn visible.
-func (a *Agent) tell(plan role.Plan, v look) {
+// updateReport records the result of a step and logs any change of plan.
+func (a *Agent) updateReport(plan role.Plan, v observation) {
 	report := Report{
 		Name: a.cfg.Name, Role: a.role(v), Plan: string(plan.Action), Because: plan.Why, Waits: a.why, Leader: v.records.Leader.Holder,
 		Quorum: v.records.Quorum.Value.Config.String(), Server: string(v.server.Process), Open: v.server.GateOpen,
@@ -50,14 +50,14 @@ func (a *Agent) tell(plan role.Plan, v look) {
 	}
 }
 
-// Handler answers from memory, so that a check costs nothing and is not held up by a store
-// or a server that hangs: /health, /role (200 for a primary that admits clients) and /status.
+// Handler serves /health, /role and /status. /role returns 200 only on a primary that accepts
+// clients. The responses come from memory, so a hung store or server cannot block them.
 func (a *Agent) Handler() http.Handler {
 	mux := http.NewServeMux()
-	answer := func(path string, well func(Report) bool, text func(Report) string) {
+	answer := func(path string, healthy func(Report) bool, text func(Report) string) {
 		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, _ *http.Request) {
 			report := a.Report()
-			if !well(report) {
+			if !healthy(report) {
 				w.WriteHeader(http.StatusServiceUnavailable)
 			}
 			_, _ = io.WriteString(w, text(report)+"\n")

@@ -17,24 +17,24 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// office is a term of this node.
+// office holds the state of this node's term as the leader.
 type office struct {
 	leadership.Office
-	tracker    *syncrep.QuorumTracker
-	generation uint64            // of the server that the tracker and the barrier are about
-	barrier    pg.LSN            // what members must have flushed before clients are admitted
-	fresh      bool              // the cluster has just been created, and its server was never started
-	silent     time.Time         // since when the server has not said that it is the primary of the term, zero if it has
-	told       time.Time         // when others were told who streams
-	spares     leadership.Spares // answers members that ask whether their copies are needed
-	admitted   bool              // clients have been admitted
-	stopped    chan struct{}     // closed when the goroutine that stops the server has ended
-	stopErr    error             // valid from then on
+	tracker           *syncrep.QuorumTracker
+	generation        uint64            // the server start that tracker and barrier refer to
+	barrier           pg.LSN            // position that the members must flush before client access opens
+	fresh             bool              // the cluster was just created, and its server has never been started
+	unresponsiveSince time.Time         // when the server stopped confirming that it is the primary; zero while it does
+	statusAt          time.Time         // time at which the status was last published
+	spares            leadership.Spares // answers members that request permission to discard their data
+	admitted          bool              // client access has been opened in this term
+	stopped           chan struct{}     // closed when the goroutine that stops the server has exited
+	stopErr           error             // valid after stopped is closed
 }
 
-// enterOffice begins a term. From now on a goroutine does nothing but stop the server when
-// the lease ends, whatever the loop waits for: after Margin others may lead.
-func (a *Agent) enterOffice(ctx context.Context, won *leadership.Office) {
+// startTerm starts a term as the leader. A dedicated goroutine stops the server when the lease
+// expires, even if the loop is blocked, because another node may become the leader after Margin.
+func (a *Agent) startTerm(ctx context.Context, won *leadership.Office) {
 	a.releaseMemberLock(ctx)
 	a.following, a.writable = following{}, true
 	o := &office{Office: *won, stopped: make(chan struct{})}
@@ -47,18 +47,18 @@ func (a *Agent) enterOffice(ctx context.Context, won *leadership.Office) {
 		if !errors.Is(context.Cause(lease.Context()), lock.ErrReleased) {
 			o.stopErr = a.cfg.Postgres.Stop(context.WithoutCancel(ctx), pg.StopImmediate)
 		}
-		a.poke()
+		a.wakeLoop()
 	}()
 }
 
-// leaveOffice lets go of the lock. No process of the server is left.
-func (a *Agent) leaveOffice(ctx context.Context) {
+// endTerm releases the leader lock. All server processes must have exited.
+func (a *Agent) endTerm(ctx context.Context) {
 	o := a.office
 	a.office = nil
 	bounded, cancel := a.within(context.WithoutCancel(ctx), a.cfg.Timing.Request)
 	defer cancel()
 	if err := o.Lease.Release(bounded); err != nil {
-		a.cfg.Logger.WarnContext(ctx, "leader not released, it expires", "error", err)
+		a.cfg.Logger.WarnContext(ctx, "could not release the leader lock; it will expire", "error", err)
 	}
 	<-o.stopped
 	if o.tracker != nil {
@@ -68,25 +68,26 @@ func (a *Agent) leaveOffice(ctx context.Context) {
 	a.cfg.Logger.InfoContext(ctx, "stepped down", "term", o.Term)
 }
 
-// resign gives the term up: first the server, then the lock.
+// resign stops the server and then releases the leader lock.
 func (a *Agent) resign(ctx context.Context, cause error) error {
 	a.cfg.Logger.WarnContext(ctx, "stepping down", "term", a.office.Term, "cause", cause)
 	if err := a.stop(ctx, pg.StopImmediate); err != nil {
 		return errors.Join(cause, err)
 	}
-	a.leaveOffice(ctx)
+	a.endTerm(ctx)
 	return cause
 }
 
-// lead does what the holder of `leader` has to do next. Everything in it ends with the lease.
-func (a *Agent) lead(ctx context.Context, v look) (time.Duration, error) {
+// lead performs the leader's next action. All of its operations are canceled when the lease
+// expires.
+func (a *Agent) lead(ctx context.Context, v observation) (time.Duration, error) {
 	o := a.office
 	if err := o.Lease.Check(); err != nil {
 		<-o.stopped
 		if o.stopErr != nil {
 			return 0, a.resign(ctx, o.stopErr)
 		}
-		a.leaveOffice(ctx)
+		a.endTerm(ctx)
 		return 0, err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -95,11 +96,11 @@ func (a *Agent) lead(ctx context.Context, v look) (time.Duration, error) {
 	state, recorded := v.records.Failover.Value, v.records.Quorum.Value
 	switch {
 	case v.storeErr != nil:
-		return a.cfg.Timing.Observe, nil // the server serves while the lease lasts
+		return a.cfg.Timing.Observe, nil // keep serving until the lease expires
 	case a.coordinator.Pledged(o.Office):
 		return 0, a.resolve(ctx, v)
 	case v.records.Leader.Created != o.Lease.Token() || state.ID != o.Term || state.Nonce != o.Nonce || recorded.Primary != a.self():
-		return 0, a.resign(ctx, fmt.Errorf("%w: the records are of another term", lock.ErrLockLost))
+		return 0, a.resign(ctx, fmt.Errorf("%w: the records belong to another term", lock.ErrLockLost))
 	case v.stopped() && o.fresh:
 		return 0, a.cfg.Postgres.StartPrimary(ctx, o.Lease, recorded.Setting())
 	case v.stopped():
@@ -107,25 +108,25 @@ func (a *Agent) lead(ctx context.Context, v look) (time.Duration, error) {
 	case v.is(pg.RoleStandby):
 		return 0, a.promote(ctx, v)
 	case v.is(pg.RolePrimary) && v.server.Timeline == o.Timeline:
-		o.silent = time.Time{}
+		o.unresponsiveSince = time.Time{}
 		return a.serve(ctx, v)
 	}
-	// A server that does not answer may still write. It has as long as the store would give
-	// a node that is gone.
+	// An unresponsive server may still be accepting writes. Give it one TTL, as the store would
+	// give a failed node.
 	now := a.cfg.Clock.Now()
-	if o.silent.IsZero() {
-		o.silent = now
+	if o.unresponsiveSince.IsZero() {
+		o.unresponsiveSince = now
 	}
-	if now.Sub(o.silent) < a.cfg.Timing.TTL {
+	if now.Sub(o.unresponsiveSince) < a.cfg.Timing.TTL {
 		return short, nil
 	}
-	return 0, a.resign(ctx, fmt.Errorf("the server is %s, its role %s on timeline %d", v.server.Process, v.server.Role, v.server.Timeline))
+	return 0, a.resign(ctx, fmt.Errorf("unexpected server state: process %s, role %s, timeline %d", v.server.Process, v.server.Role, v.server.Timeline))
 }
 
-// promote turns the fenced standby into the primary of the timeline that is reserved for
-// the term. The setting of the term is in force before it can acknowledge anything, and no
-// walsender of a cascaded standby is left that runs by another one.
-func (a *Agent) promote(ctx context.Context, v look) error {
+// promote promotes the isolated standby to the timeline that is reserved for the term. It first
+// applies the term's synchronous_standby_names and terminates the walsenders of cascading standbys,
+// which may still use an older value.
+func (a *Agent) promote(ctx context.Context, v observation) error {
 	recorded := v.records.Quorum.Value
 	setting := recorded.Setting()
 	if setting.Empty() && len(recorded.Members) > 0 {
@@ -143,12 +144,12 @@ func (a *Agent) promote(ctx context.Context, v look) error {
 	if _, err := a.cfg.Postgres.Promote(ctx, a.office.Lease, a.office.Timeline, pg.Position{}); err != nil {
 		return a.resign(ctx, err)
 	}
-	return nil // serve records it
+	return nil // serve records the promotion
 }
 
-// serve is a turn of a primary: record the promotion, admit clients, hand over, keep the
-// slots and the quorum.
-func (a *Agent) serve(ctx context.Context, v look) (time.Duration, error) {
+// serve runs one step for a primary. It records the promotion, opens client access, advances a
+// switchover, and maintains the slots and the quorum.
+func (a *Agent) serve(ctx context.Context, v observation) (time.Duration, error) {
 	o := a.office
 	o.fresh = false
 	if term, ok := v.records.History.Value.Promotion(o.Timeline); ok && term.SwitchAt == 0 {
@@ -170,7 +171,7 @@ func (a *Agent) serve(ctx context.Context, v look) (time.Duration, error) {
 	if err := a.cfg.Postgres.EnsureSlots(ctx, a.slots(v)); err != nil {
 		return short, err
 	}
-	if err := a.publishOpinion(ctx, v); err != nil {
+	if err := a.publishStatus(ctx, v); err != nil {
 		return short, err
 	}
 	seen := syncrep.QuorumSeen{Record: v.records.Quorum.Value, Revision: v.records.Quorum.Revision}
@@ -187,11 +188,11 @@ func (a *Agent) serve(ctx context.Context, v look) (time.Duration, error) {
 	return a.cfg.Timing.Observe, nil
 }
 
-// publishOpinion says who streams, about once per Observe: by that operators, and those who
-// ask for a switchover, see whether it is possible.
-func (a *Agent) publishOpinion(ctx context.Context, v look) error {
+// publishStatus publishes the replication status about once per Observe interval. Operators and
+// commands use it to determine whether a switchover is possible.
+func (a *Agent) publishStatus(ctx context.Context, v observation) error {
 	o, now := a.office, a.cfg.Clock.Now()
-	if now.Sub(o.told) < a.cfg.Timing.Observe {
+	if now.Sub(o.statusAt) < a.cfg.Timing.Observe {
 		return nil
 	}
 	status := record.Status{Format: record.Format, Term: o.Term, Leader: a.cfg.Name, Flushed: v.server.Flushed, Gate: "closed"}
@@ -209,14 +210,14 @@ func (a *Agent) publishOpinion(ctx context.Context, v look) error {
 		},
 	})
 	if err == nil {
-		o.told = now
+		o.statusAt = now
 	}
 	return err
 }
 
-// begin is the first look at a server that takes writes: what the tracker knew of its
-// walsenders is forgotten, and what clients may see is measured anew.
-func (a *Agent) begin(v look) (err error) {
+// begin initializes the state for a newly started or promoted primary. It replaces the quorum
+// tracker, whose view of the walsenders is out of date, and sets a new barrier.
+func (a *Agent) begin(v observation) (err error) {
 	o := a.office
 	if o.tracker != nil {
 		o.tracker.Close()
@@ -230,11 +231,11 @@ func (a *Agent) begin(v look) (err error) {
 	return err
 }
 
-// openGate admits clients when k members have flushed what they would see.
-func (a *Agent) openGate(ctx context.Context, v look) (bool, error) {
+// openGate opens client access once k members have flushed everything that clients could see.
+func (a *Agent) openGate(ctx context.Context, v observation) (bool, error) {
 	sync := pg.SyncView{Setting: v.server.Sync, Flush: v.server.Flushed, Senders: v.server.Senders}
 	if passed, missing := quorum.Passed(sync, v.records.Quorum.Value.Config, a.office.barrier); !passed && !a.cfg.Hurry {
-		a.why = fmt.Sprintf("clients are not admitted until %v have flushed %s", missing, a.office.barrier)
+		a.why = fmt.Sprintf("client access stays closed until %v have flushed %s", missing, a.office.barrier)
 		return false, nil
 	}
 	if err := a.office.Lease.Check(); err != nil {
@@ -243,9 +244,9 @@ func (a *Agent) openGate(ctx context.Context, v look) (bool, error) {
 	return true, a.cfg.Postgres.OpenGate(ctx)
 }
 
-// recordSwitch says in the records where the timeline of the term begins. Promote, asked
-// again, says where that is.
-func (a *Agent) recordSwitch(ctx context.Context, v look) error {
+// recordSwitch records the position at which the term's timeline starts. Promote is idempotent and
+// returns that position when it is called again.
+func (a *Agent) recordSwitch(ctx context.Context, v observation) error {
 	o := a.office
 	done, err := a.cfg.Postgres.Promote(ctx, o.Lease, o.Timeline, pg.Position{})
 	if err != nil {
@@ -273,48 +274,48 @@ func (a *Agent) commit(ctx context.Context, txn dcs.Txn) error {
 	return err
 }
 
-// switchOver advances a switchover, if one is asked for.
-func (a *Agent) switchOver(ctx context.Context, v look) (over, again bool, err error) {
+// switchOver advances a pending switchover, if there is one.
+func (a *Agent) switchOver(ctx context.Context, v observation) (over, again bool, err error) {
 	if a.coordinator.Idle(v.records) {
 		return false, false, nil
 	}
 	out, err := a.coordinator.Step(ctx, a.seen(v))
 	if err == nil && out.HandedOver {
 		a.writable = false
-		a.leaveOffice(ctx)
+		a.endTerm(ctx)
 	}
 	return out.HandedOver, out.Again, err
 }
 
-// resolve goes on when it is not known whether the term was handed over.
-func (a *Agent) resolve(ctx context.Context, v look) error {
+// resolve determines the outcome of a handover whose result is unknown.
+func (a *Agent) resolve(ctx context.Context, v observation) error {
 	out, err := a.coordinator.Resolve(ctx, a.seen(v))
 	switch {
 	case err != nil:
 		return err
 	case out.HandedOver:
 		a.writable = false
-		a.leaveOffice(ctx)
-	case out.Office != nil: // rolled back: the same lease, another term; the server is stopped, so that it is given up
+		a.endTerm(ctx)
+	case out.Office != nil: // rolled back to a new term; the next step resigns, because the server is stopped
 		a.office.Office = *out.Office
 	}
 	return nil
 }
 
-func (a *Agent) seen(v look) leadership.SwitchoverSeen {
+func (a *Agent) seen(v observation) leadership.SwitchoverSeen {
 	seen := leadership.SwitchoverSeen{
 		Office: a.office.Office, Records: v.records, Server: v.server,
 		Upstream: func(host string) (pg.Upstream, error) { return a.upstream(v, host) },
 	}
 	if !v.server.GateOpen || a.office.tracker == nil || !a.office.tracker.Settled() {
-		seen.Busy = "clients are not admitted yet, or a change of the quorum is in doubt"
+		seen.Busy = "client access is not open yet, or a quorum change has an unknown outcome"
 	}
 	return seen
 }
 
-// create makes the data and then, in one transaction, the records of the cluster and this
-// node's lock.
-func (a *Agent) create(ctx context.Context, v look) error {
+// create initializes the data directory. It then creates the cluster's records and acquires the
+// leader lock in one transaction.
+func (a *Agent) create(ctx context.Context, v observation) error {
 	nonce, err := a.nonce()
 	if err != nil {
 		return err
@@ -323,7 +324,7 @@ func (a *Agent) create(ctx context.Context, v look) error {
 		return a.stop(ctx, pg.StopFast)
 	}
 	if v.disk.SystemID == "" {
-		// That the data holds nothing yet is durable before it exists.
+		// Record that the new data directory holds no user data before creating it.
 		err := a.memory.Update(func(s *localstate.LocalState) { s.Creating, s.Incarnation = true, nonce[:8] })
 		if err != nil {
 			return err
@@ -361,9 +362,9 @@ func (a *Agent) create(ctx context.Context, v look) error {
 		err = a.memory.Pledge(1, nonce)
 	}
 	if err != nil {
-		return errors.Join(err, lease.Release(ctx)) // the cluster exists; an election is next
+		return errors.Join(err, lease.Release(ctx)) // the cluster exists, and an election follows
 	}
-	a.enterOffice(ctx, &leadership.Office{Term: 1, Nonce: nonce, Lease: lease, Timeline: timeline, Recorded: recorded.Config})
+	a.startTerm(ctx, &leadership.Office{Term: 1, Nonce: nonce, Lease: lease, Timeline: timeline, Recorded: recorded.Config})
 	a.office.fresh = true
 	return nil
 }

@@ -1,10 +1,9 @@
-// Package haproxy holds the configuration of HAProxy that stands beside it, for programs that
-// start HAProxy themselves.
+// Package haproxy embeds the example HAProxy configuration for programs that start HAProxy.
 package haproxy
 
 import _ "embed"
 
-// Config is haproxy.cfg, with the addresses of an example.
+// Config is the content of haproxy.cfg, which uses example addresses.
 //
 //go:embed haproxy.cfg
 var Config string

@@ -1,5 +1,6 @@
-// Lock holds a lock and counts under its fencing token. Start it twice, with
-// different names, and stop the holder in any way you like: see README.md.
+// Command lock acquires a lock and increments a counter with writes that are fenced by the lock's
+// token. Start two instances with different names, and then stop or pause the holder. See
+// README.md.
 //
 //	go run ./examples/lock -etcd http://127.0.0.1:2379 -name a
 //	go run ./examples/lock -zookeeper 127.0.0.1:2181 -name a
@@ -25,9 +26,9 @@ import (
 )
 
 func main() {
-	name := flag.String("name", "a", "what others see of the holder")
+	name := flag.String("name", "a", "name that identifies this process as the lock holder")
 	endpoint := flag.String("etcd", "", "client URL of etcd")
-	server := flag.String("zookeeper", "", "host:port of ZooKeeper; without both the store is in memory, which only this process has")
+	server := flag.String("zookeeper", "", "host:port of ZooKeeper; without -etcd or -zookeeper, a private in-memory store is used")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -37,7 +38,7 @@ func main() {
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1) //nolint:gocritic // stop has nothing to do any more
+		os.Exit(1) //nolint:gocritic // skipping the deferred stop is harmless
 	}
 }
 
@@ -52,7 +53,7 @@ func open(ctx context.Context, endpoint, server string) (dcs.Store, error) {
 	}
 }
 
-// run holds the lock as often as it can, until ctx ends.
+// run repeatedly acquires the lock and counts until ctx is canceled.
 func run(ctx context.Context, store dcs.Store, name string, out io.Writer) error {
 	locker, err := lock.NewLocker(lock.LockerConfig{Store: store})
 	if err != nil {
@@ -62,7 +63,7 @@ func run(ctx context.Context, store dcs.Store, name string, out io.Writer) error
 		err := locker.Hold(ctx, "/example/demo/lock", []byte(name), func(ctx context.Context, lease *lock.Lease) error {
 			for ctx.Err() == nil {
 				n, err := count(ctx, store, lease)
-				fmt.Fprintf(out, "%s counts %d under token %d, error: %v\n", name, n, lease.Token(), err)
+				fmt.Fprintf(out, "%s counted %d with token %d, error: %v\n", name, n, lease.Token(), err)
 				select {
 				case <-time.After(time.Second):
 				case <-ctx.Done():
@@ -70,15 +71,15 @@ func run(ctx context.Context, store dcs.Store, name string, out io.Writer) error
 			}
 			return context.Cause(ctx)
 		})
-		fmt.Fprintf(out, "%s does not hold the lock any more: %v\n", name, err)
+		fmt.Fprintf(out, "%s no longer holds the lock: %v\n", name, err)
 	}
 	return locker.Close(context.WithoutCancel(ctx))
 }
 
 const countKey = "/example/demo/count"
 
-// count adds one to a number. The write is carried out only if the lock still is
-// the lease's, whatever this process believes, and no other program has written.
+// count increments the counter. The store applies the write only if the lease still holds the lock
+// and the counter has not changed since it was read.
 func count(ctx context.Context, store dcs.Store, lease *lock.Lease) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -86,7 +87,7 @@ func count(ctx context.Context, store dcs.Store, lease *lock.Lease) (int, error)
 	if err != nil && !errors.Is(err, dcs.ErrNotFound) {
 		return 0, err
 	}
-	n, _ := strconv.Atoi(string(kv.Value)) // 0 before the first
+	n, _ := strconv.Atoi(string(kv.Value)) // 0 if the key does not exist
 	_, err = store.Commit(ctx, dcs.Txn{
 		If:   []dcs.Guard{lease.Guard(), dcs.At(countKey, kv.Revision)},
 		Then: []dcs.Op{{Key: countKey, Value: []byte(strconv.Itoa(n + 1))}},

@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// lines is an output that ends a context after so many lines.
+// lines is a writer that cancels a context after a given number of lines.
 type lines struct {
 	bytes.Buffer
 	left int
@@ -54,11 +54,11 @@ func TestLock(t *testing.T) {
 			second := strings.Split(lead(t, store, "b"), "\n")
 			for i, text := range slices.Concat(first[:2], second[:2]) {
 				require.Regexp(t, []string{
-					`^a counts 1 under token \d+, error: <nil>$`, `^a counts 2 under token \d+, error: <nil>$`,
-					`^b counts 3 under token \d+, error: <nil>$`, `^b counts 4 under token \d+, error: <nil>$`,
+					`^a counted 1 with token \d+, error: <nil>$`, `^a counted 2 with token \d+, error: <nil>$`,
+					`^b counted 3 with token \d+, error: <nil>$`, `^b counted 4 with token \d+, error: <nil>$`,
 				}[i], text)
 			}
-			require.Equal(t, "a does not hold the lock any more: context canceled", first[2])
+			require.Equal(t, "a no longer holds the lock: context canceled", first[2])
 		})
 	}
 }

@@ -1,4 +1,5 @@
-// Node is a node of a highly available PostgreSQL cluster in a program of one's own: see README.md.
+// Command node shows how to embed a node of a highly available PostgreSQL cluster in your own
+// program. See README.md.
 package main
 
 import (
@@ -22,17 +23,17 @@ import (
 func main() {
 	var n node
 	flag.StringVar(&n.name, "name", "a", "name of the node")
-	flag.StringVar(&n.dir, "dir", "", "where everything of the node is kept")
-	flag.IntVar(&n.port, "port", 5441, "port of PostgreSQL")
+	flag.StringVar(&n.dir, "dir", "", "directory for the node's data and state")
+	flag.IntVar(&n.port, "port", 5441, "PostgreSQL port")
 	flag.StringVar(&n.etcd, "etcd", "http://127.0.0.1:2379", "client URL of etcd")
-	flag.BoolVar(&n.create, "create", false, "this node may create the cluster")
-	flag.IntVar(&n.awake, "awake", 0, "no failover before this hour of the day")
+	flag.BoolVar(&n.create, "create", false, "allow this node to create the cluster")
+	flag.IntVar(&n.awake, "awake", 0, "block failovers before this hour of the day")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := n.run(ctx); err != nil {
 		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1) //nolint:gocritic // stop has nothing to do any more
+		os.Exit(1) //nolint:gocritic // skipping the deferred stop is harmless
 	}
 }
 
@@ -43,11 +44,11 @@ type node struct {
 	awake           int
 }
 
-// policy is what this program wants of its own. ha.Node does the rest.
+// policy returns the program's custom rules. ha.Node handles everything else.
 func (n node) policy() ha.Policy {
 	return ha.Policy{Failover: func(record.Cluster) string {
 		if time.Now().Hour() < n.awake {
-			return fmt.Sprintf("there is no failover before %d o'clock", n.awake)
+			return fmt.Sprintf("failover is disabled before %d:00", n.awake)
 		}
 		return ""
 	}}
@@ -61,7 +62,7 @@ func (n node) run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, store.Close()) }()
 	server, err := pgctl.New(pgctl.Config{
 		Name: n.name, DataDir: filepath.Join(n.dir, "data"), StateDir: filepath.Join(n.dir, "state"), ListenHost: "127.0.0.1", Port: n.port,
-		ReplicationPassword: "secret", HBA: []string{"host all all 127.0.0.1/32 trust"}, // for an example on one machine
+		ReplicationPassword: "secret", HBA: []string{"host all all 127.0.0.1/32 trust"}, // suitable only for a local example
 	})
 	if err != nil {
 		return err

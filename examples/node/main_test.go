@@ -18,7 +18,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestNodes: three nodes are a cluster, and another one leads when the first has ended.
+// TestNodes verifies that three nodes form a cluster and that another node takes over when the
+// primary stops.
 func TestNodes(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
@@ -44,7 +45,7 @@ func TestNodes(t *testing.T) {
 		}
 	}()
 	address := fmt.Sprintf("host=127.0.0.1,127.0.0.1,127.0.0.1 port=%s user=postgres sslmode=disable target_session_attrs=read-write", strings.Join(text, ","))
-	// answer waits for the primary's answer.
+	// answer repeats a query on the primary until want accepts the result.
 	answer := func(query string, want func(string) bool) (got string) {
 		t.Helper()
 		require.Eventually(t, func() bool {
@@ -54,20 +55,20 @@ func TestNodes(t *testing.T) {
 			if err != nil {
 				return false
 			}
-			defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // a test's own
+			defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // test cleanup
 			return conn.QueryRow(ctx, query).Scan(&got) == nil && want(got)
 		}, 2*time.Minute, 100*time.Millisecond, query)
 		return got
 	}
 	store, err := etcd.Open(t.Context(), etcd.Config{Endpoints: []string{endpoint}})
 	require.NoError(t, err)
-	defer store.Close() //nolint:errcheck // a test's own
+	defer store.Close() //nolint:errcheck // test cleanup
 	keys, err := record.NewKeys("service", "example")
 	require.NoError(t, err)
 	require.Eventually(t, func() bool {
 		now, err := ha.ReadRecords(t.Context(), store, keys)
 		return err == nil && now.Quorum.Value.K == 1 && len(now.Quorum.Value.Members) == 2
-	}, 2*time.Minute, 100*time.Millisecond, "each commit is on two nodes of three, so that any two can elect")
+	}, 2*time.Minute, 100*time.Millisecond, "the quorum must reach k = 1 with two members, so that any two nodes can elect")
 	first := answer("SELECT inet_server_port()::text", func(string) bool { return true })
 	port, err := strconv.Atoi(first)
 	require.NoError(t, err)

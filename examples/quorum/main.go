@@ -1,9 +1,9 @@
-// Quorum keeps synchronous_standby_names, and a record in etcd of which servers hold what was acknowledged, in step beside
-// servers that repmgr, a script or a person promotes: see README.md.
+// Command quorum maintains synchronous_standby_names and a matching quorum record in etcd, for
+// servers that repmgr, a script or an operator promotes. See README.md.
 //
 //	go run ./examples/quorum -self node1 -standbys node2,node3 run
-//	go run ./examples/quorum -self node2 -standbys node1,node3 prepare    # before node2 is promoted
-//	go run ./examples/quorum -self node2 -standbys node1,node3 promoted   # after it
+//	go run ./examples/quorum -self node2 -standbys node1,node3 prepare    # before promoting node2
+//	go run ./examples/quorum -self node2 -standbys node1,node3 promoted   # after promoting it
 package main
 
 import (
@@ -25,17 +25,17 @@ import (
 
 func main() {
 	endpoint := flag.String("etcd", "http://127.0.0.1:2379", "client URL of etcd")
-	cluster := flag.String("cluster", "example", "name under which the record is kept, in /service/")
-	server := flag.String("postgres", "host=/run/postgresql user=postgres", "how a superuser connects to the local server")
+	cluster := flag.String("cluster", "example", "cluster name; the record is stored under /service/NAME")
+	server := flag.String("postgres", "host=/run/postgresql user=postgres", "superuser connection string for the local server")
 	self := flag.String("self", "", "name of the local server")
-	standbys := flag.String("standbys", "", "names of the others: each streams with its own as application_name")
+	standbys := flag.String("standbys", "", "comma-separated names of the other servers, which must match their application_name")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	cfg := syncrep.KeeperConfig{Self: *self, Standbys: strings.Split(*standbys, ","), PlainNames: true, Logger: slog.Default()}
 	if err := run(ctx, cfg, *endpoint, *cluster, *server, flag.Arg(0)); err != nil && ctx.Err() == nil {
 		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1) //nolint:gocritic // stop has nothing to do any more
+		os.Exit(1) //nolint:gocritic // skipping the deferred stop is harmless
 	}
 }
 
@@ -50,7 +50,7 @@ func run(ctx context.Context, cfg syncrep.KeeperConfig, endpoint, cluster, serve
 	if err != nil {
 		return err
 	}
-	defer store.Close() //nolint:errcheck // nothing is lost
+	defer store.Close() //nolint:errcheck // no writes are pending
 	cfg.Store = store
 	keeper, err := syncrep.NewKeeper(cfg)
 	if err != nil {
@@ -64,5 +64,5 @@ func run(ctx context.Context, cfg syncrep.KeeperConfig, endpoint, cluster, serve
 	case "promoted":
 		return keeper.Promoted(ctx)
 	}
-	return errors.New("want run, prepare or promoted")
+	return errors.New("invalid command; use run, prepare or promoted")
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/pghad/pghad/pg/pgremote"
 )
 
-// servers is a cluster that a test fails over, with a keeper beside each server.
+// servers is a cluster with one keeper per server. The test performs its failovers.
 type servers struct {
 	t     *testing.T
 	store *memory.Cluster
@@ -30,7 +30,7 @@ type servers struct {
 	mu   sync.Mutex
 	last syncrep.QuorumReport
 	err  error
-	done []string // steps, in order
+	done []string // completed steps, in order
 }
 
 var names = []string{"node1", "db2.example.com", "node3"}
@@ -66,7 +66,7 @@ func (s *servers) run(k *syncrep.Keeper) (stop func()) {
 	}
 }
 
-// await waits until the record says so, and nothing is to be done any more.
+// await waits until the record has the given value and no step is pending.
 func (s *servers) await(recorded string) {
 	s.t.Helper()
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
@@ -77,19 +77,19 @@ func (s *servers) await(recorded string) {
 			return
 		}
 		if time.Since(began) > time.Minute {
-			s.t.Fatalf("want %s, is %s; next: %s, error: %v; done: %q", recorded, last.Recorded, last.Step, err, done[max(0, len(done)-5):])
+			s.t.Fatalf("want %s, got %s; next step: %s, error: %v; last steps: %q", recorded, last.Recorded, last.Step, err, done[max(0, len(done)-5):])
 		}
 	}
 }
 
-// standby makes a standby of the primary, which streams under its name.
+// standby starts a standby of the given server that uses name as its application_name.
 func standby(t *testing.T, of *testbed.PostgresServer, name string) *testbed.PostgresServer {
 	t.Helper()
-	dir := filepath.Join(testbed.Dir(t), name) // by which it streams
+	dir := filepath.Join(testbed.Dir(t), name) // the directory name becomes the application_name
 	require.NoError(t, os.Mkdir(dir, 0o755))
 	server, err := testbed.NewPostgres(testbed.PostgresConfig{Dir: dir, Parameters: map[string]string{"wal_retrieve_retry_interval": "100ms"}})
 	require.NoError(t, err)
-	server.Password = of.Password // the copy has its roles
+	server.Password = of.Password // the clone inherits the roles
 	require.NoError(t, server.CopyFrom(t.Context(), of.Host(), of.Port(), of.Superuser, of.Password))
 	require.NoError(t, server.Follow(of))
 	t.Cleanup(func() { require.NoError(t, server.Kill()) })
@@ -101,9 +101,10 @@ func connString(s *testbed.PostgresServer) string {
 	return "host=" + s.Host() + " port=" + strconv.Itoa(s.Port()) + " user=" + s.Superuser + " password=" + s.Password + " sslmode=disable"
 }
 
-// TestFailoverByOthers: a standby dies and comes back, and then another program fails over. The record never claims a copy
-// that is not there, and the new primary acknowledges nothing alone.
-func TestFailoverByOthers(t *testing.T) {
+// TestExternalFailover covers the failure and return of a standby, followed by a failover that the
+// test performs itself. The record must list only existing copies, and the new primary must wait
+// for a standby.
+func TestExternalFailover(t *testing.T) {
 	t.Parallel()
 	a := testbed.StartPostgres(t, map[string]string{"wal_keep_size": "256MB"})
 	b, c := standby(t, a, names[1]), standby(t, a, names[2])
@@ -111,7 +112,7 @@ func TestFailoverByOthers(t *testing.T) {
 	require.NoError(t, err)
 	s := &servers{t: t, store: memory.New(memory.Config{}), keys: keys}
 	defer s.store.Close()
-	require.ErrorContains(t, s.keeper(names[1], b).Run(t.Context()), "promote it first", "a standby is not recorded as the primary")
+	require.ErrorContains(t, s.keeper(names[1], b).Run(t.Context()), "promote it first", "a standby must not be recorded as the primary")
 	stop := s.run(s.keeper(names[0], a))
 	s.await("node1.0 + ANY 1 (db2.example.com.0, node3.0)")
 	require.Equal(t, `ANY 1 ("db2.example.com", "node3")`, show(t, a))
@@ -134,7 +135,7 @@ func TestFailoverByOthers(t *testing.T) {
 		_, err := conn.Exec(t.Context(), "SELECT pg_promote()")
 		return err
 	})
-	require.Equal(t, `ANY 1 ("node1", "node3")`, show(t, b), "it acknowledges nothing alone")
+	require.Equal(t, `ANY 1 ("node1", "node3")`, show(t, b), "the new primary must wait for a standby")
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	require.ErrorIs(t, next.Run(ctx), syncrep.ErrNotRecordedPrimary)
@@ -146,7 +147,7 @@ func TestFailoverByOthers(t *testing.T) {
 	insert(t, b)
 }
 
-// TestNames: a name without an incarnation is refused where it is not said to be one.
+// TestNames verifies that a name without an incarnation is rejected unless PlainNames is set.
 func TestNames(t *testing.T) {
 	t.Parallel()
 	keys, err := record.NewKeys("service", "orders")
@@ -181,7 +182,7 @@ func show(t *testing.T, s *testbed.PostgresServer) (setting string) {
 	return setting
 }
 
-// insert commits a row, which waits for a standby.
+// insert commits a row, which requires a standby's acknowledgment.
 func insert(t *testing.T, s *testbed.PostgresServer) {
 	t.Helper()
 	query(t, s, func(conn *pgx.Conn) error {

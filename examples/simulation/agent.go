@@ -13,16 +13,16 @@ import (
 	"github.com/pghad/pghad/dcs/lock"
 )
 
-// Agent hands out ticket numbers while it holds the lock.
+// Agent issues ticket numbers while it holds the lock.
 type Agent struct {
 	Name   string
 	Store  dcs.Store
 	Clock  clock.Clock
 	Wall   func() time.Time
-	Ticket func(number int) // is called for each number
+	Ticket func(number int) // called for each issued number
 
-	// Unguarded is the planted bug: the number is written without the lock's
-	// fencing token and without the revision that was read.
+	// Unguarded enables a deliberate bug: the write checks neither the lock's fencing token nor the
+	// revision that was read.
 	Unguarded bool
 }
 
@@ -33,7 +33,7 @@ const (
 	request = 2 * time.Second
 )
 
-// Run works until ctx ends.
+// Run competes for the lock and issues numbers until ctx is canceled.
 func (a *Agent) Run(ctx context.Context) error {
 	locker, err := lock.NewLocker(lock.LockerConfig{Store: a.Store, Clock: a.Clock, Wall: a.Wall})
 	if err != nil {
@@ -49,7 +49,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	return nil
 }
 
-// serve hands out numbers while the lease lasts.
+// serve issues numbers until the lease ends.
 func (a *Agent) serve(ctx context.Context, lease *lock.Lease) error {
 	for {
 		timer := a.Clock.Timer(every)
@@ -65,11 +65,11 @@ func (a *Agent) serve(ctx context.Context, lease *lock.Lease) error {
 	}
 }
 
-// next hands out one number. When the outcome of the write is unknown the
-// number is not handed out: it is lost, and the next one is read from the store.
+// next issues one number. If the outcome of the write is unknown, the number is skipped, and the
+// next call rereads the counter from the store.
 //
-// It has a deadline: without one the simulation finds a clerk that
-// waits for ever for a lost reply while its lock is renewed.
+// The timeout is necessary. Without it, the simulator finds a run in which the agent waits forever
+// for a lost reply while its lock keeps being renewed.
 func (a *Agent) next(ctx context.Context, lease *lock.Lease) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -78,7 +78,7 @@ func (a *Agent) next(ctx context.Context, lease *lock.Lease) error {
 	if err != nil && !errors.Is(err, dcs.ErrNotFound) {
 		return fmt.Errorf("read the last number: %w", err)
 	}
-	last, _ := strconv.Atoi(string(kv.Value)) // 0 before the first one
+	last, _ := strconv.Atoi(string(kv.Value)) // 0 if the key does not exist
 	txn := dcs.Txn{
 		If:   []dcs.Guard{lease.Guard(), dcs.At(lastKey, kv.Revision)},
 		Then: []dcs.Op{{Key: lastKey, Value: []byte(strconv.Itoa(last + 1))}},

@@ -1,19 +1,20 @@
-// Package simulation shows how agents are simulated: one seed is one schedule of delays,
-// losses, partitions, crashes and pauses, and a failure can be seen again.
+// Package simulation shows how to test an agent by deterministic simulation. Each seed produces one
+// schedule of delays, lost messages, partitions, crashes and pauses, so every failure is
+// reproducible.
 //
-// cluster_test.go simulates examples/agent, the very code that runs on real servers: clusters
-// of it lose nodes, networks, clocks and the store, and the oracles of package hatest look
-// whether an acknowledged commit is ever lost and whether the cluster becomes well again.
-// What fails is shrunk to the few incidents that it takes. With -hurry a bug is planted:
-// a new primary admits clients before its synchronous setting is in force.
+// cluster_test.go runs examples/agent, unchanged, in simulated clusters with node, network, clock
+// and store faults. The oracles in package hatest verify that no acknowledged commit is lost and
+// that the cluster recovers. A failing run is shrunk to a minimal plan. The -hurry flag enables a
+// deliberate bug, in which a new primary accepts clients before synchronous replication is
+// configured.
 //
 //	go test ./examples/simulation -run Clusters
 //	go test ./examples/simulation -run Clusters -args -hurry
 //	go test ./examples/simulation -run Clusters -v -args -hurry -plan FILE
 //
-// agent.go is a case without PostgreSQL, simulated with package dcs/sim: several machines run an
-// Agent, one at a time hands out ticket numbers, and no number may ever be handed out twice. A
-// smaller one is in examples/invoices.
+// agent.go is an example without PostgreSQL that uses package dcs/sim. Several hosts run an
+// [Agent], one of them at a time issues ticket numbers, and no number may be issued twice. See
+// examples/invoices for a smaller example.
 //
 //	go test ./examples/simulation -run 'Tickets|PlantedBugIsFound' -v
 package simulation

@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/examples/simulation"
 )
 
-// clerks are three agents, of which no two may hand out one number.
+// clerks returns a simulation of three agents that must never issue the same number twice.
 func clerks(unguarded bool) sim.Simulation {
 	return sim.Simulation{
 		Program: func(ctx context.Context, env *sim.Env) error {
@@ -24,7 +24,7 @@ func clerks(unguarded bool) sim.Simulation {
 			by := map[any]sim.Effect{}
 			for _, e := range r.Effects {
 				if other, twice := by[e.Value]; twice {
-					return fmt.Errorf("number %v was handed out by %s and by %s", e.Value, other.Node, e.Node)
+					return fmt.Errorf("number %v was issued by both %s and %s", e.Value, other.Node, e.Node)
 				}
 				by[e.Value] = e
 			}
@@ -32,7 +32,7 @@ func clerks(unguarded bool) sim.Simulation {
 		},
 		Eventually: func(r *sim.Run) error {
 			if n := len(r.Effects); n == 0 || r.Effects[n-1].At < r.Calm {
-				return errors.New("no number is handed out")
+				return errors.New("no number was issued after the faults ended")
 			}
 			return nil
 		},
@@ -41,11 +41,11 @@ func clerks(unguarded bool) sim.Simulation {
 
 func TestTickets(t *testing.T) { sim.Check(t, clerks(false)) }
 
-// TestPlantedBugIsFound is the proof that the simulation can see.
+// TestPlantedBugIsFound verifies that the simulator detects the deliberate bug.
 func TestPlantedBugIsFound(t *testing.T) {
 	failure := sim.Find(t, clerks(true))
 	if failure == nil {
-		t.Fatal("the planted bug was not found")
+		t.Fatal("the deliberate bug was not detected")
 	}
 	t.Log(failure)
 }

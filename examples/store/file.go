@@ -13,12 +13,11 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// file keeps a state. It is replaced as a whole: a crash leaves the old one or the
-// new one.
+// file stores the state. Every write replaces the file atomically, so a crash leaves either the old
+// or the new state.
 type file struct{ path string }
 
-// lock waits until no other process has the file. The operating system unlocks
-// what a process had that has died.
+// lock acquires an exclusive lock on the file. The kernel releases the lock if the process dies.
 func (f file) lock(ctx context.Context) (unlock func(), err error) {
 	if ctx.Err() != nil {
 		return nil, f.waited(ctx)
@@ -30,7 +29,7 @@ func (f file) lock(ctx context.Context) (unlock func(), err error) {
 	release := func() { _ = l.Close() }
 	locked := make(chan error)
 	go func() {
-		err := flock(l) // soon: others have the file for moments
+		err := flock(l) // other processes hold the lock only briefly
 		select {
 		case locked <- err:
 		case <-ctx.Done():
@@ -63,7 +62,7 @@ func flock(l *os.File) error {
 }
 
 func (f file) read() (*state, error) {
-	st := &state{Keys: map[string]*entry{}, Sessions: map[dcs.SessionID]*alive{}}
+	st := &state{Keys: map[string]*entry{}, Sessions: map[dcs.SessionID]*liveSession{}}
 	text, err := os.ReadFile(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return st, nil
@@ -77,7 +76,8 @@ func (f file) read() (*state, error) {
 	return st, nil
 }
 
-// write replaces the file. Its error says whether that may have happened.
+// write replaces the file. The error wraps dcs.ErrUnavailable if the file is unchanged, and
+// dcs.ErrAmbiguous if the outcome is unknown.
 func (f file) write(st *state) error {
 	text, err := json.Marshal(st)
 	if err == nil {
@@ -89,7 +89,8 @@ func (f file) write(st *state) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", dcs.ErrUnavailable, err)
 	}
-	// The new file is there. That it is there after a power cut, only this proves.
+	// The rename is visible, but it survives a power failure only after the directory has been
+	// synced.
 	if err := syncDir(filepath.Dir(f.path)); err != nil {
 		return fmt.Errorf("%w: %w", dcs.ErrAmbiguous, err)
 	}
@@ -97,7 +98,7 @@ func (f file) write(st *state) error {
 }
 
 func writeSynced(path string, text []byte) error {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600) //nolint:gosec // the path is the user's
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600) //nolint:gosec // the caller chooses the path
 	if err != nil {
 		return fmt.Errorf("write the state: %w", err)
 	}
@@ -112,7 +113,7 @@ func writeSynced(path string, text []byte) error {
 }
 
 func syncDir(path string) error {
-	dir, err := os.Open(path) //nolint:gosec // the path is the user's
+	dir, err := os.Open(path) //nolint:gosec // the caller chooses the path
 	if err != nil {
 		return fmt.Errorf("sync the directory: %w", err)
 	}

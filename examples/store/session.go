@@ -8,14 +8,14 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// sight is what this user knows of a session's life.
-type sight struct {
+// renewalSeen is this client's most recent observation of a session.
+type renewalSeen struct {
 	renewals uint64
-	since    time.Time // when this user first saw this count
+	since    time.Time // when this client first saw this renewal count
 }
 
-// expire notes how often each session has been renewed, ends those that have not
-// been for too long, and reports whether there were any. The caller has the file.
+// expire records the renewal count of each session and ends the sessions whose count has not
+// changed for a full TTL. It reports whether it ended any. The caller must hold the file lock.
 func (s *Store) expire(st *state) (some bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -29,7 +29,7 @@ func (s *Store) expire(st *state) (some bool) {
 		was, known := s.seen[id]
 		switch {
 		case !known || was.renewals != session.Renewals:
-			s.seen[id] = sight{session.Renewals, now}
+			s.seen[id] = renewalSeen{session.Renewals, now}
 		case now.Sub(was.since) >= session.TTL:
 			st.end(id)
 			some = true
@@ -38,7 +38,7 @@ func (s *Store) expire(st *state) (some bool) {
 	return some
 }
 
-// session is a user's side of a session.
+// session is the client's handle for a session.
 type session struct {
 	store *Store
 	id    dcs.SessionID
@@ -48,7 +48,7 @@ type session struct {
 // NewSession implements dcs.Store.
 func (s *Store) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	if ttl <= 0 {
-		return nil, fmt.Errorf("session with a ttl of %s, which must be positive: %w", ttl, dcs.ErrInvalid)
+		return nil, fmt.Errorf("session TTL %s must be positive: %w", ttl, dcs.ErrInvalid)
 	}
 	var id dcs.SessionID
 	err := s.do(ctx, "new session", writes, func(st *state) error {

@@ -11,18 +11,18 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// maxValues is how many bytes the values of one transaction may have.
+// maxValues is the maximum total size of the values in one transaction, in bytes.
 const maxValues = 1 << 20
 
-// state is what the file says.
+// state is the content of the file.
 type state struct {
-	Revision dcs.Revision             `json:"revision"`
-	Keys     map[string]*entry        `json:"keys"`
-	Opened   uint64                   `json:"opened"` // sessions so far
-	Sessions map[dcs.SessionID]*alive `json:"sessions"`
+	Revision dcs.Revision                   `json:"revision"`
+	Keys     map[string]*entry              `json:"keys"`
+	Opened   uint64                         `json:"opened"` // number of sessions created so far
+	Sessions map[dcs.SessionID]*liveSession `json:"sessions"`
 }
 
-// entry is a key that exists.
+// entry is the stored form of a key.
 type entry struct {
 	Value    []byte        `json:"value"`
 	Revision dcs.Revision  `json:"revision"`
@@ -30,8 +30,8 @@ type entry struct {
 	Session  dcs.SessionID `json:"session,omitempty"`
 }
 
-// alive is a session that is.
-type alive struct {
+// liveSession is the stored form of a session that has not ended.
+type liveSession struct {
 	TTL      time.Duration `json:"ttl"`
 	Renewals uint64        `json:"renewals"`
 }
@@ -45,20 +45,19 @@ func (st *state) get(key string) (dcs.KV, error) {
 	return dcs.KV{Key: key, Value: e.Value, Revision: e.Revision, Created: e.Created, Session: e.Session}, nil
 }
 
-// list is the state under a prefix, sorted.
+// list returns the keys under a prefix in sorted order.
 func (st *state) list(prefix string) []dcs.KV {
 	var kvs []dcs.KV
 	for _, key := range slices.Sorted(maps.Keys(st.Keys)) {
 		if strings.HasPrefix(key, prefix) {
-			kv, _ := st.get(key) // it is there
+			kv, _ := st.get(key) // the key exists
 			kvs = append(kvs, kv)
 		}
 	}
 	return kvs
 }
 
-// commit carries out a transaction that has been validated, or leaves the state
-// as it is.
+// commit applies a validated transaction atomically. On an error, the state is unchanged.
 func (st *state) commit(txn dcs.Txn) (dcs.Revision, error) {
 	size := 0
 	for _, op := range txn.Then {
@@ -68,7 +67,7 @@ func (st *state) commit(txn dcs.Txn) (dcs.Revision, error) {
 		}
 	}
 	if size > maxValues {
-		return 0, fmt.Errorf("values of %d bytes, of which %d are possible: %w", size, maxValues, dcs.ErrInvalid)
+		return 0, fmt.Errorf("transaction has %d bytes of values, but the limit is %d: %w", size, maxValues, dcs.ErrInvalid)
 	}
 	for _, g := range txn.If {
 		if !st.holds(g) {
@@ -102,15 +101,15 @@ func (st *state) holds(g dcs.Guard) bool {
 		(g.Created == 0 || kv.Created == g.Created)
 }
 
-// begin begins a session.
+// begin creates a session and returns its ID.
 func (st *state) begin(ttl time.Duration) dcs.SessionID {
 	st.Opened++
 	id := dcs.SessionID(strconv.FormatUint(st.Opened, 10))
-	st.Sessions[id] = &alive{TTL: ttl}
+	st.Sessions[id] = &liveSession{TTL: ttl}
 	return id
 }
 
-// end ends a session, if it is alive, and deletes its keys.
+// end removes a session, if it exists, and deletes its keys.
 func (st *state) end(id dcs.SessionID) {
 	delete(st.Sessions, id)
 	maps.DeleteFunc(st.Keys, func(_ string, e *entry) bool { return e.Session == id })

@@ -1,14 +1,13 @@
-// Package store is a store of one's own: a dcs.Store that keeps everything in one
-// file, for the processes of one machine. It is small, and it is right: the test
-// has the suite of package dcstest say so.
+// Package store is an example of a custom [dcs.Store]. It keeps its state in one file that the
+// processes on a host share. Its test runs the conformance suite in package dcstest:
 //
 //	go test ./examples/store
 //
-// A file has no clock that could end sessions, and the clocks of its users differ.
-// So each user judges by its own: a session whose count of renewals has stayed the
-// same for a whole TTL since this user first saw it is over. The holder counts from
-// before the renewal, others count from after having seen it. However late either
-// of them is, no session ends early.
+// A file has no clock with which to expire sessions, and the clients' clocks may differ. Each
+// client therefore uses its own clock: a session has expired if its renewal count has not changed
+// for a full TTL since the client first saw that count. The holder measures its lease from before
+// the renewal, and the other clients measure from after they saw it, so no delay can make a session
+// expire early.
 package store
 
 import (
@@ -21,27 +20,27 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// look is the time from one look of a watch at the file to the next.
-const look = 50 * time.Millisecond
+// pollInterval is the interval at which a watch rereads the file.
+const pollInterval = 50 * time.Millisecond
 
-// Store is one user's connection to the file.
+// Store is one client's connection to the file.
 type Store struct {
 	file file
 
-	ctx    context.Context // ends when the store is closed
+	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
 
 	mu      sync.Mutex // guards the fields below, and orders watches.Add before watches.Wait
-	seen    map[dcs.SessionID]sight
+	seen    map[dcs.SessionID]renewalSeen
 	watches sync.WaitGroup
 }
 
 var _ dcs.Store = (*Store)(nil)
 
-// Open makes a store of the file at path. The first write creates it.
+// Open returns a store that is backed by the file at path. The first write creates the file.
 func Open(path string) *Store {
 	ctx, cancel := context.WithCancel(context.Background())
-	return &Store{file: file{path}, ctx: ctx, cancel: cancel, seen: map[dcs.SessionID]sight{}}
+	return &Store{file: file{path}, ctx: ctx, cancel: cancel, seen: map[dcs.SessionID]renewalSeen{}}
 }
 
 // Get implements dcs.Store.
@@ -83,7 +82,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (rev dcs.Revision, err 
 	return rev, nil
 }
 
-// access says what a call does if it succeeds.
+// access specifies whether a call modifies the state.
 type access bool
 
 const (
@@ -91,8 +90,8 @@ const (
 	writes access = true
 )
 
-// do carries out one call while no other process has the file. A write that
-// fails before the file is replaced has surely not happened.
+// do runs one call while holding the file lock. A write that fails before the file is replaced has
+// definitely not been applied.
 func (s *Store) do(ctx context.Context, name string, how access, call func(*state) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -107,7 +106,7 @@ func (s *Store) do(ctx context.Context, name string, how access, call func(*stat
 	case err != nil && ctx.Err() != nil && how == reads:
 		return fmt.Errorf("%s: %w", name, err)
 	case err != nil:
-		return fmt.Errorf("%s was not carried out: %w: %w", name, dcs.ErrUnavailable, err)
+		return fmt.Errorf("%s was not applied: %w: %w", name, dcs.ErrUnavailable, err)
 	}
 	defer unlock()
 	st, err := s.file.read()
@@ -124,14 +123,14 @@ func (s *Store) do(ctx context.Context, name string, how access, call func(*stat
 			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
-	s.expire(st) // from now on we know of what we have just written
+	s.expire(st) // start timing the renewals that this call wrote
 	if callErr != nil {
 		return fmt.Errorf("%s: %w", name, callErr)
 	}
 	return nil
 }
 
-// Watch implements dcs.Store. It looks at the file again and again.
+// Watch implements dcs.Store by polling the file.
 func (s *Store) Watch(ctx context.Context, prefix string) <-chan dcs.Update {
 	updates := make(chan dcs.Update, 1)
 	s.mu.Lock()
@@ -151,7 +150,7 @@ func (s *Store) watch(ctx context.Context, prefix string, updates chan dcs.Updat
 	defer context.AfterFunc(s.ctx, cancel)()
 	deliver := func(u dcs.Update) {
 		select {
-		case <-updates: // the last one was not read: the latest wins
+		case <-updates: // replace an unread update with the latest one
 		default:
 		}
 		updates <- u
@@ -173,14 +172,14 @@ func (s *Store) watch(ctx context.Context, prefix string, updates chan dcs.Updat
 			known, first = slices.Clone(kvs), false
 			deliver(dcs.Update{KVs: kvs})
 		}
-		wait(ctx, look)
+		wait(ctx, pollInterval)
 	}
 }
 
-// sameWrite reports whether nothing was written to a key in between.
+// sameWrite reports whether a and b are the same revision of the same key.
 func sameWrite(a, b dcs.KV) bool { return a.Key == b.Key && a.Revision == b.Revision }
 
-// wait waits for d, or until ctx ends.
+// wait waits for d or until ctx is canceled.
 func wait(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -16,8 +16,8 @@ import (
 	"github.com/pghad/pghad/examples/store"
 )
 
-// users are all users of one file, and the paths on which their calls go: since
-// those can be cut, the suite also tries what partitions do.
+// users holds the clients of one file. Each client has a link that the suite can cut to simulate a
+// partition.
 type users struct {
 	path  string
 	mu    sync.Mutex
@@ -42,8 +42,8 @@ func (u *users) Partition(client string)                   { u.link(client).Cut(
 func (u *users) DropReplies(client string) <-chan struct{} { return u.link(client).DropReplies() }
 func (u *users) Heal(client string)                        { u.link(client).Heal() }
 
-// TestStore holds the store to the contract of package dcs, and has lock.Locker make
-// locks of it. In a bubble hours pass in no time.
+// TestStore runs the conformance suite, including the lock tests with lock.Locker. It uses a
+// synctest bubble, so simulated hours pass instantly.
 func TestStore(t *testing.T) {
 	t.Parallel()
 	dcstest.Run(t, dcstest.Harness[*users]{
@@ -53,12 +53,12 @@ func TestStore(t *testing.T) {
 		},
 		Leaf: dcstest.Bubble,
 		Lock: contend,
-		// Whoever has not looked for a while sees a dead session for a TTL more.
+		// A client that has not read the file recently sees a dead session for one more TTL.
 		Traits: dcstest.Traits{Linger: 10 * time.Second},
 	})
 }
 
-// contend competes for a lock made of the store.
+// contend competes for a lock in the store.
 func contend(ctx context.Context, c dcstest.Contender) error {
 	locker, err := lock.NewLocker(lock.LockerConfig{
 		Store: c.Store, Clock: c.Clock, TTL: c.TTL, RenewEvery: c.TTL / 6, Margin: c.TTL / 6,
@@ -74,8 +74,9 @@ func contend(ctx context.Context, c dcstest.Contender) error {
 	return locker.Close(context.WithoutCancel(ctx))
 }
 
-// TestFileIsAway: what cannot be read is no empty store.
-func TestFileIsAway(t *testing.T) {
+// TestUnreadableFile verifies that an unreadable file is reported as an error and not as an empty
+// store.
+func TestUnreadableFile(t *testing.T) {
 	t.Parallel()
 	s := store.Open(filepath.Join(t.TempDir(), "missing", "state.json"))
 	defer func() { require.NoError(t, s.Close()) }()

@@ -1,5 +1,5 @@
-// Command manual writes the man pages and the shell completions that the packages of pghad
-// contain. Their text is that of the programs' own help.
+// Command manual generates the man pages and shell completions for the pghad packages. The text
+// comes from the help output of the programs.
 package main
 
 import (
@@ -21,10 +21,10 @@ import (
 
 func main() {
 	var about edition
-	dir := flag.String("dir", "", "existing `directory` for the files")
-	guard := flag.String("guard", "", "`path` of a pghad-guard that runs on this machine")
-	flag.StringVar(&about.version, "version", "", "`version` of pghad that the pages name")
-	flag.StringVar(&about.date, "date", "", "`date` of that version, like 2026-05-01")
+	dir := flag.String("dir", "", "existing output `directory`")
+	guard := flag.String("guard", "", "`path` of a pghad-guard binary that runs on this host")
+	flag.StringVar(&about.version, "version", "", "pghad `version` to show in the pages")
+	flag.StringVar(&about.date, "date", "", "release `date`, such as 2026-05-01")
 	flag.Parse()
 	if err := errors.Join(writePages(*dir, *guard, about), writeCompletions(*dir)); err != nil {
 		fmt.Fprintf(os.Stderr, "manual: %v\n", err)
@@ -32,8 +32,8 @@ func main() {
 	}
 }
 
-// writePages writes a man page for each command of pghad, one for its configuration file, and
-// one for pghad-guard.
+// writePages writes one man page for each pghad command, one for the configuration file, and one
+// for pghad-guard.
 func writePages(dir, guard string, about edition) error {
 	pages := commandPages(cli.Command())
 	page, err := guardPage(guard)
@@ -42,15 +42,15 @@ func writePages(dir, guard string, about edition) error {
 	}
 	for _, page := range append(pages, page) {
 		path := filepath.Join(dir, fmt.Sprintf("%s.%d", page.name, page.section))
-		if err := os.WriteFile(path, []byte(page.roff(about)), 0o644); err != nil { //nolint:gosec // everybody reads it
-			return fmt.Errorf("write a man page: %w", err)
+		if err := os.WriteFile(path, []byte(page.roff(about)), 0o644); err != nil { //nolint:gosec // man pages are world-readable
+			return fmt.Errorf("could not write man page: %w", err)
 		}
 	}
 	return nil
 }
 
-// commandPages returns the pages of a command and of all commands below it, without hidden ones. A
-// help topic describes the configuration file.
+// commandPages returns the pages for a command and all of its visible subcommands. A help topic
+// becomes the page for the configuration file.
 func commandPages(cmd *cobra.Command) []page {
 	cmd.InitDefaultHelpFlag()
 	cmd.InitDefaultVersionFlag()
@@ -79,8 +79,8 @@ func commandPages(cmd *cobra.Command) []page {
 	return append([]page{own}, below...)
 }
 
-// guardPage makes the page of pghad-guard from what the program prints: "pghad-guard is ...", a
-// list of commands, and with -h the flags of those that become a guard.
+// guardPage builds the page for pghad-guard from its help output, which must start with
+// "pghad-guard is ...". It appends the flags of the run and serve commands.
 func guardPage(program string) (page, error) {
 	help, err := output(program, "help")
 	if err != nil {
@@ -95,30 +95,31 @@ func guardPage(program string) (page, error) {
 			return page{}, err
 		}
 		_, flags, _ = strings.Cut(flags, "\n")
-		made.text += "\nFlags of " + command + ":\n\n" + flags
+		made.text += "\nFlags for " + command + ":\n\n" + flags
 	}
 	return made, nil
 }
 
-// output returns what a program prints, on either stream.
+// output runs a program and returns its combined standard output and standard error.
 func output(program string, args ...string) (string, error) {
-	out, err := exec.CommandContext(context.Background(), program, args...).CombinedOutput() //nolint:gosec // scripts/package has built it
+	out, err := exec.CommandContext(context.Background(), program, args...).CombinedOutput() //nolint:gosec // the binary is built by scripts/package
 	if err != nil {
-		return "", fmt.Errorf("ask %s for its help: %w: %s", program, err, out)
+		return "", fmt.Errorf("could not get help text from %s: %w: %s", program, err, out)
 	}
 	return string(out), nil
 }
 
-// writeCompletions writes what "pghad completion" prints, under the names that the shells look for.
+// writeCompletions writes the output of "pghad completion" to the file names that the shells
+// expect.
 func writeCompletions(dir string) error {
 	for shell, name := range map[string]string{"bash": "pghad", "zsh": "_pghad", "fish": "pghad.fish"} {
 		var text bytes.Buffer
 		streams := cli.Streams{In: os.Stdin, Out: &text, Err: os.Stderr}
 		if code := cli.Run(context.Background(), []string{"completion", shell}, streams); code != 0 {
-			return fmt.Errorf("pghad completion %s ended with exit code %d", shell, code)
+			return fmt.Errorf("pghad completion %s exited with status %d", shell, code)
 		}
-		if err := os.WriteFile(filepath.Join(dir, name), text.Bytes(), 0o644); err != nil { //nolint:gosec // everybody reads it
-			return fmt.Errorf("write the completion of %s: %w", shell, err)
+		if err := os.WriteFile(filepath.Join(dir, name), text.Bytes(), 0o644); err != nil { //nolint:gosec // completions are world-readable
+			return fmt.Errorf("could not write %s completion: %w", shell, err)
 		}
 	}
 	return nil

@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// edition is the version of pghad that pages belong to.
+// edition is the pghad release that the pages describe.
 type edition struct{ version, date string }
 
-// page is what a man page says. Its texts are plain, as the terminal shows them.
+// page holds the content of a man page as plain text.
 type page struct {
 	name              string
 	section           int
@@ -17,17 +17,17 @@ type page struct {
 	text              string
 	commands, options []item
 	examples          string
-	seeAlso           []string // like pghad(1)
+	seeAlso           []string // references such as pghad(1)
 }
 
-// item is a command or an option with its explanation.
+// item is a command or an option and its description.
 type item struct{ name, text string }
 
-// optionLine is a line of cobra's list of flags: the flag and its value, then the explanation in a
-// column of its own.
+// optionLine matches one line of cobra's flag list: the flag and its argument, followed by the
+// description in a second column.
 var optionLine = regexp.MustCompile(`^ +(-.*?) {3,}(.*)$`)
 
-// flagItems takes cobra's list of flags apart.
+// flagItems parses cobra's flag list.
 func flagItems(usages string) []item {
 	var items []item
 	for line := range strings.Lines(usages) {
@@ -38,7 +38,7 @@ func flagItems(usages string) []item {
 	return items
 }
 
-// roff returns the page in the language of man(7).
+// roff renders the page with the man(7) macros.
 func (p page) roff(about edition) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, ".TH %s %d %q %q\n", escape(strings.ToUpper(p.name)), p.section, about.date, "pghad "+about.version)
@@ -67,8 +67,8 @@ func writeItems(out *strings.Builder, title string, items []item) {
 	}
 }
 
-// writeText writes the paragraphs of a text: those whose first line is indented as they are, a
-// line with indented ones below it as a term and its explanation, and others filled.
+// writeText renders the paragraphs of a text. An indented paragraph is kept verbatim, a line
+// followed by indented lines becomes a term and its definition, and any other paragraph is filled.
 func writeText(out *strings.Builder, text string) {
 	for paragraph := range strings.SplitSeq(strings.Trim(text, "\n"), "\n\n") {
 		first, below, _ := strings.Cut(paragraph, "\n")
@@ -84,10 +84,10 @@ func writeText(out *strings.Builder, text string) {
 	}
 }
 
-// escaper keeps roff from reading text as commands, and a hyphen as one that may be typeset.
+// escaper stops roff from interpreting text as requests and from typesetting ASCII hyphens.
 var escaper = strings.NewReplacer(`\`, `\e`, "-", `\-`, "\n.", "\n\\&.", "\n'", "\n\\&'")
 
-// escape is for text that begins a line or stands within one.
+// escape escapes text for use at the start of a line or within one.
 func escape(text string) string {
 	text = escaper.Replace(text)
 	if strings.HasPrefix(text, ".") || strings.HasPrefix(text, "'") {

@@ -15,12 +15,12 @@ import (
 func TestText(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct{ text, want string }{
-		"filled":                 {"one\ntwo", ".PP\none\ntwo\n"},
-		"indented":               {"  pghad  list\n    x", ".PP\n.nf\n  pghad  list\n    x\n.fi\n"},
-		"term":                   {"dcs.type (text)\n    Kind.\n    Default: etcd.", ".TP\n\\fBdcs.type (text)\\fR\nKind.\n.br\nDefault: etcd.\n"},
-		"several":                {"one\n\n  two\n", ".PP\none\n.PP\n.nf\n  two\n.fi\n"},
-		"what roff would obey":   {".SH x\n'y\n.z", ".PP\n\\&.SH x\n\\&'y\n\\&.z\n"},
-		"what roff would change": {`--a \n /<cluster>/`, ".PP\n\\-\\-a \\en /<cluster>/\n"},
+		"filled":                  {"one\ntwo", ".PP\none\ntwo\n"},
+		"indented":                {"  pghad  list\n    x", ".PP\n.nf\n  pghad  list\n    x\n.fi\n"},
+		"term":                    {"dcs.type (text)\n    Kind.\n    Default: etcd.", ".TP\n\\fBdcs.type (text)\\fR\nKind.\n.br\nDefault: etcd.\n"},
+		"several":                 {"one\n\n  two\n", ".PP\none\n.PP\n.nf\n  two\n.fi\n"},
+		"roff requests":           {".SH x\n'y\n.z", ".PP\n\\&.SH x\n\\&'y\n\\&.z\n"},
+		"backslashes and hyphens": {`--a \n /<cluster>/`, ".PP\n\\-\\-a \\en /<cluster>/\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -53,7 +53,7 @@ func TestCommandPages(t *testing.T) {
 	require.Equal(t, []item{{"-h, --help", "help for keep"}, {"-o, --output FORM", `FORM of the result (default "table")`}}, pages["tool-store-keep"].options)
 }
 
-// TestPagesAreClean has groff look at every page of pghad: it warns of what it cannot set.
+// TestPagesAreClean verifies that groff formats every pghad man page without warnings.
 func TestPagesAreClean(t *testing.T) {
 	t.Parallel()
 	groff := testbed.Need(t, "groff", "scripts/install-deps test")

@@ -1,5 +1,5 @@
-// Run is package agent as a program: it opens etcd, has PostgreSQL started by commands,
-// and answers over HTTP.
+// Command run runs the example agent with etcd as its store. It controls PostgreSQL through shell
+// commands and serves health checks over HTTP.
 //
 //	go run ./examples/agent/run -name a -etcd http://127.0.0.1:2379 -dir /var/lib/agent/a -port 5432 -http 127.0.0.1:8008 -create
 //	curl -i http://127.0.0.1:8008/role
@@ -26,7 +26,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// options are the command line.
+// options holds the command-line flags.
 type options struct {
 	agent    agent.Config
 	etcd     string
@@ -44,7 +44,7 @@ func main() {
 	defer stop()
 	if err := run(ctx, parse()); err != nil {
 		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1) //nolint:gocritic // stop has nothing to do any more
+		os.Exit(1) //nolint:gocritic // skipping the deferred stop is harmless
 	}
 }
 
@@ -52,18 +52,18 @@ func parse() options {
 	var o options
 	flag.StringVar(&o.agent.Cluster, "cluster", "example", "name of the cluster")
 	flag.StringVar(&o.agent.Name, "name", "", "name of this node")
-	flag.StringVar(&o.agent.Host, "host", "127.0.0.1", "where the other nodes reach this server")
-	flag.IntVar(&o.agent.Port, "port", 5432, "and on which port")
-	flag.BoolVar(&o.agent.Create, "create", false, "this node may create the cluster")
-	flag.DurationVar(&o.agent.Timing.TTL, "ttl", ha.DefaultTTL, "how long a node that is gone keeps the others from leading")
+	flag.StringVar(&o.agent.Host, "host", "127.0.0.1", "address at which other nodes reach this server")
+	flag.IntVar(&o.agent.Port, "port", 5432, "PostgreSQL port")
+	flag.BoolVar(&o.agent.Create, "create", false, "allow this node to create the cluster")
+	flag.DurationVar(&o.agent.Timing.TTL, "ttl", ha.DefaultTTL, "time after which the lock of a failed leader expires")
 	flag.StringVar(&o.etcd, "etcd", "http://127.0.0.1:2379", "client URL of etcd")
-	flag.StringVar(&o.dir, "dir", "", "absolute directory for the data and what must outlive it")
-	flag.StringVar(&o.http, "http", "127.0.0.1:8008", "where /health, /role and /status are answered")
-	flag.StringVar(&o.password, "password", "secret", "of the replication role")
-	flag.StringVar(&o.hba, "hba", "host all all samenet scram-sha-256", "line of pg_hba.conf by which clients are admitted")
-	flag.StringVar(&o.binDir, "bin", "", "directory of PostgreSQL's programs; default: found")
-	flag.StringVar(&o.start, "start", "", "shell command that starts the server; {bin} and {data} are replaced; default: pg_ctl")
-	flag.StringVar(&o.stop, "stop", "", "shell command that stops it fast")
+	flag.StringVar(&o.dir, "dir", "", "absolute path of the directory for the data and the node's state")
+	flag.StringVar(&o.http, "http", "127.0.0.1:8008", "listen address for /health, /role and /status")
+	flag.StringVar(&o.password, "password", "secret", "password of the replication role")
+	flag.StringVar(&o.hba, "hba", "host all all samenet scram-sha-256", "pg_hba.conf entry for clients")
+	flag.StringVar(&o.binDir, "bin", "", "directory of the PostgreSQL binaries (default: search for them)")
+	flag.StringVar(&o.start, "start", "", "shell command that starts the server, with {bin} and {data} as placeholders (default: pg_ctl)")
+	flag.StringVar(&o.stop, "stop", "", "shell command for a fast shutdown (default: pg_ctl)")
 	flag.Parse()
 	return o
 }
@@ -106,8 +106,8 @@ func run(ctx context.Context, o options) (err error) {
 	return err
 }
 
-// newServer is the controller of a server that this program is not the parent of: two
-// commands start and stop it, here pg_ctl's, in earnest perhaps those of a service manager.
+// newServer returns a controller that starts and stops the server with external commands instead of
+// running it as a child. The example uses pg_ctl; in production you might use a service manager.
 func newServer(o options) (*pgctl.Controller, error) {
 	var err error
 	if o.binDir == "" {

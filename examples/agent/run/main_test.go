@@ -22,7 +22,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// asProgram makes the test's binary the program.
+// asProgram is the environment variable that makes the test binary run main.
 const asProgram = "PGHAD_EXAMPLE_AGENT"
 
 func TestMain(m *testing.M) {
@@ -33,10 +33,10 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// patience bounds each wait.
-const patience = 2 * time.Minute
+// waitTimeout is the timeout for each wait.
+const waitTimeout = 2 * time.Minute
 
-// node is one agent with its server.
+// node is one agent and its server.
 type node struct {
 	t     *testing.T
 	name  string
@@ -60,7 +60,7 @@ func (n *node) start() {
 	require.NoError(n.t, err)
 }
 
-// kill ends the agent and its server as the loss of the machine does.
+// kill kills the agent and its server, to simulate a host failure.
 func (n *node) kill() {
 	n.t.Helper()
 	require.NoError(n.t, n.child.Kill())
@@ -83,7 +83,7 @@ func (n *node) killServer() {
 	}
 }
 
-// get asks the agent over HTTP.
+// get sends a GET request to the agent.
 func (n *node) get(path string) (code int, text string) {
 	ctx, cancel := context.WithTimeout(n.t.Context(), 5*time.Second)
 	defer cancel()
@@ -93,7 +93,7 @@ func (n *node) get(path string) (code int, text string) {
 	if err != nil {
 		return 0, err.Error()
 	}
-	defer answer.Body.Close() //nolint:errcheck // it was read
+	defer answer.Body.Close() //nolint:errcheck // the body is only read
 	body, err := io.ReadAll(answer.Body)
 	require.NoError(n.t, err)
 	return answer.StatusCode, string(body)
@@ -101,7 +101,7 @@ func (n *node) get(path string) (code int, text string) {
 
 func (n *node) report() (r agent.Report) {
 	_, text := n.get("/status")
-	_ = json.Unmarshal([]byte(text), &r) // nothing is known of an agent that does not answer
+	_ = json.Unmarshal([]byte(text), &r) // an unreachable agent gives an empty report
 	return r
 }
 
@@ -109,7 +109,7 @@ func (n *node) connect() (*pgx.Conn, error) {
 	return pgx.Connect(n.t.Context(), fmt.Sprintf("host=127.0.0.1 port=%d user=postgres dbname=postgres sslmode=disable", n.port))
 }
 
-// cluster is what the test looks at.
+// cluster is the set of nodes under test.
 type cluster struct {
 	t     *testing.T
 	nodes []*node
@@ -136,7 +136,7 @@ func newCluster(t *testing.T) *cluster {
 			if log, err := os.ReadFile(n.dir + ".log"); err == nil && t.Failed() {
 				t.Logf("agent %s:\n%s", n.name, log)
 			}
-			n.killServer() // of an agent that could not
+			n.killServer() // in case the agent could not stop it
 		}
 	})
 	for _, n := range c.nodes {
@@ -145,7 +145,7 @@ func newCluster(t *testing.T) *cluster {
 	return c
 }
 
-// await waits until one node leads, admits clients, and the record says so.
+// await waits for a primary that accepts clients and whose recorded quorum contains the given text.
 func (c *cluster) await(recorded string) *node {
 	c.t.Helper()
 	var leader *node
@@ -158,17 +158,17 @@ func (c *cluster) await(recorded string) *node {
 			}
 		}
 		return false
-	}, patience, 50*time.Millisecond)
+	}, waitTimeout, 50*time.Millisecond)
 	return leader
 }
 
-// insert commits rows on a node, and returns how many were acknowledged.
+// insert commits rows on a node and returns the number that were acknowledged.
 func (c *cluster) insert(n *node, rows int) (acknowledged int) {
 	conn, err := n.connect()
 	if err != nil {
 		return 0
 	}
-	defer conn.Close(c.t.Context()) //nolint:errcheck // nothing is lost
+	defer conn.Close(c.t.Context()) //nolint:errcheck // the commits are already acknowledged
 	_, err = conn.Exec(c.t.Context(), "CREATE TABLE IF NOT EXISTS orders (id serial, node text)")
 	for err == nil && acknowledged < rows {
 		if _, err = conn.Exec(c.t.Context(), "INSERT INTO orders (node) VALUES ($1)", n.name); err == nil {
@@ -178,21 +178,21 @@ func (c *cluster) insert(n *node, rows int) (acknowledged int) {
 	return acknowledged
 }
 
-// has counts the rows that a node shows.
-func (n *node) has() (rows int) {
+// rowCount returns the number of rows on the node, or -1 on an error.
+func (n *node) rowCount() (rows int) {
 	conn, err := n.connect()
 	if err != nil {
 		return -1
 	}
-	defer conn.Close(n.t.Context()) //nolint:errcheck // nothing is lost
+	defer conn.Close(n.t.Context()) //nolint:errcheck // the connection is only read
 	if err := conn.QueryRow(n.t.Context(), "SELECT count(*) FROM orders").Scan(&rows); err != nil {
 		return -1
 	}
 	return rows
 }
 
-// TestCluster runs three agents on real servers, loses the machine of the primary while
-// somebody writes, and gets it back.
+// TestCluster verifies on real servers that no acknowledged row is lost when the primary's host
+// fails under load, and that the node rejoins.
 func TestCluster(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -202,23 +202,23 @@ func TestCluster(t *testing.T) {
 
 	written := make(chan int)
 	go func() { written <- c.insert(first, 1<<30) }()
-	require.Eventually(t, func() bool { return first.has() > 200 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return first.rowCount() > 200 }, waitTimeout, time.Millisecond)
 	first.kill()
 	acknowledged += <-written
 
 	second := c.await("ANY 1")
 	require.NotEqual(t, first.name, second.name)
-	require.GreaterOrEqual(t, second.has(), acknowledged, "an acknowledged row was lost")
+	require.GreaterOrEqual(t, second.rowCount(), acknowledged, "an acknowledged row was lost")
 	code, _ := second.get("/health")
 	require.Equal(t, http.StatusOK, code)
 	acknowledged += c.insert(second, 50)
 
-	// It comes back, as a replica that holds everything.
+	// The failed node rejoins as a replica and receives all rows.
 	first.start()
-	require.Eventually(t, func() bool { return first.has() >= acknowledged }, patience, 50*time.Millisecond)
-	require.Eventually(t, func() bool { return strings.Count(second.report().Quorum, ".") == 3 }, patience, 50*time.Millisecond)
-	require.Eventually(t, func() bool { // an agent that has just been started does not know yet
+	require.Eventually(t, func() bool { return first.rowCount() >= acknowledged }, waitTimeout, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return strings.Count(second.report().Quorum, ".") == 3 }, waitTimeout, 50*time.Millisecond)
+	require.Eventually(t, func() bool { // a new agent needs a step to determine its role
 		code, role := first.get("/role")
 		return code == http.StatusServiceUnavailable && role == "replica\n"
-	}, patience, 50*time.Millisecond)
+	}, waitTimeout, 50*time.Millisecond)
 }

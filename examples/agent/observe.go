@@ -10,25 +10,27 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// look is what was read at the beginning of a turn.
-type look struct {
+// observation holds what the agent read at the start of a step.
+type observation struct {
 	records  record.Cluster
 	storeErr error
 	server   pg.Status
-	disk     pg.OnDisk // while no server runs
+	disk     pg.OnDisk // set only while the server is stopped
 	data     role.Data
 }
 
-func (v look) stopped() bool {
+func (v observation) stopped() bool {
 	return v.server.Process == pg.ProcessStopped || v.server.Process == pg.ProcessCrashed
 }
 
-func (v look) is(r pg.Role) bool { return v.server.Health == pg.HealthAlive && v.server.Role == r }
+func (v observation) is(r pg.Role) bool {
+	return v.server.Health == pg.HealthAlive && v.server.Role == r
+}
 
-// look asks the server first and the store second: a decision never rests on records that
-// are older than what is known of the server.
-func (a *Agent) look(ctx context.Context) look {
-	v := look{data: role.DataPresent}
+// observe checks the server first and the store second, so that the records are never older than
+// the server's status.
+func (a *Agent) observe(ctx context.Context) observation {
+	v := observation{data: role.DataPresent}
 	ctx, cancel := a.within(ctx, 2*a.cfg.Timing.Request)
 	defer cancel()
 	var err error
@@ -48,9 +50,9 @@ func (a *Agent) look(ctx context.Context) look {
 	return v
 }
 
-// view is what the decision is made from. Mine, MayReturn and Serving stay false: this
-// agent takes up no earlier term.
-func (a *Agent) view(v look) role.View {
+// view builds the input for role.Decide. Mine, MayReturn and Serving stay false, because this agent
+// never resumes an earlier term.
+func (a *Agent) view(v observation) role.View {
 	local := a.memory.State()
 	view := role.View{
 		Name: a.cfg.Name, Office: a.office != nil, Bootstrap: a.cfg.Create, Memory: local.SystemID, Creating: local.Creating,
@@ -60,7 +62,7 @@ func (a *Agent) view(v look) role.View {
 		view.SystemID = v.server.SystemID
 	}
 	if v.server.Role == pg.RoleUnknown && a.writable && !v.stopped() {
-		view.Role, view.Silent = pg.RolePrimary, true // an earlier agent may have left it writable
+		view.Role, view.Silent = pg.RolePrimary, true // a previous agent may have left it writable
 	}
 	if v.storeErr != nil {
 		view.StoreErr = v.storeErr.Error()
