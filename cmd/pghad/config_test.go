@@ -141,8 +141,8 @@ func TestConfigurationOfARunningCluster(t *testing.T) {
 			"not in force until a restart of PostgreSQL: max_connections\n") == 2
 	}, patience, look)
 	explained := c.run("show-config", "--explain")
-	require.Regexp(t, `\(cluster's record, version 1\); not in force until a restart of pghad\n  ttl: 15s\n`, explained)
-	require.Regexp(t, `\(cluster's record, version 1, over /[^)]*:\d+:\d+\)\n  parameters: \{max_connections: "50", shared_buffers: "16MB", work_mem: "7MB"\}\n`, explained)
+	require.Regexp(t, `\(cluster-wide configuration, version 1\); takes effect when pghad restarts\n  ttl: 15s\n`, explained)
+	require.Regexp(t, `\(cluster-wide configuration, version 1, overriding /[^)]*:\d+:\d+\)\n  parameters: \{max_connections: "50", shared_buffers: "16MB", work_mem: "7MB"\}\n`, explained)
 
 	c.run("edit-config", "--yes", "--wait", "--set", "mode=async")
 	c.await(quorum.ModeAsync)

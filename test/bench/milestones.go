@@ -26,15 +26,15 @@ func milestones(scenario string) []milestone {
 	switch scenario {
 	case "kill-postmaster":
 		return []milestone{
-			{`msg="PostgreSQL has ended`, "all server processes have exited"},
+			{`msg="PostgreSQL exited`, "all server processes have exited"},
 			{`msg="starting the server in place"`, "agent has read the records and restarts the server"},
-			{`msg="PostgreSQL is started"`, "postmaster is running"},
+			{`msg="started PostgreSQL"`, "postmaster is running"},
 			{`msg="open to clients"`, "a standby is streaming, and client access is open"},
 		}
 	case "switchover":
 		return append([]milestone{
-			{`msg="PostgreSQL is being stopped"`, "shutdown of the primary has started"},
-			{`msg="PostgreSQL has ended"`, "all server processes have exited"},
+			{`msg="stopping PostgreSQL"`, "shutdown of the primary has started"},
+			{`msg="PostgreSQL exited"`, "all server processes have exited"},
 			{`msg=switchover phase=committed`, "handover is committed"},
 		}, promotion...)
 	case "kill-node", "cut-node", "cut-members", "kill-agent":

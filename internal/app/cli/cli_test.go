@@ -50,8 +50,8 @@ func TestUsage(t *testing.T) {
 			"problem in the file", "run -c " + config, nil,
 			result{
 				2, "",
-				config + ":5:8: timing.ttl: 10 has no unit; write 10s\n" +
-					config + ": postgres.data_dir: is missing (data directory of the server); set it in the file or by PGHAD_POSTGRES_DATA_DIR\n",
+				config + ":5:8: timing.ttl: 10 has no unit; did you mean 10s?\n" +
+					config + ": postgres.data_dir: is required (PostgreSQL data directory); set it in the file, or set PGHAD_POSTGRES_DATA_DIR\n",
 			},
 		},
 		{
@@ -61,7 +61,7 @@ func TestUsage(t *testing.T) {
 		{
 			"problem in the environment", "list --cluster x",
 			[]string{"PGHAD_DCS_ENDPOINTS=x"},
-			result{2, "", "PGHAD_DCS_ENDPOINTS: dcs.endpoints: \"x\" is not an address; write it like http://10.0.0.1:2379\n"},
+			result{2, "", "PGHAD_DCS_ENDPOINTS: dcs.endpoints: \"x\" is not a valid URL; use the form http://10.0.0.1:2379\n"},
 		},
 		{"unknown script", "demo --script x", nil, result{2, "", "pghad: invalid --script \"x\": expected one of dcs-freeze, dcs-outage, freeze-agent, freeze-node, hang-agent, kill-agent, kill-node, kill-postmaster, rejoin, restart-agent, stop-each, stop-haproxy, stop-leader, stop-replica, stop-store, switchover; see pghad --help\n"}},
 		{
@@ -76,7 +76,7 @@ func TestUsage(t *testing.T) {
 		},
 		{
 			"another kind of store", "list --cluster x --dcs-type zookeeper --dcs-endpoints http://x:1", nil,
-			result{2, "", "--dcs-endpoints: dcs.endpoints: \"http://x:1\" is not an address of ZooKeeper; write it like 10.0.0.1:2181\n"},
+			result{2, "", "--dcs-endpoints: dcs.endpoints: \"http://x:1\" is a URL, but ZooKeeper needs host:port, as in 10.0.0.1:2181\n"},
 		},
 		{"no HAProxy to stop", "demo --script stop-haproxy", nil, result{2, "", "pghad: --script stop-haproxy requires --haproxy; see pghad --help\n"}},
 		{"empty flag value", "switchover --at= --yes", nil, result{2, "", "pghad: --at must not be empty; provide a value or omit the flag; see pghad --help\n"}},

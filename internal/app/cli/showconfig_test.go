@@ -31,8 +31,8 @@ func TestCheck(t *testing.T) {
 	require.NoDirExists(t, filepath.Join(filepath.Dir(file), "data.pghad"), "check must not write anything")
 
 	refused := pghadEnv(t.Context(), append(env, "PGHAD_ON_EXIT=keep"), "check", "-c", file)
-	require.Equal(t, result{2, "", "PGHAD_ON_EXIT: on_exit: keep leaves PostgreSQL to its guard, and guard.use is never; " +
-		"write guard.use: always, or on_exit: stop\n"}, refused)
+	require.Equal(t, result{2, "", "PGHAD_ON_EXIT: on_exit: keep requires the guard, but guard.use is never; " +
+		"set guard.use: always or on_exit: stop\n"}, refused)
 }
 
 func TestShowConfig(t *testing.T) {

@@ -26,8 +26,8 @@ func TestConfigurationByRequest(t *testing.T) {
 		`{"mode":"fast"}`:                    "mode",
 		`{"timing":{"ttl":"1ms"}}`:           "timing",
 		`{"ttl":1}`:                          "timing",
-		`{"postgresql":{"use_slots":false}}`: "leave it out: replicas always have slots",
-		`{"postgres":{"port":"1"}}`:          "is not cluster-wide",
+		`{"postgresql":{"use_slots":false}}`: "replicas always use slots",
+		`{"postgres":{"port":"1"}}`:          "cannot be set cluster-wide",
 	} {
 		for _, replace := range []bool{false, true} {
 			_, err := p.rules(now, []byte(body), replace)

@@ -182,9 +182,9 @@ func TestRecordThatIsNotTaken(t *testing.T) {
 	other := storedAs(3, good)
 	other.Record.Value.Nonce = "other"
 	for problem, info := range map[string]ha.ConfigInfo{
-		"record x: record of a newer format":                          {Err: errors.New("record x: record of a newer format")},
-		"^version 4: cluster's record, version 4: shiny: unknown key": storedAs(4, map[string]json.RawMessage{"shiny": json.RawMessage("1")}),
-		"^version 5: .*margin 2s . 2 × renew 3s = 8s ≥ ttl 5s":        storedAs(5, values(t, "timing: {ttl: 5s}\n")),
+		"record x: record of a newer format":                                    {Err: errors.New("record x: record of a newer format")},
+		"^version 4: cluster-wide configuration, version 4: shiny: unknown key": storedAs(4, map[string]json.RawMessage{"shiny": json.RawMessage("1")}),
+		"^version 5: .*margin 2s . 2 × renew 3s = 8s ≥ ttl 5s":                  storedAs(5, values(t, "timing: {ttl: 5s}\n")),
 		"^version 6: ":                        storedAs(6, values(t, "postgres: {parameters: {work_mem: much}}\n")),
 		"the store has version 2 .* restored": storedAs(2, good),
 		"the store has version 3 .other. and this node goes by version 3 .n.: ": other,
