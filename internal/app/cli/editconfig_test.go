@@ -70,15 +70,15 @@ Warning: in async mode, a failover may lose acknowledged commits.
 	require.Equal(t, result{0, "the cluster-wide configuration is at version 2\n", "- mode: async\nThe current mode stays in effect; the mode in a node's file applies only to a new cluster.\n"}, got)
 
 	for args, want := range map[string]string{
-		"--set mode=semi":                      `--set: mode: "semi" is unknown; write one of quorum, sync, async`,
-		"--set mode":                           `pghad: --set "mode" is not KEY=VALUE; see pghad --help`,
-		"--set node=b":                         "--set: node: is not cluster-wide; set it in the file of each node",
+		"--set mode=semi":                      `--set: mode: invalid value "semi"; valid values are quorum, sync, async`,
+		"--set mode":                           `pghad: --set "mode" is not in the form KEY=VALUE; see pghad --help`,
+		"--set node=b":                         "--set: node: cannot be set cluster-wide; set it in the configuration file of each node",
 		"--unset ttl":                          "--unset: ttl: unknown key; did you mean timing.ttl?",
 		"--set timing.ttl=7s":                  "--set: timing: margin 2s + 2 × renew 3s = 8s ≥ ttl 7s: a lease would expire before its second renewal; raise ttl above 8s, or lower renew or margin",
 		"--set postgres.parameters.fsync=off":  "--set: postgres.parameters: fsync = off: must be on: a crash would lose acknowledged commits",
-		"--set postgres.rejoin.attempts=0":     "--set: postgres.rejoin.attempts: 0 permits no copy at all; write a number above zero",
+		"--set postgres.rejoin.attempts=0":     "--set: postgres.rejoin.attempts: 0 allows no attempts; use a number greater than zero",
 		"--replace /nowhere/x.yaml":            "pghad: --replace: open /nowhere/x.yaml: no such file or directory; see pghad --help",
-		"--set mode=async --set strict=maybe=": `--set: strict: "maybe=" is neither true nor false`,
+		"--set mode=async --set strict=maybe=": `--set: strict: "maybe=" is not a valid boolean; use true or false`,
 	} {
 		require.Equal(t, result{2, "", want + "\n"}, s.run(t.Context(), append([]string{"edit-config", "--yes"}, strings.Fields(args)...)...), args)
 	}
@@ -143,7 +143,7 @@ func TestEditConfigReplace(t *testing.T) {
 	s.put(map[string]any{s.keys.Config(): `{"format":1,"version":7,"nonce":"x","changed":"2026-11-20T10:00:00Z","values":{"shiny":1}}`})
 	got = s.run(t.Context(), "edit-config", "--yes", "--set", "strict=true")
 	require.Equal(t, 1, got.code)
-	require.Contains(t, got.err, "cluster's record, version 7: shiny: unknown key; ")
+	require.Contains(t, got.err, "cluster-wide configuration, version 7: shiny: unknown key; ")
 	require.Contains(t, got.err, "nothing was changed; use --replace")
 	got = s.run(t.Context(), "show-config", "--record")
 	require.Equal(t, 3, got.code)

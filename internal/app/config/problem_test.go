@@ -231,7 +231,7 @@ func TestProblems(t *testing.T) {
 		{"unknown level", minimal + "log: {level: loud}\n", nil, `FILE:9:14: log.level: invalid value "loud"; valid values are debug, info, warn, error`},
 		{
 			"inconsistent timing", minimal + "timing:\n  margin: 5s\n", nil,
-			"FILE:10:11: timing: margin 5s + 2 × renew 3s = 11s ≥ ttl 10s: a lease would end before its second renewal; raise ttl above 11s, or lower renew or margin",
+			"FILE:10:11: timing: margin 5s + 2 × renew 3s = 11s ≥ ttl 10s: a lease would expire before its second renewal; raise ttl above 11s, or lower renew or margin",
 		},
 		{"negative priority", minimal + "tags: {failover_priority: -1}\n", nil, "FILE:9:27: tags.failover_priority: -1 must not be negative; use 0 to prevent promotion"},
 	}
