@@ -9,8 +9,8 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// A primary with two standbys: commits wait for one of them, a failover keeps
-// what was acknowledged, the old primary is rewound.
+// TestFailover verifies, with a primary and two standbys, that commits wait for one standby, that a
+// failover preserves acknowledged commits, and that the old primary can be rewound.
 func TestFailover(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")

@@ -2,19 +2,19 @@ package pgtest
 
 import "github.com/pghad/pghad/pg"
 
-// checkpointer writes checkpoints, and it alone tells the sessions whether
-// commits wait for standbys at all (X4, X8).
+// checkpointer models the checkpointer process. Besides writing checkpoints, it is the only process
+// that turns synchronous commit waits on or off for the whole server (X4, X8).
 type checkpointer struct {
 	alive     bool
 	frozen    bool
 	reload    bool
-	requested uint64 // CHECKPOINTs asked for
-	began     uint64 // the requests that the running or last one answers
-	done      uint64 // the requests that have been answered
+	requested uint64 // number of checkpoints requested
+	began     uint64 // last request covered by the current or latest checkpoint
+	done      uint64 // last request completed
 	running   bool
 }
 
-func (p *process) checkpointerEvents(a *agenda) {
+func (p *process) checkpointerEvents(a *eventCollector) {
 	k := &p.checkpointer
 	if !k.alive || k.frozen {
 		return
@@ -27,13 +27,13 @@ func (p *process) checkpointerEvents(a *agenda) {
 	a.may(k.running, processCheckpointer, "end", p.endCheckpoint)
 	a.may(!asked && !k.running && m.stopping == "" && p.checkpointDue(), processCheckpointer, actionCheckpoint, func() { k.requested++ })
 	shut := m.stopping == pg.StopFast && m.shutting && p.phase == phasePrimary && !p.shutDown()
-	a.may(shut && !k.running && !p.senderDeaf(), processCheckpointer, "shutdown checkpoint", func() {
+	a.may(shut && !k.running && !p.senderBlocksShutdown(), processCheckpointer, "shutdown checkpoint", func() {
 		p.checkpoint(KindShutdown)
 		p.s.disk.control.State = stateShutDown
 	})
 }
 
-// checkpointDue reports whether a checkpoint would be begun by size or time.
+// checkpointDue reports whether WAL volume or elapsed time could trigger a checkpoint.
 func (p *process) checkpointDue() bool {
 	since := p.s.disk.control.Checkpoint
 	switch p.phase {
@@ -46,14 +46,14 @@ func (p *process) checkpointDue() bool {
 	return false
 }
 
-// adoptSync reads the configuration and publishes whether commits wait.
+// adoptSync reloads the configuration and publishes whether commits must wait for standbys.
 func (p *process) adoptSync() {
 	p.checkpointer.reload = false
 	p.sync.define(p, !p.s.disk.files.Sync.Empty())
 }
 
-// beginCheckpoint answers everything asked for until now. A checkpointer reads
-// its configuration before it begins.
+// beginCheckpoint starts a checkpoint that covers all requests so far. Like the real checkpointer,
+// it handles a pending reload first.
 func (p *process) beginCheckpoint() {
 	k := &p.checkpointer
 	if k.reload {
@@ -72,8 +72,7 @@ func (p *process) endCheckpoint() {
 	p.restartpoint()
 }
 
-// checkpoint writes the record, brings the control file up to date and removes
-// WAL that is not needed.
+// checkpoint writes a checkpoint record, updates the control file, and removes unneeded WAL.
 func (p *process) checkpoint(kind Kind) {
 	r := p.insert(kind, nil)
 	p.flush()
@@ -86,8 +85,8 @@ func (p *process) checkpoint(kind Kind) {
 	p.removeWAL()
 }
 
-// restartpoint is a standby's checkpoint: recovery will begin at the last
-// checkpoint that it has replayed.
+// restartpoint is the standby's equivalent of a checkpoint. It moves the start of recovery to the
+// last replayed checkpoint record.
 func (p *process) restartpoint() {
 	d := &p.s.disk
 	for i := d.wal.after(p.replayed) - 1; i >= 0; i-- {
@@ -105,8 +104,7 @@ func (p *process) restartpoint() {
 	p.removeWAL()
 }
 
-// removeWAL removes the segments that neither recovery, nor a slot, nor
-// wal_keep_size needs.
+// removeWAL removes the segments that are not needed by recovery, a slot, or wal_keep_size.
 func (p *process) removeWAL() {
 	d := &p.s.disk
 	if p.s.c.without(RuleRetention) {
@@ -131,7 +129,7 @@ func (p *process) removeWAL() {
 	d.wal.from = max(d.wal.from, keep-keep%p.s.c.cfg.SegmentSize)
 }
 
-// exceeds reports whether a slot holds more WAL than max_slot_wal_keep_size.
+// exceeds reports whether a slot retains more WAL than max_slot_wal_keep_size allows.
 func (p *process) exceeds(s *slot) bool {
 	limit := p.s.c.cfg.SlotWALKeep
 	return limit > 0 && p.s.disk.wal.end() > s.restart+limit && !p.s.c.without(RuleSlotLimit)

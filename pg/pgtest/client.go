@@ -9,20 +9,19 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Outcome is what a client knows of a commit.
+// Outcome is the result of a commit from the client's point of view.
 type Outcome string
 
 const (
-	Waiting Outcome = "waiting" // the client has no answer yet
+	Waiting Outcome = "waiting" // the client has not received a response yet
 	Acked   Outcome = "acked"
-	// Cancelled: the client was told success, with a warning that the commit may
-	// not be replicated. It counts as unknown (P1).
+	// Cancelled means that the client received success with a warning that the commit may not have
+	// been replicated. Treat it as an unknown outcome (P1).
 	Cancelled Outcome = "cancelled"
 	Unknown   Outcome = "unknown" // the connection was lost
 )
 
-// Commit is one transaction that a client has asked to commit: a row of the
-// ledger.
+// Commit is an entry in the ledger. It records one transaction that a client tried to commit.
 type Commit struct {
 	ID       string
 	Client   string
@@ -32,16 +31,15 @@ type Commit struct {
 	End      pg.LSN
 	Level    Level
 	Outcome  Outcome
-	Asked    uint64   // step
-	Answered uint64   // step, 0 while it waits
+	Asked    uint64   // step at which the client sent the commit
+	Answered uint64   // step at which the client got the outcome; 0 while waiting
 	Released []string // names of the walsenders whose reply released it
 }
 
-// ErrRefused says that a session was not admitted, or that the server does not
-// take the statement.
+// ErrRefused indicates that the server rejected a connection or a statement.
 var ErrRefused = errors.New("refused")
 
-// Session is a client's connection to one server. It never moves to another.
+// Session is a client connection to one server. It never reconnects to another server.
 type Session struct {
 	p      *process
 	label  string
@@ -49,38 +47,38 @@ type Session struct {
 	frozen bool
 	level  Level
 
-	rows     []string // inserted, not committed
-	record   *Record  // of the commit under way
-	commit   *Commit
-	released bool // woken: the answer can be given
-	lost     bool // for the client: its connection is gone
-	told     signal
+	rows          []string // inserted but not yet committed
+	record        *Record  // WAL record of the commit in progress
+	commit        *Commit
+	released      bool // the wait for standbys is over, so the backend may respond
+	lost          bool // the client has lost its connection
+	pendingSignal signal
 }
 
-// signal is what a frozen backend has been told and will do when it goes on.
+// signal is a signal sent to a backend. A frozen backend handles it when it resumes.
 type signal int
 
 const (
-	toldNothing signal = iota
-	toldToCancel
-	toldToEnd
+	signalNone signal = iota
+	signalCancel
+	signalTerminate
 )
 
-// Connect opens a session of a client. Where packets do not pass, or the
-// postmaster is frozen, a real client would hang; here it is refused.
+// Connect opens a client session on a node. If the node is unreachable or its postmaster is frozen,
+// a real client would hang, but Connect returns ErrRefused.
 func (c *Cluster) Connect(client, node string) (*Session, error) {
 	var session *Session
 	s := c.server(node)
 	err := c.doOn(s, client, " connects to "+node, func() error {
 		switch {
 		case s == nil:
-			return fmt.Errorf("connect to %s: there is no such node", node)
+			return fmt.Errorf("could not connect to %s: unknown node", node)
 		case !c.reachable(client, node):
-			return fmt.Errorf("connect to %s: %w: it cannot be reached", node, ErrRefused)
+			return fmt.Errorf("could not connect to %s: %w: node is unreachable", node, ErrRefused)
 		case s.proc == nil || !s.proc.admits():
-			return fmt.Errorf("connect to %s: %w: it does not admit sessions", node, ErrRefused)
+			return fmt.Errorf("could not connect to %s: %w: server is not accepting connections", node, ErrRefused)
 		case !s.proc.postmaster.read.GateOpen:
-			return fmt.Errorf("connect to %s: %w: its gate is closed", node, ErrRefused)
+			return fmt.Errorf("could not connect to %s: %w: client access is disabled", node, ErrRefused)
 		}
 		c.clients++
 		session = &Session{p: s.proc, label: "session " + strconv.Itoa(c.clients), client: client, level: c.cfg.Level}
@@ -90,38 +88,38 @@ func (c *Cluster) Connect(client, node string) (*Session, error) {
 	return session, err
 }
 
-// do is what the session does: other servers than its own do not notice before events come
-// of it.
+// do runs one step of the session. The step affects only the session's own server; other servers
+// see its consequences through later events.
 func (s *Session) do(what string, change func() error) error {
 	return s.p.s.c.doOn(s.p.s, s.label, what, change)
 }
 
-// SetLevel sets synchronous_commit of the session (P5).
+// SetLevel sets synchronous_commit for the session (P5).
 func (s *Session) SetLevel(l Level) {
 	_ = s.do(" sets synchronous_commit", func() error { s.level = l; return nil })
 }
 
-// Begin starts a transaction; what was inserted and not committed is forgotten.
+// Begin starts a transaction and discards any uncommitted rows.
 func (s *Session) Begin() error {
 	return s.do(" begins", func() error { s.rows = nil; return s.usable() })
 }
 
-// Insert adds a row with an id that no other commit has.
+// Insert adds a row to the transaction. The id should be unique across all commits.
 func (s *Session) Insert(id string) error {
 	return s.do(" inserts "+id, func() error {
 		if err := s.usable(); err != nil {
 			return err
 		}
 		if !s.p.writable() {
-			return fmt.Errorf("insert on %s: %w: it is in recovery or stopping", s.p.s.Name, ErrRefused)
+			return fmt.Errorf("could not insert on %s: %w: server is in recovery or shutting down", s.p.s.Name, ErrRefused)
 		}
 		s.rows = append(s.rows, id)
 		return nil
 	})
 }
 
-// Commit asks for the commit of what was inserted and returns its row of the
-// ledger, whose outcome comes by events.
+// Commit starts committing the inserted rows and returns the ledger entry. It does not wait: later
+// events determine the outcome.
 func (s *Session) Commit() (Commit, error) {
 	var row Commit
 	err := s.do(" commits", func() error {
@@ -129,7 +127,7 @@ func (s *Session) Commit() (Commit, error) {
 			return err
 		}
 		if len(s.rows) == 0 || !s.p.writable() {
-			return fmt.Errorf("commit on %s: %w: nothing was inserted", s.p.s.Name, ErrRefused)
+			return fmt.Errorf("could not commit on %s: %w: nothing was inserted", s.p.s.Name, ErrRefused)
 		}
 		c := s.p.s.c
 		s.record, s.released = s.p.insert(KindCommit, s.rows), false
@@ -149,36 +147,35 @@ func (s *Session) Commit() (Commit, error) {
 func (s *Session) usable() error {
 	switch {
 	case s.lost:
-		return fmt.Errorf("%s on %s: %w: the connection is lost", s.label, s.p.s.Name, ErrRefused)
+		return fmt.Errorf("%s on %s: %w: connection lost", s.label, s.p.s.Name, ErrRefused)
 	case s.commit != nil:
-		return fmt.Errorf("%s on %s: %w: a commit is under way", s.label, s.p.s.Name, ErrRefused)
+		return fmt.Errorf("%s on %s: %w: a commit is in progress", s.label, s.p.s.Name, ErrRefused)
 	}
 	return nil
 }
 
-// Lost reports whether the connection is lost.
-func (s *Session) Lost() bool { return look(s.p.s.c, func() bool { return s.lost }) }
+// Lost reports whether the client has lost its connection.
+func (s *Session) Lost() bool { return locked(s.p.s.c, func() bool { return s.lost }) }
 
-// Busy reports whether a commit is under way.
-func (s *Session) Busy() bool { return look(s.p.s.c, func() bool { return s.commit != nil }) }
+// Busy reports whether a commit is in progress.
+func (s *Session) Busy() bool { return locked(s.p.s.c, func() bool { return s.commit != nil }) }
 
-// Name is the session's in events: its process.
+// Name returns the process name under which the session's backend appears in events.
 func (s *Session) Name() string { return s.label }
 
-// Cancel asks the server to cancel what the session waits for. A commit that
-// waits for standbys is then told success, with a warning (P1).
+// Cancel sends a cancel request. If a commit is waiting for standbys, the client then receives
+// success with a warning (P1).
 func (s *Session) Cancel() {
-	_ = s.do(" is cancelled", func() error { s.tell(toldToCancel); return nil })
+	_ = s.do(" is cancelled", func() error { s.sendSignal(signalCancel); return nil })
 }
 
-// Terminate is pg_terminate_backend: a commit under way stays what it is on the
-// server (P2).
+// Terminate models pg_terminate_backend. It does not roll back a commit in progress (P2).
 func (s *Session) Terminate() {
-	_ = s.do(" is terminated", func() error { s.tell(toldToEnd); return nil })
+	_ = s.do(" is terminated", func() error { s.sendSignal(signalTerminate); return nil })
 }
 
-// Close is the end of the client's connection. The backend of a commit under way
-// does not notice: it goes on waiting, and no session sees the row before.
+// Close closes the client's connection. A backend with a commit in progress does not notice. It
+// keeps waiting, and the row stays invisible until the wait ends.
 func (s *Session) Close() {
 	_ = s.do(" ends", func() error {
 		if s.lost {
@@ -194,42 +191,42 @@ func (s *Session) Close() {
 	})
 }
 
-// GiveUp is what a driver does whose caller has lost patience, pgx for one: it
-// asks for a cancel and closes the connection. The commit is visible then, on no
-// standby, and its client knows nothing (P1).
+// GiveUp sends a cancel request and closes the connection, as pgx and other drivers do when the
+// caller's context expires. The commit becomes visible even though no standby has it, and the
+// client never learns the outcome (P1).
 func (s *Session) GiveUp() {
 	s.Close()
 	s.Cancel()
 }
 
-// tell sends a signal to the backend.
-func (s *Session) tell(what signal) {
-	s.told = max(s.told, what)
+// sendSignal sends a signal to the backend.
+func (s *Session) sendSignal(what signal) {
+	s.pendingSignal = max(s.pendingSignal, what)
 	if !s.frozen {
-		s.obey()
+		s.handleSignal()
 	}
 }
 
-// obey handles a signal.
-func (s *Session) obey() {
-	what := s.told
-	s.told = toldNothing
+// handleSignal processes the pending signal.
+func (s *Session) handleSignal() {
+	what := s.pendingSignal
+	s.pendingSignal = signalNone
 	switch {
 	case !slices.Contains(s.p.sessions, s):
-	case what == toldToEnd:
+	case what == signalTerminate:
 		s.lose()
 		s.p.removeSession(s)
-	case what == toldToCancel && s.waits() && !s.released && !s.p.s.c.without(RuleCancelSaysSuccess):
+	case what == signalCancel && s.waits() && !s.released && !s.p.s.c.without(RuleCancelSaysSuccess):
 		s.finish(Cancelled)
 	}
 }
 
-// waits reports whether the commit is durable here and waits for standbys.
+// waits reports whether the commit is flushed locally and is waiting for standbys.
 func (s *Session) waits() bool {
 	return s.commit != nil && s.record.End <= s.p.flushed() && s.p.sync.waitsFor(s)
 }
 
-// waitsFor reports whether a commit of the session waits.
+// waitsFor reports whether the session's commit still has to wait for standbys.
 func (s *syncRep) waitsFor(session *Session) bool {
 	p := session.p
 	local := session.level == LevelLocal && !p.s.c.without(RuleLevelOfSession)
@@ -240,7 +237,7 @@ func (s *syncRep) waitsFor(session *Session) bool {
 	return !local && defined && session.record.End > s.releasedFor(session)
 }
 
-func (s *Session) events(a *agenda) {
+func (s *Session) events(a *eventCollector) {
 	if s.frozen {
 		return
 	}
@@ -248,17 +245,17 @@ func (s *Session) events(a *agenda) {
 		s.lose()
 		s.p.removeSession(s)
 	})
-	a.may(s.told != toldNothing, s.label, "signal", s.obey)
+	a.may(s.pendingSignal != signalNone, s.label, "signal", s.handleSignal)
 	flushed := s.commit != nil && (s.record.End <= s.p.flushed() || s.p.s.c.without(RuleFlushBeforeAnswer))
 	done := flushed && (s.released || !s.p.sync.waitsFor(s))
-	if s.lost { // no client is told
+	if s.lost { // there is no client left to respond to
 		a.may(done, s.label, "finish", func() { s.finish(Acked) })
 		return
 	}
 	a.may(done, s.label, actionAcknowledge, func() { s.finish(Acked) })
 }
 
-// finish gives the answer. From now on others see what was committed.
+// finish responds to the client and makes the commit visible to other sessions.
 func (s *Session) finish(o Outcome) {
 	s.answer(o)
 	s.show()
@@ -267,7 +264,7 @@ func (s *Session) finish(o Outcome) {
 	}
 }
 
-// answer tells the client, unless that has gone.
+// answer records the outcome for the client, unless the client already has one.
 func (s *Session) answer(o Outcome) {
 	if s.commit.Outcome == Waiting {
 		s.commit.Outcome, s.commit.Answered = o, s.p.s.c.steps+1
@@ -279,7 +276,8 @@ func (s *Session) show() {
 	s.commit, s.record, s.released = nil, nil, false
 }
 
-// lose is the end of the backend: no answer, but what is durable is committed.
+// lose handles the backend's exit. The client gets no response, but a durable commit stays
+// committed.
 func (s *Session) lose() {
 	s.lost, s.rows = true, nil
 	switch {

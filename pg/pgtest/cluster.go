@@ -12,53 +12,53 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Node is one machine with one server.
+// Node describes a host that runs one PostgreSQL server.
 type Node struct {
-	Name string // unique; also what Config.Reachable is asked about
-	Host string // default Name
-	Port int    // default 5432
+	Name string // must be unique; also identifies the node to Config.Reachable
+	Host string // defaults to Name
+	Port int    // defaults to 5432
 }
 
 // Config configures a Cluster. Nodes is required.
 type Config struct {
 	Nodes []Node
 
-	// Reachable reports whether packets from one node (or client) arrive at
-	// another one now. Nil means always. It is asked with the cluster's lock
-	// held, must answer at once, and must not call back into the cluster.
+	// Reachable reports whether packets from one node or client currently reach another. If it is
+	// nil, they always do. It is called with the cluster's lock held, so it must not block or call
+	// back into the cluster.
 	Reachable func(from, to string) bool
 
-	// Now is the time of the world, for pg.Status.StartedAt; nil leaves it zero.
+	// Now returns the simulated time for pg.Status.StartedAt. If it is nil, StartedAt is zero.
 	Now func() time.Time
 
-	// OnStep is told of every event, sub-effect and fault, after it, without the
-	// cluster's lock: this is where oracles look. Steps are numbered from 1.
+	// OnStep is called after every event, controller effect, and fault, without the cluster's lock
+	// held. Use it to check invariants. Steps are numbered from 1.
 	OnStep func(step uint64, what string)
 
-	// Without switches rules of the model off, for tests of what rests on them.
+	// Without disables rules of the model, to test what depends on them.
 	Without []Rule
 
 	Level       Level  // synchronous_commit of new sessions, default LevelOn
 	Version     int    // server_version_num, default 150018
-	SegmentSize pg.LSN // of WAL files, default 16 MiB
+	SegmentSize pg.LSN // WAL segment size, default 16 MiB
 	WALKeep     pg.LSN // wal_keep_size, default 128 MiB
-	SlotWALKeep pg.LSN // max_slot_wal_keep_size, default no limit
-	// CheckpointEvery is after how many bytes of WAL a checkpoint by time or
-	// size may begin by itself; default 64 KiB.
+	SlotWALKeep pg.LSN // max_slot_wal_keep_size, default unlimited
+	// CheckpointEvery is the amount of WAL after which an automatic checkpoint may start. The
+	// default is 64 KiB.
 	CheckpointEvery pg.LSN
-	// Batch is how many records one event ships or replays at most; default 64.
+	// Batch is the maximum number of records that one event ships or replays. The default is 64.
 	Batch int
 }
 
 func (cfg Config) complete() (Config, error) {
 	if len(cfg.Nodes) == 0 {
-		return cfg, errors.New("pgtest: Nodes is required: name at least one node")
+		return cfg, errors.New("pgtest: Nodes must contain at least one node")
 	}
 	cfg.Nodes = slices.Clone(cfg.Nodes)
 	for i := range cfg.Nodes {
 		n := &cfg.Nodes[i]
 		if n.Name == "" {
-			return cfg, errors.New("pgtest: a node has no name")
+			return cfg, errors.New("pgtest: node name must not be empty")
 		}
 		setDefault(&n.Host, n.Name)
 		setDefault(&n.Port, 5432)
@@ -66,7 +66,7 @@ func (cfg Config) complete() (Config, error) {
 	slices.SortFunc(cfg.Nodes, func(a, b Node) int { return strings.Compare(a.Name, b.Name) })
 	for i := 1; i < len(cfg.Nodes); i++ {
 		if cfg.Nodes[i].Name == cfg.Nodes[i-1].Name {
-			return cfg, fmt.Errorf("pgtest: two nodes are called %q", cfg.Nodes[i].Name)
+			return cfg, fmt.Errorf("pgtest: duplicate node name %q", cfg.Nodes[i].Name)
 		}
 	}
 	if cfg.Reachable == nil {
@@ -88,24 +88,23 @@ func setDefault[T comparable](value *T, standard T) {
 	}
 }
 
-// Cluster is the world of PostgreSQL servers. It is passive: nothing happens
-// but by its methods, and none of them waits. They may be called from several
-// goroutines at once.
+// Cluster is a set of simulated PostgreSQL servers. It is passive: its state changes only through
+// method calls, and no method blocks. It is safe for concurrent use.
 type Cluster struct {
 	cfg Config
-	off map[Rule]bool // rules that are switched off; read by key only
+	off map[Rule]bool // disabled rules; never iterated
 
 	mu      sync.Mutex
 	servers []*server // sorted by name
-	records RecordID  // made so far
-	systems int       // initdb runs so far
+	records RecordID  // number of WAL records created
+	systems int       // number of initdb runs
 	steps   uint64
-	version uint64 // grows when any server may be able to do something else: see View
+	version uint64 // incremented when any server's enabled events may have changed; see View
 	ledger  []*Commit
-	clients int // sessions ever opened
+	clients int // number of sessions opened
 }
 
-// New makes a world of machines without data.
+// New returns a cluster whose nodes have no data yet.
 func New(config Config) (*Cluster, error) {
 	cfg, err := config.complete()
 	if err != nil {
@@ -122,7 +121,7 @@ func New(config Config) (*Cluster, error) {
 	return c, nil
 }
 
-// Nodes are the names of the nodes, sorted.
+// Nodes returns the node names in sorted order.
 func (c *Cluster) Nodes() []string {
 	names := make([]string, len(c.servers))
 	for i, s := range c.servers {
@@ -131,10 +130,10 @@ func (c *Cluster) Nodes() []string {
 	return names
 }
 
-// without reports whether a rule is switched off.
+// without reports whether a rule is disabled.
 func (c *Cluster) without(r Rule) bool { return len(c.off) > 0 && c.off[r] }
 
-// server finds a node; nil if there is none of that name.
+// server returns the server of the named node, or nil.
 func (c *Cluster) server(name string) *server {
 	for _, s := range c.servers {
 		if s.Name == name {
@@ -144,7 +143,7 @@ func (c *Cluster) server(name string) *server {
 	return nil
 }
 
-// at finds the server at an address; nil if there is none.
+// at returns the server at an upstream's address, or nil.
 func (c *Cluster) at(up pg.Upstream) *server {
 	for _, s := range c.servers {
 		if s.Host == up.Host && s.Port == up.Port {
@@ -154,21 +153,22 @@ func (c *Cluster) at(up pg.Upstream) *server {
 	return nil
 }
 
-// reachable reports whether packets pass both ways.
+// reachable reports whether packets get through in both directions.
 func (c *Cluster) reachable(a, b string) bool {
 	return a == b || c.cfg.Reachable(a, b) && c.cfg.Reachable(b, a)
 }
 
-// passes reports whether packets pass one way.
+// passes reports whether packets get through in one direction.
 func (c *Cluster) passes(from, to string) bool {
 	return from == to || c.cfg.Reachable(from, to)
 }
 
-// do changes the world under its lock, and tells the observer afterwards.
+// do runs change under the cluster's lock as one step, then calls Config.OnStep.
 func (c *Cluster) do(what string, change func() error) error { return c.doOn(nil, "", what, change) }
 
-// doOn is do for what only the processes of one server can notice: see View. Nil means all.
-// The text of a step is joined only if OnStep is set: clients take millions of them.
+// doOn is like do, for a change that only the processes of server s can observe (see View). A nil s
+// means all servers. The step's description is concatenated only if OnStep is set, because clients
+// take millions of steps.
 func (c *Cluster) doOn(s *server, who, what string, change func() error) error {
 	c.mu.Lock()
 	err := change()
@@ -186,14 +186,14 @@ func (c *Cluster) doOn(s *server, who, what string, change func() error) error {
 	return err
 }
 
-// look reads the world under its lock.
-func look[T any](c *Cluster, read func() T) T {
+// locked calls read with the cluster's lock held.
+func locked[T any](c *Cluster, read func() T) T {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return read()
 }
 
-// newRecord makes a record that stands behind prev.
+// newRecord creates the WAL record that follows prev.
 func (c *Cluster) newRecord(prev *Record, t pg.Timeline, kind Kind, commits []string) *Record {
 	c.records++
 	r := &Record{ID: c.records, Kind: kind, Timeline: t, Start: firstLSN, Commits: commits}
@@ -209,7 +209,7 @@ func (c *Cluster) newRecord(prev *Record, t pg.Timeline, kind Kind, commits []st
 	return r
 }
 
-// newSystem is a system identifier that was never given before.
+// newSystem returns a new, unique system identifier.
 func (c *Cluster) newSystem() string {
 	c.systems++
 	return strconv.Itoa(7_100_000_000 + c.systems)

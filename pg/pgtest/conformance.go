@@ -21,35 +21,35 @@ var conformance embed.FS
 
 const conformanceDir = "testdata/conformance"
 
-// Factory makes the servers of a script: machines without data, one for each
-// name. It cleans up by t.Cleanup.
+// Factory creates the servers for one recipe, with one empty host per name. It must register its
+// cleanup with t.Cleanup.
 type Factory func(t *testing.T, names []string) Servers
 
-// An Option changes how Run runs.
+// An Option configures Run.
 type Option func(*suite)
 
-// RecordTo has Run write what it sees into a directory, as what the model is held
-// to from then on. The factory must be one of real servers.
+// RecordTo makes Run write the observed traces to dir. They become the reference that the model is
+// tested against, so the factory must create real servers.
 func RecordTo(dir string) Option { return func(s *suite) { s.record = dir } }
 
-// AtOnce has Run play that many recipes at a time, however many processors there
-// are: recipes of real servers mostly wait. Zero leaves it to go test's -parallel.
+// AtOnce makes Run play n recipes concurrently, regardless of the number of CPUs. This helps with
+// real servers, whose recipes spend most of their time waiting. If n is zero, the -parallel flag of
+// go test applies.
 func AtOnce(n int) Option { return func(s *suite) { s.atOnce = n } }
 
-// Scripts has Run play random scripts in place of the recipes, that many, from a
-// seed on. One seed is one script; what real servers make of it depends on their
-// timing too. Nothing is expected but that the model allows it.
+// Scripts makes Run play count random scripts instead of the recipes, using consecutive seeds
+// starting at first. A seed determines the script, but the results on real servers also depend on
+// timing. The only assertion is that the model can reproduce the results.
 func Scripts(first uint64, count int) Option {
 	return func(s *suite) { s.first, s.scripts = first, count }
 }
 
-// FullSize has Run take the sizes and times that the recipes name: gigabytes and
-// minutes.
+// FullSize makes Run use full-scale loads and waits, which take gigabytes and minutes.
 func FullSize(full bool) Option { return func(s *suite) { s.full = full } }
 
-// Run plays every recipe as a subtest, several of them at a time: what the recipe
-// says must be seen, and what is seen must be possible on the model. Recipes are
-// the files of testdata/conformance; see the documentation of the package.
+// Run plays each recipe as a concurrent subtest. A subtest passes if the servers behave as the
+// recipe expects and the model can reproduce the observed behavior. The recipes are the files in
+// testdata/conformance; see the package documentation.
 func Run(t *testing.T, factory Factory, options ...Option) {
 	t.Helper()
 	s := suite{factory: factory}
@@ -79,7 +79,7 @@ type suite struct {
 	scripts int
 }
 
-// recipes are the ones of testdata, or the random ones that were asked for.
+// recipes returns the random scripts if any were requested, and otherwise the recipes in testdata.
 func (s suite) recipes() ([]*recipe, error) {
 	if s.scripts == 0 {
 		return loadRecipes()
@@ -88,15 +88,15 @@ func (s suite) recipes() ([]*recipe, error) {
 	for i := range recipes {
 		r, err := drawScript(s.first + uint64(i))
 		if err != nil {
-			return nil, fmt.Errorf("random script: %w", err)
+			return nil, fmt.Errorf("generate random script: %w", err)
 		}
 		recipes[i] = r
 	}
 	return recipes, nil
 }
 
-// playAtOnce plays recipes on its own goroutines, not on those of parallel tests,
-// of which there are no more than processors.
+// playAtOnce plays the recipes on goroutines of its own, because t.Parallel limits concurrency to
+// the number of CPUs.
 func (s suite) playAtOnce(t *testing.T, recipes []*recipe) {
 	t.Helper()
 	places := make(chan struct{}, s.atOnce)
@@ -115,7 +115,7 @@ func (s suite) play(t *testing.T, r *recipe) {
 	t.Helper()
 	servers := s.factory(t, r.names)
 	if _, model := servers.(*modelServers); r.model && !model {
-		t.Skip("this recipe is for the model: no real server can be made to do it")
+		t.Skip("model-only recipe: a real server cannot be forced into this scenario")
 	}
 	p := &player{recipe: r, servers: servers, full: s.full}
 	err := p.run(t.Context(), nil)
@@ -126,14 +126,14 @@ func (s suite) play(t *testing.T, r *recipe) {
 		require.NoError(t, os.WriteFile(path, []byte(p.trace().String()), 0o600))
 	}
 	if verdict := explain(p.trace(), nil, searchBudget); !verdict.allowed {
-		t.Errorf("the model does not allow what was seen: %s", verdict)
+		t.Errorf("the model cannot reproduce the observed trace: %s", verdict)
 	}
 }
 
 func loadRecipes() ([]*recipe, error) {
 	files, err := conformance.ReadDir(conformanceDir)
 	if err != nil {
-		return nil, fmt.Errorf("recipes: %w", err)
+		return nil, fmt.Errorf("list recipes: %w", err)
 	}
 	var recipes []*recipe
 	for _, file := range files {
@@ -154,7 +154,7 @@ func loadRecipes() ([]*recipe, error) {
 	return recipes, nil
 }
 
-// Control is what the suite needs of a server's controller: the most part of pg.Controller.
+// Control is the subset of pg.Controller that the suite uses.
 type Control interface {
 	pg.Starter
 	pg.Yielder
@@ -171,16 +171,16 @@ type Control interface {
 	OpenGate(ctx context.Context) error
 }
 
-// Servers are the machines of one script. All methods are called by one
-// goroutine, and but for those of Time none of them waits for other servers.
+// Servers provides the hosts for one recipe. All methods are called from a single goroutine. Only
+// the methods of Time may wait for other servers.
 type Servers interface {
-	// Prepare gives the first node a new cluster and a running primary with its
-	// gate open, and each other node a standby that streams from it under its
-	// node's name, without a slot.
+	// Prepare initializes a new cluster on the first node and starts it as a primary with client
+	// access enabled. Every other node becomes a standby that streams from it without a slot, using
+	// the node name as application_name.
 	Prepare(ctx context.Context) error
-	// Control is the controller of a node.
+	// Control returns a node's controller.
 	Control(node string) Control
-	// Route is how a node reaches another one: host and port.
+	// Route returns the host and port at which node reaches the node named to.
 	Route(node, to string) pg.Upstream
 
 	Time
@@ -190,107 +190,107 @@ type Servers interface {
 	Witness
 }
 
-// Time passes in Servers only by these.
+// Time controls the passage of time. Simulated servers make progress only in these methods.
 type Time interface {
-	// Begin begins an operation, which goes on while time passes.
+	// Begin starts an operation that runs in the background while time passes.
 	Begin(work func(ctx context.Context) error) Operation
-	// Await lets time pass until done reports true. It reports whether that was
-	// before patience was over.
+	// Await lets time pass until done returns true. It returns false on timeout.
 	Await(done func() bool) bool
-	// Pass lets time pass, while look reports true.
-	Pass(d time.Duration, look func() bool)
+	// Pass lets the duration d pass, stopping early if cond returns false.
+	Pass(d time.Duration, cond func() bool)
 }
 
-// Operation is one that was begun.
+// Operation is a background operation started by Time.Begin.
 type Operation interface {
 	Done() bool
-	Err() error // valid once Done
-	Abort()     // ends its context
+	Err() error // valid once Done returns true
+	Abort()     // cancels the operation's context
 }
 
-// Faults of servers, machines and the network between the nodes.
+// Faults injects faults into servers, hosts, and the network between nodes.
 type Faults interface {
-	// Freeze stops a process as SIGSTOP does: "postmaster", "startup", "receiver",
-	// "checkpointer", "sender NAME", or "backend SESSION". "flush" stands for any
-	// process that flushes WAL, on the model only.
+	// Freeze suspends a process, like SIGSTOP. The process is one of "postmaster", "startup",
+	// "receiver", "checkpointer", "sender NAME", or "backend SESSION". The model also accepts
+	// "flush", which stands for every process that flushes WAL.
 	Freeze(node, process string) error
 	Thaw(node, process string) error
-	// Kill is kill -9, of the postmaster or of a backend.
+	// Kill sends SIGKILL to the postmaster or a backend.
 	Kill(node, process string) error
-	// Cut loses what one node sends to another one, CutAfter when that many bytes
-	// of it have arrived; Heal ends all cuts.
+	// Cut drops all traffic from one node to another. CutAfter does so once size bytes have
+	// arrived. Heal removes all cuts.
 	Cut(from, to string) error
 	CutAfter(from, to string, size pg.LSN) error
 	Heal() error
-	// Expire ends the connections between two nodes, as timeouts do.
+	// Expire closes the connections between two nodes, as if they had timed out.
 	Expire(a, b string) error
-	// FillDisk lets no new WAL file be made on a node.
+	// FillDisk prevents a node from creating new WAL files.
 	FillDisk(node string) error
 	FreeDisk(node string) error
-	// PowerOff ends the machine's processes with everything that is not durable.
+	// PowerOff kills all processes on the host and discards unflushed writes.
 	PowerOff(node string) error
-	// LoseDisk ends the server and removes its data.
+	// LoseDisk stops the server and deletes its data.
 	LoseDisk(node string) error
 	// WriteHistory writes a timeline history file.
 	WriteHistory(node string, t pg.Timeline, h pg.History) error
 	RemoveHistory(node string, t pg.Timeline) error
-	// LeaveLock leaves a postmaster.pid of a process that is no server.
+	// LeaveLock writes a stale postmaster.pid that names a process other than a server.
 	LeaveLock(node string) error
-	// Tear has a node commit a row in a long record, of which another one
-	// receives the first part; nothing passes from the one to the other any more.
+	// Tear commits a row in a long WAL record on one node and delivers only the first part of the
+	// record to the other. It then cuts traffic in that direction.
 	Tear(row, from, to string) error
-	// CrashPromotion promotes a standby and ends it with kill -9 before a step:
-	// "signal" (standby.signal is removed), "history" (the history file is
-	// written), or "record" (the end-of-recovery record is written).
+	// CrashPromotion promotes a standby and kills it with SIGKILL just before the given step:
+	// "signal" (removing standby.signal), "history" (writing the history file), or "record"
+	// (writing the end-of-recovery record).
 	CrashPromotion(node, before string) error
 }
 
-// Operator is a person with SQL who goes past the controller.
+// Operator performs administrative actions through SQL, bypassing the controller.
 type Operator interface {
 	SignalPromotion(node string) error // pg_promote(wait => false)
 	SwitchWAL(node string) error       // pg_switch_wal
 	Load(node string, size pg.LSN) error
 	PauseReplay(node string) error
 	ResumeReplay(node string) error
-	// HoldReplay opens a query on a standby, and does something on the primary that
-	// conflicts with it.
+	// HoldReplay starts a query on a standby and writes a conflicting change on the primary, which
+	// blocks replay.
 	HoldReplay(node, primary string) error
 	ReleaseReplay(node string) error
 	DropSlot(node, slot string) error
 	LimitSlots(node string, size pg.LSN) error // max_slot_wal_keep_size
-	// Receive connects a tool that acknowledges everything, under any name.
+	// Receive connects a WAL client that acknowledges everything, using name as its
+	// application_name.
 	Receive(node, name string) error
 }
 
-// Clients have one session for each name.
+// Clients manages named client sessions.
 type Clients interface {
 	Connect(session, node string, options SessionOptions) error
-	// Commit asks for the commit of one row, and does not wait.
+	// Commit starts committing one row and returns without waiting for the outcome.
 	Commit(session, row string) error
 	Cancel(session string) error     // pg_cancel_backend
 	Terminate(session string) error  // pg_terminate_backend
-	Disconnect(session string) error // the client goes away
-	GiveUp(session string) error     // the context of its statement ends
+	Disconnect(session string) error // closes the client's connection
+	GiveUp(session string) error     // cancels the context of the running statement
 	Outcome(row string) Outcome
 }
 
-// SessionOptions are settings of a session.
+// SessionOptions holds per-session settings.
 type SessionOptions struct {
-	Level   Level         // synchronous_commit; empty for the server's
+	Level   Level         // synchronous_commit; empty means the server default
 	Timeout time.Duration // statement_timeout
 }
 
-// Witness looks where no controller does.
+// Witness inspects state that controllers do not expose.
 type Witness interface {
-	// Rows are the names of all rows that a new session sees, sorted.
+	// Rows returns the sorted names of all rows visible to a new session.
 	Rows(node string) ([]string, error)
-	// Admits is nil if a client is admitted.
+	// Admits returns nil if the node accepts a client connection.
 	Admits(node string) error
-	Receivers(node string) (int, error) // walreceiver processes, connecting or not
-	Copies(node string) (int, error)    // base backups that are being taken from it
+	Receivers(node string) (int, error) // number of walreceivers, including connecting ones
+	Copies(node string) (int, error)    // number of base backups being taken from the node
 	HasHistory(node string, t pg.Timeline) (bool, error)
 	Slot(node, slot string) (string, error) // "absent", "held", "lost"
 }
 
-// ErrNoAnswer is what a look returns when a server neither answers nor refuses.
-var ErrNoAnswer = fmt.Errorf("%w: no answer", ErrRefused)
+// ErrNoAnswer indicates that a server neither responded nor rejected the connection.
+var ErrNoAnswer = fmt.Errorf("%w: no response", ErrRefused)

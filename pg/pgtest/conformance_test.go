@@ -15,7 +15,7 @@ func TestConformance(t *testing.T) {
 	Run(t, Model(0))
 }
 
-// What the recipes say must be seen, whatever the order of what happens.
+// TestConformanceInAnyOrder verifies that the recipes hold under many different event orders.
 func TestConformanceInAnyOrder(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20) {
@@ -26,8 +26,8 @@ func TestConformanceInAnyOrder(t *testing.T) {
 	}
 }
 
-// A random script is the same for the same seed, can be played in any order of what
-// happens, and the search finds that order again.
+// TestRandomScripts verifies that a seed determines its script, that scripts can be played under a
+// random event order, and that the schedule search reproduces the result.
 func TestRandomScripts(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(40) {
@@ -40,7 +40,7 @@ func TestRandomScripts(t *testing.T) {
 	Run(t, Model(7), Scripts(1, 40))
 }
 
-// recordedTraces are what real servers have done.
+// recordedTraces returns the traces recorded from real servers.
 func recordedTraces(t *testing.T) []*trace {
 	t.Helper()
 	recipes, err := loadRecipes()
@@ -51,7 +51,7 @@ func recordedTraces(t *testing.T) []*trace {
 			continue
 		}
 		text, err := conformance.ReadFile(conformanceDir + "/" + r.name + ".trace")
-		require.NoError(t, err, "record it: go test ./pg/pgctl -run TestConformance -args -record ../pgtest/%s", conformanceDir)
+		require.NoError(t, err, "record the trace with: go test ./pg/pgctl -run TestConformance -args -record ../pgtest/%s", conformanceDir)
 		recorded, err := parseTrace(r, string(text))
 		require.NoError(t, err)
 		traces = append(traces, recorded)
@@ -59,7 +59,7 @@ func recordedTraces(t *testing.T) []*trace {
 	return traces
 }
 
-// The model may do everything that real servers have done.
+// TestModelAllowsWhatServersDid verifies that the model can reproduce every recorded trace.
 func TestModelAllowsWhatServersDid(t *testing.T) {
 	t.Parallel()
 	for _, recorded := range recordedTraces(t) {
@@ -71,11 +71,11 @@ func TestModelAllowsWhatServersDid(t *testing.T) {
 	}
 }
 
-// pinBudget is how many schedules a model without a rule gets to show a trace.
+// pinBudget is the number of schedules tried when a rule is disabled.
 const pinBudget = 150
 
-// Each recipe pins the rules that it names: without one of them the model can no
-// longer do what servers did. Each rule is pinned.
+// TestRecipesPinTheirRules verifies that disabling any rule named by a recipe makes the recipe's
+// trace impossible to reproduce, and that every rule is named by some recipe.
 func TestRecipesPinTheirRules(t *testing.T) {
 	t.Parallel()
 	traces := recordedTraces(t)
@@ -83,11 +83,11 @@ func TestRecipesPinTheirRules(t *testing.T) {
 	require.NoError(t, err)
 	pinned := map[Rule]bool{}
 	for _, r := range recipes {
-		require.NotEmpty(t, r.rules, "recipe %s names no rule", r.name)
+		require.NotEmpty(t, r.rules, "recipe %s does not name any rule", r.name)
 		for _, rule := range r.rules {
 			pinned[rule] = true
 		}
-		if r.model { // the model with all its rules stands for the server
+		if r.model { // there is no recorded trace, so use the complete model as the reference
 			m, err := newModelServers(r.names, nil)
 			require.NoError(t, err)
 			p := &player{recipe: r, servers: m}
@@ -97,21 +97,21 @@ func TestRecipesPinTheirRules(t *testing.T) {
 		}
 	}
 	for _, rule := range rulesOf(t) {
-		require.True(t, pinned[rule], "no recipe pins rule %s", rule)
+		require.True(t, pinned[rule], "no recipe covers rule %s", rule)
 	}
 	for _, recorded := range traces {
 		for _, rule := range recorded.recipe.rules {
 			t.Run(recorded.recipe.name+"/without "+strings.ReplaceAll(string(rule), "/", "-"), func(t *testing.T) {
 				t.Parallel()
 				verdict := explain(recorded, []Rule{rule}, pinBudget)
-				require.False(t, verdict.allowed, "the trace does not need the rule")
+				require.False(t, verdict.allowed, "the trace can be reproduced without the rule")
 				t.Log(verdict)
 			})
 		}
 	}
 }
 
-// rulesOf reads the names of all rules from their file.
+// rulesOf extracts the names of all rules from rule.go.
 func rulesOf(t *testing.T) []Rule {
 	t.Helper()
 	text, err := os.ReadFile("rule.go")
@@ -124,19 +124,20 @@ func rulesOf(t *testing.T) []Rule {
 		}
 	}
 	require.NotEmpty(t, rules)
-	require.Len(t, slices.Compact(slices.Sorted(slices.Values(rules))), len(rules), "two rules have one name")
+	require.Len(t, slices.Compact(slices.Sorted(slices.Values(rules))), len(rules), "duplicate rule name")
 	return rules
 }
 
-// A recipe that names no such rule, server, action or question is no recipe.
+// TestParseRecipe verifies the parsing of recipes and traces, including the errors for invalid
+// input.
 func TestParseRecipe(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"":                                     "names no servers",
-		"servers n1\ndance n1":                 "no action",
-		"servers n1\nsee mood of n1 = good":    "no question",
-		"servers n1\nsee role of n1":           "say what must be seen",
-		"servers n1\nnote role of n1 = master": "say what must be seen",
+		"":                                     "missing servers line",
+		"servers n1\ndance n1":                 "unknown action",
+		"servers n1\nsee mood of n1 = good":    "unknown question",
+		"servers n1\nsee role of n1":           "require an expected value",
+		"servers n1\nnote role of n1 = master": "require an expected value",
 	} {
 		_, err := parseRecipe("test", text)
 		require.ErrorContains(t, err, want, text)
@@ -157,5 +158,5 @@ func TestParseRecipe(t *testing.T) {
 	_, err = parseTrace(r, "begin stop n1 fast -> ok\n")
 	require.ErrorContains(t, err, "ends before")
 	_, err = parseTrace(r, "begin stop n2 fast -> ok\n")
-	require.ErrorContains(t, err, "record it anew")
+	require.ErrorContains(t, err, "record it again")
 }

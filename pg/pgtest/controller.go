@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// errStopRequested is why an operation ends when Stop is called meanwhile.
-var errStopRequested = errors.New("the server is being stopped")
+// errStopRequested is the error of an operation that Stop interrupted.
+var errStopRequested = errors.New("server is being stopped")
 
 var (
 	_ pg.Controller    = (*Controller)(nil)
@@ -19,42 +19,43 @@ var (
 	_ pg.Pinger        = (*Controller)(nil)
 )
 
-// Controller controls one server of the model, for one life of an agent. It has
-// the methods of pg.Controller, and keeps to its comments.
+// Controller implements pg.Controller for one simulated server, for the lifetime of one agent
+// process.
 //
-// Its work is a sequence of named effects, before each of which it asks its
-// Runner. Those that only look begin with "look/".
+// Each operation is a sequence of named effects, and the Controller calls its Runner before each
+// one. The names of read-only effects start with "look/".
 type Controller struct {
 	c   *Cluster
 	s   *server
 	run Runner
 
-	mu     sync.Mutex // never held over anything that waits
-	busy   bool       // an operation that changes the server runs
+	mu     sync.Mutex // never held while blocking
+	busy   bool       // an operation that modifies the server is running
 	cancel context.CancelCauseFunc
-	stops  int // Stop calls under way
+	stops  int // number of Stop calls in progress
 
-	// Guarded by the cluster's lock:
-	kept      *process // the process that the kept session is connected to
-	confirmed uint64   // the revision of the settings that was last seen in force
+	// The remaining fields are protected by the cluster's lock.
+	kept      *process // server process that the persistent status session is connected to
+	confirmed uint64   // latest settings revision observed to be in effect
 	written   *selfWrite
 }
 
-// Controller makes the controller of a node for one agent. What an agent that
-// has died was about to do does not happen; what the server was told goes on.
+// Controller returns a new controller for a node, to be used by one agent process. If the agent
+// dies, its remaining effects never happen, but the server continues any work that it has already
+// been given.
 func (c *Cluster) Controller(node string, run Runner) (*Controller, error) {
 	s := c.server(node)
 	if s == nil {
-		return nil, fmt.Errorf("controller: there is no node %q", node)
+		return nil, fmt.Errorf("could not create controller: unknown node %q", node)
 	}
 	return &Controller{c: c, s: s, run: run}, nil
 }
 
 const awaitTurn = "turn"
 
-// begin waits for the controller's turn. A call that comes while a Stop is under way
-// waits for its end; a Stop that comes later ends the wait. The returned context
-// ends with ctx and when Stop is called; done must be called.
+// begin acquires the operation lock. If a Stop is already in progress, begin waits for it to
+// finish, whereas a Stop that arrives later aborts the wait. The returned context is canceled when
+// ctx is canceled or Stop is called. The caller must call done.
 func (k *Controller) begin(ctx context.Context, what string) (_ context.Context, done func(), err error) {
 	for {
 		k.mu.Lock()
@@ -71,7 +72,7 @@ func (k *Controller) begin(ctx context.Context, what string) (_ context.Context,
 			over = k.free
 		}
 		if err := k.run.Await(ctx, awaitTurn, over); err != nil {
-			return nil, nil, fmt.Errorf("%s: wait for the operation before it: %w", what, err)
+			return nil, nil, fmt.Errorf("%s: wait for previous operation: %w", what, err)
 		}
 		if !stopping && k.stopping() {
 			return nil, nil, fmt.Errorf("%s: %w", what, errStopRequested)
@@ -101,8 +102,8 @@ func (k *Controller) finish() {
 	}
 }
 
-// effect asks the Runner, and changes the world unless the operation was ended
-// meanwhile.
+// effect calls the Runner and then applies change, unless the operation was canceled in the
+// meantime.
 func (k *Controller) effect(ctx context.Context, name string, change func() error) error {
 	if err := k.run.Effect(ctx, name); err != nil {
 		return err
@@ -115,21 +116,21 @@ func (k *Controller) effect(ctx context.Context, name string, change func() erro
 	})
 }
 
-// await waits until done, which is evaluated under the cluster's lock. What is done already
-// costs no time.
+// await waits until done, which is called with the cluster's lock held, returns true. It skips the
+// Runner if the condition already holds.
 func (k *Controller) await(ctx context.Context, what string, done func() bool) error {
-	if look(k.c, done) {
+	if locked(k.c, done) {
 		return nil
 	}
-	err := k.run.Await(ctx, what, func() bool { return look(k.c, done) })
+	err := k.run.Await(ctx, what, func() bool { return locked(k.c, done) })
 	if err != nil {
 		return fmt.Errorf("wait for %s: %w", what, err)
 	}
 	return nil
 }
 
-// session waits until a new session is let in or refused, and then looks, under
-// the cluster's lock.
+// session waits until the server accepts or rejects a new connection. If the connection is
+// accepted, it calls use with the cluster's lock held.
 func (k *Controller) session(ctx context.Context, name string, use func(*process) error) error {
 	if err := k.run.Effect(ctx, name); err != nil {
 		return err
@@ -150,7 +151,7 @@ func (k *Controller) session(ctx context.Context, name string, use func(*process
 		case p == nil || !p.postmaster.alive:
 			return pg.ErrNotRunning
 		case !p.admits():
-			return errors.New("the server is starting up or shutting down")
+			return errors.New("server is starting up or shutting down")
 		}
 		return use(p)
 	})
@@ -166,13 +167,13 @@ func (k *Controller) now() time.Time {
 	return time.Time{}
 }
 
-// running reports whether a postmaster runs.
-func (k *Controller) running() bool { return look(k.c, k.s.running) }
+// running reports whether the postmaster is running.
+func (k *Controller) running() bool { return locked(k.c, k.s.running) }
 
 func (s *server) running() bool { return s.proc != nil && s.proc.postmaster.alive }
 
-// configure remembers an edit of the settings, and has a running server read
-// it. It returns when a new session shows it.
+// configure saves a change to the settings and reloads the server if it is running. It returns once
+// a new session would see the change.
 func (k *Controller) configure(ctx context.Context, name string, edit func(*settings)) error {
 	var revision uint64
 	err := k.effect(ctx, name, func() error {
@@ -204,32 +205,33 @@ func (k *Controller) configure(ctx context.Context, name string, edit func(*sett
 		return pg.ErrNotRunning
 	}
 	if err == nil {
-		look(k.c, func() bool { k.confirmed = revision; return true })
+		locked(k.c, func() bool { k.confirmed = revision; return true })
 	}
 	return err
 }
 
-// settle ends a change of the settings that was cut off: until then the next
-// reload would bring it into force.
-func (k *Controller) settle(ctx context.Context) error {
-	ctx, done, err := k.begin(ctx, "settle the settings")
+// finishReload completes an interrupted settings change, which would otherwise take effect
+// unexpectedly at the next reload.
+func (k *Controller) finishReload(ctx context.Context) error {
+	ctx, done, err := k.begin(ctx, "apply pending settings")
 	if err != nil {
 		return err
 	}
 	defer done()
-	if look(k.c, k.settled) {
+	if locked(k.c, k.settingsApplied) {
 		return nil
 	}
 	return k.configure(ctx, "settle/settings", func(*settings) {})
 }
 
-// settled reports whether the settings that were written last are in force.
-func (k *Controller) settled() bool {
+// settingsApplied reports whether the most recently written settings are in effect.
+func (k *Controller) settingsApplied() bool {
 	return !k.s.running() || k.s.proc.postmaster.read.Revision == k.s.disk.wanted.Revision
 }
 
-// gateOpen is what this controller knows of the gate: nothing, while a running
-// server shows settings that neither it has seen in force nor its note has.
+// gateOpen reports whether client access is known to be enabled. It returns false if the server
+// runs with a settings revision that this controller has neither confirmed nor found in its state
+// file.
 func (k *Controller) gateOpen(p *process) bool {
 	read := p.postmaster.read
 	if read.Revision != k.s.disk.wanted.Revision && read.Revision != k.confirmed {
@@ -246,7 +248,7 @@ func (k *Controller) Status(ctx context.Context) (pg.Status, error) {
 	if err == nil {
 		err = k.await(ctx, "status", k.answers)
 	}
-	return look(k.c, func() pg.Status {
+	return locked(k.c, func() pg.Status {
 		status := k.s.status(err)
 		status.SampledAt = sampled
 		if k.s.running() {
@@ -256,8 +258,8 @@ func (k *Controller) Status(ctx context.Context) (pg.Status, error) {
 	}), nil
 }
 
-// answers reports whether a question is answered, by the kept session or by a
-// new one, or refused at once.
+// answers reports whether a status query would complete now, either by succeeding on the persistent
+// session or a new one, or by being rejected immediately.
 func (k *Controller) answers() bool {
 	p := k.s.proc
 	if p == nil || !p.postmaster.alive || p.postmaster.stopping != "" {
@@ -267,7 +269,7 @@ func (k *Controller) answers() bool {
 		return false
 	}
 	if p == k.kept && !p.starting() && !k.c.without(RuleFrozenPostmaster) {
-		return true // C18: a frozen postmaster does not disturb open sessions
+		return true // C18: a frozen postmaster does not affect existing sessions
 	}
 	if p.postmaster.frozen {
 		return false
@@ -278,7 +280,8 @@ func (k *Controller) answers() bool {
 	return true
 }
 
-// status is one look. Why there is no answer is given, if there is none.
+// status samples the server's state. A non-nil unanswered is the reason why the query got no
+// response.
 func (s *server) status(unanswered error) pg.Status {
 	status := pg.Status{Generation: s.generation, Process: s.ended, Health: pg.HealthDead, Boot: fmt.Sprintf("%s.%d", s.Name, s.boots)}
 	p := s.proc
@@ -287,15 +290,15 @@ func (s *server) status(unanswered error) pg.Status {
 	}
 	if !p.postmaster.alive {
 		status.Process, status.Health = pg.ProcessCrashed, pg.HealthUnknown
-		status.Err = "the postmaster has ended, its processes have not"
+		status.Err = "postmaster has exited but its child processes are still running"
 		return status
 	}
 	status.Postgres, status.Process, status.Health = p.pid, pg.ProcessRunning, pg.HealthUnknown
 	switch {
 	case p.postmaster.stopping != "":
-		status.Process, status.Err = pg.ProcessStopping, "the server is shutting down"
+		status.Process, status.Err = pg.ProcessStopping, "server is shutting down"
 	case p.starting():
-		status.Process, status.Err = pg.ProcessStarting, "the server is starting up"
+		status.Process, status.Err = pg.ProcessStarting, "server is starting up"
 	case unanswered != nil:
 		status.Err = unanswered.Error()
 	default:
@@ -314,7 +317,7 @@ func (p *process) fill(status *pg.Status) {
 	status.Slots, status.SlotsFrom = s.disk.slotNames(), s.disk.slotsFrom()
 	status.StartedAt = p.started
 	if s.disk.room > 0 {
-		status.DiskFull = "there is no room for WAL"
+		status.DiskFull = "no space left for WAL"
 	}
 	if p.phase == phasePrimary {
 		status.Role, status.Flushed = pg.RolePrimary, p.flushed()
@@ -343,7 +346,7 @@ func (p *process) fill(status *pg.Status) {
 	status.Lineage = s.disk.lineageOf(status.Timeline)
 }
 
-// conninfo is an upstream as primary_conninfo shows it.
+// conninfo formats an upstream as a primary_conninfo value.
 func conninfo(up pg.Upstream) string {
 	if up.IsZero() {
 		return ""
@@ -354,7 +357,7 @@ func conninfo(up pg.Upstream) string {
 // WaitChange implements pg.Observer.
 func (k *Controller) WaitChange(ctx context.Context, seen uint64) (uint64, error) {
 	err := k.await(ctx, "a start or an end of the server", func() bool { return k.s.generation != seen })
-	return look(k.c, func() uint64 { return k.s.generation }), err
+	return locked(k.c, func() uint64 { return k.s.generation }), err
 }
 
 // OnDisk implements pg.Observer.
@@ -363,10 +366,10 @@ func (k *Controller) OnDisk(ctx context.Context) (pg.OnDisk, error) {
 	err := k.effect(ctx, "look/disk", func() error {
 		d := &k.s.disk
 		if !k.s.running() {
-			d.cloning = false // an interrupted clone is undone
+			d.cloning = false // discard an interrupted clone
 		}
 		if err := d.complete(); err != nil {
-			return fmt.Errorf("look at the data directory of %s: %w", k.s.Name, err)
+			return fmt.Errorf("inspect data directory of %s: %w", k.s.Name, err)
 		}
 		found = pg.OnDisk{
 			SystemID: d.systemID, Version: fmt.Sprint(k.c.cfg.Version / 10000),
@@ -378,7 +381,7 @@ func (k *Controller) OnDisk(ctx context.Context) (pg.OnDisk, error) {
 	return found, err
 }
 
-// complete refuses data that must not be started.
+// complete returns an error if the data is missing or incomplete and must not be started.
 func (d *disk) complete() error {
 	switch {
 	case d.unfinished != "":
@@ -389,25 +392,25 @@ func (d *disk) complete() error {
 	return nil
 }
 
-// SelfCheck implements pg.Observer. A write that it has not seen the end of counts for
-// the next call, which begins no other before.
+// SelfCheck implements pg.Observer. If a call returns before its write completes, later calls fail
+// without starting another write until that write has completed.
 func (k *Controller) SelfCheck(ctx context.Context) error {
 	err := k.session(ctx, "self-check", func(p *process) error {
 		w := k.written
 		switch {
 		case !p.writable():
-			return errors.New("the server is not a primary")
+			return errors.New("server is not a primary")
 		case w == nil || w.by != p:
 			k.written = &selfWrite{by: p, mark: p.insert(KindFiller, nil)}
 		case !w.done(k.c):
-			return errors.New("the write before has not come back")
+			return errors.New("previous write has not completed")
 		}
 		return nil
 	})
 	if err == nil {
-		w := look(k.c, func() *selfWrite { return k.written })
+		w := locked(k.c, func() *selfWrite { return k.written })
 		err = k.await(ctx, "the flush", func() bool { return k.s.proc != w.by || w.done(k.c) })
-		if err == nil && look(k.c, func() bool { k.written = nil; return k.s.proc != w.by }) {
+		if err == nil && locked(k.c, func() bool { k.written = nil; return k.s.proc != w.by }) {
 			err = pg.ErrNotRunning
 		}
 	}
@@ -417,7 +420,7 @@ func (k *Controller) SelfCheck(ctx context.Context) error {
 	return nil
 }
 
-// selfWrite is what a self-check has written.
+// selfWrite is a write issued by SelfCheck.
 type selfWrite struct {
 	by   *process
 	mark *Record

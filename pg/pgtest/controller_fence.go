@@ -8,33 +8,34 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// fenceLook is what a new session sees of a fence.
-type fenceLook struct {
+// fenceState is the state of a fence as observed by a new session.
+type fenceState struct {
 	process            *process
-	deaf, asleep       bool
+	noUpstream, asleep bool
 	sleeps             uint64
 	received, replayed pg.LSN
 }
 
-// lookFence needs the cluster's lock. The zero look is "no answer".
-func (s *server) lookFence() fenceLook {
+// sampleFence returns the current fenceState, or the zero value if the server does not respond. The
+// caller must hold the cluster's lock.
+func (s *server) sampleFence() fenceState {
 	p := s.proc
 	if p == nil || !p.admits() || p.startup == nil {
-		return fenceLook{}
+		return fenceState{}
 	}
 	read := p.postmaster.read
-	l := fenceLook{process: p, deaf: read.Upstream.IsZero() && read.Revision == s.disk.wanted.Revision, sleeps: p.startup.sleeps, replayed: p.replayed}
+	l := fenceState{process: p, noUpstream: read.Upstream.IsZero() && read.Revision == s.disk.wanted.Revision, sleeps: p.startup.sleeps, replayed: p.replayed}
 	if p.received.valid {
 		l.received = p.received.lsn
 	}
-	l.asleep = l.deaf && p.receiver == nil && p.startup.state == startupSleeping && !p.startup.paused
+	l.asleep = l.noUpstream && p.receiver == nil && p.startup.state == startupSleeping && !p.startup.paused
 	return l
 }
 
-// fenced decides by a look and the first one that saw the startup process
-// asleep. With more received than replayed it takes a second sleep: the first
-// may have begun before what the receiver has left was read.
-func (l fenceLook) fenced(first fenceLook) bool {
+// fenced reports whether this sample proves that the standby is fenced, given the first sample that
+// found the startup process asleep. If more WAL was received than replayed, a second sleep is
+// required, because the first may have started before the walreceiver's last WAL was read.
+func (l fenceState) fenced(first fenceState) bool {
 	if !l.asleep {
 		return false
 	}
@@ -42,14 +43,14 @@ func (l fenceLook) fenced(first fenceLook) bool {
 		first.asleep && first.process == l.process && first.replayed == l.replayed && l.sleeps > first.sleeps
 }
 
-// awaitFence looks for the proof of a fence again and again, and wakes a startup
-// process that has to be seen in a second sleep.
-func (k *Controller) awaitFence(ctx context.Context, what string) (fenceLook, error) {
-	var first fenceLook
+// awaitFence polls until the fence is confirmed. It wakes the startup process if a second sleep
+// must be observed.
+func (k *Controller) awaitFence(ctx context.Context, what string) (fenceState, error) {
+	var first fenceState
 	for {
-		var last fenceLook
+		var last fenceState
 		err := k.await(ctx, what, func() bool {
-			last = k.s.lookFence()
+			last = k.s.sampleFence()
 			again := last.asleep && (!first.asleep || first.process != last.process || first.replayed != last.replayed)
 			return !k.s.running() || k.s.proc.phase >= phasePromoting || last.fenced(first) || again
 		})
@@ -59,7 +60,7 @@ func (k *Controller) awaitFence(ctx context.Context, what string) (fenceLook, er
 		case last.fenced(first):
 			return last, nil
 		case last.process == nil:
-			return last, fmt.Errorf("it has exited or runs as a primary: %w", pg.ErrNotFenced)
+			return last, fmt.Errorf("server has exited or is running as a primary: %w", pg.ErrNotFenced)
 		}
 		first = last
 		err = k.effect(ctx, "fence/wake", func() error {
@@ -88,21 +89,21 @@ func (k *Controller) Fence(ctx context.Context) error {
 }
 
 func (k *Controller) fence(ctx context.Context) error {
-	if !k.running() || look(k.c, k.s.disk.hasPlaceholders) {
+	if !k.running() || locked(k.c, k.s.disk.hasPlaceholders) {
 		if err := k.startStandby(ctx, pg.Upstream{}); err != nil {
 			return err
 		}
-	} else if err := k.deafen(ctx); err != nil {
+	} else if err := k.clearUpstream(ctx); err != nil {
 		return err
 	}
-	// A real controller gives each of these ways some time. A pause of replay is
-	// ended at once.
-	for _, harder := range []func(context.Context) error{k.endReceiver, k.restartFenced} {
+	// Escalate step by step. A real controller allows each step a timeout, but resumes paused
+	// replay immediately.
+	for _, escalate := range []func(context.Context) error{k.endReceiver, k.restartFenced} {
 		_, err := k.awaitFence(ctx, "the fence")
 		if !errors.Is(err, ErrImpatient) {
 			return err
 		}
-		if err := harder(ctx); err != nil {
+		if err := escalate(ctx); err != nil {
 			return err
 		}
 	}
@@ -110,10 +111,10 @@ func (k *Controller) fence(ctx context.Context) error {
 	return err
 }
 
-// deafen clears the upstream of a running standby, and ends a pause of replay.
-func (k *Controller) deafen(ctx context.Context) error {
-	if look(k.c, func() bool { return k.s.running() && k.s.proc.phase >= phasePromoting }) {
-		return errors.New("it runs as a primary: stop it first")
+// clearUpstream removes the upstream from a running standby's configuration and reloads it.
+func (k *Controller) clearUpstream(ctx context.Context) error {
+	if locked(k.c, func() bool { return k.s.running() && k.s.proc.phase >= phasePromoting }) {
+		return errors.New("server is running as a primary; stop it first")
 	}
 	err := k.effect(ctx, "fence/settings", func() error {
 		d := &k.s.disk
@@ -135,7 +136,7 @@ func (k *Controller) deafen(ctx context.Context) error {
 	})
 }
 
-// endReceiver resumes replay and ends the receiver by its process id.
+// endReceiver resumes replay and terminates the walreceiver by PID.
 func (k *Controller) endReceiver(ctx context.Context) error {
 	return k.effect(ctx, "fence/end-receiver", func() error {
 		p := k.s.proc
@@ -152,7 +153,7 @@ func (k *Controller) endReceiver(ctx context.Context) error {
 	})
 }
 
-// restartFenced starts the server without an upstream: the last way.
+// restartFenced restarts the server without an upstream, as a last resort.
 func (k *Controller) restartFenced(ctx context.Context) error {
 	err := k.stop(ctx, pg.StopFast)
 	if errors.Is(err, ErrImpatient) {
@@ -173,14 +174,14 @@ func (k *Controller) Position(ctx context.Context) (pg.Position, error) {
 	defer done()
 	position, err := k.position(ctx)
 	if err != nil {
-		return pg.Position{}, fmt.Errorf("position of %s: %w", k.s.Name, err)
+		return pg.Position{}, fmt.Errorf("get WAL position of %s: %w", k.s.Name, err)
 	}
 	return position, nil
 }
 
 func (k *Controller) position(ctx context.Context) (pg.Position, error) {
 	err := k.session(ctx, "look/position", func(p *process) error {
-		if l := k.s.lookFence(); !l.deaf || p.receiver != nil || p.startup.paused {
+		if l := k.s.sampleFence(); !l.noUpstream || p.receiver != nil || p.startup.paused {
 			return pg.ErrNotFenced
 		}
 		return nil
@@ -195,7 +196,7 @@ func (k *Controller) position(ctx context.Context) (pg.Position, error) {
 	if err != nil {
 		return pg.Position{}, fmt.Errorf("%w: %w", pg.ErrNotFenced, err)
 	}
-	return look(k.c, func() pg.Position {
+	return locked(k.c, func() pg.Position {
 		return pg.Position{Timeline: k.s.disk.wal.timelineAt(l.replayed), LSN: l.replayed}
 	}), nil
 }

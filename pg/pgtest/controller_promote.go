@@ -40,19 +40,19 @@ func (k *Controller) promote(ctx context.Context, warrant pg.Warrant, next pg.Ti
 	case already == next:
 		return k.promoted(ctx, next)
 	case already != 0:
-		return pg.Promotion{}, fmt.Errorf("it is a primary of timeline %d already: stop it first", already)
+		return pg.Promotion{}, fmt.Errorf("server is already a primary on timeline %d; stop it first", already)
 	}
 	held, err := k.position(ctx)
 	if err != nil {
 		return pg.Promotion{}, err
 	}
 	if next <= held.Timeline {
-		return pg.Promotion{}, fmt.Errorf("it holds WAL of timeline %d: the next one must be above", held.Timeline)
+		return pg.Promotion{}, fmt.Errorf("server has WAL on timeline %d; the new timeline must be higher", held.Timeline)
 	}
-	if err := k.forgetFuture(ctx, held, next); err != nil {
+	if err := k.dropFutureHistories(ctx, held, next); err != nil {
 		return pg.Promotion{}, err
 	}
-	open := look(k.c, func() bool { return k.settled() && k.s.disk.wanted.GateOpen })
+	open := locked(k.c, func() bool { return k.settingsApplied() && k.s.disk.wanted.GateOpen })
 	if !kept.Covers(held) || !open {
 		if err := k.closeGate(ctx, "promote"); err != nil {
 			return pg.Promotion{}, err
@@ -61,18 +61,19 @@ func (k *Controller) promote(ctx context.Context, warrant pg.Warrant, next pg.Ti
 	return k.signalPromotion(ctx, warrant, held, next)
 }
 
-// forgetFuture restarts a server that may be set on a timeline which it has heard of
-// and never reached: its promotion would begin there.
-func (k *Controller) forgetFuture(ctx context.Context, held pg.Position, next pg.Timeline) error {
+// dropFutureHistories removes the history files of timelines that the server has learned about but
+// never reached, and restarts it. Otherwise recovery might target such a timeline, and the
+// promotion would branch from it.
+func (k *Controller) dropFutureHistories(ctx context.Context, held pg.Position, next pg.Timeline) error {
 	d := &k.s.disk
-	if len(d.future(held, next)) == 0 {
+	if len(d.futureTimelines(held, next)) == 0 {
 		return nil
 	}
 	if err := k.stop(ctx, pg.StopFast); err != nil {
 		return err
 	}
 	err := k.effect(ctx, "promote/forget", func() error {
-		for _, t := range d.future(held, next) {
+		for _, t := range d.futureTimelines(held, next) {
 			delete(d.histories, t)
 		}
 		return nil
@@ -85,13 +86,13 @@ func (k *Controller) forgetFuture(ctx context.Context, held pg.Position, next pg
 	}
 	now, err := k.position(ctx)
 	if err == nil && now != held {
-		err = fmt.Errorf("after a restart it holds %s, and %s before", now, held)
+		err = fmt.Errorf("WAL position is %s after the restart but was %s before", now, held)
 	}
 	return err
 }
 
-// future are the timelines between that there is a real history of.
-func (d *disk) future(held pg.Position, next pg.Timeline) []pg.Timeline {
+// futureTimelines returns the timelines between held and next that have a real history file.
+func (d *disk) futureTimelines(held pg.Position, next pg.Timeline) []pg.Timeline {
 	var timelines []pg.Timeline
 	for t := held.Timeline + 1; t < next; t++ {
 		if d.hasHistory(t) && !isPlaceholder(d.histories[t]) {
@@ -101,7 +102,7 @@ func (d *disk) future(held pg.Position, next pg.Timeline) []pg.Timeline {
 	return timelines
 }
 
-// endClients ends the sessions of clients.
+// endClients terminates all client sessions.
 func (k *Controller) endClients() error {
 	p := k.s.proc
 	if p == nil {
@@ -111,7 +112,7 @@ func (k *Controller) endClients() error {
 	return nil
 }
 
-// signalPromotion is the part from the reserved number on.
+// signalPromotion reserves the timeline ID, signals the promotion, and waits for it.
 func (k *Controller) signalPromotion(ctx context.Context, warrant pg.Warrant, held pg.Position, next pg.Timeline) (pg.Promotion, error) {
 	reserved := false
 	err := k.effect(ctx, "promote/placeholders", func() (err error) {
@@ -139,23 +140,23 @@ func (k *Controller) signalPromotion(ctx context.Context, warrant pg.Warrant, he
 	return k.awaitPromotion(ctx, next)
 }
 
-// reserve makes the server choose next, by placeholders for the numbers below.
+// reserve forces the server to choose timeline next by writing placeholder history files for the
+// unused IDs below it. It reports whether it wrote any.
 func (d *disk) reserve(held pg.Position, next pg.Timeline) (bool, error) {
 	if d.hasHistory(next) {
-		return false, fmt.Errorf("there is a history file of timeline %d already: %w", next, pg.ErrWrongTimeline)
+		return false, fmt.Errorf("history file for timeline %d already exists: %w", next, pg.ErrWrongTimeline)
 	}
 	reserved := false
 	for t := held.Timeline + 1; t < next; t++ {
 		if !d.hasHistory(t) {
-			d.noted, reserved = true, true
+			d.promotionBegun, reserved = true, true
 			d.histories[t] = pg.History{{Timeline: held.Timeline, At: placeholderAt, Reason: placeholderReason}}
 		}
 	}
 	return reserved, nil
 }
 
-// unreserve takes the placeholders back, and restarts the server that has seen
-// them.
+// unreserve removes the placeholders and restarts the server, which may have read them.
 func (k *Controller) unreserve(ctx context.Context, reserved bool) error {
 	if !reserved {
 		return nil
@@ -166,17 +167,18 @@ func (k *Controller) unreserve(ctx context.Context, reserved bool) error {
 	if ctx.Err() == nil {
 		return k.startStandby(ctx, pg.Upstream{})
 	}
-	return nil // it starts as a standby when it is next needed
+	return nil // the server is started as a standby when it is next needed
 }
 
-// awaitPromotion waits for the end of a promotion. The caller's context does not
-// end it any more; a Stop and the Runner's patience do.
+// awaitPromotion waits for the promotion to complete. It ignores cancellation of ctx; only Stop or
+// a timeout from the Runner interrupts it.
 func (k *Controller) awaitPromotion(ctx context.Context, next pg.Timeline) (pg.Promotion, error) {
 	ctx, release := k.untilStop(ctx)
 	defer release()
 	err := k.await(ctx, "the promotion", func() bool { return !k.s.running() || k.s.proc.phase == phasePrimary })
 	if err != nil {
-		// It is not known how far it has come: it must not become writable later.
+		// The promotion's progress is unknown. Stop the server so that it cannot become writable
+		// later.
 		return pg.Promotion{}, errors.Join(err, k.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 	}
 	var reached pg.Timeline
@@ -188,13 +190,13 @@ func (k *Controller) awaitPromotion(ctx context.Context, next pg.Timeline) (pg.P
 		return pg.Promotion{}, errors.Join(err, k.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 	}
 	if reached != next {
-		err := fmt.Errorf("%w: it took %d", pg.ErrWrongTimeline, reached)
+		err := fmt.Errorf("%w: server chose timeline %d", pg.ErrWrongTimeline, reached)
 		return pg.Promotion{}, errors.Join(err, k.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 	}
 	return k.promoted(ctx, next)
 }
 
-// untilStop is a context that ends with a Stop, not with the caller's.
+// untilStop returns a context that is canceled by Stop but not by ctx.
 func (k *Controller) untilStop(ctx context.Context) (context.Context, context.CancelFunc) {
 	detached, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	k.mu.Lock()
@@ -207,13 +209,13 @@ func (k *Controller) untilStop(ctx context.Context) (context.Context, context.Ca
 	return detached, func() { cancel(nil) }
 }
 
-// promoted finishes a promotion that has happened. The placeholders stay: a
-// standby of an older timeline asks for each history file between (X5).
+// promoted finalizes a completed promotion. The placeholders are kept, because a standby on an
+// older timeline requests every intermediate history file (X5).
 func (k *Controller) promoted(ctx context.Context, next pg.Timeline) (pg.Promotion, error) {
 	promotion := pg.Promotion{Timeline: next}
 	err := k.effect(ctx, "promote/note", func() error {
 		d := &k.s.disk
-		d.noted = false
+		d.promotionBegun = false
 		if h := d.histories[next]; len(h) > 0 {
 			promotion.SwitchAt, promotion.History = h[len(h)-1].At, slices.Clone(h)
 		}

@@ -17,11 +17,11 @@ func (k *Controller) Rewind(ctx context.Context, source pg.Upstream) (pg.Positio
 		return pg.Position{}, err
 	}
 	defer done()
-	floor, err := k.rewind(ctx, source)
+	minRecovery, err := k.rewind(ctx, source)
 	if err != nil {
 		return pg.Position{}, fmt.Errorf("rewind %s to %s: %w", k.s.Name, source.Address(), err)
 	}
-	return floor, nil
+	return minRecovery, nil
 }
 
 func (k *Controller) rewind(ctx context.Context, source pg.Upstream) (pg.Position, error) {
@@ -29,26 +29,26 @@ func (k *Controller) rewind(ctx context.Context, source pg.Upstream) (pg.Positio
 		return pg.Position{}, err
 	}
 	d := &k.s.disk
-	if look(k.c, func() bool { return d.kept != nil }) {
+	if locked(k.c, func() bool { return d.kept != nil }) {
 		return pg.Position{}, errKept
 	}
-	if !look(k.c, func() bool { return d.unfinished == "rewind" && d.copied && d.rewindFrom == source.Address() }) {
+	if !locked(k.c, func() bool { return d.unfinished == "rewind" && d.copied && d.rewindFrom == source.Address() }) {
 		if err := k.copyByRewind(ctx, source); err != nil {
 			return pg.Position{}, err
 		}
 	}
-	floor, err := k.floor(ctx, source)
+	minRecovery, err := k.minRecovery(ctx, source)
 	if err != nil {
 		return pg.Position{}, err
 	}
-	return floor, k.effect(ctx, "rewind/end", func() error {
+	return minRecovery, k.effect(ctx, "rewind/end", func() error {
 		d.unfinished, d.copied, d.rewindFrom = "", false, ""
 		return nil
 	})
 }
 
-// copyByRewind is pg_rewind itself: a plan that changes nothing, the sentinel,
-// and the copy in two parts, after which the data is good again.
+// copyByRewind models pg_rewind. It plans the rewind without changing anything, writes the
+// unfinished marker, and copies in two steps. The data is usable again only after the second step.
 func (k *Controller) copyByRewind(ctx context.Context, source pg.Upstream) error {
 	common, nothing, err := k.awaitPlan(ctx, source)
 	if err != nil {
@@ -68,7 +68,7 @@ func (k *Controller) copyByRewind(ctx context.Context, source pg.Upstream) error
 	err = k.remote(ctx, "rewind/copy", source, func(p *process) error {
 		from = p
 		if !nothing && k.s.room() > 0 {
-			return errors.New("no WAL file can be made")
+			return errors.New("could not create WAL file")
 		}
 		if !nothing {
 			k.s.takeCopy(p, common)
@@ -79,7 +79,7 @@ func (k *Controller) copyByRewind(ctx context.Context, source pg.Upstream) error
 	if err == nil {
 		err = k.remote(ctx, "rewind/finish", source, func(p *process) error {
 			if p != from {
-				return errors.New("the source was restarted meanwhile")
+				return errors.New("source was restarted during the rewind")
 			}
 			if !nothing {
 				d.control.Minimum, d.control.MinimumTimeline = p.available(), p.current()
@@ -95,46 +95,45 @@ func (k *Controller) copyByRewind(ctx context.Context, source pg.Upstream) error
 	return nil
 }
 
-// awaitPlan plans a rewind when the source has finished a checkpoint on its
-// timeline, for which it waits.
+// awaitPlan waits until the source has completed a checkpoint on its current timeline, then plans
+// the rewind.
 func (k *Controller) awaitPlan(ctx context.Context, source pg.Upstream) (common pg.LSN, nothing bool, err error) {
 	for {
-		var late *process
+		var lagging *process
 		err := k.remote(ctx, "rewind/plan", source, func(p *process) (err error) {
-			if k.late(p) && k.mayRewind(p) == nil {
-				late = p
+			if k.lagging(p) && k.checkRewindable(p) == nil {
+				lagging = p
 				return nil
 			}
 			common, nothing, err = k.planRewind(p)
 			return err
 		})
-		if err != nil || late == nil {
+		if err != nil || lagging == nil {
 			return common, nothing, err
 		}
-		err = k.await(ctx, "the first checkpoint of the source on its timeline", func() bool { return late.ended() || !k.late(late) })
+		err = k.await(ctx, "the first checkpoint of the source on its timeline", func() bool { return lagging.ended() || !k.lagging(lagging) })
 		if err != nil {
 			return 0, false, err
 		}
 	}
 }
 
-// late reports whether a server's control file is behind its promotion.
-func (k *Controller) late(p *process) bool {
+// lagging reports whether a promoted server's control file still names the old timeline.
+func (k *Controller) lagging(p *process) bool {
 	return p.phase == phasePrimary && p.s.disk.control.Timeline != p.timeline && !k.c.without(RuleLateCheckpoint)
 }
 
-// planRewind finds the last checkpoint before the fork. It believes control
-// files and timeline numbers, as pg_rewind does: of twins it says that nothing
-// has to be done (X7).
+// planRewind finds the last checkpoint before the fork point. Like pg_rewind, it trusts control
+// files and timeline IDs, so it finds nothing to do if two diverged timelines share an ID (X7).
 func (k *Controller) planRewind(p *process) (common pg.LSN, nothing bool, err error) {
-	if err := k.mayRewind(p); err != nil {
+	if err := k.checkRewindable(p); err != nil {
 		return 0, false, err
 	}
 	own, other := &k.s.disk, &p.s.disk
 	mine := max(own.control.Timeline, own.control.MinimumTimeline)
 	if mine == other.control.Timeline {
 		if last := own.wal.last(); k.c.without(RuleTwinsLookEqual) && !other.wal.contains(last) {
-			return 0, false, fmt.Errorf("%w: the servers are twins", pg.ErrRewindImpossible)
+			return 0, false, fmt.Errorf("%w: the servers have diverged timelines with the same ID", pg.ErrRewindImpossible)
 		}
 		return 0, true, nil
 	}
@@ -154,26 +153,26 @@ func (k *Controller) planRewind(p *process) (common pg.LSN, nothing bool, err er
 			return r.Start, false, nil
 		}
 	}
-	return 0, false, fmt.Errorf("%w: the WAL back to the last common checkpoint before %s has been removed", pg.ErrRewindImpossible, fork)
+	return 0, false, fmt.Errorf("%w: WAL back to the last common checkpoint before %s has been removed", pg.ErrRewindImpossible, fork)
 }
 
-// mayRewind is what has to be so on both sides.
-func (k *Controller) mayRewind(p *process) error {
+// checkRewindable checks the preconditions of a rewind on the target and the source.
+func (k *Controller) checkRewindable(p *process) error {
 	own := &k.s.disk
 	switch {
 	case k.s.proc != nil:
-		return errors.New("the server runs: stop it first")
+		return errors.New("server is running; stop it first")
 	case own.complete() != nil:
 		return own.complete()
 	case !own.clean() && !k.c.without(RuleRewindWantsClean):
-		return fmt.Errorf("the data was not shut down cleanly (%s): start it as a standby and stop it fast first", own.control.State)
+		return fmt.Errorf("server did not shut down cleanly (%s); start it as a standby and stop it with a fast shutdown first", own.control.State)
 	case own.systemID != p.s.disk.systemID:
-		return fmt.Errorf("%w: the systems differ", pg.ErrRewindImpossible)
+		return fmt.Errorf("%w: system identifiers differ", pg.ErrRewindImpossible)
 	}
 	return nil
 }
 
-// forkOf is where two lineages part, by their history files.
+// forkOf returns the LSN at which two lineages diverge according to their history files.
 func forkOf(a, b lineage) (pg.LSN, error) {
 	ends := func(l lineage) pg.History {
 		return append(slices.Clip(l.History), pg.Switch{Timeline: l.Timeline, At: ^pg.LSN(0)})
@@ -191,12 +190,13 @@ func forkOf(a, b lineage) (pg.LSN, error) {
 		}
 	}
 	if !found {
-		return 0, fmt.Errorf("%w: the histories have no common ancestor", pg.ErrRewindImpossible)
+		return 0, fmt.Errorf("%w: timeline histories have no common ancestor", pg.ErrRewindImpossible)
 	}
 	return fork, nil
 }
 
-// takeCopy makes the data the source's, to be replayed from a checkpoint on.
+// takeCopy replaces the server's data with a copy of the data of p. Recovery will start at the
+// checkpoint from.
 func (s *server) takeCopy(p *process, from pg.LSN) {
 	d, other := &s.disk, &p.s.disk
 	d.wal = other.wal.clone()
@@ -216,7 +216,7 @@ func (s *server) takeCopy(p *process, from pg.LSN) {
 	}
 }
 
-// boundary is the end of the last complete record at or before lsn.
+// boundary returns the end of the last complete record at or before lsn.
 func boundary(w *wal, lsn pg.LSN) pg.LSN {
 	if r := w.before(lsn); r != nil {
 		return r.End
@@ -224,31 +224,32 @@ func boundary(w *wal, lsn pg.LSN) pg.LSN {
 	return firstLSN
 }
 
-// floor is the source's position after the copy.
-func (k *Controller) floor(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	var floor pg.Position
+// minRecovery returns the source's position after the copy, which is the copy's minimum recovery
+// point.
+func (k *Controller) minRecovery(ctx context.Context, source pg.Upstream) (pg.Position, error) {
+	var minRecovery pg.Position
 	err := k.remote(ctx, "look/floor", source, func(p *process) error {
-		floor = pg.Position{Timeline: p.current(), LSN: p.available()}
+		minRecovery = pg.Position{Timeline: p.current(), LSN: p.available()}
 		return nil
 	})
-	return floor, err
+	return minRecovery, err
 }
 
-// backup is the server that a base backup was begun on, and as what.
+// backup identifies the source of a base backup and its phase when the backup started.
 type backup struct {
 	process *process
 	phase   phase
 }
 
-// end is the end of the connection; the zero backup was not begun.
+// end closes the backup's connection. It does nothing for the zero value.
 func (b backup) end() {
 	if b.process != nil {
 		b.process.backups--
 	}
 }
 
-// beginBackup waits for the checkpoint that a base backup begins with. One that
-// nothing holds up takes no time.
+// beginBackup starts a base backup and waits for its initial checkpoint. The checkpoint is
+// instantaneous unless the checkpointer is frozen.
 func (k *Controller) beginBackup(ctx context.Context, source pg.Upstream) (from backup, start pg.LSN, err error) {
 	var request uint64
 	err = k.remote(ctx, "clone/start", source, func(p *process) error {
@@ -268,7 +269,7 @@ func (k *Controller) beginBackup(ctx context.Context, source pg.Upstream) (from 
 		err = k.await(ctx, "the checkpoint of the source", func() bool { return !p.postmaster.alive || p.checkpointer.done >= request })
 	}
 	if err == nil {
-		start = look(k.c, func() pg.LSN { return from.process.s.disk.control.Checkpoint })
+		start = locked(k.c, func() pg.LSN { return from.process.s.disk.control.Checkpoint })
 	}
 	return from, start, err
 }
@@ -280,15 +281,15 @@ func (k *Controller) Clone(ctx context.Context, source pg.Upstream) (pg.Position
 		return pg.Position{}, err
 	}
 	defer done()
-	floor, err := k.clone(ctx, source)
+	minRecovery, err := k.clone(ctx, source)
 	if err != nil {
 		return pg.Position{}, fmt.Errorf("clone %s from %s: %w", k.s.Name, source.Address(), err)
 	}
-	return floor, nil
+	return minRecovery, nil
 }
 
-// clone is a base backup beside the data directory, with the WAL that was
-// written meanwhile, and the swap.
+// clone takes a base backup into a staging directory, including the WAL written during the backup,
+// and then swaps it with the data directory.
 func (k *Controller) clone(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	if err := k.drain(ctx); err != nil {
 		return pg.Position{}, err
@@ -297,7 +298,7 @@ func (k *Controller) clone(ctx context.Context, source pg.Upstream) (pg.Position
 	err := k.effect(ctx, "clone/begin", func() error {
 		switch {
 		case k.s.proc != nil:
-			return errors.New("the server runs: stop it first")
+			return errors.New("server is running; stop it first")
 		case d.kept != nil:
 			return errKept
 		}
@@ -310,44 +311,44 @@ func (k *Controller) clone(ctx context.Context, source pg.Upstream) (pg.Position
 	if err != nil {
 		return pg.Position{}, err
 	}
-	beside, floor, err := k.backUp(ctx, source)
+	staged, minRecovery, err := k.backUp(ctx, source)
 	if err != nil {
 		return pg.Position{}, err
 	}
-	return floor, k.effect(ctx, "clone/swap", func() error {
+	return minRecovery, k.effect(ctx, "clone/swap", func() error {
 		if k.s.proc != nil {
-			return errors.New("the server runs: stop it first")
+			return errors.New("server is running; stop it first")
 		}
-		k.s.swap(beside.disk, beside.origin)
+		k.s.swap(staged.disk, staged.origin)
 		return nil
 	})
 }
 
-// backUp makes the copy, with nothing of this server in it.
-func (k *Controller) backUp(ctx context.Context, source pg.Upstream) (_ *server, floor pg.Position, err error) {
+// backUp takes the base backup. The result contains none of this server's own files yet.
+func (k *Controller) backUp(ctx context.Context, source pg.Upstream) (_ *server, minRecovery pg.Position, err error) {
 	from, start, err := k.beginBackup(ctx, source)
-	defer look(k.c, func() bool { from.end(); return true })
+	defer locked(k.c, func() bool { from.end(); return true })
 	if err != nil {
-		return nil, floor, err
+		return nil, minRecovery, err
 	}
-	beside := &server{Node: k.s.Node, c: k.c, origin: from.process.s.Name}
+	staged := &server{Node: k.s.Node, c: k.c, origin: from.process.s.Name}
 	err = k.remote(ctx, "clone/copy", source, func(p *process) error {
 		if (p != from.process || p.phase != from.phase) && !k.c.without(RuleCopyNeedsItsSource) {
-			return errors.New("the source was restarted or promoted during the backup")
+			return errors.New("source was restarted or promoted during the backup")
 		}
-		beside.takeCopy(p, start)
-		end := beside.disk.wal.end()
-		beside.disk.control.Minimum, beside.disk.control.MinimumTimeline = end, beside.disk.wal.timelineAt(end)
+		staged.takeCopy(p, start)
+		end := staged.disk.wal.end()
+		staged.disk.control.Minimum, staged.disk.control.MinimumTimeline = end, staged.disk.wal.timelineAt(end)
 		return nil
 	})
 	if err != nil {
-		return nil, floor, err
+		return nil, minRecovery, err
 	}
-	floor, err = k.floor(ctx, source)
-	return beside, floor, err
+	minRecovery, err = k.minRecovery(ctx, source)
+	return staged, minRecovery, err
 }
 
-// swap puts other data in the place of the server's, as a standby without an upstream.
+// swap replaces the server's data and configures it as a standby without an upstream.
 func (s *server) swap(data disk, origin string) {
 	wanted := s.disk.wanted
 	wanted.Upstream, wanted.GateOpen = pg.Upstream{}, false
@@ -359,21 +360,21 @@ func (s *server) swap(data disk, origin string) {
 	d.removePlaceholders()
 }
 
-// errKept is what other copies say while CloneBeside keeps data.
-var errKept = errors.New("data is kept beside the copy that has taken its place: take it back or give it up first")
+// errKept is returned by rewinds and clones while CloneBeside has retained data.
+var errKept = errors.New("previous data directory is still retained; restore or discard it first")
 
 // CloneBeside implements pg.Rebuilder.
 func (k *Controller) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	ctx, done, err := k.begin(ctx, "clone beside")
+	ctx, done, err := k.begin(ctx, "clone and retain data")
 	if err != nil {
 		return pg.Position{}, err
 	}
 	defer done()
-	floor, err := k.cloneBeside(ctx, source)
+	minRecovery, err := k.cloneBeside(ctx, source)
 	if err != nil {
-		return pg.Position{}, fmt.Errorf("clone %s from %s beside its data: %w", k.s.Name, source.Address(), err)
+		return pg.Position{}, fmt.Errorf("clone %s from %s, retaining its data: %w", k.s.Name, source.Address(), err)
 	}
-	return floor, nil
+	return minRecovery, nil
 }
 
 func (k *Controller) cloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
@@ -383,7 +384,7 @@ func (k *Controller) cloneBeside(ctx context.Context, source pg.Upstream) (pg.Po
 		case d.kept != nil:
 			return errKept
 		case k.s.running() && k.s.proc.phase >= phasePromoting:
-			return errors.New("the server runs as a primary")
+			return errors.New("server is running as a primary")
 		}
 		if err := d.complete(); err != nil {
 			return err
@@ -397,7 +398,7 @@ func (k *Controller) cloneBeside(ctx context.Context, source pg.Upstream) (pg.Po
 	if err != nil {
 		return pg.Position{}, err
 	}
-	beside, floor, err := k.backUp(ctx, source)
+	staged, minRecovery, err := k.backUp(ctx, source)
 	if err != nil {
 		return pg.Position{}, err
 	}
@@ -409,15 +410,15 @@ func (k *Controller) cloneBeside(ctx context.Context, source pg.Upstream) (pg.Po
 	if err := k.drain(ctx); err != nil {
 		return pg.Position{}, err
 	}
-	return floor, k.effect(ctx, "beside/swap", func() error {
+	return minRecovery, k.effect(ctx, "beside/swap", func() error {
 		if k.s.proc != nil {
-			return errors.New("the server was started meanwhile")
+			return errors.New("server was started during the clone")
 		}
 		kept, origin := d.clone(), k.s.origin
 		if k.c.without(RuleCopyKeepsData) {
-			kept = beside.disk.clone()
+			kept = staged.disk.clone()
 		}
-		k.s.swap(beside.disk, beside.origin)
+		k.s.swap(staged.disk, staged.origin)
 		d.kept, k.s.keptOrigin = &kept, origin
 		return nil
 	})
@@ -425,20 +426,20 @@ func (k *Controller) cloneBeside(ctx context.Context, source pg.Upstream) (pg.Po
 
 // TakeBack implements pg.Rebuilder.
 func (k *Controller) TakeBack(ctx context.Context) error {
-	ctx, done, err := k.begin(ctx, "take back")
+	ctx, done, err := k.begin(ctx, "restore retained data")
 	if err != nil {
 		return err
 	}
 	defer done()
 	if err := k.takeBack(ctx); err != nil {
-		return fmt.Errorf("take back the data of %s: %w", k.s.Name, err)
+		return fmt.Errorf("restore retained data of %s: %w", k.s.Name, err)
 	}
 	return nil
 }
 
 func (k *Controller) takeBack(ctx context.Context) error {
 	d := &k.s.disk
-	if !look(k.c, func() bool { return d.kept != nil }) {
+	if !locked(k.c, func() bool { return d.kept != nil }) {
 		return k.effect(ctx, "beside/drop", func() error { d.cloning = false; return nil })
 	}
 	if k.running() {
@@ -451,7 +452,7 @@ func (k *Controller) takeBack(ctx context.Context) error {
 	}
 	return k.effect(ctx, "beside/back", func() error {
 		if k.s.proc != nil {
-			return errors.New("the server was started meanwhile")
+			return errors.New("server was started while restoring its data")
 		}
 		k.s.swap(d.kept.clone(), k.s.keptOrigin)
 		d.unfinished, d.copied, d.rewindFrom, d.cloning = "", false, "", false
@@ -461,7 +462,7 @@ func (k *Controller) takeBack(ctx context.Context) error {
 
 // GiveUp implements pg.Rebuilder.
 func (k *Controller) GiveUp(ctx context.Context) error {
-	ctx, done, err := k.begin(ctx, "give up")
+	ctx, done, err := k.begin(ctx, "discard retained data")
 	if err != nil {
 		return err
 	}

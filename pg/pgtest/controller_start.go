@@ -11,7 +11,7 @@ import (
 
 // Init implements pg.Starter.
 func (k *Controller) Init(ctx context.Context) error {
-	ctx, done, err := k.begin(ctx, "make a new data directory")
+	ctx, done, err := k.begin(ctx, "initialize data directory")
 	if err != nil {
 		return err
 	}
@@ -20,9 +20,9 @@ func (k *Controller) Init(ctx context.Context) error {
 		d := &k.s.disk
 		switch {
 		case k.s.proc != nil:
-			return errors.New("a server runs on it")
+			return errors.New("server is running")
 		case d.present && d.unfinished != "init":
-			return errors.New("it is not empty: move its content away if it is not needed")
+			return errors.New("directory is not empty; remove or rename its contents")
 		}
 		d.present, d.unfinished = true, "init"
 		return nil
@@ -31,12 +31,12 @@ func (k *Controller) Init(ctx context.Context) error {
 		err = k.effect(ctx, "init/end", func() error { k.s.initdb(); return nil })
 	}
 	if err != nil {
-		return fmt.Errorf("make a new data directory on %s: %w", k.s.Name, err)
+		return fmt.Errorf("initialize data directory on %s: %w", k.s.Name, err)
 	}
 	return nil
 }
 
-// initdb fills the data directory of a new system.
+// initdb populates the data directory with a new database cluster.
 func (s *server) initdb() {
 	wanted := s.disk.wanted
 	s.disk = disk{
@@ -62,8 +62,9 @@ func (k *Controller) StartStandby(ctx context.Context, up pg.Upstream) error {
 	return nil
 }
 
-// startStandby needs the turn. A server that runs is pointed at up, or restarted
-// if it has run with placeholder history files (X13).
+// startStandby starts the server as a standby of up. If it is already running, it is reconfigured,
+// or restarted if it has run with placeholder history files (X13). The caller must hold the
+// operation lock.
 func (k *Controller) startStandby(ctx context.Context, up pg.Upstream) error {
 	edit := func(s *settings) { s.Upstream, s.GateOpen = up, true }
 	if !k.running() {
@@ -72,10 +73,10 @@ func (k *Controller) startStandby(ctx context.Context, up pg.Upstream) error {
 	if err := k.awaitReady(ctx, nil); err != nil {
 		return err
 	}
-	if look(k.c, func() bool { return k.s.running() && k.s.proc.phase >= phasePromoting }) {
-		return errors.New("it runs as a primary: stop it first")
+	if locked(k.c, func() bool { return k.s.running() && k.s.proc.phase >= phasePromoting }) {
+		return errors.New("server is running as a primary; stop it first")
 	}
-	restart := look(k.c, k.s.disk.hasPlaceholders)
+	restart := locked(k.c, k.s.disk.hasPlaceholders)
 	if !restart {
 		return k.configure(ctx, "standby/settings", edit)
 	}
@@ -96,7 +97,7 @@ func (k *Controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setti
 	case warrant == nil:
 		err = pg.ErrNoWarrant
 	case k.running():
-		err = errors.New("it is running already: stop it first, or promote it")
+		err = errors.New("server is already running; stop it first, or promote it")
 	default:
 		err = k.start(ctx, func(s *settings) { s.Upstream, s.GateOpen, s.Sync = pg.Upstream{}, false, setting }, warrant)
 	}
@@ -106,8 +107,8 @@ func (k *Controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setti
 	return nil
 }
 
-// start starts the server on complete data, as a primary if there is a write
-// lease, and returns when it admits the controller.
+// start starts the server, provided that its data is complete, and waits until the controller can
+// connect. The server starts as a primary if a write lease is given, and as a standby otherwise.
 func (k *Controller) start(ctx context.Context, edit func(*settings), warrant pg.Warrant) error {
 	if err := k.drain(ctx); err != nil {
 		return err
@@ -130,15 +131,15 @@ func (k *Controller) start(ctx context.Context, edit func(*settings), warrant pg
 	}
 	err = k.effect(ctx, "start/launch", func() error {
 		if k.s.proc != nil {
-			return errors.New("a server runs already")
+			return errors.New("server is already running")
 		}
 		if err := check(warrant); err != nil {
 			return err
 		}
-		refusal := k.s.refuses()
+		refusal := k.s.startError()
 		k.s.launch()
 		if refusal != nil {
-			return fmt.Errorf("it has exited: %w", refusal)
+			return fmt.Errorf("server exited during startup: %w", refusal)
 		}
 		return nil
 	})
@@ -148,8 +149,7 @@ func (k *Controller) start(ctx context.Context, edit func(*settings), warrant pg
 	return k.awaitReady(ctx, warrant)
 }
 
-// drain waits until the processes of a postmaster that has ended are gone, and
-// kills what does not go.
+// drain waits for the children of a dead postmaster to exit, and kills them after a timeout.
 func (k *Controller) drain(ctx context.Context) error {
 	gone := func() bool { return k.s.proc == nil || k.s.proc.postmaster.alive }
 	err := k.await(ctx, "the end of the old processes", gone)
@@ -177,8 +177,8 @@ func check(warrant pg.Warrant) error {
 	return nil
 }
 
-// awaitReady waits until the server admits the controller. A primary whose
-// write lease ends meanwhile is stopped at once.
+// awaitReady waits until the controller can connect. If a primary's write lease expires during the
+// wait, it performs an immediate shutdown.
 func (k *Controller) awaitReady(ctx context.Context, warrant pg.Warrant) error {
 	err := k.await(ctx, "the end of recovery", func() bool {
 		return !k.s.running() || k.s.proc.admits() || check(warrant) != nil
@@ -190,16 +190,16 @@ func (k *Controller) awaitReady(ctx context.Context, warrant pg.Warrant) error {
 		return errors.Join(err, k.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 	}
 	if !k.running() {
-		return errors.New("it has exited")
+		return errors.New("server exited during startup")
 	}
-	look(k.c, func() bool { k.kept = k.s.proc; return true })
+	locked(k.c, func() bool { k.kept = k.s.proc; return true })
 	return nil
 }
 
-// Stop implements pg.Starter. It ends the operation that runs.
+// Stop implements pg.Starter. It cancels any running operation.
 func (k *Controller) Stop(ctx context.Context, mode pg.StopMode) error {
 	if mode != pg.StopFast && mode != pg.StopImmediate {
-		return fmt.Errorf("stop %s: mode %q: want %s or %s", k.s.Name, mode, pg.StopFast, pg.StopImmediate)
+		return fmt.Errorf("stop %s: invalid shutdown mode %q; use %s or %s", k.s.Name, mode, pg.StopFast, pg.StopImmediate)
 	}
 	k.mu.Lock()
 	k.stops++
@@ -219,17 +219,17 @@ func (k *Controller) Stop(ctx context.Context, mode pg.StopMode) error {
 	return nil
 }
 
-// awaitStopped is what a Stop waits for as long as its caller does.
+// awaitStopped names the wait in Stop, which has no timeout other than the caller's context.
 const awaitStopped = "the end of the server that is stopped"
 
-// stop needs the turn, or to have ended the operation that has it.
+// stop shuts the server down. The caller must hold the operation lock or have canceled its holder.
 func (k *Controller) stop(ctx context.Context, mode pg.StopMode) error {
 	return k.stopAwaiting(ctx, mode, "the end of the server")
 }
 
 func (k *Controller) stopAwaiting(ctx context.Context, mode pg.StopMode, what string) error {
 	gone := func() bool { return k.s.proc == nil }
-	if look(k.c, gone) {
+	if locked(k.c, gone) {
 		return nil
 	}
 	err := k.effect(ctx, "stop/signal-"+string(mode), func() error {
@@ -243,13 +243,13 @@ func (k *Controller) stopAwaiting(ctx context.Context, mode pg.StopMode, what st
 	}
 	if mode == pg.StopFast {
 		if err := k.await(ctx, what, gone); err != nil {
-			return fmt.Errorf("it is still stopping: %w", err)
+			return fmt.Errorf("shutdown is still in progress: %w", err)
 		}
 		return nil
 	}
-	// What a frozen process does not do on SIGQUIT, SIGKILL does.
+	// A frozen process does not react to SIGQUIT, so follow up with SIGKILL.
 	err = k.await(ctx, what, func() bool { return gone() || k.s.proc.stuck() })
-	if err == nil && look(k.c, gone) {
+	if err == nil && locked(k.c, gone) {
 		return nil
 	}
 	return k.effect(context.WithoutCancel(ctx), "stop/kill", func() error {
@@ -260,10 +260,10 @@ func (k *Controller) stopAwaiting(ctx context.Context, mode pg.StopMode, what st
 	})
 }
 
-// stuck reports whether a process that has to end is frozen.
+// stuck reports whether a process that must exit is frozen.
 func (p *process) stuck() bool {
 	if p.postmaster.alive {
 		return p.postmaster.frozen
 	}
-	return p.deafToTerm() || p.checkpointer.frozen || slices.ContainsFunc(p.senders, func(w *sender) bool { return w.frozen })
+	return p.childBlocksShutdown() || p.checkpointer.frozen || slices.ContainsFunc(p.senders, func(w *sender) bool { return w.frozen })
 }

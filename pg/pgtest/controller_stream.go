@@ -13,21 +13,21 @@ func (k *Controller) CheckStream(ctx context.Context, up pg.Upstream, own pg.Pos
 		d, mine := &p.s.disk, &k.s.disk
 		for t := max(2, own.Timeline); t <= p.current(); t++ {
 			if !mine.hasHistory(t) && !d.hasHistory(t) {
-				return &pg.FaultError{Kind: pg.ErrNoHistory, Address: up.Address(), Err: fmt.Errorf("there is none of timeline %d", t)}
+				return &pg.FaultError{Kind: pg.ErrNoHistory, Address: up.Address(), Err: fmt.Errorf("no history file for timeline %d", t)}
 			}
 		}
 		if own.LSN < min(d.wal.from, p.available()) {
-			return &pg.FaultError{Kind: pg.ErrWALRemoved, Address: up.Address(), Err: fmt.Errorf("it begins at %s", d.wal.from)}
+			return &pg.FaultError{Kind: pg.ErrWALRemoved, Address: up.Address(), Err: fmt.Errorf("oldest available WAL is at %s", d.wal.from)}
 		}
 		if last := mine.wal.before(own.LSN); last != nil && last.End <= p.available() && !d.wal.contains(last) {
-			return &pg.FaultError{Kind: pg.ErrDiverged, Address: up.Address(), Err: fmt.Errorf("the WAL before %s is another one there", own.LSN)}
+			return &pg.FaultError{Kind: pg.ErrDiverged, Address: up.Address(), Err: fmt.Errorf("WAL before %s differs on the upstream", own.LSN)}
 		}
 		switch slot := d.slots[up.Slot]; {
 		case up.Slot == "":
 		case slot == nil:
-			return fmt.Errorf("there is no slot %s", up.Slot)
+			return fmt.Errorf("replication slot %s does not exist", up.Slot)
 		case slot.used != nil:
-			return fmt.Errorf("slot %s is in use", up.Slot)
+			return fmt.Errorf("replication slot %s is in use", up.Slot)
 		}
 		return nil
 	})

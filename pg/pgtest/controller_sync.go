@@ -21,7 +21,7 @@ func (k *Controller) Follow(ctx context.Context, up pg.Upstream) error {
 		err = k.startStandby(ctx, up)
 	}
 	if err != nil {
-		return fmt.Errorf("point %s at %s: %w", k.s.Name, up.Address(), err)
+		return fmt.Errorf("configure %s to follow %s: %w", k.s.Name, up.Address(), err)
 	}
 	return nil
 }
@@ -39,7 +39,7 @@ func (k *Controller) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, e
 		return nil
 	})
 	if err != nil {
-		return pg.Remote{}, fmt.Errorf("identify the server at %s: %w", up.Address(), err)
+		return pg.Remote{}, fmt.Errorf("identify server at %s: %w", up.Address(), err)
 	}
 	return remote, nil
 }
@@ -49,7 +49,7 @@ func (k *Controller) Ping(ctx context.Context, up pg.Upstream) error {
 	return k.remote(ctx, "look/ping", up, func(*process) error { return nil })
 }
 
-// remote opens a connection to another server and uses it.
+// remote connects to another server and calls use with the cluster's lock held.
 func (k *Controller) remote(ctx context.Context, name string, up pg.Upstream, use func(*process) error) error {
 	if err := k.run.Effect(ctx, name); err != nil {
 		return err
@@ -70,7 +70,7 @@ func (k *Controller) remote(ctx context.Context, name string, up pg.Upstream, us
 		}
 		s := k.c.at(up)
 		if s.proc == nil || !s.proc.admits() {
-			return fmt.Errorf("%s: %w: it does not admit sessions", s.Name, ErrRefused)
+			return fmt.Errorf("%s: %w: server is not accepting connections", s.Name, ErrRefused)
 		}
 		return use(s.proc)
 	})
@@ -92,29 +92,29 @@ func (k *Controller) SetSync(ctx context.Context, setting pg.SyncSetting) error 
 
 // SyncView implements pg.SyncSetter.
 func (k *Controller) SyncView(ctx context.Context) (pg.SyncView, error) {
-	view, settled, err := k.syncView(ctx)
-	if err == nil && !settled {
-		if err = k.settle(ctx); err == nil {
+	view, settingsApplied, err := k.syncView(ctx)
+	if err == nil && !settingsApplied {
+		if err = k.finishReload(ctx); err == nil {
 			view, _, err = k.syncView(ctx)
 		}
 	}
 	if err != nil {
-		return pg.SyncView{}, fmt.Errorf("view of synchronous replication of %s: %w", k.s.Name, err)
+		return pg.SyncView{}, fmt.Errorf("get synchronous replication state of %s: %w", k.s.Name, err)
 	}
 	return view, nil
 }
 
-func (k *Controller) syncView(ctx context.Context) (view pg.SyncView, settled bool, err error) {
+func (k *Controller) syncView(ctx context.Context) (view pg.SyncView, settingsApplied bool, err error) {
 	err = k.session(ctx, "look/sync", func(p *process) error {
 		view.Setting = p.postmaster.read.Sync
 		view.Senders = p.sync.show(p, view.Setting)
 		if p.phase == phasePrimary {
 			view.Flush = p.flushed()
 		}
-		settled = k.settled()
+		settingsApplied = k.settingsApplied()
 		return nil
 	})
-	return view, settled, err
+	return view, settingsApplied, err
 }
 
 // DropSenders implements pg.Promoter.
@@ -134,7 +134,7 @@ func (k *Controller) DropSenders(ctx context.Context) error {
 		})
 	}
 	if err != nil {
-		return fmt.Errorf("end the walsenders of %s: %w", k.s.Name, err)
+		return fmt.Errorf("terminate walsenders of %s: %w", k.s.Name, err)
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func (k *Controller) Checkpoint(ctx context.Context) error {
 	if err == nil {
 		err = k.await(ctx, "the checkpoint", func() bool { return k.s.proc != by || by.checkpointer.done >= request })
 	}
-	if err == nil && look(k.c, func() bool { return k.s.proc != by }) {
+	if err == nil && locked(k.c, func() bool { return k.s.proc != by }) {
 		err = pg.ErrNotRunning
 	}
 	if err != nil {
@@ -165,21 +165,21 @@ func (k *Controller) EnsureSlots(ctx context.Context, slots []pg.Slot) error {
 	if len(slots) == 0 {
 		return nil
 	}
-	ctx, done, err := k.begin(ctx, "keep replication slots")
+	ctx, done, err := k.begin(ctx, "update replication slots")
 	if err != nil {
 		return err
 	}
 	defer done()
 	err = k.session(ctx, "slots", func(p *process) error {
 		for _, wanted := range slots {
-			if !wanted.Logical() { // the model has none
+			if !wanted.Logical() { // logical slots are not modeled
 				p.ensureSlot(wanted)
 			}
 		}
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("keep replication slots of %s: %w", k.s.Name, err)
+		return fmt.Errorf("update replication slots of %s: %w", k.s.Name, err)
 	}
 	return nil
 }
@@ -208,19 +208,19 @@ func (p *process) ensureSlot(wanted pg.Slot) {
 
 // CloseGate implements pg.Gatekeeper.
 func (k *Controller) CloseGate(ctx context.Context) error {
-	return k.turnGate(ctx, "close", func(ctx context.Context) error { return k.closeGate(ctx, "gate") })
+	return k.setAccess(ctx, "close", func(ctx context.Context) error { return k.closeGate(ctx, "gate") })
 }
 
 // OpenGate implements pg.Gatekeeper.
 func (k *Controller) OpenGate(ctx context.Context) error {
-	return k.turnGate(ctx, "open", func(ctx context.Context) error {
+	return k.setAccess(ctx, "open", func(ctx context.Context) error {
 		return k.configure(ctx, "gate/open", func(s *settings) { s.GateOpen = true })
 	})
 }
 
-// turnGate opens or closes the gate of a server that runs.
-func (k *Controller) turnGate(ctx context.Context, what string, turn func(context.Context) error) error {
-	ctx, done, err := k.begin(ctx, what+" the gate")
+// setAccess enables or disables client access on a running server.
+func (k *Controller) setAccess(ctx context.Context, what string, turn func(context.Context) error) error {
+	ctx, done, err := k.begin(ctx, what+" client access")
 	if err != nil {
 		return err
 	}
@@ -231,14 +231,15 @@ func (k *Controller) turnGate(ctx context.Context, what string, turn func(contex
 		err = turn(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("%s the gate of %s: %w", what, k.s.Name, err)
+		return fmt.Errorf("%s client access on %s: %w", what, k.s.Name, err)
 	}
 	return nil
 }
 
-// closeGate changes the settings only where they are others, or not in force yet.
+// closeGate disables client access and terminates client sessions. It skips the reload if access is
+// already disabled and that setting is in effect.
 func (k *Controller) closeGate(ctx context.Context, of string) error {
-	if !look(k.c, func() bool { return k.settled() && !k.s.disk.wanted.GateOpen }) {
+	if !locked(k.c, func() bool { return k.settingsApplied() && !k.s.disk.wanted.GateOpen }) {
 		if err := k.configure(ctx, of+"/close-gate", func(s *settings) { s.GateOpen = false }); err != nil {
 			return err
 		}

@@ -18,18 +18,18 @@ func (k *Controller) Yield(ctx context.Context, to string) (pg.Position, error) 
 	defer done()
 	end, err := k.yield(ctx, to)
 	if err != nil {
-		return pg.Position{}, fmt.Errorf("yield %s to %s: %w", k.s.Name, to, err)
+		return pg.Position{}, fmt.Errorf("hand over from %s to %s: %w", k.s.Name, to, err)
 	}
 	return end, nil
 }
 
-// yield needs the turn. Before the signal nothing is lost by an error: the
-// primary goes on.
+// yield performs the handover. An error before the shutdown signal is harmless, because the primary
+// keeps running. The caller must hold the operation lock.
 func (k *Controller) yield(ctx context.Context, to string) (pg.Position, error) {
 	if !k.running() {
 		return pg.Position{}, pg.ErrNotRunning
 	}
-	y := &yielding{k: k, to: to}
+	y := &handover{k: k, to: to}
 	if err := y.prepare(ctx); err != nil {
 		return pg.Position{}, fmt.Errorf("%w: %w", pg.ErrNotStopped, err)
 	}
@@ -39,23 +39,23 @@ func (k *Controller) yield(ctx context.Context, to string) (pg.Position, error) 
 	return y.position(ctx)
 }
 
-// yielding is one Yield at work.
-type yielding struct {
-	k      *Controller
-	to     string
-	by     *process
-	mark   *Record // what a standby that is fit has flushed
-	target *sender
-	unfit  []*sender
+// handover holds the state of one Yield call.
+type handover struct {
+	k       *Controller
+	to      string
+	by      *process
+	mark    *Record // a healthy standby has flushed this record
+	target  *sender
+	lagging []*sender
 }
 
-// prepare writes a record and waits until the target has flushed it, and the
-// others have, or have not for some time.
-func (y *yielding) prepare(ctx context.Context) error {
+// prepare writes a marker record and waits until the target has flushed it. It also waits for the
+// other standbys, but only until a timeout.
+func (y *handover) prepare(ctx context.Context) error {
 	k := y.k
 	err := k.session(ctx, "yield/mark", func(p *process) error {
 		if !p.writable() {
-			return errors.New("it is not a primary")
+			return errors.New("server is not a primary")
 		}
 		y.by, y.mark = p, p.insert(KindFiller, nil)
 		return nil
@@ -79,26 +79,26 @@ func (y *yielding) prepare(ctx context.Context) error {
 	return k.effect(ctx, "look/yield", func() error {
 		i := slices.IndexFunc(y.by.senders, y.serves)
 		if i < 0 {
-			return fmt.Errorf("%s does not stream from here", y.to)
+			return fmt.Errorf("target standby %s is not streaming from this server", y.to)
 		}
 		y.target = y.by.senders[i]
 		for _, w := range y.by.senders {
 			if w != y.target && y.lags(w) {
-				y.unfit = append(y.unfit, w)
+				y.lagging = append(y.lagging, w)
 			}
 		}
 		return nil
 	})
 }
 
-// serves reports whether a walsender is the target's and its standby is fit.
-func (y *yielding) serves(w *sender) bool { return w.name == y.to && !y.lags(w) }
+// serves reports whether a walsender belongs to the target and has flushed the marker record.
+func (y *handover) serves(w *sender) bool { return w.name == y.to && !y.lags(w) }
 
-func (y *yielding) lags(w *sender) bool { return !w.flushKnown || w.flush < y.mark.End }
+func (y *handover) lags(w *sender) bool { return !w.flushKnown || w.flush < y.mark.End }
 
-// stop stops the server, and ends the walsenders that hold it up: those that are
-// known to at once, what else is there and not the target's after some time.
-func (y *yielding) stop(ctx context.Context) error {
+// stop shuts the server down and terminates walsenders that delay the shutdown. Those known to lag
+// are terminated immediately. After a timeout, so are all others except the target's.
+func (y *handover) stop(ctx context.Context) error {
 	k := y.k
 	err := k.effect(ctx, "yield/signal", func() error {
 		if k.s.proc != y.by || !y.by.postmaster.alive || y.by.postmaster.stopping != "" {
@@ -110,8 +110,8 @@ func (y *yielding) stop(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if len(y.unfit) > 0 {
-		if err := y.end(ctx, func(w *sender) bool { return slices.Contains(y.unfit, w) }); err != nil {
+	if len(y.lagging) > 0 {
+		if err := y.end(ctx, func(w *sender) bool { return slices.Contains(y.lagging, w) }); err != nil {
 			return err
 		}
 	}
@@ -124,13 +124,13 @@ func (y *yielding) stop(ctx context.Context) error {
 		err = k.await(ctx, "the end of the server", gone)
 	}
 	if err != nil {
-		return fmt.Errorf("it is still stopping: %w", err)
+		return fmt.Errorf("shutdown is still in progress: %w", err)
 	}
 	return nil
 }
 
-// end ends walsenders by their process ids, but not the target's.
-func (y *yielding) end(ctx context.Context, which func(*sender) bool) error {
+// end terminates the selected walsenders by PID. It never terminates the target's.
+func (y *handover) end(ctx context.Context, which func(*sender) bool) error {
 	return y.k.effect(ctx, "yield/end-senders", func() error {
 		if y.k.s.proc != y.by {
 			return nil
@@ -144,13 +144,13 @@ func (y *yielding) end(ctx context.Context, which func(*sender) bool) error {
 	})
 }
 
-// position is the end of the shutdown checkpoint.
-func (y *yielding) position(ctx context.Context) (end pg.Position, err error) {
+// position returns the end of the shutdown checkpoint record.
+func (y *handover) position(ctx context.Context) (end pg.Position, err error) {
 	err = y.k.effect(ctx, "look/shutdown", func() error {
 		d := &y.k.s.disk
 		last := d.wal.last()
 		if y.k.s.proc != nil || d.control.State != stateShutDown || last.Kind != KindShutdown || last.Start != d.control.Checkpoint {
-			return fmt.Errorf("it was not shut down cleanly as a primary: %s", d.control.State)
+			return fmt.Errorf("server did not shut down cleanly as a primary: %s", d.control.State)
 		}
 		end = pg.Position{Timeline: d.control.Timeline, LSN: last.End}
 		return nil

@@ -8,13 +8,13 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// placeholderReason marks a history file that only keeps a number taken.
+// placeholderReason marks a history file whose only purpose is to reserve a timeline ID.
 const placeholderReason = "reserved by pgtest"
 
-// placeholderAt is where a placeholder says that its timeline begins.
+// placeholderAt is the switch point recorded in a placeholder.
 const placeholderAt pg.LSN = 1
 
-// states of the control file, in PostgreSQL's words.
+// Control file states, as printed by pg_controldata.
 const (
 	stateProduction  = "in production"
 	stateRecovery    = "in archive recovery"
@@ -22,17 +22,17 @@ const (
 	stateShutDownRec = "shut down in recovery"
 )
 
-// control is the control file.
+// control models the control file.
 type control struct {
 	State      string
-	Checkpoint pg.LSN      // where recovery would begin to read
-	Timeline   pg.Timeline // of that checkpoint; behind after a promotion (C10)
-	// Recovery is consistent, and clients are admitted, from here on.
+	Checkpoint pg.LSN      // where recovery would start
+	Timeline   pg.Timeline // timeline of that checkpoint; stale right after a promotion (C10)
+	// The minimum recovery point. Recovery is consistent and accepts connections from here on.
 	Minimum         pg.LSN
 	MinimumTimeline pg.Timeline
 }
 
-// settings are what a server's configuration files say.
+// settings holds the contents of a server's configuration files.
 type settings struct {
 	Sync     pg.SyncSetting
 	Upstream pg.Upstream
@@ -43,34 +43,34 @@ type settings struct {
 // slot is a physical replication slot.
 type slot struct {
 	restart pg.LSN
-	lost    bool // max_slot_wal_keep_size has taken its WAL
+	lost    bool // invalidated by max_slot_wal_keep_size
 	used    *sender
 }
 
-// disk is everything of a server that survives its processes.
+// disk holds all of a server's persistent state.
 type disk struct {
 	present   bool
 	systemID  string
 	wal       wal
-	histories map[pg.Timeline]pg.History // read by key only
+	histories map[pg.Timeline]pg.History // never iterated in map order
 	control   control
-	signal    bool   // standby.signal: the server starts as a standby
-	room      pg.LSN // no WAL file can be made beyond it; zero: no limit
-	damaged   bool   // no server starts on it; one that runs does not notice
+	signal    bool   // standby.signal exists, so the server starts as a standby
+	room      pg.LSN // WAL files cannot be created beyond this LSN; zero means unlimited
+	damaged   bool   // the server cannot start, although a running server is unaffected
 	slots     map[string]*slot
 	files     settings // configuration in the data directory
 
-	// Outside the data directory.
-	wanted     settings // what the controller has been told to put in force
-	noted      bool     // a promotion with placeholders was begun
-	unfinished string   // "init" or "rewind": not to be started
-	copied     bool     // the rewind only lacks its floor
-	rewindFrom string
-	cloning    bool  // a clone lies beside the data directory, incomplete
-	kept       *disk // what a copy has taken the place of, nil if there is none
+	// The remaining fields are stored outside the data directory.
+	wanted         settings // settings requested from the controller
+	promotionBegun bool     // a promotion with placeholders has started
+	unfinished     string   // interrupted operation ("init" or "rewind") that prevents a start
+	copied         bool     // the rewind is complete except for fetching the minimum recovery point
+	rewindFrom     string
+	cloning        bool  // an incomplete clone exists in the staging directory
+	kept           *disk // data retained by CloneBeside, or nil
 }
 
-// clone is an independent copy, for copies of servers and of disks.
+// clone returns a deep copy.
 func (d *disk) clone() disk {
 	c := *d
 	c.wal = d.wal.clone()
@@ -86,7 +86,7 @@ func (d *disk) clone() disk {
 	return c
 }
 
-// loseUnflushed is what the end of the machine does.
+// loseUnflushed discards unflushed WAL, as a host crash does.
 func (d *disk) loseUnflushed() {
 	d.wal.loseUnflushed()
 	if d.kept != nil {
@@ -94,7 +94,7 @@ func (d *disk) loseUnflushed() {
 	}
 }
 
-// newest is the highest timeline in an unbroken row of history files above from.
+// newest returns the last timeline in the consecutive run of history files above from.
 func (d *disk) newest(from pg.Timeline) pg.Timeline {
 	for d.hasHistory(from + 1) {
 		from++
@@ -107,12 +107,12 @@ func (d *disk) hasHistory(t pg.Timeline) bool {
 	return ok
 }
 
-// lineageOf is what the history file of t says. Timeline 1 has none.
+// lineageOf returns the lineage recorded in the history file of t. Timeline 1 has no history file.
 func (d *disk) lineageOf(t pg.Timeline) lineage {
 	return lineage{Timeline: t, History: d.histories[t]}
 }
 
-// recoveryLineage is along which timeline a start recovers.
+// recoveryLineage returns the timeline that recovery would target if the server started now.
 func (s *server) recoveryLineage() lineage {
 	d := &s.disk
 	t := max(d.control.Timeline, d.control.MinimumTimeline)
@@ -122,10 +122,9 @@ func (s *server) recoveryLineage() lineage {
 	return d.lineageOf(t)
 }
 
-// removePlaceholders removes the placeholder history files above the last real
-// one.
+// removePlaceholders removes the placeholder history files above the last real one.
 func (d *disk) removePlaceholders() {
-	d.noted = false
+	d.promotionBegun = false
 	timelines := slices.Sorted(maps.Keys(d.histories))
 	for _, t := range slices.Backward(timelines) {
 		if !isPlaceholder(d.histories[t]) {
@@ -137,7 +136,7 @@ func (d *disk) removePlaceholders() {
 
 func (d *disk) hasPlaceholders() bool {
 	timelines := slices.Sorted(maps.Keys(d.histories))
-	return d.noted || len(timelines) > 0 && isPlaceholder(d.histories[timelines[len(timelines)-1]])
+	return d.promotionBegun || len(timelines) > 0 && isPlaceholder(d.histories[timelines[len(timelines)-1]])
 }
 
 func isPlaceholder(h pg.History) bool {
@@ -154,7 +153,7 @@ func (d *disk) slotsFrom() map[string]pg.LSN {
 	return from
 }
 
-// clean reports whether the server was shut down in good order.
+// clean reports whether the server was shut down cleanly.
 func (d *disk) clean() bool {
 	return d.control.State == stateShutDown || d.control.State == stateShutDownRec
 }

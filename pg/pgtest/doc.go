@@ -1,125 +1,134 @@
-// Package pgtest is a model of PostgreSQL servers in memory: as much of their
-// replication as decides whether a commit can be lost. A program for high
-// availability of PostgreSQL runs on the model, under any schedule, with any
-// process stopped or killed between any two steps, and the model says what is
-// true afterwards.
+// Package pgtest implements an in-memory model of PostgreSQL servers. It covers the parts of
+// replication that determine whether a commit can be lost. You can run high-availability software
+// against the model under any schedule, suspend or kill any process between any two steps, and then
+// inspect the true state of every server.
 //
-// # A world without time
+// # Deterministic execution
 //
-// Cluster is passive. It has no goroutine, no clock, no randomness and takes no
-// order from a map. What processes and wires may do next is listed by Enabled,
-// as Events with stable identities; Fire lets one of them happen. A simulator
-// chooses which and when; a script fires all by Settle. So one sequence of
-// choices is one history, always.
+// A [Cluster] is passive. It has no goroutines, clock, or randomness, and it never depends on map
+// iteration order. [Cluster.Enabled] lists what the processes and the network can do next, as
+// [Event] values with stable identities, and [Cluster.Fire] executes one of them. A simulator
+// chooses the order and timing of events, while a simple test can fire them all with
+// [Cluster.Settle]. The same sequence of choices always produces the same history.
 //
-// The work of an agent goes through a Controller, which has the methods of
-// pg.Controller. It does its work as a sequence of named effects, each
-// of which a Runner lets pass, delays, or refuses for ever, as when the agent
-// dies; and waits by asking its Runner to tell it when a condition holds. What
-// the server was told goes on by events, whatever becomes of the agent.
+// An agent operates a server through a [Controller], which implements pg.Controller. Each operation
+// is a sequence of named effects. A [Runner] can allow an effect, delay it, or reject it and all
+// later ones to simulate the death of the agent. The Controller also waits for conditions through
+// its Runner. Work that the server has already been given continues through events, even if the
+// agent dies.
 //
-// Faults are methods of Cluster: Freeze and Thaw of single processes,
-// KillPostmaster, KillBackend, CrashNode, LoseDisk, Image and Restore,
-// PauseReplay, AddReceiver, WriteHistory. The network is Config.Reachable, asked
-// for each direction. A machine that is off is one that cannot be reached.
+// Methods of Cluster inject faults: Freeze and Thaw for individual processes, KillPostmaster,
+// KillBackend, CrashNode, LoseDisk, Image and Restore, PauseReplay, AddReceiver, WriteHistory, and
+// others. Config.Reachable defines the network, separately for each direction. To model a
+// powered-off host, make it unreachable.
 //
 // # Ground truth
 //
-// Each WAL record has an identity that no server can see. Log, Contains and
-// Visible tell what a server really holds and shows, Ledger what each client was
-// told, and when; Config.OnStep is called after every step, for oracles.
+// Every WAL record has an identity that servers cannot see. Log, Contains, and Visible report what
+// a server really stores and shows to clients. Ledger reports the outcome that each client
+// received, and when. Config.OnStep runs after every step, so that tests can check invariants.
 //
 // # Rules
 //
-// What the model does was seen on PostgreSQL 15, or stands in its source. Each rule
-// is a constant of type Rule and can be switched off; then whatever rests on it has
-// to fail, and the recipe that pins it does: see below.
+// Every modeled behavior was observed on PostgreSQL 15 or taken from its source code. Each has a
+// [Rule] constant and can be disabled, in which case the conformance recipe that covers it must
+// fail (see below). Comments throughout the package refer to the rules by these IDs. The names in
+// parentheses point to the implementation.
 //
-//	P1  a cancelled wait for standbys says success: Session.Cancel
-//	P2  a terminated one says nothing, and the row is visible: Session.Close
-//	P3  after a restart every flushed commit is visible: finishCrashRecovery
-//	P4  a commit that waits is hidden on the primary and may be visible on a standby: Visible
-//	P5  synchronous_commit belongs to the session: Session.SetLevel
-//	P6  remote_write does not survive the standby's machine: CrashNode
-//	P7  emptying the setting tells all waiting commits success: syncRep.define
-//	P8  a walsender counts by its own copy of the setting: RuleOwnCopy
-//	P11 a standby that catches up acknowledges nothing: syncRep.candidates
-//	P12 walsenders of one name count separately: RuleNamesCountTwice
-//	P13 promotion first replays everything in pg_wal, and (P14) ends a pause of replay
-//	P20 a fast stop ships everything, and waits for frozen receivers: sender.finished.
-//	    A full connection, or a frozen walsender, keeps even the shutdown checkpoint
-//	    from being written: senderDeaf. SIGTERM ends a walsender with a full connection
-//	P26 slots are not in the WAL: takeCopy
-//	X1  only the startup process stops a receiver, when it next asks for WAL: RuleReceiverOutlivesReload
-//	X2  a connecting receiver is not shown, and can come through: Status, Server.Receiving
-//	X4  commits wait once the checkpointer has read the setting, also after a promotion;
-//	    one that is there when the server starts is in force at once: server.launch
-//	X5  a promotion takes the number above the highest history file, without gaps: disk.newest
-//	X6  what was received is forgotten with the server; replay begins behind it: process.received
-//	X7  a receiver reports as flushed what was replayed, from whatever source: newReceiver
-//	X8  walsenders may show a setting that no commit waits for yet: checkpointer
-//	X9  a cascaded standby goes on across its upstream's promotion: sender.promotionEvents
-//	X12 a local commit returns while others wait: SelfCheck
-//	X13 a history file from the past keeps the server from starting: disk.refuses
-//	X14 one from the future keeps it from following, until a restart: startup.rescan
-//	C4  names have no case; FIRST counts the first; cascaded ones never: RuleCascadedNeverCounts
-//	C6  remote_apply waits for replay, on for the flush: syncRep.releasedFor
-//	C9  half a record is received, never replayed: wal.partial; a receiver asks for the
-//	    segment from its beginning: requestReceiver
-//	C10 the control file lags behind a promotion: RuleLateCheckpoint
-//	C11 a promotion can be cut off between any two of its steps: promotionStep
-//	C12 twin timelines with equal records flow into each other: follows
-//	C13 a standby past the fork streams up to it, never further, and acknowledges what
-//	    it does not hold: startable, rescan
-//	C14 pg_rewind wants a clean target and believes control files: planRewind
-//	C15 recovery without standby.signal ends on the timeline at hand: recoveryLineage
-//	C17 children outlive a killed postmaster for a moment: process.postmasterEvents
-//	C18 a frozen postmaster admits no client and disturbs no session: Controller.answers
-//	C19 no client is admitted before recovery has ended: process.starting
-//	C20 WAL that nothing keeps is removed, and what exceeds a slot's limit: removeWAL
-//	C21 a server that can make no WAL file ends, as a standby only its receiver does; a
-//	    commit is answered when it is durable at home: process.flush, receiver.receive
-//	C22 a base backup ends with its source's server; half of it never starts: clone
-//	C23 a query can hold up replay, and a promotion with it: startup.held
-//	C24 a standby passes on what it has received, replayed or not: process.available
-//	C26 what a copy beside the data has taken the place of is kept whole: CloneBeside
-//	C27 the sessions of a standby go on in the primary that it becomes, and commits in
-//	    them wait like all others: promotionStep
+//	P1  Canceling a wait for standbys reports success to the client (Session.Cancel).
+//	P2  Terminating the wait reports nothing, and the row becomes visible (Session.Terminate).
+//	P3  After a restart, every flushed commit is visible (finishCrashRecovery).
+//	P4  A waiting commit is invisible on the primary but may be visible on a standby (Visible).
+//	P5  synchronous_commit is a per-session setting (Session.SetLevel).
+//	P6  A remote_write commit may not survive a crash of the standby's host (CrashNode).
+//	P7  Clearing synchronous_standby_names reports success for all waiting commits
+//	    (syncRep.define).
+//	P8  Each walsender uses its own copy of synchronous_standby_names (RuleOwnCopy).
+//	P11 A standby in the catchup state does not acknowledge commits (syncRep.candidates).
+//	P12 Walsenders with the same application_name count separately (RuleNamesCountTwice).
+//	P13 Promotion first replays everything in pg_wal.
+//	P14 Promotion resumes paused replay.
+//	P20 A fast shutdown ships all WAL and waits for frozen walreceivers (sender.finished).
+//	    A full socket buffer or a frozen walsender blocks even the shutdown checkpoint
+//	    (senderBlocksShutdown). SIGTERM ends a walsender whose socket buffer is full.
+//	P26 Replication slots are not replicated or copied (takeCopy).
+//	X1  Only the startup process stops a walreceiver, and only when it next needs WAL
+//	    (RuleReceiverOutlivesReload).
+//	X2  A connecting walreceiver is missing from pg_stat_wal_receiver but may still connect
+//	    (Status, Server.Receiving).
+//	X4  Commits wait only after the checkpointer has read synchronous_standby_names, even
+//	    after a promotion. A value present at startup applies immediately (server.launch).
+//	X5  Promotion picks the timeline ID after the last consecutive history file (disk.newest).
+//	X6  The receive position is lost on restart, and replay resumes from an earlier point
+//	    (process.received).
+//	X7  A walreceiver reports all replayed WAL as flushed, whatever its source (newReceiver).
+//	X8  Walsenders may show a setting that commits do not wait for yet (checkpointer).
+//	X9  A cascading standby keeps streaming when its upstream is promoted
+//	    (sender.promotionEvents).
+//	X12 A commit with synchronous_commit=local returns while others wait (SelfCheck).
+//	X13 A history file with a past switch point prevents startup (server.startError).
+//	X14 A history file with a future switch point keeps a standby off the real timeline until
+//	    it restarts (startup.rescan).
+//	C4  Standby names are case-insensitive, FIRST counts only the highest priorities, and
+//	    cascading standbys never count (RuleCascadedNeverCounts).
+//	C6  remote_apply waits for replay, and on waits for the flush (syncRep.releasedFor).
+//	C9  A partial record counts as received but is never replayed (wal.partial). Streaming
+//	    starts at the beginning of a segment (requestReceiver).
+//	C10 The control file lags behind a promotion (RuleLateCheckpoint).
+//	C11 A promotion can be interrupted between any two steps (promotionStep).
+//	C12 Diverged timelines with the same ID can be spliced if their record boundaries match
+//	    (follows).
+//	C13 A standby past the fork point streams only up to the fork but acknowledges WAL that
+//	    it does not have (startable, rescan).
+//	C14 pg_rewind requires a cleanly shut down target and trusts control files (planRewind).
+//	C15 Recovery without standby.signal ends on the current timeline (recoveryLineage).
+//	C17 Child processes briefly outlive a killed postmaster (process.postmasterEvents).
+//	C18 A frozen postmaster accepts no connections but does not affect existing sessions
+//	    (Controller.answers).
+//	C19 Connections are rejected until recovery is consistent (process.starting).
+//	C20 Checkpoints remove WAL that is unneeded or exceeds the slot limit (removeWAL).
+//	C21 A primary that cannot create a WAL file crashes; on a standby, only the walreceiver
+//	    exits. A commit returns only after its local flush (process.flush, receiver.receive).
+//	C22 A base backup fails if its source stops, and a partial copy never starts (clone).
+//	C23 A conflicting query can block replay, and therefore promotion (startup.held).
+//	C24 A standby forwards received WAL before replaying it (process.available).
+//	C26 The data directory replaced by CloneBeside is retained intact (CloneBeside).
+//	C27 A standby's sessions survive its promotion, and their commits wait like any others
+//	    (promotionStep).
 //
-// A receiver that has reached the end of a timeline waits for the startup process
-// and goes on, on its old connection, whatever primary_conninfo says by then
-// (walreceiverfuncs.c): only its end makes a fence. What a receiver flushes while
-// it ends is read after the startup process's next sleep: a fence sees two.
+// A walreceiver that reaches the end of a timeline waits for the startup process and then resumes
+// on its existing connection, regardless of the current primary_conninfo (see walreceiverfuncs.c).
+// A standby is therefore fenced only once its walreceiver has exited. WAL that the walreceiver
+// flushes on exit is read only after the startup process's next sleep, so confirming a fence can
+// require observing two sleeps.
 //
-// What IDENTIFY_SYSTEM says of a standby is one answer: its timeline is the one that
-// it replays, and received WAL counts only if it is of that: process.available.
+// On a standby, IDENTIFY_SYSTEM returns a consistent pair: the timeline being replayed, and a
+// position that includes received WAL only if it belongs to that timeline (process.available).
 //
-// A controller's settings are a note, then files, then what the server has read. An
-// agent that dies on the way leaves them apart: the next one calls the gate closed,
-// and ends the change before it says which setting is in force (SyncView).
+// A settings change passes through three stages: the controller's state file, the configuration
+// files, and the server's reload. If the agent dies partway, the stages disagree. The next agent
+// then reports client access as disabled, and completes the change before SyncView reports the
+// setting in effect.
 //
-// Not modelled: SQL, vacuum, logical decoding, tablespaces, archives and restore
-// commands, recovery targets, a disk that is full elsewhere than in pg_wal. How long a
-// record is, in bytes, the model does not claim to know: of two servers on different
-// timelines it may hold another one for the longer.
+// The model does not cover SQL, vacuum, logical decoding, tablespaces, WAL archives, restore
+// commands, recovery targets, or a full disk outside pg_wal. Record lengths are arbitrary, so the
+// model may disagree with real servers about which of two diverged timelines has the higher LSN.
 //
-// # What the model promises
+// # Guarantees
 //
-// It may do everything that a real server does, as far as a client, a controller or
-// an administrator can see: states and roles, timelines, the order of positions,
-// what each commit's client was told, which client sees which row, which standby
-// counts as synchronous, and how each operation ends. It need not do the same each
-// time: for whatever several processes do at once it knows all orders, Fire takes
-// one. It does not promise to do nothing else: the less it does that no server
-// would, the better, and each rule has a recipe that notices when it is missing.
+// The model can reproduce anything that a client, controller, or administrator can observe on a
+// real server: states, roles, timelines, the order of WAL positions, commit outcomes, row
+// visibility, the set of synchronous standbys, and the result of each operation. Where processes
+// run concurrently, the model allows every interleaving, and the caller picks one with Fire. The
+// model may also allow some behavior that real servers never show. It aims to keep that to a
+// minimum, and every rule has a recipe that fails without it.
 //
 // # The conformance suite
 //
-// Run holds servers to that under any controller. A recipe is a text in
-// testdata/conformance: what is done to the servers, step by step, and what must be
-// seen.
+// [Run] checks these guarantees against real servers under any controller. A recipe is a text file
+// in testdata/conformance that lists actions and expected observations:
 //
-//	# C7. A client that asks for local is acknowledged with no standby at all.
+//	# C7. A commit with synchronous_commit=local succeeds without any standby.
 //	rule P5
 //	servers n1 n2
 //
@@ -130,20 +139,25 @@
 //	commit w2 on n1
 //	keep commit w2 = waiting
 //
-// A step is an action, after "->" its outcome if that is not "ok" ("any" leaves it
-// open), "begin" in front of one that the script does not wait for ("end" does, or
-// "abort" cuts it off); or a look: "see" waits until it is so, "keep" then sees to it
-// that it stays so, "note" takes it as it is. Outcomes are the errors on which callers
-// branch. "rule" names what the recipe pins, "model" says that no real server can be
-// made to do it. The first server is the primary, the others are its standbys. A line
-// that is none is answered with all actions, or all looks, that there are.
+// The syntax is as follows:
 //
-// A recipe is played on the servers of a Factory. What it says must be seen, and what
-// was seen, its trace, must be possible on the model: schedules are searched for one
-// that shows the same. The traces of PostgreSQL 15 are kept beside the recipes. Tests
-// of this package see to it that the model allows all of them; that without a rule it
-// does not allow those of the recipes that pin it; and that on the model itself every
-// recipe holds in many orders of events.
+//   - "servers" names the nodes. The first is the primary, and the others are its standbys.
+//   - "rule" lists the rules that the recipe covers.
+//   - "model" marks a scenario that cannot be forced on a real server.
+//   - An action is expected to return "ok", unless "->" and another outcome follow it. Outcomes
+//     correspond to the errors that callers branch on, and "any" accepts all of them.
+//   - "begin" before an action runs it in the background. A later "end" waits for it, and "abort"
+//     cancels it.
+//   - "see" waits until an observation has the expected value. "keep" also checks that the value
+//     then stays the same. "note" records the value without checking it.
+//
+// The error for an invalid line lists all available actions or observations.
+//
+// Run plays each recipe on the servers of a [Factory] and checks its expectations. It then searches
+// for a schedule under which the model produces the same sequence of observations, called a trace.
+// Traces from PostgreSQL 15 are stored next to the recipes. This package's tests verify that the
+// model reproduces all of them, that it no longer does when a recipe's rules are disabled, and that
+// every recipe holds on the model under many event orders.
 //
 //	go test ./pg/pgtest -run TestConformance                   # on the model
 //	go test ./pg/pgctl -run TestConformance                    # on real servers
@@ -152,32 +166,30 @@
 //	go test -timeout 0 ./pg/pgctl -run TestConformance -args -scripts 100      # random scripts; -first SEED
 //	go test ./pg/pgctl -run TestConformance -args -record ../pgtest/testdata/conformance
 //
-// The last one takes what is seen for what the model is held to from then on: read the
-// difference before it is committed.
+// The last command overwrites the reference traces. Review the diff before you commit it.
 //
-// # Your own controller
+// # Testing your own controller
 //
-// To play the recipes on a controller of your own, implement Servers around it:
+// To run the recipes against your own controller, wrap it in an implementation of [Servers]:
 //
 //	func TestConformance(t *testing.T) {
 //		pgtest.Run(t, func(t *testing.T, names []string) pgtest.Servers {
-//			return newServers(t, names) // machines without a running server
+//			return newServers(t, names) // hosts without a running server
 //		}, pgtest.AtOnce(8))
 //	}
 //
-// Control is what its methods have to mean: the contract of
-// pg.Controller, of which the suite uses the most part. Faults, Operator,
-// Clients and Witness go past the controller, to processes, files and sessions of the
-// servers; the tests of pg/pgctl have them for servers on one machine, whose
-// connections run through links that can be cut, and can be taken over as they are.
-// Servers must be configured as the recipes expect it:
+// The controller must implement [Control] according to the contract of pg.Controller. [Faults],
+// [Operator], [Clients], and [Witness] bypass the controller and act directly on processes, files,
+// and sessions. The tests in pg/pgctl implement them for servers on a single host, connected
+// through proxies that can drop traffic, and you can copy that code unchanged. The recipes expect
+// the following server setup:
 //
-//   - segments of 1 MB (initdb --wal-segsize=1), data checksums, wal_keep_size 0,
-//     no checkpoint but on request (checkpoint_timeout 1h, max_wal_size 8GB),
-//     max_standby_streaming_delay -1, wal_receiver_status_interval 1s,
-//     wal_retrieve_retry_interval 100ms, restart_after_crash off;
-//   - a table rows(id text) that the clients' role may write, and nothing in it.
+//   - 1 MB WAL segments (initdb --wal-segsize=1), data checksums, and wal_keep_size=0
+//   - no automatic checkpoints (checkpoint_timeout=1h, max_wal_size=8GB)
+//   - max_standby_streaming_delay=-1, wal_receiver_status_interval=1s,
+//     wal_retrieve_retry_interval=100ms, and restart_after_crash=off
+//   - an empty table rows(id text) that the client role can write to
 //
-// A method that cannot do what it is asked returns an error, and the recipe that needs
-// it fails; leave recipes out with go test's -skip.
+// A method that your implementation cannot support should return an error. Recipes that need it
+// will fail; exclude them with the -skip flag of go test.
 package pgtest

@@ -5,30 +5,29 @@ import (
 	"slices"
 )
 
-// Event is something that a process of a server, or the network, may do next. It
-// is a value and its own identity: the same thing that waits to be done is the
-// same Event, until it has been fired or can no longer happen.
+// Event is something that a server process or the network can do next. Events are comparable
+// values: a pending action is represented by the same Event until it fires or becomes impossible.
 type Event struct {
-	Node    string // where it happens
+	Node    string // node on which the event happens
 	Process string // "postmaster", "startup", "sender b.1#2", ...
 	Action  string // "reload", "ship", ...
 }
 
-// String is for plans and traces.
+// String returns the event's name as used in plans and traces.
 func (e Event) String() string { return e.Node + "/" + e.Process + "/" + e.Action }
 
-// The actions that wait for time to pass, not for work to be done. A simulator
-// gives them the longer delays.
+// Actions that are triggered by a timer, followed by two that involve WAL I/O. A simulator gives
+// timers longer delays than other events.
 const (
-	actionWake       = "wake"             // wal_retrieve_retry_interval is over
-	actionTimeout    = "timeout"          // of a connection, or of the attempt to make one
-	actionCheckpoint = "timed checkpoint" // by time or size
-	actionStatus     = "status"           // wal_receiver_status_interval is over
-	actionShipPart   = "ship part"        // WAL up to the middle of a record
-	actionFlush      = "flush"            // of WAL
+	actionWake       = "wake"             // wal_retrieve_retry_interval has elapsed
+	actionTimeout    = "timeout"          // a connection or connection attempt times out
+	actionCheckpoint = "timed checkpoint" // triggered by time or WAL volume
+	actionStatus     = "status"           // wal_receiver_status_interval has elapsed
+	actionShipPart   = "ship part"        // ship WAL that ends in the middle of a record
+	actionFlush      = "flush"            // flush WAL to disk
 )
 
-// The other actions of every day: see Cluster.stir.
+// Other frequent actions, which Cluster.invalidateViews handles specially.
 const (
 	actionShip        = "ship"
 	actionReceive     = "receive"
@@ -37,7 +36,7 @@ const (
 	actionAcknowledge = "acknowledge"
 )
 
-// Timer reports whether the event waits for time rather than for work.
+// Timer reports whether the event is triggered by the passage of time.
 func (e Event) Timer() bool {
 	switch e.Action {
 	case actionWake, actionTimeout, actionCheckpoint, actionStatus:
@@ -46,26 +45,27 @@ func (e Event) Timer() bool {
 	return false
 }
 
-// Rare reports whether the event is an alternative to another one that is
-// enabled with it: an incomplete record on the wire, for example.
+// Rare reports whether the event is an unusual alternative to another enabled event, such as
+// shipping a partial record.
 func (e Event) Rare() bool { return e.Action == actionShipPart }
 
-// agenda collects what may happen next, and fires one of it.
-type agenda struct {
+// eventCollector either lists the enabled events or fires a specific one.
+type eventCollector struct {
 	node  string
 	found []Event
 	wanted,
-	fired bool // whether one event is looked for, and was found
+	fired bool // wanted: fire event instead of listing; fired: it was found
 	event Event
 }
 
-// concerns reports whether it matters what a process may do.
-func (a *agenda) concerns(process string) bool {
+// concerns reports whether the events of a process need to be evaluated.
+func (a *eventCollector) concerns(process string) bool {
 	return !a.wanted || !a.fired && a.event.Process == process
 }
 
-// may says that a process may do something now.
-func (a *agenda) may(enabled bool, process, action string, act func()) {
+// may declares an event of a process. If the event is enabled, may lists it, or runs act if it is
+// the event to fire.
+func (a *eventCollector) may(enabled bool, process, action string, act func()) {
 	if !enabled || a.fired {
 		return
 	}
@@ -80,13 +80,12 @@ func (a *agenda) may(enabled bool, process, action string, act func()) {
 	}
 }
 
-// Enabled is everything that may happen next, in an order that depends on the
-// state only.
+// Enabled returns all events that can happen next. Their order depends only on the cluster's state.
 func (c *Cluster) Enabled() []Event {
-	return look(c, func() []Event {
+	return locked(c, func() []Event {
 		var found []Event
 		for _, s := range c.servers {
-			a := agenda{node: s.Name, found: found}
+			a := eventCollector{node: s.Name, found: found}
 			s.events(&a)
 			found = a.found
 		}
@@ -94,15 +93,15 @@ func (c *Cluster) Enabled() []Event {
 	})
 }
 
-// Fire lets one event happen, and reports whether it was enabled.
+// Fire executes an event if it is enabled, and reports whether it was.
 func (c *Cluster) Fire(e Event) bool {
-	a := agenda{node: e.Node, wanted: true, event: e}
+	a := eventCollector{node: e.Node, wanted: true, event: e}
 	c.mu.Lock()
 	if s := c.server(e.Node); s != nil {
 		generation := s.generation
 		if s.events(&a); a.fired {
 			c.steps++
-			c.stir(s, e, generation)
+			c.invalidateViews(s, e, generation)
 		}
 	}
 	step := c.steps
@@ -113,17 +112,15 @@ func (c *Cluster) Fire(e Event) bool {
 	return a.fired
 }
 
-// Quiet accepts every event that is neither a timer nor rare: what a cluster
-// does by itself in no time.
+// Quiet reports whether an event is neither a timer nor rare. Such events are the work that a
+// cluster does on its own without any time passing.
 func Quiet(e Event) bool { return !e.Timer() && !e.Rare() }
 
-// settleLimit is how many events Settle fires before it takes the rest for an
-// endless loop.
+// settleLimit is the number of events after which Settle assumes an infinite loop.
 const settleLimit = 100_000
 
-// Settle fires the enabled events that accept takes, one after another, until
-// none is left; nil means Quiet. It panics when that has no end. It returns how
-// many events it has fired.
+// Settle fires enabled events that match accept until none remain, and returns how many it fired. A
+// nil accept means Quiet. Settle panics if the cluster does not settle.
 func (c *Cluster) Settle(accept func(Event) bool) int {
 	if accept == nil {
 		accept = Quiet
@@ -135,7 +132,7 @@ func (c *Cluster) Settle(accept func(Event) bool) int {
 			return fired
 		}
 		if fired == settleLimit {
-			panic(fmt.Sprintf("pgtest: %d events and no end: still %v", fired, enabled[i]))
+			panic(fmt.Sprintf("pgtest: cluster did not settle after %d events; still enabled: %v", fired, enabled[i]))
 		}
 		c.Fire(enabled[i])
 	}

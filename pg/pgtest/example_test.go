@@ -9,8 +9,8 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// A commit waits for its standby, and its primary is killed: after the restart
-// the row is there, though no client was told and the standby does not have it.
+// In this example, the primary is killed while a commit waits for its standby. After the restart
+// the row is visible, although the client never got a response and the standby does not have it.
 func Example() {
 	ctx := context.Background()
 	cluster, err := pgtest.New(pgtest.Config{Nodes: []pgtest.Node{{Name: "a"}, {Name: "b"}}})
@@ -50,8 +50,8 @@ func Example() {
 	// Output: unknown visible: true on b: false
 }
 
-// ownServers are servers under controllers of one's own. The embedded ones stand for
-// the machines, clients and faults, which do not depend on the controller.
+// ownServers wraps Servers to substitute a custom controller. The embedded value provides the
+// hosts, clients, and faults, which are independent of the controller.
 type ownServers struct {
 	pgtest.Servers
 	calls map[string]int
@@ -61,7 +61,7 @@ func (s ownServers) Control(node string) pgtest.Control {
 	return ownController{s.Servers.Control(node), s.calls}
 }
 
-// ownController is where your code goes; this one counts.
+// ownController stands in for your controller. This one only counts calls.
 type ownController struct {
 	pgtest.Control
 	calls map[string]int
@@ -72,8 +72,9 @@ func (c ownController) Fence(ctx context.Context) error {
 	return c.Control.Fence(ctx)
 }
 
-// This is how a controller is held to the recipes, here one around the model's.
-func TestConformanceOfOnesOwn(t *testing.T) {
+// TestCustomControllerConformance shows how to run the recipes against a custom controller, in this
+// case a wrapper around the model's.
+func TestCustomControllerConformance(t *testing.T) {
 	t.Parallel()
 	pgtest.Run(t, func(t *testing.T, names []string) pgtest.Servers {
 		t.Helper()

@@ -6,12 +6,12 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Freeze stops a process as SIGSTOP does: it does nothing until Thaw. The
-// process is "postmaster", "startup", "receiver", "checkpointer", "sender NAME"
-// (all walsenders of that application_name), or a Session.Name.
+// Freeze suspends a process until Thaw is called, like SIGSTOP. The process is "postmaster",
+// "startup", "receiver", "checkpointer", "sender NAME" (all walsenders with that application_name),
+// or the result of Session.Name.
 func (c *Cluster) Freeze(node, process string) error { return c.setFrozen(node, process, true) }
 
-// Thaw lets a frozen process go on.
+// Thaw resumes a frozen process.
 func (c *Cluster) Thaw(node, process string) error { return c.setFrozen(node, process, false) }
 
 func (c *Cluster) setFrozen(node, process string, frozen bool) error {
@@ -60,11 +60,11 @@ func (p *process) setFrozen(name string, frozen bool) bool {
 	return found
 }
 
-// process finds the running server of a node.
+// process returns the running server of a node.
 func (c *Cluster) process(node string) (*process, error) {
 	s := c.server(node)
 	if s == nil {
-		return nil, fmt.Errorf("there is no node %q", node)
+		return nil, fmt.Errorf("unknown node %q", node)
 	}
 	if s.proc == nil {
 		return nil, fmt.Errorf("%s: %w", node, pg.ErrNotRunning)
@@ -72,10 +72,10 @@ func (c *Cluster) process(node string) (*process, error) {
 	return s.proc, nil
 }
 
-// PauseReplay is pg_wal_replay_pause of an operator, ResumeReplay its end.
+// PauseReplay models an operator calling pg_wal_replay_pause.
 func (c *Cluster) PauseReplay(node string) error { return c.setPaused(node, true) }
 
-// ResumeReplay ends a pause of replay.
+// ResumeReplay models an operator calling pg_wal_replay_resume.
 func (c *Cluster) ResumeReplay(node string) error { return c.setPaused(node, false) }
 
 func (c *Cluster) setPaused(node string, paused bool) error {
@@ -92,8 +92,7 @@ func (c *Cluster) setPaused(node string, paused bool) error {
 	})
 }
 
-// KillPostmaster is kill -9 of the postmaster. Its children go on until each of
-// them notices.
+// KillPostmaster sends SIGKILL to the postmaster. Each child keeps running until it notices.
 func (c *Cluster) KillPostmaster(node string) error {
 	return c.do("kill -9 postmaster of "+node, func() error {
 		p, err := c.process(node)
@@ -112,8 +111,8 @@ func (c *Cluster) KillPostmaster(node string) error {
 	})
 }
 
-// KillBackend is kill -9 of any child. restart_after_crash is off: the
-// postmaster ends all others and itself.
+// KillBackend sends SIGKILL to a child of the postmaster. Because restart_after_crash is off, the
+// postmaster terminates all other children and exits.
 func (c *Cluster) KillBackend(node string) error {
 	return c.do("kill -9 of a backend of "+node, func() error {
 		p, err := c.process(node)
@@ -124,13 +123,13 @@ func (c *Cluster) KillBackend(node string) error {
 	})
 }
 
-// CrashNode is the end of the machine: no process is left, and what was not
-// flushed is gone. The agent on it is the caller's to end.
+// CrashNode crashes a host. All server processes die, and unflushed writes are lost. The caller is
+// responsible for stopping the node's agent.
 func (c *Cluster) CrashNode(node string) error {
 	return c.do("crash of "+node, func() error {
 		s := c.server(node)
 		if s == nil {
-			return fmt.Errorf("there is no node %q", node)
+			return fmt.Errorf("unknown node %q", node)
 		}
 		if s.proc != nil {
 			s.proc.end(pg.ProcessCrashed)
@@ -144,7 +143,7 @@ func (c *Cluster) CrashNode(node string) error {
 	})
 }
 
-// LoseDisk is CrashNode with everything on the disk gone.
+// LoseDisk crashes a host and erases its disk.
 func (c *Cluster) LoseDisk(node string) error {
 	if err := c.CrashNode(node); err != nil {
 		return err
@@ -155,14 +154,14 @@ func (c *Cluster) LoseDisk(node string) error {
 	})
 }
 
-// SnapshotDisk copies what is durable on a node's disk. restore is CrashNode with that copy in
-// the place of the disk, as after a storage failover or on a machine set back to a snapshot.
+// SnapshotDisk takes a snapshot of the durable contents of a node's disk. Calling restore crashes
+// the host and reverts the disk to the snapshot, as a storage failover or a VM rollback would.
 func (c *Cluster) SnapshotDisk(node string) (restore func() error, err error) {
 	var image disk
 	err = c.do("snapshot of "+node, func() error {
 		s := c.server(node)
 		if s == nil {
-			return fmt.Errorf("there is no node %q", node)
+			return fmt.Errorf("unknown node %q", node)
 		}
 		image = s.disk.clone()
 		image.loseUnflushed()
@@ -174,7 +173,7 @@ func (c *Cluster) SnapshotDisk(node string) (restore func() error, err error) {
 		}
 		return c.do("disk of "+node+" is set back", func() error {
 			now := &c.server(node).disk
-			room := now.room // how full the disk is does not depend on what it has kept
+			room := now.room // the rollback does not change how full the disk is
 			*now = image.clone()
 			now.room = room
 			return nil
@@ -182,14 +181,15 @@ func (c *Cluster) SnapshotDisk(node string) (restore func() error, err error) {
 	}, err
 }
 
-// SnapshotWAL is SnapshotDisk of pg_wal alone, as where that is on a disk of its own. No server starts with WAL
-// that ends before the last checkpoint, or before what the data needs.
+// SnapshotWAL is like SnapshotDisk but covers only pg_wal, as if it were on a separate volume. The
+// server cannot start if the restored WAL ends before the last checkpoint or the minimum recovery
+// point.
 func (c *Cluster) SnapshotWAL(node string) (restore func() error, err error) {
 	var image wal
 	err = c.do("snapshot of the WAL of "+node, func() error {
 		s := c.server(node)
 		if s == nil {
-			return fmt.Errorf("there is no node %q", node)
+			return fmt.Errorf("unknown node %q", node)
 		}
 		image = s.disk.wal.clone()
 		image.loseUnflushed()
@@ -234,8 +234,8 @@ func (c *Cluster) DamageWAL(node string, size pg.LSN) error {
 	})
 }
 
-// DamageData damages a node's data: a server that runs on it goes on, and none starts on it
-// again, until a copy has taken its place.
+// DamageData corrupts a node's data. A running server is unaffected, but it cannot start again
+// until the data is re-cloned.
 func (c *Cluster) DamageData(node string) error {
 	return c.do("data of "+node+" is damaged", func() error {
 		s := c.server(node)
@@ -247,9 +247,9 @@ func (c *Cluster) DamageData(node string) error {
 	})
 }
 
-// ForgetConnections is what a firewall between the servers does when it is restarted: it knows
-// nothing of the connections by which standbys stream from a node. Each standby hears that its
-// own is closed, and the walsender at the other end hears nothing any more.
+// ForgetConnections models a firewall restart that drops the state of all replication connections
+// to a node. Each standby sees its connection close, while the walsender simply stops receiving
+// anything.
 func (c *Cluster) ForgetConnections(node string) error {
 	return c.do("connections to "+node+" are forgotten", func() error {
 		p, err := c.process(node)
@@ -263,13 +263,13 @@ func (c *Cluster) ForgetConnections(node string) error {
 	})
 }
 
-// FillDisk leaves a node the WAL files that it has: no new one can be made. A
-// primary that needs one ends (C21).
+// FillDisk prevents a node from creating new WAL files. Existing files remain writable. A primary
+// that needs a new file crashes (C21).
 func (c *Cluster) FillDisk(node string) error {
 	return c.do("disk of "+node+" is full", func() error {
 		s := c.server(node)
 		if s == nil {
-			return fmt.Errorf("there is no node %q", node)
+			return fmt.Errorf("unknown node %q", node)
 		}
 		size := c.cfg.SegmentSize
 		s.disk.room = s.disk.wal.tail()/size*size + size
@@ -277,12 +277,12 @@ func (c *Cluster) FillDisk(node string) error {
 	})
 }
 
-// FreeDisk ends FillDisk.
+// FreeDisk reverses FillDisk.
 func (c *Cluster) FreeDisk(node string) error {
 	return c.do("disk of "+node+" has room again", func() error {
 		s := c.server(node)
 		if s == nil {
-			return fmt.Errorf("there is no node %q", node)
+			return fmt.Errorf("unknown node %q", node)
 		}
 		s.disk.room = 0
 		return nil
@@ -292,13 +292,13 @@ func (c *Cluster) FreeDisk(node string) error {
 // Image is a copy of a node's disk.
 type Image struct{ disk disk }
 
-// Image copies the disk as it is on stable storage.
+// Image returns a copy of the durable contents of a node's disk.
 func (c *Cluster) Image(node string) (Image, error) {
 	var image Image
 	err := c.do("image of "+node, func() error {
 		s := c.server(node)
 		if s == nil {
-			return fmt.Errorf("there is no node %q", node)
+			return fmt.Errorf("unknown node %q", node)
 		}
 		image.disk = s.disk.clone()
 		image.disk.wal.loseUnflushed()
@@ -307,8 +307,7 @@ func (c *Cluster) Image(node string) (Image, error) {
 	return image, err
 }
 
-// Restore is CrashNode with the disk set back to an image: an undetected
-// rollback.
+// Restore crashes a host and reverts its disk to an image, which models an undetected rollback.
 func (c *Cluster) Restore(node string, image Image) error {
 	if err := c.CrashNode(node); err != nil {
 		return err
@@ -319,15 +318,15 @@ func (c *Cluster) Restore(node string, image Image) error {
 	})
 }
 
-// AddReceiver connects a tool like pg_receivewal --synchronous from a node or
-// client, under any name: it acknowledges whatever is sent (P12). The returned
-// function ends it.
+// AddReceiver connects a tool such as pg_receivewal --synchronous from a node or client, using name
+// as its application_name. The tool acknowledges everything that it receives (P12). The returned
+// function disconnects it.
 func (c *Cluster) AddReceiver(from, node, name string) (end func(), err error) {
 	return c.AddReceiverAhead(from, node, name, 0)
 }
 
-// AddReceiverAhead is AddReceiver of a client that says that it has flushed and replayed more than was sent, as a logical
-// subscriber does that was ahead of the server which has taken over.
+// AddReceiverAhead is like AddReceiver, but the client reports flush and replay positions beyond
+// what was sent. A logical subscriber does this if it was ahead of a newly promoted server.
 func (c *Cluster) AddReceiverAhead(from, node, name string, ahead pg.LSN) (end func(), err error) {
 	var made *sender
 	err = c.do(from+" receives WAL of "+node+" as "+name, func() error {
@@ -356,8 +355,8 @@ func (c *Cluster) AddReceiverAhead(from, node, name string, ahead pg.LSN) (end f
 	}, nil
 }
 
-// WriteHistory writes a timeline history file into a node's pg_wal, as a tool
-// or an interrupted take-over leaves one behind (X13, X14).
+// WriteHistory writes a timeline history file into a node's pg_wal, like one left behind by a tool
+// or an interrupted promotion (X13, X14).
 func (c *Cluster) WriteHistory(node string, t pg.Timeline, h pg.History) error {
 	return c.do(fmt.Sprintf("history file of timeline %d on %s", t, node), func() error {
 		s := c.server(node)
@@ -369,7 +368,7 @@ func (c *Cluster) WriteHistory(node string, t pg.Timeline, h pg.History) error {
 	})
 }
 
-// RemoveHistory removes one.
+// RemoveHistory removes a timeline history file.
 func (c *Cluster) RemoveHistory(node string, t pg.Timeline) error {
 	return c.do(fmt.Sprintf("no history file of timeline %d on %s", t, node), func() error {
 		s := c.server(node)

@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// C10: the control file names the old timeline until the checkpoint after the
-// promotion has ended; no standby can rewind from the server before.
+// TestControlFileLagsAfterPromotion verifies that the control file names the old timeline until the
+// first checkpoint after a promotion completes, and that a rewind must wait for it (C10).
 func TestControlFileLagsAfterPromotion(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -50,17 +50,17 @@ func TestWithoutLateCheckpoint(t *testing.T) {
 	require.Equal(t, pg.Timeline(2), remote.CheckpointTimeline)
 }
 
-// C11: a crash between any two steps of a promotion, and what the server is when
-// it is started as what it says it is, and as a standby.
+// TestCrashInsidePromotion crashes a server after each step of a promotion and checks its state
+// when it restarts in the role that its data directory indicates (C11).
 func TestCrashInsidePromotion(t *testing.T) {
 	t.Parallel()
 	steps := []struct {
 		event   string
-		standby bool        // standby.signal is still there
-		primary pg.Timeline // the timeline when started without it
+		standby bool        // standby.signal still exists
+		primary pg.Timeline // timeline when started as a primary
 	}{
 		{"choose timeline", true, 1},
-		{"remove standby.signal", false, 1}, // C11: a primary of the old timeline
+		{"remove standby.signal", false, 1}, // C11: becomes a primary on the old timeline
 		{"write history", false, 1},
 		{"end of recovery", false, 2},
 		{"writable", false, 2},
@@ -102,14 +102,14 @@ func TestCrashInsidePromotion(t *testing.T) {
 	}
 }
 
-// E10, P20, C16: a fast stop ships everything with the shutdown checkpoint, to
-// everybody who is connected, and waits for a frozen receiver.
+// TestFastStopShipsEverything verifies that a fast shutdown ships all WAL, including the shutdown
+// checkpoint, to every connected standby, and waits for a frozen walreceiver (P20, C16).
 func TestFastStopShipsEverything(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
 	w.begin("a", "one")
 	w.freeze("c", "receiver")
-	w.run["a"].Accept = pgtest.Quiet // wal_sender_timeout would end the wait
+	w.run["a"].Accept = pgtest.Quiet // otherwise wal_sender_timeout would end the wait
 	err := w.ctl["a"].Stop(t.Context(), pg.StopFast)
 	require.ErrorIs(t, err, pgtest.ErrImpatient)
 	require.Equal(t, pg.ProcessStopping, w.Server("a").Process)
@@ -124,7 +124,7 @@ func TestFastStopShipsEverything(t *testing.T) {
 	require.True(t, disk.Clean)
 	require.Equal(t, "shut down", disk.State)
 
-	// Its successor holds all of it: the old primary follows without a rewind.
+	// The new primary has all of the WAL, so the old primary can follow it without a rewind.
 	w.promote("b", 2)
 	w.startStandby("a", "b")
 	w.Settle(nil)
@@ -132,7 +132,8 @@ func TestFastStopShipsEverything(t *testing.T) {
 	require.Equal(t, w.Server("b").Held, w.Server("a").Held)
 }
 
-// C16: an immediate stop ships nothing and leaves the data unclean.
+// TestImmediateStopShipsNothing verifies that an immediate shutdown ships no further WAL and is not
+// a clean shutdown (C16).
 func TestImmediateStopShipsNothing(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -148,7 +149,7 @@ func TestImmediateStopShipsNothing(t *testing.T) {
 	require.False(t, disk.Clean)
 }
 
-// What is not flushed when the server is killed was never there.
+// TestUnflushedCommitIsGone verifies that killing the server loses a commit that was not flushed.
 func TestUnflushedCommitIsGone(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a")
@@ -159,8 +160,8 @@ func TestUnflushedCommitIsGone(t *testing.T) {
 	require.False(t, w.visible("a", "one"))
 }
 
-// C17, C19: after kill -9 of the postmaster its children go on for a moment, and
-// a start waits for their end.
+// TestOrphans verifies that child processes keep running briefly after the postmaster is killed,
+// and that a start waits for them to exit (C17, C19).
 func TestOrphans(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -174,15 +175,15 @@ func TestOrphans(t *testing.T) {
 	require.Equal(t, pg.ProcessCrashed, status.Process)
 	require.Equal(t, before+1, status.Generation)
 	w.Settle(func(e pgtest.Event) bool { return pgtest.Quiet(e) && e.Action != "exit" })
-	require.Equal(t, pgtest.Acked, w.outcome("one"), "an orphan still commits")
+	require.Equal(t, pgtest.Acked, w.outcome("one"), "an orphaned backend can still commit")
 	require.False(t, s.Lost())
 	w.startPrimary("a", pg.SyncSetting{})
 	require.True(t, s.Lost())
 	require.Equal(t, before+2, w.Server("a").Generation)
 }
 
-// C14: what pg_rewind wants of target and source, and what an interruption
-// leaves behind.
+// TestRewind verifies the preconditions of pg_rewind and the state that an interrupted rewind
+// leaves behind (C14).
 func TestRewind(t *testing.T) {
 	t.Parallel()
 	diverged := func(t *testing.T) *world {
@@ -220,7 +221,7 @@ func TestRewind(t *testing.T) {
 		}
 		floor, err := w.ctl["a"].Rewind(t.Context(), upstream("b", ""))
 		w.ok(err)
-		require.False(t, w.holds("a", "during"), "the result is below the floor")
+		require.False(t, w.holds("a", "during"), "the rewound data is behind the minimum recovery point")
 		require.GreaterOrEqual(t, floor.LSN, w.row("during").End)
 		w.run["a"].Before = nil
 		w.startStandby("a", "b")
@@ -252,7 +253,7 @@ func TestRewind(t *testing.T) {
 			require.True(t, w.holds("a", "one"))
 		})
 	}
-	t.Run("only the floor is missing", func(t *testing.T) {
+	t.Run("interrupted before fetching the minimum recovery point", func(t *testing.T) {
 		t.Parallel()
 		w := diverged(t)
 		clean(w)
@@ -280,7 +281,7 @@ func TestRewind(t *testing.T) {
 		for _, id := range []string{"6", "7", "8", "9"} {
 			w.commit("a", id)
 		}
-		w.pass() // the old walsender ends, and with it nothing holds WAL
+		w.pass() // the old walsender times out and stops retaining WAL
 		w.ok(w.ctl["a"].EnsureSlots(t.Context(), []pg.Slot{{Name: "slot_b", Advance: w.Server("a").Held.LSN}}))
 		w.ok(w.ctl["a"].Checkpoint(t.Context()))
 		w.kill("a")
@@ -294,8 +295,9 @@ func TestRewind(t *testing.T) {
 	})
 }
 
-// C15: recovery of a standby without its signal ends on the old timeline, past
-// the fork: that is why a start as a primary is for data that was one.
+// TestCrashRecoveryOfAStandby verifies that a standby started without standby.signal becomes a
+// primary on the old timeline and diverges. For this reason, only a former primary may be started
+// as a primary (C15).
 func TestCrashRecoveryOfAStandby(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -304,11 +306,11 @@ func TestCrashRecoveryOfAStandby(t *testing.T) {
 	w.startPrimary("b", pg.SyncSetting{})
 	require.Equal(t, pg.Timeline(1), w.Server("b").Held.Timeline)
 	w.commit("a", "two")
-	require.NotEqual(t, w.Log("a"), w.Log("b"), "two primaries of one timeline")
+	require.NotEqual(t, w.Log("a"), w.Log("b"), "two primaries on the same timeline must diverge")
 }
 
-// C20, P26: WAL that nothing keeps is removed, and a standby that needs it can
-// only be copied anew; a slot holds it.
+// TestRetention verifies that checkpoints remove WAL that a disconnected standby still needs,
+// unless a slot retains it (C20, P26).
 func TestRetention(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -343,7 +345,7 @@ func TestRetention(t *testing.T) {
 	}
 }
 
-// A slot is one receiver's, and must exist.
+// TestSlots verifies that a slot must exist and can be used by only one walreceiver at a time.
 func TestSlots(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -363,8 +365,8 @@ func TestSlots(t *testing.T) {
 	require.Equal(t, []string{"slot_b", "slot_c"}, status.Slots)
 }
 
-// C22: an interrupted clone leaves the old data, or none; one whose source is
-// restarted or promoted meanwhile fails.
+// TestClone verifies that an interrupted clone leaves the old data intact, and that a clone fails
+// if its source restarts (C22).
 func TestClone(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -406,8 +408,9 @@ func TestClone(t *testing.T) {
 	require.True(t, w.holds("b", "one"))
 }
 
-// Managed settings are the node's own, whatever a copy brings.
-func TestCopyBringsNoSettings(t *testing.T) {
+// TestCloneKeepsOwnSettings verifies that a node keeps its managed settings instead of inheriting
+// those of the clone source.
+func TestCloneKeepsOwnSettings(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
 	w.setSync("a", "ANY 1 (b, c)")
@@ -419,13 +422,14 @@ func TestCopyBringsNoSettings(t *testing.T) {
 	require.Equal(t, []string{"a", "c"}, w.Server("b").Setting.Names)
 }
 
-// A server that runs, or that belongs to another system, is no copy.
+// TestRefusals verifies that operations fail if the server is in the wrong state or belongs to
+// another cluster.
 func TestRefusals(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "x")
 	require.Error(t, w.ctl["a"].Init(t.Context()))
 	_, err := w.ctl["b"].Clone(t.Context(), upstream("a", ""))
-	require.ErrorContains(t, err, "runs")
+	require.ErrorContains(t, err, "is running")
 	w.ok(w.LoseDisk("x"))
 	w.ok(w.ctl["x"].Init(t.Context()))
 	w.startStandby("x", "a")
@@ -444,7 +448,7 @@ func TestRefusals(t *testing.T) {
 	require.ErrorIs(t, err, pg.ErrNotRunning)
 }
 
-// An undetected rollback of a disk shows as a position behind an earlier one.
+// TestRolledBackDisk verifies that an undetected disk rollback makes the WAL position go backward.
 func TestRolledBackDisk(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -457,13 +461,14 @@ func TestRolledBackDisk(t *testing.T) {
 	require.False(t, w.holds("b", "one"))
 }
 
-// expired is a warrant that has ended.
+// expired is a write lease that has expired.
 type expired struct{ forever }
 
 func (expired) Check() error { return errDead }
 
-// The warrant is asked right before what cannot be undone.
-func TestWarrant(t *testing.T) {
+// TestWriteLease verifies that the write lease is checked immediately before each irreversible
+// step.
+func TestWriteLease(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
 	w.kill("a")
@@ -475,8 +480,7 @@ func TestWarrant(t *testing.T) {
 	require.Equal(t, pg.RoleStandby, w.Server("b").Role)
 }
 
-// A Stop ends the operation that runs, and what that was about to do does not
-// happen any more.
+// TestStopWins verifies that Stop cancels the running operation and prevents its remaining effects.
 func TestStopWins(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -496,7 +500,8 @@ func TestStopWins(t *testing.T) {
 	require.Equal(t, pg.Timeline(1), w.fence("b").Timeline)
 }
 
-// What a server was told before its agent died goes on.
+// TestServerJobsOutliveTheAgent verifies that a promotion that was already signaled completes after
+// the agent dies.
 func TestServerJobsOutliveTheAgent(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -528,7 +533,7 @@ func TestServerJobsOutliveTheAgent(t *testing.T) {
 	require.NotZero(t, done.SwitchAt)
 }
 
-// Every start and end of a postmaster is a change.
+// TestWaitChange verifies that every start and exit of the postmaster counts as a change.
 func TestWaitChange(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a")
@@ -542,7 +547,8 @@ func TestWaitChange(t *testing.T) {
 	require.Equal(t, g+1, next)
 }
 
-// A standby whose gate is closed goes on streaming, and is promoted without another reload.
+// TestCloseGate verifies that a standby with client access disabled keeps streaming and can be
+// promoted without another reload.
 func TestCloseGate(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")

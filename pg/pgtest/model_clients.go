@@ -7,7 +7,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// refusedRow is the outcome of a commit that no server has taken.
+// refusedRow is the outcome of a commit that the server rejected.
 const refusedRow Outcome = outcomeRefused
 
 // Connect implements Clients.
@@ -30,17 +30,17 @@ func (m *modelServers) session(name string) (*Session, error) {
 	if s := m.sessions[name]; s != nil {
 		return s, nil
 	}
-	return nil, fmt.Errorf("there is no session %q", name)
+	return nil, fmt.Errorf("unknown session %q", name)
 }
 
-// statement is what a client has asked for and no server has begun.
+// statement is a commit that a client has sent but the server has not started executing.
 type statement struct {
 	session *Session
 	row     string
 }
 
-// Commit implements Clients. Until the server begins with it, everything else may
-// happen first.
+// Commit implements Clients. Any other event may happen before the server starts executing the
+// statement.
 func (m *modelServers) Commit(session, row string) error {
 	s, err := m.session(session)
 	if err != nil {
@@ -54,7 +54,7 @@ func (m *modelServers) Commit(session, row string) error {
 	return nil
 }
 
-// execute has a server begin with a statement.
+// execute makes the server start the i-th pending statement.
 func (m *modelServers) execute(i int) {
 	a := m.asked[i]
 	m.asked = slices.Delete(m.asked, i, i+1)
@@ -92,22 +92,24 @@ func (m *modelServers) Terminate(session string) error {
 	return m.signal(session, (*Session).Terminate)
 }
 
-// signal has another session on the same server send a signal.
+// signal signals a session's backend from another session on the same server.
 func (m *modelServers) signal(session string, what func(*Session)) error {
 	s, err := m.session(session)
 	if err != nil {
 		return err
 	}
-	return m.ask(s.p.s.Name, func() error { return m.tell(session, what) })
+	return m.asSuperuser(s.p.s.Name, func() error { return m.onSession(session, what) })
 }
 
 // Disconnect implements Clients.
-func (m *modelServers) Disconnect(session string) error { return m.tell(session, (*Session).Close) }
+func (m *modelServers) Disconnect(session string) error {
+	return m.onSession(session, (*Session).Close)
+}
 
 // GiveUp implements Clients.
-func (m *modelServers) GiveUp(session string) error { return m.tell(session, (*Session).GiveUp) }
+func (m *modelServers) GiveUp(session string) error { return m.onSession(session, (*Session).GiveUp) }
 
-func (m *modelServers) tell(session string, what func(*Session)) error {
+func (m *modelServers) onSession(session string, what func(*Session)) error {
 	s, err := m.session(session)
 	if err == nil {
 		what(s)
@@ -115,9 +117,9 @@ func (m *modelServers) tell(session string, what func(*Session)) error {
 	return err
 }
 
-// admits is why a new session is not let in.
+// admits returns an error if the node would not accept a new connection.
 func (m *modelServers) admits(node string, client bool) error {
-	return look(m.cluster, func() error {
+	return locked(m.cluster, func() error {
 		p := m.cluster.server(node).proc
 		switch {
 		case p == nil:
@@ -165,17 +167,17 @@ func (m *modelServers) Copies(node string) (int, error) {
 	if err := m.admits(node, false); err != nil {
 		return 0, err
 	}
-	return look(m.cluster, func() int { return m.cluster.server(node).proc.backups }), nil
+	return locked(m.cluster, func() int { return m.cluster.server(node).proc.backups }), nil
 }
 
 // HasHistory implements Witness.
 func (m *modelServers) HasHistory(node string, t pg.Timeline) (bool, error) {
-	return look(m.cluster, func() bool { return m.cluster.server(node).disk.hasHistory(t) }), nil
+	return locked(m.cluster, func() bool { return m.cluster.server(node).disk.hasHistory(t) }), nil
 }
 
 // Slot implements Witness.
 func (m *modelServers) Slot(node, slot string) (string, error) {
-	return look(m.cluster, func() string {
+	return locked(m.cluster, func() string {
 		s := m.cluster.server(node).disk.slots[slot]
 		switch {
 		case s == nil:

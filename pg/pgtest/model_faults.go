@@ -9,20 +9,20 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// process is the model's name of a process that a recipe names.
+// process translates a process name in a recipe to the model's name for it.
 func (m *modelServers) process(name string) (string, error) {
 	session, ok := strings.CutPrefix(name, "backend ")
 	if !ok {
 		return name, nil
 	}
 	if m.sessions[session] == nil {
-		return "", fmt.Errorf("there is no session %q", session)
+		return "", fmt.Errorf("unknown session %q", session)
 	}
 	return m.sessions[session].Name(), nil
 }
 
-// find is process, of which everybody knows only the postmaster: all others have to be
-// asked for.
+// find is like process, but requires the server to accept connections unless the process is the
+// postmaster or a backend. On a real server, finding any other PID takes a query.
 func (m *modelServers) find(node, process string) (string, error) {
 	if process != processPostmaster && !strings.HasPrefix(process, "backend ") {
 		if err := m.admits(node, false); err != nil {
@@ -63,7 +63,7 @@ func (m *modelServers) Thaw(node, process string) error {
 		return fmt.Errorf("%s of %s is not frozen", process, node)
 	}
 	delete(m.frozen, node+"/"+process)
-	_ = m.cluster.Thaw(node, name) // it may have ended
+	_ = m.cluster.Thaw(node, name) // the process may have exited
 	return nil
 }
 
@@ -83,7 +83,7 @@ func (m *modelServers) Cut(from, to string) error {
 
 // CutAfter implements Faults.
 func (m *modelServers) CutAfter(from, to string, size pg.LSN) error {
-	m.limits[from+">"+to] = look(m.cluster, func() pg.LSN { return m.cluster.server(to).disk.wal.tail() + size })
+	m.limits[from+">"+to] = locked(m.cluster, func() pg.LSN { return m.cluster.server(to).disk.wal.tail() + size })
 	return nil
 }
 
@@ -104,9 +104,9 @@ func (m *modelServers) Expire(a, b string) error {
 	return nil
 }
 
-// connects reports whether an event is the end of a connection between two nodes.
+// connects reports whether an event belongs to either end of a connection between two nodes.
 func (c *Cluster) connects(e Event, a, b string) bool {
-	return look(c, func() bool {
+	return locked(c, func() bool {
 		s := c.server(e.Node)
 		if s == nil || s.proc == nil {
 			return false
@@ -151,13 +151,13 @@ func (m *modelServers) RemoveHistory(node string, t pg.Timeline) error {
 	return m.cluster.RemoveHistory(node, t)
 }
 
-// LeaveLock implements Faults. The model has no lock files: no start of a
-// controller minds one that is stale.
+// LeaveLock implements Faults. It does nothing: the model has no lock files, because a stale one
+// never prevents a controller from starting the server.
 func (m *modelServers) LeaveLock(string) error { return nil }
 
 // Tear implements Faults.
 func (m *modelServers) Tear(row, from, to string) error {
-	m.settle(func() bool { return true })
+	m.runReady(func() bool { return true })
 	if err := errors.Join(m.Connect(row, from, SessionOptions{}), m.Commit(row, row)); err != nil {
 		return err
 	}
@@ -173,7 +173,7 @@ func (m *modelServers) Tear(row, from, to string) error {
 			return strings.HasPrefix(e.Node+"/"+e.Process, next.process) && e.Action == next.action
 		})
 		if i < 0 {
-			return fmt.Errorf("tear %s: no %s of %s: %w", row, next.action, next.process, ErrRefused)
+			return fmt.Errorf("tear %s: action %s of %s is not enabled: %w", row, next.action, next.process, ErrRefused)
 		}
 		m.cluster.Fire(enabled[i])
 	}
@@ -184,7 +184,7 @@ func (m *modelServers) Tear(row, from, to string) error {
 func (m *modelServers) CrashPromotion(node, before string) error {
 	step, ok := map[string]promotionStep{"signal": promotionSignal, "history": promotionHistory, "record": promotionRecord}[before]
 	if !ok {
-		return fmt.Errorf("a promotion has no step %q", before)
+		return fmt.Errorf("unknown promotion step %q", before)
 	}
 	if err := m.cluster.SignalPromotion(node); err != nil {
 		return err
@@ -193,14 +193,14 @@ func (m *modelServers) CrashPromotion(node, before string) error {
 		p := m.cluster.server(node).proc
 		return p != nil && p.startup != nil && p.startup.step == step
 	}
-	if !m.Await(func() bool { return look(m.cluster, reached) }) {
-		return fmt.Errorf("promotion of %s: it did not come to its step %q: %w", node, before, ErrRefused)
+	if !m.Await(func() bool { return locked(m.cluster, reached) }) {
+		return fmt.Errorf("promotion of %s did not reach step %q: %w", node, before, ErrRefused)
 	}
 	return m.cluster.KillBackend(node)
 }
 
-// ask is a superuser's new session, in which something is asked for.
-func (m *modelServers) ask(node string, what func() error) error {
+// asSuperuser runs an action that requires a new superuser session on the node.
+func (m *modelServers) asSuperuser(node string, what func() error) error {
 	if err := m.admits(node, false); err != nil {
 		return err
 	}
@@ -209,26 +209,26 @@ func (m *modelServers) ask(node string, what func() error) error {
 
 // SignalPromotion implements Operator.
 func (m *modelServers) SignalPromotion(node string) error {
-	return m.ask(node, func() error { return m.cluster.SignalPromotion(node) })
+	return m.asSuperuser(node, func() error { return m.cluster.SignalPromotion(node) })
 }
 
 // SwitchWAL implements Operator.
 func (m *modelServers) SwitchWAL(node string) error {
-	return m.ask(node, func() error { return m.cluster.SwitchWAL(node) })
+	return m.asSuperuser(node, func() error { return m.cluster.SwitchWAL(node) })
 }
 
 // Load implements Operator.
 func (m *modelServers) Load(node string, size pg.LSN) error {
-	return m.ask(node, func() error { return m.cluster.Load(node, size) })
+	return m.asSuperuser(node, func() error { return m.cluster.Load(node, size) })
 }
 
 // PauseReplay implements Operator.
 func (m *modelServers) PauseReplay(node string) error {
-	return m.ask(node, func() error {
+	return m.asSuperuser(node, func() error {
 		err := m.cluster.PauseReplay(node)
 		frozen := func() bool { u := m.cluster.server(node).proc.startup; return u != nil && u.frozen }
-		if err == nil && look(m.cluster, frozen) {
-			err = fmt.Errorf("%s: %w: replay is not paused before the startup process goes on", node, ErrRefused)
+		if err == nil && locked(m.cluster, frozen) {
+			err = fmt.Errorf("%s: %w: replay cannot pause while the startup process is frozen", node, ErrRefused)
 		}
 		return err
 	})
@@ -236,13 +236,13 @@ func (m *modelServers) PauseReplay(node string) error {
 
 // ResumeReplay implements Operator.
 func (m *modelServers) ResumeReplay(node string) error {
-	return m.ask(node, func() error { return m.cluster.ResumeReplay(node) })
+	return m.asSuperuser(node, func() error { return m.cluster.ResumeReplay(node) })
 }
 
 // HoldReplay implements Operator.
 func (m *modelServers) HoldReplay(node, primary string) error {
-	return m.ask(node, func() error {
-		return m.ask(primary, func() error { return m.cluster.HoldReplay(node, primary) })
+	return m.asSuperuser(node, func() error {
+		return m.asSuperuser(primary, func() error { return m.cluster.HoldReplay(node, primary) })
 	})
 }
 
@@ -251,7 +251,7 @@ func (m *modelServers) ReleaseReplay(node string) error { return m.cluster.Relea
 
 // DropSlot implements Operator.
 func (m *modelServers) DropSlot(node, slot string) error {
-	return m.ask(node, func() error { return m.cluster.DropSlot(node, slot) })
+	return m.asSuperuser(node, func() error { return m.cluster.DropSlot(node, slot) })
 }
 
 // LimitSlots implements Operator.

@@ -13,9 +13,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Model is the Factory of the model. What can happen in several orders happens
-// in one of them; the same seed gives the same one. Seed 0 takes the events as
-// they come.
+// Model returns a Factory for simulated servers. The seed determines the order of concurrent
+// events. With seed 0, events fire in the order in which they are listed.
 func Model(seed uint64) Factory {
 	return func(t *testing.T, names []string) Servers {
 		t.Helper()
@@ -29,37 +28,35 @@ func Model(seed uint64) Factory {
 	}
 }
 
-// modelServers let the model be played with. Operations are goroutines of which
-// one runs at a time, handing over at each effect and each wait.
+// modelServers implements Servers on top of the model. Operations run as goroutines, one at a time,
+// and yield control at every effect and wait.
 type modelServers struct {
 	cluster   *Cluster
 	names     []string
 	controls  map[string]*Controller
-	cut       map[string]bool // "a>b"
+	cut       map[string]bool // keyed by "from>to"
 	sessions  map[string]*Session
-	asked     []statement        // on their way to a server, oldest first
-	answers   map[string]Outcome // of rows that the ledger does not know
-	limits    map[string]pg.LSN  // "a>b": up to where b receives from a
-	unflushed map[string]bool    // nodes on which nothing is flushed
-	frozen    map[string]bool    // "node/process", until it is thawed
+	asked     []statement        // sent but not yet executing, oldest first
+	answers   map[string]Outcome // outcomes of rows that are not in the ledger
+	limits    map[string]pg.LSN  // keyed by "from>to": the LSN at which to cut the link
+	unflushed map[string]bool    // nodes on which WAL flushes are blocked
+	frozen    map[string]bool    // keyed by "node/process"
 
-	tasks   []*modelTask // unfinished, oldest first
-	current *modelTask   // the one that runs, nil for the script
+	tasks   []*modelTask // unfinished tasks, oldest first
+	current *modelTask   // the running task, or nil while the recipe itself runs
 
-	seed func(step int) uint64 // of each step of the recipe
-	rand *rand.Rand            // nil: as they come
-	slow string                // the node on which nothing happens for a while
+	seed func(step int) uint64 // returns the seed for each recipe step
+	rand *rand.Rand            // nil means that events fire in listed order
+	slow string                // node that is temporarily stalled
 }
 
-// How often all timers pass while something is kept, and while something is waited
-// for.
+// The number of times that all timers fire in Pass and in Await, respectively.
 const (
 	keepRounds  = 4
 	awaitRounds = 20
 )
 
-// retries is how often an operation that cannot go on is told that it has waited
-// long enough, in one wait of the script.
+// retries is the maximum number of timeouts that one Await delivers to blocked operations.
 const retries = 4
 
 func newModelServers(names []string, without []Rule) (*modelServers, error) {
@@ -67,8 +64,8 @@ func newModelServers(names []string, without []Rule) (*modelServers, error) {
 		names: names, controls: map[string]*Controller{}, cut: map[string]bool{}, sessions: map[string]*Session{},
 		answers: map[string]Outcome{}, unflushed: map[string]bool{}, frozen: map[string]bool{}, limits: map[string]pg.LSN{}, seed: func(int) uint64 { return 0 },
 	}
-	// As real servers of the suite are configured: small segments, no timed
-	// checkpoint, WAL held by slots only.
+	// Match the configuration of the suite's real servers: small segments, no timed checkpoints,
+	// and WAL retained only by slots.
 	cfg := Config{
 		SegmentSize: 1 << 20, WALKeep: 1, Without: without, Batch: 8,
 		Reachable: func(from, to string) bool { return !m.cut[from+">"+to] },
@@ -88,7 +85,7 @@ func newModelServers(names []string, without []Rule) (*modelServers, error) {
 	return m, nil
 }
 
-// close ends what is still under way.
+// close cancels all unfinished tasks and waits for them.
 func (m *modelServers) close() {
 	for _, t := range slices.Clone(m.tasks) {
 		for t.cancel(nil); !t.done; {
@@ -101,7 +98,7 @@ func (m *modelServers) close() {
 func (m *modelServers) beginStep(n int, kind stepKind) {
 	m.rand = nil
 	if seed := m.seed(n); seed != 0 {
-		m.rand = rand.New(rand.NewPCG(seed, uint64(n))) //nolint:gosec // reproducible on purpose
+		m.rand = rand.New(rand.NewPCG(seed, uint64(n))) //nolint:gosec // deterministic by design
 		switch m.rand.IntN(8) {
 		case 0:
 			m.slow = m.names[m.rand.IntN(len(m.names))]
@@ -112,28 +109,31 @@ func (m *modelServers) beginStep(n int, kind stepKind) {
 	if kind != stepAct && kind != stepBegin {
 		return
 	}
-	// Some of what is under way comes before the action, and some after it.
+	// Let some of the pending work happen before the action and the rest after it.
 	if m.rand == nil {
-		m.settle(func() bool { return true })
+		m.runReady(func() bool { return true })
 		return
 	}
-	for range m.some() {
+	for range m.randomCount() {
 		if !m.tick() {
 			return
 		}
 	}
 }
 
-// some is how many things happen in a while of unknown length: none as often as
-// dozens.
-func (m *modelServers) some() int { return m.rand.IntN(1 << m.rand.IntN(7)) }
+// randomCount returns the number of events that happen in an interval of unknown length. Zero is
+// about as likely as dozens.
+func (m *modelServers) randomCount() int { return m.rand.IntN(1 << m.rand.IntN(7)) }
 
-// tick lets one thing happen that needs no time.
+// tick executes one statement, task step, or event that takes no time. It returns false if there is
+// none.
 func (m *modelServers) tick() bool {
 	ready := slices.DeleteFunc(slices.Clone(m.tasks), func(t *modelTask) bool { return !t.ready() })
-	enabled := slices.DeleteFunc(m.cluster.Enabled(), func(e Event) bool { return !Quiet(e) && !m.odd(e) || e.Action == actionFlush && m.unflushed[e.Node] })
+	enabled := slices.DeleteFunc(m.cluster.Enabled(), func(e Event) bool {
+		return !Quiet(e) && !m.firesEarly(e) || e.Action == actionFlush && m.unflushed[e.Node]
+	})
 	if m.slow != "" {
-		ready, enabled = m.hold(ready, enabled)
+		ready, enabled = m.skipSlowNode(ready, enabled)
 	}
 	n := len(m.asked) + len(ready) + len(enabled)
 	if n == 0 {
@@ -154,14 +154,14 @@ func (m *modelServers) tick() bool {
 	return true
 }
 
-// hold takes out what happens on the slow node.
-func (m *modelServers) hold(ready []*modelTask, enabled []Event) (tasks []*modelTask, events []Event) {
+// skipSlowNode filters out the tasks and events of the stalled node.
+func (m *modelServers) skipSlowNode(ready []*modelTask, enabled []Event) (tasks []*modelTask, events []Event) {
 	tasks = slices.DeleteFunc(ready, func(t *modelTask) bool { return t.node == m.slow })
 	events = slices.DeleteFunc(enabled, func(e Event) bool { return e.Node == m.slow })
 	return tasks, events
 }
 
-// fire lets an event happen, and cuts a connection by which enough has arrived.
+// fire fires an event, then cuts the walreceiver's link if it has reached its CutAfter limit.
 func (m *modelServers) fire(e Event) {
 	m.cluster.Fire(e)
 	p := m.cluster.server(e.Node).proc
@@ -175,8 +175,8 @@ func (m *modelServers) fire(e Event) {
 	}
 }
 
-// reachLimits cuts the ways to a node by which only so much may arrive: less than a
-// base backup.
+// reachLimits cuts all links to a node that have a CutAfter limit, on the assumption that a base
+// backup exceeds any limit.
 func (m *modelServers) reachLimits(node string) {
 	for _, from := range m.names {
 		way := from + ">" + node
@@ -187,14 +187,16 @@ func (m *modelServers) reachLimits(node string) {
 	}
 }
 
-// odd reports whether an event that is rare, or waits for time, happens now.
-func (m *modelServers) odd(e Event) bool { return m.rand != nil && !slow(e) && m.rand.IntN(20) == 0 }
+// firesEarly randomly decides whether a rare or timer event fires now.
+func (m *modelServers) firesEarly(e Event) bool {
+	return m.rand != nil && !slow(e) && m.rand.IntN(20) == 0
+}
 
-// slow reports whether an event waits longer than any recipe takes: a minute for
-// timeouts, an hour for checkpoints.
+// slow reports whether an event's timer is longer than any recipe runs. Timeouts take a minute, and
+// timed checkpoints take an hour.
 func slow(e Event) bool { return e.Action == actionTimeout || e.Action == actionCheckpoint }
 
-// pass lets the timers pass once: a retry interval, a status interval.
+// pass fires each short timer once, namely the retry and status intervals.
 func (m *modelServers) pass() {
 	for _, e := range m.cluster.Enabled() {
 		if e.Timer() && !slow(e) && e.Node != m.slow {
@@ -203,11 +205,11 @@ func (m *modelServers) pass() {
 	}
 }
 
-// settle lets everything happen that needs no time, while look reports true.
-func (m *modelServers) settle(look func() bool) {
-	for n := 0; look() && m.tick(); n++ {
+// runReady executes everything that takes no time, for as long as cond returns true.
+func (m *modelServers) runReady(cond func() bool) {
+	for n := 0; cond() && m.tick(); n++ {
 		if n == settleLimit {
-			panic(fmt.Sprintf("pgtest: %d events and no end: %v", n, m.cluster.Enabled()))
+			panic(fmt.Sprintf("pgtest: cluster did not settle after %d events; still enabled: %v", n, m.cluster.Enabled()))
 		}
 	}
 }
@@ -216,7 +218,7 @@ func (m *modelServers) settle(look func() bool) {
 func (m *modelServers) Await(done func() bool) bool {
 	for retry, round := 0, 0; ; {
 		found := false
-		m.settle(func() bool { found = done(); return !found })
+		m.runReady(func() bool { found = done(); return !found })
 		switch {
 		case found:
 			return true
@@ -225,7 +227,7 @@ func (m *modelServers) Await(done func() bool) bool {
 			round++
 		case m.slow != "":
 			m.slow, round = "", 0
-		case retry < retries && m.lose():
+		case retry < retries && m.timeOutOldest():
 			retry++
 			round = 0
 		default:
@@ -234,9 +236,9 @@ func (m *modelServers) Await(done func() bool) bool {
 	}
 }
 
-// lose tells the oldest operation that cannot go on that it has waited long
-// enough.
-func (m *modelServers) lose() bool {
+// timeOutOldest makes the wait of the oldest blocked operation time out. It returns false if there
+// is no such operation.
+func (m *modelServers) timeOutOldest() bool {
 	for _, t := range m.tasks {
 		if t.waits != nil && !t.impatient && !t.endless {
 			t.impatient = true
@@ -246,40 +248,40 @@ func (m *modelServers) lose() bool {
 	return false
 }
 
-// shortly is a time in which not everything has happened that can.
-const shortly = 200 * time.Millisecond
+// shortWait is the duration below which Pass may leave some pending work undone.
+const shortWait = 200 * time.Millisecond
 
 // Pass implements Time.
-func (m *modelServers) Pass(d time.Duration, look func() bool) {
-	if d < shortly && m.rand != nil {
-		for range m.some() {
-			if !look() || !m.tick() {
+func (m *modelServers) Pass(d time.Duration, cond func() bool) {
+	if d < shortWait && m.rand != nil {
+		for range m.randomCount() {
+			if !cond() || !m.tick() {
 				return
 			}
 		}
 		return
 	}
 	m.slow = ""
-	m.settle(look)
+	m.runReady(cond)
 	for range keepRounds {
-		if !look() {
+		if !cond() {
 			return
 		}
 		m.pass()
-		m.settle(look)
+		m.runReady(cond)
 	}
 }
 
-// modelTask is an operation of a controller.
+// modelTask is a running controller operation.
 type modelTask struct {
 	m         *modelServers
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
-	turn      chan struct{} // handed to it
-	back      chan struct{} // and back
-	waits     func() bool   // nil: it only lets others go first
-	node      string        // whose controller works for it now
-	endless   bool          // what it waits for has no limit of time
+	turn      chan struct{} // passes control to the task
+	back      chan struct{} // returns control to the scheduler
+	waits     func() bool   // condition to wait for; nil if the task only yields
+	node      string        // node whose controller the task is currently using
+	endless   bool          // the current wait has no timeout
 	impatient bool
 	done      bool
 	err       error
@@ -290,7 +292,7 @@ func (m *modelServers) Begin(work func(ctx context.Context) error) Operation {
 	t := &modelTask{m: m, turn: make(chan struct{}), back: make(chan struct{})}
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	m.tasks = append(m.tasks, t)
-	go func() { // its owner is resume, which hands it each turn, up to the last
+	go func() { // resume schedules this goroutine until it finishes
 		<-t.turn
 		t.err = work(t.ctx)
 		t.done = true
@@ -299,7 +301,7 @@ func (m *modelServers) Begin(work func(ctx context.Context) error) Operation {
 	return t
 }
 
-// resume lets a task run up to its next stop.
+// resume runs a task until it next pauses or finishes.
 func (m *modelServers) resume(t *modelTask) {
 	before := m.current
 	m.current = t
@@ -315,7 +317,7 @@ func (t *modelTask) ready() bool {
 	return t.waits == nil || t.impatient || t.ctx.Err() != nil || t.waits()
 }
 
-// pause hands the turn back until waits reports true.
+// pause returns control to the scheduler until waits returns true.
 func (t *modelTask) pause(waits func() bool) {
 	t.waits = waits
 	t.back <- struct{}{}
@@ -332,13 +334,13 @@ func (t *modelTask) Err() error { return t.err }
 // Abort implements Operation.
 func (t *modelTask) Abort() { t.cancel(context.Canceled) }
 
-// modelRunner is the Runner of a node's controller.
+// modelRunner is the Runner for one node's controller.
 type modelRunner struct {
 	m    *modelServers
 	node string
 }
 
-// Effect implements Runner: others may go first.
+// Effect implements Runner. It yields, so that other work may happen first.
 func (r modelRunner) Effect(ctx context.Context, name string) error {
 	if t := r.m.current; t != nil && !strings.HasPrefix(name, "look/") {
 		t.node = r.node
@@ -350,8 +352,8 @@ func (r modelRunner) Effect(ctx context.Context, name string) error {
 	return context.Cause(ctx)
 }
 
-// Await implements Runner: an operation waits. What the script itself looks at is
-// there or not.
+// Await implements Runner. Only operations can block. A query made by the recipe itself times out
+// immediately if its condition does not hold.
 func (r modelRunner) Await(ctx context.Context, what string, done func() bool) error {
 	for {
 		if err := context.Cause(ctx); err != nil {
@@ -380,7 +382,7 @@ func (m *modelServers) Prepare(ctx context.Context) error {
 	op := m.Begin(func(context.Context) error {
 		first := m.names[0]
 		a := m.controls[first]
-		err := errors.Join(a.Init(ctx), a.StartPrimary(ctx, mandate{}, pg.SyncSetting{}), a.OpenGate(ctx))
+		err := errors.Join(a.Init(ctx), a.StartPrimary(ctx, unlimitedLease{}, pg.SyncSetting{}), a.OpenGate(ctx))
 		for _, name := range m.names[1:] {
 			up := m.Route(name, first)
 			_, cloned := m.controls[name].Clone(ctx, up)
@@ -392,7 +394,7 @@ func (m *modelServers) Prepare(ctx context.Context) error {
 	if !m.Await(op.Done) {
 		return ErrNoAnswer
 	}
-	m.settle(func() bool { return true })
+	m.runReady(func() bool { return true })
 	return op.Err()
 }
 

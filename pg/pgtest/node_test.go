@@ -16,9 +16,9 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// live lets a cluster live in a bubble: work is done every millisecond, timers
-// pass every 200 ms.
-func live(ctx context.Context, c *pgtest.Cluster) {
+// runCluster drives a cluster inside a synctest bubble. It fires work events every millisecond and
+// timers every 200 ms.
+func runCluster(ctx context.Context, c *pgtest.Cluster) {
 	for n := 0; ctx.Err() == nil; n++ {
 		for _, e := range c.Enabled() {
 			if !e.Rare() && (!e.Timer() || n%200 == 0) {
@@ -29,16 +29,16 @@ func live(ctx context.Context, c *pgtest.Cluster) {
 	}
 }
 
-// patient is a Runner in a bubble: effects take a millisecond, waits poll and
-// become impatient after a while.
-type patient struct{}
+// pollingRunner is a Runner for a synctest bubble. Effects take a millisecond, and waits poll until
+// they time out.
+type pollingRunner struct{}
 
-func (patient) Effect(ctx context.Context, _ string) error {
+func (pollingRunner) Effect(ctx context.Context, _ string) error {
 	time.Sleep(time.Millisecond)
 	return context.Cause(ctx)
 }
 
-func (patient) Await(ctx context.Context, what string, done func() bool) error {
+func (pollingRunner) Await(ctx context.Context, what string, done func() bool) error {
 	for n := 0; !done(); n++ {
 		if err := context.Cause(ctx); err != nil {
 			return err
@@ -51,9 +51,9 @@ func (patient) Await(ctx context.Context, what string, done func() bool) error {
 	return nil
 }
 
-func (patient) Now() time.Time { return time.Now() }
+func (pollingRunner) Now() time.Time { return time.Now() }
 
-// fleet is a cluster of real nodes on model servers.
+// fleet is a cluster of real ha.Node agents on simulated servers.
 type fleet struct {
 	t      *testing.T
 	pg     *pgtest.Cluster
@@ -75,7 +75,7 @@ func (f *fleet) start(name string) {
 	if f.disks[name] == nil {
 		f.disks[name] = &memoryDisk{}
 	}
-	ctl, err := f.pg.Controller(name, patient{})
+	ctl, err := f.pg.Controller(name, pollingRunner{})
 	require.NoError(f.t, err)
 	node, err := ha.NewNode(ha.NodeConfig{
 		Cluster: "model", Name: name, Host: name, Port: 5432, Bootstrap: name == "a",
@@ -94,7 +94,7 @@ func (f *fleet) start(name string) {
 	})
 }
 
-// primary waits for a server that admits clients and can be written to.
+// primary waits for a writable server that accepts clients, and returns its name.
 func (f *fleet) primary(except string) string {
 	f.t.Helper()
 	for range 60_000 {
@@ -111,11 +111,11 @@ func (f *fleet) primary(except string) string {
 			f.t.Logf("%+v", f.agents[n].Status())
 		}
 	}
-	require.FailNow(f.t, "there is no primary")
+	require.FailNow(f.t, "timed out waiting for a primary")
 	return ""
 }
 
-// write commits on a node until one is acknowledged.
+// write retries a commit on a node until it is acknowledged.
 func (f *fleet) write(node, id string) {
 	f.t.Helper()
 	for i := range 60 {
@@ -137,11 +137,11 @@ func (f *fleet) write(node, id string) {
 	}
 	f.t.Logf("%+v", f.pg.Server(node))
 	f.t.Logf("%+v", f.agents[node].Status())
-	require.FailNow(f.t, "nothing is acknowledged", id)
+	require.FailNow(f.t, "no commit was acknowledged", id)
 }
 
-// The node that ships runs on the model: it creates a cluster, grows it, fails
-// over, and takes the old primary back.
+// TestNodesOnTheModel runs the production agent on the model. The cluster bootstraps, adds
+// standbys, fails over, and rejoins the old primary.
 func TestNodesOnTheModel(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -162,7 +162,7 @@ func TestNodesOnTheModel(t *testing.T) {
 		require.NoError(t, err)
 		ctx, end := context.WithCancel(t.Context())
 		var living sync.WaitGroup
-		living.Go(func() { live(ctx, f.pg) })
+		living.Go(func() { runCluster(ctx, f.pg) })
 		defer func() {
 			for _, n := range f.pg.Nodes() {
 				f.stop[n]()
@@ -179,7 +179,7 @@ func TestNodesOnTheModel(t *testing.T) {
 		f.write("a", "first")
 		require.Equal(t, 1, f.pg.Server("a").Setting.K)
 
-		require.NoError(t, f.pg.CrashNode("a")) // its agent is stopped too
+		require.NoError(t, f.pg.CrashNode("a")) // the agent is stopped below
 		f.mu.Lock()
 		f.cut["a"] = true
 		f.mu.Unlock()
@@ -196,7 +196,7 @@ func TestNodesOnTheModel(t *testing.T) {
 		f.write(next, "third")
 		for _, n := range f.pg.Nodes() {
 			for _, row := range f.pg.Ledger() {
-				require.True(t, row.Outcome != pgtest.Acked || f.pg.Contains(n, row), "%s lacks %s", n, row.ID)
+				require.True(t, row.Outcome != pgtest.Acked || f.pg.Contains(n, row), "%s is missing acknowledged commit %s", n, row.ID)
 			}
 		}
 	})

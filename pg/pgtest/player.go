@@ -10,32 +10,31 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// keepFor is how long keep watches.
+// keepFor is how long a "keep" step checks that its value does not change.
 const keepFor = 400 * time.Millisecond
 
-// player plays a recipe on servers.
+// player executes a recipe on a set of servers.
 type player struct {
 	recipe  *recipe
 	servers Servers
 	full    bool
 
-	seen    []string // the outcome of each step that was taken
+	seen    []string // result of each step so far
 	marks   map[string]pg.LSN
-	pids    map[string][]int // of walsenders, in the order in which they were seen
-	pending Operation        // that was begun and has not been waited for
+	pids    map[string][]int // walsender PIDs, in order of first appearance
+	pending Operation        // background operation started by "begin"
 	ctx     context.Context
 }
 
-// stepper is what servers implement that choose, for each step, the order in
-// which things happen.
+// stepper is implemented by servers that choose an event order for each step.
 type stepper interface{ beginStep(n int, kind stepKind) }
 
-// run plays all steps. What must be seen is what the recipe says, or, where there
-// is one, what a trace says. It ends at the first step that shows something else.
+// run executes all steps and stops at the first unexpected result. The expected results come from
+// trace if it is not nil, and from the recipe otherwise.
 func (p *player) run(ctx context.Context, trace []string) error {
 	p.ctx, p.marks, p.pids = ctx, map[string]pg.LSN{}, map[string][]int{}
 	if err := p.servers.Prepare(ctx); err != nil {
-		return fmt.Errorf("recipe %s: prepare the servers: %w", p.recipe.name, err)
+		return fmt.Errorf("recipe %s: prepare servers: %w", p.recipe.name, err)
 	}
 	for i, s := range p.recipe.steps {
 		want := s.want
@@ -48,16 +47,16 @@ func (p *player) run(ctx context.Context, trace []string) error {
 		seen := p.take(s, want)
 		p.seen = append(p.seen, seen)
 		if !accepts(want, seen) {
-			return fmt.Errorf("recipe %s, line %d: %s: seen %q, want %q", p.recipe.name, s.line, s.text, seen, want)
+			return fmt.Errorf("recipe %s, line %d: %s: got %q, want %q", p.recipe.name, s.line, s.text, seen, want)
 		}
 	}
 	if p.pending != nil {
-		return fmt.Errorf("recipe %s: an operation was begun and not ended", p.recipe.name)
+		return fmt.Errorf("recipe %s: begin without a matching end", p.recipe.name)
 	}
 	return nil
 }
 
-// take takes one step and says what was seen.
+// take executes one step and returns its result.
 func (p *player) take(s step, want string) string {
 	if s.ask == nil {
 		return p.act(s)
@@ -81,7 +80,7 @@ func (p *player) take(s step, want string) string {
 	return seen
 }
 
-// act carries out an action.
+// act executes an action and returns its outcome.
 func (p *player) act(s step) string {
 	do := func(ctx context.Context) error { return s.verb.do(ctx, p, s.args) }
 	if s.kind == stepBegin {
@@ -94,7 +93,7 @@ func (p *player) act(s step) string {
 	return p.await(p.servers.Begin(do))
 }
 
-// await waits for the end of an operation, and ends it if it has none.
+// await waits for an operation to finish, and aborts it on timeout.
 func (p *player) await(op Operation) string {
 	if !p.servers.Await(op.Done) {
 		op.Abort()
@@ -111,7 +110,8 @@ const (
 	outcomeRefused  = "refused"
 )
 
-// outcomeOf is an error as recipes name it: by what a caller can branch on.
+// outcomeOf maps an error to its outcome name in recipes. Only errors that callers can branch on
+// get distinct names.
 func outcomeOf(err error) string {
 	if err == nil {
 		return outcomeOK
@@ -140,18 +140,18 @@ func outcomeOf(err error) string {
 	return outcomeRefused
 }
 
-// trace is what was seen so far.
+// trace returns the results so far.
 func (p *player) trace() *trace { return &trace{recipe: p.recipe, seen: p.seen} }
 
 func (p *player) transcript() string { return p.trace().String() }
 
-// trace is a recipe with what was seen at each of its steps.
+// trace holds a recipe and the observed result of each step.
 type trace struct {
 	recipe *recipe
 	seen   []string
 }
 
-// String prints one line for each step.
+// String formats the trace with one line per step.
 func (t *trace) String() string {
 	var b strings.Builder
 	for i, seen := range t.seen {
@@ -160,7 +160,7 @@ func (t *trace) String() string {
 	return b.String()
 }
 
-// prefix is a line of a trace but for what was seen.
+// prefix returns the step's line in a trace, without the result.
 func (s step) prefix() string {
 	switch s.kind {
 	case stepSee:
@@ -174,7 +174,7 @@ func (s step) prefix() string {
 	return s.text + " " + outcomeMark + " "
 }
 
-// parseTrace reads what String has printed of a recipe.
+// parseTrace parses the output of trace.String for a recipe.
 func parseTrace(r *recipe, text string) (*trace, error) {
 	t := &trace{recipe: r}
 	for line := range strings.Lines(text) {
@@ -184,12 +184,12 @@ func parseTrace(r *recipe, text string) (*trace, error) {
 		}
 		n := len(t.seen)
 		if n == len(r.steps) || !strings.HasPrefix(line, r.steps[n].prefix()) {
-			return nil, fmt.Errorf("trace of %s: %q is not what the recipe does in step %d: record it anew", r.name, line, n+1)
+			return nil, fmt.Errorf("trace of %s: %q does not match step %d of the recipe; record it again", r.name, line, n+1)
 		}
 		t.seen = append(t.seen, strings.TrimPrefix(line, r.steps[n].prefix()))
 	}
 	if len(t.seen) != len(r.steps) {
-		return nil, fmt.Errorf("trace of %s: it ends before the recipe does: record it anew", r.name)
+		return nil, fmt.Errorf("trace of %s ends before the recipe does; record it again", r.name)
 	}
 	return t, nil
 }

@@ -6,19 +6,18 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// promotionStep is how far a promotion has come. A crash is possible between
-// any two.
+// promotionStep is a step of a promotion. The server can crash between any two steps.
 type promotionStep int
 
 const (
-	promotionChoose   promotionStep = iota + 1 // the number: one above the highest known
-	promotionSignal                            // standby.signal is removed
-	promotionHistory                           // the history file is written
-	promotionRecord                            // the end-of-recovery record is written
-	promotionWritable                          // sessions may commit; the checkpoint comes later
+	promotionChoose   promotionStep = iota + 1 // choose the timeline ID, one above the highest known
+	promotionSignal                            // remove standby.signal
+	promotionHistory                           // write the history file
+	promotionRecord                            // write the end-of-recovery record
+	promotionWritable                          // allow commits; the checkpoint follows later
 )
 
-// signalPromotion is what pg_promote does.
+// signalPromotion models pg_promote.
 func (u *startup) signalPromotion(p *process) {
 	u.promote = true
 	if !p.s.c.without(RulePromotionEndsPause) {
@@ -26,10 +25,10 @@ func (u *startup) signalPromotion(p *process) {
 	}
 }
 
-// A promotion removes standby.signal before it writes the history file (seen on
-// 15.18): cut off between the two, the server would start as a primary of its old
-// timeline, and leave the number to others.
-func (u *startup) promotionEvents(a *agenda, p *process) {
+// promotionEvents declares the next step of a promotion. PostgreSQL removes standby.signal before
+// it writes the history file (observed on 15.18). A server that crashes in between would restart as
+// a primary on its old timeline, leaving the new timeline ID unclaimed.
+func (u *startup) promotionEvents(a *eventCollector, p *process) {
 	if p.s.c.without(RulePromotionInSteps) {
 		a.may(true, processStartup, "writable", func() {
 			for p.phase == phasePromoting {
@@ -45,12 +44,12 @@ func (u *startup) promotionEvents(a *agenda, p *process) {
 	a.may(true, processStartup, name, func() { u.promotionStep(p) })
 }
 
-// promotionStep takes the next step.
+// promotionStep executes the next step.
 func (u *startup) promotionStep(p *process) {
 	d := &p.s.disk
 	switch u.step {
 	case promotionChoose:
-		// Nothing can be read behind the end: half a record is dropped.
+		// Discard any partial record after the last replayed one.
 		d.wal.cut(p.replayed)
 		u.number = u.along.Timeline + 1
 		if !p.s.c.without(RuleNumberAboveHistories) {
@@ -79,8 +78,8 @@ func (u *startup) promotionStep(p *process) {
 	}
 }
 
-// becomePrimary opens the server to writes. Its control file names the old
-// timeline until the checkpoint that is only asked for here has ended (C10).
+// becomePrimary makes the server writable and requests a checkpoint. The control file names the old
+// timeline until that checkpoint completes (C10).
 func (p *process) becomePrimary() {
 	p.phase, p.startup = phasePrimary, nil
 	if p.s.c.without(RuleSessionsGoOn) {

@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// question is what a recipe can ask. Words in capitals stand for names.
+// question is an observation that a recipe can make. Uppercase words in form are placeholders.
 type question struct {
 	form   string
 	answer func(p *player, args []string) string
@@ -19,10 +19,10 @@ type question struct {
 
 func (q question) words() string { return q.form }
 
-// none is how recipes write that there is nothing.
+// none is the recipe notation for an empty result.
 const none = "none"
 
-// questions are all that can be asked.
+// questions lists all available observations.
 var questions = []question{
 	{"commit ROW", func(p *player, a []string) string { return string(p.servers.Outcome(a[0])) }},
 	{"rows of NODE", func(p *player, a []string) string {
@@ -85,7 +85,7 @@ var questions = []question{
 	{"POINT of NODE against MARK", func(p *player, a []string) string { return p.compare(a[0]+" of "+a[1], a[2]) }},
 }
 
-// list prints names, or that there are none.
+// list joins names, or returns none if the list is empty.
 func list(names []string) string {
 	if len(names) == 0 {
 		return none
@@ -93,7 +93,7 @@ func list(names []string) string {
 	return strings.Join(names, " ")
 }
 
-// of asks the status of a node.
+// of builds a question that is answered from a node's status.
 func of(say func(pg.Status) string) func(*player, []string) string {
 	return func(p *player, a []string) string { return say(p.status(a[0])) }
 }
@@ -106,7 +106,7 @@ func (p *player) status(node string) pg.Status {
 	return status
 }
 
-// source is the node that a receiver streams from.
+// source returns the node that a standby streams from.
 func (p *player) source(a []string) string {
 	status := p.status(a[0])
 	if !status.Streams() {
@@ -120,7 +120,7 @@ func (p *player) source(a []string) string {
 	return "another server"
 }
 
-// receiver is what a receiver does; one that is not shown connects.
+// receiver returns the walreceiver's state. A connecting walreceiver is reported as "hidden".
 func (p *player) receiver(a []string) string {
 	n, err := p.servers.Receivers(a[0])
 	if err != nil {
@@ -172,7 +172,8 @@ func (p *player) priority(a []string) string {
 	return strconv.Itoa(senders[0].Priority)
 }
 
-// connection numbers the walsenders of a name on a node as the recipe sees them.
+// connection identifies the current walsender for a name on a node, numbering walsenders in the
+// order in which the recipe first observed them.
 func (p *player) connection(a []string) string {
 	senders := p.sendersOf(a[0], a[1])
 	if len(senders) == 0 {
@@ -190,17 +191,17 @@ func (p *player) history(a []string) string {
 	if err != nil {
 		return err.Error()
 	}
-	there, err := p.servers.HasHistory(a[1], t)
+	exists, err := p.servers.HasHistory(a[1], t)
 	switch {
 	case err != nil:
 		return outcomeOf(err)
-	case there:
+	case exists:
 		return "present"
 	}
 	return "absent"
 }
 
-// disk is what a start would find.
+// disk describes the state of the data directory.
 func (p *player) disk(a []string) string {
 	found, err := p.servers.Control(a[0]).OnDisk(p.ctx)
 	if err != nil {
@@ -216,7 +217,7 @@ func (p *player) disk(a []string) string {
 	return words + " primary"
 }
 
-// checkpoint is the timeline in the control file.
+// checkpoint returns the timeline in the control file.
 func (p *player) checkpoint(a []string) string {
 	up := p.servers.Route(a[0], a[0])
 	remote, err := p.servers.Control(a[0]).Identify(p.ctx, up)
@@ -226,7 +227,7 @@ func (p *player) checkpoint(a []string) string {
 	return fmt.Sprint(remote.CheckpointTimeline)
 }
 
-// compare says where one position lies, seen from another.
+// compare reports whether position a is before, at, or after position b.
 func (p *player) compare(a, b string) string {
 	x, err := p.point(a)
 	if err == nil {
@@ -244,10 +245,10 @@ func (p *player) compare(a, b string) string {
 	return "unknown"
 }
 
-var errNoPoint = errors.New("there is no such position now")
+var errNoPoint = errors.New("WAL position is not available")
 
-// point is a position: a remembered one, or "flushed", "received", "replayed" or
-// "held" of a node, as its status says it.
+// point resolves a WAL position. The name is either a saved mark or refers to the "flushed",
+// "received", "replayed", or "held" position in a node's status.
 func (p *player) point(name string) (pg.LSN, error) {
 	if lsn, ok := p.marks[name]; ok {
 		return lsn, nil
@@ -274,7 +275,7 @@ func (p *player) point(name string) (pg.LSN, error) {
 	return 0, errNoPoint
 }
 
-// remember keeps a position under a name.
+// remember saves a position under a name.
 func (p *player) remember(_ context.Context, point, name string) error {
 	lsn, err := p.point(point)
 	if err == nil {

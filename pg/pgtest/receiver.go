@@ -13,64 +13,63 @@ type receiverState int
 const (
 	receiverConnecting receiverState = iota
 	receiverStreaming
-	receiverWaiting    // at the end of a timeline, for the startup process
-	receiverRestarting // it is to go on, on its old connection
+	receiverWaiting    // at the end of a timeline, waiting for the startup process
+	receiverRestarting // about to resume on its existing connection
 )
 
-// receiver is a walreceiver.
+// receiver models a walreceiver.
 type receiver struct {
 	p          *process
 	label      string
 	state      receiverState
 	frozen     bool
 	terminated bool
-	failed     bool // it can make no WAL file for what has arrived, and does nothing any more but end
+	failed     bool // could not create a WAL file; all it can do now is exit
 	up         pg.Upstream
 	start      pg.LSN
 	timeline   pg.Timeline
 	conn       *conn
 
-	written pg.LSN // not in shared memory, not durable yet
-	flushed pg.LSN
-	alien   bool // it brought bytes that do not continue this server's WAL
-	heard   bool // something has arrived since streaming began
-	said    report
-	refusal string // why the last attempt to connect failed
+	written    pg.LSN // not yet flushed or published in shared memory
+	flushed    pg.LSN
+	foreignWAL bool // received bytes that do not continue this server's WAL
+	gotData    bool // has received data since streaming started
+	lastReport report
+	refusal    string // why the last attempt to connect failed
 }
 
-// report is a standby's reply: positions by which commits are released.
+// report is a standby status update. Its positions release waiting commits.
 type report struct {
 	valid                 bool
 	write, flush, replied pg.LSN
 }
 
-// chunk is WAL on the wire.
+// chunk is WAL in transit.
 type chunk struct {
 	records []*Record
 	upto    pg.LSN
 }
 
-// conn is a replication connection. What is on the wire arrives also after its
-// sender has ended.
+// conn is a replication connection. Data in transit is still delivered after its sender exits.
 type conn struct {
-	from, to string // nodes: of the receiver, of the sender
+	from, to string // nodes of the walreceiver and the walsender, respectively
 	receiver *receiver
 	sender   *sender
 	data     []chunk
 	reports  []report
-	ended    bool // the sender has said that the timeline ends here
-	answered bool // and the receiver that it has understood
-	// Nothing passes any more. The receiver knows, the sender does not.
+	ended    bool // the walsender has announced the end of the timeline
+	answered bool // the walreceiver has confirmed the end of the timeline
+	// The connection was dropped. The walreceiver notices, but the walsender does not.
 	forgotten bool
 }
 
 func newReceiver(p *process, up pg.Upstream, start pg.LSN, t pg.Timeline) *receiver {
-	// As in PostgreSQL, what has been replayed counts as flushed from the first
-	// reply on, wherever it came from (X7).
+	// As in PostgreSQL, all replayed WAL is reported as flushed from the first reply on, regardless
+	// of where it came from (X7).
 	return &receiver{p: p, label: p.s.name(processReceiver), up: up, start: start, timeline: t, written: p.replayed, flushed: p.replayed}
 }
 
-func (r *receiver) events(a *agenda) {
+func (r *receiver) events(a *eventCollector) {
 	p := r.p
 	if r.frozen {
 		return
@@ -100,7 +99,7 @@ func (r *receiver) events(a *agenda) {
 	}
 }
 
-func (r *receiver) streamingEvents(a *agenda) {
+func (r *receiver) streamingEvents(a *eventCollector) {
 	c, world := r.conn, r.p.s.c
 	if c.forgotten {
 		a.may(r.written > r.flushed, r.label, actionFlush, r.flush)
@@ -115,17 +114,17 @@ func (r *receiver) streamingEvents(a *agenda) {
 		now = report{valid: true, write: min(now.write, shared), flush: min(now.flush, shared), replied: min(now.replied, shared)}
 	}
 	say := func() {
-		r.said = now
+		r.lastReport = now
 		c.reports = append(c.reports, now)
 	}
-	news := now != r.said && r.heard
+	news := now != r.lastReport && r.gotData
 	a.may(news && c.sender != nil, r.label, actionReply, say)
 	a.may(!news && c.sender != nil && len(c.reports) == 0, r.label, actionStatus, say)
 	a.may(c.ended && len(c.data) == 0 && world.passes(c.to, c.from), r.label, "end of timeline", func() {
 		r.flush()
 		r.state, c.answered = receiverWaiting, true
 		if c.sender != nil {
-			// Without them the startup process would not know where to go on.
+			// The startup process needs the history files to find the next timeline.
 			if err := r.fetchHistories(c.sender.p.s); err != nil {
 				r.p.s.refusal = err.Error()
 				r.terminated = true
@@ -135,8 +134,8 @@ func (r *receiver) streamingEvents(a *agenda) {
 	r.lossEvents(a)
 }
 
-// lossEvents are how a receiver learns that its sender is gone.
-func (r *receiver) lossEvents(a *agenda) {
+// lossEvents declares the ways in which a walreceiver can notice that its walsender is gone.
+func (r *receiver) lossEvents(a *eventCollector) {
 	c, world := r.conn, r.p.s.c
 	closed := c.sender == nil && len(c.data) == 0 || c.forgotten
 	a.may(closed && world.passes(c.to, c.from), r.label, "closed", r.exit)
@@ -144,9 +143,9 @@ func (r *receiver) lossEvents(a *agenda) {
 	a.may(silent, r.label, actionTimeout, r.exit)
 }
 
-// receive writes what has arrived.
+// receive writes the next chunk of WAL.
 func (r *receiver) receive() {
-	r.heard = true
+	r.gotData = true
 	next := r.conn.data[0]
 	r.conn.data = r.conn.data[1:]
 	if room := r.p.s.room(); room > 0 && next.upto > room {
@@ -157,7 +156,7 @@ func (r *receiver) receive() {
 	}
 	w := &r.p.s.disk.wal
 	if !w.extend(next.records, next.upto, r.p.replayed) {
-		r.alien = true
+		r.foreignWAL = true
 	}
 	if r.p.s.c.without(RulePartialIsReceived) {
 		w.partial = 0
@@ -166,7 +165,7 @@ func (r *receiver) receive() {
 	r.written = max(r.written, next.upto)
 }
 
-// flush makes it durable, and known to the startup process.
+// flush makes the written WAL durable and visible to the startup process.
 func (r *receiver) flush() {
 	w := &r.p.s.disk.wal
 	w.durable = max(w.durable, min(w.tail(), r.written))
@@ -174,7 +173,7 @@ func (r *receiver) flush() {
 	r.p.received.lsn = max(r.p.received.lsn, r.flushed)
 }
 
-// exit ends the receiver. It flushes what it has written, and does not report it.
+// exit terminates the walreceiver. It flushes the WAL that it has written but does not report it.
 func (r *receiver) exit() {
 	if r.written > r.flushed {
 		r.flush()
@@ -183,14 +182,14 @@ func (r *receiver) exit() {
 	r.p.receiver = nil
 }
 
-// leave closes the connection. What is on the wire to the sender arrives.
+// leave closes the connection. Reports in transit still reach the walsender.
 func (r *receiver) leave() {
 	if r.conn != nil {
 		r.conn.receiver = nil
 	}
 }
 
-// connect is the handshake. A refusal ends the receiver.
+// connect performs the handshake. The walreceiver exits if the handshake fails.
 func (r *receiver) connect(upstream *server) {
 	if err := r.handshake(upstream); err != nil {
 		r.refusal = err.Error()
@@ -207,23 +206,23 @@ func (r *receiver) connect(upstream *server) {
 	r.begin()
 }
 
-// begin starts streaming on the connection that there is. The first WAL that
-// arrives is answered, also where it brings nothing new.
+// begin starts streaming on the existing connection. The first chunk of WAL always triggers a
+// reply, even if it contains nothing new.
 func (r *receiver) begin() {
-	r.state, r.heard, r.said = receiverStreaming, false, report{}
+	r.state, r.gotData, r.lastReport = receiverStreaming, false, report{}
 	r.conn.ended, r.conn.answered = false, false
 	r.conn.sender.start(r.start, r.timeline)
-	r.conn.sender.needed = r.p.replayed // of the segment that holds it nothing is missing
+	r.conn.sender.needed = r.p.replayed // the standby already has everything before this point
 }
 
-// resume goes on after the end of a timeline.
+// resume continues streaming after the end of a timeline.
 func (r *receiver) resume(start pg.LSN, t pg.Timeline, replayed pg.LSN) {
 	r.start, r.timeline = start, t
 	r.written, r.flushed = replayed, replayed
 	r.state = receiverRestarting
 }
 
-// restart asks for the next timeline when the sender has left the last one.
+// restart requests the next timeline once the walsender has finished the previous one.
 func (r *receiver) restart() {
 	if err := r.handshake(r.conn.sender.p.s); err != nil {
 		r.p.s.refusal = err.Error()
@@ -233,8 +232,8 @@ func (r *receiver) restart() {
 	r.begin()
 }
 
-// handshake is IDENTIFY_SYSTEM, the history files that are missing, and
-// START_REPLICATION, as far as they can refuse.
+// handshake models the ways in which IDENTIFY_SYSTEM, fetching missing history files, and
+// START_REPLICATION can fail.
 func (r *receiver) handshake(upstream *server) error {
 	up := upstream.proc
 	again := r.conn != nil
@@ -244,7 +243,7 @@ func (r *receiver) handshake(upstream *server) error {
 	case !again && !up.admits():
 		return fmt.Errorf("%s is starting up or shutting down", upstream.Name)
 	case upstream.disk.systemID != r.p.s.disk.systemID:
-		return fmt.Errorf("the system identifiers of %s and %s differ", upstream.Name, r.p.s.Name)
+		return fmt.Errorf("system identifiers of %s and %s differ", upstream.Name, r.p.s.Name)
 	case up.current() < r.timeline:
 		return fmt.Errorf("timeline %d of %s is behind recovery timeline %d", up.current(), upstream.Name, r.timeline)
 	}
@@ -261,7 +260,7 @@ func (r *receiver) handshake(upstream *server) error {
 			return fmt.Errorf("slot %s does not exist on %s", name, upstream.Name)
 		}
 		if slot.lost {
-			return fmt.Errorf("slot %s on %s has lost its WAL", name, upstream.Name)
+			return fmt.Errorf("slot %s on %s has been invalidated", name, upstream.Name)
 		}
 		if slot.used != nil {
 			return fmt.Errorf("slot %s on %s is in use", name, upstream.Name)
@@ -270,8 +269,8 @@ func (r *receiver) handshake(upstream *server) error {
 	return r.startable(upstream)
 }
 
-// fetchHistories copies the history files of all timelines from the receiver's
-// to the upstream's. One that is missing there is an error (X5).
+// fetchHistories copies the history files for all timelines from the walreceiver's up to the
+// upstream's. It fails if the upstream lacks one (X5).
 func (r *receiver) fetchHistories(upstream *server) error {
 	own, newest := &r.p.s.disk, upstream.proc.current()
 	for t := max(2, r.timeline); t <= newest; t++ {
@@ -279,15 +278,15 @@ func (r *receiver) fetchHistories(upstream *server) error {
 			continue
 		}
 		if !upstream.disk.hasHistory(t) {
-			return fmt.Errorf("%s has no history file of timeline %d", upstream.Name, t)
+			return fmt.Errorf("%s has no history file for timeline %d", upstream.Name, t)
 		}
 		own.histories[t] = upstream.disk.histories[t]
 	}
 	return nil
 }
 
-// startable is what START_REPLICATION checks: only the start of a segment is
-// compared, so that a server past the fork may pass (C13).
+// startable performs the checks of START_REPLICATION. Because the requested position is the start
+// of a segment, a standby that is past the fork point may pass them (C13).
 func (r *receiver) startable(upstream *server) error {
 	up := upstream.proc
 	if r.timeline != up.current() {
@@ -302,7 +301,7 @@ func (r *receiver) startable(upstream *server) error {
 	return nil
 }
 
-// switchOf is where l left a timeline.
+// switchOf returns the LSN at which l switched away from timeline t.
 func switchOf(l lineage, t pg.Timeline) (pg.LSN, bool) {
 	for _, s := range l.History {
 		if s.Timeline == t {

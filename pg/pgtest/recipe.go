@@ -6,41 +6,41 @@ import (
 	"strings"
 )
 
-// recipe is a script of the conformance suite, as its file says it.
+// recipe is a parsed script of the conformance suite.
 type recipe struct {
 	name  string
-	title string   // its first comment
-	rules []Rule   // that it pins
-	names []string // of the servers; the first one is the primary
-	model bool     // no real server can be made to do it
+	title string   // the leading comment
+	rules []Rule   // rules that the recipe covers
+	names []string // server names; the first is the primary
+	model bool     // the scenario cannot be forced on a real server
 	steps []step
 }
 
 // step is one line of a recipe.
 type step struct {
 	line int
-	text string // as it stands in traces: words with one space between them
+	text string // normalized text, as it appears in traces
 	kind stepKind
-	verb *verb     // of an action
-	ask  *question // of a look
+	verb *verb     // set for an action
+	ask  *question // set for an observation
 	args []string
-	want string // what must be seen; one of several between " | "; empty: anything
+	want string // expected result, with alternatives separated by " | "; empty accepts anything
 }
 
 type stepKind int
 
 const (
 	stepAct   stepKind = iota
-	stepBegin          // an action that the script does not wait for
-	stepSee            // it becomes so
-	stepKeep           // and stays so
-	stepNote           // whatever it is
+	stepBegin          // action that runs in the background
+	stepSee            // wait for the expected value
+	stepKeep           // wait for the expected value and check that it persists
+	stepNote           // record the value without checking it
 )
 
-// outcomeMark stands between an action and its outcome.
+// outcomeMark separates an action from its expected outcome.
 const outcomeMark = "->"
 
-// anything is the outcome that a recipe leaves open.
+// anything is the expected outcome that matches every result.
 const anything = "any"
 
 func parseRecipe(name, text string) (*recipe, error) {
@@ -61,7 +61,7 @@ func parseRecipe(name, text string) (*recipe, error) {
 		}
 	}
 	if len(r.names) == 0 {
-		return nil, fmt.Errorf("it names no servers")
+		return nil, fmt.Errorf("missing servers line")
 	}
 	return r, nil
 }
@@ -92,7 +92,7 @@ func (r *recipe) parseLine(line int, words []string) error {
 func parseStep(words []string) (step, error) {
 	kinds := map[string]stepKind{"see": stepSee, "keep": stepKeep, "note": stepNote}
 	if kind, ok := kinds[words[0]]; ok {
-		return parseLook(kind, words[1:])
+		return parseObservation(kind, words[1:])
 	}
 	s := step{kind: stepAct, want: outcomeOK}
 	if i := slices.Index(words, outcomeMark); i >= 0 {
@@ -113,17 +113,17 @@ func parseStep(words []string) (step, error) {
 			return s, nil
 		}
 	}
-	return s, fmt.Errorf("%q is no action; actions are: %s", strings.Join(words, " "), forms(verbs))
+	return s, fmt.Errorf("unknown action %q; valid actions: %s", strings.Join(words, " "), forms(verbs))
 }
 
-func parseLook(kind stepKind, words []string) (step, error) {
+func parseObservation(kind stepKind, words []string) (step, error) {
 	s := step{kind: kind}
 	if i := slices.Index(words, "="); i >= 0 {
 		s.want = strings.Join(words[i+1:], " ")
 		words = words[:i]
 	}
 	if (s.want == "") != (kind == stepNote) {
-		return s, fmt.Errorf("see and keep say what must be seen, note does not")
+		return s, fmt.Errorf("see and keep require an expected value, and note does not accept one")
 	}
 	s.text = strings.Join(words, " ")
 	for i := range questions {
@@ -132,11 +132,11 @@ func parseLook(kind stepKind, words []string) (step, error) {
 			return s, nil
 		}
 	}
-	return s, fmt.Errorf("%q is no question; questions are: %s", s.text, forms(questions))
+	return s, fmt.Errorf("unknown question %q; valid questions: %s", s.text, forms(questions))
 }
 
-// matches fits words into a form, whose words in capitals stand for any word, and
-// the last of them, if it ends in "...", for all that are left.
+// matches matches words against a form and returns the placeholder values. An uppercase word in the
+// form matches any one word. If it ends in "...", it matches all remaining words.
 func matches(form string, words []string) (args []string, ok bool) {
 	parts := strings.Fields(form)
 	for i, part := range parts {
@@ -156,7 +156,7 @@ func matches(form string, words []string) (args []string, ok bool) {
 	return args, len(parts) == len(words)
 }
 
-// hasForm is what forms prints.
+// hasForm is implemented by verb and question.
 type hasForm interface{ words() string }
 
 func forms[T hasForm](all []T) string {
@@ -167,7 +167,7 @@ func forms[T hasForm](all []T) string {
 	return strings.Join(list, "; ")
 }
 
-// accepts reports whether an answer is what a step wants.
+// accepts reports whether a result matches a step's expectation.
 func accepts(want, seen string) bool {
 	return want == "" || slices.Contains(strings.Split(want, " | "), seen)
 }

@@ -8,51 +8,50 @@ import (
 	"time"
 )
 
-// Runner is how a Controller meets the simulator: every effect and every wait of
-// it passes through. Both return when ctx ends.
+// Runner connects a Controller to a simulator. The Controller calls it for every effect and every
+// wait. Both methods must return when ctx is canceled.
 type Runner interface {
-	// Effect is asked before each sub-effect, by name: "promote/signal". It may
-	// block, which delays or pauses the agent. An error means that the effect
-	// does not happen, and ends the operation. An agent dies by errors from all
-	// calls, those that are under way too; ctx alone does not end everything.
+	// Effect is called before each effect with its name, such as "promote/signal". It may block to
+	// delay or pause the agent. If it returns an error, the effect is skipped and the operation
+	// fails. To simulate the death of an agent, return errors from all calls, including those in
+	// progress; canceling ctx is not enough, because some steps ignore it.
 	Effect(ctx context.Context, name string) error
 
-	// Await blocks until done reports true. It is to be asked after every event
-	// and effect, not any more after Await has returned; it takes the cluster's
-	// lock itself, and changes nothing in the world.
-	// ErrImpatient says that it has taken long enough, as the controller's own
-	// limits of time do in reality. Fence then ends the receiver, and the second
-	// time restarts the server; a restart that does not stop fast stops at once; a
-	// start kills what is left of the server before; Promote stops the server.
-	// Elsewhere it is an error like any other.
+	// Await blocks until done returns true. It should call done after every event and effect, and
+	// must not call it after returning. The done function acquires the cluster's lock itself and
+	// does not modify the cluster.
+	//
+	// Await returns ErrImpatient to simulate one of the real controller's timeouts, and the
+	// Controller escalates in response. Fence terminates the walreceiver, and restarts the server
+	// after a second timeout. That restart falls back from a fast to an immediate shutdown. A start
+	// kills the leftover processes of the previous server. Promote stops the server. Other
+	// operations treat ErrImpatient like any other error.
 	Await(ctx context.Context, what string, done func() bool) error
 }
 
-// Clock is what a Runner may implement beside: the time of its node, for
-// pg.Status.SampledAt.
+// Clock is an optional interface of a Runner. It provides the node's time for pg.Status.SampledAt.
 type Clock interface {
 	Now() time.Time
 }
 
-// ErrImpatient says that an Await has taken long enough.
-var ErrImpatient = errors.New("waited long enough")
+// ErrImpatient indicates that Runner.Await timed out.
+var ErrImpatient = errors.New("timed out")
 
-// Driver is a Runner for scripts without a simulator: effects happen at once,
-// and a wait fires the cluster's events in their order until it is over. It is
-// for one goroutine.
+// Driver is a Runner for tests that do not use a simulator. Effects happen immediately, and a wait
+// fires the cluster's events in order until its condition holds. A Driver is not safe for
+// concurrent use.
 type Driver struct {
 	Cluster *Cluster
-	// Accept restricts the events that a wait fires; nil means Quiet. Timers are
-	// fired too, when nothing else is left.
+	// Accept selects the events that a wait may fire. If it is nil, a wait fires Quiet events, and
+	// then timers when no other event is enabled.
 	Accept func(Event) bool
-	// Before, where not nil, is asked before each effect.
+	// Before, if not nil, is called before each effect. An error prevents the effect.
 	Before func(name string) error
 }
 
 var _ Runner = (*Driver)(nil)
 
-// driverRounds is how often a Driver lets all timers pass before it says that a
-// wait has taken long enough.
+// driverRounds is the number of times that a Driver fires all timers before a wait times out.
 const driverRounds = 5
 
 // Effect implements Runner.
@@ -81,7 +80,7 @@ func (d *Driver) Await(ctx context.Context, what string, done func() bool) error
 		enabled := d.Cluster.Enabled()
 		if i := slices.IndexFunc(enabled, accept); i >= 0 {
 			if fired > settleLimit {
-				return fmt.Errorf("wait for %s: %d events and no end: %v", what, fired, enabled[i])
+				return fmt.Errorf("wait for %s: cluster did not settle after %d events; still enabled: %v", what, fired, enabled[i])
 			}
 			d.Cluster.Fire(enabled[i])
 			continue

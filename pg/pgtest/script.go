@@ -10,28 +10,27 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// scriptSteps is how much happens in a random script, at most.
+// scriptSteps is the maximum number of random actions in a script.
 const scriptSteps = 12
 
-// script draws a random recipe: what may be done to three servers, one thing after
-// another. What is drawn makes sense on the model as it stands by then, and does
-// not keep the script waiting for ever; nothing is expected of it.
+// script generates a random recipe for three servers. Each action is chosen so that it is valid in
+// the model's current state and does not block forever. The recipe has no expected results.
 //
-// No two servers are promoted to one number: what such twins do depends on how
-// long, in bytes, each of their records is, which the model does not claim to know.
+// A script never promotes two servers to the same timeline ID. The outcome would depend on the
+// exact lengths of WAL records, which the model does not reproduce.
 type script struct {
 	rand   *rand.Rand
 	names  []string
 	lines  []string
 	rows   int
-	frozen []string // "PROCESS of NODE"
-	begun  bool     // an operation goes on
+	frozen []string // entries have the form "PROCESS of NODE"
+	begun  bool     // a background operation is running
 }
 
-// drawScript makes the script of a seed. One seed makes one script.
+// drawScript generates the script for a seed. The result is deterministic.
 func drawScript(seed uint64) (*recipe, error) {
 	s := &script{
-		rand:  rand.New(rand.NewPCG(seed, 0)), //nolint:gosec // reproducible on purpose
+		rand:  rand.New(rand.NewPCG(seed, 0)), //nolint:gosec // deterministic by design
 		names: []string{"n1", "n2", "n3"},
 	}
 	s.lines = []string{fmt.Sprintf("# Random script %d.", seed), "servers " + strings.Join(s.names, " ")}
@@ -46,7 +45,8 @@ func drawScript(seed uint64) (*recipe, error) {
 
 func (s *script) text() string { return strings.Join(s.lines, "\n") + "\n" }
 
-// play plays what there is, and hands over the servers.
+// play runs the script so far, plus any extra lines, on a new model. The caller must close the
+// returned servers.
 func (s *script) play(more ...string) (*player, *modelServers, error) {
 	r, err := parseRecipe("script", strings.Join(append(slices.Clip(s.lines), more...), "\n"))
 	if err != nil {
@@ -57,7 +57,7 @@ func (s *script) play(more ...string) (*player, *modelServers, error) {
 		return nil, nil, err
 	}
 	p := &player{recipe: r, servers: m}
-	// An operation may go on at the end of what there is.
+	// The partial script may end with a background operation still running.
 	if err := p.run(context.Background(), nil); err != nil && p.pending == nil {
 		m.close()
 		return nil, nil, fmt.Errorf("%w\n%s", err, s.text())
@@ -65,7 +65,7 @@ func (s *script) play(more ...string) (*player, *modelServers, error) {
 	return p, m, nil
 }
 
-// add draws a step that ends, and sometimes waits and looks after it.
+// add appends a random action that terminates, sometimes followed by a wait and observations.
 func (s *script) add() error {
 	_, m, err := s.play()
 	if err != nil {
@@ -95,20 +95,20 @@ func (s *script) add() error {
 	return nil
 }
 
-// isFault reports whether an action has no outcome of its own to be compared.
+// isFault reports whether an action only injects a fault and has no outcome worth comparing.
 func isFault(action string) bool {
 	word, _, _ := strings.Cut(action, " ")
 	return slices.Contains([]string{"freeze", "thaw", "kill", "pause", "resume"}, word)
 }
 
-// take makes a line part of the script.
+// take appends an action to the script.
 func (s *script) take(action, line string) {
 	s.lines = append(s.lines, line)
 	word, object, _ := strings.Cut(action, " ")
 	switch word {
 	case "commit":
 		s.rows++
-	case "kill": // what its controller says before it has noticed tells nothing
+	case "kill": // the status is meaningless until the controller notices the crash
 		s.lines = append(s.lines, "see process of "+object[strings.LastIndex(object, " ")+1:]+" = crashed")
 	case "freeze":
 		s.frozen = append(s.frozen, object)
@@ -127,7 +127,8 @@ func (s *script) take(action, line string) {
 	s.lines = append(s.lines, "note rows of "+node, "note role of "+node)
 }
 
-// close ends what was begun and what is broken, waits, and looks at everything.
+// close appends steps that undo all faults, finish the background operation, wait, and observe the
+// final state.
 func (s *script) close() {
 	for _, process := range s.frozen {
 		s.lines = append(s.lines, "thaw "+process+" -> any")
@@ -147,21 +148,21 @@ func (s *script) close() {
 
 func row(i int) string { return fmt.Sprintf("w%d", i+1) }
 
-// choices are all actions that make sense now; some of them more than once, to be
-// drawn more often.
+// choices returns the actions that are valid now. Some appear several times to increase their
+// weight.
 func (s *script) choices(m *modelServers) []string {
 	var all []string
 	for _, n := range s.names {
 		truth := m.cluster.Server(n)
 		switch {
 		case truth.Process == pg.ProcessStopped, truth.Process == pg.ProcessCrashed:
-			all = append(all, s.startings(n)...)
+			all = append(all, s.startActions(n)...)
 		case truth.Role == pg.RolePrimary:
-			all = append(all, s.primarys(m, n)...)
-			all = append(all, endings(n)...)
+			all = append(all, s.primaryActions(m, n)...)
+			all = append(all, stopActions(n)...)
 		case truth.Role == pg.RoleStandby:
-			all = append(all, s.standbys(m, n)...)
-			all = append(all, endings(n)...)
+			all = append(all, s.standbyActions(m, n)...)
+			all = append(all, stopActions(n)...)
 		}
 	}
 	all = append(all, s.network(m)...)
@@ -175,13 +176,13 @@ func (s *script) choices(m *modelServers) []string {
 	return all
 }
 
-// others are the names but for one.
+// others returns all server names except n.
 func (s *script) others(n string) []string {
 	return slices.DeleteFunc(slices.Clone(s.names), func(o string) bool { return o == n })
 }
 
-// startings is what can be done to a server that does not run.
-func (s *script) startings(n string) []string {
+// startActions returns the actions for a stopped server.
+func (s *script) startActions(n string) []string {
 	o := s.others(n)
 	all := []string{"start " + n + " alone", fmt.Sprintf("start %s as primary with ANY 1 (%s, %s)", n, o[0], o[1]), "start " + n + " as primary"}
 	for _, of := range o {
@@ -192,13 +193,13 @@ func (s *script) startings(n string) []string {
 	return all
 }
 
-// endings is how a server ends.
-func endings(n string) []string {
+// stopActions returns the actions that stop a server.
+func stopActions(n string) []string {
 	return []string{"stop " + n + " fast", "stop " + n + " immediate", "kill postmaster of " + n, "begin stop " + n + " fast"}
 }
 
-// primarys is what can be done to a primary.
-func (s *script) primarys(m *modelServers, n string) []string {
+// primaryActions returns the actions for a primary.
+func (s *script) primaryActions(m *modelServers, n string) []string {
 	o := s.others(n)
 	commit := "commit " + row(s.rows) + " on " + n
 	all := []string{
@@ -223,8 +224,8 @@ func (s *script) primarys(m *modelServers, n string) []string {
 	return all
 }
 
-// standbys is what can be done to a standby.
-func (s *script) standbys(m *modelServers, n string) []string {
+// standbyActions returns the actions for a standby.
+func (s *script) standbyActions(m *modelServers, n string) []string {
 	next, p := s.unusedNumber(m), m.cluster.server(n).proc
 	all := []string{
 		"fence " + n, "position of " + n, "checkpoint " + n,
@@ -248,7 +249,7 @@ func (s *script) standbys(m *modelServers, n string) []string {
 	return all
 }
 
-// unusedNumber is above each timeline that any server has ever had, or asked for.
+// unusedNumber returns a timeline ID above all that any server has used or requested.
 func (s *script) unusedNumber(m *modelServers) pg.Timeline {
 	highest := pg.Timeline(1)
 	for _, line := range s.lines {
@@ -268,7 +269,7 @@ func (s *script) unusedNumber(m *modelServers) pg.Timeline {
 	return highest + 1
 }
 
-// network is what can happen between the servers.
+// network returns the network actions.
 func (s *script) network(m *modelServers) []string {
 	var all []string
 	for i, a := range s.names {

@@ -7,31 +7,31 @@ import (
 	"slices"
 )
 
-// searchBudget is how many schedules of the model are tried before it is said
-// not to allow a trace.
+// searchBudget is the number of schedules to try before concluding that the model cannot reproduce
+// a trace.
 const searchBudget = 2000
 
-// verdict says whether the model allows a trace.
+// verdict is the result of searching for a schedule that reproduces a trace.
 type verdict struct {
 	allowed bool
 	tried   int
-	best    error  // why the schedule that came furthest ended
-	seen    string // what it saw, up to there
+	best    error  // mismatch that ended the schedule that got furthest
+	seen    string // that schedule's trace up to the mismatch
 }
 
-// String is for people.
+// String returns a human-readable summary.
 func (v verdict) String() string {
 	if v.allowed {
-		return fmt.Sprintf("allowed, by schedule %d", v.tried)
+		return fmt.Sprintf("reproduced by schedule %d", v.tried)
 	}
-	return fmt.Sprintf("none of %d schedules shows it; the one that comes furthest:\n%s%v", v.tried, v.seen, v.best)
+	return fmt.Sprintf("not reproduced by any of %d schedules; closest match:\n%s%v", v.tried, v.seen, v.best)
 }
 
-// explain looks for a schedule of the model by which it shows what a trace says.
-// A schedule is one number for each step; the search changes some of the last
-// ones that it has got along with so far.
+// explain searches for a schedule under which the model reproduces a trace. A schedule consists of
+// one seed per step. Each attempt takes the best schedule so far and picks new seeds starting a
+// random number of steps before its first mismatch.
 func explain(t *trace, without []Rule, budget int) verdict {
-	r := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // reproducible on purpose
+	r := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // deterministic by design
 	seeds := make([]uint64, len(t.seen))
 	var v verdict
 	furthest := -1
@@ -42,7 +42,7 @@ func explain(t *trace, without []Rule, budget int) verdict {
 			for i := furthest - back; i < len(attempt); i++ {
 				attempt[i] = r.Uint64()
 				if r.IntN(4) == 0 {
-					attempt[i] = 0 // as they come
+					attempt[i] = 0 // fire events in listed order
 				}
 			}
 		}
@@ -62,7 +62,7 @@ func explain(t *trace, without []Rule, budget int) verdict {
 	return v
 }
 
-// replay plays a recipe on the model by one schedule, and holds it to a trace.
+// replay runs a recipe on the model under one schedule and compares the results with a trace.
 func replay(t *trace, seeds []uint64, without []Rule) (*player, error) {
 	p := &player{recipe: t.recipe}
 	m, err := newModelServers(t.recipe.names, without)

@@ -11,47 +11,47 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// server is one machine's PostgreSQL: what it has on disk, and its processes.
+// server models PostgreSQL on one host, including its disk and its processes.
 type server struct {
 	Node
 	c    *Cluster
 	disk disk
 
-	proc       *process   // nil if no process of it is left
-	ended      pg.Process // how the last postmaster ended
-	generation uint64     // grows with each start and end of a postmaster
-	version    uint64     // grows when it may be able to do something else: see View
+	proc       *process   // nil if no server process is running
+	ended      pg.Process // how the last postmaster exited
+	generation uint64     // incremented on every start and exit of the postmaster
+	version    uint64     // incremented when the server's enabled events may have changed; see View
 	pids       int
-	counts     map[string]int // how often a process of one name was started; read by key only
-	refusal    string         // why the last receiver could not stream
-	origin     string         // the node that the data was cloned from
-	keptOrigin string         // that of the data which is kept beside it
+	counts     map[string]int // number of processes started per name; never iterated
+	refusal    string         // why the last walreceiver could not stream
+	origin     string         // node that the data was cloned from
+	keptOrigin string         // origin of the retained data
 
-	boots int // of the machine
+	boots int // number of host reboots
 
-	unseen   []*Record // of the last server, for a world without RuleFlushedIsCommitted
-	received received  // by the last server, for a world without RuleReceivedIsForgotten
+	unseen   []*Record // hidden commits from the previous run; used without RuleFlushedIsCommitted
+	received received  // receive position from the previous run; used without RuleReceivedIsForgotten
 }
 
-// received is what receivers have flushed since the server was started, and on
-// which timeline that was asked for.
+// received is the position that walreceivers have flushed since the server started, and the
+// timeline on which it was requested.
 type received struct {
 	lsn      pg.LSN
 	timeline pg.Timeline
 	valid    bool
 }
 
-// phase is how far a server has come.
+// phase is the stage of a running server's life cycle.
 type phase int
 
 const (
-	phaseStarting  phase = iota // recovery is not consistent: no client is admitted
+	phaseStarting  phase = iota // recovery is not yet consistent, so connections are rejected
 	phaseStandby                // hot standby
-	phasePromoting              // recovery has ended, not writable yet
+	phasePromoting              // recovery has ended, but the server is not writable yet
 	phasePrimary
 )
 
-// process is the running server: its postmaster and all its children.
+// process models a running server: the postmaster and all its children.
 type process struct {
 	s       *server
 	phase   phase
@@ -62,31 +62,31 @@ type process struct {
 	postmaster   postmaster
 	checkpointer checkpointer
 	startup      *startup  // nil on a primary
-	receiver     *receiver // nil if there is none
+	receiver     *receiver // nil if no walreceiver is running
 	senders      []*sender
 	sessions     []*Session
-	backups      int // base backups that are being taken
+	backups      int // number of base backups in progress
 
-	received       received // shared memory, lost with the server (X6)
+	received       received // kept in shared memory and lost on restart (X6)
 	replayed       pg.LSN
-	checkpointSeen pg.LSN // the last checkpoint record that was replayed
+	checkpointSeen pg.LSN // last replayed checkpoint record
 
-	// A primary's own WAL that is not flushed yet, and its timeline.
+	// A primary's current timeline and its unflushed WAL.
 	timeline pg.Timeline
 	buffer   []*Record
-	hidden   []*Record // commits whose sessions still wait: no session sees them
+	hidden   []*Record // commits that are still waiting and therefore invisible
 
 	sync syncRep
 }
 
-// postmaster admits sessions and starts the other processes.
+// postmaster accepts connections and starts the other processes.
 type postmaster struct {
 	alive    bool
 	frozen   bool
 	reload   bool     // SIGHUP is pending
-	read     settings // what it has read: what a new session shows
+	read     settings // loaded configuration, which new sessions inherit
 	stopping pg.StopMode
-	shutting bool // sessions are gone, the shutdown checkpoint is written
+	shutting bool // sessions have been terminated, and the shutdown checkpoint is next
 }
 
 const (
@@ -97,7 +97,7 @@ const (
 	processWAL          = "wal"
 )
 
-// name makes the name of a process that can be started several times.
+// name returns a unique label for a process that can be started more than once.
 func (s *server) name(kind string) string {
 	s.counts[kind]++
 	return kind + "#" + strconv.Itoa(s.counts[kind])
@@ -108,7 +108,7 @@ func (s *server) nextPID() int {
 	return s.pids
 }
 
-// launch starts a postmaster on the data as it is.
+// launch starts a postmaster on the current data.
 func (s *server) launch() {
 	s.generation++
 	d := &s.disk
@@ -122,15 +122,15 @@ func (s *server) launch() {
 	p.startup = &startup{along: s.recoveryLineage()}
 	p.startup.read(d.files.Upstream)
 	s.proc = p
-	d.wal.durable = d.wal.tail() // a start syncs the data directory
+	d.wal.durable = d.wal.tail() // startup syncs the data directory
 	if s.c.without(RuleFlushedIsCommitted) {
 		p.hidden = s.unseen
 	}
 	if s.c.without(RuleReceivedIsForgotten) {
 		p.received = s.received
 	}
-	if err := s.refuses(); err != nil {
-		p.end(s.howExited())
+	if err := s.startError(); err != nil {
+		p.end(s.exitState())
 		return
 	}
 	if d.signal {
@@ -140,18 +140,18 @@ func (s *server) launch() {
 	}
 }
 
-// howExited is what a server that has ended by itself is taken for: stopped, if it
-// has left its data as a clean shutdown did.
-func (s *server) howExited() pg.Process {
+// exitState classifies a server that exited on its own. It counts as stopped if the control file
+// shows a clean shutdown, and as crashed otherwise.
+func (s *server) exitState() pg.Process {
 	if s.disk.clean() {
 		return pg.ProcessStopped
 	}
 	return pg.ProcessCrashed
 }
 
-// refuses says why recovery cannot begin: the data is damaged, or the history that would be followed
-// does not contain this server's own WAL (X13).
-func (s *server) refuses() error {
+// startError returns an error if recovery cannot start, because the data is corrupt or the target
+// timeline's history does not contain this server's WAL (X13).
+func (s *server) startError() error {
 	d := &s.disk
 	if d.damaged {
 		return &pg.FaultError{Kind: pg.ErrCorrupt, Err: errors.New("could not locate a valid checkpoint record")}
@@ -170,7 +170,7 @@ func (s *server) refuses() error {
 	return nil
 }
 
-// end is the end of the postmaster with all that is left of the server.
+// end terminates the postmaster and all remaining processes.
 func (p *process) end(how pg.Process) {
 	s := p.s
 	s.unseen, s.received = p.hidden, p.received
@@ -198,21 +198,21 @@ func (p *process) end(how pg.Process) {
 // writable reports whether sessions can commit.
 func (p *process) writable() bool { return p.phase == phasePrimary && !p.postmaster.shutting }
 
-// admits reports whether a session that begins now is let in by the postmaster.
-// Frozen, it neither lets in nor refuses.
+// admits reports whether the postmaster accepts a new connection. A frozen postmaster neither
+// accepts nor rejects it.
 func (p *process) admits() bool {
 	return p.postmaster.alive && !p.unresponsive() && p.postmaster.stopping == "" && !p.starting()
 }
 
-// starting reports whether recovery keeps everybody out.
+// starting reports whether connections are rejected because recovery is in progress.
 func (p *process) starting() bool {
 	return p.phase == phaseStarting && !p.s.c.without(RuleRecoveryTakesTime)
 }
 
-// flushed is the last durable byte of a primary.
+// flushed returns a primary's flush position.
 func (p *process) flushed() pg.LSN { return p.s.disk.wal.durable }
 
-// inserted is the record behind which the next one is made.
+// inserted returns the most recently inserted record.
 func (p *process) inserted() *Record {
 	if n := len(p.buffer); n > 0 {
 		return p.buffer[n-1]
@@ -220,15 +220,15 @@ func (p *process) inserted() *Record {
 	return p.s.disk.wal.last()
 }
 
-// insert makes a record that is not durable yet.
+// insert appends a record to the WAL buffer.
 func (p *process) insert(kind Kind, commits []string) *Record {
 	r := p.s.c.newRecord(p.inserted(), p.timeline, kind, commits)
 	p.buffer = append(p.buffer, r)
 	return r
 }
 
-// flush makes the primary's own WAL durable. A server that can make no file for
-// it ends (C21).
+// flush makes the primary's buffered WAL durable. The server crashes if it cannot create a WAL file
+// (C21).
 func (p *process) flush() {
 	d := &p.s.disk
 	w := &d.wal
@@ -245,8 +245,7 @@ func (p *process) flush() {
 	}
 }
 
-// room is up to where there are WAL files while no new one can be made; zero
-// means that they can.
+// room returns the end of the existing WAL files while the disk is full, and zero otherwise.
 func (s *server) room() pg.LSN {
 	if s.c.without(RuleFullDisk) {
 		return 0
@@ -254,10 +253,10 @@ func (s *server) room() pg.LSN {
 	return s.disk.room
 }
 
-// ended reports whether this is no longer the server's process.
+// ended reports whether this run of the server has ended.
 func (p *process) ended() bool { return p.s.proc != p }
 
-// current is the timeline that the server would name in IDENTIFY_SYSTEM.
+// current returns the timeline that IDENTIFY_SYSTEM would report.
 func (p *process) current() pg.Timeline {
 	if p.phase == phasePrimary {
 		return p.timeline
@@ -265,9 +264,9 @@ func (p *process) current() pg.Timeline {
 	return p.s.disk.wal.timelineAt(p.replayed)
 }
 
-// available is up to where the server can send WAL, and what it says of itself in
-// IDENTIFY_SYSTEM: what a primary has flushed; on a standby what was replayed, or
-// received on the same timeline.
+// available returns the position up to which the server can send WAL, which IDENTIFY_SYSTEM also
+// reports. On a primary, this is the flush position. On a standby, it is the replay position, or
+// the receive position if that is later and on the same timeline.
 func (p *process) available() pg.LSN {
 	if p.phase == phasePrimary {
 		return p.flushed()
@@ -279,8 +278,8 @@ func (p *process) available() pg.LSN {
 	return lsn
 }
 
-// events says what the server's processes may do now.
-func (s *server) events(a *agenda) {
+// events declares the events of all of the server's processes.
+func (s *server) events(a *eventCollector) {
 	p := s.proc
 	if p == nil || p.postmaster.frozen && s.c.without(RuleFrozenPostmaster) {
 		return
@@ -316,7 +315,7 @@ func (s *server) events(a *agenda) {
 	}
 }
 
-func (p *process) postmasterEvents(a *agenda) {
+func (p *process) postmasterEvents(a *eventCollector) {
 	m := &p.postmaster
 	if !m.alive {
 		last := p.startup == nil && p.receiver == nil && len(p.senders)+len(p.sessions) == 0 && !p.checkpointer.alive
@@ -328,13 +327,13 @@ func (p *process) postmasterEvents(a *agenda) {
 	}
 	a.may(m.stopping == pg.StopImmediate, processPostmaster, "quit", func() { p.end(pg.ProcessStopped) })
 	a.may(m.reload, processPostmaster, "reload", p.reload)
-	a.may(m.stopping == pg.StopFast && !m.shutting && !p.deafToTerm(), processPostmaster, "end sessions", p.endSessions)
+	a.may(m.stopping == pg.StopFast && !m.shutting && !p.childBlocksShutdown(), processPostmaster, "end sessions", p.endSessions)
 	a.may(m.stopping == pg.StopFast && m.shutting && (len(p.senders) == 0 || p.s.c.without(RuleStopShips)) && p.shutDown(), processPostmaster, "exit",
 		func() { p.end(pg.ProcessStopped) })
 }
 
-// reload reads the configuration and tells the children, each of which reads it
-// for itself, in its own time.
+// reload rereads the configuration and signals the children. Each child rereads it independently at
+// some later point.
 func (p *process) reload() {
 	p.postmaster.reload = false
 	p.postmaster.read = p.s.disk.files
@@ -347,7 +346,7 @@ func (p *process) reload() {
 	}
 }
 
-// loseSessions ends the sessions of clients.
+// loseSessions terminates all client sessions.
 func (p *process) loseSessions() {
 	for _, session := range p.sessions {
 		session.lose()
@@ -355,8 +354,8 @@ func (p *process) loseSessions() {
 	p.sessions = nil
 }
 
-// endSessions is the first half of a fast stop: sessions and, on a standby,
-// recovery end. Walsenders go on until everything is shipped.
+// endSessions performs the first half of a fast shutdown. It terminates sessions and, on a standby,
+// stops recovery. Walsenders keep running until all WAL is shipped.
 func (p *process) endSessions() {
 	p.postmaster.shutting = true
 	p.loseSessions()
@@ -365,7 +364,7 @@ func (p *process) endSessions() {
 		p.flush()
 		return
 	case p.phase == phasePromoting || !p.s.disk.signal:
-		p.end(pg.ProcessStopped) // recovery that is to make a primary is not shut down in good order
+		p.end(pg.ProcessStopped) // interrupting crash recovery or a promotion is not a clean shutdown
 		return
 	}
 	if p.receiver != nil {
@@ -380,28 +379,28 @@ func (p *process) endSessions() {
 	p.startup = nil
 }
 
-// deafToTerm reports whether a process that a fast stop has to end is frozen: it
-// does not answer SIGTERM, and the postmaster waits.
-func (p *process) deafToTerm() bool {
-	deaf := p.startup != nil && p.startup.frozen || p.receiver != nil && p.receiver.frozen
+// childBlocksShutdown reports whether a process that a fast shutdown must terminate is frozen. Such
+// a process does not react to SIGTERM, so the postmaster keeps waiting.
+func (p *process) childBlocksShutdown() bool {
+	blocked := p.startup != nil && p.startup.frozen || p.receiver != nil && p.receiver.frozen
 	if p.phase != phasePrimary {
-		deaf = deaf || p.checkpointer.frozen // it has the shutdown restartpoint to write
+		blocked = blocked || p.checkpointer.frozen // it must write the shutdown restartpoint
 	}
-	return deaf || slices.ContainsFunc(p.sessions, func(s *Session) bool { return s.frozen })
+	return blocked || slices.ContainsFunc(p.sessions, func(s *Session) bool { return s.frozen })
 }
 
-// shutDown reports whether nothing is left to be written before the exit.
+// shutDown reports whether the server has written everything that it needs to before exiting.
 func (p *process) shutDown() bool {
 	state := p.s.disk.control.State
 	return state == stateShutDown || state == stateShutDownRec
 }
 
-// removeSender forgets a walsender that has ended.
+// removeSender removes a walsender that has exited.
 func (p *process) removeSender(w *sender) {
 	p.senders = slices.DeleteFunc(slices.Clone(p.senders), func(o *sender) bool { return o == w })
 }
 
-// removeSession forgets a session that has ended.
+// removeSession removes a session that has ended.
 func (p *process) removeSession(session *Session) {
 	p.sessions = slices.DeleteFunc(slices.Clone(p.sessions), func(o *Session) bool { return o == session })
 }

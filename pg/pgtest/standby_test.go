@@ -9,8 +9,8 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// X1, C8: with replay paused the receiver outlives its conninfo, and goes on to
-// acknowledge. A fence ends it.
+// TestReceiverOutlivesItsConninfo verifies that, while replay is paused, the walreceiver keeps
+// acknowledging commits after primary_conninfo is cleared, and that Fence stops it (X1, C8).
 func TestReceiverOutlivesItsConninfo(t *testing.T) {
 	t.Parallel()
 	for rule, want := range map[pgtest.Rule]pgtest.Outcome{"": pgtest.Acked, pgtest.RuleReceiverOutlivesReload: pgtest.Waiting} {
@@ -32,8 +32,8 @@ func TestReceiverOutlivesItsConninfo(t *testing.T) {
 	}
 }
 
-// X2: a receiver that is connecting is not in pg_stat_wal_receiver, and can
-// still come through.
+// TestConnectingReceiverIsHidden verifies that a connecting walreceiver is missing from
+// pg_stat_wal_receiver but can still connect (X2).
 func TestConnectingReceiverIsHidden(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -62,8 +62,9 @@ func TestConnectingReceiverIsHidden(t *testing.T) {
 	require.Equal(t, "RecoveryRetrieveRetryInterval", w.Server("b").Startup)
 }
 
-// X4: a standby whose setting was empty acknowledges alone after its promotion,
-// as long as its checkpointer has not read the new one.
+// TestVoterNeedsASetting verifies that a standby that started with an empty
+// synchronous_standby_names acknowledges commits on its own after promotion, until its checkpointer
+// reads the new value (X4).
 func TestVoterNeedsASetting(t *testing.T) {
 	t.Parallel()
 	for before, want := range map[string]pgtest.Outcome{"": pgtest.Acked, "ANY 1 (c)": pgtest.Waiting} {
@@ -78,11 +79,12 @@ func TestVoterNeedsASetting(t *testing.T) {
 		w.fence("b")
 		w.promote("b", 2)
 		require.Equal(t, "nobody", w.Server("b").Setting.Names[0])
-		require.Equal(t, want, w.commit("b", "one"), "before: %q", before)
+		require.Equal(t, want, w.commit("b", "one"), "initial setting: %q", before)
 	}
 }
 
-// X5: placeholders make the server take a reserved number, and others follow.
+// TestReservedTimeline verifies that placeholder history files force the reserved timeline ID, and
+// that standbys can follow the new timeline (X5).
 func TestReservedTimeline(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -100,8 +102,8 @@ func TestReservedTimeline(t *testing.T) {
 	require.Equal(t, pg.Timeline(1), remote.Lineage.History[0].Timeline)
 }
 
-// X6, E8, P15, C9: after a restart the receive position is unknown, and the
-// replay position is behind what was acknowledged until replay has ended.
+// TestPositionAfterRestart verifies that after a restart, the receive position is unknown and the
+// replay position is behind acknowledged commits until local replay finishes (X6, C9).
 func TestPositionAfterRestart(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{Batch: 1}, "a", "b")
@@ -120,9 +122,9 @@ func TestPositionAfterRestart(t *testing.T) {
 	require.Equal(t, w.row("one").End, w.fence("b").LSN)
 }
 
-// C9: half a record counts as received, is never replayed, ends with the server that has
-// received it, and is no part of its position.
-func TestHalfARecord(t *testing.T) {
+// TestPartialRecord verifies that a partial record counts as received, is never replayed, and is
+// excluded from a fenced standby's position (C9).
+func TestPartialRecord(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
 	whole := w.Server("a").Held.LSN
@@ -142,8 +144,8 @@ func TestHalfARecord(t *testing.T) {
 	require.Equal(t, whole, w.promote("b", 2).SwitchAt)
 }
 
-// What a receiver flushes at its end is read only after the next sleep: a fence
-// must see two.
+// TestFenceSeesTwoSleeps verifies that Fence accounts for WAL that the walreceiver flushes on exit,
+// which is replayed only after the startup process's next sleep.
 func TestFenceSeesTwoSleeps(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -163,8 +165,9 @@ func TestFenceSeesTwoSleeps(t *testing.T) {
 	require.Equal(t, w.row("one").End, w.Server("b").Replayed)
 }
 
-// X7, C12: two promotions to one number. A standby of the first acknowledges
-// for the second what it does not hold, and pg_rewind sees nothing to do.
+// TestTwinTimelines promotes two servers to the same timeline ID. A standby of the first then
+// acknowledges commits of the second that it does not have, and pg_rewind finds nothing to do (X7,
+// C12).
 func TestTwinTimelines(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c", "d")
@@ -172,7 +175,7 @@ func TestTwinTimelines(t *testing.T) {
 	w.kill("a")
 	require.Equal(t, w.fence("b"), w.fence("d"))
 	b, d := w.promote("b", 2), w.promote("d", 2)
-	require.Equal(t, b, d, "nobody can tell the histories apart")
+	require.Equal(t, b, d, "the timeline histories must be indistinguishable")
 	w.follow("c", "b")
 	for _, id := range []string{"b1", "b2", "b3", "b4", "b5", "b6"} {
 		require.Equal(t, pgtest.Acked, w.commit("b", id))
@@ -184,16 +187,17 @@ func TestTwinTimelines(t *testing.T) {
 	w.commit("d", "d1")
 	w.pass()
 	require.Equal(t, pgtest.Acked, w.outcome("d1"))
-	require.False(t, w.holds("c", "d1"), "a false acknowledgement")
+	require.False(t, w.holds("c", "d1"), "the acknowledgment must be false")
 
 	w.fence("c")
 	w.ok(w.ctl["c"].Stop(t.Context(), pg.StopFast))
 	_, err := w.ctl["c"].Rewind(t.Context(), upstream("d", ""))
 	w.ok(err)
-	require.True(t, w.holds("c", "b6") && !w.holds("c", "d1"), "no rewind required, it said")
+	require.True(t, w.holds("c", "b6") && !w.holds("c", "d1"), "pg_rewind must have changed nothing")
 }
 
-// C12: with equal record boundaries even the records pass: two lineages in one.
+// TestAlignedTwins verifies that a standby splices WAL from two diverged timelines with the same ID
+// if their record boundaries match (C12).
 func TestAlignedTwins(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c", "d")
@@ -203,7 +207,7 @@ func TestAlignedTwins(t *testing.T) {
 	w.promote("b", 2)
 	w.promote("d", 2)
 	w.follow("c", "b")
-	w.commit("b", "same") // equal ids have equal lengths
+	w.commit("b", "same") // equal IDs produce records of equal length
 	require.True(t, w.holds("c", "same"))
 	w.kill("b")
 	w.commit("d", "same")
@@ -213,11 +217,11 @@ func TestAlignedTwins(t *testing.T) {
 	require.True(t, w.holds("c", "after"))
 	rows := w.Ledger()
 	require.True(t, w.Contains("c", rows[0]))
-	require.False(t, w.Contains("c", rows[1]), "the second one of that name was d's")
+	require.False(t, w.Contains("c", rows[1]), "c must not have the commit that d made under the same ID")
 }
 
-// X9, C24: a cascaded standby acknowledges right across the promotion of its
-// upstream.
+// TestCascadeAcrossPromotion verifies that a cascading standby acknowledges commits after its
+// upstream is promoted (X9, C24).
 func TestCascadeAcrossPromotion(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -234,8 +238,8 @@ func TestCascadeAcrossPromotion(t *testing.T) {
 	require.Equal(t, "quorum", senders[0].Sync)
 }
 
-// C4: a walsender that was born on a standby has the priority that it gives
-// itself when its receiver asks for the next timeline.
+// TestDropSenders verifies that DropSenders terminates a standby's walsenders and that the
+// cascading standby reconnects (C4).
 func TestDropSenders(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -247,8 +251,8 @@ func TestDropSenders(t *testing.T) {
 	require.Len(t, w.senders("b"), 1)
 }
 
-// X13, X14: a history file that is left behind. With a past switch point the
-// server does not start; with a future one it never follows the real timeline.
+// TestHistoryFileLeftBehind verifies the effect of a stray history file. A past switch point
+// prevents startup, and a future one prevents following the real timeline (X13, X14).
 func TestHistoryFileLeftBehind(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -276,15 +280,15 @@ func TestHistoryFileLeftBehind(t *testing.T) {
 
 	w.ok(w.RemoveHistory("c", 2))
 	w.pass()
-	require.False(t, w.holds("c", "two"), "only a restart makes it forget")
+	require.False(t, w.holds("c", "two"), "removing the file must have no effect until a restart")
 	w.ok(w.ctl["c"].Stop(t.Context(), pg.StopFast))
 	w.startStandby("c", "b")
 	w.Settle(nil)
 	require.True(t, w.holds("c", "two"))
 }
 
-// X14: an agent that dies between placeholder and promotion. The next start as a
-// standby cleans up, also of a server that runs.
+// TestInterruptedReservation verifies that if the agent dies between writing placeholders and
+// promoting, the next start as a standby removes them and restarts the running server (X14).
 func TestInterruptedReservation(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -311,7 +315,8 @@ func TestInterruptedReservation(t *testing.T) {
 	require.True(t, w.holds("b", "one"))
 }
 
-// C13: a standby past the fork never follows, until it is rewound.
+// TestStandbyAheadOfTheFork verifies that a standby past the fork point cannot follow the new
+// timeline until it is rewound (C13).
 func TestStandbyAheadOfTheFork(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -339,7 +344,8 @@ func TestStandbyAheadOfTheFork(t *testing.T) {
 	require.False(t, w.holds("c", "ahead"))
 }
 
-// E9, P14: promotion ends a pause of replay and replays everything first.
+// TestPromotionOfPausedStandby verifies that a paused standby replays all WAL before it is promoted
+// (P14).
 func TestPromotionOfPausedStandby(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -356,7 +362,8 @@ func TestPromotionOfPausedStandby(t *testing.T) {
 	require.True(t, w.visible("b", "one"))
 }
 
-// C24: a standby passes on what it has, and its end is noticed.
+// TestCascade verifies that a standby forwards WAL, and that a cascading standby notices when its
+// upstream stops and reconnects when it returns (C24).
 func TestCascade(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -372,7 +379,8 @@ func TestCascade(t *testing.T) {
 	require.True(t, w.holds("c", "two"))
 }
 
-// Packets that are lost one way: nothing is acknowledged, and neither side knows why.
+// TestOneWayPartition verifies that commits are not acknowledged while packets are dropped in
+// either direction.
 func TestOneWayPartition(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -383,17 +391,17 @@ func TestOneWayPartition(t *testing.T) {
 	require.True(t, w.holds("b", "one"))
 	w.heal()
 	w.Settle(nil)
-	require.Equal(t, pgtest.Acked, w.outcome("one"), "the connection has survived")
+	require.Equal(t, pgtest.Acked, w.outcome("one"), "the connection must survive the partition")
 	w.cut["a>b"] = true
 	w.commit("a", "two")
 	require.False(t, w.holds("b", "two"))
 	w.pass()
-	require.Empty(t, w.Server("b").Receiver, "it has timed out")
+	require.Empty(t, w.Server("b").Receiver, "the walreceiver must time out")
 }
 
-// C13: a standby past the fork reports what it has replayed, and so acknowledges
-// for the new primary what it does not hold. Seen on 15.18: only who has compared
-// lineages may point a standby anywhere.
+// TestStandbyPastTheForkAcknowledgesFalsely verifies that a standby past the fork point reports its
+// replay position and so acknowledges commits that it does not have (C13, observed on 15.18).
+// Callers must therefore compare lineages before they change a standby's upstream.
 func TestStandbyPastTheForkAcknowledgesFalsely(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -415,9 +423,9 @@ func TestStandbyPastTheForkAcknowledgesFalsely(t *testing.T) {
 	require.False(t, status.Streams())
 }
 
-// A receiver that waits at the end of a timeline goes on, on its old connection,
-// when the standby has been pointed elsewhere, and outlives a cleared conninfo.
-// Seen on 15.18: only its end makes a fence, and lets the standby follow another.
+// TestWaitingReceiverKeepsItsConnection verifies that a walreceiver waiting at the end of a
+// timeline keeps its connection even if primary_conninfo is changed or cleared (observed on 15.18).
+// The standby is fenced, and can follow another server, only after the walreceiver exits.
 func TestWaitingReceiverKeepsItsConnection(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c", "d")
@@ -433,7 +441,7 @@ func TestWaitingReceiverKeepsItsConnection(t *testing.T) {
 	w.follow("c", "d")
 	w.pass()
 	w.pass()
-	require.Len(t, w.senders("b"), 1, "it is still here")
+	require.Len(t, w.senders("b"), 1, "the standby must still be connected to its old upstream")
 	require.Empty(t, w.senders("d"))
 
 	w.ok(w.ctl["c"].Follow(t.Context(), pg.Upstream{}))
@@ -452,8 +460,8 @@ func TestWaitingReceiverKeepsItsConnection(t *testing.T) {
 	require.Len(t, w.senders("d"), 1)
 }
 
-// A frozen startup process: neither the receiver's end nor a fast stop help, the
-// server is stopped at once and started fenced. What it holds is replayed there.
+// TestFenceOfAFrozenStartup verifies that Fence escalates to an immediate shutdown and a restart if
+// the startup process is frozen, and that all received WAL is replayed afterward.
 func TestFenceOfAFrozenStartup(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -471,14 +479,15 @@ func TestFenceOfAFrozenStartup(t *testing.T) {
 	require.True(t, w.visible("b", "one"))
 }
 
-// C21: a receiver that could make no file for what arrived does nothing any more but
-// end, also if there is room again before it has: it would acknowledge past a gap.
-func TestReceiverThatHadNoRoomOnlyEnds(t *testing.T) {
+// TestReceiverExitsAfterDiskFull verifies that a walreceiver that could not create a WAL file does
+// nothing but exit, even if space is freed first. Otherwise it would acknowledge WAL beyond a gap
+// (C21).
+func TestReceiverExitsAfterDiskFull(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
 	w.setSync("a", "ANY 1 (b)")
 	w.Settle(nil)
-	goesOn := func(e pgtest.Event) bool { return pgtest.Quiet(e) && (e.Node != "b" || e.Action != "exit") }
+	exceptExit := func(e pgtest.Event) bool { return pgtest.Quiet(e) && (e.Node != "b" || e.Action != "exit") }
 	commit := func(row string) {
 		session, err := w.Connect("client "+row, "a")
 		w.ok(err)
@@ -486,7 +495,7 @@ func TestReceiverThatHadNoRoomOnlyEnds(t *testing.T) {
 		w.ok(session.Insert(row))
 		_, err = session.Commit()
 		w.ok(err)
-		w.Settle(goesOn)
+		w.Settle(exceptExit)
 		require.Equal(t, pgtest.Waiting, w.row(row).Outcome, row)
 	}
 	w.ok(w.FillDisk("b"))

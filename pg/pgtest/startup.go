@@ -4,41 +4,41 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// startupState is what the startup process does, in the order in which it looks
-// for WAL.
+// startupState is the current activity of the startup process. The states are listed in the order
+// in which it tries its WAL sources.
 type startupState int
 
 const (
-	// startupReading: it replays what lies in pg_wal.
+	// startupReading means replaying the WAL in pg_wal.
 	startupReading startupState = iota
-	// startupStreaming: it waits for what a receiver brings (RecoveryWalStream).
+	// startupStreaming means waiting for WAL from the walreceiver (RecoveryWalStream).
 	startupStreaming
-	// startupStopping: it waits for the end of a receiver that it has stopped.
+	// startupStopping means waiting for the walreceiver to exit after signaling it.
 	startupStopping
-	// startupSleeping: no source has more WAL (RecoveryRetrieveRetryInterval).
+	// startupSleeping means that no source has more WAL (RecoveryRetrieveRetryInterval).
 	startupSleeping
 )
 
-// startup is the startup process: it replays WAL, and alone decides whether
-// there is a receiver, and from whom (X1).
+// startup models the startup process. It replays WAL and is the only process that starts, stops, or
+// redirects the walreceiver (X1).
 type startup struct {
 	state    startupState
 	frozen   bool
 	paused   bool   // pg_wal_replay_pause
-	conflict pg.LSN // a query keeps the record that begins here from being replayed; zero: none
-	prompt   bool   // queries that conflict with replay are canceled at once
+	conflict pg.LSN // start of the record that a query blocks from replay, or zero
+	prompt   bool   // queries that conflict with replay are canceled immediately
 	reload   bool   // SIGHUP is pending
 	conninfo pg.Upstream
-	changed  bool // conninfo was changed: the receiver is to be restarted
+	changed  bool // conninfo has changed, so the walreceiver must be restarted
 	along    lineage
 	promote  bool
 	sleeps   uint64
-	next     startupState // after startupStopping
+	next     startupState // state to enter after startupStopping
 	step     promotionStep
-	number   pg.Timeline // chosen by the promotion
+	number   pg.Timeline // timeline ID chosen by the promotion
 }
 
-// wait is what pg_stat_activity says.
+// wait returns the wait event shown in pg_stat_activity.
 func (u *startup) wait(p *process) string {
 	switch {
 	case u.paused:
@@ -53,7 +53,7 @@ func (u *startup) wait(p *process) string {
 	return ""
 }
 
-func (u *startup) events(a *agenda, p *process) {
+func (u *startup) events(a *eventCollector, p *process) {
 	m := &p.postmaster
 	if u.frozen {
 		return
@@ -71,14 +71,14 @@ func (u *startup) events(a *agenda, p *process) {
 		a.may(true, processStartup, "consistent", func() { p.phase = phaseStandby })
 	}
 	if u.paused && (!u.promote || p.s.c.without(RulePromotionEndsPause)) {
-		return // X1: it does not look for WAL, nor at its receiver
+		return // X1: while paused, it neither reads WAL nor manages the walreceiver
 	}
 	if u.held(p) {
-		return // C23: nor here
+		return // C23: the same applies while a query blocks replay
 	}
 	switch u.state {
 	case startupReading:
-		more := u.readable(p, p.s.disk.wal.end()) > p.replayed && !u.hasty(p)
+		more := u.readable(p, p.s.disk.wal.end()) > p.replayed && !u.skipsReplay(p)
 		a.may(more, processStartup, actionReplay, func() { u.replay(p, p.s.disk.wal.end()) })
 		a.may(!more, processStartup, "end of local WAL", func() { u.exhausted(p) })
 	case startupStreaming:
@@ -91,14 +91,13 @@ func (u *startup) events(a *agenda, p *process) {
 	}
 }
 
-// consistent reports whether hot standby may begin.
+// consistent reports whether recovery has reached the point at which hot standby can start.
 func (u *startup) consistent(p *process) bool {
 	d := &p.s.disk
 	return d.signal && p.replayed >= d.control.Minimum
 }
 
-// signalled handles a pending SIGHUP. It ends a sleep, and on waking up the
-// configuration is read before anything else is done.
+// signalled wakes the startup process. It handles a pending SIGHUP before doing anything else.
 func (u *startup) signalled(p *process) {
 	u.adopt(p)
 	if u.state == startupSleeping {
@@ -106,8 +105,8 @@ func (u *startup) signalled(p *process) {
 	}
 }
 
-// adopt reads the configuration. A receiver is restarted only when the startup
-// process next asks for WAL.
+// adopt rereads the configuration. The walreceiver is not restarted until the startup process next
+// needs WAL.
 func (u *startup) adopt(p *process) {
 	if !u.reload {
 		return
@@ -118,7 +117,7 @@ func (u *startup) adopt(p *process) {
 	}
 }
 
-// read takes the settings that belong to an upstream, and returns the conninfo.
+// read applies the settings associated with an upstream and returns the new conninfo.
 func (u *startup) read(up pg.Upstream) pg.Upstream {
 	if u.prompt = up.IsZero() || up.NoDelay; u.prompt {
 		u.conflict = 0
@@ -128,8 +127,7 @@ func (u *startup) read(up pg.Upstream) pg.Upstream {
 	return up
 }
 
-// held reports whether the next record is there and a query keeps it from being
-// replayed (C23).
+// held reports whether the next record is available but blocked by a conflicting query (C23).
 func (u *startup) held(p *process) bool {
 	if !u.conflicts(p, p.replayed) {
 		return false
@@ -143,18 +141,18 @@ func (u *startup) held(p *process) bool {
 	return i < len(w.records) && w.records[i].End <= present && readable(u.along, w.records[i])
 }
 
-// conflicts reports whether a query keeps what begins at lsn from being replayed.
+// conflicts reports whether a query blocks replay of the record that starts at lsn.
 func (u *startup) conflicts(p *process, lsn pg.LSN) bool {
 	return u.conflict != 0 && lsn >= u.conflict && !p.s.c.without(RuleConflictHoldsReplay)
 }
 
-// hasty reports whether a promotion does not wait for replay, as none does (P13).
-func (u *startup) hasty(p *process) bool {
+// skipsReplay reports whether a promotion skips the remaining WAL. This happens only with rule P13
+// disabled.
+func (u *startup) skipsReplay(p *process) bool {
 	return u.promote && p.s.c.without(RuleReplayBeforePromotion)
 }
 
-// readable is up to where recovery could read from the replayed position, at
-// most to upto, in one batch.
+// readable returns the position that one batch of replay would reach, up to a maximum of upto.
 func (u *startup) readable(p *process, upto pg.LSN) pg.LSN {
 	w := &p.s.disk.wal
 	end := p.replayed
@@ -179,7 +177,8 @@ func (u *startup) replay(p *process, upto pg.LSN) {
 	p.replayed = end
 }
 
-// exhausted is the end of what lies in pg_wal: promotion, a receiver, or sleep.
+// exhausted handles the end of the WAL in pg_wal by ending recovery, starting a walreceiver, or
+// sleeping.
 func (u *startup) exhausted(p *process) {
 	switch {
 	case !p.s.disk.signal:
@@ -197,8 +196,7 @@ func (u *startup) exhausted(p *process) {
 	}
 }
 
-// sleep looks for new timelines once more, and then waits. It goes to read at
-// once where a new timeline was found.
+// sleep checks for a new timeline and resumes reading if it finds one. Otherwise it goes to sleep.
 func (u *startup) sleep(p *process) {
 	if u.rescan(p) {
 		u.state = startupReading
@@ -208,8 +206,8 @@ func (u *startup) sleep(p *process) {
 	u.sleeps++
 }
 
-// rescan moves to a newer timeline if there is a history file of one that
-// contains all that was replayed (C13).
+// rescan switches to a newer timeline if a history file exists for one that contains all replayed
+// WAL (C13).
 func (u *startup) rescan(p *process) bool {
 	d := &p.s.disk
 	if p.s.c.without(RuleHistoryIsRemembered) {
@@ -227,17 +225,18 @@ func (u *startup) rescan(p *process) bool {
 	return true
 }
 
-func (u *startup) streamingEvents(a *agenda, p *process) {
+func (u *startup) streamingEvents(a *eventCollector, p *process) {
 	streams := p.receiver != nil && p.receiver.state != receiverWaiting
 	upto := min(p.received.lsn, p.s.disk.wal.end())
-	more := p.received.valid && u.readable(p, upto) > p.replayed && !u.hasty(p)
+	more := p.received.valid && u.readable(p, upto) > p.replayed && !u.skipsReplay(p)
 	a.may(streams && more, processStartup, actionReplay, func() { u.replay(p, upto) })
-	// A lost receiver is noticed before what it has left is read (fence: two sleeps).
+	// The startup process notices a lost walreceiver before it reads the remaining WAL. This is why
+	// a fence needs two sleeps.
 	a.may(!streams, processStartup, "receiver gone", func() { u.sleep(p) })
 	idle := streams && !more
 	a.may(idle && u.changed, processStartup, "restart receiver", func() { u.restartReceiver(p) })
 	a.may(idle && !u.changed && u.promote, processStartup, "promote", func() { u.stopReceiver(p, startupReading) })
-	garbage := idle && p.receiver.alien && p.received.lsn > p.s.disk.wal.tail()
+	garbage := idle && p.receiver.foreignWAL && p.received.lsn > p.s.disk.wal.tail()
 	a.may(garbage, processStartup, "invalid record", func() { u.stopReceiver(p, startupSleeping) })
 }
 
@@ -246,7 +245,7 @@ func (u *startup) restartReceiver(p *process) {
 	u.stopReceiver(p, startupStreaming)
 }
 
-// stopReceiver sends SIGTERM and waits for the end of the receiver.
+// stopReceiver sends SIGTERM to the walreceiver and waits for it to exit.
 func (u *startup) stopReceiver(p *process, next startupState) {
 	if p.receiver != nil {
 		p.receiver.terminated = true
@@ -254,7 +253,7 @@ func (u *startup) stopReceiver(p *process, next startupState) {
 	u.state, u.next = startupStopping, next
 }
 
-// stopped goes on after the receiver's end.
+// stopped continues after the walreceiver has exited.
 func (u *startup) stopped(p *process) {
 	switch u.next {
 	case startupSleeping:
@@ -272,9 +271,9 @@ func (u *startup) stopped(p *process) {
 	}
 }
 
-// requestReceiver asks the postmaster for a receiver from the start of the
-// segment that recovery stands in. One that waits at the end of a timeline goes
-// on, on its old connection, whatever the configuration says by now.
+// requestReceiver starts a walreceiver at the beginning of the segment being replayed. A
+// walreceiver that is waiting at the end of a timeline resumes on its existing connection instead,
+// regardless of the current configuration.
 func (u *startup) requestReceiver(p *process) {
 	t := timelineOfPoint(u.along, p.replayed)
 	start := p.replayed - p.replayed%p.s.c.cfg.SegmentSize
@@ -292,9 +291,8 @@ func (u *startup) requestReceiver(p *process) {
 	p.receiver = newReceiver(p, u.conninfo, start, t)
 }
 
-// finishCrashRecovery is the end of recovery without standby.signal: the server
-// goes on as a primary on the timeline that it has. Whatever was flushed is
-// committed now, and visible (P3).
+// finishCrashRecovery ends recovery without standby.signal. The server becomes a primary on its
+// current timeline, and every flushed commit becomes visible (P3).
 func (p *process) finishCrashRecovery(u *startup) {
 	d := &p.s.disk
 	d.wal.cut(p.replayed)

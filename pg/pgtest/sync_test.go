@@ -9,7 +9,8 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// C1: a commit that waits is not visible on the primary, may be on a standby.
+// TestWaitingCommitIsHidden verifies that a waiting commit is invisible on the primary but may be
+// visible on a standby (C1).
 func TestWaitingCommitIsHidden(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -21,14 +22,15 @@ func TestWaitingCommitIsHidden(t *testing.T) {
 	w.thaw("a", "sender b")
 	w.begin("a", "two")
 	w.Settle(func(e pgtest.Event) bool { return pgtest.Quiet(e) && e.Action != "reply" })
-	require.True(t, w.visible("b", "one"), "P4: replayed before it is acknowledged")
+	require.True(t, w.visible("b", "one"), "P4: the standby replays the commit before it is acknowledged")
 	require.False(t, w.visible("a", "one"))
 	w.Settle(nil)
 	require.Equal(t, pgtest.Acked, w.outcome("one"))
 	require.True(t, w.visible("a", "one"))
 }
 
-// E1, E1b, P1: only a cancel ends the wait, and then says success.
+// TestCancelIsNoAcknowledgement verifies that a cancel request ends the wait and reports success
+// although no standby has the commit (P1).
 func TestCancelIsNoAcknowledgement(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -43,7 +45,8 @@ func TestCancelIsNoAcknowledgement(t *testing.T) {
 	require.False(t, w.holds("b", "one"))
 }
 
-// E2, P2: terminated, the client knows nothing, and the row is visible.
+// TestTerminateLeavesUnknown verifies that terminating a waiting backend makes the row visible and
+// leaves the client without an outcome (P2).
 func TestTerminateLeavesUnknown(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -56,10 +59,10 @@ func TestTerminateLeavesUnknown(t *testing.T) {
 	require.True(t, w.visible("a", "one"))
 }
 
-// C2: a client that goes away leaves its backend waiting; one that asks for a
-// cancel before it goes, as drivers do, leaves a commit that only it does not
-// know of.
-func TestClientsThatGoAway(t *testing.T) {
+// TestClientDisconnects verifies that a backend keeps waiting after its client disconnects. If the
+// client sends a cancel request first, as drivers do, the commit becomes visible without the client
+// knowing (C2).
+func TestClientDisconnects(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
 	w.setSync("a", "ANY 1 (b)")
@@ -76,11 +79,11 @@ func TestClientsThatGoAway(t *testing.T) {
 	w.thaw("b", "receiver")
 	w.Settle(nil)
 	require.True(t, w.visible("a", "gone"))
-	require.Equal(t, pgtest.Unknown, w.outcome("gone"), "nobody is told")
+	require.Equal(t, pgtest.Unknown, w.outcome("gone"), "a disconnected client must not learn the outcome")
 }
 
-// E3, P3, C3: after a restart, or the end of a backend, waiting commits are
-// visible, on no standby.
+// TestRestartShowsWaitingCommits verifies that waiting commits become visible after a crash and
+// restart, although no standby has them (P3, C3).
 func TestRestartShowsWaitingCommits(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(*world){
@@ -101,12 +104,13 @@ func TestRestartShowsWaitingCommits(t *testing.T) {
 			require.True(t, w.visible("a", "one"))
 			require.False(t, w.holds("b", "one"))
 			_, err := w.Connect("client", "a")
-			require.ErrorIs(t, err, pgtest.ErrRefused, "the read gate")
+			require.ErrorIs(t, err, pgtest.ErrRefused, "client access must be disabled after the restart")
 		})
 	}
 }
 
-// E4, P7: emptying the setting releases everybody as a success.
+// TestEmptySettingReleases verifies that clearing synchronous_standby_names reports success for all
+// waiting commits (P7).
 func TestEmptySettingReleases(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -119,8 +123,9 @@ func TestEmptySettingReleases(t *testing.T) {
 	require.False(t, w.holds("b", "one"))
 }
 
-// E5, P8: what was acknowledged by the old rule after the reload was asked for.
-func TestReloadIsNoAdoption(t *testing.T) {
+// TestWalsenderReloadsLater verifies that a walsender can still acknowledge commits under the old
+// setting after the postmaster has reloaded (P8).
+func TestWalsenderReloadsLater(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
 	w.setSync("a", "ANY 1 (b, c)")
@@ -132,7 +137,7 @@ func TestReloadIsNoAdoption(t *testing.T) {
 	}
 	w.begin("a", "one")
 	w.Settle(hold)
-	require.Equal(t, pgtest.Acked, w.outcome("one"), "the walsender of c has its own copy")
+	require.Equal(t, pgtest.Acked, w.outcome("one"), "the walsender for c must still use the old setting")
 
 	w.Settle(nil)
 	require.Equal(t, pgtest.Waiting, w.commit("a", "two"))
@@ -152,8 +157,8 @@ func TestWithoutOwnCopy(t *testing.T) {
 	require.Equal(t, pgtest.Waiting, w.outcome("one"))
 }
 
-// E6: with FIRST and a name that no standby has, each walsender shows that it
-// has read the new setting.
+// TestAdoptionShowsUnderFirst verifies that with FIRST and a leading dummy name, each walsender's
+// priority reveals whether it has read the new setting.
 func TestAdoptionShowsUnderFirst(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -171,7 +176,7 @@ func TestAdoptionShowsUnderFirst(t *testing.T) {
 	require.Equal(t, pgtest.Acked, w.commit("a", "one"))
 }
 
-// E7, P12: two walsenders of one name are two acknowledgements.
+// TestOneNameTwice verifies that two walsenders with the same name count as two standbys (P12).
 func TestOneNameTwice(t *testing.T) {
 	t.Parallel()
 	for rules, want := range map[pgtest.Rule]pgtest.Outcome{"": pgtest.Acked, pgtest.RuleNamesCountTwice: pgtest.Waiting} {
@@ -189,8 +194,9 @@ func TestOneNameTwice(t *testing.T) {
 	}
 }
 
-// X8: walsenders show the new setting, and commits do not wait before the
-// checkpointer has read it. Two checkpoints prove that it has.
+// TestCommitsWaitOnceTheCheckpointerKnows verifies that commits do not wait until the checkpointer
+// has read the new setting, even if walsenders already show it, and that two checkpoints guarantee
+// that it has (X8).
 func TestCommitsWaitOnceTheCheckpointerKnows(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -209,8 +215,8 @@ func TestCommitsWaitOnceTheCheckpointerKnows(t *testing.T) {
 	require.Equal(t, pgtest.Waiting, w.commit("a", "two"))
 }
 
-// X8: one CHECKPOINT is not enough, it may begin with the old configuration:
-// here the request joins no running checkpoint, the running one does not count.
+// TestRunningCheckpointProvesNothing verifies that a checkpoint that started before a reload does
+// not apply the new setting, so a single CHECKPOINT is not sufficient (X8).
 func TestRunningCheckpointProvesNothing(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -225,8 +231,8 @@ func TestRunningCheckpointProvesNothing(t *testing.T) {
 	require.True(t, w.Server("a").Commits)
 }
 
-// C4: names are compared without regard to case, FIRST counts the first that are
-// connected, a cascaded standby never counts.
+// TestWhoCounts verifies that standby names are case-insensitive, that FIRST counts only the
+// highest-priority connected standbys, and that cascading standbys never count (C4).
 func TestWhoCounts(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -250,7 +256,8 @@ func TestWhoCounts(t *testing.T) {
 	require.Equal(t, 1, w.sender("b", "c").Priority)
 }
 
-// P11: a standby that catches up acknowledges nothing.
+// TestCatchupDoesNotCount verifies that a standby in the catchup state does not acknowledge commits
+// (P11).
 func TestCatchupDoesNotCount(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{Batch: 1}, "a", "b")
@@ -269,7 +276,8 @@ func TestCatchupDoesNotCount(t *testing.T) {
 	require.Equal(t, pgtest.Acked, w.outcome("two"))
 }
 
-// C6, C7: what the levels wait for, with a frozen startup process.
+// TestLevels verifies which synchronous_commit levels block while the standby's startup process is
+// frozen (C6, C7).
 func TestLevels(t *testing.T) {
 	t.Parallel()
 	for level, want := range map[pgtest.Level]pgtest.Outcome{
@@ -292,7 +300,8 @@ func TestLevels(t *testing.T) {
 	}
 }
 
-// P6, C25: remote_write survives the standby's processes, not its machine.
+// TestPowerFailureLosesWhatIsNotFlushed verifies that a standby loses a remote_write commit if its
+// host crashes before the flush (P6, C25).
 func TestPowerFailureLosesWhatIsNotFlushed(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -311,7 +320,8 @@ func TestPowerFailureLosesWhatIsNotFlushed(t *testing.T) {
 	require.False(t, w.holds("b", "one"))
 }
 
-// X12: with acknowledgements missing a local commit still returns.
+// TestSelfCheckDoesNotWait verifies that a local commit returns while other commits wait for
+// standbys (X12).
 func TestSelfCheckDoesNotWait(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -320,7 +330,8 @@ func TestSelfCheckDoesNotWait(t *testing.T) {
 	w.ok(w.ctl["a"].SelfCheck(t.Context()))
 }
 
-// C18: a frozen postmaster admits no client, and disturbs no session.
+// TestFrozenPostmaster verifies that a frozen postmaster blocks new connections but does not affect
+// existing sessions (C18).
 func TestFrozenPostmaster(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -339,14 +350,15 @@ func TestFrozenPostmaster(t *testing.T) {
 	require.Equal(t, pgtest.Acked, w.outcome("one"))
 	status, err = w.ctl["a"].Status(t.Context())
 	w.ok(err)
-	require.Equal(t, pg.HealthAlive, status.Health, "the kept session")
+	require.Equal(t, pg.HealthAlive, status.Health, "Status must succeed on the persistent session")
 	_, err = w.ctl["a"].SyncView(t.Context())
-	require.ErrorIs(t, err, pgtest.ErrImpatient, "a new session")
+	require.ErrorIs(t, err, pgtest.ErrImpatient, "SyncView needs a new session and must time out")
 	w.kill("a")
 	require.Equal(t, pg.ProcessStopped, w.Server("a").Process)
 }
 
-// C18: what was released before the end may still be told afterwards.
+// TestFrozenBackendAcknowledgesLate verifies that a commit released before the standby was fenced
+// can be acknowledged to the client afterward (C18).
 func TestFrozenBackendAcknowledgesLate(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")

@@ -7,25 +7,25 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Level is synchronous_commit of a session.
+// Level is a value of synchronous_commit.
 type Level string
 
 const (
 	LevelLocal       Level = "local"
 	LevelRemoteWrite Level = "remote_write"
-	LevelOn          Level = "on" // the standby has flushed it; the default
+	LevelOn          Level = "on" // wait for the standby's flush (the default)
 	LevelRemoteApply Level = "remote_apply"
 )
 
-// syncRep is the shared memory of synchronous replication, as in syncrep.c.
+// syncRep models the shared memory of synchronous replication in syncrep.c.
 type syncRep struct {
-	// defined says whether commits wait at all. Only the checkpointer changes it.
+	// defined indicates whether commits wait at all. Only the checkpointer changes it.
 	defined bool
-	// Up to where commits have been released, by what they wait for.
+	// The positions up to which commits have been released, for each wait mode.
 	write, flush, apply pg.LSN
 }
 
-// releasedFor is up to where commits of a session's level have been released.
+// releasedFor returns the position up to which commits at the session's level have been released.
 func (s *syncRep) releasedFor(session *Session) pg.LSN {
 	switch session.level {
 	case LevelRemoteWrite:
@@ -39,8 +39,8 @@ func (s *syncRep) releasedFor(session *Session) pg.LSN {
 	return s.flush
 }
 
-// define is SyncRepUpdateSyncStandbysDefined: emptying the setting releases
-// everybody who waits, as a success (P7).
+// define models SyncRepUpdateSyncStandbysDefined. Clearing the setting releases all waiting commits
+// with success (P7).
 func (s *syncRep) define(p *process, defined bool) {
 	if s.defined && !defined && p.s.c.without(RuleEmptySettingReleases) {
 		return
@@ -53,15 +53,15 @@ func (s *syncRep) define(p *process, defined bool) {
 	s.defined = defined
 }
 
-// candidates are the walsenders that count at all, by the priorities that each
-// of them has given itself. Under FIRST only the best num of them count.
+// candidates returns the walsenders that count as synchronous, based on the priority that each has
+// computed for itself. With FIRST, only the K best priorities count.
 func (s *syncRep) candidates(p *process, setting pg.SyncSetting) []*sender {
 	if setting.Empty() {
 		return nil
 	}
 	found := make([]*sender, 0, len(p.senders))
 	for _, w := range p.senders {
-		if w.counts() && w.rated() > 0 && w.flushKnown {
+		if w.counts() && w.visiblePriority() > 0 && w.flushKnown {
 			found = append(found, w)
 		}
 	}
@@ -69,7 +69,7 @@ func (s *syncRep) candidates(p *process, setting pg.SyncSetting) []*sender {
 		found = firstOfName(found)
 	}
 	if setting.Method == pg.SyncFirst && len(found) > setting.K && !p.s.c.without(RuleFirstCountsTheFirst) {
-		slices.SortStableFunc(found, func(a, b *sender) int { return a.rated() - b.rated() })
+		slices.SortStableFunc(found, func(a, b *sender) int { return a.visiblePriority() - b.visiblePriority() })
 		found = found[:setting.K]
 	}
 	return found
@@ -85,11 +85,11 @@ func firstOfName(senders []*sender) []*sender {
 	return found
 }
 
-// release is SyncRepReleaseWaiters: the walsender that has got a reply releases
-// what its own copy of the setting allows (P8).
+// release models SyncRepReleaseWaiters. A walsender that has received a reply releases commits
+// according to its own copy of the setting (P8).
 func (s *syncRep) release(w *sender) {
 	p := w.p
-	if w.rated() == 0 || !w.counts() {
+	if w.visiblePriority() == 0 || !w.counts() {
 		return
 	}
 	setting := w.sync
@@ -122,14 +122,14 @@ func (s *syncRep) release(w *sender) {
 	}
 }
 
-// show is pg_stat_replication as a session sees it that has read setting.
+// show returns pg_stat_replication as seen by a session that has loaded the given setting.
 func (s *syncRep) show(p *process, setting pg.SyncSetting) []pg.Walsender {
 	counted := s.candidates(p, setting)
 	var rows []pg.Walsender
 	for _, w := range p.senders {
 		row := pg.Walsender{PID: w.pid, Name: w.name, State: w.state.String(), Sync: "async"}
 		if w.flushKnown {
-			row.Flush, row.Replay, row.Priority = w.flush, w.apply, w.rated()
+			row.Flush, row.Replay, row.Priority = w.flush, w.apply, w.visiblePriority()
 		}
 		switch {
 		case row.Priority == 0:

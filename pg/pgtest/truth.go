@@ -7,39 +7,39 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Server is what is true of a server, whether or not anybody could know it.
+// Server is the true state of a server, including facts that a real observer could not obtain.
 type Server struct {
 	Node       string
 	Process    pg.Process
-	Role       pg.Role // unknown while no server runs, or recovery is not consistent
+	Role       pg.Role // unknown while the server is down or recovery is not consistent
 	Promoting  bool
-	Writable   bool // sessions can commit, were they admitted
-	GateOpen   bool // clients are admitted, as the postmaster has read it
+	Writable   bool // sessions can commit, regardless of client access
+	GateOpen   bool // the postmaster's loaded configuration allows client connections
 	Suspended  bool // its processes are paused; see Controller.Suspend
 	Generation uint64
-	Signal     bool // standby.signal is there: the next start is one as a standby
+	Signal     bool // standby.signal exists, so the server would restart as a standby
 
-	// Held is the last durable byte; half a record at the end counts.
+	// Held is the end of the durable WAL, including any trailing partial record.
 	Held     pg.Position
-	Replayed pg.LSN // of a standby
-	Data     bool   // there is data that could be started
-	Kept     bool   // there is other data beside it, see pg.Rebuilder.CloneBeside
+	Replayed pg.LSN // replay position of a standby
+	Data     bool   // the data directory is complete
+	Kept     bool   // a previous data directory is retained; see pg.Rebuilder.CloneBeside
 
-	Receiver  string // node that a receiver streams from, "" if none does
-	Receiving bool   // there is a walreceiver, connecting or streaming
-	Upstream  string // host that it connects to, or streams from
-	Startup   string // what the startup process waits for
+	Receiver  string // node that the walreceiver streams from, or ""
+	Receiving bool   // a walreceiver exists, even if it is still connecting
+	Upstream  string // host that the walreceiver is connecting to or streaming from
+	Startup   string // wait event of the startup process
 	Setting   pg.SyncSetting
-	Commits   bool   // commits wait for standbys: the checkpointer has adopted a setting
-	Refusal   string // why the last receiver could not stream, for people
+	Commits   bool   // the checkpointer has loaded a non-empty setting, so commits wait
+	Refusal   string // human-readable reason why the last walreceiver could not stream
 
-	Origin string   // node that the data was cloned from, "" if it was not
+	Origin string   // node that the data was cloned from, or ""
 	Slots  []string // physical replication slots, sorted
 }
 
-// Server looks at one server; the zero Server if there is no such node.
+// Server returns the true state of a node's server, or the zero value for an unknown node.
 func (c *Cluster) Server(node string) Server {
-	return look(c, func() Server {
+	return locked(c, func() Server {
 		s := c.server(node)
 		if s == nil {
 			return Server{}
@@ -84,10 +84,10 @@ func (s *server) truth() Server {
 	return t
 }
 
-// Log is the durable WAL of a server, with everything that it has replayed, as
-// identities of records.
+// Log returns the IDs of all durable WAL records of a server, including everything that it has ever
+// replayed.
 func (c *Cluster) Log(node string) []RecordID {
-	return look(c, func() []RecordID {
+	return locked(c, func() []RecordID {
 		s := c.server(node)
 		if s == nil {
 			return nil
@@ -101,19 +101,19 @@ func (c *Cluster) Log(node string) []RecordID {
 	})
 }
 
-// Contains reports whether a server holds a commit durably: the record itself,
-// not another one at its LSN.
+// Contains reports whether a server has durably stored a commit. A different record at the same LSN
+// does not count.
 func (c *Cluster) Contains(node string, commit Commit) bool {
-	record, end := commit.Record, commit.End // an oracle asks after many events: the rest would be copied each time
-	return look(c, func() bool {
+	record, end := commit.Record, commit.End // hot path: avoid capturing the whole struct in the closure
+	return locked(c, func() bool {
 		s := c.server(node)
 		return s != nil && s.holds(record, end)
 	})
 }
 
-// Keeps is Contains of the data that lies beside the server's.
+// Keeps is like Contains, but checks the node's retained data directory.
 func (c *Cluster) Keeps(node string, commit Commit) bool {
-	return look(c, func() bool {
+	return locked(c, func() bool {
 		s := c.server(node)
 		return s != nil && s.disk.kept != nil && s.disk.kept.wal.holds(commit.Record, commit.End)
 	})
@@ -126,9 +126,9 @@ func (w *wal) holds(id RecordID, end pg.LSN) bool {
 	return end <= w.durable && i < len(w.records) && w.records[i].ID == id
 }
 
-// Visible reports whether a session on a node would see a commit now.
+// Visible reports whether a commit is currently visible to sessions on a node.
 func (c *Cluster) Visible(node string, commit Commit) bool {
-	return look(c, func() bool {
+	return locked(c, func() bool {
 		s := c.server(node)
 		if s == nil || s.proc == nil || !s.holds(commit.Record, commit.End) {
 			return false
@@ -140,12 +140,12 @@ func (c *Cluster) Visible(node string, commit Commit) bool {
 	})
 }
 
-// Ledger are all commits that clients have ever asked for, in that order.
+// Ledger returns all commits that clients have attempted, in order.
 func (c *Cluster) Ledger() []Commit { return c.LedgerFrom(0) }
 
-// LedgerFrom is Ledger without the first rows.
+// LedgerFrom returns the ledger starting at the given index.
 func (c *Cluster) LedgerFrom(row int) []Commit {
-	return look(c, func() []Commit {
+	return locked(c, func() []Commit {
 		asked := c.ledger[min(row, len(c.ledger)):]
 		rows := make([]Commit, 0, len(asked))
 		for _, commit := range asked {
@@ -155,7 +155,7 @@ func (c *Cluster) LedgerFrom(row int) []Commit {
 	})
 }
 
-// Commit finds a row of the ledger by its client's id.
+// Commit returns the first ledger entry with the given ID.
 func (c *Cluster) Commit(id string) (Commit, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -164,8 +164,8 @@ func (c *Cluster) Commit(id string) (Commit, error) {
 			return *row, nil
 		}
 	}
-	return Commit{}, fmt.Errorf("no client has committed %q", id)
+	return Commit{}, fmt.Errorf("no commit with ID %q", id)
 }
 
-// Steps is how many events, effects and faults there have been.
-func (c *Cluster) Steps() uint64 { return look(c, func() uint64 { return c.steps }) }
+// Steps returns the number of events, effects, and faults so far.
+func (c *Cluster) Steps() uint64 { return locked(c, func() uint64 { return c.steps }) }

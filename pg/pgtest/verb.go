@@ -9,19 +9,19 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// verb is what a recipe can do. Words in capitals stand for names.
+// verb is an action that a recipe can perform. Uppercase words in form are placeholders.
 type verb struct {
 	form string
-	now  bool // it neither waits nor takes long
+	now  bool // the action returns quickly without blocking
 	do   func(ctx context.Context, p *player, args []string) error
 }
 
 func (v verb) words() string { return v.form }
 
-// verbs are all that can be done.
+// verbs lists all available actions.
 var verbs []verb
 
-//nolint:gochecknoinits // verbs refer to the player, which refers to verbs
+//nolint:gochecknoinits // breaks an initialization cycle between verbs and player
 func init() {
 	verbs = append(verbs, controlVerbs()...)
 	verbs = append(verbs, replicationVerbs()...)
@@ -31,20 +31,20 @@ func init() {
 	verbs = append(verbs, scriptVerbs()...)
 }
 
-// mandate is a warrant that does not end.
-type mandate struct{}
+// unlimitedLease is a write lease that never expires.
+type unlimitedLease struct{}
 
-func (mandate) Check() error     { return nil }
-func (mandate) Until() time.Time { return time.Time{} }
+func (unlimitedLease) Check() error     { return nil }
+func (unlimitedLease) Until() time.Time { return time.Time{} }
 
-// controlVerbs start, stop and rebuild servers, by their controllers.
+// controlVerbs returns the actions that start, stop, and rebuild servers through their controllers.
 func controlVerbs() []verb {
 	startPrimary := func(ctx context.Context, p *player, node, setting string) error {
 		s, err := pg.ParseSyncSetting(setting)
 		if err != nil {
 			return err
 		}
-		return p.control(node).StartPrimary(ctx, mandate{}, s)
+		return p.control(node).StartPrimary(ctx, unlimitedLease{}, s)
 	}
 	return []verb{
 		{form: "start NODE as primary with SETTING...", do: func(ctx context.Context, p *player, a []string) error {
@@ -97,7 +97,7 @@ func (p *player) upstream(node, of, name, slot string) pg.Upstream {
 	return up
 }
 
-// replicationVerbs are what else controllers do.
+// replicationVerbs returns the remaining controller actions.
 func replicationVerbs() []verb {
 	follow := func(ctx context.Context, p *player, node, of, name, slot string) error {
 		return p.control(node).Follow(ctx, p.upstream(node, of, name, slot))
@@ -124,7 +124,7 @@ func replicationVerbs() []verb {
 		{form: "promote NODE to TIMELINE", do: func(ctx context.Context, p *player, a []string) error {
 			next, err := pg.ParseTimeline(a[1])
 			if err == nil {
-				_, err = p.control(a[0]).Promote(ctx, mandate{}, next, pg.Position{})
+				_, err = p.control(a[0]).Promote(ctx, unlimitedLease{}, next, pg.Position{})
 			}
 			return err
 		}},
@@ -137,9 +137,9 @@ func replicationVerbs() []verb {
 			if err != nil {
 				return err
 			}
-			done, err := p.control(a[0]).Promote(ctx, mandate{}, next, held)
+			done, err := p.control(a[0]).Promote(ctx, unlimitedLease{}, next, held)
 			if err == nil && !done.GateOpen {
-				err = errors.New("the gate was closed")
+				err = errors.New("promotion disabled client access")
 			}
 			return err
 		}},
@@ -157,7 +157,7 @@ func replicationVerbs() []verb {
 	}
 }
 
-// set puts a setting in force, as far as a new session shows it.
+// set changes synchronous_standby_names and waits until new sessions see the change.
 func (p *player) set(ctx context.Context, node, setting string) error {
 	if setting == none {
 		setting = ""
@@ -169,8 +169,8 @@ func (p *player) set(ctx context.Context, node, setting string) error {
 	return p.control(node).SetSync(ctx, s)
 }
 
-// clientVerbs are what clients do. A row is committed in a session of its own
-// name, or in one that was opened before.
+// clientVerbs returns the client actions. A row is committed either in an existing session or in a
+// new one named after the row.
 func clientVerbs() []verb {
 	commit := func(p *player, row, node string, o SessionOptions) error {
 		if err := p.servers.Connect(row, node, o); err != nil {
@@ -202,7 +202,7 @@ func clientVerbs() []verb {
 	return immediate(v)
 }
 
-// immediate marks verbs that the player need not wait for.
+// immediate marks verbs as non-blocking.
 func immediate(v []verb) []verb {
 	for i := range v {
 		v[i].now = true
@@ -210,7 +210,7 @@ func immediate(v []verb) []verb {
 	return v
 }
 
-// faultVerbs break things.
+// faultVerbs returns the actions that inject faults.
 func faultVerbs() []verb {
 	both := func(p *player, a, b string) error {
 		return errors.Join(p.servers.Cut(a, b), p.servers.Cut(b, a))
@@ -268,8 +268,8 @@ func faultVerbs() []verb {
 	return immediate(v)
 }
 
-// writeHistory writes a history file whose timeline leaves the one below it at
-// an LSN.
+// writeHistory writes a history file for a timeline that forks from the preceding timeline at the
+// given LSN.
 func writeHistory(_ context.Context, p *player, a []string) error {
 	t, err := pg.ParseTimeline(a[0])
 	if err != nil {
@@ -282,7 +282,7 @@ func writeHistory(_ context.Context, p *player, a []string) error {
 	return p.servers.WriteHistory(a[1], t, pg.History{{Timeline: t - 1, At: at, Reason: "written by hand"}})
 }
 
-// operatorVerbs are what an operator does with SQL.
+// operatorVerbs returns the actions that an operator performs through SQL.
 func operatorVerbs() []verb {
 	v := []verb{
 		{form: "trigger NODE", do: func(_ context.Context, p *player, a []string) error { return p.servers.SignalPromotion(a[0]) }},
@@ -311,12 +311,12 @@ func operatorVerbs() []verb {
 	return immediate(v)
 }
 
-// size reads a size in KB or MB.
+// size parses a size in KB or MB.
 func (p *player) size(text string) (pg.LSN, error) {
 	var n pg.LSN
 	var unit string
 	if _, err := fmt.Sscanf(text, "%d%s", &n, &unit); err != nil {
-		return 0, fmt.Errorf("size %q: %w", text, err)
+		return 0, fmt.Errorf("invalid size %q: %w", text, err)
 	}
 	switch {
 	case unit == "KB":
@@ -327,20 +327,20 @@ func (p *player) size(text string) (pg.LSN, error) {
 	return n << 20, nil
 }
 
-// largeLoad is a load, in MB, that takes a while to be replayed; at full size it
-// is fullLoad.
+// largeLoad is a load size, in MB, that takes noticeable time to replay. FullSize replaces it with
+// fullLoad.
 const (
 	largeLoad pg.LSN = 64
 	fullLoad  pg.LSN = 1024
 )
 
-// longWait is "wait long", and at full size.
+// The duration of "wait long", normally and with FullSize.
 const (
 	longWait     = 10 * time.Second
 	longWaitFull = time.Minute
 )
 
-// scriptVerbs are of the script itself.
+// scriptVerbs returns the actions that control the script itself.
 func scriptVerbs() []verb {
 	v := []verb{
 		{form: "end", do: func(_ context.Context, p *player, _ []string) error { return p.endPending(false) }},
@@ -365,9 +365,9 @@ func scriptVerbs() []verb {
 	return immediate(v)
 }
 
-var errNothingBegun = errors.New("nothing was begun")
+var errNothingBegun = errors.New("no background operation is running")
 
-// endPending waits for the operation that was begun.
+// endPending waits for the background operation, after canceling it if abort is set.
 func (p *player) endPending(abort bool) error {
 	op := p.pending
 	if op == nil {

@@ -2,23 +2,23 @@ package pgtest
 
 import "slices"
 
-// View keeps what may happen next, to be asked after each event: most events
-// change that for one or two servers only. It is for one goroutine.
+// View caches the enabled events of each server, for callers that need them after every step. Most
+// events affect only one or two servers. A View is not safe for concurrent use.
 type View struct {
 	c       *Cluster
-	seen    []uint64 // version of each server at the last look; 0: none yet
+	seen    []uint64 // each server's version at the last Update; 0 before the first
 	enabled [][]Event
 	changed []int
 }
 
-// View makes a view that has seen nothing yet.
+// View returns a new, empty View of the cluster.
 func (c *Cluster) View() *View {
 	return &View{c: c, seen: make([]uint64, len(c.servers)), enabled: make([][]Event, len(c.servers))}
 }
 
-// Update looks again at the servers that can do something else than at the last
-// call, and returns their places in Nodes, until the next call. The cluster does not
-// know when the answers of Config.Reachable change: all says that they may have.
+// Update recomputes the events of the servers that may have changed since the last call, and
+// returns their indexes in Cluster.Nodes. The slice is valid until the next call. The cluster
+// cannot detect changes in Config.Reachable, so pass true for all if reachability may have changed.
 func (v *View) Update(all bool) []int {
 	c := v.c
 	v.changed = v.changed[:0]
@@ -30,7 +30,7 @@ func (v *View) Update(all bool) []int {
 			continue
 		}
 		v.seen[n] = version
-		a := agenda{node: s.Name, found: v.enabled[n][:0]}
+		a := eventCollector{node: s.Name, found: v.enabled[n][:0]}
 		s.events(&a)
 		v.enabled[n] = a.found
 		v.changed = append(v.changed, n)
@@ -38,13 +38,14 @@ func (v *View) Update(all bool) []int {
 	return v.changed
 }
 
-// Enabled is what the n-th of Nodes could do next at the last Update, in the order of
-// Cluster.Enabled. It is valid until the next one.
+// Enabled returns the events of the n-th node as of the last Update, in the same order as
+// Cluster.Enabled. The slice is valid until the next Update.
 func (v *View) Enabled(n int) []Event { return v.enabled[n] }
 
-// stir says that an event on a server has happened: others than that server can do
-// something else only if they are connected with it, or if this is no ordinary day.
-func (c *Cluster) stir(s *server, e Event, generation uint64) {
+// invalidateViews marks the servers whose enabled events may have changed after event e fired on s.
+// A routine replication event affects only s and the peer on that connection. Any other event
+// invalidates all servers.
+func (c *Cluster) invalidateViews(s *server, e Event, generation uint64) {
 	if len(c.off) > 0 || s.generation != generation || s.proc == nil {
 		c.version++
 		return
@@ -64,7 +65,7 @@ func (c *Cluster) stir(s *server, e Event, generation uint64) {
 	}
 }
 
-// peer is the node at the other end of a process's connection; "" if there is none.
+// peer returns the node at the other end of a process's connection, or "" if there is none.
 func (p *process) peer(name string) string {
 	if r := p.receiver; r != nil && r.label == name && r.conn != nil {
 		return r.conn.to

@@ -8,46 +8,45 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Kind is what a WAL record is.
+// Kind is the type of a WAL record.
 type Kind string
 
 const (
 	KindCommit        Kind = "commit"
-	KindFiller        Kind = "filler" // anything that no process waits for
+	KindFiller        Kind = "filler" // any record that no client waits for
 	KindCheckpoint    Kind = "checkpoint"
 	KindShutdown      Kind = "shutdown checkpoint"
 	KindEndOfRecovery Kind = "end of recovery"
-	KindBulk          Kind = "bulk"   // what a load leaves behind: long
-	KindSwitch        Kind = "switch" // of pg_switch_wal: fills the segment
+	KindBulk          Kind = "bulk"   // a long record written by Load
+	KindSwitch        Kind = "switch" // written by pg_switch_wal; fills the segment
 )
 
-// RecordID is the hidden identity of a WAL record. No server knows it: two
-// records of different lineages can share timeline, LSN and length, and are
-// still two records.
+// RecordID is the true identity of a WAL record, which servers cannot see. Records from diverged
+// servers can have the same timeline, LSN, and length, but never the same ID.
 type RecordID uint64
 
-// Record is one WAL record. It never changes.
+// Record is an immutable WAL record.
 type Record struct {
 	ID       RecordID
 	Kind     Kind
 	Timeline pg.Timeline
 	Start    pg.LSN
 	End      pg.LSN
-	Prev     pg.LSN   // where the record before it starts, as in every real record
-	Commits  []string // ids that clients have given to what is committed
+	Prev     pg.LSN   // start of the previous record, like xl_prev
+	Commits  []string // client-assigned IDs of the committed rows
 }
 
-// Position is the end of the record.
+// Position returns the end of the record.
 func (r *Record) Position() pg.Position { return pg.Position{Timeline: r.Timeline, LSN: r.End} }
 
 // firstLSN is where the WAL of a new cluster begins.
 const firstLSN pg.LSN = 0x1000000
 
-// bulk is how long a record of a load is.
+// bulk is the length of a KindBulk record.
 const bulk pg.LSN = 64 << 10
 
-// length is how long a record is, in bytes. Commits differ, so that the records
-// of two lineages begin at the same LSN sometimes, and mostly not (X7).
+// length returns the length of a record in bytes. Commit records vary in length, so that the record
+// boundaries of diverged servers occasionally line up but usually do not (X7).
 func length(kind Kind, commits []string) pg.LSN {
 	switch kind {
 	case KindCommit:
@@ -64,21 +63,21 @@ func length(kind Kind, commits []string) pg.LSN {
 		return 120
 	case KindBulk:
 		return bulk
-	case KindSwitch: // depends on where it begins
+	case KindSwitch: // the length depends on the start position; see newRecord
 	}
 	return 64
 }
 
-// wal is the WAL that a server holds in its files, and with it everything that
-// it has ever replayed: from begins what it could still send.
+// wal is a server's WAL. It includes every record that the server has ever replayed, but only the
+// part starting at from still exists in files and can be sent.
 type wal struct {
 	records []*Record
-	partial pg.LSN // bytes of an incomplete record behind the last one
-	durable pg.LSN // survives the end of the machine; at most tail
+	partial pg.LSN // length of the incomplete record after the last complete one
+	durable pg.LSN // end of the WAL that survives a host crash; at most tail
 	from    pg.LSN // older WAL has been removed
 }
 
-// end is where the last complete record ends.
+// end returns the end of the last complete record.
 func (w *wal) end() pg.LSN {
 	if last := w.last(); last != nil {
 		return last.End
@@ -86,7 +85,7 @@ func (w *wal) end() pg.LSN {
 	return firstLSN
 }
 
-// tail is the last byte held, of an incomplete record too.
+// tail returns the end of the WAL, including any incomplete record.
 func (w *wal) tail() pg.LSN { return w.end() + w.partial }
 
 func (w *wal) last() *Record {
@@ -96,12 +95,12 @@ func (w *wal) last() *Record {
 	return w.records[len(w.records)-1]
 }
 
-// after is the index of the first record that ends after lsn.
+// after returns the index of the first record that ends after lsn.
 func (w *wal) after(lsn pg.LSN) int {
 	return sort.Search(len(w.records), func(i int) bool { return w.records[i].End > lsn })
 }
 
-// before is the last record that ends at or before lsn, nil if there is none.
+// before returns the last record that ends at or before lsn, or nil.
 func (w *wal) before(lsn pg.LSN) *Record {
 	if i := w.after(lsn); i > 0 {
 		return w.records[i-1]
@@ -109,8 +108,7 @@ func (w *wal) before(lsn pg.LSN) *Record {
 	return nil
 }
 
-// timelineAt is the timeline of the last byte before lsn, as the name of the
-// WAL file says it.
+// timelineAt returns the timeline of the WAL just before lsn, as its file name would indicate.
 func (w *wal) timelineAt(lsn pg.LSN) pg.Timeline {
 	if r := w.before(lsn); r != nil {
 		return r.Timeline
@@ -123,7 +121,7 @@ func (w *wal) contains(r *Record) bool {
 	return i < len(w.records) && w.records[i] == r
 }
 
-// shared is up to where two servers hold the same records.
+// shared returns the end of the common prefix of two servers' WAL.
 func (w *wal) shared(other *wal) pg.LSN {
 	n := sort.Search(min(len(w.records), len(other.records)), func(i int) bool { return w.records[i] != other.records[i] })
 	if n == 0 {
@@ -132,14 +130,14 @@ func (w *wal) shared(other *wal) pg.LSN {
 	return w.records[n-1].End
 }
 
-// cut forgets everything from lsn on, which must be the end of a record.
+// cut truncates the WAL at lsn, which must be a record boundary.
 func (w *wal) cut(lsn pg.LSN) {
 	w.records = slices.Clip(w.records[:w.after(lsn)])
 	w.partial = 0
 	w.durable = min(w.durable, lsn)
 }
 
-// loseUnflushed is what the end of the machine does.
+// loseUnflushed discards unflushed WAL, as a host crash does.
 func (w *wal) loseUnflushed() {
 	durable := w.durable
 	i := w.after(durable)
@@ -150,10 +148,9 @@ func (w *wal) loseUnflushed() {
 	}
 }
 
-// extend writes received records behind what is held, as far as they continue
-// it. Records that are held already are skipped; other records at their place
-// are overwritten, but never below kept, which has been replayed. It reports
-// whether everything up to upto could be read as WAL afterwards.
+// extend appends received records for as long as they continue the existing WAL. It skips records
+// that are already present and overwrites conflicting ones, except below kept, which has been
+// replayed. It reports whether everything up to upto is valid WAL afterward.
 func (w *wal) extend(records []*Record, upto, kept pg.LSN) bool {
 	for _, r := range records {
 		switch {
@@ -162,7 +159,7 @@ func (w *wal) extend(records []*Record, upto, kept pg.LSN) bool {
 		case r.Start < w.end():
 			before := w.before(r.Start)
 			if r.Start < kept || !follows(before, r) {
-				continue // other bytes in a place that is read no more
+				continue // conflicting bytes in a region that will not be read again
 			}
 			w.cut(r.Start)
 		}
@@ -178,8 +175,8 @@ func (w *wal) extend(records []*Record, upto, kept pg.LSN) bool {
 	return true
 }
 
-// follows reports whether a reader that stands behind before takes r for the
-// next record: it begins there, and points back to it.
+// follows reports whether a WAL reader would accept r as the record after before. The record must
+// start where before ends and point back to it.
 func follows(before, r *Record) bool {
 	if before == nil {
 		return r.Start == firstLSN
@@ -187,21 +184,21 @@ func follows(before, r *Record) bool {
 	return r.Start == before.End && r.Prev == before.Start
 }
 
-// clone is an independent copy. The records themselves are shared.
+// clone returns an independent copy that shares the immutable records.
 func (w *wal) clone() wal {
 	c := *w
 	c.records = slices.Clone(w.records)
 	return c
 }
 
-// lineage is a timeline with the history that a server believes in.
+// lineage is a timeline and its history according to a server's history files.
 type lineage = pg.Lineage
 
-// readable reports whether recovery along l would take r: it lies on the
-// timeline, or on an ancestor before that was left.
+// readable reports whether recovery along l would replay r, which requires r to be on that timeline
+// or on an ancestor before the switch point.
 func readable(l lineage, r *Record) bool { return l.Contains(r.Position()) }
 
-// timelineOfPoint is the timeline on which l passes lsn.
+// timelineOfPoint returns the timeline that contains lsn in lineage l.
 func timelineOfPoint(l lineage, lsn pg.LSN) pg.Timeline {
 	for _, s := range l.History {
 		if lsn < s.At {

@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// walk fires events at random, with commits, cuts, pauses and restarts of
-// standbys between them, and returns a hash of everything that happened.
+// walk fires random events, interleaved with commits, network cuts, replay pauses, and standby
+// crashes. It returns a hash of the resulting history.
 func walk(t *testing.T, seed uint64, steps int, check func(*world)) uint64 {
 	t.Helper()
 	w := replicated(t, pgtest.Config{Batch: 2, CheckpointEvery: 1 << 10}, "a", "b", "c")
@@ -53,8 +53,8 @@ func walk(t *testing.T, seed uint64, steps int, check func(*world)) uint64 {
 	return hash.Sum64()
 }
 
-// Whatever the order of events: what is acknowledged is on two servers, which
-// no standby's crash undoes.
+// TestWalks verifies that under random event orders and standby crashes, every acknowledged commit
+// is stored on at least two servers.
 func TestWalks(t *testing.T) {
 	t.Parallel()
 	acked := 0
@@ -81,7 +81,7 @@ func TestWalks(t *testing.T) {
 	require.NotZero(t, acked)
 }
 
-// The same choices give the same world.
+// TestWalksAreReproducible verifies that the same choices produce the same history.
 func TestWalksAreReproducible(t *testing.T) {
 	t.Parallel()
 	nothing := func(*world) {}
@@ -91,7 +91,8 @@ func TestWalksAreReproducible(t *testing.T) {
 	}
 }
 
-// An event is enabled once, and not after it has been fired by another name.
+// TestEventsAreDistinct verifies that Enabled never lists an event twice and that Fire rejects
+// unknown events.
 func TestEventsAreDistinct(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -112,7 +113,7 @@ func TestEventsAreDistinct(t *testing.T) {
 	})
 }
 
-// A View sees what Enabled says, however little of the world it looks at again.
+// TestViewMissesNothing verifies that a View's incremental updates always agree with Enabled.
 func TestViewMissesNothing(t *testing.T) {
 	t.Parallel()
 	looked, asked := 0, 0
@@ -133,7 +134,7 @@ func TestViewMissesNothing(t *testing.T) {
 			require.Equal(t, w.Enabled(), seen)
 		})
 	}
-	require.Less(t, looked, asked, "it looks at what has changed")
+	require.Less(t, looked, asked, "Update must skip unchanged servers")
 }
 
 func BenchmarkFire(b *testing.B) {

@@ -8,21 +8,21 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// senderState is pg_stat_replication.state, and the pause between timelines.
+// senderState is pg_stat_replication.state, plus a state for the gap between timelines.
 type senderState int
 
 const (
 	senderStartup senderState = iota
 	senderCatchup
 	senderStreaming
-	senderEnded // both sides have left the timeline; the receiver may ask for the next
+	senderEnded // both sides have finished the timeline; the walreceiver may request the next
 )
 
 func (s senderState) String() string {
 	return [...]string{"startup", "catchup", "streaming", "startup"}[s]
 }
 
-// sender is a walsender.
+// sender models a walsender.
 type sender struct {
 	p      *process
 	conn   *conn
@@ -31,34 +31,34 @@ type sender struct {
 	name   string // application_name
 	slot   string
 	frozen bool
-	tool   bool   // no standby is at the other end: whatever is sent is acknowledged
-	ahead  pg.LSN // a tool says that it has so much more
+	tool   bool   // the client is a tool that acknowledges everything, not a standby
+	ahead  pg.LSN // amount by which the tool overstates its position
 
 	reload     bool
 	terminated bool
-	sync       pg.SyncSetting // its own copy of the setting (P8)
-	priority   int            // shared with the other walsenders
-	cascading  bool           // no synchronous standby of a standby
+	sync       pg.SyncSetting // the walsender's own copy of the setting (P8)
+	priority   int            // kept in shared memory, visible to other walsenders
+	cascading  bool           // started on a standby, so it cannot be synchronous
 
 	state    senderState
 	timeline pg.Timeline
-	historic bool   // the timeline has ended, at until
+	historic bool   // the timeline has ended, at the LSN in until
 	until    pg.LSN // valid if historic
 	sent     pg.LSN
-	needed   pg.LSN // WAL that the receiver cannot do without begins here
+	needed   pg.LSN // start of the WAL that the walreceiver still needs
 
 	flushKnown          bool
 	write, flush, apply pg.LSN
 }
 
-// newSender is a child of the postmaster, and begins with what that has read.
+// newSender starts a walsender, which inherits the postmaster's loaded configuration.
 func newSender(p *process, c *conn, up pg.Upstream) *sender {
 	w := &sender{p: p, conn: c, pid: p.s.nextPID(), name: up.Name, slot: up.Slot, sync: p.postmaster.read.Sync}
 	w.label = p.s.name("sender " + up.Name)
 	return w
 }
 
-// start is START_REPLICATION, which acquires the slot.
+// start models START_REPLICATION, which acquires the slot.
 func (w *sender) start(at pg.LSN, t pg.Timeline) {
 	if slot := w.p.s.disk.slots[w.slot]; slot != nil {
 		slot.used = w
@@ -69,14 +69,15 @@ func (w *sender) start(at pg.LSN, t pg.Timeline) {
 	if w.historic {
 		w.until, _ = switchOf(w.p.s.disk.lineageOf(w.p.current()), t)
 	}
-	w.rate()
+	w.updatePriority()
 }
 
-// rate is SyncRepInitConfig: the priority by its own copy of the setting.
-func (w *sender) rate() { w.priority = w.priorityIn(w.sync) }
+// updatePriority models SyncRepInitConfig. It computes the priority from the walsender's own copy
+// of the setting.
+func (w *sender) updatePriority() { w.priority = w.priorityIn(w.sync) }
 
-// rated is the priority that others see.
-func (w *sender) rated() int {
+// visiblePriority returns the priority that other processes see.
+func (w *sender) visiblePriority() int {
 	if w.p.s.c.without(RuleOwnCopy) {
 		return w.priorityIn(w.p.postmaster.read.Sync)
 	}
@@ -108,16 +109,16 @@ func (w *sender) counts() bool {
 	return w.state == senderStreaming || w.state == senderCatchup && w.p.s.c.without(RuleCatchupDoesNotCount)
 }
 
-func (w *sender) events(a *agenda) {
+func (w *sender) events(a *eventCollector) {
 	p, world := w.p, w.p.s.c
 	if w.frozen {
 		return
 	}
-	deaf := world.without(RuleTermEndsSenders) && w.conn.receiver != nil && w.conn.receiver.frozen
-	a.may(w.terminated && !deaf || !p.postmaster.alive, w.label, "exit", w.exit)
+	blocked := world.without(RuleTermEndsSenders) && w.conn.receiver != nil && w.conn.receiver.frozen
+	a.may(w.terminated && !blocked || !p.postmaster.alive, w.label, "exit", w.exit)
 	a.may(w.reload, w.label, "reload", func() {
 		w.reload, w.sync = false, p.s.disk.files.Sync
-		w.rate()
+		w.updatePriority()
 	})
 	w.promotionEvents(a)
 	passes := world.passes(w.conn.from, w.conn.to) && !w.conn.forgotten
@@ -130,8 +131,8 @@ func (w *sender) events(a *agenda) {
 	a.may(silent && !closed || closed && !passes, w.label, actionTimeout, w.exit)
 }
 
-// finished reports whether a fast stop has nothing more to ship here: the last
-// record is written, sent, and flushed by the standby (P20).
+// finished reports whether the walsender may exit during a fast shutdown, because the last record
+// has been written, sent, and flushed by the standby (P20).
 func (w *sender) finished() bool {
 	p := w.p
 	switch {
@@ -143,28 +144,28 @@ func (w *sender) finished() bool {
 	return (p.phase != phasePrimary || p.shutDown()) && w.sent >= w.limit() && w.flushKnown && w.flush >= w.sent
 }
 
-// senderDeaf reports whether a walsender keeps the checkpointer from writing the
-// shutdown checkpoint: each has to say first that it will write no WAL any more,
-// which one that is frozen does not, nor one whose connection is full.
-func (p *process) senderDeaf() bool {
+// senderBlocksShutdown reports whether a walsender prevents the shutdown checkpoint. The
+// checkpointer first waits for every walsender to confirm that it will generate no more WAL. A
+// walsender cannot confirm this while it is frozen or its socket buffer is full.
+func (p *process) senderBlocksShutdown() bool {
 	return slices.ContainsFunc(p.senders, func(w *sender) bool { return w.frozen || len(w.conn.data) >= fullConnection })
 }
 
-// fullConnection is how many chunks fill a connection, which then takes no more.
+// fullConnection is the number of chunks that fill a connection's socket buffer.
 const fullConnection = 8
 
-// limit is up to where this walsender may send.
+// limit returns the position up to which the walsender may send.
 func (w *sender) limit() pg.LSN {
 	switch {
 	case w.historic:
 		return w.until
 	case w.p.phase != phasePrimary && w.timeline != w.p.current():
-		return w.sent // it is about to notice that its timeline has ended
+		return w.sent // the walsender has yet to notice that its timeline has ended
 	}
 	return w.p.available()
 }
 
-func (w *sender) shipEvents(a *agenda) {
+func (w *sender) shipEvents(a *eventCollector) {
 	if w.state != senderCatchup && w.state != senderStreaming {
 		return
 	}
@@ -178,8 +179,8 @@ func (w *sender) shipEvents(a *agenda) {
 	partial := room && w.p.s.disk.wal.after(w.sent) < len(w.p.s.disk.wal.records)
 	a.may(partial, w.label, actionShipPart, func() { w.ship(limit, true) })
 	a.may(w.sent >= limit && w.state == senderCatchup, w.label, "caught up", func() { w.state = senderStreaming })
-	// Until the receiver has understood, its replies count: also those of one that
-	// is past the fork (C13).
+	// Replies keep counting until the walreceiver confirms the end of the timeline, even if the
+	// standby is past the fork point (C13).
 	a.may(w.sent >= limit && w.historic && w.state == senderStreaming && !w.conn.ended, w.label, "end of timeline",
 		func() { w.conn.ended = true })
 	a.may(w.conn.answered && len(w.conn.reports) == 0, w.label, "timeline left", func() {
@@ -188,9 +189,9 @@ func (w *sender) shipEvents(a *agenda) {
 	})
 }
 
-// promotionEvents: a walsender of a standby that was promoted, or has replayed the
-// promotion of its upstream, notices that its timeline has ended (X9).
-func (w *sender) promotionEvents(a *agenda) {
+// promotionEvents lets a cascading walsender notice that its timeline has ended, after its server
+// was promoted or has replayed its upstream's promotion (X9).
+func (w *sender) promotionEvents(a *eventCollector) {
 	streams := w.state == senderCatchup || w.state == senderStreaming
 	followed := streams && !w.historic && w.p.phase != phasePrimary && w.timeline != w.p.current()
 	a.may(followed, w.label, "timeline has ended", func() {
@@ -208,13 +209,12 @@ func (w *sender) promotionEvents(a *agenda) {
 	})
 }
 
-// ship puts WAL on the wire, one batch of records at most, without the last
-// bytes if part is set.
+// ship sends at most one batch of records. If part is set, the last record is incomplete.
 func (w *sender) ship(limit pg.LSN, part bool) {
 	held := &w.p.s.disk.wal
 	i := held.after(w.sent)
-	// Everything that was replayed by the receiver already is one batch: it is
-	// sent again from the start of the segment, and not read.
+	// Records that the standby has already replayed do not count toward the batch size. They are
+	// resent because streaming starts at a segment boundary, but are never read.
 	j := i
 	for n := 0; j < len(held.records) && held.records[j].End <= limit; j++ {
 		if r := w.conn.receiver; r == nil || held.records[j].End > r.p.replayed {
@@ -226,11 +226,11 @@ func (w *sender) ship(limit pg.LSN, part bool) {
 	}
 	if w.tool {
 		w.sent = limit
-		said := report{valid: true, write: limit, flush: limit + w.ahead}
+		lastReport := report{valid: true, write: limit, flush: limit + w.ahead}
 		if w.ahead > 0 {
-			said.replied = said.flush
+			lastReport.replied = lastReport.flush
 		}
-		w.conn.reports = append(w.conn.reports, said)
+		w.conn.reports = append(w.conn.reports, lastReport)
 		return
 	}
 	c := chunk{records: held.records[i:j:j]}
@@ -242,13 +242,13 @@ func (w *sender) ship(limit pg.LSN, part bool) {
 		c.records = held.records[i : j-1 : j-1]
 		c.upto = max(w.sent+1, last.Start+(last.End-last.Start)/2)
 	default:
-		c.upto = limit // half a record, or nothing that is a record
+		c.upto = limit // a partial record, or bytes that are not a record
 	}
 	w.sent = c.upto
 	w.conn.data = append(w.conn.data, c)
 }
 
-// reply takes a standby's report, and releases the commits that it completes.
+// reply processes a standby status update and releases the commits that it confirms.
 func (w *sender) reply() {
 	next := w.conn.reports[0]
 	w.conn.reports = w.conn.reports[1:]
@@ -262,29 +262,29 @@ func (w *sender) reply() {
 	}
 }
 
-// refuse ends a walsender whose next WAL has been removed: streaming has begun, and
-// ends at once.
+// refuse terminates a walsender because the WAL that it needs has been removed. As in PostgreSQL,
+// this happens after streaming has started.
 func (w *sender) refuse() {
 	if r := w.conn.receiver; r != nil {
-		r.p.s.refusal = fmt.Sprintf("WAL from %s on has been removed on %s", w.sent, w.p.s.Name)
+		r.p.s.refusal = fmt.Sprintf("WAL starting at %s has been removed on %s", w.sent, w.p.s.Name)
 	}
 	w.exit()
 }
 
-// exit ends the walsender.
+// exit terminates the walsender.
 func (w *sender) exit() {
 	w.leave()
 	w.p.removeSender(w)
 }
 
-// leave closes the connection. What is on the wire to the receiver arrives.
+// leave closes the connection. WAL in transit still reaches the walreceiver.
 func (w *sender) leave() {
 	w.conn.sender = nil
 	w.release()
 }
 
-// release lets others use the slot, as PostgreSQL does when a stream has ended, also at the end
-// of a timeline.
+// release releases the slot. PostgreSQL does this whenever streaming ends, including at the end of
+// a timeline.
 func (w *sender) release() {
 	if slot := w.p.s.disk.slots[w.slot]; slot != nil && slot.used == w {
 		slot.used = nil

@@ -13,27 +13,27 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// errDead ends an operation as the death of the agent does.
-var errDead = errors.New("the agent is dead")
+// errDead simulates the death of the agent during an operation.
+var errDead = errors.New("agent died")
 
-// forever is a warrant that does not end.
+// forever is a write lease that never expires.
 type forever struct{}
 
 func (forever) Check() error     { return nil }
 func (forever) Until() time.Time { return time.Time{} }
 
-// world is a script's view of a cluster: every line of a script is one call.
+// world wraps a cluster with helpers, so that each step of a test is a single call.
 type world struct {
 	*testing.T
 	*pgtest.Cluster
-	cut map[string]bool // "a>b": packets from a to b are lost
+	cut map[string]bool // "a>b" means that packets from a to b are dropped
 	ctl map[string]*pgtest.Controller
 	run map[string]*pgtest.Driver
-	// onStep, where not nil, sees each step.
+	// onStep, if not nil, is called after each step.
 	onStep func(what string)
 }
 
-// newWorld makes machines; rules may be switched off.
+// newWorld returns a world whose nodes have no data yet.
 func newWorld(t *testing.T, cfg pgtest.Config, nodes ...string) *world {
 	t.Helper()
 	w := &world{T: t, cut: map[string]bool{}, ctl: map[string]*pgtest.Controller{}, run: map[string]*pgtest.Driver{}}
@@ -57,7 +57,8 @@ func newWorld(t *testing.T, cfg pgtest.Config, nodes ...string) *world {
 	return w
 }
 
-// replicated is a primary, the first node, with the others as its standbys.
+// replicated returns a world in which the first node is the primary and the others are its
+// standbys.
 func replicated(t *testing.T, cfg pgtest.Config, nodes ...string) *world {
 	t.Helper()
 	w := newWorld(t, cfg, nodes...)
@@ -135,7 +136,7 @@ func (w *world) session(node string) *pgtest.Session {
 	return s
 }
 
-// begin asks for a commit in a new session, and lets nothing happen.
+// begin starts a commit in a new session without firing any events.
 func (w *world) begin(node, id string) *pgtest.Session {
 	w.Helper()
 	s := w.session(node)
@@ -145,8 +146,7 @@ func (w *world) begin(node, id string) *pgtest.Session {
 	return s
 }
 
-// commit asks for a commit, lets everything happen but timers, and returns its
-// outcome.
+// commit starts a commit, fires all events except timers, and returns the outcome.
 func (w *world) commit(node, id string) pgtest.Outcome {
 	w.Helper()
 	w.begin(node, id)
@@ -166,7 +166,7 @@ func (w *world) row(id string) pgtest.Commit {
 func (w *world) holds(node, id string) bool   { w.Helper(); return w.Contains(node, w.row(id)) }
 func (w *world) visible(node, id string) bool { w.Helper(); return w.Visible(node, w.row(id)) }
 
-// pass lets all timers pass once, and then everything else happen.
+// pass fires every timer once and then lets the cluster settle.
 func (w *world) pass() {
 	for _, e := range w.Enabled() {
 		if e.Timer() {
@@ -176,7 +176,7 @@ func (w *world) pass() {
 	w.Settle(nil)
 }
 
-// fire fires the one enabled event whose text is this.
+// fire fires the enabled event with the given name.
 func (w *world) fire(event string) {
 	w.Helper()
 	enabled := w.Enabled()
@@ -207,10 +207,10 @@ func (w *world) sender(node, name string) pg.Walsender {
 			return s
 		}
 	}
-	w.Fatalf("%s has no walsender %s", node, name)
+	w.Fatalf("%s has no walsender named %s", node, name)
 	return pg.Walsender{}
 }
 
-// isolate cuts a node from another one, both ways; heal ends all cuts.
+// isolate drops traffic between two nodes in both directions, until heal is called.
 func (w *world) isolate(a, b string) { w.cut[a+">"+b], w.cut[b+">"+a] = true, true }
 func (w *world) heal()               { clear(w.cut) }

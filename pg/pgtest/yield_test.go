@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// yield moves a primary's end to a standby, and checks that it is there.
+// yield stops a primary with Yield and checks that the target has received all of its WAL.
 func (w *world) yield(node, to string) pg.Position {
 	w.Helper()
 	end, err := w.ctl[node].Yield(w.Context(), to)
@@ -22,7 +22,7 @@ func (w *world) yield(node, to string) pg.Position {
 	return end
 }
 
-// flushed checks what a server says of itself.
+// flushed checks the position that a server reports through IDENTIFY_SYSTEM.
 func (w *world) flushed(asks, node string, end pg.Position) {
 	w.Helper()
 	remote, err := w.ctl[asks].Identify(w.Context(), upstream(node, ""))
@@ -31,8 +31,9 @@ func (w *world) flushed(asks, node string, end pg.Position) {
 	require.Equal(w.T, end, held)
 }
 
-// Roles change in a row, with a frozen third server: no server needs a rewind.
-func TestYieldInARow(t *testing.T) {
+// TestRepeatedYield verifies that consecutive switchovers need no rewind, even if a third server is
+// frozen during each one.
+func TestRepeatedYield(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
 	primary, target := "a", "b"
@@ -54,7 +55,8 @@ func TestYieldInARow(t *testing.T) {
 	}
 }
 
-// The same term goes on when no node took over.
+// TestYieldAndBack verifies that the primary can resume on the same timeline if no standby was
+// promoted.
 func TestYieldAndBack(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -73,14 +75,14 @@ func TestYieldWithStandbysThatHang(t *testing.T) {
 	t.Parallel()
 	for name, hang := range map[string]func(w *world){
 		"frozen receiver": func(w *world) { w.freeze("c", "receiver") },
-		"cut off":         func(w *world) { w.isolate("a", "c") },
-		"full connection": func(w *world) {
+		"partitioned":     func(w *world) { w.isolate("a", "c") },
+		"full socket buffer": func(w *world) {
 			w.freeze("c", "receiver")
 			for i := range 10 {
 				w.commit("a", fmt.Sprint("more ", i))
 			}
 		},
-		"frozen in the shutdown": func(w *world) {
+		"frozen during shutdown": func(w *world) {
 			w.onStep = func(what string) {
 				if what == "a/checkpointer/shutdown checkpoint" {
 					w.onStep = nil
@@ -93,7 +95,7 @@ func TestYieldWithStandbysThatHang(t *testing.T) {
 			t.Parallel()
 			w := replicated(t, pgtest.Config{}, "a", "b", "c")
 			hang(w)
-			w.run["a"].Accept = pgtest.Quiet // no timeout helps
+			w.run["a"].Accept = pgtest.Quiet // do not rely on timeouts
 			w.begin("a", "last")
 			w.yield("a", "b")
 			require.True(t, w.holds("b", "last"))
@@ -101,8 +103,8 @@ func TestYieldWithStandbysThatHang(t *testing.T) {
 	}
 }
 
-// A walsender that is frozen itself does not end. The server stays where it is
-// until it is stopped at once.
+// TestYieldWithAFrozenWalsender verifies that a frozen walsender blocks the shutdown until the
+// caller escalates to an immediate shutdown.
 func TestYieldWithAFrozenWalsender(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -112,8 +114,8 @@ func TestYieldWithAFrozenWalsender(t *testing.T) {
 	w.stillStopping("a")
 }
 
-// stillStopping checks that an immediate stop ends a shutdown, and that the
-// server can be started again in its term.
+// stillStopping checks that the server is stuck shutting down, that an immediate shutdown stops it,
+// and that it can restart on the same timeline.
 func (w *world) stillStopping(node string) {
 	w.Helper()
 	require.Equal(w.T, pg.ProcessStopping, w.Server(node).Process)
@@ -125,8 +127,8 @@ func (w *world) stillStopping(node string) {
 	require.GreaterOrEqual(w.T, w.Server(node).Held.LSN, held.LSN)
 }
 
-// A target that hangs is noticed before anything is stopped, or ends with the
-// caller's patience.
+// TestYieldToATargetThatHangs verifies that Yield leaves the primary running if the target is
+// already hung, and times out if the target hangs during the shutdown.
 func TestYieldToATargetThatHangs(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b", "c")
@@ -149,8 +151,8 @@ func TestYieldToATargetThatHangs(t *testing.T) {
 	w.stillStopping("a")
 }
 
-// A target whose machine dies in the middle does not hold the stop up; that it
-// has not flushed everything is for the caller to see.
+// TestYieldToATargetThatDies verifies that a crash of the target does not block the shutdown. The
+// caller must check whether the target flushed all WAL.
 func TestYieldToATargetThatDies(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
@@ -169,21 +171,21 @@ func TestYieldToATargetThatDies(t *testing.T) {
 	require.Less(t, remote.Flushed, end.LSN)
 }
 
-func TestYieldWantsAPrimaryAndAStandby(t *testing.T) {
+func TestYieldPreconditions(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
 	_, err := w.ctl["b"].Yield(t.Context(), "a")
 	require.ErrorContains(t, err, "not a primary")
 	_, err = w.ctl["a"].Yield(t.Context(), "c")
-	require.ErrorContains(t, err, "does not stream")
+	require.ErrorContains(t, err, "is not streaming")
 	require.True(t, w.Server("a").Writable)
 	w.kill("a")
 	_, err = w.ctl["a"].Yield(t.Context(), "b")
 	require.ErrorIs(t, err, pg.ErrNotRunning)
 }
 
-// The agent dies before any of its effects. What it has told the server goes
-// on, and the next agent sees it and can do whatever it wants.
+// TestAgentDiesInYield kills the agent before each effect of Yield. It verifies that a signaled
+// shutdown continues, and that the next agent sees the correct state and can recover.
 func TestAgentDiesInYield(t *testing.T) {
 	t.Parallel()
 	for effect, want := range map[string]pg.Process{
@@ -224,9 +226,9 @@ func TestAgentDiesInYield(t *testing.T) {
 	}
 }
 
-// The agent dies between writing settings and having them read. They come into
-// force before anything is built on what was seen.
-func TestAgentDiesInAChange(t *testing.T) {
+// TestAgentDiesBeforeReload verifies that if the agent dies between writing settings and reloading,
+// the next agent applies them before it reports the setting in effect.
+func TestAgentDiesBeforeReload(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
 	w.setSync("a", "ANY 1 (b)")
@@ -245,7 +247,7 @@ func TestAgentDiesInAChange(t *testing.T) {
 	status, err := next.Status(t.Context())
 	w.ok(err)
 	require.Equal(t, "ANY 1 (\"b\")", status.Sync.String())
-	require.False(t, status.GateOpen, "which settings are in force is not known")
+	require.False(t, status.GateOpen, "client access must be reported as disabled while the settings are uncertain")
 	view, err := next.SyncView(t.Context())
 	w.ok(err)
 	require.True(t, view.Setting.Equal(wider))
@@ -258,8 +260,9 @@ func TestAgentDiesInAChange(t *testing.T) {
 	require.True(t, status.GateOpen)
 }
 
-// A change that only its caller has given up ends too.
-func TestChangeIsCutOff(t *testing.T) {
+// TestCanceledSettingsChange verifies that SyncView completes a settings change whose caller was
+// canceled.
+func TestCanceledSettingsChange(t *testing.T) {
 	t.Parallel()
 	w := replicated(t, pgtest.Config{}, "a", "b")
 	w.freeze("a", "postmaster")
@@ -274,7 +277,7 @@ func TestChangeIsCutOff(t *testing.T) {
 	require.ErrorIs(t, w.ctl["a"].SetSync(ctx, setting), context.Canceled)
 	status, err := w.ctl["a"].Status(t.Context())
 	w.ok(err)
-	require.True(t, status.GateOpen, "it was seen open, and the server has read nothing since")
+	require.True(t, status.GateOpen, "client access was confirmed and the server has not reloaded since")
 	w.onStep = nil
 	w.thaw("a", "postmaster")
 	view, err := w.ctl["a"].SyncView(t.Context())
