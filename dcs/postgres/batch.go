@@ -34,9 +34,9 @@ type batcher[T any] struct {
 	// that it has accepted so far. The function must accept the first request.
 	newFilter func() func(T) bool
 
-	mu      sync.Mutex
-	queue   []*job[T]
-	running bool
+	mu     sync.Mutex
+	queue  []*job[T]
+	queued chan struct{} // wakes drain; nil until the first request
 }
 
 // job is a request whose caller is waiting for the result.
@@ -60,9 +60,13 @@ func (b *batcher[T]) do(ctx context.Context, c call, request T) error {
 	j := &job[T]{request: request, done: make(chan error, 1)}
 	b.mu.Lock()
 	b.queue = append(b.queue, j)
-	if !b.running {
-		b.running = true
+	if b.queued == nil {
+		b.queued = make(chan struct{}, 1)
 		s.spawn(b.drain)
+	}
+	select {
+	case b.queued <- struct{}{}:
+	default:
 	}
 	b.mu.Unlock()
 
@@ -88,12 +92,16 @@ func (b *batcher[T]) do(ctx context.Context, c call, request T) error {
 	return s.callError(ctx, c, err)
 }
 
-// drain runs batches until the queue is empty.
+// drain runs batches until the store is closed.
 func (b *batcher[T]) drain() {
-	for {
+	for b.store.ctx.Err() == nil {
 		jobs := b.next()
 		if len(jobs) == 0 {
-			return
+			select {
+			case <-b.queued:
+			case <-b.store.ctx.Done():
+			}
+			continue
 		}
 		err := b.run(jobs)
 		for _, j := range jobs {
@@ -106,7 +114,7 @@ func (b *batcher[T]) drain() {
 	}
 }
 
-// next removes the next batch from the queue. If there is none, it marks the batcher as idle.
+// next removes the next batch from the queue.
 func (b *batcher[T]) next() (jobs []*job[T]) {
 	accept := func(T) bool { return true }
 	if b.newFilter != nil {
@@ -124,7 +132,7 @@ func (b *batcher[T]) next() (jobs []*job[T]) {
 			deferred = append(deferred, j)
 		}
 	}
-	b.queue, b.running = deferred, len(jobs) > 0
+	b.queue = deferred
 	return jobs
 }
 

@@ -57,6 +57,9 @@ func (s *Store) openPools() (err error) {
 	cfg.MaxConns, cfg.MinConns, cfg.MinIdleConns = poolSize, 0, 0
 	cfg.PingTimeout = cmp.Or(cfg.PingTimeout, defaultPingTimeout)
 	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, defaultConnectTimeout)
+	if s.replanMode = cfg.ConnConfig.DefaultQueryExecMode; s.replanMode == pgx.QueryExecModeCacheStatement {
+		s.replanMode = pgx.QueryExecModeCacheDescribe
+	}
 	onNotice := cfg.ConnConfig.OnNotice
 	cfg.ConnConfig.OnNotice = func(conn *pgconn.PgConn, notice *pgconn.Notice) {
 		// A COMMIT that is canceled while it waits for a standby succeeds with only a warning.

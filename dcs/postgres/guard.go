@@ -27,9 +27,9 @@ func (c *guardColumns) add(request int, guards []dcs.Guard, owned *ownedKeys) {
 	}
 }
 
-// args returns the parameters $1 to $5, followed by more.
+// args returns the parameters $1 to $4, followed by more.
 func (c *guardColumns) args(more ...any) []any {
-	return append([]any{c.requests, c.keys, c.revisions, c.created, c.sessions}, more...)
+	return append([]any{c.keys, c.revisions, c.created, c.sessions}, more...)
 }
 
 // conflict returns the request and the error for the nth guard, counting from 1.
@@ -72,7 +72,7 @@ func (s *Store) sendChecks(ctx context.Context, conn *pgx.Conn, requests []*chec
 	for i, r := range requests {
 		guards.add(i, r.guards, &s.owned)
 	}
-	if err := conn.QueryRow(ctx, s.sql.check, append([]any{replan(conn)}, guards.args()...)...).Scan(&standby, &failed); err != nil {
+	if err := conn.QueryRow(ctx, s.sql.check, append([]any{s.replanMode}, guards.args()...)...).Scan(&standby, &failed); err != nil {
 		return err
 	}
 	if standby {

@@ -86,7 +86,7 @@ func (s *Store) sendReads(ctx context.Context, conn *pgx.Conn, requests []*readR
 			last[i] = prefixEnd(r.key, isUTF8)
 		}
 	}
-	rows, err := conn.Query(ctx, s.sql.read, replan(conn), first, last)
+	rows, err := conn.Query(ctx, s.sql.read, s.replanMode, first, last)
 	if err != nil {
 		return err
 	}
@@ -122,14 +122,4 @@ func prefixEnd(prefix string, isUTF8 bool) string {
 	// a slash, so it has at least one.
 	i := strings.LastIndexFunc(prefix, func(r rune) bool { return r < utf8.RuneSelf })
 	return prefix[:i] + string(rune(prefix[i]+1))
-}
-
-// replan returns a query mode that does not cache the plan. A plan that was cached while the table
-// was small would keep scanning it sequentially after it has grown. Write transactions avoid that
-// with planner settings instead; see settingsSQL.
-func replan(conn *pgx.Conn) pgx.QueryExecMode {
-	if mode := conn.Config().DefaultQueryExecMode; mode != pgx.QueryExecModeCacheStatement {
-		return mode
-	}
-	return pgx.QueryExecModeCacheDescribe
 }

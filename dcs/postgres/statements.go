@@ -24,56 +24,66 @@ const (
 	//   - A wait for a row lock fails with a definite error before the caller's deadline.
 	//   - Plans are cached and use indexes, even if they were created while the tables were small.
 	//     Disabling sequential scans inflates the estimated cost, which would trigger JIT.
-	//   - pghad.revision is zero until the transaction has locked the head row.
 	settingsSQL = `SELECT set_config('statement_timeout', '0', true), set_config('client_min_messages', 'warning', true),
  CASE WHEN current_setting('synchronous_commit') IN ('off', 'local', 'remote_write') THEN set_config('synchronous_commit', 'on', true) END,
  set_config('lock_timeout', '1s', true),
- set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true),
- set_config('pghad.revision', '0', true)`
+ set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)`
 
 	// A revision is at least the server's time in microseconds. A plain counter would hand out the
 	// same fencing tokens again after a failover or restore has lost its latest increments.
-	lockHeadSQL = `UPDATE {head} SET revision = greatest(revision + 1, (date_part('epoch', clock_timestamp()) * 1e6)::bigint)
+	nextRevisionSQL = `UPDATE {head} SET revision = greatest(revision + 1, (date_part('epoch', clock_timestamp()) * 1e6)::bigint)
  WHERE format = {format}`
-	returnRevisionSQL = ` RETURNING set_config('pghad.revision', revision::text, true)`
-	revisionSQL       = `current_setting('pghad.revision')::bigint`
+	knownFormatSQL = `(SELECT format FROM {head}) = {format}`
 
-	// failedGuardsSQL returns the position of the first failing guard of each request. Its
-	// parameters come from guardColumns. LIMIT forces one index lookup per guard.
-	failedGuardsSQL = `SELECT g.request, min(g.n) AS n
- FROM unnest($1::int[], $2::text[], $3::bigint[], $4::bigint[], $5::text[]) WITH ORDINALITY AS g(request, key, revision, created, session, n)
+	// failedGuardsSQL returns an array with the positions of the failing guards. Its parameters come
+	// from guardColumns. LIMIT forces one index lookup per guard.
+	failedGuardsSQL = `ARRAY(SELECT g.n
+ FROM (SELECT generate_series(1, cardinality($1::text[])) AS n, unnest($1::text[]) AS key,
+  unnest($2::bigint[]) AS revision, unnest($3::bigint[]) AS created, unnest($4::text[]) AS session) AS g
  LEFT JOIN LATERAL (SELECT revision, created, session FROM {keys} WHERE key = g.key LIMIT 1) AS k ON true
  WHERE CASE WHEN g.revision = 0 AND g.created = 0 THEN k.revision IS NOT NULL
   ELSE k.revision IS NULL OR g.revision NOT IN (0, k.revision) OR g.created NOT IN (0, k.created)
-   OR g.session <> '' AND k.revision = greatest(g.revision, g.created) AND k.session IS DISTINCT FROM g.session END
- GROUP BY g.request`
+   OR g.session <> '' AND k.revision = greatest(g.revision, g.created) AND k.session IS DISTINCT FROM g.session END)`
 
-	// writeSQL applies the requests that have no failing guard and no lost session, and that do not
-	// delete a fenced key or move it to another session. $6 to $9 come from opColumns.
+	// writeSQL commits a batch. $5 lists its requests, $6 maps each guard to its request, and $7 to $10
+	// come from opColumns. The steps are:
+	//
+	//   - checked finds the requests with a failing guard or a lost session.
+	//   - locked updates the head row, unless all requests have failed. It returns no row if another
+	//     client has written since the statement's snapshot, in which case nothing is applied.
+	//   - fenced finds the requests that would delete a fenced key or move it to another session.
+	//   - applied holds the operations of the remaining requests.
 	writeSQL = `WITH op AS (
- SELECT * FROM unnest($6::int[], $7::text[], $8::bytea[], $9::text[]) WITH ORDINALITY AS op(request, key, value, session, n)
-), conflicting AS (` + failedGuardsSQL + `
-), lost AS (
- SELECT request, n FROM op WHERE session <> '' AND (SELECT renewals >= 0 FROM {sessions} WHERE id = op.session) IS NOT TRUE
-), valid AS (
- SELECT * FROM op WHERE ` + revisionSQL + ` > 0 AND request NOT IN (SELECT request FROM conflicting UNION ALL SELECT request FROM lost)
+ SELECT unnest($7::int[]) AS request, unnest($8::text[]) AS key, unnest($9::bytea[]) AS value, unnest($10::text[]) AS session
+), checked AS (
+ SELECT guards, lost, lost || ARRAY(SELECT ($6::int[])[unnest(guards)]) AS failed, (SELECT revision FROM {head}) AS revision
+ FROM (SELECT ` + failedGuardsSQL + ` AS guards,
+  ARRAY(SELECT request FROM op WHERE session <> '' AND (SELECT renewals >= 0 FROM {sessions} WHERE id = op.session) IS NOT TRUE) AS lost
+  OFFSET 0) AS found
+), locked AS (
+ ` + nextRevisionSQL + ` AND revision = (SELECT revision FROM checked WHERE NOT $5::int[] <@ failed) RETURNING revision
 ), fenced AS (
- SELECT request FROM valid v
- WHERE CASE WHEN (SELECT v.value IS NULL OR session <> v.session FROM {keys} WHERE key = v.key)
-  THEN (SELECT true FROM {keys} WHERE key = v.key FOR UPDATE SKIP LOCKED) IS NULL END
+ SELECT revision, ARRAY(SELECT request FROM op WHERE CASE
+  WHEN request <> ALL(failed) AND (SELECT op.value IS NULL OR session <> op.session FROM {keys} WHERE key = op.key)
+  THEN (SELECT true FROM {keys} WHERE key = op.key FOR UPDATE SKIP LOCKED) IS NULL END) AS requests, failed
+ FROM locked, (SELECT failed FROM checked) AS c
 ), applied AS (
- SELECT * FROM valid WHERE request NOT IN (SELECT request FROM fenced)
-), deleted AS (
- DELETE FROM {keys} WHERE key = ANY(ARRAY(SELECT key FROM applied WHERE value IS NULL))
-), written AS (
- INSERT INTO {keys} (key, value, revision, created, session)
- SELECT key, value, ` + revisionSQL + `, ` + revisionSQL + `, nullif(session, '') FROM applied WHERE value IS NOT NULL
- ON CONFLICT (key) DO UPDATE SET value = excluded.value, revision = excluded.revision, session = excluded.session
-)
-SELECT (SELECT format FROM {head}), ` + revisionSQL + `,
+ SELECT op.*, revision FROM fenced, op WHERE request <> ALL(failed) AND request <> ALL(requests)
+){deletes}{puts}
+SELECT (SELECT format FROM {head}), coalesce(fenced.revision, 0), guards, lost, fenced.requests,
  EXISTS (SELECT FROM {sessions} WHERE ends <= clock_timestamp() OR ends > clock_timestamp() + ttl),
- ARRAY(SELECT n FROM conflicting), ARRAY(SELECT n FROM lost), ARRAY(SELECT request FROM fenced),
- (SELECT pg_notify('{channel}', '') FROM applied LIMIT 1)`
+ CASE WHEN fenced.revision > 0 AND NOT $5::int[] <@ (fenced.failed || fenced.requests) THEN pg_notify('{channel}', '') END
+ FROM checked LEFT JOIN fenced ON true`
+
+	// These parts of writeSQL are omitted when a batch does not need them, which saves their setup.
+	deletesSQL = `, deleted AS (
+ DELETE FROM {keys} WHERE key = ANY(ARRAY(SELECT key FROM applied WHERE value IS NULL))
+)`
+	putsSQL = `, written AS (
+ INSERT INTO {keys} (key, value, revision, created, session)
+ SELECT key, value, revision, revision, nullif(session, '') FROM applied WHERE value IS NOT NULL
+ ON CONFLICT (key) DO UPDATE SET value = excluded.value, revision = excluded.revision, session = excluded.session
+)`
 
 	// readSQL returns the keys in each range with the range's position. The first row reports
 	// whether the server is a standby, even if no key matches.
@@ -96,17 +106,17 @@ SELECT coalesce((SELECT renewals FROM renewed), 0), EXISTS (SELECT FROM unnest($
 	// whole TTL ($1, $2), and those whose grace period has ended. The row remains until all of the
 	// session's keys are deleted, because older clients find expired keys only through it.
 	markExpiredSQL = `UPDATE {sessions} SET renewals = -1, spared = true, ends = '1970-01-01 UTC'
- WHERE ` + revisionSQL + ` > 0 AND id IN (SELECT id FROM {sessions} WHERE renewals >= 0
+ WHERE ` + knownFormatSQL + ` AND id IN (SELECT id FROM {sessions} WHERE renewals >= 0
   AND (spared AND ends <= clock_timestamp() OR (id, renewals) IN (SELECT * FROM unnest($1::text[], $2::bigint[]))) FOR UPDATE SKIP LOCKED)`
 
 	// extendOnceSQL grants one more TTL to an overdue session, because the server may have been
 	// unreachable or its clock may have been set forward. The second condition handles a clock that
 	// was set back.
 	extendOnceSQL = `UPDATE {sessions} SET spared = true, ends = clock_timestamp() + ttl
- WHERE ` + revisionSQL + ` > 0 AND (NOT spared AND ends <= clock_timestamp() OR ends > clock_timestamp() + ttl)`
+ WHERE ` + knownFormatSQL + ` AND (NOT spared AND ends <= clock_timestamp() OR ends > clock_timestamp() + ttl)`
 
 	// doomedSessionsSQL selects session $1, or all expired sessions if $1 is empty.
-	doomedSessionsSQL = `SELECT id FROM {sessions} WHERE ` + revisionSQL + ` > 0 AND CASE WHEN $1::text = '' THEN renewals < 0 ELSE id = $1::text END`
+	doomedSessionsSQL = `SELECT id FROM {sessions} WHERE ` + knownFormatSQL + ` AND CASE WHEN $1::text = '' THEN renewals < 0 ELSE id = $1::text END`
 
 	deleteSessionKeysSQL = `WITH deleted AS (
  DELETE FROM {keys} WHERE key = ANY(ARRAY(
@@ -137,7 +147,7 @@ SELECT (SELECT format FROM {head}), (SELECT count(*) FROM doomed) > (SELECT coun
  AND ((classid::bigint << 32) | objid::bigint) IN (SELECT hashtextextended(id, 0) FROM {sessions} WHERE renewals < 0)`
 
 	stalledWritersSQL = grantedLocksSQL + ` AND relation = '{head}'::regclass AND mode = 'RowExclusiveLock'
- AND pid IN (SELECT pid FROM pg_stat_activity WHERE state = 'active' AND wait_event = 'ClientRead' AND query_start < now() - interval '5 s')`
+ AND pid IN (SELECT pid FROM pg_stat_activity WHERE state = 'active' AND wait_event_type = 'Client' AND query_start < now() - interval '5 s')`
 
 	// missingGrantsSQL returns the GRANT statements for the privileges that the role lacks.
 	missingGrantsSQL = `SELECT coalesce(string_agg(format('GRANT %s ON %s TO %I;', privileges, name::regclass, current_user), ' ' ORDER BY name), '')
@@ -152,7 +162,8 @@ type statements struct {
 	privileges                         string // describes the required privileges in error messages
 
 	read, check                       string
-	lockHead, lockHeadIfNeeded, write string
+	lockHead                          string
+	write, writePuts, writeDeletes    string
 	newSession, renew                 string
 	sessions, sessionKeys             string
 	markExpired, extendOnce           string
@@ -170,6 +181,9 @@ func statementsFor(prefix string) statements {
 		"{index}", pgx.Identifier{unqualified + "_keys_session"}.Sanitize(),
 		"{channel}", prefix, "{format}", strconv.Itoa(tableFormat),
 	).Replace
+	write := func(deletes, puts string) string {
+		return fill(strings.NewReplacer("{deletes}", deletes, "{puts}", puts).Replace(writeSQL))
+	}
 	return statements{
 		schema:        fill(schemaSQL),
 		tablesExist:   fill("SELECT to_regclass('{head}') IS NOT NULL"),
@@ -177,12 +191,12 @@ func statementsFor(prefix string) statements {
 		privileges:    fill("SELECT, INSERT, UPDATE and DELETE on {keys} and {sessions}, SELECT and UPDATE on {head}, and USAGE on their schema"),
 
 		read:  fill(readSQL),
-		check: fill("SELECT pg_is_in_recovery(), ARRAY(SELECT n FROM (" + failedGuardsSQL + ") AS failed)"),
+		check: fill("SELECT pg_is_in_recovery(), " + failedGuardsSQL),
 
-		lockHead: fill(lockHeadSQL + returnRevisionSQL),
-		// If each of the $6 requests has a failing guard, the transaction stays read-only.
-		lockHeadIfNeeded: fill(lockHeadSQL + " AND (SELECT count(*) FROM (" + failedGuardsSQL + ") AS failed) < $6" + returnRevisionSQL),
-		write:            fill(writeSQL),
+		lockHead:     fill(nextRevisionSQL),
+		write:        write(deletesSQL, putsSQL),
+		writePuts:    write("", putsSQL),
+		writeDeletes: write(deletesSQL, ""),
 
 		newSession:  fill("INSERT INTO {sessions} (id, ttl, renewals, ends, spared) VALUES ($1, $2, 0, clock_timestamp() + $2::interval, false)"),
 		renew:       fill(renewSQL),

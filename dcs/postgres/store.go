@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/benbjohnson/clock"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/pghad/pghad/dcs"
@@ -51,11 +52,18 @@ type Store struct {
 	// Renewals have a separate pool so that no other request can occupy their connection.
 	pool, renewalPool *pgxpool.Pool
 	connectErr        atomic.Pointer[error] // why the last connection attempt failed, or nil
+	// replanMode is the query mode for reads. It does not cache plans, because a plan that was cached
+	// while the table was small would keep scanning it sequentially after it has grown. Write
+	// transactions avoid that with settingsSQL instead.
+	replanMode pgx.QueryExecMode
 
 	reads    batcher[*readRequest]
 	checks   batcher[*checkRequest]
 	writes   batcher[*writeRequest]
 	expiries batcher[struct{}]
+	// lockFirst counts the write batches that will lock the head row in advance. Only sendWrites
+	// uses it.
+	lockFirst int
 
 	owned   ownedKeys
 	watches watchSet

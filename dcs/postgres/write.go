@@ -18,6 +18,10 @@ const (
 	// maxSize limits the bytes of keys and values in a transaction, and in a batch.
 	maxSize = 1 << 20
 
+	// contendedBatches is the number of batches after errOvertaken that lock the head row before
+	// they take their snapshot. That costs one more statement, but they cannot be overtaken.
+	contendedBatches = 32
+
 	// A write that finds a row locked is retried with this backoff.
 	minLockBackoff = 5 * time.Millisecond
 	maxLockBackoff = 200 * time.Millisecond
@@ -26,6 +30,10 @@ const (
 // errFenced indicates that a write has to wait for a fenced transaction. The write is retried
 // instead of waiting in the server, where it would block all other writes.
 var errFenced = fmt.Errorf("%w: a fenced transaction is still using the key", dcs.ErrUnavailable)
+
+// errOvertaken indicates that another client wrote between the snapshot of a batch and its update of
+// the head row. The batch is retried.
+var errOvertaken = fmt.Errorf("%w: another client wrote concurrently", dcs.ErrUnavailable)
 
 // writeRequest is one transaction in a batch of writes.
 type writeRequest struct {
@@ -110,10 +118,13 @@ func (s *Store) write(ctx context.Context, c call, txn dcs.Txn) (revision dcs.Re
 	return revision, nil
 }
 
-// retryWhileLocked repeats a write for as long as it is rejected because of a row lock.
+// retryWhileLocked repeats a write for as long as it is rejected because of another transaction.
 func (s *Store) retryWhileLocked(ctx context.Context, c call, write func() error) error {
 	for backoff := minLockBackoff; ; backoff = min(2*backoff, maxLockBackoff) {
 		err := write()
+		if errors.Is(err, errOvertaken) {
+			continue
+		}
 		if code := sqlState(err); code != codeLockTimeout && code != codeDeadlock && !errors.Is(err, errFenced) {
 			return err
 		}
@@ -151,12 +162,16 @@ type opColumns struct {
 	requests       []int32
 	keys, sessions []string
 	values         [][]byte
+
+	hasPuts, hasDeletes bool
 }
 
 func (c *opColumns) add(request int, ops []dcs.Op) {
 	for _, op := range ops {
 		if op.Delete {
-			op.Value = nil
+			op.Value, c.hasDeletes = nil, true
+		} else {
+			c.hasPuts = true
 		}
 		c.requests = append(c.requests, int32(request)) //nolint:gosec // at most maxBatchRequests
 		c.keys = append(c.keys, op.Key)
@@ -168,23 +183,35 @@ func (c *opColumns) add(request int, ops []dcs.Op) {
 // sendWrites commits a batch in one database transaction and one round trip.
 func (s *Store) sendWrites(ctx context.Context, conn *pgx.Conn, requests []*writeRequest, sent func()) error {
 	var (
+		all    []int32
 		guards guardColumns
 		ops    opColumns
 	)
 	for i, r := range requests {
+		all = append(all, int32(i)) //nolint:gosec // at most maxBatchRequests
 		guards.add(i, r.txn.If, &s.owned)
 		ops.add(i, r.txn.Then)
 	}
+	statement := s.sql.write
+	if !ops.hasDeletes {
+		statement = s.sql.writePuts
+	} else if !ops.hasPuts {
+		statement = s.sql.writeDeletes
+	}
 	var (
 		format                  int
-		revision                uint64 // zero if the head row was not locked
+		revision                uint64 // zero if nothing was written
 		expiryDue               bool
 		conflicts, lost, fenced []int
 	)
 	pipeline := newTransaction()
-	pipeline.Queue(s.sql.lockHeadIfNeeded, guards.args(len(requests))...)
-	pipeline.Queue(s.sql.write, guards.args(ops.requests, ops.keys, ops.values, ops.sessions)...).QueryRow(func(row pgx.Row) error {
-		return row.Scan(&format, &revision, &expiryDue, &conflicts, &lost, &fenced, nil)
+	if s.lockFirst > 0 {
+		s.lockFirst--
+		pipeline.Queue(s.sql.lockHead)
+	}
+	args := guards.args(all, guards.requests, ops.requests, ops.keys, ops.values, ops.sessions)
+	pipeline.Queue(statement, args...).QueryRow(func(row pgx.Row) error {
+		return row.Scan(&format, &revision, &conflicts, &lost, &fenced, &expiryDue, nil)
 	})
 	sent()
 	if err := s.commitWithHead(ctx, conn, pipeline); err != nil {
@@ -196,8 +223,8 @@ func (s *Store) sendWrites(ctx context.Context, conn *pgx.Conn, requests []*writ
 
 	for _, r := range requests {
 		r.revision, r.expiryDue = dcs.Revision(revision), expiryDue
-		if revision == 0 { // every request had a failing guard when lockHeadIfNeeded ran
-			r.err = dcs.ErrConflict
+		if revision == 0 {
+			r.err = errOvertaken
 		}
 	}
 	for _, i := range fenced {
@@ -207,8 +234,13 @@ func (s *Store) sendWrites(ctx context.Context, conn *pgx.Conn, requests []*writ
 		i, err := guards.conflict(n)
 		requests[i].err = err
 	}
-	for _, n := range lost {
-		requests[ops.requests[n-1]].err = fmt.Errorf("session %s: %w", ops.sessions[n-1], dcs.ErrSessionLost)
+	for _, i := range lost {
+		requests[i].err = dcs.ErrSessionLost
+	}
+	if slices.ContainsFunc(requests, func(r *writeRequest) bool { return errors.Is(r.err, errOvertaken) }) {
+		s.lockFirst = contendedBatches
+	} else if !slices.ContainsFunc(requests, func(r *writeRequest) bool { return r.err == nil }) {
+		s.lockFirst = 0 // the callers are only waiting, which must not write
 	}
 	for _, r := range requests {
 		if r.err == nil {
