@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/timectx"
@@ -100,14 +99,13 @@ func (a *acquisition) claim(s *lockerSession) error {
 	}
 	a.session = s
 	a.uncertain = s.uncertain(a.key)
-	s.claims = append(s.claims, a)
+	s.claims.add(a)
 	return nil
 }
 
 // unclaim reverses claim. The caller must hold mu.
 func (a *acquisition) unclaim() {
-	s := a.session
-	s.claims = slices.DeleteFunc(s.claims, func(other *acquisition) bool { return other == a })
+	a.session.claims.remove(a)
 }
 
 // attempt sends the transaction once and returns the fencing token. On error, again reports whether
@@ -189,7 +187,7 @@ func (a *acquisition) afterCompanion(ctx context.Context, conflict error) (token
 func (a *acquisition) ours(kv dcs.KV) bool {
 	a.locker.mu.Lock()
 	defer a.locker.unlock()
-	return a.unknown > 0 && !a.uncertain && !slices.Contains(a.session.leaks, leak{key: a.key, token: kv.Created})
+	return a.unknown > 0 && !a.uncertain && !a.session.leaks.contains(leak{key: a.key, token: kv.Created})
 }
 
 // mayBeAdopted reports whether the key is being retained for an adoption that may be retried.
@@ -204,7 +202,7 @@ func (a *acquisition) mayBeAdopted() bool {
 func (a *acquisition) leftover(kv dcs.KV) bool {
 	a.locker.mu.Lock()
 	defer a.locker.unlock()
-	return a.uncertain || slices.Contains(a.session.leaks, leak{key: a.key, token: kv.Created})
+	return a.uncertain || a.session.leaks.contains(leak{key: a.key, token: kv.Created})
 }
 
 // succeed creates the lease. If the session expired in the meantime, it releases the lock instead.
@@ -229,17 +227,15 @@ func (a *acquisition) succeed(ctx context.Context, token dcs.Revision) (*Lease, 
 // lease creates the lease, replacing an earlier lease on the key that has yielded. The caller must
 // hold mu, and the session must be valid.
 func (a *acquisition) lease(ctx context.Context, token, revision dcs.Revision) *Lease {
-	for _, old := range slices.Clone(a.session.leases) {
-		if old.key == a.key {
-			old.gone = true
-			a.session.drop(old)
-		}
+	for _, old := range a.session.leases.find(a.key) {
+		old.gone = true
+		a.session.drop(old)
 	}
 	ls := &Lease{
 		locker: a.locker, session: a.session, key: a.key, value: a.value, token: token, revision: revision, companion: revision,
 	}
 	ls.ctx, ls.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	a.session.leases = append(a.session.leases, ls)
+	a.session.leases.add(ls)
 	return ls
 }
 

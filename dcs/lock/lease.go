@@ -142,7 +142,7 @@ func (ls *Lease) end(cause error) {
 	}
 	ls.sent = ls.session.sent
 	ls.ended = true
-	ls.locker.stopping = append(ls.locker.stopping, ls)
+	ls.locker.stopping.add(ls)
 	ls.cancel(fmt.Errorf("lock %s: %w", ls.key, cause))
 	level := slog.LevelInfo
 	if errors.Is(cause, ErrReleased) {
@@ -157,7 +157,7 @@ func (ls *Lease) end(cause error) {
 // running work, which calls stopped again when it returns. The caller must hold locker.mu.
 func (ls *Lease) stopped() {
 	if ls.working == nil {
-		ls.locker.stopping = slices.DeleteFunc(ls.locker.stopping, func(other *Lease) bool { return other == ls })
+		ls.locker.stopping.remove(ls)
 	}
 }
 

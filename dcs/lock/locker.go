@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/benbjohnson/clock"
@@ -117,6 +118,10 @@ type Locker struct {
 	closing context.Context // canceled with ErrClosed by Close
 	close   context.CancelCauseFunc
 
+	// authorized is set once the store has accepted an attempt to acquire a lock. Privileges that go
+	// missing later, for example during a restore, are retried like any other outage.
+	authorized atomic.Bool
+
 	workers taskGroup // expiry and renewal goroutines
 	holds   taskGroup // Hold calls in progress
 
@@ -126,7 +131,7 @@ type Locker struct {
 	session     *lockerSession       // the valid session, or nil
 	sessions    []*lockerSession     // all sessions that have not been closed yet
 	opening     chan struct{}        // closed when the pending open finishes; nil if there is none
-	stopping    []*Lease             // ended leases whose work may still be running
+	stopping    keyedList[*Lease]    // ended leases whose work may still be running
 	pendingLogs []func(*slog.Logger) // log calls to run after mu is released
 }
 
@@ -201,6 +206,7 @@ func (l *Locker) take(ctx context.Context, what string, txn dcs.Txn, run func(co
 		lease, err = run(ctx)
 	}
 	if held := (*HeldError)(nil); err == nil || errors.As(err, &held) {
+		l.authorized.Store(true)
 		return lease, err
 	}
 	return nil, fmt.Errorf("%s: %w", what, err)
@@ -211,7 +217,8 @@ func (l *Locker) take(ctx context.Context, what string, txn dcs.Txn, run func(co
 // unavailable. Waiters are not served in order.
 //
 // It returns ErrClosed, dcs.ErrClosed, dcs.ErrInvalid, or the cause of ctx along with the error of
-// the last attempt.
+// the last attempt. It also returns dcs.ErrDenied if dcs/postgres reports missing privileges before
+// any attempt of this Locker has reached the store's tables.
 func (l *Locker) Acquire(ctx context.Context, key string, value []byte) (*Lease, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(context.Canceled)
@@ -230,6 +237,9 @@ func (l *Locker) Acquire(ctx context.Context, key string, value []byte) (*Lease,
 		lease, err := l.TryAcquire(ctx, key, value)
 		if waits.report(ctx, lease, err); err == nil || permanent(err) {
 			return lease, err
+		}
+		if errors.Is(err, leasing.ErrMissingPrivileges) && !l.authorized.Load() {
+			return nil, err
 		}
 		if context.Cause(ctx) == nil || reason == nil {
 			reason = err
@@ -393,9 +403,8 @@ func (l *Locker) discardAfter(done <-chan struct{}, lease *Lease) {
 // blockedByWork returns an error if this Locker's earlier work on key may still be running. The
 // caller must hold mu.
 func (l *Locker) blockedByWork(key string) *HeldError {
-	l.stopping = slices.DeleteFunc(l.stopping, (*Lease).over)
-	for _, ls := range l.stopping {
-		if ls.key == key && (ls.working != nil || !ls.yields) {
+	for _, ls := range l.stopping.find(key) {
+		if !ls.over() && (ls.working != nil || !ls.yields) {
 			return &HeldError{Key: key, Holder: ls.holder(), Returned: ls.working}
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
@@ -16,8 +15,11 @@ import (
 
 // maxGuards is the maximum number of guards in a transaction that verifies leases. It matches
 // etcd's default limit. If the store rejects a transaction as too large, the session halves its
-// limit.
+// limit. A leasing.GuardLimiter can raise it.
 const maxGuards = 128
+
+// maxVerifyEach is the largest group of leases that is read key by key after a conflict.
+const maxVerifyEach = 8
 
 // errAbandoned ends a session that holds no locks but has a write with an unknown outcome. Closing
 // the session prevents that write from being applied.
@@ -32,17 +34,18 @@ type lockerSession struct {
 	window     time.Duration   // validity of a renewal, measured from just before it was sent
 	ctx        context.Context // canceled when the session ends
 	cancel     context.CancelCauseFunc
-	guardLimit int // guards per verification transaction; used only by keepAlive
+	guardLimit int    // guards per verification transaction; used only by keepAlive
+	sweepFrom  string // the key at which the next sweep resumes; used only by keepAlive
 
 	// Guarded by locker.mu.
-	sent      leasing.Instant // time just before the last successful renewal was sent
-	renewErr  error           // error of the last renewal attempt, or nil
-	ended     bool            // permanent: none of its leases is valid
-	finishing bool            // closing it in the store has been started or attempted
-	closed    bool            // closed in the store, so none of its keys exists
-	leases    []*Lease        // unreleased leases; all have ended if the session has
-	claims    []*acquisition  // acquisitions in progress
-	leaks     []leak
+	sent      leasing.Instant         // time just before the last successful renewal was sent
+	renewErr  error                   // error of the last renewal attempt, or nil
+	ended     bool                    // permanent: none of its leases is valid
+	finishing bool                    // closing it in the store has been started or attempted
+	closed    bool                    // closed in the store, so none of its keys exists
+	leases    keyedList[*Lease]       // unreleased leases; all have ended if the session has
+	claims    keyedList[*acquisition] // acquisitions in progress
+	leaks     keyedList[leak]
 }
 
 // leak is a key that may exist in this session without a lease.
@@ -169,6 +172,9 @@ func (l *Locker) install(remote dcs.Session, sent leasing.Instant) error {
 		guardLimit: maxGuards,
 		sent:       sent,
 	}
+	if limiter, ok := remote.(leasing.GuardLimiter); ok {
+		s.guardLimit = limiter.MaxGuards()
+	}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	l.session = s
 	l.sessions = append(l.sessions, s)
@@ -211,7 +217,7 @@ func (s *lockerSession) keepAlive(opened leasing.Instant) {
 			break
 		}
 		if err == nil {
-			s.sweep()
+			s.sweep(sent)
 			pause = l.untilNext(sent)
 			continue
 		}
@@ -313,8 +319,13 @@ func (s *lockerSession) renewAndVerify() error {
 func (s *lockerSession) validLeases() (held []*Lease, guards []dcs.Guard) {
 	s.locker.mu.Lock()
 	defer s.locker.unlock()
+	return guardsFor(s.leases)
+}
+
+// guardsFor is validLeases for the given leases. The caller must hold mu.
+func guardsFor(leases []*Lease) (held []*Lease, guards []dcs.Guard) {
 	var companions []dcs.Guard
-	for _, ls := range s.leases {
+	for _, ls := range leases {
 		if !ls.ended {
 			held = append(held, ls)
 			guards = append(guards, dcs.Guard{Key: ls.key, Revision: ls.revision})
@@ -346,12 +357,24 @@ func (s *lockerSession) check(guards []dcs.Guard, needed int) error {
 }
 
 // afterCheck handles the result of verifying the leases. A conflict does not identify the changed
-// key, so each lease is then verified individually.
+// key, so it is located by bisection. Reading thousands of keys one by one would outlast the leases,
+// and a single concurrent release is enough to cause a conflict.
 func (s *lockerSession) afterCheck(err error, held []*Lease) error {
-	if errors.Is(err, dcs.ErrConflict) {
+	if !errors.Is(err, dcs.ErrConflict) {
+		return err
+	}
+	if len(held) <= maxVerifyEach {
 		return s.verifyEach(held)
 	}
-	return err
+	for half := range slices.Chunk(held, (len(held)+1)/2) {
+		s.locker.mu.Lock()
+		valid, guards := guardsFor(half)
+		s.locker.unlock()
+		if err := s.afterCheck(s.check(guards, len(guards)), valid); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // verifyEach reads the key of each lease, and ends the lease if the key was deleted, recreated or
@@ -412,18 +435,30 @@ func (s *lockerSession) restoreCompanion(kv dcs.KV) (dcs.Revision, error) {
 func inOtherSession(kv dcs.KV, id dcs.SessionID) bool { return kv.Session != "" && kv.Session != id }
 
 // sweep deletes keys that exist in this session without a lease. Failures are retried after the
-// next renewal.
-func (s *lockerSession) sweep() {
+// next renewal. It stops in time for that renewal, given when the last one was sent, and the next
+// sweep resumes where it stopped.
+func (s *lockerSession) sweep(renewed leasing.Instant) {
 	l := s.locker
 	l.mu.Lock()
-	leaks, over := slices.Clone(s.leaks), s.over()
+	l.stopping = slices.DeleteFunc(l.stopping, (*Lease).over)
+	resume, _ := s.leaks.bounds(s.sweepFrom)
+	leaks, over := slices.Concat(s.leaks[resume:], s.leaks[:resume]), s.over()
 	l.unlock()
-	for _, ls := range over {
+	outOfTime := func() bool { return l.clocks.Since(renewed) > l.timing.RenewEvery*3/4 }
+	for i, ls := range over {
+		if i > 0 && outOfTime() {
+			break
+		}
 		if err := s.release(s.ctx, ls); err != nil {
 			l.log.Debug("could not release lost lock", "key", ls.key, "error", err)
 		}
 	}
+	s.sweepFrom = ""
 	for _, o := range leaks {
+		if o.key != leaks[0].key && outOfTime() {
+			s.sweepFrom = o.key
+			break
+		}
 		if o.adopted != 0 {
 			s.skip(o)
 			continue
@@ -462,7 +497,7 @@ func (s *lockerSession) skip(o leak) {
 	s.locker.mu.Lock()
 	defer s.locker.unlock()
 	switch {
-	case s.user(o.key) != nil || !slices.Contains(s.leaks, o):
+	case s.user(o.key) != nil || !s.leaks.contains(o):
 		return
 	case o.skipped:
 		s.forgetLeak(o)
@@ -476,6 +511,12 @@ func (s *lockerSession) skip(o leak) {
 // remove deletes a leaked key at its current revision. It reports whether the key is now known to
 // be absent.
 func (s *lockerSession) remove(o leak) (gone bool, err error) {
+	s.locker.mu.Lock()
+	inUse := s.user(o.key) != nil
+	s.locker.unlock()
+	if o.token == 0 && inUse {
+		return false, nil
+	}
 	kv, err := s.get(s.ctx, o.key)
 	switch {
 	case errors.Is(err, dcs.ErrNotFound):
@@ -507,8 +548,7 @@ func (s *lockerSession) removeCompanion(key string) (gone bool, err error) {
 func (s *lockerSession) wantedBy(key string, ls *Lease) bool {
 	s.locker.mu.Lock()
 	defer s.locker.unlock()
-	return slices.ContainsFunc(s.leases, func(other *Lease) bool { return other != ls && other.key == key }) ||
-		slices.ContainsFunc(s.claims, func(a *acquisition) bool { return a.key == key })
+	return slices.ContainsFunc(s.leases.find(key), func(other *Lease) bool { return other != ls }) || len(s.claims.find(key)) > 0
 }
 
 // wanted reports whether the key is held, is being acquired or may be adopted again. If so, the
@@ -522,15 +562,13 @@ func (s *lockerSession) wanted(key string) bool {
 // user returns a HeldError for the lease or acquisition that uses the key in this session, or nil
 // if there is none. The caller must hold mu.
 func (s *lockerSession) user(key string) *HeldError {
-	for _, ls := range s.leases {
-		if ls.key == key && !ls.yields {
+	for _, ls := range s.leases.find(key) {
+		if !ls.yields {
 			return &HeldError{Key: key, Holder: ls.holder()}
 		}
 	}
-	for _, a := range s.claims {
-		if a.key == key {
-			return &HeldError{Key: key}
-		}
+	if len(s.claims.find(key)) > 0 {
+		return &HeldError{Key: key}
 	}
 	return nil
 }
@@ -538,26 +576,29 @@ func (s *lockerSession) user(key string) *HeldError {
 // uncertain reports whether a write with an unknown outcome may have bound the key to this session,
 // or may still do so. The caller must hold mu.
 func (s *lockerSession) uncertain(key string) bool {
-	return slices.ContainsFunc(s.leaks, func(o leak) bool { return o.key == key && o.token == 0 })
+	return slices.ContainsFunc(s.leaks.find(key), func(o leak) bool { return o.token == 0 })
 }
 
 // addLeak records a leak. The caller must hold mu.
 func (s *lockerSession) addLeak(o leak) {
-	if !slices.Contains(s.leaks, o) {
-		s.leaks = append(s.leaks, o)
-		slices.SortStableFunc(s.leaks, func(a, b leak) int { return strings.Compare(a.key, b.key) })
+	if !s.leaks.contains(o) {
+		s.leaks.add(o)
 	}
 }
 
 // suspect makes the next sweeps check for a key whose write was rejected. The caller must hold mu.
 func (s *lockerSession) suspect(key string, sweeps int) {
-	s.leaks = slices.DeleteFunc(s.leaks, func(o leak) bool { return o.refused > 0 && o.key == key })
+	for _, o := range s.leaks.find(key) {
+		if o.refused > 0 {
+			s.leaks.remove(o)
+		}
+	}
 	s.addLeak(leak{key: key, refused: sweeps})
 }
 
 // forgetLeak reverses addLeak. The caller must hold mu.
 func (s *lockerSession) forgetLeak(o leak) {
-	s.leaks = slices.DeleteFunc(s.leaks, func(other leak) bool { return other == o })
+	s.leaks.remove(o)
 }
 
 // adopting reports whether this session has an adoption of key and token with an unknown outcome. A
@@ -581,8 +622,10 @@ func (o leak) adoption(key string, token dcs.Revision) bool {
 // abandonIfLeaky ends the session if it has leaks but no leases, acquisitions or adoptions that may
 // be retried. Rejected writes do not count as leaks here. The caller must hold mu.
 func (s *lockerSession) abandonIfLeaky() {
-	leaks := slices.ContainsFunc(s.leaks, func(o leak) bool { return o.refused == 0 })
-	if leaks && !s.adopting("", 0) && len(s.leases) == 0 && len(s.claims) == 0 {
+	if len(s.leases) > 0 || len(s.claims) > 0 {
+		return
+	}
+	if slices.ContainsFunc(s.leaks, func(o leak) bool { return o.refused == 0 }) && !s.adopting("", 0) {
 		s.end(errAbandoned)
 	}
 }
@@ -611,7 +654,7 @@ func (s *lockerSession) release(ctx context.Context, ls *Lease) error {
 
 // drop forgets a lease. The caller must hold mu.
 func (s *lockerSession) drop(ls *Lease) {
-	s.leases = slices.DeleteFunc(s.leases, func(other *Lease) bool { return other == ls })
+	s.leases.remove(ls)
 }
 
 // left returns the time until the session's local deadline, which is negative once that has passed.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/internal/outcome"
+	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -225,7 +226,7 @@ func (s *Store) classify(err error) error {
 	case "28000", "28P01", "3D000":
 		return fmt.Errorf("%w: %w", dcs.ErrDenied, err)
 	case "42501":
-		return fmt.Errorf("%w: %w; the role needs %s", dcs.ErrDenied, err, s.sql.privileges)
+		return fmt.Errorf("%w: %w; the role needs %s", leasing.ErrMissingPrivileges, err, s.sql.privileges)
 	case "42P01", "3F000":
 		return fmt.Errorf("%w: the store's tables do not exist; call Migrate once: %w", dcs.ErrUnavailable, err)
 	case codeReadOnly:

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/internal/leasing"
 )
 
 // session implements [dcs.Session] with a row of the sessions table.
@@ -22,7 +23,10 @@ type session struct {
 	renewals atomic.Int64 // the counter that the last renewal returned
 }
 
-var _ dcs.Prover = (*session)(nil)
+var (
+	_ dcs.Prover           = (*session)(nil)
+	_ leasing.GuardLimiter = (*session)(nil)
+)
 
 const (
 	// minTTL leaves room for renewals, which take several milliseconds each.
@@ -53,6 +57,9 @@ func (s *Store) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session,
 
 func (s *session) ID() dcs.SessionID  { return s.id }
 func (s *session) TTL() time.Duration { return s.ttl }
+
+// MaxGuards lets one renewal verify thousands of locks on the renewal connection.
+func (s *session) MaxGuards() int { return 1 << 15 }
 
 // Renew implements [dcs.Session].
 func (s *session) Renew(ctx context.Context) error { return s.RenewIf(ctx, nil) }

@@ -46,6 +46,8 @@ func testSetupErrors(t *testing.T, dsn, tables string) {
 	app := openClient(t, roleDSN, tables, time.Minute)
 	_, err = app.store.Get(t.Context(), "/k")
 	require.ErrorIs(t, err, dcs.ErrDenied)
+	_, err = app.locker.Acquire(t.Context(), mailer, nil)
+	require.ErrorIs(t, err, dcs.ErrDenied, "Acquire must not retry forever")
 
 	// The statements in the error message must be sufficient.
 	err = app.store.Migrate(t.Context())
