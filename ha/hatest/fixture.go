@@ -1,0 +1,214 @@
+package hatest
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/benbjohnson/clock"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/lock"
+	"github.com/pghad/pghad/dcs/memory"
+	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/leadership"
+	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgtest"
+)
+
+// FixtureConfig selects the initial state of a [Fixture]. The zero value is a healthy cluster with
+// the primary a and the quorum members b and c.
+type FixtureConfig struct {
+	// Nodes lists the node names. The first node is the primary.
+	Nodes []string
+	// EmptyQuorum leaves the replicas out of the quorum, so that commits wait for no standby.
+	// Otherwise all replicas are members, and commits wait for half of them, rounded up.
+	EmptyQuorum bool
+}
+
+// Fixture is a cluster in its first term, for unit tests of code that uses the pieces of package
+// ha. It consists of a dcs/memory store, modeled PostgreSQL servers and a mock clock. No agent runs
+// on it: apart from lock renewals and replication, nothing happens unless the test does it.
+//
+// Tests that run code in goroutines should create the Fixture inside a testing/synctest bubble,
+// where [Fixture.Advance] waits for those goroutines at every step. Like httptest.NewServer, the
+// functions of a Fixture panic instead of returning errors.
+type Fixture struct {
+	Clock   *clock.Mock
+	Store   *memory.Cluster
+	Servers *pgtest.Cluster // for injecting faults and running client sessions
+	Keys    record.Keys
+	Office  leadership.Office // the leadership of the initial primary
+
+	nodes []*FixtureNode
+}
+
+// FixtureNode holds the dependencies that the pieces need on one node of a [Fixture].
+type FixtureNode struct {
+	Name     string
+	Member   quorum.Member
+	Store    dcs.Store
+	Locker   *lock.Locker
+	Postgres *pgtest.Controller
+	Memory   *localstate.Memory
+}
+
+const (
+	fixtureNonce       = "first"
+	fixtureIncarnation = "1"
+	fixturePort        = 5432
+	// replicationInterval is how often Advance lets the servers replicate.
+	replicationInterval = 250 * time.Millisecond
+)
+
+// NewFixture returns a running cluster. The caller must call [Fixture.Close].
+func NewFixture(cfg FixtureConfig) *Fixture {
+	if len(cfg.Nodes) == 0 {
+		cfg.Nodes = []string{"a", "b", "c"}
+	}
+	var servers pgtest.Config
+	for _, name := range cfg.Nodes {
+		servers.Nodes = append(servers.Nodes, pgtest.Node{Name: name})
+	}
+	f := &Fixture{Clock: clock.NewMock(), Servers: orPanic(pgtest.New(servers)), Keys: orPanic(record.NewKeys("service", "fixture"))}
+	f.Store = memory.New(memory.Config{Clock: f.Clock})
+	for _, name := range cfg.Nodes {
+		f.nodes = append(f.nodes, f.newNode(name))
+	}
+	primary, replicas := f.nodes[0], f.nodes[1:]
+	recorded := quorum.Config{Mode: quorum.ModeQuorum, Primary: primary.Member}
+	if !cfg.EmptyQuorum {
+		for _, name := range slices.Sorted(slices.Values(cfg.Nodes[1:])) {
+			recorded.Members = append(recorded.Members, f.Node(name).Member)
+		}
+		recorded.K = (len(replicas) + 1) / 2
+	}
+
+	ctx := context.Background()
+	f.bootstrap(ctx, primary, recorded)
+	for _, n := range replicas {
+		upstream := f.Upstream(primary.Name, n.Name)
+		orPanic(n.Postgres.Clone(ctx, upstream))
+		panicOn(n.Postgres.StartStandby(ctx, upstream))
+	}
+	f.Servers.Settle(nil)
+	panicOn(primary.Postgres.OpenGate(ctx))
+	for _, n := range f.nodes {
+		f.publish(ctx, n, n == primary)
+	}
+	return f
+}
+
+func (f *Fixture) newNode(name string) *FixtureNode {
+	n := &FixtureNode{
+		Name: name, Member: quorum.Member{Node: name, Incarnation: fixtureIncarnation}, Store: f.Store.Client(name),
+		Postgres: orPanic(f.Servers.Controller(name, &pgtest.Driver{Cluster: f.Servers})),
+		Memory:   orPanic(localstate.OpenMemory(&memoryDisk{state: localstate.LocalState{Incarnation: fixtureIncarnation}})),
+	}
+	n.Locker = orPanic(lock.New(lock.Config{Store: n.Store, Clock: f.Clock}))
+	panicOn(n.Memory.Pledge(1, fixtureNonce))
+	return n
+}
+
+// bootstrap initializes and starts the primary, and writes the records of term 1.
+func (f *Fixture) bootstrap(ctx context.Context, primary *FixtureNode, recorded quorum.Config) {
+	panicOn(primary.Postgres.Init(ctx))
+	election := record.FailoverState{
+		Format: record.Format, ID: 1, Nonce: fixtureNonce, Phase: record.PhaseTaken, Winner: primary.Member, Electorate: recorded.D(),
+	}
+	lease := orPanic(primary.Locker.TryAcquireWith(ctx, f.Keys.Leader(), []byte(primary.Name), dcs.Txn{Then: []dcs.Op{
+		{Key: f.Keys.Initialize(), Value: []byte(orPanic(primary.Postgres.OnDisk(ctx)).SystemID)},
+		{Key: f.Keys.Quorum(), Value: record.Encode(record.Quorum{Format: record.Format, Version: 1, Nonce: fixtureNonce, Config: recorded})},
+		{Key: f.Keys.FailoverState(), Value: record.Encode(election)},
+		{Key: f.Keys.History(), Value: record.Encode(record.History{{ID: 1, Primary: primary.Name, Timeline: 1}})},
+	}}))
+	f.Office = leadership.Office{Term: 1, Nonce: fixtureNonce, Timeline: 1, Recorded: recorded, Lease: lease}
+	panicOn(primary.Postgres.StartPrimary(ctx, lease, recorded.Setting()))
+}
+
+// publish writes the records that a node's agent would publish.
+func (f *Fixture) publish(ctx context.Context, n *FixtureNode, isPrimary bool) {
+	member := record.Member{Format: record.Format, Incarnation: fixtureIncarnation}
+	member.SetAddress(n.Name, fixturePort)
+	session := orPanic(n.Locker.Session(ctx))
+	ops := []dcs.Op{{Key: f.Keys.Member(n.Name), Value: record.Encode(member), Session: session}}
+	if isPrimary {
+		status := orPanic(n.Postgres.Status(ctx))
+		ops = append(ops,
+			dcs.Op{Key: f.Keys.Status(), Value: record.Encode(record.Status{Format: record.Format, Term: 1, Leader: n.Name, Flushed: status.Flushed})},
+			dcs.Op{Key: f.Keys.ReplicsInfo(), Value: record.Encode(record.ReplicsInfo{Format: record.Format, Senders: status.Senders})})
+	} else {
+		ops = append(ops, dcs.Op{Key: f.Keys.QuorumMember(n.Name), Value: []byte(n.Member.String()), Session: session})
+	}
+	orPanic(n.Store.Commit(ctx, dcs.Txn{Then: ops}))
+}
+
+// Node returns the node with the given name.
+func (f *Fixture) Node(name string) *FixtureNode {
+	i := slices.IndexFunc(f.nodes, func(n *FixtureNode) bool { return n.Name == name })
+	if i < 0 {
+		panic(fmt.Sprintf("hatest: fixture has no node %q", name))
+	}
+	return f.nodes[i]
+}
+
+// Upstream returns the connection settings with which the node standby streams from the node source.
+func (f *Fixture) Upstream(source, standby string) pg.Upstream {
+	return pg.Upstream{Host: f.Node(source).Name, Port: fixturePort, Name: f.Node(standby).Member.String()}
+}
+
+// Records returns the cluster's current records.
+func (f *Fixture) Records() record.Cluster {
+	return orPanic(ha.ReadRecords(context.Background(), f.Store.Client("fixture"), f.Keys))
+}
+
+// Advance moves the mock clock forward by d. Meanwhile the servers replicate, and the nodes that
+// have not crashed keep their locks. See [memory.Cluster.Advance].
+func (f *Fixture) Advance(d time.Duration) {
+	for f.Servers.Settle(nil); d > 0; d -= replicationInterval {
+		f.Store.Advance(min(d, replicationInterval))
+		f.Servers.Settle(nil)
+	}
+}
+
+// Crash simulates the loss of a node's host. Its server stops, and its locks remain in the store
+// until [Fixture.Advance] has passed their TTL of 10 s.
+func (f *Fixture) Crash(name string) {
+	n := f.Node(name)
+	panicOn(n.Store.Close())
+	panicOn(n.Locker.Abandon(context.Background()))
+	panicOn(f.Servers.CrashNode(name))
+}
+
+// Close stops the nodes' Lockers and the store.
+func (f *Fixture) Close() {
+	for _, n := range f.nodes {
+		_ = n.Locker.Abandon(context.Background()) // fails only if its context ends
+	}
+	f.Store.Close()
+}
+
+// memoryDisk is a localstate.Disk that keeps the state in memory.
+type memoryDisk struct{ state localstate.LocalState }
+
+func (d *memoryDisk) Load() (localstate.LocalState, error) { return d.state, nil }
+
+func (d *memoryDisk) Save(state localstate.LocalState) error {
+	d.state = state
+	return nil
+}
+
+func orPanic[T any](value T, err error) T {
+	panicOn(err)
+	return value
+}
+
+func panicOn(err error) {
+	if err != nil {
+		panic(fmt.Errorf("hatest: fixture: %w", err))
+	}
+}
