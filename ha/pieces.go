@@ -1,6 +1,14 @@
 package ha
 
 import (
+	"io"
+	"log/slog"
+	"time"
+
+	"github.com/benbjohnson/clock"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/localstate"
 	"github.com/pghad/pghad/ha/record"
@@ -10,39 +18,240 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// What a Node is given and tells, of the packages that it is made of.
+// This file exports four of the five pieces; PostgresController is in postgres.go. The pieces are
+// implemented in smaller packages so that a program can link only the one that it uses.
+
+// Locker holds named locks in a store. Each acquisition returns a [Lease] with a fencing token and a
+// context that ends before the lock can pass to another holder. See [lock.Locker] for its methods.
+type Locker = lock.Locker
+
+// Types that a [Locker] uses.
 type (
-	// Disk keeps what a node must not forget. FileDisk is a real one.
-	Disk = localstate.Disk
-
-	// Peers asks other nodes directly, without the store. Package ha/api has an implementation over HTTP.
-	Peers = leadership.Peers
-	// PeerProber is what Peers may implement beyond what it has to.
-	PeerProber = leadership.PeerProber
-	// Peer is where a node can be asked.
-	Peer = leadership.Peer
-	// PromiseRequest is what a primary asks of a member of its quorum.
-	PromiseRequest = leadership.PromiseRequest
-	// Promise is the answer of a member.
-	Promise = leadership.Promise
-
-	// ElectionInfo is one step of an election.
-	ElectionInfo = leadership.ElectionInfo
-	// SwitchoverInfo is a phase of a switchover.
-	SwitchoverInfo = leadership.SwitchoverInfo
-	// QuorumStepInfo tells of a change of the quorum.
-	QuorumStepInfo = syncrep.QuorumStepInfo
-
-	// Effects is called by name before and after each effect, so that a test can end the
-	// process exactly there.
-	Effects = leadership.Effects
+	// LockerConfig configures a Locker. Only Store is required.
+	LockerConfig = lock.LockerConfig
+	// Lease represents one acquisition of a lock.
+	Lease = lock.Lease
+	// HeldError reports who holds a lock that could not be acquired.
+	HeldError = lock.HeldError
 )
 
-// FileDisk keeps the state in dir/state.json. The directory is created.
-func FileDisk(dir string) (Disk, error) { return localstate.FileDisk(dir) }
+// NewLocker validates cfg and returns a Locker. The caller must close it.
+func NewLocker(cfg LockerConfig) (*Locker, error) { return lock.NewLocker(cfg) }
 
-// Candidates are the recorded members as possible targets of a switchover, as
-// the primary sees them stream.
+// QuorumTracker keeps the primary's synchronous_standby_names consistent with the quorum recorded in
+// the store, so that the record never claims more copies of a commit than exist. Call Step about
+// once a second while the node holds the leader lock. See [syncrep.QuorumTracker] for its methods.
+type QuorumTracker = syncrep.QuorumTracker
+
+// Types that a [QuorumTracker] uses.
+type (
+	// QuorumTrackerConfig configures a QuorumTracker. Store, Keys, Postgres and Self are required.
+	// Set Strict unless commits may proceed without any standby.
+	QuorumTrackerConfig = syncrep.QuorumTrackerConfig
+	// QuorumSeen is the input of a step: the recorded quorum and the available replicas.
+	QuorumSeen = syncrep.QuorumSeen
+	// Replica describes a replica that can become a quorum member.
+	Replica = syncrep.Replica
+	// LeaderLock proves that the caller is the leader. A *Lease implements it.
+	LeaderLock = syncrep.LeaderLock
+	// QuorumReport is the result of a step.
+	QuorumReport = syncrep.QuorumReport
+	// QuorumStepInfo describes one change of the quorum.
+	QuorumStepInfo = syncrep.QuorumStepInfo
+)
+
+// NewQuorumTracker validates cfg and returns a QuorumTracker. The caller must close it.
+func NewQuorumTracker(cfg QuorumTrackerConfig) (*QuorumTracker, error) {
+	return syncrep.NewQuorumTracker(cfg)
+}
+
+// Elector takes part in elections on behalf of one node. It isolates the local standby, votes with
+// its WAL position, and acquires the leader lock if the node wins. Call Step with fresh records
+// while the cluster has no leader. See [leadership.Elector] for its methods.
+type Elector = leadership.Elector
+
+// ElectorConfig configures an [Elector]. Store, Locker, Keys, Postgres, Memory and Name are required.
+type ElectorConfig struct {
+	Store    dcs.Store
+	Locker   *lock.Locker // acquires the leader lock if this node wins
+	Keys     record.Keys
+	Postgres Voter
+	Memory   *Memory
+	Name     string // of this node
+
+	// Priority decides between nodes with the same WAL position. The higher value wins.
+	Priority int
+	// NoFailover lets the node vote but never win.
+	NoFailover bool
+	// MaxLag limits the WAL, in bytes, that an automatic failover may lose in async mode. The default
+	// is DefaultMaxLag.
+	MaxLag uint64
+	// MinInterval is the minimum time between automatic failovers, unless the leader reports that its
+	// server has stopped. The default is no limit.
+	MinInterval time.Duration
+	// Upstream returns the connection settings of another node's server. If it is set and Postgres is
+	// a Streamer, this node can catch up from a more advanced node that is not allowed to win.
+	Upstream func(now record.Cluster, node string) (pg.Upstream, error)
+	// Promised, if set, returns how long this node is still bound by a promise not to vote.
+	Promised func() time.Duration
+	// Delayed, if set, reports whether the server has WAL whose replay is delayed on purpose. Such a
+	// node wins only if no other node can.
+	Delayed func() bool
+
+	Timing  Timing
+	Clock   clock.Clock      // default: the system clock
+	Wall    func() time.Time // for timestamps in records; default: the system clock
+	Rand    io.Reader        // for nonces; default: crypto/rand
+	Logger  *slog.Logger     // default: discard
+	Events  Events           // only Events.Election is called
+	Effects Effects
+}
+
+// Types that an [Elector] uses.
+type (
+	// Voter is the part of a PostgresController that an Elector needs.
+	Voter = leadership.Voter
+	// Streamer is an optional interface of a Voter that can stream missing WAL from another node.
+	Streamer = leadership.Streamer
+	// Outcome is the result of a step. Its Office is set if this node has become the leader.
+	Outcome = leadership.Outcome
+	// Office represents this node's leadership for one term: the lease on the leader lock, the
+	// reserved timeline and the recorded quorum.
+	Office = leadership.Office
+	// ElectionInfo describes one step of an election.
+	ElectionInfo = leadership.ElectionInfo
+)
+
+// NewElector validates cfg and returns an Elector.
+func NewElector(cfg ElectorConfig) (*Elector, error) {
+	return leadership.NewElector(leadership.ElectorConfig{
+		Store: cfg.Store, Locker: cfg.Locker, Keys: cfg.Keys, Postgres: cfg.Postgres, Memory: cfg.Memory, Name: cfg.Name,
+		Priority: cfg.Priority, NoFailover: cfg.NoFailover, MaxLag: cfg.MaxLag, MinInterval: cfg.MinInterval,
+		Upstream: cfg.Upstream, Promised: cfg.Promised, Delayed: cfg.Delayed,
+		Timing: cfg.Timing, Clock: cfg.Clock, Wall: cfg.Wall, Rand: cfg.Rand, Logger: cfg.Logger,
+		OnStep: cfg.Events.Election, Effects: cfg.Effects,
+	})
+}
+
+// SwitchoverCoordinator carries out a requested switchover on the leader. It waits for the target to
+// catch up, stops the primary, verifies that the target has all WAL, and hands over the term. The
+// target's [Elector] then takes over. See [leadership.SwitchoverCoordinator] for its methods.
+type SwitchoverCoordinator = leadership.SwitchoverCoordinator
+
+// SwitchoverConfig configures a [SwitchoverCoordinator]. Store, Keys, Postgres, Memory and Name are
+// required.
+type SwitchoverConfig struct {
+	Store    dcs.Store
+	Keys     record.Keys
+	Postgres Leaver
+	Memory   *Memory
+	Name     string // of this node
+
+	Timing  Timing
+	Clock   clock.Clock      // default: the system clock
+	Wall    func() time.Time // decides when a scheduled switchover is due; default: the system clock
+	Rand    io.Reader        // for nonces; default: crypto/rand
+	Logger  *slog.Logger     // default: discard
+	Events  Events           // only Events.Switchover is called
+	Effects Effects
+}
+
+// Types that a [SwitchoverCoordinator] uses.
+type (
+	// Leaver is the part of a PostgresController that a SwitchoverCoordinator needs.
+	Leaver = leadership.Leaver
+	// SwitchoverSeen is the input of a step: the current records and the server's status.
+	SwitchoverSeen = leadership.SwitchoverSeen
+	// SwitchoverOutcome is the result of a step.
+	SwitchoverOutcome = leadership.SwitchoverOutcome
+	// SwitchoverInfo describes one phase of a switchover.
+	SwitchoverInfo = leadership.SwitchoverInfo
+)
+
+// NewSwitchoverCoordinator validates cfg and returns a SwitchoverCoordinator. The caller must close
+// it when the term ends.
+func NewSwitchoverCoordinator(cfg SwitchoverConfig) (*SwitchoverCoordinator, error) {
+	return leadership.NewSwitchoverCoordinator(leadership.SwitchoverConfig{
+		Store: cfg.Store, Keys: cfg.Keys, Postgres: cfg.Postgres, Memory: cfg.Memory, Name: cfg.Name,
+		Timing: cfg.Timing, Clock: cfg.Clock, Wall: cfg.Wall, Rand: cfg.Rand, Logger: cfg.Logger,
+		OnPhase: cfg.Events.Switchover, Effects: cfg.Effects,
+	})
+}
+
+// Candidates returns the quorum members as possible switchover targets, with their replication state
+// as reported by the primary.
 func Candidates(now record.Cluster, primary pg.Status) []switchover.Candidate {
 	return clusterstate.Candidates(now, primary)
 }
+
+// Types for the state that a node must keep across restarts.
+type (
+	// LocalState is that state. It includes the highest term that the node has promised.
+	LocalState = localstate.LocalState
+	// OfficeMark identifies one acquisition of the leader lock.
+	OfficeMark = localstate.OfficeMark
+	// Disk stores a LocalState durably. FileDisk returns one.
+	Disk = localstate.Disk
+	// Memory holds a LocalState and writes every change to its Disk.
+	Memory = localstate.Memory
+)
+
+// FileDisk returns a Disk that stores the state in dir/state.json. It creates dir if necessary.
+func FileDisk(dir string) (Disk, error) { return localstate.FileDisk(dir) }
+
+// OpenMemory loads the node's state from disk.
+func OpenMemory(disk Disk) (*Memory, error) { return localstate.OpenMemory(disk) }
+
+// Types for communication between nodes, and for tests.
+type (
+	// Peers sends requests directly to other nodes, bypassing the store. Package ha/api implements it
+	// over HTTP.
+	Peers = leadership.Peers
+	// PeerProber is an optional interface of Peers that checks whether a node is reachable.
+	PeerProber = leadership.PeerProber
+	// Peer is the address of a node.
+	Peer = leadership.Peer
+	// PromiseRequest asks a quorum member not to vote for an interval.
+	PromiseRequest = leadership.PromiseRequest
+	// Promise is the member's response.
+	Promise = leadership.Promise
+	// Effects holds hooks that run before and after each external effect, so that a test can kill the
+	// process at exactly that point.
+	Effects = leadership.Effects
+)
+
+// Errors of the pieces, for use with errors.Is.
+var (
+	// ErrHeld indicates that another lease holds the lock.
+	ErrHeld = lock.ErrHeld
+	// ErrExpired indicates that a lease was not renewed in time.
+	ErrExpired = lock.ErrExpired
+	// ErrLockLost indicates that the lock's key was deleted or replaced.
+	ErrLockLost = lock.ErrLockLost
+	// ErrUnhealthy indicates that LockerConfig.HealthCheck failed.
+	ErrUnhealthy = lock.ErrUnhealthy
+	// ErrReleased indicates that the lease was released.
+	ErrReleased = lock.ErrReleased
+	// ErrOverrun indicates that work was still running after its lease had ended.
+	ErrOverrun = lock.ErrOverrun
+	// ErrClosed indicates that the piece has been closed.
+	ErrClosed = lock.ErrClosed
+
+	// ErrPledged indicates that the node's promised term rules out the requested one.
+	ErrPledged = localstate.ErrPledged
+	// ErrRolledBack indicates that the local data is behind a position that the node once had.
+	ErrRolledBack = leadership.ErrRolledBack
+	// ErrUnrecordedTimeline indicates that the local data is on a timeline that no term started.
+	ErrUnrecordedTimeline = leadership.ErrUnrecordedTimeline
+	// ErrNoQuorumRecord indicates that the store has no quorum record.
+	ErrNoQuorumRecord = syncrep.ErrNoQuorumRecord
+	// ErrNotRecordedPrimary indicates that the quorum record names another primary.
+	ErrNotRecordedPrimary = syncrep.ErrNotRecordedPrimary
+)
+
+const (
+	// DefaultMaxLag is the default of ElectorConfig.MaxLag, 1 MiB.
+	DefaultMaxLag = leadership.DefaultMaxLag
+	// DefaultAdmissionLag is the default of QuorumTrackerConfig.MaxLag, 16 MiB.
+	DefaultAdmissionLag = syncrep.DefaultAdmissionLag
+)

@@ -2,236 +2,162 @@ package ha_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
+	"time"
+
+	"github.com/benbjohnson/clock"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
-	"github.com/pghad/pghad/ha/leadership"
-	"github.com/pghad/pghad/ha/localstate"
+	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/switchover"
-	"github.com/pghad/pghad/ha/syncrep"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// three is a cluster of the model: the primary a, whose standbys b and c stream, the records
-// of its first term, and what each node remembers. In earnest the store is etcd or ZooKeeper,
-// the servers are those of pg/pgctl, and the records were written by whoever made the cluster.
-type three struct {
-	store   *memory.Cluster
-	servers *pgtest.Cluster
-	keys    record.Keys
-	node    map[string]*pgtest.Controller
-	memory  map[string]*localstate.Memory
-	lockers []*lock.Locker
-	office  leadership.Office // of a
-}
-
-// newThree makes the cluster; k is how many acknowledgements a commit waits for.
-func newThree(ctx context.Context, k int) *three {
-	c := &three{store: memory.New(memory.Config{}), node: map[string]*pgtest.Controller{}, memory: map[string]*localstate.Memory{}}
-	c.servers = must(pgtest.New(pgtest.Config{Nodes: []pgtest.Node{{Name: "a"}, {Name: "b"}, {Name: "c"}}}))
-	c.keys = must(record.NewKeys("service", "orders"))
-	for _, name := range c.servers.Nodes() {
-		c.node[name] = must(c.servers.Controller(name, &pgtest.Driver{Cluster: c.servers}))
-		c.memory[name] = must(localstate.OpenMemory(&disk{}))
-		ok(c.memory[name].Update(func(s *localstate.LocalState) { s.Incarnation = "1" }))
-		ok(c.memory[name].Pledge(1, "first"))
-	}
-	recorded := quorum.Config{Mode: quorum.ModeQuorum, Primary: life("a")}
-	if k > 0 {
-		recorded.Members, recorded.K = []quorum.Member{life("b"), life("c")}, k
-	}
-	c.office = leadership.Office{Term: 1, Nonce: "first", Timeline: 1, Recorded: recorded}
-	ok(c.node["a"].Init(ctx))
-	system := must(c.node["a"].OnDisk(ctx)).SystemID
-	state := record.FailoverState{Format: record.Format, ID: 1, Nonce: "first", Phase: record.PhaseTaken, Winner: life("a"), Electorate: recorded.D()}
-	c.office.Lease = must(c.locker("a").TryAcquireWith(ctx, c.keys.Leader(), []byte("a"), dcs.Txn{Then: []dcs.Op{
-		{Key: c.keys.Initialize(), Value: []byte(system)},
-		{Key: c.keys.Quorum(), Value: record.Encode(record.Quorum{Format: record.Format, Version: 1, Nonce: "first", Config: recorded})},
-		{Key: c.keys.FailoverState(), Value: record.Encode(state)},
-		{Key: c.keys.History(), Value: record.Encode(record.History{{ID: 1, Primary: "a", Timeline: 1}})},
-	}}))
-	ok(c.node["a"].StartPrimary(ctx, c.office.Lease, recorded.Setting()))
-	for _, name := range []string{"b", "c"} {
-		up := c.upstream("a", name)
-		must(c.node[name].Clone(ctx, up))
-		ok(c.node[name].StartStandby(ctx, up))
-		said := record.Member{Format: record.Format, Incarnation: "1"}
-		said.SetAddress(name, 5432)
-		must(dcs.Put(ctx, c.store.Client(name), c.keys.Member(name), record.Encode(said)))
-	}
-	c.servers.Settle(nil)
-	ok(c.node["a"].OpenGate(ctx))
-	seen := must(c.node["a"].Status(ctx)) // the primary publishes who streams
-	must(c.store.Client("a").Commit(ctx, dcs.Txn{Then: []dcs.Op{
-		{Key: c.keys.Status(), Value: record.Encode(record.Status{Format: record.Format, Term: 1, Leader: "a", Flushed: seen.Flushed})},
-		{Key: c.keys.ReplicsInfo(), Value: record.Encode(record.ReplicsInfo{Format: record.Format, Senders: seen.Senders})},
-	}}))
-	return c
-}
-
-// upstream is where the server of one node is, for another one that streams from it.
-func (c *three) upstream(host, node string) pg.Upstream {
-	return pg.Upstream{Host: host, Port: 5432, Name: life(node).String()}
-}
-
-func (c *three) locker(name string) *lock.Locker {
-	l := must(lock.NewLocker(lock.LockerConfig{Store: c.store.Client(name)}))
-	c.lockers = append(c.lockers, l)
-	return l
-}
-
-func (c *three) close(ctx context.Context) {
-	for _, l := range c.lockers {
-		_ = l.Close(ctx)
-	}
-	c.store.Close()
-}
-
-// look is everything that the store holds.
-func (c *three) look(ctx context.Context) record.Cluster {
-	return must(ha.ReadRecords(ctx, c.store.Client("look"), c.keys))
-}
-
-// life is the first life of a node's data.
-func life(node string) quorum.Member { return quorum.Member{Node: node, Incarnation: "1"} }
-
-// disk forgets what a disk would not; ha.FileDisk is a real one.
-type disk struct{ state localstate.LocalState }
-
-func (d *disk) Load() (localstate.LocalState, error)   { return d.state, nil }
-func (d *disk) Save(state localstate.LocalState) error { d.state = state; return nil }
-
 func must[T any](value T, err error) T {
-	ok(err)
+	check(err)
 	return value
 }
 
-func ok(err error) {
+func check(err error) {
 	if err != nil {
 		log.Panic(err)
 	}
 }
 
-// On a primary whose record claims no copies: two replicas stream and are admitted.
-// synchronous_standby_names and the record change in the only safe order.
-func ExampleQuorumTracker() {
+// Two processes compete for a lock. The holder keeps it until it releases the lease.
+func ExampleLocker() {
 	ctx := context.Background()
-	c := newThree(ctx, 0)
-	defer c.close(ctx)
+	clk := clock.NewMock()
+	store := memory.New(memory.Config{Clock: clk}) // in production: etcd.Open, postgres.Open, ...
+	defer store.Close()
+	a := must(ha.NewLocker(ha.LockerConfig{Store: store.Client("a"), Clock: clk}))
+	b := must(ha.NewLocker(ha.LockerConfig{Store: store.Client("b"), Clock: clk}))
 
-	tracker := must(syncrep.NewQuorumTracker(syncrep.QuorumTrackerConfig{
-		Store: c.store.Client("a"), Keys: c.keys, Postgres: c.node["a"], Self: life("a"), Strict: true,
-	}))
-	defer tracker.Close()
-	for {
-		seen := must(tracker.Observe(ctx))
-		seen.Replicas = []syncrep.Replica{{Member: life("b")}, {Member: life("c")}}
-		report := must(tracker.Step(ctx, c.office.Lease, seen))
-		for _, step := range report.Done {
-			fmt.Println(step)
-		}
-		if report.Step.Kind == quorum.None {
-			fmt.Println("in force:", report.InForce)
-			break
-		}
-		c.servers.Settle(nil) // in earnest about a second passes, or less while something is under way
-	}
+	first := must(a.Acquire(ctx, "/jobs/mailer", []byte("a")))
+	store.Advance(time.Minute)
+	_, err := b.TryAcquire(ctx, "/jobs/mailer", []byte("b"))
+	fmt.Println("still held after a minute:", errors.Is(err, ha.ErrHeld))
+
+	check(first.Release(ctx))
+	second := must(b.Acquire(ctx, "/jobs/mailer", []byte("b")))
+	fmt.Println("the fencing token has increased:", second.Token() > first.Token())
+	check(errors.Join(a.Close(ctx), b.Close(ctx)))
 	// Output:
-	// write record quorum a.1 + ANY 0 (): an earlier write must no longer land
-	// write record quorum a.1 + ANY 0 (b.1): b.1 streams and is added
-	// write record quorum a.1 + ANY 0 (b.1, c.1): c.1 streams and is added
-	// write setting '': k = 1 is wanted for 2 members: first what is in force is written again, so that nothing else is pending
-	// write setting 'ANY 1 ("b.1", "c.1")': k = 1 is wanted for 2 members
-	// checkpoint: k = 1 is wanted for 2 members
-	// read barrier: k = 1 is wanted for 2 members
-	// write record quorum a.1 + ANY 1 (b.1, c.1): k = 1 is wanted for 2 members
-	// in force: ANY 1 ("b.1", "c.1")
+	// still held after a minute: true
+	// the fencing token has increased: true
 }
 
-// The primary and its machine are gone. The others fence, vote, name the most advanced of
-// them, and that one takes the lock, with the number of its timeline.
+// Two replicas are streaming but are not quorum members yet. The tracker adds them, and records
+// that commits wait for one of them only after that is true.
+func ExampleQuorumTracker() {
+	ctx := context.Background()
+	f := hatest.NewFixture(hatest.FixtureConfig{EmptyQuorum: true})
+	defer f.Close()
+	a := f.Node("a")
+	tracker := must(ha.NewQuorumTracker(ha.QuorumTrackerConfig{
+		Store: a.Store, Keys: f.Keys, Postgres: a.Postgres, Self: a.Member, Strict: true, Clock: f.Clock,
+	}))
+	defer tracker.Close()
+
+	for {
+		report := must(tracker.Step(ctx, f.Office.Lease, must(tracker.Observe(ctx))))
+		if report.Step.Kind == quorum.None {
+			fmt.Println("synchronous_standby_names:", report.InForce)
+			fmt.Println("recorded:", report.Recorded.Config)
+			return
+		}
+		f.Advance(100 * time.Millisecond)
+	}
+	// Output:
+	// synchronous_standby_names: ANY 1 ("b.1", "c.1")
+	// recorded: a.1 + ANY 1 (b.1, c.1)
+}
+
+// The primary's host is lost. The replicas vote, and the winner is promoted to a new timeline.
 func ExampleElector() {
 	ctx := context.Background()
-	c := newThree(ctx, 1)
-	defer c.close(ctx)
-	ok(c.servers.CrashNode("a"))
-	ok(c.office.Lease.Release(ctx)) // in earnest it expires
+	f := hatest.NewFixture(hatest.FixtureConfig{})
+	defer f.Close()
+	f.Crash("a")
+	f.Advance(10 * time.Second) // the leader lock expires
 
-	electors := map[string]*leadership.Elector{}
-	for _, name := range []string{"b", "c"} {
-		electors[name] = must(leadership.NewElector(leadership.ElectorConfig{
-			Store: c.store.Client(name), Locker: c.locker(name), Keys: c.keys, Postgres: c.node[name], Memory: c.memory[name], Name: name,
-		}))
+	nodes := []*hatest.FixtureNode{f.Node("b"), f.Node("c")}
+	var electors []*ha.Elector
+	for _, n := range nodes {
+		electors = append(electors, must(ha.NewElector(ha.ElectorConfig{
+			Store: n.Store, Locker: n.Locker, Keys: f.Keys, Postgres: n.Postgres, Memory: n.Memory, Name: n.Name, Clock: f.Clock,
+		})))
 	}
 	for {
-		for _, name := range []string{"b", "c"} { // each on its own machine
-			out := must(electors[name].Step(ctx, c.look(ctx)))
-			fmt.Println(name, out.Plan.Action)
-			if out.Office != nil {
-				fmt.Printf("term %d, timeline %d, quorum %s\n", out.Office.Term, out.Office.Timeline, out.Office.Recorded)
-				done := must(c.node[name].Promote(ctx, out.Office.Lease, out.Office.Timeline, pg.Position{}))
-				fmt.Println("promoted to", done.Timeline)
+		for i, n := range nodes { // in production, each node runs its own loop
+			if office := must(electors[i].Step(ctx, f.Records())).Office; office != nil {
+				fmt.Printf("%s won term %d with quorum %s\n", n.Name, office.Term, office.Recorded)
+				check(n.Postgres.SetSync(ctx, office.Recorded.Setting()))
+				promotion := must(n.Postgres.Promote(ctx, office.Lease, office.Timeline, pg.Position{}))
+				fmt.Println("promoted to timeline", promotion.Timeline)
 				return
 			}
 		}
 	}
 	// Output:
-	// b open
-	// c vote
-	// b vote
-	// c wait
-	// b name
-	// c wait
-	// b take-over
-	// term 2, timeline 2, quorum b.1 + ANY 1 (a.1, c.1)
-	// promoted to 2
+	// b won term 2 with quorum b.1 + ANY 1 (a.1, c.1)
+	// promoted to timeline 2
 }
 
-// An operator has asked that b be the primary. The one that is hands over its term, with no
-// process of its server left and all of its WAL on b; b then takes the lock by its Elector.
+// An operator requests a switchover to b. The leader stops its server and hands over the term.
 func ExampleSwitchoverCoordinator() {
 	ctx := context.Background()
-	c := newThree(ctx, 1)
-	defer c.close(ctx)
-	operator := must(admin.NewOperator(admin.OperatorConfig{Store: c.store.Client("operator"), Keys: c.keys}))
-	must(operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{To: "b", By: "jo"}))
+	f := hatest.NewFixture(hatest.FixtureConfig{})
+	defer f.Close()
+	a := f.Node("a")
+	operator := must(admin.NewOperator(admin.OperatorConfig{Store: f.Store.Client("operator"), Keys: f.Keys}))
+	must(operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{To: "b", By: "operator"}))
 
-	coordinator := must(leadership.NewSwitchoverCoordinator(leadership.SwitchoverConfig{
-		Store: c.store.Client("a"), Keys: c.keys, Postgres: c.node["a"], Memory: c.memory["a"], Name: "a",
+	coordinator := must(ha.NewSwitchoverCoordinator(ha.SwitchoverConfig{
+		Store: a.Store, Keys: f.Keys, Postgres: a.Postgres, Memory: a.Memory, Name: a.Name, Clock: f.Clock,
 	}))
 	defer coordinator.Close()
-	var before switchover.Action
-	for over := false; !over; {
-		out := must(coordinator.Step(ctx, leadership.SwitchoverSeen{
-			Office: c.office, Records: c.look(ctx), Server: must(c.node["a"].Status(ctx)),
-			Upstream: func(host string) (pg.Upstream, error) { return c.upstream(host, "a"), nil },
-		}))
-		if out.Plan.Action != before {
-			fmt.Println(out.Plan.Action, "and lead new clients elsewhere:", out.Leaving)
-		}
-		before, over = out.Plan.Action, out.HandedOver
+	for handedOver := false; !handedOver; f.Advance(100 * time.Millisecond) {
+		handedOver = must(coordinator.Step(ctx, ha.SwitchoverSeen{
+			Office: f.Office, Records: f.Records(), Server: must(a.Postgres.Status(ctx)),
+			Upstream: func(host string) (pg.Upstream, error) { return f.Upstream(host, a.Name), nil },
+		})).HandedOver
 	}
-	now := c.look(ctx)
-	fmt.Println(now.SwitchoverState.Value, now.Failover.Value.Winner, "may take over; leader held:", now.Leader.Held())
+	check(f.Office.Lease.Release(ctx))
+	fmt.Println("the next leader is", f.Records().Failover.Value.Winner.Node)
 	// Output:
-	// accept and lead new clients elsewhere: false
-	// checkpoint and lead new clients elsewhere: false
-	// wait and lead new clients elsewhere: true
-	// stop and lead new clients elsewhere: true
-	// hand-over and lead new clients elsewhere: true
-	// committed b.1 may take over; leader held: false
+	// the next leader is b
 }
 
-// A node is the loop that joins all pieces.
-func ExampleNode() { //nolint:testableexamples // it needs a server and runs until it is told to end
+// A standby is isolated from its primary and then reconnected.
+func ExamplePostgresController() {
+	ctx := context.Background()
+	f := hatest.NewFixture(hatest.FixtureConfig{})
+	defer f.Close()
+	var server ha.PostgresController = f.Node("b").Postgres // in production: pgctl.New
+	primary := f.Node("a").Postgres
+
+	check(server.Fence(ctx))
+	f.Advance(time.Second)
+	fmt.Println("isolated on timeline", must(server.Position(ctx)).Timeline)
+	fmt.Println("streaming standbys:", len(must(primary.Status(ctx)).Senders))
+
+	check(server.Follow(ctx, f.Upstream("a", "b")))
+	f.Advance(time.Second)
+	fmt.Println("streaming standbys:", len(must(primary.Status(ctx)).Senders))
+	// Output:
+	// isolated on timeline 1
+	// streaming standbys: 1
+	// streaming standbys: 2
+}
+
+// A Node is the control loop that combines all five pieces.
+func ExampleNode() { //nolint:testableexamples // needs a server and runs until it is stopped
 	run := func(ctx context.Context, store dcs.Store, server ha.PostgresController) error {
 		disk, err := ha.FileDisk("/var/lib/pghad/state")
 		if err != nil {
@@ -243,13 +169,13 @@ func ExampleNode() { //nolint:testableexamples // it needs a server and runs unt
 			Postgres: server, // pgctl.New
 			Disk:     disk,
 			Events: ha.Events{Office: func(info ha.OfficeInfo) {
-				log.Printf("term %d begins: %t, %v", info.Term, info.Begins, info.Cause)
+				log.Printf("term %d, started: %t, cause: %v", info.Term, info.Begins, info.Cause)
 			}},
 		})
 		if err != nil {
 			return err
 		}
-		return node.Run(ctx) // node.Status says what it does and why it waits, at any time
+		return node.Run(ctx) // node.Status reports the node's state at any time
 	}
 	_ = run
 }

@@ -2,40 +2,45 @@ package ha
 
 import "github.com/pghad/pghad/pg"
 
-// PostgresController is what a Node needs of its local PostgreSQL server. pg/pgctl
-// implements it. Each piece takes only a part of it.
+// PostgresController controls the local PostgreSQL server: it starts, stops, isolates, promotes,
+// rewinds and clones it. pgctl.New returns a controller for a real server, and package pg/pgtest
+// provides a modeled one. See [pg.Controller] for its methods.
 type PostgresController = pg.Controller
 
+// The interfaces that make up a [PostgresController]. Each piece needs only some of them.
 type (
-	// Observer looks at the local server.
+	// Observer reports the state of the server.
 	Observer = pg.Observer
-	// Starter starts and stops it.
+	// Starter starts and stops the server.
 	Starter = pg.Starter
-	// Yielder stops a primary so that another server can go on where it ends.
+	// Yielder stops a primary so that another server can continue from the end of its WAL.
 	Yielder = pg.Yielder
-	// Fencer stops WAL from reaching a standby, for an election.
+	// Fencer stops a standby from receiving WAL during an election.
 	Fencer = pg.Fencer
 	// Promoter promotes a fenced standby.
 	Promoter = pg.Promoter
-	// Follower points a standby at its upstream.
+	// Follower points a standby at its upstream server.
 	Follower = pg.Follower
-	// Rebuilder makes the local data a copy of another server's.
+	// Rebuilder rewinds or re-clones the local data from another server.
 	Rebuilder = pg.Rebuilder
-	// SyncSetter changes and shows the synchronous setting.
+	// SyncSetter reads and changes synchronous_standby_names.
 	SyncSetter = pg.SyncSetter
-	// SlotKeeper keeps replication slots.
+	// SlotKeeper manages replication slots.
 	SlotKeeper = pg.SlotKeeper
-	// Gatekeeper opens and closes the read gate.
+	// Gatekeeper opens and closes client access.
 	Gatekeeper = pg.Gatekeeper
+)
 
-	// StreamChecker is an optional ability: it finds out why a standby gets no stream.
+// Optional interfaces of a [PostgresController].
+type (
+	// StreamChecker diagnoses why a standby is not streaming.
 	StreamChecker = pg.StreamChecker
-	// AccessKeeper is an optional ability: it sees to it that the servers can connect to each other.
+	// AccessKeeper ensures that the servers can connect to each other.
 	AccessKeeper = pg.AccessKeeper
-	// Pinger is an optional ability: it finds out whether another server answers.
+	// Pinger checks whether another server responds.
 	Pinger = pg.Pinger
-	// DeadlineSetter is an optional ability: a guard stops the server when this process cannot.
+	// DeadlineSetter has a guard stop the server at a deadline, even if this process cannot.
 	DeadlineSetter = pg.DeadlineSetter
-	// DeadlineShortener is an optional ability of a DeadlineSetter.
+	// DeadlineShortener is a DeadlineSetter that can also move the deadline earlier.
 	DeadlineShortener = pg.DeadlineShortener
 )
