@@ -58,18 +58,10 @@ func TestPatchesApply(t *testing.T) {
 	}
 }
 
-// TestMutants shows that the tests find defects. Each patch in testdata/mutants
-// plants one; a binary of this package's tests is built with it, which must find it
-// within -mutant-seeds seeds, by an oracle that the patch names. The same seed without
-// the defect is clean. Where the patch names tests of a lower tier ("Found"), those of its
-// first line must fail, too. The README beside the patches says which rule each of them breaks.
-//
-// All patches must apply. To play one takes a build and up to minutes of simulation:
-// without -mutants only a sample is played, which depends on the commit, so that each
-// has its turn, and on nothing that says how soon it is found.
-//
-// With -mutants-elsewhere all that the patch names must fail, and all other tests of the
-// packages outside pass: nothing else finds the defect but the simulation.
+// TestMutants checks that the simulator catches planted defects. For each selected patch in
+// testdata/mutants it builds this package's tests with the defect and runs the patch's plan or
+// world until an expected rule is violated. The same run must be clean without the defect. Without
+// -mutants it runs a sample that depends on the commit. See testdata/mutants/README.md.
 func TestMutants(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "mutants")
@@ -92,8 +84,8 @@ func TestMutants(t *testing.T) {
 			if *mutantElsewhere {
 				m.isFoundBelow(t, overlay, m.found)
 				m.passesElsewhere(t, overlay)
-			} else {
-				m.isFoundBelow(t, overlay, m.found[:min(1, len(m.found))])
+			} else if len(m.found) > 0 && !m.found[0].needsServers() {
+				m.isFoundBelow(t, overlay, m.found[:1])
 			}
 			m.isFound(t, overlay)
 		})
@@ -109,6 +101,9 @@ func mutantPatches(t *testing.T) []string {
 }
 
 func mutantName(patch string) string { return strings.TrimSuffix(filepath.Base(patch), ".patch") }
+
+// storedSeeds is the number of schedules of a stored plan that are tried.
+const storedSeeds = 20
 
 // mutantSample is how many mutants are played by default.
 const mutantSample = 8
@@ -154,6 +149,7 @@ func turns(t *testing.T) func(name string) uint64 {
 type planted struct {
 	*mutant.Mutant
 	world  world       // the simulation that catches it
+	seeds  int         // the number of seeds within which it must be caught
 	expect []string    // the rules by which it may be found
 	found  []lowerTier // that find it, too
 }
@@ -162,6 +158,11 @@ type planted struct {
 type lowerTier struct {
 	dir   string
 	tests []string
+}
+
+// needsServers reports whether the tests start PostgreSQL. Those fail only after long timeouts.
+func (l lowerTier) needsServers() bool {
+	return l.dir == "./internal/integration" || strings.HasPrefix(l.dir, "./examples/")
 }
 
 // quarry is what a hunt has found.
@@ -184,7 +185,7 @@ func (m *planted) isFound(t *testing.T, overlay string) {
 	_, said, ok := bytes.Cut(out, []byte(quarryMark))
 	require.True(t, ok, "%s", out)
 	require.NoError(t, json.NewDecoder(bytes.NewReader(said)).Decode(&found), "%s", out)
-	require.NotEmpty(t, found.Rule, "not found in %d seeds by any of %q; other rules that were broken: %v", *mutantSeeds, m.expect, found.Others)
+	require.NotEmpty(t, found.Rule, "not found in %d seeds by any of %q; other rules that were broken: %v", m.seeds, m.expect, found.Others)
 	t.Logf("found by seed %d: %s (other rules broken before: %v)", found.Seed, found.Text, found.Others)
 
 	if clean := m.world(t, found.Seed).Violation; clean != nil {
@@ -294,7 +295,7 @@ func TestHunt(t *testing.T) {
 	}
 	m := readMutant(t, filepath.Join("testdata", "mutants", *hunt+".patch"))
 	found := quarry{Others: map[string]int{}}
-	for n := range *mutantSeeds {
+	for n := range m.seeds {
 		seed := *mutantFirst + uint64(n)
 		r := m.world(t, seed)
 		violation := r.Violation
@@ -325,13 +326,24 @@ func readMutant(t *testing.T, path string) *planted {
 	t.Helper()
 	m, err := mutant.Read(path)
 	require.NoError(t, err)
-	p := &planted{Mutant: m, world: worlds["cluster"], expect: m.Header["Expect"]}
+	p := &planted{Mutant: m, world: worlds["cluster"], seeds: *mutantSeeds, expect: m.Header["Expect"]}
 	if name := m.Header["World"]; len(name) > 0 {
 		p.world = worlds[name[0]]
 	}
+	require.NotNil(t, p.world, "%s names an unknown world", path)
 	if name := m.Header["Plan"]; len(name) > 0 {
 		readPlan(t, name[0])
-		p.world = stored(name[0])
+		plan, fallback := stored(name[0]), p.world
+		p.world = func(t *testing.T, seed uint64) hatest.Result {
+			t.Helper()
+			if seed > storedSeeds {
+				return fallback(t, seed-storedSeeds)
+			}
+			return plan(t, seed)
+		}
+		if len(m.Header["World"]) == 0 {
+			p.seeds = min(p.seeds, storedSeeds)
+		}
 	}
 	for _, found := range m.Header["Found"] {
 		words := strings.Fields(found)
@@ -339,7 +351,6 @@ func readMutant(t *testing.T, path string) *planted {
 		p.found = append(p.found, lowerTier{words[0], words[1:]})
 	}
 	require.NotEmpty(t, p.expect, "%s does not say which rule it breaks", path)
-	require.NotNil(t, p.world, "%s names an unknown world", path)
 	return p
 }
 

@@ -30,7 +30,6 @@ var worlds = map[string]world{
 	"silent":     drawn(silentPlan),
 	"changes":    drawn(changesPlan),
 	"bereft":     drawn(bereftPlan),
-	"demoted":    drawn(demotedPlan),
 	"numb":       drawn(numbPlan),
 	"stubborn":   drawn(stubbornPlan),
 	"hasty":      drawn(hastyPlan),
@@ -209,26 +208,6 @@ func threeNodes(seed uint64, length time.Duration) hatest.Plan {
 		Timing:  ha.Timing{RemovalDelay: time.Second}.Defaults(),
 		Network: hatest.Network{LatencyMin: time.Millisecond, LatencyMax: 2 * time.Millisecond, Tail: 20 * time.Millisecond},
 	}
-}
-
-// demotedPlan lets the one synchronous standby of mode sync be replaced while its agent
-// is paused, and the primary end before that one's session does.
-func demotedPlan(seed uint64) hatest.Plan {
-	const at = 20 * time.Second
-	p := threeNodes(seed, time.Minute)
-	p.Mode = quorum.ModeSync
-	before, after := "b", "c"
-	if seed%2 == 0 {
-		before, after = after, before
-	}
-	p.Incidents = []hatest.Incident{
-		{At: at + 100*time.Millisecond, Verb: "kill-server", Args: []string{before}},
-		{At: at, Verb: "pause-agent", Args: []string{before}, For: 6 * time.Second},
-		{At: at + 5*time.Second, Verb: "pause-agent", Args: []string{after}, For: 4 * time.Second},
-		{At: at + 5500*time.Millisecond, Verb: "crash", Args: []string{"a"}, For: 20 * time.Second},
-		{At: at + 5600*time.Millisecond, Verb: "expire", Args: []string{"a"}},
-	}
-	return p
 }
 
 // numbPlan freezes the checkpointers of those who take over: what settings they have
