@@ -56,7 +56,7 @@ func TestUsage(t *testing.T) {
 		},
 		{
 			"problem in a flag", "list --cluster X --dcs-endpoints http://x:1", nil,
-			result{2, "", "--cluster: cluster: \"X\": want 1 to 63 of a-z, 0-9, - and _, starting with a letter or digit\n"},
+			result{2, "", "--cluster: cluster: \"X\": must have 1 to 63 characters from a-z, 0-9, - and _, starting with a letter or digit\n"},
 		},
 		{
 			"problem in the environment", "list --cluster x",

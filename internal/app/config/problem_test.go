@@ -95,11 +95,11 @@ func TestProblems(t *testing.T) {
 			[]string{"PGHAD_POSTGRES_SLOTS={pghad_b: physical}"},
 			"PGHAD_POSTGRES_SLOTS: postgres.slots: replication slot pghad_b: names that begin with pghad_ are those of nodes",
 		},
-		{"streams from itself", minimal, []string{"PGHAD_TAGS_REPLICATEFROM=a"}, "PGHAD_TAGS_REPLICATEFROM: tags.replicatefrom: a is this node itself; name another one"},
+		{"streams from itself", minimal, []string{"PGHAD_TAGS_REPLICATEFROM=a"}, "PGHAD_TAGS_REPLICATEFROM: tags.replicatefrom: a is this node; specify another node"},
 		{
 			"reserved tag name", minimal,
 			[]string{"PGHAD_TAGS_FREE={nosync: true}"},
-			"PGHAD_TAGS_FREE: tags.free: tag nosync has a meaning of its own: a free tag needs another name",
+			"PGHAD_TAGS_FREE: tags.free: tag nosync is reserved; use another name for a custom tag",
 		},
 		{"yes", minimal + "bootstrap: y\n", nil, `FILE:9:12: bootstrap: "y" is not a valid boolean; use true or false`},
 		{"invalid integer", replace("postgres:\n", "postgres:\n  port: http\n"), nil, `FILE:6:9: postgres.port: "http" is not a valid integer`},
@@ -118,7 +118,7 @@ func TestProblems(t *testing.T) {
 		{"anchor", replace("node: a", "node: &x a"), nil, "FILE:2:7: the YAML feature Anchor is not supported; specify the value directly"},
 		{"two documents", minimal + "---\nnode: b\n", nil, "FILE:9:1: unexpected second YAML document; the file must contain only one"},
 		{"list at the top level", "- cluster\n", nil, "FILE:1:1: expected keys such as cluster: NAME, but found a list"},
-		{"bad name", replace("cluster: orders", "cluster: Orders"), nil, `FILE:1:10: cluster: "Orders": want 1 to 63 of a-z, 0-9, - and _, starting with a letter or digit`},
+		{"bad name", replace("cluster: orders", "cluster: Orders"), nil, `FILE:1:10: cluster: "Orders": must have 1 to 63 characters from a-z, 0-9, - and _, starting with a letter or digit`},
 		{"memory", replace("dcs:\n", "dcs:\n  type: memory\n"), nil, `FILE:4:9: dcs.type: invalid value "memory"; valid values are etcd, zookeeper, embedded, kubernetes, consul, s3, dynamodb`},
 		{"key of another store", replace("dcs:\n", "dcs:\n  chroot: /x\n"), nil, "FILE:4:11: dcs.chroot: applies only to dcs.type zookeeper, but the type is etcd; remove the key or set dcs.type: zookeeper"},
 		{
