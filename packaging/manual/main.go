@@ -56,7 +56,7 @@ func commandPages(cmd *cobra.Command) []page {
 	cmd.InitDefaultVersionFlag()
 	name := strings.ReplaceAll(cmd.CommandPath(), " ", "-")
 	own := page{
-		name: name, section: 1, short: cmd.Short, synopsis: cmd.UseLine(), text: cmp.Or(cmd.Long, cmd.Short),
+		name: name, command: cmd.CommandPath(), section: 1, short: cmd.Short, synopsis: cmd.UseLine(), text: cmp.Or(cmd.Long, cmd.Short),
 		options: flagItems(cmd.LocalFlags().FlagUsages()), examples: cmd.Example,
 	}
 	if cmd.HasParent() {

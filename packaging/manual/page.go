@@ -12,6 +12,7 @@ type edition struct{ version, date string }
 // page holds the content of a man page as plain text.
 type page struct {
 	name              string
+	command           string // the command as typed, such as "pghad store members"
 	section           int
 	short, synopsis   string
 	text              string
