@@ -78,7 +78,7 @@ func (p Place) MakeRoom(ctx context.Context) (stopped bool, err error) {
 	clusters, _ := filepath.Glob("/etc/postgresql/*/*/postgresql.conf") // the pattern is ours
 	if err != nil || strings.TrimSpace(count.String()) != "0" || len(clusters) != 1 {
 		return false, errors.New("a PostgreSQL server with databases of its own runs on this machine at port 5432. To make its data the cluster's, " +
-			"see \"A new cluster\" in docs/configuration.md; else move or stop it, on Debian by systemctl disable --now postgresql")
+			"see \"Bootstrapping a cluster\" in docs/configuration.md; else move or stop it, on Debian by systemctl disable --now postgresql")
 	}
 	if err := p.Run(ctx, false, io.Discard, "systemctl", "disable", "--now", "postgresql.service"); err != nil {
 		return false, fmt.Errorf("stop the server that runs at port 5432: systemctl disable --now postgresql: %w", err)
