@@ -19,19 +19,20 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// patience bounds the wait for events; a healthy run needs seconds.
-const patience = 2 * time.Minute
+// waitTimeout bounds every wait. A healthy run takes seconds.
+const waitTimeout = 2 * time.Minute
 
-// look is the pause between two looks at something that has no event.
-const look = 50 * time.Millisecond
+// pollInterval is the interval for polling conditions that produce no event.
+const pollInterval = 50 * time.Millisecond
 
-// onHost is a cluster of two nodes as an operator has it: processes, files, commands.
-type onHost struct {
+// localCluster is a two-node cluster that is driven like an operator would: through processes,
+// files and commands.
+type localCluster struct {
 	*testbed.Cluster
 	t *testing.T
 }
 
-func startCluster(t *testing.T) onHost {
+func startCluster(t *testing.T) localCluster {
 	t.Helper()
 	testbed.NeedPostgres(t)
 	reaping, err := reaper.Start(reaper.Config{})
@@ -40,36 +41,36 @@ func startCluster(t *testing.T) onHost {
 	cluster, _ := testbed.StartCluster(t, testbed.ClusterConfig{
 		Names: []string{"a", "b"}, Parameters: map[string]string{"shared_buffers": "16MB", "max_connections": "40", "work_mem": "5MB"},
 	})
-	return onHost{cluster, t}
+	return localCluster{cluster, t}
 }
 
-// await waits until both nodes are there in a mode.
-func (c onHost) await(mode quorum.Mode) {
+// await waits until both nodes are ready in the given mode.
+func (c localCluster) await(mode quorum.Mode) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
 	defer cancel()
 	_, err := c.AwaitReady(ctx, mode)
 	require.NoError(c.t, err)
 }
 
-func (c onHost) run(name string, args ...string) string {
+func (c localCluster) run(name string, args ...string) string {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
 	defer cancel()
 	out, err := c.Command(ctx, name, args...)
 	require.NoError(c.t, err)
 	return out
 }
 
-func (c onHost) file(node string) string {
+func (c localCluster) file(node string) string {
 	c.t.Helper()
 	file, err := c.ConfigFile(node)
 	require.NoError(c.t, err)
 	return file
 }
 
-// change edits a node's file.
-func (c onHost) change(node, old, changed string) {
+// change edits a node's configuration file.
+func (c localCluster) change(node, old, changed string) {
 	c.t.Helper()
 	text, err := os.ReadFile(c.file(node))
 	require.NoError(c.t, err)
@@ -77,8 +78,8 @@ func (c onHost) change(node, old, changed string) {
 	require.NoError(c.t, os.WriteFile(c.file(node), []byte(strings.Replace(string(text), old, changed, 1)), 0o600))
 }
 
-// hangUp sends SIGHUP to a node's agent, and waits for a line of its log.
-func (c onHost) hangUp(node, line string) {
+// hangUp sends SIGHUP to a node's agent and waits for a matching log line.
+func (c localCluster) hangUp(node, line string) {
 	c.t.Helper()
 	pid, err := c.Agent(node)
 	require.NoError(c.t, err)
@@ -87,13 +88,13 @@ func (c onHost) hangUp(node, line string) {
 	require.Eventually(c.t, func() bool {
 		text, err := os.ReadFile(log)
 		return err == nil && regexp.MustCompile(line).Match(text)
-	}, patience, look, line)
+	}, waitTimeout, pollInterval, line)
 }
 
-// shown is a setting of a node's server, as a new session has it.
-func (c onHost) shown(node, name string) string {
+// shown returns the value of a setting in a new session on the node's server.
+func (c localCluster) shown(node, name string) string {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
 	defer cancel()
 	config, err := pgconn.ParseConfig("user=postgres dbname=postgres sslmode=disable")
 	require.NoError(c.t, err)
@@ -113,8 +114,9 @@ func (c onHost) shown(node, name string) string {
 	return string(results[0].Rows[0][0])
 }
 
-// TestConfigurationOfARunningCluster: an operator changes the record and a file; the
-// nodes take up what they can without a restart, and say what they cannot.
+// TestConfigurationOfARunningCluster changes the cluster-wide configuration and a node's file. It
+// verifies that the nodes apply the settings that need no restart, and report the others as
+// pending.
 func TestConfigurationOfARunningCluster(t *testing.T) {
 	c := startCluster(t)
 	var before []int
@@ -134,12 +136,12 @@ func TestConfigurationOfARunningCluster(t *testing.T) {
 	require.Len(t, edited.Nodes, 2)
 	for _, node := range c.Names() {
 		require.Equal(t, "7MB", c.shown(node, "work_mem"))
-		require.Equal(t, "40", c.shown(node, "max_connections"), "it needs a restart of the server")
+		require.Equal(t, "40", c.shown(node, "max_connections"), "max_connections requires a server restart")
 	}
 	require.Eventually(t, func() bool {
-		return strings.Count(c.run("show-config", "--record"), "has applied version 1; not in force until a restart of pghad: timing.ttl; "+
-			"not in force until a restart of PostgreSQL: max_connections\n") == 2
-	}, patience, look)
+		return strings.Count(c.run("show-config", "--record"), "has applied version 1; pending a restart of pghad: timing.ttl; "+
+			"pending a restart of PostgreSQL: max_connections\n") == 2
+	}, waitTimeout, pollInterval)
 	explained := c.run("show-config", "--explain")
 	require.Regexp(t, `\(cluster-wide configuration, version 1\); takes effect when pghad restarts\n  ttl: 15s\n`, explained)
 	require.Regexp(t, `\(cluster-wide configuration, version 1, overriding /[^)]*:\d+:\d+\)\n  parameters: \{max_connections: "50", shared_buffers: "16MB", work_mem: "7MB"\}\n`, explained)
@@ -155,9 +157,9 @@ func TestConfigurationOfARunningCluster(t *testing.T) {
 	c.change("b", "listen: 127.0.0.1\n", "listen: 127.0.0.2\n")
 	c.hangUp("b", `msg="configuration: needs a restart" key=postgres.listen`)
 	require.Equal(t, "off", c.shown("b", "jit"))
-	require.Equal(t, "7MB", c.shown("b", "work_mem"), "the record wins")
+	require.Equal(t, "7MB", c.shown("b", "work_mem"), "the cluster-wide configuration takes precedence")
 	c.change("b", "level: debug", "level: loud")
-	c.hangUp("b", `msg="configuration is not taken, everything stays as it was" problem=".*pghad.yaml:\d+:\d+: log.level: \\"loud\\" is unknown; `)
+	c.hangUp("b", `msg="configuration is not taken, everything stays as it was" problem=".*pghad.yaml:\d+:\d+: log.level: invalid value \\"loud\\"; `)
 	require.Equal(t, "off", c.shown("b", "jit"))
 
 	for i, node := range c.Names() {
@@ -170,7 +172,7 @@ func TestConfigurationOfARunningCluster(t *testing.T) {
 	require.NoError(t, c.KillAgent("b"))
 	require.NoError(t, c.StartNode("b"))
 	require.Eventually(t, func() bool {
-		return regexp.MustCompile(`node b has applied version 3(; not in force until a restart of PostgreSQL: max_connections)?\n`).
+		return regexp.MustCompile(`node b has applied version 3(; pending a restart of PostgreSQL: max_connections)?\n`).
 			MatchString(c.run("show-config", "--record"))
-	}, patience, look, "what waited for a restart of pghad waits no longer")
+	}, waitTimeout, pollInterval, "no setting is pending a restart of pghad")
 }
