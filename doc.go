@@ -1,17 +1,20 @@
-// Package pghad has no code of its own. It leads to the packages of this module, each of which can be used alone:
+// Package pghad is the root of the module and contains no code. Each of the following packages can
+// be used on its own:
 //
-//   - [github.com/pghad/pghad/dcs/lock] runs a job on one replica of a service at a time, and
-//     [github.com/pghad/pghad/dcs/postgres] keeps its locks in the PostgreSQL that the service has: a former holder
-//     cannot commit. Other stores are dcs/etcd, dcs/zk, dcs/consul, dcs/kubernetes, dcs/s3 and dcs/dynamodb,
-//     and dcs/memory for tests.
-//   - [github.com/pghad/pghad/dcs/sim] proves programs over these locks by simulation, in go test.
-//   - [github.com/pghad/pghad/ha/syncrep] keeps synchronous_standby_names of a primary safe beside whatever fails over,
-//     and says which standby has every acknowledged commit.
-//   - [github.com/pghad/pghad/pg/pgctl] controls a PostgreSQL server: starts, promotes, rewinds and copies it, and stops it
-//     when it must not write any more.
-//   - [github.com/pghad/pghad/ha] is a node of a highly available cluster, in a program of yours. The daemon
-//     pghad is one.
-//   - [github.com/pghad/pghad/ha/hatest] simulates clusters of such nodes, with faults from a seed.
+//   - [github.com/pghad/pghad/ha] runs a node of a highly available PostgreSQL cluster. It is the
+//     core of the pghad daemon, and it also provides the individual pieces of a node.
+//   - [github.com/pghad/pghad/dcs/lock] provides distributed locks with fencing tokens. It works with
+//     dcs/etcd, dcs/zk, dcs/consul, dcs/kubernetes, dcs/s3 and dcs/dynamodb, and with dcs/memory in
+//     tests.
+//   - [github.com/pghad/pghad/dcs/postgres] keeps those locks in an application's own PostgreSQL
+//     database and fences the holder's transactions, so that a former holder cannot commit.
+//   - [github.com/pghad/pghad/ha/syncrep] maintains synchronous_standby_names and a record of the
+//     standbys that count for commits, for use with any failover tool.
+//   - [github.com/pghad/pghad/pg/pgctl] starts, stops, promotes, rewinds and clones a local
+//     PostgreSQL server.
+//   - [github.com/pghad/pghad/dcs/sim] tests programs that use locks by deterministic simulation,
+//     and [github.com/pghad/pghad/ha/hatest] does the same for whole clusters.
 //
-// Each has a program in examples: singleton, invoices, quorum, node, simulation. The daemon's manual is README.md and docs.
+// See docs/library.md for an introduction and the examples directory for complete programs. The
+// manual for the daemon starts at README.md.
 package pghad

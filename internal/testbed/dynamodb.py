@@ -1,6 +1,7 @@
-"""DynamoDB for tests, by the emulator moto. By itself that forgets everything when it ends, and looks at the condition of
-a write before it carries the write out, so that another one can come between. Here it takes one request at a time, and
-adds its tables to a file after each write.
+"""Runs the moto emulator as a DynamoDB server for tests.
+
+moto keeps no state across restarts, and its conditional writes are not atomic. This wrapper therefore handles one
+request at a time, and appends a snapshot of the tables to a file after each write.
 
 Usage: python3 dynamodb.py ADDRESS PORT FILE
 """
@@ -18,30 +19,30 @@ from werkzeug.serving import run_simple
 
 address, port, path = sys.argv[1:]
 backend = dynamodb_backends[DEFAULT_ACCOUNT_ID]["us-east-1"]
-whole = 0  # bytes of the file: the last tables may be cut off
+valid_length = 0  # the last snapshot in the file may be truncated
 if os.path.exists(path):
     with open(path, "rb") as file:
         try:
             while True:
                 backend.tables = pickle.load(file)
-                whole = file.tell()
+                valid_length = file.tell()
         except (EOFError, pickle.UnpicklingError):
             pass
-    os.truncate(path, whole)
+    os.truncate(path, valid_length)
 saved = open(path, "ab", buffering=0)
 
 emulator = DomainDispatcherApplication(create_backend_app)
-turn = threading.Lock()
+request_lock = threading.Lock()
 
 
 def serve(environ, start_response):
     body = environ["wsgi.input"].read(int(environ.get("CONTENT_LENGTH") or 0))
     environ["wsgi.input"] = io.BytesIO(body)
-    with turn:
-        answer = list(emulator(environ, start_response))
+    with request_lock:
+        response = list(emulator(environ, start_response))
         if environ.get("HTTP_X_AMZ_TARGET", "").endswith((".PutItem", ".CreateTable")):
             saved.write(pickle.dumps(backend.tables))
-    return answer
+    return response
 
 
 run_simple(address, int(port), serve, threaded=True)
