@@ -1,3 +1,4 @@
-// Package former keeps the data of a server beside the data that has taken its place, until a person gives it up. Each
-// move is noted before it begins, so that after a crash the same call goes on with it.
+// Package former retains a server's previous data directories after they have been replaced, until
+// an operator deletes them. Each move is recorded in a state file before it starts, so that
+// repeating the same call after a crash resumes it.
 package former

@@ -12,19 +12,20 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-// Counters are the numbers of a server's last checkpoint that pg_upgrade hands on to the data that it makes.
+// Counters holds the values from a server's last checkpoint that pg_upgrade carries over to the new
+// data.
 type Counters struct {
 	System     string `json:"system_id"`
 	Major      int    `json:"major"`
 	Checkpoint pg.LSN `json:"checkpoint"`
-	// NextXID is the next transaction, with its epoch.
+	// NextXID is the next transaction ID, including its epoch.
 	NextXID   uint64 `json:"next_xid"`
 	NextMulti uint64 `json:"next_multi"`
 	NextOID   uint64 `json:"next_oid"`
-	Clean     bool   `json:"clean"` // it was shut down as a primary
+	Clean     bool   `json:"clean"` // shut down cleanly as a primary
 }
 
-// Version is the major version of data.
+// Version returns the major version of a data directory.
 func Version(dataDir string) (int, error) {
 	text, err := datadir.Major(dataDir)
 	if err != nil {
@@ -32,12 +33,13 @@ func Version(dataDir string) (int, error) {
 	}
 	version, err := strconv.Atoi(text)
 	if err != nil {
-		return 0, fmt.Errorf("version of the data in %s: %w", dataDir, err)
+		return 0, fmt.Errorf("invalid PG_VERSION in %s: %w", dataDir, err)
 	}
 	return version, nil
 }
 
-// Read reads the counters of data on which no server runs, with the programs of its version.
+// Read returns the counters of a stopped server. The binaries in binDir must match the data's major
+// version.
 func Read(ctx context.Context, binDir, dataDir, user string) (Counters, error) {
 	account, err := host.LookupUser(user)
 	if err != nil {
@@ -49,17 +51,17 @@ func Read(ctx context.Context, binDir, dataDir, user string) (Counters, error) {
 	}
 	output, err := process.Programs{BinDir: binDir, User: account}.Run(ctx, "", "pg_controldata", "-D", dataDir)
 	if err != nil {
-		return Counters{}, fmt.Errorf("read the control file: %w", err)
+		return Counters{}, fmt.Errorf("could not read the control file: %w", err)
 	}
 	c, err := parseCounters(output)
 	if err != nil {
-		return Counters{}, fmt.Errorf("read the control file of %s: %w", dataDir, err)
+		return Counters{}, fmt.Errorf("could not parse the control file of %s: %w", dataDir, err)
 	}
 	c.Major = version
 	return c, nil
 }
 
-// parseCounters reads what pg_controldata prints.
+// parseCounters parses the output of pg_controldata.
 func parseCounters(output string) (c Counters, err error) {
 	values := map[string]string{}
 	for line := range strings.Lines(output) {
@@ -85,22 +87,24 @@ func parseCounters(output string) (c Counters, err error) {
 	return c, err
 }
 
-// spent is how many numbers of each kind the making of the new data may take: it makes every object of the schema anew.
-const spent = 1 << 24
+// maxAdvance is how far an upgrade may advance each counter. It consumes IDs because it re-creates
+// every object in the schema.
+const maxAdvance = 1 << 24
 
-// Continues says why data cannot be what pg_upgrade has made of a server's data after its last end, "" if it is:
-// it goes on with that server's numbers, which no other data does.
+// Continues checks whether c could be the result of running pg_upgrade on old after its last
+// shutdown. Upgraded data continues the old server's counters, which unrelated data does not. It
+// returns "" if so, and the reason otherwise.
 func (c Counters) Continues(old Counters) string {
-	follows := func(now, before uint64) bool { return now >= before && now-before <= spent }
+	follows := func(now, before uint64) bool { return now >= before && now-before <= maxAdvance }
 	switch {
 	case c.Major <= old.Major:
-		return fmt.Sprintf("it is of PostgreSQL %d, and that was of %d", c.Major, old.Major)
+		return fmt.Sprintf("the new data is from PostgreSQL %d, which is not newer than the old version %d", c.Major, old.Major)
 	case !c.Clean || !old.Clean:
-		return "one of them was not shut down cleanly as a primary"
+		return "the old or the new data was not shut down cleanly as a primary"
 	case c.Checkpoint <= old.Checkpoint:
-		return fmt.Sprintf("its WAL ends at %s, before that at %s", c.Checkpoint, old.Checkpoint)
+		return fmt.Sprintf("the new data's last checkpoint at %s is not after the old data's at %s", c.Checkpoint, old.Checkpoint)
 	case !follows(c.NextXID, old.NextXID) || !follows(c.NextMulti, old.NextMulti) || !follows(c.NextOID, old.NextOID):
-		return "its transactions and objects do not go on with the numbers of that"
+		return "the new data's transaction, multixact, or object IDs do not continue from the old data"
 	}
 	return ""
 }

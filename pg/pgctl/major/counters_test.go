@@ -25,19 +25,20 @@ Latest checkpoint's NextMultiXactId:  1
 	require.Error(t, err)
 }
 
-// Data that an operator has put in place is taken for the cluster's own only if it can be nothing else.
+// TestContinues verifies that data supplied by an operator is accepted only if it can be the
+// upgraded data of this cluster.
 func TestContinues(t *testing.T) {
 	t.Parallel()
 	old := Counters{Major: 15, Checkpoint: 0x7000028, NextXID: 5_000_000, NextMulti: 70, NextOID: 90_000, Clean: true}
 	upgraded := Counters{Major: 17, Checkpoint: 0x9000028, NextXID: 5_000_400, NextMulti: 70, NextOID: 90_000, Clean: true}
 	require.Empty(t, upgraded.Continues(old))
 	for name, change := range map[string]func(c *Counters){
-		"the same version":       func(c *Counters) { c.Major = 15 },
-		"an older copy":          func(c *Counters) { c.NextXID = 4_999_999 },
-		"another cluster":        func(c *Counters) { c.NextXID = 80_000_000 },
-		"another one by objects": func(c *Counters) { c.NextOID = 16_384 },
-		"older WAL":              func(c *Counters) { c.Checkpoint = 0x6000028 },
-		"a crash":                func(c *Counters) { c.Clean = false },
+		"same version":              func(c *Counters) { c.Major = 15 },
+		"older copy":                func(c *Counters) { c.NextXID = 4_999_999 },
+		"unrelated transaction IDs": func(c *Counters) { c.NextXID = 80_000_000 },
+		"unrelated OIDs":            func(c *Counters) { c.NextOID = 16_384 },
+		"older WAL":                 func(c *Counters) { c.Checkpoint = 0x6000028 },
+		"a crash":                   func(c *Counters) { c.Clean = false },
 	} {
 		other := upgraded
 		change(&other)
