@@ -19,7 +19,7 @@ import (
 
 // bootstrapper creates a cluster's initial data with initdb, from a backup, or from an existing
 // server.
-type founder struct {
+type bootstrapper struct {
 	*base
 	settings *settingsRecord
 	files    *conf.Files
@@ -34,17 +34,17 @@ type founder struct {
 	roles    bool // takeOver has already created the roles
 }
 
-func (f *founder) init(ctx context.Context) error {
+func (f *bootstrapper) init(ctx context.Context) error {
 	if err := f.beginInit(ctx, swap.UnfinishedInit); err != nil {
 		return err
 	}
 	if err := f.initdb(ctx); err != nil {
 		return err
 	}
-	return f.data.unfinishedNote().Remove()
+	return f.data.unfinishedFile().Remove()
 }
 
-func (f *founder) initdb(ctx context.Context) error {
+func (f *bootstrapper) initdb(ctx context.Context) error {
 	if _, err := f.programs.Run(ctx, "", "initdb", f.initArgs(f.cfg.DataDir)...); err != nil {
 		return diagnose.ToolFault(f.cfg.DataDir, "", err)
 	}
@@ -63,11 +63,11 @@ func (f *founder) initdb(ctx context.Context) error {
 	if control.State != datadir.StateShutDown {
 		return errors.New("the single-user backend that created the replication role did not shut down cleanly")
 	}
-	return f.data.belong(control.SystemID())
+	return f.data.recordSystemID(control.SystemID())
 }
 
 // initArgs returns the initdb arguments for a data directory.
-func (f *founder) initArgs(dir string) []string {
+func (f *bootstrapper) initArgs(dir string) []string {
 	args := []string{"-D", dir, "-U", f.cfg.Superuser, "--auth=reject"}
 	for _, argument := range f.cfg.InitArgs {
 		if argument == noChecksums && f.cfg.version < noChecksumsVersion {
@@ -85,8 +85,8 @@ const (
 
 // beginInit prepares an empty data directory and marks it as unfinished, so that it cannot be
 // started. It first clears anything that an interrupted initdb or restore left behind.
-func (f *founder) beginInit(ctx context.Context, kind string) error {
-	if err := f.mustBeIdle(ctx); err != nil {
+func (f *bootstrapper) beginInit(ctx context.Context, kind string) error {
+	if err := f.requireIdle(ctx); err != nil {
 		return err
 	}
 	left, interrupted, err := f.data.unfinished()
@@ -109,12 +109,12 @@ func (f *founder) beginInit(ctx context.Context, kind string) error {
 	if err := f.cfg.account.MakeDir(f.cfg.DataDir, 0o700); err != nil {
 		return err
 	}
-	return f.data.unfinishedNote().Write(swap.Unfinished{Kind: kind})
+	return f.data.unfinishedFile().Write(swap.Unfinished{Kind: kind})
 }
 
 // requireIdle returns an error if a server is running, and waits for the processes left by a killed
 // controller to exit.
-func (f *founder) mustBeIdle(ctx context.Context) error {
+func (f *bootstrapper) requireIdle(ctx context.Context) error {
 	if server, err := f.server.adopt(); err != nil || server != nil {
 		return cmp.Or(err, errors.New("a server is running on this directory"))
 	}
@@ -125,7 +125,7 @@ func (f *founder) mustBeIdle(ctx context.Context) error {
 	return f.swap.Repair()
 }
 
-func (f *founder) adoptData(ctx context.Context, existing Existing) error {
+func (f *bootstrapper) adoptData(ctx context.Context, existing Existing) error {
 	if err := f.server.requireUnused(ctx, "stop it with a fast shutdown, and make sure that nothing restarts it"); err != nil {
 		return err
 	}
@@ -147,11 +147,11 @@ func (f *founder) adoptData(ctx context.Context, existing Existing) error {
 			return fmt.Errorf("create replication role: %w", err)
 		}
 	}
-	return f.data.belong(disk.SystemID)
+	return f.data.recordSystemID(disk.SystemID)
 }
 
 // keepFormer preserves the configuration that the server was previously run with.
-func (f *founder) keepFormer(existing Existing) error {
+func (f *bootstrapper) keepFormer(existing Existing) error {
 	var others []string
 	if f.cfg.Commands != nil { // each host's service has its own PID file
 		others = append(others, "external_pid_file")
@@ -176,7 +176,7 @@ func CheckInit(config Config) error {
 		if err := errors.Join(cfg.account.MakeDir(full, 0o700), cfg.account.WriteFile(filepath.Join(full, "file"), nil)); err != nil {
 			return err
 		}
-		_, err := c.programs.Run(c.lifetime, "", "initdb", c.founder.initArgs(full)...)
+		_, err := c.programs.Run(c.lifetime, "", "initdb", c.bootstrapper.initArgs(full)...)
 		failed, ok := errors.AsType[*process.ToolError](err)
 		if !ok || strings.Contains(failed.Output, "exists but is not empty") {
 			return nil

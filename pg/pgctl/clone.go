@@ -195,7 +195,7 @@ func (c *copier) checkSpace(ctx context.Context, plan copyPlan) error {
 		c.log.Warn("could not determine size of the source data; skipping the disk space check", "error", err.Error())
 		return nil
 	}
-	return c.swap.MustHaveRoom(plan.sites, sizes)
+	return c.swap.CheckSpace(plan.sites, sizes)
 }
 
 // copyBase takes a base backup into the plan's directories.
@@ -296,7 +296,7 @@ func (c *copier) putInPlace(journal swap.Journal, end string) error {
 	if err != nil {
 		return err
 	}
-	if err := c.data.belong(control.SystemID()); err != nil {
+	if err := c.data.recordSystemID(control.SystemID()); err != nil {
 		return err
 	}
 	journal.Phase = end

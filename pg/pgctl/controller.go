@@ -58,7 +58,7 @@ type Controller struct {
 	copier       *copier
 	rewinder     *rewinder
 	besideCloner *besideCloner
-	founder      *founder
+	bootstrapper *bootstrapper
 	observer     *observer
 	selfChecks   *selfChecks
 }
@@ -112,7 +112,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		launcher: c.launcher, fencer: c.fencer,
 	}
 	c.besideCloner = &besideCloner{base: b, server: c.server, launcher: c.launcher, data: c.data, swap: c.swap, copier: c.copier, rewinder: c.rewinder}
-	c.founder = &founder{
+	c.bootstrapper = &bootstrapper{
 		base: b, settings: c.settings, files: c.files, config: c.config, server: c.server, sessions: c.sessions, launcher: c.launcher, peers: c.peers, role: c.role,
 		data: c.data, swap: c.swap,
 	}
@@ -154,7 +154,7 @@ func New(config Config) (*Controller, error) {
 	}
 	c.server.ended = c.server.exitState(false)
 	if _, err = c.server.adopt(); err == nil {
-		err = c.founder.endRecovery()
+		err = c.bootstrapper.endRecovery()
 	}
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
@@ -189,7 +189,7 @@ func Check(config Config) error {
 			return err
 		}
 		if _, err := datadir.Major(cfg.DataDir); err != nil {
-			return c.founder.tryNewServer(dir, cfg.Parameters)
+			return c.bootstrapper.tryNewServer(dir, cfg.Parameters)
 		}
 		return c.config.tryStart(filepath.Join(dir, "start"), cfg.DataDir, cfg.Parameters)
 	})

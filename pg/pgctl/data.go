@@ -32,7 +32,7 @@ func (d *data) identityFile() host.Note[identity] {
 	return host.NewNote[identity](d.cfg.account, d.statePath("identity.json"))
 }
 
-func (d *data) unfinishedNote() host.Note[swap.Unfinished] {
+func (d *data) unfinishedFile() host.Note[swap.Unfinished] {
 	return swap.UnfinishedNote(d.cfg.account, d.cfg.StateDir)
 }
 
@@ -75,7 +75,7 @@ func (d *data) checkSystemID(systemID, place string) error {
 }
 
 // recordSystemID records the system identifier of the data in the state directory.
-func (d *data) belong(systemID string) error {
+func (d *data) recordSystemID(systemID string) error {
 	if known, found, err := d.identityFile().Read(); err == nil && found && known.SystemID == systemID {
 		return nil
 	}

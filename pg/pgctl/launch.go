@@ -122,7 +122,7 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	if err != nil {
 		return err
 	}
-	if err := l.data.belong(disk.SystemID); err != nil {
+	if err := l.data.recordSystemID(disk.SystemID); err != nil {
 		return err
 	}
 	if err := l.server.requireUnused(ctx, "stop it first"); err != nil {
@@ -184,7 +184,7 @@ func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant p
 			return errors.Join(err, l.server.stop(context.WithoutCancel(ctx), pg.StopImmediate))
 		}
 		if file := l.server.pidFile(); file.PID == server.pid && file.Status == "ready" {
-			if last = l.admits(ctx, warrant != nil); last == nil {
+			if last = l.checkReady(ctx, warrant != nil); last == nil {
 				return nil
 			}
 			switch now := l.clock.Now(); {
@@ -237,7 +237,7 @@ func (l *launcher) handleRejection(ctx context.Context, err error, warrant pg.Wa
 
 // checkReady opens the persistent superuser session. On a primary, it also checks that the
 // checkpointer has reached its main loop, because commits do not wait for standbys before then.
-func (l *launcher) admits(ctx context.Context, primary bool) error {
+func (l *launcher) checkReady(ctx context.Context, primary bool) error {
 	return l.sessions.withSuperuser(ctx, func(s *client.Session) error {
 		if !primary {
 			return s.Exec(ctx, "SELECT 1")

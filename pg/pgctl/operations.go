@@ -18,7 +18,7 @@ func (c *Controller) Init(ctx context.Context) error {
 		return err
 	}
 	defer done()
-	if err := c.founder.init(ctx); err != nil {
+	if err := c.bootstrapper.init(ctx); err != nil {
 		return fmt.Errorf("initialize data directory %s: %w", c.cfg.DataDir, err)
 	}
 	return nil
@@ -33,7 +33,7 @@ func (c *Controller) Restore(ctx context.Context, backup Backup) error {
 		return err
 	}
 	defer done()
-	if err := c.founder.restore(ctx, backup); err != nil {
+	if err := c.bootstrapper.restore(ctx, backup); err != nil {
 		return fmt.Errorf("restore backup to %s: %w", c.cfg.DataDir, err)
 	}
 	return nil
@@ -52,7 +52,7 @@ func (c *Controller) Adopt(ctx context.Context, existing Existing) error {
 		return err
 	}
 	defer done()
-	if err := c.founder.adoptData(ctx, existing); err != nil {
+	if err := c.bootstrapper.adoptData(ctx, existing); err != nil {
 		return fmt.Errorf("take over data in %s: %w", c.cfg.DataDir, err)
 	}
 	return nil
@@ -71,7 +71,7 @@ func (c *Controller) TakeOver(ctx context.Context, existing Existing) error {
 		return err
 	}
 	defer done()
-	if err := c.founder.takeOver(ctx, existing); err != nil {
+	if err := c.bootstrapper.takeOver(ctx, existing); err != nil {
 		return fmt.Errorf("take over server in %s: %w", c.cfg.DataDir, err)
 	}
 	return nil

@@ -30,7 +30,7 @@ import (
 const recoverySignal = "recovery.signal"
 
 // restore copies a base backup, chooses a timeline, runs recovery and verifies where it stopped.
-func (f *founder) restore(ctx context.Context, backup Backup) error {
+func (f *bootstrapper) restore(ctx context.Context, backup Backup) error {
 	if err := backup.check(); err != nil {
 		return err
 	}
@@ -57,30 +57,30 @@ func (f *founder) restore(ctx context.Context, backup Backup) error {
 	if err := f.recover(ctx, backup); err != nil {
 		if errors.Is(err, pg.ErrCorrupt) || errors.Is(err, pg.ErrDiverged) || errors.Is(err, pg.ErrNotStarted) {
 			// The next attempt starts with a fresh copy.
-			err = errors.Join(err, f.data.unfinishedNote().Write(swap.Unfinished{Kind: swap.UnfinishedRestore}))
+			err = errors.Join(err, f.data.unfinishedFile().Write(swap.Unfinished{Kind: swap.UnfinishedRestore}))
 		}
 		return err
 	}
-	if err := f.data.belong(control.SystemID()); err != nil {
+	if err := f.data.recordSystemID(control.SystemID()); err != nil {
 		return err
 	}
-	return f.data.unfinishedNote().Remove()
+	return f.data.unfinishedFile().Remove()
 }
 
 // canResume reports whether the data directory contains an unfinished recovery of this backup.
-func (f *founder) canResume(ctx context.Context, backup Backup) (bool, error) {
+func (f *bootstrapper) canResume(ctx context.Context, backup Backup) (bool, error) {
 	left, found, err := f.data.unfinished()
 	if err != nil || !found || left.Kind != swap.UnfinishedRestore || left.From != backup.source() {
 		return false, err
 	}
-	if err := f.mustBeIdle(ctx); err != nil {
+	if err := f.requireIdle(ctx); err != nil {
 		return false, err
 	}
 	return host.Exists(f.dataPath(recoverySignal))
 }
 
 // copyBackup runs the command that restores the base backup, and records that recovery can start.
-func (f *founder) copyBackup(ctx context.Context, backup Backup) error {
+func (f *bootstrapper) copyBackup(ctx context.Context, backup Backup) error {
 	if err := f.beginInit(ctx, swap.UnfinishedRestore); err != nil {
 		return err
 	}
@@ -107,12 +107,12 @@ func (f *founder) copyBackup(ctx context.Context, backup Backup) error {
 	if err := f.cfg.account.WriteFile(f.dataPath(recoverySignal), nil); err != nil {
 		return err
 	}
-	return f.data.unfinishedNote().Write(swap.Unfinished{Kind: swap.UnfinishedRestore, From: backup.source()})
+	return f.data.unfinishedFile().Write(swap.Unfinished{Kind: swap.UnfinishedRestore, From: backup.source()})
 }
 
 // checkTargetAfterBackup rejects a target that precedes the backup. PostgreSQL notices this only if
 // a transaction committed while the backup ran; otherwise it returns data from after the target.
-func (f *founder) checkTargetAfterBackup(backup Backup) error {
+func (f *bootstrapper) checkTargetAfterBackup(backup Backup) error {
 	base, err := wal.ReadBackup(f.cfg.DataDir)
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (f *founder) checkTargetAfterBackup(backup Backup) error {
 }
 
 // recover recovers the restored backup to its target and leaves the server shut down.
-func (f *founder) recover(ctx context.Context, backup Backup) error {
+func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
 	base, err := wal.ReadBackup(f.cfg.DataDir)
 	if err != nil {
 		return err
@@ -174,7 +174,7 @@ func (f *founder) recover(ctx context.Context, backup Backup) error {
 	return nil
 }
 
-func (f *founder) archiveFault(err error, remedy string) error {
+func (f *bootstrapper) archiveFault(err error, remedy string) error {
 	return &pg.FaultError{Kind: pg.ErrRestoreCommand, Path: f.cfg.DataDir, Err: err, Remedy: remedy}
 }
 
@@ -210,7 +210,7 @@ func chooseTimeline(archive *wal.Archive, base wal.Backup, backup Backup) (pg.Ti
 
 // fetch returns a WAL or history file the way recovery finds it: through the restore command, or
 // else in pg_wal. It returns nil if the file does not exist.
-func (f *founder) fetch(ctx context.Context, command, name string) ([]byte, error) {
+func (f *bootstrapper) fetch(ctx context.Context, command, name string) ([]byte, error) {
 	path := f.dataPath("pg_wal", name)
 	if command != "" {
 		// Archive tools recognize the names that PostgreSQL uses.
@@ -268,7 +268,7 @@ func lastMatch(pattern *regexp.Regexp, log string) string {
 
 // runRecovery runs recovery on a server that only the controller can reach, creates the roles, and
 // shuts the server down.
-func (f *founder) runRecovery(ctx context.Context, backup Backup, timeline pg.Timeline) (end recoveryEnd, err error) {
+func (f *bootstrapper) runRecovery(ctx context.Context, backup Backup, timeline pg.Timeline) (end recoveryEnd, err error) {
 	user, err := f.files.KeepUserFile()
 	if err != nil {
 		return end, err
@@ -327,12 +327,12 @@ func (f *founder) runRecovery(ctx context.Context, backup Backup, timeline pg.Ti
 }
 
 // awaitRecovered waits until the server has become a primary.
-func (f *founder) awaitRecovered(ctx context.Context, server *postmaster, backup Backup) error {
+func (f *bootstrapper) awaitRecovered(ctx context.Context, server *postmaster, backup Backup) error {
 	defer f.reportPeriodically(ctx, backup, func() string {
 		return "replaying WAL " + lastMatch(restoredFile, f.server.messages(server))
 	})()
 	for {
-		if err := f.launcher.admits(ctx, true); err == nil {
+		if err := f.launcher.checkReady(ctx, true); err == nil {
 			return nil
 		} else if cause := context.Cause(ctx); cause != nil {
 			return fmt.Errorf("recovery did not finish: %w (%w)", cause, err)
@@ -355,7 +355,7 @@ func (f *founder) awaitRecovered(ctx context.Context, server *postmaster, backup
 const progressInterval = 10 * time.Second
 
 // reportPeriodically reports the progress of a long step until the returned function is called.
-func (f *founder) reportPeriodically(ctx context.Context, backup Backup, progress func() string) (stop func()) {
+func (f *bootstrapper) reportPeriodically(ctx context.Context, backup Backup, progress func() string) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var reporter sync.WaitGroup
 	reporter.Go(func() {
@@ -385,7 +385,7 @@ func directorySize(dir string) (size int64) {
 
 // endRecovery stops a server that a killed controller left in the middle of a restore. That server
 // runs with settings that differ from those in its files.
-func (f *founder) endRecovery() error {
+func (f *bootstrapper) endRecovery() error {
 	left, found, err := f.data.unfinished()
 	if err != nil || !found || left.Kind != swap.UnfinishedRestore || f.server.running() == nil {
 		return err

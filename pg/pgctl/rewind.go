@@ -70,7 +70,7 @@ func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (_ pg.Positio
 		return pg.Position{}, err
 	}
 	progress := swap.Unfinished{Kind: swap.UnfinishedRewind, From: source.Address()}
-	if err := r.data.unfinishedNote().Write(progress); err != nil {
+	if err := r.data.unfinishedFile().Write(progress); err != nil {
 		return pg.Position{}, err
 	}
 	if err := r.runRewind(ctx, source, r.copier.copies.line); err != nil {
@@ -80,7 +80,7 @@ func (r *rewinder) rewind(ctx context.Context, source pg.Upstream) (_ pg.Positio
 		return pg.Position{}, err
 	}
 	progress.Copied = true
-	if err := r.data.unfinishedNote().Write(progress); err != nil {
+	if err := r.data.unfinishedFile().Write(progress); err != nil {
 		return pg.Position{}, err
 	}
 	return r.finishRewind(ctx, source)
@@ -133,7 +133,7 @@ func (r *rewinder) finishRewind(ctx context.Context, source pg.Upstream) (pg.Pos
 	if err != nil {
 		return pg.Position{}, err
 	}
-	if err := r.data.unfinishedNote().Remove(); err != nil {
+	if err := r.data.unfinishedFile().Remove(); err != nil {
 		return pg.Position{}, err
 	}
 	return floor, r.swap.DropOwnFiles()

@@ -40,7 +40,7 @@ func CheckTakeOver(config Config, existing Existing) error {
 
 // takeOver stops a server that another agent started. It does the slow work before the shutdown, to
 // keep the downtime short.
-func (f *founder) takeOver(ctx context.Context, existing Existing) error {
+func (f *bootstrapper) takeOver(ctx context.Context, existing Existing) error {
 	server, err := f.server.adopt()
 	if err != nil {
 		return err
@@ -62,7 +62,7 @@ func (f *founder) takeOver(ctx context.Context, existing Existing) error {
 
 // prepareStop runs a checkpoint. On a primary it first creates the roles, so that adoptData does
 // not have to. The server must accept the superuser over its socket.
-func (f *founder) prepareStop(ctx context.Context) error {
+func (f *bootstrapper) prepareStop(ctx context.Context) error {
 	session, err := f.sessions.connect(ctx)
 	if err != nil {
 		return err
@@ -92,7 +92,7 @@ const formerSlotInterval = 5 * time.Second
 // dropFormerSlot drops the slot that the previous agent used for this standby on the primary, once
 // the standby is streaming through its new slot. The old slot would otherwise retain WAL that
 // nothing needs.
-func (f *founder) dropFormerSlot(name string) {
+func (f *bootstrapper) dropFormerSlot(name string) {
 	for timectx.Sleep(f.lifetime, f.clock, formerSlotInterval) == nil {
 		up := f.settings.current().Upstream
 		if up.IsZero() || up.Slot == "" || up.Slot == name {

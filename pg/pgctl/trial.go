@@ -55,7 +55,7 @@ func (c *configuration) tryStart(dir, like string, parameters map[string]string)
 
 // tryNewServer is like tryStart for a node without data. It runs initdb in a temporary directory
 // first.
-func (f *founder) tryNewServer(dir string, parameters map[string]string) error {
+func (f *bootstrapper) tryNewServer(dir string, parameters map[string]string) error {
 	data := filepath.Join(dir, "data")
 	if err := f.cfg.account.MakeDir(data, 0o700); err != nil {
 		return err

@@ -26,7 +26,7 @@ func (c *Files) KeepFormer(configFile string, others ...string) error {
 		return err
 	}
 	if expanded.Leaves(c.DataDir) || expanded.Value("stats_temp_directory") != "" {
-		if err := c.User.WriteFile(c.dataPath(MainFile), []byte(WithoutPlaces(expanded.Text, others...))); err != nil {
+		if err := c.User.WriteFile(c.dataPath(MainFile), []byte(WithoutLocations(expanded.Text, others...))); err != nil {
 			return err
 		}
 	}

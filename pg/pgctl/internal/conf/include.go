@@ -155,7 +155,7 @@ func DataDirOf(configFile string) (string, error) {
 }
 
 // WithoutLocations returns the configuration with locationParameters and others commented out.
-func WithoutPlaces(text string, others ...string) string {
+func WithoutLocations(text string, others ...string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
 		if name, _ := SplitSetting(line); slices.Contains(locationParameters, name) || slices.Contains(others, name) {

@@ -41,7 +41,7 @@ func TestReadExpanded(t *testing.T) {
 	require.Equal(t, "3MB", expanded.Value("work_mem"))
 	require.False(t, expanded.Leaves(filepath.Join(dir, "etc")))
 	require.True(t, expanded.Leaves(filepath.Join(dir, "etc/conf.d")))
-	require.NotContains(t, WithoutPlaces(expanded.Text), "\nhba_file")
+	require.NotContains(t, WithoutLocations(expanded.Text), "\nhba_file")
 	data, err := DataDirOf(main)
 	require.NoError(t, err)
 	require.Equal(t, "/data", data)

@@ -41,7 +41,7 @@ const cloneWALReserve = 32 << 20
 
 // CheckSpace returns an error if any target file system lacks the space for a copy. The old data
 // continues to use its space until the copy is complete.
-func (r *Replacement) MustHaveRoom(sites []Site, sizes map[string]uint64) error {
+func (r *Replacement) CheckSpace(sites []Site, sizes map[string]uint64) error {
 	type usage struct {
 		path         string
 		needed, free uint64
