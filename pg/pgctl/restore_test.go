@@ -28,7 +28,7 @@ func newRestoreFixture(t *testing.T) *restoreFixture {
 	t.Helper()
 	f := &restoreFixture{t: t, archive: newArchive(t)}
 	f.primary = newPrimary(t, "a", f.archive.command, twoPhase)
-	f.backup = pgctl.Backup{Command: []string{"cp", "-a", f.primary.copied() + "/.", "{dir}"}, RestoreCommand: "cp " + string(f.archive) + "/%f %p"}
+	f.backup = pgctl.Backup{Command: []string{"cp", "-a", f.primary.baseBackup() + "/.", "{dir}"}, RestoreCommand: "cp " + string(f.archive) + "/%f %p"}
 	return f
 }
 
