@@ -66,6 +66,8 @@ type agent struct {
 	hung  []*simworld.Task // those looks
 	serve PromiseHandler   // guarded by World.Mu
 	obeys Obedient
+	// foreign is the key prefix of another cluster's store, if the agent is configured to use that.
+	foreign string
 }
 
 // adopt makes an agent of one of the world's.
@@ -78,8 +80,14 @@ func (w *world) adopt(life *simworld.Agent) *agent {
 // program makes what runs on a machine, for each start.
 func (w *world) program(life *simworld.Agent) func(context.Context) {
 	a := w.adopt(life)
+	if last := a.host.agent; last != nil && last.foreign != "" && knowsItsCluster(a.host.disk) {
+		a.foreign = last.foreign
+	}
 	a.host.agent = a
 	env := a.env()
+	if a.foreign != "" {
+		env.Store = prefixedStore{env.Store, a.foreign}
+	}
 	env.Disk, env.Peers, env.APIURL = &disk{agent: a}, &peers{agent: a}, apiURL(a.host.name)
 	if w.servers != nil {
 		env.Postgres = w.servers.controller(a, a.host.name)

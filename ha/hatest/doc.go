@@ -127,6 +127,7 @@
 //	F34 slow disk                          slow-disk; an error of fsync is a server that ends: kill-backend
 //	F35 damaged files                      lose-history, damage
 //	    damaged WAL tail, no reboot        damage-wal NODE BYTES server, or agent to kill the agent as well
+//	    records of another cluster         wrong-store NODE young, clone, restored or other
 //	F36 rewind fails                       fail and hang at each step of it, crash, kill-agent on its crash points
 //	F37 clone fails                        the same; its source dies by any incident
 //	F38 promotion fails, or seems to       the same

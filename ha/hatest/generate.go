@@ -47,6 +47,7 @@ func NewPlan(seed uint64) Plan {
 	drawRelapses(&p, newRand(seed, streamRelapses))
 	drawTails(&p, newRand(seed, streamTails))
 	drawWALDamage(&p, newRand(seed, streamWALDamage))
+	drawForeign(&p, newRand(seed, streamForeign))
 	drawSilence(&p, newRand(seed, streamSilence))
 	p.Incidents = slices.DeleteFunc(p.Incidents, func(i Incident) bool { return p.unknown(i) != "" }) // of two nodes there is no second replica
 	return p

@@ -134,6 +134,7 @@ func init() { //nolint:gochecknoinits // the functions of the table look into it
 		"dcs-restore":       {begin: ofStore(func(s *simulation) func() { return s.replaceStore(s.copied) })},
 		"dcs-relapse":       {begin: ofStore((*simulation).relapse)},
 		"spoil":             {args: 2, words: true, begin: func(s *simulation, i Incident, _ *host) func() { return s.spoil(i.Args[0], spoils[i.Args[1]]) }},
+		"wrong-store":       {args: 2, begin: (*simulation).wrongStore},
 		"dcs-kill-member":   {begin: nothing}, // the store is one authority, and the others serve
 		"dcs-freeze-member": {begin: nothing},
 		"dcs-kill-leader":   {begin: (*simulation).electStore},

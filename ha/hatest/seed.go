@@ -30,6 +30,7 @@ const (
 	streamLosses     stream = "losses"
 	streamTails      stream = "tails"
 	streamWALDamage  stream = "wal-damage"
+	streamForeign    stream = "foreign"
 	streamSchedules  stream = "schedules"
 	streamCascades   stream = "cascades"
 	streamNamesakes  stream = "namesakes"

@@ -207,7 +207,7 @@ func unwarranted(v View) Plan {
 		return Plan{TakeUp, "there is no leader, and this node runs as the recorded primary"}
 	case trusted && v.Mine && v.Silent:
 		return Plan{Wait, "`leader` is this node's own holding, and its server does not say what it is: no other node leads until that expires"}
-	case v.Maintenance && !v.Deposed:
+	case v.Maintenance && (!v.Deposed || v.Unrelated):
 		return Plan{Keep, "maintenance is on: no server is started or stopped"}
 	default:
 		return Plan{Stop, "the server accepts writes and this node has no write lease"}
