@@ -205,8 +205,9 @@ func (f Facts) reuseRetired() error {
 	return require(keeper != "" && keeper != f.Node, ErrNeeded, "no other node is known to keep the data from before the upgrade")
 }
 
-// deleteRetired requires --finish for the node's own generation, and a complete copy of the new
-// data on this node. Without that copy, the retired data could be the only data that is left.
+// deleteRetired requires --finish for the node's own generation, and evidence that the new data still
+// exists: a complete copy on this node, or a running primary to clone. The latter lets a node free
+// the disk space that it needs for the clone.
 func (f Facts) deleteRetired() error {
 	if err := f.current(); err != nil {
 		return err
@@ -215,7 +216,8 @@ func (f Facts) deleteRetired() error {
 		return fmt.Errorf("%w: the last data replacement is not finished", ErrNotOrdered)
 	}
 	complete := f.Data.Present && f.Data.SystemID == f.Records.Initialize.Value && !f.State.BelowFloor()
-	return require(complete, ErrNeeded, "this node has no complete copy of the new data yet")
+	_, noLeader := f.Records.InOffice()
+	return require(complete || noLeader == nil, ErrNeeded, "this node has no copy of the new data, and there is no primary to clone")
 }
 
 // current verifies that the generation record describes the generation that this node has joined.

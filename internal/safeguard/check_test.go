@@ -207,8 +207,10 @@ func TestCheck(t *testing.T) {
 		{"data is of another generation", onRetired, func(f *facts) { f.Marker.Term = 2 }, safeguard.ErrNotOrdered},
 		{"no --finish", deleteOld, func(f *facts) { f.Records.Generation.Value.Finished = "" }, safeguard.ErrNotOrdered},
 		{"next replacement in progress", deleteOld, func(f *facts) { f.Replacing = "next" }, safeguard.ErrNotOrdered},
-		{"no new data", deleteOld, func(f *facts) { f.Data = safeguard.Data{} }, safeguard.ErrNeeded},
-		{"new data is incomplete", deleteOld, func(f *facts) { f.State.Copying = true }, safeguard.ErrNeeded},
+		{"new data only on the primary", deleteOld, func(f *facts) { f.Data = safeguard.Data{} }, nil},
+		{"new data only on this node", deleteOld, func(f *facts) { f.Records.Leader = record.Lock{} }, nil},
+		{"no new data", deleteOld, func(f *facts) { f.Data, f.Records.Leader = safeguard.Data{}, record.Lock{} }, safeguard.ErrNeeded},
+		{"new data is incomplete", deleteOld, func(f *facts) { f.State.Copying, f.Records.Leader = true, record.Lock{} }, safeguard.ErrNeeded},
 		{"node keeps the data for --undo", onRetired[:1], func(f *facts) { f.Records.Generation.Value.Keeper = "b" }, safeguard.ErrNeeded},
 
 		{"clone has not caught up", []safeguard.Action{safeguard.DeleteSuperseded}, func(f *facts) { f.State.Aside = rejoin.AsideVote }, safeguard.ErrNeeded},

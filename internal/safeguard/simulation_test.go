@@ -1,6 +1,7 @@
 package safeguard_test
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -199,8 +200,8 @@ func (s *simulation) perform(n *node, action safeguard.Action, marker safeguard.
 	case action == safeguard.DeleteRetired:
 		s.logf("%s deletes %v", n.name, n.retired)
 		s.assert(n.uses == s.own, "retired data deleted because of foreign records")
-		s.assert(n.data != nil, "retired data deleted on a node without other data")
-		s.assert(s.finished[n.data.generation], "retired data deleted without --finish")
+		s.assert(n.data != nil || s.healthy == nil, "retired data deleted although neither the node nor a primary has other data")
+		s.assert(s.finished[cmp.Or(n.data, &s.own.data).generation], "retired data deleted without --finish")
 		s.reached["deleted"] = s.reached["deleted"] || len(n.retired) > 0
 		clear(n.retired)
 	}
@@ -343,6 +344,7 @@ func (s *simulation) disturbStore() {
 		s.logf("the store is restored")
 		healthy := s.own.now
 		s.healthy, s.own.now = &healthy, s.backup
+		s.own.now.Leader = record.Lock{}
 	}
 }
 
