@@ -141,7 +141,7 @@ func (s *standbyCluster) publish(ctx context.Context, v observation) error {
 	source := s.site.Report(v.server, strings.TrimPrefix(s.follower.replica.Stream.Trouble, "check the stream: "))
 	err := s.publisher.publishAsLeader(ctx, v, record.Status{
 		Term: v.records.Failover.Value.ID, Gate: "closed: the cluster follows another one", Source: source,
-		Spared: map[string]string{}, Beside: map[string]string{},
+		Spared: map[string]string{}, Beside: map[string]string{}, Downstream: downstream(s.cfg.Name, v.records, v.server.Senders),
 	}, holds.Timeline, s.commit)
 	s.publisher.showPatroni(ctx, v.records, s.commit)
 	return err

@@ -3,12 +3,16 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/injected"
 	"github.com/pghad/pghad/pg"
 )
@@ -17,28 +21,93 @@ import (
 // source cluster may keep running and use the next numbers for its own promotions.
 const timelineGap = 16
 
-// PromoteCluster turns a standby cluster into an independent cluster. Its nodes elect the running
-// node with the most WAL as the primary, and commits wait for standbys from the start. The call has
-// no effect if the cluster is not a standby cluster. Use AwaitFailover to wait for the primary.
-//
-// It returns ErrRefused if no node has data that can be promoted.
+// PromoteCluster is like PromoteClusterWith, but never allows data loss.
 func (o *Operator) PromoteCluster(ctx context.Context, by string) error {
+	return o.PromoteClusterWith(ctx, PromotionRequest{By: by})
+}
+
+// PromotionRequest is a request to promote a standby cluster.
+type PromotionRequest struct {
+	By string // the person or program that makes the request
+	// AllowDataLoss permits the promotion although an unavailable node may hold WAL that the other
+	// nodes lack. The history records the possible loss.
+	AllowDataLoss bool
+}
+
+// PromoteClusterWith turns a standby cluster into an independent cluster. Its nodes elect the running
+// node with the most WAL as the primary, and commits wait for standbys from the start. The call has
+// no effect if the cluster is not a standby cluster. Use AwaitPromotion to wait for the primary.
+//
+// It returns ErrRefused if no node has data that can be promoted, or if a node that cannot vote may
+// hold more WAL than the voters and the request does not allow data loss.
+func (o *Operator) PromoteClusterWith(ctx context.Context, req PromotionRequest) error {
 	nonce, err := injected.Nonce(o.cfg.Rand)
 	if err != nil {
 		return fmt.Errorf("promote the cluster: %w", err)
 	}
 	err = o.commit(ctx, write{what: "promote the cluster", plan: func(now record.Cluster) (dcs.Txn, error) {
-		return o.promotionTxn(now, nonce, by)
+		return o.promotionTxn(now, nonce, req)
 	}})
 	if err == nil {
-		o.cfg.Logger.InfoContext(ctx, "promoted the standby cluster", "by", by)
+		o.cfg.Logger.InfoContext(ctx, "promoted the standby cluster", "by", req.By)
 	}
 	return err
 }
 
+// AwaitPromotion waits up to limit for the first primary of a promoted standby cluster, like
+// AwaitFailover.
+//
+// A node that failed just before the promotion still appears to be running, so the election waits
+// for its vote. If that node may hold more WAL than the others and has not voted after an election
+// timeout, AwaitPromotion returns ErrRefused and the election keeps waiting. If the request allows
+// data loss, AwaitPromotion decides the election without the node instead.
+func (o *Operator) AwaitPromotion(ctx context.Context, req PromotionRequest, limit time.Duration, progress func(FailoverProgress)) (record.Cluster, error) {
+	for patience := o.cfg.Timing.ElectionTimeout; limit > patience; limit -= patience {
+		now, err := o.AwaitFailover(ctx, patience, progress)
+		if err != nil || now.Leader.Held() {
+			break
+		}
+		var missing []string
+		for _, m := range clusterstate.Election(now).MissingRequired() {
+			missing = append(missing, m.Node)
+		}
+		if len(missing) == 0 || now.Failover.Value.Phase != record.PhaseFencing {
+			continue
+		}
+		if !req.AllowDataLoss {
+			return now, fmt.Errorf("%w; the cluster no longer follows its source and has no primary until then", mayLoseWAL(missing))
+		}
+		decision := FailoverRequest{By: req.By, AllowLoss: true}
+		shown, err := previewFailover(now, decision)
+		if err == nil && shown.Undecided == nil {
+			err = o.DecideElection(ctx, shown, decision)
+		}
+		if err != nil && !errors.Is(err, dcs.ErrConflict) { // After a conflict, the next round decides again.
+			return now, err
+		}
+	}
+	return o.AwaitFailover(ctx, limit, progress)
+}
+
+func mayLoseWAL(nodes []string) error {
+	return fmt.Errorf("promotion %w: %s cannot vote and may hold WAL that the other nodes lack; start pghad there, or use --allow-data-loss",
+		ErrRefused, strings.Join(nodes, ", "))
+}
+
+// promotionLoss describes the WAL that is lost with the nodes that may hold more than the voters.
+func promotionLoss(now record.Cluster, nodes []string) *record.Loss {
+	loss := &record.Loss{Unknown: true}
+	for _, node := range nodes {
+		info, _ := now.Member(node) // The record of a node expires with its session.
+		loss.Missing = append(loss.Missing, quorum.Member{Node: node, Incarnation: cmp.Or(info.Incarnation, "unknown")})
+	}
+	loss.Of = loss.Missing[0]
+	return loss
+}
+
 // promotionTxn creates the records of an ordinary cluster as if the standby leader had been its
 // primary and had failed. That triggers an election in which all nodes vote.
-func (o *Operator) promotionTxn(now record.Cluster, nonce, by string) (dcs.Txn, error) {
+func (o *Operator) promotionTxn(now record.Cluster, nonce string, req PromotionRequest) (dcs.Txn, error) {
 	switch {
 	case len(now.Errs) > 0:
 		return dcs.Txn{}, fmt.Errorf("promotion %w: some records are unreadable: %w", ErrRefused, now.Errs[0])
@@ -54,10 +123,16 @@ func (o *Operator) promotionTxn(now record.Cluster, nonce, by string) (dcs.Txn, 
 	keys, id := o.cfg.Keys, max(now.Failover.Value.ID, now.HighestPledge())+1
 	state := record.FailoverState{
 		Format: record.Format, ID: id, Nonce: nonce, Phase: record.PhaseTaken, Electorate: first.D(), Winner: first.Primary,
-		Reason: "standby cluster promoted by " + by,
+		Reason: "standby cluster promoted by " + req.By,
 	}
 	term := record.Term{ID: id, Primary: first.Primary.Node, Timeline: newest + timelineGap, At: o.now(), Cause: record.CausePromoted}
 	term.Origin = record.Origin(now.History.Value, now.Quorum.Value)
+	if ahead := clusterstate.MayHoldMore(now, first); len(ahead) > 0 {
+		if !req.AllowDataLoss {
+			return dcs.Txn{}, mayLoseWAL(ahead)
+		}
+		term.Loss = promotionLoss(now, ahead)
+	}
 	txn := dcs.Txn{
 		If: []dcs.Guard{
 			{Key: keys.Leader(), Absent: true},

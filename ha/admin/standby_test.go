@@ -20,6 +20,7 @@ func (d *fakeCluster) makeStandby() {
 	d.put(map[string]any{
 		d.keys.Leader(): nil, d.keys.FailoverState(): nil, d.keys.History(): nil,
 		d.keys.Quorum():        d.records().Quorum.Value.Follow("f", record.Standby{By: "a"}),
+		d.keys.Status():        record.Status{Format: 1, Leader: "b", Downstream: []string{"a", "c"}},
 		d.keys.StandbyLeader(): "b", d.keys.Alive("b"): "b", d.keys.Alive("c"): "c",
 		d.keys.Member("a"): member(100), d.keys.Member("b"): member(90), d.keys.Member("c"): member(100),
 	})
@@ -55,10 +56,26 @@ func TestPromoteClusterWithMissingNodes(t *testing.T) {
 		change  func(d *fakeCluster)
 		want    quorum.Config
 		refused string
+		lost    string // the node whose WAL may be lost
 	}{
+		"a former leader is off": {
+			change: func(d *fakeCluster) {
+				status := record.Status{Format: 1, Leader: "b", Downstream: []string{"a"}, Nodes: map[string]record.NodeStatus{"c": {}}}
+				d.put(map[string]any{d.keys.Alive("c"): nil, d.keys.Member("c"): nil, d.keys.Status(): status})
+			},
+			want: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: members[:1], K: 1}, lost: "c",
+		},
+		"a former leader is off, and the leader has caught up with the source": {
+			change: func(d *fakeCluster) {
+				status := record.Status{Format: 1, Leader: "b", Source: &record.Source{Primary: true, Streams: true}}
+				d.put(map[string]any{d.keys.Alive("c"): nil, d.keys.Status(): status})
+			},
+			want: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: members[:1], K: 1},
+		},
 		"the standby leader is down": {
 			change: func(d *fakeCluster) { d.put(map[string]any{d.keys.StandbyLeader(): nil, d.keys.Alive("b"): nil}) },
 			want:   quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[2:], K: 1},
+			lost:   "b",
 		},
 		"one is left": {
 			change: func(d *fakeCluster) { d.put(map[string]any{d.keys.Alive("a"): nil, d.keys.Alive("c"): nil}) },
@@ -88,6 +105,14 @@ func TestPromoteClusterWithMissingNodes(t *testing.T) {
 			c.change(d)
 			o, _ := d.operator("operator")
 			err := o.PromoteCluster(t.Context(), "me")
+			if c.lost != "" {
+				require.ErrorIs(t, err, admin.ErrRefused)
+				require.True(t, d.records().Follows())
+				require.NoError(t, o.PromoteClusterWith(t.Context(), admin.PromotionRequest{AllowDataLoss: true}))
+				require.Equal(t, c.lost, d.records().History.Value[0].Loss.Of.Node)
+				require.Equal(t, c.want, d.records().Quorum.Value.Config)
+				return
+			}
 			if c.refused != "" {
 				require.ErrorIs(t, err, admin.ErrRefused)
 				require.ErrorContains(t, err, c.refused)
@@ -95,6 +120,7 @@ func TestPromoteClusterWithMissingNodes(t *testing.T) {
 				return
 			}
 			require.NoError(t, err)
+			require.Nil(t, d.records().History.Value[0].Loss)
 			require.Equal(t, c.want, d.records().Quorum.Value.Config)
 		})
 	}

@@ -120,6 +120,9 @@ type View struct {
 	// Founding: the cluster has followed another one until now, and no node was promoted since. It is not
 	// known who holds what, so the votes of all that are present are waited for until the deadline.
 	Founding bool
+	// Required lists the members that may hold more WAL than all others while Founding is true. Only
+	// an operator can decide the election without their votes.
+	Required []quorum.Member
 
 	// Gone are recorded members whose data does not exist any more: their nodes have other data now.
 	Gone []quorum.Member
@@ -385,12 +388,21 @@ func (v Vote) barred() string {
 	return "may not win (nofailover)"
 }
 
+// MissingRequired returns the members of Required that have not voted and still have their data.
+func (v View) MissingRequired() []quorum.Member {
+	_, missing := count(v.Recorded, v.Votes)
+	return slices.DeleteFunc(missing, func(m quorum.Member) bool { return !slices.Contains(v.Required, m) || slices.Contains(v.Gone, m) })
+}
+
 func (v View) choose() Plan {
 	recorded := v.Recorded
 	counted, missing := count(recorded, v.Votes)
 	primaryVoted := slices.ContainsFunc(counted, func(v Vote) bool { return v.Member == recorded.Primary && v.HasPosition })
 	lossy := recorded.Mode == quorum.ModeAsync && len(counted) < recorded.R() && !primaryVoted
 	switch awaited := v.awaited(missing); {
+	case len(v.MissingRequired()) > 0:
+		return wait(CodeVotesMissing, "the promoted standby cluster is waiting for %s, which may hold more WAL than the other nodes; "+
+			"start pghad there, or run pghad promote-cluster --allow-data-loss", names(v.MissingRequired())).without(v.MissingRequired())
 	case v.Founding && len(awaited) > 0:
 		return wait(CodeVotesAwaited, "the first election of a cluster that has followed another one: until %s after it began the votes of those present are waited for, missing: %s",
 			v.Deadline, names(awaited)).without(awaited)

@@ -58,7 +58,7 @@ func Overrule(v View, candidate string, known map[quorum.Member]pg.Position) (Ov
 		Winner: winner.Member, Position: winner.Position, Votes: len(counted), Needed: v.Recorded.R(),
 		Ballots: Ballots(v.Recorded, v.Votes, winner.Member),
 	}
-	if len(counted) < v.Recorded.R() && !byPrimary || doubted {
+	if len(counted) < v.Recorded.R() && !byPrimary || doubted || len(v.MissingRequired()) > 0 {
 		o.Lossy, o.Missing = true, missing
 	}
 	holdings := map[quorum.Member]pg.Position{}

@@ -304,3 +304,70 @@ func TestStandbyCluster(t *testing.T) {
 		})
 	}
 }
+
+// TestPromotionWithoutTheStandbyLeader swaps two sites while only the standby leader has the last
+// commits, and then crashes that node. The promotion must wait for it or be allowed to lose data,
+// whether or not its session has expired yet.
+func TestPromotionWithoutTheStandbyLeader(t *testing.T) {
+	t.Parallel()
+	for _, down := range []time.Duration{0, time.Minute} {
+		for _, allow := range []bool{false, true} {
+			t.Run(fmt.Sprintf("down %s, allow %t", down, allow), func(t *testing.T) {
+				t.Parallel()
+				cfg := hatest.Config{Seed: 1, Hosts: slices.Concat(near.hosts, far.hosts), Postgres: &pgtest.Config{}, Agent: siteAgent}
+				hatest.Run(t, cfg, func(w *hatest.World) {
+					s := &sites{World: w, t: t}
+					s.promoteWithoutLeader(down, allow)
+				})
+			})
+		}
+	}
+}
+
+func (s *sites) promoteWithoutLeader(down time.Duration, allow bool) {
+	s.Start()
+	s.awaitFollowing(far, near)
+	s.RunFor(30 * time.Second)
+	leader := s.standbyLeader(far)
+	replicas := slices.DeleteFunc(slices.Clone(far.hosts), func(host string) bool { return host == leader })
+	require.Equal(s.t, replicas, s.records(far).Status.Value.Downstream)
+	for _, replica := range replicas {
+		for _, host := range append([]string{leader}, near.hosts...) {
+			s.Cut(host, replica)
+			s.Cut(replica, host)
+		}
+	}
+	s.write(near)
+	s.RunFor(time.Second)
+	s.operate(near, func(ctx context.Context, o *admin.Operator) error { return o.DemoteCluster(ctx, "test") })
+	require.True(s.t, s.RunUntil(time.Minute, func() bool { return s.records(near).Follows() }))
+	s.crash(leader)
+	s.RunFor(down)
+
+	promote := func(allow bool) (err error) {
+		req := admin.PromotionRequest{By: "test", AllowDataLoss: allow}
+		s.operate(far, func(ctx context.Context, o *admin.Operator) error {
+			if err = o.PromoteClusterWith(ctx, req); err == nil {
+				_, err = o.AwaitPromotion(ctx, req, time.Minute, nil)
+			}
+			return nil
+		})
+		s.RunFor(2 * time.Minute)
+		return err
+	}
+	require.ErrorIs(s.t, promote(false), admin.ErrRefused)
+	require.Empty(s.t, s.primary(far))
+	if !allow {
+		for _, replica := range replicas {
+			s.Heal(leader, replica)
+			s.Heal(replica, leader)
+		}
+		s.Start()
+		s.RunFor(time.Minute)
+	}
+	require.NoError(s.t, promote(allow))
+	require.NotEmpty(s.t, s.primary(far))
+	require.Equal(s.t, !allow, s.Cluster().Contains(s.primary(far), s.Cluster().Ledger()[0]), "the last commit survives")
+	reported := slices.ContainsFunc(s.records(far).History.Value, func(term record.Term) bool { return term.Loss != nil && term.Loss.Of.Node == leader })
+	require.Equal(s.t, allow, reported, "the history reports a loss")
+}

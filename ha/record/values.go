@@ -355,6 +355,9 @@ type Status struct {
 	Slots map[string]pg.LSN `json:"slots,omitempty"`
 	// Source is the upstream server of a standby leader. It is nil in other clusters.
 	Source *Source `json:"source,omitempty"`
+	// Downstream lists the nodes that have streamed from this standby leader since it became the
+	// leader. They hold no WAL that it lacks. It is empty in other clusters.
+	Downstream []string `json:"downstream,omitempty"`
 	// Beside is like Spared, but lists the members whose data is still needed and without whose
 	// acknowledgments k cannot be reached. They must clone alongside their existing data.
 	Beside map[string]string `json:"beside,omitempty"`

@@ -39,6 +39,9 @@ func Election(now record.Cluster) election.View {
 	if promoted := len(now.History.Value) - view.Failed; promoted > 0 {
 		view.Founding = now.History.Value[promoted-1].Cause == record.CausePromoted
 	}
+	if view.Founding {
+		view.Required = requiredVoters(now)
+	}
 	for _, m := range view.Recorded.D() {
 		info, ok := now.Member(m.Node)
 		switch {

@@ -1,0 +1,58 @@
+package clusterstate
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/record"
+)
+
+// walCovered reports whether the last standby leader is one of the voters and is known to hold all
+// WAL that the node holds. That is the case if the node gets its WAL from that leader, or if the
+// leader has caught up with the primary of the source cluster.
+func walCovered(now record.Cluster, voters quorum.Config, node string) bool {
+	status := now.Status.Value
+	if node == status.Leader || node == now.StandbyLeader.Holder || !hasNode(voters, status.Leader) {
+		return false
+	}
+	source := status.Source
+	return slices.Contains(status.Downstream, node) || status.Nodes[node].Stream == "streaming" ||
+		source != nil && source.Primary && source.Streams && source.Lag == 0
+}
+
+func hasNode(voters quorum.Config, node string) bool {
+	return slices.ContainsFunc(voters.D(), func(m quorum.Member) bool { return m.Node == node })
+}
+
+// MayHoldMore returns the nodes of a standby cluster that are not among the voters of its first
+// election and may hold WAL that no voter has. The last standby leader comes first.
+func MayHoldMore(now record.Cluster, voters quorum.Config) []string {
+	status := now.Status.Value
+	others := slices.Collect(maps.Keys(status.Nodes))
+	for _, h := range now.Members {
+		others = append(others, h.Name)
+	}
+	slices.Sort(others)
+	var nodes []string
+	for _, node := range append([]string{now.StandbyLeader.Holder, status.Leader}, others...) {
+		info, _ := now.Member(node)
+		empty := info.Role == "uninitialized"
+		if node != "" && !empty && !hasNode(voters, node) && !walCovered(now, voters, node) &&
+			!slices.Contains(now.Removed(), node) && !slices.Contains(nodes, node) {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+// requiredVoters returns the members without whose votes the first election of a promoted standby
+// cluster could lose WAL. No quorum has acknowledged that WAL, so a number of votes proves nothing.
+// If an earlier winner has failed to promote, only that winner is required: it had the most WAL.
+func requiredVoters(now record.Cluster) []quorum.Member {
+	recorded := now.Quorum.Value.Config
+	retry := len(now.History.Value.Unpromoted()) > 0
+	return slices.DeleteFunc(recorded.D(), func(m quorum.Member) bool {
+		return m != recorded.Primary && (retry || walCovered(now, recorded, m.Node))
+	})
+}
