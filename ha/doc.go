@@ -21,25 +21,15 @@
 // server, Disk for what a node must not forget. This package imports no implementation
 // of them.
 //
-// # The promise
+// # Durability
 //
-// In quorum mode, with synchronous_commit at on or above, a commit that was
-// acknowledged to a client is never lost by an automatic action, whatever the
-// timing: pauses, clock errors, partitions, crashes, restarts, faults of the
-// store.
+// The store records the primary and its quorum members. A commit waits for k members, so k+1 recorded
+// nodes have it. An election needs the votes of all but k recorded nodes, so at least one voter has
+// it too. Durability therefore depends on copies of the data and not on clocks. Leases serve only
+// availability and the prevention of stale reads.
 //
-// It rests on copies of the data, not on clocks. The store records the primary and its members, the
-// standbys that count. A commit waits for k members, so k+1 recorded nodes have it. An election needs
-// the votes of all recorded nodes but k, so at least one voter has it, too. Leases are for
-// availability and for reads.
-//
-// The promise does not cover:
-//
-//   - a client that cancels a commit while it waits: PostgreSQL then reports success for a local
-//     commit, and database drivers send a cancel when a context expires;
-//   - sessions that lower synchronous_commit;
-//   - the loss of more than k recorded copies at a time;
-//   - a store that was restored to an older copy without its nodes noticing.
+// The guarantee and its exceptions are stated in
+// https://github.com/pghad/pghad/blob/main/docs/guarantees.md.
 //
 // # When a primary dies
 //
