@@ -136,8 +136,13 @@ func streamsInTerm(said record.Member, term followed) bool {
 // vacancy is what the node goes by while there is no leader.
 func (f *follower) vacancy(v observation, hurry bool) follow.Vacancy {
 	state := v.records.Failover.Value
+	// A primary that resigned because it was cut off abstains for longer than an election waits for a
+	// missing vote. Otherwise it would win with its unreplicated WAL, and stall again. This ends
+	// when it follows a later term.
+	local := f.memory.State()
+	abstains := f.cfg.Clock.Since(f.forsaken) < 2*f.cfg.Timing.ElectionTimeout+f.cfg.Timing.TTL && local.Pledge <= local.Office.Term
 	vacancy := follow.Vacancy{
-		Replica: f.standing(v), Missed: v.records.Leader.Held(), Forsaken: f.cfg.Clock.Since(f.forsaken) < f.cfg.Timing.ElectionTimeout,
+		Replica: f.standing(v), Missed: v.records.Leader.Held(), Forsaken: abstains,
 		Promised: f.promiser.Bound(), Data: v.data == role.DataPresent || f.memory.State().BelowFloor(), Aside: f.aside(v, 0),
 		Own: state.Winner == f.self(), CanWait: hurry && f.spareable(v),
 	}

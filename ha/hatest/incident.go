@@ -48,7 +48,7 @@ func (s scene) Disturb(i simworld.Incident, undo func()) func() { return s.distu
 
 // Note implements simworld.Scene: it remembers an incident for the oracles.
 func (s scene) Note(i, aimed simworld.Incident, undo func()) func() {
-	undo = s.trouble(Incident(aimed), undo)
+	undo = s.trackIncident(Incident(aimed), s.trouble(Incident(aimed), undo))
 	s.visitsTrouble(Incident(i))
 	return undo
 }

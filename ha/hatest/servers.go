@@ -148,6 +148,14 @@ func (c *controller) Ping(ctx context.Context, up pg.Upstream) error {
 		<-ctx.Done()
 		return fmt.Errorf("ping %s: %w", up.Host, context.Cause(ctx))
 	}
+	if to := c.agent.world.host(up.Host); to != nil {
+		const roundTrips = 3 // to open a connection
+		if delay := roundTrips * (c.agent.host.Slowness() + to.Slowness()); delay > 0 {
+			if err := c.agent.Effect(ctx, "ping "+up.Host, func() time.Duration { return delay }, func() error { return nil }); err != nil {
+				return err
+			}
+		}
+	}
 	return c.Controller.Ping(ctx, up)
 }
 

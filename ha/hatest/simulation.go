@@ -32,6 +32,8 @@ type Result struct {
 	Simulated time.Duration
 	Events    uint64
 	Failovers int // promotions after the first term
+	// LongestOutage is the longest time between two acknowledged commits before the faults ended.
+	LongestOutage time.Duration
 
 	Operations int // of clients that may go to any server
 	Succeeded  int
@@ -120,7 +122,7 @@ func simulate(t *testing.T, plan Plan, agent Agent, transcript io.Writer, carefu
 		}
 		s.result.Plan, s.result.Trace, s.result.Events = plan, uint64(w.Trace), w.Events
 		s.result.Simulated, s.result.StoreCalls = w.Now(), w.StoreCalls
-		s.result.StoreReads = w.StoreReads
+		s.result.StoreReads, s.result.LongestOutage = w.StoreReads, s.oracle.silence
 		s.result.Points, s.result.Reached = w.Points, w.Reached
 		result, ok = s.result, !w.Ambiguous
 		return nil
@@ -159,6 +161,7 @@ type simulation struct {
 	// disbelieved: the store shows less than it did, and its records have not been written
 	// anew.
 	disbelieved bool
+	progress    progress
 	// forked ends the run: because of a restored store, two primaries have acknowledged commits
 	// that the other one lacks, so the oracles no longer have a single history to check.
 	forked bool
@@ -199,7 +202,7 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	w.onGuard = append(w.onGuard, s.oracle.stopped)
 	s.servers.fired = append(s.servers.fired, s.oracle.fired)
 	s.servers.touched = func() { s.oracle.dirty = true }
-	w.Background = append(w.Background, s.oracle.check, s.watchAll)
+	w.Background = append(w.Background, s.oracle.check, s.watchAll, s.checkProgress)
 	s.Await(incidentsOf(plan.Incidents))
 	s.expectAt()
 	return s, nil

@@ -189,3 +189,6 @@ func (w *World) loseStore() func() {
 		}
 	}
 }
+
+// Slowness returns the most that incidents currently add to one leg of the host's messages.
+func (h *Host) Slowness() time.Duration { return h.slow }

@@ -1,0 +1,117 @@
+package hatest
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pghad/pghad/ha/quorum"
+)
+
+// ruleProgress is violated if writes do not resume while faults persist, although a healthy and
+// connected set of nodes could serve without the faulty ones.
+const ruleProgress = "no writes although healthy nodes could serve"
+
+// progress is the state of the oracle for ruleProgress.
+type progress struct {
+	active  []*Incident   // incidents that have not ended, with their targets resolved
+	since   time.Duration // since when the same faults are active and some set of nodes could serve
+	checked time.Duration
+}
+
+// progressBound returns how long the cluster may take to resume writes under an unchanging set of
+// faults. It allows for an expiring lease, a failed election and a re-clone.
+func (p Plan) progressBound() time.Duration {
+	t := p.slowest()
+	return time.Duration(float64(3*t.TTL+3*t.ElectionTimeout+t.RemovalDelay+3*p.Retry) * (1 + p.SlowDown/10))
+}
+
+// trackIncident records an incident as active, and returns undo extended to record its end.
+func (s *simulation) trackIncident(i Incident, undo func()) func() {
+	p := &s.progress
+	p.since = s.world.Now()
+	if kinds[i.Verb].lasts == noTime || i.atDesk() && i.Verb != "manual-stop" {
+		return undo
+	}
+	p.active = append(p.active, &i)
+	return func() {
+		p.active = slices.DeleteFunc(p.active, func(other *Incident) bool { return other == &i })
+		p.since = s.world.Now()
+		undo()
+	}
+}
+
+// checkProgress enforces ruleProgress. It evaluates the cluster at most once per simulated second,
+// and only while no commit is acknowledged.
+func (s *simulation) checkProgress() {
+	p, now := &s.progress, s.world.Now()
+	if s.Healed || now-max(p.checked, s.oracle.lastAck) < time.Second {
+		return
+	}
+	p.checked = now
+	able := s.ableNodes()
+	if able == nil {
+		p.since = now
+	} else if idle := now - max(p.since, s.oracle.lastAck); idle > s.plan.progressBound() {
+		s.violatef(ruleProgress, "%v could have served for %s: %s", able, idle.Round(time.Second), s.unwell())
+	}
+}
+
+// ableNodes returns healthy, mutually connected nodes that can elect a primary and commit, or nil.
+func (s *simulation) ableNodes() []string {
+	if s.disbelieved || s.records.Maintenance.On() || s.plan.Interval > 0 {
+		return nil
+	}
+	var healthy []string
+	for _, h := range s.world.machines() {
+		if h.Alive() && s.linked(h.name, storeHost) && !s.damaged[s.member(h.name)] && !h.disk.Ahead {
+			healthy = append(healthy, h.name)
+		}
+	}
+	for _, i := range s.progress.active {
+		switch h := s.hostOf(*i); {
+		case i.Verb == "cut", i.Verb == "part", i.Verb == "ring": // see linked
+		case h == nil, i.Verb == "clients-cut": // the store is affected, or only clients can notice
+			return nil
+		default:
+			healthy = slices.DeleteFunc(healthy, func(name string) bool { return name == h.name })
+		}
+	}
+	for subset := 1; subset < 1<<len(healthy); subset++ {
+		var nodes []string
+		for n, name := range healthy {
+			if subset>>n&1 == 1 {
+				nodes = append(nodes, name)
+			}
+		}
+		if s.canServe(nodes) {
+			return nodes
+		}
+	}
+	return nil
+}
+
+// linked reports whether two hosts reach each other in both directions.
+func (s *simulation) linked(a, b string) bool {
+	return s.world.Reachable(a, b) && s.world.Reachable(b, a)
+}
+
+// canServe reports whether the nodes are connected, hold enough recorded copies for an election, and
+// are enough to acknowledge commits.
+func (s *simulation) canServe(nodes []string) bool {
+	recorded, votes, hasPrimary := s.records.Quorum.Value, 0, false
+	for n, name := range nodes {
+		unlinked := func(other string) bool { return !s.linked(name, other) }
+		if slices.ContainsFunc(nodes[:n], unlinked) || slices.Contains(s.plan.NoFailover, name) || s.goal().sources[name] != "" {
+			return false
+		}
+		local := s.world.host(name).disk
+		if member := s.member(name); recorded.InD(member) && !local.BelowFloor() && (local.Doubt == "" || len(nodes) > 1) {
+			votes++
+			hasPrimary = hasPrimary || member == recorded.Primary && local.Doubt == ""
+		}
+	}
+	if recorded.K == 0 || recorded.Mode == quorum.ModeAsync {
+		return hasPrimary
+	}
+	return len(nodes) > recorded.K && (hasPrimary || votes >= max(recorded.R(), 2))
+}
