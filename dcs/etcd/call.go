@@ -30,6 +30,7 @@ func (s *Store) do(ctx context.Context, c call, rpc func(context.Context) error)
 	if err := c.beforeSending(ctx, s.ctx); err != nil {
 		return err
 	}
+	s.reroute(ctx)
 	inner, cancel := context.WithCancel(s.route.with(ctx))
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()

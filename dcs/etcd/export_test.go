@@ -11,3 +11,6 @@ func Classified(answer string) bool {
 
 // ToEtcd exposes toEtcd to tests.
 var ToEtcd = toEtcd
+
+// ReturnToFirst routes the next call to the first member.
+func ReturnToFirst(s *Store) { s.route.prefer(s.route.known[0]) }

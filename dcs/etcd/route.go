@@ -5,7 +5,9 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/base"
 	"google.golang.org/grpc/codes"
@@ -23,6 +25,10 @@ type route struct {
 	preferred string   // address in use; empty means the first
 	known     []string // all addresses, in endpoint order
 	onSwitch  func()   // called, without mu, after switching members
+
+	preferFirst bool      // see Config.PreferFirst
+	left        string    // the member that was just abandoned, until Store.reroute has found a responsive one
+	probed      time.Time // when Store.reroute last probed members
 }
 
 type routeKey struct{}
@@ -61,7 +67,7 @@ func (r *route) leave(address string) {
 	i := slices.Index(r.known, address)
 	leaves := len(r.known) > 1 && i >= 0 && r.preferred == address
 	if leaves {
-		r.preferred = r.known[(i+1)%len(r.known)]
+		r.preferred, r.left = r.known[(i+1)%len(r.known)], address
 	}
 	r.mu.Unlock()
 	if leaves {
@@ -77,6 +83,8 @@ func shouldSwitch(ctx context.Context, done balancer.DoneInfo) bool {
 		return false
 	case codes.Unavailable, codes.Unknown, codes.Internal, codes.DataLoss, codes.Aborted:
 		return true
+	case codes.FailedPrecondition:
+		return errors.Is(rpctypes.Error(done.Err), rpctypes.Error(rpctypes.ErrGRPCNotSupportedForLearner))
 	default:
 		return !done.BytesReceived && errors.Is(context.Cause(ctx), context.DeadlineExceeded)
 	}

@@ -46,6 +46,7 @@ func TestCallsStickToMember(t *testing.T) {
 		"stopped":         {returning(rpctypes.ErrGRPCStopped), false},
 		"corrupt":         {returning(rpctypes.ErrGRPCCorrupt), false},
 		"dropped":         {returning(status.Error(codes.Unknown, "raft proposal dropped")), false},
+		"learner":         {returning(rpctypes.ErrGRPCNotSupportedForLearner), false},
 		"silence":         {hang, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -166,4 +167,43 @@ func TestWatchesSwitchMember(t *testing.T) {
 		require.NoError(t, u.Err)
 		return len(u.KVs) == 1
 	})
+}
+
+// TestSwitchSkipsUnresponsiveMember verifies that after a failure on the first member, calls go to
+// the member that responds rather than to the next one in order.
+func TestSwitchSkipsUnresponsiveMember(t *testing.T) {
+	t.Parallel()
+	var failing atomic.Bool
+	first := &fakeServer{answer: func(context.Context) error {
+		if failing.Load() {
+			return rpctypes.ErrGRPCLeaderChanged
+		}
+		return nil
+	}}
+	dead, healthy := &fakeServer{answer: hang}, &fakeServer{answer: returning(nil), status: &pb.StatusResponse{Leader: 3}}
+	_, address := startFake(t, first)
+	endpoints, listeners := []string{address}, []net.Listener(nil)
+	for range 2 {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		require.NoError(t, err)
+		endpoints, listeners = append(endpoints, l.Addr().String()), append(listeners, l)
+	}
+	s := open(t, etcd.Config{Endpoints: endpoints})
+	_, err := dcs.Put(within(t, testTimeout), s, "/k", nil)
+	require.NoError(t, err)
+	serveFake(t, dead, listeners[0])
+	serveFake(t, healthy, listeners[1])
+	require.Eventually(t, func() bool { return dead.connected.Load() > 0 && healthy.connected.Load() > 0 }, testTimeout, time.Millisecond)
+
+	// The calls on the dead member have no deadline, so only the probe can lead to the healthy one.
+	failing.Store(true)
+	require.Eventually(t, func() bool {
+		etcd.ReturnToFirst(s)
+		_, _ = dcs.Put(t.Context(), s, "/k", nil)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer time.AfterFunc(time.Second, cancel).Stop()
+		defer cancel()
+		_, err := dcs.Put(ctx, s, "/k", nil)
+		return err == nil
+	}, testTimeout, time.Millisecond)
 }

@@ -53,6 +53,9 @@ const (
 type Config struct {
 	// Endpoints lists the members' client addresses, as URLs or host:port.
 	Endpoints []string
+	// PreferFirst makes the store return to the first endpoint when that member is healthy again. Set
+	// it if the first member runs on the same host, so that the failure of another host affects no call.
+	PreferFirst bool
 	// TLS configures TLS. If it is nil, connections are unencrypted, except that https endpoints
 	// are verified against the system CAs.
 	TLS *tls.Config
@@ -144,7 +147,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("could not create etcd client for %s: %w: %w", strings.Join(cfg.Endpoints, ", "), dcs.ErrInvalid, err)
 	}
 	s.client = client
-	s.route = &route{onSwitch: s.restartWatches}
+	s.route = &route{onSwitch: s.restartWatches, preferFirst: cfg.PreferFirst}
 	conn := client.ActiveConnection()
 	s.kv, s.lease, s.watch = pb.NewKVClient(conn), pb.NewLeaseClient(conn), pb.NewWatchClient(conn)
 	s.login.auth = pb.NewAuthClient(conn)

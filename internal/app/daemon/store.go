@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -35,8 +36,14 @@ func OpenStore(ctx context.Context, cfg *config.Config, logger *slog.Logger) (dc
 	case config.StoreKubernetes, config.StoreConsul, config.StoreS3, config.StoreDynamoDB:
 		store, err = openObject(ctx, cfg, shown)
 	default:
+		endpoints := slices.Clone(cfg.DCS.Endpoints)
+		local := slices.Index(endpoints, cfg.DCS.Embedded.Listen)
+		if local > 0 {
+			endpoints[0], endpoints[local] = endpoints[local], endpoints[0]
+		}
 		store, err = etcd.Open(ctx, etcd.Config{
-			Endpoints:       cfg.DCS.Endpoints,
+			Endpoints:       endpoints,
+			PreferFirst:     local >= 0,
 			TLS:             shown.tls,
 			CurrentRoots:    shown.roots,
 			Username:        cfg.DCS.Username,

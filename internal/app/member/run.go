@@ -42,6 +42,17 @@ func Run(ctx context.Context, cfg *config.Config, parent io.Reader, logger *slog
 		_, _ = io.Copy(io.Discard, parent) // whatever ends it
 		end(errParent)
 	}()
+	stopped, err := countCrashes(ctx, cfg, logger)
+	if err != nil {
+		return err
+	}
+	err = startAndServe(ctx, cfg, settings, logger)
+	stopped() // not deferred, because it must not run during a panic
+	return err
+}
+
+// startAndServe runs the member until ctx is done or the member fails.
+func startAndServe(ctx context.Context, cfg *config.Config, settings *embed.Config, logger *slog.Logger) error {
 	server, err := start(ctx, cfg, settings, logger)
 	switch {
 	case ctx.Err() != nil:
@@ -95,6 +106,7 @@ func serve(ctx context.Context, cfg *config.Config, server *embed.Etcd, logger *
 	promoted, stop := context.WithCancel(ctx)
 	defer stop()
 	go promote(promoted, server.Server, logger)
+	go avoidPrimary(promoted, cfg, server.Server, logger)
 	repair := make(chan struct{})
 	go awaitRepair(promoted, cfg, server.Server, repair)
 	select {

@@ -1,0 +1,76 @@
+package etcd
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+const (
+	// probeTimeout limits the search for a responsive member, which delays one call.
+	probeTimeout = 250 * time.Millisecond
+	// returnInterval is how often a store with Config.PreferFirst tries the first member again.
+	returnInterval = 30 * time.Second
+)
+
+// reroute runs before each call. After a switch, it replaces the next member in order with one that
+// is known to respond. A call can fail on a healthy member because the leader has died, and the next
+// member may be that very leader, whose connection still appears to be open.
+func (s *Store) reroute(ctx context.Context) {
+	candidates := s.route.candidates(s.clock.Now())
+	if len(candidates) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	var probes sync.WaitGroup
+	var first sync.Once
+	for _, address := range candidates {
+		probes.Go(func() {
+			pinned := &route{preferred: address, onSwitch: func() {}}
+			status, err := pb.NewMaintenanceClient(s.client.ActiveConnection()).Status(pinned.with(ctx), &pb.StatusRequest{})
+			// If the member is not connected, the call went to another one.
+			if err == nil && status.Leader != 0 && !status.IsLearner && pinned.current() == address {
+				first.Do(func() { s.route.prefer(address) })
+				cancel()
+			}
+		})
+	}
+	probes.Wait()
+}
+
+// candidates returns the members to probe before the next call, or nil if the current one is fine.
+func (r *route) candidates(now time.Time) []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	left := r.left
+	switch {
+	case left != "":
+		r.left, r.probed = "", now
+		return slices.DeleteFunc(slices.Clone(r.known), func(address string) bool { return address == left })
+	case r.preferFirst && len(r.known) > 1 && r.preferred != r.known[0] && now.Sub(r.probed) >= returnInterval:
+		r.probed = now
+		return r.known[:1]
+	}
+	return nil
+}
+
+func (r *route) current() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.preferred
+}
+
+// prefer switches to the member at address.
+func (r *route) prefer(address string) {
+	r.mu.Lock()
+	changed := r.preferred != address
+	r.preferred = address
+	r.mu.Unlock()
+	if changed {
+		r.onSwitch()
+	}
+}

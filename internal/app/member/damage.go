@@ -1,0 +1,72 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/timectx"
+)
+
+// etcd reacts to a damaged database or WAL file by crashing the process. To recognize that, each start
+// appends one byte to crashFile. The file is removed when the member stops in an orderly way or has
+// run for stableAfter, so its size is the number of consecutive early crashes.
+const (
+	crashFile   = "crashes"
+	maxCrashes  = 3
+	stableAfter = 10 * time.Second
+)
+
+// countCrashes records a start, after replacing the member's data if the previous starts crashed. The
+// caller must call the returned function when the member stops without crashing.
+func countCrashes(ctx context.Context, cfg *config.Config, logger *slog.Logger) (stopped func(), err error) {
+	path := filepath.Join(cfg.DCS.Embedded.DataDir, crashFile)
+	crashes, err := os.ReadFile(path) //nolint:gosec // in the configured directory
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("could not read the crash count of the embedded etcd member: %w", err)
+	}
+	if len(crashes) >= maxCrashes && replaceDamagedData(ctx, cfg, logger) {
+		crashes = nil
+	}
+	if err := os.WriteFile(path, append(crashes, '.'), 0o600); err != nil { //nolint:gosec // in the configured directory
+		logger.WarnContext(ctx, "could not record the start of the embedded etcd member", "error", err)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	removed := make(chan struct{})
+	go func() {
+		defer close(removed)
+		_ = timectx.Pause(ctx, stableAfter)
+		_ = os.Remove(path) // a leftover file counts one crash too many
+	}()
+	return func() { cancel(); <-removed }, nil
+}
+
+// replaceDamagedData renames the member's data, so that it rejoins as an empty member, and reports
+// whether it did. It requires that the other members form a majority, which has every committed write.
+func replaceDamagedData(ctx context.Context, cfg *config.Config, logger *slog.Logger) bool {
+	dir := cfg.DCS.Embedded.DataDir
+	client, err := connect(cfg, others(cfg))
+	if err == nil {
+		bounded, cancel := context.WithTimeout(ctx, askPatience)
+		_, err = client.Get(bounded, "/") // a linearizable read needs a majority
+		cancel()
+		_ = client.Close() // only used for reading
+	}
+	if err == nil {
+		err = setAside(dir, "damaged")
+	}
+	if err != nil {
+		logger.ErrorContext(ctx, "the embedded etcd member keeps crashing, and its data is probably damaged; "+
+			"it will be replaced once the other members form a majority: start them, or run pghad store repair on a node with intact data",
+			"data_dir", dir, "error", err)
+		return false
+	}
+	logger.WarnContext(ctx, "the embedded etcd member keeps crashing; its data was renamed to member.damaged, and it rejoins the other members", "data_dir", dir)
+	return true
+}

@@ -1,0 +1,90 @@
+package member_test
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/member"
+)
+
+// awaitMembers waits until the store has three members that satisfy a condition.
+func awaitMembers(t *testing.T, cfg *config.Config, ok func([]member.Info) bool) {
+	t.Helper()
+	require.Eventually(t, func() bool {
+		members, err := member.Members(t.Context(), cfg)
+		return err == nil && len(members) == 3 && ok(members)
+	}, patience, 100*time.Millisecond)
+}
+
+// write stores a key, retrying until the store is available.
+func write(t *testing.T, cfg *config.Config, key, value string) {
+	t.Helper()
+	store, err := daemon.OpenStore(t.Context(), cfg, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	defer func() { require.NoError(t, store.Close()) }()
+	require.Eventually(t, func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		_, err := dcs.Put(ctx, store, key, []byte(value))
+		return err == nil
+	}, patience, 10*time.Millisecond)
+}
+
+// TestLeadershipAvoidsThePrimary verifies that the etcd leader moves away from the primary's node.
+func TestLeadershipAvoidsThePrimary(t *testing.T) {
+	t.Parallel()
+	all := trio(t, "http")
+	for _, cfg := range all {
+		run(t, cfg)
+	}
+	leader := ""
+	findLeader := func(members []member.Info) bool {
+		i := slices.IndexFunc(members, func(m member.Info) bool { return m.State == "leader" })
+		if i >= 0 {
+			leader = members[i].Node
+		}
+		return i >= 0
+	}
+	awaitMembers(t, all[0], findLeader)
+	primary := leader
+	keys, err := record.NewKeys(all[0].Namespace, all[0].Cluster)
+	require.NoError(t, err)
+	write(t, all[0], keys.Leader(), primary)
+	awaitMembers(t, all[0], func(members []member.Info) bool { return findLeader(members) && leader != primary })
+}
+
+// TestCrashingMemberRejoins verifies that a member whose starts keep crashing replaces its data and
+// becomes a voter again.
+func TestCrashingMemberRejoins(t *testing.T) {
+	t.Parallel()
+	all := trio(t, "http")
+	stop := run(t, all[0])
+	run(t, all[1])
+	stopOther := run(t, all[2])
+	write(t, all[0], "/k", "before")
+	stop()
+	dir := all[0].DCS.Embedded.DataDir
+	require.NoFileExists(t, filepath.Join(dir, "crashes"), "an orderly stop is not a crash")
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "member", "snap", "db"), []byte("damaged"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "crashes"), []byte("..."), 0o600))
+	write(t, all[1], "/k", "meanwhile")
+
+	run(t, all[0])
+	awaitMembers(t, all[1], func(members []member.Info) bool {
+		return !slices.ContainsFunc(members, func(m member.Info) bool { return m.State != "leader" && m.State != "member" })
+	})
+	require.DirExists(t, filepath.Join(dir, "member.damaged"))
+	stopOther()
+	write(t, all[0], "/k", "after")
+}
