@@ -32,6 +32,9 @@ type HistoryTerm struct {
 	Cause     string       `json:"cause"`  // a record.Cause; "" if an older version wrote the entry
 	Loss      *HistoryLoss `json:"loss"`   // null if no acknowledged commit can have been lost
 	Report    *Report      `json:"report"` // null if there was no election or its report has been dropped
+	// Replacement is the record.GenerationCause of a term that started with a data replacement, if
+	// it is still known.
+	Replacement string `json:"replacement,omitempty"`
 }
 
 // HistoryLoss describes the data that may have been lost at the start of a term.
@@ -45,6 +48,8 @@ type HistoryLoss struct {
 	// Doubtful lists the voters whose disks may have lost WAL. If it is set, commits were lost only
 	// if one of those disks really lost WAL.
 	Doubtful []string `json:"doubtful,omitempty"`
+	// Discarded is true if an operator discarded the data by a restore or an undo.
+	Discarded bool `json:"discarded,omitempty"`
 }
 
 // Report describes how the winner of an election was chosen.
@@ -72,11 +77,24 @@ type Ballot struct {
 // BuildHistory creates a History from the records.
 func BuildHistory(namespace, cluster string, records record.Cluster) History {
 	history := History{Namespace: namespace, Cluster: cluster, Terms: []HistoryTerm{}, Problems: problems(records)}
-	for _, t := range records.History.Value {
-		history.Terms = append(history.Terms, HistoryTerm{
+	replacements := map[uint64]record.GenerationCause{}
+	for _, g := range records.Generation.Value.Chain() {
+		replacements[g.Term] = g.Cause
+	}
+	for i, t := range records.History.Value {
+		term := HistoryTerm{
 			ID: t.ID, Since: t.At, Primary: t.Primary, Timeline: t.Timeline, Parent: t.Parent, SwitchLSN: t.SwitchAt,
 			Cause: string(t.Cause), Loss: buildLoss(t.Loss), Report: buildReport(t.Report),
-		})
+		}
+		if t.Cause == record.CauseReplaced {
+			cause := replacements[t.ID]
+			term.Replacement = string(cause)
+			// Upgraded data is always on timeline 1.
+			if cause != record.GenerationUpgraded && (cause != "" || t.Timeline > 1) {
+				term.Loss = &HistoryLoss{Of: records.History.Value[max(i-1, 0)].Primary, Unknown: true, Missing: []string{}, Discarded: true}
+			}
+		}
+		history.Terms = append(history.Terms, term)
 	}
 	return history
 }
@@ -117,7 +135,11 @@ func buildReport(r *record.Report) *Report {
 func WriteHistory(w io.Writer, p History) error {
 	var text strings.Builder
 	rows := [][]string{{"TERM", "SINCE", "PRIMARY", "TIMELINE", "SWITCH POINT", "CAUSE", "LOSS"}}
-	for _, t := range p.Terms {
+	for i, t := range p.Terms {
+		cause := or(t.Replacement, or(t.Cause, "unknown"))
+		if t.Cause == string(record.CauseFailover) && i > 0 && p.Terms[i-1].Primary == t.Primary {
+			cause = "restart" // The same node won the election again.
+		}
 		begins := "-"
 		switch {
 		case t.SwitchLSN != 0:
@@ -130,7 +152,7 @@ func WriteHistory(w io.Writer, p History) error {
 			loss = lossText(*t.Loss)
 		}
 		rows = append(rows, []string{
-			fmt.Sprint(t.ID), or(t.Since, "-"), t.Primary, t.Timeline.String(), begins, or(t.Cause, "unknown"), loss,
+			fmt.Sprint(t.ID), or(t.Since, "-"), t.Primary, t.Timeline.String(), begins, cause, loss,
 		})
 	}
 	columns(&text, rows)
@@ -150,6 +172,9 @@ func WriteHistory(w io.Writer, p History) error {
 }
 
 func lossText(l HistoryLoss) string {
+	if l.Discarded {
+		return "all changes after the restored data were discarded"
+	}
 	if len(l.Doubtful) > 0 {
 		text := "possible, if flushed WAL was lost on " + strings.Join(l.Doubtful, ", ")
 		if l.Bytes > 0 {

@@ -26,3 +26,25 @@ func TestHistoryReportsDoubtfulVotes(t *testing.T) {
 	require.NoError(t, clusterview.WriteHistory(&text, history))
 	require.Regexp(t, `possible.*db1.*db2`, text.String())
 }
+
+func TestHistoryReportsReplacementsAndRestarts(t *testing.T) {
+	t.Parallel()
+	var records record.Cluster
+	records.History.Value = record.History{
+		{ID: 1, Primary: "db1", Timeline: 1, Cause: record.CauseCreated},
+		{ID: 2, Primary: "db1", Timeline: 1, Cause: record.CauseReplaced},
+		{ID: 3, Primary: "db2", Timeline: 2, Cause: record.CauseReplaced},
+		{ID: 4, Primary: "db2", Timeline: 3, Cause: record.CauseFailover},
+		{ID: 5, Primary: "db1", Timeline: 4, Cause: record.CauseFailover},
+	}
+	records.Generation.Value = record.Generation{
+		Number: 2, Term: 3, Cause: record.GenerationRestored, Previous: &record.Generation{Number: 1, Term: 2, Cause: record.GenerationUpgraded},
+	}
+	history := clusterview.BuildHistory("service", "orders", records)
+	require.Nil(t, history.Terms[1].Loss)
+	require.Equal(t, &clusterview.HistoryLoss{Of: "db1", Unknown: true, Missing: []string{}, Discarded: true}, history.Terms[2].Loss)
+
+	var text strings.Builder
+	require.NoError(t, clusterview.WriteHistory(&text, history))
+	require.Regexp(t, `(?s)created.*upgraded.*restored.*restart.*failover`, text.String())
+}
