@@ -19,28 +19,29 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// CopyLabel is the label of base backups that nodes make of each other.
+// CopyLabel is the label of the base backups with which nodes clone each other.
 const CopyLabel = datadir.CopyLabel
 
-// Grow makes a copy of an upgraded primary in an empty directory, out of the old data of this node and the primary's SeedDir. It is
-// the data as it was before the first start, so that all WAL since is streamed. With link the two have files in common from then on: no server
-// can run on the old data any more. Without it they share blocks, which not every file system can.
+// Grow builds a copy of an upgraded primary in the empty directory dir, from this node's old data and
+// the primary's SeedDir. The result is the data before its first start, so the replica streams all
+// later WAL. If link is true, the copy uses hard links, and the old data cannot be started afterward.
+// Otherwise it uses reflinks, which not every file system supports.
 func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 	conn, err := pgconn.Connect(ctx, conninfo)
 	if err != nil {
-		return fmt.Errorf("connect to the primary: %w", err)
+		return fmt.Errorf("could not connect to the primary: %w", err)
 	}
 	session := &client.Session{Conn: conn}
 	defer session.Close()
 	text, err := fetch(ctx, session, seedList)
 	if err != nil {
-		return fmt.Errorf("the primary has no files for replicas with the old data: %w", err)
+		return fmt.Errorf("could not read the list of upgraded files from the primary: %w", err)
 	}
 	var s seed
 	if err := json.Unmarshal(text, &s); err != nil {
-		return fmt.Errorf("list of the primary's files: %w", err)
+		return fmt.Errorf("invalid list of upgraded files: %w", err)
 	}
-	if err := s.fits(oldDir); err != nil {
+	if err := s.check(oldDir); err != nil {
 		return err
 	}
 	put := host.ShareFile
@@ -54,10 +55,7 @@ func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 	}
 	for _, l := range s.Links {
 		err := put(filepath.Join(dir, l.New), filepath.Join(oldDir, l.Old), 0o600)
-		if errors.Is(err, fs.ErrNotExist) && l.mayLack(oldDir) {
-			continue
-		}
-		if err != nil {
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // check has verified that a missing file is not needed
 			return err
 		}
 	}
@@ -67,7 +65,7 @@ func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 			err = writeDurably(filepath.Join(dir, name), data)
 		}
 		if err != nil {
-			return fmt.Errorf("copy %s: %w", name, err)
+			return fmt.Errorf("could not copy %s: %w", name, err)
 		}
 	}
 	for _, name := range append(s.Dirs, ".") {
@@ -78,40 +76,56 @@ func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 	return nil
 }
 
-// fits refuses old data whose files are not those that the primary had: it has not ended at the same checkpoint.
-func (s seed) fits(oldDir string) error {
+// check verifies that the old data has the same files as the primary had.
+func (s seed) check(oldDir string) error {
 	control, err := datadir.ReadControl(oldDir)
 	if err != nil {
 		return err
 	}
 	if control.SystemID() != s.System || !control.Clean() || control.Checkpoint() != s.Checkpoint {
-		return fmt.Errorf("the old data of this node has ended at %s (%s), and that of the primary at %s", control.Checkpoint(), control.StateName(), s.Checkpoint)
+		return fmt.Errorf("the old data of this node stopped at %s (%s), but that of the primary at %s", control.Checkpoint(), control.StateName(), s.Checkpoint)
+	}
+	stopped, err := os.Stat(datadir.ControlPath(oldDir))
+	if err != nil {
+		return err
 	}
 	for _, l := range s.Links {
-		info, err := os.Stat(filepath.Join(oldDir, l.Old))
-		switch {
-		case errors.Is(err, fs.ErrNotExist) && l.mayLack(oldDir), isMap(l.Old):
-		case err != nil:
+		if l.optional(oldDir) {
+			continue
+		}
+		path := filepath.Join(oldDir, l.Old)
+		info, err := os.Stat(path)
+		if errors.Is(err, fs.ErrNotExist) && l.Size > 0 && l.Unused == l.Size {
+			continue
+		}
+		if err != nil {
 			return err
-		case info.Size() != l.Size:
-			return fmt.Errorf("%s has %d bytes here, and %d on the primary", l.Old, info.Size(), l.Size)
+		}
+		if info.ModTime().After(stopped.ModTime()) { // An earlier copy has used the file.
+			return fmt.Errorf("%s was modified after the shutdown", l.Old)
+		}
+		used, err := usedSize(path)
+		if err != nil {
+			return err
+		}
+		if info.Size() != l.Size && used != l.Size-l.Unused {
+			return fmt.Errorf("%s has %d bytes here and %d on the primary", l.Old, info.Size(), l.Size)
 		}
 	}
 	return nil
 }
 
-// isMap reports whether a file is a map of free space, which replicas have in a state of their own.
-func isMap(name string) bool { return strings.Contains(filepath.Base(name), "_fsm") }
-
-// mayLack reports whether a replica may lack the file: of an unlogged table it has what that begins with.
-func (l link) mayLack(oldDir string) bool {
-	relation, _, _ := strings.Cut(filepath.Base(l.Old), "_")
+// optional reports whether a replica may lack the file or have other content in it. Free space maps
+// are not replicated, and of an unlogged table only the initialization fork is.
+func (l link) optional(oldDir string) bool {
+	name := filepath.Base(l.Old)
+	relation, _, _ := strings.Cut(name, "_")
 	relation, _, _ = strings.Cut(relation, ".")
 	_, err := os.Stat(filepath.Join(oldDir, filepath.Dir(l.Old), relation+"_init"))
-	return isMap(l.Old) || err == nil
+	return strings.Contains(name, "_fsm") || err == nil
 }
 
-// piece is how much of a file is asked for at once.
+// piece is the number of bytes that one query fetches.
 const piece = 8 << 20
 
 func fetch(ctx context.Context, s *client.Session, name string) ([]byte, error) {
@@ -124,7 +138,7 @@ func fetch(ctx context.Context, s *client.Session, name string) ([]byte, error) 
 		}
 		part, err := hex.DecodeString(row[0])
 		if err != nil {
-			return nil, fmt.Errorf("content of %s: %w", name, err)
+			return nil, fmt.Errorf("could not decode %s: %w", name, err)
 		}
 		if all = append(all, part...); len(part) < piece {
 			return all, nil

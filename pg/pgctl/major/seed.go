@@ -1,9 +1,11 @@
 package major
 
 import (
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -15,47 +17,53 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/host"
 )
 
-// SeedDir lies in the data directory of an upgraded primary, and has what a replica lacks that still has the old data: every
-// file of the new data that is not one of the old. Base backups leave it out.
+// SeedDir is a directory in the data directory of an upgraded primary. It holds every file of the
+// new data that pg_upgrade did not link from the old data, which is all that a replica with the old
+// data lacks. Base backups skip it.
 const SeedDir = host.BesidePrefix + "seed"
 
-// seedList is the file in SeedDir that says what the new data consists of.
+// seedList is the file in SeedDir that lists the contents of the new data.
 const seedList = "list.json"
 
-// seed is the content of that file.
+// seed is the content of seedList.
 type seed struct {
-	// System and Checkpoint are those with which the old data has ended. Only data that has ended there, too, has the same files.
+	// System and Checkpoint identify the old data at its shutdown. Only a replica that stopped at the
+	// same checkpoint has the same files.
 	System     string   `json:"system_id"`
 	Checkpoint pg.LSN   `json:"checkpoint"`
 	Dirs       []string `json:"dirs"`
-	Files      []string `json:"files"` // in SeedDir, under the same names
+	Files      []string `json:"files"` // stored in SeedDir under the same names
 	Links      []link   `json:"links"`
 }
 
-// link is a file of the new data that is one of the old.
+// link is a file that the new data shares with the old data.
 type link struct {
 	New  string `json:"new"`
 	Old  string `json:"old"`
 	Size int64  `json:"size"`
+	// Unused is the length of the empty pages at the end of the file. A primary extends a table by
+	// many pages at once without writing WAL, so a replica's file can be shorter.
+	Unused int64 `json:"unused,omitempty"`
 }
 
-// Seed makes SeedDir in data that pg_upgrade --link has made of other data. No server may have run on it but standalone ones. Data with
-// tablespaces gets none. ended is the last checkpoint of the old server before pg_upgrade, which starts it again.
+// Seed creates SeedDir in data that pg_upgrade --link has built from oldDir. Only single-user servers
+// may have run on the new data. Data with tablespaces is not supported. ended is the old server's
+// last checkpoint before pg_upgrade, which starts that server again.
 func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 	user, err := host.LookupUser(userName)
 	if err != nil {
 		return err
 	}
 	dir := filepath.Join(dataDir, SeedDir)
-	if err := errors.Join(user.RemoveAll(dir), mustHaveNoTablespaces(dataDir)); err != nil {
+	if err := errors.Join(user.RemoveAll(dir), requireNoTablespaces(dataDir)); err != nil {
 		return err
 	}
 	control, err := datadir.ReadControl(oldDir)
-	if errors.Is(err, fs.ErrNotExist) { // pg_upgrade has renamed it
+	if errors.Is(err, fs.ErrNotExist) { // pg_upgrade renamed it
 		control, err = datadir.ReadControlFile(datadir.ControlPath(oldDir) + ".old")
 	}
 	if err != nil {
-		return fmt.Errorf("control file of the old data: %w", err)
+		return fmt.Errorf("could not read the control file of the old data: %w", err)
 	}
 	old, err := inodes(oldDir)
 	if err != nil {
@@ -74,23 +82,24 @@ func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && strings.HasPrefix(entry.Name(), host.BesidePrefix):
+		case entry.IsDir() && (strings.HasPrefix(entry.Name(), host.BesidePrefix) || filepath.Dir(name) == "pg_replslot"): // Slots belong to the primary.
 			return fs.SkipDir
 		case entry.IsDir():
 			s.Dirs = append(s.Dirs, name)
 			return user.MakeDir(filepath.Join(dir, name), 0o700)
 		case !info.Mode().IsRegular():
-			return fmt.Errorf("%s is no ordinary file", name)
+			return fmt.Errorf("%s is not a regular file", name)
 		}
 		if from, linked := old[inodeOf(info)]; linked {
-			s.Links = append(s.Links, link{New: name, Old: from, Size: info.Size()})
-			return nil
+			used, err := usedSize(path)
+			s.Links = append(s.Links, link{New: name, Old: from, Size: info.Size(), Unused: info.Size() - used})
+			return err
 		}
 		s.Files = append(s.Files, name)
 		return user.CopyFile(filepath.Join(dir, name), path)
 	})
 	if err != nil {
-		return fmt.Errorf("keep what replicas lack: %w", err)
+		return fmt.Errorf("could not save the files that replicas need: %w", err)
 	}
 	text, err := json.Marshal(s)
 	if err != nil {
@@ -99,7 +108,25 @@ func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 	return user.WriteFile(filepath.Join(dir, seedList), text)
 }
 
-func mustHaveNoTablespaces(dataDir string) error {
+// usedSize returns the size of a relation file without the pages at its end that hold no data and
+// were never written to the WAL.
+func usedSize(path string) (int64, error) {
+	const pageSize, lowerAt, headerSize = 8192, 12, 24
+	file, err := os.Open(path) //nolint:gosec // a file in the data directory
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close() //nolint:errcheck // read only
+	size, err := file.Seek(0, io.SeekEnd)
+	for header := make([]byte, headerSize); err == nil && size >= pageSize; size -= pageSize {
+		if _, err = file.ReadAt(header, size-pageSize); binary.NativeEndian.Uint64(header) != 0 || binary.NativeEndian.Uint16(header[lowerAt:]) > headerSize {
+			break
+		}
+	}
+	return size, err
+}
+
+func requireNoTablespaces(dataDir string) error {
 	entries, err := os.ReadDir(filepath.Join(dataDir, "pg_tblspc"))
 	if err == nil && len(entries) > 0 {
 		err = errors.New("the data has tablespaces")
@@ -114,7 +141,7 @@ func inodeOf(info fs.FileInfo) uint64 {
 	return 0
 }
 
-// inodes are the files of a data directory, by their numbers.
+// inodes returns the relation files of a data directory by inode number.
 func inodes(dir string) (map[uint64]string, error) {
 	found := map[uint64]string{}
 	err := filepath.WalkDir(filepath.Join(dir, "base"), func(path string, entry fs.DirEntry, err error) error {
