@@ -18,7 +18,7 @@ import (
 // destructive lists the functions and methods that can delete, overwrite or move a data directory.
 var destructive = []string{
 	"Rewind", "Clone", "CloneBeside", "GiveUp", "TakeBack", // pg.Rebuilder
-	"SetAside", "Undo", "Delete", "MarkShared", // former.Keeper
+	"SetAside", "Undo", "Delete", "MarkShared", "DeleteUnused", "DeleteTablespaceVersion", // former.Keeper
 	"RemoveAll", "Rename", "RemoveContent", "MoveContent", // os and host.User
 }
 
@@ -40,10 +40,10 @@ var unchecked = map[string]struct{ calls, reason string }{
 
 	// These packages implement the destructive methods; their callers perform the check.
 	"pg/pgctl":               {"Clone:1 RemoveAll:3 Rewind:1", "Rewind and Clone; scratch directories"},
-	"pg/pgctl/former":        {"MoveContent:1 RemoveAll:2 RemoveContent:1 Rename:1", "former.Keeper"},
+	"pg/pgctl/former":        {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:4 RemoveContent:2 Rename:1", "former.Keeper"},
 	"pg/pgctl/internal/host": {"RemoveAll:3 Rename:3", "file operations"},
 	"pg/pgctl/internal/swap": {"MoveContent:3 RemoveAll:6 RemoveContent:1 Rename:3", "the directory swap of a clone"},
-	"pg/pgctl/major":         {"RemoveAll:3", "the scratch, seed and target directories of an upgrade"},
+	"pg/pgctl/major":         {"RemoveAll:4", "the scratch, log, seed and target directories of an upgrade"},
 }
 
 // TestDestructiveCallsAreChecked fails when code can destroy data without asking package safeguard.

@@ -3,17 +3,23 @@ package cli
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// forgotten is what forget prints. Its JSON is stable.
+// forgotten is the output of forget. The JSON format is stable.
 type forgotten struct {
 	Cluster string `json:"cluster"`
-	Keys    int    `json:"keys"` // that were deleted
+	Keys    int    `json:"keys"` // the number of deleted keys
+	// Members lists the nodes of an embedded store, each of which must run forget.
+	Members []string `json:"members,omitempty"`
 }
 
 func (a *app) forget() *cobra.Command {
@@ -23,17 +29,19 @@ func (a *app) forget() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "forget",
-		Short: "Delete the records of a whole cluster from the store",
-		Long: `forget deletes everything that the store holds of a cluster, as patronictl remove does.
-Stop pghad on all its nodes first: the command refuses while one runs. No data is
-touched, but pghad does not start on it any more, until postgres.state_dir is deleted and a
-cluster is created of the data (bootstrap_from: existing).`,
+		Short: "Delete a cluster's records from the store",
+		Long: `forget deletes all records of a cluster from the store, like patronictl remove. Stop
+pghad on every node first. With the embedded store, run forget on every node, because
+each node has its own copy of the store.
+
+The data directories are not changed. To use the data again, delete postgres.state_dir
+and create a new cluster with bootstrap_from: existing.`,
 		Example: "  pghad forget",
 		Args:    cobra.NoArgs,
 		RunE:    a.command(func(cmd *cobra.Command) error { return a.runForget(cmd.Context(), flags, yes) }),
 	}
 	flags.add(cmd)
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not prompt for confirmation")
 	return cmd
 }
 
@@ -47,6 +55,9 @@ func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) error 
 	}
 	defer c.close()
 	now, err := c.records(ctx)
+	if err != nil && ctx.Err() == nil && c.cfg.DCS.Type == config.StoreEmbedded {
+		return a.forgetEmbedded(ctx, c, flags, yes)
+	}
 	if err != nil {
 		return err
 	}
@@ -54,7 +65,7 @@ func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) error 
 	a.sayf("  system    %s", now.Initialize.Value)
 	a.sayf("  nodes     %s", strings.Join(clusterstate.Nodes(now), ", "))
 	a.sayf("  history   %d terms", len(now.History.Value))
-	a.sayf("The store forgets them all, with the configuration that is set for the cluster. The data of the nodes stays where it is.")
+	a.sayf("These records and the cluster-wide configuration will be deleted. The data directories are not changed.")
 	if !yes {
 		if err := a.confirm(ctx, fmt.Sprintf("Forget the cluster %s?", c.cfg.Cluster)); err != nil {
 			return err
@@ -68,4 +79,30 @@ func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) error 
 		return a.printJSON(forgotten{Cluster: c.cfg.Cluster, Keys: deleted})
 	}
 	return a.print(fmt.Sprintf("cluster %s is forgotten\n", c.cfg.Cluster))
+}
+
+// forgetEmbedded discards this node's copy of an embedded store that is stopped.
+func (a *app) forgetEmbedded(ctx context.Context, c *client, flags clientFlags, yes bool) error {
+	cfg, err := load(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env})
+	if err != nil {
+		return err
+	}
+	if cfg.Cluster != c.cfg.Cluster {
+		return &usageError{fmt.Errorf("this node belongs to cluster %s, not %s", cfg.Cluster, c.cfg.Cluster)}
+	}
+	err = daemon.ForgetEmbedded(ctx, cfg, func() error {
+		a.sayf("The embedded store is stopped. This node's copy of it, in %s, will be discarded. The data directory is not changed.", cfg.DCS.Embedded.DataDir)
+		if yes {
+			return nil
+		}
+		return a.confirm(ctx, fmt.Sprintf("Forget the cluster %s?", cfg.Cluster))
+	})
+	if err != nil {
+		return err
+	}
+	members := slices.Sorted(maps.Keys(cfg.DCS.Embedded.Members))
+	if c.json {
+		return a.printJSON(forgotten{Cluster: cfg.Cluster, Members: members})
+	}
+	return a.print(fmt.Sprintf("cluster %s is forgotten on this node; the records are gone once you have done this on each of %s\n", cfg.Cluster, strings.Join(members, ", ")))
 }

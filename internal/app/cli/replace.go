@@ -38,9 +38,13 @@ func replacing(ctx context.Context, a *app, flags replaceFlags) daemon.Replacing
 	}
 }
 
-// loadNode reads the configuration of the node on this host.
+// loadNode reads the configuration of the node on this host, and switches to the agent's user.
 func loadNode(ctx context.Context, a *app, flags clientFlags) (*config.Config, error) {
-	return load(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env, Flags: flags.overrides()})
+	cfg, err := load(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env, Flags: flags.overrides()})
+	if err != nil {
+		return nil, err
+	}
+	return cfg, a.becomeAgentUser(cfg)
 }
 
 // endReplacement implements --undo and --finish.

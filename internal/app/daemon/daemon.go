@@ -85,6 +85,7 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 		if ctx.Err() != nil || !errors.Is(err, errReplaced) && (err == nil || !isBehind(ctx, base, store, logger)) {
 			return err
 		}
+		awaitClaimRelease(ctx, base, store, logger)
 		if opts.Read != nil { // the programs of PostgreSQL may be others from now on
 			if base, err = opts.Read(); err != nil {
 				return err
@@ -268,7 +269,12 @@ func attend(ctx context.Context, node *ha.Node, manager *service, elsewhere *els
 	}
 	wait.Go(func() { elsewhere.run(watching, node, end) })
 	wait.Go(func() { replaced.run(watching, end) })
-	defer context.AfterFunc(running, manager.ending)()
+	defer context.AfterFunc(running, func() {
+		// After a data replacement the process keeps running. systemd would kill it if it announced its exit.
+		if !errors.Is(context.Cause(running), errReplaced) {
+			manager.ending()
+		}
+	})()
 	err := node.Run(running)
 	if err == nil && ctx.Err() == nil {
 		err = context.Cause(running)

@@ -7,7 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
+	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
@@ -18,15 +22,50 @@ import (
 	"github.com/pghad/pghad/internal/app/succession"
 )
 
-// Replacing is what commands that replace the data of a cluster have in common.
+// Replacing holds the options of every command that replaces the data of a cluster.
 type Replacing struct {
-	By      string            // for the records
-	Say     func(line string) // progress, for people
+	By      string            // the operator, for the records
+	Say     func(line string) // prints progress
 	Confirm func(question string) error
 	Logger  *slog.Logger
 }
 
-// newWork is a replacement of this node's data, as far as that is known before it.
+// replacer is the state of a command that replaces the data of the local node.
+type replacer struct {
+	Replacing
+	cfg   *config.Config // includes the cluster-wide settings
+	at    address
+	store dcs.Store
+	node  *succession.Node
+}
+
+// openReplacer locks the local node until close is called.
+func openReplacer(ctx context.Context, cfg *config.Config, options Replacing) (*replacer, error) {
+	store, err := OpenStore(ctx, cfg, options.Logger)
+	if err != nil {
+		return nil, err
+	}
+	r := &replacer{Replacing: options, store: store, cfg: newStart(ctx, cfg, store, slog.New(slog.DiscardHandler)).config}
+	if r.at, err = addressOf(ctx, r.cfg); err == nil {
+		r.node, err = openSuccession(r.cfg, r.at, r.Logger)
+	}
+	if errors.Is(err, succession.ErrBusy) {
+		err = refused("data replacement", err.Error()+"; if that is the agent, stop it first")
+	}
+	if err != nil {
+		return nil, errors.Join(err, store.Close())
+	}
+	return r, nil
+}
+
+func (r *replacer) close() {
+	r.node.Close()
+	_ = r.store.Close() // nothing depends on it any more
+}
+
+func refused(what, why string) error { return fmt.Errorf("%s %w: %s", what, admin.ErrRefused, why) }
+
+// newWork returns a replacement of this node's data, without the details of the new data.
 func newWork(cfg *config.Config, node *succession.Node, cause record.GenerationCause, what, by string) (work succession.Work, err error) {
 	disk, err := ha.FileDisk(cfg.Postgres.StateDir)
 	if err != nil {
@@ -41,99 +80,146 @@ func newWork(cfg *config.Config, node *succession.Node, cause record.GenerationC
 	}
 	work.Phase = succession.Placing
 	work.Replacement = admin.Replacement{
-		Nonce: rand.Text(), Cause: cause, Member: quorum.Member{Node: cfg.Node, Incarnation: strings.ToLower(rand.Text()[:8])}, Before: state.Member(cfg.Node),
+		Nonce: rand.Text(), Cause: cause, Member: quorum.Member{Node: cfg.Node, Incarnation: strings.ToLower(rand.Text()[:8])},
 		Promised: state.Pledge, What: what, By: by,
+	}
+	if state.Incarnation != "" { // A host without state has no previous incarnation.
+		work.Replacement.Before = state.Member(cfg.Node)
 	}
 	return work, nil
 }
 
-// UndoReplacement brings back the data from before an upgrade or a restore, on this node. Where that has not taken effect
-// yet, nothing is lost. Else the data takes effect when pghad is started, and what was written since is set aside.
-func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, r Replacing) error {
-	at, err := addressOf(ctx, cfg)
+// UndoReplacement returns this node to the data from before an upgrade or the first restore. A
+// replacement that has not taken effect is simply canceled. Otherwise the old data takes effect when
+// the agent starts, and the current data is retired.
+func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, options Replacing) error {
+	r, err := openReplacer(ctx, cfg, options)
 	if err != nil {
 		return err
 	}
-	node, err := openSuccession(cfg, at, r.Logger)
-	if err != nil {
+	defer r.close()
+	work, begun, err := r.node.Work()
+	switch {
+	case err != nil:
 		return err
-	}
-	defer node.Close()
-	work, begun, err := node.Work()
-	if err != nil {
-		return err
-	}
-	if begun {
-		r.Say("it has not taken effect yet: " + work.Replacement.What)
-		if err := r.Confirm("Bring back the data from before?"); err != nil {
+	case begun && work.Replacement.Cause == record.GenerationUndone:
+		r.Say("resuming an earlier --undo")
+		return r.proceed(ctx, work)
+	case begun:
+		r.Say("This has not taken effect yet and will be canceled: " + work.Replacement.What)
+		if err := r.Confirm("Cancel it?"); err != nil {
 			return err
 		}
-		return node.Abandon(ctx, work)
+		if err := r.node.Abandon(ctx, work); err != nil {
+			return err
+		}
+		// A canceled restore may have followed one that took effect.
+		if _, err := r.node.UndoTarget(false); work.Backup == nil || !r.node.Restored() || err != nil {
+			return nil //nolint:nilerr // the node has the data from before the first restore
+		}
 	}
-	back, err := node.UndoTarget(upgrade)
+	back, err := r.node.UndoTarget(upgrade)
 	if err != nil {
 		return err
 	}
-	store, err := OpenStore(ctx, cfg, r.Logger)
-	if err != nil {
+	if _, err := r.requireStopped(ctx, work); err != nil {
 		return err
 	}
-	defer store.Close() //nolint:errcheck // nothing depends on it any more
-	if err := mustBeAlone(ctx, cfg, store); err != nil {
+	r.Say(fmt.Sprintf("The cluster will return to the PostgreSQL %d data in %s. It will not contain later changes; every node retains its current data until --finish.", back.Major, back.Dir))
+	if err := r.Confirm("Return to that data?"); err != nil {
 		return err
 	}
-	r.Say(fmt.Sprintf("The cluster goes back to PostgreSQL %d as it was: %s. What was written since is set aside on each node, and is no more part of the cluster.", back.Major, back.Dir))
-	if err := r.Confirm("Go back?"); err != nil {
-		return err
-	}
-	if work, err = newWork(cfg, node, record.GenerationUndone, fmt.Sprintf("back to the data from before, of PostgreSQL %d", back.Major), r.By); err != nil {
+	if work, err = newWork(r.cfg, r.node, record.GenerationUndone, fmt.Sprintf("returned to the earlier data (PostgreSQL %d)", back.Major), r.By); err != nil {
 		return err
 	}
 	work.Back = back.Number
-	return begin(ctx, cfg, store, node, work, r)
+	return r.replace(ctx, work)
 }
 
-// begin notes a replacement and carries it out on this node. After an error the old data is in its place again.
-func begin(ctx context.Context, cfg *config.Config, store dcs.Store, node *succession.Node, work succession.Work, r Replacing) error {
-	now, err := readRecords(ctx, cfg, store)
-	if err != nil {
-		return fmt.Errorf("could not read the records of cluster %s: %w", cfg.Cluster, err)
+// requireStopped refuses to replace the data while an agent is known to be running, or if the
+// records are foreign or stale. It returns nil records if there are none to check: the embedded store
+// stops with the agents, and a disaster may have destroyed the store. The agent checks the records
+// before the new data takes effect, and until then the old data is only renamed.
+func (r *replacer) requireStopped(ctx context.Context, work succession.Work) (*record.Cluster, error) {
+	const what, remedy = "data replacement", "stop pghad on every node, the primary last"
+	if agentRunning(r.cfg) {
+		return nil, refused(what, "pghad is running on this node; "+remedy)
 	}
-	if err := node.Authorize(now); err != nil {
-		return err
+	now, err := readRecords(ctx, r.cfg, r.store)
+	switch {
+	case err != nil && ctx.Err() == nil && r.cfg.DCS.Type == config.StoreEmbedded:
+		return nil, nil //nolint:nilnil // see above
+	case err != nil:
+		return nil, fmt.Errorf("could not read the records of cluster %s: %w", r.cfg.Cluster, err)
 	}
-	if err := node.Stop(ctx); err != nil {
-		return err
-	}
-	if err := node.Start(now, work); err != nil {
-		return err
-	}
-	if err := announce(ctx, cfg, store, work.Replacement.What, r.By, r.Logger); err != nil {
-		return err
-	}
-	if _, err := node.Proceed(ctx, work); err != nil {
-		return errors.Join(fmt.Errorf("%w; the data is what it was before", err), node.Abandon(context.WithoutCancel(ctx), work))
-	}
-	return nil
-}
-
-// mustBeAlone refuses to replace the data while another node, or the agent of this one, works.
-func mustBeAlone(ctx context.Context, cfg *config.Config, store dcs.Store) error {
-	now, err := readRecords(ctx, cfg, store)
-	if err != nil {
-		return fmt.Errorf("read the records of cluster %s: %w", cfg.Cluster, err)
-	}
-	var there []string
-	for _, h := range now.Members {
-		there = append(there, h.Name)
+	var running []string
+	for _, member := range now.Members {
+		running = append(running, member.Name)
 	}
 	switch {
+	case len(running) > 0 || now.Leader.Held():
+		return nil, refused(what, "pghad is running on "+cmp.Or(strings.Join(running, ", "), now.Leader.Holder)+"; "+remedy)
+	case r.node.MayCreate(now, work):
+		return nil, nil //nolint:nilnil // see above
 	case now.Quorum.Value.Version == 0:
-		return refused("replacing the data", "there is no cluster "+cfg.Cluster)
+		return nil, refused(what, "the store has no cluster "+r.cfg.Cluster+"; if the store was lost, move the state directory away on every node and retry")
 	case now.Maintenance.On():
-		return refused("replacing the data", "maintenance is on: run pghad maintenance disable, and stop pghad on every node")
-	case len(there) > 0 || now.Leader.Held():
-		return refused("replacing the data", "stop pghad on every node first, the primary last; it runs on "+cmp.Or(strings.Join(there, ", "), now.Leader.Holder))
+		return nil, refused(what, "maintenance mode is on; run pghad maintenance disable, and "+remedy)
 	}
-	return nil
+	return &now, r.node.Authorize(now)
+}
+
+// agentRunning reports whether a live process holds the lock of the node's PostgreSQL controller.
+func agentRunning(cfg *config.Config) bool {
+	path := filepath.Join(cfg.Postgres.StateDir, "lock")
+	file, err := os.Open(path) //nolint:gosec // a file in the state directory
+	if err != nil {
+		return false
+	}
+	defer file.Close() //nolint:errcheck // read only; also releases the lock
+	if syscall.Flock(int(file.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) == nil {
+		return false
+	}
+	// The children of a killed command can still hold the lock. The next controller kills them.
+	text, _ := os.ReadFile(path) //nolint:gosec // as above
+	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	return err != nil || !errors.Is(syscall.Kill(pid, 0), syscall.ESRCH)
+}
+
+// replace checks again that the cluster is stopped, since the prompt may have taken long, and then
+// performs a restore or an undo.
+func (r *replacer) replace(ctx context.Context, work succession.Work) error {
+	now, err := r.requireStopped(ctx, work)
+	if err != nil {
+		return err
+	}
+	if err := r.node.Stop(ctx); err != nil {
+		return err
+	}
+	if work, err = r.node.Prepare(work); err != nil {
+		return err
+	}
+	if now == nil {
+		err = r.node.StartWithoutStore(work)
+	} else if err = r.node.Start(*now, work); err == nil {
+		if err := announce(ctx, r.cfg, r.store, work.Replacement.What, r.By, r.Logger); err != nil {
+			r.Say("warning: pghad list will not show this operation: " + err.Error())
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return r.proceed(ctx, work)
+}
+
+// proceed puts the new data in place. After an error, it puts the old data back.
+func (r *replacer) proceed(ctx context.Context, work succession.Work) error {
+	_, err := r.node.Proceed(ctx, work)
+	if err == nil {
+		return nil
+	}
+	if failed := r.node.Abandon(context.WithoutCancel(ctx), work); failed != nil {
+		return fmt.Errorf("%w; could not put the old data back: %w; correct this and run pghad %s --undo", err, failed, commandOf(work))
+	}
+	return fmt.Errorf("%w; the data of this node is unchanged", err)
 }

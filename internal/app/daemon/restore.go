@@ -3,10 +3,12 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -17,46 +19,57 @@ type RestoreRequest struct {
 	Backup pgctl.Backup
 }
 
-// Restore replaces the data of this node by a backup, recovered to a moment, while pghad is off on every node. The data takes effect
-// when pghad is started here. The data before stays beside it.
-func Restore(ctx context.Context, cfg *config.Config, r RestoreRequest) error {
+// Restore replaces the data of this node with a recovered backup and retains the old data. The
+// agents must be stopped on every node. The new data takes effect when the agent starts here.
+//
+// If an earlier restore has not taken effect, Restore resumes it or, for another target, cancels it.
+func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) error {
 	if len(cfg.Backup.Command) == 0 {
-		return cfg.Problem("backup.command", "is missing; write the program and its arguments that fill {dir} from the backup")
+		return cfg.Problem("backup.command", "is missing; set it to the program and arguments that restore a base backup into {dir}")
 	}
-	store, err := OpenStore(ctx, cfg, r.Logger)
+	r, err := openReplacer(ctx, cfg, request.Replacing)
 	if err != nil {
 		return err
 	}
-	defer store.Close() //nolint:errcheck // nothing depends on it any more
-	if err := mustBeAlone(ctx, cfg, store); err != nil {
-		return err
-	}
-	at, err := addressOf(ctx, cfg)
+	defer r.close()
+	backup := request.Backup
+	backup.Command, backup.RestoreCommand, backup.Progress = fillTarget(cfg.Backup.Command, backup.Target, backup.Value), cfg.Backup.RestoreCommand, r.Say
+	target := cmp.Or(strings.TrimSpace(backup.Target+" "+backup.Value), "the end of the archive")
+	work, err := newWork(r.cfg, r.node, record.GenerationRestored, "restored to "+target, r.By)
 	if err != nil {
 		return err
 	}
-	node, err := openSuccession(cfg, at, r.Logger)
-	if err != nil {
-		return err
-	}
-	defer node.Close()
-	work, begun, err := node.Work()
+	work.Backup = &backup
+	earlier, begun, err := r.node.Work()
 	switch {
 	case err != nil:
 		return err
-	case begun:
-		return refused("restore", "this has begun and not ended: "+work.Replacement.What+"; start pghad, which goes on with it, or run pghad "+commandOf(work)+" --undo")
+	case begun && earlier.Replacement.Cause == record.GenerationUpgraded:
+		return refused("restore", "an upgrade is unfinished ("+earlier.Replacement.What+"); start pghad to resume it, or run pghad upgrade --undo")
 	}
-	backup := r.Backup
-	target := cmp.Or(strings.TrimSpace(backup.Target+" "+backup.Value), "the end of the archive")
+	if _, err := r.requireStopped(ctx, work); err != nil {
+		return err
+	}
+	if begun && earlier.Backup != nil && earlier.Phase != succession.Ready && sameRecovery(*earlier.Backup, backup) {
+		r.Say("resuming the interrupted restore to " + target)
+		earlier.Backup = &backup
+		return r.proceed(ctx, earlier)
+	}
+	if begun {
+		r.Say("This has not taken effect yet and will be canceled: " + earlier.Replacement.What)
+	}
 	r.Say("The cluster will be restored to " + target + ". Every node retains its current data until pghad restore --finish.")
 	if err := r.Confirm("Restore the cluster " + cfg.Cluster + "?"); err != nil {
 		return err
 	}
-	if work, err = newWork(cfg, node, record.GenerationRestored, "restored to "+target, r.By); err != nil {
-		return err
+	if begun {
+		if err := r.node.Abandon(ctx, earlier); err != nil {
+			return err
+		}
 	}
-	backup.Command, backup.RestoreCommand, backup.Progress = fillTarget(cfg.Backup.Command, backup.Target, backup.Value), cfg.Backup.RestoreCommand, r.Say
-	work.Backup = &backup
-	return begin(ctx, cfg, store, node, work, r.Replacing)
+	return r.replace(ctx, work)
+}
+
+func sameRecovery(a, b pgctl.Backup) bool {
+	return slices.Equal(a.Command, b.Command) && a.Target == b.Target && a.Value == b.Value && a.Exclusive == b.Exclusive && a.Timeline == b.Timeline
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"strconv"
 	"time"
 
@@ -22,15 +23,17 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// errReplaced stops a node whose data must be retired.
+// errReplaced stops a node whose data must be retired, or is about to be replaced by another node.
 var errReplaced = errors.New("the data of the cluster was replaced")
 
 // succeed resumes a data replacement that was started on this node, or follows one that another node
 // has made: see package succession. It blocks until a pending replacement has taken effect.
 func succeed(ctx context.Context, cfg *config.Config, at address, store dcs.Store, logger *slog.Logger) error {
-	if !worksHere(cfg) { // Nothing is written for a new node until its configuration has been checked.
+	// Nothing is written for a new node until its configuration has been checked.
+	if !worksHere(cfg) && !succession.InProgress(cfg) {
 		return nil
 	}
+	defer feedWatchdog(ctx, logger)()
 	node, err := openSuccession(cfg, at, logger)
 	if err != nil {
 		return err
@@ -49,6 +52,10 @@ func succeed(ctx context.Context, cfg *config.Config, at address, store dcs.Stor
 			return fmt.Errorf("could not roll back an interrupted upgrade: %w", err)
 		}
 	case begun:
+		if work.Backup != nil && work.Phase != succession.Ready {
+			notifyWaiting(ctx, logger, "resuming an interrupted restore")
+			work.Backup.Progress = func(line string) { logger.InfoContext(ctx, "restore in progress", "step", line) }
+		}
 		if work, err = node.Proceed(ctx, work); err != nil {
 			return fmt.Errorf("%s: %w; pghad %s --undo brings the old data back", work.Replacement.What, err, commandOf(work))
 		}
@@ -144,40 +151,20 @@ func growth(ctx context.Context, cfg *config.Config, at address, store dcs.Store
 	if err != nil {
 		return nil
 	}
+	if binDir = cmp.Or(cfg.Postgres.BinDir, binDir); binDir == "" {
+		if binDir, err = pgctl.FindBinDirOf(now.Generation.Value.Major); err != nil {
+			return nil
+		}
+	}
 	from, can, err := node.Growth(now)
 	if err != nil || !can {
 		return nil
 	}
 	return []string{
 		program, "grow", "--old", from.Dir, "--link=" + strconv.FormatBool(from.Link), "--database", cfg.Postgres.Database,
-		"--bin-dir", cmp.Or(cfg.Postgres.BinDir, binDir), "--conninfo", "{conninfo}", "--dir", "{dir}",
+		"--bin-dir", binDir, "--conninfo", "{conninfo}", "--dir", "{dir}",
 	}
 }
-
-// awaitRecord retries until the replacement has taken effect in the store or ctx is canceled.
-func awaitRecord(ctx context.Context, cfg *config.Config, store dcs.Store, node *succession.Node, work succession.Work, logger *slog.Logger) error {
-	o, err := operatorOf(cfg, store, logger)
-	if err != nil {
-		return err
-	}
-	logged := ""
-	for {
-		err := node.Record(ctx, o, func() (record.Cluster, error) { return readRecords(ctx, cfg, store) }, work)
-		if err == nil || ctx.Err() != nil {
-			return unlessEnded(ctx, err)
-		}
-		if text := err.Error(); text != logged {
-			logged = text
-			logger.WarnContext(ctx, "the data replacement cannot take effect yet", "what", work.Replacement.What, "waits", text,
-				"way_back", "stop pghad, and run pghad "+commandOf(work)+" --undo")
-		}
-		if err := timectx.Pause(ctx, recordEvery); err != nil {
-			return nil //nolint:nilerr // the agent is shutting down
-		}
-	}
-}
-
-const recordEvery = 500 * time.Millisecond
 
 func operatorOf(cfg *config.Config, store dcs.Store, logger *slog.Logger) (*admin.Operator, error) {
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
@@ -189,6 +176,9 @@ func operatorOf(cfg *config.Config, store dcs.Store, logger *slog.Logger) (*admi
 
 // isBehind reports whether the node has outdated data that the next start would retire.
 func isBehind(ctx context.Context, cfg *config.Config, store dcs.Store, logger *slog.Logger) bool {
+	if !worksHere(cfg) {
+		return false
+	}
 	step, err := successionWatch{cfg, store, logger}.peek(ctx)
 	return err == nil && step.Outdated && step.Wait == nil
 }
@@ -215,12 +205,13 @@ func (w successionWatch) run(ctx context.Context, end func(error)) {
 	)
 	for update := range w.store.Watch(ctx, keys.Generation()) {
 		revision := record.Parse(keys, update.KVs).Generation.Revision
-		if update.Err != nil || handled != nil && *handled == revision {
+		claimed := slices.ContainsFunc(update.KVs, func(kv dcs.KV) bool { return kv.Key == claimKey(keys) })
+		if update.Err != nil || handled != nil && *handled == revision && !claimed {
 			continue
 		}
 		for {
 			step, err := w.update(ctx)
-			if err == nil && step.Action == safeguard.Retire {
+			if err == nil && step.Action == safeguard.Retire || claimant(ctx, w.cfg, w.store) != "" {
 				end(errReplaced)
 				return
 			}

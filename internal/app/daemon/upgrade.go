@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -14,10 +13,10 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -53,12 +52,10 @@ type versions struct {
 
 // upgrader holds the state of one call of Upgrade.
 type upgrader struct {
-	UpgradeRequest
-	cfg      *config.Config
-	store    dcs.Store
+	*replacer
+	request  UpgradeRequest
 	records  record.Cluster
 	versions versions
-	node     *succession.Node
 	server   *major.Upgrade
 	work     succession.Work
 }
@@ -66,49 +63,80 @@ type upgrader struct {
 // Upgrade upgrades the primary's data to a new major version. PostgreSQL must be running and the
 // agent stopped. The new data takes effect when the agent starts. After an error, the old data is
 // unchanged.
-func Upgrade(ctx context.Context, cfg *config.Config, r UpgradeRequest) (report UpgradeReport, err error) {
-	u := &upgrader{UpgradeRequest: r}
-	if u.store, err = OpenStore(ctx, cfg, r.Logger); err != nil {
+func Upgrade(ctx context.Context, cfg *config.Config, request UpgradeRequest) (report UpgradeReport, err error) {
+	u := &upgrader{request: request}
+	if u.replacer, err = openReplacer(ctx, cfg, request.Replacing); err != nil {
 		return report, err
 	}
-	defer u.store.Close()                                                     //nolint:errcheck // nothing depends on it any more
-	u.cfg = newStart(ctx, cfg, u.store, slog.New(slog.DiscardHandler)).config // includes the cluster-wide settings
-	if u.records, err = readRecords(ctx, u.cfg, u.store); err != nil {
+	defer u.close()
+	switch work, begun, err := u.node.Work(); {
+	case err != nil:
+		return report, err
+	case begun && !request.Check && work.Replacement.Cause == record.GenerationUpgraded && work.Phase != succession.Making:
+		u.Say("resuming the interrupted upgrade")
+		return UpgradeReport{Steps: []string{analyzeStep}}, u.proceed(ctx, work)
+	case begun && work.Phase == succession.Making:
+		return report, refused("upgrade", "an earlier upgrade was interrupted; start pghad with the old binaries to roll it back, and then retry")
+	case begun:
+		return report, refused("upgrade", "an operation is unfinished ("+work.Replacement.What+"); start pghad to complete it")
+	}
+	own, err := u.readRecords(ctx)
+	defer own.Close()
+	if err != nil {
 		return report, fmt.Errorf("could not read the records of cluster %s: %w", cfg.Cluster, err)
 	}
-	if why := notUpgradable(u.cfg, u.records, r.Check); why != "" {
+	if why := notUpgradable(u.cfg, u.records, request.Check); why != "" {
 		return report, refused("upgrade", why)
 	}
-	at, err := addressOf(ctx, u.cfg)
-	if err != nil {
+	if u.versions, err = chooseVersions(u.cfg, request.BinDir); err != nil {
 		return report, err
 	}
-	if u.versions, err = chooseVersions(u.cfg, r.BinDir); err != nil {
-		return report, err
-	}
-	if u.node, err = openSuccession(u.cfg, at, r.Logger); err != nil {
-		return report, err
-	}
-	defer u.node.Close()
-	if err := u.prepare(ctx, at); err != nil {
+	if err := u.prepare(ctx); err != nil {
 		return report, err
 	}
 	defer u.server.Close() //nolint:errcheck // only temporary files
-	if report.Warnings, err = u.check(ctx); err != nil || r.Check {
+	if report.Warnings, err = u.check(ctx); err != nil || request.Check {
 		return report, errors.Join(err, os.RemoveAll(u.work.Made))
 	}
 	if report.Steps, err = u.run(ctx); err != nil {
 		return report, err
 	}
-	u.work.Phase = succession.Placing
-	return report, begin(ctx, u.cfg, u.store, u.node, u.work, r.Replacing)
+	return report, u.proceed(ctx, u.work)
 }
 
-func refused(what, why string) error { return fmt.Errorf("%s %w: %s", what, admin.ErrRefused, why) }
+// storeTimeout limits the wait for the embedded store to regain its majority.
+const storeTimeout = 30 * time.Second
+
+// readRecords reads the cluster's records. If the embedded store has no majority without this node's
+// stopped agent, readRecords starts the node's member, which the caller must close.
+func (u *upgrader) readRecords(ctx context.Context) (own *member.Member, err error) {
+	u.records, err = readRecords(ctx, u.cfg, u.store)
+	if err == nil || u.cfg.DCS.Type != config.StoreEmbedded || agentRunning(u.cfg) {
+		return nil, err
+	}
+	u.Say("starting this node's member of the embedded store")
+	if own, err = member.Start(ctx, u.cfg, u.Logger); err != nil {
+		return nil, err
+	}
+	u.records, err = awaitRecords(ctx, u.cfg, u.store)
+	return own, err
+}
+
+// awaitRecords reads the cluster's records, and retries for storeTimeout.
+func awaitRecords(ctx context.Context, cfg *config.Config, store dcs.Store) (record.Cluster, error) {
+	for until := time.Now().Add(storeTimeout); ; {
+		now, err := readRecords(ctx, cfg, store)
+		if err == nil || time.Now().After(until) || timectx.Pause(ctx, recordEvery) != nil {
+			return now, err
+		}
+	}
+}
+
+const analyzeStep = "Collect planner statistics: vacuumdb --all --analyze-in-stages"
 
 // notUpgradable returns the reason why this node cannot be upgraded now, or an empty string.
 func notUpgradable(cfg *config.Config, now record.Cluster, check bool) string {
-	member, running := now.Member(cfg.Node)
+	self, running := now.Member(cfg.Node)
 	primary := now.Quorum.Value.Primary.Node
 	switch {
 	case now.Quorum.Value.Version == 0:
@@ -125,7 +153,7 @@ func notUpgradable(cfg *config.Config, now record.Cluster, check bool) string {
 		return ""
 	case now.Maintenance.Mode.Value != record.MaintenanceOn:
 		return "maintenance mode is off, so the cluster would fail over; run pghad maintenance enable --wait, and then stop pghad on this node"
-	case running && member.Place == placeOf(cfg):
+	case running && self.Place == placeOf(cfg):
 		return "pghad is running on this node; stop it (PostgreSQL keeps running in maintenance mode)"
 	}
 	return ""
@@ -178,11 +206,8 @@ func chooseVersions(cfg *config.Config, wanted string) (v versions, err error) {
 }
 
 // prepare plans the data replacement and inspects the running server.
-func (u *upgrader) prepare(ctx context.Context, at address) error {
+func (u *upgrader) prepare(ctx context.Context) error {
 	cfg, v := u.cfg, u.versions
-	if work, begun, err := u.node.Work(); err != nil || begun {
-		return cmp.Or(err, refused("upgrade", "an operation is unfinished ("+work.Replacement.What+"); start pghad to resume it, or run pghad "+commandOf(work)+" --undo"))
-	}
 	if err := u.node.Authorize(u.records); err != nil {
 		return err
 	}
@@ -190,7 +215,7 @@ func (u *upgrader) prepare(ctx context.Context, at address) error {
 	if err != nil {
 		return err
 	}
-	upgraded := controllerConfig(cfg, at, "", u.Logger)
+	upgraded := controllerConfig(cfg, u.at, "", u.Logger)
 	upgraded.BinDir, upgraded.DataDir = v.newBin, made
 	if err := pgctl.Check(upgraded); err != nil {
 		return cfg.Problem("postgres", "PostgreSQL "+strconv.Itoa(v.to)+": "+config.InKeys(err.Error()))
@@ -198,13 +223,13 @@ func (u *upgrader) prepare(ctx context.Context, at address) error {
 	if u.work, err = newWork(cfg, u.node, record.GenerationUpgraded, becomes(v.from, v.to), u.By); err != nil {
 		return err
 	}
-	u.work.Phase, u.work.Made, u.work.Shared = succession.Making, made, !u.Copy
+	u.work.Phase, u.work.Made, u.work.Shared = succession.Making, made, !u.request.Copy
 	if primary := u.records.Quorum.Value.Primary; u.work.Replacement.Before != primary {
 		return refused("upgrade", fmt.Sprintf("the recorded primary is %s, but the data here belongs to %s", primary, u.work.Replacement.Before))
 	}
 	u.server, err = major.New(ctx, major.Config{
 		OldBin: v.oldBin, NewBin: v.newBin, DataDir: cfg.Postgres.DataDir, NewDir: made, SocketDir: cmp.Or(cfg.Postgres.SocketDir, cfg.Postgres.StateDir),
-		Port: cfg.Postgres.Port, User: cfg.Postgres.OSUser, Superuser: cfg.Postgres.Superuser, Copy: u.Copy, Jobs: runtime.NumCPU(),
+		Port: cfg.Postgres.Port, User: cfg.Postgres.OSUser, Superuser: cfg.Postgres.Superuser, Copy: u.request.Copy, Jobs: runtime.NumCPU(),
 		LogDir: filepath.Join(cfg.Postgres.StateDir, "pg_upgrade"), Progress: func(line string) { u.Say("  " + line) },
 	})
 	return err
@@ -220,7 +245,7 @@ func (u *upgrader) check(ctx context.Context) (warnings []string, err error) {
 		return nil, err
 	}
 	warnings = replication.Warnings
-	if u.Check {
+	if u.request.Check {
 		for _, name := range replication.Unread {
 			warnings = append(warnings, "logical slot "+name+" has unread changes and no consumer; the upgrade is refused until they are read")
 		}
@@ -237,7 +262,7 @@ func (u *upgrader) check(ctx context.Context) (warnings []string, err error) {
 	}
 	u.Say(fmt.Sprintf("PostgreSQL %d will be stopped and upgraded to %d. Clients cannot write until you start pghad here again.", v.from, v.to))
 	switch {
-	case u.Copy:
+	case u.request.Copy:
 		u.Say("The old data stays usable, so the disk needs space for both copies.")
 	case len(u.records.Quorum.Value.Members) == 0:
 		u.Say("The new data shares its files with the old, and there is no replica. Once it has started, only a backup can undo the upgrade. Use --copy to keep the old data.")
@@ -249,7 +274,7 @@ func (u *upgrader) check(ctx context.Context) (warnings []string, err error) {
 
 // checkUnread refuses to lose the unread changes of logical slots without an override.
 func (u *upgrader) checkUnread(slots []string) error {
-	if len(slots) == 0 || u.AllowDataLoss {
+	if len(slots) == 0 || u.request.AllowDataLoss {
 		return nil
 	}
 	return refused("upgrade", "these logical replication slots have unread changes, which would be lost: "+strings.Join(slots, ", ")+
@@ -271,7 +296,7 @@ func (u *upgrader) run(ctx context.Context) ([]string, error) {
 			u.node.Abandon(context.WithoutCancel(ctx), u.work))
 	}
 	const keepsStatistics = 18
-	steps := []string{"Collect planner statistics: vacuumdb --all --analyze-in-stages"}
+	steps := []string{analyzeStep}
 	if u.versions.to >= keepsStatistics {
 		steps[0] += " --missing-stats-only, and then vacuumdb --all --analyze-only"
 	}
@@ -294,11 +319,11 @@ func (u *upgrader) upgradeData(ctx context.Context) error {
 	}
 	u.Say("stopping PostgreSQL")
 	began := time.Now()
-	if err := errors.Join(u.server.StopWrites(ctx, u.AllowDataLoss), u.node.Stop(ctx)); err != nil {
+	if err := errors.Join(u.server.StopWrites(ctx, u.request.AllowDataLoss), u.node.Stop(ctx)); err != nil {
 		return err
 	}
 	unread, err := u.server.Unread()
-	if err != nil && !u.AllowDataLoss {
+	if err != nil && !u.request.AllowDataLoss {
 		return err
 	}
 	if err := u.checkUnread(unread); err != nil {
@@ -321,6 +346,16 @@ func (u *upgrader) upgradeData(ctx context.Context) error {
 		return err
 	}
 	u.Say(fmt.Sprintf("upgraded %.1f s after the shutdown started", time.Since(began).Seconds()))
+	now, err := awaitRecords(ctx, u.cfg, u.store)
+	if err != nil {
+		return fmt.Errorf("could not read the records of cluster %s: %w", u.cfg.Cluster, err)
+	}
+	placing := u.work
+	placing.Phase = succession.Placing
+	if err := u.node.Start(now, placing); err != nil {
+		return err
+	}
+	u.work = placing
 	return nil
 }
 

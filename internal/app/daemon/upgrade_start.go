@@ -49,7 +49,12 @@ func resumePrimary(ctx context.Context, cfg *config.Config, store dcs.Store, dis
 	if err != nil || !stopped && data.Timeline != 1 { // pg_upgrade always produces timeline 1
 		return
 	}
-	now, err := readRecords(ctx, cfg, store)
+	read := readRecords
+	if stopped { // The embedded store may still be starting.
+		defer feedWatchdog(ctx, logger)()
+		read = awaitRecords
+	}
+	now, err := read(ctx, cfg, store)
 	if err == nil {
 		if !mayResumePrimary(now, state.Member(cfg.Node), data, stopped) {
 			return

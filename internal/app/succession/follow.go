@@ -122,8 +122,9 @@ func (n *Node) Growth(now record.Cluster) (Growth, bool, error) {
 		return Growth{}, false, err
 	}
 	last := kept[len(kept)-1]
+	tablespaces, _ := os.ReadDir(filepath.Join(last.Dir, "pg_tblspc")) // Only a regular clone handles them.
 	switch {
-	case last.Shared || last.System != g.Former || last.Number+1 != g.Number:
+	case len(tablespaces) > 0 || last.Shared || last.System != g.Former || last.Number+1 != g.Number:
 		return Growth{}, false, nil
 	case n.keeper.CanShare(last):
 		return Growth{Dir: last.Dir}, true, nil

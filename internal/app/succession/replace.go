@@ -12,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -35,6 +36,8 @@ type Work struct {
 	Backup *pgctl.Backup `json:"backup,omitempty"`
 	// Here is true if an operator has already put the new data in the data directory.
 	Here bool `json:"here,omitempty"`
+	// Empty is true if the node had no data to retire.
+	Empty bool `json:"empty,omitempty"`
 	// Back is the generation of the retired data that an undo takes back.
 	Back uint64 `json:"back,omitempty"`
 }
@@ -50,6 +53,12 @@ const (
 
 // Work returns the replacement that is in progress on this node, if there is one.
 func (n *Node) Work() (Work, bool, error) { return read[Work](n.path(workFile)) }
+
+// InProgress reports whether a replacement was started on the node. It writes nothing.
+func InProgress(cfg *config.Config) bool {
+	_, err := os.Stat(filepath.Join(cfg.Postgres.StateDir, workFile))
+	return err == nil
+}
 
 // Authorize returns the error with which Start would refuse a replacement. Commands call it before
 // they prompt for confirmation.
@@ -76,6 +85,25 @@ func (n *Node) Start(now record.Cluster, w Work) error {
 		return err
 	}
 	return write(n.path(workFile), w)
+}
+
+// StartWithoutStore is like Start when there are no records to check. That is safe because Proceed
+// only renames the old data, and Record checks the records before anything takes effect.
+func (n *Node) StartWithoutStore(w Work) error { return write(n.path(workFile), w) }
+
+// Prepare notes in w whether a restore starts on a host without data. It must precede Start, because
+// afterward a partial restore would look like the node's own data.
+func (n *Node) Prepare(w Work) (Work, error) {
+	if _, err := n.keeper.Inspect(); w.Backup == nil || !errors.Is(err, pg.ErrNoData) || !isEmpty(n.cfg.Postgres.DataDir) {
+		return w, nil //nolint:nilerr // there is data to retire
+	}
+	w.Empty = true
+	return w, n.keeper.Disown()
+}
+
+func isEmpty(dir string) bool {
+	entries, err := os.ReadDir(dir)
+	return errors.Is(err, fs.ErrNotExist) || err == nil && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
 }
 
 // Abandon cancels a replacement that has not taken effect and puts the old data back.
@@ -107,13 +135,24 @@ func (n *Node) Abandon(ctx context.Context, w Work) error {
 			return err
 		}
 	}
-	if w.Phase != Making {
-		if err := n.keeper.Undo(w.Number); err != nil {
-			return err
+	upgraded, _ := major.Version(w.Made) // 0 unless pg_upgrade's directory is still there
+	switch {
+	case w.Empty:
+		err = n.keeper.DeleteUnused()
+	case w.Phase != Making:
+		if upgraded == 0 {
+			upgraded, _ = major.Version(data)
 		}
+		err = n.keeper.Undo(w.Number)
+	}
+	if err != nil {
+		return err
 	}
 	if w.Made != "" {
 		if err := restoreControlFile(data); err != nil {
+			return err
+		}
+		if err := n.keeper.DeleteTablespaceVersion(upgraded); err != nil {
 			return err
 		}
 		if err := os.RemoveAll(w.Made); err != nil {
@@ -157,6 +196,7 @@ func (n *Node) Proceed(ctx context.Context, w Work) (Work, error) {
 		return w, errNotBegun
 	case w.Phase == Ready:
 		return w, nil
+	case w.Empty:
 	case w.Here:
 		err = n.keeper.Disown()
 	default:
@@ -279,6 +319,25 @@ func (n *Node) describe(r admin.Replacement) (admin.Replacement, error) {
 	return r, err
 }
 
+// MayRecord returns the error with which Record would refuse foreign or stale records.
+func (n *Node) MayRecord(now record.Cluster) error {
+	f, err := n.facts(now)
+	if err != nil {
+		return err
+	}
+	f.Data = safeguard.Data{} // The directory holds the new data, which is not at risk.
+	if err := safeguard.Check(safeguard.Replace, f); err != nil {
+		return refusal{err}
+	}
+	return nil
+}
+
+// SeenTerm returns the last term that the node has seen, or 0 if it has no state.
+func (n *Node) SeenTerm() (uint64, error) {
+	f, err := n.facts(record.Cluster{})
+	return f.State.SeenTerm, err
+}
+
 // Record makes a replacement take effect in the store and completes it on this node. The agent may
 // have been started with other settings than the command, so Record checks the records again. It
 // fails with admin.ErrRefused if they are foreign or stale, or if ReplaceData refuses.
@@ -287,13 +346,12 @@ func (n *Node) Record(ctx context.Context, o *admin.Operator, records func() (re
 	if err != nil {
 		return err
 	}
+	if err := n.MayRecord(now); err != nil {
+		return err
+	}
 	f, err := n.facts(now)
 	if err != nil {
 		return err
-	}
-	f.Data = safeguard.Data{} // The directory holds the new data, which is not at risk.
-	if err := safeguard.Check(safeguard.Replace, f); err != nil {
-		return refusal{err}
 	}
 	w.Replacement.After = w.Number
 	made, err := o.ReplaceData(ctx, w.Replacement)

@@ -18,6 +18,8 @@ type undoPoint struct {
 	Back *uint64 `json:"back,omitempty"`
 	// Undone is true if the node's data is itself the result of --undo.
 	Undone bool `json:"undone,omitempty"`
+	// Restored is true if the node's data is the result of a restore.
+	Restored bool `json:"restored,omitempty"`
 }
 
 // nextUndoPoint returns the undo point of a node that replaces its data, described by old, with that
@@ -53,8 +55,14 @@ func (n *Node) saveUndoPoint(old, next safeguard.Marker, g record.Generation) er
 		return err
 	}
 	point := nextUndoPoint(last, kept, old, g)
-	point.Number = next.Number
+	point.Number, point.Restored = next.Number, g.Cause == record.GenerationRestored
 	return write(n.path(undoFile), point)
+}
+
+// Restored reports whether the node's data is known to be the result of a restore.
+func (n *Node) Restored() bool {
+	point, _, err := read[undoPoint](n.path(undoFile))
+	return err == nil && point.Restored
 }
 
 // UndoTarget returns the retired data that --undo takes back: the data from before the first

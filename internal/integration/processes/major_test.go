@@ -169,10 +169,13 @@ func TestMajorUpgrade(t *testing.T) {
 func TestMajorUpgradeOfAll(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "guides")
-	before, after := programsOf(t, "15"), programsOf(t, "17")
+	before, after := programsOf(t, "17"), programsOf(t, "18")
 	c := startAs(t, testbed.ClusterConfig{BinDir: before}, "etcd", 3)
 	c.superuser("a", "CREATE TABLE big AS SELECT i, repeat('x', 500) AS text FROM generate_series(1, 40000) i")
 	c.superuser("a", "CREATE UNLOGGED TABLE cache AS SELECT i, text FROM big")
+	// A bulk load leaves empty pages at the end of the primary's file, which replicas do not get.
+	c.superuser("a", "CREATE TABLE loaded (i int)")
+	c.superuser("a", "COPY loaded FROM PROGRAM 'seq 100000'")
 	c.superuser("a", "CREATE INDEX by_i ON big (i)")
 	for _, name := range c.Names() {
 		c.setPrograms(name, before, after)
@@ -257,7 +260,9 @@ func TestMajorUpgradeWithLogicalSlots(t *testing.T) {
 	run("pghad maintenance enable --wait", "systemctl stop pghad", "pghad upgrade --yes --allow-data-loss", "systemctl start pghad")
 	requireUnlogged()
 	require.Equal(t, "17", c.version(leader))
-	c.check(leader)
+	c.moveTo(c.other(leader)) // pg_upgrade returned to timeline 1, so this promotion skips numbers
+	c.awaitWrites()
+	c.awaitWhole("")
 }
 
 // linkedFiles is how many files of a node's tables belong to two data directories.

@@ -321,9 +321,10 @@ func (k *Keeper) Undo(number uint64) error {
 		return k.bring(n)
 	}
 	if n.Phase == kept {
-		data := n.Sites[len(n.Sites)-1]
-		if err := k.user.RemoveContent(data.Dir, swap.Stays); err != nil {
-			return fmt.Errorf("delete the new data: %w", err)
+		for _, s := range n.Sites { // SetAside emptied them, and a restore fills the tablespaces too.
+			if err := k.user.RemoveContent(s.Dir, swap.Stays); err != nil && !errors.Is(err, os.ErrNotExist) {
+				return fmt.Errorf("could not delete the new data: %w", err)
+			}
 		}
 	}
 	return k.bring(n)
@@ -385,6 +386,11 @@ func (k *Keeper) Delete() error {
 		return err
 	}
 	for _, n := range notes {
+		if n.Shared { // The old version's directories are still in the tablespaces of the upgraded data.
+			if err := k.DeleteTablespaceVersion(n.Major); err != nil {
+				return err
+			}
+		}
 		for _, s := range n.Sites {
 			if err := k.user.RemoveAll(place(s, n.Number)); err != nil {
 				return fmt.Errorf("delete former data: %w", err)
@@ -395,4 +401,37 @@ func (k *Keeper) Delete() error {
 		}
 	}
 	return nil
+}
+
+// DeleteTablespaceVersion deletes the directories of another major version from the tablespaces of
+// the current data. pg_upgrade keeps the old and the new version side by side there. It does nothing
+// for the version of the current data.
+func (k *Keeper) DeleteTablespaceVersion(version int) error {
+	current, err := datadir.Major(k.cfg.DataDir)
+	if err != nil || version == 0 || current == strconv.Itoa(version) {
+		return err
+	}
+	dirs, err := filepath.Glob(filepath.Join(datadir.EscapeGlob(k.cfg.DataDir), "pg_tblspc", "*", fmt.Sprintf("PG_%d_*", version)))
+	for _, dir := range dirs {
+		err = errors.Join(err, k.user.RemoveAll(dir))
+	}
+	return err
+}
+
+// DeleteUnused deletes data that was restored into an empty data directory and never used, including the
+// directories that it has in its tablespaces.
+func (k *Keeper) DeleteUnused() error {
+	var dirs []string
+	if version, err := datadir.Major(k.cfg.DataDir); err == nil {
+		dirs, _ = filepath.Glob(filepath.Join(datadir.EscapeGlob(k.cfg.DataDir), "pg_tblspc", "*", "PG_"+version+"_*")) // the pattern is valid
+	}
+	for _, dir := range dirs {
+		if err := k.user.RemoveAll(dir); err != nil {
+			return fmt.Errorf("could not delete the new data: %w", err)
+		}
+	}
+	if err := k.user.RemoveContent(k.cfg.DataDir, swap.Stays); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("could not delete the new data: %w", err)
+	}
+	return k.disown()
 }

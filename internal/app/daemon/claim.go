@@ -1,0 +1,153 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/lock"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/succession"
+	"github.com/pghad/pghad/internal/timectx"
+)
+
+// Restored data takes effect only while no other node is active. The embedded store, however, is
+// available only while a majority of the agents run, and those agents may elect a primary on their
+// old data first. The restored node therefore takes a lock, the claim. The other agents stop their
+// nodes and keep their store members running until the claim is released. The claim expires if the
+// restored node dies.
+
+// claimKey is under the generation key, so that the watch on that key also reports the claim.
+func claimKey(keys record.Keys) string { return keys.Generation() + "/claim" }
+
+// recentTerm is the age up to which a term counts as part of the same cluster start.
+const recentTerm = time.Minute
+
+// claimPolicy decides whether a restored node may stop the other nodes. It must not stop a cluster
+// that has been serving clients since the restore: the operator may have abandoned the restore.
+type claimPolicy struct {
+	node string
+	ttl  time.Duration
+	// seenTerm is the last term that the node saw before it was restored.
+	seenTerm uint64
+	// oldLeaderSince is when the node first saw the lock of a leader from an earlier start.
+	oldLeaderSince time.Time
+	// established is true once the cluster is known to run without this node.
+	established bool
+}
+
+// storeUnavailable resets the policy, since the other agents may have been stopped.
+func (p *claimPolicy) storeUnavailable() { p.oldLeaderSince, p.established = time.Time{}, false }
+
+func (p *claimPolicy) allows(records record.Cluster, now time.Time) bool {
+	recent := func(text string) bool {
+		at, err := time.Parse(time.RFC3339, text)
+		return err == nil && now.Sub(at) < recentTerm
+	}
+	leads := records.Leader.Held() && records.Leader.Holder != p.node
+	history, generation := records.History.Value, records.Generation.Value
+	switch {
+	case records.Maintenance.On() || records.Follows():
+		return false
+	case generation.Number > 0 && generation.Node != p.node && recent(generation.At) && generation.Term > p.seenTerm:
+		p.established = true // Another node was restored at the same time.
+	case leads && (len(history) == 0 || !recent(history[len(history)-1].At)):
+		// The last agent to stop could not release its lock, because the embedded store had lost its
+		// majority. Such a lock expires, whereas that of a running leader stays.
+		if p.oldLeaderSince.IsZero() {
+			p.oldLeaderSince = now
+		}
+		p.established = p.established || now.Sub(p.oldLeaderSince) > 2*p.ttl
+		return false
+	}
+	return !p.established
+}
+
+// awaitRecord retries until the replacement has taken effect in the store or ctx is canceled.
+func awaitRecord(ctx context.Context, cfg *config.Config, store dcs.Store, node *succession.Node, work succession.Work, logger *slog.Logger) error {
+	o, err := operatorOf(cfg, store, logger)
+	if err != nil {
+		return err
+	}
+	locker, err := lock.NewLocker(lock.LockerConfig{Store: store, TTL: cfg.Timing.TTL})
+	if err != nil {
+		return err
+	}
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cfg.Timing.Request)
+		defer cancel()
+		_ = locker.Close(ctx) // releases the claim, which otherwise expires
+	}()
+	seen, err := node.SeenTerm()
+	if err != nil {
+		return err
+	}
+	policy := claimPolicy{node: cfg.Node, ttl: cfg.Timing.TTL, seenTerm: seen}
+	records := func() (record.Cluster, error) { return readRecords(ctx, cfg, store) }
+	attempt := func() error {
+		now, err := records()
+		if err != nil {
+			policy.storeUnavailable()
+			return fmt.Errorf("the store is unavailable; with the embedded store, start pghad on the other nodes: %w", err)
+		}
+		if node.MayCreate(now, work) {
+			if err := node.Create(ctx, store, now.Keys, work); err != nil {
+				return err
+			}
+		}
+		if work.Replacement.Cause != record.GenerationUpgraded && node.MayRecord(now) == nil && policy.allows(now, time.Now()) {
+			request, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
+			defer cancel()
+			_, _ = locker.TryAcquire(request, claimKey(now.Keys), []byte(cfg.Node)) // fails if it is already held
+		}
+		return node.Record(ctx, o, records, work)
+	}
+	for logged := ""; ; {
+		err := attempt()
+		if err == nil || ctx.Err() != nil {
+			return unlessEnded(ctx, err)
+		}
+		if text := err.Error(); text != logged {
+			logged = text
+			logger.WarnContext(ctx, "the data replacement cannot take effect yet", "what", work.Replacement.What, "waits", text,
+				"way_back", "stop pghad, and run pghad "+commandOf(work)+" --undo")
+			notifyWaiting(ctx, logger, work.Replacement.What+"; waiting: "+text)
+		}
+		if err := timectx.Pause(ctx, recordEvery); err != nil {
+			return nil //nolint:nilerr // the agent is shutting down
+		}
+	}
+}
+
+const recordEvery = 500 * time.Millisecond
+
+// claimant returns the other node that holds the claim, or an empty string.
+func claimant(ctx context.Context, cfg *config.Config, store dcs.Store) string {
+	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
+	if err != nil {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
+	defer cancel()
+	if kv, err := store.Get(ctx, claimKey(keys)); err == nil && string(kv.Value) != cfg.Node {
+		return string(kv.Value)
+	}
+	return ""
+}
+
+// awaitClaimRelease blocks while another node holds the claim.
+func awaitClaimRelease(ctx context.Context, cfg *config.Config, store dcs.Store, logger *slog.Logger) {
+	node := claimant(ctx, cfg, store)
+	if node == "" {
+		return
+	}
+	logger.InfoContext(ctx, "waiting for the restored data of another node to take effect", "node", node)
+	notifyWaiting(ctx, logger, "waiting for the restored data of "+node+" to take effect")
+	defer feedWatchdog(ctx, logger)()
+	for node != "" && timectx.Pause(ctx, recordEvery) == nil {
+		node = claimant(ctx, cfg, store)
+	}
+}
