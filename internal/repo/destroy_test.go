@@ -23,7 +23,7 @@ var destructive = []string{
 }
 
 // testPrograms work only on directories that they have created themselves.
-var testPrograms = []string{"./test/...", "./internal/testbed/...", "./internal/app/demo", "./pg/pgtest/...", "./dcs/..."}
+var testPrograms = []string{"./test/...", "./internal/testbed/...", "./internal/app/demo", "./pg/pgtest/...", "./ha/hatest/...", "./dcs/..."}
 
 // unchecked lists, by package, the destructive calls that do not follow a call of safeguard.Check in
 // the same function, with the reason why they are safe. Before you add one, try to add the check
