@@ -18,14 +18,14 @@ func (l *leader) lost(v observation) []string {
 	if v.storeErr != nil || v.records.Follows() || !l.leads(v) {
 		return nil
 	}
-	return l.knows().Lost(v.records)
+	return l.knows().DamagedRecords(v.records)
 }
 
 // knows is what this node knows of the records as their leader.
-func (l *leader) knows() clusterstate.Leading {
+func (l *leader) knows() clusterstate.LeaderState {
 	o := l.office
 	recorded, _ := o.warrant.Settled()
-	return clusterstate.Leading{Self: l.self(), Term: o.Term, Nonce: o.Nonce, Timeline: o.Timeline, Quorum: recorded, Local: l.memory.State()}
+	return clusterstate.LeaderState{Self: l.self(), Term: o.Term, Nonce: o.Nonce, Timeline: o.Timeline, Quorum: recorded, Local: l.memory.State()}
 }
 
 // mendRecords writes again what is lost.
@@ -35,7 +35,7 @@ func (l *leader) mendRecords(ctx context.Context, v observation) error {
 		return err
 	}
 	names := l.lost(v)
-	txn, err := l.knows().Mend(v.records, names, nonce)
+	txn, err := l.knows().Repair(v.records, names, nonce)
 	if err != nil {
 		return err
 	}

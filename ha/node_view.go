@@ -45,7 +45,7 @@ func (n *Node) view(v observation) role.View {
 	view.Leader = v.records.Leader.Holder
 	_, own := v.own(local, n.cfg.Name)
 	view.Mine = n.leader.office == nil && own
-	view.Missed = clusterstate.Missed(v.records)
+	view.Missed = clusterstate.LeaderSuspected(v.records)
 	view.MayReturn = n.elector.MayReturn(v.records) == nil
 	if last, err := clusterstate.LastTerm(v.records); err == nil {
 		view.Serving = v.server.IsPrimary() && v.server.Timeline == last.Timeline

@@ -13,16 +13,16 @@ import (
 
 // unrecorded returns the candidate's position if its data is not in the quorum record. Without a
 // candidate, it returns the best such node, but only if no recorded data is left.
-func unrecorded(now record.Cluster, candidate string) (clusterstate.Holding, bool) {
-	if candidate == "" && !clusterstate.NoneLeft(now) {
-		return clusterstate.Holding{}, false
+func unrecorded(now record.Cluster, candidate string) (clusterstate.NodePosition, bool) {
+	if candidate == "" && !clusterstate.NoRecordedDataLeft(now) {
+		return clusterstate.NodePosition{}, false
 	}
 	for _, h := range clusterstate.Unrecorded(now) {
 		if candidate == "" || h.Member.Node == candidate {
 			return h, true
 		}
 	}
-	return clusterstate.Holding{}, false
+	return clusterstate.NodePosition{}, false
 }
 
 // replace records the previewed winner as the primary and only copy. Its vote alone decides the

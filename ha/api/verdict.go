@@ -27,7 +27,7 @@ func (h *Handler) verdict(ctx context.Context, records *record.Cluster, read tim
 		reading.Stale = read
 	}
 	if health.answer(now, limits{}).primary {
-		reading.Serves = health.Name
+		reading.ServingPrimary = health.Name
 	}
 	ctx, cancel := timectx.With(ctx, h.cfg.Clock, pingTimeout, "probing the PostgreSQL servers")
 	defer cancel()

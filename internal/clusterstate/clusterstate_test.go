@@ -119,7 +119,7 @@ func TestVerdictCode(t *testing.T) {
 	require.Equal(t, clusterstate.Stalled, clusterstate.Reading{Cluster: now}.Judge().Code, "a leader that reports the disconnection is still running")
 	read := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	require.Equal(t, clusterstate.Unreported, clusterstate.Reading{Cluster: clusterWithLeader(0), Stale: read}.Judge().Code)
-	require.Equal(t, clusterstate.Accepting, clusterstate.Reading{Cluster: clusterWithLeader(0), Stale: read, Serves: "a"}.Judge().Code)
+	require.Equal(t, clusterstate.Accepting, clusterstate.Reading{Cluster: clusterWithLeader(0), Stale: read, ServingPrimary: "a"}.Judge().Code)
 	for state, want := range map[string]string{"crashed": clusterstate.Closed, "unknown": clusterstate.Unreachable} {
 		now := clusterWithLeader(0)
 		now.Members[0].Value.State = state

@@ -62,9 +62,9 @@ func Election(now record.Cluster) election.View {
 	return view
 }
 
-// Missed reports whether enough quorum members suspect that the leader has failed to replace it
+// LeaderSuspected reports whether enough quorum members suspect that the leader has failed to replace it
 // before its lease expires.
-func Missed(now record.Cluster) bool {
+func LeaderSuspected(now record.Cluster) bool {
 	if !now.Leader.Held() || !now.Quorum.Value.Deposable {
 		return false
 	}

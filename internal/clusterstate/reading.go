@@ -16,9 +16,9 @@ type Reading struct {
 	// Stale is the time at which the records were read, if that is so long ago that another node
 	// may have been elected since. Otherwise it is zero.
 	Stale time.Time
-	// Serves is the name of the local node if it is the primary and may accept writes without the
+	// ServingPrimary is the name of the local node if it is the primary and may accept writes without the
 	// store. It is used only if Stale is set.
-	Serves string
+	ServingPrimary string
 	// Probes holds the results of Probe.
 	Probes Probes
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Leading holds the leader's own knowledge of the cluster records. While the leader holds its lock,
+// LeaderState holds the leader's own knowledge of the cluster records. While the leader holds its lock,
 // no other node can have changed those records, so this knowledge takes precedence over the store.
-type Leading struct {
+type LeaderState struct {
 	Self     quorum.Member
 	Term     uint64
 	Nonce    string
@@ -22,8 +22,8 @@ type Leading struct {
 	Local    localstate.LocalState
 }
 
-// Lost returns the names of the leader-owned records that were deleted, corrupted or rolled back.
-func (l Leading) Lost(now record.Cluster) []string {
+// DamagedRecords returns the names of the leader-owned records that were deleted, corrupted or rolled back.
+func (l LeaderState) DamagedRecords(now record.Cluster) []string {
 	var names []string
 	for _, name := range []string{"status", "replics_info", "timeline", "current_promoting_host"} {
 		if slices.Contains(now.Spoilt, name) {
@@ -50,9 +50,9 @@ func (l Leading) Lost(now record.Cluster) []string {
 // saved one locally. A repaired record skips that many.
 const repairVersionGap = 10
 
-// Mend returns a transaction that restores the named records to the values that the leader last
+// Repair returns a transaction that restores the named records to the values that the leader last
 // read.
-func (l Leading) Mend(now record.Cluster, names []string, nonce string) (dcs.Txn, error) {
+func (l LeaderState) Repair(now record.Cluster, names []string, nonce string) (dcs.Txn, error) {
 	var kept record.Remembered
 	if slices.Contains(names, "history") {
 		var err error

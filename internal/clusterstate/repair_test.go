@@ -30,7 +30,7 @@ func TestRepair(t *testing.T) {
 		keys.Timeline():             []byte("4"),
 		keys.CurrentPromotingHost(): record.Encode(record.Promoting{Host: "a", Term: 7}),
 	}
-	leading := clusterstate.Leading{
+	leader := clusterstate.LeaderState{
 		Self: a, Term: 7, Nonce: "e", Timeline: 4, Quorum: recorded, Local: localstate.LocalState{
 			SystemID: "7300", Incarnation: "1", SeenTerm: 7, SeenTermNonce: "e", SeenQuorum: 13, SeenQuorumNonce: "q",
 			Remembered: string(record.Encode(record.Remembered{SystemID: "7300", Term: 7, History: history})),
@@ -57,17 +57,17 @@ func TestRepair(t *testing.T) {
 					txn.Then = append(txn.Then, dcs.Op{Key: key, Value: value})
 				}
 				was := commit(txn)
-				require.Empty(t, leading.Lost(was))
+				require.Empty(t, leader.DamagedRecords(was))
 
 				now := commit(dcs.Txn{Then: []dcs.Op{damage(key)}})
-				lost := leading.Lost(now)
+				lost := leader.DamagedRecords(now)
 				if len(lost) == 0 { // these records are rewritten by the next term anyway
 					require.Contains(t, []string{keys.Timeline(), keys.CurrentPromotingHost()}, key)
 					return
 				}
-				mend, err := leading.Mend(now, lost, "new")
+				repair, err := leader.Repair(now, lost, "new")
 				require.NoError(t, err)
-				now = commit(mend)
+				now = commit(repair)
 				require.Empty(t, now.Errs)
 				require.Equal(t, was.Initialize.Value, now.Initialize.Value)
 				require.Equal(t, was.History.Value, now.History.Value)
@@ -86,6 +86,6 @@ func TestRepair(t *testing.T) {
 // term does not invent one.
 func TestRepairWithoutCachedHistory(t *testing.T) {
 	t.Parallel()
-	_, err := clusterstate.Leading{Term: 7}.Mend(record.Cluster{}, []string{"history"}, "new")
+	_, err := clusterstate.LeaderState{Term: 7}.Repair(record.Cluster{}, []string{"history"}, "new")
 	require.ErrorContains(t, err, "could not repair the history record")
 }

@@ -9,8 +9,8 @@ import (
 // StandbyCluster is the Verdict code of a standby cluster.
 const StandbyCluster = "standby"
 
-// Following returns the verdict for a standby cluster, which is read-only by design.
-func Following(now record.Cluster) Verdict {
+// StandbyClusterVerdict returns the verdict for a standby cluster, which is read-only by design.
+func StandbyClusterVerdict(now record.Cluster) Verdict {
 	v := Verdict{Code: StandbyCluster, Details: []string{}}
 	leader, source := now.StandbyLeader.Holder, now.Status.Value.Source
 	const standby = "Standby cluster (read-only). "

@@ -8,8 +8,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Holding is a node's WAL position as reported by the node itself.
-type Holding struct {
+// NodePosition is a node's WAL position as reported by the node itself.
+type NodePosition struct {
 	Member   quorum.Member
 	Position pg.Position
 }
@@ -17,23 +17,23 @@ type Holding struct {
 // Unrecorded returns the running nodes that have complete data but cannot vote because their
 // incarnation is not in the quorum record, for example after a node lost its local state or its
 // disk was rolled back. The node with the highest WAL position comes first.
-func Unrecorded(now record.Cluster) []Holding {
-	var found []Holding
+func Unrecorded(now record.Cluster) []NodePosition {
+	var found []NodePosition
 	for _, h := range now.Members {
 		info, m := h.Value, quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation}
 		complete := info.Incarnation != "" && info.Floor == nil && info.Timeline != 0 && info.Role != "uninitialized"
 		if complete && !now.Quorum.Value.InD(m) {
-			found = append(found, Holding{Member: m, Position: pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}})
+			found = append(found, NodePosition{Member: m, Position: pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}})
 		}
 	}
-	slices.SortStableFunc(found, func(a, b Holding) int { return b.Position.Compare(a.Position) })
+	slices.SortStableFunc(found, func(a, b NodePosition) int { return b.Position.Compare(a.Position) })
 	return found
 }
 
-// NoneLeft reports whether all recorded copies of the data are gone, that is, whether every
+// NoRecordedDataLeft reports whether all recorded copies of the data are gone, that is, whether every
 // recorded node is running with a different incarnation. Only an operator can decide an election
 // then.
-func NoneLeft(now record.Cluster) bool {
+func NoRecordedDataLeft(now record.Cluster) bool {
 	view := Election(now)
 	return view.Recorded.Primary != (quorum.Member{}) && len(view.Gone) == len(view.Recorded.D())
 }

@@ -34,7 +34,7 @@ const (
 	Switching   = "switching"   // the leader is stopping for a switchover, or has handed over
 	Won         = "won"         // an election has a winner that is not the leader yet
 	Electing    = "electing"    // an election is waiting for votes
-	Vacant      = "nobody"      // there is no leader and no election in progress
+	Leaderless  = "nobody"      // there is no leader and no election in progress
 	Restored    = "restored"    // the store is stale: nodes have seen newer records
 	Disagree    = "disagree"    // the records contradict each other
 	Unreadable  = "unreadable"  // some records cannot be decoded
@@ -50,7 +50,7 @@ func (r Reading) Judge() Verdict {
 		return r.withoutStore()
 	}
 	if r.Follows() {
-		v := Following(r.Cluster)
+		v := StandbyClusterVerdict(r.Cluster)
 		v.Details = append(v.Details, r.extraDetails(v, true)...)
 		return v
 	}
@@ -79,8 +79,8 @@ func (r Reading) withoutStore() Verdict {
 		Code: Unreported, Since: Time(r.Stale), Text: "Write status unknown: this node cannot reach the store.",
 		Details: []string{fmt.Sprintf("This node last read the store at %s.", Time(r.Stale))},
 	}
-	if r.Serves != "" {
-		v.Code, v.Text = Accepting, fmt.Sprintf("Accepting writes. Primary: %s, which is running without the store.", r.Serves)
+	if r.ServingPrimary != "" {
+		v.Code, v.Text = Accepting, fmt.Sprintf("Accepting writes. Primary: %s, which is running without the store.", r.ServingPrimary)
 	}
 	return v
 }
@@ -312,7 +312,7 @@ func (r Reading) awaitingVotes() Verdict {
 // noVotersHint returns advice for a cluster in which no node can vote anymore.
 func (r Reading) noVotersHint() []string {
 	present := Unrecorded(r.Cluster)
-	if !NoneLeft(r.Cluster) || len(present) == 0 {
+	if !NoRecordedDataLeft(r.Cluster) || len(present) == 0 {
 		return nil
 	}
 	var held []string
@@ -345,7 +345,7 @@ func MissingVotes(now record.Cluster) []quorum.Member {
 }
 
 func (r Reading) awaitingElection() Verdict {
-	v := Verdict{Code: Vacant, Text: "Not accepting writes: there is no leader, and no election has started yet."}
+	v := Verdict{Code: Leaderless, Text: "Not accepting writes: there is no leader, and no election has started yet."}
 	recorded := r.Quorum.Value
 	switch {
 	case recorded.Version == 0:

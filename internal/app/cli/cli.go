@@ -25,7 +25,7 @@ type Streams struct {
 // Run executes a command line, given without the program name, and returns the exit code. It writes
 // errors to Err, one line per problem. Canceling ctx asks the command to stop.
 func Run(ctx context.Context, args []string, streams Streams) int {
-	app := &app{Streams: streams, usual: usualFile}
+	app := &app{Streams: streams, defaultFile: defaultConfigFile}
 	root := app.root()
 	if slices.Equal(args, []string{"-V"}) { // like PostgreSQL's binaries
 		args = []string{"--version"}
@@ -36,10 +36,10 @@ func Run(ctx context.Context, args []string, streams Streams) int {
 	root.SetErr(streams.Err)
 	command, err := root.ExecuteContextC(ctx)
 	if err != nil && !app.begun {
-		err = &usageError{misspelt(err)} // an error from cobra: unknown command, flag or argument
+		err = &usageError{suggestCommand(err)} // an error from cobra: unknown command, flag or argument
 	}
 	report(streams.Err, err)
-	app.answerFailure(command, err)
+	app.printFailure(command, err)
 	return exitCode(err)
 }
 
@@ -51,9 +51,9 @@ type failure struct {
 }
 
 // printFailure prints a failure object, so that a consumer of JSON or YAML always gets a document.
-func (a *app) answerFailure(command *cobra.Command, err error) {
+func (a *app) printFailure(command *cobra.Command, err error) {
 	output := command.Flags().Lookup("output")
-	if _, usage := errors.AsType[*usageError](err); usage || err == nil || a.answered || output == nil || output.Value.String() != "json" && output.Value.String() != "yaml" {
+	if _, usage := errors.AsType[*usageError](err); usage || err == nil || a.printed || output == nil || output.Value.String() != "json" && output.Value.String() != "yaml" {
 		return
 	}
 	a.yaml = output.Value.String() == "yaml"
@@ -62,7 +62,7 @@ func (a *app) answerFailure(command *cobra.Command, err error) {
 
 // Command returns the command tree, for generating the man pages. Use Run to execute a command.
 func Command() *cobra.Command {
-	return (&app{usual: usualFile}).root()
+	return (&app{defaultFile: defaultConfigFile}).root()
 }
 
 // app holds the state of one invocation.
@@ -70,9 +70,9 @@ type app struct {
 	Streams
 	begun bool // the arguments were parsed and the command has started
 	// printed is true once a result, or part of one, has been written to standard output.
-	answered bool
-	yaml     bool   // write YAML instead of JSON
-	usual    string // the configuration file to read if none is specified
+	printed     bool
+	yaml        bool   // write YAML instead of JSON
+	defaultFile string // the configuration file to read if none is specified
 }
 
 func (a *app) root() *cobra.Command {
@@ -97,9 +97,9 @@ error, 3 failed or unreachable, 4 outcome unknown.`,
 	}
 	root.SetVersionTemplate(versionText())
 	root.AddCommand(a.demo(), a.demoEtcd(), a.run(), a.member(), a.check(), a.showConfig(), a.editConfig(), a.list(), a.topology(), a.why(), a.history(), a.switchover(), a.restart(), a.reload(), a.reinit(), a.failover(), a.promoteCluster(), a.demoteCluster(), a.rebuildRecords(), a.remove(), a.upgrade(), grow(a), a.restore(), a.forget(), a.store(), a.maintenance(), a.dsn(), a.psql(), a.migrate(), a.initCluster(), a.join(), a.bundle(),
-		habitual(a.maintenanceEnable(), "pause"), habitual(a.maintenanceDisable(), "resume"), a.version(), configHelp())
+		patronictlAlias(a.maintenanceEnable(), "pause"), patronictlAlias(a.maintenanceDisable(), "resume"), a.version(), configHelp())
 	group(root)
-	addHabits(root)
+	addPatronictlSyntax(root)
 	return root
 }
 
@@ -133,7 +133,7 @@ func (a *app) command(work func(cmd *cobra.Command) error) func(*cobra.Command, 
 func newLogger(w io.Writer, cfg config.Log) (*slog.Logger, *slog.LevelVar) {
 	level := &slog.LevelVar{}
 	level.Set(logLevel(cfg.Level))
-	options := &slog.HandlerOptions{Level: level, ReplaceAttr: wordReasons}
+	options := &slog.HandlerOptions{Level: level, ReplaceAttr: useConfigKeys}
 	if cfg.Format == "json" {
 		return slog.New(slog.NewJSONHandler(w, options)), level
 	}
@@ -142,7 +142,7 @@ func newLogger(w io.Writer, cfg config.Log) (*slog.Logger, *slog.LevelVar) {
 
 // useConfigKeys replaces library field names in logged errors with the corresponding configuration
 // keys.
-func wordReasons(_ []string, attr slog.Attr) slog.Attr {
+func useConfigKeys(_ []string, attr slog.Attr) slog.Attr {
 	if !slices.Contains([]string{"error", "reason", "waits", "why", "because", "cause", "problem"}, attr.Key) {
 		return attr
 	}

@@ -31,7 +31,7 @@ type clientFlags struct {
 // add registers the flags on a command.
 func (f *clientFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVarP(&f.file, "config", "c", "", "configuration `FILE` of any node; defaults to PGHAD_CONFIG or "+usualFile)
+	flags.StringVarP(&f.file, "config", "c", "", "configuration `FILE` of any node; defaults to PGHAD_CONFIG or "+defaultConfigFile)
 	flags.Var(&storeURL{f}, "dcs", "store `URL`, instead of --dcs-type and --dcs-endpoints: http://10.0.0.1:2379,10.0.0.2:2379 or zookeeper://10.0.0.1:2181/chroot")
 	flags.StringVar(&f.store, "dcs-type", "", "store `TYPE`, such as etcd or zookeeper (dcs.type)")
 	flags.StringVar(&f.endpoints, "dcs-endpoints", "", "comma-separated store `ADDRESSES` (dcs.endpoints)")
@@ -110,7 +110,7 @@ func (a *app) open(ctx context.Context, flags clientFlags) (*client, error) {
 }
 
 // openFor is like open. If useAPI is true, it also loads the REST API credentials.
-func (a *app) openFor(ctx context.Context, flags clientFlags, asks bool) (*client, error) {
+func (a *app) openFor(ctx context.Context, flags clientFlags, useAPI bool) (*client, error) {
 	if flags.output == "pretty" {
 		flags.output = "table"
 	}
@@ -119,7 +119,7 @@ func (a *app) openFor(ctx context.Context, flags clientFlags, asks bool) (*clien
 	}
 	a.yaml = flags.output == "yaml"
 	options := a.clientOptions(flags)
-	options.Client, options.Asks = true, asks
+	options.Client, options.Asks = true, useAPI
 	cfg, err := load(ctx, options)
 	if err != nil {
 		return nil, err
@@ -182,7 +182,7 @@ func (c *client) records(ctx context.Context) (record.Cluster, error) {
 			return records, nil
 		}
 		if !silent || servers <= 1 || ctx.Err() != nil {
-			return records, c.unread(err)
+			return records, c.storeError(err)
 		}
 	}
 }
@@ -199,7 +199,7 @@ func (c *client) reading(records record.Cluster) clusterstate.Reading {
 }
 
 // storeError wraps an error from reading the store with a hint for the operator.
-func (c *client) unread(err error) error {
+func (c *client) storeError(err error) error {
 	place, look := c.cfg.DCS.Type, "check that it is running and reachable from this host"
 	if len(c.cfg.DCS.Endpoints) > 0 {
 		place, look = "the store at "+strings.Join(c.cfg.DCS.Endpoints, ", "), "check that the store is running and that dcs.endpoints is correct"
@@ -208,17 +208,17 @@ func (c *client) unread(err error) error {
 	if !errors.Is(err, dcs.ErrDenied) { // a store that denies access is reachable
 		text += "; " + look
 	}
-	return &brief{text: text, error: err}
+	return &rewordedError{text: text, error: err}
 }
 
 // rewordedError replaces the message of an error but keeps it available to errors.Is.
-type brief struct {
+type rewordedError struct {
 	error
 	text string
 }
 
-func (e *brief) Error() string { return e.text }
-func (e *brief) Unwrap() error { return e.error }
+func (e *rewordedError) Error() string { return e.text }
+func (e *rewordedError) Unwrap() error { return e.error }
 
 // reasonOf returns the dial error within a store error, or the whole message if there is none.
 func reasonOf(err error) string {
@@ -242,16 +242,16 @@ func (c *client) operator() (*admin.Operator, error) {
 // explain converts an Operator error for display, so that all commands report an unreachable store
 // in the same way.
 func (c *client) words(ctx context.Context, err error) error {
-	if _, told := errors.AsType[*outcomeError](err); told {
+	if _, hasCode := errors.AsType[*outcomeError](err); hasCode {
 		return err
 	}
 	switch {
 	case err == nil, errors.Is(err, admin.ErrRefused), errors.Is(err, dcs.ErrAmbiguous):
 		return err
 	case ctx.Err() != nil:
-		return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; nothing was changed", endOf(ctx))}
+		return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; nothing was changed", stopReason(ctx))}
 	case errors.Is(err, dcs.ErrUnavailable), errors.Is(err, context.DeadlineExceeded):
-		return c.unread(err)
+		return c.storeError(err)
 	}
 	return err
 }

@@ -29,7 +29,7 @@ func (s *silentServers) List(ctx context.Context, prefix string) ([]dcs.KV, erro
 
 // TestRecordsTriesEachEndpoint verifies that the records can be read as long as one store endpoint
 // responds.
-func TestRecordsOfTheServerThatAnswers(t *testing.T) {
+func TestRecordsTriesEachEndpoint(t *testing.T) {
 	t.Parallel()
 	cluster := memory.New(memory.Config{})
 	t.Cleanup(cluster.Close)
@@ -43,11 +43,11 @@ func TestRecordsOfTheServerThatAnswers(t *testing.T) {
 
 // TestStoreError verifies that the message contains the root cause without its wrappers, and a hint
 // that fits the type of store.
-func TestUnread(t *testing.T) {
+func TestStoreError(t *testing.T) {
 	t.Parallel()
 	c := &client{cfg: &config.Config{Cluster: "orders", DCS: config.DCS{Type: config.StoreKubernetes}}}
 	refused := errors.New(`list /service/orders/: deadline (latest error: desc = "transport: Error while dialing: dial tcp 10.0.0.1:443: connect: connection refused")`)
-	require.EqualError(t, c.unread(refused), "could not read cluster orders from kubernetes: dial tcp 10.0.0.1:443: connect: connection refused; check that it is running and reachable from this host")
-	require.ErrorIs(t, c.unread(refused), refused)
-	require.EqualError(t, c.unread(dcs.ErrDenied), "could not read cluster orders from kubernetes: "+dcs.ErrDenied.Error())
+	require.EqualError(t, c.storeError(refused), "could not read cluster orders from kubernetes: dial tcp 10.0.0.1:443: connect: connection refused; check that it is running and reachable from this host")
+	require.ErrorIs(t, c.storeError(refused), refused)
+	require.EqualError(t, c.storeError(dcs.ErrDenied), "could not read cluster orders from kubernetes: "+dcs.ErrDenied.Error())
 }

@@ -9,9 +9,9 @@ import (
 )
 
 // defaultConfigFile is the configuration file on a host that runs a node.
-const usualFile = "/etc/pghad.yaml"
+const defaultConfigFile = "/etc/pghad.yaml"
 
-const fileHelp = "configuration `FILE`; defaults to PGHAD_CONFIG or " + usualFile + "; without a file, all settings come from the environment (see pghad help config)"
+const fileHelp = "configuration `FILE`; defaults to PGHAD_CONFIG or " + defaultConfigFile + "; without a file, all settings come from the environment (see pghad help config)"
 
 // configFile returns the configuration file to read: the given one, else PGHAD_CONFIG, else the
 // default file. It skips the default file if flags or the environment specify both the cluster and
@@ -36,8 +36,8 @@ func (a *app) configFile(given string, flags ...config.Flag) string {
 	if given != "" || named("cluster") && named("dcs.endpoints", "dcs.type") {
 		return given
 	}
-	if _, err := os.Stat(a.usual); err != nil {
+	if _, err := os.Stat(a.defaultFile); err != nil {
 		return ""
 	}
-	return a.usual
+	return a.defaultFile
 }

@@ -12,18 +12,18 @@ import (
 
 func TestConfigFile(t *testing.T) {
 	t.Parallel()
-	usual := filepath.Join(t.TempDir(), "pghad.yaml")
-	with := func(env ...string) *app { return &app{usual: usual, Streams: Streams{Env: env}} }
+	defaultFile := filepath.Join(t.TempDir(), "pghad.yaml")
+	with := func(env ...string) *app { return &app{defaultFile: defaultFile, Streams: Streams{Env: env}} }
 	bare, named := with(), with("PGHAD_CONFIG=other.yaml")
 	cluster, store := config.Flag{Key: "cluster", Text: "orders"}, config.Flag{Key: "dcs.endpoints", Text: "http://127.0.0.1:1"}
 	require.Empty(t, bare.configFile(""), "the default file does not exist")
-	require.NoError(t, os.WriteFile(usual, nil, 0o600))
-	require.Equal(t, usual, bare.configFile(""))
+	require.NoError(t, os.WriteFile(defaultFile, nil, 0o600))
+	require.Equal(t, defaultFile, bare.configFile(""))
 	require.Equal(t, "given.yaml", named.configFile("given.yaml"))
 	require.Equal(t, "other.yaml", named.configFile(""))
-	require.Equal(t, usual, bare.configFile("", cluster), "pghad list orders must use the store from the default file")
-	require.Equal(t, usual, with("PGHAD_CLUSTER=orders").configFile(""))
-	require.Equal(t, usual, bare.configFile("", store))
+	require.Equal(t, defaultFile, bare.configFile("", cluster), "pghad list orders must use the store from the default file")
+	require.Equal(t, defaultFile, with("PGHAD_CLUSTER=orders").configFile(""))
+	require.Equal(t, defaultFile, bare.configFile("", store))
 
 	const another = "the default file is not needed and may belong to another cluster"
 	require.Empty(t, bare.configFile("", cluster, store), another)

@@ -54,7 +54,7 @@ func (a *app) confirm(ctx context.Context, question string) error {
 }
 
 // stopReason returns the reason why ctx is done: its cause, or "interrupted" if it was canceled.
-func endOf(ctx context.Context) error {
+func stopReason(ctx context.Context) error {
 	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
 		return cause
 	}

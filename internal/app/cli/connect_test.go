@@ -55,7 +55,7 @@ func TestPsql(t *testing.T) {
 
 // TestConnectionStrings verifies that clients verify servers as the nodes do if the CA file is
 // world-readable, and that the URL includes the initial database, its owner and the password.
-func TestAddressOfACluster(t *testing.T) {
+func TestConnectionStrings(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	ca, password := filepath.Join(dir, "c a"), filepath.Join(dir, "password")
@@ -83,7 +83,7 @@ func TestAddressOfACluster(t *testing.T) {
 
 // TestIsSuperuser verifies which psql arguments connect as the superuser, and may therefore use the
 // Unix socket.
-func TestSuperuserOfPsql(t *testing.T) {
+func TestIsSuperuser(t *testing.T) {
 	t.Parallel()
 	var cfg config.Config
 	cfg.Postgres.Superuser = "postgres"

@@ -9,14 +9,14 @@ import (
 	"github.com/spf13/pflag"
 )
 
-var errNoDuration = errors.New("invalid duration")
+var errInvalidDuration = errors.New("invalid duration")
 
 // durationFlag is a flag for a duration. It accepts a unit, as in 90s, or a plain number of
 // seconds, as patronictl and POST /restart do.
 type durationFlag struct{ value *time.Duration }
 
-func addDuration(flags *pflag.FlagSet, value *time.Duration, name string, usual time.Duration, usage string) {
-	*value = usual
+func addDuration(flags *pflag.FlagSet, value *time.Duration, name string, defaultValue time.Duration, usage string) {
+	*value = defaultValue
 	flags.Var(durationFlag{value}, name, usage)
 }
 
@@ -44,7 +44,7 @@ func readDuration(text string) (time.Duration, error) {
 	}
 	read, err := time.ParseDuration(whole)
 	if err != nil {
-		return 0, fmt.Errorf("%w %q; use a value like 90s or 5m", errNoDuration, text)
+		return 0, fmt.Errorf("%w %q; use a value like 90s or 5m", errInvalidDuration, text)
 	}
 	return read, nil
 }

@@ -16,6 +16,6 @@ func TestDuration(t *testing.T) {
 	}
 	for _, text := range []string{"", "soon", "5 minutes"} {
 		_, err := readDuration(text)
-		require.ErrorIs(t, err, errNoDuration, text)
+		require.ErrorIs(t, err, errInvalidDuration, text)
 	}
 }

@@ -131,9 +131,9 @@ func (a *app) runEditConfig(ctx context.Context, flags editConfigFlags) error {
 	if flags.replace == "" && len(flags.set)+len(flags.unset) == 0 {
 		return e.inEditor(ctx)
 	}
-	after, err := e.given()
+	after, err := e.fromFlags()
 	if err == nil {
-		err = e.fits(after)
+		err = e.validate(after)
 	}
 	if err != nil {
 		return err
@@ -163,7 +163,7 @@ func (e *configEdit) read(ctx context.Context) error {
 }
 
 // fromFlags returns the configuration record that the flags describe.
-func (e *configEdit) given() (*config.Record, error) {
+func (e *configEdit) fromFlags() (*config.Record, error) {
 	if e.flags.replace != "" {
 		return e.fromFile(e.flags.replace)
 	}
@@ -200,7 +200,7 @@ func (e *configEdit) fromFile(name string) (*config.Record, error) {
 
 // validate checks a record in combination with the local configuration. If PostgreSQL parameters
 // change, it also has PostgreSQL validate them.
-func (e *configEdit) fits(after *config.Record) error {
+func (e *configEdit) validate(after *config.Record) error {
 	cfg, err := e.client.cfg.WithRecord(after)
 	changes := config.Changes(e.before, after)
 	if err != nil || !slices.ContainsFunc(changes, func(c config.Change) bool { return strings.HasPrefix(c.Key, "postgres.parameters") }) {
@@ -243,7 +243,7 @@ func (e *configEdit) edit(ctx context.Context, name string) error {
 	defer stop()
 	after, err := e.fromFile(name)
 	if err == nil {
-		err = e.fits(after)
+		err = e.validate(after)
 	}
 	if err != nil {
 		return err
@@ -278,7 +278,7 @@ func (e *configEdit) write(ctx context.Context, after *config.Record) error {
 	}
 	wrote, err := e.operator.WriteConfig(ctx, e.view, after.Values(), e.app.by())
 	if errors.Is(err, dcs.ErrConflict) {
-		return &outcomeError{code: ExitRefused, err: e.overtaken(ctx)}
+		return &outcomeError{code: ExitRefused, err: e.conflictError(ctx)}
 	}
 	if err != nil {
 		return e.client.words(ctx, err)
@@ -290,7 +290,7 @@ func (e *configEdit) write(ctx context.Context, after *config.Record) error {
 }
 
 // conflictError returns the error for a concurrent change, naming its author if possible.
-func (e *configEdit) overtaken(ctx context.Context) error {
+func (e *configEdit) conflictError(ctx context.Context) error {
 	const what = "the configuration was changed concurrently"
 	now, err := e.operator.Config(ctx)
 	if err != nil || now.Err != nil || now.Record.Value.Version == 0 {
@@ -336,7 +336,7 @@ func (e *configEdit) await(ctx context.Context, version uint64, changes []config
 	})
 	if err != nil {
 		if waiting.Err() != nil {
-			err = fmt.Errorf("%w; version %d was written, but these nodes have not applied it yet: %s", endOf(waiting), version, cmp.Or(strings.Join(last, ", "), "unknown, because the store could not be read"))
+			err = fmt.Errorf("%w; version %d was written, but these nodes have not applied it yet: %s", stopReason(waiting), version, cmp.Or(strings.Join(last, ", "), "unknown, because the store could not be read"))
 		}
 		return &outcomeError{code: ExitFailed, err: err}
 	}

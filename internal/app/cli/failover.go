@@ -124,7 +124,7 @@ func (a *app) runFailover(ctx context.Context, flags failoverFlags) error {
 }
 
 func (f *failoverRun) run(ctx context.Context) error {
-	if err := f.look(ctx); err != nil {
+	if err := f.refresh(ctx); err != nil {
 		return err
 	}
 	if f.shown.Unrecorded { // the candidate cannot win by votes
@@ -150,14 +150,14 @@ func (f *failoverRun) run(ctx context.Context) error {
 	if now.Leader.Held() {
 		return f.await(ctx)
 	}
-	if err := f.look(ctx); err != nil {
+	if err := f.refresh(ctx); err != nil {
 		return err
 	}
 	return f.decide(ctx)
 }
 
 // refresh rereads the election. A later decision applies to exactly this state.
-func (f *failoverRun) look(ctx context.Context) error {
+func (f *failoverRun) refresh(ctx context.Context) error {
 	var err error
 	if f.shown, err = f.operator.PreviewFailover(ctx, f.request); err != nil {
 		return f.words(ctx, err)
@@ -170,7 +170,7 @@ func (f *failoverRun) words(ctx context.Context, err error) error {
 		return &outcomeError{code: ExitRefused, err: errors.New("the election changed after it was shown; no node was promoted; run the command again")}
 	}
 	if ctx.Err() != nil {
-		return &outcomeError{code: ExitUnknown, err: fmt.Errorf("%w; see pghad why", endOf(ctx))}
+		return &outcomeError{code: ExitUnknown, err: fmt.Errorf("%w; see pghad why", stopReason(ctx))}
 	}
 	return f.client.words(ctx, err)
 }
@@ -231,7 +231,7 @@ func (f *failoverRun) confirm(ctx context.Context, question string) error {
 func (f *failoverRun) announce() {
 	o := f.shown.Override
 	f.app.sayf("cluster %s, election %d (%s)", f.client.cfg.Cluster, f.shown.Election, quorumText(f.shown.Recorded))
-	f.app.sayf("  status     %s", orUnsaid(f.shown.Why))
+	f.app.sayf("  status     %s", reasonOrDefault(f.shown.Why))
 	for _, b := range o.Ballots {
 		f.app.sayf("  %-9s  %s", b.Member.Node, f.ballotText(b))
 	}
@@ -316,8 +316,8 @@ func (f *failoverRun) await(ctx context.Context) error {
 	if err != nil {
 		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("could not determine whether the candidate became the leader: %w; see pghad why", err))
 	}
-	if _, officeErr := now.InOffice(); officeErr != nil {
-		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("there is still no leader after %s: %w; see pghad why", f.limit, officeErr))
+	if _, leaderErr := now.InOffice(); leaderErr != nil {
+		return f.end(now, outcomeUnknown, ExitUnknown, fmt.Errorf("there is still no leader after %s: %w; see pghad why", f.limit, leaderErr))
 	}
 	return f.end(now, outcomeDone, ExitDone, nil)
 }
@@ -330,7 +330,7 @@ func (f *failoverRun) end(now record.Cluster, outcome string, code int, err erro
 			result.Missing = append(result.Missing, m.Node)
 		}
 	}
-	if term, officeErr := now.InOffice(); officeErr == nil {
+	if term, leaderErr := now.InOffice(); leaderErr == nil {
 		result.Term, result.Timeline = term.ID, uint64(term.Timeline)
 	}
 	if err != nil {

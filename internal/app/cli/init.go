@@ -82,12 +82,12 @@ pghad bundle needs it to add nodes and renew certificates; running nodes do not.
 
 // prompt asks for a value that no flag provided. Without a terminal, it uses the default, or fails
 // if there is none.
-func (a *app) ask(ctx context.Context, in *bufio.Reader, value *string, flag, question, usual string) error {
+func (a *app) prompt(ctx context.Context, in *bufio.Reader, value *string, flag, question, defaultValue string) error {
 	switch {
 	case *value != "":
 		return nil
-	case !a.terminal() && usual != "":
-		*value = usual
+	case !a.terminal() && defaultValue != "":
+		*value = defaultValue
 		return nil
 	case !a.terminal():
 		return &usageError{fmt.Errorf("--%s is required", flag)}
@@ -100,7 +100,7 @@ func (a *app) ask(ctx context.Context, in *bufio.Reader, value *string, flag, qu
 	}()
 	select {
 	case line := <-answer:
-		*value = cmp.Or(line, usual)
+		*value = cmp.Or(line, defaultValue)
 	case <-ctx.Done():
 		a.sayf("")
 	}
@@ -113,13 +113,13 @@ func (a *app) ask(ctx context.Context, in *bufio.Reader, value *string, flag, qu
 // plan returns the cluster that the flags and prompts describe.
 func (a *app) plan(ctx context.Context, flags initFlags) (cluster setup.Cluster, err error) {
 	in := bufio.NewReader(a.In)
-	if err := a.ask(ctx, in, &flags.cluster, "cluster", "Cluster name", ""); err != nil {
+	if err := a.prompt(ctx, in, &flags.cluster, "cluster", "Cluster name", ""); err != nil {
 		return cluster, err
 	}
-	if err := a.ask(ctx, in, &flags.nodes, "nodes", "Nodes and their addresses, such as n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13", ""); err != nil {
+	if err := a.prompt(ctx, in, &flags.nodes, "nodes", "Nodes and their addresses, such as n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13", ""); err != nil {
 		return cluster, err
 	}
-	if err := a.ask(ctx, in, &flags.store, "store", "Store: embedded, or the URL of an etcd, ZooKeeper or other store [embedded]", config.StoreEmbedded); err != nil {
+	if err := a.prompt(ctx, in, &flags.store, "store", "Store: embedded, or the URL of an etcd, ZooKeeper or other store [embedded]", config.StoreEmbedded); err != nil {
 		return cluster, err
 	}
 	cluster = setup.Cluster{Name: flags.cluster, Clients: flags.clients}
@@ -177,7 +177,7 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 	if err != nil || cluster.Store.Type == config.StoreEmbedded && len(others) > 0 { // embedded etcd cannot start until the other nodes join
 		return err
 	}
-	return a.awaitCluster(ctx, beginPatience, place, cluster, self.Name)
+	return a.awaitCluster(ctx, defaultStartTimeout, place, cluster, self.Name)
 }
 
 // nextSteps returns instructions for joining the other nodes and connecting an application.

@@ -20,7 +20,7 @@ import (
 )
 
 // defaultStartTimeout is how long to wait for a newly configured node.
-const beginPatience = 2 * time.Minute
+const defaultStartTimeout = 2 * time.Minute
 
 func (a *app) join() *cobra.Command {
 	var (
@@ -43,7 +43,7 @@ it is newer, and pghad loads it without a restart. No other file is ever overwri
 		return a.runJoin(cmd.Context(), flags, args[0], timeout)
 	}
 	flags.add(cmd)
-	addDuration(cmd.Flags(), &timeout, "timeout", beginPatience, "maximum `DURATION` to wait for the cluster to accept writes")
+	addDuration(cmd.Flags(), &timeout, "timeout", defaultStartTimeout, "maximum `DURATION` to wait for the cluster to accept writes")
 	return cmd
 }
 
@@ -122,7 +122,7 @@ func (a *app) awaitCluster(ctx context.Context, timeout time.Duration, place set
 			break
 		}
 	}
-	return &outcomeError{code: ExitFailed, err: fmt.Errorf("%w; the node keeps running (see pghad list and journalctl -u pghad); last status: %w", endOf(ctx), last)}
+	return &outcomeError{code: ExitFailed, err: fmt.Errorf("%w; the node keeps running (see pghad list and journalctl -u pghad); last status: %w", stopReason(ctx), last)}
 }
 
 // verdict returns the current verdict for a node's cluster.

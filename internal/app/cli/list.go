@@ -14,9 +14,9 @@ import (
 
 func (a *app) list() *cobra.Command {
 	return a.reader(reader{
-		use:   "list",
-		asks:  true,
-		short: "Show the nodes of a cluster with their roles, states and lag",
+		use:    "list",
+		probes: true,
+		short:  "Show the nodes of a cluster with their roles, states and lag",
 		long: `list shows whether the cluster accepts writes, the leader and its timeline, the
 standbys that commits wait for, the last election and switchover, and maintenance
 mode. A table of the nodes follows; columns that are empty for all nodes are omitted.
@@ -57,7 +57,7 @@ func (a *app) topology() *cobra.Command {
 // reader describes a command that reads the records of a cluster and displays them.
 type reader struct {
 	use, short, long string
-	asks             bool // also probe the PostgreSQL servers
+	probes           bool // also probe the PostgreSQL servers
 	// show returns the result for JSON output, and a function that writes it as text. The warnings
 	// concern the store's servers.
 	show func(namespace, cluster string, reading clusterstate.Reading, warnings []string) (any, func(io.Writer) error)
@@ -100,7 +100,7 @@ func (a *app) read(ctx context.Context, flags readerFlags, r reader) error {
 func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFlags) error {
 	records, err := c.records(ctx)
 	if err != nil {
-		if r.asks && ctx.Err() == nil {
+		if r.probes && ctx.Err() == nil {
 			a.withoutStore(ctx, flags)
 		}
 		return err
@@ -110,7 +110,7 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 		warnings = append(warnings, "store: "+warning.Text)
 	}
 	reading := c.reading(records)
-	if r.asks {
+	if r.probes {
 		reading.Probe(ctx, "", daemon.Ping)
 	}
 	result, write := r.show(c.cfg.Namespace, c.cfg.Cluster, reading, warnings)

@@ -12,7 +12,7 @@ import (
 
 // TestLogUsesConfigKeys verifies that logged errors name configuration keys instead of library
 // fields.
-func TestLogNamesKeys(t *testing.T) {
+func TestLogUsesConfigKeys(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	logger, _ := newLogger(&log, config.Log{Level: "info"})

@@ -201,7 +201,7 @@ func (r *maintenanceRun) finish(ctx context.Context, on bool) error {
 	})
 	if waiting.Err() != nil && err != nil {
 		err = &outcomeError{code: ExitFailed, err: fmt.Errorf("%w; the request remains in effect: %s",
-			endOf(waiting), cmp.Or(waitingText(state, on), "the records could not be read"))}
+			stopReason(waiting), cmp.Or(waitingText(state, on), "the records could not be read"))}
 	}
 	if err != nil {
 		return r.client.words(ctx, err)

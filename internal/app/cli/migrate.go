@@ -45,7 +45,7 @@ pghad, run pghad migrate --undo, and start Patroni. Finally, run patronictl resu
 			case undo && from != "":
 				return &usageError{errors.New("--from-patroni cannot be combined with --undo")}
 			case undo:
-				return a.giveBack(cmd.Context(), file)
+				return a.undoMigration(cmd.Context(), file)
 			case from == "":
 				return &usageError{errors.New("--from-patroni FILE is required")}
 			}
@@ -85,7 +85,7 @@ func (a *app) translate(from string) error {
 }
 
 // undoMigration hands this node's server back to Patroni.
-func (a *app) giveBack(ctx context.Context, file string) error {
+func (a *app) undoMigration(ctx context.Context, file string) error {
 	cfg, err := config.Load(config.Options{File: a.configFile(file), Env: a.Env})
 	if err != nil {
 		return err

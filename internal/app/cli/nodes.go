@@ -247,7 +247,7 @@ func (r *nodeRun) await(ctx context.Context, name, old string) error {
 			}
 		}
 		if timectx.Pause(ctx, time.Second) != nil {
-			return endOf(ctx)
+			return stopReason(ctx)
 		}
 	}
 }

@@ -561,5 +561,5 @@ func TestWhy(t *testing.T) {
 	require.Equal(t, 0, got.code, got.err)
 	var explanation clusterview.Explanation
 	require.NoError(t, json.Unmarshal([]byte(got.out), &explanation))
-	require.Equal(t, clusterstate.Vacant, explanation.Verdict.Code)
+	require.Equal(t, clusterstate.Leaderless, explanation.Verdict.Code)
 }

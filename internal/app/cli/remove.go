@@ -88,7 +88,7 @@ func (a *app) awaitRemoval(ctx context.Context, c *client, o *admin.Operator, no
 	err := o.AwaitRemoval(waiting, node, func(tracker string) { said = tracker })
 	if err != nil && waiting.Err() != nil {
 		err = &outcomeError{code: ExitFailed, err: fmt.Errorf("%w; the request remains in effect, but %s is still in the quorum; the primary reports: %s",
-			endOf(waiting), node, cmp.Or(said, "nothing"))}
+			stopReason(waiting), node, cmp.Or(said, "nothing"))}
 	}
 	if err != nil {
 		return c.words(ctx, err)

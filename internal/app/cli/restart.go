@@ -42,7 +42,7 @@ pghad list shows scheduled restarts, and --cancel cancels them.`,
 	})
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
 		a.begun = true
-		if err := flags.readMoment(time.Now()); err != nil {
+		if err := flags.normalizeAt(time.Now()); err != nil {
 			return &usageError{err}
 		}
 		return run(cmd, names)
@@ -56,14 +56,14 @@ pghad list shows scheduled restarts, and --cancel cancels them.`,
 }
 
 // normalizeAt validates --at and converts it to RFC 3339 for the REST API.
-func (f *nodeFlags) readMoment(now time.Time) error {
+func (f *nodeFlags) normalizeAt(now time.Time) error {
 	if f.at == "" {
 		return nil
 	}
 	if f.cancel {
 		return errors.New("--cancel cannot be combined with --at")
 	}
-	at, err := parseMoment(f.at, now)
+	at, err := parseScheduleTime(f.at, now)
 	if err != nil {
 		return err
 	}

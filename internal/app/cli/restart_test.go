@@ -20,10 +20,10 @@ import (
 func TestScheduledRestarts(t *testing.T) {
 	t.Parallel()
 	flags := nodeFlags{at: "03:00", role: "replica", pending: true}
-	require.NoError(t, flags.readMoment(time.Date(2026, 1, 2, 4, 0, 0, 0, time.UTC)))
+	require.NoError(t, flags.normalizeAt(time.Date(2026, 1, 2, 4, 0, 0, 0, time.UTC)))
 	require.Equal(t, "2026-01-03T03:00:00Z", flags.at)
-	require.ErrorContains(t, (&nodeFlags{at: "soon"}).readMoment(time.Now()), `invalid --at "soon"`)
-	require.Error(t, (&nodeFlags{at: "03:00", cancel: true}).readMoment(time.Now()))
+	require.ErrorContains(t, (&nodeFlags{at: "soon"}).normalizeAt(time.Now()), `invalid --at "soon"`)
+	require.Error(t, (&nodeFlags{at: "03:00", cancel: true}).normalizeAt(time.Now()))
 
 	var out bytes.Buffer
 	var asked []string

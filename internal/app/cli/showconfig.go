@@ -39,9 +39,9 @@ error is an unreachable store, the exit code is 3.`,
 				return err
 			}
 			logger, _ := newLogger(a.Err, config.Log{Level: "error"})
-			remarks, err := daemon.Check(cmd.Context(), cfg, logger)
-			for _, remark := range remarks {
-				fmt.Fprintln(a.Out, "warning: "+remark.String())
+			warnings, err := daemon.Check(cmd.Context(), cfg, logger)
+			for _, warning := range warnings {
+				fmt.Fprintln(a.Out, "warning: "+warning.String())
 			}
 			if errors.Is(err, daemon.ErrStoreAway) {
 				return &outcomeError{code: ExitFailed, err: err}

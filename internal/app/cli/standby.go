@@ -82,7 +82,7 @@ func (a *app) runPromoteCluster(ctx context.Context, flags standbyFlags) error {
 	case now.Quorum.Value.Version > 0 && !now.Follows():
 		return &outcomeError{code: ExitRefused, err: fmt.Errorf("cluster %s is not a standby cluster", c.cfg.Cluster)}
 	case !flags.yes:
-		a.sayf("%s", clusterstate.Following(now).Text)
+		a.sayf("%s", clusterstate.StandbyClusterVerdict(now).Text)
 		if err := a.confirm(ctx, "Promote this cluster? This does not stop the source cluster from accepting writes."); err != nil {
 			return err
 		}
@@ -101,9 +101,9 @@ func (a *app) awaitPromotion(ctx context.Context, c *client, o *admin.Operator, 
 			a.sayf("election %d: voted: %s; missing: %s", p.Election, listText(p.Voted), listText(p.Missing))
 		}
 	})
-	term, officeErr := now.InOffice()
+	term, leaderErr := now.InOffice()
 	result := promotedCluster{Outcome: outcomeDone, Leader: term.Primary, Term: term.ID, Timeline: uint64(term.Timeline)}
-	if err = cmp.Or(err, officeErr); err != nil {
+	if err = cmp.Or(err, leaderErr); err != nil {
 		result.Outcome = outcomeUnknown
 		err = &outcomeError{code: ExitUnknown, err: fmt.Errorf("the cluster was promoted but has no primary yet: %w; see pghad why", err)}
 	}
@@ -187,7 +187,7 @@ func (a *app) runDemoteCluster(ctx context.Context, flags demotionFlags, hosts [
 	defer cancel()
 	if err := o.AwaitDemotion(waiting); err != nil {
 		if waiting.Err() != nil {
-			return &outcomeError{code: ExitUnknown, err: fmt.Errorf("%w; the request remains in effect; see pghad why", endOf(waiting))}
+			return &outcomeError{code: ExitUnknown, err: fmt.Errorf("%w; the request remains in effect; see pghad why", stopReason(waiting))}
 		}
 		return c.words(ctx, err)
 	}

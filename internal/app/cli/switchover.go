@@ -95,7 +95,7 @@ func (f switchoverFlags) check() error {
 
 // parseScheduleTime parses an RFC 3339 time or a time of day. A time of day means its next
 // occurrence after now, in now's time zone.
-func parseMoment(text string, now time.Time) (time.Time, error) {
+func parseScheduleTime(text string, now time.Time) (time.Time, error) {
 	if at, err := time.Parse(time.RFC3339, text); err == nil {
 		return at, nil
 	}
@@ -120,7 +120,7 @@ func (a *app) runSwitchover(ctx context.Context, flags switchoverFlags) error {
 	}
 	if flags.at != "" {
 		var err error
-		if req.At, err = parseMoment(flags.at, time.Now()); err != nil {
+		if req.At, err = parseScheduleTime(flags.at, time.Now()); err != nil {
 			return &usageError{err}
 		}
 	}
@@ -151,8 +151,8 @@ func (a *app) runSwitchover(ctx context.Context, flags switchoverFlags) error {
 	w := &switchoverWait{app: a, client: c, operator: o, limit: flags.timeout}
 	handOver := c.cfg.Timing.ElectionTimeout/2 + c.cfg.Timing.ElectionTimeout
 	if w.limit == 0 {
-		req.Prepare = prepareFor
-		w.limit = c.cfg.Timing.TTL + prepareFor + handOver
+		req.Prepare = defaultCatchUpTimeout
+		w.limit = c.cfg.Timing.TTL + defaultCatchUpTimeout + handOver
 	} else {
 		req.Prepare = max(w.limit-handOver, w.limit/2)
 	}
@@ -168,7 +168,7 @@ func (a *app) runSwitchover(ctx context.Context, flags switchoverFlags) error {
 
 // defaultCatchUpTimeout is how long the primary waits for the target to catch up if there is no
 // --timeout.
-const prepareFor = time.Minute
+const defaultCatchUpTimeout = time.Minute
 
 // previewSwitchover returns the preview, retrying for up to limit while the target is not
 // streaming. Replicas take a moment to reconnect after a previous switchover.
@@ -205,7 +205,7 @@ func (a *app) announce(c *client, p admin.SwitchoverPreview, req admin.Switchove
 	if req.At.IsZero() {
 		a.sayf("cluster %s: switchover from %s to %s", c.cfg.Cluster, p.From, p.Target)
 	} else {
-		a.sayf("cluster %s: switchover at %s to %s; current state:", c.cfg.Cluster, momentText(req.At), cmp.Or(to, "the best candidate"))
+		a.sayf("cluster %s: switchover at %s to %s; current state:", c.cfg.Cluster, timeText(req.At), cmp.Or(to, "the best candidate"))
 	}
 	a.sayf("  from      %s: primary on timeline %s", p.From, p.Timeline)
 	if to == "" {
@@ -241,7 +241,7 @@ func leaderText(standby bool) string {
 }
 
 // timeText formats a time in the local time zone and, if that differs, in UTC.
-func momentText(at time.Time) string {
+func timeText(at time.Time) string {
 	here, there := at.Local().Format(time.RFC3339), at.UTC().Format(time.RFC3339)
 	if here == there {
 		return there
@@ -325,7 +325,7 @@ func (w *switchoverWait) run(ctx context.Context, req admin.SwitchoverRequest) e
 	}
 	if err != nil && waiting.Err() != nil {
 		return w.end(admin.SwitchoverResult{From: req.From}, outcomeCancelled, ExitRefused,
-			fmt.Errorf("%w: the switchover was not requested; nothing was changed", endOf(waiting)))
+			fmt.Errorf("%w: the switchover was not requested; nothing was changed", stopReason(waiting)))
 	}
 	if err != nil {
 		return w.client.words(ctx, err)
@@ -338,7 +338,7 @@ func (w *switchoverWait) run(ctx context.Context, req admin.SwitchoverRequest) e
 	case err == nil:
 		return w.ended(result)
 	case waiting.Err() != nil:
-		return w.giveUp(ctx, endOf(waiting), result)
+		return w.abandon(ctx, stopReason(waiting), result)
 	}
 	return w.end(result, outcomeUnknown, ExitUnknown, fmt.Errorf("the outcome of the switchover is unknown: %w; see pghad why", err))
 }
@@ -376,16 +376,16 @@ func (w *switchoverWait) ended(r admin.SwitchoverResult) error {
 	case r.Done():
 		return w.end(r, outcomeDone, ExitDone, nil)
 	case r.RolledBack():
-		return w.end(r, outcomeRolledBack, ExitRefused, fmt.Errorf("the switchover did not happen, and %s is still the %s: %s", r.Leader, leaderText(r.Standby), orUnsaid(r.Reason)))
+		return w.end(r, outcomeRolledBack, ExitRefused, fmt.Errorf("the switchover did not happen, and %s is still the %s: %s", r.Leader, leaderText(r.Standby), reasonOrDefault(r.Reason)))
 	case r.Standby && r.Leader != "":
-		return w.end(r, outcomeFailed, ExitFailed, fmt.Errorf("the switchover failed, and %s is the standby leader: %s", r.Leader, orUnsaid(r.Reason)))
+		return w.end(r, outcomeFailed, ExitFailed, fmt.Errorf("the switchover failed, and %s is the standby leader: %s", r.Leader, reasonOrDefault(r.Reason)))
 	case r.Term > 0:
-		return w.end(r, outcomeFailed, ExitFailed, fmt.Errorf("the switchover failed, and %s is the primary: %s", r.Leader, orUnsaid(r.Reason)))
+		return w.end(r, outcomeFailed, ExitFailed, fmt.Errorf("the switchover failed, and %s is the primary: %s", r.Leader, reasonOrDefault(r.Reason)))
 	}
-	return w.end(r, outcomeFailed, ExitFailed, fmt.Errorf("the switchover failed, and there is no leader: %s; see pghad why", orUnsaid(r.Reason)))
+	return w.end(r, outcomeFailed, ExitFailed, fmt.Errorf("the switchover failed, and there is no leader: %s; see pghad why", reasonOrDefault(r.Reason)))
 }
 
-func orUnsaid(reason string) string {
+func reasonOrDefault(reason string) string {
 	if reason == "" {
 		return "no reason recorded"
 	}
@@ -394,7 +394,7 @@ func orUnsaid(reason string) string {
 
 // abandon tries to cancel the switchover after a timeout or an interrupt, and reports the resulting
 // state. It runs to completion even after an interrupt; a second interrupt terminates the program.
-func (w *switchoverWait) giveUp(ctx context.Context, cause error, seen admin.SwitchoverResult) error {
+func (w *switchoverWait) abandon(ctx context.Context, cause error, seen admin.SwitchoverResult) error {
 	w.app.sayf("%6.1fs  %v; trying to cancel the switchover", time.Since(w.begun).Seconds(), cause)
 	t := w.client.cfg.Timing
 	ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*t.TTL+5*t.Request)

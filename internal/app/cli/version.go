@@ -37,7 +37,7 @@ func (a *app) version() *cobra.Command {
 
 // print writes a result to Out and returns any write error.
 func (a *app) print(text string) error {
-	a.answered = true
+	a.printed = true
 	if _, err := fmt.Fprint(a.Out, clusterstate.Printable(text)); err != nil {
 		return fmt.Errorf("could not write the result: %w", err)
 	}

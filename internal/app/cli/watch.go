@@ -14,7 +14,7 @@ import (
 )
 
 // watchInterval is the refresh interval of --watch.
-const watchPause = 2 * time.Second
+const watchInterval = 2 * time.Second
 
 // readerFlags holds the flags of a command that can refresh its output periodically.
 type readerFlags struct {
@@ -33,7 +33,7 @@ func (f *readerFlags) add(cmd *cobra.Command) {
 func (f *readerFlags) pause() (time.Duration, error) {
 	if f.every == "" {
 		if f.watch {
-			return watchPause, nil
+			return watchInterval, nil
 		}
 		return 0, nil
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPauseOfWatch(t *testing.T) {
+func TestWatchInterval(t *testing.T) {
 	t.Parallel()
 	for every, want := range map[string]time.Duration{"5": 5 * time.Second, "0.5": time.Second / 2, "2m": 2 * time.Minute, "": 0} {
 		got, err := (&readerFlags{every: every}).pause()
@@ -19,7 +19,7 @@ func TestPauseOfWatch(t *testing.T) {
 	}
 	got, err := (&readerFlags{watch: true}).pause()
 	require.NoError(t, err)
-	require.Equal(t, watchPause, got)
+	require.Equal(t, watchInterval, got)
 	for _, every := range []string{"soon", "-1s", "0"} {
 		_, err := (&readerFlags{every: every}).pause()
 		require.ErrorContains(t, err, "invalid --every")

@@ -11,9 +11,9 @@ import (
 
 func (a *app) why() *cobra.Command {
 	return a.reader(reader{
-		use:   "why",
-		asks:  true,
-		short: "Explain whether the cluster accepts writes, and if not, why",
+		use:    "why",
+		probes: true,
+		short:  "Explain whether the cluster accepts writes, and if not, why",
 		long: `why explains the current state of the cluster. The first line says whether the cluster
 accepts writes and, if not, why. The rest shows the locks and their holders, the quorum,
 the current or last election with its votes and missing voters, the current or last

@@ -147,13 +147,13 @@ func buildQuorum(records record.Cluster) *Quorum {
 	q := &Quorum{
 		Version: recorded.Version,
 		Mode:    string(recorded.Mode),
-		Primary: Life(recorded.Primary),
-		Members: []Life{},
+		Primary: Member(recorded.Primary),
+		Members: []Member{},
 		K:       recorded.K,
 		Votes:   recorded.R(),
 	}
 	for _, m := range recorded.Members {
-		q.Members = append(q.Members, Life(m))
+		q.Members = append(q.Members, Member(m))
 	}
 	if info, there := records.Member(recorded.Primary.Node); there && recorded.Deposable {
 		q.Silence = time.Duration(info.Silence).String()

@@ -54,10 +54,10 @@ type View struct {
 
 // Quorum describes the nodes that hold acknowledged commits.
 type Quorum struct {
-	Version uint64 `json:"version"`
-	Mode    string `json:"mode"`
-	Primary Life   `json:"primary"`
-	Members []Life `json:"members"` // excluding the primary
+	Version uint64   `json:"version"`
+	Mode    string   `json:"mode"`
+	Primary Member   `json:"primary"`
+	Members []Member `json:"members"` // excluding the primary
 	// K is the number of members that must acknowledge each commit. Including the primary, a commit
 	// has K + 1 copies.
 	K int `json:"k"`
@@ -71,8 +71,8 @@ type Quorum struct {
 	Tracker string `json:"tracker"`
 }
 
-// Life identifies one incarnation of a node's data.
-type Life struct {
+// Member identifies one incarnation of a node's data.
+type Member struct {
 	Node        string `json:"node"`
 	Incarnation string `json:"incarnation"`
 }

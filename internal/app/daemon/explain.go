@@ -36,7 +36,7 @@ func explainer(namespace string, node interface{ Status() ha.NodeStatus }, ping 
 			reading.Stale = status.ReadAt
 		}
 		if status.Admitted && status.WritableUntil.After(now) {
-			reading.Serves = status.Name
+			reading.ServingPrimary = status.Name
 		}
 		reading.Probe(context.Background(), status.Name, ping)
 		found := clusterview.Explain(namespace, status.Cluster, reading)

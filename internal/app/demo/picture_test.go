@@ -16,7 +16,7 @@ func TestPicture(t *testing.T) {
 	p := picture{
 		View: clusterview.View{
 			Leader: "b", Term: 2, Timeline: 2,
-			Quorum: &clusterview.Quorum{K: 1, Members: []clusterview.Life{{Node: "a"}, {Node: "c"}}},
+			Quorum: &clusterview.Quorum{K: 1, Members: []clusterview.Member{{Node: "a"}, {Node: "c"}}},
 			Nodes:  []clusterview.Node{{Name: "a", Quorum: "member"}, {Name: "b", Quorum: "primary"}, {Name: "c", Quorum: "member", Why: "rewinds"}},
 		},
 		Looks: []workload.Look{

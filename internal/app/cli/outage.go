@@ -13,7 +13,7 @@ import (
 
 // clusterResponse is the part of a node's response to /cluster that is needed during a store
 // outage.
-type told struct {
+type clusterResponse struct {
 	Scope   string               `json:"scope"` // the cluster name
 	Verdict clusterstate.Verdict `json:"verdict"`
 	Members []struct {
@@ -38,28 +38,28 @@ func (a *app) withoutStore(ctx context.Context, flags clientFlags) {
 		return
 	}
 	defer asker.Close()
-	ask := func(node ha.Peer) (said told, ok bool) {
+	ask := func(node ha.Peer) (status clusterResponse, ok bool) {
 		asked, cancel := context.WithTimeout(ctx, 2*cfg.Timing.Request) // the node probes a server before it responds
 		defer cancel()
-		err := asker.Ask(asked, node, http.MethodGet, "/cluster", nil, &said)
-		return said, err == nil && said.Verdict.Text != "" && said.Scope == cfg.Cluster
+		err := asker.Ask(asked, node, http.MethodGet, "/cluster", nil, &status)
+		return status, err == nil && status.Verdict.Text != "" && status.Scope == cfg.Cluster
 	}
 	own, err := daemon.OwnNode(ctx, cfg)
 	if err != nil {
 		return
 	}
 	by := own.Name
-	said, ok := ask(own)
+	status, ok := ask(own)
 	if !ok {
 		return
 	}
-	for _, m := range said.Members {
+	for _, m := range status.Members {
 		if m.Role != "leader" || m.Name == own.Name {
 			continue
 		}
 		if known, answers := ask(ha.Peer{Name: m.Name, APIURL: m.APIURL}); answers {
-			by, said = m.Name, known
+			by, status = m.Name, known
 		}
 	}
-	a.sayf("The store is unavailable. Status according to %s:\n  %s", by, strings.Join(append([]string{said.Verdict.Text}, said.Verdict.Details...), "\n  "))
+	a.sayf("The store is unavailable. Status according to %s:\n  %s", by, strings.Join(append([]string{status.Verdict.Text}, status.Verdict.Details...), "\n  "))
 }

@@ -11,7 +11,7 @@ import (
 
 // Compatibility with patronictl: aliases for its flags, and hints for commands that users may try.
 var (
-	habitualFlags = map[string]map[string]string{
+	patronictlFlags = map[string]map[string]string{
 		"switchover":  {"candidate": "to", "scheduled": "at", "force": "yes", "leader": "from", "primary": "from", "master": "from"},
 		"failover":    {"force": "yes"},
 		"restart":     {"scheduled": "at", "force": "yes"},
@@ -19,7 +19,7 @@ var (
 		"reinit":      {"force": "yes"},
 		"edit-config": {"force": "yes"},
 	}
-	habitualCommands = map[string]string{
+	commandHints = map[string]string{
 		"status": "pghad list, or pghad why", "members": "pghad list", "cluster": "pghad list", "leader": "pghad list", "health": "pghad why",
 		"query": "pghad psql -- -c 'select 1'", "flush": "pghad restart --cancel, or pghad switchover --cancel",
 		"start": "systemctl start pghad on that node, or pghad run", "stop": "systemctl stop pghad on that node", "promote": "pghad switchover --to NODE, or pghad failover if there is no primary",
@@ -31,11 +31,11 @@ var (
 
 // addPatronictlSyntax makes a command and its subcommands accept patronictl's syntax: the cluster
 // name as an argument, and patronictl's flag names.
-func addHabits(cmd *cobra.Command) {
+func addPatronictlSyntax(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
-		addHabits(sub)
+		addPatronictlSyntax(sub)
 	}
-	if names := habitualFlags[cmd.Name()]; names != nil {
+	if names := patronictlFlags[cmd.Name()]; names != nil {
 		cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 			if ours := names[name]; ours != "" {
 				name = ours
@@ -61,14 +61,14 @@ func addHabits(cmd *cobra.Command) {
 }
 
 // suggestCommand rewrites cobra's error for an unknown command as one line with a suggestion.
-func misspelt(err error) error {
+func suggestCommand(err error) error {
 	text, similar, is := strings.Cut(err.Error(), "\n\nDid you mean this?\n")
 	rest, unknown := strings.CutPrefix(text, "unknown command ")
 	if !unknown || !strings.HasSuffix(rest, ` for "pghad"`) {
 		return err
 	}
 	name := strings.Trim(strings.TrimSuffix(rest, ` for "pghad"`), `"`)
-	meant := habitualCommands[name]
+	meant := commandHints[name]
 	if meant == "" && is {
 		meant = "pghad " + strings.Join(strings.Fields(similar), ", or pghad ")
 	}
@@ -79,7 +79,7 @@ func misspelt(err error) error {
 }
 
 // patronictlAlias renames a maintenance subcommand to its name in patronictl.
-func habitual(cmd *cobra.Command, name string) *cobra.Command {
+func patronictlAlias(cmd *cobra.Command, name string) *cobra.Command {
 	cmd.Short += "; alias for maintenance " + cmd.Name()
 	cmd.Long = name + strings.TrimPrefix(cmd.Long, cmd.Name())
 	cmd.Use = name
