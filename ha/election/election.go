@@ -471,6 +471,15 @@ func (v View) yields(best Vote, counted []Vote, missing []quorum.Member) bool {
 // nodes that ever held some acknowledged commit. It returns nil if the other votes prove that the
 // most advanced voter holds every commit.
 func (v View) doubtful(counted []Vote, missing []quorum.Member) []Vote {
+	if votes := v.withDoubt(counted); len(missing)+len(votes) >= v.Recorded.W() {
+		return votes
+	}
+	return nil
+}
+
+// withDoubt returns the doubtful votes of nodes that commits waited for, or nil if the recorded
+// primary has voted without doubt.
+func (v View) withDoubt(counted []Vote) []Vote {
 	var votes []Vote
 	for _, vote := range counted {
 		primary := vote.Member == v.Recorded.Primary
@@ -480,9 +489,6 @@ func (v View) doubtful(counted []Vote, missing []quorum.Member) []Vote {
 		if vote.Doubt != "" && (primary || v.Recorded.K > 0) {
 			votes = append(votes, vote)
 		}
-	}
-	if len(missing)+len(votes) < v.Recorded.W() {
-		return nil
 	}
 	return votes
 }
@@ -511,7 +517,7 @@ func (v View) doubted(counted []Vote, missing []quorum.Member) (Plan, bool) {
 	recorded := v.Recorded
 	awaited := slices.DeleteFunc(slices.Clone(missing), func(m quorum.Member) bool { return slices.Contains(v.Gone, m) })
 	var doubts []string
-	for _, vote := range v.doubtful(counted, missing) {
+	for _, vote := range v.withDoubt(counted) {
 		doubts = append(doubts, fmt.Sprintf("%s (%s)", vote.Member, vote.Doubt))
 	}
 	enough := recorded.K == 0 || len(counted) >= recorded.R() && len(counted) > 1
@@ -519,7 +525,7 @@ func (v View) doubted(counted []Vote, missing []quorum.Member) (Plan, bool) {
 	if slices.ContainsFunc(awaited, func(m quorum.Member) bool { return slices.Contains(v.There, m) }) {
 		patience += v.TTL // for so long a node that is back may be bound by a promise not to vote
 	}
-	if len(awaited) == 0 || len(doubts) == 0 || enough && v.Quiet > patience {
+	if len(awaited) == 0 || len(doubts) == 0 || len(missing)+len(doubts) < recorded.W() || enough && v.Quiet > patience {
 		return Plan{}, false
 	}
 	until := "until one of them has voted"
