@@ -70,12 +70,14 @@ func (s *simulation) blocked() (reason string, resolve func(*simulation)) {
 }
 
 // forceFailover runs the equivalent of "pghad failover --allow-data-loss --to NODE" with the most
-// advanced node that is left. A node whose server cannot start counts as down.
+// advanced node that is left on a timeline of the cluster. A node whose server cannot start counts
+// as down.
 func (s *simulation) forceFailover() {
 	best, held := "", pg.Position{}
 	for _, name := range s.core() {
 		server := s.servers.cluster.Server(name)
-		usable := server.Data && !s.damaged[s.member(name)] && !s.world.host(name).disk.BelowFloor()
+		local := s.world.host(name).disk
+		usable := server.Data && !s.damaged[s.member(name)] && !local.BelowFloor() && local.Strayed == 0
 		if usable && server.Held.Compare(held) > 0 {
 			best, held = name, server.Held
 		}
