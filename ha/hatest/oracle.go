@@ -110,6 +110,13 @@ func (o *oracle) init(s *simulation) {
 	o.impostors, o.emptied = map[string]int{}, map[string]bool{}
 	o.gates, o.seen = map[string]uint64{}, map[string]bool{}
 	o.elections, o.erased, o.stale = map[uint64]electionFacts{}, map[pgtest.RecordID][]quorum.Member{}, map[string]bool{}
+	o.useKeys()
+	s.world.OnCommit = append(s.world.OnCommit, s.detectCluster()) // must run before the oracles' hooks
+}
+
+// useKeys derives the keys that the oracles watch from the simulation's cluster.
+func (o *oracle) useKeys() {
+	s := o.sim
 	o.keys, o.byLeader = protected(s.keys)
 	o.read = []string{
 		s.keys.Leader(), s.keys.Leader() + record.TwinSuffix, s.keys.Quorum(), s.keys.History(), s.keys.FailoverState(), s.keys.SwitchoverState(), s.keys.SwitchoverMaster(),
