@@ -1,0 +1,24 @@
+package pieces
+
+import (
+	"context"
+	"testing"
+
+	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/hatest"
+)
+
+func TestAgent(t *testing.T) {
+	hatest.Check(t, hatest.Simulation{
+		Seeds: 2,
+		Agent: func(ctx context.Context, env hatest.Env, plan hatest.Plan) error {
+			node, err := ha.NewNode(env.NodeConfig("orders", plan))
+			if err != nil {
+				return err
+			}
+			env.Serve(node.Promise)
+			env.Obey(node)
+			return node.Run(ctx)
+		},
+	})
+}
