@@ -1,4 +1,5 @@
-// Package invoices is a job for one replica of a service at a time, and its simulation: see invoices_test.go.
+// Package invoices contains a job that runs on one instance of a service at a time. Its tests show
+// how to check such a job by simulation:
 //
 //	go test ./examples/invoices -v
 package invoices
@@ -14,17 +15,17 @@ import (
 	"github.com/pghad/pghad/dcs/lock"
 )
 
-// Sender sends an invoice a second, on one replica of the service at a time.
+// Sender sends one invoice per second, on one instance of the service at a time.
 type Sender struct {
 	Name  string
 	Store dcs.Store
-	Clock clock.Clock      // clock.New() in the service
-	Wall  func() time.Time // time.Now
+	Clock clock.Clock      // clock.New() in production
+	Wall  func() time.Time // time.Now in production
 
-	// Send sends an invoice. The token is greater for each replica that takes over.
+	// Send sends an invoice. The fencing token increases with every takeover.
 	Send func(token dcs.Revision)
 
-	// Careless is a mistake: the lease is not looked at right before an invoice is sent.
+	// Careless plants a bug: it skips the lease check before sending an invoice.
 	Careless bool
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/examples/invoices"
 )
 
-// invoice is what the simulation sees of one.
+// invoice is the effect that the simulation records for each invoice.
 type invoice struct{ Token dcs.Revision }
 
 func token(e sim.Effect) dcs.Revision {
@@ -19,7 +19,7 @@ func token(e sim.Effect) dcs.Revision {
 	return i.Token
 }
 
-// simulation runs the sender on three nodes, and says what must hold whatever happens to them.
+// simulation runs the sender on three nodes and defines the properties that must hold under faults.
 func simulation(careless bool) sim.Simulation {
 	return sim.Simulation{
 		Program: func(ctx context.Context, env *sim.Env) error {
@@ -27,20 +27,20 @@ func simulation(careless bool) sim.Simulation {
 			sender.Send = func(token dcs.Revision) { env.Record(invoice{Token: token}) }
 			return sender.Run(ctx)
 		},
-		// A replica that has lost the lock sends nothing after the next one has begun.
+		// A former lock holder must not send an invoice after its successor has sent one.
 		Always: func(r *sim.Run) error {
 			for n := 1; n < len(r.Effects); n++ {
 				before, now := r.Effects[n-1], r.Effects[n]
 				if token(now) < token(before) {
-					return fmt.Errorf("%s sends invoices, and %s has taken over", now.Node, before.Node)
+					return fmt.Errorf("%s sent an invoice after %s had taken over", now.Node, before.Node)
 				}
 			}
 			return nil
 		},
-		// When all trouble has ended, invoices are sent again.
+		// Sending must resume after all faults have been healed.
 		Eventually: func(r *sim.Run) error {
 			if n := len(r.Effects); n == 0 || r.Effects[n-1].At < r.Calm {
-				return errors.New("no invoice is sent")
+				return errors.New("no invoice was sent after the faults ended")
 			}
 			return nil
 		},
@@ -49,14 +49,14 @@ func simulation(careless bool) sim.Simulation {
 
 func TestInvoices(t *testing.T) { sim.Check(t, simulation(false)) }
 
-// The proof that the simulation can see: it finds the planted mistake.
+// TestCarelessSenderIsFound verifies that the simulation detects the planted bug.
 func TestCarelessSenderIsFound(t *testing.T) {
 	failure := sim.Find(t, simulation(true))
 	if failure == nil {
-		t.Fatal("the mistake was not found")
+		t.Fatal("the simulation did not find the planted bug")
 	}
 	t.Log(failure)
 	if kept := sim.Replay(t, simulation(false), failure.Plan); kept != nil {
-		t.Fatal("the same happens to a sender that looks at its lease: ", kept)
+		t.Fatal("the plan also fails with the lease check: ", kept)
 	}
 }

@@ -1,5 +1,5 @@
-// Singleton runs a job on one replica of a service at a time, with no other server than the service's PostgreSQL. Start it
-// twice, and stop the one that works in any way you like: see README.md.
+// Singleton runs a job on one instance of a service at a time, using only the service's PostgreSQL
+// database. Start it twice and then stop the active instance; see README.md.
 //
 //	DATABASE_URL=postgres://... go run ./examples/singleton -name a
 package main
@@ -22,7 +22,7 @@ import (
 )
 
 func main() {
-	name := flag.String("name", "a", "what others see of this replica")
+	name := flag.String("name", "a", "name of this instance, shown as the lock holder")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -32,20 +32,20 @@ func main() {
 	}
 	if err != nil && ctx.Err() == nil {
 		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1) //nolint:gocritic // stop has nothing to do any more
+		os.Exit(1) //nolint:gocritic // the signal handler needs no cleanup at exit
 	}
 }
 
-// commit runs statements in a transaction that is committed only while this replica is the one that works.
+// commit runs statements in a transaction that can commit only while this instance holds the lock.
 type commit func(statements func(pgx.Tx) error) error
 
-// run has work run on one replica at a time, until ctx ends.
+// run calls work on one instance at a time, until ctx ends.
 func run(ctx context.Context, pool *pgxpool.Pool, name string, work func(context.Context, commit) error) error {
 	store, err := postgres.Open(postgres.Config{Pool: pool})
 	if err != nil {
 		return err
 	}
-	defer store.Close() //nolint:errcheck // the pool is not closed by it
+	defer store.Close() //nolint:errcheck // never fails, and leaves the pool open
 	if err := store.Migrate(ctx); err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func run(ctx context.Context, pool *pgxpool.Pool, name string, work func(context
 	return errors.Join(err, locker.Close(context.WithoutCancel(ctx)))
 }
 
-// count is the job.
+// count inserts the next number once a second.
 func count(ctx context.Context, name string, commit commit) error {
 	for ctx.Err() == nil {
 		n := 0

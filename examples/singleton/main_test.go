@@ -16,15 +16,16 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestNeverTwo: three replicas of the service want to work, the one that works is ended, and the server fails over. Each
-// transaction that was acknowledged is there, and each has seen all before it: no two have worked at once.
-func TestNeverTwo(t *testing.T) {
+// TestSingleActiveInstance runs three instances, stops the active one, and then fails over the
+// server. It verifies that no acknowledged transaction is lost and that each one saw all earlier
+// ones, which proves that no two instances were active at once.
+func TestSingleActiveInstance(t *testing.T) {
 	t.Parallel()
 	primary := testbed.StartPostgres(t, map[string]string{"synchronous_standby_names": "*"})
 	standby, err := testbed.NewPostgres(testbed.PostgresConfig{Dir: testbed.Dir(t)})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, standby.Kill()) })
-	standby.Password = primary.Password // the copy has its roles
+	standby.Password = primary.Password // the standby has the primary's roles
 	require.NoError(t, standby.CopyFrom(t.Context(), primary.Host(), primary.Port(), primary.Superuser, primary.Password))
 	require.NoError(t, standby.Follow(primary))
 	require.NoError(t, standby.Start(t.Context()))
@@ -38,10 +39,10 @@ func TestNeverTwo(t *testing.T) {
 	require.NoError(t, err)
 
 	var (
-		done     atomic.Int64
-		working  atomic.Value
-		replicas sync.WaitGroup
-		stop     = map[string]context.CancelFunc{}
+		done      atomic.Int64
+		active    atomic.Value
+		instances sync.WaitGroup
+		stop      = map[string]context.CancelFunc{}
 	)
 	for i := range 3 {
 		name := strconv.Itoa(i)
@@ -49,11 +50,11 @@ func TestNeverTwo(t *testing.T) {
 		stop[name] = cancel
 		own, err := pgxpool.New(ctx, address)
 		require.NoError(t, err)
-		replicas.Go(func() {
+		instances.Go(func() {
 			defer own.Close()
 			_ = run(ctx, own, name, func(ctx context.Context, commit commit) error {
 				for ctx.Err() == nil {
-					working.Store(name)
+					active.Store(name)
 					if commit(func(tx pgx.Tx) error {
 						_, err := tx.Exec(ctx, "INSERT INTO work SELECT $1, count(*) FROM work", name)
 						return err
@@ -65,33 +66,33 @@ func TestNeverTwo(t *testing.T) {
 			})
 		})
 	}
-	more := func(why string) {
+	awaitProgress := func(message string) {
 		t.Helper()
 		before := done.Load()
-		require.Eventually(t, func() bool { return done.Load() > before+10 }, time.Minute, 10*time.Millisecond, why)
+		require.Eventually(t, func() bool { return done.Load() > before+10 }, time.Minute, 10*time.Millisecond, message)
 	}
-	more("at first")
-	first, _ := working.Load().(string)
+	awaitProgress("no progress after startup")
+	first, _ := active.Load().(string)
 	stop[first]()
-	require.Eventually(t, func() bool { return working.Load() != first }, time.Minute, 10*time.Millisecond, "another one goes on")
-	more("after its end")
+	require.Eventually(t, func() bool { return active.Load() != first }, time.Minute, 10*time.Millisecond, "no other instance took over")
+	awaitProgress("no progress after the takeover")
 
 	require.NoError(t, primary.Kill())
 	_, err = standby.Query(t.Context(), "SELECT pg_promote()")
 	require.NoError(t, err)
-	more("after the failover")
+	awaitProgress("no progress after the failover")
 	for _, end := range stop {
 		end()
 	}
-	replicas.Wait()
+	instances.Wait()
 
-	pool.Reset() // its connection leads to the server that is gone
+	pool.Reset() // discard the connections to the old primary
 	rows, err := pool.Query(t.Context(), "SELECT before FROM work ORDER BY before")
 	require.NoError(t, err)
 	all, err := pgx.CollectRows(rows, pgx.RowTo[int64])
 	require.NoError(t, err)
 	for i, before := range all {
-		require.EqualValues(t, i, before, "two have worked at once")
+		require.EqualValues(t, i, before, "two instances were active at once")
 	}
-	require.GreaterOrEqual(t, int64(len(all)), done.Load(), "an acknowledged transaction is lost")
+	require.GreaterOrEqual(t, int64(len(all)), done.Load(), "an acknowledged transaction was lost")
 }
