@@ -61,7 +61,9 @@ func TestCheckReportsFailuresBriefly(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			_, err := Simulation{Agent: plainNode(test.modify), Adjust: func(p *Plan) { *p = Plan{Seed: 1, Nodes: 2, Clients: 1, Every: time.Minute, Length: time.Second, SlowDown: 1, Retry: p.Retry, Timing: ha.Timing{}.Defaults()} }}.check(t)
+			_, err := Simulation{Agent: plainNode(test.modify), Adjust: func(p *Plan) {
+				*p = Plan{Seed: 1, Nodes: 2, Clients: 1, Every: time.Minute, Length: time.Second, SlowDown: 1, Retry: p.Retry, Timing: ha.Timing{}.Defaults()}
+			}}.check(t)
 			require.ErrorContains(t, err, test.want)
 			require.Less(t, strings.Count(err.Error(), "\n"), 60)
 		})
