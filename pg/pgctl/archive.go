@@ -175,8 +175,8 @@ func (a *archiver) resendArchive(timeline pg.Timeline, history pg.History) error
 	return nil
 }
 
-func (a *archiver) gapFile() host.Note[datadir.Gap] {
-	return host.NewNote[datadir.Gap](a.cfg.account, a.statePath("archive-gap.json"))
+func (a *archiver) gapFile() host.StateFile[datadir.Gap] {
+	return host.NewStateFile[datadir.Gap](a.cfg.account, a.statePath("archive-gap.json"))
 }
 
 // withSlot adds the slot that retains unarchived WAL to the requested slots. On a primary, its

@@ -73,8 +73,8 @@ type attempts struct {
 	Held bool `json:"held,omitempty"`
 }
 
-func (c *attemptLimit) attemptsFile() host.Note[attempts] {
-	return host.NewNote[attempts](c.cfg.account, c.statePath("attempts.json"))
+func (c *attemptLimit) attemptsFile() host.StateFile[attempts] {
+	return host.NewStateFile[attempts](c.cfg.account, c.statePath("attempts.json"))
 }
 
 // of returns the attempts of one kind, copyRewind or copyClone.

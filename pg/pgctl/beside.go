@@ -120,7 +120,7 @@ func (c *besideCloner) stopForCopy(ctx context.Context) error {
 }
 
 func (c *besideCloner) takeBack(ctx context.Context) error {
-	journal, found, err := c.swap.JournalNote().Read()
+	journal, found, err := c.swap.JournalFile().Read()
 	if err != nil || !found {
 		return err
 	}
@@ -140,7 +140,7 @@ func (c *besideCloner) takeBack(ctx context.Context) error {
 		return err
 	}
 	journal.Phase = swap.Placing
-	if err := c.swap.JournalNote().Write(journal); err != nil {
+	if err := c.swap.JournalFile().Write(journal); err != nil {
 		return err
 	}
 	if err := c.swap.Repair(); err != nil {
@@ -150,10 +150,10 @@ func (c *besideCloner) takeBack(ctx context.Context) error {
 }
 
 func (c *besideCloner) giveUp() error {
-	journal, found, err := c.swap.JournalNote().Read()
+	journal, found, err := c.swap.JournalFile().Read()
 	if err == nil && found && journal.Phase == swap.Keeping {
 		journal.Phase = swap.Removing
-		err = c.swap.JournalNote().Write(journal)
+		err = c.swap.JournalFile().Write(journal)
 	}
 	if err == nil && found && journal.Phase == swap.Removing {
 		err = c.swap.Finish()

@@ -300,7 +300,7 @@ func (c *copier) putInPlace(journal swap.Journal, end string) error {
 		return err
 	}
 	journal.Phase = end
-	return c.swap.JournalNote().Write(journal)
+	return c.swap.JournalFile().Write(journal)
 }
 
 // configureCopy turns the copy in the data directory into this node's data. It restores the node's

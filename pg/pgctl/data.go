@@ -28,16 +28,16 @@ type placeholders struct {
 	Files []string    `json:"files"`
 }
 
-func (d *data) identityFile() host.Note[identity] {
-	return host.NewNote[identity](d.cfg.account, d.statePath("identity.json"))
+func (d *data) identityFile() host.StateFile[identity] {
+	return host.NewStateFile[identity](d.cfg.account, d.statePath("identity.json"))
 }
 
-func (d *data) unfinishedFile() host.Note[swap.Unfinished] {
-	return swap.UnfinishedNote(d.cfg.account, d.cfg.StateDir)
+func (d *data) unfinishedFile() host.StateFile[swap.Unfinished] {
+	return swap.UnfinishedFile(d.cfg.account, d.cfg.StateDir)
 }
 
-func (d *data) placeholderFile() host.Note[placeholders] {
-	return host.NewNote[placeholders](d.cfg.account, d.statePath("placeholders.json"))
+func (d *data) placeholderFile() host.StateFile[placeholders] {
+	return host.NewStateFile[placeholders](d.cfg.account, d.statePath("placeholders.json"))
 }
 
 // known returns the system identifier recorded in the state directory. If that file is corrupt, it

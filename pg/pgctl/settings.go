@@ -19,8 +19,8 @@ type settingsRecord struct {
 	confirmed conf.State // the settings that the server was last seen to have in effect
 }
 
-func (r *settingsRecord) settingsFile() host.Note[conf.State] {
-	return host.NewNote[conf.State](r.cfg.account, r.statePath("settings.json"))
+func (r *settingsRecord) settingsFile() host.StateFile[conf.State] {
+	return host.NewStateFile[conf.State](r.cfg.account, r.statePath("settings.json"))
 }
 
 // load reads the settings that a previous controller saved. If the state file is corrupt, it

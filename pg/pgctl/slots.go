@@ -28,7 +28,7 @@ type slotKeeper struct {
 func newSlotKeeper(b *base, archiver *archiver, server *server, sessions *sessions) *slotKeeper {
 	return &slotKeeper{base: b, archiver: archiver, server: server, sessions: sessions, keeper: slots.Manager{
 		Log: b.log, Clock: b.clock, Effects: b.cfg.effects, TTL: b.cfg.MemberSlotsTTL, Stream: sessions.stream,
-		Note: host.NewNote[slots.Requested](b.cfg.account, b.statePath("slots.json")),
+		StateFile: host.NewStateFile[slots.Requested](b.cfg.account, b.statePath("slots.json")),
 	}}
 }
 

@@ -9,7 +9,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
-// An upgrade must report exactly those changes as unread that a consumer would receive.
+// TestUpgradeFindsUnreadChanges verifies that an upgrade reports as unread exactly the changes that
+// a consumer would receive.
 func TestUpgradeFindsUnreadChanges(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {

@@ -17,43 +17,45 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 )
 
-// Config says where the server's data is. The fields are those of pgctl.Config.
+// Config locates the server's data. The fields have the same meaning as in pgctl.Config.
 type Config struct {
 	DataDir, StateDir, User string
 	Logger                  *slog.Logger
 }
 
-// Keeper keeps former data of one server. The caller sees to it that neither a server nor a controller works there.
+// Keeper manages the retained data of one server. The caller must ensure that no server or
+// controller is using the data directory.
 type Keeper struct {
 	cfg  Config
 	user host.User
 	swap *swap.Replacement
 }
 
-// Data is former data that is kept.
+// Data describes a retained data directory.
 type Data struct {
-	Number uint64 `json:"number"` // of the generation that it is of
-	Major  int    `json:"major"`  // version of PostgreSQL
+	Number uint64 `json:"number"` // generation that the data belongs to
+	Major  int    `json:"major"`  // PostgreSQL major version
 	System string `json:"system_id"`
-	// Shared says that newer data uses the same files (pg_upgrade --link): no server can run on this any more.
+	// Shared indicates that newer data is hard-linked to the same files (pg_upgrade --link), so
+	// this data can no longer be started.
 	Shared bool   `json:"shared,omitempty"`
-	Dir    string `json:"dir"` // where it is now
+	Dir    string `json:"dir"` // current location
 }
 
-// note is Data with how far its move is.
-type note struct {
+// moveState is the content of a state file: the retained data and the progress of its move.
+type moveState struct {
 	Data
 	Phase string      `json:"phase"`
 	Sites []swap.Site `json:"sites"`
 }
 
 const (
-	leaving   = "leaving"   // it is being moved aside
-	kept      = "kept"      // it is aside
-	returning = "returning" // it is being moved back
+	leaving   = "leaving"   // being moved out of the data directory
+	kept      = "kept"      // retained
+	returning = "returning" // being moved back into the data directory
 )
 
-// New returns a keeper. It changes nothing.
+// New returns a Keeper. It does not modify any files.
 func New(cfg Config) (*Keeper, error) {
 	user, err := host.LookupUser(cfg.User)
 	if err != nil {
@@ -63,17 +65,17 @@ func New(cfg Config) (*Keeper, error) {
 	return &Keeper{cfg, user, swap.New(swap.Config{DataDir: cfg.DataDir, StateDir: cfg.StateDir, User: user, Logger: cfg.Logger}, files)}, nil
 }
 
-const notePrefix = "former-"
+const stateFilePrefix = "former-"
 
-func (k *Keeper) note(number uint64) host.Note[note] {
-	return host.NewNote[note](k.user, filepath.Join(k.cfg.StateDir, notePrefix+strconv.FormatUint(number, 10)+".json"))
+func (k *Keeper) moveState(number uint64) host.StateFile[moveState] {
+	return host.NewStateFile[moveState](k.user, filepath.Join(k.cfg.StateDir, stateFilePrefix+strconv.FormatUint(number, 10)+".json"))
 }
 
-// List is the data that is kept, newest last.
+// List returns the retained data directories, oldest first.
 func (k *Keeper) List() ([]Data, error) {
-	notes, err := k.notes()
+	moveStates, err := k.moveStates()
 	var found []Data
-	for _, n := range notes {
+	for _, n := range moveStates {
 		if n.Phase == kept {
 			found = append(found, n.Data)
 		}
@@ -81,31 +83,31 @@ func (k *Keeper) List() ([]Data, error) {
 	return found, err
 }
 
-func (k *Keeper) notes() ([]note, error) {
-	paths, err := filepath.Glob(filepath.Join(k.cfg.StateDir, notePrefix+"*.json"))
+func (k *Keeper) moveStates() ([]moveState, error) {
+	paths, err := filepath.Glob(filepath.Join(k.cfg.StateDir, stateFilePrefix+"*.json"))
 	if err != nil {
 		return nil, err
 	}
-	var found []note
+	var found []moveState
 	for _, path := range paths {
-		number, err := strconv.ParseUint(strings.TrimSuffix(strings.TrimPrefix(filepath.Base(path), notePrefix), ".json"), 10, 64)
+		number, err := strconv.ParseUint(strings.TrimSuffix(strings.TrimPrefix(filepath.Base(path), stateFilePrefix), ".json"), 10, 64)
 		if err != nil {
-			continue // not ours
+			continue // unrelated file
 		}
-		n, there, err := k.note(number).Read()
+		n, exists, err := k.moveState(number).Read()
 		if err != nil {
-			return nil, fmt.Errorf("former data: %w", err)
+			return nil, fmt.Errorf("read state of retained data: %w", err)
 		}
-		if there {
+		if exists {
 			found = append(found, n)
 		}
 	}
-	slices.SortFunc(found, func(a, b note) int { return int(a.Number) - int(b.Number) }) //nolint:gosec // they are small
+	slices.SortFunc(found, func(a, b moveState) int { return int(a.Number) - int(b.Number) }) //nolint:gosec // generation numbers are small
 	return found, nil
 }
 
-// place is where former data of a directory is kept.
-func place(s swap.Site, number uint64) string {
+// retainedPath returns the location at which a directory's data is retained.
+func retainedPath(s swap.Site, number uint64) string {
 	suffix := "former-" + strconv.FormatUint(number, 10)
 	if s.Inside {
 		return filepath.Join(s.Dir, swap.InsidePrefix+suffix)
@@ -113,12 +115,14 @@ func place(s swap.Site, number uint64) string {
 	return s.Dir + "." + suffix
 }
 
-// SetAside moves the data aside, which is of generation d.Number, and leaves an empty directory. The server's own
-// configuration is kept for the data that takes its place. With Shared the tablespaces stay: the newer data is in them. Without data it does nothing.
+// SetAside retains the current data as generation d.Number and leaves an empty data directory. It
+// saves the server's configuration files for the data that replaces it. If d.Shared is set,
+// tablespaces stay in place, because the new data uses the same directories. If there is no data,
+// nothing is retained.
 func (k *Keeper) SetAside(d Data) error {
-	n, begun, err := k.note(d.Number).Read()
+	n, begun, err := k.moveState(d.Number).Read()
 	if err != nil {
-		return fmt.Errorf("set data aside: %w", err)
+		return fmt.Errorf("could not retain the data directory: %w", err)
 	}
 	if begun && n.Phase == kept {
 		return nil
@@ -129,85 +133,86 @@ func (k *Keeper) SetAside(d Data) error {
 			return k.disown()
 		}
 		if err != nil {
-			return fmt.Errorf("set data aside: %w", err)
+			return fmt.Errorf("could not retain the data directory: %w", err)
 		}
 	}
 	for _, s := range n.Sites {
-		if err := k.move(s, s.Dir, place(s, d.Number)); err != nil {
-			return fmt.Errorf("set data aside: %w", err)
+		if err := k.move(s, s.Dir, retainedPath(s, d.Number)); err != nil {
+			return fmt.Errorf("could not retain the data directory: %w", err)
 		}
 	}
 	if err := errors.Join(k.disown(), k.user.MakeDir(n.Sites[len(n.Sites)-1].Dir, 0o700)); err != nil {
 		return err
 	}
 	n.Phase = kept
-	return k.note(d.Number).Write(n)
+	return k.moveState(d.Number).Write(n)
 }
 
-// begin notes which data is set aside, and keeps its configuration.
-func (k *Keeper) begin(d Data) (note, error) {
+// begin saves the configuration files and records which data is about to be moved.
+func (k *Keeper) begin(d Data) (moveState, error) {
 	if err := k.swap.Repair(); err != nil {
-		return note{}, err
+		return moveState{}, err
 	}
 	version, err := datadir.Major(k.cfg.DataDir)
 	if err != nil {
-		return note{}, err
+		return moveState{}, err
 	}
 	control, err := datadir.ReadControl(k.cfg.DataDir)
 	if err != nil {
-		k.cfg.Logger.Warn("data that is set aside cannot be read", "error", err.Error())
+		k.cfg.Logger.Warn("could not read the control file of the data being retained", "error", err.Error())
 	}
 	d.System = control.SystemID()
-	d.Major, _ = strconv.Atoi(version) // 0 for a text that is none
+	d.Major, _ = strconv.Atoi(version) // 0 if the version is not a number
 	n, err := k.plan(d)
 	if err != nil {
 		return n, err
 	}
-	return n, errors.Join(k.swap.SaveOwnFiles(), k.swap.KeepOwnFiles(), k.note(d.Number).Write(n))
+	return n, errors.Join(k.swap.SaveOwnFiles(), k.swap.KeepOwnFiles(), k.moveState(d.Number).Write(n))
 }
 
-func (k *Keeper) plan(d Data) (note, error) {
+func (k *Keeper) plan(d Data) (moveState, error) {
 	data, err := k.swap.DataSite()
 	if err != nil {
-		return note{}, err
+		return moveState{}, err
 	}
-	n := note{Data: d, Phase: leaving, Sites: []swap.Site{data}}
-	n.Dir = place(data, d.Number)
+	n := moveState{Data: d, Phase: leaving, Sites: []swap.Site{data}}
+	n.Dir = retainedPath(data, d.Number)
 	if d.Shared {
 		return n, nil
 	}
 	linked, err := k.swap.LinkedSites()
-	n.Sites = slices.Concat(linked, n.Sites) // the links are found until the end
+	n.Sites = slices.Concat(linked, n.Sites) // move the data directory last, because it contains the links
 	return n, err
 }
 
-// Disown forgets whose data was here, so that data of another system can take its place.
+// Disown removes the state files that identify the previous data, so that data with another system
+// identifier can replace it.
 func (k *Keeper) Disown() error { return k.disown() }
 
 func (k *Keeper) disown() error {
 	for _, name := range []string{"identity.json", "clone.json", "unfinished.json"} {
 		if err := k.user.RemoveDurably(filepath.Join(k.cfg.StateDir, name)); err != nil {
-			return fmt.Errorf("forget the former data: %w", err)
+			return fmt.Errorf("remove state of the previous data: %w", err)
 		}
 	}
 	return nil
 }
 
-// move moves the content of a directory, or the directory, also if that was begun before.
+// move moves a directory, or its contents if s.Inside is set. It resumes an interrupted move.
 func (k *Keeper) move(s swap.Site, from, to string) error {
-	there, err := host.Exists(from)
-	if err != nil || !there {
+	exists, err := host.Exists(from)
+	if err != nil || !exists {
 		return err
 	}
 	if s.Inside {
 		if err := k.user.MakeDir(to, 0o700); err != nil {
 			return err
 		}
-		return k.user.MoveContent(from, to, swap.Stays)
+		return k.user.MoveContent(from, to, swap.IsReserved)
 	}
 	if empty, err := host.IsEmptyDir(to); err != nil {
 		return err
-	} else if empty { // or not there
+	} else if empty { // or does not exist
 		if err := host.RemoveIfExists(to); err != nil {
 			return err
 		}
@@ -216,23 +221,23 @@ func (k *Keeper) move(s swap.Site, from, to string) error {
 	if empty, err := host.IsEmptyDir(from); err != nil || empty {
 		return err
 	}
-	return &pg.FaultError{Kind: pg.ErrNotEmpty, Path: to, Err: errors.New("it is in the way"), Remedy: "move it away"}
+	return &pg.FaultError{Kind: pg.ErrNotEmpty, Path: to, Err: errors.New("destination already exists"), Remedy: "remove or rename it"}
 }
 
-// Place moves finished data from another directory of the same file system into the empty data directory, and gives it
-// the configuration that the server had.
+// Place moves complete data from another directory on the same file system into the empty data
+// directory, and restores the server's previous configuration files.
 func (k *Keeper) Place(from string) error {
 	data, err := k.swap.DataSite()
 	if err != nil {
 		return err
 	}
 	if err := k.move(data, from, data.Dir); err != nil {
-		return fmt.Errorf("put the new data in place: %w", err)
+		return fmt.Errorf("could not move the new data into the data directory: %w", err)
 	}
 	return k.Configure()
 }
 
-// Configure gives new data the configuration that the server had before SetAside.
+// Configure restores the configuration files that SetAside saved into the new data directory.
 func (k *Keeper) Configure() error {
 	own, err := k.swap.HasOwnFiles()
 	if err != nil || !own {
@@ -244,13 +249,14 @@ func (k *Keeper) Configure() error {
 	return k.swap.DropOwnFiles()
 }
 
-// NewDir is a directory on the file system of the data where new data can be made, for Place. It is an error where
-// the server keeps its WAL elsewhere, since the new data would not.
+// NewDir returns the path of a staging directory on the same file system as the data, in which to
+// build new data for Place. It fails if pg_wal is a symbolic link, because the new data would not
+// preserve that layout.
 func (k *Keeper) NewDir() (string, error) {
 	if target, err := os.Readlink(filepath.Join(k.cfg.DataDir, "pg_wal")); err == nil {
 		return "", &pg.FaultError{
-			Kind: pg.ErrUnsupported, Path: filepath.Join(k.cfg.DataDir, "pg_wal"), Err: errors.New("it is a link to " + target + ", and new data would have its WAL in a directory of its own"),
-			Remedy: "stop PostgreSQL, and move the WAL there",
+			Kind: pg.ErrUnsupported, Path: filepath.Join(k.cfg.DataDir, "pg_wal"), Err: errors.New("pg_wal is a symbolic link to " + target + ", which the new data directory would not preserve"),
+			Remedy: "stop PostgreSQL and replace the link with the WAL directory itself",
 		}
 	}
 	data, err := k.swap.DataSite()
@@ -263,105 +269,107 @@ func (k *Keeper) NewDir() (string, error) {
 	return data.Dir + ".made", nil
 }
 
-// CanShare reports whether the file system of former data can make files that share their blocks.
+// CanShare reports whether the file system of the retained data supports reflinks (copy-on-write
+// file clones).
 func (k *Keeper) CanShare(d Data) bool {
 	probe := d.Dir + ".probe"
 	err := host.ShareFile(probe, filepath.Join(d.Dir, "PG_VERSION"), 0o600)
 	return errors.Join(err, host.RemoveIfExists(probe)) == nil
 }
 
-// MarkShared notes that newer data is about to use the files of former data.
+// MarkShared records that newer data is about to share the files of the retained data.
 func (k *Keeper) MarkShared(number uint64) error {
-	n, there, err := k.note(number).Read()
-	if err != nil || !there {
+	n, exists, err := k.moveState(number).Read()
+	if err != nil || !exists {
 		return errors.Join(err, ErrNone)
 	}
 	n.Shared = true
-	return k.note(number).Write(n)
+	return k.moveState(number).Write(n)
 }
 
-// WAL is the directory with the WAL of former data, "" if none is kept.
+// WAL returns the WAL directory of the retained data, or "" if that generation is not retained.
 func (k *Keeper) WAL(number uint64) (string, error) {
-	n, there, err := k.note(number).Read()
-	if err != nil || !there {
+	n, exists, err := k.moveState(number).Read()
+	if err != nil || !exists {
 		return "", err
 	}
 	for _, s := range n.Sites {
 		if s.Link == "pg_wal" {
-			return place(s, number), nil
+			return retainedPath(s, number), nil
 		}
 	}
 	return filepath.Join(n.Dir, "pg_wal"), nil
 }
 
-// ErrNone says that no such data is kept.
-var ErrNone = errors.New("no such data is kept")
+// ErrNone indicates that the requested generation is not retained.
+var ErrNone = errors.New("no retained data for this generation")
 
-// TakeBack moves former data into the empty data directory.
+// TakeBack moves retained data back into the empty data directory.
 func (k *Keeper) TakeBack(number uint64) error {
-	n, there, err := k.note(number).Read()
+	n, exists, err := k.moveState(number).Read()
 	switch {
 	case err != nil:
-		return fmt.Errorf("take former data back: %w", err)
-	case !there:
+		return fmt.Errorf("could not restore the retained data: %w", err)
+	case !exists:
 		return ErrNone
 	case n.Shared:
-		return fmt.Errorf("the files of %s are in use by the newer data: no server can run on it any more", n.Dir)
+		return fmt.Errorf("retained data in %s can no longer be started: the newer data shares its files", n.Dir)
 	}
-	return k.bring(n)
+	return k.moveBack(n)
 }
 
-// Undo is TakeBack where the data that has taken the place was never used: it is deleted.
+// Undo is like TakeBack, but first deletes the replacement data, which must never have been used.
 func (k *Keeper) Undo(number uint64) error {
-	n, there, err := k.note(number).Read()
-	if err != nil || !there {
+	n, exists, err := k.moveState(number).Read()
+	if err != nil || !exists {
 		return errors.Join(err, k.swap.DropOwnFiles())
 	}
-	if n.Phase == leaving { // nothing has taken the place yet, and what is there is a part of the data
-		return k.bring(n)
+	if n.Phase == leaving { // there is no replacement yet; any remaining files are old data
+		return k.moveBack(n)
 	}
 	if n.Phase == kept {
 		for _, s := range n.Sites { // SetAside emptied them, and a restore fills the tablespaces too.
-			if err := k.user.RemoveContent(s.Dir, swap.Stays); err != nil && !errors.Is(err, os.ErrNotExist) {
+			if err := k.user.RemoveContent(s.Dir, swap.IsReserved); err != nil && !errors.Is(err, os.ErrNotExist) {
 				return fmt.Errorf("could not delete the new data: %w", err)
 			}
 		}
 	}
-	return k.bring(n)
+	return k.moveBack(n)
 }
 
-// bring moves former data back.
-func (k *Keeper) bring(n note) error {
+// moveBack moves retained data back to its original location.
+func (k *Keeper) moveBack(n moveState) error {
 	number := n.Number
 	n.Phase = returning
-	if err := k.note(number).Write(n); err != nil {
+	if err := k.moveState(number).Write(n); err != nil {
 		return err
 	}
 	for _, s := range slices.Backward(n.Sites) {
-		if err := k.move(s, place(s, number), s.Dir); err != nil {
-			return fmt.Errorf("take former data back: %w", err)
+		if err := k.move(s, retainedPath(s, number), s.Dir); err != nil {
+			return fmt.Errorf("could not restore the retained data: %w", err)
 		}
-		if err := k.user.RemoveAll(place(s, number)); err != nil {
+		if err := k.user.RemoveAll(retainedPath(s, number)); err != nil {
 			return err
 		}
 	}
 	if err := errors.Join(k.disown(), k.swap.DropOwnFiles()); err != nil {
 		return err
 	}
-	return k.note(number).Remove()
+	return k.moveState(number).Remove()
 }
 
-// Found is data as it lies there while no server runs.
+// Found describes the data directory of a stopped server.
 type Found struct {
 	SystemID string
 	Major    int
 	Timeline pg.Timeline
-	Clean    bool // it was shut down
+	Clean    bool // the server was shut down cleanly
 }
 
-// Inspect looks at a data directory: pg.ErrNoData if there is none, pg.ErrIncompleteCopy if it is being made.
+// Inspect describes the current data directory. It returns pg.ErrNoData if there is no data, and
+// pg.ErrIncompleteCopy if the data is incomplete.
 func (k *Keeper) Inspect() (Found, error) {
-	if _, half, err := swap.ReadUnfinished(k.user, k.cfg.StateDir); err != nil || half {
+	if _, incomplete, err := swap.ReadUnfinished(k.user, k.cfg.StateDir); err != nil || incomplete {
 		return Found{}, errors.Join(err, pg.ErrIncompleteCopy)
 	}
 	version, err := datadir.Major(k.cfg.DataDir)
@@ -370,33 +378,33 @@ func (k *Keeper) Inspect() (Found, error) {
 	}
 	control, err := datadir.ReadControl(k.cfg.DataDir)
 	if err != nil {
-		return Found{}, fmt.Errorf("look at the data directory: %w", err)
+		return Found{}, fmt.Errorf("inspect data directory: %w", err)
 	}
 	major, err := strconv.Atoi(version)
 	if err != nil {
-		return Found{}, fmt.Errorf("version of the data: %w", err)
+		return Found{}, fmt.Errorf("invalid PG_VERSION: %w", err)
 	}
 	return Found{SystemID: control.SystemID(), Major: major, Timeline: control.Timeline, Clean: control.Clean()}, nil
 }
 
-// Delete deletes all former data.
+// Delete deletes all retained data.
 func (k *Keeper) Delete() error {
-	notes, err := k.notes()
+	moveStates, err := k.moveStates()
 	if err != nil {
 		return err
 	}
-	for _, n := range notes {
+	for _, n := range moveStates {
 		if n.Shared { // The old version's directories are still in the tablespaces of the upgraded data.
 			if err := k.DeleteTablespaceVersion(n.Major); err != nil {
 				return err
 			}
 		}
 		for _, s := range n.Sites {
-			if err := k.user.RemoveAll(place(s, n.Number)); err != nil {
-				return fmt.Errorf("delete former data: %w", err)
+			if err := k.user.RemoveAll(retainedPath(s, n.Number)); err != nil {
+				return fmt.Errorf("could not delete retained data: %w", err)
 			}
 		}
-		if err := k.note(n.Number).Remove(); err != nil {
+		if err := k.moveState(n.Number).Remove(); err != nil {
 			return err
 		}
 	}
@@ -430,7 +438,7 @@ func (k *Keeper) DeleteUnused() error {
 			return fmt.Errorf("could not delete the new data: %w", err)
 		}
 	}
-	if err := k.user.RemoveContent(k.cfg.DataDir, swap.Stays); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := k.user.RemoveContent(k.cfg.DataDir, swap.IsReserved); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("could not delete the new data: %w", err)
 	}
 	return k.disown()

@@ -125,14 +125,14 @@ func (l link) optional(oldDir string) bool {
 	return strings.Contains(name, "_fsm") || err == nil
 }
 
-// piece is the number of bytes that one query fetches.
-const piece = 8 << 20
+// chunkSize is the number of bytes that one query fetches.
+const chunkSize = 8 << 20
 
 func fetch(ctx context.Context, s *client.Session, name string) ([]byte, error) {
 	path := client.QuoteLiteral(filepath.Join(SeedDir, name))
 	var all []byte
 	for {
-		row, err := s.Row(ctx, "SELECT encode(pg_read_binary_file("+path+", "+strconv.Itoa(len(all))+", "+strconv.Itoa(piece)+", false), 'hex')")
+		row, err := s.Row(ctx, "SELECT encode(pg_read_binary_file("+path+", "+strconv.Itoa(len(all))+", "+strconv.Itoa(chunkSize)+", false), 'hex')")
 		if err != nil {
 			return nil, err
 		}
@@ -140,14 +140,14 @@ func fetch(ctx context.Context, s *client.Session, name string) ([]byte, error) 
 		if err != nil {
 			return nil, fmt.Errorf("could not decode %s: %w", name, err)
 		}
-		if all = append(all, part...); len(part) < piece {
+		if all = append(all, part...); len(part) < chunkSize {
 			return all, nil
 		}
 	}
 }
 
 func writeDurably(path string, data []byte) error {
-	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // a file of the new data
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // the path is inside the new data directory
 	if err != nil {
 		return err
 	}

@@ -129,7 +129,7 @@ func usedSize(path string) (int64, error) {
 func requireNoTablespaces(dataDir string) error {
 	entries, err := os.ReadDir(filepath.Join(dataDir, "pg_tblspc"))
 	if err == nil && len(entries) > 0 {
-		err = errors.New("the data has tablespaces")
+		err = errors.New("tablespaces are not supported")
 	}
 	return err
 }

@@ -192,19 +192,19 @@ func (u User) CopyFile(to, from string) error {
 }
 
 // StateFile is a small JSON file in the state directory. Its absence can be meaningful too.
-type Note[T any] struct {
+type StateFile[T any] struct {
 	user   User
 	Path   string
 	Remedy string // remedy if the file is corrupt; by default, to remove or rename it
 }
 
 // NewStateFile returns the state file at path. It is written with the server's user as its owner.
-func NewNote[T any](user User, path string) Note[T] {
-	return Note[T]{user: user, Path: path}
+func NewStateFile[T any](user User, path string) StateFile[T] {
+	return StateFile[T]{user: user, Path: path}
 }
 
 // Read returns the file's content and whether the file exists.
-func (n Note[T]) Read() (value T, found bool, err error) {
+func (n StateFile[T]) Read() (value T, found bool, err error) {
 	data, err := os.ReadFile(n.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return value, false, nil
@@ -223,7 +223,7 @@ func (n Note[T]) Read() (value T, found bool, err error) {
 var ErrDamaged = errors.New("file is corrupt")
 
 // Write durably replaces the file.
-func (n Note[T]) Write(value T) error {
+func (n StateFile[T]) Write(value T) error {
 	data, err := json.MarshalIndent(value, "", "  ")
 	if err != nil {
 		return fmt.Errorf("write %s: %w", n.Path, err)
@@ -232,7 +232,7 @@ func (n Note[T]) Write(value T) error {
 }
 
 // Remove durably removes the file.
-func (n Note[T]) Remove() error { return n.user.RemoveDurably(n.Path) }
+func (n StateFile[T]) Remove() error { return n.user.RemoveDurably(n.Path) }
 
 // FileFault converts a disk-full or permission error into a *pg.FaultError. It returns other errors
 // unchanged.

@@ -20,11 +20,11 @@ import (
 // Manager reconciles a server's replication slots with the slots that the cluster requests. It is
 // not safe for concurrent use.
 type Manager struct {
-	Log     *slog.Logger
-	Clock   clock.Clock
-	Effects host.Effects
-	TTL     time.Duration        // see pgctl.Config.MemberSlotsTTL
-	Note    host.Note[Requested] // persists when each slot was last requested
+	Log       *slog.Logger
+	Clock     clock.Clock
+	Effects   host.Effects
+	TTL       time.Duration             // see pgctl.Config.MemberSlotsTTL
+	StateFile host.StateFile[Requested] // persists when each slot was last requested
 	// Stream opens a replication connection to the server.
 	Stream func(context.Context) (*pgconn.PgConn, error)
 
@@ -137,7 +137,7 @@ func (k *Manager) dropExpired(ctx context.Context, s *client.Session, requested 
 	if ttl <= 0 {
 		return nil
 	}
-	known, _, err := k.Note.Read()
+	known, _, err := k.StateFile.Read()
 	if errors.Is(err, host.ErrDamaged) { // restart the TTL of every slot
 		known, err = nil, nil
 	}
@@ -173,7 +173,7 @@ func (k *Manager) dropExpired(ctx context.Context, s *client.Session, requested 
 	if !changed {
 		return nil
 	}
-	return k.Note.Write(known)
+	return k.StateFile.Write(known)
 }
 
 // Requested maps each slot name to the last time it was passed to Ensure.

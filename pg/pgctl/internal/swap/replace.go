@@ -66,23 +66,23 @@ const (
 	Removing      = "removing"
 )
 
-func (r *Replacement) JournalNote() host.Note[Journal] {
-	note := host.NewNote[Journal](r.User, r.statePath("clone.json"))
+func (r *Replacement) JournalFile() host.StateFile[Journal] {
+	file := host.NewStateFile[Journal](r.User, r.statePath("clone.json"))
 	site := Site{Dir: r.DataDir}
-	note.Remedy = fmt.Sprintf("it recorded which of %s, %s and %s is complete; move these directories and the file elsewhere, and the node will be re-cloned", site.Dir, site.NewDir(), site.OldDir())
-	return note
+	file.Remedy = fmt.Sprintf("it recorded which of %s, %s and %s is complete; move these directories and the file elsewhere, and the node will be re-cloned", site.Dir, site.NewDir(), site.OldDir())
+	return file
 }
 
 // Keeps reports whether the data from before a clone is still retained.
 func (r *Replacement) Keeps() (bool, error) {
-	journal, found, err := r.JournalNote().Read()
+	journal, found, err := r.JournalFile().Read()
 	return err == nil && found && journal.Phase == Keeping, err
 }
 
 // MustKeepNothing returns an error if old data is retained. A new copy must not start in that case,
 // because only the caller knows whether the old data is still needed.
 func (r *Replacement) MustKeepNothing() error {
-	journal, found, err := r.JournalNote().Read()
+	journal, found, err := r.JournalFile().Read()
 	if err == nil && found && journal.Phase == Keeping {
 		err = fmt.Errorf("data from before the last clone is retained in %s; call TakeBack or GiveUp first", r.sitesOf(journal)[0].OldDir())
 	}
@@ -127,7 +127,7 @@ func (r *Replacement) Begin(source pg.Upstream, sites []Site) (journal Journal, 
 		return journal, err
 	}
 	journal = Journal{Phase: cloneCopying, From: source.Address(), HadData: exists, Sites: sites}
-	if err := r.JournalNote().Write(journal); err != nil {
+	if err := r.JournalFile().Write(journal); err != nil {
 		return journal, err
 	}
 	for _, s := range sites {
@@ -147,7 +147,7 @@ func (r *Replacement) Exchange(journal *Journal) error {
 		return err
 	}
 	journal.Phase = cloneSwapping
-	if err := r.JournalNote().Write(*journal); err != nil {
+	if err := r.JournalFile().Write(*journal); err != nil {
 		return err
 	}
 	for _, s := range journal.Sites {
@@ -156,7 +156,7 @@ func (r *Replacement) Exchange(journal *Journal) error {
 		}
 	}
 	journal.Phase = Placing
-	if err := r.JournalNote().Write(*journal); err != nil {
+	if err := r.JournalFile().Write(*journal); err != nil {
 		return err
 	}
 	for _, s := range journal.Sites {
@@ -190,7 +190,7 @@ func (r *Replacement) moveOut(s Site, hadData bool) error {
 		if err := r.User.MakeDir(s.OldDir(), 0o700); err != nil {
 			return err
 		}
-		return r.User.MoveContent(s.Dir, s.OldDir(), Stays)
+		return r.User.MoveContent(s.Dir, s.OldDir(), IsReserved)
 	}
 	if !hadData {
 		return nil
@@ -201,7 +201,7 @@ func (r *Replacement) moveOut(s Site, hadData bool) error {
 // moveIn moves the copy into place.
 func (r *Replacement) moveIn(s Site) error {
 	if s.Inside {
-		return r.User.MoveContent(s.NewDir(), s.Dir, Stays)
+		return r.User.MoveContent(s.NewDir(), s.Dir, IsReserved)
 	}
 	return r.User.Rename(s.NewDir(), s.Dir)
 }
@@ -214,7 +214,7 @@ func (r *Replacement) moveBack(s Site, hadData bool) error {
 	case err != nil:
 		return err
 	case s.Inside && exists:
-		return r.User.MoveContent(s.OldDir(), s.Dir, Stays)
+		return r.User.MoveContent(s.OldDir(), s.Dir, IsReserved)
 	case s.Inside:
 		return nil
 	case exists || !hadData:
@@ -232,7 +232,7 @@ func (r *Replacement) moveBack(s Site, hadData bool) error {
 // Repair rolls back or completes an interrupted clone. It must be called with the server stopped,
 // before anything else inspects the data directory.
 func (r *Replacement) Repair() error {
-	journal, found, err := r.JournalNote().Read()
+	journal, found, err := r.JournalFile().Read()
 	if err != nil || !found || journal.Phase == Keeping {
 		return err
 	}
@@ -256,12 +256,12 @@ func (r *Replacement) undoSwap(journal Journal) error {
 			if !s.Inside {
 				continue // moveBack removes the whole directory
 			}
-			if err := r.User.RemoveContent(s.Dir, Stays); err != nil {
+			if err := r.User.RemoveContent(s.Dir, IsReserved); err != nil {
 				return err
 			}
 		}
 		journal.Phase = cloneSwapping
-		if err := r.JournalNote().Write(journal); err != nil {
+		if err := r.JournalFile().Write(journal); err != nil {
 			return err
 		}
 	}
@@ -279,7 +279,7 @@ func (r *Replacement) undoSwap(journal Journal) error {
 // Finish completes a clone whose data is authoritative. It clears the marker of any interrupted
 // rewind and removes the old data.
 func (r *Replacement) Finish() error {
-	if err := UnfinishedNote(r.User, r.StateDir).Remove(); err != nil {
+	if err := UnfinishedFile(r.User, r.StateDir).Remove(); err != nil {
 		return err
 	}
 	if err := r.DropOwnFiles(); err != nil {
@@ -290,7 +290,7 @@ func (r *Replacement) Finish() error {
 
 // removeClone removes the temporary directories of a clone, and then its journal.
 func (r *Replacement) removeClone() error {
-	journal, found, err := r.JournalNote().Read()
+	journal, found, err := r.JournalFile().Read()
 	if err != nil || !found {
 		return err
 	}
@@ -300,7 +300,7 @@ func (r *Replacement) removeClone() error {
 	if err != nil {
 		return fmt.Errorf("remove temporary clone directories of %s: %w", r.DataDir, err)
 	}
-	return r.JournalNote().Remove()
+	return r.JournalFile().Remove()
 }
 
 // DataSite returns the Site for the data directory.
@@ -424,7 +424,7 @@ var serverFiles = []string{
 const maxUserFileSize = 16 << 20
 
 func isUserFile(name string) bool {
-	return !slices.Contains(serverFiles, name) && !Stays(name) && !strings.HasPrefix(name, "pgsql_tmp")
+	return !slices.Contains(serverFiles, name) && !IsReserved(name) && !strings.HasPrefix(name, "pgsql_tmp")
 }
 
 // SaveOwnFiles saves this server's configuration files and the user's files outside the data
@@ -588,7 +588,7 @@ const (
 // ReadUnfinished reads the marker of an in-place operation on the data directory. A corrupt marker
 // counts as an operation of unknown kind, because the file exists only during an operation.
 func ReadUnfinished(user host.User, stateDir string) (Unfinished, bool, error) {
-	left, found, err := UnfinishedNote(user, stateDir).Read()
+	left, found, err := UnfinishedFile(user, stateDir).Read()
 	if errors.Is(err, host.ErrDamaged) {
 		return Unfinished{Kind: UnfinishedUnknown}, true, nil
 	}
@@ -596,6 +596,6 @@ func ReadUnfinished(user host.User, stateDir string) (Unfinished, bool, error) {
 }
 
 // UnfinishedFile returns the marker file of an in-place operation on the data directory.
-func UnfinishedNote(user host.User, stateDir string) host.Note[Unfinished] {
-	return host.NewNote[Unfinished](user, filepath.Join(stateDir, "unfinished.json"))
+func UnfinishedFile(user host.User, stateDir string) host.StateFile[Unfinished] {
+	return host.NewStateFile[Unfinished](user, filepath.Join(stateDir, "unfinished.json"))
 }

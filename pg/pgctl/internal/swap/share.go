@@ -56,7 +56,7 @@ func (r *Replacement) shareTree(s Site, sites []Site) error {
 		if err != nil {
 			return err
 		}
-		if Stays(name) {
+		if IsReserved(name) {
 			return fs.SkipDir
 		}
 		info, err := entry.Info()

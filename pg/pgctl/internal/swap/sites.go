@@ -57,7 +57,9 @@ func (s Site) OldDir() string {
 }
 
 // IsReserved reports whether a directory entry is not part of the data and must be left in place.
-func Stays(name string) bool { return strings.HasPrefix(name, InsidePrefix) || name == "lost+found" }
+func IsReserved(name string) bool {
+	return strings.HasPrefix(name, InsidePrefix) || name == "lost+found"
+}
 
 // FollowLinks resolves a symlink, even if its target does not exist. Symlinks in parent directories
 // are resolved where possible.
@@ -88,7 +90,7 @@ func checkLocationUnused(dir string, space Tablespace, source pg.Upstream) error
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return host.FileFault(dir, err)
 	}
-	if !slices.ContainsFunc(entries, func(entry fs.DirEntry) bool { return !Stays(entry.Name()) }) {
+	if !slices.ContainsFunc(entries, func(entry fs.DirEntry) bool { return !IsReserved(entry.Name()) }) {
 		return nil
 	}
 	return &pg.FaultError{

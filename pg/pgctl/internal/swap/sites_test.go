@@ -110,7 +110,7 @@ func TestInterruptedExchange(t *testing.T) {
 				}
 				before := contentOf(t, root)
 				journal := Journal{Phase: cloneCopying, From: "a", HadData: true, Sites: sites}
-				require.NoError(t, c.JournalNote().Write(journal))
+				require.NoError(t, c.JournalFile().Write(journal))
 				put(t, sites[0].NewDir(), map[string]string{"PG_VERSION": "new", "base/2": "new"})
 				put(t, sites[1].NewDir(), map[string]string{"01": "new", "03": "new"})
 				put(t, sites[2].NewDir(), map[string]string{"PG_15/2": "new"})
@@ -121,7 +121,7 @@ func TestInterruptedExchange(t *testing.T) {
 					require.Equal(t, "new", contentOf(t, c.DataDir)["PG_VERSION"])
 					require.Equal(t, "new", contentOf(t, sites[2].Dir)["PG_15/2"])
 					journal.Phase = Removing
-					require.NoError(t, c.JournalNote().Write(journal))
+					require.NoError(t, c.JournalFile().Write(journal))
 					require.NoError(t, c.Repair())
 					require.Equal(t, map[string]string{
 						"data/PG_VERSION": "new", "data/base/2": "new", "data/pg_wal": sites[1].Target, "data/pg_tblspc/7": sites[2].Target,

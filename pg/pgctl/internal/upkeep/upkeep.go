@@ -147,7 +147,7 @@ const minVersionStandbyDecoding = 160000
 
 // Archive returns warnings about a primary's WAL archive. gapFile records the gap, if any, that was
 // found at promotion. It is removed once a later base backup exists.
-func Archive(dataDir string, now time.Time, segment uint64, gapFile host.Note[datadir.Gap]) (warnings []string, err error) {
+func Archive(dataDir string, now time.Time, segment uint64, gapFile host.StateFile[datadir.Gap]) (warnings []string, err error) {
 	gap, found, err := gapFile.Read()
 	switch {
 	case err != nil:
