@@ -90,6 +90,7 @@ type Handler struct {
 	limiter      *limiter
 	checks       map[string]check // health checks by path
 	checked      *limiter         // rate limiter for health checks
+	heartbeats   *limiter         // rate limiter for promise requests, which reads must not starve
 	promiseSlots chan struct{}    // semaphore for promise requests
 	commandSlots chan struct{}    // semaphore for commands
 	streams      chan struct{}    // semaphore for event streams
@@ -136,6 +137,7 @@ func NewHandler(cfg HandlerConfig) (*Handler, error) {
 		limiter:      newLimiter(cfg.Clock, requestsPerAddress, requestsTotal),
 		checks:       checks(),
 		checked:      newLimiter(cfg.Clock, checksPerAddress, checksTotal),
+		heartbeats:   newLimiter(cfg.Clock, requestsPerAddress, requestsTotal),
 		promiseSlots: make(chan struct{}, maxConcurrentPromises),
 		commandSlots: make(chan struct{}, maxCommands),
 		streams:      make(chan struct{}, maxStreams),
@@ -205,6 +207,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	limiter := h.limiter
 	if _, check := h.checks[r.URL.Path]; check {
 		limiter = h.checked
+	} else if r.URL.Path == promisePath {
+		limiter = h.heartbeats
 	}
 	if !withinRateLimit(w, r, limiter) {
 		return

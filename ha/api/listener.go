@@ -26,8 +26,8 @@ var (
 )
 
 // listener limits the number of open connections and the connection rate, per address and in total.
-// When it is full, it evicts the oldest connection that has not sent a complete request yet. Accept
-// fails only after Close.
+// When it is full, it evicts the oldest connection that has not sent a complete request yet, or else
+// the one that has been idle longest. Accept fails only after Close.
 type listener struct {
 	net.Listener
 	most, maxPerAddress int
@@ -41,6 +41,7 @@ type listener struct {
 	open            map[netip.Addr]int
 	all             int
 	awaitingRequest []*trackedConn // connections without a complete request, oldest first
+	idle            []*trackedConn // keep-alive connections between two requests, oldest first
 }
 
 // Accept implements net.Listener.
@@ -87,11 +88,12 @@ func (l *listener) enter(c *trackedConn) (evicted *trackedConn, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if full := l.open[c.source] >= l.maxPerAddress; full || l.all >= l.most {
-		n := slices.IndexFunc(l.awaitingRequest, func(s *trackedConn) bool { return !full || s.source == c.source })
+		evictable := slices.Concat(l.awaitingRequest, l.idle)
+		n := slices.IndexFunc(evictable, func(s *trackedConn) bool { return !full || s.source == c.source })
 		if n < 0 {
 			return nil, false
 		}
-		evicted = l.awaitingRequest[n]
+		evicted = evictable[n]
 		l.remove(evicted)
 	}
 	l.all++
@@ -117,6 +119,7 @@ func (l *listener) remove(c *trackedConn) {
 // markActive records that a connection has sent a complete request. The caller must hold mu.
 func (l *listener) markActive(c *trackedConn) {
 	l.awaitingRequest = slices.DeleteFunc(l.awaitingRequest, func(s *trackedConn) bool { return s == c })
+	l.idle = slices.DeleteFunc(l.idle, func(s *trackedConn) bool { return s == c })
 }
 
 // trackedConn is a connection that counts against the limits until it is closed.
@@ -141,13 +144,30 @@ type connectionKey struct{}
 
 // withConnection implements http.Server.ConnContext.
 func withConnection(ctx context.Context, conn net.Conn) context.Context {
-	if encrypted, ok := conn.(*tls.Conn); ok {
-		conn = encrypted.NetConn()
-	}
-	return context.WithValue(ctx, connectionKey{}, conn)
+	return context.WithValue(ctx, connectionKey{}, withoutTLS(conn))
 }
 
-// trackRequests wraps next so that a connection is protected from eviction once it sends a request.
+func withoutTLS(conn net.Conn) net.Conn {
+	if encrypted, ok := conn.(*tls.Conn); ok {
+		return encrypted.NetConn()
+	}
+	return conn
+}
+
+// trackIdle implements http.Server.ConnState. It makes a connection evictable between requests.
+func trackIdle(conn net.Conn, state http.ConnState) {
+	c, ok := withoutTLS(conn).(*trackedConn)
+	if !ok || state != http.StateIdle {
+		return
+	}
+	c.listener.mu.Lock()
+	defer c.listener.mu.Unlock()
+	if c.listener.markActive(c); c.counted {
+		c.listener.idle = append(c.listener.idle, c)
+	}
+}
+
+// trackRequests wraps next so that a connection is protected from eviction during a request.
 func trackRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c, ok := r.Context().Value(connectionKey{}).(*trackedConn); ok {

@@ -60,7 +60,7 @@ func (h *Handler) serveRenewals(w http.ResponseWriter, r *http.Request, q wireRe
 // renewPromise reports whether the node renews the promise. If it does not, the response is written
 // to w.
 func (h *Handler) renewPromise(w http.ResponseWriter, r *http.Request, q wireRequest) bool {
-	if !withinRateLimit(w, r, h.limiter) || !h.admits(w, r, accessProtected) {
+	if !withinRateLimit(w, r, h.heartbeats) || !h.admits(w, r, accessProtected) {
 		return false
 	}
 	promise, answered := h.askNode(w, r, q)

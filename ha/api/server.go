@@ -89,6 +89,7 @@ func Listen(ctx context.Context, cfg ServerConfig) (*Server, error) {
 			ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 			MaxHeaderBytes: maxHeader,
 			ConnContext:    withConnection,
+			ConnState:      trackIdle,
 			ErrorLog:       log.New(refused, "", 0),
 			Protocols:      new(http.Protocols),
 		},

@@ -123,37 +123,36 @@ func TestServerClosesSlowConnections(t *testing.T) {
 	}
 }
 
-// TestServerLimitsConnections verifies that excess connections are closed immediately, and that new
-// ones are accepted after others have closed.
+// TestServerLimitsConnections verifies that an excess connection is closed while all others are busy,
+// and that idle keep-alive connections do not lock out a new one.
 func TestServerLimitsConnections(t *testing.T) {
 	t.Parallel()
 	server := listen(t, ServerConfig{MaxConnections: 8}) // 2 per address
-	serve(t, server, alwaysPromise)
-	talk := func(conn net.Conn) int {
+	arrived, respond := make(chan struct{}, 3), make(chan struct{})
+	serve(t, server, member(func(ctx context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
+		arrived <- struct{}{}
+		<-respond
+		return alwaysPromise(ctx, ask)
+	}))
+	busy := []net.Conn{dial(t, server), dial(t, server)}
+	for _, conn := range busy {
 		_, err := io.WriteString(conn, onWire(wireBody))
 		require.NoError(t, err)
-		return status(t, conn)
+		<-arrived
 	}
-	first, second := dial(t, server), dial(t, server)
-	require.Equal(t, 200, talk(first))
-	require.Equal(t, 200, talk(second))
-	n, err := dial(t, server).Read(make([]byte, 1))
-	require.Zero(t, n)
+	_, err := dial(t, server).Read(make([]byte, 1))
 	require.Error(t, err, "the excess connection must be closed")
-	require.Equal(t, 200, talk(first), "existing connections must keep working")
-
-	require.NoError(t, first.Close())
-	for { // retry until the server has noticed the close
-		conn := dial(t, server)
-		if _, err := io.WriteString(conn, onWire(wireBody)); err == nil {
-			if response, err := http.ReadResponse(bufio.NewReader(conn), nil); err == nil {
-				require.Equal(t, 200, response.StatusCode)
-				require.NoError(t, response.Body.Close())
-				break
-			}
-		}
-		require.NoError(t, conn.Close())
+	close(respond)
+	for _, conn := range busy {
+		require.Equal(t, 200, status(t, conn))
 	}
+
+	require.Eventually(t, func() bool { // the server marks a connection idle after it has responded
+		conn := dial(t, server)
+		_, _ = io.WriteString(conn, onWire(wireBody))
+		response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
+	}, idleTimeout/2, 10*time.Millisecond)
 }
 
 // TestIdleConnectionsAreEvicted verifies that connections without a complete request do not lock

@@ -49,6 +49,7 @@ func NewPlan(seed uint64) Plan {
 	drawWALDamage(&p, newRand(seed, streamWALDamage))
 	drawForeign(&p, newRand(seed, streamForeign))
 	drawSilence(&p, newRand(seed, streamSilence))
+	drawPartitions(&p, newRand(seed, streamPartitions))
 	p.Incidents = slices.DeleteFunc(p.Incidents, func(i Incident) bool { return p.unknown(i) != "" }) // of two nodes there is no second replica
 	return p
 }

@@ -44,6 +44,7 @@ const (
 	streamRelapses   stream = "relapses"
 	streamOutages    stream = "outages"
 	streamSilence    stream = "silence"
+	streamPartitions stream = "partitions"
 	streamTorn       stream = "torn"
 	streamDated      stream = "dated"
 	streamUntrue     stream = "untrue"

@@ -147,6 +147,16 @@ type parser struct {
 	cache decodeCache // nil disables caching
 }
 
+// ignoreCorrupt treats a corrupt record as empty, so that it cannot block an election. This is for
+// the reports that every leader overwrites. It returns err if the record is in a newer format.
+func (c *parser) ignoreCorrupt(key string, err error) error {
+	if err == nil || errors.Is(err, ErrNewer) {
+		return err
+	}
+	c.Ignored = append(c.Ignored, withHint(c.Keys, key, err))
+	return nil
+}
+
 func (c *parser) add(kv dcs.KV) error {
 	name, ok := strings.CutPrefix(kv.Key, c.Keys.Prefix())
 	if !ok {
@@ -191,7 +201,7 @@ func (c *parser) add(kv dcs.KV) error {
 	case "current_promoting_host":
 		return decodeInto(c.cache, &c.Promoting, kv)
 	case "status":
-		return decodeInto(c.cache, &c.Status, kv)
+		return c.ignoreCorrupt(kv.Key, decodeInto(c.cache, &c.Status, kv))
 	case "config":
 		config := decodeCached(c.cache, kv, DecodeConfig)
 		c.Config.Revision = kv.Revision
@@ -206,7 +216,7 @@ func (c *parser) add(kv dcs.KV) error {
 			c.Ignored = append(c.Ignored, withHint(c.Keys, kv.Key, err))
 		}
 	case "replics_info":
-		return decodeInto(c.cache, &c.Replics, kv)
+		return c.ignoreCorrupt(kv.Key, decodeInto(c.cache, &c.Replics, kv))
 	default:
 		if strings.HasPrefix(name, "switchover/") {
 			c.addSwitchover(name, kv)

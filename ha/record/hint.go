@@ -27,7 +27,9 @@ func hint(name string) string {
 	switch name {
 	case "quorum", "failover_state", "history", "current_promoting_host":
 		return waits + leader + "restore its previous value, or run pghad rebuild-records"
-	case "timeline", "status", "replics_info":
+	case "status", "replics_info":
+		return "it is ignored, and the next primary rewrites it"
+	case "timeline":
 		return waits + leader + "set it to an empty value, which loses no information"
 	case "maintenance":
 		return waits + "set it to an empty or valid value"

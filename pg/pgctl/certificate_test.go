@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/testbed"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -55,4 +56,8 @@ func TestCertificateIsReplaced(t *testing.T) {
 	settings.Reload = true
 	require.NoError(t, a.Reconfigure(a.ctx(), settings))
 	a.await("the server presents the new certificate", func() bool { return shown() != first })
+
+	// With TLS on, pg_hba_file_rules shows this invalid line without an error message.
+	settings.HBA = []string{"hostssl all all 10.8.0.0/24 scram-sha-256 clientcert=1"}
+	require.ErrorIs(t, a.Reconfigure(a.ctx(), settings), pg.ErrParameter)
 }

@@ -202,7 +202,9 @@ func (c *configuration) invalidHBARules(ctx context.Context) (string, error) {
 	defer cancel()
 	var rows [][]string
 	err := c.sessions.withProbe(ctx, "check pg_hba.conf", func(p *probe) (err error) {
-		rows, err = p.Rows(ctx, "SELECT line_number::text, error FROM pg_hba_file_rules WHERE error IS NOT NULL ORDER BY line_number")
+		// Some invalid lines have no message in the view; they only lack a type.
+		rows, err = p.Rows(ctx, `SELECT line_number::text, coalesce(error, 'rejected by PostgreSQL; its log has the reason')
+			FROM pg_hba_file_rules WHERE error IS NOT NULL OR type IS NULL ORDER BY line_number`)
 		return err
 	})
 	var wrong []string

@@ -1,6 +1,7 @@
 package pgctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/client"
 	"github.com/pghad/pghad/pg/pgctl/internal/conf"
+	"github.com/pghad/pghad/pg/pgctl/internal/datadir"
 	"github.com/pghad/pghad/pg/pgctl/internal/diagnose"
 	"github.com/pghad/pghad/pg/pgctl/internal/swap"
 	"github.com/pghad/pghad/pg/pgctl/internal/task"
@@ -179,6 +181,7 @@ func checkWarrant(warrant pg.Warrant) error {
 func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant pg.Warrant) error {
 	var last error
 	var refused time.Time
+	inspect := l.clock.Now().Add(inspectWALAfter)
 	for {
 		if err := checkWarrant(warrant); err != nil {
 			return errors.Join(err, l.server.stop(context.WithoutCancel(ctx), pg.StopImmediate))
@@ -194,6 +197,12 @@ func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant p
 				refused = now
 			case now.Sub(refused) >= l.cfg.ReloadTimeout:
 				return l.handleRejection(ctx, last, warrant)
+			}
+		}
+		if warrant == nil && last == nil && !inspect.IsZero() && l.clock.Now().After(inspect) {
+			inspect = time.Time{}
+			if err := l.stopIfWALIsMissing(ctx); err != nil {
+				return err
 			}
 		}
 		select {
@@ -212,6 +221,22 @@ func (l *launcher) awaitReady(ctx context.Context, server *postmaster, warrant p
 			return fmt.Errorf("server is still starting or in recovery: %w", err)
 		}
 	}
+}
+
+// inspectWALAfter is how long a standby may take to start before its WAL is inspected.
+const inspectWALAfter = 2 * time.Second
+
+// stopIfWALIsMissing stops a starting standby that would wait for missing WAL forever, and returns
+// the reason. The files are inspected again afterwards, because a running server changes them.
+func (l *launcher) stopIfWALIsMissing(ctx context.Context) error {
+	isolated := l.settings.current().Upstream.IsZero()
+	if datadir.FindMissingWAL(ctx, l.cfg.DataDir, isolated) == nil {
+		return nil
+	}
+	if err := l.server.stopNow(ctx); err != nil {
+		return err
+	}
+	return cmp.Or(datadir.FindMissingWAL(ctx, l.cfg.DataDir, isolated), errors.New("server was stopped to inspect its WAL"))
 }
 
 // isRefusal reports whether the server rejected a connection for a reason other than starting up or

@@ -180,11 +180,20 @@ func check(warrant pg.Warrant) error {
 // awaitReady waits until the controller can connect. If a primary's write lease expires during the
 // wait, it performs an immediate shutdown.
 func (k *Controller) awaitReady(ctx context.Context, warrant pg.Warrant) error {
+	lacksWAL := func() bool { // an isolated standby has replayed all its WAL and is not consistent
+		p := k.s.proc
+		return k.s.running() && p.starting() && p.startup != nil && p.startup.state == startupSleeping &&
+			k.s.disk.wanted.Upstream.IsZero() && k.s.disk.wal.end() < k.s.disk.control.Minimum
+	}
 	err := k.await(ctx, "the end of recovery", func() bool {
-		return !k.s.running() || k.s.proc.admits() || check(warrant) != nil
+		return !k.s.running() || k.s.proc.admits() || check(warrant) != nil || lacksWAL()
 	})
 	if err != nil {
 		return err
+	}
+	if locked(k.c, lacksWAL) {
+		missing := &pg.FaultError{Kind: pg.ErrCorrupt, Err: errors.New("WAL ends before the minimum recovery point")}
+		return errors.Join(missing, k.stop(ctx, pg.StopImmediate))
 	}
 	if err := check(warrant); err != nil {
 		return errors.Join(err, k.stop(context.WithoutCancel(ctx), pg.StopImmediate))

@@ -28,10 +28,11 @@ var stateNames = []string{
 // Control holds the leading fields of global/pg_control, whose layout is the same in all supported
 // versions.
 type Control struct {
-	system     uint64      // system identifier
-	State      uint32      // DBState
-	checkpoint pg.LSN      // start of the last checkpoint record
-	Timeline   pg.Timeline // timeline of the last checkpoint
+	system      uint64      // system identifier
+	State       uint32      // DBState
+	checkpoint  pg.LSN      // start of the last checkpoint record
+	Timeline    pg.Timeline // timeline of the last checkpoint
+	minRecovery pg.LSN      // a standby is consistent once it has replayed up to here
 }
 
 // SystemID returns the system identifier in decimal, as PostgreSQL prints it.
@@ -63,10 +64,11 @@ func ReadControl(dataDir string) (Control, error) { return ReadControlFile(Contr
 // ReadControlFile is like ReadControl but takes the path of the file.
 func ReadControlFile(path string) (Control, error) {
 	const (
-		stateAt      = 16 // after the system identifier and two version numbers
-		checkpointAt = 32 // after the time of the last update
-		timelineAt   = 48 // in the copy of the checkpoint record, after its redo pointer
-		maxSize      = 8 << 10
+		stateAt       = 16  // after the system identifier and two version numbers
+		checkpointAt  = 32  // after the time of the last update
+		timelineAt    = 48  // in the copy of the checkpoint record, after its redo pointer
+		minRecoveryAt = 136 // after that copy and the position counter of unlogged relations
+		maxSize       = 8 << 10
 	)
 	f, err := os.Open(path) //nolint:gosec // the path is in a configured directory
 	if err != nil {
@@ -81,10 +83,11 @@ func ReadControlFile(path string) (Control, error) {
 		return Control{}, &pg.FaultError{Kind: pg.ErrCorrupt, Path: path, Err: errors.New("checksum mismatch"), Remedy: CloneRemedy}
 	}
 	return Control{
-		system:     binary.NativeEndian.Uint64(content),
-		State:      binary.NativeEndian.Uint32(content[stateAt:]),
-		checkpoint: pg.LSN(binary.NativeEndian.Uint64(content[checkpointAt:])),
-		Timeline:   pg.Timeline(binary.NativeEndian.Uint32(content[timelineAt:])),
+		system:      binary.NativeEndian.Uint64(content),
+		State:       binary.NativeEndian.Uint32(content[stateAt:]),
+		checkpoint:  pg.LSN(binary.NativeEndian.Uint64(content[checkpointAt:])),
+		Timeline:    pg.Timeline(binary.NativeEndian.Uint32(content[timelineAt:])),
+		minRecovery: pg.LSN(binary.NativeEndian.Uint64(content[minRecoveryAt:])),
 	}, nil
 }
 

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -49,4 +50,57 @@ func FindDamage(dataDir string) error {
 		}
 	}
 	return corrupt(fmt.Errorf("no WAL file contains the last checkpoint at %s on timeline %d", control.checkpoint, control.Timeline))
+}
+
+// FindMissingWAL returns a pg.ErrCorrupt error if a standby cannot reach a consistent state with the
+// WAL that it has: the last checkpoint record is missing or, if isolated is true, the WAL ends before
+// the minimum recovery point. PostgreSQL does not exit in these cases, but waits for the WAL forever.
+// It returns nil if the files prove neither.
+func FindMissingWAL(ctx context.Context, dataDir string, isolated bool) error {
+	corrupt := func(format string, args ...any) error {
+		return &pg.FaultError{Kind: pg.ErrCorrupt, Path: dataDir, Err: fmt.Errorf(format, args...), Remedy: CloneRemedy}
+	}
+	control, err := ReadControl(dataDir)
+	if err != nil {
+		return nil //nolint:nilerr // see FindDamage
+	}
+	directory := filepath.Join(dataDir, "pg_wal")
+	entries, err := os.ReadDir(directory)
+	if err != nil {
+		return nil //nolint:nilerr // an unreadable directory does not prove corruption
+	}
+	switch label, err := host.Exists(filepath.Join(dataDir, "backup_label")); {
+	case err != nil || label: // a base backup or a rewound copy gets its WAL by streaming
+		return nil //nolint:nilerr // nothing is proven
+	case !hasCheckpoint(directory, entries, control):
+		return corrupt("the last checkpoint record, at %s, is missing or damaged", control.checkpoint)
+	case !isolated || control.minRecovery == 0:
+		return nil
+	}
+	if end, err := CrashRecoveryEnd(ctx, dataDir); err == nil && end.LSN < control.minRecovery {
+		return corrupt("WAL ends at %s, before the minimum recovery point %s", end.LSN, control.minRecovery)
+	}
+	return nil
+}
+
+// hasCheckpoint reports whether the WAL file of any timeline may contain the last checkpoint record.
+// A file that cannot be read is assumed to contain it.
+func hasCheckpoint(directory string, entries []os.DirEntry, control Control) bool {
+	tried := map[pg.Timeline]bool{}
+	for _, entry := range entries {
+		timeline, _, ok := SegmentEnd(entry.Name(), smallestSegment)
+		if !ok || tried[timeline] {
+			continue
+		}
+		tried[timeline], control.Timeline = true, timeline
+		geometry, err := geometryOf(directory, control)
+		if err == nil {
+			r := &recordReader{directory: directory, geometry: geometry, timeline: timeline, at: uint64(control.checkpoint)}
+			_, err = r.checkpoint()
+		}
+		if _, unreadable := errors.AsType[*fs.PathError](err); err == nil || unreadable && !errors.Is(err, fs.ErrNotExist) {
+			return true
+		}
+	}
+	return false
 }

@@ -1,0 +1,33 @@
+package pgctl_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/pg"
+)
+
+// TestStandbyWithMissingWAL verifies that a standby which would wait for lost WAL forever is reported
+// as corrupt, so that it can be re-cloned.
+func TestStandbyWithMissingWAL(t *testing.T) {
+	t.Parallel()
+	a := newPrimary(t, "a")
+	for _, lost := range []string{"checkpoint", "later"} {
+		b := newStandby(t, lost, a)
+		a.sql("CHECKPOINT")
+		checkpoint := a.sql("SELECT pg_walfile_name(checkpoint_lsn) FROM pg_control_checkpoint()")
+		a.sql("SELECT pg_switch_wal()")
+		a.sql("INSERT INTO t SELECT generate_series(1, 1000)")
+		flushed := a.status().Flushed
+		file := map[string]string{"checkpoint": checkpoint, "later": a.sql("SELECT pg_walfile_name(pg_current_wal_flush_lsn())")}[lost]
+		b.await("the standby has replayed all WAL", func() bool { return b.status().Replayed >= flushed })
+		require.NoError(t, b.Stop(b.ctx(), pg.StopFast))
+		require.NoError(t, os.WriteFile(filepath.Join(b.cfg.DataDir, "pg_wal", file), make([]byte, 16<<20), 0o600))
+
+		require.ErrorIs(t, b.StartStandby(b.ctx(), pg.Upstream{}), pg.ErrCorrupt, lost)
+		require.True(t, b.status().Ended())
+	}
+}
