@@ -60,7 +60,7 @@ func TestRestoreToAPointInTime(t *testing.T) {
 	}
 	wrong := from
 	wrong.Target = "moon"
-	require.ErrorContains(t, b.Restore(b.ctx(), wrong), "use time, lsn, name or xid")
+	require.ErrorContains(t, b.Restore(b.ctx(), wrong), "time, lsn, name or xid")
 	wrong = from
 	wrong.Command = nil
 	require.ErrorContains(t, b.Restore(b.ctx(), wrong), "set Command")
