@@ -18,8 +18,9 @@ import (
 // standbyFlags holds the flags shared by promote-cluster and demote-cluster.
 type standbyFlags struct {
 	clientFlags
-	yes     bool
-	timeout time.Duration // 0 derives the timeout from the timing settings
+	yes       bool
+	allowLoss bool
+	timeout   time.Duration // 0 derives the timeout from the timing settings
 }
 
 func (f *standbyFlags) add(cmd *cobra.Command, until string) {
@@ -44,7 +45,8 @@ func (a *app) promoteCluster() *cobra.Command {
 		Short: "Promote a standby cluster so that it accepts writes",
 		Long: `promote-cluster turns a standby cluster into an independent cluster. It stops
 replicating from the source cluster, and its nodes elect the running node with the most
-WAL as the primary.
+WAL as the primary. If an unavailable node may hold more WAL than the running nodes, the
+command refuses unless --allow-data-loss is given.
 
 The source cluster is not contacted, and nothing stops it from accepting writes. Make
 sure that no client writes to it anymore, or turn it into a standby cluster of this one
@@ -56,6 +58,7 @@ Exit codes: 0 the cluster has a primary, 1 refused, 2 usage or configuration err
 		RunE: a.command(func(cmd *cobra.Command) error { return a.runPromoteCluster(cmd.Context(), flags) }),
 	}
 	flags.add(cmd, "a primary")
+	cmd.Flags().BoolVar(&flags.allowLoss, "allow-data-loss", false, "accept the loss of WAL that only unavailable nodes have received")
 	return cmd
 }
 
@@ -76,31 +79,39 @@ func (a *app) runPromoteCluster(ctx context.Context, flags standbyFlags) error {
 		return err
 	}
 	now, err := clusterstate.Read(ctx, c.store, keys)
+	// An earlier call may have left the first election waiting for a node.
+	pending := clusterstate.Election(now).Founding && !now.Leader.Held()
 	switch {
 	case err != nil:
 		return c.words(ctx, err)
-	case now.Quorum.Value.Version > 0 && !now.Follows():
+	case now.Quorum.Value.Version > 0 && !now.Follows() && !pending:
 		return &outcomeError{code: ExitRefused, err: fmt.Errorf("cluster %s is not a standby cluster", c.cfg.Cluster)}
 	case !flags.yes:
-		a.sayf("%s", clusterstate.StandbyClusterVerdict(now).Text)
+		if !pending {
+			a.sayf("%s", clusterstate.StandbyClusterVerdict(now).Text)
+		}
 		if err := a.confirm(ctx, "Promote this cluster? This does not stop the source cluster from accepting writes."); err != nil {
 			return err
 		}
 	}
-	if err := o.PromoteCluster(ctx, a.by()); err != nil {
+	req := admin.PromotionRequest{By: a.by(), AllowDataLoss: flags.allowLoss}
+	if err := o.PromoteClusterWith(ctx, req); err != nil {
 		return c.words(ctx, err)
 	}
-	return a.awaitPromotion(ctx, c, o, flags.timeout)
+	return a.awaitPromotion(ctx, c, o, req, flags.timeout)
 }
 
 // awaitPromotion waits until the nodes have elected a primary.
-func (a *app) awaitPromotion(ctx context.Context, c *client, o *admin.Operator, timeout time.Duration) error {
+func (a *app) awaitPromotion(ctx context.Context, c *client, o *admin.Operator, req admin.PromotionRequest, timeout time.Duration) error {
 	t := c.cfg.Timing
-	now, err := o.AwaitFailover(ctx, cmp.Or(timeout, 2*t.TTL+2*t.ElectionTimeout), func(p admin.FailoverProgress) {
+	now, err := o.AwaitPromotion(ctx, req, cmp.Or(timeout, 2*t.TTL+2*t.ElectionTimeout), func(p admin.FailoverProgress) {
 		if p.Phase != "" {
 			a.sayf("election %d: voted: %s; missing: %s", p.Election, listText(p.Voted), listText(p.Missing))
 		}
 	})
+	if errors.Is(err, admin.ErrRefused) {
+		return c.words(ctx, err)
+	}
 	term, leaderErr := now.InOffice()
 	result := promotedCluster{Outcome: outcomeDone, Leader: term.Primary, Term: term.ID, Timeline: uint64(term.Timeline)}
 	if err = cmp.Or(err, leaderErr); err != nil {
@@ -118,7 +129,7 @@ func (a *app) awaitPromotion(ctx context.Context, c *client, o *admin.Operator, 
 
 func (a *app) demoteCluster() *cobra.Command {
 	var (
-		flags demotionFlags
+		flags standbyFlags
 		hosts []string
 	)
 	cmd := &cobra.Command{
@@ -146,13 +157,7 @@ error, 3 failed or unreachable, 4 outcome unknown.`,
 	return cmd
 }
 
-// demotionFlags holds the flags of demote-cluster.
-type demotionFlags struct {
-	standbyFlags
-	allowLoss bool
-}
-
-func (a *app) runDemoteCluster(ctx context.Context, flags demotionFlags, hosts []string) error {
+func (a *app) runDemoteCluster(ctx context.Context, flags standbyFlags, hosts []string) error {
 	if flags.timeout < 0 {
 		return &usageError{fmt.Errorf("invalid --timeout %s: must be positive", flags.timeout)}
 	}
