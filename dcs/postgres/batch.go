@@ -22,8 +22,8 @@ const (
 )
 
 // batcher combines concurrent requests of one kind into a single round trip. One batch is in flight
-// at a time, and the requests that arrive meanwhile form the next batch. An idle batcher adds no
-// delay.
+// at a time, and the requests that arrive meanwhile form the next batch. An idle batcher runs a
+// request in the caller's goroutine, so it adds no delay.
 type batcher[T any] struct {
 	store *Store
 	// writes indicates that an interrupted request has an unknown outcome.
@@ -34,9 +34,9 @@ type batcher[T any] struct {
 	// that it has accepted so far. The function must accept the first request.
 	newFilter func() func(T) bool
 
-	mu     sync.Mutex
-	queue  []*job[T]
-	queued chan struct{} // wakes drain; nil until the first request
+	mu    sync.Mutex
+	queue []*job[T]
+	busy  bool // a batch is in flight, or drain is about to start one
 }
 
 // job is a request whose caller is waiting for the result.
@@ -57,17 +57,17 @@ func (b *batcher[T]) do(ctx context.Context, c call, request T) error {
 	if err := cmp.Or(context.Cause(ctx), context.Cause(s.ctx)); err != nil {
 		return s.callError(ctx, c, err)
 	}
-	j := &job[T]{request: request, done: make(chan error, 1)}
 	b.mu.Lock()
+	if !b.busy {
+		b.busy = true
+		b.mu.Unlock()
+		defer b.startQueued()
+		return s.do(ctx, s.pool, c, func(ctx context.Context, conn *pgx.Conn, sent func()) error {
+			return b.sendWithTimeout(ctx, conn, []T{request}, sent)
+		})
+	}
+	j := &job[T]{request: request, done: make(chan error, 1)}
 	b.queue = append(b.queue, j)
-	if b.queued == nil {
-		b.queued = make(chan struct{}, 1)
-		s.spawn(b.drain)
-	}
-	select {
-	case b.queued <- struct{}{}:
-	default:
-	}
 	b.mu.Unlock()
 
 	select {
@@ -92,17 +92,18 @@ func (b *batcher[T]) do(ctx context.Context, c call, request T) error {
 	return s.callError(ctx, c, err)
 }
 
-// drain runs batches until the store is closed.
+// startQueued starts the requests that arrived during a single request, or marks the batcher idle.
+func (b *batcher[T]) startQueued() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.busy = len(b.queue) > 0; b.busy {
+		b.store.spawn(b.drain)
+	}
+}
+
+// drain runs batches until the queue is empty.
 func (b *batcher[T]) drain() {
-	for b.store.ctx.Err() == nil {
-		jobs := b.next()
-		if len(jobs) == 0 {
-			select {
-			case <-b.queued:
-			case <-b.store.ctx.Done():
-			}
-			continue
-		}
+	for jobs := b.next(); len(jobs) > 0; jobs = b.next() {
 		err := b.run(jobs)
 		for _, j := range jobs {
 			if len(jobs) > 1 && errors.Is(err, dcs.ErrInvalid) {
@@ -114,7 +115,7 @@ func (b *batcher[T]) drain() {
 	}
 }
 
-// next removes the next batch from the queue.
+// next removes the next batch from the queue. If there is none, it marks the batcher idle.
 func (b *batcher[T]) next() (jobs []*job[T]) {
 	accept := func(T) bool { return true }
 	if b.newFilter != nil {
@@ -132,7 +133,7 @@ func (b *batcher[T]) next() (jobs []*job[T]) {
 			deferred = append(deferred, j)
 		}
 	}
-	b.queue = deferred
+	b.queue, b.busy = deferred, len(jobs) > 0
 	return jobs
 }
 
@@ -160,10 +161,14 @@ func (b *batcher[T]) run(jobs []*job[T]) error {
 		if len(requests) == 0 {
 			return nil
 		}
-		ctx, cancel := timectx.With(ctx, s.cfg.Clock, batchTimeout, "request")
-		defer cancel()
-		return b.send(ctx, conn, requests, sent)
+		return b.sendWithTimeout(ctx, conn, requests, sent)
 	})
+}
+
+func (b *batcher[T]) sendWithTimeout(ctx context.Context, conn *pgx.Conn, requests []T, sent func()) error {
+	ctx, cancel := timectx.With(ctx, b.store.cfg.Clock, batchTimeout, "request")
+	defer cancel()
+	return b.send(ctx, conn, requests, sent)
 }
 
 // start marks the jobs whose callers are still waiting as started, and returns their requests. The
