@@ -60,6 +60,7 @@ func (r Reading) Judge() Verdict {
 		v = r.withLeader(term)
 	} else {
 		v = r.withoutLeader(err)
+		v.Details = append(v.Details, r.noDataHint()...)
 	}
 	v.Details = append(v.Details, r.extraDetails(v, err == nil)...)
 	if v.Details == nil {
@@ -553,4 +554,16 @@ func Names(members []quorum.Member) string {
 		}
 	}
 	return strings.Join(names, ", ")
+}
+
+// noDataHint returns advice for a cluster whose running nodes all have empty data directories.
+func (r Reading) noDataHint() []string {
+	hasData := func(name string) bool {
+		info, present := r.Member(name)
+		return present && info.Role != "uninitialized"
+	}
+	if len(r.Members) == 0 || !r.Initialize.Exists() || slices.ContainsFunc(Nodes(r.Cluster), hasData) {
+		return nil
+	}
+	return []string{"No running node has data. If all data is lost, stop pghad on every node, run pghad restore --latest on one of them, and start pghad again."}
 }

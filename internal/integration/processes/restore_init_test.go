@@ -3,10 +3,13 @@ package processes_test
 import (
 	"context"
 	"fmt"
+	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -22,6 +25,7 @@ type initCluster struct {
 	site
 	agents map[string]*exec.Cmd
 	backup string
+	env    []string // for the agents that are started next
 }
 
 var initNodes = []string{"n1", "n2", "n3"}
@@ -95,7 +99,7 @@ func (c *initCluster) launch(node string) {
 	log, err := os.OpenFile(c.log(node), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	require.NoError(c.t, err)
 	cmd := c.account.Command(c.binary, "run", "-c", c.file(node))
-	cmd.Env, cmd.Stderr = testbed.AgentEnv(), log
+	cmd.Env, cmd.Stderr = append(testbed.AgentEnv(), c.env...), log
 	require.NoError(c.t, cmd.Start())
 	require.NoError(c.t, log.Close())
 	c.agents[node] = cmd
@@ -140,6 +144,28 @@ func (c *initCluster) await(statement, want string) {
 	})
 }
 
+// listenAsSystemd collects the notifications of the agents that are started next. The returned
+// function stops collecting and returns them.
+func (c *initCluster) listenAsSystemd() func() string {
+	path := filepath.Join(c.dir, "notify")
+	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path})
+	require.NoError(c.t, err)
+	require.NoError(c.t, os.Chmod(path, 0o666))
+	c.env = []string{"NOTIFY_SOCKET=" + path}
+	var (
+		received strings.Builder
+		reader   sync.WaitGroup
+	)
+	reader.Go(func() { _, _ = io.Copy(&received, conn) }) // ends when the socket is closed
+	stop := func() string {
+		_ = conn.Close() // may be closed twice
+		reader.Wait()
+		return received.String()
+	}
+	c.t.Cleanup(func() { stop() })
+	return stop
+}
+
 func (c *initCluster) retired(node string) []string {
 	dirs, err := filepath.Glob(c.data(node) + ".former-*")
 	require.NoError(c.t, err)
@@ -176,13 +202,18 @@ func TestRestoreWithEmbeddedStore(t *testing.T) {
 	c.must("n1", "restore", "--yes", "--name", "good") // succeeds only without copying the backup again
 
 	// The other nodes start first and elect a primary on their old data.
+	notifications := c.listenAsSystemd()
 	c.launch("n2")
+	c.env = nil
 	c.launch("n3")
 	c.await("SELECT sum(i) FROM t", "7")
 	c.launch("n1")
 	c.await("SELECT sum(i) FROM t", "3")
 	c.startAll()
 	require.Len(t, c.retired("n2"), 1)
+	sent := notifications()
+	require.Contains(t, sent, "READY=1")
+	require.NotContains(t, sent, "STOPPING=1", "systemd would kill the agent, which only restarted its node")
 
 	c.stopAll("n3", "n2", "n1")
 	c.must("n1", "restore", "--undo", "--yes")
