@@ -155,11 +155,11 @@ func TestConfigurationOfARunningCluster(t *testing.T) {
 	c.change("b", "level: info", "level: debug")
 	c.change("b", "    work_mem: 5MB", "    work_mem: 5MB\n    jit: \"off\"")
 	c.change("b", "listen: 127.0.0.1\n", "listen: 127.0.0.2\n")
-	c.hangUp("b", `msg="configuration: needs a restart" key=postgres.listen`)
+	c.hangUp("b", `msg="changed setting requires a restart" key=postgres.listen`)
 	require.Equal(t, "off", c.shown("b", "jit"))
 	require.Equal(t, "7MB", c.shown("b", "work_mem"), "the cluster-wide configuration takes precedence")
 	c.change("b", "level: debug", "level: loud")
-	c.hangUp("b", `msg="configuration is not taken, everything stays as it was" problem=".*pghad.yaml:\d+:\d+: log.level: invalid value \\"loud\\"; `)
+	c.hangUp("b", `msg="configuration was rejected; nothing was changed" problem=".*pghad.yaml:\d+:\d+: log.level: invalid value \\"loud\\"; `)
 	require.Equal(t, "off", c.shown("b", "jit"))
 
 	for i, node := range c.Names() {

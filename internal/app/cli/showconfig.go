@@ -43,7 +43,7 @@ error is an unreachable store, the exit code is 3.`,
 			for _, warning := range warnings {
 				fmt.Fprintln(a.Out, "warning: "+warning.String())
 			}
-			if errors.Is(err, daemon.ErrStoreAway) {
+			if errors.Is(err, daemon.ErrStoreUnavailable) {
 				return &outcomeError{code: ExitFailed, err: err}
 			}
 			if err != nil {

@@ -17,68 +17,69 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// address is where PostgreSQL listens, and where other nodes and clients reach it.
+// address holds PostgreSQL's listen addresses, and the host and port that other nodes and clients
+// connect to.
 type address struct {
 	listen []string
 	host   string
 	port   int
 }
 
-// notYetError is a problem that may end by itself: an address, a route or a name server that
-// is not there yet while the machine starts.
-type notYetError struct{ error }
+// networkPendingError is a temporary error: an address, a route or a DNS server is not available
+// yet, typically because the host is still booting.
+type networkPendingError struct{ error }
 
-// Unwrap returns the problem.
-func (n notYetError) Unwrap() error { return n.error }
+// Unwrap returns the underlying error.
+func (n networkPendingError) Unwrap() error { return n.error }
 
-func isNotYet(err error) bool {
-	_, is := errors.AsType[notYetError](err)
+func isNetworkPending(err error) bool {
+	_, is := errors.AsType[networkPendingError](err)
 	return is
 }
 
-// networkEvery is the pause between two looks at a network that is not there yet.
-const networkEvery = 500 * time.Millisecond
+// networkRetryInterval is the delay between attempts while the network is not available.
+const networkRetryInterval = 500 * time.Millisecond
 
-// awaitNetwork repeats an attempt for as long as its error is a notYetError. Each reason to
-// wait is logged once. It ends with the context's error when that ends.
+// awaitNetwork retries attempt for as long as it returns a networkPendingError, and logs the error
+// whenever it changes. It returns the context's error if ctx is canceled.
 func awaitNetwork(ctx context.Context, logger *slog.Logger, attempt func() error) error {
-	said, since := "", time.Now()
+	logged, since := "", time.Now()
 	for {
 		err := attempt()
-		if !isNotYet(err) {
-			if said != "" && err == nil {
+		if !isNetworkPending(err) {
+			if logged != "" && err == nil {
 				logger.InfoContext(ctx, "network available, starting the node", "after", time.Since(since).Round(time.Second).String())
 			}
 			return err
 		}
-		if text := err.Error(); text != said {
-			said = text
-			logger.WarnContext(ctx, "waiting for the network of this machine", "missing", text)
+		if text := err.Error(); text != logged {
+			logged = text
+			logger.WarnContext(ctx, "waiting for the network to become available", "missing", text)
 		}
-		if err := timectx.Pause(ctx, networkEvery); err != nil {
+		if err := timectx.Pause(ctx, networkRetryInterval); err != nil {
 			return err
 		}
 	}
 }
 
-// findAddress says where PostgreSQL is to listen and where others reach it, and that it
-// could listen there now. A server that runs from the node's data directory already is
-// the one to be taken over.
-func findAddress(ctx context.Context, cfg *config.Config) (at address, remarks []config.Problem, err error) {
+// findAddress determines PostgreSQL's addresses and verifies that it could listen on them. The
+// verification is skipped if a server is already running in the data directory, because the agent
+// will adopt that server.
+func findAddress(ctx context.Context, cfg *config.Config) (at address, warnings []config.Problem, err error) {
 	at, err = addressOf(ctx, cfg)
 	if err != nil {
 		return at, nil, err
 	}
-	remarks = loopbackRemarks(ctx, cfg, at)
-	if runs, err := ownServerRuns(cfg); err != nil || runs {
-		return at, remarks, err
+	warnings = loopbackWarnings(ctx, cfg, at)
+	if runs, err := serverRunning(cfg); err != nil || runs {
+		return at, warnings, err
 	}
 	missing, err := tryToListen(ctx, cfg, at)
-	return at, append(remarks, missing...), err
+	return at, append(warnings, missing...), err
 }
 
-// addressOf is what the configuration says, or else the address from which this machine
-// reaches the store.
+// addressOf returns the configured address. The default is the local address that this host uses to
+// reach the store.
 func addressOf(ctx context.Context, cfg *config.Config) (address, error) {
 	at := address{listen: cfg.Postgres.Listen}
 	at.host, at.port = cfg.Postgres.Reached()
@@ -100,13 +101,13 @@ func addressOf(ctx context.Context, cfg *config.Config) (address, error) {
 	return at, nil
 }
 
-// routesToStore are the addresses of this machine from which it reaches the store: one
-// that other machines may reach, and a loopback address, each "" if there is none.
+// routesToStore returns the local addresses that this host uses to reach the store: an external
+// address and a loopback address. Either may be empty.
 func routesToStore(ctx context.Context, cfg *config.Config) (outside, inside string, err error) {
 	var reasons, unknown []string
 	for _, server := range storeAddresses(cfg) {
-		// Nothing is sent: connecting a datagram socket only asks for the route.
-		conn, err := (&net.Dialer{Timeout: cfg.Timing.Request}).DialContext(ctx, datagrams(cfg.Postgres.Listen), server)
+		// Connecting a UDP socket only looks up the route. It sends no packets.
+		conn, err := (&net.Dialer{Timeout: cfg.Timing.Request}).DialContext(ctx, udpNetwork(cfg.Postgres.Listen), server)
 		if err != nil {
 			reasons = append(reasons, err.Error())
 			if name, is := errors.AsType[*net.DNSError](err); is {
@@ -128,16 +129,16 @@ func routesToStore(ctx context.Context, cfg *config.Config) (outside, inside str
 		return "", inside, nil
 	}
 	if len(unknown) > 0 && len(unknown) == len(reasons) {
-		return "", "", notYetError{cfg.Problem("dcs.endpoints", fmt.Sprintf(
-			"this machine does not know the name %s (%s); write an address, or see to it that the name is known", strings.Join(unknown, ", "), reasons[0]))}
+		return "", "", networkPendingError{cfg.Problem("dcs.endpoints", fmt.Sprintf(
+			"could not resolve host name %s (%s); use an IP address, or fix name resolution", strings.Join(unknown, ", "), reasons[0]))}
 	}
-	return "", "", notYetError{cfg.Problem("postgres.connect_address", fmt.Sprintf(
-		"is not set, and there is no route to the store to take this node's address from (%s); write it", strings.Join(reasons, ", ")))}
+	return "", "", networkPendingError{cfg.Problem("postgres.connect_address", fmt.Sprintf(
+		"is not set, and could not be derived because there is no route to the store (%s); set it to the address of this node", strings.Join(reasons, ", ")))}
 }
 
-// datagrams is the network of a datagram socket whose address is one that PostgreSQL
-// listens at: 0.0.0.0 is every address of IPv4 only, and :: of IPv6.
-func datagrams(listen []string) string {
+// udpNetwork returns the UDP network that matches the address family of PostgreSQL's listen
+// addresses: 0.0.0.0 covers only IPv4, and :: only IPv6.
+func udpNetwork(listen []string) string {
 	switch {
 	case slices.Contains(listen, "*"):
 	case slices.Contains(listen, "0.0.0.0") && !slices.Contains(listen, "::"):
@@ -148,10 +149,10 @@ func datagrams(listen []string) string {
 	return "udp"
 }
 
-// tryToListen refuses addresses that PostgreSQL could not listen at. It does without
-// those that this machine does not have, as long as the one that others reach is not
-// among them and one is left.
-func tryToListen(ctx context.Context, cfg *config.Config, at address) (remarks []config.Problem, err error) {
+// tryToListen verifies that PostgreSQL could listen on its addresses. An address that this host
+// does not have causes only a warning, unless it is the advertised address or no other address
+// remains.
+func tryToListen(ctx context.Context, cfg *config.Config, at address) (warnings []config.Problem, err error) {
 	key := "postgres.listen"
 	if len(cfg.Postgres.Listen) == 0 && cfg.Postgres.ConnectAddress != "" {
 		key = "postgres.connect_address"
@@ -159,7 +160,7 @@ func tryToListen(ctx context.Context, cfg *config.Config, at address) (remarks [
 	var missing error
 	for _, host := range at.listen {
 		problem := listenOnce(ctx, cfg, key, host)
-		if !isNotYet(problem) {
+		if !isNetworkPending(problem) {
 			if problem != nil {
 				return nil, problem
 			}
@@ -168,19 +169,19 @@ func tryToListen(ctx context.Context, cfg *config.Config, at address) (remarks [
 		if missing == nil || host == at.host {
 			missing = problem
 		}
-		remarks = append(remarks, cfg.Remark(key, host+" is not an address of this machine now, so PostgreSQL will not listen there, "+
-			"also when it comes later; write * for an address that moves between machines"))
+		warnings = append(warnings, cfg.Remark(key, host+" is not currently an address of this host, so PostgreSQL will not listen on it, "+
+			"even if it is added later; use * for a virtual IP address"))
 		if host == at.host {
 			return nil, missing
 		}
 	}
-	if len(remarks) == len(at.listen) {
+	if len(warnings) == len(at.listen) {
 		return nil, missing
 	}
-	return remarks, nil
+	return warnings, nil
 }
 
-// listenOnce listens at one address for a moment.
+// listenOnce binds PostgreSQL's port on one address and releases it again.
 func listenOnce(ctx context.Context, cfg *config.Config, key, host string) error {
 	network, port := "tcp", strconv.Itoa(cfg.Postgres.Port)
 	address := net.JoinHostPort(host, port)
@@ -198,32 +199,33 @@ func listenOnce(ctx context.Context, cfg *config.Config, key, host string) error
 		return nil
 	}
 	if _, unknown := errors.AsType[*net.DNSError](err); unknown {
-		return notYetError{cfg.Problem(key, fmt.Sprintf("%v; write an address of this machine, or see to it that the name is known", err))}
+		return networkPendingError{cfg.Problem(key, fmt.Sprintf("%v; use an address of this host, or fix name resolution", err))}
 	}
 	switch {
 	case errors.Is(err, unix.EADDRINUSE):
-		return cfg.Problem("postgres.port", address+" is used by another program; stop that one, or write another port")
+		return cfg.Problem("postgres.port", address+" is already in use; stop the program that uses it, or choose another port")
 	case errors.Is(err, unix.EADDRNOTAVAIL) && key == "postgres.connect_address":
-		return notYetError{cfg.Problem(key, host+" is not an address of this machine; write one that is, or say in postgres.listen where PostgreSQL listens")}
+		return networkPendingError{cfg.Problem(key, host+" is not an address of this host; use a local address, or set postgres.listen to the addresses that PostgreSQL should listen on")}
 	case errors.Is(err, unix.EADDRNOTAVAIL):
-		return notYetError{cfg.Problem(key, host+" is not an address of this machine; write one that is")}
+		return networkPendingError{cfg.Problem(key, host+" is not an address of this host; use a local address")}
 	}
-	return cfg.Problem(key, fmt.Sprintf("PostgreSQL could not listen there: %v; write an address of this machine, and a port that is free", err))
+	return cfg.Problem(key, fmt.Sprintf("could not listen: %v; use an address of this host and a free port", err))
 }
 
-// loopbackRemarks say that no node on another machine could follow this one. Where the
-// store is on this machine too, an address that is written down is taken for granted.
-func loopbackRemarks(ctx context.Context, cfg *config.Config, at address) []config.Problem {
+// loopbackWarnings warns if the node advertises a loopback address, which replicas on other hosts
+// cannot reach. There is no warning if postgres.listen is set explicitly and the store is also
+// local.
+func loopbackWarnings(ctx context.Context, cfg *config.Config, at address) []config.Problem {
 	if !loopback(ctx, at.host) {
 		return nil
 	}
 	for _, server := range storeAddresses(cfg) {
 		if host, _, err := net.SplitHostPort(server); err == nil && loopback(ctx, host) && len(cfg.Postgres.Listen) > 0 {
-			return nil // everything is on one machine
+			return nil // the whole cluster is on one host
 		}
 	}
-	return []config.Problem{cfg.Remark("postgres.connect_address", "other nodes are given "+at.host+", which leads to this machine only; "+
-		"write this node's address if the cluster has, or will have, nodes on other machines")}
+	return []config.Problem{cfg.Remark("postgres.connect_address", "this node advertises the loopback address "+at.host+", which other hosts cannot reach; "+
+		"set an external address if the cluster has, or will have, nodes on other hosts")}
 }
 
 func loopback(ctx context.Context, host string) bool {

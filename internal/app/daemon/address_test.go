@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// absent is an address for documentation, which no machine has.
+// absent is an address reserved for documentation, which no host has.
 const absent = "192.0.2.1"
 
 func TestAddressOf(t *testing.T) {
@@ -27,13 +27,13 @@ func TestAddressOf(t *testing.T) {
 		host   string
 		port   int
 	}{
-		{"the way to the store", []string{here}, []string{"127.0.0.1"}, "127.0.0.1", 5432},
+		{"route to the store", []string{here}, []string{"127.0.0.1"}, "127.0.0.1", 5432},
 		{"one", []string{"PGHAD_POSTGRES_LISTEN=10.1.2.3"}, []string{"10.1.2.3"}, "10.1.2.3", 5432},
-		{"the first that others reach", []string{"PGHAD_POSTGRES_LISTEN=localhost, 127.0.0.1, 10.1.2.3, 10.1.2.4"}, []string{"localhost", "127.0.0.1", "10.1.2.3", "10.1.2.4"}, "10.1.2.3", 5432},
-		{"all, and the way to the store", []string{here, "PGHAD_POSTGRES_LISTEN=*"}, []string{"*"}, "127.0.0.1", 5432},
-		{"all of IPv4", []string{"PGHAD_DCS_ENDPOINTS=http://localhost:1", "PGHAD_POSTGRES_LISTEN=0.0.0.0"}, []string{"0.0.0.0"}, "127.0.0.1", 5432},
-		{"said", []string{"PGHAD_POSTGRES_LISTEN=*", "PGHAD_POSTGRES_CONNECT_ADDRESS=db1.example.com:6432"}, []string{"*"}, "db1.example.com", 6432},
-		{"said alone", []string{here, "PGHAD_POSTGRES_CONNECT_ADDRESS=10.1.2.3"}, []string{"10.1.2.3"}, "10.1.2.3", 5432},
+		{"first external address", []string{"PGHAD_POSTGRES_LISTEN=localhost, 127.0.0.1, 10.1.2.3, 10.1.2.4"}, []string{"localhost", "127.0.0.1", "10.1.2.3", "10.1.2.4"}, "10.1.2.3", 5432},
+		{"wildcard uses the route to the store", []string{here, "PGHAD_POSTGRES_LISTEN=*"}, []string{"*"}, "127.0.0.1", 5432},
+		{"IPv4 wildcard", []string{"PGHAD_DCS_ENDPOINTS=http://localhost:1", "PGHAD_POSTGRES_LISTEN=0.0.0.0"}, []string{"0.0.0.0"}, "127.0.0.1", 5432},
+		{"connect_address with port", []string{"PGHAD_POSTGRES_LISTEN=*", "PGHAD_POSTGRES_CONNECT_ADDRESS=db1.example.com:6432"}, []string{"*"}, "db1.example.com", 6432},
+		{"connect_address only", []string{here, "PGHAD_POSTGRES_CONNECT_ADDRESS=10.1.2.3"}, []string{"10.1.2.3"}, "10.1.2.3", 5432},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -43,8 +43,8 @@ func TestAddressOf(t *testing.T) {
 		})
 	}
 	_, err := addressOf(t.Context(), load(t, t.TempDir(), "PGHAD_DCS_ENDPOINTS=http://a..b:1"))
-	require.ErrorAs(t, err, &notYetError{}, "the name may be known later")
-	require.ErrorContains(t, err, "this machine does not know the name a..b")
+	require.ErrorAs(t, err, &networkPendingError{}, "the name may resolve later")
+	require.ErrorContains(t, err, "could not resolve host name a..b")
 }
 
 func TestTryToListen(t *testing.T) {
@@ -58,41 +58,41 @@ func TestTryToListen(t *testing.T) {
 	for _, tt := range []struct {
 		name, listen, port string
 		wait               bool
-		remark, problem    string
+		warning, problem   string
 	}{
 		{"all", "*", free, false, "", ""},
 		{"several", "127.0.0.1,127.0.0.2", free, false, "", ""},
-		{"one that is not here", "127.0.0.1,127.0.0.2," + absent, free, true, "", absent + " is not an address of this machine; write one that is"},
-		{"none is here", absent, free, true, "", absent + " is not an address of this machine; write one that is"},
-		{"used", "127.0.0.2,127.0.0.1", used, false, "", "postgres.port: 127.0.0.1:" + used + " is used by another program; stop that one, or write another port"},
-		{"used by one of all", "*", used, false, "", "is used by another program"},
+		{"advertised address is missing", "127.0.0.1,127.0.0.2," + absent, free, true, "", absent + " is not an address of this host; use a local address"},
+		{"all addresses are missing", absent, free, true, "", absent + " is not an address of this host; use a local address"},
+		{"used", "127.0.0.2,127.0.0.1", used, false, "", "postgres.port: 127.0.0.1:" + used + " is already in use"},
+		{"wildcard port in use", "*", used, false, "", "is already in use"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			cfg := load(t, t.TempDir(), "PGHAD_POSTGRES_LISTEN="+tt.listen, "PGHAD_POSTGRES_PORT="+tt.port)
 			at, err := addressOf(t.Context(), cfg)
 			require.NoError(t, err)
-			remarks, err := tryToListen(t.Context(), cfg, at)
-			require.Empty(t, remarks)
+			warnings, err := tryToListen(t.Context(), cfg, at)
+			require.Empty(t, warnings)
 			if tt.problem == "" {
 				require.NoError(t, err)
 				return
 			}
 			require.ErrorContains(t, err, tt.problem)
-			require.Equal(t, tt.wait, isNotYet(err))
+			require.Equal(t, tt.wait, isNetworkPending(err))
 		})
 	}
-	// One that moves between machines does not keep the node from running.
+	// A missing virtual IP address does not prevent startup.
 	cfg := load(t, t.TempDir(), "PGHAD_POSTGRES_LISTEN=127.0.0.1,"+absent, "PGHAD_POSTGRES_PORT="+free, "PGHAD_POSTGRES_CONNECT_ADDRESS=127.0.0.1")
 	at, err := addressOf(t.Context(), cfg)
 	require.NoError(t, err)
-	remarks, err := tryToListen(t.Context(), cfg, at)
+	warnings, err := tryToListen(t.Context(), cfg, at)
 	require.NoError(t, err)
-	require.Len(t, remarks, 1)
-	require.Contains(t, remarks[0].String(), "postgres.listen: "+absent+" is not an address of this machine now")
+	require.Len(t, warnings, 1)
+	require.Contains(t, warnings[0].String(), "postgres.listen: "+absent+" is not currently an address of this host")
 }
 
-// TestAwaitNetwork: a node waits, with one line in the log, and goes on.
+// TestAwaitNetwork verifies that awaitNetwork retries temporary errors and logs only one warning.
 func TestAwaitNetwork(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
@@ -100,7 +100,7 @@ func TestAwaitNetwork(t *testing.T) {
 	tries := 0
 	require.NoError(t, awaitNetwork(t.Context(), logger, func() error {
 		if tries++; tries < 4 {
-			return notYetError{context.DeadlineExceeded}
+			return networkPendingError{context.DeadlineExceeded}
 		}
 		return nil
 	}))
@@ -109,8 +109,8 @@ func TestAwaitNetwork(t *testing.T) {
 	require.Equal(t, 1, strings.Count(out.String(), "network available"))
 
 	mistake := net.ErrClosed
-	require.ErrorIs(t, awaitNetwork(t.Context(), logger, func() error { return mistake }), mistake, "nothing to wait for")
+	require.ErrorIs(t, awaitNetwork(t.Context(), logger, func() error { return mistake }), mistake, "a permanent error is not retried")
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	require.ErrorIs(t, awaitNetwork(ended, logger, func() error { return notYetError{mistake} }), context.Canceled)
+	require.ErrorIs(t, awaitNetwork(ended, logger, func() error { return networkPendingError{mistake} }), context.Canceled)
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// binariesToJoin compares the version of a new node's programs with that of the cluster,
-// before anything is copied. Where the configuration names no programs it returns those of the
-// cluster's version. A node that has data goes by that: see pgctl.Config.BinDir.
+// binariesToJoin verifies, before a new node is cloned, that its PostgreSQL binaries have the
+// cluster's major version. If postgres.bin_dir is not set, it returns the directory of that
+// version. A node that already has data uses the version of its data; see pgctl.Config.BinDir.
 func binariesToJoin(cfg *config.Config, now record.Cluster) (binDir string, err error) {
 	const key = "postgres.bin_dir"
 	major := majorOf(cfg, now)
@@ -23,7 +23,7 @@ func binariesToJoin(cfg *config.Config, now record.Cluster) (binDir string, err 
 	if cfg.Postgres.BinDir == "" {
 		dir, err := pgctl.FindBinDirOf(major)
 		if err != nil {
-			return "", cfg.Problem(key, fmt.Sprintf("cluster %s runs PostgreSQL %d, and its programs are not found here; install that version, or write the directory of its programs",
+			return "", cfg.Problem(key, fmt.Sprintf("cluster %s runs PostgreSQL %d, which was not found on this host; install that version, or specify the directory of its binaries",
 				cfg.Cluster, major))
 		}
 		return dir, nil
@@ -33,14 +33,14 @@ func binariesToJoin(cfg *config.Config, now record.Cluster) (binDir string, err 
 		return "", cfg.Problem(key, config.InKeys(err.Error()))
 	}
 	if version/10000 != major {
-		return "", cfg.Problem(key, fmt.Sprintf("%s has the programs of PostgreSQL %d, and cluster %s runs %d; write the directory of that version",
+		return "", cfg.Problem(key, fmt.Sprintf("%s contains PostgreSQL %d, but cluster %s runs %d; specify the directory of that version",
 			cfg.Postgres.BinDir, version/10000, cfg.Cluster, major))
 	}
 	return "", nil
 }
 
-// majorOf is the version that the cluster's nodes run, as the primary says or else any
-// other; 0 if it is not known.
+// majorOf returns the cluster's major version as reported by the primary, or else by any other
+// node. It returns 0 if the version is unknown.
 func majorOf(cfg *config.Config, now record.Cluster) (major int) {
 	for _, h := range now.Members {
 		switch version := h.Value.Server / 10000; {

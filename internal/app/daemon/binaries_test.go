@@ -29,17 +29,17 @@ func TestBinariesToJoin(t *testing.T) {
 	require.NoError(t, err)
 	require.NotEmpty(t, found)
 	_, err = binariesToJoin(load(t, dir), running(980000))
-	require.EqualError(t, err, "postgres.bin_dir: cluster orders runs PostgreSQL 98, and its programs are not found here; "+
-		"install that version, or write the directory of its programs")
+	require.EqualError(t, err, "postgres.bin_dir: cluster orders runs PostgreSQL 98, which was not found on this host; "+
+		"install that version, or specify the directory of its binaries")
 
 	_, err = binariesToJoin(own, running(version))
 	require.NoError(t, err)
 	_, err = binariesToJoin(own, running(980000))
-	require.ErrorContains(t, err, "postgres.bin_dir: "+installed+" has the programs of PostgreSQL ")
+	require.ErrorContains(t, err, "postgres.bin_dir: "+installed+" contains PostgreSQL ")
 	_, err = binariesToJoin(own, record.Cluster{})
 	require.NoError(t, err, "no cluster yet")
 
-	// What data there is decides, not what others run.
+	// The version of existing data takes precedence over that of the other nodes.
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "data"), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "data", "PG_VERSION"), []byte("15\n"), 0o600))
 	_, err = binariesToJoin(own, running(980000))

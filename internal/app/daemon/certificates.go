@@ -18,22 +18,23 @@ import (
 )
 
 const (
-	// certificatesEvery is how often the files are read.
-	certificatesEvery = time.Minute
-	// certificateNotice is how long before its end a certificate is warned of. One that lasts for days only is
-	// renewed late: for it that is a fifth of its time.
+	// certificateCheckInterval is the interval between checks of the certificate files.
+	certificateCheckInterval = time.Minute
+	// certificateNotice is how long before its expiry a certificate causes a warning. Short-lived
+	// certificates are renewed late, so the period is limited to a fifth of the certificate's
+	// lifetime.
 	certificateNotice = 14 * 24 * time.Hour
 )
 
-// certificateFile is a file of certificates that the configuration names.
+// certificateFile is a PEM file that the configuration refers to.
 type certificateFile struct {
-	key  string // of the configuration
+	key  string // the configuration key
 	path string
-	all  bool // authorities, of which one that is valid suffices
+	all  bool // a CA bundle, in which one valid certificate is enough
 }
 
-// certificatesOf are the files whose end would cut this node off. server is the file of the certificate that
-// PostgreSQL shows, "" for none.
+// certificatesOf returns the certificate files whose expiry would disconnect this node. server is
+// the path of PostgreSQL's server certificate, or empty.
 func certificatesOf(cfg *config.Config, server string) []certificateFile {
 	named := []certificateFile{
 		{key: "dcs.tls.cert_file", path: cfg.DCS.TLS.CertFile},
@@ -47,17 +48,18 @@ func certificatesOf(cfg *config.Config, server string) []certificateFile {
 	return slices.DeleteFunc(named, func(c certificateFile) bool { return c.path == "" })
 }
 
-// serverCertificate is the file of the certificate that PostgreSQL shows, "" for none.
+// serverCertificate returns the path of PostgreSQL's server certificate, or an empty string.
 func serverCertificate(cfg *config.Config, at address, binDir string, logger *slog.Logger) string {
 	path, err := pgctl.CertificateFile(controllerConfig(cfg, at, binDir, logger))
 	if err != nil {
-		return "" // the server's files are looked at before it starts
+		return "" // The controller validates these files before it starts the server.
 	}
 	return path
 }
 
-// validity reads for how long the file is good: its first certificate, or the authority that lasts longest. Files that
-// cannot be read are not its business: their users say so.
+// validity returns the validity period of the file's first certificate or, for a CA bundle, of the
+// certificate that expires last. Unreadable files are skipped; the code that loads them reports the
+// error.
 func (c certificateFile) validity() (begin, end time.Time, ok bool) {
 	text, err := os.ReadFile(c.path)
 	if err != nil {
@@ -78,58 +80,60 @@ func (c certificateFile) validity() (begin, end time.Time, ok bool) {
 	return begin, end, ok
 }
 
-// warning says that the file is good for a short time only, "" if it is good for longer.
+// warning returns a message if the certificate has expired or expires soon, and otherwise an empty
+// string.
 func (c certificateFile) warning(now time.Time) string {
 	begin, end, ok := c.validity()
 	switch {
 	case !ok || now.Add(min(certificateNotice, end.Sub(begin)/5)).Before(end):
 		return ""
 	case now.After(end):
-		return fmt.Sprintf("the certificate in %s (%s) ended at %s; put a new one there", c.path, c.key, end.UTC().Format(time.RFC3339))
+		return fmt.Sprintf("certificate %s (%s) expired at %s; replace it", c.path, c.key, end.UTC().Format(time.RFC3339))
 	}
-	return fmt.Sprintf("the certificate in %s (%s) ends at %s; put a new one there before", c.path, c.key, end.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("certificate %s (%s) expires at %s; replace it before then", c.path, c.key, end.UTC().Format(time.RFC3339))
 }
 
-// certificateRemarks are the warnings of a check.
-func certificateRemarks(cfg *config.Config, server string) (remarks []config.Problem) {
+// certificateWarnings returns the expiry warnings for pghad check.
+func certificateWarnings(cfg *config.Config, server string) (warnings []config.Problem) {
 	for _, file := range certificatesOf(cfg, server) {
 		if warning := file.warning(time.Now()); warning != "" {
-			remarks = append(remarks, cfg.Remark(file.key, warning))
+			warnings = append(warnings, cfg.Remark(file.key, warning))
 		}
 	}
-	return remarks
+	return warnings
 }
 
-// certificateWatch warns of certificates that are about to end: by the log, once, and as long as it is so by the
-// node's record, hence in pghad list and why. The metric has the end of each.
+// certificateWatch monitors certificate expiry and exports the expiry times as a metric. Each
+// warning is logged once. While it applies, it is also published in the node's record, so that
+// pghad list and pghad why show it.
 type certificateWatch struct {
-	files  func() []certificateFile // that are in use at present
+	files  func() []certificateFile // returns the files currently in use
 	logger *slog.Logger
 	ends   *prometheus.GaugeVec
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // protects warnings
 	warnings []string
 }
 
 func newCertificateWatch(cfg *config.Config, files func() []certificateFile, logger *slog.Logger) *certificateWatch {
 	return &certificateWatch{files: files, logger: logger, ends: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-		Name: "pghad_certificate_expiry_timestamp_seconds", Help: "When the certificate in the file of a key of the configuration ends, in seconds since 1970.",
+		Name: "pghad_certificate_expiry_timestamp_seconds", Help: "Expiry time of the certificate in each configured file, as a Unix timestamp.",
 		ConstLabels: prometheus.Labels{"scope": cfg.Cluster, "name": cfg.Node},
 	}, []string{"key"})}
 }
 
-// now are the warnings of the last look.
-func (w *certificateWatch) now() []string {
+// current returns the warnings from the last check.
+func (w *certificateWatch) current() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.warnings
 }
 
 func (w *certificateWatch) run(ctx context.Context) {
-	ticker := time.NewTicker(certificatesEvery)
+	ticker := time.NewTicker(certificateCheckInterval)
 	defer ticker.Stop()
 	for {
-		w.look(ctx, time.Now())
+		w.check(ctx, time.Now())
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
@@ -138,7 +142,7 @@ func (w *certificateWatch) run(ctx context.Context) {
 	}
 }
 
-func (w *certificateWatch) look(ctx context.Context, now time.Time) {
+func (w *certificateWatch) check(ctx context.Context, now time.Time) {
 	var warnings []string
 	w.ends.Reset()
 	for _, file := range w.files() {
@@ -147,8 +151,8 @@ func (w *certificateWatch) look(ctx context.Context, now time.Time) {
 		}
 		if warning := file.warning(now); warning != "" {
 			warnings = append(warnings, warning)
-			if !slices.Contains(w.now(), warning) {
-				w.logger.WarnContext(ctx, "certificate", "problem", warning)
+			if !slices.Contains(w.current(), warning) {
+				w.logger.WarnContext(ctx, "certificate needs renewal", "problem", warning)
 			}
 		}
 	}

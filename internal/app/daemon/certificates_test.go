@@ -21,7 +21,8 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// certificateUntil is a certificate in PEM form that was made some days before now and ends some days after.
+// certificateUntil returns a PEM certificate that is valid from before days ago until after days
+// from now.
 func certificateUntil(t *testing.T, now time.Time, before, after float64) []byte {
 	t.Helper()
 	const day = float64(24 * time.Hour)
@@ -33,8 +34,8 @@ func certificateUntil(t *testing.T, now time.Time, before, after float64) []byte
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }
 
-// TestCertificates: an end is warned of in good time, by check, in the log once, and as long as it is so in the node's
-// record. A certificate that is renewed every few hours is no trouble.
+// TestCertificates verifies that an upcoming expiry is reported by Check, logged once and published
+// while it applies. A short-lived certificate causes no warning unless its renewal is overdue.
 func TestCertificates(t *testing.T) {
 	t.Parallel()
 	now := time.Now().Truncate(time.Second)
@@ -51,12 +52,12 @@ func TestCertificates(t *testing.T) {
 		want string
 	}{
 		{"a year", of(100, 265), false, ""},
-		{"five days left", of(360, 5), false, "ends at"},
-		{"over", of(360, -1), false, "ended at"},
-		{"of a day, at noon", of(0.5, 0.5), false, ""},
-		{"of a day, not renewed", of(0.9, 0.1), false, "ends at"},
-		{"the first one counts", bytes.Join([][]byte{of(360, 5), of(1, 3000)}, nil), false, "ends at"},
-		{"a new authority beside the old one", bytes.Join([][]byte{of(360, 5), of(1, 3000)}, nil), true, ""},
+		{"five days left", of(360, 5), false, "expires at"},
+		{"over", of(360, -1), false, "expired at"},
+		{"one-day certificate, half used", of(0.5, 0.5), false, ""},
+		{"one-day certificate, not renewed", of(0.9, 0.1), false, "expires at"},
+		{"only the first certificate of a chain counts", bytes.Join([][]byte{of(360, 5), of(1, 3000)}, nil), false, "expires at"},
+		{"old and new CA in one bundle", bytes.Join([][]byte{of(360, 5), of(1, 3000)}, nil), true, ""},
 		{"no certificate", []byte("x"), false, ""},
 	} {
 		got := certificateFile{"api.tls.cert_file", with(tt.file), tt.all}.warning(now)
@@ -65,15 +66,15 @@ func TestCertificates(t *testing.T) {
 	}
 
 	cfg := &config.Config{Cluster: "orders", Node: "a", API: config.API{TLS: config.APITLS{CertFile: with(of(360, 5))}}}
-	remarks := certificateRemarks(cfg, "")
-	require.Len(t, remarks, 1)
-	require.Equal(t, "api.tls.cert_file", remarks[0].Key)
+	warnings := certificateWarnings(cfg, "")
+	require.Len(t, warnings, 1)
+	require.Equal(t, "api.tls.cert_file", warnings[0].Key)
 
 	var log strings.Builder
 	watch := newCertificateWatch(cfg, func() []certificateFile { return certificatesOf(cfg, "") }, slog.New(slog.NewTextHandler(&log, nil)))
-	watch.look(t.Context(), now)
-	watch.look(t.Context(), now)
-	require.Len(t, watch.now(), 1)
+	watch.check(t.Context(), now)
+	watch.check(t.Context(), now)
+	require.Len(t, watch.current(), 1)
 	require.Equal(t, 1, strings.Count(log.String(), "\n"), log.String())
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(watch.ends)
@@ -81,6 +82,6 @@ func TestCertificates(t *testing.T) {
 	require.NoError(t, err)
 	require.InDelta(t, now.Add(5*24*time.Hour).Unix(), families[0].GetMetric()[0].GetGauge().GetValue(), 1)
 	with(of(0, 365))
-	watch.look(t.Context(), now)
-	require.Empty(t, watch.now())
+	watch.check(t.Context(), now)
+	require.Empty(t, watch.current())
 }

@@ -13,30 +13,30 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// ErrStoreAway is the error of Check where only the store keeps it from an answer.
-var ErrStoreAway = errors.New("the store cannot be asked, so nothing is known about the cluster and about this node's rights there")
+// ErrStoreUnavailable is returned by Check if it found no problem except that the store is
+// unavailable.
+var ErrStoreUnavailable = errors.New("the store is unavailable, so the cluster's state and this node's permissions could not be checked")
 
-// Check finds what Run would refuse before it changes anything, and says what is
-// risky. It changes nothing itself, and opens a session of the store for a moment. A
-// node that already runs from this configuration is no problem, nor is an embedded store
-// that does not run yet.
+// Check runs the startup checks of Run and returns warnings about risky settings. It changes
+// nothing, apart from briefly opening a store session. It is not an error if the node is already
+// running with this configuration, or if the embedded etcd has not been started yet.
 func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]config.Problem, error) {
 	store, err := OpenStore(ctx, cfg, logger)
 	if err != nil {
 		return nil, err
 	}
-	defer store.Close() //nolint:errcheck // nothing depends on it any more
-	if err := checkMachine(cfg); err != nil {
+	defer store.Close() //nolint:errcheck // the store is no longer needed
+	if err := checkHost(cfg); err != nil {
 		return nil, err
 	}
-	at, remarks, err := findAddress(ctx, cfg)
+	at, warnings, err := findAddress(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
-	start := newStart(ctx, cfg, store, slog.New(slog.DiscardHandler)) // with the cluster's record
+	start := newStart(ctx, cfg, store, slog.New(slog.DiscardHandler)) // merges the cluster-wide settings
 	cfg = start.config
 	if start.problem != "" {
-		remarks = append(remarks, cfg.Remark("", "the cluster's configuration is not taken, and this node would start without it: "+start.problem))
+		warnings = append(warnings, cfg.Remark("", "the cluster-wide configuration was rejected, and this node would start without it: "+start.problem))
 	}
 	seen, err := checkStore(ctx, cfg, at, store, true)
 	if err != nil {
@@ -48,55 +48,54 @@ func Check(ctx context.Context, cfg *config.Config, logger *slog.Logger) ([]conf
 	if err := pgctl.CheckTLS(controllerConfig(cfg, at, seen.binDir, logger), at.host); err != nil {
 		return nil, cfg.Problem("postgres.replication.sslmode", config.InKeys(err.Error()))
 	}
-	if err := checkOrigin(cfg, at, seen, logger); err != nil {
+	if err := checkBootstrap(cfg, at, seen, logger); err != nil {
 		return nil, err
 	}
-	remarks = slices.Concat(remarks, seen.remarks, originRemarks(cfg, seen, debianConfigurations), guardRemarks(cfg), watchdogRemarks(cfg, watchdogClass), secretRemarks(cfg), lineRemarks(ctx, cfg, at.host),
-		certificateRemarks(cfg, serverCertificate(cfg, at, seen.binDir, logger)))
-	more, err := outlook(ctx, cfg, at, seen, logger)
-	remarks = append(remarks, more...)
+	warnings = slices.Concat(warnings, seen.warnings, bootstrapWarnings(cfg, seen, debianConfigurations), guardWarnings(cfg), watchdogWarnings(cfg, watchdogClass), passwordFileWarnings(cfg), apiWarnings(ctx, cfg, at.host),
+		certificateWarnings(cfg, serverCertificate(cfg, at, seen.binDir, logger)))
+	more, err := checkViability(ctx, cfg, at, seen, logger)
+	warnings = append(warnings, more...)
 	if err != nil {
-		return remarks, err
+		return warnings, err
 	}
 	if err := checkCertificate(cfg, at.host, logger); err != nil {
-		return remarks, err
+		return warnings, err
 	}
 	if _, err := checkTakeOver(ctx, cfg, at, seen, logger); err != nil {
-		return remarks, err
+		return warnings, err
 	}
 	if seen.err == "" {
 		broken, err := checkPeers(ctx, cfg, at.host, store, logger)
-		remarks = append(remarks, broken...)
+		warnings = append(warnings, broken...)
 		if err != nil {
-			return remarks, err
+			return warnings, err
 		}
 	}
-	remarks = append(remarks, healthRemarks(ctx, cfg, store)...)
-	var away error
+	warnings = append(warnings, healthWarnings(ctx, cfg, store)...)
+	var storeErr error
 	if seen.err != "" {
-		how := "cannot be reached now: "
+		how := "could not reach the store: "
 		switch {
 		case denied(seen.err):
-			how = "refuses this node: "
+			how = "the store denied access to this node: "
 		case cfg.DCS.Type == config.StoreEmbedded:
-			how = "does not answer, as is normal until pghad runs on most of its members: "
+			how = "embedded etcd is not responding, which is expected until pghad runs on a majority of its members: "
 		}
-		remarks = append(remarks, cfg.Remark("dcs.endpoints", how+seen.err))
+		warnings = append(warnings, cfg.Remark("dcs.endpoints", how+seen.err))
 		if cfg.DCS.Type != config.StoreEmbedded || denied(seen.err) {
-			away = ErrStoreAway
+			storeErr = ErrStoreUnavailable
 		}
 	}
-	if runs, err := ownServerRuns(cfg); err != nil || runs || seen.agent { // its agent has the address of the API
-		return remarks, cmp.Or(err, away)
+	if runs, err := serverRunning(cfg); err != nil || runs || seen.agent { // The running agent holds the API port.
+		return warnings, cmp.Or(err, storeErr)
 	}
-	line, err := openLine(ctx, cfg, at.host, logger)
+	peerAPI, err := openPeerAPI(ctx, cfg, at.host, logger)
 	if err != nil {
 		return nil, err
 	}
-	line.close()
-	return remarks, away
+	peerAPI.close()
+	return warnings, storeErr
 }
 
-// denied reports whether a problem of the store, which is the text of an error, is that it
-// refuses this node.
+// denied reports whether the text of a store error indicates that access was denied.
 func denied(problem string) bool { return strings.Contains(problem, dcs.ErrDenied.Error()) }

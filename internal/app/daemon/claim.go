@@ -108,7 +108,7 @@ func awaitRecord(ctx context.Context, cfg *config.Config, store dcs.Store, node 
 	for logged := ""; ; {
 		err := attempt()
 		if err == nil || ctx.Err() != nil {
-			return unlessEnded(ctx, err)
+			return unlessCanceled(ctx, err)
 		}
 		if text := err.Error(); text != logged {
 			logged = text
@@ -116,13 +116,13 @@ func awaitRecord(ctx context.Context, cfg *config.Config, store dcs.Store, node 
 				"way_back", "stop pghad, and run pghad "+commandOf(work)+" --undo")
 			notifyWaiting(ctx, logger, work.Replacement.What+"; waiting: "+text)
 		}
-		if err := timectx.Pause(ctx, recordEvery); err != nil {
+		if err := timectx.Pause(ctx, recordPollInterval); err != nil {
 			return nil //nolint:nilerr // the agent is shutting down
 		}
 	}
 }
 
-const recordEvery = 500 * time.Millisecond
+const recordPollInterval = 500 * time.Millisecond
 
 // claimant returns the other node that holds the claim, or an empty string.
 func claimant(ctx context.Context, cfg *config.Config, store dcs.Store) string {
@@ -147,7 +147,7 @@ func awaitClaimRelease(ctx context.Context, cfg *config.Config, store dcs.Store,
 	logger.InfoContext(ctx, "waiting for the restored data of another node to take effect", "node", node)
 	notifyWaiting(ctx, logger, "waiting for the restored data of "+node+" to take effect")
 	defer feedWatchdog(ctx, logger)()
-	for node != "" && timectx.Pause(ctx, recordEvery) == nil {
+	for node != "" && timectx.Pause(ctx, recordPollInterval) == nil {
 		node = claimant(ctx, cfg, store)
 	}
 }

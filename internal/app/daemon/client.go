@@ -7,7 +7,8 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// OpenClient makes a client that shows nodes what they demand of each other. The caller closes it.
+// OpenClient returns a REST API client with the credentials that the nodes use among themselves.
+// The caller must close it.
 func OpenClient(cfg *config.Config) (*api.Client, error) {
 	credentials, err := api.OpenCredentials(credentialsConfig(cfg, "", slog.New(slog.DiscardHandler)))
 	if err != nil {

@@ -9,7 +9,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// commandsOf are the commands by which a service runs the server, nil for none.
+// commandsOf returns the commands that control PostgreSQL through a service manager, or nil if none
+// are configured.
 func commandsOf(cfg *config.Config) *pgctl.Commands {
 	c := cfg.Postgres.Commands
 	if !c.Used() {
@@ -18,8 +19,8 @@ func commandsOf(cfg *config.Config) *pgctl.Commands {
 	return &pgctl.Commands{Start: c.Start, Stop: c.Stop, Status: c.Status, Timeout: c.Timeout}
 }
 
-// checkCommands refuses programs that are not there, and a service that would start PostgreSQL
-// without the settings that pghad manages.
+// checkCommands verifies that the programs in postgres.commands exist, and that the service would
+// start PostgreSQL with the settings that pghad manages.
 func checkCommands(cfg *config.Config) error { return checkService(cfg, debianConfigurations) }
 
 func checkService(cfg *config.Config, configurations string) error {
@@ -36,10 +37,10 @@ func checkService(cfg *config.Config, configurations string) error {
 			continue
 		}
 		if _, err := exec.LookPath(command.argv[0]); err != nil {
-			return cfg.Problem(command.key, fmt.Sprintf("%v; write the path of a program that the user pghad runs as may execute", err))
+			return cfg.Problem(command.key, fmt.Sprintf("%v; specify a program that the pghad user can execute", err))
 		}
 	}
-	found, _ := filepath.Glob(configurations) // the pattern is ours
+	found, _ := filepath.Glob(configurations) // The pattern is a valid constant.
 	for _, file := range found {
 		if at, err := pgctl.DataDirOf(file); err != nil || at != cfg.Postgres.DataDir {
 			continue

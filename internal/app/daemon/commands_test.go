@@ -10,7 +10,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestCheckService: a service that would start the server without the managed settings is refused.
+// TestCheckService verifies that a service that would start PostgreSQL without the managed settings
+// is rejected.
 func TestCheckService(t *testing.T) {
 	t.Parallel()
 	dir := testbed.Dir(t)
@@ -24,7 +25,7 @@ func TestCheckService(t *testing.T) {
 	line := "include '" + filepath.Join(data, "postgresql.conf") + "'"
 	require.ErrorContains(t, checkService(cfg, files), "add this as its last line: "+line)
 	require.NoError(t, os.WriteFile(file, []byte(settings+line), 0o600))
-	require.NoError(t, checkService(cfg, files), "the data may come later")
+	require.NoError(t, checkService(cfg, files), "the data directory may still be empty")
 
 	wrong := load(t, dir, "PGHAD_POSTGRES_COMMANDS_START=/none/systemctl start", "PGHAD_POSTGRES_COMMANDS_STOP=true stop")
 	require.ErrorContains(t, checkService(wrong, files), "postgres.commands.start: exec: \"/none/systemctl\"")

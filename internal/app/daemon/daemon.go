@@ -26,67 +26,66 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// stopTimeout bounds the stop of a server whose node has given up.
+// stopTimeout limits the shutdown of PostgreSQL after the node has failed.
 const stopTimeout = 30 * time.Second
 
-// Options are what Run needs beside its configuration.
+// Options holds the inputs of Run other than the configuration.
 type Options struct {
 	Logger  *slog.Logger
-	Version string // is published with the node's record
+	Version string // published in the node's record
 
-	// Read reads the configuration again, without a record of the cluster, when
-	// Hangups gives a value. nil: what the node has started with stays.
+	// Read reloads the local configuration, without the cluster-wide settings. It is called for
+	// every value received from Hangups. If it is nil, the local configuration never changes.
 	Read    func() (*config.Config, error)
 	Hangups <-chan struct{}
-	// SetLevel sets the least severity that Logger logs; may be nil.
+	// SetLevel changes the minimum level of Logger. It may be nil.
 	SetLevel func(level string)
 }
 
-// Run runs the node that base and the cluster's record describe until ctx ends; then
-// it stops PostgreSQL, releases the locks and returns nil. Meanwhile it takes up
-// what changes in the record, and in the file when it is told to.
+// Run runs a node with the local configuration base and the cluster-wide configuration. When ctx is
+// canceled, it stops PostgreSQL, releases the locks and returns nil. Changes to the cluster-wide
+// configuration are applied automatically, and changes to the local file on reload.
 //
-// A store that cannot be reached is said at first and once a minute, and tried
-// again; it is no error. *config.Error and ha.ErrForeignData say that the
-// configuration does not fit this machine or this cluster, or that another
-// process uses the state directory; what is wrong with the configuration is
-// found before anything is written to disk.
+// An unreachable store is not an error: Run retries, and logs the problem immediately and then once
+// a minute. A *config.Error or ha.ErrForeignData means that the configuration does not match this
+// host or this cluster, or that another process is using the state directory. Configuration errors
+// are detected before anything is written to disk.
 func Run(ctx context.Context, base *config.Config, opts Options) error {
 	logger := opts.Logger
 	store, err := OpenStore(ctx, base, logger)
 	if err != nil {
 		return err
 	}
-	defer store.Close() //nolint:errcheck // nothing depends on it any more
-	if err := checkMachine(base); err != nil {
+	defer store.Close() //nolint:errcheck // the store is no longer needed
+	if err := checkHost(base); err != nil {
 		return err
 	}
 	var (
-		at      address
-		remarks []config.Problem
+		at       address
+		warnings []config.Problem
 	)
 	err = awaitNetwork(ctx, logger, func() (err error) {
-		at, remarks, err = findAddress(ctx, base)
+		at, warnings, err = findAddress(ctx, base)
 		return err
 	})
 	if err != nil {
-		return unlessEnded(ctx, err)
+		return unlessCanceled(ctx, err)
 	}
 	own, err := member.Start(ctx, base, logger)
 	if err != nil {
 		return err
 	}
-	defer own.Close() // after the node, which releases its locks first
+	defer own.Close() // runs after the node has released its locks
 	for {
-		if err := succeed(ctx, base, at, store, logger); err != nil || ctx.Err() != nil {
-			return unlessEnded(ctx, err)
+		if err := resumeReplacement(ctx, base, at, store, logger); err != nil || ctx.Err() != nil {
+			return unlessCanceled(ctx, err)
 		}
-		err := runOnce(ctx, base, at, remarks, store, opts)
+		err := runOnce(ctx, base, at, warnings, store, opts)
 		if ctx.Err() != nil || !errors.Is(err, errReplaced) && (err == nil || !isBehind(ctx, base, store, logger)) {
 			return err
 		}
 		awaitClaimRelease(ctx, base, store, logger)
-		if opts.Read != nil { // the programs of PostgreSQL may be others from now on
+		if opts.Read != nil { // An upgrade may have changed the PostgreSQL binaries.
 			if base, err = opts.Read(); err != nil {
 				return err
 			}
@@ -94,12 +93,13 @@ func Run(ctx context.Context, base *config.Config, opts Options) error {
 	}
 }
 
-// runOnce checks what the node is to run with, and runs it until ctx ends, or until its data is replaced (errReplaced).
-func runOnce(ctx context.Context, base *config.Config, at address, remarks []config.Problem, store dcs.Store, opts Options) error {
+// runOnce performs the startup checks and runs the node until ctx is canceled or the node's data is
+// replaced (errReplaced).
+func runOnce(ctx context.Context, base *config.Config, at address, warnings []config.Problem, store dcs.Store, opts Options) error {
 	logger := opts.Logger
 	start := newStart(ctx, base, store, logger)
 	cfg := start.config
-	running, err := ownServerRuns(cfg)
+	running, err := serverRunning(cfg)
 	if err != nil {
 		return err
 	}
@@ -107,48 +107,47 @@ func runOnce(ctx context.Context, base *config.Config, at address, remarks []con
 	if err != nil {
 		return err
 	}
-	if err := checkOrigin(cfg, at, seen, logger); err != nil {
+	if err := checkBootstrap(cfg, at, seen, logger); err != nil {
 		return err
 	}
 	if start.takesOver, err = checkTakeOver(ctx, cfg, at, seen, logger); err != nil {
 		return err
 	}
 	start.binDir = seen.binDir
-	start.grow = growth(ctx, cfg, at, store, seen.binDir, logger)
+	start.grow = upgradeCloneCommand(ctx, cfg, at, store, seen.binDir, logger)
 	if err := pgctl.CheckTLS(controllerConfig(cfg, at, seen.binDir, logger), at.host); err != nil {
-		remarks = append(remarks, cfg.Remark("postgres.replication.sslmode", config.InKeys(err.Error())))
+		warnings = append(warnings, cfg.Remark("postgres.replication.sslmode", config.InKeys(err.Error())))
 	}
-	for _, remark := range slices.Concat(remarks, seen.remarks, originRemarks(cfg, seen, debianConfigurations), guardRemarks(cfg), watchdogRemarks(cfg, watchdogClass), secretRemarks(cfg), joins(cfg, seen), lineRemarks(ctx, cfg, at.host)) {
-		logger.WarnContext(ctx, "configuration", "remark", remark.String())
+	for _, warning := range slices.Concat(warnings, seen.warnings, bootstrapWarnings(cfg, seen, debianConfigurations), guardWarnings(cfg), watchdogWarnings(cfg, watchdogClass), passwordFileWarnings(cfg), joinWarnings(cfg, seen), apiWarnings(ctx, cfg, at.host)) {
+		logger.WarnContext(ctx, "configuration warning", "remark", warning.String())
 	}
-	var line *line
+	var peerAPI *peerAPI
 	err = awaitNetwork(ctx, logger, func() (err error) {
-		line, err = openLine(ctx, cfg, at.host, logger)
+		peerAPI, err = openPeerAPI(ctx, cfg, at.host, logger)
 		return err
 	})
 	if err != nil {
-		return unlessEnded(ctx, err)
+		return unlessCanceled(ctx, err)
 	}
-	defer line.close()
+	defer peerAPI.close()
 	watch := &storeWatch{logger: logger}
-	watch.look(ctx, time.Now(), seen.err)
+	watch.check(ctx, time.Now(), seen.err)
 	orphans, err := reaper.Start(reaper.Config{})
 	switch {
 	case errors.Is(err, reaper.ErrUnsupported):
-		logger.WarnContext(ctx, "orphaned processes are not reaped by this process", "reason", err)
+		logger.WarnContext(ctx, "this process cannot reap orphaned child processes", "reason", err)
 	case err != nil:
-		return fmt.Errorf("reap orphaned processes: %w", err)
+		return fmt.Errorf("could not start the reaper for orphaned processes: %w", err)
 	default:
 		defer orphans.Stop()
 	}
-	return runNode(ctx, start, at, store, line, watch, opts)
+	return runNode(ctx, start, at, store, peerAPI, watch, opts)
 }
 
-// runNode makes the local pieces, which may write to the state directory, and
-// runs the node.
-func runNode(ctx context.Context, start startConfig, at address, store dcs.Store, line *line, watch *storeWatch, opts Options) (err error) {
+// runNode creates the local components, which may write to the state directory, and runs the node.
+func runNode(ctx context.Context, start startConfig, at address, store dcs.Store, peerAPI *peerAPI, watch *storeWatch, opts Options) (err error) {
 	logger := watch.logger
-	found, err := ownServerRuns(start.base)
+	found, err := serverRunning(start.base)
 	if err != nil {
 		return err
 	}
@@ -165,16 +164,16 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	if err != nil {
 		return cfg.Problem("postgres.state_dir", err.Error())
 	}
-	manager := newService(logger, cfg.Timing.HA())
+	systemd := newService(logger, cfg.Timing.HA())
 	changes := newSettings(logger, start)
-	changes.controller, changes.line, changes.service = controller, line, manager
+	changes.controller, changes.peerAPI, changes.service = controller, peerAPI, systemd
 	changes.read, changes.level = opts.Read, opts.SetLevel
 	certificates := newCertificateWatch(cfg, func() []certificateFile {
-		now := changes.inForce.Load()
+		now := changes.current.Load()
 		return certificatesOf(now, serverCertificate(now, at, start.binDir, logger))
 	}, logger)
-	upkeep := &upkeepWatch{look: controller.Warnings, logger: logger}
-	replacements := successionWatch{cfg, store, logger}
+	upkeep := &upkeepWatch{fetch: controller.Warnings, logger: logger}
+	replacements := replacementWatch{cfg, store, logger}
 	node, collector, err := metrics.NewNode(ha.NodeConfig{
 		MinFailoverInterval: cfg.MinimumFailoverInterval,
 
@@ -182,16 +181,16 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		Cluster:    cfg.Cluster,
 		Name:       cfg.Node,
 		Store:      store,
-		Postgres:   founder{controller, cfg},
+		Postgres:   bootstrapController{controller, cfg},
 		Disk:       disk,
-		Peers:      line.peers(),
+		Peers:      peerAPI.peers(),
 		Host:       at.host,
 		Port:       at.port,
-		APIURL:     line.address(),
+		APIURL:     peerAPI.address(),
 		Place:      placeOf(cfg),
 		Timing:     cfg.Timing.HA(),
 		Mode:       quorum.Mode(cfg.Mode),
-		MaxLag:     uint64(cfg.MaximumLagOnFailover), //nolint:gosec // checked, above zero
+		MaxLag:     uint64(cfg.MaximumLagOnFailover), //nolint:gosec // validated to be positive
 		Exit:       ha.Exit(cfg.OnExit),
 		Relaxed:    !cfg.Strict,
 		Bootstrap:  cfg.Bootstrap,
@@ -200,79 +199,79 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		Priority:   cfg.Tags.FailoverPriority,
 		NoFailover: !cfg.Tags.MayWin(), NoSync: cfg.Tags.NoSync,
 		Tags:    cfg.Tags.Published(),
-		Version: opts.Version, Warnings: func() []string { return slices.Concat(certificates.now(), upkeep.now()) },
+		Version: opts.Version, Warnings: func() []string { return slices.Concat(certificates.current(), upkeep.current()) },
 		Logger:  logger,
-		Events:  ha.Events{Config: changes.tell, Status: line.note},
-		Effects: manager.effects(),
+		Events:  ha.Events{Config: changes.notifyRecord, Status: peerAPI.publishStatus},
+		Effects: systemd.effects(),
 		Policy:  replacements.policy(ctx),
 	})
 	if err != nil {
 		return fmt.Errorf("node %s: %w", cfg.Node, err)
 	}
 	changes.node = node
-	if err := changes.operate(store); err != nil {
+	if err := changes.initOperator(store); err != nil {
 		return err
 	}
-	changes.began(ctx, start.loaded)
+	changes.cacheInitial(ctx, start.loaded)
 	changes.publish(start.problem)
-	if err := line.serve(ctx, node, changes.orders(node), metricsOf(logger, collector, certificates.ends), explained(cfg.Namespace, node)); err != nil {
+	if err := peerAPI.serve(ctx, node, changes.withAdmin(node), withMetrics(logger, collector, certificates.ends), withExplain(cfg.Namespace, node)); err != nil {
 		return err
 	}
-	logger.InfoContext(ctx, "node starts", "cluster", cfg.Cluster, "node", cfg.Node, "version", opts.Version,
+	logger.InfoContext(ctx, "starting node", "cluster", cfg.Cluster, "node", cfg.Node, "version", opts.Version,
 		"postgres", net.JoinHostPort(at.host, strconv.Itoa(at.port)), "listen", strings.Join(at.listen, ","), "store", cfg.DCS.Type+" at "+strings.Join(storeAddresses(cfg), ","),
-		"api", cmp.Or(line.address(), "none"))
-	hooks := newHooks(cfg, announcer(cfg, at, line.address(), logger), logger)
+		"api", cmp.Or(peerAPI.address(), "none"))
+	hooks := newHooks(cfg, announcer(cfg, at, peerAPI.address(), logger), logger)
 	changes.hooks = hooks
-	elsewhere := &elsewhereWatch{cfg: cfg, at: at, store: store, logger: logger}
-	if start.takesOver { // last, since clients cannot write from then on until the node leads
-		logger.InfoContext(ctx, "taking over PostgreSQL from Patroni, restarting it", "patroni", cfg.Existing.Patroni)
+	loopbacks := &loopbackWatch{cfg: cfg, at: at, store: store, logger: logger}
+	if start.takesOver { // This comes last, because clients cannot write from here until the node becomes the leader.
+		logger.InfoContext(ctx, "restarting PostgreSQL to take it over from Patroni", "patroni", cfg.Existing.Patroni)
 		if err := controller.TakeOver(ctx, existingOf(cfg)); err != nil {
 			return fmt.Errorf("node %s: %w", cfg.Node, err)
 		}
 		found = false
 	}
 	resumePrimary(ctx, cfg, store, disk, controller, logger)
-	err = attend(ctx, node, manager, elsewhere, replacements,
+	err = runWithTasks(ctx, node, systemd, loopbacks, replacements,
 		func(ctx context.Context) { watch.run(ctx, node) },
 		(&healthWatch{cfg: cfg, store: store, logger: logger}).run,
 		certificates.run,
 		upkeep.run,
-		func(ctx context.Context) { manager.run(ctx, node) },
+		func(ctx context.Context) { systemd.run(ctx, node) },
 		func(ctx context.Context) { changes.run(ctx, opts.Hangups) },
 		func(ctx context.Context) { hooks.run(ctx, node, controller) },
-		func(ctx context.Context) { shedding(ctx, logger) })
-	if runs, unknown := ownServerRuns(cfg); unknown == nil && !runs {
+		func(ctx context.Context) { runTrimmer(ctx, logger) })
+	if runs, unknown := serverRunning(cfg); unknown == nil && !runs {
 		if err := succession.NoteEnd(context.WithoutCancel(ctx), cfg); err != nil {
-			logger.DebugContext(ctx, "not noted how the data has ended", "error", err)
+			logger.DebugContext(ctx, "could not record the final WAL position of the data", "error", err)
 		}
 	}
 	if err != nil {
 		err = fmt.Errorf("node %s: %w", cfg.Node, err)
-		if !found { // what this process has started it does not leave behind
+		if !found { // Do not leave a server running that this process started.
 			err = errors.Join(err, stopServer(controller))
 		}
 		return err
 	}
-	logger.Info("node has ended", "cluster", cfg.Cluster, "node", cfg.Node)
+	logger.Info("node stopped", "cluster", cfg.Cluster, "node", cfg.Node)
 	return nil
 }
 
-// attend runs a node, and what accompanies it for as long as that takes. Its error is the
-// node's, or what elsewhere or the succession has ended it for.
-func attend(ctx context.Context, node *ha.Node, manager *service, elsewhere *elsewhereWatch, replaced successionWatch, companions ...func(context.Context)) error {
+// runWithTasks runs the node together with its background tasks, which stop after the node does. It
+// returns the node's error, or the reason why one of the two watches stopped the node.
+func runWithTasks(ctx context.Context, node *ha.Node, systemd *service, loopbacks *loopbackWatch, replaced replacementWatch, tasks ...func(context.Context)) error {
 	watching, stop := context.WithCancel(context.WithoutCancel(ctx))
 	running, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	var wait sync.WaitGroup
-	for _, companion := range companions {
-		wait.Go(func() { companion(watching) })
+	for _, task := range tasks {
+		wait.Go(func() { task(watching) })
 	}
-	wait.Go(func() { elsewhere.run(watching, node, end) })
+	wait.Go(func() { loopbacks.run(watching, node, end) })
 	wait.Go(func() { replaced.run(watching, end) })
 	defer context.AfterFunc(running, func() {
 		// After a data replacement the process keeps running. systemd would kill it if it announced its exit.
 		if !errors.Is(context.Cause(running), errReplaced) {
-			manager.ending()
+			systemd.stopping()
 		}
 	})()
 	err := node.Run(running)
@@ -284,16 +283,15 @@ func attend(ctx context.Context, node *ha.Node, manager *service, elsewhere *els
 	return err
 }
 
-// unlessEnded is the error, or nil where that is only the end of ctx, by which the node is
-// told to end.
-func unlessEnded(ctx context.Context, err error) error {
+// unlessCanceled returns err, or nil if ctx is canceled, which is a normal shutdown.
+func unlessCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
-		return nil //nolint:nilerr // see above
+		return nil //nolint:nilerr // cancellation is a normal shutdown
 	}
 	return err
 }
 
-// placeOf says where the node keeps its state.
+// placeOf returns the host name and state directory, which identify this agent.
 func placeOf(cfg *config.Config) string { return hostName() + ":" + cfg.Postgres.StateDir }
 
 func hostName() string {
@@ -304,18 +302,18 @@ func hostName() string {
 	return machine
 }
 
-// stopServer stops PostgreSQL after the node has given up.
+// stopServer stops PostgreSQL after the node has failed.
 func stopServer(controller *pgctl.Controller) error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
 	if err := controller.Stop(ctx, pg.StopFast); err != nil {
-		return fmt.Errorf("stop PostgreSQL: %w", err)
+		return fmt.Errorf("could not stop PostgreSQL: %w", err)
 	}
 	return nil
 }
 
-// controllerConfig is the controller of a node; binDir is for one that is not told which
-// programs to use.
+// controllerConfig returns the configuration of the node's PostgreSQL controller. binDir is used if
+// postgres.bin_dir is not set.
 func controllerConfig(cfg *config.Config, at address, binDir string, logger *slog.Logger) pgctl.Config {
 	p := cfg.Postgres
 	return pgctl.Config{
@@ -345,7 +343,7 @@ func controllerConfig(cfg *config.Config, at address, binDir string, logger *slo
 		SelfCheckTimeout:    p.SelfCheckTimeout,
 		StreamTimeout:       cfg.Timing.ElectionTimeout * 4 / 5,
 		MemberSlotsTTL:      p.MemberSlotsTTL,
-		Archive:             pgctl.Archive{Command: p.Archive.Command, Resend: uint64(p.Archive.Resend)}, //nolint:gosec // checked, above zero
+		Archive:             pgctl.Archive{Command: p.Archive.Command, Resend: uint64(p.Archive.Resend)}, //nolint:gosec // validated to be positive
 		CloneCommand:        p.CloneCommand,
 		Rejoin:              pgctl.RejoinPolicy{Attempts: p.Rejoin.Attempts, Within: p.Rejoin.Within, Then: pgctl.RejoinThen(p.Rejoin.Then)},
 		InitArgs:            initArgs(cfg.Initdb),
@@ -353,13 +351,13 @@ func controllerConfig(cfg *config.Config, at address, binDir string, logger *slo
 		Commands:            commandsOf(cfg),
 		Guard:               guardOf(cfg),
 		Logger:              logger,
-		// Its last resort comes at ten times that, and is to fit into an attempt, which
-		// lasts for ElectionTimeout.
+		// Isolating a standby escalates to its last resort after ten times this value, which must
+		// fit into one election attempt (ElectionTimeout).
 		FencePatience: min(200*time.Millisecond, cfg.Timing.ElectionTimeout/30),
 	}
 }
 
-// guardOf is the guard process of the server, nil for none.
+// guardOf returns the configuration of the guard, or nil if PostgreSQL runs without one.
 func guardOf(cfg *config.Config) *pgctl.Guard {
 	g := cfg.Guard
 	if cfg.Postgres.Commands.Used() || g.Use == config.GuardNever || g.Use == config.GuardAuto && g.Program == "" && pgctl.FindGuard() == "" {
@@ -368,19 +366,19 @@ func guardOf(cfg *config.Config) *pgctl.Guard {
 	return &pgctl.Guard{Program: g.Program, Watchdog: g.Watchdog, WatchdogTimeout: g.WatchdogTimeout}
 }
 
-// guardRemarks are the warnings about a missing guard process.
-func guardRemarks(cfg *config.Config) []config.Problem {
+// guardWarnings warns if PostgreSQL runs without a guard.
+func guardWarnings(cfg *config.Config) []config.Problem {
 	if guardOf(cfg) != nil {
 		return nil
 	}
-	without := "PostgreSQL runs without a guard process (no pghad-guard beside pghad or in PATH, or guard.use: never): "
+	without := "PostgreSQL runs without a guard process (pghad-guard is neither next to pghad nor in PATH, or guard.use is never): "
 	if cfg.Postgres.Commands.Used() {
-		without = "PostgreSQL runs without a guard process (postgres.commands.start): "
+		without = "PostgreSQL runs without a guard process (postgres.commands.start is set): "
 	}
 	if cfg.Mode == string(quorum.ModeAsync) {
 		return []config.Problem{cfg.Remark("guard.use", without+
-			"if pghad is killed or hangs while another node takes over, both accept writes, because nothing else prevents that in mode async")}
+			"if pghad is killed or hangs and another node is promoted, both will accept writes, because nothing else prevents split brain in async mode")}
 	}
 	return []config.Problem{cfg.Remark("guard.use", without+
-		"if pghad is killed or hangs, PostgreSQL goes on serving reads that may be stale, and its commits wait for ever")}
+		"if pghad is killed or hangs, PostgreSQL keeps serving reads that may be stale, and its commits wait indefinitely")}
 }

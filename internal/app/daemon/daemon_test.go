@@ -17,8 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// load reads a configuration of which env says what it is about, instead of or
-// besides what a node needs.
+// load returns a minimal node configuration with the overrides in env.
 func load(t *testing.T, dir string, env ...string) *config.Config {
 	t.Helper()
 	values := map[string]string{}
@@ -38,7 +37,7 @@ func load(t *testing.T, dir string, env ...string) *config.Config {
 	return cfg
 }
 
-// TestStoreWatch: said at first and once a minute, and when it is over.
+// TestStoreWatch verifies that an outage is logged when it begins, once a minute, and when it ends.
 func TestStoreWatch(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
@@ -51,7 +50,7 @@ func TestStoreWatch(t *testing.T) {
 	watch := &storeWatch{logger: slog.New(handler)}
 	start := time.Unix(1000, 0)
 	at := func(seconds int, problem string) {
-		watch.look(context.Background(), start.Add(time.Duration(seconds)*time.Second), problem)
+		watch.check(context.Background(), start.Add(time.Duration(seconds)*time.Second), problem)
 	}
 	at(0, "")
 	for second := 1; second <= 130; second++ {
@@ -65,14 +64,14 @@ func TestStoreWatch(t *testing.T) {
 	at(136, localstate.ErrNotSaved.Error()+": disk full")
 	at(137, "")
 	require.Equal(t, []string{
-		`level=ERROR msg="store cannot be reached; trying again" error="no route"`,
-		`level=ERROR msg="store still cannot be reached; trying again" since=1m0s error="no route"`,
-		`level=ERROR msg="store still cannot be reached; trying again" since=2m0s error="no route"`,
-		`level=INFO msg="store is reached again" after=2m10s`,
-		`level=ERROR msg="store cannot be reached; trying again" error=again`,
-		`level=ERROR msg="store still refuses this node; trying again" since=1s error="commit of members/a: store unavailable: access denied"`,
-		`level=ERROR msg="the state of this node still cannot be saved; trying again" since=3s error="the state of this node cannot be saved: disk full"`,
-		`level=INFO msg="the state of this node is saved again" after=4s`,
+		`level=ERROR msg="could not reach the store; retrying" error="no route"`,
+		`level=ERROR msg="store is still unreachable; retrying" since=1m0s error="no route"`,
+		`level=ERROR msg="store is still unreachable; retrying" since=2m0s error="no route"`,
+		`level=INFO msg="store is available again" after=2m10s`,
+		`level=ERROR msg="could not reach the store; retrying" error=again`,
+		`level=ERROR msg="store still denies access to this node; retrying" since=1s error="commit of members/a: store unavailable: access denied"`,
+		`level=ERROR msg="still cannot save the node's state; retrying" since=3s error="` + localstate.ErrNotSaved.Error() + `: disk full"`,
+		`level=INFO msg="saving the node's state works again" after=4s`,
 	}, strings.Split(strings.TrimSpace(out.String()), "\n"))
 }
 
@@ -86,7 +85,7 @@ func TestLinkLog(t *testing.T) {
 
 	require.NoError(t, linkLog(load(t, dir)))
 	require.FileExists(t, link)
-	for range 2 { // the second time there is nothing to do
+	for range 2 { // The second call is a no-op.
 		require.NoError(t, linkLog(load(t, dir, "PGHAD_POSTGRES_LOG="+first)))
 		target, err := os.Readlink(link)
 		require.NoError(t, err)
@@ -94,14 +93,14 @@ func TestLinkLog(t *testing.T) {
 	}
 	text, err := os.ReadFile(link + ".old")
 	require.NoError(t, err)
-	require.Equal(t, "old", string(text), "what was logged stays")
+	require.Equal(t, "old", string(text), "the old log must be retained")
 
 	require.NoError(t, linkLog(load(t, dir, "PGHAD_POSTGRES_LOG="+second)))
 	target, err := os.Readlink(link)
 	require.NoError(t, err)
 	require.Equal(t, second, target)
 	require.NoError(t, linkLog(load(t, dir, "PGHAD_POSTGRES_LOG="+link)))
-	require.NoFileExists(t, link, "no link to itself")
+	require.NoFileExists(t, link, "the file must not link to itself")
 	require.NoError(t, linkLog(load(t, dir)))
 }
 
@@ -114,8 +113,8 @@ func TestTLS(t *testing.T) {
 	broken := filepath.Join(dir, "broken.pem")
 	require.NoError(t, os.WriteFile(broken, []byte("x"), 0o600))
 	for _, tt := range []struct{ env, want string }{
-		{"PGHAD_DCS_TLS_CA_FILE=/nowhere", "PGHAD_DCS_TLS_CA_FILE: dcs.tls.ca_file: open /nowhere: no such file or directory; write the path of a readable file"},
-		{"PGHAD_DCS_TLS_CA_FILE=" + broken, "PGHAD_DCS_TLS_CA_FILE: dcs.tls.ca_file: " + broken + " holds no certificate in PEM form; write the path of one that does"},
+		{"PGHAD_DCS_TLS_CA_FILE=/nowhere", "PGHAD_DCS_TLS_CA_FILE: dcs.tls.ca_file: open /nowhere: no such file or directory; specify a readable file"},
+		{"PGHAD_DCS_TLS_CA_FILE=" + broken, "PGHAD_DCS_TLS_CA_FILE: dcs.tls.ca_file: " + broken + " contains no PEM certificate; specify a file of CA certificates"},
 	} {
 		_, err := credentialsOf(load(t, dir, "PGHAD_DCS_ENDPOINTS=https://127.0.0.1:1", tt.env))
 		require.EqualError(t, err, tt.want)

@@ -1,4 +1,3 @@
-// Package daemon runs one node of a cluster as a process: it makes the pieces
-// of the library from a configuration, joins them in an ha.Node, and ends it in
-// order when the process is told to stop.
+// Package daemon implements the agent. It builds the library's components from a configuration,
+// runs them as an ha.Node, and shuts the node down cleanly when the process is stopped.
 package daemon

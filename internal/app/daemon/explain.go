@@ -13,17 +13,18 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// explained adds GET /why and the page to what a node answers.
-func explained(namespace string, node interface{ Status() ha.NodeStatus }) func(*api.HandlerConfig) error {
+// withExplain adds GET /why and the web UI to the node's REST API.
+func withExplain(namespace string, node interface{ Status() ha.NodeStatus }) func(*api.HandlerConfig) error {
 	return func(h *api.HandlerConfig) error {
-		asked := &pings{}
-		h.Ping = asked.ask
-		h.Explain = explainer(namespace, node, asked.ask)
+		cache := &pingCache{}
+		h.Ping = cache.ping
+		h.Explain = explainer(namespace, node, cache.ping)
 		return nil
 	}
 }
 
-// explainer explains the cluster by what a node has read last, as pghad why does.
+// explainer returns a function that explains the cluster's state like pghad why, based on the
+// records that the node read last.
 func explainer(namespace string, node interface{ Status() ha.NodeStatus }, ping clusterstate.Ping) api.Explainer {
 	return func() (explanation any, text string) {
 		status := node.Status()
@@ -41,10 +42,10 @@ func explainer(namespace string, node interface{ Status() ha.NodeStatus }, ping 
 		reading.Probe(context.Background(), status.Name, ping)
 		found := clusterview.Explain(namespace, status.Cluster, reading)
 		if status.StoreErr != "" {
-			found.Problems = append(found.Problems, "this node cannot read the store, and shows what it has read last: "+status.StoreErr)
+			found.Problems = append(found.Problems, "this node cannot read the store and is showing the last known state: "+status.StoreErr)
 		}
-		var said strings.Builder
-		_ = clusterview.WriteExplanation(&said, found) // into memory
-		return found, said.String()
+		var builder strings.Builder
+		_ = clusterview.WriteExplanation(&builder, found) // Writing to memory cannot fail.
+		return found, builder.String()
 	}
 }

@@ -10,15 +10,15 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// healthEvery is how often an agent asks how the servers of the store are.
-const healthEvery = time.Minute
+// healthCheckInterval is the interval between health checks of the store's servers.
+const healthCheckInterval = time.Minute
 
-// StoreHealth asks the servers of the store what is wrong with them. What cannot be asked,
-// or is of a kind that does not say it, has no warnings.
+// StoreHealth returns the warnings that the store's servers report. It returns none if the store is
+// unavailable or does not support health checks.
 func StoreHealth(ctx context.Context, cfg *config.Config, store dcs.Store) []dcs.Warning {
 	warnings, err := storeHealth(ctx, cfg, store)
 	if err != nil {
-		return nil // why, each other call to the store says
+		return nil // Other requests to the store report the error.
 	}
 	return warnings
 }
@@ -32,33 +32,32 @@ func storeHealth(ctx context.Context, cfg *config.Config, store dcs.Store) ([]dc
 	if err != nil {
 		return nil, err
 	}
-	asked, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
+	requestCtx, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
 	defer cancel()
-	return reporter.Health(asked, keys.Prefix())
+	return reporter.Health(requestCtx, keys.Prefix())
 }
 
-func healthRemarks(ctx context.Context, cfg *config.Config, store dcs.Store) (remarks []config.Problem) {
+func healthWarnings(ctx context.Context, cfg *config.Config, store dcs.Store) (warnings []config.Problem) {
 	for _, warning := range StoreHealth(ctx, cfg, store) {
-		remarks = append(remarks, cfg.Remark("dcs", warning.Text))
+		warnings = append(warnings, cfg.Remark("dcs", warning.Text))
 	}
-	return remarks
+	return warnings
 }
 
-// healthWatch logs what is wrong with the servers of the store: one line when it begins and
-// one when it is over.
+// healthWatch logs each store health warning once when it appears and once when it is resolved.
 type healthWatch struct {
 	cfg    *config.Config
 	store  dcs.Store
 	logger *slog.Logger
-	said   map[string]bool // by the code of the warning
+	logged map[string]bool // keyed by warning code
 }
 
-// run asks at once, and then once a minute, until ctx ends.
+// run checks immediately and then once a minute, until ctx is canceled.
 func (w *healthWatch) run(ctx context.Context) {
-	ticker := time.NewTicker(healthEvery)
+	ticker := time.NewTicker(healthCheckInterval)
 	defer ticker.Stop()
 	for {
-		w.look(ctx)
+		w.check(ctx)
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
@@ -67,22 +66,22 @@ func (w *healthWatch) run(ctx context.Context) {
 	}
 }
 
-func (w *healthWatch) look(ctx context.Context) {
+func (w *healthWatch) check(ctx context.Context) {
 	warnings, err := storeHealth(ctx, w.cfg, w.store)
 	if err != nil {
-		return // storeWatch says so
+		return // storeWatch logs store errors.
 	}
 	now := map[string]bool{}
 	for _, warning := range warnings {
 		now[warning.Code] = true
-		if !w.said[warning.Code] {
-			w.logger.WarnContext(ctx, "store needs care", "problem", warning.Text, "code", warning.Code)
+		if !w.logged[warning.Code] {
+			w.logger.WarnContext(ctx, "store reports a health problem", "problem", warning.Text, "code", warning.Code)
 		}
 	}
-	for code := range w.said {
+	for code := range w.logged {
 		if !now[code] {
 			w.logger.InfoContext(ctx, "store problem resolved", "code", code)
 		}
 	}
-	w.said = now
+	w.logged = now
 }

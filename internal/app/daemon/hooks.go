@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// hookLookEvery is how often the node is asked what has become of its server.
-	hookLookEvery = 100 * time.Millisecond
-	// lastHooks is how long the end of pghad waits for the commands that it has caused.
-	lastHooks = 10 * time.Second
+	// hookPollInterval is the interval at which the node's status is polled for state changes.
+	hookPollInterval = 100 * time.Millisecond
+	// hookShutdownTimeout is how long pghad waits for the final callbacks when it exits.
+	hookShutdownTimeout = 10 * time.Second
 )
 
-// hooks tell the site's own commands what becomes of the server.
+// hooks runs the user's callbacks when the state of PostgreSQL changes.
 type hooks struct {
 	runner   *callbacks.Runner
 	announce func(context.Context, callbacks.State) error // may be nil
@@ -40,8 +40,8 @@ func (h *hooks) commandsOf(cfg *config.Config) callbacks.Config {
 	}
 }
 
-// configure takes the commands of a configuration that is in force now, and says whether the server's
-// own has changed by it.
+// configure switches to the callbacks in cfg. It reports a reload to them if any of the changed
+// keys affects PostgreSQL.
 func (h *hooks) configure(cfg *config.Config, changed []string) {
 	if h == nil {
 		return
@@ -52,7 +52,8 @@ func (h *hooks) configure(cfg *config.Config, changed []string) {
 	}
 }
 
-// run watches the node until ctx ends, and then its server, which the node has left running or not.
+// run reports the node's state to the callbacks until ctx is canceled. It then checks the server
+// directly, because the node may have left it running.
 func (h *hooks) run(ctx context.Context, node interface{ Status() ha.NodeStatus }, server interface {
 	Status(ctx context.Context) (pg.Status, error)
 },
@@ -63,26 +64,26 @@ func (h *hooks) run(ctx context.Context, node interface{ Status() ha.NodeStatus 
 		defer close(done)
 		h.runner.Run(running)
 	}()
-	ticker := time.NewTicker(hookLookEvery)
+	ticker := time.NewTicker(hookPollInterval)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
 		select {
 		case now := <-ticker.C:
-			h.runner.See(serviceOf(node.Status(), now))
+			h.runner.See(callbackState(node.Status(), now))
 		case <-ctx.Done():
 		}
 	}
 	stop()
 	<-done
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastHooks)
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), hookShutdownTimeout)
 	defer cancel()
 	if left, err := server.Status(last); err == nil && left.Health == pg.HealthDead {
 		h.runner.Finish(last, callbacks.Stopped)
 	}
 }
 
-// serviceOf is what the server is to clients.
-func serviceOf(status ha.NodeStatus, now time.Time) callbacks.State {
+// callbackState returns the state of the server as clients see it.
+func callbackState(status ha.NodeStatus, now time.Time) callbacks.State {
 	switch s := status.Server; {
 	case status.At.IsZero():
 	case s.Health == pg.HealthDead:

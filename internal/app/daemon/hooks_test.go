@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-func TestServiceOf(t *testing.T) {
+func TestCallbackState(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1000, 0)
 	leads := ha.NodeStatus{
@@ -26,14 +26,14 @@ func TestServiceOf(t *testing.T) {
 		status ha.NodeStatus
 		want   callbacks.State
 	}{
-		"not looked yet":        {ha.NodeStatus{}, callbacks.Unknown},
-		"primary":               {leads, callbacks.Primary},
-		"admits no clients yet": {with(func(s *ha.NodeStatus) { s.Admitted = false }), callbacks.Unknown},
-		"its lease is over":     {with(func(s *ha.NodeStatus) { s.WritableUntil = now }), callbacks.Unknown},
-		"does not answer":       {with(func(s *ha.NodeStatus) { s.Server.Health = pg.HealthUnknown }), callbacks.Unknown},
-		"has ended":             {with(func(s *ha.NodeStatus) { s.Server.Health = pg.HealthDead }), callbacks.Stopped},
-		"a replica":             {with(func(s *ha.NodeStatus) { s.Server.Role = pg.RoleStandby }), callbacks.Replica},
+		"no status yet":        {ha.NodeStatus{}, callbacks.Unknown},
+		"primary":              {leads, callbacks.Primary},
+		"client access closed": {with(func(s *ha.NodeStatus) { s.Admitted = false }), callbacks.Unknown},
+		"write lease expired":  {with(func(s *ha.NodeStatus) { s.WritableUntil = now }), callbacks.Unknown},
+		"not responding":       {with(func(s *ha.NodeStatus) { s.Server.Health = pg.HealthUnknown }), callbacks.Unknown},
+		"server exited":        {with(func(s *ha.NodeStatus) { s.Server.Health = pg.HealthDead }), callbacks.Stopped},
+		"a replica":            {with(func(s *ha.NodeStatus) { s.Server.Role = pg.RoleStandby }), callbacks.Replica},
 	} {
-		require.Equal(t, tt.want, serviceOf(tt.status, now), name)
+		require.Equal(t, tt.want, callbackState(tt.status, now), name)
 	}
 }

@@ -8,14 +8,12 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// serverLog is the file in the state directory to which the controller lets
-// PostgreSQL write.
+// serverLog is the name of PostgreSQL's log file in the state directory.
 const serverLog = "postgresql.log"
 
-// linkLog leads PostgreSQL's messages to the configured file: the controller's
-// log file becomes a symbolic link to it. Without a configured file a link of
-// an earlier configuration is removed. A log that has been written there stays,
-// under another name.
+// linkLog redirects PostgreSQL's output to postgres.log by making serverLog a symbolic link to that
+// file. An existing regular log file is renamed and retained. If postgres.log is not set, a link
+// from an earlier configuration is removed.
 func linkLog(cfg *config.Config) error {
 	link := filepath.Join(cfg.Postgres.StateDir, serverLog)
 	info, err := os.Lstat(link)

@@ -9,8 +9,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// hasLogicalSlots reports whether postgres.slots names a logical one.
+// hasLogicalSlots reports whether postgres.slots contains a logical slot.
 func hasLogicalSlots(cfg *config.Config) bool {
-	slots, _ := ha.ParseSlots(maps.Clone(cfg.Postgres.Slots)) // the configuration has been checked
+	slots, _ := ha.ParseSlots(maps.Clone(cfg.Postgres.Slots)) // already validated
 	return slices.ContainsFunc(slots, pg.Slot.Logical)
 }

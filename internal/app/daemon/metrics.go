@@ -10,9 +10,9 @@ import (
 	"github.com/pghad/pghad/ha/api"
 )
 
-// metricsOf has the API answer GET /metrics with what the node tells, and with what its process
-// takes.
-func metricsOf(logger *slog.Logger, node ...prometheus.Collector) func(*api.HandlerConfig) error {
+// withMetrics adds GET /metrics to the REST API. It serves the given collectors and the process and
+// Go runtime metrics.
+func withMetrics(logger *slog.Logger, node ...prometheus.Collector) func(*api.HandlerConfig) error {
 	return func(cfg *api.HandlerConfig) error {
 		registry := prometheus.NewRegistry()
 		for _, collector := range append(node, collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), collectors.NewGoCollector()) {

@@ -10,16 +10,16 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestMetricsAreServed: the API answers /metrics with the node's metrics and those of its process.
+// TestMetricsAreServed verifies that /metrics includes the node's metrics and the process metrics.
 func TestMetricsAreServed(t *testing.T) {
 	t.Parallel()
-	line := openTestLine(t, "127.0.0.1")
+	server := openTestAPI(t, "127.0.0.1")
 	node := prometheus.NewGauge(prometheus.GaugeOpts{Name: "pghad_something"})
-	require.NoError(t, line.serve(t.Context(), follower{}, metricsOf(slog.New(slog.DiscardHandler), node)))
+	require.NoError(t, server.serve(t.Context(), follower{}, withMetrics(slog.New(slog.DiscardHandler), node)))
 
-	response, err := http.Get(line.address() + "/metrics")
+	response, err := http.Get(server.address() + "/metrics")
 	require.NoError(t, err)
-	defer response.Body.Close() //nolint:errcheck // read
+	defer response.Body.Close() //nolint:errcheck // read only
 	body, err := io.ReadAll(response.Body)
 	require.NoError(t, err)
 	require.Equal(t, http.StatusOK, response.StatusCode)

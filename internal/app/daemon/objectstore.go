@@ -24,10 +24,11 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// openObject opens a store that keeps the cluster in one object. Its name there is that of the cluster.
-func openObject(ctx context.Context, cfg *config.Config, shown storeCredentials) (dcs.Store, error) {
+// openObject opens a store that keeps all of a cluster's records in a single object, which is named
+// after the cluster.
+func openObject(ctx context.Context, cfg *config.Config, credentials storeCredentials) (dcs.Store, error) {
 	c, name := cfg.DCS, cfg.Namespace+"/"+cfg.Cluster
-	calm := cfg.Timing.Renew * 3 / 2 // a renewal reads the object, too, so that a node at rest need not read it besides
+	calm := cfg.Timing.Renew * 3 / 2 // A renewal also reads the object, so an idle node needs no extra reads.
 	endpoint := ""
 	if len(c.Endpoints) > 0 {
 		endpoint = c.Endpoints[0]
@@ -42,14 +43,14 @@ func openObject(ctx context.Context, cfg *config.Config, shown storeCredentials)
 			Access: access, Name: strings.ReplaceAll(cfg.Namespace+"."+cfg.Cluster, "_", "."), Labels: map[string]string{"app.kubernetes.io/managed-by": "pghad"},
 		})
 	case config.StoreConsul:
-		return consul.Open(consulConfig(cfg, shown, name))
+		return consul.Open(consulConfig(cfg, credentials, name))
 	case config.StoreS3:
 		return s3.Open(ctx, s3.Config{
-			Bucket: c.Bucket, Key: name, Region: c.Region, Endpoint: endpoint, TLS: shown.tls, CurrentRoots: shown.roots, Calm: calm,
+			Bucket: c.Bucket, Key: name, Region: c.Region, Endpoint: endpoint, TLS: credentials.tls, CurrentRoots: credentials.roots, Calm: calm,
 		})
 	default:
 		return dynamodb.Open(ctx, dynamodb.Config{
-			Table: c.Table, Key: name, Region: c.Region, Endpoint: endpoint, TLS: shown.tls, CurrentRoots: shown.roots, Calm: calm,
+			Table: c.Table, Key: name, Region: c.Region, Endpoint: endpoint, TLS: credentials.tls, CurrentRoots: credentials.roots, Calm: calm,
 		})
 	}
 }
@@ -65,15 +66,15 @@ func kubernetesAccess(cfg *config.Config) (kubernetes.Access, error) {
 	return kubernetes.InCluster()
 }
 
-func consulConfig(cfg *config.Config, shown storeCredentials, key string) consul.Config {
-	found := consul.Config{Endpoints: cfg.DCS.Endpoints, Key: key, Token: shown.password, TLS: shown.tls, CurrentRoots: shown.roots}
+func consulConfig(cfg *config.Config, credentials storeCredentials, key string) consul.Config {
+	found := consul.Config{Endpoints: cfg.DCS.Endpoints, Key: key, Token: credentials.password, TLS: credentials.tls, CurrentRoots: credentials.roots}
 	if token := cfg.DCS.Password; found.Token == nil && !token.IsZero() {
 		found.Token = func() (string, error) { return token.Reveal(), nil }
 	}
 	return found
 }
 
-// storeAddresses are host and port of the store's servers.
+// storeAddresses returns the host:port addresses of the store's servers.
 func storeAddresses(cfg *config.Config) []string {
 	endpoints := cfg.DCS.Endpoints
 	if len(endpoints) == 0 {
@@ -105,8 +106,8 @@ func storeAddresses(cfg *config.Config) []string {
 	return addresses
 }
 
-// clusterLabel is the label by which the pods of a cluster know each other. Its value is made of the cluster's name and namespace in
-// the store, since a label has fewer characters than a name.
+// clusterLabel is the label that identifies the pods of a cluster. Its value is a hash of the store
+// namespace and the cluster name, because label values are more restricted than names.
 const clusterLabel = "pghad-cluster"
 
 func clusterLabelOf(cfg *config.Config) string {
@@ -114,8 +115,8 @@ func clusterLabelOf(cfg *config.Config) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// announcer tells the world around the store which role this node has: the label of its pod, or its service at Consul. It is nil
-// where nothing is to be told.
+// announcer returns a function that publishes the node's role for service discovery, as a pod label
+// or as a Consul service. It returns nil if neither applies.
 func announcer(cfg *config.Config, at address, api string, logger *slog.Logger) func(context.Context, callbacks.State) error {
 	roles := map[callbacks.State]string{callbacks.Primary: "primary", callbacks.Replica: "replica", callbacks.Stopped: "none"}
 	switch {
@@ -132,20 +133,20 @@ func announcer(cfg *config.Config, at address, api string, logger *slog.Logger) 
 				return err
 			}
 			err = kubernetes.LabelOtherPods(ctx, access, pod, own, map[string]string{"role": roles[callbacks.Stopped]})
-			if errors.Is(err, dcs.ErrDenied) { // earlier versions did not need that right
+			if errors.Is(err, dcs.ErrDenied) { // Earlier versions did not need this permission.
 				denied.Do(func() {
-					logger.WarnContext(ctx, "the pod of a lost primary keeps its label and gets connections for a while: give the pods the right to list pods", "error", err)
+					logger.WarnContext(ctx, "could not relabel the pod of a former primary, which may receive connections for a while; grant the pods permission to list pods", "error", err)
 				})
 				return nil
 			}
 			if err != nil {
-				return fmt.Errorf("the pod of a former primary may still be labelled as one, and get connections: %w", err)
+				return fmt.Errorf("could not relabel the pod of a former primary, which may still receive connections: %w", err)
 			}
 			return nil
 		}
 	case cfg.DCS.Type == config.StoreConsul && cfg.DCS.RegisterService:
 		return func(ctx context.Context, state callbacks.State) error {
-			shown, err := credentialsOf(cfg)
+			credentials, err := credentialsOf(cfg)
 			if err != nil {
 				return err
 			}
@@ -153,10 +154,10 @@ func announcer(cfg *config.Config, at address, api string, logger *slog.Logger) 
 			if state != callbacks.Stopped {
 				service.Tags = []string{roles[state]}
 				if api != "" {
-					service.Check = api + "/" + roles[state] // so that one that has lost its role is not found, whatever its tag says
+					service.Check = api + "/" + roles[state] // The check fails if the tag is stale.
 				}
 			}
-			return consul.Register(ctx, consulConfig(cfg, shown, cfg.Cluster), service)
+			return consul.Register(ctx, consulConfig(cfg, credentials, cfg.Cluster), service)
 		}
 	}
 	return nil

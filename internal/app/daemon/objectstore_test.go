@@ -13,14 +13,15 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestEachClusterHasItsObject: two clusters, and two namespaces, share nothing in a store that keeps each cluster in one object.
+// TestEachClusterHasItsObject verifies that different clusters and namespaces use different objects
+// in single-object stores.
 func TestEachClusterHasItsObject(t *testing.T) {
 	t.Parallel()
 	require.NoError(t, testbed.UseTestCredentials())
-	asked := make(chan string, 1)
+	requests := make(chan string, 1)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		asked <- r.URL.Path + " " + string(body)
+		requests <- r.URL.Path + " " + string(body)
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}))
 	defer server.Close()
@@ -36,7 +37,7 @@ func TestEachClusterHasItsObject(t *testing.T) {
 			store := openStore(t, load(t, t.TempDir(), append(append(cluster, "PGHAD_DCS_TYPE="+kind), env...)...))
 			_, err := store.List(t.Context(), "/")
 			require.Error(t, err)
-			objects[<-asked] = true
+			objects[<-requests] = true
 		}
 		require.Len(t, objects, 3, kind)
 	}

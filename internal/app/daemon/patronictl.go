@@ -14,49 +14,52 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// patronictl edit-config writes the record of the cluster's configuration itself: it adds Patroni's keys, or changes values
-// and leaves the version as it was. The nodes write what that means as the next version. One of them comes first.
+// patronictl edit-config writes the cluster-wide configuration record directly. It adds Patroni's
+// keys or changes values, but does not increment the version. Every node that sees such an edit
+// translates it and tries to write the result as the next version. The first write wins.
 
-// editor is the name under which such a version is written.
+// editor is the author recorded for a translated edit.
 const editor = "patronictl edit-config"
 
-// editTries is how often a node tries to write it, where the store does not answer.
-const editTries = 5
+// editAttempts is the number of attempts to write a translated edit while the store is unavailable.
+const editAttempts = 5
 
-// wasEdited reports whether a record was changed so.
+// wasEdited reports whether patronictl has edited the record.
 func (s *settings) wasEdited(got record.Config) bool {
-	accepted := s.kept.Accepted
+	accepted := s.cached.Accepted
 	return got.Patroni != nil ||
 		got.Version > 0 && got.Version == accepted.Version && got.Nonce == accepted.Nonce && !sameValues(got.Values, accepted.Values)
 }
 
-// sameValues compares values as JSON: another program may write them in another form.
+// sameValues compares the values as decoded JSON, because another program may format them
+// differently.
 func sameValues(a, b map[string]json.RawMessage) bool {
 	var x, y any
 	return json.Unmarshal(record.Encode(a), &x) == nil && json.Unmarshal(record.Encode(b), &y) == nil && reflect.DeepEqual(x, y)
 }
 
-// takeEdit writes the next version of a record that was changed so. What cannot be taken is taken out of it, and the log says why.
-func (s *settings) takeEdit(ctx context.Context, got record.Rec[record.Config]) {
-	values, err := s.edited(got.Value)
+// applyEdit writes the translation of an edited record as the next version. An invalid edit is
+// logged and reverted to the last accepted values.
+func (s *settings) applyEdit(ctx context.Context, got record.Rec[record.Config]) {
+	values, err := s.translateEdit(got.Value)
 	if err != nil {
-		s.logger.WarnContext(ctx, "changes by patronictl edit-config are not taken; use pghad edit-config",
+		s.logger.WarnContext(ctx, "rejected changes made with patronictl edit-config; use pghad edit-config",
 			"problem", strings.ReplaceAll(config.InKeys(err.Error()), "\n", "; "))
-		values = s.kept.Accepted.Values
+		values = s.cached.Accepted.Values
 	}
-	for range editTries {
-		asked, cancel := context.WithTimeout(ctx, settingsTimeout)
-		_, err = s.operator.WriteConfig(asked, admin.ConfigView{Record: got}, values, editor)
+	for range editAttempts {
+		requestCtx, cancel := context.WithTimeout(ctx, settingsTimeout)
+		_, err = s.operator.WriteConfig(requestCtx, admin.ConfigView{Record: got}, values, editor)
 		cancel()
-		if err == nil || errors.Is(err, dcs.ErrConflict) || errors.Is(err, admin.ErrRefused) || timectx.Pause(ctx, s.again) != nil {
-			return // another node has written it, or this one reads what it has written
+		if err == nil || errors.Is(err, dcs.ErrConflict) || errors.Is(err, admin.ErrRefused) || timectx.Pause(ctx, s.retryInterval) != nil {
+			return // This node will read the new version, whichever node wrote it.
 		}
 	}
-	s.logger.WarnContext(ctx, "changes by patronictl edit-config are not taken yet", "error", err)
+	s.logger.WarnContext(ctx, "could not apply changes made with patronictl edit-config yet", "error", err)
 }
 
-// edited are the values that a record means which was changed so.
-func (s *settings) edited(got record.Config) (map[string]json.RawMessage, error) {
+// translateEdit returns the validated pghad settings that correspond to an edited record.
+func (s *settings) translateEdit(got record.Config) (map[string]json.RawMessage, error) {
 	before, err := config.DecodeRecord(got)
 	if err != nil {
 		return nil, err

@@ -15,12 +15,12 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// checkPeers probes the peer connection to every other node that runs, with the
-// credentials of the configuration. The connection is needed only while the store is away. A node
-// that refuses is an error, one that does not answer a remark.
-func checkPeers(ctx context.Context, cfg *config.Config, host string, store dcs.Store, logger *slog.Logger) (remarks []config.Problem, err error) {
+// checkPeers probes the REST API of every other running node with the configured credentials. Nodes
+// depend on these connections only during a store outage, so a mistake could otherwise go
+// unnoticed. A rejected request is an error; an unreachable node is only a warning.
+func checkPeers(ctx context.Context, cfg *config.Config, host string, store dcs.Store, logger *slog.Logger) (warnings []config.Problem, err error) {
 	if cfg.API.IsZero() && !loopback(ctx, host) {
-		return nil, nil // see openLine, and lineRemarks
+		return nil, nil // The API is disabled; see openPeerAPI and apiWarnings.
 	}
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	if err != nil {
@@ -34,11 +34,11 @@ func checkPeers(ctx context.Context, cfg *config.Config, host string, store dcs.
 	defer credentials.Close()
 	client := api.NewClient(api.ClientConfig{Credentials: credentials, Timeout: cfg.Timing.Request})
 	defer client.Close()
-	asked, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
+	requestCtx, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
 	defer cancel()
-	now, err := ha.ReadRecords(asked, store, keys)
+	now, err := ha.ReadRecords(requestCtx, store, keys)
 	if err != nil {
-		return nil, nil // what is wrong with the store has been said
+		return nil, nil // The store error has already been reported.
 	}
 	var refused []config.Problem
 	errs := make([]error, len(now.Members))
@@ -53,21 +53,21 @@ func checkPeers(ctx context.Context, cfg *config.Config, host string, store dcs.
 		if errs[i] == nil {
 			continue
 		}
-		remark := cfg.Remark("api", fmt.Sprintf("the peer connection to %s is broken: %v; while the store is away the primary needs "+
-			"the answers of the others, or stops: give all nodes the same api.username and password, and certificates of one authority", h.Name, errs[i]))
+		warning := cfg.Remark("api", fmt.Sprintf("peer connection to %s failed: %v; without it, the primary may stop during a store outage; "+
+			"all nodes need the same api.username and password, and certificates from the same CA", h.Name, errs[i]))
 		if dial, ok := errors.AsType[*net.OpError](errs[i]); ok && dial.Op == "dial" || errors.Is(errs[i], context.DeadlineExceeded) {
-			remarks = append(remarks, remark) // that node may be off
+			warnings = append(warnings, warning) // That node may be down.
 		} else {
-			refused = append(refused, remark)
+			refused = append(refused, warning)
 		}
 	}
 	if len(refused) > 0 {
-		return remarks, &config.Error{Problems: refused}
+		return warnings, &config.Error{Problems: refused}
 	}
-	return remarks, nil
+	return warnings, nil
 }
 
-// checkCertificate refuses a certificate of the API that other nodes would not accept.
+// checkCertificate verifies that the other nodes would accept this node's API certificate.
 func checkCertificate(cfg *config.Config, host string, logger *slog.Logger) error {
 	if cfg.API.TLS.CertFile == "" {
 		return nil
@@ -79,7 +79,7 @@ func checkCertificate(cfg *config.Config, host string, logger *slog.Logger) erro
 	}
 	defer credentials.Close()
 	if err := credentials.Verify(); err != nil {
-		return cfg.Problem("api.tls.cert_file", err.Error()+"; write a certificate for "+hostOf(advertise)+" that api.tls.ca_file accepts")
+		return cfg.Problem("api.tls.cert_file", err.Error()+"; use a certificate for "+hostOf(advertise)+" that is signed by a CA in api.tls.ca_file")
 	}
 	return nil
 }

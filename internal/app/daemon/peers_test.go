@@ -10,13 +10,14 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// TestCheckPeers: a wrong password is found while everything works without the connection.
+// TestCheckPeers verifies that a wrong API password is detected before a store outage makes it
+// matter.
 func TestCheckPeers(t *testing.T) {
 	t.Parallel()
 	secret := func(password string) []string {
 		return []string{"PGHAD_API_LISTEN=127.0.0.1:0", "PGHAD_API_USERNAME=pghad", "PGHAD_API_PASSWORD=" + password}
 	}
-	other := openTestLine(t, "127.0.0.1", secret("hunter2")...)
+	other := openTestAPI(t, "127.0.0.1", secret("hunter2")...)
 	require.NoError(t, other.serve(t.Context(), follower{}))
 	cluster := memory.New(memory.Config{})
 	t.Cleanup(cluster.Close)
@@ -29,9 +30,9 @@ func TestCheckPeers(t *testing.T) {
 		}}})
 		require.NoError(t, err)
 	}
-	for password, want := range map[string]string{"hunter2": "", "hunter3": "the peer connection to b is broken: "} {
-		remarks, err := checkPeers(t.Context(), load(t, t.TempDir(), secret(password)...), "127.0.0.1", store, quiet)
-		require.Empty(t, remarks)
+	for password, want := range map[string]string{"hunter2": "", "hunter3": "peer connection to b failed: "} {
+		warnings, err := checkPeers(t.Context(), load(t, t.TempDir(), secret(password)...), "127.0.0.1", store, quiet)
+		require.Empty(t, warnings)
 		if want == "" {
 			require.NoError(t, err)
 			continue
@@ -43,7 +44,7 @@ func TestCheckPeers(t *testing.T) {
 		Key: keys.Member("c"), Value: record.Encode(record.Member{Format: record.Format, APIURL: "http://127.0.0.1:1"}),
 	}}})
 	require.NoError(t, err)
-	remarks, err := checkPeers(t.Context(), load(t, t.TempDir(), secret("hunter2")...), "127.0.0.1", store, quiet)
+	warnings, err := checkPeers(t.Context(), load(t, t.TempDir(), secret("hunter2")...), "127.0.0.1", store, quiet)
 	require.NoError(t, err)
-	require.Len(t, remarks, 1, "a node that is off is no fault of this one")
+	require.Len(t, warnings, 1, "an unreachable node is only a warning")
 }

@@ -10,42 +10,44 @@ import (
 )
 
 const (
-	// pingTimeout is how long a server may take to answer whether it is there.
+	// pingTimeout is the timeout for a ping of a PostgreSQL server.
 	pingTimeout = 1500 * time.Millisecond
-	// pingFresh is for how long its answer counts, however many clients ask the node for the state of the cluster.
-	pingFresh = time.Second
+	// pingCacheTTL is how long a ping result is reused, so that many API clients do not cause many
+	// pings.
+	pingCacheTTL = time.Second
 )
 
-// errSilent is why a server is not waited for any longer.
-var errSilent = fmt.Errorf("nothing came in %s", pingTimeout)
+// errPingTimeout is the cause of a ping that timed out.
+var errPingTimeout = fmt.Errorf("no response within %s", pingTimeout)
 
-// Ping asks the PostgreSQL server at an address whether it answers, for a short time.
+// Ping checks, with a short timeout, whether the PostgreSQL server at address responds.
 func Ping(ctx context.Context, address string) error {
-	asked, cancel := context.WithTimeoutCause(ctx, pingTimeout, errSilent)
+	requestCtx, cancel := context.WithTimeoutCause(ctx, pingTimeout, errPingTimeout)
 	defer cancel()
-	return pgctl.Ping(asked, address)
+	return pgctl.Ping(requestCtx, address)
 }
 
-// pings asks servers whether they answer, each once at a time.
-type pings struct {
-	mu    sync.Mutex // guards what follows; never held over anything that waits
-	known map[string]*pinged
+// pingCache caches ping results and allows one ping per server at a time.
+type pingCache struct {
+	mu    sync.Mutex // protects known; never held while blocking
+	known map[string]*pingResult
 }
 
-type pinged struct {
-	done chan struct{} // closed when err and at are there
+type pingResult struct {
+	done chan struct{} // closed once err and at are set
 	err  error
 	at   time.Time
 }
 
-// ask is Ping, or its last result where that is fresh. It does not end with ctx: others may wait for it.
-func (p *pings) ask(_ context.Context, address string) error {
+// ping calls Ping or returns a recent result. It ignores the context, because other callers may be
+// waiting for the same ping.
+func (p *pingCache) ping(_ context.Context, address string) error {
 	p.mu.Lock()
 	one := p.known[address]
-	if one == nil || one.over() {
-		one = &pinged{done: make(chan struct{})}
+	if one == nil || one.expired() {
+		one = &pingResult{done: make(chan struct{})}
 		if p.known == nil {
-			p.known = map[string]*pinged{}
+			p.known = map[string]*pingResult{}
 		}
 		p.known[address] = one
 		p.mu.Unlock()
@@ -59,10 +61,10 @@ func (p *pings) ask(_ context.Context, address string) error {
 	return one.err
 }
 
-func (p *pinged) over() bool {
+func (p *pingResult) expired() bool {
 	select {
 	case <-p.done:
-		return time.Since(p.at) > pingFresh
+		return time.Since(p.at) > pingCacheTTL
 	default:
 		return false
 	}

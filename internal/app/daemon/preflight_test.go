@@ -7,14 +7,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestAdmission: PostgreSQL does not run as root, so that a data directory of root needs another owner.
-func TestAdmission(t *testing.T) {
+// TestPermissionHint verifies that the hint suggests chown for a directory owned by root, and
+// otherwise suggests running as the owner.
+func TestPermissionHint(t *testing.T) {
 	t.Parallel()
 	const other = 54321
-	require.Equal(t, "give it to the user that PostgreSQL runs as: chown -R 54321: /", admission("/", other))
+	require.Equal(t, "change its owner to the PostgreSQL user: chown -R 54321: /", permissionHint("/", other))
 	dir := t.TempDir()
 	if err := os.Chown(dir, other, other); err != nil {
-		t.Skip("only root can give a directory away")
+		t.Skip("changing the owner requires root")
 	}
-	require.Equal(t, "it belongs to 54321: run pghad as that user", admission(dir, other+1))
+	require.Equal(t, "it is owned by 54321; run pghad as that user", permissionHint(dir, other+1))
 }

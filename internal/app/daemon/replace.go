@@ -26,7 +26,7 @@ import (
 type Replacing struct {
 	By      string            // the operator, for the records
 	Say     func(line string) // prints progress
-	Confirm func(question string) error
+	Confirm func(promiseRequest string) error
 	Logger  *slog.Logger
 }
 

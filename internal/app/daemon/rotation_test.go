@@ -13,9 +13,9 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// The password of the store and its authority change in the files of a configuration
-// while a session is held; nobody reloads anything.
-func TestStoreSecretsChangeInTheirFiles(t *testing.T) {
+// TestStoreCredentialRotation verifies that the store's password and certificates can be rotated in
+// their files, without a reload and without losing the session.
+func TestStoreCredentialRotation(t *testing.T) {
 	t.Parallel()
 	before, err := testbed.NewCertificate(t.TempDir())
 	require.NoError(t, err)
@@ -40,11 +40,11 @@ func TestStoreSecretsChangeInTheirFiles(t *testing.T) {
 		"PGHAD_DCS_ENDPOINTS="+server.Endpoints()[0], "PGHAD_DCS_USERNAME=root", "PGHAD_DCS_PASSWORD_FILE="+password,
 		"PGHAD_DCS_TLS_CA_FILE="+put("ca.pem", before.CA), "PGHAD_DCS_TLS_CERT_FILE="+put("cert.pem", before.Cert), "PGHAD_DCS_TLS_KEY_FILE="+put("key.pem", before.Key),
 	)
-	shown, err := credentialsOf(cfg)
+	credentials, err := credentialsOf(cfg)
 	require.NoError(t, err)
 	secure := func() clientv3.Config {
-		config := shown.tls.Clone()
-		config.RootCAs, err = shown.roots()
+		config := credentials.tls.Clone()
+		config.RootCAs, err = credentials.roots()
 		require.NoError(t, err)
 		return clientv3.Config{Endpoints: server.Endpoints(), DialTimeout: time.Minute, TLS: config}
 	}
@@ -74,7 +74,7 @@ func TestStoreSecretsChangeInTheirFiles(t *testing.T) {
 	put("key.pem", after.Key)
 	require.NoError(t, os.WriteFile(password, []byte("another\n"), 0o600))
 	require.NoError(t, server.Restart(t.Context()))
-	require.NoError(t, session.Renew(t.Context()), "the new authority, and the password that the server still has")
+	require.NoError(t, session.Renew(t.Context()), "with the new CA, while the server still has the old password")
 
 	own := secure()
 	own.Username, own.Password = "root", "secret"
@@ -83,7 +83,7 @@ func TestStoreSecretsChangeInTheirFiles(t *testing.T) {
 	t.Cleanup(func() { _ = root.Close() })
 	_, err = root.UserChangePassword(t.Context(), "root", "another")
 	require.NoError(t, err)
-	require.NoError(t, session.Renew(t.Context()), "the new password")
+	require.NoError(t, session.Renew(t.Context()), "with the new password")
 	kv, err := store.Get(t.Context(), "/k")
 	require.NoError(t, err)
 	require.Equal(t, session.ID(), kv.Session)

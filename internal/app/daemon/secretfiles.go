@@ -8,9 +8,10 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// secretRemarks are the warnings about the files that hold passwords.
-func secretRemarks(cfg *config.Config) []config.Problem {
-	var remarks []config.Problem
+// passwordFileWarnings warns about world-readable password files and about passwords with
+// surrounding whitespace.
+func passwordFileWarnings(cfg *config.Config) []config.Problem {
+	var warnings []config.Problem
 	for _, file := range []struct {
 		key, path string
 		secret    config.Secret
@@ -23,11 +24,11 @@ func secretRemarks(cfg *config.Config) []config.Problem {
 			continue
 		}
 		if info, err := os.Stat(file.path); err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o004 != 0 {
-			remarks = append(remarks, cfg.Remark(file.key, fmt.Sprintf("every user of this machine can read %s; chmod o-r it", file.path)))
+			warnings = append(warnings, cfg.Remark(file.key, fmt.Sprintf("%s is world-readable; remove that permission with chmod o-r", file.path)))
 		}
 		if text := file.secret.Reveal(); strings.TrimSpace(text) != text {
-			remarks = append(remarks, cfg.Remark(file.key, fmt.Sprintf("the password in %s begins or ends with a space, which is a part of it; remove the space if it is not meant", file.path)))
+			warnings = append(warnings, cfg.Remark(file.key, fmt.Sprintf("the password in %s begins or ends with a space, which counts as part of the password; remove the space if it is unintended", file.path)))
 		}
 	}
-	return remarks
+	return warnings
 }

@@ -10,24 +10,24 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-func TestSecretRemarks(t *testing.T) {
+func TestPasswordFileWarnings(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "password")
-	of := func(text string, mode os.FileMode) (remarks []string) {
+	of := func(text string, mode os.FileMode) (warnings []string) {
 		require.NoError(t, os.RemoveAll(file))
 		require.NoError(t, os.WriteFile(file, []byte(text), mode))
-		require.NoError(t, os.Chmod(file, mode)) // whatever the umask is
+		require.NoError(t, os.Chmod(file, mode)) // Override the umask.
 		secret, err := config.ReadSecretFile(file)
 		require.NoError(t, err)
 		require.NotContains(t, secret.Reveal(), "\ufeff")
-		for _, remark := range secretRemarks(&config.Config{API: config.API{PasswordFile: file, Password: secret}}) {
-			require.NotContains(t, remark.Sentence, "hunter2")
-			remarks = append(remarks, remark.Sentence)
+		for _, warning := range passwordFileWarnings(&config.Config{API: config.API{PasswordFile: file, Password: secret}}) {
+			require.NotContains(t, warning.Sentence, "hunter2")
+			warnings = append(warnings, warning.Sentence)
 		}
-		return remarks
+		return warnings
 	}
 	require.Empty(t, of("hunter2\n", 0o640))
 	require.Empty(t, of("\ufeffhunter2\r\n", 0o600))
-	require.Equal(t, []string{"every user of this machine can read " + file + "; chmod o-r it"}, of("hunter2", 0o644))
-	require.Equal(t, []string{"the password in " + file + " begins or ends with a space, which is a part of it; remove the space if it is not meant"}, of("hunter2 \n", 0o600))
+	require.Equal(t, []string{file + " is world-readable; remove that permission with chmod o-r"}, of("hunter2", 0o644))
+	require.Equal(t, []string{"the password in " + file + " begins or ends with a space, which counts as part of the password; remove the space if it is unintended"}, of("hunter2 \n", 0o600))
 }

@@ -14,78 +14,79 @@ import (
 	"github.com/pghad/pghad/ha"
 )
 
-// service tells the service manager that has started this process how the node
-// is: systemd's protocol (sd_notify), for a unit of Type=notify. Without one it does
-// nothing.
+// service reports the node's status to systemd with the sd_notify protocol, for a unit with
+// Type=notify. It does nothing if the process was not started by such a unit.
 type service struct {
-	logger   *slog.Logger
-	patience time.Duration // how long one turn of the node may take
+	logger      *slog.Logger
+	loopTimeout time.Duration // maximum duration of one iteration of the node's loop
 
-	mu    sync.Mutex
-	doing string // the effect that the node is carrying out, "" if none
-	ready bool   // the manager has been told so
+	mu            sync.Mutex
+	currentEffect string // the effect in progress, or empty
+	ready         bool   // READY=1 has been sent
 }
 
 func newService(logger *slog.Logger, timing ha.Timing) *service {
-	// Every step of a turn is bounded by one of these, but for those in unbounded.
-	return &service{logger: logger, patience: 3 * (timing.TTL + timing.ElectionTimeout)}
+	// One of these two timeouts limits every step of the loop, except for unboundedEffects.
+	return &service{logger: logger, loopTimeout: 3 * (timing.TTL + timing.ElectionTimeout)}
 }
 
-// unbounded are the effects that take as long as there is data, or have a limit of their own.
-var unbounded = []string{"rejoin/", "bootstrap/", "server/promote"}
+// unboundedEffects lists the effects whose duration depends on the size of the data or that have
+// their own timeout.
+var unboundedEffects = []string{"rejoin/", "bootstrap/", "server/promote"}
 
-// effects are the hooks by which it is known what the node does.
+// effects returns the hooks that track the node's current effect.
 func (s *service) effects() ha.Effects {
 	set := func(name string) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.doing = name
+		s.currentEffect = name
 	}
 	return ha.Effects{Before: set, After: func(string) { set("") }}
 }
 
-// run follows the node until ctx ends.
+// run sends status and watchdog notifications until ctx is canceled.
 func (s *service) run(ctx context.Context, node interface{ Status() ha.NodeStatus }) {
 	if os.Getenv("NOTIFY_SOCKET") == "" {
 		return
 	}
-	every := time.Second
+	interval := time.Second
 	limit, err := sd.SdWatchdogEnabled(false)
 	if err != nil {
-		s.logger.WarnContext(ctx, "systemd watchdog not notified", "error", err)
+		s.logger.WarnContext(ctx, "could not read the systemd watchdog settings", "error", err)
 	}
 	if limit > 0 {
-		every = min(every, limit/3)
+		interval = min(interval, limit/3)
 	}
-	ticker := time.NewTicker(every)
+	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
-	said := ""
+	lastStatus := ""
 	for {
 		select {
 		case now := <-ticker.C:
 			status := node.Status()
 			if status.At.IsZero() {
-				continue // it has not looked yet
+				continue // The node has not completed its first iteration.
 			}
-			var news []string
-			if s.becomesReady() {
-				news = append(news, sd.SdNotifyReady)
+			var messages []string
+			if s.markReady() {
+				messages = append(messages, sd.SdNotifyReady)
 			}
-			if text := statusLine(status); text != said {
-				news, said = append(news, "STATUS="+text), text
+			if text := statusLine(status); text != lastStatus {
+				messages, lastStatus = append(messages, "STATUS="+text), text
 			}
-			if limit > 0 && s.moves(now, status) {
-				news = append(news, sd.SdNotifyWatchdog)
+			if limit > 0 && s.makesProgress(now, status) {
+				messages = append(messages, sd.SdNotifyWatchdog)
 			}
-			s.notify(ctx, news...)
+			s.notify(ctx, messages...)
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// becomesReady reports whether the manager is to be told that the service is ready.
-func (s *service) becomesReady() bool {
+// markReady marks the service as ready. It returns true on the first call, when systemd must be
+// notified.
+func (s *service) markReady() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	first := !s.ready
@@ -99,9 +100,8 @@ func (s *service) isReady() bool {
 	return s.ready
 }
 
-// reloading says that the configuration is being read again, and what it returns says
-// that it has been, whatever came of it. Before the service is ready the manager is
-// told neither.
+// reloading notifies systemd that a reload has started. The returned function notifies it that the
+// reload has finished, successfully or not. Neither is sent before the service is ready.
 func (s *service) reloading(ctx context.Context) (reloaded func()) {
 	if !s.isReady() {
 		return func() {}
@@ -110,32 +110,32 @@ func (s *service) reloading(ctx context.Context) (reloaded func()) {
 	return func() { s.notify(ctx, sd.SdNotifyReady) }
 }
 
-// ending says that the process is about to end, which may take a while.
-func (s *service) ending() { s.notify(context.Background(), sd.SdNotifyStopping) }
+// stopping notifies systemd that the process is shutting down, which can take a while.
+func (s *service) stopping() { s.notify(context.Background(), sd.SdNotifyStopping) }
 
-func (s *service) notify(ctx context.Context, news ...string) {
-	if len(news) == 0 {
+func (s *service) notify(ctx context.Context, messages ...string) {
+	if len(messages) == 0 {
 		return
 	}
-	if _, err := sd.SdNotify(false, strings.Join(news, "\n")); err != nil {
-		s.logger.WarnContext(ctx, "systemd is not told how the node is", "error", err)
+	if _, err := sd.SdNotify(false, strings.Join(messages, "\n")); err != nil {
+		s.logger.WarnContext(ctx, "could not send status notification to systemd", "error", err)
 	}
 }
 
-// moves reports whether the node's loop goes on. One that hangs, for example in a
-// call of the operating system about a dead disk, is for the watchdog to end.
-func (s *service) moves(now time.Time, status ha.NodeStatus) bool {
+// makesProgress reports whether the node's loop is still running. If the loop hangs, for example in
+// a system call on a failed disk, the systemd watchdog must kill the process.
+func (s *service) makesProgress(now time.Time, status ha.NodeStatus) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, prefix := range unbounded {
-		if strings.HasPrefix(s.doing, prefix) {
+	for _, prefix := range unboundedEffects {
+		if strings.HasPrefix(s.currentEffect, prefix) {
 			return true
 		}
 	}
-	return now.Sub(status.At) < s.patience
+	return now.Sub(status.At) < s.loopTimeout
 }
 
-// statusLine is what "systemctl status" shows.
+// statusLine returns the text that "systemctl status" shows.
 func statusLine(status ha.NodeStatus) string {
 	text := status.Plan
 	switch {

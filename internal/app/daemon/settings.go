@@ -22,107 +22,106 @@ import (
 )
 
 const (
-	// settingsTimeout bounds one attempt to give the server other settings, which
-	// waits for what the server is doing.
+	// settingsTimeout limits one attempt to reconfigure PostgreSQL, including the wait for an
+	// operation in progress.
 	settingsTimeout = 15 * time.Second
-	// settingsAgain is the pause before it is tried again.
-	settingsAgain = 5 * time.Second
+	// settingsRetryInterval is the delay before a failed attempt is retried.
+	settingsRetryInterval = 5 * time.Second
 )
 
-// settings keep a running node by its configuration: they take up what changes in
-// the cluster's record, and in the node's file when that is asked for. What cannot be
-// taken up changes nothing: the node goes on with what it has, and says why.
+// settings applies configuration changes to a running node: changes to the cluster-wide record
+// automatically, and changes to the local file on reload. A rejected configuration has no effect.
+// The node keeps its current configuration and reports the reason.
 type settings struct {
 	logger     *slog.Logger
-	read       func() (*config.Config, error) // file, environment and flags, without a record; nil: they are fixed
-	level      func(text string)              // sets the least severity that is logged; may be nil
+	read       func() (*config.Config, error) // reads the local configuration; nil disables reloads
+	level      func(text string)              // sets the log level; may be nil
 	controller interface {
 		Reconfigure(ctx context.Context, s pgctl.Settings) error
 	}
 	node interface {
 		Reconfigure(s ha.Settings) error
 	}
-	operator *admin.Operator // writes the cluster's record
-	line     *line
-	keeper   keeper
-	service  *service
-	hooks    *hooks // may be nil
-	again    time.Duration
+	operator      *admin.Operator // writes the cluster-wide record
+	peerAPI       *peerAPI
+	configCache   configCache
+	service       *service
+	hooks         *hooks // may be nil
+	retryInterval time.Duration
 
-	// What follows belongs to run.
-	base    *config.Config // file, environment and flags, as they were last taken
-	running *config.Config // in force
-	kept    keptRecord
+	// The following fields are owned by run.
+	base    *config.Config // the last accepted file, environment and flags
+	running *config.Config // the configuration in effect
+	cached  cachedConfig
 	state   record.ConfigState
-	waiting *attempt // could not be made yet
+	waiting *attempt // a change that must be retried
 
-	timing  ha.Timing                     // that the node has started with
-	checked atomic.Pointer[config.Config] // base, for others: what a record has to fit
-	inForce atomic.Pointer[config.Config] // running, for others
+	timing  ha.Timing                     // the timing that the node started with
+	checked atomic.Pointer[config.Config] // base, for other goroutines to validate records against
+	current atomic.Pointer[config.Config] // running, for other goroutines
 
-	news    chan struct{} // the record is another one; holds one
-	reloads chan struct{} // a client of the API asks for the file to be read again; holds one
-	mu      sync.Mutex    // guards info
-	info    *ha.ConfigInfo
+	recordChanged chan struct{} // signals a changed record; capacity 1
+	reloads       chan struct{} // signals a reload requested through the API; capacity 1
+	mu            sync.Mutex    // protects info
+	info          *ha.ConfigInfo
 }
 
-// attempt is a configuration that is to come into force.
+// attempt is a configuration that is waiting to be applied.
 type attempt struct {
 	base   *config.Config
 	record *config.Record
-	stored record.Config // that record, as the store holds it
+	stored record.Config // record in its stored form
 	reason string        // for the log
 
-	refresh bool // files that the configuration names are read again, also where their names are the same
+	refresh bool // reload referenced files even if their paths are unchanged
 }
 
 func newSettings(logger *slog.Logger, start startConfig) *settings {
 	s := &settings{
-		logger: logger, again: settingsAgain, news: make(chan struct{}, 1), reloads: make(chan struct{}, 1),
-		base: start.base, running: start.config, kept: start.kept, keeper: start.keeper,
+		logger: logger, retryInterval: settingsRetryInterval, recordChanged: make(chan struct{}, 1), reloads: make(chan struct{}, 1),
+		base: start.base, running: start.config, cached: start.cached, configCache: start.configCache,
 		state: record.ConfigState{Version: start.config.Record().Version(), Nonce: start.config.Record().Nonce(), Problem: start.problem},
 	}
 	s.timing = start.config.Timing.HA()
 	s.checked.Store(start.base)
-	s.inForce.Store(start.config)
+	s.current.Store(start.config)
 	return s
 }
 
-// tell is for Events.Config. It does not block.
-func (s *settings) tell(info ha.ConfigInfo) {
+// notifyRecord is the callback for Events.Config. It does not block.
+func (s *settings) notifyRecord(info ha.ConfigInfo) {
 	s.mu.Lock()
 	s.info = &info
 	s.mu.Unlock()
 	select {
-	case s.news <- struct{}{}:
+	case s.recordChanged <- struct{}{}:
 	default:
 	}
 }
 
-// run takes changes up until ctx ends. Each value of hangups asks for the file to be
-// read again.
+// run applies changes until ctx is canceled. Each value from hangups triggers a reload of the file.
 func (s *settings) run(ctx context.Context, hangups <-chan struct{}) {
 	for {
-		again, stop := s.pause()
+		retry, stop := s.retryTimer()
 		select {
-		case <-s.news:
+		case <-s.recordChanged:
 			s.mu.Lock()
 			info := *s.info
 			s.mu.Unlock()
 			s.onRecord(ctx, info)
 		case <-hangups:
 			s.reload(ctx)
-			s.lookAgain()
+			s.recheckRecord()
 		case <-s.reloads:
 			s.reload(ctx)
-			s.lookAgain()
-		case <-again:
+			s.recheckRecord()
+		case <-retry:
 			next := *s.waiting
-			if err := s.take(ctx, next); err != nil {
+			if err := s.apply(ctx, next); err != nil {
 				s.waiting = nil
-				s.failed(ctx, next, err)
+				s.reportFailure(ctx, next, err)
 			} else {
-				s.lookAgain()
+				s.recheckRecord()
 			}
 		case <-ctx.Done():
 			stop()
@@ -132,52 +131,53 @@ func (s *settings) run(ctx context.Context, hangups <-chan struct{}) {
 	}
 }
 
-// lookAgain has a record looked at once more that was not taken: it may fit what is in force
-// by now, and if not the node goes on saying why.
-func (s *settings) lookAgain() {
+// recheckRecord schedules another attempt for a rejected record, which may be valid with the
+// configuration that is now in effect. If it is still invalid, the node reports the problem again.
+func (s *settings) recheckRecord() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.info == nil || s.waiting != nil {
 		return
 	}
-	if got := s.info.Record.Value; s.info.Err == nil && got.Version == s.kept.Accepted.Version && got.Nonce == s.kept.Accepted.Nonce {
+	if got := s.info.Record.Value; s.info.Err == nil && got.Version == s.cached.Accepted.Version && got.Nonce == s.cached.Accepted.Nonce {
 		return
 	}
 	select {
-	case s.news <- struct{}{}:
+	case s.recordChanged <- struct{}{}:
 	default:
 	}
 }
 
-// pause is the time until what waits is tried again, for ever if nothing does.
-func (s *settings) pause() (again <-chan time.Time, stop func()) {
+// retryTimer returns a timer for the next retry. The channel is nil if no change is waiting.
+func (s *settings) retryTimer() (retry <-chan time.Time, stop func()) {
 	if s.waiting == nil {
 		return nil, func() {}
 	}
-	timer := time.NewTimer(s.again)
+	timer := time.NewTimer(s.retryInterval)
 	return timer.C, func() { timer.Stop() }
 }
 
-// latest is what the next attempt builds on.
+// latest returns the basis for the next attempt: the waiting change, or else the current
+// configuration.
 func (s *settings) latest(reason string) attempt {
 	if s.waiting != nil {
 		next := *s.waiting
 		next.reason = reason
 		return next
 	}
-	return attempt{base: s.base, record: s.running.Record(), stored: s.kept.Accepted, reason: reason}
+	return attempt{base: s.base, record: s.running.Record(), stored: s.cached.Accepted, reason: reason}
 }
 
-// onRecord looks at the record that the node has read.
+// onRecord handles a cluster-wide record that the node has read.
 func (s *settings) onRecord(ctx context.Context, info ha.ConfigInfo) {
 	if info.Err == nil && s.operator != nil && s.wasEdited(info.Record.Value) {
-		s.takeEdit(ctx, info.Record)
+		s.applyEdit(ctx, info.Record)
 		return
 	}
-	next := s.latest("cluster's record")
-	stored, err := choose(s.kept.Accepted, info.Record, info.Err)
+	next := s.latest("cluster-wide record")
+	stored, err := chooseRecord(s.cached.Accepted, info.Record, info.Err)
 	if err == nil && stored.Version == next.record.Version() && stored.Nonce == next.record.Nonce() {
-		s.publish("") // by now nothing is wrong with it
+		s.publish("") // Clear any earlier problem.
 		return
 	}
 	if err == nil {
@@ -188,24 +188,26 @@ func (s *settings) onRecord(ctx context.Context, info ha.ConfigInfo) {
 		s.refuse(ctx, info.Record.Value, err)
 		return
 	}
-	if err := s.take(ctx, next); err != nil {
-		s.failed(ctx, next, err)
+	if err := s.apply(ctx, next); err != nil {
+		s.reportFailure(ctx, next, err)
 	}
 }
 
-// failed says that a configuration will never be in force.
-func (s *settings) failed(ctx context.Context, next attempt, err error) {
-	if next.stored.Version > s.kept.Accepted.Version {
+// reportFailure reports a configuration that was rejected permanently.
+func (s *settings) reportFailure(ctx context.Context, next attempt, err error) {
+	if next.stored.Version > s.cached.Accepted.Version {
 		s.refuse(ctx, next.stored, err)
 		return
 	}
-	for line := range strings.Lines(config.InKeys(err.Error())) {
-		s.logger.ErrorContext(ctx, "configuration is not taken, everything stays as it was", "problem", strings.TrimSpace(line))
+	for problem := range strings.Lines(config.InKeys(err.Error())) {
+		s.logger.ErrorContext(ctx, "configuration was rejected; nothing was changed", "problem", strings.TrimSpace(problem))
 	}
 }
 
-// choose is the record that a node goes by which has accepted one and reads another.
-func choose(accepted record.Config, read record.Rec[record.Config], readErr error) (record.Config, error) {
+// chooseRecord decides between the accepted record and one that was just read. If the new record is
+// unreadable, missing or not newer, it returns the accepted record, with an error unless the two
+// are the same version.
+func chooseRecord(accepted record.Config, read record.Rec[record.Config], readErr error) (record.Config, error) {
 	got := read.Value
 	switch {
 	case readErr != nil:
@@ -213,95 +215,96 @@ func choose(accepted record.Config, read record.Rec[record.Config], readErr erro
 	case got.Version == accepted.Version && got.Nonce == accepted.Nonce:
 		return accepted, nil
 	case got.Version == 0:
-		return accepted, fmt.Errorf("the store has no record of the cluster's configuration any more, and this node goes by version %d; "+
-			"write it again by pghad edit-config", accepted.Version)
+		return accepted, fmt.Errorf("the cluster-wide configuration is missing from the store, but this node uses version %d; "+
+			"save it again with pghad edit-config", accepted.Version)
 	case got.Version <= accepted.Version:
-		return accepted, fmt.Errorf("the store has version %d (%s) and this node goes by version %d (%s): the store was restored or is another one; "+
-			"write the record again by pghad edit-config", got.Version, got.Nonce, accepted.Version, accepted.Nonce)
+		return accepted, fmt.Errorf("the store has version %d (%s), but this node uses version %d (%s), so the store was restored or replaced; "+
+			"save the configuration again with pghad edit-config", got.Version, got.Nonce, accepted.Version, accepted.Nonce)
 	}
 	return got, nil
 }
 
-// began keeps what the node has started by.
-func (s *settings) began(ctx context.Context, loaded keptRecord) {
-	if loaded.Accepted.Version != s.kept.Accepted.Version || loaded.Accepted.Nonce != s.kept.Accepted.Nonce {
-		s.keep(ctx, s.kept)
+// cacheInitial saves the record that the node started with, if it differs from the cached one.
+func (s *settings) cacheInitial(ctx context.Context, loaded cachedConfig) {
+	if loaded.Accepted.Version != s.cached.Accepted.Version || loaded.Accepted.Nonce != s.cached.Accepted.Nonce {
+		s.saveCache(ctx, s.cached)
 	}
 }
 
-// refuse says why the node does not go by a record, and remembers it.
+// refuse logs and publishes the reason why a record was rejected. It also saves the rejection if
+// the record is newer than the accepted one.
 func (s *settings) refuse(ctx context.Context, stored record.Config, why error) {
 	text := config.InKeys(why.Error())
-	for line := range strings.Lines(text) {
-		s.logger.ErrorContext(ctx, "cluster's configuration is not taken; the node goes on with what it has",
-			"version", stored.Version, "in_force", s.state.Version, "problem", strings.TrimSpace(line))
+	for problem := range strings.Lines(text) {
+		s.logger.ErrorContext(ctx, "cluster-wide configuration was rejected; keeping the current configuration",
+			"version", stored.Version, "in_force", s.state.Version, "problem", strings.TrimSpace(problem))
 	}
 	text = strings.ReplaceAll(text, "\n", "; ")
-	if stored.Version > s.kept.Accepted.Version {
+	if stored.Version > s.cached.Accepted.Version {
 		text = admin.ConfigProblem(stored.Version, text)
-		s.keep(ctx, keptRecord{Accepted: s.kept.Accepted, Refused: record.ConfigState{Version: stored.Version, Nonce: stored.Nonce, Problem: text}})
+		s.saveCache(ctx, cachedConfig{Accepted: s.cached.Accepted, Refused: record.ConfigState{Version: stored.Version, Nonce: stored.Nonce, Problem: text}})
 	}
 	s.publish(text)
 }
 
-// reload reads the file again.
+// reload reads and applies the configuration file.
 func (s *settings) reload(ctx context.Context) {
 	if s.read == nil {
 		return
 	}
 	defer s.service.reloading(ctx)()
-	s.logger.InfoContext(ctx, "reading the configuration again")
+	s.logger.InfoContext(ctx, "reloading the configuration")
 	next := s.latest("file")
 	base, err := s.read()
 	if err == nil {
 		next.base, next.refresh = base, true
-		err = s.take(ctx, next)
+		err = s.apply(ctx, next)
 	}
 	if err != nil {
-		next.stored = s.kept.Accepted
-		s.failed(ctx, next, err)
+		next.stored = s.cached.Accepted
+		s.reportFailure(ctx, next, err)
 	}
 }
 
-// take puts a configuration in force. An error says that it never will be, and that
-// everything is as it was. One that cannot be put in force now is tried again.
-func (s *settings) take(ctx context.Context, next attempt) error {
+// apply puts a configuration into effect. An error means that it was rejected permanently and
+// nothing has changed. After a temporary failure, apply schedules a retry and returns nil.
+func (s *settings) apply(ctx context.Context, next attempt) error {
 	wanted, err := next.base.WithRecord(next.record)
 	if err != nil {
 		return err
 	}
-	mixed, live, pending, err := s.running.Effective(wanted, s.line.fixed(wanted.API)...)
+	effective, live, pending, err := s.running.Effective(wanted, s.peerAPI.restartOnlyKeys(wanted.API)...)
 	if err == nil {
-		err = checkGuard(mixed)
+		err = checkGuard(effective)
 	}
 	if err != nil {
 		return err
 	}
-	if err := s.change(ctx, mixed, next.refresh); err != nil {
-		if final(err) {
+	if err := s.reconfigure(ctx, effective, next.refresh); err != nil {
+		if isPermanent(err) {
 			return err
 		}
-		s.logger.WarnContext(ctx, "configuration cannot be changed now; trying again", "reason", next.reason, "error", err)
+		s.logger.WarnContext(ctx, "could not apply the configuration; retrying", "reason", next.reason, "error", err)
 		s.waiting = &next
 		return nil
 	}
-	s.settled(ctx, next, mixed, live, pending)
+	s.commit(ctx, next, effective, live, pending)
 	return nil
 }
 
-// change puts mixed in force where something can fail; if it does, nothing has
-// changed.
-func (s *settings) change(ctx context.Context, mixed *config.Config, refresh bool) error {
+// reconfigure performs the steps that can fail: it reconfigures PostgreSQL and the API. If the
+// second step fails, it reverts the first.
+func (s *settings) reconfigure(ctx context.Context, effective *config.Config, refresh bool) error {
 	ctx, cancel := context.WithTimeout(ctx, settingsTimeout)
 	defer cancel()
-	wanted := serverSettings(mixed)
+	wanted := serverSettings(effective)
 	wanted.Reload = refresh
 	if err := s.controller.Reconfigure(ctx, wanted); err != nil {
 		return err
 	}
-	if err := s.line.replace(mixed, s.running, refresh); err != nil {
-		if half := s.controller.Reconfigure(ctx, serverSettings(s.running)); half != nil {
-			return fmt.Errorf("%s; the server has a part of it, which is not taken back yet: %w", err.Error(), half)
+	if err := s.peerAPI.replace(effective, s.running, refresh); err != nil {
+		if revertErr := s.controller.Reconfigure(ctx, serverSettings(s.running)); revertErr != nil {
+			return fmt.Errorf("%s; could not revert the PostgreSQL settings yet: %w", err.Error(), revertErr)
 		}
 		return err
 	}
@@ -313,60 +316,62 @@ func serverSettings(cfg *config.Config) pgctl.Settings {
 	return pgctl.Settings{Parameters: p.Parameters, HBA: p.HBA, SyncSlots: hasLogicalSlots(cfg), ReplicationPassword: p.Replication.Password.Reveal()}
 }
 
-// final reports whether an error of change will be the same next time.
-func final(err error) bool {
+// isPermanent reports whether a retry of reconfigure would fail with the same error.
+func isPermanent(err error) bool {
 	_, wrong := errors.AsType[*config.Error](err)
 	return wrong || errors.Is(err, pg.ErrParameter)
 }
 
-// settled goes on by a configuration that is in force.
-func (s *settings) settled(ctx context.Context, next attempt, mixed *config.Config, live, pending []string) {
+// commit completes a successful change: it updates the state, the cache and the callbacks, and
+// publishes the result.
+func (s *settings) commit(ctx context.Context, next attempt, effective *config.Config, live, pending []string) {
 	if s.level != nil {
-		s.level(mixed.Log.Level)
+		s.level(effective.Log.Level)
 	}
 	s.waiting, s.base = nil, next.base
 	s.checked.Store(s.base)
-	if next.stored.Version != s.kept.Accepted.Version || next.stored.Nonce != s.kept.Accepted.Nonce || s.kept.Refused.Version != 0 {
-		s.keep(ctx, keptRecord{Accepted: next.stored})
+	if next.stored.Version != s.cached.Accepted.Version || next.stored.Nonce != s.cached.Accepted.Nonce || s.cached.Refused.Version != 0 {
+		s.saveCache(ctx, cachedConfig{Accepted: next.stored})
 	}
-	s.running = mixed
-	s.inForce.Store(mixed)
-	s.state = record.ConfigState{Version: mixed.Record().Version(), Nonce: mixed.Record().Nonce(), Pending: pending}
-	s.hooks.configure(mixed, live)
-	s.logger.InfoContext(ctx, "configuration is in force", "reason", next.reason, "version", s.state.Version, "changed", live)
+	s.running = effective
+	s.current.Store(effective)
+	s.state = record.ConfigState{Version: effective.Record().Version(), Nonce: effective.Record().Nonce(), Pending: pending}
+	s.hooks.configure(effective, live)
+	s.logger.InfoContext(ctx, "configuration is in effect", "reason", next.reason, "version", s.state.Version, "changed", live)
 	for _, key := range pending {
-		s.logger.WarnContext(ctx, "configuration: needs a restart", "key", key)
+		s.logger.WarnContext(ctx, "changed setting requires a restart", "key", key)
 	}
 	s.publish("")
 }
 
-func (s *settings) keep(ctx context.Context, kept keptRecord) {
-	s.kept = kept
-	if err := s.keeper.save(kept); err != nil {
-		s.logger.WarnContext(ctx, "cluster's configuration is not kept; after a restart without the store this node would not know it", "error", err)
+func (s *settings) saveCache(ctx context.Context, cached cachedConfig) {
+	s.cached = cached
+	if err := s.configCache.save(cached); err != nil {
+		s.logger.WarnContext(ctx, "could not cache the cluster-wide configuration; it will be missing if this node restarts during a store outage", "error", err)
 	}
 }
 
-// publish tells the node what it goes by, and the others by its record.
+// publish passes the current settings to the node, which publishes their version and problem in its
+// record.
 func (s *settings) publish(problem string) {
 	s.state.Problem = problem
 	state := s.state
 	state.Pending = slices.Clone(state.Pending)
 	if err := s.node.Reconfigure(nodeSettings(s.running, &state)); err != nil {
-		s.logger.Error("node", "error", err) // checked with the configuration
+		s.logger.Error("could not apply the settings to the node", "error", err) // The settings have already been validated.
 	}
 }
 
-// nodeSettings are what the node is told. The mode of a cluster that exists is that
-// of its record; the one in a node's own configuration is for a new cluster.
+// nodeSettings converts a configuration to ha.Settings. An existing cluster takes its mode from the
+// cluster-wide record; the mode in the local file applies only to a new cluster.
 func nodeSettings(cfg *config.Config, state *record.ConfigState) ha.Settings {
-	slots, _ := ha.ParseSlots(cfg.Postgres.Slots) // checked with the configuration
-	told := ha.Settings{
+	slots, _ := ha.ParseSlots(cfg.Postgres.Slots) // already validated
+	result := ha.Settings{
 		Slots:               slots,
 		Source:              cfg.StandbyCluster.Servers(),
 		MinFailoverInterval: cfg.MinimumFailoverInterval,
 
-		MaxLag:     uint64(cfg.MaximumLagOnFailover), //nolint:gosec // checked, above zero
+		MaxLag:     uint64(cfg.MaximumLagOnFailover), //nolint:gosec // validated to be positive
 		Relaxed:    !cfg.Strict,
 		Priority:   cfg.Tags.FailoverPriority,
 		NoFailover: !cfg.Tags.MayWin(), NoSync: cfg.Tags.NoSync,
@@ -375,14 +380,14 @@ func nodeSettings(cfg *config.Config, state *record.ConfigState) ha.Settings {
 		Config: state,
 	}
 	if cfg.Record().Sets("mode") {
-		told.Mode = quorum.Mode(cfg.Mode)
+		result.Mode = quorum.Mode(cfg.Mode)
 	}
-	return told
+	return result
 }
 
-// fixed are the keys of the API that this line cannot change: all of them if there is
-// none, and those by which it becomes encrypted or ceases to be.
-func (l *line) fixed(wanted config.API) []string {
+// restartOnlyKeys returns the prefixes of the API keys that cannot change without a restart: all of
+// them if the API is disabled, and the TLS keys if TLS would be turned on or off.
+func (l *peerAPI) restartOnlyKeys(wanted config.API) []string {
 	switch {
 	case l == nil:
 		return []string{"api."}
@@ -392,9 +397,9 @@ func (l *line) fixed(wanted config.API) []string {
 	return nil
 }
 
-// replace makes the line show and demand what cfg says, if that is another than
-// before. refresh reads the files again also if it is not.
-func (l *line) replace(cfg, before *config.Config, refresh bool) error {
+// replace switches to the credentials in cfg if they differ from before. Otherwise, if refresh is
+// true, it reloads the credential files.
+func (l *peerAPI) replace(cfg, before *config.Config, refresh bool) error {
 	var err error
 	switch {
 	case l == nil:

@@ -24,7 +24,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// recorder plays server and node: it takes settings, or refuses them.
+// recorder backs the fake server and node. It records or rejects settings.
 type recorder struct {
 	mu     sync.Mutex
 	server []pgctl.Settings
@@ -45,11 +45,11 @@ func (r recordedServer) Reconfigure(_ context.Context, s pgctl.Settings) error {
 
 type recordedNode struct {
 	*recorder
-	told chan ha.Settings
+	received chan ha.Settings
 }
 
 func (r recordedNode) Reconfigure(s ha.Settings) error {
-	r.told <- s
+	r.received <- s
 	return nil
 }
 
@@ -68,29 +68,29 @@ func (r *recorder) parameters() map[string]string {
 	return r.server[len(r.server)-1].Parameters
 }
 
-// played is a node of which only the settings are real.
-type played struct {
+// settingsFixture is a real settings instance with a fake server and node.
+type settingsFixture struct {
 	*settings
 	*recorder
-	told    chan ha.Settings
-	hangups chan struct{}
-	dir     string
-	env     []string
-	log     *testlog.Buffer
+	received chan ha.Settings
+	hangups  chan struct{}
+	dir      string
+	env      []string
+	log      *testlog.Buffer
 }
 
-// play starts by the configuration that env makes, with the record that the store has.
-func play(t *testing.T, store dcs.Store, dir string, env ...string) *played {
+// startSettings starts a fixture with the configuration from env and the record in store.
+func startSettings(t *testing.T, store dcs.Store, dir string, env ...string) *settingsFixture {
 	t.Helper()
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "data.pghad"), 0o700))
-	p := &played{recorder: &recorder{}, told: make(chan ha.Settings, 100), hangups: make(chan struct{}), dir: dir, env: env, log: &testlog.Buffer{}}
+	p := &settingsFixture{recorder: &recorder{}, received: make(chan ha.Settings, 100), hangups: make(chan struct{}), dir: dir, env: env, log: &testlog.Buffer{}}
 	logger := slog.New(slog.NewTextHandler(p.log, nil))
 	start := newStart(t.Context(), load(t, dir, env...), store, logger)
 	p.settings = newSettings(logger, start)
-	p.controller, p.node, p.again = recordedServer{p.recorder}, recordedNode{p.recorder, p.told}, time.Millisecond
+	p.controller, p.node, p.retryInterval = recordedServer{p.recorder}, recordedNode{p.recorder, p.received}, time.Millisecond
 	p.service = newService(logger, ha.Timing{}.Defaults())
 	p.read = func() (*config.Config, error) { return load(t, dir, p.env...), nil }
-	p.began(t.Context(), start.loaded)
+	p.cacheInitial(t.Context(), start.loaded)
 	p.publish(start.problem)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -99,14 +99,14 @@ func play(t *testing.T, store dcs.Store, dir string, env ...string) *played {
 	return p
 }
 
-// next is what the node is told next.
-func (p *played) next(t *testing.T) ha.Settings {
+// next returns the next settings that the node receives.
+func (p *settingsFixture) next(t *testing.T) ha.Settings {
 	t.Helper()
 	select {
-	case s := <-p.told:
+	case s := <-p.received:
 		return s
-	case <-time.After(patience):
-		require.FailNow(t, "the node is told nothing", p.log.String())
+	case <-time.After(eventTimeout):
+		require.FailNow(t, "timed out waiting for new settings", p.log.String())
 	}
 	return ha.Settings{}
 }
@@ -124,14 +124,14 @@ func storedAs(version uint64, values map[string]json.RawMessage) ha.ConfigInfo {
 	}}
 }
 
-// emptyStore is one that holds a record, or cannot be reached.
-type emptyStore struct {
+// stubStore returns a fixed record, no record or an error.
+type stubStore struct {
 	dcs.Store
 	record *record.Config
 	err    error
 }
 
-func (s emptyStore) Get(context.Context, string) (dcs.KV, error) {
+func (s stubStore) Get(context.Context, string) (dcs.KV, error) {
 	switch {
 	case s.err != nil:
 		return dcs.KV{}, s.err
@@ -141,42 +141,42 @@ func (s emptyStore) Get(context.Context, string) (dcs.KV, error) {
 	return dcs.KV{Value: record.Encode(s.record), Revision: 1}, nil
 }
 
-func TestRecordComesIntoForce(t *testing.T) {
+func TestRecordIsApplied(t *testing.T) {
 	t.Parallel()
-	p := play(t, emptyStore{}, t.TempDir())
+	p := startSettings(t, stubStore{}, t.TempDir())
 	first := p.next(t)
-	require.Empty(t, first.Mode, "the mode of the file is for a new cluster")
+	require.Empty(t, first.Mode, "the mode in the file applies only to a new cluster")
 	require.Equal(t, &record.ConfigState{}, first.Config)
 	require.EqualValues(t, 1<<20, first.MaxLag)
 
-	p.tell(storedAs(3, values(t, "mode: async\nmaximum_lag_on_failover: 77\nstrict: false\ntiming: {ttl: 30s}\npostgres: {parameters: {work_mem: 8MB}}\n")))
+	p.notifyRecord(storedAs(3, values(t, "mode: async\nmaximum_lag_on_failover: 77\nstrict: false\ntiming: {ttl: 30s}\npostgres: {parameters: {work_mem: 8MB}}\n")))
 	next := p.next(t)
 	require.Equal(t, quorum.ModeAsync, next.Mode)
 	require.EqualValues(t, 77, next.MaxLag)
 	require.True(t, next.Relaxed)
 	require.Equal(t, &record.ConfigState{Version: 3, Nonce: "n", Pending: []string{"timing.ttl"}}, next.Config)
 	require.Equal(t, map[string]string{"work_mem": "8MB"}, p.parameters())
-	require.Regexp(t, `level=WARN msg="configuration: needs a restart" key=timing.ttl`, p.log.String())
+	require.Regexp(t, `level=WARN msg="changed setting requires a restart" key=timing.ttl`, p.log.String())
 
-	p.tell(storedAs(4, values(t, "mode: quorum\n")))
+	p.notifyRecord(storedAs(4, values(t, "mode: quorum\n")))
 	next = p.next(t)
 	require.Equal(t, quorum.ModeQuorum, next.Mode)
-	require.Equal(t, &record.ConfigState{Version: 4, Nonce: "n"}, next.Config, "nothing waits any more")
+	require.Equal(t, &record.ConfigState{Version: 4, Nonce: "n"}, next.Config, "no restart is pending anymore")
 	require.Empty(t, p.parameters())
 
-	p.tell(storedAs(5, map[string]json.RawMessage{}))
-	require.Empty(t, p.next(t).Mode, "it stays as it is recorded")
+	p.notifyRecord(storedAs(5, map[string]json.RawMessage{}))
+	require.Empty(t, p.next(t).Mode, "the recorded mode must not change")
 }
 
-// TestRecordThatIsNotTaken: error is never empty. The node goes on with what it has,
-// also after a restart, and says why.
-func TestRecordThatIsNotTaken(t *testing.T) {
+// TestRejectedRecord verifies that a node keeps its configuration when it rejects a record, even
+// across a restart, and always reports the reason.
+func TestRejectedRecord(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	good := values(t, "maximum_lag_on_failover: 77\n")
-	p := play(t, emptyStore{}, dir)
+	p := startSettings(t, stubStore{}, dir)
 	p.next(t)
-	p.tell(storedAs(3, good))
+	p.notifyRecord(storedAs(3, good))
 	require.EqualValues(t, 77, p.next(t).MaxLag)
 	p.setRefusal(pg.ErrParameter)
 	other := storedAs(3, good)
@@ -187,66 +187,66 @@ func TestRecordThatIsNotTaken(t *testing.T) {
 		"^version 5: .*margin 2s . 2 × renew 3s = 8s ≥ ttl 5s":                  storedAs(5, values(t, "timing: {ttl: 5s}\n")),
 		"^version 6: ":                        storedAs(6, values(t, "postgres: {parameters: {work_mem: much}}\n")),
 		"the store has version 2 .* restored": storedAs(2, good),
-		"the store has version 3 .other. and this node goes by version 3 .n.: ": other,
-		"the store has no record of the cluster's configuration any more":       {},
+		"the store has version 3 .other., but this node uses version 3 .n., ": other,
+		"the cluster-wide configuration is missing from the store":            {},
 	} {
-		p.tell(info)
+		p.notifyRecord(info)
 		next := p.next(t)
 		require.EqualValues(t, 77, next.MaxLag, problem)
 		require.EqualValues(t, 3, next.Config.Version, problem)
 		require.Regexp(t, problem, next.Config.Problem)
-		require.Contains(t, p.log.String(), "the node goes on with what it has")
+		require.Contains(t, p.log.String(), "keeping the current configuration")
 	}
-	p.tell(storedAs(3, good))
-	require.Equal(t, &record.ConfigState{Version: 3, Nonce: "n"}, p.next(t).Config, "nothing is wrong any more")
+	p.notifyRecord(storedAs(3, good))
+	require.Equal(t, &record.ConfigState{Version: 3, Nonce: "n"}, p.next(t).Config, "the problem must be cleared")
 
-	away := play(t, emptyStore{err: dcs.ErrUnavailable}, dir).next(t)
-	require.EqualValues(t, 77, away.MaxLag, "kept, where the store is away at the start")
+	away := startSettings(t, stubStore{err: dcs.ErrUnavailable}, dir).next(t)
+	require.EqualValues(t, 77, away.MaxLag, "the cache is used if the store is unavailable at startup")
 	require.Equal(t, &record.ConfigState{Version: 3, Nonce: "n"}, away.Config)
 
-	restored := play(t, emptyStore{record: &record.Config{Format: 1, Version: 1, Nonce: "n"}}, dir).next(t)
+	restored := startSettings(t, stubStore{record: &record.Config{Format: 1, Version: 1, Nonce: "n"}}, dir).next(t)
 	require.EqualValues(t, 77, restored.MaxLag)
 	require.Contains(t, restored.Config.Problem, "the store has version 1")
 
 	newer := storedAs(9, values(t, "maximum_lag_on_failover: 99\n")).Record.Value
-	require.EqualValues(t, 99, play(t, emptyStore{record: &newer}, dir).next(t).MaxLag)
-	require.EqualValues(t, 99, play(t, emptyStore{err: dcs.ErrUnavailable}, dir).next(t).MaxLag, "what it has started by is kept too")
+	require.EqualValues(t, 99, startSettings(t, stubStore{record: &newer}, dir).next(t).MaxLag)
+	require.EqualValues(t, 99, startSettings(t, stubStore{err: dcs.ErrUnavailable}, dir).next(t).MaxLag, "the record read at startup is cached too")
 }
 
-// TestRecordThatWasRefused: it is not tried again by a start, and a broken file of
-// what was kept keeps no node from starting.
-func TestRecordThatWasRefused(t *testing.T) {
+// TestRejectedRecordAfterRestart verifies that a restart does not retry a rejected record, and that
+// a corrupt cache file does not prevent startup.
+func TestRejectedRecordAfterRestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	bad := storedAs(4, values(t, "maximum_lag_on_failover: 88\npostgres: {parameters: {work_mem: much}}\n"))
-	p := play(t, emptyStore{}, dir)
+	p := startSettings(t, stubStore{}, dir)
 	p.setRefusal(pg.ErrParameter)
 	p.next(t)
-	p.tell(bad)
+	p.notifyRecord(bad)
 	require.Regexp(t, "^version 4: ", p.next(t).Config.Problem)
-	again := play(t, emptyStore{record: &bad.Record.Value}, dir).next(t)
+	again := startSettings(t, stubStore{record: &bad.Record.Value}, dir).next(t)
 	require.EqualValues(t, 1<<20, again.MaxLag)
 	require.Regexp(t, "^version 4: ", again.Config.Problem)
 
 	path := filepath.Join(dir, "data.pghad", "cluster-config.json")
 	require.NoError(t, os.WriteFile(path, []byte("{"), 0o600))
-	broken := play(t, emptyStore{}, dir)
+	broken := startSettings(t, stubStore{}, dir)
 	require.Zero(t, broken.next(t).Config.Version)
-	require.Contains(t, broken.log.String(), "cluster's configuration that was kept cannot be read")
+	require.Contains(t, broken.log.String(), "could not read the cached cluster-wide configuration")
 }
 
-// TestChangeThatMustWait is tried again until it is in force; what is asked for
-// meanwhile is not forgotten.
-func TestChangeThatMustWait(t *testing.T) {
+// TestChangeIsRetried verifies that a change is retried until it succeeds, and that changes
+// requested in the meantime are not lost.
+func TestChangeIsRetried(t *testing.T) {
 	t.Parallel()
-	p := play(t, emptyStore{}, t.TempDir())
+	p := startSettings(t, stubStore{}, t.TempDir())
 	p.next(t)
-	p.setRefusal(errors.New("the server is being copied"))
-	p.tell(storedAs(3, values(t, "postgres: {parameters: {work_mem: 8MB}}\n")))
-	require.Eventually(t, func() bool { return strings.Count(p.log.String(), "trying again") > 2 }, patience, time.Millisecond)
+	p.setRefusal(errors.New("a clone is in progress"))
+	p.notifyRecord(storedAs(3, values(t, "postgres: {parameters: {work_mem: 8MB}}\n")))
+	require.Eventually(t, func() bool { return strings.Count(p.log.String(), "retrying") > 2 }, eventTimeout, time.Millisecond)
 	p.env = []string{"PGHAD_TAGS_FAILOVER_PRIORITY=5"}
 	p.hangups <- struct{}{}
-	p.hangups <- struct{}{} // the first one has been looked at
+	p.hangups <- struct{}{} // This send proves that the first one was handled.
 	p.setRefusal(nil)
 	next := p.next(t)
 	require.EqualValues(t, 3, next.Config.Version)
@@ -254,11 +254,11 @@ func TestChangeThatMustWait(t *testing.T) {
 	require.Equal(t, map[string]string{"work_mem": "8MB"}, p.parameters())
 }
 
-// TestReload: what can change does, what cannot is named, and a broken file changes
-// nothing.
+// TestReload verifies that a reload applies live settings, lists those that require a restart, and
+// changes nothing if the file is invalid.
 func TestReload(t *testing.T) {
 	t.Parallel()
-	p := play(t, emptyStore{}, t.TempDir())
+	p := startSettings(t, stubStore{}, t.TempDir())
 	p.next(t)
 	levels := make(chan string, 10)
 	p.level = func(text string) { levels <- text }
@@ -273,10 +273,10 @@ func TestReload(t *testing.T) {
 	require.Equal(t, []pg.Slot{{Name: "barman"}}, next.Slots)
 	require.Equal(t, record.Tags{ReplicateFrom: "b", Free: map[string]string{"rack": "r1"}}, next.Tags)
 	require.Equal(t, ha.ExitStop, next.Exit)
-	require.Equal(t, []string{"postgres.port", "api.username", "api.password", "timing.ttl"}, next.Config.Pending, "there is no line that could change")
+	require.Equal(t, []string{"postgres.port", "api.username", "api.password", "timing.ttl"}, next.Config.Pending, "a disabled API cannot be reconfigured")
 	require.Equal(t, map[string]string{"jit": "off"}, p.parameters())
 	log := p.log.String()
-	require.Equal(t, 4, strings.Count(log, "needs a restart"))
+	require.Equal(t, 4, strings.Count(log, "requires a restart"))
 	require.NotContains(t, log, "new secret")
 
 	for _, problem := range []struct {
@@ -289,61 +289,64 @@ func TestReload(t *testing.T) {
 		}, ""},
 	} {
 		p.read = problem.read
-		count := strings.Count(p.log.String(), "configuration is ")
+		outcomes := func() int {
+			return strings.Count(p.log.String(), "configuration is in effect") + strings.Count(p.log.String(), "configuration was rejected")
+		}
+		count := outcomes()
 		p.hangups <- struct{}{}
-		require.Eventually(t, func() bool { return strings.Count(p.log.String(), "configuration is ") > count }, patience, time.Millisecond)
+		require.Eventually(t, func() bool { return outcomes() > count }, eventTimeout, time.Millisecond)
 		require.Contains(t, p.log.String(), problem.want)
 	}
 }
 
-// TestReloadTriesWhatWasRefused: the file may have been mended for it.
-func TestReloadTriesWhatWasRefused(t *testing.T) {
+// TestReloadRetriesRejectedRecord verifies that a reload retries a rejected record, which the new
+// file may have made valid.
+func TestReloadRetriesRejectedRecord(t *testing.T) {
 	t.Parallel()
-	p := play(t, emptyStore{}, t.TempDir())
+	p := startSettings(t, stubStore{}, t.TempDir())
 	p.next(t)
 	p.setRefusal(pg.ErrParameter)
-	p.tell(storedAs(4, values(t, "maximum_lag_on_failover: 88\npostgres: {parameters: {work_mem: much}}\n")))
+	p.notifyRecord(storedAs(4, values(t, "maximum_lag_on_failover: 88\npostgres: {parameters: {work_mem: much}}\n")))
 	require.Regexp(t, "^version 4: ", p.next(t).Config.Problem)
 	p.hangups <- struct{}{}
 	next := p.next(t)
-	if next.Config.Problem == "" { // the file is in force, and the record has not been looked at
+	if next.Config.Problem == "" { // The file has been applied, but the record has not been rechecked yet.
 		next = p.next(t)
 	}
-	require.Regexp(t, "^version 4: ", next.Config.Problem, "it still does not fit")
+	require.Regexp(t, "^version 4: ", next.Config.Problem, "the record is still invalid")
 	p.setRefusal(nil)
 	p.hangups <- struct{}{}
-	require.Eventually(t, func() bool { return p.next(t).Config.Version == 4 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return p.next(t).Config.Version == 4 }, eventTimeout, time.Millisecond)
 }
 
-// TestServiceManagerIsToldOfAReload is not parallel: it sets variables of the
-// environment.
-func TestServiceManagerIsToldOfAReload(t *testing.T) {
-	news := manager(t, "")
-	p := play(t, emptyStore{}, t.TempDir())
+// TestSystemdIsNotifiedOfReload is not parallel, because it sets environment variables.
+func TestSystemdIsNotifiedOfReload(t *testing.T) {
+	news := fakeSystemd(t, "")
+	p := startSettings(t, stubStore{}, t.TempDir())
 	p.next(t)
 	p.hangups <- struct{}{}
 	p.next(t)
-	require.Empty(t, news, "it is not ready yet")
-	require.True(t, p.service.becomesReady())
+	require.Empty(t, news, "the service is not ready yet")
+	require.True(t, p.service.markReady())
 	p.hangups <- struct{}{}
 	p.next(t)
 	require.Regexp(t, `^RELOADING=1\nMONOTONIC_USEC=\d+$`, <-news)
 	require.Equal(t, "READY=1", <-news)
 }
 
-// TestLineTakesNewCredentials: user, password and files change; whether the line is
-// encrypted does not.
-func TestLineTakesNewCredentials(t *testing.T) {
+// TestAPICredentialsReload verifies that the user name, password and files can change at run time,
+// but TLS cannot be turned on or off.
+func TestAPICredentialsReload(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	before := load(t, dir, "PGHAD_API_LISTEN=127.0.0.1:0", "PGHAD_API_USERNAME=u", "PGHAD_API_PASSWORD=one")
-	l, err := openLine(t.Context(), before, "127.0.0.1", quiet)
+	l, err := openPeerAPI(t.Context(), before, "127.0.0.1", quiet)
 	require.NoError(t, err)
 	defer l.close()
-	require.Empty(t, l.fixed(before.API))
-	require.Equal(t, []string{"api.tls."}, l.fixed(config.API{TLS: config.APITLS{CertFile: "/x"}}))
-	require.Equal(t, []string{"api."}, (*line)(nil).fixed(before.API))
-	require.NoError(t, (*line)(nil).replace(before, before, true))
+	require.Empty(t, l.restartOnlyKeys(before.API))
+	require.Equal(t, []string{"api.tls."}, l.restartOnlyKeys(config.API{TLS: config.APITLS{CertFile: "/x"}}))
+	require.Equal(t, []string{"api."}, (*peerAPI)(nil).restartOnlyKeys(before.API))
+	require.NoError(t, (*peerAPI)(nil).replace(before, before, true))
 
 	require.NoError(t, l.replace(before, before, true))
 	after := load(t, dir, "PGHAD_API_LISTEN=127.0.0.1:0")
@@ -357,5 +360,5 @@ func TestLineTakesNewCredentials(t *testing.T) {
 	withFile := load(t, dir, "PGHAD_API_LISTEN=127.0.0.1:0", "PGHAD_API_USERNAME=u", "PGHAD_API_PASSWORD_FILE="+file)
 	require.NoError(t, os.WriteFile(file, []byte("two\nlines\n"), 0o600))
 	require.ErrorContains(t, l.replace(withFile, before, false), "PGHAD_API_PASSWORD_FILE: api.password_file: "+file+" must contain exactly one line")
-	require.True(t, l.credentials.Protected(), "nothing has changed")
+	require.True(t, l.credentials.Protected(), "the old credentials must remain in effect")
 }

@@ -13,52 +13,52 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// startConfig is what a node starts by.
+// startConfig is the configuration that a node starts with.
 type startConfig struct {
-	base    *config.Config // without a record
-	config  *config.Config // with the one that the node goes by
-	kept    keptRecord
-	loaded  keptRecord // kept, as it was found
-	keeper  keeper
-	problem string // why it does not go by the one that the store has
-	binDir  string // see storeView
+	base        *config.Config // the local configuration
+	config      *config.Config // base merged with the chosen cluster-wide record
+	cached      cachedConfig
+	loaded      cachedConfig // the cache as it was read from disk
+	configCache configCache
+	problem     string // why the record in the store was rejected
+	binDir      string // see storeView
 
-	takesOver bool // the server of Patroni, see checkTakeOver
+	takesOver bool // the server is taken over from Patroni; see checkTakeOver
 
-	grow []string // the command that makes this node's copy after an upgrade of PostgreSQL, see growth
+	grow []string // the clone command after a major upgrade; see upgradeCloneCommand
 
-	// older are what to start by where the server refuses config, best first.
+	// older holds the fallbacks, best first, in case PostgreSQL rejects config.
 	older []candidate
 }
 
-// candidate is a configuration with the record that is in it.
+// candidate is a merged configuration and the cluster-wide record that it includes.
 type candidate struct {
 	config *config.Config
 	stored record.Config
 }
 
-// newStart chooses the record that the node starts by: what the store has, else what
-// the node went by last, else none. A record cannot keep a node from starting.
+// newStart chooses the cluster-wide record to start with: the one in the store, else the cached
+// one, else none. An invalid record never prevents startup.
 func newStart(ctx context.Context, base *config.Config, store dcs.Store, logger *slog.Logger) startConfig {
-	start := startConfig{base: base, keeper: newKeeper(base.Postgres.StateDir)}
+	start := startConfig{base: base, configCache: newConfigCache(base.Postgres.StateDir)}
 	var err error
-	if start.kept, err = start.keeper.load(); err != nil {
-		logger.WarnContext(ctx, "cluster's configuration that was kept cannot be read", "error", err)
+	if start.cached, err = start.configCache.load(); err != nil {
+		logger.WarnContext(ctx, "could not read the cached cluster-wide configuration", "error", err)
 	}
-	start.loaded = start.kept
-	stored := start.kept.Accepted
+	start.loaded = start.cached
+	stored := start.cached.Accepted
 	read, readErr, storeErr := readRecord(ctx, base, store)
 	if storeErr != nil {
-		logger.WarnContext(ctx, "cluster's configuration cannot be read now; the node starts by what it went by last",
+		logger.WarnContext(ctx, "could not read the cluster-wide configuration; starting with the cached version",
 			"version", stored.Version, "error", storeErr)
 	} else {
-		stored, readErr = choose(start.kept.Accepted, read, readErr)
+		stored, readErr = chooseRecord(start.cached.Accepted, read, readErr)
 	}
-	if readErr == nil && start.kept.refuses(stored) {
-		readErr = errors.New(start.kept.Refused.Problem)
-		stored = start.kept.Accepted
+	if readErr == nil && start.cached.refuses(stored) {
+		readErr = errors.New(start.cached.Refused.Problem)
+		stored = start.cached.Accepted
 	}
-	for _, wanted := range []record.Config{stored, start.kept.Accepted, {}} {
+	for _, wanted := range []record.Config{stored, start.cached.Accepted, {}} {
 		if next, err := start.with(wanted); err == nil {
 			start.older = append(start.older, next)
 		} else if readErr == nil {
@@ -85,16 +85,16 @@ func (s *startConfig) with(stored record.Config) (candidate, error) {
 }
 
 func (s *startConfig) use(next candidate) {
-	s.config, s.kept.Accepted, s.older = next.config, next.stored, s.older[1:]
+	s.config, s.cached.Accepted, s.older = next.config, next.stored, s.older[1:]
 }
 
 func (s *startConfig) refused(ctx context.Context, logger *slog.Logger, version uint64, why error) {
 	s.problem = config.InKeys(why.Error())
-	logger.ErrorContext(ctx, "cluster's configuration is not taken; the node starts without it", "version", version, "problem", s.problem)
+	logger.ErrorContext(ctx, "cluster-wide configuration was rejected; starting without it", "version", version, "problem", s.problem)
 }
 
-// open makes the controller, with an older record where PostgreSQL does not take
-// the parameters of the one that the node was to start by.
+// open creates the controller. It falls back to an older record if PostgreSQL rejects the
+// parameters of the chosen one.
 func (s *startConfig) open(ctx context.Context, at address, logger *slog.Logger) (*pgctl.Controller, error) {
 	for {
 		wanted := controllerConfig(s.config, at, s.binDir, logger)
@@ -114,8 +114,8 @@ func (s *startConfig) open(ctx context.Context, at address, logger *slog.Logger)
 	}
 }
 
-// readRecord asks the store for the record. recordErr says why the one that is there
-// cannot be read, storeErr why the store could not be asked.
+// readRecord reads the cluster-wide record. recordErr reports a record that cannot be decoded, and
+// storeErr an unavailable store.
 func readRecord(ctx context.Context, cfg *config.Config, store dcs.Store) (read record.Rec[record.Config], recordErr, storeErr error) {
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	if err != nil {

@@ -21,20 +21,20 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// OpenStore makes the connection to the configuration store. It connects to
-// nothing: whether the store can be reached, the first call tells. Its error is
-// a *config.Error. The caller closes the store.
+// OpenStore creates a client for the configured store. It does not connect, so an unreachable store
+// is detected only by the first request. Errors are of type *config.Error. The caller must close
+// the store.
 func OpenStore(ctx context.Context, cfg *config.Config, logger *slog.Logger) (dcs.Store, error) {
-	shown, err := credentialsOf(cfg)
+	credentials, err := credentialsOf(cfg)
 	if err != nil {
 		return nil, err
 	}
 	var store dcs.Store
 	switch cfg.DCS.Type {
 	case config.StoreZooKeeper:
-		store, err = openZooKeeper(ctx, cfg, shown, logger)
+		store, err = openZooKeeper(ctx, cfg, credentials, logger)
 	case config.StoreKubernetes, config.StoreConsul, config.StoreS3, config.StoreDynamoDB:
-		store, err = openObject(ctx, cfg, shown)
+		store, err = openObject(ctx, cfg, credentials)
 	default:
 		endpoints := slices.Clone(cfg.DCS.Endpoints)
 		local := slices.Index(endpoints, cfg.DCS.Embedded.Listen)
@@ -44,11 +44,11 @@ func OpenStore(ctx context.Context, cfg *config.Config, logger *slog.Logger) (dc
 		store, err = etcd.Open(ctx, etcd.Config{
 			Endpoints:       endpoints,
 			PreferFirst:     local >= 0,
-			TLS:             shown.tls,
-			CurrentRoots:    shown.roots,
+			TLS:             credentials.tls,
+			CurrentRoots:    credentials.roots,
 			Username:        cfg.DCS.Username,
 			Password:        cfg.DCS.Password.Reveal(),
-			CurrentPassword: shown.password,
+			CurrentPassword: credentials.password,
 			Logger:          logger,
 		})
 	}
@@ -58,29 +58,29 @@ func OpenStore(ctx context.Context, cfg *config.Config, logger *slog.Logger) (dc
 	return store, nil
 }
 
-func openZooKeeper(ctx context.Context, cfg *config.Config, shown storeCredentials, logger *slog.Logger) (dcs.Store, error) {
-	var acl []zkclient.ACL // nil: what package zk does without
+func openZooKeeper(ctx context.Context, cfg *config.Config, credentials storeCredentials, logger *slog.Logger) (dcs.Store, error) {
+	var acl []zkclient.ACL // nil selects the default of package zk
 	for _, text := range cfg.DCS.ACL {
 		entry, err := config.ParseACL(text)
 		if err != nil {
-			return nil, fmt.Errorf("acl %w", err) // has been checked
+			return nil, fmt.Errorf("acl %w", err) // already validated
 		}
 		acl = append(acl, zkclient.ACL{Scheme: entry.Scheme, ID: entry.ID, Perms: permissions(entry.Permissions)})
 	}
 	return zk.Open(ctx, zk.Config{
 		Servers:         cfg.DCS.Addresses(),
 		Chroot:          cfg.DCS.Chroot,
-		TLS:             shown.tls,
-		CurrentRoots:    shown.roots,
+		TLS:             credentials.tls,
+		CurrentRoots:    credentials.roots,
 		Username:        cfg.DCS.Username,
 		Password:        cfg.DCS.Password.Reveal(),
-		CurrentPassword: shown.password,
+		CurrentPassword: credentials.password,
 		ACL:             acl,
 		Logger:          logger,
 	})
 }
 
-// permissions are ZooKeeper's bits for letters of "cdrwa".
+// permissions converts letters from "cdrwa" to ZooKeeper's permission bits.
 func permissions(letters string) int32 {
 	bits := map[rune]int32{
 		'r': zkclient.PermRead, 'w': zkclient.PermWrite, 'c': zkclient.PermCreate, 'd': zkclient.PermDelete, 'a': zkclient.PermAdmin,
@@ -92,72 +92,71 @@ func permissions(letters string) int32 {
 	return all
 }
 
-// storeCredentials are what this node shows the store, and how it knows that. What
-// stands in files is read when it is needed, so that it can be replaced while the node
-// runs.
+// storeCredentials holds the credentials that this node presents to the store and the CAs that it
+// trusts. Files are read on demand, so that they can be rotated while the node runs.
 type storeCredentials struct {
 	tls      *tls.Config
-	roots    func() (*x509.CertPool, error) // nil: the authorities of the system
-	password func() (string, error)         // nil: it is fixed
+	roots    func() (*x509.CertPool, error) // nil selects the system's CAs
+	password func() (string, error)         // nil if the password is not read from a file
 }
 
-func credentialsOf(cfg *config.Config) (shown storeCredentials, err error) {
-	if shown.tls, err = tlsConfig(cfg); err != nil {
-		return shown, err
+func credentialsOf(cfg *config.Config) (credentials storeCredentials, err error) {
+	if credentials.tls, err = tlsConfig(cfg); err != nil {
+		return credentials, err
 	}
 	if path := cfg.DCS.TLS.CAFile; path != "" {
-		shown.roots = (&authorities{path: path}).read
-		if _, err := shown.roots(); err != nil {
-			return shown, cfg.Problem("dcs.tls.ca_file", err.Error())
+		credentials.roots = (&caFile{path: path}).read
+		if _, err := credentials.roots(); err != nil {
+			return credentials, cfg.Problem("dcs.tls.ca_file", err.Error())
 		}
 	}
 	if path := cfg.DCS.PasswordFile; path != "" && (cfg.DCS.Username != "" || cfg.DCS.Type == config.StoreConsul) {
-		shown.password = func() (string, error) {
+		credentials.password = func() (string, error) {
 			secret, err := config.ReadSecretFile(path)
 			return secret.Reveal(), err
 		}
 	}
-	return shown, nil
+	return credentials, nil
 }
 
-// tlsConfig is nil where nothing is configured; etcd then verifies https
-// endpoints against the authorities of the system, and ZooKeeper is reached
-// without TLS. Authorities of the configuration come in addition.
+// tlsConfig returns nil if dcs.tls is not set. The etcd client then verifies https endpoints
+// against the system's CAs, and the ZooKeeper client does not use TLS. Configured CAs are supplied
+// separately, in storeCredentials.roots.
 func tlsConfig(cfg *config.Config) (*tls.Config, error) {
 	files := cfg.DCS.TLS
 	if files.IsZero() {
-		return nil, nil //nolint:nilnil // no configuration is a valid one
+		return nil, nil //nolint:nilnil // nil is a valid configuration
 	}
 	security := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: files.ServerName}
 	if files.CertFile != "" {
 		pair := &certificate{files: files}
 		switch _, err := pair.read(nil); {
 		case errors.Is(err, fs.ErrPermission):
-			return nil, cfg.Problem("dcs.tls.cert_file", fmt.Sprintf("%v; run this as root, or as the user that pghad runs as", err))
+			return nil, cfg.Problem("dcs.tls.cert_file", fmt.Sprintf("%v; run this command as root or as the pghad user", err))
 		case err != nil:
-			return nil, cfg.Problem("dcs.tls.cert_file", fmt.Sprintf("%v; cert_file and key_file must hold a certificate and its key in PEM form", err))
+			return nil, cfg.Problem("dcs.tls.cert_file", fmt.Sprintf("%v; cert_file and key_file must contain a PEM certificate and its key", err))
 		}
 		security.GetClientCertificate = pair.read
 	}
 	return security, nil
 }
 
-// authorities are those of a file, read anew for each connection.
-type authorities struct {
+// caFile is a CA bundle that is read again for each connection.
+type caFile struct {
 	path string
-	last atomic.Pointer[x509.CertPool] // that could be read
+	last atomic.Pointer[x509.CertPool] // the last pool that loaded successfully
 }
 
-// read reads the file. While it cannot be used, which it may not be for a moment when
-// it is replaced, the last one serves.
-func (a *authorities) read() (*x509.CertPool, error) {
+// read loads the file. It falls back to the last valid pool, because the file can be briefly
+// unusable while it is being replaced.
+func (a *caFile) read() (*x509.CertPool, error) {
 	data, err := os.ReadFile(a.path)
 	pool := x509.NewCertPool()
 	switch {
 	case err != nil:
-		err = fmt.Errorf("%w; write the path of a readable file", err)
+		err = fmt.Errorf("%w; specify a readable file", err)
 	case !pool.AppendCertsFromPEM(data):
-		err = fmt.Errorf("%s holds no certificate in PEM form; write the path of one that does", a.path)
+		err = fmt.Errorf("%s contains no PEM certificate; specify a file of CA certificates", a.path)
 	default:
 		a.last.Store(pool)
 	}
@@ -167,15 +166,15 @@ func (a *authorities) read() (*x509.CertPool, error) {
 	return nil, err
 }
 
-// certificate is read anew for each connection, so that it can be replaced while
-// the node runs.
+// certificate is a client certificate that is read again for each connection, so that it can be
+// rotated while the node runs.
 type certificate struct {
 	files config.TLS
-	last  atomic.Pointer[tls.Certificate] // that could be read
+	last  atomic.Pointer[tls.Certificate] // the last pair that loaded successfully
 }
 
-// read reads the files. While they do not fit each other, which they may not for a
-// moment when they are replaced, the last ones serve.
+// read loads the certificate and key. It falls back to the last valid pair, because the two files
+// can briefly mismatch while they are being replaced.
 func (c *certificate) read(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 	pair, err := tls.LoadX509KeyPair(c.files.CertFile, c.files.KeyFile)
 	if err == nil {

@@ -26,11 +26,11 @@ import (
 // errReplaced stops a node whose data must be retired, or is about to be replaced by another node.
 var errReplaced = errors.New("the data of the cluster was replaced")
 
-// succeed resumes a data replacement that was started on this node, or follows one that another node
+// resumeReplacement resumes a data replacement that was started on this node, or follows one that another node
 // has made: see package succession. It blocks until a pending replacement has taken effect.
-func succeed(ctx context.Context, cfg *config.Config, at address, store dcs.Store, logger *slog.Logger) error {
+func resumeReplacement(ctx context.Context, cfg *config.Config, at address, store dcs.Store, logger *slog.Logger) error {
 	// Nothing is written for a new node until its configuration has been checked.
-	if !worksHere(cfg) && !succession.InProgress(cfg) {
+	if !hasNodeState(cfg) && !succession.InProgress(cfg) {
 		return nil
 	}
 	defer feedWatchdog(ctx, logger)()
@@ -69,7 +69,7 @@ func succeed(ctx context.Context, cfg *config.Config, at address, store dcs.Stor
 	now, err := readRecords(ctx, cfg, store)
 	if err != nil {
 		logger.DebugContext(ctx, "could not check whether the data of the cluster was replaced", "error", err)
-		return nil // successionWatch checks again.
+		return nil // replacementWatch checks again.
 	}
 	step, err := node.Join(ctx, now)
 	if step.Outdated && step.Wait != nil {
@@ -132,10 +132,10 @@ func openSuccession(cfg *config.Config, at address, logger *slog.Logger) (*succe
 	})
 }
 
-// growth returns the clone command that builds a copy of an upgraded primary from the node's retired
+// upgradeCloneCommand returns the clone command that builds a copy of an upgraded primary from the node's retired
 // data, or nil if that is not possible.
-func growth(ctx context.Context, cfg *config.Config, at address, store dcs.Store, binDir string, logger *slog.Logger) []string {
-	if !worksHere(cfg) {
+func upgradeCloneCommand(ctx context.Context, cfg *config.Config, at address, store dcs.Store, binDir string, logger *slog.Logger) []string {
+	if !hasNodeState(cfg) {
 		return nil
 	}
 	program, err := os.Executable()
@@ -176,25 +176,25 @@ func operatorOf(cfg *config.Config, store dcs.Store, logger *slog.Logger) (*admi
 
 // isBehind reports whether the node has outdated data that the next start would retire.
 func isBehind(ctx context.Context, cfg *config.Config, store dcs.Store, logger *slog.Logger) bool {
-	if !worksHere(cfg) {
+	if !hasNodeState(cfg) {
 		return false
 	}
-	step, err := successionWatch{cfg, store, logger}.peek(ctx)
+	step, err := replacementWatch{cfg, store, logger}.peek(ctx)
 	return err == nil && step.Outdated && step.Wait == nil
 }
 
-// successionWatch follows data replacements while the node runs. It stops the node when its data
+// replacementWatch follows data replacements while the node runs. It stops the node when its data
 // must be retired, which the next start does, and it deletes retired data after --finish.
-type successionWatch struct {
+type replacementWatch struct {
 	cfg    *config.Config
 	store  dcs.Store
 	logger *slog.Logger
 }
 
-// successionRetry is the polling interval while a step has to wait, for example for a clone.
-const successionRetry = 2 * time.Second
+// replacementRetryInterval is the polling interval while a step has to wait, for example for a clone.
+const replacementRetryInterval = 2 * time.Second
 
-func (w successionWatch) run(ctx context.Context, end func(error)) {
+func (w replacementWatch) run(ctx context.Context, end func(error)) {
 	keys, err := record.NewKeys(w.cfg.Namespace, w.cfg.Cluster)
 	if err != nil {
 		return // The names were validated at startup.
@@ -225,7 +225,7 @@ func (w successionWatch) run(ctx context.Context, end func(error)) {
 				logged = err.Error()
 				w.logger.WarnContext(ctx, "could not follow a replacement of the cluster's data", "error", err)
 			}
-			if timectx.Pause(ctx, successionRetry) != nil {
+			if timectx.Pause(ctx, replacementRetryInterval) != nil {
 				return
 			}
 		}
@@ -234,7 +234,7 @@ func (w successionWatch) run(ctx context.Context, end func(error)) {
 }
 
 // update performs the steps that are possible while the node runs.
-func (w successionWatch) update(ctx context.Context) (safeguard.Step, error) {
+func (w replacementWatch) update(ctx context.Context) (safeguard.Step, error) {
 	now, err := readRecords(ctx, w.cfg, w.store)
 	if err != nil {
 		return safeguard.Step{Wait: err}, nil // The node reports an unavailable store.
@@ -251,7 +251,7 @@ func (w successionWatch) update(ctx context.Context) (safeguard.Step, error) {
 	return node.Update(ctx, now)
 }
 
-func (w successionWatch) peek(ctx context.Context) (safeguard.Step, error) {
+func (w replacementWatch) peek(ctx context.Context) (safeguard.Step, error) {
 	now, err := readRecords(ctx, w.cfg, w.store)
 	if err != nil {
 		return safeguard.Step{}, err
@@ -261,7 +261,7 @@ func (w successionWatch) peek(ctx context.Context) (safeguard.Step, error) {
 
 // policy keeps the node from overwriting data that should be retired instead. The node can see a
 // replacement before the watch does, and the watch can be refused permission to retire the data.
-func (w successionWatch) policy(ctx context.Context) ha.Policy {
+func (w replacementWatch) policy(ctx context.Context) ha.Policy {
 	return ha.Policy{Rebuild: func(rejoin.Plan) string {
 		step, err := w.peek(ctx)
 		switch {

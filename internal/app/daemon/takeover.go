@@ -17,16 +17,17 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// checkTakeOver reports whether this start is to take over a server that Patroni runs, and refuses what
-// would harm the cluster. The questions to Patroni come last, since each takes a second.
+// checkTakeOver reports whether this start must take over a server from Patroni. It returns an
+// error if that would harm the cluster. Patroni is queried last, because each query takes about a
+// second.
 func checkTakeOver(ctx context.Context, cfg *config.Config, at address, seen storeView, logger *slog.Logger) (bool, error) {
 	const key = "existing.patroni"
-	file, abandoned := cfg.Existing.Patroni, worksHere(cfg) && startedByPatroni(cfg.Postgres.DataDir)
-	if file == "" || !holdsData(cfg) || worksHere(cfg) && !abandoned {
+	file, abandoned := cfg.Existing.Patroni, hasNodeState(cfg) && startedByPatroni(cfg.Postgres.DataDir)
+	if file == "" || !holdsData(cfg) || hasNodeState(cfg) && !abandoned {
 		return false, nil
 	}
 	if seen.err != "" {
-		return false, cfg.Problem(key, "a server is not taken over while the store cannot be asked: "+seen.err)
+		return false, cfg.Problem(key, "cannot take over the server while the store is unavailable: "+seen.err)
 	}
 	if err := pgctl.CheckTakeOver(controllerConfig(cfg, at, "", logger), existingOf(cfg)); err != nil {
 		return false, cfg.Problem(key, config.InKeys(err.Error()))
@@ -43,20 +44,20 @@ func checkTakeOver(ctx context.Context, cfg *config.Config, at address, seen sto
 	return true, nil
 }
 
-// startedByPatroni reports whether Patroni has started the server since pghad had it: by the settings that Patroni
-// gives it on its command line.
+// startedByPatroni reports whether the server was last started by Patroni, which passes
+// --cluster_name on the command line.
 func startedByPatroni(dataDir string) bool {
-	text, err := os.ReadFile(filepath.Join(dataDir, "postmaster.opts")) //nolint:gosec // a file of the server
+	text, err := os.ReadFile(filepath.Join(dataDir, "postmaster.opts")) //nolint:gosec // a file in the data directory
 	return err == nil && strings.Contains(string(text), "--cluster_name=")
 }
 
-// GiveBack undoes on this node what the first start with existing.patroni has done, so that Patroni can have the
-// server again, and reports whether that runs. Without another node of the cluster it deletes the cluster's
-// records, too: the next attempt begins anew.
+// GiveBack reverts a takeover on this node, so that Patroni can manage the server again. It reports
+// whether the server is running. If no other agent is alive, it also deletes the cluster's records,
+// so that the next migration starts from scratch.
 func GiveBack(ctx context.Context, cfg *config.Config, logger *slog.Logger) (runs bool, err error) {
 	const key = "existing.patroni"
 	if cfg.Existing.Patroni == "" {
-		return false, cfg.Problem(key, "is not set, so this node has no server of Patroni to give back")
+		return false, cfg.Problem(key, "is not set, so this node was not taken over from Patroni")
 	}
 	at, err := addressOf(ctx, cfg)
 	if err != nil {
@@ -66,38 +67,38 @@ func GiveBack(ctx context.Context, cfg *config.Config, logger *slog.Logger) (run
 	if err != nil {
 		return false, err
 	}
-	defer store.Close() //nolint:errcheck // nothing depends on it any more
+	defer store.Close() //nolint:errcheck // the store is no longer needed
 	now, err := readRecords(ctx, cfg, store)
 	if err != nil {
-		return false, fmt.Errorf("read the records of cluster %s: %w", cfg.Cluster, err)
+		return false, fmt.Errorf("could not read the records of cluster %s: %w", cfg.Cluster, err)
 	}
 	if now.Initialize.Exists() && !now.Maintenance.On() {
-		return false, cfg.Problem(key, "maintenance is off, so PostgreSQL ends with pghad and another node takes over; "+
-			"while pghad runs, run pghad maintenance enable --wait, then stop pghad here: PostgreSQL goes on running")
+		return false, cfg.Problem(key, "maintenance mode is off, so stopping pghad would stop PostgreSQL and cause a failover; "+
+			"with pghad running, run pghad maintenance enable --wait, and then stop pghad on this node (PostgreSQL keeps running)")
 	}
 	if err := pgctl.GiveBack(controllerConfig(cfg, at, "", logger), existingOf(cfg)); err != nil {
-		return false, fmt.Errorf("%w; see that pghad is stopped on this node: systemctl disable --now pghad", err)
+		return false, fmt.Errorf("%w; make sure that pghad is stopped on this node: systemctl disable --now pghad", err)
 	}
-	if err := forget(ctx, cfg, store, now); err != nil {
+	if err := deleteRecordsIfLast(ctx, cfg, store, now); err != nil {
 		return false, err
 	}
-	return ownServerRuns(cfg)
+	return serverRunning(cfg)
 }
 
-// forget deletes the records of a cluster that has no other agent.
-func forget(ctx context.Context, cfg *config.Config, store dcs.Store, now record.Cluster) error {
+// deleteRecordsIfLast deletes the cluster's records unless another agent is alive.
+func deleteRecordsIfLast(ctx context.Context, cfg *config.Config, store dcs.Store, now record.Cluster) error {
 	if slices.ContainsFunc(now.Alive, func(node string) bool { return node != cfg.Node }) {
 		return nil
 	}
-	asked, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
+	requestCtx, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
 	defer cancel()
-	kvs, err := store.List(asked, now.Keys.Prefix())
+	kvs, err := store.List(requestCtx, now.Keys.Prefix())
 	for _, kv := range kvs {
-		_, deleted := store.Commit(asked, dcs.Txn{Then: []dcs.Op{{Key: kv.Key, Delete: true}}})
+		_, deleted := store.Commit(requestCtx, dcs.Txn{Then: []dcs.Op{{Key: kv.Key, Delete: true}}})
 		err = errors.Join(err, deleted)
 	}
 	if err != nil {
-		return fmt.Errorf("delete the records of cluster %s: %w", cfg.Cluster, err)
+		return fmt.Errorf("could not delete the records of cluster %s: %w", cfg.Cluster, err)
 	}
 	return nil
 }

@@ -126,7 +126,7 @@ func (u *upgrader) readRecords(ctx context.Context) (own *member.Member, err err
 func awaitRecords(ctx context.Context, cfg *config.Config, store dcs.Store) (record.Cluster, error) {
 	for until := time.Now().Add(storeTimeout); ; {
 		now, err := readRecords(ctx, cfg, store)
-		if err == nil || time.Now().After(until) || timectx.Pause(ctx, recordEvery) != nil {
+		if err == nil || time.Now().After(until) || timectx.Pause(ctx, recordPollInterval) != nil {
 			return now, err
 		}
 	}
@@ -376,7 +376,7 @@ func (u *upgrader) awaitReplica(ctx context.Context, members []quorum.Member, en
 		if len(caughtUp) > 0 {
 			return caughtUp, nil
 		}
-		if err := timectx.Pause(ctx, recordEvery); err != nil {
+		if err := timectx.Pause(ctx, recordPollInterval); err != nil {
 			return nil, err
 		}
 	}

@@ -8,51 +8,52 @@ import (
 	"time"
 )
 
-// upkeepEvery is how often the server is asked what it keeps for nothing.
-const upkeepEvery = 20 * time.Second
+// upkeepInterval is the interval between checks for PostgreSQL warnings.
+const upkeepInterval = 20 * time.Second
 
-// upkeepWatch warns of what PostgreSQL keeps for nothing, or lacks: by the log, once, and as long as it is so by the
-// node's record, hence in pghad list and why.
+// upkeepWatch collects the controller's warnings about PostgreSQL, such as needlessly retained WAL.
+// Each warning is logged once. While it applies, it is also published in the node's record, so that
+// pghad list and pghad why show it.
 type upkeepWatch struct {
-	look   func(context.Context) ([]string, error) // pgctl.Controller.Warnings
+	fetch  func(context.Context) ([]string, error) // pgctl.Controller.Warnings
 	logger *slog.Logger
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // protects warnings
 	warnings []string
 }
 
-// now are the warnings of the last look.
-func (w *upkeepWatch) now() []string {
+// current returns the warnings from the last check.
+func (w *upkeepWatch) current() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.warnings
 }
 
 func (w *upkeepWatch) run(ctx context.Context) {
-	ticker := time.NewTicker(upkeepEvery)
+	ticker := time.NewTicker(upkeepInterval)
 	defer ticker.Stop()
 	for {
 		select {
 		case <-ticker.C:
-			w.ask(ctx)
+			w.check(ctx)
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-func (w *upkeepWatch) ask(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, upkeepEvery)
+func (w *upkeepWatch) check(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, upkeepInterval)
 	defer cancel()
-	warnings, err := w.look(ctx)
+	warnings, err := w.fetch(ctx)
 	if err != nil {
-		w.logger.DebugContext(ctx, "upkeep", "error", err)
-		return // what was seen last stands: a server that does not answer is said elsewhere
+		w.logger.DebugContext(ctx, "could not check PostgreSQL for warnings", "error", err)
+		return // Keep the previous warnings. The node reports an unresponsive server.
 	}
-	before := w.now()
+	before := w.current()
 	for _, warning := range warnings {
 		if !slices.Contains(before, warning) {
-			w.logger.WarnContext(ctx, "upkeep", "problem", warning)
+			w.logger.WarnContext(ctx, "PostgreSQL needs attention", "problem", warning)
 		}
 	}
 	w.mu.Lock()

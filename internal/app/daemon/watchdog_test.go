@@ -17,14 +17,14 @@ func TestWatchdogThatCannotBeDisarmed(t *testing.T) {
 		require.NoError(t, os.Mkdir(filepath.Join(class, name), 0o700))
 		require.NoError(t, os.WriteFile(filepath.Join(class, name, "nowayout"), []byte(value), 0o600))
 	}
-	remarks := func(device string) []config.Problem {
-		return watchdogRemarks(&config.Config{Guard: config.Guard{Program: "/usr/bin/pghad-guard", Watchdog: device}}, class)
+	warnings := func(device string) []config.Problem {
+		return watchdogWarnings(&config.Config{Guard: config.Guard{Program: "/usr/bin/pghad-guard", Watchdog: device}}, class)
 	}
 	for _, device := range []string{"/dev/watchdog", "/dev/watchdog0"} {
-		require.Len(t, remarks(device), 1)
-		require.Contains(t, remarks(device)[0].String(), device+" cannot be disarmed")
+		require.Len(t, warnings(device), 1)
+		require.Contains(t, warnings(device)[0].String(), device+" cannot be disarmed")
 	}
 	for _, device := range []string{"", "/dev/watchdog1", "/dev/watchdog2"} {
-		require.Empty(t, remarks(device))
+		require.Empty(t, warnings(device))
 	}
 }

@@ -31,15 +31,15 @@ func TestCheckSaysWhatIsWrong(t *testing.T) {
 	}{
 		"consul is off": {
 			kind: testbed.StoreConsul, change: func(t *testing.T, store *testbed.Store) { t.Helper(); require.NoError(t, store.Kill()) },
-			want: []string{"cannot be reached now", "connection refused"},
+			want: []string{"could not reach the store", "connection refused"},
 		},
-		"wrong token": {kind: testbed.StoreConsul, env: "PGHAD_DCS_PASSWORD=wrong", want: []string{"refuses this node", "ACL not found"}},
+		"wrong token": {kind: testbed.StoreConsul, env: "PGHAD_DCS_PASSWORD=wrong", want: []string{"denied access", "ACL not found"}},
 		"no rights": {
 			kind: testbed.StoreKubernetes, change: func(t *testing.T, store *testbed.Store) {
 				t.Helper()
 				require.NoError(t, store.KubernetesUser(testbed.KubernetesStranger))
 			},
-			want: []string{"refuses this node", `configmaps "service.demo" is forbidden: User "stranger" cannot get`},
+			want: []string{"denied access", `configmaps "service.demo" is forbidden: User "stranger" cannot get`},
 		},
 		"no bucket": {kind: testbed.StoreS3, env: "PGHAD_DCS_BUCKET=other", want: []string{"NoSuchBucket: "}},
 		"S3: expired credentials": {
@@ -47,7 +47,7 @@ func TestCheckSaysWhatIsWrong(t *testing.T) {
 				t.Helper()
 				store.Front(t, answering(http.StatusBadRequest, `<?xml version="1.0" encoding="UTF-8"?><Error><Code>ExpiredToken</Code><Message>The provided token has expired.</Message></Error>`))
 			},
-			want: []string{"refuses this node", "ExpiredToken: The provided token has expired."},
+			want: []string{"denied access", "ExpiredToken: The provided token has expired."},
 		},
 		"no table": {kind: testbed.StoreDynamoDB, env: "PGHAD_DCS_TABLE=other", want: []string{"table other does not exist in us-east-1; create it with `pghad store create-table`"}},
 		"DynamoDB: expired credentials": {
@@ -55,7 +55,7 @@ func TestCheckSaysWhatIsWrong(t *testing.T) {
 				t.Helper()
 				store.Front(t, answering(http.StatusBadRequest, `{"__type":"com.amazon.coral.service#ExpiredTokenException","message":"The security token included in the request is expired"}`))
 			},
-			want: []string{"refuses this node", "ExpiredTokenException: The security token included in the request is expired"},
+			want: []string{"denied access", "ExpiredTokenException: The security token included in the request is expired"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

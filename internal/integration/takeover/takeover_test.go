@@ -64,11 +64,11 @@ func TestTakeOver(t *testing.T) {
 	t.Log("and given back, without a restart")
 	servers := []string{s.postmaster(a), s.postmaster(b), s.postmaster(c)}
 	_, err := s.pghad(a, "migrate", "--undo")
-	require.ErrorContains(t, err, "maintenance is off")
+	require.ErrorContains(t, err, "maintenance mode is off")
 	_, err = s.pghad(a, "maintenance", "enable", "--wait")
 	require.NoError(t, err)
 	_, err = s.pghad(a, "migrate", "--undo")
-	require.ErrorContains(t, err, "see that pghad is stopped on this node")
+	require.ErrorContains(t, err, "make sure that pghad is stopped on this node")
 	for _, m := range []*machine{a, b} {
 		s.stop(m)
 		said, err := s.pghad(m, "migrate", "--undo")

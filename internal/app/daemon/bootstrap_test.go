@@ -14,12 +14,12 @@ import (
 )
 
 var (
-	_ ha.PostgresController = founder{}
-	_ ha.DeadlineSetter     = founder{}
-	_ ha.DeadlineShortener  = founder{}
+	_ ha.PostgresController = bootstrapController{}
+	_ ha.DeadlineSetter     = bootstrapController{}
+	_ ha.DeadlineShortener  = bootstrapController{}
 )
 
-// TestInKeys: the controller's fields are worded as keys of the configuration.
+// TestInKeys verifies that controller field names in messages are replaced with configuration keys.
 func TestInKeys(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
@@ -41,15 +41,15 @@ func TestInKeys(t *testing.T) {
 	}
 }
 
-// TestEveryFieldHasAKey: each field of the controller's configuration is set by a
-// key, or has none for a reason.
+// TestEveryFieldHasAKey verifies that every field of pgctl.Config has a configuration key or is a
+// listed exception.
 func TestEveryFieldHasAKey(t *testing.T) {
 	t.Parallel()
 	without := []string{
-		"Name", // the node's
+		"Name", // the node name
 		"ConnectTimeout", "StatementTimeout", "ReloadTimeout", "KillAfter", "FencePatience", "YieldPatience", "PromoteTimeout", "SourceTimeout", "Poll",
 		"Guard.WatchdogMargin",
-		"Effects", "Clock", "Logger", // of this process
+		"Effects", "Clock", "Logger", // supplied by the process
 	}
 	var names []string
 	for _, key := range config.Keys() {
@@ -75,7 +75,7 @@ func TestEveryFieldHasAKey(t *testing.T) {
 	walk("", reflect.TypeFor[pgctl.Config]())
 }
 
-// TestControllerConfig: what the keys say reaches the controller.
+// TestControllerConfig verifies that configuration values are passed to the controller.
 func TestControllerConfig(t *testing.T) {
 	t.Parallel()
 	cfg := load(t, t.TempDir(), "PGHAD_POSTGRES_ARCHIVE_COMMAND=push %p", "PGHAD_POSTGRES_ARCHIVE_RESEND=7",

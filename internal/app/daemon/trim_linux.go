@@ -11,32 +11,32 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// shed gives the pages of the program back to the system that this process does not
-// use: most of it is for other commands, for the embedded store and for the start. What
-// is used again comes back from the page cache.
-func shed() error {
+// trimExecutable releases the resident pages of the executable. Most of them are used only by other
+// commands, by the embedded etcd or at startup. Pages that are needed again are faulted in from the
+// page cache.
+func trimExecutable() error {
 	program, err := os.Readlink("/proc/self/exe")
 	if err != nil {
-		return fmt.Errorf("find the own program: %w", err)
+		return fmt.Errorf("find executable: %w", err)
 	}
 	smaps, err := os.Open("/proc/self/smaps")
 	if err != nil {
-		return fmt.Errorf("find the pages of the own program: %w", err)
+		return fmt.Errorf("read memory mappings: %w", err)
 	}
 	defer smaps.Close() //nolint:errcheck // read only
 	for _, m := range cleanMappings(smaps, program) {
 		if _, _, errno := unix.Syscall(unix.SYS_MADVISE, m.begin, m.end-m.begin, unix.MADV_DONTNEED); errno != 0 {
-			return fmt.Errorf("give pages of the own program back: %w", errno)
+			return fmt.Errorf("madvise: %w", errno)
 		}
 	}
 	return nil
 }
 
-// mapping is a part of the address space.
+// mapping is a range of the address space.
 type mapping struct{ begin, end uintptr }
 
-// cleanMappings are those of a program in smaps that cannot have changed: what is
-// given back of them can be read again.
+// cleanMappings returns the unmodified read-only mappings of program in smaps. Their pages are safe
+// to discard, because they can be read from the file again.
 func cleanMappings(smaps io.Reader, program string) []mapping {
 	var found []mapping
 	at, clean := mapping{}, false
@@ -52,12 +52,12 @@ func cleanMappings(smaps io.Reader, program string) []mapping {
 		}
 		if !strings.HasSuffix(fields[0], ":") { // begin-end mode offset device inode path
 			take()
-			at, clean = headOf(fields)
+			at, clean = parseMapping(fields)
 			clean = clean && strings.HasSuffix(lines.Text(), " "+program)
 			continue
 		}
 		switch fields[0] {
-		case "Anonymous:", "Locked:", "Swap:": // a page that was written to has become anonymous
+		case "Anonymous:", "Locked:", "Swap:": // A modified page is counted as anonymous.
 			clean = clean && len(fields) > 1 && fields[1] == "0"
 		}
 	}
@@ -65,8 +65,9 @@ func cleanMappings(smaps io.Reader, program string) []mapping {
 	return found
 }
 
-// headOf reads the first line of a mapping, and reports whether it is read-only.
-func headOf(fields []string) (mapping, bool) {
+// parseMapping parses the first line of an smaps entry. It reports whether the mapping is valid and
+// read-only.
+func parseMapping(fields []string) (mapping, bool) {
 	if len(fields) < 6 {
 		return mapping{}, false
 	}

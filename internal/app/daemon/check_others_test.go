@@ -11,8 +11,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// What the others say of themselves is compared with the configuration.
-func TestRemarksOnOtherNodes(t *testing.T) {
+// TestCheckOthers verifies the warnings about a duplicate node name and mismatched TTLs.
+func TestCheckOthers(t *testing.T) {
 	t.Parallel()
 	cfg := load(t, t.TempDir())
 	cluster := memory.New(memory.Config{})
@@ -20,9 +20,9 @@ func TestRemarksOnOtherNodes(t *testing.T) {
 	store := cluster.Client("test")
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	require.NoError(t, err)
-	write := func(node string, said record.Member) {
-		said.Format = record.Format
-		_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: keys.Member(node), Value: record.Encode(said)}}})
+	write := func(node string, member record.Member) {
+		member.Format = record.Format
+		_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: keys.Member(node), Value: record.Encode(member)}}})
 		require.NoError(t, err)
 	}
 	write(cfg.Node, record.Member{Place: placeOf(cfg), TTL: record.Duration(time.Hour)})
@@ -37,8 +37,8 @@ func TestRemarksOnOtherNodes(t *testing.T) {
 
 	write(cfg.Node, record.Member{Place: "db7:/var/lib/pghad"})
 	write("other", record.Member{TTL: record.Duration(time.Minute)})
-	remarks := checkOthers(cfg, read())
-	require.Len(t, remarks, 2)
-	require.Contains(t, remarks[0].String()+remarks[1].String(), "already, on db7:/var/lib/pghad")
-	require.Contains(t, remarks[0].String()+remarks[1].String(), "1m0s on other")
+	warnings := checkOthers(cfg, read())
+	require.Len(t, warnings, 2)
+	require.Contains(t, warnings[0].String()+warnings[1].String(), "already running on db7:/var/lib/pghad")
+	require.Contains(t, warnings[0].String()+warnings[1].String(), "1m0s on other")
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// OwnNode is where the node of this machine can be asked, by its configuration.
+// OwnNode returns the name and API address of the local node, based on its configuration.
 func OwnNode(ctx context.Context, cfg *config.Config) (ha.Peer, error) {
 	at, err := addressOf(ctx, cfg)
 	if err != nil {
@@ -22,14 +22,15 @@ func OwnNode(ctx context.Context, cfg *config.Config) (ha.Peer, error) {
 	return ha.Peer{Name: cfg.Node, APIURL: api.URL(advertise, cfg.API.TLS.CertFile != "")}, nil
 }
 
-// CheckParameters refuses PostgreSQL's settings that the programs of this machine do not take. Where it has none, or
-// may not run them, nothing is found: each node tries them again.
+// CheckParameters validates postgres.parameters with the local PostgreSQL binaries. It returns nil
+// if they are missing or cannot be run; every node validates the parameters again before applying
+// them.
 func CheckParameters(cfg *config.Config) error {
 	if cfg.Node == "" || cfg.Postgres.DataDir == "" || len(cfg.Postgres.Parameters) == 0 {
 		return nil
 	}
 	server := controllerConfig(cfg, address{listen: []string{"localhost"}, host: "localhost"}, "", slog.New(slog.DiscardHandler))
-	server.ReplicationPassword = "none" // nothing connects
+	server.ReplicationPassword = "none" // The check opens no connection.
 	if err := pgctl.Check(server); errors.Is(err, pg.ErrParameter) {
 		return cfg.Problem("postgres.parameters", config.InKeys(err.Error()))
 	}

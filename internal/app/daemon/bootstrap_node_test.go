@@ -15,8 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// runNodeOf runs a node until the test ends, and waits until the cluster's records
-// show what is wanted.
+// runNodeOf runs a node until the test ends. It returns once the cluster's records satisfy good.
 func runNodeOf(t *testing.T, cfg *config.Config, store dcs.Store, good func(clusterview.View) bool) {
 	t.Helper()
 	running, stop := context.WithCancel(context.WithoutCancel(t.Context()))
@@ -26,7 +25,7 @@ func runNodeOf(t *testing.T, cfg *config.Config, store dcs.Store, good func(clus
 		stop()
 		require.NoError(t, <-ended)
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), eventTimeout)
 	defer cancel()
 	news := store.Watch(ctx, "/service/orders/")
 	for {
@@ -36,16 +35,16 @@ func runNodeOf(t *testing.T, cfg *config.Config, store dcs.Store, good func(clus
 		}
 		select {
 		case _, open := <-news:
-			require.True(t, open, "in vain until the end of patience: %+v", view)
+			require.True(t, open, "timed out: %+v", view)
 		case err := <-ended:
 			ended <- nil
-			require.FailNow(t, "the node has ended", "%v", err)
+			require.FailNow(t, "the node exited", "%v", err)
 		}
 	}
 }
 
-// stranger makes a server that runs without pghad, and stops it.
-func stranger(t *testing.T) (server *testbed.PostgresServer, data string) {
+// startUnmanagedServer starts a PostgreSQL server without pghad.
+func startUnmanagedServer(t *testing.T) (server *testbed.PostgresServer, data string) {
 	t.Helper()
 	server = testbed.StartPostgres(t, nil)
 	return server, filepath.Join(filepath.Dir(server.LogFile()), "data")
@@ -66,35 +65,35 @@ func open(timeline uint32) func(clusterview.View) bool {
 	}
 }
 
-// TestClusterOfExistingData: the server of somebody else becomes a cluster, once it
-// has been shut down; not before, and nothing is touched then.
-func TestClusterOfExistingData(t *testing.T) {
+// TestBootstrapFromExistingData verifies that an unmanaged server is adopted once it has been shut
+// down, and is left untouched while it is running.
+func TestBootstrapFromExistingData(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
 	endpoint, store := startedStore(t)
-	server, data := stranger(t)
+	server, data := startUnmanagedServer(t)
 	cfg, _ := nodeConfig(t, endpoint, "PGHAD_POSTGRES_DATA_DIR="+data, "PGHAD_BOOTSTRAP_FROM=existing")
 	before := tree(t, filepath.Dir(data))
 	err := Run(t.Context(), cfg, Options{Logger: quiet, Version: "test"})
-	require.EqualError(t, err, "PGHAD_BOOTSTRAP_FROM: bootstrap_from: existing takes over a server that was shut down, and one runs in "+data+
-		"; stop it (fast, not immediate), and disable its unit, so that it does not start again")
+	require.EqualError(t, err, "PGHAD_BOOTSTRAP_FROM: bootstrap_from: existing requires a stopped server, but PostgreSQL is running in "+data+
+		"; stop it (in fast mode, not immediate), and disable its systemd unit")
 	require.Subset(t, tree(t, filepath.Dir(data)), before)
 	require.NoError(t, server.Stop())
 
 	runNodeOf(t, cfg, store, open(1))
 	base, err := os.ReadFile(filepath.Join(data, "postgresql.conf"))
 	require.NoError(t, err)
-	require.Contains(t, string(base), "max_connections = 100", "its settings are kept")
+	require.Contains(t, string(base), "max_connections = 100", "the server's settings must be preserved")
 	require.FileExists(t, filepath.Join(data, "pg_hba.conf.old"))
 }
 
-// TestClusterOfABackup: a cluster begins with a backup that was recovered, on the
-// timeline that this has begun, and other nodes copy it.
-func TestClusterOfABackup(t *testing.T) {
+// TestBootstrapFromBackup verifies that a cluster starts on the new timeline of a recovered backup,
+// and that other nodes can clone it.
+func TestBootstrapFromBackup(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
 	endpoint, store := startedStore(t)
-	server, data := stranger(t)
+	server, data := startUnmanagedServer(t)
 	require.NoError(t, server.Stop())
 	cfg, dir := nodeConfig(t, endpoint, "PGHAD_BOOTSTRAP_FROM=backup", `PGHAD_BACKUP_COMMAND=["/bin/cp", "-R", "`+data+`/.", "{dir}"]`)
 	runNodeOf(t, cfg, store, open(2))

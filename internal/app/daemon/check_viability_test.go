@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestCheckOrphan: a node that would wait for ever says so; one that waits for the first node, or
-// for its primary to be taken over, may.
+// TestCheckOrphan verifies that a node that would wait indefinitely is rejected, but one that waits
+// for the bootstrap node or for its primary to be adopted is not.
 func TestCheckOrphan(t *testing.T) {
 	t.Parallel()
 	with := func(files ...string) string {
@@ -28,47 +28,47 @@ func TestCheckOrphan(t *testing.T) {
 	for _, tt := range []struct {
 		name, dir string
 		seen      storeView
-		remarks   int
+		warnings  int
 		refused   bool
 	}{
 		{"no data, no cluster", with(), storeView{}, 1, false},
 		{"data of a primary, no cluster", with("PG_VERSION"), storeView{}, 0, true},
 		{"data of a replica, no cluster", with("PG_VERSION", "standby.signal"), storeView{}, 1, false},
 		{"data and a cluster", with("PG_VERSION"), storeView{created: true}, 0, false},
-		{"data, and nothing is known", with("PG_VERSION"), storeView{err: "away"}, 0, false},
+		{"data, store unavailable", with("PG_VERSION"), storeView{err: "away"}, 0, false},
 	} {
-		remarks, err := checkOrphan(load(t, tt.dir), tt.seen)
-		require.Len(t, remarks, tt.remarks, tt.name)
+		warnings, err := checkOrphan(load(t, tt.dir), tt.seen)
+		require.Len(t, warnings, tt.warnings, tt.name)
 		if !tt.refused {
 			require.NoError(t, err, tt.name)
 			continue
 		}
-		require.ErrorContains(t, err, "write bootstrap: true and bootstrap_from: existing", tt.name)
+		require.ErrorContains(t, err, "set bootstrap: true and bootstrap_from: existing", tt.name)
 	}
 }
 
-// TestJoins: a node that is to make a cluster says so where it would copy the data of another one.
-func TestJoins(t *testing.T) {
+// TestJoinWarnings verifies the warning for a bootstrap node that would join an existing cluster.
+func TestJoinWarnings(t *testing.T) {
 	t.Parallel()
 	cfg := load(t, testbed.Dir(t))
 	there := storeView{created: true, primary: pg.Upstream{Host: "10.0.0.2", Port: 5432}}
-	require.Empty(t, joins(cfg, there), "it is to join")
+	require.Empty(t, joinWarnings(cfg, there), "a node without bootstrap is meant to join")
 	cfg.Bootstrap = true
-	require.Empty(t, joins(cfg, storeView{}))
-	remarks := joins(cfg, there)
-	require.Len(t, remarks, 1)
-	require.Contains(t, remarks[0].Sentence, "led from 10.0.0.2:5432: this node joins it as a replica and copies its data, and bootstrap has no effect")
+	require.Empty(t, joinWarnings(cfg, storeView{}))
+	warnings := joinWarnings(cfg, there)
+	require.Len(t, warnings, 1)
+	require.Contains(t, warnings[0].Sentence, "with its primary at 10.0.0.2:5432, so this node will join it as a replica and bootstrap has no effect")
 	cfg.BootstrapFrom = config.FromBackup
-	require.Equal(t, "bootstrap_from", joins(cfg, there)[0].Key)
+	require.Equal(t, "bootstrap_from", joinWarnings(cfg, there)[0].Key)
 }
 
-// TestCheckRoom: a full disk is a problem also of a node that runs.
-func TestCheckRoom(t *testing.T) {
+// TestCheckFreeSpace verifies that a full file system is reported.
+func TestCheckFreeSpace(t *testing.T) {
 	t.Parallel()
 	cfg := load(t, testbed.Dir(t))
-	require.NoError(t, checkRoom(cfg, storeView{}))
-	cfg.Postgres.DataDir = "/proc/self" // a file system without room
-	require.ErrorContains(t, checkRoom(cfg, storeView{}), "0 MB are free in /proc/self, and PostgreSQL needs 16 MB to start with; make room there")
+	require.NoError(t, checkFreeSpace(cfg, storeView{}))
+	cfg.Postgres.DataDir = "/proc/self" // a file system with no free space
+	require.ErrorContains(t, checkFreeSpace(cfg, storeView{}), "0 MB is free in /proc/self, but PostgreSQL needs at least 16 MB")
 }
 
 func TestPrimaryOf(t *testing.T) {

@@ -10,11 +10,11 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestConfigurationByRequest: a request writes what pghad edit-config would write, and nothing that a node
-// could not go by.
+// TestConfigurationByRequest verifies that the REST API writes the same values as pghad edit-config
+// and rejects invalid ones.
 func TestConfigurationByRequest(t *testing.T) {
 	t.Parallel()
-	p := play(t, emptyStore{}, t.TempDir())
+	p := startSettings(t, stubStore{}, t.TempDir())
 	now := record.Config{Version: 3, Values: values(t, "mode: async\nstrict: false\n")}
 	after, err := p.rules(now, []byte(`{"strict":null,"timing":{"ttl":"30s"}}`), false)
 	require.NoError(t, err)
@@ -37,10 +37,10 @@ func TestConfigurationByRequest(t *testing.T) {
 	}
 }
 
-// TestPatroniKeysByRequest: programs for Patroni's REST API write its keys.
+// TestPatroniKeysByRequest verifies that the REST API accepts Patroni's configuration keys.
 func TestPatroniKeysByRequest(t *testing.T) {
 	t.Parallel()
-	p := play(t, emptyStore{}, t.TempDir())
+	p := startSettings(t, stubStore{}, t.TempDir())
 	now := record.Config{Version: 3, Values: values(t, "mode: async\npostgres: {parameters: {jit: 'off'}}\n")}
 	after, err := p.rules(now, []byte(`{"ttl":30,"loop_wait":5,"retry_timeout":2,"synchronous_mode":true,"maximum_lag_on_failover":4096,
 		"postgresql":{"parameters":{"work_mem":"8MB","jit":null},"pg_hba":["local all all peer"]}}`), false)
@@ -52,11 +52,12 @@ func TestPatroniKeysByRequest(t *testing.T) {
 	require.JSONEq(t, `{"postgres.parameters":{"jit":"off"}}`, string(record.Encode(after)))
 }
 
-// TestParametersByRequest: PostgreSQL looks at its settings before they are written, also at those that are there already.
+// TestParametersByRequest verifies that PostgreSQL parameters are validated before they are stored,
+// including those already in the record.
 func TestParametersByRequest(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
-	p := play(t, emptyStore{}, t.TempDir())
+	p := startSettings(t, stubStore{}, t.TempDir())
 	now := record.Config{Version: 3, Values: values(t, "mode: async\n")}
 	_, err := p.rules(now, []byte(`{"postgres":{"parameters":{"work_mem":"lots"}}}`), false)
 	require.ErrorContains(t, err, "work_mem")
@@ -64,20 +65,21 @@ func TestParametersByRequest(t *testing.T) {
 	require.NoError(t, err)
 	now.Values = values(t, "postgres: {parameters: {work_mem: lots}}\n")
 	_, err = p.rules(now, []byte(`{"mode":"quorum"}`), false)
-	require.ErrorContains(t, err, "work_mem", "no node would take this mode")
+	require.ErrorContains(t, err, "work_mem", "every node would reject this record")
 	_, err = p.rules(now, []byte(`{"mode":"quorum","postgres":{"parameters":{"work_mem":null}}}`), false)
 	require.NoError(t, err)
 }
 
-// TestReloadByRequest: the file is read again as after a hangup. A client hears at once that it is not valid.
+// TestReloadByRequest verifies that the REST API triggers a reload like SIGHUP, and that an invalid
+// file is reported to the client immediately.
 func TestReloadByRequest(t *testing.T) {
 	t.Parallel()
-	p := play(t, emptyStore{}, t.TempDir())
+	p := startSettings(t, stubStore{}, t.TempDir())
 	p.next(t)
 	require.NoError(t, p.checkFile())
-	p.askReload()
+	p.requestReload()
 	p.next(t)
-	require.Contains(t, p.log.String(), "reading the configuration again")
+	require.Contains(t, p.log.String(), "reloading the configuration")
 
 	bad := &settings{read: func() (*config.Config, error) { return config.Load(config.Options{File: "/not/there"}) }}
 	require.ErrorContains(t, bad.checkFile(), "/not/there")

@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-func TestCheckOrigin(t *testing.T) {
+func TestCheckBootstrap(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
 	full, empty, ours := testbed.Dir(t), testbed.Dir(t), testbed.Dir(t)
@@ -27,26 +27,26 @@ func TestCheckOrigin(t *testing.T) {
 		seen      storeView
 		want      string
 	}{
-		{"data and initdb", full, nil, storeView{}, "bootstrap_from: " + full + "/data holds the data of a server, and there is no cluster orders yet; write existing to make the cluster of that data"},
-		{"data that is incomplete", full, []string{existing}, storeView{}, "bootstrap_from: "},
+		{"data and initdb", full, nil, storeView{}, "bootstrap_from: " + full + "/data already contains PostgreSQL data, but cluster orders does not exist yet; set bootstrap_from: existing"},
+		{"incomplete data", full, []string{existing}, storeView{}, "bootstrap_from: "},
 		{"data of this node", ours, nil, storeView{}, ""},
-		{"data to join with", full, []string{"PGHAD_BOOTSTRAP=false"}, storeView{}, ""},
+		{"data on a joining node", full, []string{"PGHAD_BOOTSTRAP=false"}, storeView{}, ""},
 		{"data of the cluster", full, nil, storeView{created: true}, ""},
-		{"the store is away", full, nil, storeView{err: "away"}, ""},
-		{"no data", empty, []string{existing}, storeView{}, "bootstrap_from: existing takes over the data of a server, and there is none in " + empty + "/data"},
+		{"store unavailable", full, nil, storeView{err: "away"}, ""},
+		{"no data", empty, []string{existing}, storeView{}, "bootstrap_from: existing requires PostgreSQL data, but there is none in " + empty + "/data"},
 		{"new data", empty, nil, storeView{}, ""},
 		{
 			"no certificate", empty,
 			[]string{"PGHAD_POSTGRES_REPLICATION_SSLMODE=require"},
 			storeView{},
-			"require needs TLS on each server; set ssl, ssl_cert_file and ssl_key_file in postgres.parameters",
+			"requires TLS on every server; set ssl, ssl_cert_file and ssl_key_file in postgres.parameters",
 		},
 		{"unknown locale", empty, []string{"PGHAD_INITDB_LOCALE=de_XX"}, storeView{}, `initdb: invalid locale name "de_XX"`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			cfg := load(t, tt.dir, append([]string{"PGHAD_BOOTSTRAP=true"}, tt.env...)...)
-			err := checkOrigin(cfg, address{listen: []string{"127.0.0.1"}}, tt.seen, quiet)
+			err := checkBootstrap(cfg, address{listen: []string{"127.0.0.1"}}, tt.seen, quiet)
 			if tt.want == "" {
 				require.NoError(t, err)
 				return
@@ -56,21 +56,21 @@ func TestCheckOrigin(t *testing.T) {
 	}
 }
 
-// TestOriginRemarks: the configuration of Debian's is found.
-func TestOriginRemarks(t *testing.T) {
+// TestBootstrapWarnings verifies that the warning suggests a postgresql.conf in Debian's layout.
+func TestBootstrapWarnings(t *testing.T) {
 	t.Parallel()
 	dir := testbed.Dir(t)
 	data, file := filepath.Join(dir, "data"), filepath.Join(dir, "postgresql.conf")
 	require.NoError(t, os.Mkdir(data, 0o700))
 	cfg := load(t, dir, "PGHAD_BOOTSTRAP=true", "PGHAD_BOOTSTRAP_FROM=existing")
-	remark := func() string {
-		remarks := originRemarks(cfg, storeView{}, filepath.Join(dir, "*.conf"))
-		require.Len(t, remarks, 1)
-		return remarks[0].String()
+	warning := func() string {
+		warnings := bootstrapWarnings(cfg, storeView{}, filepath.Join(dir, "*.conf"))
+		require.Len(t, warnings, 1)
+		return warnings[0].String()
 	}
-	require.Contains(t, remark(), "write the path of the one that it has had")
+	require.Contains(t, warning(), "set it to the server's current postgresql.conf")
 	require.NoError(t, os.WriteFile(file, []byte("data_directory = '"+data+"'\n"), 0o600))
-	require.Contains(t, remark(), "write "+file+", which is for that directory")
+	require.Contains(t, warning(), "set it to "+file+", which belongs to that data directory")
 	require.NoError(t, os.WriteFile(filepath.Join(data, "postgresql.conf"), nil, 0o600))
-	require.Empty(t, originRemarks(cfg, storeView{}, ""))
+	require.Empty(t, bootstrapWarnings(cfg, storeView{}, ""))
 }

@@ -10,15 +10,15 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// founder is the controller of the bootstrap node, whose Init creates a cluster
-// from the data that bootstrap_from names.
-type founder struct {
+// bootstrapController is a controller whose Init creates a cluster from the source that
+// bootstrap_from specifies.
+type bootstrapController struct {
 	*pgctl.Controller
 	cfg *config.Config
 }
 
 // Init implements ha.Starter.
-func (f founder) Init(ctx context.Context) error {
+func (f bootstrapController) Init(ctx context.Context) error {
 	switch f.cfg.BootstrapFrom {
 	case config.FromBackup:
 		b := f.cfg.Backup
@@ -34,8 +34,9 @@ func (f founder) Init(ctx context.Context) error {
 	return f.Controller.Init(ctx)
 }
 
-// fillTarget tells the command that restores a backup to which moment recovery goes, so that it can choose the backup. An argument for a
-// value is left out where there is none.
+// fillTarget substitutes the recovery target into the restore command, so that the command can
+// choose a suitable base backup. If the target has no value, arguments that contain {value} are
+// omitted.
 func fillTarget(command []string, target, value string) []string {
 	var filled []string
 	for _, argument := range command {
@@ -51,7 +52,8 @@ func existingOf(cfg *config.Config) pgctl.Existing {
 	return pgctl.Existing{ConfigFile: cfg.Existing.ConfigFile}
 }
 
-// firstDatabase returns the statements that create the database of an application and the role that owns it.
+// firstDatabase returns a function that builds the SQL to create the application database and its
+// owner. It returns nil if initdb.database is not set.
 func firstDatabase(i config.Initdb) func() ([]string, error) {
 	if i.Database == "" {
 		return nil
@@ -69,10 +71,10 @@ func firstDatabase(i config.Initdb) func() ([]string, error) {
 	}
 }
 
-// quoteName quotes the name of a database or role in SQL.
+// quoteName quotes an SQL identifier.
 func quoteName(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
 
-// initArgs are the arguments of initdb that make the data of a new cluster.
+// initArgs returns the initdb arguments for a new cluster.
 func initArgs(i config.Initdb) []string {
 	checksums := "--data-checksums"
 	if !i.DataChecksums {

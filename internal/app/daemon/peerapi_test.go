@@ -25,20 +25,20 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// patience bounds the wait for events; a healthy run needs seconds.
-const patience = time.Minute
+// eventTimeout limits waits for events. A healthy run needs only seconds.
+const eventTimeout = time.Minute
 
 var quiet = slog.New(slog.DiscardHandler)
 
-func openTestLine(t *testing.T, host string, env ...string) *line {
+func openTestAPI(t *testing.T, host string, env ...string) *peerAPI {
 	t.Helper()
-	l, err := openLine(t.Context(), load(t, t.TempDir(), env...), host, quiet)
+	l, err := openPeerAPI(t.Context(), load(t, t.TempDir(), env...), host, quiet)
 	require.NoError(t, err)
 	t.Cleanup(l.close)
 	return l
 }
 
-// follower promises whatever it is asked.
+// follower is a fake node that grants every promise request.
 type follower struct{}
 
 func (follower) Promise(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
@@ -47,50 +47,50 @@ func (follower) Promise(_ context.Context, ask ha.PromiseRequest) (ha.Promise, e
 
 func (follower) Status() ha.NodeStatus { return ha.NodeStatus{Name: "a"} }
 
-func question() ha.PromiseRequest {
+func promiseRequest() ha.PromiseRequest {
 	return ha.PromiseRequest{
 		Cluster: "/service/orders/", Term: 1, Nonce: "n", For: time.Second,
 		Primary: quorum.Member{Node: "b", Incarnation: "1"}, Member: quorum.Member{Node: "a", Incarnation: "1"},
 	}
 }
 
-// TestLineWithoutConfiguration: on one machine it just works, for any number of
-// nodes; between machines there is none.
-func TestLineWithoutConfiguration(t *testing.T) {
+// TestAPIWithoutConfiguration verifies that without an api section, any number of nodes on one host
+// can reach each other, and that the API is disabled for an external address.
+func TestAPIWithoutConfiguration(t *testing.T) {
 	t.Parallel()
-	a, b := openTestLine(t, "127.0.0.1"), openTestLine(t, "127.0.0.1")
+	a, b := openTestAPI(t, "127.0.0.1"), openTestAPI(t, "127.0.0.1")
 	require.Regexp(t, `^http://127\.0\.0\.1:[1-9]\d*$`, a.address())
 	require.NotEqual(t, a.address(), b.address())
 	require.NoError(t, a.serve(t.Context(), follower{}))
-	promise, err := b.peers().AskPromise(t.Context(), ha.Peer{Name: "a", APIURL: a.address()}, question())
+	promise, err := b.peers().AskPromise(t.Context(), ha.Peer{Name: "a", APIURL: a.address()}, promiseRequest())
 	require.NoError(t, err)
 	require.True(t, promise.Given)
 
-	none := openTestLine(t, "10.0.0.11")
+	none := openTestAPI(t, "10.0.0.11")
 	require.Nil(t, none)
 	require.Empty(t, none.address())
-	require.Nil(t, none.peers(), "no interface that holds nothing")
+	require.Nil(t, none.peers(), "must be a nil interface, not a typed nil")
 	require.NoError(t, none.serve(t.Context(), follower{}))
 }
 
-// TestLineWithPassword: nodes of one password understand each other.
-func TestLineWithPassword(t *testing.T) {
+// TestAPIWithPassword verifies that nodes accept each other's requests only with the same password.
+func TestAPIWithPassword(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "password")
 	require.NoError(t, os.WriteFile(file, []byte("hunter2\n"), 0o600))
-	a := openTestLine(t, "127.0.0.1", "PGHAD_API_LISTEN=0.0.0.0:0", "PGHAD_API_USERNAME=pghad", "PGHAD_API_PASSWORD_FILE="+file)
-	require.Regexp(t, `^http://127\.0\.0\.1:[1-9]\d*$`, a.address(), "not the address of everything")
+	a := openTestAPI(t, "127.0.0.1", "PGHAD_API_LISTEN=0.0.0.0:0", "PGHAD_API_USERNAME=pghad", "PGHAD_API_PASSWORD_FILE="+file)
+	require.Regexp(t, `^http://127\.0\.0\.1:[1-9]\d*$`, a.address(), "the wildcard address must not be advertised")
 	require.NoError(t, a.serve(t.Context(), follower{}))
 	ask := func(password string) error {
-		b := openTestLine(t, "127.0.0.1", "PGHAD_API_LISTEN=127.0.0.1:0", "PGHAD_API_USERNAME=pghad", "PGHAD_API_PASSWORD="+password)
-		_, err := b.peers().AskPromise(t.Context(), ha.Peer{Name: "a", APIURL: a.address()}, question())
+		b := openTestAPI(t, "127.0.0.1", "PGHAD_API_LISTEN=127.0.0.1:0", "PGHAD_API_USERNAME=pghad", "PGHAD_API_PASSWORD="+password)
+		_, err := b.peers().AskPromise(t.Context(), ha.Peer{Name: "a", APIURL: a.address()}, promiseRequest())
 		return err
 	}
 	require.NoError(t, ask("hunter2"))
 	require.ErrorContains(t, ask("hunter3"), "status 401")
 }
 
-func TestLineRefused(t *testing.T) {
+func TestAPIConfigurationErrors(t *testing.T) {
 	t.Parallel()
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -106,15 +106,15 @@ func TestLineRefused(t *testing.T) {
 		{
 			"port in use", "127.0.0.1",
 			[]string{"PGHAD_API_LISTEN=" + taken.Addr().String()},
-			"PGHAD_API_LISTEN: api.listen: " + taken.Addr().String() + " is used by another program; stop that one, or write another port",
+			"PGHAD_API_LISTEN: api.listen: " + taken.Addr().String() + " is already in use; stop the program that uses it, or choose another port",
 		},
 		{
-			"address of another machine", "127.0.0.1",
+			"address of another host", "127.0.0.1",
 			[]string{"PGHAD_API_LISTEN=192.0.2.1:8008", "PGHAD_API_USERNAME=u", "PGHAD_API_PASSWORD=x"},
-			"PGHAD_API_LISTEN: api.listen: 192.0.2.1:8008 is not an address of this machine; write one that is",
+			"PGHAD_API_LISTEN: api.listen: 192.0.2.1:8008 is not an address of this host; use a local address",
 		},
 		{
-			"open to everybody", "0.0.0.0", // found out only here, because postgres.listen was not set
+			"no authentication", "0.0.0.0", // detected only here, because postgres.listen is not set
 			[]string{"PGHAD_API_ADVERTISE=db1:1"},
 			"api.listen: " + config.OpenAPISentence("0.0.0.0:8008"),
 		},
@@ -122,30 +122,30 @@ func TestLineRefused(t *testing.T) {
 			"no certificate", "127.0.0.1",
 			[]string{"PGHAD_API_TLS_CERT_FILE=/nowhere", "PGHAD_API_TLS_KEY_FILE=/nowhere"},
 			"PGHAD_API_TLS_CERT_FILE: api.tls.cert_file: open /nowhere: no such file or directory; " +
-				"cert_file and key_file must hold a certificate and its key in PEM form, readable for the user that pghad runs as",
+				"cert_file and key_file must contain a PEM certificate and its key, and be readable by the pghad user",
 		},
 		{
 			"junk", "127.0.0.1",
 			[]string{"PGHAD_API_TLS_CERT_FILE=" + junk, "PGHAD_API_TLS_KEY_FILE=" + junk},
 			"PGHAD_API_TLS_CERT_FILE: api.tls.cert_file: " + junk + " and " + junk + ": tls: failed to find any PEM data in certificate input; " +
-				"cert_file and key_file must hold a certificate and its key in PEM form, readable for the user that pghad runs as",
+				"cert_file and key_file must contain a PEM certificate and its key, and be readable by the pghad user",
 		},
 		{
 			"no key", "127.0.0.1",
 			[]string{"PGHAD_API_TLS_CERT_FILE=" + junk, "PGHAD_API_TLS_KEY_FILE=/nowhere"},
 			"PGHAD_API_TLS_KEY_FILE: api.tls.key_file: open /nowhere: no such file or directory; " +
-				"cert_file and key_file must hold a certificate and its key in PEM form, readable for the user that pghad runs as",
+				"cert_file and key_file must contain a PEM certificate and its key, and be readable by the pghad user",
 		},
 		{
-			"no authority", "127.0.0.1",
+			"no CA file", "127.0.0.1",
 			[]string{"PGHAD_API_TLS_CERT_FILE=" + junk, "PGHAD_API_TLS_KEY_FILE=" + junk, "PGHAD_API_TLS_CA_FILE=/nowhere"},
-			"PGHAD_API_TLS_CA_FILE: api.tls.ca_file: open /nowhere: no such file or directory; write the path of a readable file of certificates in PEM form",
+			"PGHAD_API_TLS_CA_FILE: api.tls.ca_file: open /nowhere: no such file or directory; specify a readable file of PEM certificates",
 		},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			_, err := openLine(t.Context(), load(t, dir, tt.env...), tt.host, quiet)
+			_, err := openPeerAPI(t.Context(), load(t, dir, tt.env...), tt.host, quiet)
 			require.EqualError(t, err, tt.want)
 			var problem *config.Error
 			require.ErrorAs(t, err, &problem)
@@ -153,7 +153,7 @@ func TestLineRefused(t *testing.T) {
 	}
 }
 
-func TestLineRemarks(t *testing.T) {
+func TestAPIWarnings(t *testing.T) {
 	t.Parallel()
 	secret := []string{"PGHAD_API_USERNAME=u", "PGHAD_API_PASSWORD=x"}
 	certified := []string{"PGHAD_API_TLS_CERT_FILE=/c", "PGHAD_API_TLS_KEY_FILE=/k"}
@@ -162,31 +162,31 @@ func TestLineRemarks(t *testing.T) {
 		env        []string
 		want       []string
 	}{
-		{"one machine", "127.0.0.1", nil, nil},
-		{"none", "10.0.0.11", nil, []string{"api: is not set, so the nodes cannot reach each other while the store is unavailable, and a primary stops writing " +
-			"once that lasts longer than timing.ttl; set api.username and api.password_file, or api.tls, the same on all nodes"}},
+		{"single host", "127.0.0.1", nil, nil},
+		{"none", "10.0.0.11", nil, []string{"api: is not set, so the nodes cannot contact each other during a store outage, and the primary stops accepting writes " +
+			"if the outage lasts longer than timing.ttl; set api.username and api.password_file, or api.tls, identically on all nodes"}},
 		{"good", "10.0.0.11", append(certified, secret...), nil},
-		{"in the clear", "10.0.0.11", secret, []string{
-			"api.tls: is not set, so api.password can be read on the network; set cert_file, key_file and ca_file",
+		{"password without TLS", "10.0.0.11", secret, []string{
+			"api.tls: is not set, so api.password is sent in clear text; set cert_file, key_file and ca_file",
 		}},
 		{"inside", "10.0.0.11", []string{"PGHAD_API_LISTEN=127.0.0.1:8008"}, []string{
-			"api.advertise: 127.0.0.1:8008 leads to this machine only, so other nodes cannot ask this one; write an address that they reach, here or in api.listen",
+			"api.advertise: 127.0.0.1:8008 is a loopback address, so other nodes cannot reach this node's API; set an external address here or in api.listen",
 		}},
-		{"behind something", "10.0.0.11", []string{"PGHAD_API_LISTEN=127.0.0.1:8008", "PGHAD_API_ADVERTISE=10.0.0.11:443"}, nil},
+		{"behind a proxy", "10.0.0.11", []string{"PGHAD_API_LISTEN=127.0.0.1:8008", "PGHAD_API_ADVERTISE=10.0.0.11:443"}, nil},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			var got []string
-			for _, remark := range lineRemarks(t.Context(), load(t, t.TempDir(), tt.env...), tt.host) {
-				got = append(got, remark.String())
+			for _, warning := range apiWarnings(t.Context(), load(t, t.TempDir(), tt.env...), tt.host) {
+				got = append(got, warning.String())
 			}
 			require.Equal(t, tt.want, got)
 		})
 	}
 }
 
-// nodeConfig is a node with a directory of its own.
+// nodeConfig returns the configuration of a node with its own directory and port.
 func nodeConfig(t *testing.T, endpoint string, env ...string) (cfg *config.Config, dir string) {
 	t.Helper()
 	ports, err := testbed.FreePorts(1)
@@ -198,7 +198,7 @@ func nodeConfig(t *testing.T, endpoint string, env ...string) (cfg *config.Confi
 	}, env...)...), dir
 }
 
-// tree lists what is in a directory.
+// tree lists a directory recursively.
 func tree(t *testing.T, dir string) []string {
 	t.Helper()
 	var paths []string
@@ -209,9 +209,9 @@ func tree(t *testing.T, dir string) []string {
 	return paths
 }
 
-// TestPortOfTheAPIInUse is found before anything is changed, by Run and by
-// Check.
-func TestPortOfTheAPIInUse(t *testing.T) {
+// TestAPIPortInUse verifies that Run and Check detect an occupied API port before they change
+// anything.
+func TestAPIPortInUse(t *testing.T) {
 	t.Parallel()
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -223,7 +223,7 @@ func TestPortOfTheAPIInUse(t *testing.T) {
 		func() error { _, err := Check(t.Context(), cfg, quiet); return err },
 	} {
 		err := run()
-		require.EqualError(t, err, "PGHAD_API_LISTEN: api.listen: "+taken.Addr().String()+" is used by another program; stop that one, or write another port")
+		require.EqualError(t, err, "PGHAD_API_LISTEN: api.listen: "+taken.Addr().String()+" is already in use; stop the program that uses it, or choose another port")
 		var problem *config.Error
 		require.ErrorAs(t, err, &problem)
 		require.Equal(t, before, tree(t, dir))
@@ -234,16 +234,16 @@ func TestCheck(t *testing.T) {
 	t.Parallel()
 	cfg, dir := nodeConfig(t, "http://127.0.0.1:1", "PGHAD_TIMING_REQUEST=200ms")
 	before := tree(t, dir)
-	remarks, err := Check(t.Context(), cfg, quiet)
-	require.ErrorIs(t, err, ErrStoreAway)
-	require.Len(t, remarks, 2)
-	require.Contains(t, remarks[0].String(), "guard.use: PostgreSQL runs without a guard")
+	warnings, err := Check(t.Context(), cfg, quiet)
+	require.ErrorIs(t, err, ErrStoreUnavailable)
+	require.Len(t, warnings, 2)
+	require.Contains(t, warnings[0].String(), "guard.use: PostgreSQL runs without a guard")
 	require.Equal(t, before, tree(t, dir))
 }
 
-// TestNodeIsAsked: a node that runs publishes where it can be asked, answers
-// there, and lets go of the address when it ends.
-func TestNodeIsAsked(t *testing.T) {
+// TestNodeServesAPI verifies that a running node publishes its API address, serves requests there,
+// and releases the port when it stops.
+func TestNodeServesAPI(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
 	server := testbed.StartEtcd(t)
@@ -264,10 +264,10 @@ func TestNodeIsAsked(t *testing.T) {
 	client := api.NewClient(api.ClientConfig{Credentials: credentials})
 	t.Cleanup(client.Close)
 	peer := ha.Peer{Name: "a", APIURL: member.APIURL}
-	ask := question()
+	ask := promiseRequest()
 	promise, err := client.AskPromise(t.Context(), peer, ask)
-	require.False(t, err == nil && promise.Given, "it follows nobody")
-	require.NotContains(t, fmt.Sprint(err), "no answer", "it has been asked")
+	require.False(t, err == nil && promise.Given, "the node is not a replica of that primary")
+	require.NotContains(t, fmt.Sprint(err), "no answer", "the request must reach the node")
 	ask.Cluster = "/service/invoices/"
 	_, err = client.AskPromise(t.Context(), peer, ask)
 	require.ErrorContains(t, err, `status 503: "could not process promise request: promise: this node belongs to /service/orders/`)
@@ -278,10 +278,10 @@ func TestNodeIsAsked(t *testing.T) {
 	require.Error(t, err)
 }
 
-// awaitPublished waits for the record that the node writes of itself.
+// awaitPublished waits for the node to publish its member record.
 func awaitPublished(t *testing.T, store dcs.Store, ended <-chan error) record.Member {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), eventTimeout)
 	defer cancel()
 	news := store.Watch(ctx, "/service/orders/members/")
 	for {
@@ -294,9 +294,9 @@ func awaitPublished(t *testing.T, store dcs.Store, ended <-chan error) record.Me
 		require.ErrorIs(t, err, dcs.ErrNotFound)
 		select {
 		case _, open := <-news:
-			require.True(t, open, "in vain until the end of patience")
+			require.True(t, open, "timed out")
 		case err := <-ended:
-			require.FailNow(t, "the node has ended", "%v", err)
+			require.FailNow(t, "the node exited", "%v", err)
 		}
 	}
 }

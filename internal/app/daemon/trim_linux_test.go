@@ -27,16 +27,17 @@ func TestCleanMappings(t *testing.T) {
 	require.Equal(t, []mapping{{0x1000, 0x2000}, {0x2000, 0x3000}, {0x8000, 0x9000}}, cleanMappings(strings.NewReader(smaps), program))
 }
 
-// What is given back is there again as soon as it is used.
-func TestShed(t *testing.T) {
+// TestTrimExecutable verifies that trimming reduces the resident size and that the process keeps
+// working.
+func TestTrimExecutable(t *testing.T) {
 	t.Parallel()
 	before := residentFile(t)
-	require.NoError(t, shed())
+	require.NoError(t, trimExecutable())
 	require.Less(t, residentFile(t), before)
-	require.NoError(t, shed(), "and can be given back again")
+	require.NoError(t, trimExecutable(), "trimming can be repeated")
 }
 
-// residentFile is how much of files is resident, in KiB.
+// residentFile returns the resident file-backed memory in KiB.
 func residentFile(t *testing.T) int {
 	t.Helper()
 	text, err := os.ReadFile("/proc/self/status")

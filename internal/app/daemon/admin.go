@@ -12,8 +12,8 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// operate lets the node, and clients of its API, change the cluster.
-func (s *settings) operate(store dcs.Store) error {
+// initOperator creates the operator through which the node and its API clients change the cluster.
+func (s *settings) initOperator(store dcs.Store) error {
 	cfg := s.checked.Load()
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	if err != nil {
@@ -23,23 +23,23 @@ func (s *settings) operate(store dcs.Store) error {
 	return err
 }
 
-// orders lets clients of the API change the cluster, and node.
-func (s *settings) orders(node api.ServerKeeper) func(*api.HandlerConfig) error {
+// withAdmin adds the endpoints that change the cluster or this node to the REST API.
+func (s *settings) withAdmin(node api.ServerKeeper) func(*api.HandlerConfig) error {
 	return func(served *api.HandlerConfig) error {
 		served.Server, served.ConfigRules, served.Operator = node, s.rules, s.operator
-		served.Reload, served.CheckReload = s.askReload, s.checkFile
+		served.Reload, served.CheckReload = s.requestReload, s.checkFile
 		return nil
 	}
 }
 
-// checkFile returns why the file, as it is now, would not be taken.
+// checkFile returns the error that a reload of the configuration file would report.
 func (s *settings) checkFile() error {
 	if s.read == nil {
 		return nil
 	}
 	base, err := s.read()
 	if err == nil {
-		_, err = base.WithRecord(s.inForce.Load().Record())
+		_, err = base.WithRecord(s.current.Load().Record())
 	}
 	if err != nil {
 		return errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
@@ -47,15 +47,16 @@ func (s *settings) checkFile() error {
 	return nil
 }
 
-// askReload has the file read again, as a hangup does. It does not wait.
-func (s *settings) askReload() {
+// requestReload triggers a reload of the configuration file, like SIGHUP. It does not wait for the
+// reload.
+func (s *settings) requestReload() {
 	select {
 	case s.reloads <- struct{}{}:
-	default: // it is about to be
+	default: // A reload is already pending.
 	}
 }
 
-// rules are the api.ConfigRules of this node: what pghad edit-config would refuse is refused.
+// rules implements api.ConfigRules. It rejects the same changes as pghad edit-config.
 func (s *settings) rules(now record.Config, body []byte, replace bool) (map[string]json.RawMessage, error) {
 	after, err := recordAfter(now, body, replace)
 	if err == nil {

@@ -1,0 +1,113 @@
+package daemon
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl"
+)
+
+// checkExisting rejects bootstrap_from: existing while the server is still running. This node holds
+// no write lease for that server and would stop it immediately.
+func checkExisting(cfg *config.Config) error {
+	if !cfg.Bootstrap || cfg.BootstrapFrom != config.FromExisting {
+		return nil
+	}
+	if file := cfg.Existing.ConfigFile; file != "" {
+		if err := unix.Access(file, unix.R_OK); err != nil {
+			return cfg.Problem("existing.config_file", fmt.Sprintf("%s: %v; specify the server's current postgresql.conf", file, err))
+		}
+	}
+	if hasNodeState(cfg) || cfg.Existing.Patroni != "" {
+		return nil // pghad already manages the server, or will stop it; see checkTakeOver.
+	}
+	if runs, err := serverRunning(cfg); err != nil {
+		return err
+	} else if runs {
+		return cfg.Problem("bootstrap_from", "existing requires a stopped server, but PostgreSQL is running in "+cfg.Postgres.DataDir+
+			"; stop it (in fast mode, not immediate), and disable its systemd unit")
+	}
+	return nil
+}
+
+// checkBootstrap verifies that a bootstrap node can create its cluster: the data directory must
+// match bootstrap_from, and initdb must accept its arguments.
+func checkBootstrap(cfg *config.Config, at address, seen storeView, logger *slog.Logger) error {
+	if !cfg.Bootstrap || seen.created || hasNodeState(cfg) {
+		return nil
+	}
+	const key = "bootstrap_from"
+	dir := cfg.Postgres.DataDir
+	_, err := os.Stat(filepath.Join(dir, "PG_VERSION"))
+	switch hasData := err == nil; {
+	case hasData && cfg.BootstrapFrom != config.FromExisting && seen.err == "":
+		return cfg.Problem(key, fmt.Sprintf("%s already contains PostgreSQL data, but cluster %s does not exist yet; "+
+			"set bootstrap_from: existing to create the cluster from that data, or choose another postgres.data_dir", dir, cfg.Cluster))
+	case !hasData && cfg.BootstrapFrom == config.FromExisting && errors.Is(err, os.ErrNotExist):
+		return cfg.Problem(key, fmt.Sprintf("existing requires PostgreSQL data, but there is none in %s; "+
+			"set postgres.data_dir to the server's data directory, or set bootstrap_from: initdb", dir))
+	case hasData && cfg.BootstrapFrom == config.FromExisting && cfg.Existing.Patroni == "":
+		if err := pgctl.CheckExisting(controllerConfig(cfg, at, "", logger), existingOf(cfg)); err != nil {
+			return cfg.Problem(key, config.InKeys(err.Error()))
+		}
+	case !hasData && cfg.BootstrapFrom == config.FromInitdb && cfg.Postgres.Replication.Encrypted() && cfg.Postgres.Parameters["ssl"] == "":
+		return cfg.Problem("postgres.replication.sslmode", "mode "+cfg.Postgres.Replication.SSLMode+" requires TLS on every server; set ssl, ssl_cert_file and ssl_key_file in postgres.parameters")
+	case !hasData && cfg.BootstrapFrom == config.FromInitdb:
+		return checkInitdb(cfg, at, logger)
+	}
+	return nil
+}
+
+// bootstrapWarnings warns if adopting an existing server would lose its settings. Debian and Ubuntu
+// keep postgresql.conf outside the data directory.
+func bootstrapWarnings(cfg *config.Config, seen storeView, configurations string) []config.Problem {
+	dir := cfg.Postgres.DataDir
+	if !cfg.Bootstrap || cfg.BootstrapFrom != config.FromExisting || cfg.Existing.ConfigFile != "" || seen.created || hasNodeState(cfg) {
+		return nil
+	}
+	if _, err := os.Stat(filepath.Join(dir, "postgresql.conf")); !errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	const key = "existing.config_file"
+	found, _ := filepath.Glob(configurations) // The pattern is a valid constant.
+	for _, file := range found {
+		if at, err := pgctl.DataDirOf(file); err == nil && at == dir {
+			return []config.Problem{cfg.Remark(key, "is not set, and "+dir+" has no postgresql.conf, so the server's settings would be lost; set it to "+file+", which belongs to that data directory")}
+		}
+	}
+	return []config.Problem{cfg.Remark(key, "is not set, and "+dir+" has no postgresql.conf, so the server's settings would be lost; set it to the server's current postgresql.conf")}
+}
+
+// debianConfigurations matches the postgresql.conf files on Debian and Ubuntu.
+const debianConfigurations = "/etc/postgresql/*/*/postgresql.conf"
+
+// checkInitdb runs initdb to validate its arguments.
+func checkInitdb(cfg *config.Config, at address, logger *slog.Logger) error {
+	if sql := firstDatabase(cfg.Initdb); sql != nil {
+		if _, err := sql(); err != nil {
+			return cfg.Problem("initdb.password_file", strings.TrimPrefix(err.Error(), "initdb.password_file: "))
+		}
+	}
+	err := pgctl.CheckInit(controllerConfig(cfg, at, "", logger))
+	if fault, ok := errors.AsType[*pg.FaultError](err); ok && errors.Is(err, pg.ErrParameter) {
+		return cfg.Problem("initdb", fmt.Sprintf("%v; correct the initdb section, or install the locale", fault.Err))
+	}
+	if err != nil {
+		return cfg.Problem("postgres", config.InKeys(err.Error()))
+	}
+	return nil
+}
+
+// hasNodeState reports whether a node has already run with this state directory.
+func hasNodeState(cfg *config.Config) bool {
+	_, err := os.Stat(filepath.Join(cfg.Postgres.StateDir, "state.json"))
+	return err == nil
+}

@@ -1,0 +1,80 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/localstate"
+)
+
+const (
+	storePollInterval = time.Second
+	storeLogInterval  = time.Minute
+)
+
+// storeWatch logs store outages: when one begins, once a minute while it lasts, and when it ends.
+type storeWatch struct {
+	logger   *slog.Logger
+	since    time.Time // zero while the store is available
+	loggedAt time.Time
+	kind     outageMessages
+}
+
+// outageMessages holds the log messages for the start, continuation and end of one kind of outage.
+type outageMessages struct{ begins, lasts, ends string }
+
+var (
+	storeUnreachable = outageMessages{"could not reach the store; retrying", "store is still unreachable; retrying", "store is available again"}
+	storeDenied      = outageMessages{"store denied access to this node; retrying", "store still denies access to this node; retrying", "store is available again"}
+	stateUnsaved     = outageMessages{"could not save the node's state; retrying", "still cannot save the node's state; retrying", "saving the node's state works again"}
+)
+
+// messagesFor selects the messages by the text of an error.
+func messagesFor(problem string) outageMessages {
+	switch {
+	case denied(problem):
+		return storeDenied
+	case strings.Contains(problem, localstate.ErrNotSaved.Error()):
+		return stateUnsaved
+	}
+	return storeUnreachable
+}
+
+// check logs the node's current store error if a message is due. An empty problem means that the
+// store is available.
+func (w *storeWatch) check(ctx context.Context, now time.Time, problem string) {
+	kind := messagesFor(problem)
+	switch {
+	case problem == "" && w.since.IsZero():
+	case problem == "":
+		w.logger.InfoContext(ctx, w.kind.ends, "after", now.Sub(w.since).Round(time.Second).String()) //nolint:sloglint // a constant from outageMessages
+		w.since = time.Time{}
+	case w.since.IsZero():
+		w.since, w.loggedAt, w.kind = now, now, kind
+		w.logger.ErrorContext(ctx, kind.begins, "error", problem) //nolint:sloglint // a constant from outageMessages
+	case now.Sub(w.loggedAt) >= storeLogInterval || kind != w.kind:
+		w.loggedAt, w.kind = now, kind
+		w.logger.ErrorContext(ctx, kind.lasts, "since", now.Sub(w.since).Round(time.Second).String(), "error", problem) //nolint:sloglint // a constant from outageMessages
+	}
+}
+
+// run polls the node's status until ctx is canceled. It ignores the status until the node has tried
+// to read the store.
+func (w *storeWatch) run(ctx context.Context, node interface{ Status() ha.NodeStatus }) {
+	ticker := time.NewTicker(storePollInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case now := <-ticker.C:
+			if status := node.Status(); !status.At.IsZero() {
+				w.check(ctx, now, cmp.Or(status.StoreErr, status.StoreDenied))
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}

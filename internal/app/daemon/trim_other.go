@@ -1,0 +1,6 @@
+//go:build !linux
+
+package daemon
+
+// trimExecutable does nothing on this platform.
+func trimExecutable() error { return nil }
