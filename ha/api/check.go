@@ -13,7 +13,7 @@ import (
 )
 
 // checkResults holds the facts about a node that health checks test.
-type answers struct {
+type checkResults struct {
 	primary bool // the node accepts writes
 	replica bool // the node can serve reads within the requested limits
 	sync    bool // synchronous standby in sync mode
@@ -27,7 +27,7 @@ type answers struct {
 
 // check defines the health check at one path.
 type check struct {
-	passes func(answers) bool
+	passes func(checkResults) bool
 	// untagged checks ignore tag filters in the query.
 	untagged bool
 	// bare checks are meant for process supervisors and have no response body.
@@ -36,25 +36,25 @@ type check struct {
 
 // checks returns the Patroni-compatible health checks by path.
 func checks() map[string]check {
-	primary := check{untagged: true, passes: func(a answers) bool { return a.primary }}
-	standbyLeader := check{untagged: true, passes: func(a answers) bool { return a.standby }}
-	replica := check{passes: func(a answers) bool { return a.replica }}
-	sync := check{passes: func(a answers) bool { return a.replica && a.sync }}
-	async := check{passes: func(a answers) bool { return a.replica && a.async }}
-	readSync := check{passes: func(a answers) bool { return a.primary || a.replica && a.sync }}
+	primary := check{untagged: true, passes: func(a checkResults) bool { return a.primary }}
+	standbyLeader := check{untagged: true, passes: func(a checkResults) bool { return a.standby }}
+	replica := check{passes: func(a checkResults) bool { return a.replica }}
+	sync := check{passes: func(a checkResults) bool { return a.replica && a.sync }}
+	async := check{passes: func(a checkResults) bool { return a.replica && a.async }}
+	readSync := check{passes: func(a checkResults) bool { return a.primary || a.replica && a.sync }}
 	return map[string]check{
 		"/": primary, "/primary": primary, "/master": primary, "/read-write": primary,
-		"/leader":         {untagged: true, passes: func(a answers) bool { return a.primary || a.standby }},
+		"/leader":         {untagged: true, passes: func(a checkResults) bool { return a.primary || a.standby }},
 		"/standby-leader": standbyLeader, "/standby_leader": standbyLeader,
 		"/replica": replica, "/slave": replica,
-		"/read-only": {passes: func(a answers) bool { return a.primary || a.standby || a.replica }},
+		"/read-only": {passes: func(a checkResults) bool { return a.primary || a.standby || a.replica }},
 		"/sync":      sync, "/synchronous": sync, "/read-only-sync": readSync, "/read-only-synchronous": readSync,
-		"/quorum":           {passes: func(a answers) bool { return a.replica && a.quorum }},
-		"/read-only-quorum": {passes: func(a answers) bool { return a.primary || a.replica && a.quorum }},
+		"/quorum":           {passes: func(a checkResults) bool { return a.replica && a.quorum }},
+		"/read-only-quorum": {passes: func(a checkResults) bool { return a.primary || a.replica && a.quorum }},
 		"/async":            async, "/asynchronous": async,
-		"/health":    {untagged: true, passes: func(a answers) bool { return a.running }},
-		"/liveness":  {untagged: true, bare: true, passes: func(a answers) bool { return a.live }},
-		"/readiness": {untagged: true, bare: true, passes: func(a answers) bool { return a.ready }},
+		"/health":    {untagged: true, passes: func(a checkResults) bool { return a.running }},
+		"/liveness":  {untagged: true, bare: true, passes: func(a checkResults) bool { return a.live }},
+		"/readiness": {untagged: true, bare: true, passes: func(a checkResults) bool { return a.ready }},
 	}
 }
 
@@ -108,10 +108,10 @@ func parseBytes(text string) (uint64, error) {
 }
 
 // evaluate computes the health check results at the given time.
-func (h Health) answer(now time.Time, l limits) answers {
+func (h Health) answer(now time.Time, l limits) checkResults {
 	s := h.Server
 	alive := s.Health == pg.HealthAlive
-	a := answers{
+	a := checkResults{
 		primary: h.isPrimary(now),
 		running: alive,
 		live:    !h.Hangs || h.Maintenance,

@@ -24,7 +24,7 @@ type Summary struct {
 // Summary returns the state of the node at the given time, as shown by GET /patroni.
 func (h Health) Summary(now time.Time) Summary { return h.summary(h.answer(now, limits{})) }
 
-func (h Health) summary(a answers) Summary {
+func (h Health) summary(a checkResults) Summary {
 	s := Summary{
 		State: h.state(), Role: "replica", Streaming: h.replicationState() != "", SyncStandby: a.sync, QuorumStandby: a.quorum,
 	}
@@ -86,7 +86,7 @@ type replication struct {
 }
 
 // body builds the response body of a health check from its results.
-func (h Health) body(a answers) statusBody {
+func (h Health) body(a checkResults) statusBody {
 	s, summary := h.Server, h.summary(a)
 	answer := statusBody{
 		State: summary.State, Role: summary.Role, ServerVersion: s.Version, Timeline: s.Timeline, ReplicationState: h.replicationState(),

@@ -90,7 +90,7 @@ func Votes(now record.Cluster) []election.Vote {
 	return votes
 }
 
-// Named returns the election record updated with the plan's winner and a report of how the
+// WithWinner returns the election record updated with the plan's winner and a report of how the
 // winner was chosen.
 func WithWinner(now record.Cluster, plan election.Plan) record.FailoverState {
 	state, recorded := now.Failover.Value, now.Quorum.Value.Config

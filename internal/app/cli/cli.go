@@ -79,8 +79,7 @@ func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "pghad",
 		Short: "High availability for PostgreSQL",
-		Long: `pghad keeps a PostgreSQL cluster available. In its default quorum mode, it never
-loses an acknowledged commit.
+		Long: `pghad manages replication and automatic failover for a PostgreSQL cluster.
 
 Commands locate the cluster through the configuration file of any node: the file
 given by -c or PGHAD_CONFIG, or else /etc/pghad.yaml. On a host without such a

@@ -26,7 +26,7 @@ var (
 )
 
 // TestCommandsInDocs verifies that every command and flag mentioned in the documentation exists.
-func TestCommandsOfTheDocs(t *testing.T) {
+func TestCommandsInDocs(t *testing.T) {
 	t.Parallel()
 	var pages []string
 	for _, pattern := range []string{"*.md", "docs/*.md", "examples/*/*.md"} {
@@ -70,7 +70,7 @@ func commands() *cobra.Command {
 
 // TestCommandsInMessages verifies that every command and flag mentioned in a message, log line or
 // help text exists.
-func TestCommandsOfTheMessages(t *testing.T) {
+func TestCommandsInMessages(t *testing.T) {
 	t.Parallel()
 	root, seen := commands(), 0
 	named := regexp.MustCompile(`pghad ([a-z][a-z-]*)((?: (?:--)?[a-z][a-z-]*)*)`)

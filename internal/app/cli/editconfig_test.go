@@ -40,7 +40,7 @@ func TestEditConfigUsage(t *testing.T) {
 // TestEditConfig verifies that a change is validated, shown, confirmed and written exactly once.
 func TestEditConfig(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, testbed.StartEtcd(t), "orders")
+	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
 	require.Equal(t, result{0, `# No cluster-wide configuration has been set.
 # node a has applied version 0
 # node b has applied version 0
@@ -84,11 +84,11 @@ Warning: in async mode, a failover may lose acknowledged commits.
 	}
 	require.EqualValues(t, 2, s.records().Config.Value.Version, "nothing was written")
 
-	got = s.asked(t.Context(), "no\n", "edit-config", "--set", "strict=false")
+	got = s.runInteractive(t.Context(), "no\n", "edit-config", "--set", "strict=false")
 	require.Equal(t, 1, got.code)
 	require.Contains(t, got.err, "+ strict: false\n")
 	require.EqualValues(t, 2, s.records().Config.Value.Version)
-	got = s.asked(t.Context(), "yes\n", "edit-config", "--set", "strict=false")
+	got = s.runInteractive(t.Context(), "yes\n", "edit-config", "--set", "strict=false")
 	require.Equal(t, 0, got.code, got.err)
 	require.EqualValues(t, 3, s.records().Config.Value.Version)
 
@@ -123,7 +123,7 @@ strict: false
 // unreadable record can only be replaced.
 func TestEditConfigReplace(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, testbed.StartEtcd(t), "orders")
+	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
 	file := filepath.Join(t.TempDir(), "cluster.yaml")
 	require.NoError(t, os.WriteFile(file, []byte("mode: async\ntiming: {ttl: 20s}\n"), 0o600))
 	got := s.run(t.Context(), "edit-config", "--yes", "--replace", file)
@@ -163,7 +163,7 @@ func TestEditConfigReplace(t *testing.T) {
 // cannot overwrite each other.
 func TestEditConfigInEditor(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, testbed.StartEtcd(t), "orders")
+	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
 	dir := t.TempDir()
 	editor := func(name, script string) []string {
 		path := filepath.Join(dir, name)
@@ -203,7 +203,7 @@ func TestEditConfigInEditor(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := os.Stat(filepath.Join(dir, "open"))
 		return err == nil
-	}, patience, 10*time.Millisecond)
+	}, testTimeout, 10*time.Millisecond)
 	require.Equal(t, 0, s.run(t.Context(), "edit-config", "--yes", "--set", "maximum_lag_on_failover=5").code)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "go"), nil, 0o600))
 	got = <-done
@@ -216,7 +216,7 @@ func TestEditConfigInEditor(t *testing.T) {
 // applied the change.
 func TestEditConfigWaits(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, testbed.StartEtcd(t), "orders")
+	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
 	got := s.run(t.Context(), "edit-config", "--yes", "--set", "strict=false", "--wait", "--timeout", "300ms")
 	require.Equal(t, 3, got.code)
 	require.Contains(t, got.err, "pghad: timed out after 300ms; version 1 was written, but these nodes have not applied it yet: a, b, c\n")
@@ -244,7 +244,7 @@ func TestEditConfigWaits(t *testing.T) {
 func TestEditConfigTriesParameters(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
-	s := newStage(t, testbed.StartEtcd(t), "orders")
+	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
 	file, env := configFile(t)
 	env = append(env, "PGHAD_DCS_ENDPOINTS="+s.address)
 	edit := func(args ...string) result {

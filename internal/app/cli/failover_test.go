@@ -12,16 +12,16 @@ import (
 )
 
 // elect removes the leader and starts election 9, in which only b has voted.
-func (s *stage) elect() {
-	lives := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: "1"}}
+func (s *fakeCluster) elect() {
+	members := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: "1"}}
 	s.put(map[string]any{s.keys.Leader(): nil})
 	s.put(map[string]any{
 		s.keys.FailoverState(): record.FailoverState{
-			Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseFencing, Electorate: lives, Cause: "no-leader", Reason: "there is no leader",
+			Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseFencing, Electorate: members, Cause: "no-leader", Reason: "there is no leader",
 			QuorumRevision: uint64(s.records().Quorum.Revision),
 		},
 		s.keys.Vote(9, "b"): record.Vote{
-			Format: 1, ID: 9, Nonce: "nine", Member: lives[1], Position: pg.Position{Timeline: 4, LSN: 0x5FFF000}, HasPosition: true, MayWin: true,
+			Format: 1, ID: 9, Nonce: "nine", Member: members[1], Position: pg.Position{Timeline: 4, LSN: 0x5FFF000}, HasPosition: true, MayWin: true,
 		},
 	})
 }
@@ -32,13 +32,13 @@ func TestFailover(t *testing.T) {
 
 	t.Run("cluster has a leader", func(t *testing.T) {
 		t.Parallel()
-		got := newStage(t, server, "leads").run(t.Context(), "failover", "--yes")
+		got := newFakeCluster(t, server, "leads").run(t.Context(), "failover", "--yes")
 		require.Equal(t, 1, got.code)
 		require.Equal(t, "pghad: failover refused: a is the leader; use a switchover instead\n", got.err)
 	})
 	t.Run("data loss  not allowed", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "notpermitted")
+		s := newFakeCluster(t, server, "notpermitted")
 		s.elect()
 		got := s.run(t.Context(), "failover", "--yes", "--timeout", "300ms", "-o", "json")
 		require.Equal(t, 1, got.code, got.err)
@@ -56,7 +56,7 @@ func TestFailover(t *testing.T) {
 	})
 	t.Run("data loss  allowed", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "permitted")
+		s := newFakeCluster(t, server, "permitted")
 		s.elect()
 		wait := s.when(func(now record.Cluster) bool { return now.Failover.Value.Phase == record.PhaseWon }, func() {
 			won := s.records().Failover.Value
@@ -74,7 +74,7 @@ func TestFailover(t *testing.T) {
 	})
 	t.Run("no recorded data is left", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "noneleft")
+		s := newFakeCluster(t, server, "noneleft")
 		s.put(map[string]any{s.keys.Leader(): nil})
 		for name, lsn := range map[string]uint64{"a": 0x5000000, "b": 0x5001000, "c": 0x4000000} {
 			s.put(map[string]any{s.keys.Member(name): record.Member{
@@ -103,7 +103,7 @@ func TestFailover(t *testing.T) {
 	})
 	t.Run("no election is open, and nobody votes", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "nobodyvotes")
+		s := newFakeCluster(t, server, "nobodyvotes")
 		s.put(map[string]any{s.keys.Leader(): nil})
 		got := s.run(t.Context(), "failover", "--yes", "--timeout", "300ms", "--allow-data-loss")
 		require.Equal(t, 1, got.code, got.err)

@@ -27,7 +27,7 @@ import (
 )
 
 // testTimeout limits waits for events. A healthy run takes seconds.
-const patience = time.Minute
+const testTimeout = time.Minute
 
 func openStore(t *testing.T, server *testbed.EtcdServer) dcs.Store {
 	t.Helper()
@@ -98,13 +98,13 @@ func lastLine(text string) string {
 }
 
 // fakeBinary writes a script that imitates the version output of a PostgreSQL binary.
-func program(t *testing.T, dir, name, version string) {
+func fakeBinary(t *testing.T, dir, name, version string) {
 	t.Helper()
 	script := "#!/bin/sh\necho \"" + name + " (PostgreSQL) " + version + "\"\n"
 	require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(script), 0o755))
 }
 
-func TestRunRefusesWhatDoesNotFit(t *testing.T) {
+func TestRunRefusesInvalidSetup(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
 	const unreachable = "http://127.0.0.1:1" // these errors occur before the store is contacted
@@ -113,7 +113,7 @@ func TestRunRefusesWhatDoesNotFit(t *testing.T) {
 		t.Parallel()
 		bin := t.TempDir()
 		for _, name := range []string{"postgres", "initdb", "pg_controldata", "pg_rewind", "pg_basebackup"} {
-			program(t, bin, name, "12.22")
+			fakeBinary(t, bin, name, "12.22")
 		}
 		n := newNode(t, unreachable, "  bin_dir: "+bin+"\n")
 		n.refused(t, "postgres: "+bin+": not supported by this server: the binaries are PostgreSQL 12: version 13 or later is required; set postgres.bin_dir to its binaries")
@@ -285,7 +285,7 @@ func TestRunOneNode(t *testing.T) {
 }
 
 // TestRunWithBlockedLog verifies that a node does not block when its log is not being read.
-func TestRunWhoseLogNobodyReads(t *testing.T) {
+func TestRunWithBlockedLog(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
 	server := testbed.StartEtcd(t)
@@ -355,7 +355,7 @@ func (w *lineWriter) text() string {
 // awaitView waits until good accepts the cluster's view. It fails if the node exits first.
 func awaitView(t *testing.T, store dcs.Store, ended <-chan result, good func(clusterview.View) bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	news := store.Watch(ctx, "/service/orders/")
 	for {

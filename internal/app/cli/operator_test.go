@@ -28,7 +28,7 @@ import (
 
 // fakeCluster is a cluster that consists only of records: a is the leader in term 8, and b and c
 // are streaming. The test acts for the nodes.
-type stage struct {
+type fakeCluster struct {
 	t       *testing.T
 	store   dcs.Store
 	keys    record.Keys
@@ -37,20 +37,20 @@ type stage struct {
 	flags   []string
 }
 
-func newStage(t *testing.T, server *testbed.EtcdServer, name string) *stage {
+func newFakeCluster(t *testing.T, server *testbed.EtcdServer, name string) *fakeCluster {
 	t.Helper()
 	keys, err := record.NewKeys("service", name)
 	require.NoError(t, err)
-	s := &stage{t: t, store: openStore(t, server), keys: keys, address: server.Endpoints()[0], name: name}
+	s := &fakeCluster{t: t, store: openStore(t, server), keys: keys, address: server.Endpoints()[0], name: name}
 	s.flags = []string{"--dcs-endpoints", s.address, "--cluster", name}
-	lives := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: "1"}}
+	members := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: "1"}}
 	s.put(map[string]any{
 		keys.Initialize(): "7301234567890123456",
 		keys.Leader():     "a",
 		keys.Quorum(): record.Quorum{
-			Format: 1, Version: 12, Nonce: "q", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: lives[0], Members: lives[1:], K: 1},
+			Format: 1, Version: 12, Nonce: "q", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:], K: 1},
 		},
-		keys.FailoverState(): record.FailoverState{Format: 1, ID: 8, Nonce: "eight", Phase: record.PhaseTaken, Winner: lives[0]},
+		keys.FailoverState(): record.FailoverState{Format: 1, ID: 8, Nonce: "eight", Phase: record.PhaseTaken, Winner: members[0]},
 		keys.History():       record.History{{ID: 8, Primary: "a", Timeline: 4}},
 		keys.Status(): record.Status{Format: 1, Term: 8, Leader: "a", Flushed: 0x6000000, Gate: "open", Nodes: map[string]record.NodeStatus{
 			"b": {Stream: "streaming"}, "c": {Stream: "streaming"},
@@ -69,7 +69,7 @@ func newStage(t *testing.T, server *testbed.EtcdServer, name string) *stage {
 
 // put writes records in one transaction. A string is written as is, nil deletes the key, and any
 // other value is encoded as JSON.
-func (s *stage) put(values map[string]any) {
+func (s *fakeCluster) put(values map[string]any) {
 	s.t.Helper()
 	var txn dcs.Txn
 	for key, value := range values {
@@ -88,7 +88,7 @@ func (s *stage) put(values map[string]any) {
 	require.NoError(s.t, err)
 }
 
-func (s *stage) records() record.Cluster {
+func (s *fakeCluster) records() record.Cluster {
 	s.t.Helper()
 	now, err := ha.ReadRecords(context.Background(), s.store, s.keys)
 	require.NoError(s.t, err)
@@ -96,8 +96,8 @@ func (s *stage) records() record.Cluster {
 }
 
 // when calls play in the background once the records satisfy wanted.
-func (s *stage) when(wanted func(record.Cluster) bool, play func()) (wait func()) {
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+func (s *fakeCluster) when(wanted func(record.Cluster) bool, play func()) (wait func()) {
+	ctx, cancel := context.WithTimeout(s.t.Context(), testTimeout)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -117,14 +117,14 @@ func scheduled(now record.Cluster) bool {
 }
 
 // advance moves the current switchover to the given phase, as the primary would.
-func (s *stage) advance(phase record.SwitchoverPhase, reason string) {
+func (s *fakeCluster) advance(phase record.SwitchoverPhase, reason string) {
 	now := s.records().Switchover.Value
 	now.Term, now.Target, now.Reason = 8, quorum.Member{Node: "b", Incarnation: "1"}, reason
 	s.put(map[string]any{s.keys.SwitchoverState(): string(phase), s.keys.SwitchoverMaster(): now})
 }
 
 // lead makes b the primary of term 9.
-func (s *stage) lead() {
+func (s *fakeCluster) lead() {
 	s.put(map[string]any{s.keys.Leader(): nil})
 	b := quorum.Member{Node: "b", Incarnation: "1"}
 	recorded := s.records().Quorum.Value
@@ -138,7 +138,7 @@ func (s *stage) lead() {
 }
 
 // run runs a command against the cluster.
-func (s *stage) run(ctx context.Context, args ...string) result {
+func (s *fakeCluster) run(ctx context.Context, args ...string) result {
 	return pghadEnv(ctx, []string{"USER=jo"}, append(args, s.flags...)...)
 }
 
@@ -203,7 +203,7 @@ func TestSwitchover(t *testing.T) {
 
 	t.Run("done", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "done")
+		s := newFakeCluster(t, server, "done")
 		wait := s.when(scheduled, func() {
 			s.advance(record.SwitchoverPreparing, "b has 256 bytes of WAL to replay")
 			s.advance(record.SwitchoverStopping, "")
@@ -224,14 +224,14 @@ func TestSwitchover(t *testing.T) {
   on error  a remains the primary; if b fails after the handover, an election follows
   timeout   1m25s
 `)
-		asked := s.records().Switchover.Value
-		require.Equal(t, "b", asked.Destination)
-		require.True(t, strings.HasPrefix(asked.By, "jo@"), asked.By)
+		request := s.records().Switchover.Value
+		require.Equal(t, "b", request.Destination)
+		require.True(t, strings.HasPrefix(request.By, "jo@"), request.By)
 	})
 
 	t.Run("done, as JSON", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "json")
+		s := newFakeCluster(t, server, "json")
 		wait := s.when(scheduled, func() {
 			s.advance(record.SwitchoverCommitted, "")
 			s.lead()
@@ -248,7 +248,7 @@ func TestSwitchover(t *testing.T) {
 
 	t.Run("rolled back", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "back")
+		s := newFakeCluster(t, server, "back")
 		wait := s.when(scheduled, func() { s.advance(record.SwitchoverFailed, "not ready in 10s: b does not stream") })
 		got := s.run(t.Context(), "switchover", "--to", "b", "--yes")
 		wait()
@@ -259,7 +259,7 @@ func TestSwitchover(t *testing.T) {
 
 	t.Run("failed with another leader", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "other")
+		s := newFakeCluster(t, server, "other")
 		wait := s.when(scheduled, func() {
 			s.lead()
 			s.advance(record.SwitchoverFailed, "test reason")
@@ -273,7 +273,7 @@ func TestSwitchover(t *testing.T) {
 
 	t.Run("failed without a leader", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "none")
+		s := newFakeCluster(t, server, "none")
 		wait := s.when(scheduled, func() {
 			s.put(map[string]any{s.keys.Leader(): nil})
 			s.advance(record.SwitchoverFailed, "")
@@ -286,7 +286,7 @@ func TestSwitchover(t *testing.T) {
 
 	t.Run("replaced by another switchover", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "replaced")
+		s := newFakeCluster(t, server, "replaced")
 		wait := s.when(scheduled, func() {
 			s.put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): record.Switchover{ID: "other"}})
 		})
@@ -298,7 +298,7 @@ func TestSwitchover(t *testing.T) {
 
 	t.Run("refused", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "refused")
+		s := newFakeCluster(t, server, "refused")
 		got := s.run(t.Context(), "switchover", "--to", "a", "--yes")
 		require.Equal(t, result{1, "", "pghad: switchover refused: a is the primary already\n"}, got)
 		require.False(t, s.records().SwitchoverState.Exists(), "nothing was written")
@@ -314,7 +314,7 @@ func TestSwitchover(t *testing.T) {
 func TestSwitchoverAtATime(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
-	s := newStage(t, server, "orders")
+	s := newFakeCluster(t, server, "orders")
 	got := s.run(t.Context(), "switchover", "--to", "b", "--yes", "--at", "2026-01-02T03:04:05+01:00")
 	require.Equal(t, 1, got.code)
 	require.Regexp(t, `^pghad: switchover refused: 2026-01-02T02:04:05Z is in the past \(the current time is \S+Z\)\n$`, got.err)
@@ -353,13 +353,13 @@ func TestSwitchoverAtATime(t *testing.T) {
 
 // TestSwitchoverAbandoned verifies the result when the command stops waiting before the switchover
 // has finished.
-func TestSwitchoverGivenUp(t *testing.T) {
+func TestSwitchoverAbandoned(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
 
 	t.Run("not started", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "waiting")
+		s := newFakeCluster(t, server, "waiting")
 		got := s.run(t.Context(), "switchover", "--yes", "--timeout", "1s")
 		require.Equal(t, 1, got.code, got.err)
 		require.Contains(t, got.err, "requested; waiting for a to start the switchover\n")
@@ -371,7 +371,7 @@ func TestSwitchoverGivenUp(t *testing.T) {
 
 	t.Run("interrupted", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "interrupted")
+		s := newFakeCluster(t, server, "interrupted")
 		ctx, interrupt := context.WithCancel(t.Context())
 		wait := s.when(scheduled, interrupt)
 		got := s.run(ctx, "switchover", "--yes", "-o", "json")
@@ -384,7 +384,7 @@ func TestSwitchoverGivenUp(t *testing.T) {
 
 	t.Run("in progress", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "underway")
+		s := newFakeCluster(t, server, "underway")
 		wait := s.when(scheduled, func() { s.advance(record.SwitchoverPreparing, "b is far behind") })
 		got := s.run(t.Context(), "switchover", "--yes", "--timeout", "1s", "-o", "json")
 		wait()
@@ -399,7 +399,7 @@ func TestSwitchoverGivenUp(t *testing.T) {
 func TestSwitchoverCancel(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
-	s := newStage(t, server, "orders")
+	s := newFakeCluster(t, server, "orders")
 	require.Equal(t, result{1, "", "pghad: cancellation refused: no matching switchover is scheduled or in progress\n"}, s.run(t.Context(), "switchover", "--cancel"))
 	s.put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "b"}})
 	require.Equal(t, result{0, "canceled: the switchover had not started\n", ""}, s.run(t.Context(), "switchover", "--cancel"))
@@ -434,7 +434,7 @@ func openTerminal(t *testing.T) (keyboard, terminal *os.File) {
 }
 
 // runInteractive runs a command on a terminal and types the answer, if any, at the prompt.
-func (s *stage) asked(ctx context.Context, answer string, args ...string) result {
+func (s *fakeCluster) runInteractive(ctx context.Context, answer string, args ...string) result {
 	s.t.Helper()
 	keyboard, terminal := openTerminal(s.t)
 	var out bytes.Buffer
@@ -459,29 +459,29 @@ func (s *stage) asked(ctx context.Context, answer string, args ...string) result
 	return result{code, out.String(), errs.text()}
 }
 
-func TestSwitchoverAsks(t *testing.T) {
+func TestSwitchoverConfirmation(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
-	s := newStage(t, server, "asked")
+	s := newFakeCluster(t, server, "asked")
 	for _, answer := range []string{"no\n", "\n", "yesterday\n"} {
-		got := s.asked(t.Context(), answer, "switchover")
+		got := s.runInteractive(t.Context(), answer, "switchover")
 		require.Equal(t, 1, got.code, answer)
 		require.Contains(t, got.err, "Switch over? Type yes to continue: pghad: not confirmed; nothing was changed\n")
 	}
 	ctx, interrupt := context.WithTimeout(t.Context(), time.Second)
 	defer interrupt()
-	got := s.asked(ctx, "", "switchover")
+	got := s.runInteractive(ctx, "", "switchover")
 	require.Equal(t, 1, got.code)
 	require.Equal(t, "pghad: not confirmed; nothing was changed", lastLine(got.err))
 	require.False(t, s.records().SwitchoverState.Exists(), "nothing was written")
 
 	wait := s.when(scheduled, func() { s.advance(record.SwitchoverFailed, "test reason") })
-	got = s.asked(t.Context(), "yes\n", "switchover", "--to", "c")
+	got = s.runInteractive(t.Context(), "yes\n", "switchover", "--to", "c")
 	wait()
 	require.Equal(t, 1, got.code)
 	require.Contains(t, lastLine(got.err), "pghad: the switchover did not happen, and a is still the primary: test reason")
 
-	got = s.asked(t.Context(), "yes\n", "switchover", "--to", "x")
+	got = s.runInteractive(t.Context(), "yes\n", "switchover", "--to", "x")
 	require.Equal(t, 1, got.code)
 	require.NotContains(t, got.err, "Type yes", "an impossible request must be refused before the prompt")
 }
@@ -489,7 +489,7 @@ func TestSwitchoverAsks(t *testing.T) {
 func TestMaintenance(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
-	s := newStage(t, server, "orders")
+	s := newFakeCluster(t, server, "orders")
 	keep := func(keeps bool, nodes ...string) {
 		for _, node := range nodes {
 			s.put(map[string]any{s.keys.Member(node): record.Member{Format: 1, Incarnation: "1", Maintenance: keeps, Why: "rests"}})
@@ -535,11 +535,11 @@ func TestMaintenance(t *testing.T) {
 
 	require.Equal(t, 0, s.run(t.Context(), "maintenance", "enable").code)
 	s.put(map[string]any{s.keys.Member("a"): nil, s.keys.Alive("a"): nil})
-	got = s.asked(t.Context(), "no\n", "maintenance", "disable", "--force")
+	got = s.runInteractive(t.Context(), "no\n", "maintenance", "disable", "--force")
 	require.Equal(t, 1, got.code)
 	require.Contains(t, got.err, "Maintenance mode will end without confirmation from a. PostgreSQL on a must be stopped and unable to start by itself.\n")
 	require.True(t, s.records().Maintenance.On())
-	got = s.asked(t.Context(), "YES\n", "maintenance", "disable", "--force")
+	got = s.runInteractive(t.Context(), "YES\n", "maintenance", "disable", "--force")
 	require.Equal(t, 0, got.code, got.err)
 	require.False(t, s.records().Maintenance.On())
 	got = s.run(t.Context(), "maintenance", "disable", "--force", "--yes", "--wait")
@@ -549,7 +549,7 @@ func TestMaintenance(t *testing.T) {
 func TestWhy(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
-	s := newStage(t, server, "orders")
+	s := newFakeCluster(t, server, "orders")
 	got := s.run(t.Context(), "why")
 	require.Equal(t, 0, got.code, got.err)
 	require.True(t, strings.HasPrefix(got.out, "Accepting writes. Primary: a (timeline 4). Commits wait for 1 of b, c.\n"), got.out)

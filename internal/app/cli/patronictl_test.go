@@ -9,7 +9,7 @@ import (
 
 // TestPatronictlSyntax verifies command lines in patronictl's style. The store is unreachable, so
 // the error shows which cluster and store were selected.
-func TestHabits(t *testing.T) {
+func TestPatronictlSyntax(t *testing.T) {
 	t.Parallel()
 	const store = " --dcs http://127.0.0.1:1"
 	for args, want := range map[string]string{

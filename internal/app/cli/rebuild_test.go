@@ -15,7 +15,7 @@ func TestRebuildRecords(t *testing.T) {
 
 	t.Run("cluster has a leader", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "rebuildnot")
+		s := newFakeCluster(t, server, "rebuildnot")
 		now := s.records()
 		said := record.Member{Format: 1, Incarnation: "1", Remembers: &record.Remembered{SystemID: "7301234567890123456", Quorum: now.Quorum.Value}}
 		s.put(map[string]any{s.keys.Member("b"): said})
@@ -25,7 +25,7 @@ func TestRebuildRecords(t *testing.T) {
 	})
 	t.Run("an emptied store", func(t *testing.T) {
 		t.Parallel()
-		s := newStage(t, server, "rebuilt")
+		s := newFakeCluster(t, server, "rebuilt")
 		now := s.records()
 		kept := &record.Remembered{SystemID: now.Initialize.Value, Term: 8, TermNonce: "eight", Quorum: now.Quorum.Value, History: now.History.Value}
 		keys := s.keys

@@ -15,7 +15,7 @@ import (
 
 func TestRemove(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, testbed.StartEtcd(t), "orders")
+	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
 	remove := func(args ...string) result {
 		return s.run(t.Context(), append([]string{"remove", "--yes"}, args...)...)
 	}
@@ -26,9 +26,9 @@ func TestRemove(t *testing.T) {
 	require.Equal(t, result{3, "", "pghad: timed out after 300ms; the request remains in effect, but c is still in the quorum; the primary reports: nothing\n"}, got)
 
 	wait := s.when(func(now record.Cluster) bool { return len(now.Removed()) == 1 }, func() {
-		lives := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}}
+		members := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}}
 		s.put(map[string]any{s.keys.Quorum(): record.Quorum{
-			Format: 1, Version: 13, Nonce: "r", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: lives[0], Members: lives[1:], K: 1},
+			Format: 1, Version: 13, Nonce: "r", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:], K: 1},
 		}})
 	})
 	got = remove("c")
@@ -44,7 +44,7 @@ func TestRemove(t *testing.T) {
 func TestRemoveWithItsMember(t *testing.T) {
 	t.Parallel()
 	members := testbed.StartEtcdCluster(t, testbed.EtcdConfig{}, 3).Members()
-	s := newStage(t, members[0], "orders")
+	s := newFakeCluster(t, members[0], "orders")
 	s.flags = append(s.flags, "--dcs-type", "embedded")
 	quorumOf := func(version uint64, nodes ...string) map[string]any {
 		set := quorum.Config{Mode: quorum.ModeQuorum, Primary: quorum.Member{Node: "a", Incarnation: "1"}, K: 1}
