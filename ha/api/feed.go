@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -141,9 +142,10 @@ func (f *Feed) Note(status ha.NodeStatus) {
 		return
 	}
 	if events := f.changes(before, now, status.At); len(events) > 0 {
+		names := clusterstate.ShortNames(*status.Records)
 		for _, e := range events {
 			f.last++
-			e.ID, e.At = f.position(f.last), status.At
+			e.ID, e.At, e.Text = f.position(f.last), status.At, names.Replace(e.Text)
 			f.events = append(f.events, e)
 		}
 		if len(f.events) >= 2*maxEvents { // copy, so that the old array can be freed

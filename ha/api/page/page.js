@@ -99,7 +99,7 @@ function showQuorum(why) {
 function showElection(election) {
   const parts = [];
   if (election && election.id) {
-    const text = election.open ? `Election in progress: ${election.why || election.reason}` : `Last election: won by ${election.winner} (${election.reason})`;
+    const text = election.open ? `Election in progress: ${election.why || election.reason}` : `Last election: won by ${election.winner}.`;
     parts.push(element("p", text));
     const votes = (election.votes && election.votes.length ? election.votes : (election.report || {}).votes) || [];
     if (votes.length) {
