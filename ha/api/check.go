@@ -108,7 +108,7 @@ func parseBytes(text string) (uint64, error) {
 }
 
 // evaluate computes the health check results at the given time.
-func (h Health) answer(now time.Time, l limits) checkResults {
+func (h Health) evaluate(now time.Time, l limits) checkResults {
 	s := h.Server
 	alive := s.Health == pg.HealthAlive
 	a := checkResults{

@@ -114,7 +114,7 @@ func TestChecks(t *testing.T) {
 			t.Parallel()
 			h := tt.of()
 			tt.change(&h)
-			a := h.answer(noon, limits{})
+			a := h.evaluate(noon, limits{})
 			var passed []string
 			for path, c := range checks() {
 				if c.passes(a) {
@@ -142,7 +142,7 @@ func TestNoPrimaryWithoutWriteLease(t *testing.T) {
 								h := healthyPrimary()
 								h.WritableUntil, h.Admitted = until, admitted
 								h.Server = pg.Status{Process: process, Health: health, Role: role, GateOpen: gate, UnknownSince: since}
-								a := h.answer(noon, limits{})
+								a := h.evaluate(noon, limits{})
 								count++
 								serves := health == pg.HealthAlive && role == pg.RolePrimary
 								silent := health != pg.HealthAlive && admitted && process == pg.ProcessRunning && since.Equal(noon.Add(-time.Second))
@@ -196,7 +196,7 @@ func TestCheckLimits(t *testing.T) {
 		if tt.change != nil {
 			tt.change(&h)
 		}
-		require.Equal(t, tt.want, h.answer(noon, l).replica && h.tagged(l.tags), tt.query)
+		require.Equal(t, tt.want, h.evaluate(noon, l).replica && h.tagged(l.tags), tt.query)
 	}
 
 	// Readiness uses the replay position by default, and the receive position with mode=write.
@@ -205,7 +205,7 @@ func TestCheckLimits(t *testing.T) {
 		require.NoError(t, err)
 		l, err := readLimits(values)
 		require.NoError(t, err)
-		return healthyReplica().answer(noon, l).ready
+		return healthyReplica().evaluate(noon, l).ready
 	}
 	require.False(t, ready("lag=600kB"))
 	require.False(t, ready("lag=600kB&mode=apply"))

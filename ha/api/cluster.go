@@ -201,7 +201,7 @@ func (h *Handler) stateRoutes() map[string]http.HandlerFunc {
 	if h.cfg.Health != nil {
 		routes["/patroni"] = func(w http.ResponseWriter, _ *http.Request) {
 			health := h.cfg.Health.Health()
-			reply(w, http.StatusOK, health.body(health.answer(h.cfg.Clock.Now(), limits{})))
+			reply(w, http.StatusOK, health.body(health.evaluate(h.cfg.Clock.Now(), limits{})))
 		}
 	}
 	if h.cfg.Metrics != nil {

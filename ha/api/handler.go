@@ -305,7 +305,7 @@ func (h *Handler) check(w http.ResponseWriter, r *http.Request, c check) {
 		return
 	}
 	health := h.cfg.Health.Health()
-	a := health.answer(h.cfg.Clock.Now(), l)
+	a := health.evaluate(h.cfg.Clock.Now(), l)
 	code := http.StatusServiceUnavailable
 	if c.passes(a) && (c.untagged || health.tagged(l.tags)) {
 		code = http.StatusOK

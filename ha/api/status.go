@@ -22,7 +22,7 @@ type Summary struct {
 }
 
 // Summary returns the state of the node at the given time, as shown by GET /patroni.
-func (h Health) Summary(now time.Time) Summary { return h.summary(h.answer(now, limits{})) }
+func (h Health) Summary(now time.Time) Summary { return h.summary(h.evaluate(now, limits{})) }
 
 func (h Health) summary(a checkResults) Summary {
 	s := Summary{

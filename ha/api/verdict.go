@@ -26,7 +26,7 @@ func (h *Handler) verdict(ctx context.Context, records *record.Cluster, read tim
 	if now.Sub(read) >= cmp.Or(health.TTL, ha.DefaultTTL) {
 		reading.Stale = read
 	}
-	if health.answer(now, limits{}).primary {
+	if health.evaluate(now, limits{}).primary {
 		reading.ServingPrimary = health.Name
 	}
 	ctx, cancel := timectx.With(ctx, h.cfg.Clock, pingTimeout, "probing the PostgreSQL servers")
