@@ -239,7 +239,7 @@ func (c *client) operator() (*admin.Operator, error) {
 	return admin.NewOperator(admin.OperatorConfig{Store: c.store, Keys: keys, Timing: c.cfg.Timing.HA()})
 }
 
-// explain converts an Operator error for display, so that all commands report an unreachable store
+// words converts an Operator error for display, so that all commands report an unreachable store
 // in the same way.
 func (c *client) words(ctx context.Context, err error) error {
 	if _, hasCode := errors.AsType[*outcomeError](err); hasCode {

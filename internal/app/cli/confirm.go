@@ -26,7 +26,7 @@ func (a *app) terminal() bool {
 }
 
 // checkCanConfirm returns an error if a confirmation is needed but there is no terminal.
-func (a *app) mayAsk(yes bool) error {
+func (a *app) checkCanConfirm(yes bool) error {
 	if yes || a.terminal() {
 		return nil
 	}

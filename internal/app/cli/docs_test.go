@@ -47,6 +47,9 @@ func TestCommandsInDocs(t *testing.T) {
 			require.True(t, cmd.HasParent(), "%s: there is no command: pghad %s", page, line[1])
 			seen++
 			for _, word := range words {
+				if word == "--" {
+					break // the remaining arguments belong to another program
+				}
 				word = strings.TrimRight(word, `",;.`)
 				name, _, _ := strings.Cut(strings.TrimLeft(word, "-["), "=")
 				switch {

@@ -116,7 +116,7 @@ func (a *app) runEditConfig(ctx context.Context, flags editConfigFlags) error {
 	if err := flags.check(); err != nil {
 		return err
 	}
-	if err := a.mayAsk(flags.yes); err != nil {
+	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
 	c, o, err := a.openOperator(ctx, flags.clientFlags)

@@ -109,7 +109,7 @@ func (a *app) runFailover(ctx context.Context, flags failoverFlags) error {
 		return err
 	}
 	defer c.close()
-	if err := a.mayAsk(flags.yes); err != nil {
+	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
 	t := c.cfg.Timing

@@ -41,12 +41,12 @@ and create a new cluster with bootstrap_from: existing.`,
 		RunE:    a.command(func(cmd *cobra.Command) error { return a.runForget(cmd.Context(), flags, yes) }),
 	}
 	flags.add(cmd)
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not prompt for confirmation")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	return cmd
 }
 
 func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) error {
-	if err := a.mayAsk(yes); err != nil {
+	if err := a.checkCanConfirm(yes); err != nil {
 		return err
 	}
 	c, o, err := a.openOperator(ctx, flags)

@@ -150,7 +150,7 @@ func (r *maintenanceRun) disable(ctx context.Context) error {
 }
 
 func (r *maintenanceRun) force(ctx context.Context) error {
-	if err := r.app.mayAsk(r.flags.yes); err != nil {
+	if err := r.app.checkCanConfirm(r.flags.yes); err != nil {
 		return err
 	}
 	state, err := r.operator.Maintenance(ctx)

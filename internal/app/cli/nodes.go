@@ -95,7 +95,7 @@ type nodeRun struct {
 func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, names []string) error {
 		a.begun = true
-		if err := a.mayAsk(flags.yes || flags.cancel || cmd.Name() == "reload"); err != nil {
+		if err := a.checkCanConfirm(flags.yes || flags.cancel || cmd.Name() == "reload"); err != nil {
 			return err
 		}
 		ctx, cancel := context.WithTimeoutCause(cmd.Context(), flags.timeout, fmt.Errorf("timed out after %s", flags.timeout))

@@ -70,7 +70,7 @@ func (a *app) runRebuild(ctx context.Context, flags rebuildFlags) error {
 		return err
 	}
 	defer c.close()
-	if err := a.mayAsk(flags.yes); err != nil {
+	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
 	p, err := o.ProposeRecords(ctx, admin.RebuildRequest{By: a.by(), Without: flags.without})

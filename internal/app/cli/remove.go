@@ -60,7 +60,7 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 	if flags.timeout < 0 {
 		return &usageError{fmt.Errorf("invalid --timeout %s: must be positive", flags.timeout)}
 	}
-	if err := a.mayAsk(flags.yes); err != nil {
+	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
 	c, o, err := a.openOperator(ctx, flags.clientFlags)

@@ -19,7 +19,7 @@ type replaceFlags struct {
 func (f *replaceFlags) add(cmd *cobra.Command, what string) {
 	f.clientFlags.add(cmd)
 	flags := cmd.Flags()
-	flags.BoolVarP(&f.yes, "yes", "y", false, "do not prompt for confirmation")
+	flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
 	flags.BoolVar(&f.undo, "undo", false, "return to this node's data from before "+what)
 	flags.BoolVar(&f.finish, "finish", false, "delete the data from before "+what+" on every node")
 	cmd.MarkFlagsMutuallyExclusive("undo", "finish")
@@ -49,7 +49,7 @@ func loadNode(ctx context.Context, a *app, flags clientFlags) (*config.Config, e
 
 // endReplacement implements --undo and --finish.
 func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade bool) error {
-	if err := a.mayAsk(flags.yes); err != nil {
+	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
 	if flags.undo {

@@ -94,7 +94,7 @@ func (f targetFlags) backup(now time.Time) (pgctl.Backup, error) {
 }
 
 func runRestore(ctx context.Context, a *app, flags replaceFlags, backup pgctl.Backup) error {
-	if err := a.mayAsk(flags.yes); err != nil {
+	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
 	cfg, err := loadNode(ctx, a, flags.clientFlags)

@@ -71,7 +71,7 @@ func (a *app) runPromoteCluster(ctx context.Context, flags standbyFlags) error {
 		return err
 	}
 	defer c.close()
-	if err := a.mayAsk(flags.yes); err != nil {
+	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
 	keys, err := record.NewKeys(c.cfg.Namespace, c.cfg.Cluster)
@@ -161,7 +161,7 @@ func (a *app) runDemoteCluster(ctx context.Context, flags standbyFlags, hosts []
 	if flags.timeout < 0 {
 		return &usageError{fmt.Errorf("invalid --timeout %s: must be positive", flags.timeout)}
 	}
-	if err := a.mayAsk(flags.yes); err != nil {
+	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
 	c, o, err := a.openOperator(ctx, flags.clientFlags)

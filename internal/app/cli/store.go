@@ -115,7 +115,7 @@ A node that is started with its old configuration joins again.`,
 				if err != nil {
 					return err
 				}
-				if err := a.mayAsk(yes); err != nil {
+				if err := a.checkCanConfirm(yes); err != nil {
 					return err
 				}
 				if !yes {
@@ -162,7 +162,7 @@ PostgreSQL's data is not affected.`,
 			if err != nil {
 				return err
 			}
-			if err := a.mayAsk(yes); err != nil {
+			if err := a.checkCanConfirm(yes); err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))

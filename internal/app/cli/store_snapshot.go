@@ -71,7 +71,7 @@ affected, and the nodes use their cached records to detect that the snapshot is 
 				if err != nil {
 					return err
 				}
-				if err := a.mayAsk(yes); err != nil {
+				if err := a.checkCanConfirm(yes); err != nil {
 					return err
 				}
 				found, err := member.Read(args[0])

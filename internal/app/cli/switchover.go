@@ -138,7 +138,7 @@ func (a *app) runSwitchover(ctx context.Context, flags switchoverFlags) error {
 	if flags.cancel {
 		return a.cancelSwitchover(ctx, c, o)
 	}
-	if err := a.mayAsk(flags.yes); err != nil {
+	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
 	preview, err := a.previewSwitchover(ctx, o, req, c.cfg.Timing.ElectionTimeout)

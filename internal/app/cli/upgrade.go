@@ -54,7 +54,7 @@ the old data, with pghad stopped on every node.`,
 
 func runUpgrade(ctx context.Context, a *app, flags replaceFlags, r daemon.UpgradeRequest) error {
 	if !r.Check {
-		if err := a.mayAsk(flags.yes); err != nil {
+		if err := a.checkCanConfirm(flags.yes); err != nil {
 			return err
 		}
 	}
