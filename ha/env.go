@@ -19,64 +19,66 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// env is what the parts of a node share. Its settings change between two reconcile
-// steps only, and the rest never.
+// env holds the dependencies and state that all parts of a node share. The settings change only
+// between reconcile steps, and the configuration never changes.
 type env struct {
-	cfg      NodeConfig
-	keys     record.Keys
-	locker   *lock.Locker
-	elector  *Elector
-	memory   *Memory
-	doubts   localstate.Doubts
-	settings Settings  // in force, see takeSettings
-	progress *progress // of the loop, which others look at
-	forsaken time.Time // when this node last led, and no member could reach it
-	unsaved  string    // why the state of this node could not be saved, as the log has it
+	cfg        NodeConfig
+	keys       record.Keys
+	locker     *lock.Locker
+	elector    *Elector
+	memory     *Memory
+	doubts     localstate.Doubts
+	settings   Settings  // currently in effect; see applySettings
+	progress   *progress // lets other goroutines detect a hung loop
+	isolatedAt time.Time // when this node last resigned because no member could reach it
+	unsaved    string    // the last logged error from saving the local state
 
-	wake    chan struct{} // the one inbox of the loop: "look again", or the end
-	stirred atomic.Bool   // something other than time has filled it since the last reconcile step began
+	wake  chan struct{} // wakes the loop for its next step or for shutdown
+	woken atomic.Bool   // an event, not a timer, has signaled wake since the last step began
 }
 
-// poke makes the loop observe again, at the store too. It never blocks.
-func (e *env) poke() {
-	e.stirred.Store(true)
-	e.awake()
+// notify wakes the loop and forces it to read the store again. It never blocks.
+func (e *env) notify() {
+	e.woken.Store(true)
+	e.wakeUp()
 }
 
-// awake ends a rest because its time is over.
-func (e *env) awake() {
+// wakeUp ends the loop's pause without forcing a read of the store.
+func (e *env) wakeUp() {
 	select {
 	case e.wake <- struct{}{}:
 	default:
 	}
 }
 
-// tellUnsaved logs why the state of this node could not be saved, and not again for as long as that lasts.
-func (e *env) tellUnsaved(err error) {
-	said := e.unsaved
+// logSaveError logs a failure to save the local state. Consecutive identical errors are logged
+// once.
+func (e *env) logSaveError(err error) {
+	previous := e.unsaved
 	if e.unsaved = ""; err != nil {
 		e.unsaved = err.Error()
 	}
-	if e.unsaved != "" && e.unsaved != said {
-		e.cfg.Logger.Warn("state not saved", "error", err)
+	if e.unsaved != "" && e.unsaved != previous {
+		e.cfg.Logger.Warn("could not save the node's state", "error", err)
 	}
 }
 
-// request bounds one exchange with the store or another server.
+// request returns a context with the timeout for one request to the store or to another server.
 func (e *env) request(ctx context.Context, what string) (context.Context, context.CancelFunc) {
 	return timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.Request, what)
 }
 
 func (e *env) self() quorum.Member { return e.memory.State().Member(e.cfg.Name) }
 
-// operator asks in this node's name for what people ask for otherwise.
+// operator returns a client for submitting operator requests, such as a switchover, on behalf of
+// this node.
 func (e *env) operator() (*admin.Operator, error) {
 	return admin.NewOperator(OperatorConfig{
 		Store: e.cfg.Store, Keys: e.keys, Timing: e.cfg.Timing, Clock: e.cfg.Clock, Wall: e.cfg.Wall, Rand: e.cfg.Rand, Logger: e.cfg.Logger,
 	})
 }
 
-// upstreamOf says where a node's server is, from its own record.
+// upstreamOf returns the connection details of a node's server, based on the node's member record.
 func (e *env) upstreamOf(v observation, host string) (pg.Upstream, error) {
 	member, ok := v.records.Member(host)
 	if !ok {
@@ -91,8 +93,8 @@ func (e *env) upstreamOf(v observation, host string) (pg.Upstream, error) {
 	}, nil
 }
 
-// streamName is the application_name to stream under. A life below its floor
-// uses one that no setting lists.
+// streamName returns the application_name for replication. A clone that has not reached its minimum
+// recovery point uses a name that never appears in synchronous_standby_names.
 func (e *env) streamName() string {
 	local := e.memory.State()
 	name := local.Member(e.cfg.Name).String()
@@ -102,7 +104,7 @@ func (e *env) streamName() string {
 	return name
 }
 
-// hold takes a lock by which the node shows something, if it has not got it.
+// hold tries to acquire an informational lock unless the node already holds it.
 func (e *env) hold(ctx context.Context, lease **lock.Lease, key, value string) {
 	if *lease != nil {
 		if (*lease).Check() == nil {
@@ -110,11 +112,11 @@ func (e *env) hold(ctx context.Context, lease **lock.Lease, key, value string) {
 		}
 		leasing.LeaseOf(*lease).Discard()
 	}
-	asked, cancel := e.request(ctx, "asking for "+key)
+	asked, cancel := e.request(ctx, "acquiring "+key)
 	defer cancel()
 	taken, err := e.locker.TryAcquire(asked, key, []byte(value))
 	if err != nil {
-		e.cfg.Logger.DebugContext(ctx, "lock not taken", "key", key, "error", err)
+		e.cfg.Logger.DebugContext(ctx, "could not acquire lock", "key", key, "error", err)
 		return
 	}
 	*lease = taken
@@ -131,35 +133,36 @@ func (e *env) release(ctx context.Context, lease *lock.Lease) {
 	asked, cancel := e.request(context.WithoutCancel(ctx), "releasing "+lease.Key())
 	defer cancel()
 	if err := lease.Release(asked); err != nil {
-		e.cfg.Logger.DebugContext(ctx, "lock not released, it will expire", "key", lease.Key(), "error", err)
+		e.cfg.Logger.DebugContext(ctx, "could not release lock; it will expire", "key", lease.Key(), "error", err)
 	}
 }
 
-// beginNewLife begins a new incarnation of this node's data, which was found behind what it had
-// published, or on a timeline that the cluster has not begun (0: none). It is no recorded member,
-// and starts with the highest promised term in the store.
-func (e *env) beginNewLife(ctx context.Context, v observation, strayed pg.Timeline, cause error) error {
+// beginIncarnation starts a new incarnation of this node's data, because the data is behind a
+// position that the node has published, or is on a timeline that the cluster did not start. The
+// diverged argument is that timeline, or 0. The new incarnation is not a recorded member, and its
+// promised term is the highest term in the store.
+func (e *env) beginIncarnation(ctx context.Context, v observation, diverged pg.Timeline, cause error) error {
 	incarnation, err := e.newIncarnation(ctx, cause)
 	if err != nil {
 		return err
 	}
 	return e.memory.Update(func(s *LocalState) {
-		s.Begin(incarnation, strayed, v.records.Failover.Value)
-		s.SystemID = cmp.Or(s.SystemID, v.records.Initialize.Value) // a node that has lost its state; data of another system is refused before
+		s.Begin(incarnation, diverged, v.records.Failover.Value)
+		s.SystemID = cmp.Or(s.SystemID, v.records.Initialize.Value) // the state may have been lost; foreign data was rejected earlier
 	})
 }
 
-// newIncarnation names the incarnation that the data is from now on.
+// newIncarnation generates an ID for a new incarnation and logs the cause.
 func (e *env) newIncarnation(ctx context.Context, cause error) (string, error) {
 	nonce, err := injected.Nonce(e.cfg.Rand)
 	if err != nil {
 		return "", err
 	}
-	e.cfg.Logger.WarnContext(ctx, "data counts as a new incarnation, comparing it with the primary's before use", "cause", cause)
+	e.cfg.Logger.WarnContext(ctx, "treating the local data as a new incarnation; it will be compared with the primary before use", "cause", cause)
 	return nonce[:8], nil
 }
 
-// awaitsOffice reports whether the primary is being stopped for a switchover to this node.
-func (e *env) awaitsOffice(v observation) bool {
+// isSwitchoverTarget reports whether the primary is being stopped for a switchover to this node.
+func (e *env) isSwitchoverTarget(v observation) bool {
 	return v.records.SwitchoverState.Value == record.SwitchoverStopping && v.records.Switchover.Value.Target == e.self()
 }

@@ -2,14 +2,14 @@ package ha
 
 import "errors"
 
-// The errors of elections and nodes to branch on, by errors.Is.
+// Errors that a Node reports. Test for them with [errors.Is].
 var (
-	// ErrForeignData says that the data directory belongs to another cluster.
-	// Nothing has been changed.
-	ErrForeignData = errors.New("data directory of another cluster")
-	// ErrResigned is the cause of a term that its holder has ended because its
-	// server cannot serve.
+	// ErrForeignData indicates that the data directory belongs to another cluster. The node has not
+	// changed anything.
+	ErrForeignData = errors.New("data directory belongs to another cluster")
+	// ErrResigned indicates that the leader ended its term because its server could not serve
+	// clients.
 	ErrResigned = errors.New("resigned")
-	// ErrHandedOver is the cause of a term that its primary has ended by a switchover.
+	// ErrHandedOver indicates that a term ended with a switchover.
 	ErrHandedOver = errors.New("handed over")
 )

@@ -7,35 +7,35 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Events are optional functions that are called as things happen, from the
-// node's own goroutine: they must return promptly and must not call the Node.
+// Events contains optional callbacks. They run on the node's own goroutine, so they must return
+// promptly and must not call methods of the Node.
 type Events struct {
-	Plan      func(PlanInfo)      // the node's plan, or why it waits, has changed
-	Election  func(ElectionInfo)  // a step of an election by this node
-	Office    func(OfficeInfo)    // this node becomes the leader, or steps down
+	Plan      func(PlanInfo)      // the node's plan or its reason for waiting changed
+	Election  func(ElectionInfo)  // this node performed a step of an election
+	Office    func(OfficeInfo)    // this node became the leader or stepped down
 	Promotion func(PromotionInfo) // this node's server was promoted
-	Gate      func(GateInfo)      // the server is open to clients
-	Rejoin    func(RejoinInfo)    // the node follows, rewinds or clones
-	Quorum    func(QuorumInfo)    // the recorded quorum has changed
-	// Status: the node has looked again, also if it has found nothing new.
+	Gate      func(GateInfo)      // the server started to accept client connections
+	Rejoin    func(RejoinInfo)    // the node followed, rewound or cloned
+	Quorum    func(QuorumInfo)    // the recorded quorum changed
+	// Status is called after every observation, even if nothing changed.
 	Status func(NodeStatus)
-	// Config: the record of the cluster's configuration is another one.
+	// Config is called when the cluster-wide configuration record changes.
 	Config func(ConfigInfo)
-	// Switchover: this node has advanced one.
+	// Switchover is called when this node advances a switchover to its next phase.
 	Switchover func(SwitchoverInfo)
 }
 
-// PlanInfo says what the node is doing and why.
+// PlanInfo describes what the node is doing and why.
 type PlanInfo struct {
 	Action string
 	Why    string
 }
 
-// OfficeInfo says that a term begins or ends on this node.
+// OfficeInfo reports that this node's leadership started or ended.
 type OfficeInfo struct {
 	Term   uint64
 	Begins bool
-	Cause  error // why it ended
+	Cause  error // why the leadership ended
 }
 
 // PromotionInfo describes a promotion.
@@ -46,25 +46,27 @@ type PromotionInfo struct {
 	Took     time.Duration
 }
 
-// GateInfo says that the server is open to clients, and what had been waited for.
+// GateInfo reports that the server accepts client connections. Barrier is the WAL position that the
+// quorum members had to flush first.
 type GateInfo struct {
 	Term    uint64
 	Barrier pg.LSN
-	// Outage is how long the cluster had no primary that admits clients, as far as this node
-	// has seen it: a primary that is lost counts as one until its lock is gone. Zero: not at all.
+	// Outage is the time for which this node observed no primary that accepts connections. A failed
+	// primary counts as available until its leader lock is gone. It is zero if no outage was
+	// observed.
 	Outage time.Duration
 }
 
-// RejoinInfo says how the node comes back to a primary.
+// RejoinInfo describes how the node rejoins the cluster as a replica.
 type RejoinInfo struct {
 	Term   uint64
-	Action string // follow, rewind, clone, or beside: a clone that keeps the old data for now
+	Action string // follow, rewind, clone, or beside (clone and keep the old data)
 	From   string
 	Floor  pg.Position
 	Err    error
 }
 
-// QuorumInfo is the recorded quorum after a change.
+// QuorumInfo describes the recorded quorum after a change.
 type QuorumInfo struct {
 	Version  uint64
 	Recorded quorum.Config

@@ -15,37 +15,37 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// follower is the part of a node that works while the node does not lead: it streams from the
-// leader, votes where there is none, or waits. It belongs to the loop's goroutine.
+// follower is the part of a node that is active while the node is not the leader. It streams from
+// the leader, votes if there is no leader, or waits. Only the loop's goroutine uses it.
 type follower struct {
 	*env
 
 	server    *server
 	publisher *publisher
-	slots     *slotKeeper
+	slots     *slotManager
 	access    *reach.Access
 	primary   *reach.Primary
-	namesake  *namesake
-	// promiser answers requests of other nodes, from their goroutines.
+	duplicate *duplicateDetector
+	// promiser answers promise requests. It is called from other goroutines.
 	promiser *writelease.Promiser
 	// showCopying publishes that the node is about to copy data.
 	showCopying func(ctx context.Context, v observation, why string)
-	// showProgress publishes how far that is; nil says that it has ended, with the next record.
+	// showProgress publishes the progress of the copy. A nil value clears it with the next update.
 	showProgress func(ctx context.Context, v observation, now *record.Progress)
 
-	// findPrimary asks the servers of the cluster that this one follows.
+	// findPrimary queries the servers of a standby cluster's source.
 	findPrimary func(ctx context.Context, v observation) *follow.Primary
 
 	primaryServer follow.Pointed // the last known address of the primary of a term
 
 	replica follow.State
-	renewed func()    // tells an operator that the copy which was ordered begins
-	failing time.Time // since when copies have failed, by the wall clock
-	why     string    // what it waits for in this reconcile step
-	idle    bool      // there was nothing to do in it, and nothing to wait for
+	renewed func()    // notifies the operator that the requested re-clone has started
+	failing time.Time // wall-clock time of the first of the consecutive copy failures
+	why     string    // the reason for waiting in this reconcile step
+	idle    bool      // this step had nothing to do or wait for
 }
 
-// startStandby starts the server as a standby of up, isolated if that is nowhere.
+// startStandby starts the server as a standby of up, or as an isolated standby if up is zero.
 func (f *follower) startStandby(ctx context.Context, up pg.Upstream) error {
 	err := f.server.startStandby(ctx, up)
 	if cutOff := errors.Is(err, errStart) && errors.Is(err, context.DeadlineExceeded); err == nil || cutOff {
@@ -54,55 +54,57 @@ func (f *follower) startStandby(ctx context.Context, up pg.Upstream) error {
 	return err
 }
 
-// dataReplaced says that other data lies in the data directory: a copy whose server has not run yet, or not.
+// dataReplaced resets the state after the data directory was replaced. The fresh argument is true
+// for a new copy whose server has not run yet.
 func (f *follower) dataReplaced(fresh bool) {
 	f.server.starts = starts{}
-	f.replica.OtherData(fresh)
+	f.replica.DataReplaced(fresh)
 }
 
-// followed is the term of another node, which this one follows. It has no ID in a standby cluster.
+// followed is the term of the leader that this node follows. Its ID is zero in a standby cluster.
 type followed struct {
 	record.Term
 
-	nonce  string // of its election
-	system string // the identifier of the cluster's data
+	nonce  string // the nonce of the term's election
+	system string // the cluster's system identifier
 }
 
-// inOffice is the current term, an error if there is none.
-func (v observation) inOffice() (followed, error) {
+// currentTerm returns the current term, or an error if there is none.
+func (v observation) currentTerm() (followed, error) {
 	term, err := v.records.InOffice()
 	return followed{term, v.records.Failover.Value.Nonce, v.records.Initialize.Value}, err
 }
 
-// follow brings the server to stream from the holder of `leader`, as far as
-// its recorded term, its timeline and the node's own history allow.
-func (f *follower) follow(ctx context.Context, v observation, hurry bool) (time.Duration, error) {
-	if !hurry && !f.counts(v) {
+// follow works toward streaming from the leader, as far as the recorded term, the leader's timeline
+// and the node's own history allow.
+func (f *follower) follow(ctx context.Context, v observation, urgent bool) (time.Duration, error) {
+	if !urgent && !f.counts(v) {
 		f.publisher.releaseMemberLock(ctx)
 	}
-	term, err := v.inOffice()
+	term, err := v.currentTerm()
 	if err != nil {
 		return shortPause, err
 	}
-	to, why, unknown := f.aimAt(v, term)
+	to, why, unknown := f.chooseUpstream(v, term)
 	view := f.view(v, term, to)
 	view.Why, view.Unknown = why, unknown
-	view.CanWait = hurry && f.spareable(v)
+	view.CanWait = urgent && f.othersCanAck(v)
 	return f.step(ctx, v, term, view, f.replica.Step)
 }
 
-// step does what package follow says, once that has no more questions. The term is zero in a standby cluster.
+// step executes the plan of package follow. If the plan is a request for information, step adds the
+// result to the view and decides again. The term is zero in a standby cluster.
 func (f *follower) step(ctx context.Context, v observation, term followed, view follow.View, decide func(follow.View) follow.Plan) (time.Duration, error) {
 	for {
 		plan := decide(view)
 		to := view.Target()
 		f.why = plan.Why
 		switch plan.Action {
-		case follow.LookForData:
+		case follow.CheckData:
 			_, err := f.cfg.Postgres.OnDisk(ctx)
-			view.Looked, view.Deleted = true, errors.Is(err, pg.ErrNoData)
+			view.DataChecked, view.Deleted = true, errors.Is(err, pg.ErrNoData)
 		case follow.Isolate:
-			if err := f.restOnOwnData(ctx, v); err != nil && !f.unfit(err) {
+			if err := f.isolate(ctx, v); err != nil && !f.dataUnusable(err) {
 				return shortPause, err
 			}
 			view.Isolated = f.isolated(ctx, v)
@@ -117,28 +119,28 @@ func (f *follower) step(ctx context.Context, v observation, term followed, view 
 		case follow.Keep:
 			return f.keepFollowing(ctx, v, term)
 		case follow.Count:
-			return 0, f.passFloor()
+			return 0, f.markConsistent()
 		case follow.Refuse:
 			return f.cfg.Timing.Observe, fmt.Errorf("%w: %s", ErrPledged, plan.Why)
-		case follow.Begin: // which incarnation the data had, and which term that has promised, is not known
-			return 0, f.beginNewLife(ctx, v, 0, errors.New(plan.Why))
+		case follow.Begin: // the data's incarnation and promised term are unknown
+			return 0, f.beginIncarnation(ctx, v, 0, errors.New(plan.Why))
 		case follow.Preserve:
 			return 0, f.preserve(ctx, plan.Why)
-		case follow.TakeUp:
-			return 0, f.takeUpData(ctx)
-		case follow.TakeBack:
-			return 0, f.takeBack(ctx, plan.Why)
-		case follow.GiveUp:
-			return 0, f.server.giveUp(ctx)
+		case follow.ReuseData:
+			return 0, f.reuseData(ctx)
+		case follow.RestoreOldData:
+			return 0, f.restoreOldData(ctx, plan.Why)
+		case follow.DeleteOldData:
+			return 0, f.server.deleteOldData(ctx)
 
 		case follow.Adopt:
-			return 0, f.goOnFollowing(ctx, term, to)
+			return 0, f.continueFollowing(ctx, term, to)
 		case follow.Point:
 			return 0, f.startFollowing(ctx, term, to)
 		case follow.Start:
-			return 0, f.comeBack(ctx, term, to)
-		case follow.Rest:
-			return 0, f.restOnOwnData(ctx, v)
+			return 0, f.startAndFollow(ctx, term, to)
+		case follow.StayIsolated:
+			return 0, f.isolate(ctx, v)
 
 		case follow.Forget:
 			f.server.detached()
@@ -151,7 +153,7 @@ func (f *follower) step(ctx context.Context, v observation, term followed, view 
 		case follow.Restart:
 			return shortPause, f.restartForStream(ctx, to.Upstream, view.Recorded && view.CommitsWait)
 		case follow.Blocked:
-			f.cfg.Logger.WarnContext(ctx, "replication does not start although the primary is reachable", "primary", to.Upstream.Address(), "reason", f.replica.Stream.Trouble)
+			f.cfg.Logger.WarnContext(ctx, "replication cannot start although the primary is reachable", "primary", to.Upstream.Address(), "reason", f.replica.Stream.Trouble)
 			return shortPause, nil
 		case follow.Replay:
 			return shortPause, f.replayAtOnce(ctx, to.Upstream, plan.Why)
@@ -164,7 +166,7 @@ func (f *follower) step(ctx context.Context, v observation, term followed, view 
 			}
 			return 0, f.rebuild(ctx, v, term, to, plan)
 		case follow.Later:
-			return shortPause, saidError{errors.New(plan.Why)}
+			return shortPause, loggedError{errors.New(plan.Why)}
 		case follow.Beside:
 			return 0, f.copyBeside(ctx, v, term, to, plan.Why)
 		case follow.Ask:
@@ -175,9 +177,9 @@ func (f *follower) step(ctx context.Context, v observation, term followed, view 
 	}
 }
 
-// goOnFollowing binds the node to the term. The server is not touched.
-func (f *follower) goOnFollowing(ctx context.Context, term followed, to follow.Pointed) error {
-	if err := f.pledgeTerm(term); err != nil {
+// continueFollowing promises the term and records the upstream, without affecting the server.
+func (f *follower) continueFollowing(ctx context.Context, term followed, to follow.Pointed) error {
+	if err := f.promiseTerm(term); err != nil {
 		return err
 	}
 	f.setFollowing(to)
@@ -185,14 +187,13 @@ func (f *follower) goOnFollowing(ctx context.Context, term followed, to follow.P
 	return nil
 }
 
-// setFollowing remembers where the server is pointed. What was asked, and found
-// impossible, on the way there is over.
+// setFollowing records the server's upstream and resets the state of the search for it.
 func (f *follower) setFollowing(to follow.Pointed) {
 	f.server.following = to
-	f.replica.Aimed()
+	f.replica.UpstreamSet()
 }
 
-// keepFollowing does what a replica has to while it streams, or may do so soon.
+// keepFollowing performs the routine work of a replica that is streaming or about to stream.
 func (f *follower) keepFollowing(ctx context.Context, v observation, term followed) (time.Duration, error) {
 	if v.server.StreamsFrom(f.server.following.Upstream) {
 		f.copiesWork(ctx)
@@ -203,25 +204,25 @@ func (f *follower) keepFollowing(ctx context.Context, v observation, term follow
 		}
 		f.publisher.takeMemberLock(ctx)
 		f.publisher.showSync(ctx, v.records)
-		f.keepDormant(ctx, v)
+		f.keepStandbySync(ctx, v)
 	}
 	f.slots.keepSlots(ctx, v)
-	f.access.Aim(ctx, f.targets(v, term))
+	f.access.SetTargets(ctx, f.targets(v, term))
 	if !v.server.Streams() {
 		return f.cfg.Timing.Observe / 4, nil
 	}
-	if err := f.keepGate(ctx, v); err != nil { // the rules for clients may be wrong: no reason not to be counted
+	if err := f.keepGate(ctx, v); err != nil { // last, so that invalid client rules do not keep the node out of the quorum
 		return f.cfg.Timing.Observe, err
 	}
 	f.idle = f.why == "" && (f.publisher.memberLock != nil || !f.counts(v))
 	return f.cfg.Timing.Observe, nil
 }
 
-// keepGate opens client access to a standby that streams. While the primary is stopped for a
-// switchover to this node, it closes access if k is above 1: the promotion would have to do that
-// first, see keptByFormer.
+// keepGate opens client access on a streaming standby. If k > 1, it closes client access while the
+// primary is being stopped for a switchover to this node, because the promotion would otherwise
+// have to close it first. See keptByFormer.
 func (f *follower) keepGate(ctx context.Context, v observation) error {
-	target := v.recorded().K > 1 && f.awaitsOffice(v)
+	target := v.recorded().K > 1 && f.isSwitchoverTarget(v)
 	switch {
 	case target == !v.server.GateOpen:
 		return nil
@@ -232,35 +233,36 @@ func (f *follower) keepGate(ctx context.Context, v observation) error {
 	}
 }
 
-// keepDormant keeps the synchronous setting in force that the server needs when it is promoted.
-// That saves a reload after an election. The promotion checks the setting again, and reports what
-// is wrong with it.
-func (f *follower) keepDormant(ctx context.Context, v observation) {
-	wanted := f.server.dormant
-	if v.server.Sync.Equal(wanted) || f.awaitsOffice(v) {
+// keepStandbySync keeps synchronous_standby_names at the value that a promotion would need, which
+// saves a reload after an election. Errors are not fatal, because the promotion checks the setting
+// again.
+func (f *follower) keepStandbySync(ctx context.Context, v observation) {
+	wanted := f.server.standbySync
+	if v.server.Sync.Equal(wanted) || f.isSwitchoverTarget(v) {
 		return
 	}
-	asked, cancel := f.request(ctx, "synchronous setting of a standby")
+	asked, cancel := f.request(ctx, "setting synchronous_standby_names")
 	defer cancel()
 	if err := f.cfg.Postgres.SetSync(asked, wanted); err != nil {
-		f.cfg.Logger.DebugContext(ctx, "synchronous setting for a promotion not in force", "error", err)
+		f.cfg.Logger.DebugContext(ctx, "could not preset synchronous_standby_names for a promotion", "error", err)
 	}
 }
 
-// rememberTimeline keeps the first position that a member was seen to hold on a
-// timeline: if the history file of that is lost, the server comes back at the end of
-// the timeline before it, without what it has acknowledged since.
+// rememberTimeline saves the first position that this member is seen to have on each timeline. This
+// detects the loss of the timeline's history file, after which the server would restart at the end
+// of the previous timeline, without the WAL that it has acknowledged since.
 func (f *follower) rememberTimeline(v observation) error {
 	held := v.server.Held()
 	if held.Timeline <= f.memory.State().Published.Timeline {
 		return nil
 	}
-	held.LSN = min(held.LSN, v.server.Replayed) // half a record may follow, see Fencer.Position
+	held.LSN = min(held.LSN, v.server.Replayed) // the received WAL may end in a partial record; see Fencer.Position
 	return f.memory.Update(func(s *LocalState) { s.Published = held })
 }
 
-// passFloor has the copy of the data count: the server may then stream under its own name.
-func (f *follower) passFloor() error {
+// markConsistent records that the clone has passed its minimum recovery point. The server may then
+// stream with its regular name and count toward the quorum.
+func (f *follower) markConsistent() error {
 	return f.cfg.Effects.Run("rejoin/past-floor", func() error {
 		return f.memory.Update(func(s *LocalState) {
 			s.Floor, s.FloorTerm, s.Crashed, s.Ahead = pg.Position{}, 0, pg.Position{}, false
@@ -271,46 +273,46 @@ func (f *follower) passFloor() error {
 	})
 }
 
-// startFollowing binds the node to the term and points the server at its
-// upstream. The promise comes first: after it the node can only go forward.
+// startFollowing promises the term and points the server at its upstream. The promise is saved
+// first, so that the node can never return to an older term.
 func (f *follower) startFollowing(ctx context.Context, term followed, to follow.Pointed) error {
-	if err := f.pledgeTerm(term); err != nil {
+	if err := f.promiseTerm(term); err != nil {
 		return err
 	}
 	err := f.cfg.Effects.Run("follow/point", func() error { return f.cfg.Postgres.Follow(ctx, to.Upstream) })
 	if err != nil {
-		return fmt.Errorf("follow %s: %w", to.Upstream.Address(), err)
+		return fmt.Errorf("could not follow %s: %w", to.Upstream.Address(), err)
 	}
 	f.setFollowing(to)
-	f.tellFollowing(ctx, term, to)
+	f.reportFollowing(ctx, term, to)
 	return nil
 }
 
-// comeBack binds the node to the term and starts its server, which has ended, as a
-// standby of the term's primary.
-func (f *follower) comeBack(ctx context.Context, term followed, to follow.Pointed) error {
-	if err := f.pledgeTerm(term); err != nil {
+// startAndFollow promises the term and starts the stopped server as a standby of its upstream.
+func (f *follower) startAndFollow(ctx context.Context, term followed, to follow.Pointed) error {
+	if err := f.promiseTerm(term); err != nil {
 		return err
 	}
 	f.setFollowing(to)
 	if err := f.startStandby(ctx, to.Upstream); err != nil {
 		return err
 	}
-	f.tellFollowing(ctx, term, to)
+	f.reportFollowing(ctx, term, to)
 	return nil
 }
 
-func (f *follower) tellFollowing(ctx context.Context, term followed, to follow.Pointed) {
-	f.tellRejoin(RejoinInfo{Term: term.ID, Action: string(rejoin.Follow), From: sourceOf(term, to)})
+func (f *follower) reportFollowing(ctx context.Context, term followed, to follow.Pointed) {
+	f.reportRejoin(RejoinInfo{Term: term.ID, Action: string(rejoin.Follow), From: sourceOf(term, to)})
 	f.cfg.Logger.InfoContext(ctx, "following", "term", term.ID, "primary", sourceOf(term, to), "timeline", term.Timeline, "as", to.Upstream.Name)
 }
 
-// sourceOf is the primary of a term, or in a standby cluster the address that the node streams from.
+// sourceOf returns the name of the term's primary or, in a standby cluster, the address of the
+// upstream.
 func sourceOf(term followed, to follow.Pointed) string {
 	return cmp.Or(term.Primary, to.Upstream.Address())
 }
 
-func (f *follower) pledgeTerm(term followed) error {
+func (f *follower) promiseTerm(term followed) error {
 	if term.ID == 0 {
 		return nil
 	}
@@ -325,12 +327,12 @@ func (f *follower) pledgeTerm(term followed) error {
 	})
 }
 
-// tellCopying publishes that the node is about to copy data: that can take hours, in
-// which its loop does not come to say anything. Nothing depends on it. It returns the observation as it was published.
-func (f *follower) tellCopying(ctx context.Context, v observation, now record.Cluster, how rejoin.Action, source string) observation {
+// reportCopying publishes that a rewind or clone is starting, because it can block the loop for
+// hours. This is only informational. It returns the observation that was published.
+func (f *follower) reportCopying(ctx context.Context, v observation, now record.Cluster, how rejoin.Action, source string) observation {
 	words := map[rejoin.Action]string{
-		rejoin.Rewind: "the data is rewound to that of %s", rejoin.Clone: "the data is copied from %s",
-		rejoin.Beside: "the data of %s is copied beside that of this node",
+		rejoin.Rewind: "rewinding the data to match %s", rejoin.Clone: "cloning the data from %s",
+		rejoin.Beside: "cloning the data from %s alongside the old data",
 	}
 	v.records = now
 	if how != rejoin.Beside {

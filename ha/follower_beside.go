@@ -13,13 +13,13 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// copyBeside makes a copy of the primary's data beside this node's own, puts it in
-// its place, and follows with it. That two lie there is durable from before the
-// first of it, and what is known of the copy is only what was made durable after
-// the last: until then the old data is the vote, wherever it lies, and whatever has
-// happened is taken back.
+// copyBeside clones the primary alongside the existing data, swaps the clone into place, and starts
+// streaming with it. It saves the marker for two data directories before it changes anything, and
+// saves the clone's minimum recovery point only after the clone is complete. After a crash in
+// between, the node votes with the old data, wherever that is located, and the clone is rolled
+// back.
 func (f *follower) copyBeside(ctx context.Context, v observation, term followed, to follow.Pointed, why string) error {
-	now, err := f.askAgain(ctx, term)
+	now, err := f.recheck(ctx, term)
 	if err != nil {
 		return err
 	}
@@ -37,22 +37,22 @@ func (f *follower) copyBeside(ctx context.Context, v observation, term followed,
 		return err
 	}
 	f.server.detached()
-	told := f.tellProgress(ctx, f.tellCopying(ctx, v, now, rejoin.Beside, term.Primary))
-	f.cfg.Logger.InfoContext(ctx, "copying side by side with the old data", "from", term.Primary, "term", term.ID, "why", why)
-	copying, end := f.whileInOffice(ctx, term)
+	stopProgress := f.reportProgress(ctx, f.reportCopying(ctx, v, now, rejoin.Beside, term.Primary))
+	f.cfg.Logger.InfoContext(ctx, "cloning alongside the old data", "from", term.Primary, "term", term.ID, "why", why)
+	copying, end := f.whileTermLasts(ctx, term)
 	var floor pg.Position
 	err = f.cfg.Effects.Run("rejoin/beside", func() (err error) {
 		floor, err = f.cfg.Postgres.CloneBeside(copying, to.Upstream)
 		return err
 	})
-	told()
-	calledOff := end()
-	f.tellRejoin(RejoinInfo{Term: term.ID, Action: string(rejoin.Beside), From: term.Primary, Floor: floor, Err: err})
+	stopProgress()
+	canceled := end()
+	f.reportRejoin(RejoinInfo{Term: term.ID, Action: string(rejoin.Beside), From: term.Primary, Floor: floor, Err: err})
 	if err != nil {
-		if !calledOff && ctx.Err() == nil {
+		if !canceled && ctx.Err() == nil {
 			f.replica.Copies.Beside = retry.Pause{Why: err.Error(), Until: f.cfg.Clock.Now().Add(f.cfg.Timing.ElectionTimeout)}
 		}
-		return errors.Join(fmt.Errorf("copy of %s beside the data: %w", term.Primary, err), f.takeBack(ctx, "it has failed"))
+		return errors.Join(fmt.Errorf("could not clone from %s alongside the old data: %w", term.Primary, err), f.restoreOldData(ctx, "the clone failed"))
 	}
 	err = f.memory.Update(func(s *LocalState) { s.Floor, s.FloorTerm = floor, term.ID })
 	if err != nil {
@@ -64,16 +64,16 @@ func (f *follower) copyBeside(ctx context.Context, v observation, term followed,
 	return f.startStandby(ctx, to.Upstream)
 }
 
-// whileInOffice returns a context that ends when the store shows that the term is
-// over, or that maintenance is on: a copy can take hours, and the node's vote and its
-// keeping still must not wait for it. A store that does not answer ends nothing. end
-// must be called; it reports whether the copy was called off.
-func (f *follower) whileInOffice(ctx context.Context, term followed) (_ context.Context, end func() (calledOff bool)) {
+// whileTermLasts returns a context that is canceled when the store shows that the term has ended or
+// that maintenance mode is on. A clone can take hours, and must not delay the node's vote or
+// maintenance mode. An unavailable store does not cancel the context. The caller must call end,
+// which reports whether the clone was canceled for one of these reasons.
+func (f *follower) whileTermLasts(ctx context.Context, term followed) (_ context.Context, end func() (canceled bool)) {
 	watching, cancel := context.WithCancelCause(ctx)
 	over := make(chan error, 1)
 	go func() {
 		for timectx.Sleep(watching, f.cfg.Clock, f.cfg.Timing.Observe) == nil {
-			if err := f.callsOff(watching, term); err != nil {
+			if err := f.checkTerm(watching, term); err != nil {
 				cancel(err)
 				over <- err
 				return
@@ -87,38 +87,38 @@ func (f *follower) whileInOffice(ctx context.Context, term followed) (_ context.
 	}
 }
 
-// callsOff returns an error when a copy has to end for what the store shows.
-func (f *follower) callsOff(ctx context.Context, term followed) error {
+// checkTerm returns an error if the records in the store require the clone to be canceled.
+func (f *follower) checkTerm(ctx context.Context, term followed) error {
 	records, err := f.readAgain(ctx)
 	if err != nil {
-		return nil //nolint:nilerr // an error is not an absent leader
+		return nil //nolint:nilerr // a store error does not mean that there is no leader
 	}
-	if err := stillInOffice(records, term); err != nil {
+	if err := checkTermIsCurrent(records, term); err != nil {
 		return err
 	}
 	if records.Maintenance.On() {
-		return errors.New("maintenance has begun")
+		return errors.New("maintenance mode was enabled")
 	}
 	return nil
 }
 
-// takeBack makes the kept data what this life holds. That the copy does not count is
-// durable before it is touched: from then on only this can follow.
-func (f *follower) takeBack(ctx context.Context, why string) error {
+// restoreOldData discards the clone and restores the old data directory. It first saves that the
+// clone is invalid, so that the restore is completed after a crash.
+func (f *follower) restoreOldData(ctx context.Context, why string) error {
 	if err := safeguard.Check(safeguard.DeleteClone, safeguard.Facts{State: f.memory.State()}); err != nil {
 		return err
 	}
 	f.server.detached()
-	f.cfg.Logger.InfoContext(ctx, "going back to the old data directory", "why", why)
+	f.cfg.Logger.InfoContext(ctx, "restoring the old data directory", "why", why)
 	err := f.memory.Update(func(s *LocalState) { s.Aside, s.Floor, s.FloorTerm = rejoin.AsideVote, pg.Position{}, 0 })
 	if err != nil {
 		return err
 	}
-	ctx = context.WithoutCancel(ctx) // the copy may have been ended by its end, and this is short
-	bounded, cancel := timectx.With(ctx, f.cfg.Clock, f.cfg.Timing.ElectionTimeout, "taking the data back")
+	ctx = context.WithoutCancel(ctx) // ctx may be what canceled the clone, and the restore is quick
+	bounded, cancel := timectx.With(ctx, f.cfg.Clock, f.cfg.Timing.ElectionTimeout, "restoring the old data directory")
 	defer cancel()
 	if err := f.cfg.Effects.Run("rejoin/take-back", func() error { return f.cfg.Postgres.TakeBack(bounded) }); err != nil {
-		return fmt.Errorf("take back the data from before the copy: %w", err)
+		return fmt.Errorf("could not restore the old data directory: %w", err)
 	}
 	f.dataReplaced(false)
 	return f.memory.Update(func(s *LocalState) { s.Aside = rejoin.AsideNone })

@@ -8,13 +8,13 @@ import (
 	"github.com/pghad/pghad/ha/internal/follow"
 )
 
-// saidError is an error that the log has, or is not to have again.
-type saidError struct{ error }
+// loggedError wraps an error that has already been logged or should not be logged.
+type loggedError struct{ error }
 
-func (e saidError) Unwrap() error { return e.error }
+func (e loggedError) Unwrap() error { return e.error }
 
-// copyFailed takes the failure of a rewind or clone, and has the next one wait. The log has a line when copies
-// begin to fail and one when that is over; why the last one failed, the node shows meanwhile.
+// copyFailed records a failed rewind or clone and applies a backoff. Only the first of several
+// consecutive failures is logged as a warning; the node's status shows the latest error.
 func (f *follower) copyFailed(ctx context.Context, failure follow.Failure) error {
 	if ctx.Err() != nil {
 		return failure.Err
@@ -23,17 +23,17 @@ func (f *follower) copyFailed(ctx context.Context, failure follow.Failure) error
 	if f.replica.Copies.Failed == 0 {
 		level, f.failing = slog.LevelWarn, f.cfg.Wall()
 	}
-	f.cfg.Logger.Log(ctx, level, "copying the data has failed: it is tried again, with pauses that grow",
+	f.cfg.Logger.Log(ctx, level, "could not copy the data; retrying with backoff",
 		"how", string(failure.How), "from", failure.From, "error", failure.Err)
 	failure.At = f.cfg.Clock.Now()
 	f.replica.Copies.Fail(failure, f.cfg.Timing)
-	return saidError{failure.Err}
+	return loggedError{failure.Err}
 }
 
-// copiesWork says that the server streams: whatever kept the node from copying data is over.
+// copiesWork resets the failure count once the server is streaming again.
 func (f *follower) copiesWork(ctx context.Context) {
 	if failed := &f.replica.Copies.Failed; *failed > 0 {
-		f.cfg.Logger.InfoContext(ctx, "the data is whole again, after copies that failed", "failed", *failed, "since", f.failing.UTC().Format(time.RFC3339))
+		f.cfg.Logger.InfoContext(ctx, "replica recovered after failed attempts to copy the data", "failed", *failed, "since", f.failing.UTC().Format(time.RFC3339))
 		*failed = 0
 	}
 }

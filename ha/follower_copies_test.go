@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/ha/internal/follow"
 )
 
-// TestCopiesThatFail: copies that fail one after another have one line in the log when that begins and one when it
-// is over.
+// TestCopiesThatFail verifies that consecutive copy failures are logged once when they start and
+// once when they end.
 func TestCopiesThatFail(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
@@ -25,7 +25,7 @@ func TestCopiesThatFail(t *testing.T) {
 	for range 6 {
 		err := f.copyFailed(t.Context(), follow.Failure{How: follow.Rewind, From: "a", Err: broken})
 		require.ErrorIs(t, err, broken)
-		require.ErrorAs(t, err, &saidError{})
+		require.ErrorAs(t, err, &loggedError{})
 	}
 	require.Equal(t, 1, strings.Count(log.String(), "\n"), log.String())
 	require.Contains(t, log.String(), "level=WARN")

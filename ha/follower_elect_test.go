@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// startedStandby keeps what a server was started to stream from.
+// startedStandby records the upstream of every start.
 type startedStandby struct {
 	PostgresController
 
@@ -37,10 +37,10 @@ func (d *stateInMemory) Save(state LocalState) error {
 	return nil
 }
 
-// TestVoterDoesNotGoOnFollowing: a node that voted while a promise bound it still remembers
-// whom it followed. While the store is away it starts its server as that primary's standby only
-// if it has pledged nothing newer: otherwise it would receive WAL after its vote.
-func TestVoterDoesNotGoOnFollowing(t *testing.T) {
+// TestVoterDoesNotResumeFollowing covers a node that voted but still remembers its former upstream.
+// While the store is unavailable, it may restart its server as a standby of that upstream only if
+// it has not promised a newer term. Otherwise it would receive WAL after its vote.
+func TestVoterDoesNotResumeFollowing(t *testing.T) {
 	t.Parallel()
 	primary := pg.Upstream{Host: "a", Port: 5432, Name: "b.1", Slot: "pghad_b"}
 	for pledge, want := range map[uint64]pg.Upstream{7: primary, 8: {}} {
@@ -55,6 +55,6 @@ func TestVoterDoesNotGoOnFollowing(t *testing.T) {
 		v := observation{storeErr: errors.New("away"), data: role.DataPresent, server: pg.Status{Process: pg.ProcessStopped}}
 		_, err = f.stand(t.Context(), v)
 		require.NoError(t, err)
-		require.Equal(t, []pg.Upstream{want}, postgres.from, "pledge %d", pledge)
+		require.Equal(t, []pg.Upstream{want}, postgres.from, "promised term %d", pledge)
 	}
 }

@@ -9,23 +9,23 @@ import (
 	"github.com/pghad/pghad/ha/rejoin"
 )
 
-// keep is what a node without a term does in maintenance: its server is left as
-// it is, and what it says of itself goes on.
+// keep is the reconcile step of a non-leader in maintenance mode. It leaves the server alone and
+// continues to publish the node's state.
 func (f *follower) keep(ctx context.Context, v observation, why string) (time.Duration, error) {
 	f.why = why
 	m := v.records.Maintenance
-	if v.storeErr == nil && m.Mode.Value == record.MaintenanceLeaving && m.Master.Value == f.cfg.Name && !f.wasHere(v) {
-		f.why += "; it is to end, and this node cannot confirm that: it has no data, and the primary of its name may be on another machine. " +
-			"See that no server of it runs, stop this agent, and end maintenance by force (pghad maintenance disable --force)"
+	if v.storeErr == nil && m.Mode.Value == record.MaintenanceLeaving && m.Master.Value == f.cfg.Name && !f.mayConfirmForPrimary(v) {
+		f.why += "; this node cannot confirm the end of maintenance mode because it has no data, and the primary with its name may be on another host. " +
+			"Make sure that this primary is not running, stop this agent, and run pghad maintenance disable --force"
 	}
 	term, to, led := f.leaderOf(v)
 	if !led {
 		return f.cfg.Timing.Observe, nil
 	}
 	view, state := f.view(v, term, to), f.replica
-	view.Aside = rejoin.AsideView{} // of two data directories both stay
+	view.Aside = rejoin.AsideView{} // if there are two data directories, keep both
 	if state.Step(view).Action == follow.Adopt {
-		if err := f.goOnFollowing(ctx, term, to); err != nil {
+		if err := f.continueFollowing(ctx, term, to); err != nil {
 			return f.cfg.Timing.Observe, err
 		}
 	}
@@ -38,16 +38,16 @@ func (f *follower) keep(ctx context.Context, v observation, why string) (time.Du
 	return f.cfg.Timing.Observe, nil
 }
 
-// leaderOf is the current term, led by another node, and where its server is;
-// false while there is none, which is what maintenance may be for.
+// leaderOf returns the current term and the upstream to follow if another node is the leader.
+// Otherwise it returns false, which is not an error in maintenance mode.
 func (f *follower) leaderOf(v observation) (followed, follow.Pointed, bool) {
 	if v.storeErr != nil {
 		return followed{}, follow.Pointed{}, false
 	}
-	term, err := v.inOffice()
+	term, err := v.currentTerm()
 	if err != nil || term.Primary == f.cfg.Name {
 		return followed{}, follow.Pointed{}, false
 	}
-	to, _, err := f.aimAt(v, term)
+	to, _, err := f.chooseUpstream(v, term)
 	return term, to, err == nil && !to.Upstream.IsZero()
 }

@@ -9,15 +9,16 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// How often a node publishes how far a copy of the data is, and how often it logs it, in looks at the server.
+// Intervals for publishing and logging the progress of a copy, as multiples of Timing.Observe.
 const (
 	publishProgress = 3
 	logProgress     = 60
 )
 
-// tellProgress publishes and logs how far a copy is, until end is called. The loop waits for the copy meanwhile, so that
-// its parts are used by nothing else. v is what tellCopying has published.
-func (f *follower) tellProgress(ctx context.Context, v observation) (end func()) {
+// reportProgress publishes and logs the progress of a copy until end is called. The loop is blocked
+// by the copy in the meantime, so the goroutine has exclusive use of the loop's state. The
+// observation v is the one that reportCopying published.
+func (f *follower) reportProgress(ctx context.Context, v observation) (end func()) {
 	reporter, ok := f.cfg.Postgres.(pg.CopyReporter)
 	if !ok {
 		return func() {}
@@ -49,29 +50,31 @@ func (f *follower) tellProgress(ctx context.Context, v observation) (end func())
 	}
 }
 
-// tellRecovery notes how far a server is that replays WAL before it admits clients, for the node's record, and logs it.
-func (n *Node) tellRecovery(ctx context.Context, v observation) {
+// reportRecovery logs the progress of a server that is replaying WAL before it accepts connections,
+// and saves it for the node's record.
+func (n *Node) reportRecovery(ctx context.Context, v observation) {
 	recovery, now := v.server.Recovery, n.cfg.Clock.Now()
 	if recovery.Total == 0 {
-		n.publisher.recovery, n.recoveryTold = nil, time.Time{}
+		n.publisher.recovery, n.recoveryLogged = nil, time.Time{}
 		return
 	}
 	n.publisher.recovery = progressOf(recovery, now)
-	if n.recoveryTold.IsZero() {
-		n.recoveryTold = recovery.Since
+	if n.recoveryLogged.IsZero() {
+		n.recoveryLogged = recovery.Since
 	}
-	if now.Sub(n.recoveryTold) >= logProgress*n.cfg.Timing.Observe {
-		n.recoveryTold = now
-		told := n.publisher.recovery
-		n.cfg.Logger.InfoContext(ctx, "replaying WAL before clients are admitted", "done_mb", told.Done>>20, "total_mb", told.Total>>20,
-			"percent", told.Percent(), "left", time.Duration(told.Left).String())
+	if now.Sub(n.recoveryLogged) >= logProgress*n.cfg.Timing.Observe {
+		n.recoveryLogged = now
+		reported := n.publisher.recovery
+		n.cfg.Logger.InfoContext(ctx, "replaying WAL before accepting connections", "done_mb", reported.Done>>20, "total_mb", reported.Total>>20,
+			"percent", reported.Percent(), "left", time.Duration(reported.Left).String())
 	}
 }
 
-// progressOf adds how long the rest takes at the speed that the copy has had.
+// progressOf converts c to a progress record, and estimates the remaining time from the average
+// speed so far.
 func progressOf(c pg.Copying, now time.Time) *record.Progress {
 	p := &record.Progress{How: c.How, From: c.From, Done: c.Done, Total: max(c.Total, c.Done)}
-	if took := now.Sub(c.Since); c.Total > c.Done && p.Percent() > 0 && took > 0 { // before that it says nothing
+	if took := now.Sub(c.Since); c.Total > c.Done && p.Percent() > 0 && took > 0 { // an estimate below 1% is meaningless
 		p.Left = record.Duration(time.Duration(float64(took) * float64(c.Total-c.Done) / float64(c.Done)).Round(time.Second))
 	}
 	return p

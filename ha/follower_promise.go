@@ -9,19 +9,19 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// preparePromises says whether this node may promise its primary not to vote, and stores on disk
-// that it may have done so.
+// preparePromises decides whether this node may promise its primary not to vote, and saves on disk
+// that it may have given promises.
 func (f *follower) preparePromises(v observation) {
 	p, local := f.promiser, f.memory.State()
 	state := v.records.Failover.Value
-	f.aimAtPrimary(v, local)
+	f.monitorPrimary(v, local)
 	switch {
-	case !v.server.IsStandby() || local.BelowFloor() || !f.followsPledged(v, local):
-		p.Deny("this node follows no primary")
-	case v.storeErr == nil && !f.disbelieves(v) && (state.ID != local.Pledge || state.Nonce != local.PledgeNonce || state.Phase != record.PhaseTaken):
+	case !v.server.IsStandby() || local.BelowFloor() || !f.followsPromisedTerm(v, local):
+		p.Deny("this node is not following a primary")
+	case v.storeErr == nil && !f.ignoresStaleStore(v) && (state.ID != local.Pledge || state.Nonce != local.PledgeNonce || state.Phase != record.PhaseTaken):
 		p.Deny(fmt.Sprintf("this node sees election %d (%s)", state.ID, state.Phase))
 	// A primary that cannot reach the store does not learn that it should hand over.
-	case v.storeErr == nil && !v.records.Leader.Held() && v.forgotten == "" && replacement(v.records, local.Pledge) != "":
+	case v.storeErr == nil && !v.records.Leader.Held() && v.staleReason == "" && replacement(v.records, local.Pledge) != "":
 		p.Deny("the standbys cannot reach the primary's server")
 	default:
 		p.Allow(f.self(), local.Pledge, local.PledgeNonce)
@@ -34,31 +34,31 @@ func (f *follower) preparePromises(v observation) {
 	}
 }
 
-// aimAtPrimary tells the failure detector which primary to monitor. Without the store, the detector
+// monitorPrimary tells the failure detector which primary to monitor. Without the store, the detector
 // continues with the addresses that it has.
-func (f *follower) aimAtPrimary(v observation, local LocalState) {
+func (f *follower) monitorPrimary(v observation, local LocalState) {
 	if v.storeErr != nil || !v.server.IsStandby() {
 		return
 	}
 	recorded, term := v.recorded(), v.records.Failover.Value
 	primary := recorded.Primary.Node
 	if primary == "" || primary == f.cfg.Name || term.Phase != record.PhaseTaken {
-		f.primary.Aim(reach.Watched{})
+		f.primary.SetTarget(reach.Watched{})
 		return
 	}
 	server, err := f.upstreamOf(v, primary)
 	if err == nil {
 		f.primaryServer = follow.Pointed{Term: term.ID, Node: primary, Upstream: server}
 	}
-	if f.primaryServer.Term != term.ID { // its address is gone with its session, and was never seen
-		f.primary.Aim(reach.Watched{})
+	if f.primaryServer.Term != term.ID { // the address expired with the primary's session before this node saw it
+		f.primary.SetTarget(reach.Watched{})
 		return
 	}
-	said, _ := v.records.Member(primary)
+	published, _ := v.records.Member(primary)
 	status := v.records.Status.Value
 	watched := reach.Watched{
 		Term: term.ID, Server: f.primaryServer.Upstream, Voters: recorded.R() - 1,
-		Heartbeats: said.Silence > 0 && term.ID == local.Pledge && f.server.following.Term == term.ID && recorded.InD(f.self()),
+		Heartbeats: published.Silence > 0 && term.ID == local.Pledge && f.server.following.Term == term.ID && recorded.InD(f.self()),
 		Doubted:    status.Term == term.ID && status.Stalled || !v.server.Streams(),
 	}
 	for _, h := range v.records.Members {
@@ -69,31 +69,31 @@ func (f *follower) aimAtPrimary(v observation, local LocalState) {
 			watched.Peers = append(watched.Peers, reach.Target{Node: h.Name, Server: peer})
 		}
 	}
-	f.primary.Aim(watched)
+	f.primary.SetTarget(watched)
 }
 
-// disbelieves reports whether the store shows less than this node remembers, and no
-// open election. What such a store shows moves this node no more than one that is away
-// does: it neither fences nor votes, hence it can promise what it could promise then.
-func (f *follower) disbelieves(v observation) bool {
+// ignoresStaleStore reports whether the store is stale and shows no open election. The node treats
+// such a store as unavailable: it neither isolates its standby nor votes, so it can keep giving
+// promises.
+func (f *follower) ignoresStaleStore(v observation) bool {
 	state := v.records.Failover.Value
-	return len(v.records.Errs) == 0 && !state.Open() && state.ID < f.memory.State().Pledge && v.forgotten != ""
+	return len(v.records.Errs) == 0 && !state.Open() && state.ID < f.memory.State().Pledge && v.staleReason != ""
 }
 
-// followsPledged reports whether the server follows the primary of this node's
-// promised term. After a restart of the agent, while the store is away, that shows
-// by the name under which it streams: a node streams from no primary of an older
-// term, and a node that has voted does not stream.
-func (f *follower) followsPledged(v observation, local LocalState) bool {
+// followsPromisedTerm reports whether the server follows the primary of this node's promised term.
+// If the agent restarted while the store is unavailable, it infers this from the server streaming
+// with this node's name. That is sound because a node never streams from a primary of an older
+// term, and stops streaming when it votes.
+func (f *follower) followsPromisedTerm(v observation, local LocalState) bool {
 	if f.server.following.Term != 0 {
 		return f.server.following.Term == local.Pledge
 	}
 	return v.storeErr != nil && local.Pledge > 0 && !local.PledgeOwn && v.server.Streams() && follow.StreamsAs(v.server, f.streamName())
 }
 
-// armPromises makes promises possible if there is trouble or a primary waits for one, and reports
-// whether it had to. A reconcile step begins with it, before it asks a store that may hang: the
-// primary that waits has little time left then.
+// armPromises enables promises if there is trouble or a primary is waiting for one, and reports
+// whether it had to save the state for that. Every reconcile step calls it before reading the
+// store, which may hang while the waiting primary's lease runs out.
 func (f *follower) armPromises(trouble bool) bool {
 	p, known := f.promiser, f.memory.State().Promising
 	waiting, armed := p.Waiting()
@@ -110,7 +110,7 @@ func (f *follower) armPromises(trouble bool) bool {
 
 func (f *follower) setPromising(longest time.Duration) {
 	err := f.memory.Update(func(s *LocalState) { s.Promising = longest })
-	f.tellUnsaved(err)
+	f.logSaveError(err)
 	if err == nil {
 		f.promiser.Arm(longest)
 	}

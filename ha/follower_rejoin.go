@@ -17,17 +17,16 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// restOnOwnData makes the node hold still on what it has: a running server is
-// fenced, a stopped one is started as a fenced standby, so that its position is
-// the end of what it holds.
-func (f *follower) restOnOwnData(ctx context.Context, v observation) error {
+// isolate freezes the node's WAL position. It isolates a running server and starts a stopped one as
+// an isolated standby, so that the position is the end of the local WAL.
+func (f *follower) isolate(ctx context.Context, v observation) error {
 	local := f.memory.State()
 	if v.data != role.DataPresent || local.Creating {
 		return nil
 	}
 	f.server.detached()
 	if local.BelowFloor() && !v.server.IsStandby() {
-		// It cannot be opened without its source: at rest it is stopped.
+		// The clone cannot become consistent without its source, so it is stopped instead.
 		return f.server.stop(ctx, pg.StopImmediate)
 	}
 	if v.server.Ended() {
@@ -39,36 +38,37 @@ func (f *follower) restOnOwnData(ctx context.Context, v observation) error {
 	ctx, cancel := timectx.With(ctx, f.cfg.Clock, f.cfg.Timing.ElectionTimeout, "fence")
 	defer cancel()
 	if _, err := f.cfg.Postgres.Position(ctx); err == nil {
-		return nil // it has voted, or was started so: it is fenced
+		return nil // already isolated, by a vote or at startup
 	}
 	if err := f.cfg.Effects.Run("follow/fence", func() error { return f.cfg.Postgres.Fence(ctx) }); err != nil {
-		return fmt.Errorf("fence: %w", err)
+		return fmt.Errorf("could not isolate the standby: %w", err)
 	}
 	return nil
 }
 
-// unfit counts the times that the server did not start on its own data because of that, and
-// reports whether that is enough: the data is then replaced as soon as it is not needed.
-func (f *follower) unfit(err error) bool {
-	if _, later := errors.AsType[laterError](err); later {
+// dataUnusable counts startup failures that are caused by the local data, and reports whether there
+// have been enough to consider the data unusable. The data is then replaced as soon as the cluster
+// does not need it.
+func (f *follower) dataUnusable(err error) bool {
+	if _, later := errors.AsType[backoffError](err); later {
 		return f.replica.Unusable != ""
 	}
 	return errors.Is(err, errStart) && f.replica.StartFailed(err, f.cfg.Clock.Now(), f.cfg.Timing)
 }
 
-// isolated is what the server holds that restOnOwnData has isolated, and how it came there.
+// isolated returns the WAL position and timeline history of a server after isolate.
 func (f *follower) isolated(ctx context.Context, v observation) *follow.Isolated {
 	if v.data != role.DataPresent || f.memory.State().BelowFloor() && !v.server.IsStandby() {
 		return &follow.Isolated{}
 	}
 	own, err := f.cfg.Postgres.Position(ctx)
 	if err != nil {
-		return &follow.Isolated{Err: fmt.Errorf("own position: %w", err)}
+		return &follow.Isolated{Err: fmt.Errorf("read the local WAL position: %w", err)}
 	}
 	return &follow.Isolated{Own: own, Lineage: f.elector.Lineage(ctx, own)}
 }
 
-// ask makes the question part of what the node publishes: is its copy needed?
+// ask adds a question to the node's published record: may this node discard its data?
 func (f *follower) ask(term followed) (err error) {
 	if !f.hasAsked(term) {
 		f.replica.Question, err = leadership.NewQuestion(term.ID, f.cfg.Rand)
@@ -76,25 +76,24 @@ func (f *follower) ask(term followed) (err error) {
 	return err
 }
 
-// hasAsked reports whether the question is one to the primary of this term.
+// hasAsked reports whether the pending question is addressed to the primary of this term.
 func (f *follower) hasAsked(term followed) bool {
 	return leadership.Asks(f.replica.Question, term.ID)
 }
 
-// rebuild makes the data a copy of the primary's, by rewind or clone. Before
-// the first byte is changed the records are read again, and the local state
-// says durably that the data is not to be trusted.
+// rebuild rewinds or re-clones the local data. Before it changes anything, it rereads the records
+// and saves a marker that the data is not to be trusted.
 func (f *follower) rebuild(ctx context.Context, v observation, term followed, to follow.Pointed, plan follow.Plan) error {
 	how := rejoin.Action(plan.Action)
 	if refuse := f.cfg.Policy.Rebuild; refuse != nil && !f.ordered(v) {
 		if why := refuse(rejoin.Plan{Action: how, Why: plan.Why}); why != "" {
-			return saidError{fmt.Errorf("%s: the data is left as it is: %s", plan.Why, why)}
+			return loggedError{fmt.Errorf("%s; the policy does not allow changing the data: %s", plan.Why, why)}
 		}
 	}
 	if how == rejoin.Clone || !v.server.Ended() {
 		f.drop(ctx, &f.publisher.alive)
 	}
-	now, err := f.askAgain(ctx, term)
+	now, err := f.recheck(ctx, term)
 	if err != nil {
 		return err
 	}
@@ -120,7 +119,7 @@ func (f *follower) rebuild(ctx context.Context, v observation, term followed, to
 	if f.replica.Copies.Failed > 0 {
 		level = slog.LevelDebug
 	}
-	told := f.tellProgress(ctx, f.tellCopying(ctx, v, now, how, source))
+	stopProgress := f.reportProgress(ctx, f.reportCopying(ctx, v, now, how, source))
 	f.cfg.Logger.Log(ctx, level, "rebuilding", "how", string(how), "from", source, "term", term.ID, "why", plan.Why)
 	var floor pg.Position
 	err = f.cfg.Effects.Run("rejoin/"+string(how), func() (err error) {
@@ -131,21 +130,21 @@ func (f *follower) rebuild(ctx context.Context, v observation, term followed, to
 		}
 		return err
 	})
-	told()
+	stopProgress()
 	if err == nil && from != to.Upstream && floor.Timeline != term.Timeline {
-		err = fmt.Errorf("its copy ends on timeline %d, and that of term %d is %d", floor.Timeline, term.ID, term.Timeline)
+		err = fmt.Errorf("the copy ends on timeline %d, but term %d is on timeline %d", floor.Timeline, term.ID, term.Timeline)
 	}
-	f.tellRejoin(RejoinInfo{Term: term.ID, Action: string(how), From: source, Floor: floor, Err: err})
+	f.reportRejoin(RejoinInfo{Term: term.ID, Action: string(how), From: source, Floor: floor, Err: err})
 	if errors.Is(err, pg.ErrRewindImpossible) {
 		f.replica.NoRewind = err.Error()
 	}
 	if err != nil {
 		err = f.copyFailed(ctx, follow.Failure{
-			How: plan.Action, Term: term.ID, From: source, Replaced: v.data == role.DataPresent, Err: fmt.Errorf("%s from %s: %w", how, source, err),
+			How: plan.Action, Term: term.ID, From: source, Replaced: v.data == role.DataPresent, Err: fmt.Errorf("could not %s from %s: %w", how, source, err),
 		})
 		return errors.Join(err, f.abandonCopy(ctx, how))
 	}
-	if term.ID == 0 { // no commit waits for the data of a standby cluster
+	if term.ID == 0 { // no commit depends on the data of a standby cluster
 		floor = pg.Position{}
 	}
 	err = f.memory.Update(func(s *LocalState) {
@@ -163,17 +162,17 @@ func (f *follower) rebuild(ctx context.Context, v observation, term followed, to
 	return f.startStandby(ctx, to.Upstream)
 }
 
-// askAgain reads the records for the last time before something is destroyed: the term is still the
-// current one, no election is open, and no other agent has this node's name by now.
-func (f *follower) askAgain(ctx context.Context, term followed) (record.Cluster, error) {
+// recheck rereads the records immediately before data is destroyed. It verifies that the term is
+// still current, that no election is open, and that no other agent has taken this node's name.
+func (f *follower) recheck(ctx context.Context, term followed) (record.Cluster, error) {
 	records, err := f.readAgain(ctx)
 	if err != nil {
 		return records, err
 	}
-	if other, taken := f.namesake.otherOfName(records); taken {
-		return records, fmt.Errorf("another agent runs under the name %s by now, at %s", other.Name, other.Value.ConnURL)
+	if other, taken := f.duplicate.duplicateRecord(records); taken {
+		return records, fmt.Errorf("another agent is now running with the name %s at %s", other.Name, other.Value.ConnURL)
 	}
-	return records, stillInOffice(records, term)
+	return records, checkTermIsCurrent(records, term)
 }
 
 func (e *env) readAgain(ctx context.Context) (record.Cluster, error) {
@@ -182,23 +181,22 @@ func (e *env) readAgain(ctx context.Context) (record.Cluster, error) {
 	return ReadRecords(asked, e.cfg.Store, e.keys)
 }
 
-func stillInOffice(records record.Cluster, term followed) error {
+func checkTermIsCurrent(records record.Cluster, term followed) error {
 	if term.ID == 0 {
 		if !records.Follows() {
-			return errors.New("the cluster follows no other one any more")
+			return errors.New("the cluster is no longer a standby cluster")
 		}
 		return nil
 	}
 	now, err := records.InOffice()
 	if err == nil && now.ID != term.ID {
-		err = fmt.Errorf("term %d has ended, the current one is %d", term.ID, now.ID)
+		err = fmt.Errorf("term %d has ended; the current term is %d", term.ID, now.ID)
 	}
 	return err
 }
 
-// beginCopy makes it durable that the data is about to change. A clone is a new
-// incarnation, which has promised the highest election before it meets any
-// primary; a rewind keeps the life.
+// beginCopy saves that the data is about to change. A clone starts a new incarnation, which
+// promises the current term before it connects to any primary. A rewind keeps the incarnation.
 func (f *follower) beginCopy(term followed, how rejoin.Action) error {
 	incarnation := f.memory.State().Incarnation
 	if how == rejoin.Clone {
@@ -222,25 +220,24 @@ func (f *follower) beginCopy(term followed, how rejoin.Action) error {
 	})
 }
 
-// abandonCopy takes back beginCopy for a rewind that has failed before it
-// changed anything: the data is what it was.
+// abandonCopy undoes beginCopy if a rewind failed before it changed the data.
 func (f *follower) abandonCopy(ctx context.Context, how rejoin.Action) error {
 	if how != rejoin.Rewind {
 		return nil
 	}
 	if _, err := f.cfg.Postgres.OnDisk(ctx); err != nil {
-		return nil //nolint:nilerr // the data was changed: it stays marked, and is cloned
+		return nil //nolint:nilerr // the data was changed, so it stays marked and will be re-cloned
 	}
 	return f.memory.Update(func(s *LocalState) { s.Copying = false })
 }
 
-// takeUpData has the data count as there again.
-func (f *follower) takeUpData(ctx context.Context) error {
-	f.cfg.Logger.InfoContext(ctx, "clone not completed, using the old data again")
+// reuseData clears the copy marker so that the unchanged old data is used again.
+func (f *follower) reuseData(ctx context.Context) error {
+	f.cfg.Logger.InfoContext(ctx, "clone did not complete; using the old data again")
 	return f.memory.Update(func(s *LocalState) { s.Copying = false })
 }
 
-func (f *follower) tellRejoin(info RejoinInfo) {
+func (f *follower) reportRejoin(info RejoinInfo) {
 	if f.cfg.Events.Rejoin != nil {
 		f.cfg.Events.Rejoin(info)
 	}

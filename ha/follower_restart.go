@@ -12,51 +12,51 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// startAgain starts a server that has ended, with the upstream that it had.
+// startAgain starts a server that has exited, with its previous upstream.
 func (f *follower) startAgain(ctx context.Context, up pg.Upstream) error {
 	err := f.startStandby(ctx, up)
-	if err == nil || follow.SpeaksOfData(err) {
+	if err == nil || follow.IsDataError(err) {
 		f.replica.Stream.Restarts++
 	}
 	return err
 }
 
-// restartForStream restarts a server that gets no stream although its upstream is there.
+// restartForStream restarts a server that cannot stream although its upstream is reachable.
 //
-// One node does that at a time, so that the others go on to answer reads: it holds the
-// lock `remaster`, for no longer than the server takes to stop and to start, and waits
-// for nothing else meanwhile. A node that is needed, as commits wait for it, does not wait for the lock.
+// Replicas restart one at a time so that the others keep serving reads. The node holds the
+// `remaster` lock only while the server stops and starts, and waits for nothing else in that time.
+// If commits are waiting for this node, it restarts even without the lock.
 func (f *follower) restartForStream(ctx context.Context, up pg.Upstream, needed bool) error {
 	lease, err := f.takeRemaster(ctx)
 	if lease != nil {
 		defer f.release(ctx, lease)
 	} else if !needed {
-		f.why = fmt.Sprintf("no stream from %s: it is to be restarted when no other node is (%s)", up.Address(), err)
+		f.why = fmt.Sprintf("not streaming from %s; waiting for another node to finish its restart before restarting (%s)", up.Address(), err)
 		return nil
 	}
 	f.replica.Stream.Restarted()
-	f.cfg.Logger.WarnContext(ctx, "replication does not start although the primary is reachable, restarting PostgreSQL",
+	f.cfg.Logger.WarnContext(ctx, "replication cannot start although the primary is reachable; restarting PostgreSQL",
 		"primary", up.Address(), "time", f.replica.Stream.Restarts)
-	return f.restartFenced(ctx)
+	return f.restartIsolated(ctx)
 }
 
-// identify asks an upstream what it is. Its data has to be of the cluster's system.
+// identify queries an upstream's identity and verifies that it has the cluster's system identifier.
 func (f *follower) identify(ctx context.Context, system string, to follow.Pointed) (*pg.Remote, error) {
-	asked, cancel := f.request(ctx, "asking "+to.Upstream.Address()+" who it is")
+	asked, cancel := f.request(ctx, "asking "+to.Upstream.Address()+" for its identity")
 	defer cancel()
 	remote, err := f.cfg.Postgres.Identify(asked, to.Upstream)
 	if err != nil {
 		return nil, err
 	}
 	if remote.SystemID != system {
-		// Not ErrForeignData, which ends the node: its own data is not the foreign one.
-		return nil, fmt.Errorf("the server at %s, where %s should be, is of system %s and this cluster of %s: who answers there?",
-			to.Upstream.Address(), cmp.Or(to.Node, "the other cluster"), remote.SystemID, system)
+		// Do not return ErrForeignData, which would terminate the node. The local data is fine.
+		return nil, fmt.Errorf("the server at %s, which should be %s, has system identifier %s instead of %s; check which server is listening on that address",
+			to.Upstream.Address(), cmp.Or(to.Node, "the source cluster"), remote.SystemID, system)
 	}
 	return &remote, nil
 }
 
-// checkStream looks for what keeps the server from streaming from up, if the controller can.
+// checkStream diagnoses why the server cannot stream from up, if the controller supports that.
 func (f *follower) checkStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
 	checker, can := f.cfg.Postgres.(StreamChecker)
 	if !can {
@@ -70,18 +70,19 @@ func (f *follower) checkStream(ctx context.Context, up pg.Upstream, own pg.Posit
 	return nil
 }
 
-// takeRemaster takes the lock `remaster`. nil: another node has it, or that is not known.
+// takeRemaster tries to acquire the `remaster` lock. It returns a nil lease if another node holds
+// the lock or the outcome is unknown.
 func (f *follower) takeRemaster(ctx context.Context) (*lock.Lease, error) {
-	asked, cancel := f.request(ctx, "taking remaster")
+	asked, cancel := f.request(ctx, "acquiring the remaster lock")
 	defer cancel()
 	return f.locker.TryAcquire(asked, f.keys.Remaster(), []byte(f.cfg.Name))
 }
 
-// restartFenced stops the server and starts it as a standby without a stream. One
-// whose copy cannot be opened without its source stays stopped. A start that fails is
-// tried again, and counted, when the node comes to its own data.
-func (f *follower) restartFenced(ctx context.Context) error {
-	bounded, cancel := timectx.With(ctx, f.cfg.Clock, f.cfg.Timing.ElectionTimeout, "fast stop")
+// restartIsolated stops the server and starts it as an isolated standby. A clone that has not
+// reached its minimum recovery point stays stopped. A failed start is retried and counted by a
+// later call of isolate.
+func (f *follower) restartIsolated(ctx context.Context) error {
+	bounded, cancel := timectx.With(ctx, f.cfg.Clock, f.cfg.Timing.ElectionTimeout, "fast shutdown")
 	defer cancel()
 	if err := f.server.stop(bounded, pg.StopFast); err != nil || f.memory.State().BelowFloor() {
 		return err
@@ -90,7 +91,7 @@ func (f *follower) restartFenced(ctx context.Context) error {
 		if ctx.Err() != nil || !errors.Is(err, errStart) {
 			return err
 		}
-		f.cfg.Logger.WarnContext(ctx, "PostgreSQL not restarted yet", "error", err)
+		f.cfg.Logger.WarnContext(ctx, "could not restart PostgreSQL; will retry", "error", err)
 	}
 	return nil
 }

@@ -8,18 +8,18 @@ import (
 	"github.com/pghad/pghad/ha/internal/reach"
 )
 
-// cascades reports whether the node is to stream from another standby. It then
-// leaves the quorum, and with it the elections.
+// cascades reports whether the node is configured to stream from another standby. Such a node
+// leaves the quorum and therefore does not vote.
 func (s Settings) cascades() bool { return s.Tags.ReplicateFrom != "" }
 
-// mayNotBeGiven reports whether this node must not be given the leadership. One that
-// cascades may still win an election until it is no recorded member any more: others may
-// be past the point from which they could get what only it has.
-func (s Settings) mayNotBeGiven() bool { return s.NoFailover || s.cascades() }
+// barredFromLeading reports whether this node must not be chosen to take over the leadership. A
+// cascading node can still win an election while it is a recorded member, because the other nodes
+// may no longer be able to fetch the WAL that only it has.
+func (s Settings) barredFromLeading() bool { return s.NoFailover || s.cascades() }
 
-// aimAt returns the node to stream from in a term, and its server, with the reason if that is not the
-// one that the settings name. If the server is zero the node waits.
-func (f *follower) aimAt(v observation, term followed) (to follow.Pointed, why string, err error) {
+// chooseUpstream returns the node and server to stream from in a term. The why result explains the
+// choice if it differs from the configured source. If the server is zero, the node must wait.
+func (f *follower) chooseUpstream(v observation, term followed) (to follow.Pointed, why string, err error) {
 	view := f.cascade(v, term)
 	plan := cascade.Decide(view)
 	if source := &f.replica.Source; source.Usable != plan.Usable {
@@ -34,14 +34,14 @@ func (f *follower) aimAt(v observation, term followed) (to follow.Pointed, why s
 	}
 	to.Upstream, err = f.upstreamOf(v, to.Node)
 	if err != nil && view.Current == plan.Upstream && plan.Upstream != term.Primary {
-		// Its agent is gone and its server need not be.
+		// The upstream's agent is down, but its server may still be running.
 		to.Upstream, err = f.server.following.Upstream, nil
 		to.Upstream.Name = f.streamName()
 	}
 	return to, plan.Why, err
 }
 
-// cascade is the view of the decision from whom to stream.
+// cascade builds the input for cascade.Decide.
 func (f *follower) cascade(v observation, term followed) cascade.View {
 	now, wanted, source := f.cfg.Clock.Now(), f.settings.Tags.ReplicateFrom, &f.replica.Source
 	if source.Name != wanted || source.Term != term.ID {
@@ -62,20 +62,20 @@ func (f *follower) cascade(v observation, term followed) cascade.View {
 		return view
 	}
 	for _, h := range v.records.Members {
-		said := h.Value
+		published := h.Value
 		peer := cascade.Peer{
-			Name: h.Name, Source: said.Tags.ReplicateFrom, Follows: said.Follows,
-			Streams: streamsInTerm(said, term),
+			Name: h.Name, Source: published.Tags.ReplicateFrom, Follows: published.Follows,
+			Streams: streamsInTerm(published, term),
 		}
-		if peer.Follows == "" && said.Upstream != "" {
-			peer.Follows = term.Primary // a version that knows no others
+		if peer.Follows == "" && published.Upstream != "" {
+			peer.Follows = term.Primary // an older release, which can only follow the primary
 		}
 		view.Peers = append(view.Peers, peer)
 	}
 	return view
 }
 
-// targets are the servers that this one may have to follow: the members whose servers run.
+// targets returns the running servers that this node may have to follow in the future.
 func (f *follower) targets(v observation, term followed) []reach.Target {
 	var targets []reach.Target
 	for _, h := range v.records.Members {

@@ -9,7 +9,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// TestTargets: a standby tries the servers that run and that it may have to follow, not itself and none that is off.
+// TestTargets verifies that a standby tests its connections only to other nodes whose servers are
+// running.
 func TestTargets(t *testing.T) {
 	t.Parallel()
 	f := &follower{env: &env{memory: &Memory{}, cfg: NodeConfig{Name: "a", Clock: clock.NewMock()}}}

@@ -11,11 +11,11 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// standing is the server as the decisions of package follow see it.
-func (f *follower) standing(v observation) follow.Replica {
+// replicaState describes the local server for package follow.
+func (f *follower) replicaState(v observation) follow.Replica {
 	local := f.memory.State()
 	r := follow.Replica{
-		Server: v.server, Disk: v.disk, Before: f.server.following, Pledge: local.Pledge, BelowFloor: local.BelowFloor(),
+		Server: v.server, Disk: v.disk, Before: f.server.following, PromisedTerm: local.Pledge, Inconsistent: local.BelowFloor(),
 	}
 	if end := v.records.Failover.Value.Handover; end != nil {
 		r.End = &follow.End{From: end.From.Node, Own: end.From == f.self(), Position: end.Position}
@@ -23,18 +23,18 @@ func (f *follower) standing(v observation) follow.Replica {
 	return r
 }
 
-// view is that, with the leader of a term and where the node is to stream from in it.
+// view builds the decision input for following the leader of a term through the given upstream.
 func (f *follower) view(v observation, term followed, to follow.Pointed) follow.View {
-	local, state, said := f.memory.State(), v.records.Failover.Value, v.records.Status.Value
+	local, state, published := f.memory.State(), v.records.Failover.Value, v.records.Status.Value
 	before, known := v.records.History.Value.Find(f.server.following.Term)
 	view := follow.View{
-		Replica: f.standing(v), Now: f.cfg.Clock.Now(), Timing: f.cfg.Timing, Data: v.data,
-		Stateless: local.Incarnation == "" && v.data == role.DataPresent && !local.Creating, Untouched: f.isAsBefore(v),
-		Aside: f.aside(v, term.ID), Ordered: f.ordered(v), Floor: local.Floor, Strayed: local.Strayed,
+		Replica: f.replicaState(v), Now: f.cfg.Clock.Now(), Timing: f.cfg.Timing, Data: v.data,
+		Stateless: local.Incarnation == "" && v.data == role.DataPresent && !local.Creating, Untouched: f.dataUnchanged(v),
+		Aside: f.aside(v, term.ID), Ordered: f.ordered(v), MinRecoveryPoint: local.Floor, DivergedTimeline: local.Strayed,
 		Crashed: local.Crashed, Ahead: local.Ahead, Async: v.recorded().Mode == quorum.ModeAsync,
 		Term: term.ID, Leader: term.Primary, Timeline: term.Timeline, SameTimeline: known && before.Timeline == term.Timeline,
 		Promoted: term.SwitchAt != 0, Barred: local.Bars(term.ID, term.nonce),
-		Aim: to.Node, Upstream: to.Upstream,
+		UpstreamNode: to.Node, Upstream: to.Upstream,
 		Recorded: v.recorded().InD(f.self()), Counts: !f.settings.Relaxed && !f.settings.NoSync && !f.settings.cascades(),
 		CommitsWait: f.commitsWait(v), ElectionOpen: state.Open(),
 		Offers: f.offers(v, term), Published: pg.Position{Timeline: term.Timeline},
@@ -43,28 +43,29 @@ func (f *follower) view(v observation, term followed, to follow.Pointed) follow.
 		view.Data = role.DataIncomplete
 	}
 	if local.Copying {
-		view.Floor = pg.Position{}
+		view.MinRecoveryPoint = pg.Position{}
 	}
-	if said.Term == term.ID {
-		view.Published.LSN = said.Flushed
+	if published.Term == term.ID {
+		view.Published.LSN = published.Flushed
 	}
-	if question := f.replica.Question; f.hasAsked(term) && said.Term == term.ID {
-		view.Spared, view.Beside = said.Spared[f.cfg.Name] == question, said.Beside[f.cfg.Name] == question
+	if question := f.replica.Question; f.hasAsked(term) && published.Term == term.ID {
+		view.MayDiscard, view.Beside = published.Spared[f.cfg.Name] == question, published.Beside[f.cfg.Name] == question
 	}
 	_, view.Checkable = f.cfg.Postgres.(StreamChecker)
 	return view
 }
 
-// counts reports whether this node may be counted as a holder of commits: it
-// streams from the leader, is past its floor, and is not one that cascades.
+// counts reports whether this node can count toward the quorum: it is streaming in the current
+// term, has passed its minimum recovery point, and is not a cascading standby.
 func (f *follower) counts(v observation) bool {
 	return v.server.IsStandby() && v.server.Streams() && f.server.following.Term != 0 &&
 		f.server.following.Term == v.records.Failover.Value.ID && !f.memory.State().BelowFloor() && !f.settings.cascades()
 }
 
-// spareable reports whether enough other members can acknowledge commits. Then the server of a former
-// primary starts a moment later: where nodes share a machine, it would slow those that clients wait for.
-func (f *follower) spareable(v observation) bool {
+// othersCanAck reports whether enough other members are running to acknowledge commits. If so, a
+// former primary delays the start of its server. On a shared host, the start would slow down the
+// nodes that clients are waiting for.
+func (f *follower) othersCanAck(v observation) bool {
 	recorded, others := v.recorded(), 0
 	for _, m := range recorded.Members {
 		if m != f.self() && slices.Contains(v.records.Alive, m.Node) {
@@ -74,46 +75,47 @@ func (f *follower) spareable(v observation) bool {
 	return others >= recorded.K
 }
 
-// needed reports whether commits wait for this node, which is a recorded member.
+// needed reports whether this node is a recorded member and commits are waiting for it.
 func (f *follower) needed(v observation) bool {
 	return v.recorded().InD(f.self()) && f.commitsWait(v)
 }
 
-// commitsWait reports whether fewer other members stream than must acknowledge, as far as the
-// primary has said.
+// commitsWait reports whether fewer than k other members are streaming, according to the primary's
+// published status.
 func (f *follower) commitsWait(v observation) bool {
-	recorded, said := v.recorded(), v.records.Status.Value
+	recorded, published := v.recorded(), v.records.Status.Value
 	if recorded.K == 0 {
 		return false
 	}
 	others := 0
 	for _, m := range recorded.Members {
-		if m != f.self() && said.Term == v.records.Failover.Value.ID && said.Nodes[m.Node].Stream == stateStreaming {
+		if m != f.self() && published.Term == v.records.Failover.Value.ID && published.Nodes[m.Node].Stream == stateStreaming {
 			others++
 		}
 	}
 	return others < recorded.K
 }
 
-// ordered reports whether the data is to be copied anew although the server could go on with it.
+// ordered reports whether a re-clone that an operator requested should proceed, even though the
+// data is usable.
 func (f *follower) ordered(v observation) bool {
 	return f.replica.Copies.Renews(f.cfg.Clock.Now(), f.needed(v))
 }
 
-// aside is what the node knows of two data directories. Term is the current one, zero if there is no
-// leader.
+// aside describes the old data directory that is kept during a clone. The term is zero if there is
+// no leader.
 func (f *follower) aside(v observation, term uint64) rejoin.AsideView {
 	local := f.memory.State()
 	return rejoin.AsideView{Aside: local.Aside, Kept: v.server.Ended() && v.disk.Kept, Source: local.FloorTerm, Term: term}
 }
 
-// isAsBefore reports whether the data is what it was before a copy that has come to nothing: it
-// is whole, and was shut down cleanly, which a copy is not before its server has run.
-func (f *follower) isAsBefore(v observation) bool {
+// dataUnchanged reports whether a failed copy left the old data intact. Intact data shows a clean
+// shutdown, which a copy never does before its server has run.
+func (f *follower) dataUnchanged(v observation) bool {
 	return f.memory.State().Copying && v.data == role.DataIncomplete && v.server.Ended() && v.disk.Clean
 }
 
-// offers are the nodes that offer themselves for copies of the data (the tag clonefrom), which spares the primary.
+// offers returns the nodes with the clonefrom tag, which can serve a clone instead of the primary.
 func (f *follower) offers(v observation, term followed) []rejoin.Source {
 	var offers []rejoin.Source
 	for _, h := range v.records.Members {
@@ -127,27 +129,27 @@ func (f *follower) offers(v observation, term followed) []rejoin.Source {
 	return offers
 }
 
-// streamsInTerm reports whether a node says that it streams in a term, on its
-// timeline, with a copy that is complete.
-func streamsInTerm(said record.Member, term followed) bool {
-	return said.State == stateStreaming && said.Pledge == term.ID && said.Timeline == term.Timeline && said.Floor == nil
+// streamsInTerm reports whether a node's record shows that it is streaming in the given term, on
+// that term's timeline, and with consistent data.
+func streamsInTerm(published record.Member, term followed) bool {
+	return published.State == stateStreaming && published.Pledge == term.ID && published.Timeline == term.Timeline && published.Floor == nil
 }
 
-// vacancy is what the node goes by while there is no leader.
-func (f *follower) vacancy(v observation, hurry bool) follow.Vacancy {
+// leaderlessView builds the decision input for a cluster with no leader.
+func (f *follower) leaderlessView(v observation, urgent bool) follow.Leaderless {
 	state := v.records.Failover.Value
 	// A primary that resigned because it was cut off abstains for longer than an election waits for a
 	// missing vote. Otherwise it would win with its unreplicated WAL, and stall again. This ends
 	// when it follows a later term.
 	local := f.memory.State()
-	abstains := f.cfg.Clock.Since(f.forsaken) < 2*f.cfg.Timing.ElectionTimeout+f.cfg.Timing.TTL && local.Pledge <= local.Office.Term
-	vacancy := follow.Vacancy{
-		Replica: f.standing(v), Missed: v.records.Leader.Held(), Forsaken: abstains,
+	abstains := f.cfg.Clock.Since(f.isolatedAt) < 2*f.cfg.Timing.ElectionTimeout+f.cfg.Timing.TTL && local.Pledge <= local.Office.Term
+	leaderlessView := follow.Leaderless{
+		Replica: f.replicaState(v), LeaderSuspected: v.records.Leader.Held(), WasIsolated: abstains,
 		Promised: f.promiser.Bound(), Data: v.data == role.DataPresent || f.memory.State().BelowFloor(), Aside: f.aside(v, 0),
-		Own: state.Winner == f.self(), CanWait: hurry && f.spareable(v),
+		Own: state.Winner == f.self(), CanWait: urgent && f.othersCanAck(v),
 	}
-	if vacancy.Own || state.Phase == record.PhaseWon {
-		vacancy.Winner = state.Winner.Node
+	if leaderlessView.Own || state.Phase == record.PhaseWon {
+		leaderlessView.Winner = state.Winner.Node
 	}
-	return vacancy
+	return leaderlessView
 }

@@ -19,53 +19,53 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// leader is the part of a node that works while the node holds the lock `leader`, or takes it without
-// an election. It belongs to the loop's goroutine.
+// leader is the part of a node that is active while the node holds the leader lock or acquires it
+// without an election. Only the loop's goroutine uses it.
 type leader struct {
 	*env
 
 	server      *server
 	observer    *observer
 	publisher   *publisher
-	slots       *slotKeeper
+	slots       *slotManager
 	access      *reach.Access
 	coordinator *SwitchoverCoordinator
 
-	office   *office       // nil while this node is not the leader
-	creating retry.Pause   // initial data that could not be made
-	outage   time.Time     // see noteOutage
-	full     lead.FullDisk // as the last term has left it
-	leaving  string        // the switchover by which the node hands over at its end, until that has ended
-	doubts   atomic.Bool   // the store shows less than this node remembers
-	// unguarded: the server runs without the guard that it should have.
+	activeTerm *activeTerm   // nil while this node is not the leader
+	creating   retry.Pause   // backoff after a failed initdb
+	outage     time.Time     // see noteOutage
+	full       lead.FullDisk // carried over from the previous term
+	leaving    string        // ID of the pending switchover that was requested at exit
+	storeStale atomic.Bool   // the store is behind the records that this node has read
+	// unguarded is true if the server should have a guard but is running without one.
 	unguarded atomic.Bool
-	why       string // what it waits for in this reconcile step
-	idle      bool   // there was nothing to do in it, and nothing to wait for
+	why       string // the reason for waiting in this reconcile step
+	idle      bool   // this step had nothing to do or wait for
 }
 
-// lead does what package lead says the holder of `leader` has to do. Everything in it but the end of the term ends when the
-// write lease does.
+// lead executes the plan of package lead. Every action except stepping down is canceled when the
+// write lease expires.
 func (l *leader) lead(ctx context.Context, v observation) (time.Duration, error) {
-	o := l.office
+	o := l.activeTerm
 	leading, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(o.ctx, func() { cancel(context.Cause(o.ctx)) })()
 
 	if ended, err := o.start.Ended(); ended {
 		o.start = nil
-		return 0, err // the observation may be older than the end
+		return 0, err // the observation may predate the end of the start
 	}
 	view := l.view(v)
 	for {
 		plan := o.state.Step(view)
 		l.why, o.cannotCommit = plan.Why, o.state.CannotCommit(view)
 		switch plan.Action {
-		case lead.LetGo:
+		case lead.ReleaseLease:
 			l.release(leading, o.Lease)
 			view = l.view(v)
 			view.Vanished = false
-		case lead.Settle:
-			if err := l.settle(leading, v.records.Quorum); err != nil {
+		case lead.RewriteQuorum:
+			if err := l.rewriteQuorum(leading, v.records.Quorum); err != nil {
 				return 0, err
 			}
 			view.Settled = true
@@ -73,9 +73,9 @@ func (l *leader) lead(ctx context.Context, v observation) (time.Duration, error)
 			view.Prepared, view.Unprepared = true, l.prepare(leading, lead.PromotionSetting(view.Quorum))
 		case lead.TryWrite:
 			view.Tried, view.CannotWrite = true, l.tryWrite(leading)
-		case lead.MoveAway:
-			if err := l.askSwitchover(leading, view.Refuge); err != nil {
-				l.cfg.Logger.WarnContext(ctx, "disk full, and no switchover possible", "error", err)
+		case lead.RequestSwitchover:
+			if err := l.askSwitchover(leading, view.SwitchoverTarget); err != nil {
+				l.cfg.Logger.WarnContext(ctx, "disk is full and a switchover is not possible", "error", err)
 			}
 
 		case lead.Promote:
@@ -83,12 +83,12 @@ func (l *leader) lead(ctx context.Context, v observation) (time.Duration, error)
 			switch {
 			case err == nil:
 				return 0, l.recordSwitch(leading, v.records, done)
-			case o.warrant.Check() != nil:
+			case o.writeLease.Check() != nil:
 				return 0, err
 			}
 			view.NotPromoted = err
 		case lead.RecordSwitch:
-			done, err := l.cfg.Postgres.Promote(leading, o.warrant, o.Timeline, pg.Position{}) // says where it switched
+			done, err := l.cfg.Postgres.Promote(leading, o.writeLease, o.Timeline, pg.Position{}) // already promoted; returns the switch point
 			if err != nil {
 				return shortPause, err
 			}
@@ -105,10 +105,10 @@ func (l *leader) lead(ctx context.Context, v observation) (time.Duration, error)
 			return 0, l.startPrimary(leading, view)
 
 		case lead.Await:
-			l.access.Keep(leading, v.server) // members that are waited for connect by it
+			l.access.Keep(leading, v.server) // the awaited members need these access rules to connect
 			return shortPause, nil
 		case lead.OpenToClients:
-			return 0, l.admit(leading) // slots and the rest follow at once, clients are not kept waiting for them
+			return 0, l.admit(leading) // slots and records follow in the next step, so that clients do not wait
 		case lead.Serve:
 			return l.serve(leading, v)
 
@@ -116,14 +116,14 @@ func (l *leader) lead(ctx context.Context, v observation) (time.Duration, error)
 			return l.regain(leading, v, view.Lasts)
 		case lead.Resolve:
 			return 0, l.resolveSwitchover(leading, v)
-		case lead.GiveWay, lead.StepDown, lead.Resign:
+		case lead.Concede, lead.StepDown, lead.Resign:
 			if plan.Abstain {
-				l.forsaken = view.Now
+				l.isolatedAt = view.Now
 			}
 			if plan.Written != (pg.Position{}) {
-				l.tellUnsaved(l.memory.Update(func(s *LocalState) { s.Crashed = plan.Written }))
+				l.logSaveError(l.memory.Update(func(s *LocalState) { s.Crashed = plan.Written }))
 			}
-			return 0, l.stepDown(ctx, v.server, ending(plan))
+			return 0, l.stepDown(ctx, v.server, endCause(plan))
 		case lead.Watch:
 			return shortPause, nil
 		default: // lead.Wait
@@ -132,14 +132,14 @@ func (l *leader) lead(ctx context.Context, v observation) (time.Duration, error)
 	}
 }
 
-// ending is why a term ends.
-func ending(plan lead.Plan) error {
+// endCause returns the error that explains why a term ends.
+func endCause(plan lead.Plan) error {
 	cause := plan.Err
 	if cause == nil {
 		cause = errors.New(plan.Why)
 	}
 	switch plan.Action {
-	case lead.GiveWay:
+	case lead.Concede:
 		return fmt.Errorf("%w: %w", lock.ErrLockLost, cause)
 	case lead.Resign:
 		return fmt.Errorf("%w: %w", ErrResigned, cause)
@@ -148,9 +148,10 @@ func ending(plan lead.Plan) error {
 	}
 }
 
-// settle writes the record of the quorum again as it is, under the revision just read: the server starts with the recorded
-// setting, and a write of unknown outcome, guarded by an older revision, can land no more. It could claim less.
-func (l *leader) settle(ctx context.Context, recorded record.Rec[record.Quorum]) error {
+// rewriteQuorum rewrites the quorum record unchanged, conditional on the revision that was just
+// read. This prevents an earlier write with an unknown outcome from being applied later. Such a
+// write could disagree with the recorded setting with which the server is about to start.
+func (l *leader) rewriteQuorum(ctx context.Context, recorded record.Rec[record.Quorum]) error {
 	nonce, err := injected.Nonce(l.cfg.Rand)
 	if err != nil {
 		return err
@@ -160,29 +161,31 @@ func (l *leader) settle(ctx context.Context, recorded record.Rec[record.Quorum])
 		Then: []dcs.Op{{Key: l.keys.Quorum(), Value: record.Encode(recorded.Value.Next(nonce, recorded.Value.Config))}},
 	})
 	if err == nil {
-		l.office.warrant.Settle(recorded.Value.Config)
+		l.activeTerm.writeLease.Settle(recorded.Value.Config)
 	}
 	return err
 }
 
-// prepare makes the isolated standby ready for its promotion: the next agent would finish this term, and the setting of the term
-// is in force before the server can acknowledge anything.
+// prepare readies the isolated standby for promotion. It saves the term, so that a restarted agent
+// would continue it, and applies the synchronous setting before the server can acknowledge any
+// commit.
 func (l *leader) prepare(ctx context.Context, setting pg.SyncSetting) error {
-	if err := l.mark(); err != nil {
+	if err := l.saveTerm(); err != nil {
 		return err
 	}
-	return l.adoptDormant(ctx, setting)
+	return l.applyPromotionSetting(ctx, setting)
 }
 
-// promote turns the standby into the primary of the reserved timeline. The former position is that of keptByFormer.
+// promote promotes the standby onto the reserved timeline. For the former argument, see
+// keptByFormer.
 func (l *leader) promote(ctx context.Context, former pg.Position) (done pg.Promotion, err error) {
-	o, began := l.office, l.cfg.Clock.Now()
+	o, began := l.activeTerm, l.cfg.Clock.Now()
 	l.server.writable = true
 	err = l.cfg.Effects.Run("server/promote", func() error {
 		if err := l.setDeadline(ctx, o); err != nil {
 			return err
 		}
-		done, err = l.cfg.Postgres.Promote(ctx, o.warrant, o.Timeline, former)
+		done, err = l.cfg.Postgres.Promote(ctx, o.writeLease, o.Timeline, former)
 		return err
 	})
 	if err != nil {
@@ -195,16 +198,16 @@ func (l *leader) promote(ctx context.Context, former pg.Position) (done pg.Promo
 			Term: o.Term, Timeline: done.Timeline, SwitchAt: done.SwitchAt, Took: l.cfg.Clock.Since(began),
 		})
 	}
-	if done.GateOpen { // else the next observation shows what the members have flushed
-		l.tellOpen(ctx, done.SwitchAt)
+	if done.GateOpen { // otherwise a later observation shows what the members have flushed
+		l.reportOpen(ctx, done.SwitchAt)
 	}
 	return done, nil
 }
 
-// adoptDormant puts the setting in force on the standby that is about to be
-// promoted: a new session shows it, and no walsender of a cascaded standby is
-// left that could still count by the old one (rule X9 of pg/pgtest).
-func (l *leader) adoptDormant(ctx context.Context, setting pg.SyncSetting) error {
+// applyPromotionSetting applies synchronous_standby_names on the standby that is about to be
+// promoted. It ensures that a new session shows the value, and terminates the walsenders of
+// cascading standbys, which could still use the old value (rule X9 in pg/pgtest).
+func (l *leader) applyPromotionSetting(ctx context.Context, setting pg.SyncSetting) error {
 	view, err := l.cfg.Postgres.SyncView(ctx)
 	if err == nil && !view.Setting.Equal(setting) {
 		if err = l.cfg.Postgres.SetSync(ctx, setting); err == nil {
@@ -212,52 +215,53 @@ func (l *leader) adoptDormant(ctx context.Context, setting pg.SyncSetting) error
 		}
 	}
 	if err == nil && len(view.Senders) > 0 {
-		// One whose connection is full ends at the second signal only: the next look sends that.
-		asked, cancel := l.request(ctx, "end of the walsenders")
+		// A walsender that is blocked on a full socket exits only after a second signal, which the
+		// next step sends.
+		asked, cancel := l.request(ctx, "terminating walsenders")
 		err = l.cfg.Postgres.DropSenders(asked)
 		cancel()
 	}
 	if err != nil {
-		return fmt.Errorf("synchronous setting: %w", err)
+		return fmt.Errorf("set synchronous_standby_names: %w", err)
 	}
 	return nil
 }
 
-// recordSwitch adds the switch LSN to the term's entry of `history` and writes
-// `timeline`. Others follow when they read it.
+// recordSwitch adds the timeline's switch point to the term's entry in `history` and updates
+// `timeline`. The replicas follow the new primary once they read it.
 func (l *leader) recordSwitch(ctx context.Context, records record.Cluster, done pg.Promotion) error {
 	history := records.History.Value.Switched(done)
 	return l.commitAsLeader(ctx, "office/switch", dcs.Txn{
 		If: []dcs.Guard{records.History.Guard(l.keys.History()), records.Timeline.Guard(l.keys.Timeline())},
 		Then: []dcs.Op{
 			{Key: l.keys.History(), Value: record.Encode(history)},
-			{Key: l.keys.Timeline(), Value: []byte(l.office.Timeline.String())},
+			{Key: l.keys.Timeline(), Value: []byte(l.activeTerm.Timeline.String())},
 		},
 	})
 }
 
-// askSwitchover asks for a switchover to a member that has room.
+// askSwitchover requests a switchover to a member that has free disk space.
 func (l *leader) askSwitchover(ctx context.Context, to string) error {
 	operator, err := l.operator()
 	if err != nil {
 		return err
 	}
-	ctx, cancel := l.request(ctx, "asking for a switchover")
+	ctx, cancel := l.request(ctx, "requesting a switchover")
 	defer cancel()
-	_, err = operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{From: l.cfg.Name, To: to, By: "the full disk of " + l.cfg.Name})
+	_, err = operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{From: l.cfg.Name, To: to, By: "full disk on " + l.cfg.Name})
 	if err != nil && !errors.Is(err, admin.ErrRefused) {
-		return fmt.Errorf("hand over because the disk is full: %w", err)
+		return fmt.Errorf("request a switchover: %w", err)
 	}
 	return nil
 }
 
-// commitAsLeader writes what only the primary writes: guarded by the lock's
-// token beside the caller's guards.
+// commitAsLeader commits a transaction that only the leader may write. It adds the leader lock's
+// fencing token to the transaction's conditions.
 func (l *leader) commitAsLeader(ctx context.Context, effect string, txn dcs.Txn) error {
-	if err := l.office.Lease.Check(); err != nil {
+	if err := l.activeTerm.Lease.Check(); err != nil {
 		return err
 	}
-	txn.If = append(txn.If, l.office.Lease.Guard())
+	txn.If = append(txn.If, l.activeTerm.Lease.Guard())
 	ctx, cancel := l.request(ctx, "writing "+effect)
 	defer cancel()
 	return l.cfg.Effects.Run(effect, func() error {
@@ -271,14 +275,14 @@ func (l *leader) commitAsLeader(ctx context.Context, effect string, txn dcs.Txn)
 	})
 }
 
-// serve keeps the records of a primary that is well.
+// serve performs the routine work of a healthy primary.
 func (l *leader) serve(ctx context.Context, v observation) (time.Duration, error) {
 	pause := shortPause
 	l.access.Keep(ctx, v.server)
 	if v.server.GateOpen {
 		pause = l.cfg.Timing.Observe
-		l.publisher.releaseMemberLock(ctx) // of the standby that it was
-		if err := errors.Join(l.mark(), l.server.clearUp(ctx)); err != nil {
+		l.publisher.releaseMemberLock(ctx) // left over from when it was a standby
+		if err := errors.Join(l.saveTerm(), l.server.deleteLeftoverData(ctx)); err != nil {
 			return shortPause, err
 		}
 	}
@@ -293,8 +297,8 @@ func (l *leader) serve(ctx context.Context, v observation) (time.Duration, error
 	return pause, l.waive(ctx, v)
 }
 
-// keepRecords keeps the quorum, the slots and what is published in step with the
-// members. It returns pause, or less if something waits for the next look.
+// keepRecords updates the quorum, the slots and the published records to match the members. It
+// returns pause, or a shorter time if work is pending.
 func (l *leader) keepRecords(ctx context.Context, v observation, pause time.Duration) (time.Duration, error) {
 	l.slots.keepSlots(ctx, v)
 	busy, err := l.track(ctx, v)
@@ -305,18 +309,18 @@ func (l *leader) keepRecords(ctx context.Context, v observation, pause time.Dura
 	if open || busy {
 		pause = min(pause, shortPause)
 	}
-	if err := l.publisher.publishAsLeader(ctx, v, status, l.office.Timeline, l.commitAsLeader); err != nil {
+	if err := l.publisher.publishAsLeader(ctx, v, status, l.activeTerm.Timeline, l.commitAsLeader); err != nil {
 		return pause, err
 	}
 	l.publisher.showPatroni(ctx, v.records, l.commitAsLeader)
-	l.idle = pause >= l.cfg.Timing.Observe && l.office.trackerIdle && v.server.DiskFull == ""
+	l.idle = pause >= l.cfg.Timing.Observe && l.activeTerm.trackerIdle && v.server.DiskFull == ""
 	return pause, nil
 }
 
-// status is what the leader says of the cluster, but for what the publisher adds. Open reports whether a member has asked what cannot
-// be answered yet.
+// status builds the leader's part of the `status` record; the publisher adds the rest. The open
+// result is true if a member's request to discard its data cannot be answered yet.
 func (l *leader) status(v observation) (status record.Status, open bool) {
-	o, gate := l.office, "open"
+	o, gate := l.activeTerm, "open"
 	if !v.server.GateOpen {
 		gate = "closed: " + l.why
 	}
@@ -329,38 +333,38 @@ func (l *leader) status(v observation) (status record.Status, open bool) {
 
 // stalled reports whether two successive observations have shown commits waiting without progress.
 func (l *leader) stalled() bool {
-	return l.office.state.Stalled(l.cfg.Clock.Now()) >= l.cfg.Timing.Observe*3/4
+	return l.activeTerm.state.Stalled(l.cfg.Clock.Now()) >= l.cfg.Timing.Observe*3/4
 }
 
-// newSpares answers the members of a new term.
+// newSpares returns the state for answering, in a new term, whether members may discard their data.
 func (l *leader) newSpares() leadership.Spares {
 	t := l.cfg.Timing
 	return leadership.Spares{Clock: l.cfg.Clock, Patience: t.RemovalDelay + t.ElectionTimeout}
 }
 
-// admit opens client access. Enough members hold the WAL up to the barrier.
+// admit opens client access. The caller has verified that enough members have flushed the barrier.
 func (l *leader) admit(ctx context.Context) error {
-	if err := l.office.warrant.Check(); err != nil || l.office.warrant.Suspended() {
+	if err := l.activeTerm.writeLease.Check(); err != nil || l.activeTerm.writeLease.Suspended() {
 		return err
 	}
 	if err := l.cfg.Effects.Run("server/open-gate", func() error { return l.cfg.Postgres.OpenGate(ctx) }); err != nil {
-		return fmt.Errorf("open to clients: %w", err)
+		return fmt.Errorf("open client access: %w", err)
 	}
-	l.tellOpen(ctx, l.office.state.Barrier())
+	l.reportOpen(ctx, l.activeTerm.state.Barrier())
 	return nil
 }
 
-func (l *leader) tellOpen(ctx context.Context, barrier pg.LSN) {
-	term := l.office.Term
-	l.cfg.Logger.InfoContext(ctx, "open to clients", "term", term, "barrier", barrier.String())
+func (l *leader) reportOpen(ctx context.Context, barrier pg.LSN) {
+	term := l.activeTerm.Term
+	l.cfg.Logger.InfoContext(ctx, "accepting client connections", "term", term, "barrier", barrier.String())
 	if l.cfg.Events.Gate != nil {
 		l.cfg.Events.Gate(GateInfo{Term: term, Barrier: barrier, Outage: l.outageUntilNow()})
 	}
 }
 
-// tryWrite proves that the server can still write.
+// tryWrite checks that the server can still write.
 func (l *leader) tryWrite(ctx context.Context) error {
-	ctx, cancel := l.request(ctx, "self-check of the server")
+	ctx, cancel := l.request(ctx, "server self-check")
 	defer cancel()
 	return l.cfg.Postgres.SelfCheck(ctx)
 }

@@ -15,18 +15,17 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// bootstrap creates the cluster: a new data directory, or the one that there is made
-// this node's own, and then all its records and the leader lock in one transaction,
-// guarded by the absence of each. If another node was faster, new data holds nothing
-// and is replaced by a copy; existing data stays, and is of a foreign cluster or
-// returns to its own.
+// bootstrap creates the cluster. It initializes a new data directory or adopts the existing one,
+// and then writes all records and acquires the leader lock in one transaction, which requires that
+// none of them exist. If another node was faster, newly initialized data is empty and is replaced
+// by a clone. Existing data is kept: it either belongs to a different cluster or rejoins its own.
 func (l *leader) bootstrap(ctx context.Context, v observation) (time.Duration, error) {
 	if v.data == role.DataPresent && !v.server.Ended() {
 		return 0, l.server.stop(ctx, pg.StopFast)
 	}
 	switch {
 	case l.cfg.Existing:
-		if err := l.takeIn(ctx); err != nil {
+		if err := l.adoptData(ctx); err != nil {
 			return 0, err
 		}
 	case v.data != role.DataPresent:
@@ -55,35 +54,35 @@ func (l *leader) bootstrap(ctx context.Context, v observation) (time.Duration, e
 		txn.If = append(txn.If, dcs.Guard{Key: op.Key, Absent: true})
 	}
 	var lease *lock.Lease
-	asked, cancel := l.request(ctx, "creating the cluster's records")
+	asked, cancel := l.request(ctx, "creating the cluster records")
 	defer cancel()
 	err = l.cfg.Effects.Run("bootstrap/records", func() (err error) {
 		lease, err = l.locker.TryAcquireWith(asked, l.keys.Leader(), []byte(l.cfg.Name), txn)
 		return err
 	})
 	if errors.Is(err, dcs.ErrConflict) || errors.Is(err, lock.ErrHeld) {
-		l.why = "another node has created the cluster"
+		l.why = "another node created the cluster"
 		return 0, nil
 	}
 	if err != nil {
-		return 0, fmt.Errorf("create the cluster's records: %w", err)
+		return 0, fmt.Errorf("could not create the cluster records: %w", err)
 	}
 	err = l.memory.Update(func(s *LocalState) {
 		s.SystemID, s.Creating = v.disk.SystemID, false
 		s.Bind(state.ID, state.Nonce)
 	})
 	if err != nil {
-		_ = lease.Release(ctx) // the cluster exists; this node returns to it by an election
+		_ = lease.Release(ctx) // the cluster exists, so this node becomes the leader through an election
 		return 0, err
 	}
 	l.cfg.Logger.InfoContext(ctx, "cluster created", "system", v.disk.SystemID)
-	l.enterOffice(ctx, &Office{Term: 1, Nonce: nonce, Lease: lease, Timeline: timeline, Recorded: recorded})
+	l.beginTerm(ctx, &Office{Term: 1, Nonce: nonce, Lease: lease, Timeline: timeline, Recorded: recorded})
 	return 0, nil
 }
 
-// takeIn makes existing data this node's own. It is no draft: nothing may throw it
-// away.
-func (l *leader) takeIn(ctx context.Context) error {
+// adoptData takes over an existing data directory. Unlike initData, it does not mark the data as
+// disposable.
+func (l *leader) adoptData(ctx context.Context) error {
 	nonce, err := injected.Nonce(l.cfg.Rand)
 	if err != nil {
 		return err
@@ -97,16 +96,16 @@ func (l *leader) takeIn(ctx context.Context) error {
 		return err
 	}
 	if err := l.cfg.Effects.Run("bootstrap/init", func() error { return l.cfg.Postgres.Init(ctx) }); err != nil {
-		return fmt.Errorf("take in the data directory: %w", err)
+		return fmt.Errorf("could not adopt the data directory: %w", err)
 	}
 	return nil
 }
 
-// initData makes the data directory, after a failure with pauses that grow. That it may be thrown away again is
-// durable before it exists.
+// initData initializes the data directory, with backoff after failures. Before it creates the data,
+// it saves a marker that allows the data to be discarded.
 func (l *leader) initData(ctx context.Context) error {
 	if why := l.creating.Reason(l.cfg.Clock.Now()); why != "" {
-		return laterError(why)
+		return backoffError(why)
 	}
 	nonce, err := injected.Nonce(l.cfg.Rand)
 	if err != nil {
@@ -116,8 +115,8 @@ func (l *leader) initData(ctx context.Context) error {
 		return err
 	}
 	if err := l.cfg.Effects.Run("bootstrap/init", func() error { return l.cfg.Postgres.Init(ctx) }); err != nil {
-		err = fmt.Errorf("initialise the data directory: %w", err)
-		l.creating.Grow(err.Error(), l.cfg.Clock.Now(), l.cfg.Timing.Observe, longestSetback*l.cfg.Timing.ElectionTimeout)
+		err = fmt.Errorf("could not initialize the data directory: %w", err)
+		l.creating.Grow(err.Error(), l.cfg.Clock.Now(), l.cfg.Timing.Observe, maxBackoff*l.cfg.Timing.ElectionTimeout)
 		return err
 	}
 	return nil

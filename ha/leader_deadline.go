@@ -11,106 +11,105 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// setDeadline tells the guard process of the server, if there is one, how long the
-// write lease lasts.
-func (l *leader) setDeadline(ctx context.Context, o *office) error {
+// setDeadline sends the expiry of the write lease to the server's guard, if there is one.
+func (l *leader) setDeadline(ctx context.Context, o *activeTerm) error {
 	server, ok := l.cfg.Postgres.(DeadlineSetter)
 	if !ok {
 		return nil
 	}
-	ctx, cancel := l.request(ctx, "setting the deadline of the server's guard")
+	ctx, cancel := l.request(ctx, "setting the guard's deadline")
 	defer cancel()
-	var told time.Duration
+	var sent time.Duration
 	err := server.SetDeadline(ctx, func() time.Duration {
-		told = o.warrant.Deadline()
-		return told
+		sent = o.writeLease.Deadline()
+		return sent
 	})
 	l.unguarded.Store(errors.Is(err, pg.ErrUnguarded))
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):
-		told = writelease.Unlimited
+		sent = writelease.Unlimited
 	case err != nil:
-		return fmt.Errorf("deadline of the server's guard: %w", err)
+		return fmt.Errorf("set the guard's deadline: %w", err)
 	}
-	o.warrant.GuardTold(told == writelease.Unlimited)
+	o.writeLease.SetGuardUnlimited(sent == writelease.Unlimited)
 	return nil
 }
 
-// warnings say what is wrong with the server of a primary, nil if nothing is.
+// warnings returns the warnings about the primary's server.
 func (l *leader) warnings() []string {
-	if l.office == nil || !l.unguarded.Load() {
+	if l.activeTerm == nil || !l.unguarded.Load() {
 		return nil
 	}
-	return []string{fmt.Sprintf("%v, which would stop it if pghad is killed: pghad restart %s starts it with one", pg.ErrUnguarded, l.cfg.Name)}
+	return []string{fmt.Sprintf("%v, so it would keep running if pghad were killed; run pghad restart %s to start it with a guard", pg.ErrUnguarded, l.cfg.Name)}
 }
 
-// fitDeadline sees to it that the guard stops a server, which an earlier agent has left
-// running, before a lease that begins now can end at the store: lasts is for how long that
-// is. The deadline that the guard knows is from that agent's lease; if the TTL was longer
-// then, and this process ended before it could tell the guard another one, another node
-// would lead while the server still accepts writes.
+// fitDeadline shortens the guard's deadline for a server that a previous agent left running, so
+// that the guard stops the server before a newly acquired lease can expire in the store. The lasts
+// function returns the duration of that lease.
+//
+// The guard's current deadline is based on the previous agent's lease, whose TTL may have been
+// longer. If this process died before updating the deadline, another node could become the leader
+// while the server still accepts writes.
 func (l *leader) fitDeadline(ctx context.Context, lasts func() time.Duration) error {
 	server, ok := l.cfg.Postgres.(DeadlineShortener)
 	if !ok || l.memory.State().Maintenance {
 		return nil
 	}
-	ctx, cancel := l.request(ctx, "fitting the deadline of the server's guard")
+	ctx, cancel := l.request(ctx, "shortening the guard's deadline")
 	defer cancel()
 	err := server.ShortenDeadline(ctx, lasts)
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
-		return fmt.Errorf("deadline of the server's guard: %w", err)
+		return fmt.Errorf("shorten the guard's deadline: %w", err)
 	}
 	return nil
 }
 
-// keepsToMaintenance reports whether nothing on this node stops or starts a server
-// any more: that includes the guard of its own.
-func (l *leader) keepsToMaintenance(v observation) bool {
+// inMaintenance reports whether nothing on this node, including the guard, will stop or start the
+// server.
+func (l *leader) inMaintenance(v observation) bool {
 	_, hasGuard := l.cfg.Postgres.(DeadlineSetter)
 	switch {
 	case !l.memory.State().Maintenance:
 		return false
 	case !hasGuard:
 		return true
-	case l.office == nil: // a primary without a term has a deadline from an earlier agent
+	case l.activeTerm == nil: // a primary without a term still has the previous agent's deadline
 		return v.server.IsStandby() || v.server.Ended()
 	}
-	return l.office.warrant.GuardIsFree()
+	return l.activeTerm.writeLease.GuardUnlimited()
 }
 
-// keepDeadline keeps the deadline of the server's guard process at the end of the
-// write lease, as long as the term lasts. The guard process then stops the server
-// in place of the goroutine that watches the write lease, if this process cannot.
-// A write lease that ends early revokes the deadline: two who stop the server are
-// better than one.
+// keepDeadline keeps the guard's deadline equal to the expiry of the write lease for the duration
+// of the term, so that the guard stops the server if this process cannot. If the write lease ends
+// early, the deadline is revoked, and both the agent and the guard stop the server.
 //
-// What cannot be told is told again. Until then the guard stops the server when
-// the deadline passes that it knows, and that is not later.
-func (l *leader) keepDeadline(o *office) {
+// Failed updates are retried. Until one succeeds, the guard enforces the deadline that it already
+// has, which is not later than the new one.
+func (l *leader) keepDeadline(o *activeTerm) {
 	if _, ok := l.cfg.Postgres.(DeadlineSetter); !ok {
 		return
 	}
 	ctx := context.WithoutCancel(o.ctx)
-	said, stop := "", func() bool { return false } // of the timer that is armed: one at a time
-	for range o.warrant.Moved() {
+	lastErr, stop := "", func() bool { return false } // stop cancels the single retry timer
+	for range o.writeLease.Moved() {
 		stop()
-		if o.warrant.HasLeft() {
+		if o.writeLease.HasLeft() {
 			return
 		}
-		over := o.warrant.Deadline() <= 0
+		over := o.writeLease.Deadline() <= 0
 		err := l.setDeadline(ctx, o)
 		switch {
 		case err == nil:
-			said = ""
-			if o.warrant.InMaintenance() {
-				l.poke() // others wait to hear that the guard knows of it
+			lastErr = ""
+			if o.writeLease.InMaintenance() {
+				l.notify() // publish that the guard is in maintenance mode
 			}
-		case err.Error() != said:
-			said = err.Error()
-			l.cfg.Logger.WarnContext(ctx, "write lease not passed on to the guard process", "error", err)
+		case err.Error() != lastErr:
+			lastErr = err.Error()
+			l.cfg.Logger.WarnContext(ctx, "could not send the write lease deadline to the guard", "error", err)
 		}
-		if !over && (err != nil || o.warrant.IsAlone()) {
-			stop = timectx.AfterFunc(l.cfg.Clock, l.cfg.Timing.RenewEvery/3, "telling the guard again", o.warrant.Poke).Stop
+		if !over && (err != nil || o.writeLease.IsAlone()) {
+			stop = timectx.AfterFunc(l.cfg.Clock, l.cfg.Timing.RenewEvery/3, "resending the guard's deadline", o.writeLease.Notify).Stop
 		}
 	}
 }

@@ -19,81 +19,82 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// heldServer is a server in the hands of a guard, of which only the deadline counts.
-type heldServer struct {
+// guardedServer records the deadlines that are sent to its guard.
+type guardedServer struct {
 	PostgresController
-	mu    sync.Mutex
-	told  []time.Duration // what was left, each time
-	fails error
+	mu       sync.Mutex
+	reported []time.Duration // the remaining time in each deadline
+	fails    error
 }
 
-func (s *heldServer) SetDeadline(_ context.Context, left func() time.Duration) error {
+func (s *guardedServer) SetDeadline(_ context.Context, left func() time.Duration) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.fails != nil {
 		return s.fails
 	}
-	s.told = append(s.told, left().Round(time.Millisecond))
+	s.reported = append(s.reported, left().Round(time.Millisecond))
 	return nil
 }
 
-func (s *heldServer) fail(err error) {
+func (s *guardedServer) fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.fails = err
 }
 
-// heard are the deadlines that were told since the last call.
-func (s *heldServer) heard() []time.Duration {
+// takeDeadlines returns the deadlines that were sent since the last call.
+func (s *guardedServer) takeDeadlines() []time.Duration {
 	synctest.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	told := s.told
-	s.told = nil
-	return told
+	reported := s.reported
+	s.reported = nil
+	return reported
 }
 
-// keeping runs what keeps the deadline of a server for the length of a test.
-func keeping(t *testing.T, server PostgresController) right {
+// runKeepDeadline runs keepDeadline for the duration of a test.
+func runKeepDeadline(t *testing.T, server PostgresController) testLease {
 	t.Helper()
-	w := inOffice(t, 1)
+	w := newTestLease(t, 1)
 	l := &leader{env: &env{cfg: NodeConfig{Postgres: server, Timing: Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.DiscardHandler)}}}
-	o := &office{warrant: w.Warrant}
+	o := &activeTerm{writeLease: w.Lease}
 	o.ctx, o.cancel = context.WithCancelCause(t.Context())
-	o.asking.Go(func() { l.keepDeadline(o) })
+	o.background.Go(func() { l.keepDeadline(o) })
 	t.Cleanup(func() {
 		w.Leave(errors.New("the test is over"))
 		o.cancel(nil)
-		o.asking.Wait()
+		o.background.Wait()
 	})
 	return w
 }
 
-// TestUnguarded: a primary that was started by hand is reported until it has its guard again.
+// TestUnguarded verifies that a manually started primary causes a warning until it has a guard
+// again.
 func TestUnguarded(t *testing.T) {
 	t.Parallel()
-	server := &heldServer{fails: fmt.Errorf("%w: %w", pg.ErrUnguarded, errors.ErrUnsupported)}
-	w := inOffice(t, 1)
-	l := &leader{env: &env{cfg: NodeConfig{Name: "a", Postgres: server, Timing: Timing{}.Defaults(), Clock: clock.New()}}, office: &office{warrant: w.Warrant}}
-	require.NoError(t, l.setDeadline(t.Context(), l.office))
-	require.Equal(t, []string{"PostgreSQL was started manually and is running without its guard, which would stop it if pghad is killed: pghad restart a starts it with one"}, l.warnings())
+	server := &guardedServer{fails: fmt.Errorf("%w: %w", pg.ErrUnguarded, errors.ErrUnsupported)}
+	w := newTestLease(t, 1)
+	l := &leader{env: &env{cfg: NodeConfig{Name: "a", Postgres: server, Timing: Timing{}.Defaults(), Clock: clock.New()}}, activeTerm: &activeTerm{writeLease: w.Lease}}
+	require.NoError(t, l.setDeadline(t.Context(), l.activeTerm))
+	require.Equal(t, []string{"PostgreSQL was started manually and is running without its guard, so it would keep running if pghad were killed; run pghad restart a to start it with a guard"}, l.warnings())
 	server.fails = nil
-	require.NoError(t, l.setDeadline(t.Context(), l.office))
+	require.NoError(t, l.setDeadline(t.Context(), l.activeTerm))
 	require.Empty(t, l.warnings())
 }
 
 func TestDeadlineMovesWithEachRenewal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		server := &heldServer{}
-		w := keeping(t, server)
+		server := &guardedServer{}
+		w := runKeepDeadline(t, server)
 		worth := w.timing.Window(10 * time.Second)
-		require.Equal(t, []time.Duration{worth.Round(time.Millisecond)}, slices.Compact(server.heard()))
+		require.Equal(t, []time.Duration{worth.Round(time.Millisecond)}, slices.Compact(server.takeDeadlines()))
 		for range 3 {
 			time.Sleep(w.timing.RenewEvery)
-			told := server.heard()
-			require.NotEmpty(t, told)
-			require.InDelta(t, worth, told[len(told)-1], float64(100*time.Millisecond))
+			reported := server.takeDeadlines()
+			require.NotEmpty(t, reported)
+			require.InDelta(t, worth, reported[len(reported)-1], float64(100*time.Millisecond))
 		}
 	})
 }
@@ -101,69 +102,69 @@ func TestDeadlineMovesWithEachRenewal(t *testing.T) {
 func TestDeadlineFollowsMaintenanceAndPromises(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		server := &heldServer{}
-		w := keeping(t, server)
+		server := &guardedServer{}
+		w := runKeepDeadline(t, server)
 		last := func() time.Duration {
-			told := server.heard()
-			require.NotEmpty(t, told)
-			return told[len(told)-1]
+			reported := server.takeDeadlines()
+			require.NotEmpty(t, reported)
+			return reported[len(reported)-1]
 		}
 		last()
 		w.Seen(true, true, nil)
-		require.Equal(t, writelease.Unlimited, last(), "in maintenance nothing stops the server")
+		require.Equal(t, writelease.Unlimited, last(), "the server has no deadline in maintenance mode")
 		w.Seen(true, false, nil)
-		require.Less(t, last(), 10*time.Second, "and then the lease counts again")
+		require.Less(t, last(), 10*time.Second, "the lease applies again after maintenance mode")
 		time.Sleep(w.timing.RenewEvery / 2)
-		w.Ask(t.Context(), tellers{})
-		require.InDelta(t, w.timing.Window(10*time.Second), last(), float64(time.Millisecond), "a promise is newer than the last renewal")
+		w.Ask(t.Context(), fakePeers{})
+		require.InDelta(t, w.timing.Window(10*time.Second), last(), float64(time.Millisecond), "a promise extends the deadline beyond the last renewal")
 	})
 }
 
-func TestDeadlineIsRevokedWhenTheWarrantEndsEarly(t *testing.T) {
+func TestDeadlineIsRevokedWhenTheLeaseEndsEarly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		server := &heldServer{}
-		w := keeping(t, server)
-		server.heard()
+		server := &guardedServer{}
+		w := runKeepDeadline(t, server)
+		server.takeDeadlines()
 		loseLease(t, w)
-		told := server.heard()
-		require.NotEmpty(t, told)
-		require.Zero(t, told[len(told)-1])
+		reported := server.takeDeadlines()
+		require.NotEmpty(t, reported)
+		require.Zero(t, reported[len(reported)-1])
 	})
 }
 
-func TestDeadlineIsToldAgainUntilItIsTaken(t *testing.T) {
+func TestDeadlineIsResentAfterFailure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		server := &heldServer{fails: errors.New("the guard does not answer")}
-		w := keeping(t, server)
-		require.Empty(t, server.heard())
+		server := &guardedServer{fails: errors.New("the guard does not answer")}
+		w := runKeepDeadline(t, server)
+		require.Empty(t, server.takeDeadlines())
 		server.fail(nil)
 		time.Sleep(w.timing.RenewEvery / 2)
-		require.NotEmpty(t, server.heard(), "without waiting for the next renewal")
+		require.NotEmpty(t, server.takeDeadlines(), "the deadline must be resent before the next renewal")
 	})
 }
 
-// A primary without which no election can be held tells its guard again and again:
-// at a steady pace, whatever else moves its warrant.
-func TestDeadlineOfAPrimaryThatIsAloneIsToldAtASteadyPace(t *testing.T) {
+// A primary whose vote is required for every election resends the deadline at a constant rate,
+// regardless of other changes to its write lease.
+func TestLonePrimaryResendsDeadlineAtConstantRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		server := &heldServer{}
-		w := keeping(t, server)
-		w.Settle(quorum.Config{Mode: quorum.ModeQuorum, Primary: life("a")})
-		w.Poke()
-		server.heard()
+		server := &guardedServer{}
+		w := runKeepDeadline(t, server)
+		w.Settle(quorum.Config{Mode: quorum.ModeQuorum, Primary: testMember("a")})
+		w.Notify()
+		server.takeDeadlines()
 		const periods = 20
 		for range 3 * periods {
 			time.Sleep(w.timing.RenewEvery / 3)
-			w.Poke() // as a promise or a look does
+			w.Notify() // as a promise or an observation would
 		}
-		told := server.heard()
-		require.GreaterOrEqual(t, len(told), 3*periods)
-		require.LessOrEqual(t, len(told), 8*periods, "each poke and each renewal is told once, and no timer is left over")
-		for _, left := range told {
-			require.LessOrEqual(t, left, w.timing.Window(10*time.Second).Round(time.Millisecond), "no deadline outlasts a lease, if others are added")
+		reported := server.takeDeadlines()
+		require.GreaterOrEqual(t, len(reported), 3*periods)
+		require.LessOrEqual(t, len(reported), 8*periods, "each notification and renewal must send one deadline and leave no extra timer")
+		for _, left := range reported {
+			require.LessOrEqual(t, left, w.timing.Window(10*time.Second).Round(time.Millisecond), "a deadline must not exceed the lease, because members may be added")
 		}
 	})
 }

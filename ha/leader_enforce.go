@@ -11,18 +11,18 @@ import (
 
 // enforcement returns the operations with which the write lease of a term is enforced. They run
 // outside the loop's goroutine. Each one logs only afterwards, because writing to the log can block.
-func (l *leader) enforcement(ctx context.Context, o *office) writelease.Server {
+func (l *leader) enforcement(ctx context.Context, o *activeTerm) writelease.Server {
 	suspender, _ := l.cfg.Postgres.(pg.Suspender) // without one, the lease is never waived
 	log := func(message string) {
-		o.asking.Go(func() { l.cfg.Logger.WarnContext(ctx, message, "term", o.warrant.Term()) })
-		l.poke()
+		o.background.Go(func() { l.cfg.Logger.WarnContext(ctx, message, "term", o.writeLease.Term()) })
+		l.notify()
 	}
 	return writelease.Server{
 		Stop: func(cause error) error {
 			o.cancel(cause)
 			err := l.cfg.Postgres.Stop(ctx, pg.StopImmediate)
-			term := o.warrant.Term()
-			l.cfg.Logger.WarnContext(ctx, "write lease expired, stopping PostgreSQL", "term", term, "cause", cause)
+			term := o.writeLease.Term()
+			l.cfg.Logger.WarnContext(ctx, "write lease expired; stopping PostgreSQL", "term", term, "cause", cause)
 			if err != nil {
 				l.cfg.Logger.ErrorContext(ctx, "could not stop PostgreSQL", "term", term, "error", err)
 			}
@@ -57,13 +57,13 @@ func (l *leader) disableServer(ctx context.Context) error {
 	if !can {
 		return l.server.stop(ctx, pg.StopImmediate)
 	}
-	bounded, cancel := timectx.With(ctx, l.cfg.Clock, l.cfg.Timing.Margin/2, "immediate stop")
+	bounded, cancel := timectx.With(ctx, l.cfg.Clock, l.cfg.Timing.Margin/2, "immediate shutdown")
 	defer cancel()
 	err := l.server.stop(bounded, pg.StopImmediate)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	if l.office.warrant.Suspended() { // it could be resumed concurrently
+	if l.activeTerm.writeLease.Suspended() { // it could be resumed concurrently
 		return err
 	}
 	l.cfg.Logger.WarnContext(ctx, "PostgreSQL has not exited; suspending its remaining processes", "error", err)

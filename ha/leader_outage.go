@@ -2,20 +2,20 @@ package ha
 
 import "time"
 
-// noteOutage remembers since when the cluster has had no primary that admits clients, as far
-// as this node has seen it. A primary that is lost counts as one until its lock is gone; one
-// that is being stopped for a switchover to this node does not.
+// noteOutage records when this node first observed that no primary accepts connections. A failed
+// primary counts as available until its leader lock is gone. A primary that is being stopped for a
+// switchover to this node counts as unavailable.
 func (l *leader) noteOutage(v observation) {
 	switch {
-	case l.office == nil && v.storeErr != nil: // not known
-	case v.records.Follows(), l.office != nil && v.server.IsPrimary() && v.server.GateOpen, l.office == nil && v.records.Leader.Held() && !l.awaitsOffice(v):
+	case l.activeTerm == nil && v.storeErr != nil: // unknown
+	case v.records.Follows(), l.activeTerm != nil && v.server.IsPrimary() && v.server.GateOpen, l.activeTerm == nil && v.records.Leader.Held() && !l.isSwitchoverTarget(v):
 		l.outage = time.Time{}
 	case l.outage.IsZero():
 		l.outage = l.cfg.Clock.Now()
 	}
 }
 
-// outageUntilNow is how long that has lasted, zero if no look has shown an outage.
+// outageUntilNow returns the duration of the current outage, or zero if none was observed.
 func (l *leader) outageUntilNow() time.Duration {
 	if l.outage.IsZero() {
 		return 0

@@ -14,8 +14,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestOutage: Events.Gate tells how long there was no primary, from the first look that has
-// shown that.
+// TestOutage verifies that Events.Gate reports the time since the first observation without a
+// primary.
 func TestOutage(t *testing.T) {
 	t.Parallel()
 	led := observation{records: record.Cluster{Leader: record.Lock{Holder: "a", Created: 1}}}
@@ -30,19 +30,19 @@ func TestOutage(t *testing.T) {
 
 	const never = 9
 	tests := []struct {
-		name   string
-		leads  int // from which look on
-		looks  []observation
-		outage time.Duration // a second passes after each look
+		name         string
+		leads        int // index of the first observation as the leader
+		observations []observation
+		outage       time.Duration // one second passes after each observation
 	}{
-		{"another node leads", never, []observation{led, led}, 0},
+		{"another node is the leader", never, []observation{led, led}, 0},
 		{"the lock is gone", never, []observation{led, {}, {}}, 2 * time.Second},
-		{"the store is away, which shows nothing", never, []observation{led, away, {}, away}, 2 * time.Second},
+		{"an unavailable store changes nothing", never, []observation{led, away, {}, away}, 2 * time.Second},
 		{"a switchover to this node", never, []observation{led, stopping, {}}, 2 * time.Second},
 		{"a switchover to another node", never, []observation{led, elsewhere}, 0},
-		{"a server that starts in place", 0, []observation{open, closed, away}, 2 * time.Second},
-		{"one question without an answer", 0, []observation{open, closed, open}, 0},
-		{"a node that has won", 1, []observation{{}, closed, closed}, 3 * time.Second},
+		{"rerestart in place", 0, []observation{open, closed, away}, 2 * time.Second},
+		{"one failed status query", 0, []observation{open, closed, open}, 0},
+		{"after winning an election", 1, []observation{{}, closed, closed}, 3 * time.Second},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -50,19 +50,19 @@ func TestOutage(t *testing.T) {
 			memory, err := OpenMemory(&stateInMemory{LocalState{Incarnation: "1"}})
 			require.NoError(t, err)
 			clk := clock.NewMock()
-			var told []GateInfo
+			var reported []GateInfo
 			l := &leader{env: &env{memory: memory, cfg: NodeConfig{Name: "b", Clock: clk, Logger: slog.New(slog.DiscardHandler)}}}
-			l.cfg.Events.Gate = func(info GateInfo) { told = append(told, info) }
-			for i, v := range test.looks {
+			l.cfg.Events.Gate = func(info GateInfo) { reported = append(reported, info) }
+			for i, v := range test.observations {
 				if i >= test.leads {
-					l.office = &office{Office: Office{Term: 7}}
+					l.activeTerm = &activeTerm{Office: Office{Term: 7}}
 				}
 				l.noteOutage(v)
 				clk.Add(time.Second)
 			}
-			l.office = &office{Office: Office{Term: 7}}
-			l.tellOpen(t.Context(), 1)
-			require.Equal(t, []GateInfo{{Term: 7, Barrier: 1, Outage: test.outage}}, told)
+			l.activeTerm = &activeTerm{Office: Office{Term: 7}}
+			l.reportOpen(t.Context(), 1)
+			require.Equal(t, []GateInfo{{Term: 7, Barrier: 1, Outage: test.outage}}, reported)
 		})
 	}
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// track lets the quorum tracker do the steps that are ready. It reports whether
-// a step is under way whose end is worth another look soon.
+// track runs the quorum tracker. It reports whether a change is in progress, in which case the node
+// should observe again soon.
 func (l *leader) track(ctx context.Context, v observation) (busy bool, err error) {
-	o := l.office
+	o := l.activeTerm
 	if o.tracker == nil {
 		if o.tracker, err = l.newTracker(); err != nil {
 			return false, err
@@ -29,23 +29,23 @@ func (l *leader) track(ctx context.Context, v observation) (busy bool, err error
 	seen := QuorumSeen{Record: v.records.Quorum.Value, Revision: v.records.Quorum.Revision, Removed: v.records.Removed()}
 	for _, m := range v.records.QuorumMembers {
 		if m == l.self() {
-			continue // it was a replica until a moment ago
+			continue // this node was a replica until recently
 		}
 		replica := Replica{Member: m}
-		if said, ok := v.records.Member(m.Node); ok && said.Incarnation == m.Incarnation {
-			replica.Priority, replica.NoSync = said.Priority, said.NoSync
+		if published, ok := v.records.Member(m.Node); ok && published.Incarnation == m.Incarnation {
+			replica.Priority, replica.NoSync = published.Priority, published.NoSync
 		}
 		seen.Replicas = append(seen.Replicas, replica)
 	}
 	o.others = v.records.Members
-	ctx, cancel := o.warrant.SoundLease(ctx)
+	ctx, cancel := o.writeLease.QuorumChangeContext(ctx)
 	defer cancel()
-	report, err := o.tracker.Step(ctx, o.warrant.Right(), seen)
+	report, err := o.tracker.Step(ctx, o.writeLease.LeaderLock(), seen)
 	if errors.Is(err, writelease.ErrWaived) {
-		return true, o.keeper.Reclaim(ctx)
+		return true, o.heartbeat.Reclaim(ctx)
 	}
 	if o.tracker.Settled() {
-		o.warrant.Settle(report.Recorded.Config)
+		o.writeLease.Settle(report.Recorded.Config)
 	}
 	if report.Recorded.Version != seen.Record.Version && l.cfg.Events.Quorum != nil {
 		l.cfg.Events.Quorum(QuorumInfo{Version: report.Recorded.Version, Recorded: report.Recorded.Config, Why: report.Step.Why})
@@ -67,13 +67,13 @@ func (l *leader) newTracker() (*QuorumTracker, error) {
 		RemovalDelay: l.cfg.Timing.RemovalDelay, Request: l.cfg.Timing.Request,
 		Clock: l.cfg.Clock, Rand: l.cfg.Rand, Logger: l.cfg.Logger,
 		HoldWidening: func(rec record.Quorum, inForce pg.SyncSetting) string {
-			o := l.office
+			o := l.activeTerm
 			missing := unaware(rec, inForce, l.memory.State(), o.others)
 			return o.widening.hold(rec, missing, l.cfg.Clock.Now(), l.cfg.Timing.TTL)
 		},
 		OnStep: func(info QuorumStepInfo) {
-			if !info.Done && info.Step.Kind == quorum.WriteRecord && l.office != nil {
-				l.office.warrant.Propose(info.Step.Record) // before it can land
+			if !info.Done && info.Step.Kind == quorum.WriteRecord && l.activeTerm != nil {
+				l.activeTerm.writeLease.Propose(info.Step.Record) // before the write can be applied
 			}
 			l.cfg.Effects.Mark("quorum/"+string(info.Step.Kind), info.Done)
 		},
@@ -84,19 +84,18 @@ func (l *leader) newTracker() (*QuorumTracker, error) {
 	return tracker, nil
 }
 
-// widening holds the setting back that follows a record which asks less than the one
-// before it. A store that is restored to the record before would otherwise be believed
-// by an election that finds none of the commits which waited for less.
+// widening delays a weaker synchronous setting until enough nodes have saved the weaker quorum
+// record on disk. Otherwise, if the store were restored to the previous record, the nodes would not
+// notice, and an election could miss commits that were acknowledged under the weaker setting.
 type widening struct {
-	version uint64    // of the record that is waited for
-	since   time.Time // by Clock
+	version uint64    // the record version being waited for
+	since   time.Time // when the wait began
 	waits   bool
 }
 
-// hold names the members that have to remember a record before its setting may follow
-// it, "" if none is waited for, or not any longer. now is by Clock, and limit bounds
-// the wait: a node that cannot write its disk must not keep commits from being
-// acknowledged.
+// hold describes the nodes that must still save rec before its setting may be applied, or returns
+// "" if the setting may be applied. The wait ends after limit, so that a node that cannot write to
+// its disk does not block commits.
 func (w *widening) hold(rec record.Quorum, missing []string, now time.Time, limit time.Duration) string {
 	if w.version != rec.Version {
 		w.version, w.since = rec.Version, now
@@ -105,13 +104,13 @@ func (w *widening) hold(rec record.Quorum, missing []string, now time.Time, limi
 	if !w.waits {
 		return ""
 	}
-	return fmt.Sprintf("%s: version %d is not on disk yet", strings.Join(missing, ", "), rec.Version)
+	return fmt.Sprintf("waiting for %s to save quorum version %d", strings.Join(missing, ", "), rec.Version)
 }
 
-// unaware are the nodes that have to remember a record before its setting may follow
-// it: of those that inForce names, and the primary, so many must have it on disk as
-// hold each commit until then. Of nodes that are not there, or do not say what they
-// remember, none is waited for: a record may ask less just because they are away.
+// unaware returns the nodes that must still save rec before its setting may be applied. Among the
+// primary and the standbys in the current setting, k+1 nodes must have saved it, which is the
+// number of nodes that have each commit. Nodes that are down or do not publish their saved version
+// are not waited for, because their absence may be the reason for the weaker record.
 func unaware(rec record.Quorum, inForce pg.SyncSetting, primary LocalState, others []record.Host) []string {
 	knows := func(version uint64, nonce string) bool {
 		return version > rec.Version || version == rec.Version && nonce == rec.Nonce
@@ -126,7 +125,7 @@ func unaware(rec record.Quorum, inForce pg.SyncSetting, primary LocalState, othe
 	for _, name := range inForce.Names {
 		m, err := quorum.ParseMember(name)
 		if err != nil {
-			continue // a name that no node has
+			continue // a dummy name
 		}
 		for _, h := range others {
 			switch {

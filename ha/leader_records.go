@@ -12,30 +12,30 @@ import (
 	"github.com/pghad/pghad/internal/leasing"
 )
 
-// lost are the names of the records that only the leader writes, and that were deleted, corrupted or set back while this node is
-// the leader.
+// lost returns the names of the leader's records that were deleted, corrupted or reverted while
+// this node is the leader.
 func (l *leader) lost(v observation) []string {
 	if v.storeErr != nil || v.records.Follows() || !l.leads(v) {
 		return nil
 	}
-	return l.knows().DamagedRecords(v.records)
+	return l.knownRecords().DamagedRecords(v.records)
 }
 
-// knows is what this node knows of the records as their leader.
-func (l *leader) knows() clusterstate.LeaderState {
-	o := l.office
-	recorded, _ := o.warrant.Settled()
+// knownRecords returns the leader's own knowledge of the records.
+func (l *leader) knownRecords() clusterstate.LeaderState {
+	o := l.activeTerm
+	recorded, _ := o.writeLease.Settled()
 	return clusterstate.LeaderState{Self: l.self(), Term: o.Term, Nonce: o.Nonce, Timeline: o.Timeline, Quorum: recorded, Local: l.memory.State()}
 }
 
-// mendRecords writes again what is lost.
-func (l *leader) mendRecords(ctx context.Context, v observation) error {
+// repairRecords rewrites the lost records.
+func (l *leader) repairRecords(ctx context.Context, v observation) error {
 	nonce, err := injected.Nonce(l.cfg.Rand)
 	if err != nil {
 		return err
 	}
 	names := l.lost(v)
-	txn, err := l.knows().Repair(v.records, names, nonce)
+	txn, err := l.knownRecords().Repair(v.records, names, nonce)
 	if err != nil {
 		return err
 	}
@@ -46,48 +46,49 @@ func (l *leader) mendRecords(ctx context.Context, v observation) error {
 	return nil
 }
 
-// rebuildable are the records that this node may write anew by itself: the store was emptied or
-// restored, and by what the nodes remember this life is the recorded primary. See
-// clusterstate.Rebuild.heard for why the newest quorum is among that. As long as all nodes ignore
-// the stale store, no other node can be elected.
+// rebuildable returns the records that this node may rebuild without an operator. That requires
+// that the store was emptied or restored, and that this incarnation is the recorded primary
+// according to the nodes' saved records. See clusterstate.ProposeRebuild for why those include the
+// newest quorum. No other node can be elected as long as all nodes ignore the stale store.
 //
-// Otherwise it says what keeps it from that. An operator can do more: say that nodes are
-// gone, and have the records of a primary written that is not there.
+// Otherwise rebuildable returns an error with the reason. An operator can do more: declare nodes
+// lost, and rebuild the records for a primary that is down.
 func (l *leader) rebuildable(v observation) (clusterstate.Rebuild, error) {
 	leader := v.records.Leader
 	switch {
 	case l.memory.State().Maintenance:
-		return clusterstate.Rebuild{}, errors.New("maintenance is on, and only an operator has the records written anew (pghad rebuild-records)")
+		return clusterstate.Rebuild{}, errors.New("the records are not rebuilt automatically in maintenance mode; run pghad rebuild-records")
 	case leader.Held() && leader.Holder != l.cfg.Name:
-		return clusterstate.Rebuild{}, fmt.Errorf("%s holds `leader` by an older copy of the store: if it does not release it, stop its agent; then the records can be written anew", leader.Holder)
-	case l.office != nil && !l.mayRegain():
-		return clusterstate.Rebuild{}, errors.New("the records are written anew when members have promised to go on with this primary meanwhile")
+		return clusterstate.Rebuild{}, fmt.Errorf("%s holds the leader lock based on an outdated copy of the store; if it does not release the lock, stop its agent so that the records can be rebuilt", leader.Holder)
+	case l.activeTerm != nil && !l.mayRegain():
+		return clusterstate.Rebuild{}, errors.New("waiting for promises from the quorum members before rebuilding the records")
 	}
 	p, err := clusterstate.ProposeRebuild(v.records, nil)
 	switch {
 	case err != nil:
-		return p, fmt.Errorf("the records cannot be written anew: %w", err)
+		return p, fmt.Errorf("cannot rebuild the records: %w", err)
 	case p.Quorum.Primary != l.self():
-		return p, fmt.Errorf("%s, the recorded primary, writes the records anew, or an operator has that done (pghad rebuild-records)", p.Quorum.Primary.Node)
+		return p, fmt.Errorf("waiting for the recorded primary %s to rebuild the records; if it is down, run pghad rebuild-records", p.Quorum.Primary.Node)
 	default:
 		return p, nil
 	}
 }
 
-// mayRegain reports whether the write lease lasts without that of `leader` for as long as
-// it takes to write the records and to take `leader` with them: members that see a new
-// election in the store promise nothing more.
+// mayRegain reports whether the write lease lasts long enough without the leader lock to rebuild
+// the records and reacquire the lock. It cannot be extended in between, because members stop giving
+// promises when they see a new election in the store.
 func (l *leader) mayRegain() bool {
-	left, _ := l.office.warrant.Lasts()
+	left, _ := l.activeTerm.writeLease.Lasts()
 	needed := min(3*l.cfg.Timing.Request, leasing.LockerOf(l.locker).Timing().Window(l.cfg.Timing.TTL)*3/4)
-	return l.office.warrant.StandsAlone() && left >= needed
+	return l.activeTerm.writeLease.ValidWithoutLock() && left >= needed
 }
 
-// rebuildRecords writes them. With them this node resumes leadership, or another one is elected.
+// rebuildRecords writes the rebuilt records. Afterward this node resumes its leadership, or another
+// node is elected.
 func (l *leader) rebuildRecords(ctx context.Context, v observation) error {
 	p, err := l.rebuildable(v)
 	if err != nil {
-		return fmt.Errorf("rebuild the records: %w", err)
+		return fmt.Errorf("could not rebuild the records: %w", err)
 	}
 	nonce, err := injected.Nonce(l.cfg.Rand)
 	if err != nil {
@@ -101,31 +102,31 @@ func (l *leader) rebuildRecords(ctx context.Context, v observation) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("rebuild the records: %w", err)
+		return fmt.Errorf("could not rebuild the records: %w", err)
 	}
-	l.cfg.Logger.WarnContext(ctx, "store was emptied or restored, records recovered from the nodes",
+	l.cfg.Logger.WarnContext(ctx, "rebuilt the records from the nodes' copies because the store was emptied or restored",
 		"quorum", p.Quorum.String(), "version", p.Quorum.Version, "election", p.Failover.ID, "heard", p.Said)
 	return nil
 }
 
-// disclaim gives up what this node has made of a term that it has by an older copy of the
-// store, and in which no client was admitted: others remember what really was.
+// disclaim abandons a term that this node obtained from a stale store and in which it has not
+// accepted any client connections. The other nodes have the newer records.
 func (l *leader) disclaim(ctx context.Context, v observation) error {
 	if err := l.withdrawQuorum(ctx, v); err != nil {
 		return err
 	}
-	begun, ok := v.records.History.Value.Promotion(l.office.Timeline)
-	if ok && begun.ID == l.office.Term {
-		if err := l.beginNewLife(ctx, v, begun.Timeline, fmt.Errorf("it has begun timeline %d by an older copy of the store", begun.Timeline)); err != nil {
+	begun, ok := v.records.History.Value.Promotion(l.activeTerm.Timeline)
+	if ok && begun.ID == l.activeTerm.Term {
+		if err := l.beginIncarnation(ctx, v, begun.Timeline, fmt.Errorf("the node started timeline %d based on an outdated copy of the store", begun.Timeline)); err != nil {
 			return err
 		}
 	}
 	return l.memory.Update(func(s *LocalState) { s.Remembered = "" })
 }
 
-// withdrawQuorum deletes the record of the quorum that this node has written by an older copy
-// of the store. Nothing was acknowledged by it, and it could not be told from one that is newer
-// than all that the nodes remember.
+// withdrawQuorum deletes the quorum record that this node wrote based on a stale store. No commit
+// was acknowledged under it, and it could be mistaken for a record that is newer than all of the
+// nodes' saved copies.
 func (l *leader) withdrawQuorum(ctx context.Context, v observation) error {
 	written := v.records.Quorum
 	if written.Value.Primary != l.self() {

@@ -17,15 +17,15 @@ import (
 // startPrimary starts the server as the primary of its current timeline. A long crash recovery
 // continues in the background until it finishes, the write lease expires, or the server is stopped.
 func (l *leader) startPrimary(ctx context.Context, view lead.View) error {
-	o := l.office
-	l.cfg.Logger.InfoContext(ctx, "starting the server in place", "term", o.Term, "process", string(view.Server.Process), "replay_mb", view.Recovery.Total>>20)
+	o := l.activeTerm
+	l.cfg.Logger.InfoContext(ctx, "restarting the primary in place", "term", o.Term, "process", string(view.Server.Process), "replay_mb", view.Recovery.Total>>20)
 	l.server.writable, o.check = true, nil
 	return l.cfg.Effects.Run("server/start-primary", func() error {
 		if err := l.setDeadline(ctx, o); err != nil {
 			return err
 		}
 		return l.inBackground(ctx, func() error {
-			return l.cfg.Postgres.StartPrimary(o.ctx, o.warrant, view.Quorum.Setting())
+			return l.cfg.Postgres.StartPrimary(o.ctx, o.writeLease, view.Quorum.Setting())
 		})
 	})
 }
@@ -34,11 +34,11 @@ func (l *leader) startPrimary(ctx context.Context, view lead.View) error {
 // finish, or up to Timing.ElectionTimeout while no server process exists. After that, lead.Recovery
 // decides whether to keep waiting.
 func (l *leader) inBackground(ctx context.Context, stage func() error) error {
-	o := l.office
-	o.start = starting.Begin(l.cfg.Clock.Now(), o.asking.Go, stage, l.poke)
+	o := l.activeTerm
+	o.start = starting.Begin(l.cfg.Clock.Now(), o.background.Go, stage, l.notify)
 	limit := l.cfg.Clock.Now().Add(l.cfg.Timing.ElectionTimeout)
 	for {
-		waiting, cancel := timectx.With(ctx, l.cfg.Clock, l.cfg.Timing.Observe, "start in place")
+		waiting, cancel := timectx.With(ctx, l.cfg.Clock, l.cfg.Timing.Observe, "restart in place")
 		ended, err := o.start.Await(waiting)
 		cancel()
 		if ended {
@@ -56,7 +56,7 @@ func (l *leader) inBackground(ctx context.Context, stage func() error) error {
 // checkRecovery collects the WAL positions for a lead.RecoveryCheck. The result is in office.check
 // once office.start has finished.
 func (l *leader) checkRecovery(ctx context.Context, checker pg.RecoveryChecker, recorded quorum.Config) error {
-	o := l.office
+	o := l.activeTerm
 	check := &lead.RecoveryCheck{Primary: lead.WALEnd{Node: l.cfg.Name}}
 	var addresses []record.Member
 	for _, node := range o.standbys(recorded) {
@@ -78,7 +78,7 @@ func (l *leader) checkRecovery(ctx context.Context, checker pg.RecoveryChecker, 
 
 // standbys returns the nodes that may hold WAL of the primary: the recorded members, and the
 // cluster's other replicas that were connected in the primary's last status.
-func (o *office) standbys(recorded quorum.Config) []string {
+func (o *activeTerm) standbys(recorded quorum.Config) []string {
 	var nodes []string
 	for _, m := range recorded.Members {
 		nodes = append(nodes, m.Node)

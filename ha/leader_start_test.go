@@ -15,10 +15,10 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// stuckServer is a server whose start does not get as far as a process.
+// stuckServer is a server whose start blocks before it creates a process.
 type stuckServer struct {
 	PostgresController
-	looks int
+	observations int
 }
 
 func (s *stuckServer) StartPrimary(ctx context.Context, _ pg.Warrant, _ pg.SyncSetting) error {
@@ -27,21 +27,21 @@ func (s *stuckServer) StartPrimary(ctx context.Context, _ pg.Warrant, _ pg.SyncS
 }
 
 func (s *stuckServer) Status(ctx context.Context) (pg.Status, error) {
-	if s.looks++; s.looks > 100 {
-		panic("the node asks its server again and again without a pause")
+	if s.observations++; s.observations > 100 {
+		panic("the node polls its server in a busy loop")
 	}
 	return pg.Status{}, context.Cause(ctx)
 }
 
-// TestEndOfANodeWhoseServerIsStarting: the end of a node waits for no start, nor does it keep a processor busy.
-func TestEndOfANodeWhoseServerIsStarting(t *testing.T) {
+// TestExitWhileServerIsStarting verifies that an exiting node neither waits for a start nor spins.
+func TestExitWhileServerIsStarting(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		stuck := &stuckServer{}
-		w := inOffice(t, 1)
-		o := &office{warrant: w.Warrant}
+		w := newTestLease(t, 1)
+		o := &activeTerm{writeLease: w.Lease}
 		o.ctx, o.cancel = context.WithCancelCause(t.Context())
-		l := &leader{server: &server{}, office: o, env: &env{cfg: NodeConfig{
+		l := &leader{server: &server{}, activeTerm: o, env: &env{cfg: NodeConfig{
 			Postgres: stuck, Timing: Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.DiscardHandler),
 		}}}
 		ctx, end := context.WithCancel(t.Context())
@@ -51,6 +51,6 @@ func TestEndOfANodeWhoseServerIsStarting(t *testing.T) {
 		require.Equal(t, l.cfg.Timing.Observe/2, time.Since(began))
 		w.Leave(errors.New("the test is over"))
 		o.cancel(nil)
-		o.asking.Wait()
+		o.background.Wait()
 	})
 }

@@ -8,24 +8,23 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// switches reports whether this node leads, and a switchover is asked for.
+// switches reports whether this node is the leader and a switchover has been requested.
 func (l *leader) switches(v observation) bool {
-	return l.office != nil && !l.coordinator.Idle(v.records)
+	return l.activeTerm != nil && !l.coordinator.Idle(v.records)
 }
 
-// switchOver lets the coordinator do one step, if a switchover is asked for. It
-// reports whether the reconcile step is over, and after which pause one is under way that is
-// worth another look.
+// switchOver runs one step of the coordinator if a switchover has been requested. It reports
+// whether the reconcile step is complete, and returns the pause before the next observation.
 func (l *leader) switchOver(ctx context.Context, v observation) (done bool, pause time.Duration, err error) {
 	if v.records.Switchover.Value.ID != l.leaving || !v.records.SwitchoverState.Value.Open() {
 		l.leaving = ""
 	}
-	l.office.leaving = false
+	l.activeTerm.leaving = false
 	if l.coordinator.Idle(v.records) {
 		return false, l.cfg.Timing.Observe, nil
 	}
 	out, err := l.coordinator.Step(ctx, l.switchoverSeen(v))
-	l.office.leaving = out.Leaving
+	l.activeTerm.leaving = out.Leaving
 	if err != nil {
 		return true, shortPause, err
 	}
@@ -37,7 +36,7 @@ func (l *leader) switchOver(ctx context.Context, v observation) (done bool, paus
 	case switchover.Wait:
 		l.why = "switchover: " + out.Plan.Why
 	case switchover.Checkpoint:
-		l.why = "switchover: a checkpoint is written"
+		l.why = "switchover: waiting for a checkpoint"
 	default:
 	}
 	if out.Again {
@@ -46,13 +45,14 @@ func (l *leader) switchOver(ctx context.Context, v observation) (done bool, paus
 	return false, shortPause, nil
 }
 
-// handedOver ends the term: the server is stopped, `leader` is deleted.
+// handedOver ends the term after a switchover has stopped the server and deleted the leader lock.
 func (l *leader) handedOver(ctx context.Context) {
 	l.server.writable = false
-	l.endOffice(ctx, true, ErrHandedOver)
+	l.endTerm(ctx, true, ErrHandedOver)
 }
 
-// resolveSwitchover goes on after this node has promised the next term.
+// resolveSwitchover determines the outcome of a switchover after this node has promised the next
+// term.
 func (l *leader) resolveSwitchover(ctx context.Context, v observation) error {
 	out, err := l.coordinator.Resolve(ctx, l.switchoverSeen(v))
 	switch {
@@ -61,20 +61,20 @@ func (l *leader) resolveSwitchover(ctx context.Context, v observation) error {
 	case out.HandedOver:
 		l.handedOver(ctx)
 	case out.Office != nil:
-		l.renewOffice(out.Office)
+		l.renewTerm(out.Office)
 	}
 	return nil
 }
 
 func (l *leader) switchoverSeen(v observation) SwitchoverSeen {
 	seen := SwitchoverSeen{
-		Office: l.office.Office, Records: v.records, Server: v.server, Maintenance: l.memory.State().Maintenance,
+		Office: l.activeTerm.Office, Records: v.records, Server: v.server, Maintenance: l.memory.State().Maintenance,
 		Upstream: func(host string) (up pg.Upstream, err error) { return l.upstreamOf(v, host) },
 	}
-	if _, known := l.office.warrant.Settled(); !known {
-		seen.Busy = "a change of the quorum has an unknown outcome"
+	if _, known := l.activeTerm.writeLease.Settled(); !known {
+		seen.Busy = "a quorum change has an unknown outcome"
 	} else if !v.server.GateOpen {
-		seen.Busy = "the primary does not admit clients yet"
+		seen.Busy = "the primary is not accepting connections yet"
 	}
 	return seen
 }

@@ -19,163 +19,163 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// office is this node's term, with what the node remembers of it.
-type office struct {
+// activeTerm holds the state of the term in which this node is the leader.
+type activeTerm struct {
 	Office
-	warrant      *writelease.Warrant
-	keeper       writelease.Keeper
-	ctx          context.Context // ends with the write lease
+	writeLease   *writelease.Lease
+	heartbeat    writelease.Heartbeat
+	ctx          context.Context // canceled when the write lease ends
 	cancel       context.CancelCauseFunc
-	asking       sync.WaitGroup // the goroutines that ask for promises and keep the guard's deadline
-	enforced     chan struct{}  // closed when the goroutine that enforces the write lease has ended
-	stopErr      error          // of that goroutine's stop; valid once enforced is closed
+	background   sync.WaitGroup // the term's background goroutines
+	enforced     chan struct{}  // closed when the goroutine that enforces the write lease exits
+	stopErr      error          // that goroutine's error; valid once enforced is closed
 	state        lead.State
-	start        *starting.Start     // of the server in place, nil if none is under way
+	start        *starting.Start     // the restart in place that is in progress, or nil
 	check        *lead.RecoveryCheck // for the next restart in place; complete once start is nil
 	connURLs     map[string]string   // last published address of each node, kept for store outages
 	tracker      *QuorumTracker
-	tracked      uint64        // the server's generation that the tracker knows
-	tracking     string        // what the tracker did or waits for
-	others       []record.Host // what the nodes said of themselves when the tracker was called
+	tracked      uint64        // the server generation that the tracker last saw
+	tracking     string        // the tracker's last action or reason for waiting
+	others       []record.Host // the member records as of the last tracker step
 	widening     widening
 	cannotCommit string // see lead.State.CannotCommit
-	trackerIdle  bool   // the tracker had nothing to do and nothing to wait for
+	trackerIdle  bool   // the tracker had nothing to do or wait for
 	leaving      bool   // the server is about to be stopped for a switchover
 	spares       leadership.Spares
 }
 
-// enterOffice begins the term: from now on a goroutine that does nothing else
-// stops the server when the write lease expires, whatever the loop is waiting
-// for, and another one requests follower leases while the renewal is uncertain.
-func (l *leader) enterOffice(ctx context.Context, won *Office) {
-	o := &office{Office: *won, enforced: make(chan struct{}), connURLs: map[string]string{}, spares: l.newSpares(), state: lead.State{Full: l.full}}
-	o.warrant = writelease.New(l.locker, won.Lease, won.Recorded, l.promiseRequest(won), l.cfg.Timing.Promise())
-	o.keeper = writelease.Keeper{Warrant: o.warrant, Peers: l.cfg.Peers, Store: l.cfg.Store, Key: l.keys.Quorum(), Hangs: l.progress.check, Timing: l.cfg.Timing, Clock: l.cfg.Clock}
-	o.warrant.Seen(false, l.memory.State().Maintenance, nil) // not only from the next look on
+// beginTerm starts a term and its goroutines. One goroutine does nothing but stop the server when
+// the write lease expires, even if the loop is blocked. The others request promises, send
+// heartbeats and update the guard's deadline.
+func (l *leader) beginTerm(ctx context.Context, won *Office) {
+	o := &activeTerm{Office: *won, enforced: make(chan struct{}), connURLs: map[string]string{}, spares: l.newSpares(), state: lead.State{Full: l.full}}
+	o.writeLease = writelease.New(l.locker, won.Lease, won.Recorded, l.promiseRequest(won), l.cfg.Timing.Promise())
+	o.heartbeat = writelease.Heartbeat{Lease: o.writeLease, Peers: l.cfg.Peers, Store: l.cfg.Store, Key: l.keys.Quorum(), Hangs: l.progress.check, Timing: l.cfg.Timing, Clock: l.cfg.Clock}
+	o.writeLease.Seen(false, l.memory.State().Maintenance, nil) // apply this before the next observation
 	o.ctx, o.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	l.office = o
+	l.activeTerm = o
 	l.server.detached()
 	go func() {
 		defer close(o.enforced)
-		o.stopErr = o.warrant.Enforce(context.WithoutCancel(ctx), l.enforcement(context.WithoutCancel(ctx), o))
-		l.poke()
+		o.stopErr = o.writeLease.Enforce(context.WithoutCancel(ctx), l.enforcement(context.WithoutCancel(ctx), o))
+		l.notify()
 	}()
-	o.asking.Go(func() { l.askPromises(o) })
-	o.asking.Go(func() { l.keepDeadline(o) })
-	o.asking.Go(func() { o.keeper.Ask(o.ctx, o.asking.Go) })
-	o.asking.Go(func() { o.keeper.Watch(o.ctx) })
+	o.background.Go(func() { l.askPromises(o) })
+	o.background.Go(func() { l.keepDeadline(o) })
+	o.background.Go(func() { o.heartbeat.Ask(o.ctx, o.background.Go) })
+	o.background.Go(func() { o.heartbeat.Watch(o.ctx) })
 	l.server.writable = true
 	if l.cfg.Events.Office != nil {
 		l.cfg.Events.Office(OfficeInfo{Term: o.Term, Begins: true})
 	}
 }
 
-// renewOffice goes on with the term under another lease, or as another term on
-// the same timeline. The server is not touched.
-func (l *leader) renewOffice(next *Office) {
-	o := l.office
+// renewTerm continues the leadership with a new lease, or as a new term on the same timeline. It
+// does not affect the server.
+func (l *leader) renewTerm(next *Office) {
+	o := l.activeTerm
 	next.Former = o.Former
 	if next.Term != o.Term {
 		next.Former = quorum.Member{}
 		o.spares = l.newSpares()
 	}
 	o.Office = *next
-	o.warrant.Renewed(next.Lease, next.Recorded, l.promiseRequest(next))
+	o.writeLease.Renewed(next.Lease, next.Recorded, l.promiseRequest(next))
 }
 
-// promiseRequest is what the members are asked in a term.
-func (l *leader) promiseRequest(office *Office) PromiseRequest {
+// promiseRequest returns the promise request for a term.
+func (l *leader) promiseRequest(activeTerm *Office) PromiseRequest {
 	return PromiseRequest{
-		Cluster: l.keys.Prefix(), Term: office.Term, Nonce: office.Nonce, Primary: l.self(), For: l.cfg.Timing.TTL,
+		Cluster: l.keys.Prefix(), Term: activeTerm.Term, Nonce: activeTerm.Nonce, Primary: l.self(), For: l.cfg.Timing.TTL,
 	}
 }
 
-// hasExpired reports whether the write lease has ended. Then it returns when the server is stopped, and the term is over.
+// hasExpired reports whether the write lease has expired. If so, it waits for the server to stop
+// and ends the term.
 func (l *leader) hasExpired(ctx context.Context) bool {
-	if l.office == nil {
+	if l.activeTerm == nil {
 		return false
 	}
-	err := l.office.warrant.Check()
+	err := l.activeTerm.writeLease.Check()
 	if err != nil {
-		l.endOffice(ctx, false, err)
+		l.endTerm(ctx, false, err)
 	}
 	return err != nil
 }
 
-// endOffice ends the term. Either the caller has stopped the server, or the
-// write lease has expired and its goroutine stops it. The lock is released when
-// no process of the server is left, also when the lease has ended: its key may
-// be there still.
-func (l *leader) endOffice(ctx context.Context, stopped bool, cause error) {
-	o := l.office
+// endTerm ends the term. Either the caller has stopped the server, or the write lease has expired
+// and the enforcing goroutine is stopping it. The lock is released only after all server processes
+// have exited. It is released even if the lease has expired locally, because the key may still
+// exist.
+func (l *leader) endTerm(ctx context.Context, stopped bool, cause error) {
+	o := l.activeTerm
 	ctx = context.WithoutCancel(ctx)
 	if !stopped {
 		<-o.enforced
 		stopped = o.stopErr == nil
 	}
 	if stopped {
-		o.warrant.Leave(fmt.Errorf("term %d: %w", o.Term, cause)) // its end is no surprise
-		bounded, cancel := l.request(ctx, "release of the leader lock")
+		o.writeLease.Leave(fmt.Errorf("term %d: %w", o.Term, cause)) // the end of the lease is expected from here on
+		bounded, cancel := l.request(ctx, "releasing the leader lock")
 		err := l.cfg.Effects.Run("office/release", func() error { return o.Lease.Release(bounded) })
 		cancel()
 		if err != nil {
-			l.cfg.Logger.WarnContext(ctx, "leader lock not released, it will expire", "error", err)
+			l.cfg.Logger.WarnContext(ctx, "could not release the leader lock; it will expire", "error", err)
 		} else if !errors.Is(cause, ErrHandedOver) {
-			o.keeper.TellEnded(ctx)
+			o.heartbeat.NotifyEnded(ctx)
 		}
 	}
-	l.leaveOffice(ctx, cause)
+	l.closeTerm(ctx, cause)
 }
 
-// leaveOffice ends the term without a look at the server, and waits for its
-// goroutines.
-func (l *leader) leaveOffice(ctx context.Context, cause error) {
-	o := l.office
-	o.warrant.Leave(fmt.Errorf("term %d: %w", o.Term, cause))
+// closeTerm ends the term without checking the server, and waits for the term's goroutines.
+func (l *leader) closeTerm(ctx context.Context, cause error) {
+	o := l.activeTerm
+	o.writeLease.Leave(fmt.Errorf("term %d: %w", o.Term, cause))
 	o.cancel(cause)
 	<-o.enforced
-	o.asking.Wait()
+	o.background.Wait()
 	if o.tracker != nil {
 		o.tracker.Close()
 	}
 	l.coordinator.Close()
-	l.office, l.full = nil, o.state.Full
+	l.activeTerm, l.full = nil, o.state.Full
 	l.cfg.Logger.InfoContext(ctx, "stepped down", "term", o.Term, "cause", cause)
 	if l.cfg.Events.Office != nil {
 		l.cfg.Events.Office(OfficeInfo{Term: o.Term, Cause: cause})
 	}
 }
 
-// stepDown ends the term: first no process of the server is left, then the lock is released, so that the others need not wait
-// for the lease. In maintenance a standby is left running, and a server that was stopped is not stopped again: another program
-// may have started it since.
+// stepDown stops the server and then releases the leader lock, so that the other nodes do not have
+// to wait for the lease to expire. In maintenance mode, it leaves a standby running and does not
+// stop a server that was observed as stopped, because another program may have started it since.
 func (l *leader) stepDown(ctx context.Context, server pg.Status, cause error) error {
-	l.cfg.Logger.WarnContext(ctx, "stepping down", "term", l.office.Term, "cause", cause)
+	l.cfg.Logger.WarnContext(ctx, "stepping down", "term", l.activeTerm.Term, "cause", cause)
 	if !l.memory.State().Maintenance || !server.IsStandby() && !server.Ended() {
-		// If that fails, or hangs, others may lead when the lease has ended: the
-		// server can acknowledge nothing without the quorum.
+		// If the stop fails or hangs, the lease is no longer renewed and another node can take
+		// over. That is safe because the server cannot acknowledge commits without the quorum.
 		l.server.stuck.Store(true)
 		if err := l.disableServer(ctx); err != nil {
 			return err
 		}
 	}
-	l.endOffice(ctx, true, cause)
+	l.endTerm(ctx, true, cause)
 	return nil
 }
 
-// takeUp gives this node, whose server runs as the recorded primary, its term
-// back, or a new one. A server that could not be given one is stopped at once, but
-// not in maintenance, on which it rests: there the next look decides again.
-func (l *leader) takeUp(ctx context.Context, v observation) error {
+// resumeLeadership restores the term of a node whose server is running as the recorded primary, or
+// starts a new term. If that fails, it stops the server immediately. In maintenance mode, which
+// lets the server run without a term, it leaves the server running and the next step decides again.
+func (l *leader) resumeLeadership(ctx context.Context, v observation) error {
 	asked, cancel := l.request(ctx, "opening a session")
 	lasts, err := leasing.LockerOf(l.locker).Lasting(asked)
 	cancel()
-	var office *Office
+	var activeTerm *Office
 	if err == nil {
 		if err := l.fitDeadline(ctx, lasts); err != nil {
-			return err // that guard process stops the server in time, if nothing else does before
+			return err // the guard will stop the server at its existing deadline
 		}
-		office, err = l.warrantAnew(ctx, v, 2*l.cfg.Timing.Request)
+		activeTerm, err = l.reacquire(ctx, v, 2*l.cfg.Timing.Request)
 	}
 	switch {
 	case err != nil && l.memory.State().Maintenance:
@@ -183,42 +183,41 @@ func (l *leader) takeUp(ctx context.Context, v observation) error {
 	case err != nil:
 		return errors.Join(err, l.server.stop(ctx, pg.StopImmediate))
 	}
-	l.enterOffice(ctx, office)
+	l.beginTerm(ctx, activeTerm)
 	return nil
 }
 
-// warrantAnew takes up this node's own holding of `leader`, or resumes
-// leadership where it is free.
-func (l *leader) warrantAnew(ctx context.Context, v observation, within time.Duration) (*Office, error) {
-	asked, cancel := timectx.With(ctx, l.cfg.Clock, within, "taking up `leader`")
+// reacquire takes over this node's existing leader lock, or acquires the lock without an election
+// if it is free.
+func (l *leader) reacquire(ctx context.Context, v observation, within time.Duration) (*Office, error) {
+	asked, cancel := timectx.With(ctx, l.cfg.Clock, within, "reacquiring the leader lock")
 	defer cancel()
-	if l.office != nil {
-		leasing.LeaseOf(l.office.Lease).Yield() // what it protects goes on, under the next one
+	if l.activeTerm != nil {
+		leasing.LeaseOf(l.activeTerm.Lease).Yield() // the term continues under the next lease
 	}
-	if mark, own := v.own(l.memory.State(), l.cfg.Name); own {
-		return l.elector.TakeUp(asked, v.records, mark)
+	if saveTerm, own := v.own(l.memory.State(), l.cfg.Name); own {
+		return l.elector.TakeUp(asked, v.records, saveTerm)
 	}
 	return l.elector.Return(asked, v.records)
 }
 
-// regain gets a lease again for a term that lives on promises or on maintenance,
-// now that the store answers, or whose key has vanished from the store.
+// regain reacquires the leader lock for a term that is running on promises or in maintenance mode,
+// after the store has become available again or the lock's key has disappeared.
 func (l *leader) regain(ctx context.Context, v observation, left time.Duration) (time.Duration, error) {
-	office, err := l.warrantAnew(ctx, v, min(left, 2*l.cfg.Timing.Request))
+	activeTerm, err := l.reacquire(ctx, v, min(left, 2*l.cfg.Timing.Request))
 	if err != nil {
 		return shortPause, err
 	}
-	old := l.office.Lease
-	l.renewOffice(office)
-	l.release(ctx, old) // its session can end now; the key is another holding's
+	old := l.activeTerm.Lease
+	l.renewTerm(activeTerm)
+	l.release(ctx, old) // frees the old session; the key now belongs to the new acquisition
 	return 0, nil
 }
 
-// vacate deletes this node's own `leader`, which an earlier agent or an earlier
-// lease has left behind: no server of that term is left, and others need not wait
-// until it expires.
-func (l *leader) vacate(ctx context.Context, v observation) error {
-	asked, cancel := l.request(ctx, "deleting the own leader lock")
+// deleteOwnLock deletes a leader lock that this node's previous agent or lease left behind. No
+// server of that term is running, so the other nodes need not wait for the lock to expire.
+func (l *leader) deleteOwnLock(ctx context.Context, v observation) error {
+	asked, cancel := l.request(ctx, "deleting this node's old leader lock")
 	defer cancel()
 	err := l.cfg.Effects.Run("office/vacate", func() error {
 		_, err := l.cfg.Store.Commit(asked, dcs.Txn{
@@ -228,37 +227,38 @@ func (l *leader) vacate(ctx context.Context, v observation) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("delete the own leader lock: %w", err)
+		return fmt.Errorf("could not delete this node's old leader lock: %w", err)
 	}
-	l.cfg.Logger.InfoContext(ctx, "deleted own leader lock of an earlier term", "token", uint64(v.records.Leader.Created))
+	l.cfg.Logger.InfoContext(ctx, "deleted this node's leader lock from an earlier term", "token", uint64(v.records.Leader.Created))
 	return nil
 }
 
-// mark keeps on disk by which holding this node serves. Its data is the cluster's now.
-func (l *leader) mark() error {
-	o := l.office
-	mark := OfficeMark{Term: o.Term, Nonce: o.Nonce, Token: o.Lease.Token()}
-	return l.memory.Update(func(s *LocalState) { s.Office, s.Doubt, s.Crashed, s.Ahead = mark, "", pg.Position{}, false })
+// saveTerm stores the current term and lock token on disk. It also clears any doubt about the local
+// data, which is now authoritative for the cluster.
+func (l *leader) saveTerm() error {
+	o := l.activeTerm
+	saveTerm := OfficeMark{Term: o.Term, Nonce: o.Nonce, Token: o.Lease.Token()}
+	return l.memory.Update(func(s *LocalState) { s.Office, s.Doubt, s.Crashed, s.Ahead = saveTerm, "", pg.Position{}, false })
 }
 
-// learn takes in what the write lease of a term depends on. stuck says that the server should be
-// stopped and could not be.
+// learn updates the term and its write lease from an observation. The stuck argument is true if the
+// server should have been stopped but could not be.
 func (l *leader) learn(v observation, stuck bool) {
-	l.doubts.Store(v.forgotten != "")
+	l.storeStale.Store(v.staleReason != "")
 	l.noteOutage(v)
-	if l.office == nil {
+	if l.activeTerm == nil {
 		return
 	}
 	if !v.server.Ended() {
-		l.office.check = nil // the server has run since
+		l.activeTerm.check = nil // the server has run since the check
 	}
 	var peers []Peer
 	for _, h := range v.records.Members {
-		l.office.connURLs[h.Name] = h.Value.ConnURL
+		l.activeTerm.connURLs[h.Name] = h.Value.ConnURL
 		if h.Value.APIURL != "" {
 			peers = append(peers, Peer{Name: h.Name, APIURL: h.Value.APIURL})
 		}
 	}
-	fit := v.server.IsPrimary() && !l.office.state.IsFailing(l.cfg.Clock.Now(), l.cfg.Timing) && !stuck
-	l.office.warrant.Seen(fit, l.memory.State().Maintenance, peers)
+	fit := v.server.IsPrimary() && !l.activeTerm.state.IsFailing(l.cfg.Clock.Now(), l.cfg.Timing) && !stuck
+	l.activeTerm.writeLease.Seen(fit, l.memory.State().Maintenance, peers)
 }

@@ -10,13 +10,14 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// waive gives the members the right to elect another node as soon as they miss this one, when all is well.
+// waive enables fast failover while the cluster is healthy. It waives the lease of the leader lock,
+// which lets the members elect another node as soon as they suspect this one.
 func (l *leader) waive(ctx context.Context, v observation) error {
-	o, recorded := l.office, v.records.Quorum
+	o, recorded := l.activeTerm, v.records.Quorum
 	if _, canSuspend := l.cfg.Postgres.(pg.Suspender); !canSuspend {
 		return nil
 	}
-	if !l.idle || !o.keeper.MayWaive() || l.memory.State().Maintenance || l.switches(v) || v.forgotten != "" {
+	if !l.idle || !o.heartbeat.MayWaive() || l.memory.State().Maintenance || l.switches(v) || v.staleReason != "" {
 		return nil
 	}
 	if lead.MayWaive(recorded.Value.Config, l.members(v)) != "" {
@@ -27,7 +28,7 @@ func (l *leader) waive(ctx context.Context, v observation) error {
 		return err
 	}
 	back, err := injected.Nonce(l.cfg.Rand)
-	if err != nil || !o.warrant.Waive(back) {
+	if err != nil || !o.writeLease.Waive(back) {
 		return err
 	}
 	next := recorded.Value.Next(nonce, recorded.Value.Config)
@@ -37,7 +38,7 @@ func (l *leader) waive(ctx context.Context, v observation) error {
 		Then: []dcs.Op{{Key: l.keys.Quorum(), Value: record.Encode(next)}},
 	})
 	if err != nil {
-		o.warrant.Reclaims() // it may take effect yet
+		o.writeLease.RequestReclaim() // the write may still be applied
 	}
 	return err
 }

@@ -15,52 +15,53 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Node is one node of a cluster: a loop of reconcile steps. Each of them observes the server and the
-// store, keeps on disk what must not be forgotten, decides what the node is to do (package role), and
-// does one thing towards that. Status says what the node knows and why it waits.
+// Node manages one PostgreSQL server of a cluster by running a loop of reconcile steps. Each step
+// observes the server and the store, saves the durable state, decides what to do (package role),
+// and performs one action. [Node.Status] reports the node's state and why it is waiting.
 //
-// If the loop hangs, for example in a system call on a dead disk, the node stops renewing its locks
-// after TTL + ElectionTimeout + Observe + Request, and the server of a primary is stopped when its
-// write lease ends. A promotion, which has a limit of its own, and the copying of data may take longer.
+// If the loop hangs, for example in a system call on a failed disk, the node stops renewing its
+// locks after TTL + ElectionTimeout + Observe + Request. A primary is then stopped when its write
+// lease expires. Promotions, which have their own deadline, and rewinds and clones are exempt from
+// this limit.
 //
-// Reconfigure changes some settings of a running node.
+// [Node.Reconfigure] changes some settings of a running node.
 type Node struct {
 	*env
 
-	observer  *observer       // looks at the server and at the store
-	server    *server         // starts, stops and points the local PostgreSQL
-	leader    *leader         // works while this node is the leader
-	follower  *follower       // works otherwise: follows, votes, or waits
-	standby   *standbyCluster // works while the cluster follows another one
-	publisher *publisher      // shows the other nodes what this one is and does
-	slots     *slotKeeper
+	observer  *observer       // reads the server's status and the store
+	server    *server         // starts and stops the local server
+	leader    *leader         // active while this node is the leader
+	follower  *follower       // active otherwise: follows, votes or waits
+	standby   *standbyCluster // active in a standby cluster
+	publisher *publisher      // publishes this node's state
+	slots     *slotManager
 	access    *reach.Access
 	peers     *reach.Peers
-	namesake  *namesake
-	orders    orderQueue // a restart or a new copy of the data that an operator asks for
-	schedules orderQueue // a restart that an operator schedules, or cancels
+	duplicate *duplicateDetector
+	orders    orderQueue // restart and re-clone requests from an operator
+	schedules orderQueue // requests to schedule or cancel a restart
 
-	// What follows belongs to the loop's goroutine.
-	pause   time.Duration
-	hurried time.Time // since when clients wait for this node, see hurries
-	plan    role.Plan // of the last reconcile step
-	why     string
-	problem problem // see noteProblem
-	// recoveryTold is when the recovery of a server that starts was last logged, see tellRecovery.
-	recoveryTold time.Time
+	// Only the loop's goroutine uses the following fields.
+	pause       time.Duration
+	urgentSince time.Time // since when clients have been waiting for this node; see isUrgent
+	plan        role.Plan // the plan of the last reconcile step
+	why         string
+	problem     problem // see noteProblem
+	// recoveryLogged is when the progress of recovery was last logged. See reportRecovery.
+	recoveryLogged time.Time
 
-	toldConfig     bool // Events.Config has been called
+	configReported bool // Events.Config has been called
 	configRevision dcs.Revision
 
-	mu     sync.Mutex // guards what follows; never held over anything that waits
-	status NodeStatus
-	right  *writelease.Warrant // of the term in status, nil if that has none
-	wanted Settings
+	mu         sync.Mutex // protects the fields below; never held while blocking
+	status     NodeStatus
+	writeLease *writelease.Lease // the write lease of the term in status, or nil
+	wanted     Settings
 }
 
-// Run runs the node. It returns when ctx ends, after server and locks have been
-// left as NodeConfig.Exit says, or with ErrForeignData, which does not go away
-// by itself. It must be called once.
+// Run runs the node until ctx is canceled, and then handles the server and the locks as
+// NodeConfig.Exit specifies. It returns early with [ErrForeignData] if the data directory belongs
+// to another cluster, which requires an operator. Run must be called only once.
 func (n *Node) Run(ctx context.Context) error {
 	sources, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
@@ -70,7 +71,7 @@ func (n *Node) Run(ctx context.Context) error {
 	wait.Go(func() { n.peers.Watch(sources) })
 	wait.Go(func() { n.access.Watch(sources) })
 	wait.Go(func() { n.follower.primary.Watch(sources) })
-	unhook := context.AfterFunc(ctx, n.poke)
+	unhook := context.AfterFunc(ctx, n.notify)
 	err := n.loop(ctx)
 	unhook()
 	if err == nil {
@@ -89,24 +90,25 @@ func (n *Node) loop(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		n.rest(pause)
+		n.sleep(pause)
 	}
 	return nil
 }
 
-// step is one reconcile step. It returns for how long to rest; an error ends the node.
+// step performs one reconcile step and returns the pause before the next one. An error terminates
+// the node.
 func (n *Node) step(ctx context.Context) (time.Duration, error) {
 	n.progress.note()
-	n.takeSettings()
-	n.follower.armPromises(false)    // first: a primary that asks for a follower lease has little time
-	stirred := n.stirred.Swap(false) // since the last step, by something other than time
-	idle := (n.leader.idle || n.follower.idle) && !stirred
+	n.applySettings()
+	n.follower.armPromises(false) // first, because a primary that requests a promise cannot wait long
+	woken := n.woken.Swap(false)  // an event has occurred since the last step
+	idle := (n.leader.idle || n.follower.idle) && !woken
 	n.why, n.leader.why, n.follower.why = "", "", ""
 	n.leader.idle, n.follower.idle = false, false
 
 	v, plan := n.decide(ctx, idle)
-	if v.rested && (plan.Action != n.plan.Action || n.leader.switches(v)) {
-		v, plan = n.decide(ctx, false) // an idle node does not read the store, but does so before it acts
+	if v.fromCache && (plan.Action != n.plan.Action || n.leader.switches(v)) {
+		v, plan = n.decide(ctx, false) // an idle node skips reading the store, but must read it before acting
 	}
 	pause, err := n.act(ctx, plan, v)
 
@@ -128,63 +130,63 @@ func (n *Node) step(ctx context.Context) (time.Duration, error) {
 	return n.backoff(same, pause), nil
 }
 
-// decide observes, learns, and decides what the node is to do.
+// decide observes the server and the store, processes the observation, and returns the plan.
 func (n *Node) decide(ctx context.Context, idle bool) (observation, role.Plan) {
 	v := n.learn(ctx, n.observer.observe(ctx, idle))
 	return v, role.Decide(n.view(v))
 }
 
-// learn passes an observation to the parts of the node, before the decision, and keeps on disk what
-// the node must not forget. If that fails, the store counts as one that does not answer.
+// learn passes an observation to the parts of the node and saves the durable state. If the state
+// cannot be saved, the step continues as if the store were unavailable.
 func (n *Node) learn(ctx context.Context, v observation) observation {
-	lesson := n.observer.learn(v, n.leader.office != nil)
-	if err := n.observer.remember(ctx, v, lesson); err != nil && v.storeErr != nil {
-		n.tellUnsaved(err)
+	stateUpdate := n.observer.learn(v, n.leader.activeTerm != nil)
+	if err := n.observer.remember(ctx, v, stateUpdate); err != nil && v.storeErr != nil {
+		n.logSaveError(err)
 	} else if err != nil {
 		v.storeErr = err
 	}
-	n.namesake.noteNamesakes(v, n.leader.office != nil)
+	n.duplicate.detect(v, n.leader.activeTerm != nil)
 	n.server.seen(v)
-	n.tellRecovery(ctx, v)
-	n.keepMaintenance(v)
+	n.reportRecovery(ctx, v)
+	n.saveMaintenance(v)
 	n.follower.preparePromises(v)
 	if v.server.Ended() || v.server.IsStandby() {
 		n.server.stuck.Store(false)
 	}
 	n.leader.learn(v, n.server.stuck.Load())
-	n.tellConfig(v)
+	n.reportConfig(v)
 	return v
 }
 
-// act does one thing towards the plan.
+// act performs one action of the plan.
 func (n *Node) act(ctx context.Context, plan role.Plan, v observation) (time.Duration, error) {
 	if n.leader.hasExpired(ctx) {
-		return 0, nil // the observation is older than the stop
+		return 0, nil // the server was stopped after the observation
 	}
-	hurry := n.hurries(plan, v) // clients wait: the node tells the others later
-	if !hurry && n.attend(ctx, plan, v) {
+	urgent := n.isUrgent(plan, v) // if clients are waiting, publishing is deferred
+	if !urgent && n.housekeep(ctx, plan, v) {
 		return 0, nil
 	}
-	// An operator's order comes before the plan.
-	if touched, err := n.carryOut(ctx, v, plan); touched || err != nil {
+	// An operator's request takes precedence over the plan.
+	if touched, err := n.executeOrder(ctx, v, plan); touched || err != nil {
 		return 0, err
 	}
 	switch plan.Action {
 	case role.Stop:
 		return 0, n.server.stop(ctx, pg.StopImmediate)
-	case role.TakeUp: // the server runs as the recorded primary: resume leadership
-		return 0, n.leader.takeUp(ctx, v)
-	case role.Vacate: // delete the leader lock that an earlier agent of this node has left
-		return 0, n.leader.vacate(ctx, v)
-	case role.Keep: // maintenance: leave the server as it is
+	case role.TakeUp: // the server is running as the recorded primary: resume leadership
+		return 0, n.leader.resumeLeadership(ctx, v)
+	case role.Vacate: // delete the leader lock left by this node's previous agent
+		return 0, n.leader.deleteOwnLock(ctx, v)
+	case role.Keep: // maintenance mode: leave the server alone
 		return n.follower.keep(ctx, v, plan.Why)
 	case role.Bootstrap:
 		if n.cfg.Standby {
-			return n.standby.found(ctx, v)
+			return n.standby.bootstrap(ctx, v)
 		}
 		return n.leader.bootstrap(ctx, v)
 	case role.FollowCluster:
-		if n.leader.office != nil {
+		if n.leader.activeTerm != nil {
 			return 0, n.leader.stepDown(ctx, v.server, errors.New(plan.Why))
 		}
 		return n.standby.follow(ctx, v)
@@ -193,9 +195,9 @@ func (n *Node) act(ctx context.Context, plan role.Plan, v observation) (time.Dur
 			return 0, err
 		}
 		return 0, n.leader.stepDown(ctx, v.server, fmt.Errorf("%w: %s", ErrResigned, plan.Why))
-	case role.Mend: // as leader, write lost records again
-		return shortPause, n.leader.mendRecords(ctx, v)
-	case role.Rebuild: // the store was emptied or restored: write all records
+	case role.Mend: // as the leader, rewrite lost records
+		return shortPause, n.leader.repairRecords(ctx, v)
+	case role.Rebuild: // the store was emptied or restored: rewrite all records
 		return shortPause, n.leader.rebuildRecords(ctx, v)
 	case role.Lead:
 		if v.records.Demotion.Value.Asked() && v.storeErr == nil {
@@ -203,13 +205,13 @@ func (n *Node) act(ctx context.Context, plan role.Plan, v observation) (time.Dur
 		}
 		return n.leader.lead(ctx, v)
 	case role.Follow:
-		return n.follower.follow(ctx, v, hurry)
+		return n.follower.follow(ctx, v, urgent)
 	case role.Elect:
-		won, pause, err := n.follower.elect(ctx, v, hurry)
+		won, pause, err := n.follower.elect(ctx, v, urgent)
 		if won != nil {
-			n.leader.enterOffice(ctx, won)
+			n.leader.beginTerm(ctx, won)
 			if v.records.Failover.Value.Handover == nil {
-				n.leader.office.state.Won = n.cfg.Clock.Now()
+				n.leader.activeTerm.state.Won = n.cfg.Clock.Now()
 			}
 		}
 		return pause, err
@@ -218,33 +220,33 @@ func (n *Node) act(ctx context.Context, plan role.Plan, v observation) (time.Dur
 	case role.StepAside:
 		return n.stepAside(ctx, v.server, plan.Why)
 	case role.Foreign:
-		return 0, fmt.Errorf("%w: %s; hands off", ErrForeignData, plan.Why)
+		return 0, fmt.Errorf("%w: %s; the data directory was not modified", ErrForeignData, plan.Why)
 	case role.Wait:
 	}
 	return n.cfg.Timing.Observe, nil
 }
 
-// attend does what a node owes the others, whatever its plan is: it releases locks that it has no use for, and shows that it is
-// there. It reports whether the node is to look again first.
-func (n *Node) attend(ctx context.Context, plan role.Plan, v observation) (again bool) {
+// housekeep performs the work that is needed regardless of the plan: it releases unneeded locks and
+// publishes the node's state. It reports whether the node must observe again before acting.
+func (n *Node) housekeep(ctx context.Context, plan role.Plan, v observation) (again bool) {
 	if plan.Action != role.Elect {
 		if err := n.elector.Leave(ctx); err != nil {
-			n.cfg.Logger.DebugContext(ctx, "manager's lock not released", "error", err)
+			n.cfg.Logger.DebugContext(ctx, "could not release the election coordinator lock", "error", err)
 		}
 	}
 	if plan.Action != role.FollowCluster && v.storeErr == nil && !v.records.Follows() {
 		n.drop(ctx, &n.standby.lease)
 	}
-	if n.namesake.who != "" {
-		return false // a node whose name another agent has publishes nothing
+	if n.duplicate.who != "" {
+		return false // a duplicate node publishes nothing
 	}
-	n.drop(ctx, &n.namesake.notice)
+	n.drop(ctx, &n.duplicate.notice)
 	if n.publisher.keepAlive(ctx, v) {
-		n.namesake.beaten = true
-		return true // the next observation shows which agent has this node's name now
+		n.duplicate.lostRace = true
+		return true // the next observation shows which agent owns the name
 	}
 	if err := n.leaveMaintenance(ctx, v); err != nil {
-		n.cfg.Logger.WarnContext(ctx, "end of maintenance not confirmed", "error", err)
+		n.cfg.Logger.WarnContext(ctx, "could not confirm the end of maintenance mode", "error", err)
 	}
 	return false
 }

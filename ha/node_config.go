@@ -22,9 +22,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// NodeConfig is what a Node needs. Cluster, Name, Store, Postgres, Disk, Host
-// and Port are required. A Store comes from dcs/etcd or a package beside it, Postgres
-// from pg/pgctl, Disk from FileDisk, and Peers from ha/api.
+// NodeConfig configures a [Node]. Cluster, Name, Store, Postgres, Disk, Host and Port are required.
+// Typically Store comes from dcs/etcd or one of its sibling packages, Postgres from pg/pgctl, Disk
+// from FileDisk, and Peers from ha/api.
 type NodeConfig struct {
 	Namespace string // default "service"
 	Cluster   string
@@ -32,53 +32,52 @@ type NodeConfig struct {
 
 	Store    dcs.Store
 	Postgres PostgresController
-	Disk     Disk // keeps what the node must not forget, outside the data directory
-	// Peers asks other nodes directly, see ha/api.Client. With nil the server can be written to only
-	// while the store renews the node's lease.
+	Disk     Disk // stores the node's durable state outside the data directory
+	// Peers sends requests directly to other nodes; see ha/api.Client. If it is nil, the primary
+	// accepts writes only as long as it can renew its lease in the store.
 	Peers Peers
 
-	Host   string // where other nodes and clients reach the server
+	Host   string // the address at which other nodes and clients reach the server
 	Port   int
-	APIURL string // published in members/<host>, may be empty
-	// Place says on which machine, and in which directory, Disk is, like
-	// "db1:/var/lib/pghad". It is published, and tells two agents of one name apart
-	// that have not kept anything yet.
+	APIURL string // published in members/<host>; may be empty
+	// Place identifies the host and directory of Disk, for example "db1:/var/lib/pghad". It is
+	// published, and distinguishes two agents with the same name that have no saved state yet.
 	Place string
 
 	Timing Timing
-	// Mode is that of a cluster which this node creates: quorum (default), sync or async.
-	// After that the record counts, see Settings.
+	// Mode is the replication mode if this node creates the cluster: quorum (the default), sync or
+	// async. Afterward the recorded mode applies; see [Settings].
 	Mode quorum.Mode
-	// MaxLag bounds the loss in mode async: see ElectorConfig.
+	// MaxLag limits the data loss of a failover in async mode. See ElectorConfig.MaxLag.
 	MaxLag uint64
-	// MinFailoverInterval as MinInterval in ElectorConfig.
+	// MinFailoverInterval is the minimum time between failovers. See ElectorConfig.MinInterval.
 	MinFailoverInterval time.Duration
-	// Relaxed allows the quorum to be lowered to zero acknowledgements when no
-	// member is left. Default: strict, commits then wait.
+	// Relaxed lets the primary commit without any standby when no quorum member is left. By
+	// default, commits wait in that case.
 	Relaxed   bool
-	Bootstrap bool // this node may create the cluster; never implied
-	// Existing makes the cluster, where Bootstrap permits it, of the data that is there,
-	// and not of a directory that is empty. Postgres.Init is then called with that data,
-	// of a primary that was shut down cleanly, and makes it the controller's own; it may be
-	// called again.
+	Bootstrap bool // allows this node to create the cluster; must be set explicitly
+	// Existing makes Bootstrap create the cluster from the existing data directory instead of an
+	// empty one. The data must be that of a cleanly shut down primary. Postgres.Init is called to
+	// adopt it, possibly more than once.
 	Existing bool
-	// Standby makes the cluster, where Bootstrap permits it, a standby cluster: it follows the
-	// one that Settings.Source names, until an operator promotes it.
+	// Standby makes Bootstrap create a standby cluster, which replicates from Settings.Source until
+	// an operator promotes it.
 	Standby bool
-	// Exit is what becomes of the server when Run's context ends; default
-	// ExitHandOver. In maintenance the server is always left running.
+	// Exit specifies what happens to the server when Run's context is canceled. The default is
+	// ExitHandOver. In maintenance mode, the server is always left running.
 	Exit Exit
 
 	Priority   int
 	NoFailover bool
 	NoSync     bool // commits never wait for this node
 	Tags       record.Tags
-	Version    string // of the program, published
-	// Warnings returns what is wrong around the node and stops nothing yet, like a certificate that is about to
-	// end, in one sentence each. They are published with the node's record. It is called often and must not wait. nil: there are none.
+	Version    string // the program's version, published in members/<host>
+	// Warnings optionally returns additional warnings to publish in the node's record, such as a
+	// certificate that is about to expire. Each warning is one sentence. The function is called
+	// often and must not block.
 	Warnings func() []string
 
-	// Policy keeps the node from steps that it would take by itself.
+	// Policy can veto actions that the node would take automatically.
 	Policy Policy
 
 	Clock   clock.Clock
@@ -87,12 +86,13 @@ type NodeConfig struct {
 	Logger  *slog.Logger
 	Events  Events
 	Effects Effects
-	// Reader decodes the cluster's records; nil: one of the node's own. Nodes that live in
-	// one process, as those of a simulation do, may share one: each record is decoded once.
+	// Reader decodes the cluster's records. If it is nil, the node creates its own. Nodes in the
+	// same process, as in a simulation, can share a Reader so that each record is decoded only
+	// once.
 	Reader *record.Reader
 }
 
-// NewNode checks the configuration and loads the local state.
+// NewNode validates cfg, loads the local state, and returns a node that is ready to run.
 func NewNode(cfg NodeConfig) (*Node, error) {
 	if cfg.Namespace == "" {
 		cfg.Namespace = "service"
@@ -107,11 +107,11 @@ func NewNode(cfg NodeConfig) (*Node, error) {
 	case cfg.Store == nil || cfg.Postgres == nil || cfg.Disk == nil:
 		return nil, errors.New("node: Store, Postgres and Disk are required")
 	case cfg.Host == "" || cfg.Port < 1 || cfg.Port > 65535:
-		return nil, fmt.Errorf("node: address %q:%d: other nodes must be able to reach the server there", cfg.Host, cfg.Port)
+		return nil, fmt.Errorf("node: invalid address %q:%d: specify a host and port at which other nodes can reach the server", cfg.Host, cfg.Port)
 	case !cfg.Exit.valid():
-		return nil, fmt.Errorf("node: exit %q: want %q, %q or %q", cfg.Exit, ExitHandOver, ExitStop, ExitKeep)
+		return nil, fmt.Errorf("node: invalid exit mode %q: must be %q, %q or %q", cfg.Exit, ExitHandOver, ExitStop, ExitKeep)
 	case !cfg.Mode.Valid():
-		return nil, fmt.Errorf("node: mode %q: want %q, %q or %q", cfg.Mode, quorum.ModeQuorum, quorum.ModeSync, quorum.ModeAsync)
+		return nil, fmt.Errorf("node: invalid mode %q: must be %q, %q or %q", cfg.Mode, quorum.ModeQuorum, quorum.ModeSync, quorum.ModeAsync)
 	}
 	if err := cfg.Tags.Check(cfg.Name); err != nil {
 		return nil, fmt.Errorf("node: %w", err)
@@ -124,7 +124,7 @@ func NewNode(cfg NodeConfig) (*Node, error) {
 		cfg.Reader = record.NewReader(keys)
 	}
 	if cfg.Reader.Keys() != keys {
-		return nil, fmt.Errorf("node: Reader is for the keys under %s, this node's are under %s", cfg.Reader.Keys().Prefix(), keys.Prefix())
+		return nil, fmt.Errorf("node: Reader uses the key prefix %s, but the node uses %s", cfg.Reader.Keys().Prefix(), keys.Prefix())
 	}
 	cfg.Timing = cfg.Timing.Defaults()
 	cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger = injected.Defaults(cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger)
@@ -142,11 +142,11 @@ func NewNode(cfg NodeConfig) (*Node, error) {
 	return n, nil
 }
 
-// assemble makes the parts of the node.
+// assemble creates the parts of the node.
 func (n *Node) assemble() error {
 	e, cfg := n.env, n.cfg
 	n.server = &server{env: e, writable: true}
-	promiser := writelease.NewPromiser(cfg.Clock, cfg.Timing.TTL, cfg.Timing.Promise(), e.poke)
+	promiser := writelease.NewPromiser(cfg.Clock, cfg.Timing.TTL, cfg.Timing.Promise(), e.notify)
 	if longest := e.memory.State().Promising; longest > 0 {
 		promiser.Bind(longest)
 	}
@@ -156,7 +156,7 @@ func (n *Node) assemble() error {
 		Request: cfg.Timing.Request, MaxDrift: cfg.Timing.MaxDrift, Clock: cfg.Clock, Wall: cfg.Wall, Logger: cfg.Logger,
 		HealthCheck: func(context.Context) error {
 			if n.server.stuck.Load() {
-				return errors.New("the server cannot serve and could not be stopped")
+				return errors.New("PostgreSQL cannot serve clients and could not be stopped")
 			}
 			return e.progress.check()
 		},
@@ -184,22 +184,22 @@ func (n *Node) assemble() error {
 		return err
 	}
 	n.observer = &observer{env: e}
-	n.slots = &slotKeeper{env: e}
-	keeper, _ := cfg.Postgres.(AccessKeeper)
+	n.slots = &slotManager{env: e}
+	accessKeeper, _ := cfg.Postgres.(AccessKeeper)
 	prober, _ := cfg.Peers.(PeerProber)
-	n.access = &reach.Access{Keeper: keeper, Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
+	n.access = &reach.Access{Keeper: accessKeeper, Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
 	n.peers = &reach.Peers{Prober: prober, Prefix: e.keys.Prefix(), Others: n.observer.otherNodes, Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
-	n.namesake = &namesake{env: e}
+	n.duplicate = &duplicateDetector{env: e}
 	n.publisher = &publisher{env: e, observer: n.observer, view: n.publishView}
 	n.leader = &leader{
 		env: e, server: n.server, observer: n.observer, publisher: n.publisher, slots: n.slots, access: n.access, coordinator: coordinator,
 	}
 	n.follower = &follower{
-		env: e, server: n.server, publisher: n.publisher, slots: n.slots, access: n.access, namesake: n.namesake, promiser: promiser,
+		env: e, server: n.server, publisher: n.publisher, slots: n.slots, access: n.access, duplicate: n.duplicate, promiser: promiser,
 		showCopying: n.showCopying, showProgress: n.showProgress,
 	}
 	pinger, _ := cfg.Postgres.(Pinger)
-	n.follower.primary = &reach.Primary{Pinger: pinger, Bound: promiser.Bound, Tell: e.poke, Promised: make(chan struct{}, 1), Timing: cfg.Timing, Clock: cfg.Clock}
+	n.follower.primary = &reach.Primary{Pinger: pinger, Bound: promiser.Bound, OnChange: e.notify, Promised: make(chan struct{}, 1), Timing: cfg.Timing, Clock: cfg.Clock}
 	n.standby = &standbyCluster{env: e, follower: n.follower, server: n.server, publisher: n.publisher}
 	n.follower.findPrimary = n.standby.findPrimary
 	n.standby.site = &site.Site{Config: site.Config{

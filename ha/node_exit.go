@@ -10,40 +10,40 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Exit is what becomes of a node's server and locks when the context of Run ends:
-// that of NodeConfig, or the one of which the cause of the context's end is made.
+// Exit specifies what happens to a node's server and locks when the context of Run is canceled. It
+// is taken from NodeConfig.Exit, unless the context was canceled with [Exit.Cause].
 type Exit string
 
-// Cause is the cause with which to cancel the context of Run: see context.WithCancelCause.
+// Cause returns an error that selects this exit mode when it is used to cancel the context of Run.
+// See [context.WithCancelCause].
 func (e Exit) Cause() error { return &exitError{e} }
 
 type exitError struct{ exit Exit }
 
-func (e *exitError) Error() string { return "the node exits: " + string(e.exit) }
+func (e *exitError) Error() string { return "node is exiting: " + string(e.exit) }
 
 func (e Exit) valid() bool { return e == ExitHandOver || e == ExitStop || e == ExitKeep }
 
 const (
-	// ExitHandOver: a primary hands its term over to the best member if there is
-	// one, as by a switchover. Then, or if that does not succeed in the time that a
-	// switchover has, as ExitStop. A switchover that an operator has scheduled for a
-	// time is not overwritten by that: while there is one, as ExitStop.
+	// ExitHandOver makes a primary switch over to the best quorum member, if there is one, and then
+	// behaves like ExitStop. It also falls back to ExitStop if the switchover fails or times out,
+	// or if an operator has scheduled a switchover, which is not overwritten.
 	ExitHandOver Exit = "hand-over"
-	// ExitStop: the server is stopped (fast) and the locks are released.
+	// ExitStop performs a fast shutdown of the server and releases the locks.
 	ExitStop Exit = "stop"
-	// ExitKeep: the server runs on, and the locks stand until they expire. A Node
-	// that is run on the same disk before that goes on with both, and no client
-	// notices. It is meant for servers under a guard process, see DeadlineSetter,
-	// which stops a primary whose agent does not come back.
+	// ExitKeep leaves the server running and the locks in place until they expire. A Node that is
+	// started with the same Disk before then takes over both without affecting clients. It is
+	// intended for servers that run under a guard (see [DeadlineSetter]), which stops the primary
+	// if the agent does not return.
 	ExitKeep Exit = "keep"
 )
 
-// errKept is why a term ends whose server is left to the next agent.
-var errKept = errors.New("the node has ended, and leaves the server to the next one")
+// errKept is the cause of a term's end when the server is left running for the next agent.
+var errKept = errors.New("the agent is exiting and leaves PostgreSQL running")
 
-// exit ends the node. The loop has ended with ctx; the watches still poke.
+// exit shuts the node down after the loop has ended. The watches are still running.
 func (n *Node) exit(ctx context.Context) error {
-	n.takeSettings()
+	n.applySettings()
 	how := n.settings.Exit
 	if asked, ok := errors.AsType[*exitError](context.Cause(ctx)); ok && asked.exit.valid() {
 		how = asked.exit
@@ -54,101 +54,100 @@ func (n *Node) exit(ctx context.Context) error {
 		return n.leaveServer(ctx)
 	case ExitHandOver:
 		if err := n.handOverAtExit(ctx); err != nil {
-			n.cfg.Logger.WarnContext(ctx, "no switchover at exit, stopping PostgreSQL", "error", err)
+			n.cfg.Logger.WarnContext(ctx, "could not switch over before exiting; stopping PostgreSQL", "error", err)
 		}
 	case ExitStop:
 	}
 	return n.shutdown(ctx)
 }
 
-// leaveServer leaves server and locks as they are.
+// leaveServer exits without stopping the server or releasing the locks.
 func (n *Node) leaveServer(ctx context.Context) error {
-	n.cfg.Logger.InfoContext(ctx, "exiting, PostgreSQL keeps running, locks kept until they expire")
-	if n.leader.office != nil {
-		if err := n.leader.office.keeper.Reclaim(ctx); err != nil {
-			n.cfg.Logger.DebugContext(ctx, "the next agent does that", "error", err)
+	n.cfg.Logger.InfoContext(ctx, "exiting; PostgreSQL keeps running and the locks remain until they expire")
+	if n.leader.activeTerm != nil {
+		if err := n.leader.activeTerm.heartbeat.Reclaim(ctx); err != nil {
+			n.cfg.Logger.DebugContext(ctx, "could not revoke the lease waiver; the next agent will revoke it", "error", err)
 		}
-		n.leader.office.warrant.Keep()
-		n.leader.leaveOffice(ctx, errKept)
+		n.leader.activeTerm.writeLease.Keep()
+		n.leader.closeTerm(ctx, errKept)
 	}
-	closing, cancel := n.request(ctx, "end of the locker")
+	closing, cancel := n.request(ctx, "closing the locker")
 	defer cancel()
 	return n.locker.Abandon(closing)
 }
 
-// handOverAtExit asks for a switchover to the best member, as an operator would, and
-// goes on as before until the term has ended by that.
+// handOverAtExit requests a switchover to the best member, as an operator would, and continues the
+// reconcile loop until the term has ended.
 func (n *Node) handOverAtExit(ctx context.Context) error {
-	if n.leader.office == nil || n.memory.State().Maintenance {
+	if n.leader.activeTerm == nil || n.memory.State().Maintenance {
 		return nil
 	}
 	operator, err := n.operator()
 	if err != nil {
 		return err
 	}
-	ctx, cancel := timectx.With(ctx, n.cfg.Clock, operator.SwitchoverBound(), "switchover at the end of the node")
+	ctx, cancel := timectx.With(ctx, n.cfg.Clock, operator.SwitchoverBound(), "switchover before exit")
 	defer cancel()
-	defer context.AfterFunc(ctx, n.poke)()
-	n.leader.leaving, err = operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{From: n.cfg.Name, By: "the end of the node " + n.cfg.Name})
+	defer context.AfterFunc(ctx, n.notify)()
+	n.leader.leaving, err = operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{From: n.cfg.Name, By: "shutdown of " + n.cfg.Name})
 	if err != nil {
 		return err
 	}
-	for n.leader.office != nil && n.leader.leaving != "" && ctx.Err() == nil {
+	for n.leader.activeTerm != nil && n.leader.leaving != "" && ctx.Err() == nil {
 		pause, err := n.step(ctx)
 		if err != nil {
 			return err
 		}
-		if n.leader.office != nil {
-			n.rest(pause)
+		if n.leader.activeTerm != nil {
+			n.sleep(pause)
 		}
 	}
 	switch {
-	case n.leader.office == nil:
+	case n.leader.activeTerm == nil:
 		return nil
 	case n.leader.leaving == "":
-		return errors.New("the switchover has failed")
+		return errors.New("the switchover failed")
 	}
 	return context.Cause(ctx)
 }
 
-// shutdown stops the server, lets go of the locks and waits for everything that
-// the node has started. `leader` is released only when no process of the server
-// is left.
+// shutdown stops the server, releases the locks, and waits for the node's goroutines. The leader
+// lock is released only after all server processes have exited.
 func (n *Node) shutdown(ctx context.Context) error {
 	if n.memory.State().Maintenance {
-		n.cfg.Logger.InfoContext(ctx, "exiting during maintenance, PostgreSQL keeps running")
-		if n.leader.office != nil {
-			n.leader.office.warrant.Keep()
-			n.leader.leaveOffice(ctx, lock.ErrReleased)
+		n.cfg.Logger.InfoContext(ctx, "exiting in maintenance mode; PostgreSQL keeps running")
+		if n.leader.activeTerm != nil {
+			n.leader.activeTerm.writeLease.Keep()
+			n.leader.closeTerm(ctx, lock.ErrReleased)
 		}
 		return n.closeLocker(ctx)
 	}
-	bounded, cancel := timectx.With(ctx, n.cfg.Clock, n.cfg.Timing.TTL, "fast stop")
+	bounded, cancel := timectx.With(ctx, n.cfg.Clock, n.cfg.Timing.TTL, "fast shutdown")
 	err := n.server.stop(bounded, pg.StopFast)
 	cancel()
 	if err != nil {
-		n.cfg.Logger.WarnContext(ctx, "fast shutdown timed out, starting an immediate shutdown", "error", err)
+		n.cfg.Logger.WarnContext(ctx, "fast shutdown timed out; starting an immediate shutdown", "error", err)
 		err = n.server.stop(ctx, pg.StopImmediate)
 	}
 	if err != nil {
-		n.cfg.Logger.ErrorContext(ctx, "PostgreSQL still runs, locks kept until they expire", "error", err)
+		n.cfg.Logger.ErrorContext(ctx, "could not stop PostgreSQL; the locks remain until they expire", "error", err)
 		n.server.stuck.Store(true)
-		if n.leader.office != nil {
-			n.leader.leaveOffice(ctx, err)
+		if n.leader.activeTerm != nil {
+			n.leader.closeTerm(ctx, err)
 		}
 		return err
 	}
-	if n.leader.office != nil {
-		n.leader.endOffice(ctx, true, lock.ErrReleased)
+	if n.leader.activeTerm != nil {
+		n.leader.endTerm(ctx, true, lock.ErrReleased)
 	}
 	return n.closeLocker(ctx)
 }
 
 func (n *Node) closeLocker(ctx context.Context) error {
-	closing, cancel := timectx.With(ctx, n.cfg.Clock, n.cfg.Timing.Request, "release of locks")
+	closing, cancel := timectx.With(ctx, n.cfg.Clock, n.cfg.Timing.Request, "releasing locks")
 	defer cancel()
 	if err := n.locker.Close(closing); err != nil {
-		n.cfg.Logger.WarnContext(ctx, "locks not released, they will expire", "error", err)
+		n.cfg.Logger.WarnContext(ctx, "could not release locks; they will expire", "error", err)
 	}
 	return nil
 }

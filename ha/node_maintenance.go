@@ -9,30 +9,33 @@ import (
 	"github.com/pghad/pghad/ha/role"
 )
 
-// confirmsMaintenance reports whether maintenance is to end, and this node is one
-// that has to confirm that.
+// confirmsMaintenance reports whether maintenance mode is ending and this node is responsible for
+// confirming that.
 func (n *Node) confirmsMaintenance(v observation) bool {
 	m := v.records.Maintenance
-	return v.storeErr == nil && m.Mode.Value == record.MaintenanceLeaving && v.forgotten == "" && n.namesake.who == "" &&
-		(m.Master.Value == n.cfg.Name && n.wasHere(v) || n.leader.leads(v))
+	return v.storeErr == nil && m.Mode.Value == record.MaintenanceLeaving && v.staleReason == "" && n.duplicate.who == "" &&
+		(m.Master.Value == n.cfg.Name && n.mayConfirmForPrimary(v) || n.leader.leads(v))
 }
 
-// wasHere reports whether the primary that had this node's name when maintenance began can
-// have been on this machine. If not, its server may run elsewhere, without an agent, and that
-// is no matter only where it has to wait for others. No data is copied in maintenance.
-func (e *env) wasHere(v observation) bool {
+// mayConfirmForPrimary reports whether this agent may confirm the end of maintenance mode for the
+// primary that had this node's name when maintenance mode began. No data is cloned in maintenance
+// mode, so an unrecorded node without data cannot have been that primary. The primary may then be
+// running on another host without an agent, which is harmless only if its commits wait for
+// standbys.
+func (e *env) mayConfirmForPrimary(v observation) bool {
 	return v.data != role.DataNone || v.recorded().InD(e.self()) || v.recorded().K > 0
 }
 
-// leads reports whether this node holds `leader` under a lease in force.
+// leads reports whether this node holds the leader lock with a valid lease.
 func (l *leader) leads(v observation) bool {
-	return l.office != nil && l.office.Lease.Check() == nil && v.records.Leader.Created == l.office.Lease.Token()
+	return l.activeTerm != nil && l.activeTerm.Lease.Check() == nil && v.records.Leader.Created == l.activeTerm.Lease.Token()
 }
 
-// leaveMaintenance confirms the end of maintenance, on the node that was the primary
-// when it began, which keeps to it no longer: its server serves in a term, or is no
-// primary. No other node acts before that: a primary in maintenance has no deadline.
-// The holder of `leader` confirms too, where that is another node by then.
+// leaveMaintenance confirms the end of maintenance mode. This is the job of the node that was the
+// primary when maintenance mode began, or of the current leader if that is another node. The node
+// must already have left maintenance mode locally, and its server must either be running within a
+// term or not be a primary. No other node acts before the confirmation, because a primary in
+// maintenance mode has no deadline.
 func (n *Node) leaveMaintenance(ctx context.Context, v observation) error {
 	m := v.records.Maintenance
 	_, there := v.records.Member(n.cfg.Name)
@@ -40,16 +43,15 @@ func (n *Node) leaveMaintenance(ctx context.Context, v observation) error {
 	case !n.confirmsMaintenance(v) || n.memory.State().Maintenance:
 		return nil
 	case !there:
-		return nil // another agent may bear this name: the next look shows whose it is
+		return nil // the name may belong to another agent; the next observation will show
 	case !n.leader.leads(v) && (v.server.IsPrimary() || !v.server.Ended() && !v.server.IsStandby()):
-		return nil // it takes up its term, or is fenced, first
+		return nil // the node must first resume its term or stop the server
 	}
-	asked, cancel := n.request(ctx, "confirming the end of maintenance")
+	asked, cancel := n.request(ctx, "confirming the end of maintenance mode")
 	defer cancel()
-	if n.leader.office != nil {
-		// Until then the guard of the server keeps it for as long as maintenance might
-		// have lasted.
-		if err := n.leader.setDeadline(asked, n.leader.office); err != nil {
+	if n.leader.activeTerm != nil {
+		// The guard has no deadline in maintenance mode, so it must receive one first.
+		if err := n.leader.setDeadline(asked, n.leader.activeTerm); err != nil {
 			return err
 		}
 	}
@@ -64,20 +66,20 @@ func (n *Node) leaveMaintenance(ctx context.Context, v observation) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("empty the maintenance records: %w", err)
+		return fmt.Errorf("clear the maintenance records: %w", err)
 	}
-	n.cfg.Logger.InfoContext(ctx, "maintenance has ended")
-	n.poke()
+	n.cfg.Logger.InfoContext(ctx, "maintenance mode ended")
+	n.notify()
 	return nil
 }
 
-// keepMaintenance keeps on disk whether maintenance is on.
-func (n *Node) keepMaintenance(v observation) {
-	// The node that confirms the end of maintenance stops keeping to it first: no
-	// other node may act before that.
+// saveMaintenance stores on disk whether maintenance mode is on.
+func (n *Node) saveMaintenance(v observation) {
+	// The node that confirms the end of maintenance mode leaves it first, because no other node may
+	// act before that.
 	on := v.records.Maintenance.On() && !n.confirmsMaintenance(v)
-	// A record that cannot be read does not say that it is on, nor that it is off.
-	if v.storeErr == nil && len(v.records.Errs) == 0 && on != n.memory.State().Maintenance && v.forgotten == "" {
-		n.tellUnsaved(n.memory.Update(func(s *LocalState) { s.Maintenance = on }))
+	// If a record is unreadable, the maintenance state is unknown and the saved value is kept.
+	if v.storeErr == nil && len(v.records.Errs) == 0 && on != n.memory.State().Maintenance && v.staleReason == "" {
+		n.logSaveError(n.memory.Update(func(s *LocalState) { s.Maintenance = on }))
 	}
 }

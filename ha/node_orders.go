@@ -13,71 +13,75 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// RestartRequest asks for a restart of a node's PostgreSQL server, if the server is as the
-// conditions say.
+// RestartRequest requests a restart of a node's PostgreSQL server. The server is restarted only if
+// it meets all of the specified conditions.
 type RestartRequest struct {
-	Role      string // primary or replica; "": any
-	OlderThan int    // the server is older than this version, like 150018; 0: any
-	Pending   bool   // settings wait for a restart
+	Role      string // "primary" or "replica"; "" matches any role
+	OlderThan int    // the server version must be lower, e.g. 150018; 0 matches any
+	Pending   bool   // a setting must be pending a restart
 
-	// At is when the server is to be restarted, by the node's wall clock; zero: at once. The node remembers
-	// it, also if its agent is restarted. It is forgotten where that time has passed by more than
-	// switchover.DefaultTolerance.
+	// At schedules the restart by the node's wall clock. If it is zero, the restart is immediate. A
+	// scheduled restart survives a restart of the agent, but is dropped if it is overdue by more
+	// than switchover.DefaultTolerance.
 	At time.Time
 }
 
-// ReinitializeRequest asks for a new copy of the data of a replica.
+// ReinitializeRequest requests a re-clone of a replica.
 type ReinitializeRequest struct {
-	FromLeader bool // and not from a node that offers itself for copies (the tag clonefrom)
+	FromLeader bool // clone from the leader even if a node has the clonefrom tag
 }
 
-// The errors of a restart that is to be at a time, beside admin.ErrRefused.
+// Errors for scheduled restarts. They are returned together with admin.ErrRefused.
 var (
-	ErrRestartScheduled   = errors.New("a restart is scheduled already")
+	ErrRestartScheduled   = errors.New("a restart is already scheduled")
 	ErrNoRestartScheduled = errors.New("no restart is scheduled")
 )
 
-// ErrUnfinished says that an order of a node's own was begun and its end was not seen.
-var ErrUnfinished = errors.New("begun, and not seen to its end")
+// ErrUnfinished indicates that a restart or re-clone was started, but its completion was not
+// observed.
+var ErrUnfinished = errors.New("operation started but its completion was not confirmed")
 
-// Restart restarts the PostgreSQL server of this node between two reconcile steps, and returns when the
-// server runs again and, on a primary, admits clients. A primary keeps the leader lock meanwhile, and comes
-// back by the rules for one that has crashed; if it does not start, another node is elected. At most one
-// server of a cluster restarts in this way at a time: the others wait.
+// Restart restarts this node's PostgreSQL server between two reconcile steps. It returns when the
+// server is running again and, on a primary, accepts connections. A primary keeps the leader lock
+// and is started in the same way as after a crash. If it does not start, another node is elected.
+// Only one server in a cluster restarts this way at a time; the others wait.
 //
-// admin.ErrRefused: the conditions are not met, or this node cannot do it now; nothing was done. ErrUnfinished:
-// ctx has ended, or the node, after the server had been stopped.
+// Restart returns admin.ErrRefused, without having done anything, if the conditions are not met or
+// the node cannot restart now. It returns [ErrUnfinished] if ctx is canceled or the node exits
+// after the server was stopped.
 //
-// With a time it returns when the restart is scheduled: ErrRestartScheduled if one is already.
+// If req.At is set, Restart returns once the restart is scheduled, or returns [ErrRestartScheduled]
+// if one is already scheduled.
 func (n *Node) Restart(ctx context.Context, req RestartRequest) error {
 	if !req.At.IsZero() {
-		return n.schedules.give(ctx, &nodeOrder{schedule: &req}, n.poke)
+		return n.schedules.submit(ctx, &nodeOrder{schedule: &req}, n.notify)
 	}
-	if n.Status().Server.Role == pg.RolePrimary { // the stop has less to write then
+	if n.Status().Server.Role == pg.RolePrimary { // a checkpoint shortens the shutdown
 		if err := n.cfg.Postgres.Checkpoint(ctx); err != nil && ctx.Err() == nil {
-			n.cfg.Logger.WarnContext(ctx, "no checkpoint before the restart: the stop may take longer", "error", err)
+			n.cfg.Logger.WarnContext(ctx, "checkpoint before restart failed; the shutdown may take longer", "error", err)
 		}
 	}
-	return n.orders.give(ctx, &nodeOrder{Order: orders.Order{Role: req.Role, OlderThan: req.OlderThan, Pending: req.Pending}}, n.poke)
+	return n.orders.submit(ctx, &nodeOrder{Order: orders.Order{Role: req.Role, OlderThan: req.OlderThan, Pending: req.Pending}}, n.notify)
 }
 
-// CancelRestart takes a scheduled restart back: ErrNoRestartScheduled if there is none.
+// CancelRestart cancels the scheduled restart. It returns [ErrNoRestartScheduled] if there is none.
 func (n *Node) CancelRestart(ctx context.Context) error {
-	return n.schedules.give(ctx, &nodeOrder{schedule: &RestartRequest{}}, n.poke)
+	return n.schedules.submit(ctx, &nodeOrder{schedule: &RestartRequest{}}, n.notify)
 }
 
-// Reinitialize copies the data of this node anew from the primary, or from a node that offers itself for
-// that. It returns when the copy begins; Status shows how it goes on.
+// Reinitialize re-clones this node from the primary or from a node with the clonefrom tag. It
+// returns when the clone starts; use [Node.Status] to follow its progress.
 //
-// admin.ErrRefused: this node leads, no node does, or the copy that would be deleted is needed: without it fewer
-// nodes hold the acknowledged commits than the cluster's mode promises. The node then follows as before.
+// It returns admin.ErrRefused if this node is the leader, if there is no leader, or if deleting the
+// data would leave fewer copies of the acknowledged commits than the replication mode guarantees.
+// The node then continues to replicate as before.
 func (n *Node) Reinitialize(ctx context.Context, req ReinitializeRequest) error {
-	return n.orders.give(ctx, &nodeOrder{Order: orders.Order{Copy: true}, fromLeader: req.FromLeader}, n.poke)
+	return n.orders.submit(ctx, &nodeOrder{Order: orders.Order{Copy: true}, fromLeader: req.FromLeader}, n.notify)
 }
 
-// carryOut does what there is to do for an order, as package orders says. It reports whether the server was touched:
-// then the node looks again.
-func (n *Node) carryOut(ctx context.Context, v observation, plan role.Plan) (touched bool, err error) {
+// executeOrder performs the next step of the pending operator request, as decided by package
+// orders. It reports whether the server was affected, in which case the node must observe again.
+func (n *Node) executeOrder(ctx context.Context, v observation, plan role.Plan) (touched bool, err error) {
 	if planned := n.schedules.now(); planned != nil {
 		n.schedules.end(planned, n.schedule(*planned.schedule))
 	}
@@ -90,12 +94,12 @@ func (n *Node) carryOut(ctx context.Context, v observation, plan role.Plan) (tou
 	for {
 		next := order.Step(view)
 		switch next.Action {
-		case orders.Turn:
+		case orders.TakeLock:
 			order.lease, view.Busy = n.follower.takeRemaster(ctx)
 			view.Asked = true
 			continue
 		case orders.Stop:
-			if !n.orders.begin(order) { // it was taken back
+			if !n.orders.begin(order) { // the request was canceled
 				n.drop(ctx, &order.lease)
 				return false, nil
 			}
@@ -118,7 +122,7 @@ func (n *Node) carryOut(ctx context.Context, v observation, plan role.Plan) (tou
 	}
 }
 
-// orderView is what the next step for an order goes by.
+// orderView builds the decision input for an operator request.
 func (n *Node) orderView(v observation, plan role.Plan) orders.View {
 	view := orders.View{
 		Now: n.cfg.Clock.Now(), Timing: n.cfg.Timing, Plan: plan, Why: n.status.Why, StoreErr: v.storeErr, Server: v.server,
@@ -133,7 +137,7 @@ func (n *Node) orderView(v observation, plan role.Plan) orders.View {
 	return view
 }
 
-// endOrder tells the outcome of an order.
+// endOrder completes an operator request and reports its outcome.
 func (n *Node) endOrder(ctx context.Context, order *nodeOrder, outcome error) {
 	n.drop(ctx, &order.lease)
 	n.follower.replica.Copies.Refuse()
@@ -142,32 +146,32 @@ func (n *Node) endOrder(ctx context.Context, order *nodeOrder, outcome error) {
 	case outcome == nil:
 		n.cfg.Logger.InfoContext(ctx, "PostgreSQL restarted")
 	case errors.Is(outcome, admin.ErrRefused):
-		n.cfg.Logger.InfoContext(ctx, "PostgreSQL not restarted", "reason", outcome)
+		n.cfg.Logger.InfoContext(ctx, "restart of PostgreSQL refused", "reason", outcome)
 	default:
-		n.cfg.Logger.WarnContext(ctx, "PostgreSQL stopped for a restart, and not back in time", "error", outcome)
+		n.cfg.Logger.WarnContext(ctx, "PostgreSQL was stopped for a restart but did not come back in time", "error", outcome)
 	}
 	n.orders.end(order, outcome)
 }
 
-// stopForRestart stops the server, and leaves its start to the rules for one that has ended by itself.
+// stopForRestart stops the server. The loop then starts it like any server that has exited.
 func (n *Node) stopForRestart(ctx context.Context, is pg.Role) error {
 	n.cfg.Logger.InfoContext(ctx, "restarting PostgreSQL", "role", string(is))
 	before := n.server.following
 	if err := n.server.stopWithin(ctx, n.cfg.Timing.ElectionTimeout); err != nil {
 		return err
 	}
-	n.server.following = before // it has ended, and goes on with the same upstream
+	n.server.following = before // restart with the same upstream
 	return nil
 }
 
-// schedule remembers a restart, or forgets it.
+// schedule saves a scheduled restart, or cancels it if req.At is zero.
 func (n *Node) schedule(req RestartRequest) error {
 	scheduled := n.memory.State().Restart
 	switch {
 	case req.At.IsZero() && scheduled.At.IsZero():
 		return fmt.Errorf("%w: %w", admin.ErrRefused, ErrNoRestartScheduled)
 	case !req.At.IsZero() && !scheduled.At.IsZero():
-		return fmt.Errorf("%w: %w, for %s", admin.ErrRefused, ErrRestartScheduled, scheduled.At.Format(time.RFC3339))
+		return fmt.Errorf("%w: %w for %s", admin.ErrRefused, ErrRestartScheduled, scheduled.At.Format(time.RFC3339))
 	}
 	next := record.ScheduledRestart{Role: req.Role, OlderThan: req.OlderThan, Pending: req.Pending}
 	if !req.At.IsZero() {
@@ -176,7 +180,7 @@ func (n *Node) schedule(req RestartRequest) error {
 	return n.memory.Update(func(s *LocalState) { s.Restart = next })
 }
 
-// restartWhenDue makes an order of a scheduled restart whose time has come.
+// restartWhenDue queues the scheduled restart when it is due.
 func (n *Node) restartWhenDue(ctx context.Context) {
 	scheduled := n.memory.State().Restart
 	if scheduled.At.IsZero() || n.orders.now() != nil {
@@ -187,11 +191,11 @@ func (n *Node) restartWhenDue(ctx context.Context) {
 		return
 	}
 	if err := n.memory.Update(func(s *LocalState) { s.Restart = record.ScheduledRestart{} }); err != nil {
-		n.cfg.Logger.WarnContext(ctx, "scheduled restart waits", "error", err)
+		n.cfg.Logger.WarnContext(ctx, "scheduled restart delayed: could not save the node's state", "error", err)
 		return
 	}
 	if due == orders.Drop {
-		n.cfg.Logger.WarnContext(ctx, "scheduled restart dropped, its time has passed", "at", scheduled.At)
+		n.cfg.Logger.WarnContext(ctx, "dropped scheduled restart because its time has passed", "at", scheduled.At)
 		return
 	}
 	if n.orders.put(&nodeOrder{Order: orders.Order{Role: scheduled.Role, OlderThan: scheduled.OlderThan, Pending: scheduled.Pending}}) == nil {

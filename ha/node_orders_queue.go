@@ -9,46 +9,48 @@ import (
 	"github.com/pghad/pghad/ha/internal/orders"
 )
 
-// orderQueue holds what this node is asked to do to its own server: one thing at a time.
+// orderQueue passes operator requests for the local server to the loop. It holds at most one
+// request.
 type orderQueue struct {
-	mu      sync.Mutex // guards what follows; never held over anything that waits
+	mu      sync.Mutex // protects the fields below; never held while blocking
 	current *nodeOrder
-	ended   bool // the node has
+	ended   bool // the node has exited
 }
 
-// nodeOrder is an order of a node's own. But for done and begun it belongs to the loop once it is given.
+// nodeOrder is an operator request for this node. Once it is submitted, all fields except done and
+// begun belong to the loop's goroutine.
 type nodeOrder struct {
 	orders.Order
 
-	schedule   *RestartRequest // nil: at once; without a time: what is scheduled is cancelled
-	fromLeader bool            // the data is copied from there
+	schedule   *RestartRequest // nil if immediate; a zero At cancels the scheduled restart
+	fromLeader bool            // clone from the leader
 
-	done  chan error // holds the outcome
-	begun bool       // something was done; written under orderQueue.mu
-	lease *Lease     // of `remaster`, while the server restarts
+	done  chan error // receives the outcome
+	begun bool       // execution has started; protected by orderQueue.mu
+	lease *Lease     // the `remaster` lock, held while the server restarts
 }
 
-// put hands an order to the loop, unless there is one.
+// put queues a request. It fails if another one is pending.
 func (o *orderQueue) put(order *nodeOrder) error {
 	order.done = make(chan error, 1)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	switch {
 	case o.ended:
-		return fmt.Errorf("%w: the node has ended", admin.ErrRefused)
+		return fmt.Errorf("%w: the node has exited", admin.ErrRefused)
 	case o.current != nil:
-		return fmt.Errorf("%w: another restart or copy is in progress", admin.ErrRefused)
+		return fmt.Errorf("%w: another restart or re-clone is in progress", admin.ErrRefused)
 	}
 	o.current = order
 	return nil
 }
 
-// give hands an order to the loop and waits for its outcome.
-func (o *orderQueue) give(ctx context.Context, order *nodeOrder, poke func()) error {
+// submit queues a request and waits for its outcome.
+func (o *orderQueue) submit(ctx context.Context, order *nodeOrder, notify func()) error {
 	if err := o.put(order); err != nil {
 		return err
 	}
-	poke()
+	notify()
 	select {
 	case err := <-order.done:
 		return err
@@ -62,20 +64,20 @@ func (o *orderQueue) give(ctx context.Context, order *nodeOrder, poke func()) er
 	default:
 	}
 	if order.begun {
-		return fmt.Errorf("%w: %w", ErrUnfinished, context.Cause(ctx)) // the loop follows it to its end
+		return fmt.Errorf("%w: %w", ErrUnfinished, context.Cause(ctx)) // the loop still completes the request
 	}
 	o.current = nil
 	return fmt.Errorf("%w: %w", admin.ErrRefused, context.Cause(ctx))
 }
 
-// now is the order that is there, nil if there is none.
+// now returns the pending request, or nil.
 func (o *orderQueue) now() *nodeOrder {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.current
 }
 
-// begin reports whether an order still stands, and that something is done for it now.
+// begin marks a request as started. It returns false if the request was canceled.
 func (o *orderQueue) begin(order *nodeOrder) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -83,7 +85,7 @@ func (o *orderQueue) begin(order *nodeOrder) bool {
 	return order.begun
 }
 
-// end tells the outcome of an order.
+// end delivers the outcome of a request.
 func (o *orderQueue) end(order *nodeOrder, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -93,16 +95,16 @@ func (o *orderQueue) end(order *nodeOrder, err error) {
 	}
 }
 
-// close ends an order that the node does not come to any more.
+// close rejects future requests and fails the pending one.
 func (o *orderQueue) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.ended = true
 	if order := o.current; order != nil {
 		o.current = nil
-		err := fmt.Errorf("%w: the node has ended", admin.ErrRefused)
+		err := fmt.Errorf("%w: the node has exited", admin.ErrRefused)
 		if order.begun {
-			err = fmt.Errorf("%w: the node has ended", ErrUnfinished)
+			err = fmt.Errorf("%w: the node has exited", ErrUnfinished)
 		}
 		order.done <- err
 	}

@@ -6,27 +6,27 @@ import (
 	"github.com/pghad/pghad/ha/role"
 )
 
-// hurries reports whether clients wait for what this node does next. Then it publishes its state
-// and releases locks later, since each of these is a write to the store; but not later than Observe:
-// a node that takes longer has to show why.
-func (n *Node) hurries(plan role.Plan, v observation) bool {
-	standing := n.follower.standing(v)
-	elects := plan.Action == role.Elect && (v.server.IsStandby() || standing.StepsDown())
+// isUrgent reports whether clients are waiting for this node's next action. If so, the node defers
+// publishing its state and releasing locks, because each of those is a write to the store. It
+// defers them for at most Timing.Observe, so that a slow node still reports why it is slow.
+func (n *Node) isUrgent(plan role.Plan, v observation) bool {
+	replica := n.follower.replicaState(v)
+	elects := plan.Action == role.Elect && (v.server.IsStandby() || replica.HandedOverCleanly())
 	admits := plan.Action == role.Lead && v.storeErr == nil && (!v.server.IsPrimary() || !v.server.GateOpen)
-	turns := plan.Action == role.Follow && (standing.StepsOver() || standing.StepsDown())
+	turns := plan.Action == role.Follow && (replica.CanRepoint() || replica.HandedOverCleanly())
 	now := n.cfg.Clock.Now()
-	if !elects && !admits && !turns || n.publisher.alive == nil { // an election may wait for who is alive
-		n.hurried = time.Time{}
+	if !elects && !admits && !turns || n.publisher.alive == nil { // an election may depend on the alive lock
+		n.urgentSince = time.Time{}
 		return false
 	}
-	if n.hurried.IsZero() {
-		n.hurried = now
+	if n.urgentSince.IsZero() {
+		n.urgentSince = now
 	}
-	return now.Sub(n.hurried) < n.cfg.Timing.Observe
+	return now.Sub(n.urgentSince) < n.cfg.Timing.Observe
 }
 
-// backoff lets pauses grow up to the observation interval while the plan stays
-// the same: a cluster that waits for hours is not asked a hundred times a second.
+// backoff increases the pause up to the observation interval while the plan stays the same, so that
+// a node that waits for hours does not poll a hundred times per second.
 func (n *Node) backoff(same bool, wanted time.Duration) time.Duration {
 	if !same {
 		n.pause = 0
@@ -39,16 +39,16 @@ func (n *Node) backoff(same bool, wanted time.Duration) time.Duration {
 	return n.pause
 }
 
-// rest waits for the next poke, at most for d.
-func (n *Node) rest(d time.Duration) {
+// sleep waits until the loop is woken, but for at most d.
+func (n *Node) sleep(d time.Duration) {
 	if d <= 0 {
 		return
 	}
-	timer := n.cfg.Clock.AfterFunc(d, n.awake)
+	timer := n.cfg.Clock.AfterFunc(d, n.wakeUp)
 	<-n.wake
 	timer.Stop()
 }
 
-// shortPause is the first pause between two looks while something is under way;
-// backoff lets it grow. Every news of the store or the server ends a pause.
+// shortPause is the initial pause between observations while an operation is in progress. It grows
+// with backoff. Any event from the store or the server ends a pause early.
 const shortPause = 10 * time.Millisecond

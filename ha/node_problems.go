@@ -11,48 +11,50 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// problem is what keeps commits from being acknowledged, or this node from its work. The log has one line once it has
-// lasted for a while, and one when it is over: what passes by itself within a failover has none.
+// problem is a condition that blocks commits or prevents this node from working. It is logged once
+// after it has lasted for three observation intervals, and once when it is resolved. Conditions
+// that clear up during a normal failover are therefore not logged.
 type problem struct {
-	kind   *problemKind // nil: there is none
+	kind   *problemKind // nil if there is no problem
 	since  time.Time
-	logged *problemKind // what the log has of it: one problem may turn into another one
-	begun  time.Time    // of what is logged
+	logged *problemKind // the kind that was logged, which may differ from the current one
+	begun  time.Time    // when the logged problem began
 }
 
-// problemKind is what the log says of a problem.
+// problemKind holds the log messages for the start and the end of a problem.
 type problemKind struct {
 	level       slog.Level
 	begins, end string
 }
 
 var (
-	commitsWait   = &problemKind{slog.LevelError, "commits wait: too few replicas stream", "commits do not wait any more"}
-	clientsWait   = &problemKind{slog.LevelError, "the primary does not admit clients", "the primary admits clients again"}
+	commitsWait   = &problemKind{slog.LevelError, "commits are blocked: too few replicas are streaming", "commits are no longer blocked"}
+	clientsWait   = &problemKind{slog.LevelError, "the primary is not accepting connections", "the primary is accepting connections again"}
 	noLeader      = &problemKind{slog.LevelWarn, "the cluster has no leader", "the cluster has a leader again"}
-	noReplication = &problemKind{slog.LevelWarn, "replication does not run", "replication runs again"}
-	stepsFail     = &problemKind{slog.LevelWarn, "this node cannot do its work", "this node does its work again"}
+	noReplication = &problemKind{slog.LevelWarn, "replication is not running", "replication is running again"}
+	stepsFail     = &problemKind{slog.LevelWarn, "this node's reconcile steps are failing", "this node's reconcile steps are succeeding again"}
 )
 
-// noteProblem takes what a reconcile step has shown. failed is its error.
+// noteProblem updates and logs the current problem after a reconcile step. The failed argument is
+// the step's error.
 func (n *Node) noteProblem(ctx context.Context, plan role.Plan, v observation, why string, failed error) {
 	now, p := n.cfg.Clock.Now(), &n.problem
-	if plan.Action == role.Lead && n.leader.office == nil {
-		*p = problem{} // it has stepped down, which has a line of its own
+	if plan.Action == role.Lead && n.leader.activeTerm == nil {
+		*p = problem{} // stepping down is logged separately
 		return
 	}
 	kind, known := n.problemOf(plan, v, failed)
 	if !known {
-		return // a problem has neither begun nor ended
+		return // keep the current state
 	}
 	if kind != p.kind {
 		p.kind, p.since = kind, now
 	}
 	if kind == nil {
-		// That this node became the leader, or stepped down, has a line of its own.
+		// Becoming the leader and stepping down are logged separately.
 		ofLeader := p.logged == clientsWait || p.logged == commitsWait
 		if p.logged != nil && (p.logged == stepsFail || ofLeader == (plan.Action == role.Lead)) {
-			n.cfg.Logger.InfoContext(ctx, p.logged.end, "after", now.Sub(p.begun).Round(time.Second).String()) //nolint:sloglint // one of the five above
+			n.cfg.Logger.InfoContext(ctx, p.logged.end, "after", now.Sub(p.begun).Round(time.Second).String()) //nolint:sloglint // a constant problemKind message
 		}
 		*p = problem{}
 		return
@@ -68,18 +70,19 @@ func (n *Node) noteProblem(ctx context.Context, plan role.Plan, v observation, w
 	if why != "" {
 		facts = append(facts, "reason", why)
 	}
-	n.cfg.Logger.Log(ctx, kind.level, kind.begins, facts...) //nolint:sloglint // one of the five above
+	n.cfg.Logger.Log(ctx, kind.level, kind.begins, facts...) //nolint:sloglint // a constant problemKind message
 }
 
-// problemOf is the worst of the problems that there are, nil for none. It is not known while the store does not answer, in
-// maintenance, and while copies fail: these have lines of their own.
+// problemOf returns the most severe current problem, or nil. It returns known == false while the
+// store is unavailable, in maintenance mode, and while rewinds or clones are failing, because those
+// conditions are logged separately.
 func (n *Node) problemOf(plan role.Plan, v observation, failed error) (kind *problemKind, known bool) {
-	_, said := errors.AsType[saidError](failed)
+	_, logged := errors.AsType[loggedError](failed)
 	switch {
-	case v.storeErr != nil || v.records.Maintenance.On() || said || n.follower.replica.Copies.Failed > 0:
+	case v.storeErr != nil || v.records.Maintenance.On() || logged || n.follower.replica.Copies.Failed > 0:
 		return nil, false
-	case plan.Action == role.Lead && v.server.Health == pg.HealthUnknown && n.leader.office.start == nil:
-		return stepsFail, true // what the server does is not known
+	case plan.Action == role.Lead && v.server.Health == pg.HealthUnknown && n.leader.activeTerm.start == nil:
+		return stepsFail, true // the server's state is unknown
 	case plan.Action == role.Lead && !v.server.GateOpen:
 		return clientsWait, true
 	case plan.Action == role.Lead && len(streamingOf(v)) < v.recorded().K:
@@ -94,7 +97,7 @@ func (n *Node) problemOf(plan role.Plan, v observation, failed error) (kind *pro
 	return nil, true
 }
 
-// streamingOf are the recorded members that stream from this node.
+// streamingOf returns the recorded members that are streaming from this node.
 func streamingOf(v observation) []quorum.Member {
 	streaming := []quorum.Member{}
 	for _, m := range v.recorded().Members {

@@ -16,9 +16,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestProblemHasTwoLines: however many steps a problem lasts and whatever its reason reads like in each of them, the log
-// has a line when it has lasted for a while, and one when it is over. What passes by itself has none.
-func TestProblemHasTwoLines(t *testing.T) {
+// TestProblemIsLoggedTwice verifies that a lasting problem is logged once when it starts and once
+// when it ends, even if its reason changes in every step, and that a brief problem is not logged.
+func TestProblemIsLoggedTwice(t *testing.T) {
 	t.Parallel()
 	b := quorum.Member{Node: "b", Incarnation: "2"}
 	streams := observation{server: pg.Status{Receiver: &pg.Receiver{State: "streaming"}}}
@@ -36,11 +36,11 @@ func TestProblemHasTwoLines(t *testing.T) {
 		failed    error
 		begin     string
 	}{
-		"commits wait":         {role.Lead, primary, alone, nil, `level=ERROR msg="commits wait: too few replicas stream" needed=1 streaming=[] members=[b.2]`},
-		"clients wait":         {role.Lead, primary, closed, nil, `level=ERROR msg="the primary does not admit clients"`},
-		"nothing is known":     {role.Lead, primary, silent, nil, `level=WARN msg="this node cannot do its work"`},
-		"a replica has no WAL": {role.Follow, streams, observation{}, nil, `level=WARN msg="replication does not run"`},
-		"steps fail":           {role.Follow, streams, streams, errors.New("no room"), `level=WARN msg="this node cannot do its work"`},
+		"commits wait":          {role.Lead, primary, alone, nil, `level=ERROR msg="commits are blocked: too few replicas are streaming" needed=1 streaming=[] members=[b.2]`},
+		"clients wait":          {role.Lead, primary, closed, nil, `level=ERROR msg="the primary is not accepting connections"`},
+		"server state unknown":  {role.Lead, primary, silent, nil, `level=WARN msg="this node's reconcile steps are failing"`},
+		"replica not streaming": {role.Follow, streams, observation{}, nil, `level=WARN msg="replication is not running"`},
+		"steps fail":            {role.Follow, streams, streams, errors.New("no space left"), `level=WARN msg="this node's reconcile steps are failing"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -48,7 +48,7 @@ func TestProblemHasTwoLines(t *testing.T) {
 			n := statusNode(slog.NewTextHandler(&log, nil))
 			clk := clock.NewMock()
 			n.cfg.Clock, n.cfg.Timing = clk, Timing{}.Defaults()
-			n.leader.office = &office{}
+			n.leader.activeTerm = &activeTerm{}
 			step := func(v observation, failed error) {
 				clk.Add(time.Second)
 				n.noteProblem(t.Context(), role.Plan{Action: tc.action}, v, "waits until "+clk.Now().String(), failed)
@@ -56,7 +56,7 @@ func TestProblemHasTwoLines(t *testing.T) {
 			step(tc.well, nil)
 			step(tc.ill, tc.failed)
 			step(tc.well, nil)
-			require.Empty(t, log.String(), "it has passed")
+			require.Empty(t, log.String(), "a brief problem must not be logged")
 			for range 20 {
 				step(tc.ill, tc.failed)
 			}
@@ -72,15 +72,15 @@ func TestProblemHasTwoLines(t *testing.T) {
 	}
 }
 
-// TestProblemIsNotOver: a problem that cannot be judged has not ended, and a node that has stepped down does not say that
-// the primary admits clients again.
+// TestProblemIsNotOver verifies that a problem is not reported as resolved while its state is
+// unknown, or because the node has stepped down.
 func TestProblemIsNotOver(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	n := statusNode(slog.NewTextHandler(&log, nil))
 	clk := clock.NewMock()
 	n.cfg.Clock, n.cfg.Timing = clk, Timing{}.Defaults()
-	n.leader.office = &office{}
+	n.leader.activeTerm = &activeTerm{}
 	step := func(action role.Action, v observation) {
 		clk.Add(time.Second)
 		n.noteProblem(t.Context(), role.Plan{Action: action}, v, "", nil)

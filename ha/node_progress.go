@@ -10,54 +10,53 @@ import (
 	"github.com/benbjohnson/clock"
 )
 
-// progress is how the node's loop gets on. A loop that hangs, for example in a call
-// of the operating system about a dead disk, sees to nothing any more; but what
-// renews its locks runs beside it, and would keep everybody else from doing so. It is
-// safe for use by several goroutines at once.
+// progress is a watchdog for the node's loop. The loop can hang, for example in a system call on a
+// failed disk, while another goroutine keeps renewing its locks and so prevents other nodes from
+// taking over. It is safe for concurrent use.
 //
-// It is counted by the clock alone, which stands still while the machine sleeps: an
-// agent that was suspended has not hung.
+// The watchdog uses only the monotonic clock, which stops while the host sleeps, so a suspended
+// agent does not count as hung.
 type progress struct {
 	clock clock.Clock
-	// patience is how long nothing may be heard of the loop. It is above what each of
-	// its steps may take, and above a lease: a process that was stopped for so long
-	// that it counts as hung has lost its locks anyway.
-	patience time.Duration
+	// timeout is the longest allowed time without progress. It exceeds the duration of any step. It
+	// also exceeds the lease, so a process that was paused long enough to count as hung has already
+	// lost its locks.
+	timeout time.Duration
 
-	mu    sync.Mutex // never held over anything that waits
-	at    time.Time  // when something was last heard
-	doing string     // the effect under way, "" if there is none
+	mu    sync.Mutex // never held while blocking
+	at    time.Time  // when the loop last made progress
+	doing string     // the effect in progress, or ""
 }
 
-// unhurried are the effects that take as long as there is data, or have a limit of
-// their own.
-var unhurried = []string{"rejoin/", "bootstrap/", "server/promote"}
+// unboundedEffects lists the effects that are exempt from the watchdog, because their duration
+// depends on the amount of data or because they have their own deadline.
+var unboundedEffects = []string{"rejoin/", "bootstrap/", "server/promote"}
 
 func newProgress(clk clock.Clock, t Timing) *progress {
-	return &progress{clock: clk, patience: t.TTL + t.ElectionTimeout + t.Observe + t.Request, at: clk.Now()}
+	return &progress{clock: clk, timeout: t.TTL + t.ElectionTimeout + t.Observe + t.Request, at: clk.Now()}
 }
 
-// note says that the loop goes on.
+// note records that the loop is making progress.
 func (p *progress) note() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.at = p.clock.Now()
 }
 
-// check is nil while the loop goes on.
+// check returns an error if the loop is hung.
 func (p *progress) check() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if slices.ContainsFunc(unhurried, func(prefix string) bool { return strings.HasPrefix(p.doing, prefix) }) {
+	if slices.ContainsFunc(unboundedEffects, func(prefix string) bool { return strings.HasPrefix(p.doing, prefix) }) {
 		return nil
 	}
-	if silence := p.clock.Now().Sub(p.at); silence > p.patience {
-		return fmt.Errorf("the node hangs: nothing was heard of its loop for %s, at most %s is allowed", silence.Round(time.Millisecond), p.patience)
+	if silence := p.clock.Now().Sub(p.at); silence > p.timeout {
+		return fmt.Errorf("the reconcile loop is hung: no progress for %s (limit %s)", silence.Round(time.Millisecond), p.timeout)
 	}
 	return nil
 }
 
-// noted returns effects that are heard of, each as a step of the loop.
+// noted wraps e so that the start and the end of every effect count as progress.
 func (p *progress) noted(e Effects) Effects {
 	mark := func(name, doing string, tell func(string)) {
 		p.mu.Lock()

@@ -13,37 +13,37 @@ func TestProgress(t *testing.T) {
 	timing := Timing{}.Defaults()
 	clk := clock.NewMock()
 	p := newProgress(clk, timing)
-	var told []string
+	var reported []string
 	effects := p.noted(Effects{
-		Before: func(name string) { told = append(told, "before "+name) },
-		After:  func(name string) { told = append(told, "after "+name) },
+		Before: func(name string) { reported = append(reported, "before "+name) },
+		After:  func(name string) { reported = append(reported, "after "+name) },
 	})
-	require.Greater(t, p.patience, timing.TTL+timing.ElectionTimeout, "what a step or a pause within a lease may take is no hang")
+	require.Greater(t, p.timeout, timing.TTL+timing.ElectionTimeout, "a slow step or a pause within the lease must not count as a hang")
 
-	clk.Add(p.patience)
+	clk.Add(p.timeout)
 	require.NoError(t, p.check())
 	clk.Add(time.Millisecond)
-	require.ErrorContains(t, p.check(), "nothing was heard of its loop for 23.001s, at most 23s is allowed")
+	require.ErrorContains(t, p.check(), "no progress for 23.001s (limit 23s)")
 	p.note()
-	require.NoError(t, p.check(), "it goes on")
+	require.NoError(t, p.check(), "the loop has made progress")
 
-	clk.Add(p.patience)
+	clk.Add(p.timeout)
 	effects.Before("server/stop")
-	clk.Add(p.patience)
-	require.NoError(t, p.check(), "the effect has begun since")
+	clk.Add(p.timeout)
+	require.NoError(t, p.check(), "the start of an effect counts as progress")
 	clk.Add(time.Millisecond)
-	require.Error(t, p.check(), "and it has a limit")
+	require.Error(t, p.check(), "an ordinary effect is subject to the timeout")
 	effects.After("server/stop")
 	require.NoError(t, p.check())
 
 	for _, name := range []string{"rejoin/clone", "bootstrap/init", "server/promote"} {
 		effects.Before(name)
 		clk.Add(time.Hour)
-		require.NoError(t, p.check(), "it takes as long as there is data")
+		require.NoError(t, p.check(), "this effect is exempt from the timeout")
 		effects.After(name)
 	}
-	clk.Add(p.patience + 1)
+	clk.Add(p.timeout + 1)
 	require.Error(t, p.check())
-	require.Len(t, told, 8)
-	require.Equal(t, []string{"before server/stop", "after server/stop"}, told[:2])
+	require.Len(t, reported, 8)
+	require.Equal(t, []string{"before server/stop", "after server/stop"}, reported[:2])
 }

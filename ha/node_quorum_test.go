@@ -28,17 +28,17 @@ func TestUnaware(t *testing.T) {
 		others  []record.Host
 		want    []string
 	}{
-		"all":                      {inForce, primary, []record.Host{b, c, says("d", "1", 13, "n")}, nil},
-		"w of them":                {inForce, primary, []record.Host{b, c, says("d", "1", 12, "n")}, nil},
-		"one too few":              {inForce, primary, []record.Host{b, says("c", "1", 12, "n"), says("d", "1", 12, "n")}, []string{"c", "d"}},
-		"of another origin":        {inForce, primary, []record.Host{b, says("c", "1", 13, "x")}, []string{"c"}},
-		"those away are no matter": {inForce, primary, []record.Host{b}, nil},
-		"another life is away":     {inForce, primary, []record.Host{b, says("c", "2", 12, "n")}, nil},
-		"who does not say it":      {inForce, primary, []record.Host{b, says("c", "1", 0, "")}, nil},
-		"who is not named":         {inForce, primary, []record.Host{b, says("e", "1", 12, "n")}, nil},
-		"the primary itself":       {inForce, LocalState{SeenQuorum: 12}, []record.Host{b, c}, []string{"a"}},
-		"names that nobody has":    {pg.SyncSetting{Method: pg.SyncFirst, K: 1, Names: []string{"pghad!adoption", "b.1"}}, primary, []record.Host{says("b", "1", 12, "n")}, []string{"b"}},
-		"nobody but the primary":   {pg.SyncSetting{}, primary, nil, nil},
+		"all":                             {inForce, primary, []record.Host{b, c, says("d", "1", 13, "n")}, nil},
+		"k+1 nodes":                       {inForce, primary, []record.Host{b, c, says("d", "1", 12, "n")}, nil},
+		"one too few":                     {inForce, primary, []record.Host{b, says("c", "1", 12, "n"), says("d", "1", 12, "n")}, []string{"c", "d"}},
+		"same version with another nonce": {inForce, primary, []record.Host{b, says("c", "1", 13, "x")}, []string{"c"}},
+		"nodes that are down":             {inForce, primary, []record.Host{b}, nil},
+		"another incarnation":             {inForce, primary, []record.Host{b, says("c", "2", 12, "n")}, nil},
+		"node that publishes no version":  {inForce, primary, []record.Host{b, says("c", "1", 0, "")}, nil},
+		"node not in the setting":         {inForce, primary, []record.Host{b, says("e", "1", 12, "n")}, nil},
+		"the primary itself":              {inForce, LocalState{SeenQuorum: 12}, []record.Host{b, c}, []string{"a"}},
+		"dummy names":                     {pg.SyncSetting{Method: pg.SyncFirst, K: 1, Names: []string{"pghad!adoption", "b.1"}}, primary, []record.Host{says("b", "1", 12, "n")}, []string{"b"}},
+		"primary without standbys":        {pg.SyncSetting{}, primary, nil, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -47,14 +47,14 @@ func TestUnaware(t *testing.T) {
 	}
 }
 
-// The wait for one record is bounded; another record begins another one.
-func TestWideningIsHeldForAWhile(t *testing.T) {
+// The wait for a record has a time limit, and each new record starts a new wait.
+func TestWideningWaitIsBounded(t *testing.T) {
 	t.Parallel()
 	began := time.Unix(1, 0)
 	var w widening
 	rec := record.Quorum{Version: 13}
 	require.Empty(t, w.hold(rec, nil, began, time.Second))
-	require.Equal(t, "b, c: version 13 is not on disk yet", w.hold(rec, []string{"b", "c"}, began.Add(999*time.Millisecond), time.Second))
+	require.Equal(t, "waiting for b, c to save quorum version 13", w.hold(rec, []string{"b", "c"}, began.Add(999*time.Millisecond), time.Second))
 	require.True(t, w.waits)
 	require.Empty(t, w.hold(rec, []string{"b", "c"}, began.Add(time.Second), time.Second))
 	require.False(t, w.waits)

@@ -10,9 +10,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// publishView is what the publisher decides by, with all that the parts of the node have to say of themselves.
+// publishView collects the state of all parts of the node as the input for package publish.
 func (n *Node) publishView(v observation) publish.View {
-	local, following, maintenance := n.memory.State(), n.server.following, n.leader.keepsToMaintenance(v)
+	local, following, maintenance := n.memory.State(), n.server.following, n.leader.inMaintenance(v)
 	own := record.Member{
 		APIURL: n.cfg.APIURL, Format: record.Format, Version: n.cfg.Version, Place: n.cfg.Place,
 		TTL: record.Duration(n.cfg.Timing.TTL), Silence: record.Duration(max(n.cfg.Timing.Silence, 0)),
@@ -21,7 +21,7 @@ func (n *Node) publishView(v observation) publish.View {
 		Pledge: local.Pledge, Incarnation: local.Incarnation, Origin: local.Origin,
 		SeenQuorum: local.SeenQuorum, SeenQuorumNonce: local.SeenQuorumNonce, Remembers: n.observer.remembers(v),
 
-		Priority: n.settings.Priority, NoFailover: n.settings.mayNotBeGiven(), NoSync: n.settings.NoSync, Tags: n.settings.Tags, Config: n.settings.Config,
+		Priority: n.settings.Priority, NoFailover: n.settings.barredFromLeading(), NoSync: n.settings.NoSync, Tags: n.settings.Tags, Config: n.settings.Config,
 		Maintenance: maintenance, Pause: &maintenance,
 
 		Why: n.status.Why, Warnings: n.warnings(), Rejoin: n.follower.replica.Question, CopyFailed: n.follower.replica.Copies.Renewal.Failed,
@@ -39,7 +39,7 @@ func (n *Node) publishView(v observation) publish.View {
 	}
 	view := publish.View{
 		Now: n.cfg.Clock.Now(), Wall: n.cfg.Wall(), Timing: n.cfg.Timing, Name: n.cfg.Name, Session: leasing.LockerOf(n.locker).InForce(),
-		Records: v.records, Server: v.server, Data: v.data, Own: own, Leads: n.leader.office != nil, Slots: n.settings.Slots,
+		Records: v.records, Server: v.server, Data: v.data, Own: own, Leads: n.leader.activeTerm != nil, Slots: n.settings.Slots,
 	}
 	if local.Creating {
 		view.Data = role.DataIncomplete

@@ -11,62 +11,61 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Settings are what a Node can be told to do otherwise while it runs. All of them
-// may differ between the nodes of a cluster for as long as it takes to tell each.
+// Settings contains the options that can be changed while a Node is running. They may differ
+// between the nodes of a cluster while a change is being rolled out.
 type Settings struct {
-	// Mode is the one that the cluster is to have; "" leaves it as it is recorded.
-	// The primary records a change and puts it in force as the quorum tracker does
-	// all changes: before it acknowledges less, the record claims less.
+	// Mode is the desired replication mode, or "" to keep the recorded mode. The primary applies a
+	// change through the quorum tracker, which weakens the record before it weakens the setting.
 	Mode quorum.Mode
-	// MaxLag bounds the loss in mode async, for elections that this node manages:
-	// see ElectorConfig. Zero: DefaultMaxLag.
+	// MaxLag limits the data loss in async mode for elections that this node coordinates; see
+	// ElectorConfig. Zero means DefaultMaxLag.
 	MaxLag uint64
-	// MinFailoverInterval as in NodeConfig, for elections that this node would open.
+	// MinFailoverInterval applies to elections that this node would open. See [NodeConfig].
 	MinFailoverInterval time.Duration
-	// Relaxed as in NodeConfig, while this node is the primary.
+	// Relaxed applies while this node is the primary. See [NodeConfig].
 	Relaxed bool
-	// Priority and NoFailover are those of this node's next votes.
+	// Priority and NoFailover apply to this node's future votes.
 	Priority   int
 	NoFailover bool
-	// NoSync keeps this node out of the quorum: commits never wait for it, and it has
-	// no vote. A recorded member is removed.
+	// NoSync excludes this node from the quorum, so that commits never wait for it and it has no
+	// vote. If the node is a recorded member, it is removed.
 	NoSync bool
-	// Tags say what else this node is for. They are published with its record.
+	// Tags are published in the node's record.
 	Tags record.Tags
-	// Slots are permanent replication slots, beside those that nodes keep for each other:
-	// they are never removed, and retain WAL for their consumers. Physical ones are on
-	// every node, and move on there as they do on the primary. Logical ones are on the
-	// primary alone: after a change of roles they begin anew. Advance and Absent are not
-	// used.
+	// Slots lists permanent replication slots, in addition to the slots that the nodes keep for
+	// each other. They are never dropped, and they retain WAL for their consumers. Physical slots
+	// exist on every node and advance with the primary's. Logical slots exist only on the primary,
+	// and are created again after a failover or switchover. The Advance and Absent fields are
+	// ignored.
 	Slots []pg.Slot
-	// Source are the servers of the cluster that this one follows while it is a standby cluster: Host
-	// and Port of each, and as Slot the physical replication slot that each of them keeps for this
-	// cluster, "" for none. Name is not used.
+	// Source lists the servers that a standby cluster replicates from. Each entry needs Host and
+	// Port. Slot optionally names the physical replication slot that the server keeps for this
+	// cluster. Name is ignored.
 	Source []pg.Upstream
-	// Exit as in NodeConfig. "" is ExitHandOver.
+	// Exit is as in [NodeConfig]. The default is ExitHandOver.
 	Exit Exit
-	// Config is published with the node's record: how far it has come with the
-	// record of the cluster's configuration. May be nil.
+	// Config reports how much of the cluster-wide configuration this node has applied. It is
+	// published in the node's record and may be nil.
 	Config *record.ConfigState
 }
 
-// check says what is wrong with the settings.
+// check validates the settings.
 func (s Settings) check() error {
 	if err := checkSlots(s.Slots); err != nil {
 		return fmt.Errorf("node: %w", err)
 	}
 	switch {
 	case s.Mode != "" && !s.Mode.Valid():
-		return fmt.Errorf("node: mode %q: want %q, %q or %q", s.Mode, quorum.ModeQuorum, quorum.ModeSync, quorum.ModeAsync)
+		return fmt.Errorf("node: invalid mode %q: must be %q, %q or %q", s.Mode, quorum.ModeQuorum, quorum.ModeSync, quorum.ModeAsync)
 	case s.MinFailoverInterval < 0:
-		return fmt.Errorf("node: MinFailoverInterval %s is below zero", s.MinFailoverInterval)
+		return fmt.Errorf("node: invalid MinFailoverInterval %s: must not be negative", s.MinFailoverInterval)
 	case s.Exit != "" && !s.Exit.valid():
-		return fmt.Errorf("node: exit %q: want %q, %q or %q", s.Exit, ExitHandOver, ExitStop, ExitKeep)
+		return fmt.Errorf("node: invalid exit mode %q: must be %q, %q or %q", s.Exit, ExitHandOver, ExitStop, ExitKeep)
 	}
 	return nil
 }
 
-// settings are those that the node was made with.
+// settings returns the node's initial settings.
 func (cfg NodeConfig) settings() Settings {
 	return Settings{
 		MaxLag: cfg.MaxLag, MinFailoverInterval: cfg.MinFailoverInterval, Relaxed: cfg.Relaxed, Priority: cfg.Priority,
@@ -74,10 +73,10 @@ func (cfg NodeConfig) settings() Settings {
 	}
 }
 
-// Reconfigure replaces the node's settings, before Run or while it runs: from the
-// next look on, which comes at once, they are in force. An error says what is wrong
-// with them, and that those before stay. Safe for use at any time, but for Events
-// and Effects.
+// Reconfigure replaces the node's settings. They take effect at the next reconcile step, which
+// starts immediately. If they are invalid, Reconfigure returns an error and the previous settings
+// remain in effect. It may be called before or during Run and from any goroutine, but not from
+// Events or Effects callbacks.
 func (n *Node) Reconfigure(s Settings) error {
 	if err := s.check(); err != nil {
 		return err
@@ -89,13 +88,12 @@ func (n *Node) Reconfigure(s Settings) error {
 	n.mu.Lock()
 	n.wanted = s
 	n.mu.Unlock()
-	n.poke()
+	n.notify()
 	return nil
 }
 
-// takeSettings puts the settings in force that are wanted. It is called by the loop,
-// between two decisions.
-func (n *Node) takeSettings() {
+// applySettings applies the latest settings. The loop calls it between decisions.
+func (n *Node) applySettings() {
 	n.mu.Lock()
 	s := n.wanted
 	n.mu.Unlock()
@@ -103,28 +101,27 @@ func (n *Node) takeSettings() {
 	n.elector.Reconfigure(leadership.ElectorSettings{
 		Priority: s.Priority, NoFailover: s.NoFailover, MaxLag: s.MaxLag, MinInterval: s.MinFailoverInterval,
 	})
-	if n.leader.office != nil && n.leader.office.tracker != nil {
-		n.leader.office.tracker.Want(s.Mode, !s.Relaxed)
+	if n.leader.activeTerm != nil && n.leader.activeTerm.tracker != nil {
+		n.leader.activeTerm.tracker.Want(s.Mode, !s.Relaxed)
 	}
 }
 
-// ConfigInfo is `config` as the node has just read it.
+// ConfigInfo contains the `config` record as the node has just read it.
 type ConfigInfo struct {
 	Record record.Rec[record.Config]
-	// Err says why the record that is there cannot be read; Record then has its
-	// revision only.
+	// Err is set if the record could not be decoded. Record then contains only the revision.
 	Err error
 }
 
-// tellConfig calls Events.Config when `config` is another one than it was told of,
-// and at the first look that a store answers which can be believed.
-func (n *Node) tellConfig(v observation) {
-	if n.cfg.Events.Config == nil || v.storeErr != nil || v.forgotten != "" {
+// reportConfig calls Events.Config after the first read from a store that is not stale, and
+// whenever the `config` record changes.
+func (n *Node) reportConfig(v observation) {
+	if n.cfg.Events.Config == nil || v.storeErr != nil || v.staleReason != "" {
 		return
 	}
-	if n.toldConfig && v.records.Config.Revision == n.configRevision {
+	if n.configReported && v.records.Config.Revision == n.configRevision {
 		return
 	}
-	n.toldConfig, n.configRevision = true, v.records.Config.Revision
+	n.configReported, n.configRevision = true, v.records.Config.Revision
 	n.cfg.Events.Config(ConfigInfo{Record: v.records.Config, Err: v.records.ConfigErr})
 }

@@ -16,67 +16,69 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// NodeStatus is everything that a node knows at its last look, and why it waits.
+// NodeStatus describes a node as of its last observation, including why it is waiting.
 type NodeStatus struct {
 	Name     string
 	At       time.Time
-	Plan     string // what the node is to be: lead, follow, elect, ...
-	Because  string // why that
-	Why      string // what it waits for, or what went wrong, "" if nothing
+	Plan     string // the node's current action: lead, follow, elect, ...
+	Because  string // the reason for Plan
+	Why      string // what the node is waiting for or what failed; "" if nothing
 	Server   pg.Status
 	Local    LocalState
 	StoreErr string
-	// StoreDenied says that the store answers and refuses this node, perhaps only what it
-	// writes: dcs.ErrDenied.
+	// StoreDenied is set if the store responds but denies this node access, possibly only for
+	// writes. See dcs.ErrDenied.
 	StoreDenied string
 
 	Leader   string
-	Term     uint64 // of this node's leadership, 0 if it does not lead
+	Term     uint64 // the term in which this node is the leader, or 0
 	Until    time.Time
 	Recorded quorum.Config
-	Version  uint64 // of the recorded quorum
+	Version  uint64 // the version of the recorded quorum
 	Election record.FailoverState
 	Upstream pg.Upstream
-	Member   bool   // holds quorum/members/<host>
-	Tracker  string // what the quorum tracker did or waits for
-	// Namesake says that another agent was started under this node's name and keeps
-	// still, and what to do about it; "" if there is none.
+	Member   bool   // the node holds quorum/members/<host>
+	Tracker  string // the quorum tracker's last action or reason for waiting
+	// Namesake describes an inactive duplicate agent that was started with this node's name, and
+	// how to resolve that. It is "" if there is none.
 	Namesake string
-	// Warnings say what is wrong and stops nothing yet: other nodes that this one could
-	// not ask for promises, see PeerProber, or could not follow, see AccessKeeper.
+	// Warnings lists problems that do not affect service yet, such as nodes that this node could
+	// not request promises from (see PeerProber) or could not replicate from (see AccessKeeper).
 	Warnings []string
 
-	// WritableUntil is until when the server of this node may be written to if nothing renews
-	// that right: the leader lock, the promises of members, or maintenance. Zero: it may not.
-	// It and Hangs are as of the call of Status, all else is as of the last look.
+	// WritableUntil is when the write lease expires unless it is extended by the leader lock, by
+	// promises or by maintenance mode. It is zero if the server may not accept writes. Unlike the
+	// other fields, WritableUntil and Hangs are computed when Status is called.
 	WritableUntil time.Time
-	// Hangs says that nothing was heard of the node's loop for too long; "" while it goes on.
+	// Hangs is set if the node's loop has made no progress for too long.
 	Hangs string
-	// Admitted says that clients have been admitted in this term.
+	// Admitted is true once the server has accepted client connections in this term.
 	Admitted bool
-	// Leaving says that this node is about to stop its server for a switchover: it still serves its clients, and no new ones should
-	// be led to it.
+	// Leaving is true when this node is about to stop its server for a switchover. The server still
+	// serves existing clients, but new ones should not be routed to it.
 	Leaving bool
 	// CannotCommit is the reason why the primary has been unable to commit for half a TTL, or "".
 	CannotCommit string
 
 	Cluster      string
 	AgentVersion string   // NodeConfig.Version
-	Settings     Settings // in force
+	Settings     Settings // currently in effect
 	Timing       Timing
-	// Records are what the store held of the cluster at ReadAt, by the node's clock: when it
-	// last answered and its records could be believed. nil: never yet. They must not be changed.
+	// Records contains the cluster's records as of ReadAt, the time by the node's clock of the last
+	// successful read from a store that was not stale. It is nil if there has been no such read.
+	// The caller must not modify it.
 	Records *record.Cluster
 	ReadAt  time.Time
 }
 
-// Status returns the node's last look. Safe for use at any time: it waits for nothing.
+// Status returns the node's state as of its last observation. It does not block and is safe for
+// concurrent use.
 func (n *Node) Status() NodeStatus {
 	n.mu.Lock()
-	status, right := n.status, n.right
+	status, lease := n.status, n.writeLease
 	n.mu.Unlock()
-	if right != nil && right.Check() == nil && !right.Suspended() {
-		status.WritableUntil = right.Until()
+	if lease != nil && lease.Check() == nil && !lease.Suspended() {
+		status.WritableUntil = lease.Until()
 	}
 	if err := n.progress.check(); err != nil {
 		status.Hangs = err.Error()
@@ -84,21 +86,21 @@ func (n *Node) Status() NodeStatus {
 	return status
 }
 
-// announce makes the turn visible: in Status, in the log and by an event when
-// the plan or the reason for waiting has changed.
+// announce updates the status after a step. If the plan or the reason for waiting has changed, it
+// also logs the plan and calls Events.Plan.
 func (n *Node) announce(ctx context.Context, plan role.Plan, v observation) {
 	status := NodeStatus{
 		Name: n.cfg.Name, At: n.cfg.Wall(), Plan: string(plan.Action), Because: plan.Why, Why: n.why,
 		Server: v.server, Local: n.memory.State(), Leader: v.records.Leader.Holder,
 		Recorded: v.recorded(), Version: v.records.Quorum.Value.Version, Election: v.records.Failover.Value,
-		Upstream: n.server.following.Upstream, Member: n.publisher.memberLock != nil, Namesake: n.namesake.idle,
+		Upstream: n.server.following.Upstream, Member: n.publisher.memberLock != nil, Namesake: n.duplicate.idle,
 		Warnings: n.warnings(), StoreDenied: n.publisher.denied,
 		Cluster: n.cfg.Cluster, AgentVersion: n.cfg.Version, Settings: n.settings, Timing: n.cfg.Timing,
 		Records: n.status.Records, ReadAt: n.status.ReadAt,
 	}
-	if v.storeErr == nil && v.forgotten == "" {
+	if v.storeErr == nil && v.staleReason == "" {
 		records := v.records
-		status.Records, status.ReadAt = &records, n.observer.resting.sure
+		status.Records, status.ReadAt = &records, n.observer.idleCache.currentAt
 	}
 	if v.storeErr != nil {
 		status.StoreErr = v.storeErr.Error()
@@ -109,11 +111,11 @@ func (n *Node) announce(ctx context.Context, plan role.Plan, v observation) {
 	if status.Why == "" && (plan.Action == role.Wait || plan.Action == role.Stand) {
 		status.Why = plan.Why
 	}
-	var right *writelease.Warrant
-	if n.leader.office != nil {
-		status.Term, status.Until, status.Tracker = n.leader.office.Term, n.leader.office.Lease.Until(), n.leader.office.tracking
-		status.Admitted, status.Leaving, right = n.leader.office.state.Admitted, n.leader.office.leaving, n.leader.office.warrant
-		status.CannotCommit = n.leader.office.cannotCommit
+	var lease *writelease.Lease
+	if n.leader.activeTerm != nil {
+		status.Term, status.Until, status.Tracker = n.leader.activeTerm.Term, n.leader.activeTerm.Lease.Until(), n.leader.activeTerm.tracking
+		status.Admitted, status.Leaving, lease = n.leader.activeTerm.state.Admitted, n.leader.activeTerm.leaving, n.leader.activeTerm.writeLease
+		status.CannotCommit = n.leader.activeTerm.cannotCommit
 	}
 	before := n.status
 	if full := v.server.DiskFull; full != "" {
@@ -124,18 +126,18 @@ func (n *Node) announce(ctx context.Context, plan role.Plan, v observation) {
 	}
 	switch was, is := before.Server.DiskFull, v.server.DiskFull; {
 	case is != "" && was == "":
-		n.cfg.Logger.ErrorContext(ctx, "disk full, PostgreSQL cannot write", "reason", is)
+		n.cfg.Logger.ErrorContext(ctx, "disk is full; PostgreSQL cannot write", "reason", is)
 	case is == "" && was != "":
-		n.cfg.Logger.InfoContext(ctx, "disk space available again")
+		n.cfg.Logger.InfoContext(ctx, "disk space is available again")
 	}
 	n.mu.Lock()
-	n.status, n.right = status, right
+	n.status, n.writeLease = status, lease
 	n.mu.Unlock()
 	if n.cfg.Events.Status != nil {
 		n.cfg.Events.Status(n.Status())
 	}
 	if plan != n.plan || before.Why != status.Why {
-		level := slog.LevelDebug // what it waits for changes all the time, see noteProblem
+		level := slog.LevelDebug // the reason for waiting changes often; see noteProblem
 		if plan.Action != n.plan.Action || publish.WithoutNumbers(plan.Why) != publish.WithoutNumbers(n.plan.Why) {
 			level = slog.LevelInfo
 		}
@@ -151,14 +153,14 @@ func (n *Node) announce(ctx context.Context, plan role.Plan, v observation) {
 	}
 }
 
-// warnings are what is wrong and stops nothing yet, nil if there is nothing.
+// warnings returns the problems that do not affect service yet.
 func (n *Node) warnings() []string {
 	var own []string
 	if failed := n.follower.replica.Copies.Renewal.Failed; failed != "" {
-		own = append(own, "the new copy of the data that was asked for has failed, and is tried again: "+failed)
+		own = append(own, "the requested re-clone failed and will be retried: "+failed)
 	}
 	if state := n.settings.Config; state != nil && state.Problem != "" {
-		own = append(own, "the configuration of the cluster is not taken here: "+state.Problem)
+		own = append(own, "could not apply the cluster configuration on this node: "+state.Problem)
 	}
 	if n.cfg.Warnings != nil {
 		own = append(own, n.cfg.Warnings()...)
@@ -166,23 +168,24 @@ func (n *Node) warnings() []string {
 	return slices.Concat(n.peers.Warnings(), n.access.Warnings(), n.leader.warnings(), own)
 }
 
-// showCopying makes visible why the loop will not come to say anything for a while.
+// showCopying publishes that a rewind or clone is starting, because the loop is blocked until it
+// finishes.
 func (n *Node) showCopying(ctx context.Context, v observation, why string) {
-	n.problem = problem{} // the time of the copy does not count
+	n.problem = problem{} // time spent copying does not count toward a problem
 	n.why = why
 	n.announce(ctx, role.Plan{Action: role.Follow, Why: n.plan.Why}, v)
 	if err := n.publisher.publishMember(ctx, v, true); err != nil {
-		n.cfg.Logger.DebugContext(ctx, "own record not published", "error", err)
+		n.cfg.Logger.DebugContext(ctx, "could not publish the member record", "error", err)
 	}
 }
 
-// showProgress publishes how far a copy is.
+// showProgress publishes the progress of a rewind or clone.
 func (n *Node) showProgress(ctx context.Context, v observation, now *record.Progress) {
 	n.publisher.progress = now
 	if now == nil {
 		return
 	}
 	if err := n.publisher.publishMember(ctx, v, true); err != nil {
-		n.cfg.Logger.DebugContext(ctx, "own record not published", "error", err)
+		n.cfg.Logger.DebugContext(ctx, "could not publish the member record", "error", err)
 	}
 }

@@ -12,21 +12,21 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// view is what the decision goes by.
+// view builds the input for role.Decide.
 func (n *Node) view(v observation) role.View {
 	local := n.memory.State()
 	view := role.View{
 		Name: n.cfg.Name, Bootstrap: n.cfg.Bootstrap, Existing: n.cfg.Existing, Memory: local.SystemID, Creating: local.Creating,
 		Data: v.data, SystemID: v.disk.SystemID, Process: v.server.Process, Role: v.server.Role,
-		Office:      n.leader.office != nil && n.leader.office.warrant.Check() == nil,
-		Served:      n.leader.office != nil && (n.leader.office.state.Admitted || v.server.GateOpen),
+		Office:      n.leader.activeTerm != nil && n.leader.activeTerm.writeLease.Check() == nil,
+		Served:      n.leader.activeTerm != nil && (n.leader.activeTerm.state.Admitted || v.server.GateOpen),
 		Maintenance: local.Maintenance,
 	}
 	if v.server.SystemID != "" {
 		view.SystemID = v.server.SystemID
 	}
-	// A server that does not say what it is, and that this process did not
-	// start as a standby, may be writable: an orphan of an earlier agent.
+	// If the server's role is unknown and this process did not start it as a standby, it may be a
+	// writable primary that a previous agent left running.
 	silent := v.server.Role == pg.RoleUnknown || v.server.Role == "" && v.server.Process == pg.ProcessRunning
 	if silent && n.server.writable && !v.server.Ended() {
 		view.Role, view.Silent = pg.RolePrimary, true
@@ -38,13 +38,13 @@ func (n *Node) view(v observation) role.View {
 	if len(v.records.Errs) > 0 {
 		view.RecordsErr = errors.Join(v.records.Errs...).Error()
 	}
-	view.Namesake = n.namesake.nameTaken()
+	view.Namesake = n.duplicate.nameTaken()
 	view.Initialized = v.records.Initialize.Value
 	view.Standby = v.records.Follows()
 	view.Records = v.records.Quorum.Value.Version > 0 && (v.records.Failover.Value.ID > 0 || view.Standby)
 	view.Leader = v.records.Leader.Holder
 	_, own := v.own(local, n.cfg.Name)
-	view.Mine = n.leader.office == nil && own
+	view.Mine = n.leader.activeTerm == nil && own
 	view.Missed = clusterstate.LeaderSuspected(v.records)
 	view.MayReturn = n.elector.MayReturn(v.records) == nil
 	if last, err := clusterstate.LastTerm(v.records); err == nil {
@@ -52,7 +52,7 @@ func (n *Node) view(v observation) role.View {
 	}
 	view.InD = v.recorded().InD(local.Member(n.cfg.Name))
 	view.Deposed = view.Records && v.recorded().Primary != local.Member(n.cfg.Name)
-	view.Forgotten, view.Misled, view.Unrelated = v.forgotten, v.misled, v.foreign
+	view.Forgotten, view.Misled, view.Unrelated = v.staleReason, v.misled, v.foreign
 	view.Mends = len(n.leader.lost(v)) > 0
 	if !view.Mends && !v.foreign && n.observer.remembers(v) != nil {
 		if _, err := n.leader.rebuildable(v); err != nil {
@@ -64,27 +64,27 @@ func (n *Node) view(v observation) role.View {
 	return view
 }
 
-// watchStore pokes on every news of the cluster's keys, but positions: those are
-// nothing to get up for. The news itself is only a hint: the loop reads.
+// watchStore wakes the loop whenever the cluster's keys change, unless only WAL positions changed.
+// The watch is only a hint; the loop reads the store itself.
 func (o *observer) watchStore(ctx context.Context) {
 	var known record.News
 	for update := range o.cfg.Store.Watch(ctx, o.keys.Prefix()) {
 		if update.Err != nil {
 			known = nil
-			o.resting.watched.Store(nil)
-			o.poke()
+			o.idleCache.watched.Store(nil)
+			o.notify()
 			continue
 		}
 		news := o.cfg.Reader.News(update.KVs)
-		o.resting.watched.Store(&watched{kvs: update.KVs, news: news, asOf: update.AsOf})
+		o.idleCache.watched.Store(&watched{kvs: update.KVs, news: news, asOf: update.AsOf})
 		if !news.Equal(known) {
-			o.poke()
+			o.notify()
 		}
 		known = news
 	}
 }
 
-// watchServer pokes when the postmaster starts or ends.
+// watchServer wakes the loop when the postmaster starts or exits.
 func (o *observer) watchServer(ctx context.Context) {
 	var generation uint64
 	for ctx.Err() == nil {
@@ -94,6 +94,6 @@ func (o *observer) watchServer(ctx context.Context) {
 			continue
 		}
 		generation = next
-		o.poke()
+		o.notify()
 	}
 }

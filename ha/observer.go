@@ -14,46 +14,46 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// observer looks at the local server and at the store. It belongs to the loop's goroutine, but
-// for its watches.
+// observer reads the state of the local server and of the store. Except for its watches, only the
+// loop's goroutine uses it.
 type observer struct {
 	*env
 
-	resting     resting
-	remembered  rememberedAt // what was kept last of the records
-	keptText    string       // of the local state, and what it says: see kept
+	idleCache   idleCache
+	remembered  rememberedAt // revisions of the records that were last saved
+	keptText    string       // the encoded form of keptRecords; see kept
 	keptRecords record.Remembered
 }
 
-// observation is what a node has just read: its own server and the store's records.
+// observation is a snapshot of the local server and of the records in the store.
 type observation struct {
-	records  record.Cluster
-	storeErr error
-	rested   bool // the store was not read: see resting
-	server   pg.Status
-	data     role.Data
-	disk     pg.OnDisk // valid while no server runs and data is present
-	// forgotten says why the store is stale, "" if it is not or did not answer: see
-	// observer.forgotten and clusterstate.Stale.
-	forgotten string
-	misled    bool // other nodes have read newer records than the store shows, and this one has not
-	// foreign is true if the records belong to a different cluster; forgotten is set as well.
+	records   record.Cluster
+	storeErr  error
+	fromCache bool // the records came from the watch, not from a read; see idleCache
+	server    pg.Status
+	data      role.Data
+	disk      pg.OnDisk // valid only if data is present and no server is running
+	// staleReason explains why the store is stale. It is "" if the store is current or unavailable.
+	// See observer.staleReason and clusterstate.Stale.
+	staleReason string
+	misled      bool // only other nodes have seen newer records than the store has
+	// foreign is true if the records belong to a different cluster; staleReason is set as well.
 	foreign bool
 }
 
 func (v observation) recorded() quorum.Config { return v.records.Quorum.Value.Config }
 
-// ReadRecords reads and decodes everything the store holds of a cluster.
+// ReadRecords reads and decodes all of a cluster's records.
 func ReadRecords(ctx context.Context, store dcs.Store, keys record.Keys) (record.Cluster, error) {
 	return clusterstate.Read(ctx, store, keys)
 }
 
-// observe reads the server first and the store second: a decision never rests on
-// records older than the server's state. A node at rest, which decides nothing, may go
-// without the second: see resting. It writes nothing, here or anywhere: see learn.
+// observe reads the server first and the store second, so that no decision is based on records that
+// are older than the server's state. An idle node may skip reading the store; see idleCache.
+// observe writes nothing; see learn.
 func (o *observer) observe(ctx context.Context, idle bool) observation {
 	var v observation
-	asked, cancel := o.request(ctx, "status of the server")
+	asked, cancel := o.request(ctx, "server status query")
 	status, err := o.cfg.Postgres.Status(asked)
 	cancel()
 	if err != nil {
@@ -63,24 +63,24 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 	if v.server.Ended() {
 		v.disk, v.data = o.onDisk(ctx)
 	}
-	if kvs, rests := o.restingRecords(idle, v.server); rests {
-		v.records, v.rested = o.cfg.Reader.Parse(kvs), true
+	if kvs, rests := o.cachedRecords(idle, v.server); rests {
+		v.records, v.fromCache = o.cfg.Reader.Parse(kvs), true
 	} else if v.records, v.storeErr = o.read(ctx); v.storeErr != nil {
 		return v
 	}
 	if safeguard.Identify(o.cfg.Name, o.memory.State(), o.kept(), v.records) == safeguard.Foreign {
-		v.foreign, v.forgotten = true, safeguard.ForeignRecords(v.records).Error()
+		v.foreign, v.staleReason = true, safeguard.ForeignRecords(v.records).Error()
 		return v
 	}
-	// A node that was away may have read nothing newer than an older copy of the store, which names
-	// it as the primary that it was then. So it goes by what the other nodes have read.
-	mine := o.forgotten(v.records)
-	v.forgotten = cmp.Or(mine, clusterstate.Stale(v.records))
-	v.misled = v.forgotten != "" && mine == ""
+	// A node that was down may have seen nothing newer than the restored store, which may even name
+	// it as the primary. It therefore also checks what the other nodes have seen.
+	mine := o.staleReason(v.records)
+	v.staleReason = cmp.Or(mine, clusterstate.Stale(v.records))
+	v.misled = v.staleReason != "" && mine == ""
 	return v
 }
 
-// read reads and decodes everything that the store holds of the cluster.
+// read reads and decodes all of the cluster's records.
 func (o *observer) read(ctx context.Context) (record.Cluster, error) {
 	ctx, cancel := o.request(ctx, "reading the store")
 	defer cancel()
@@ -89,7 +89,7 @@ func (o *observer) read(ctx context.Context) (record.Cluster, error) {
 	if err != nil {
 		return record.Cluster{}, err
 	}
-	o.resting.read, o.resting.sure = watched{kvs: kvs}, asked
+	o.idleCache.read, o.idleCache.currentAt = watched{kvs: kvs}, asked
 	return o.cfg.Reader.Parse(kvs), nil
 }
 
@@ -101,19 +101,20 @@ func (o *observer) onDisk(ctx context.Context) (pg.OnDisk, role.Data) {
 	case errors.Is(err, pg.ErrIncompleteCopy) || (err == nil && o.memory.State().Copying):
 		return disk, role.DataIncomplete
 	case err != nil:
-		o.cfg.Logger.WarnContext(ctx, "data directory cannot be read", "error", err)
+		o.cfg.Logger.WarnContext(ctx, "could not read the data directory", "error", err)
 	}
 	return disk, role.DataPresent
 }
 
-// own returns the current holding of `leader`, and whether it is this node's: the one that the node
-// remembers, or one that it took in a transaction to which there was no reply. The node knows that one
-// by the term's number and nonce, which it had chosen itself.
+// own returns the current acquisition of the leader lock and reports whether it belongs to this
+// node. It does if the node has saved it, or if the node acquired the lock in a transaction whose
+// response was lost. The node recognizes the latter by the term's number and nonce, which it chose
+// itself.
 func (v observation) own(local LocalState, name string) (OfficeMark, bool) {
 	leader, state := v.records.Leader, v.records.Failover.Value
 	stands := OfficeMark{Term: state.ID, Nonce: state.Nonce, Token: leader.Created}
 	if !leader.Held() || leader.Holder != name || state.Winner != local.Member(name) {
-		return stands, false // a number of its own may be that of a term which it has handed over
+		return stands, false // the node may have chosen the number for a term that it handed over
 	}
 	made := local.PledgeOwn && state.ID == local.Pledge && state.Nonce == local.PledgeNonce && state.Phase == record.PhaseTaken
 	return stands, stands == local.Office || made

@@ -28,7 +28,7 @@ func (o *observer) rememberCrash(v observation) error {
 	return o.memory.Update(func(s *LocalState) {
 		s.Crashed = pg.Position{Timeline: term.Timeline}
 		if kept.Quorum.K > 0 {
-			s.Doubt = cmp.Or(s.Doubt, "it crashed as the primary, and its WAL has not been verified")
+			s.Doubt = cmp.Or(s.Doubt, "the node crashed as the primary and its WAL has not been verified")
 		}
 	})
 }

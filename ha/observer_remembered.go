@@ -12,28 +12,28 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// lesson is what a node must not forget of an observation.
-type lesson struct {
-	// strayed says why the data counts as a new incarnation, nil if it does not: the new one is no
-	// recorded member, and is rewound or copied anew. It may be on a timeline that the cluster is
-	// not on.
-	strayed  error
+// stateUpdate contains the parts of an observation that must be saved in the local state.
+type stateUpdate struct {
+	// diverged, if not nil, is the reason why the data becomes a new incarnation. The new
+	// incarnation is not a recorded member, and is rewound or re-cloned. It may be on a timeline
+	// that the cluster is not on.
+	diverged error
 	timeline pg.Timeline
 
-	believed bool              // the highest term and quorum version that the store shows are kept
-	read     rememberedAt      // by which records
-	records  record.Remembered // to keep as well
-	text     string            // of them, "" if they are kept already
+	trusted bool              // save the store's highest term and quorum version
+	read    rememberedAt      // revisions of the observed records
+	records record.Remembered // the records to save
+	text    string            // the encoded records, or "" if they are already saved
 }
 
-// learn says what is to be kept of an observation. It decides only. The data of a node that leads
-// is what the cluster's is.
-func (o *observer) learn(v observation, leads bool) lesson {
-	var l lesson
+// learn determines what to save from an observation, without writing anything. The leader's data is
+// authoritative, so it is not checked for a manual promotion.
+func (o *observer) learn(v observation, leads bool) stateUpdate {
+	var l stateUpdate
 	if !leads {
-		l.timeline, l.strayed = o.strayed(v)
+		l.timeline, l.diverged = o.diverged(v)
 	}
-	if v.storeErr != nil || v.forgotten != "" || v.rested {
+	if v.storeErr != nil || v.staleReason != "" || v.fromCache {
 		return l
 	}
 	// After an upgrade, the remembered system identifier proves that this node's data belonged to the
@@ -43,10 +43,10 @@ func (o *observer) learn(v observation, leads bool) lesson {
 		return l
 	}
 	if lost, why := o.onLostBranch(v); why != nil {
-		l.timeline, l.strayed = max(l.timeline, lost), why
+		l.timeline, l.diverged = max(l.timeline, lost), why
 	}
 	now := v.records
-	l.believed = true
+	l.trusted = true
 	l.read = rememberedAt{now.Failover.Revision, now.Quorum.Revision, now.History.Revision, now.Initialize.Revision, now.Config.Revision}
 	if l.read != o.remembered && len(now.Errs) == 0 && now.Quorum.Value.Version > 0 && now.Initialize.Exists() {
 		l.records = o.toKeep(now)
@@ -55,8 +55,8 @@ func (o *observer) learn(v observation, leads bool) lesson {
 	return l
 }
 
-// remember makes a lesson durable, in one write.
-func (o *observer) remember(ctx context.Context, v observation, l lesson) error {
+// remember saves a stateUpdate in a single write.
+func (o *observer) remember(ctx context.Context, v observation, l stateUpdate) error {
 	doubt, err := o.doubts.Look(o.memory, v.server, v.disk, v.records.Status.Revision)
 	if err == nil {
 		err = o.rememberCrash(v)
@@ -65,21 +65,21 @@ func (o *observer) remember(ctx context.Context, v observation, l lesson) error 
 		return err
 	}
 	if doubt != "" {
-		o.cfg.Logger.WarnContext(ctx, "data may lack the last commits: this node's vote does not decide an election alone", "cause", doubt)
+		o.cfg.Logger.WarnContext(ctx, "local data may be missing recent commits; this node's vote cannot decide an election by itself", "cause", doubt)
 	}
 	incarnation := ""
-	if l.strayed != nil {
-		if incarnation, err = o.newIncarnation(ctx, l.strayed); err != nil {
+	if l.diverged != nil {
+		if incarnation, err = o.newIncarnation(ctx, l.diverged); err != nil {
 			return err
 		}
-	} else if !l.believed {
+	} else if !l.trusted {
 		return nil
 	}
 	err = o.memory.Update(func(s *LocalState) {
-		if l.strayed != nil {
+		if l.diverged != nil {
 			s.Begin(incarnation, l.timeline, v.records.Failover.Value)
 		}
-		if l.believed {
+		if l.trusted {
 			s.Learn(o.cfg.Name, v.records, l.text)
 		}
 	})
@@ -89,7 +89,8 @@ func (o *observer) remember(ctx context.Context, v observation, l lesson) error 
 	return err
 }
 
-// keptHistory is the history that this node remembers, if the store's is another one by now.
+// keptHistory returns the saved history if the store's history has changed since it was saved, and
+// nil otherwise.
 func (o *observer) keptHistory(records record.Cluster) record.History {
 	if records.History.Revision == o.remembered.history {
 		return nil
@@ -97,8 +98,8 @@ func (o *observer) keptHistory(records record.Cluster) record.History {
 	return o.kept().History
 }
 
-// kept are the records that this node remembers, zero if it has kept none yet. What they
-// refer to must not be changed.
+// kept returns the records that this node has saved, or zero if there are none. The caller must not
+// modify the result.
 func (o *observer) kept() record.Remembered {
 	if text := o.memory.State().Remembered; text != o.keptText {
 		kept, err := record.Decode[record.Remembered]("remembered", []byte(text))
@@ -110,35 +111,36 @@ func (o *observer) kept() record.Remembered {
 	return o.keptRecords
 }
 
-// keeps reports whether a record of the quorum is on this node's disk.
+// keeps reports whether the given quorum is saved on this node's disk.
 func (o *observer) keeps(recorded quorum.Config) bool { return o.kept().Quorum.Config.Equal(recorded) }
 
-// rememberedAt are the revisions of the records that were kept last.
+// rememberedAt contains the revisions of a set of saved records.
 type rememberedAt struct{ failover, quorum, history, initialize, config dcs.Revision }
 
-// toKeep are the records that a cluster cannot do without. Reports of elections are left
-// out: they are for people.
+// toKeep returns the records that are needed to rebuild the store. Election reports are omitted
+// because they are only informational.
 func (o *observer) toKeep(records record.Cluster) record.Remembered {
 	kept := record.Remembered{
 		SystemID: records.Initialize.Value, Term: records.Failover.Value.ID, TermNonce: records.Failover.Value.Nonce,
 		Quorum: records.Quorum.Value, History: slices.Clone(records.History.Value),
 	}
-	kept.Quorum.Deposable = false // is for the members of the present leader alone
+	kept.Quorum.Deposable = false // applies only to the current leader
 	for i := range kept.History {
 		kept.History[i].Report = nil
 	}
 	if config := records.Config.Value; config.Version > 0 {
-		config.Pause = false // is not remembered: see record.Cluster.ShowsPause
+		config.Pause = false // not saved; see record.Cluster.ShowsPause
 		kept.Config = &config
 	} else {
-		kept.Config = o.kept().Config // it was deleted, or overwritten with something else
+		kept.Config = o.kept().Config // the record was deleted or corrupted
 	}
 	return kept
 }
 
-// remembers is what this node has read before, for as long as the store shows less.
+// remembers returns this node's saved records for publication while the store is stale, and nil
+// otherwise.
 func (o *observer) remembers(v observation) *record.Remembered {
-	why, local := v.forgotten, o.memory.State()
+	why, local := v.staleReason, o.memory.State()
 	if why == "" && v.records.Initialize.Value == "" && local.SystemID != "" && !local.Creating {
 		why = "the store has no `initialize` record"
 	}
@@ -147,17 +149,17 @@ func (o *observer) remembers(v observation) *record.Remembered {
 	}
 	kept, err := record.Decode[record.Remembered]("remembered", []byte(local.Remembered))
 	if err != nil {
-		return nil // Status says what the store lacks
+		return nil // the status still reports that the store is stale
 	}
 	kept.Why, kept.Maintenance = why, local.Maintenance
-	// It may have been bound to more than it has kept the records of.
+	// The node may have seen a later term than the one in its saved records.
 	if local.SeenTerm > kept.Term {
 		kept.Term, kept.TermNonce = local.SeenTerm, local.SeenTermNonce
 	}
 	return &kept
 }
 
-// forgotten describes how the store is behind the records that this node has read, or returns "".
-func (o *observer) forgotten(records record.Cluster) string {
+// staleReason describes how the store is behind the records that this node has read, or returns "".
+func (o *observer) staleReason(records record.Cluster) string {
 	return safeguard.Stale(o.memory.State(), o.keptHistory(records), records)
 }

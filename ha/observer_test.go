@@ -16,16 +16,16 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// looksOnly is a server that is asked how it is, and nothing else.
-type looksOnly struct {
+// statusOnlyServer is a server that supports only Status.
+type statusOnlyServer struct {
 	PostgresController
 
 	status pg.Status
 }
 
-func (s looksOnly) Status(context.Context) (pg.Status, error) { return s.status, nil }
+func (s statusOnlyServer) Status(context.Context) (pg.Status, error) { return s.status, nil }
 
-// countedDisk counts what is written to it.
+// countedDisk counts calls of Save.
 type countedDisk struct {
 	stateInMemory
 
@@ -41,8 +41,8 @@ func (d *countedDisk) Save(state LocalState) error {
 	return d.stateInMemory.Save(state)
 }
 
-// TestObservingWritesNothing: a node whose server was promoted by hand finds that out, and a newer
-// record of the quorum, without a write anywhere. Both are then durable in one write.
+// TestObservingWritesNothing verifies that a node detects a manual promotion and a newer quorum
+// record without writing anything, and then saves both in one write.
 func TestObservingWritesNothing(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{}).Client("b")
@@ -64,7 +64,7 @@ func TestObservingWritesNothing(t *testing.T) {
 	disk := &countedDisk{stateInMemory: stateInMemory{LocalState{SystemID: "7300", Incarnation: "1", Pledge: 7, SeenTerm: 7, SeenQuorum: 12}}}
 	local, err := OpenMemory(disk)
 	require.NoError(t, err)
-	server := looksOnly{status: pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, Timeline: 5}}
+	server := statusOnlyServer{status: pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, Timeline: 5}}
 	o := &observer{env: &env{keys: keys, memory: local, cfg: NodeConfig{
 		Name: "b", Store: store, Postgres: server, Reader: record.NewReader(keys), Clock: clock.New(), Timing: Timing{}.Defaults(),
 		Rand: zeros{}, Logger: slog.New(slog.DiscardHandler),
@@ -72,9 +72,9 @@ func TestObservingWritesNothing(t *testing.T) {
 
 	v := o.observe(t.Context(), false)
 	require.NoError(t, v.storeErr)
-	require.Empty(t, v.forgotten)
-	lesson := o.learn(v, false)
-	require.ErrorContains(t, lesson.strayed, "on which this node has never led")
+	require.Empty(t, v.staleReason)
+	stateUpdate := o.learn(v, false)
+	require.ErrorContains(t, stateUpdate.diverged, "on which this node was never the leader")
 	require.Zero(t, disk.saves)
 	now, err := store.List(t.Context(), keys.Prefix())
 	require.NoError(t, err)
@@ -83,16 +83,16 @@ func TestObservingWritesNothing(t *testing.T) {
 	}
 
 	disk.fails = errors.New("read-only file system")
-	require.ErrorContains(t, o.remember(t.Context(), v, lesson), "read-only file system")
-	require.Equal(t, "1", local.State().Incarnation, "what is not durable does not count")
+	require.ErrorContains(t, o.remember(t.Context(), v, stateUpdate), "read-only file system")
+	require.Equal(t, "1", local.State().Incarnation, "the state must not change if it could not be saved")
 	disk.fails, disk.saves = nil, 0
-	require.NoError(t, o.remember(t.Context(), v, lesson))
+	require.NoError(t, o.remember(t.Context(), v, stateUpdate))
 	require.Equal(t, 1, disk.saves)
 	kept := local.State()
 	require.NotEqual(t, "1", kept.Incarnation)
 	require.Equal(t, pg.Timeline(5), kept.Strayed)
 	require.Equal(t, []uint64{8, 8, 13}, []uint64{kept.Pledge, kept.SeenTerm, kept.SeenQuorum})
-	require.NoError(t, o.learn(o.observe(t.Context(), false), false).strayed, "it is known now")
+	require.NoError(t, o.learn(o.observe(t.Context(), false), false).diverged, "the divergence is reported only once")
 }
 
 type zeros struct{}

@@ -95,10 +95,10 @@ func ExampleElector() {
 	}
 	for {
 		for i, n := range nodes { // in production, each node runs its own loop
-			if office := must(electors[i].Step(ctx, f.Records())).Office; office != nil {
-				fmt.Printf("%s won term %d with quorum %s\n", n.Name, office.Term, office.Recorded)
-				check(n.Postgres.SetSync(ctx, office.Recorded.Setting()))
-				promotion := must(n.Postgres.Promote(ctx, office.Lease, office.Timeline, pg.Position{}))
+			if activeTerm := must(electors[i].Step(ctx, f.Records())).Office; activeTerm != nil {
+				fmt.Printf("%s won term %d with quorum %s\n", n.Name, activeTerm.Term, activeTerm.Recorded)
+				check(n.Postgres.SetSync(ctx, activeTerm.Recorded.Setting()))
+				promotion := must(n.Postgres.Promote(ctx, activeTerm.Lease, activeTerm.Timeline, pg.Position{}))
 				fmt.Println("promoted to timeline", promotion.Timeline)
 				return
 			}

@@ -5,14 +5,17 @@ import (
 	"github.com/pghad/pghad/ha/rejoin"
 )
 
-// Policy is what a program has to say about the steps of its node. Each function is asked right before a step, must not wait, and
-// returns why the node shall not take it, or "". The node then waits and asks again; NodeStatus.Why and "pghad why" show the reason. nil
-// refuses nothing, and so does each for what an operator has ordered.
+// Policy lets a program veto automatic actions of its node. Each function is called immediately
+// before the action and must not block. It returns the reason for refusing the action, or "" to
+// allow it. After a refusal, the node waits and calls the function again; NodeStatus.Why and "pghad
+// why" show the reason. A nil function allows everything, and actions that an operator requested
+// are always allowed.
 //
-// Give all nodes of a cluster the same policy: what one refuses another one may do.
+// Use the same policy on all nodes of a cluster. Otherwise one node may do what another refuses.
 type Policy struct {
-	// Failover is asked while the cluster has no leader, or its members miss that, before this node begins an election.
+	// Failover is called before this node opens an election, when the cluster has no leader or the
+	// members suspect that the leader has failed.
 	Failover func(now record.Cluster) (refusal string)
-	// Rebuild is asked before the node's data is rewound or copied anew.
+	// Rebuild is called before the node's data is rewound or re-cloned.
 	Rebuild func(plan rejoin.Plan) (refusal string)
 }

@@ -13,8 +13,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// publisher shows the other nodes, and people, what this node is and does: by records, which package publish decides
-// on, and by locks that it holds for that. It belongs to the loop's goroutine.
+// publisher makes this node's state visible to other nodes and to operators. It writes the records
+// that package publish decides on, and holds the informational locks. Only the loop's goroutine
+// uses it.
 type publisher struct {
 	*env
 
@@ -23,20 +24,19 @@ type publisher struct {
 
 	alive      *lock.Lease
 	memberLock *lock.Lease // quorum/members/<host>
-	// syncReplica is held where this incarnation is the one member in mode sync.
+	// syncReplica is held while this incarnation is the only member in sync mode.
 	syncReplica *lock.Lease
 	published   publish.State
-	denied      string           // by the store: see noteDenied
-	progress    *record.Progress // of a copy of the data, nil while none is made
-	recovery    *record.Progress // of a server that starts, nil if there is none
+	denied      string           // the store's last permission error; see noteDenied
+	progress    *record.Progress // progress of the current rewind or clone, or nil
+	recovery    *record.Progress // progress of the server's recovery, or nil
 }
 
-// stateStreaming is the state of a standby that streams, as it is published.
+// stateStreaming is the published state of a streaming standby.
 const stateStreaming = publish.Streaming
 
-// keepAlive holds alive/<host> while the server lives, and publishes members/<host>
-// under the node's session. It reports whether another node has taken it first, while it
-// was free.
+// keepAlive holds alive/<host> while the server is healthy, and publishes members/<host> in the
+// node's session. It reports whether another agent created that record first.
 func (p *publisher) keepAlive(ctx context.Context, v observation) (taken bool) {
 	if v.storeErr != nil {
 		return false
@@ -54,21 +54,22 @@ func (p *publisher) keepAlive(ctx context.Context, v observation) (taken bool) {
 	}
 	if plan := publish.HidePause(v.records); plan.Why != "" {
 		if err := p.commit(ctx, plan.Effect, plan.Txn); err != nil {
-			p.cfg.Logger.DebugContext(ctx, "maintenance is still shown in `config`", "error", err)
+			p.cfg.Logger.DebugContext(ctx, "could not clear the pause flag in the config record", "error", err)
 		}
 	}
 	err := p.publishMember(ctx, v, false)
 	if err != nil {
-		p.cfg.Logger.DebugContext(ctx, "own record not published", "error", err)
+		p.cfg.Logger.DebugContext(ctx, "could not publish the member record", "error", err)
 	}
 	_, there := v.records.Member(p.cfg.Name)
 	return !there && errors.Is(err, dcs.ErrConflict)
 }
 
-// publishMember writes members/<host> when that is due. A busy node copies data from now on, and says so at once.
+// publishMember writes members/<host> if an update is due. If busy is true, the node is starting to
+// copy data and the record is written immediately.
 func (p *publisher) publishMember(ctx context.Context, v observation, busy bool) error {
-	asked, cancel := p.request(ctx, "the session of members/"+p.cfg.Name)
-	_, err := p.locker.Session(asked) // is opened if there is none
+	asked, cancel := p.request(ctx, "opening the session for members/"+p.cfg.Name)
+	_, err := p.locker.Session(asked) // opens a session if there is none
 	cancel()
 	if err != nil {
 		p.noteDenied(err)
@@ -79,13 +80,13 @@ func (p *publisher) publishMember(ctx context.Context, v observation, busy bool)
 	return p.write(ctx, p.published.Step(view), p.commit)
 }
 
-// publishAsLeader writes what the leader says of the cluster when that is due: see publish.State.Lead.
+// publishAsLeader writes the leader's records if an update is due. See publish.State.Lead.
 func (p *publisher) publishAsLeader(ctx context.Context, v observation, status record.Status, timeline pg.Timeline, commit commit) error {
 	return p.write(ctx, p.published.Lead(p.view(v), status, timeline), commit)
 }
 
-// showPatroni keeps in step with the cluster what only Patroni's tools read in the store. No node waits for that: what
-// fails is tried again in the next reconcile step.
+// showPatroni updates the records that only Patroni's tools read. No node depends on them, so a
+// failed write is simply retried in the next reconcile step.
 func (p *publisher) showPatroni(ctx context.Context, now record.Cluster, commit commit) {
 	if len(now.Errs) > 0 {
 		return
@@ -95,19 +96,19 @@ func (p *publisher) showPatroni(ctx context.Context, now record.Cluster, commit 
 			continue
 		}
 		if plan.Ignored != "" {
-			p.cfg.Logger.WarnContext(ctx, "switchover was written into the store past the nodes and is not carried out; use pghad switchover, "+
-				"or patronictl where it reaches the REST API", "record", plan.Ignored)
+			p.cfg.Logger.WarnContext(ctx, "ignoring a switchover request that was written directly to the store; use pghad switchover, "+
+				"or patronictl with access to the REST API", "record", plan.Ignored)
 		}
 		if err := commit(ctx, plan.Effect, plan.Txn); err != nil {
-			p.cfg.Logger.DebugContext(ctx, "Patroni's tools are not shown how the cluster is", "error", err)
+			p.cfg.Logger.DebugContext(ctx, "could not update the records for Patroni's tools", "error", err)
 		}
 	}
 }
 
-// commit carries out the transaction of a plan, which may be a crash point.
+// commit executes the transaction of a plan. The effect, if not empty, names a crash point.
 type commit func(ctx context.Context, effect string, txn dcs.Txn) error
 
-// commit is for what every node writes.
+// commit executes a transaction that does not require the leader lock.
 func (p *publisher) commit(ctx context.Context, effect string, txn dcs.Txn) error {
 	ctx, cancel := p.request(ctx, "publishing")
 	defer cancel()
@@ -125,7 +126,7 @@ func (p *publisher) commit(ctx context.Context, effect string, txn dcs.Txn) erro
 	return p.cfg.Effects.Run(effect, write)
 }
 
-// write commits a plan if it is due, and remembers that.
+// write commits a plan if it is due, and records that it was written.
 func (p *publisher) write(ctx context.Context, plan publish.Plan, commit commit) error {
 	if plan.Why == "" {
 		return nil
@@ -137,33 +138,34 @@ func (p *publisher) write(ctx context.Context, plan publish.Plan, commit commit)
 	p.denied = ""
 	p.published.Written(plan)
 	for _, node := range plan.LostSlots {
-		p.cfg.Logger.WarnContext(ctx, "replication slot of an absent node has exceeded its limit and lost WAL, the node will have to clone its data", "node", node)
+		p.cfg.Logger.WarnContext(ctx, "replication slot of an unavailable node exceeded its limit and lost WAL; the node will have to be re-cloned", "node", node)
 	}
 	return nil
 }
 
-// noteDenied remembers that the store refuses what this node writes. It may still answer
-// what the node reads, and then nothing else shows it.
+// noteDenied records that the store denies this node's writes. Reads may still succeed, so the
+// problem would not be visible otherwise.
 func (p *publisher) noteDenied(err error) {
 	if errors.Is(err, dcs.ErrDenied) {
 		p.denied = err.Error()
 	}
 }
 
-// takeMemberLock takes quorum/members/<host>: this incarnation streams, and may be recorded.
+// takeMemberLock acquires quorum/members/<host>, which signals that this incarnation is streaming
+// and can be added to the quorum.
 func (p *publisher) takeMemberLock(ctx context.Context) {
 	p.hold(ctx, &p.memberLock, p.keys.QuorumMember(p.cfg.Name), p.self().String())
 }
 
-// releaseMemberLock releases that lock, and sync_replica: the node does not stream. A recorded member
-// stays one, and has its vote.
+// releaseMemberLock releases quorum/members/<host> and sync_replica because the node is not
+// streaming. A recorded member remains a member and keeps its vote.
 func (p *publisher) releaseMemberLock(ctx context.Context) {
 	p.drop(ctx, &p.syncReplica)
 	p.drop(ctx, &p.memberLock)
 }
 
-// showSync takes sync_replica where commits wait for this incarnation in mode
-// sync, and releases it where they do not. It is a sign for people.
+// showSync holds sync_replica while this incarnation is the synchronous standby in sync mode. The
+// lock is only informational.
 func (p *publisher) showSync(ctx context.Context, now record.Cluster) {
 	recorded := now.Quorum.Value
 	switch {

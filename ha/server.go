@@ -16,22 +16,23 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// server is the local PostgreSQL server, as this node has started, stopped and pointed it. It
-// belongs to the loop's goroutine.
+// server starts and stops the local PostgreSQL server and tracks its upstream. Only the loop's
+// goroutine uses it.
 type server struct {
 	*env
 
-	writable  bool           // it may have been started as a primary, by anything
-	stuck     atomic.Bool    // it should be stopped and could not be: no lock is renewed
-	following follow.Pointed // zero: this node has chosen no upstream
-	starts    starts
-	dormant   pg.SyncSetting // of a standby: see dormant
-	delayed   bool           // it replays later on purpose, as far as it was seen to run
+	writable    bool           // the server may have been started as a primary, by any program
+	stuck       atomic.Bool    // a required stop has not succeeded, so locks are not renewed
+	following   follow.Pointed // zero if this node has not chosen an upstream
+	starts      starts
+	standbySync pg.SyncSetting // the setting to use as a standby; see standbySync
+	delayed     bool           // the server applies WAL with a configured delay
 }
 
-// seen takes an observation. A server that does not run replays as before when it runs again.
+// seen updates the server's state from an observation. A stopped server is assumed to keep its
+// replay delay.
 func (s *server) seen(v observation) {
-	s.dormant = dormant(v.recorded(), s.cfg.Name)
+	s.standbySync = standbySync(v.recorded(), s.cfg.Name)
 	if v.server.IsStandby() {
 		s.writable = false
 	}
@@ -40,9 +41,10 @@ func (s *server) seen(v observation) {
 	}
 }
 
-// dormant is the synchronous setting of a standby: never empty, so that a promotion cannot acknowledge
-// anything before its own setting is in force (rule X4 of pg/pgtest).
-func dormant(recorded quorum.Config, self string) pg.SyncSetting {
+// standbySync returns synchronous_standby_names for a standby. The value is never empty, so that a
+// promoted server cannot acknowledge commits before its own setting is in effect (rule X4 in
+// pg/pgtest).
+func standbySync(recorded quorum.Config, self string) pg.SyncSetting {
 	setting := pg.SyncSetting{Method: pg.SyncAny, K: max(1, recorded.K)}
 	for _, m := range recorded.D() {
 		if m.Node != self {
@@ -56,28 +58,28 @@ func dormant(recorded quorum.Config, self string) pg.SyncSetting {
 	return setting
 }
 
-// detached says that the server was stopped, fenced, or pointed elsewhere by hand.
+// detached forgets the upstream after the server was stopped, isolated or manually reconfigured.
 func (s *server) detached() { s.following = follow.Pointed{} }
 
-// errStart marks that a server did not start as a standby.
-var errStart = errors.New("start as a standby")
+// errStart indicates that the server did not start as a standby.
+var errStart = errors.New("could not start PostgreSQL as a standby")
 
-// stop stops the server and remembers that nothing of it is left.
+// stop stops the server and records that none of its processes are left.
 func (s *server) stop(ctx context.Context, mode pg.StopMode) error {
 	s.detached()
 	err := s.cfg.Effects.Run("server/stop", func() error { return s.cfg.Postgres.Stop(ctx, mode) })
 	if err != nil {
-		return fmt.Errorf("stop (%s): %w", mode, err)
+		return fmt.Errorf("could not stop PostgreSQL (%s): %w", mode, err)
 	}
 	s.writable = false
 	s.stuck.Store(false)
 	return nil
 }
 
-// stopWithin stops the server fast, and at once if it has not ended by then: a session may hang
-// in a call that no signal ends.
+// stopWithin performs a fast shutdown, followed by an immediate shutdown if the server has not
+// exited within limit. A backend can hang in a call that the fast shutdown does not interrupt.
 func (s *server) stopWithin(ctx context.Context, limit time.Duration) error {
-	bounded, cancel := timectx.With(ctx, s.cfg.Clock, limit, "fast stop")
+	bounded, cancel := timectx.With(ctx, s.cfg.Clock, limit, "fast shutdown")
 	defer cancel()
 	err := s.stop(bounded, pg.StopFast)
 	if err != nil && ctx.Err() == nil {
@@ -86,11 +88,11 @@ func (s *server) stopWithin(ctx context.Context, limit time.Duration) error {
 	return err
 }
 
-// yield stops the server when the standby that streams as to has received everything, and returns where its WAL ends. Of a
-// server that has not stopped by the end of ctx nothing is left either, unless the error is pg.ErrNotStopped: then it
-// serves on.
+// yield stops the primary once the standby with the application name to has received all WAL, and
+// returns the end of the WAL. If that fails or times out, it performs an immediate shutdown. The
+// exception is pg.ErrNotStopped, which means that the server is still serving clients.
 func (s *server) yield(ctx context.Context, limit time.Duration, to string) (end pg.Position, err error) {
-	bounded, cancel := timectx.With(ctx, s.cfg.Clock, limit, "stop of the primary")
+	bounded, cancel := timectx.With(ctx, s.cfg.Clock, limit, "stopping the primary")
 	defer cancel()
 	err = s.cfg.Effects.Run("server/yield", func() error {
 		end, err = s.cfg.Postgres.Yield(bounded, to)
@@ -102,19 +104,19 @@ func (s *server) yield(ctx context.Context, limit time.Duration, to string) (end
 	if err != nil {
 		return end, errors.Join(err, s.stop(ctx, pg.StopImmediate))
 	}
-	return end, s.stop(ctx, pg.StopFast) // which notes that nothing of it is left
+	return end, s.stop(ctx, pg.StopFast) // records that no processes are left
 }
 
-// startStandby starts the server as a standby of up, fenced if that is nowhere.
+// startStandby starts the server as a standby of up, or as an isolated standby if up is zero.
 func (s *server) startStandby(ctx context.Context, up pg.Upstream) error {
 	if err := s.starts.wait(s.cfg.Clock.Now()); err != nil {
 		return err
 	}
-	if err := s.cfg.Postgres.SetSync(ctx, s.dormant); err != nil {
-		return fmt.Errorf("synchronous setting: %w", err)
+	if err := s.cfg.Postgres.SetSync(ctx, s.standbySync); err != nil {
+		return fmt.Errorf("set synchronous_standby_names: %w", err)
 	}
-	// A recovery that takes longer goes on without being waited for.
-	ctx, cancel := timectx.With(ctx, s.cfg.Clock, s.cfg.Timing.ElectionTimeout, "start as a standby")
+	// If recovery takes longer than the timeout, it continues in the background.
+	ctx, cancel := timectx.With(ctx, s.cfg.Clock, s.cfg.Timing.ElectionTimeout, "standby startup")
 	defer cancel()
 	err := s.cfg.Effects.Run("server/start-standby", func() error { return s.cfg.Postgres.StartStandby(ctx, up) })
 	if err != nil {
@@ -128,54 +130,56 @@ func (s *server) startStandby(ctx context.Context, up pg.Upstream) error {
 	return nil
 }
 
-// clearUp deletes the old data directory of a node that was elected before it had done that.
-func (s *server) clearUp(ctx context.Context) error {
+// deleteLeftoverData deletes the old data directory if this node was elected before it could do so.
+func (s *server) deleteLeftoverData(ctx context.Context) error {
 	if s.memory.State().Aside != rejoin.AsideGivenUp {
 		return nil
 	}
-	return s.giveUp(ctx)
+	return s.deleteOldData(ctx)
 }
 
-// giveUp removes the data from before a copy that has passed its floor.
-func (s *server) giveUp(ctx context.Context) error {
+// deleteOldData deletes the old data directory after the new clone has passed its minimum recovery
+// point.
+func (s *server) deleteOldData(ctx context.Context) error {
 	if err := safeguard.Check(safeguard.DeleteSuperseded, safeguard.Facts{State: s.memory.State()}); err != nil {
 		return err
 	}
 	if err := s.cfg.Effects.Run("rejoin/give-up", func() error { return s.cfg.Postgres.GiveUp(ctx) }); err != nil {
-		return fmt.Errorf("give up the data from before the copy: %w", err)
+		return fmt.Errorf("could not delete the old data directory: %w", err)
 	}
 	s.cfg.Logger.InfoContext(ctx, "deleting the old data directory")
 	return s.memory.Update(func(s *LocalState) { s.Aside = rejoin.AsideNone })
 }
 
-// starts are the attempts to start the server that have failed one after another. After the
-// first few there are pauses, which grow: what keeps a server from starting is seldom gone a
-// moment later, and each attempt costs processor, disk and lines in the log.
+// starts counts consecutive failures to start the server. After the first few, it applies a
+// backoff, because the cause rarely disappears quickly and each attempt costs CPU, I/O and log
+// space.
 type starts struct {
 	failed int
 	next   retry.Pause
 }
 
-// longestSetback is the longest pause between two attempts that came to nothing, in Timing.ElectionTimeout.
-const longestSetback = follow.LongestPause
+// maxBackoff is the longest pause between failed attempts, as a multiple of Timing.ElectionTimeout.
+const maxBackoff = follow.LongestPause
 
-// promptStarts is how many attempts there are without a pause.
+// promptStarts is the number of attempts before the backoff begins.
 const promptStarts = follow.MaxRestarts
 
-// laterError is the error of the last start, while the next one waits.
-type laterError string
+// backoffError repeats the error of the last attempt while the next attempt is delayed.
+type backoffError string
 
-func (e laterError) Error() string { return string(e) }
+func (e backoffError) Error() string { return string(e) }
 
-// wait returns an error while the server is not to be started.
+// wait returns an error while the backoff is in effect.
 func (s *starts) wait(now time.Time) error {
 	if why := s.next.Reason(now); why != "" {
-		return laterError(why)
+		return backoffError(why)
 	}
 	return nil
 }
 
-// ended counts an attempt. One that was cut off says nothing: recovery can take long.
+// ended records the result of an attempt. A timeout or cancellation is not counted as a failure,
+// because recovery can take a long time.
 func (s *starts) ended(err error, now time.Time, t Timing) {
 	switch {
 	case err == nil:
@@ -183,7 +187,7 @@ func (s *starts) ended(err error, now time.Time, t Timing) {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 	default:
 		if s.failed++; s.failed >= promptStarts {
-			// Each election is long enough for one.
+			// Limit the backoff so that there is at least one attempt during every election.
 			s.next.Grow(err.Error(), now, t.Observe, t.ElectionTimeout/2)
 		}
 	}

@@ -19,7 +19,7 @@ func TestPausesBetweenStarts(t *testing.T) {
 		s.ended(refused, now, timing)
 		began := now
 		for s.wait(now) != nil {
-			require.EqualError(t, s.wait(now), refused.Error(), "the reason is shown all the time")
+			require.EqualError(t, s.wait(now), refused.Error(), "the error is reported throughout the backoff")
 			now = now.Add(time.Second)
 		}
 		pauses = append(pauses, now.Sub(began))
@@ -27,7 +27,7 @@ func TestPausesBetweenStarts(t *testing.T) {
 	require.Equal(t, []time.Duration{0, 0, time.Second, 2 * time.Second, 4 * time.Second, 5 * time.Second, 5 * time.Second, 5 * time.Second}, pauses)
 
 	s.ended(context.DeadlineExceeded, now, timing)
-	require.NoError(t, s.wait(now), "a recovery that takes long is no failure")
+	require.NoError(t, s.wait(now), "a slow recovery must not count as a failure")
 	s.ended(nil, now, timing)
 	s.ended(refused, now, timing)
 	require.NoError(t, s.wait(now))

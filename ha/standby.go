@@ -17,13 +17,13 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// standbyCluster is what a node does while its cluster follows another one. The node that holds the
-// lock `standby_leader` streams from a server of the other cluster, and the others stream from that
-// node. No node is promoted, and there are no terms: which node leads, and what is followed, is no
-// matter of safety here. It belongs to the loop's goroutine.
+// standbyCluster is the part of a node that is active in a standby cluster. The node that holds the
+// `standby_leader` lock streams from a server of the source cluster, and the other nodes stream
+// from that node. No node is promoted and there are no terms, so the choice of the standby leader
+// does not affect safety. Only the loop's goroutine uses it.
 //
-// An operator ends that state: see admin.Operator.PromoteCluster. From then on this cluster is like
-// any other one, and begins with an election.
+// After an operator promotes the cluster (admin.Operator.PromoteCluster), it is an ordinary cluster
+// and starts with an election.
 type standbyCluster struct {
 	*env
 
@@ -31,13 +31,13 @@ type standbyCluster struct {
 	server    *server
 	publisher *publisher
 
-	lease *lock.Lease // of `standby_leader`
-	site  *site.Site  // the other cluster, see other
+	lease *lock.Lease // the `standby_leader` lock
+	site  *site.Site  // the source cluster; see sourceCluster
 	state standby.State
 }
 
-// follow is a reconcile step of a node of a standby cluster: it does what package standby says, once that has no
-// more questions.
+// follow is the reconcile step of a node in a standby cluster. It executes the plan of package
+// standby, and decides again after each request for information.
 func (s *standbyCluster) follow(ctx context.Context, v observation) (time.Duration, error) {
 	if s.lease != nil && s.lease.Check() != nil {
 		s.drop(ctx, &s.lease)
@@ -50,7 +50,7 @@ func (s *standbyCluster) follow(ctx context.Context, v observation) (time.Durati
 			s.hold(ctx, &s.lease, s.keys.StandbyLeader(), s.cfg.Name)
 			view.Mine, view.Refused = s.lease != nil, s.lease == nil
 			if view.Mine {
-				s.cfg.Logger.InfoContext(ctx, "this node streams from the other cluster from now on, and the others from it")
+				s.cfg.Logger.InfoContext(ctx, "this node is now the standby leader and streams from the source cluster")
 			}
 		case standby.Position:
 			end, err := s.cfg.Postgres.Position(ctx)
@@ -59,12 +59,12 @@ func (s *standbyCluster) follow(ctx context.Context, v observation) (time.Durati
 			}
 
 		case standby.Resign:
-			s.cfg.Logger.InfoContext(ctx, "another node is to stream from the other cluster", "because", plan.Why)
+			s.cfg.Logger.InfoContext(ctx, "resigning as the standby leader", "because", plan.Why)
 			s.drop(ctx, &s.lease)
 			return 0, nil
 		case standby.Isolate:
 			s.follower.why = plan.Why
-			return shortPause, s.follower.restOnOwnData(ctx, v)
+			return shortPause, s.follower.isolate(ctx, v)
 		case standby.HandOver:
 			return shortPause, s.handOver(ctx, v.records)
 		case standby.Finish:
@@ -73,8 +73,8 @@ func (s *standbyCluster) follow(ctx context.Context, v observation) (time.Durati
 			return 0, s.endSwitchover(ctx, v.records, record.SwitchoverFailed, plan.Why)
 
 		case standby.Lead:
-			up, least := s.other(v).Choose(ctx, v.server), time.Duration(0)
-			if up.IsZero() { // each search may take long
+			up, least := s.sourceCluster(v).Choose(ctx, v.server), time.Duration(0)
+			if up.IsZero() { // each search can be slow
 				plan.Why, least = s.site.Trouble, s.cfg.Timing.Observe
 			}
 			pause, err := s.streamFrom(ctx, v, follow.Pointed{Upstream: up}, plan.Why, nil)
@@ -89,7 +89,7 @@ func (s *standbyCluster) follow(ctx context.Context, v observation) (time.Durati
 	}
 }
 
-// view is what the node decides by.
+// view builds the decision input for package standby.
 func (s *standbyCluster) view(v observation) standby.View {
 	leader, asked, state := v.records.StandbyLeader, v.records.Switchover.Value, v.records.SwitchoverState.Value
 	view := standby.View{
@@ -101,23 +101,23 @@ func (s *standbyCluster) view(v observation) standby.View {
 	}
 	switch {
 	case len(s.settings.Source) == 0:
-		view.Barred = "its configuration names no server of the other cluster"
-	case s.settings.mayNotBeGiven():
-		view.Barred = "its tags keep it from leading"
+		view.Barred = "no source server is configured"
+	case s.settings.barredFromLeading():
+		view.Barred = "the node's tags do not allow it to be the leader"
 	}
 	for _, h := range v.records.Members {
-		if said := h.Value; h.Name != s.cfg.Name {
+		if published := h.Value; h.Name != s.cfg.Name {
 			view.Peers = append(view.Peers, standby.Peer{
-				Name: h.Name, Runs: slices.Contains(v.records.Alive, h.Name), Barred: said.NoFailover,
-				Holds: pg.Position{Timeline: said.Timeline, LSN: pg.LSN(said.XlogLSN)},
+				Name: h.Name, Runs: slices.Contains(v.records.Alive, h.Name), Barred: published.NoFailover,
+				Holds: pg.Position{Timeline: published.Timeline, LSN: pg.LSN(published.XlogLSN)},
 			})
 		}
 	}
 	return view
 }
 
-// streamFrom brings the server to stream from there: the server of a node, or without a node's name one of the other
-// cluster. Zero is nowhere, because of why or an error.
+// streamFrom works toward streaming from to, which is a node's server or, if it has no node name, a
+// server of the source cluster. If to is zero, why or unknown gives the reason.
 func (s *standbyCluster) streamFrom(ctx context.Context, v observation, to follow.Pointed, why string, unknown error) (time.Duration, error) {
 	f, no := s.follower, followed{system: v.records.Initialize.Value}
 	view := f.view(v, no, to)
@@ -125,29 +125,29 @@ func (s *standbyCluster) streamFrom(ctx context.Context, v observation, to follo
 	return f.step(ctx, v, no, view, f.replica.StepStandby)
 }
 
-// findPrimary asks all servers of the other cluster.
+// findPrimary queries all servers of the source cluster.
 func (s *standbyCluster) findPrimary(ctx context.Context, v observation) *follow.Primary {
-	found, err := s.other(v).Search(ctx)
+	found, err := s.sourceCluster(v).Search(ctx)
 	return &follow.Primary{Upstream: found.Upstream, Remote: found.Remote, Err: err}
 }
 
-// publish writes the status of the cluster, with that of its source.
+// publish writes the status of the cluster, including the state of its source.
 func (s *standbyCluster) publish(ctx context.Context, v observation) error {
 	if s.lease == nil || !v.server.IsStandby() {
 		return nil
 	}
 	holds := v.server.Held()
-	v.server.Flushed = holds.LSN // the others are compared with it
+	v.server.Flushed = holds.LSN // the lag of the other nodes is measured against this position
 	source := s.site.Report(v.server, strings.TrimPrefix(s.follower.replica.Stream.Trouble, "check the stream: "))
 	err := s.publisher.publishAsLeader(ctx, v, record.Status{
-		Term: v.records.Failover.Value.ID, Gate: "closed: the cluster follows another one", Source: source,
+		Term: v.records.Failover.Value.ID, Gate: "closed: this is a standby cluster", Source: source,
 		Spared: map[string]string{}, Beside: map[string]string{}, Downstream: downstream(s.cfg.Name, v.records, v.server.Senders),
 	}, holds.Timeline, s.commit)
 	s.publisher.showPatroni(ctx, v.records, s.commit)
 	return err
 }
 
-// commit writes what only the leader of a standby cluster writes.
+// commit executes a transaction that only the standby leader may write.
 func (s *standbyCluster) commit(ctx context.Context, effect string, txn dcs.Txn) error {
 	if err := s.lease.Check(); err != nil {
 		return err

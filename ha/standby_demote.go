@@ -14,12 +14,13 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// errDemoted is why a term ends whose cluster becomes a standby cluster.
-var errDemoted = errors.New("the cluster follows another one from now on")
+// errDemoted is the cause of a term's end when the cluster becomes a standby cluster.
+var errDemoted = errors.New("the cluster is being demoted to a standby cluster")
 
-// demote is a reconcile step of the leader of a cluster that an operator makes a standby cluster, as package standby says.
+// demote is the leader's reconcile step after an operator has requested a demotion to a standby
+// cluster. It executes the plan of package standby.
 func (s *standbyCluster) demote(ctx context.Context, v observation, l *leader) (time.Duration, error) {
-	o, asked := l.office, v.records.Demotion
+	o, asked := l.activeTerm, v.records.Demotion
 	view := standby.Demoting{
 		ID: asked.Value.ID, AllowDataLoss: asked.Value.AllowDataLoss, Term: o.Term,
 		Leads:       o.Lease.Check() == nil && v.records.Leader.Created == o.Lease.Token() && v.recorded().Primary == s.self(),
@@ -30,10 +31,10 @@ func (s *standbyCluster) demote(ctx context.Context, v observation, l *leader) (
 		plan := s.state.Demote(view)
 		switch plan.Action {
 		case standby.Search:
-			other, err := s.other(v).Search(ctx)
+			other, err := s.sourceCluster(v).Search(ctx)
 			view.Other, view.OtherErr = &other, err
 		case standby.Ship:
-			view.Server, view.ShipErr = s.ship(ctx, s.other(v), view.Receiver())
+			view.Server, view.ShipErr = s.ship(ctx, s.sourceCluster(v), view.Receiver())
 			view.Shipped = view.ShipErr == nil
 		case standby.Stop:
 			s.cfg.Logger.WarnContext(ctx, "stopping PostgreSQL", "because", errDemoted)
@@ -44,7 +45,7 @@ func (s *standbyCluster) demote(ctx context.Context, v observation, l *leader) (
 			if err := s.recordDemotion(ctx, v.records, l); err != nil {
 				return shortPause, err
 			}
-			l.endOffice(ctx, true, errDemoted)
+			l.endTerm(ctx, true, errDemoted)
 			return 0, nil
 		default:
 			return l.lead(ctx, v)
@@ -55,14 +56,15 @@ func (s *standbyCluster) demote(ctx context.Context, v observation, l *leader) (
 	}
 }
 
-// ship stops the server when the other cluster, which streams from it as to, has received everything, and has that
-// confirmed. It returns the server as it is then. After an error it may have been stopped, too.
+// ship stops the server once the other cluster, which streams with the application name to, has
+// received all WAL, and confirms that with the other cluster. It returns the server's new status.
+// The server may also be stopped if ship returns an error.
 func (s *standbyCluster) ship(ctx context.Context, other *site.Site, to string) (pg.Status, error) {
 	s.cfg.Logger.WarnContext(ctx, "stopping PostgreSQL", "because", errDemoted, "receiver", to)
 	limit := s.cfg.Timing.ElectionTimeout / 2
 	end, err := s.server.yield(ctx, limit, to)
 	if err != nil {
-		return pg.Status{}, fmt.Errorf("the other cluster does not receive everything: %w", err)
+		return pg.Status{}, fmt.Errorf("could not send all WAL to the other cluster: %w", err)
 	}
 	if err := other.Confirm(ctx, limit, end); err != nil {
 		return pg.Status{}, err
@@ -70,7 +72,7 @@ func (s *standbyCluster) ship(ctx context.Context, other *site.Site, to string) 
 	return s.cfg.Postgres.Status(ctx)
 }
 
-// recordDemotion makes the records those of a standby cluster.
+// recordDemotion converts the records to those of a standby cluster.
 func (s *standbyCluster) recordDemotion(ctx context.Context, now record.Cluster, l *leader) error {
 	nonce, err := injected.Nonce(s.cfg.Rand)
 	if err != nil {
@@ -94,9 +96,9 @@ func (s *standbyCluster) recordDemotion(ctx context.Context, now record.Cluster,
 	})
 }
 
-// refuseDemotion answers the operator.
+// refuseDemotion records the reason for refusing the operator's request.
 func (s *standbyCluster) refuseDemotion(ctx context.Context, asked record.Rec[record.Demotion], why string, l *leader) error {
-	s.cfg.Logger.WarnContext(ctx, "the cluster does not become a standby cluster", "reason", why)
+	s.cfg.Logger.WarnContext(ctx, "refusing to demote the cluster to a standby cluster", "reason", why)
 	answer := asked.Value
 	answer.Refused = why
 	return l.commitAsLeader(ctx, "standby/refuse", dcs.Txn{

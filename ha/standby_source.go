@@ -13,19 +13,19 @@ import (
 	"github.com/pghad/pghad/internal/injected"
 )
 
-// other is the other cluster, as the configuration and the records have it now.
-func (s *standbyCluster) other(v observation) *site.Site {
+// sourceCluster returns the source cluster, updated from the current settings and records.
+func (s *standbyCluster) sourceCluster(v observation) *site.Site {
 	s.site.Source, s.site.System = s.settings.Source, v.records.Initialize.Value
 	return s.site
 }
 
-// found creates a standby cluster: its records say which system it belongs to, and that it follows
-// another cluster. The data comes after that, as on any of its nodes.
-func (s *standbyCluster) found(ctx context.Context, v observation) (time.Duration, error) {
+// bootstrap creates a standby cluster by recording the source's system identifier and the standby
+// state. The node then clones the data like any other node of the cluster.
+func (s *standbyCluster) bootstrap(ctx context.Context, v observation) (time.Duration, error) {
 	if len(s.settings.Source) == 0 {
-		return s.cfg.Timing.Observe, errors.New("a standby cluster is to be created, and the configuration names no server of the other cluster")
+		return s.cfg.Timing.Observe, errors.New("could not create a standby cluster: no source server is configured")
 	}
-	source, err := s.other(v).Search(ctx)
+	source, err := s.sourceCluster(v).Search(ctx)
 	if err != nil {
 		return s.cfg.Timing.Observe, err
 	}
@@ -41,18 +41,18 @@ func (s *standbyCluster) found(ctx context.Context, v observation) (time.Duratio
 	for _, key := range []string{keys.Initialize(), keys.Quorum(), keys.FailoverState(), keys.History(), keys.Leader()} {
 		txn.If = append(txn.If, dcs.Guard{Key: key, Absent: true})
 	}
-	asked, cancel := s.request(ctx, "creating the cluster's records")
+	asked, cancel := s.request(ctx, "creating the cluster records")
 	defer cancel()
 	err = s.cfg.Effects.Run("standby/found", func() error {
 		_, err := s.cfg.Store.Commit(asked, txn)
 		return err
 	})
 	if errors.Is(err, dcs.ErrConflict) {
-		s.follower.why = "another node has created the cluster"
+		s.follower.why = "another node created the cluster"
 		return 0, nil
 	}
 	if err != nil {
-		return 0, fmt.Errorf("create the cluster's records: %w", err)
+		return 0, fmt.Errorf("could not create the cluster records: %w", err)
 	}
 	s.cfg.Logger.InfoContext(ctx, "standby cluster created", "system", source.Remote.SystemID, "follows", source.Upstream.Address())
 	return 0, nil

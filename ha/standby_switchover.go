@@ -9,16 +9,16 @@ import (
 	"github.com/pghad/pghad/internal/leasing"
 )
 
-// handOver releases the lock for the node that a switchover names.
+// handOver releases the standby leader lock for the target of a switchover.
 func (s *standbyCluster) handOver(ctx context.Context, now record.Cluster) error {
 	err := s.endSwitchover(ctx, now, record.SwitchoverCommitted, "", leasing.Deletions(s.keys.StandbyLeader())...)
-	if !errors.Is(err, dcs.ErrConflict) { // it may have been written
+	if !errors.Is(err, dcs.ErrConflict) { // the write may have been applied
 		s.drop(ctx, &s.lease)
 	}
 	return err
 }
 
-// endSwitchover writes how far the switchover has come, which ends the part of this node in it.
+// endSwitchover records the phase with which this node's part of the switchover ends.
 func (s *standbyCluster) endSwitchover(ctx context.Context, now record.Cluster, phase record.SwitchoverPhase, reason string, more ...dcs.Op) error {
 	keys, asked := s.keys, now.Switchover.Value
 	asked.Reason = reason

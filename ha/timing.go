@@ -2,11 +2,11 @@ package ha
 
 import "github.com/pghad/pghad/ha/timing"
 
-// Timing is how long things take, and how long others wait for them. All nodes of
-// a cluster should have the same one.
+// Timing contains the intervals and timeouts of a node. All nodes of a cluster should use the same
+// values.
 type Timing = timing.Timing
 
-// The values of Timing.Defaults.
+// Default values that Timing.Defaults applies.
 const (
 	DefaultTTL             = timing.DefaultTTL             // 10 s
 	DefaultRenewEvery      = timing.DefaultRenewEvery      // 3 s

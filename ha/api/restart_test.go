@@ -18,7 +18,7 @@ func TestRestart(t *testing.T) {
 			`{"schedule":"2000-01-05T00:00"}`:           {status: 400, error: `schedule: "2000-01-05T00:00" has no time zone; use a format like 2026-01-31T03:00:00+01:00`},
 			`{"member":"a"}`:                            {status: 400, error: `invalid JSON: unknown field "member"`},
 			`{"role":"replica","timeout":30}`:           {status: 503, error: "refused: restart conditions are not satisfied: the server is a primary"},
-			`{"restart_pending":true,"timeout":"1m"}`:   {status: 503, error: "refused: restart conditions are not satisfied: no setting waits for a restart"},
+			`{"restart_pending":true,"timeout":"1m"}`:   {status: 503, error: "refused: restart conditions are not satisfied: no setting is pending a restart"},
 			`{"postgres_version":"9.6.24","timeout":9}`: {status: 503},
 		} {
 			answer := s.ask("a", http.MethodPost, "/restart", body)

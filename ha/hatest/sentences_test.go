@@ -43,13 +43,13 @@ func (s *told) agent(p hatest.Plan) hatest.Agent {
 // for, and what can be done if that is for people. What role.Decide says is tested there.
 func TestEachStateIsTold(t *testing.T) {
 	for _, c := range []struct{ state, incidents, node, says string }{
-		{"a primary whose members are away", "at 20s crash leader for 60s\nat 20s crash c for 20s", "b", "lead: clients are not admitted until 1 of the members hold what they could see, up to "},
+		{"a primary whose members are away", "at 20s crash leader for 60s\nat 20s crash c for 20s", "b", "lead: not accepting connections until 1 of the quorum members have flushed WAL up to "},
 		{"a voter", "at 20s crash leader for 40s\nat 20s crash c for 30s", "b", "elect: 1 of the 2 votes needed (2 copies of every commit among 3 nodes), missing: a."},
 		{"a member that has promised", "at 20s dcs-cut a for 20s", "b", "elect: there is no leader; this node has promised the primary not to vote, and waits until that has run out"},
 		{"a replica without the store", "at 20s dcs-cut b for 20s", "b", "wait: the store does not answer (list of /service/sim/: "},
-		{"a primary without the store", "at 20s dcs-cut a for 20s", "a", "lead: the store does not answer: "},
+		{"a primary without the store", "at 20s dcs-cut a for 20s", "a", "lead: the store is unavailable: "},
 		{"maintenance", "at 20s maintenance-on for 20s", "c", "keep: maintenance is on: no server is started, stopped or turned"},
-		{"a copy of the data", "at 20s lose-disk c for 10s", "c", "follow: the data is copied from a"},
+		{"a copy of the data", "at 20s lose-disk c for 10s", "c", "follow: cloning the data from a"},
 		{"a store that was restored", "at 15s dcs-copy\nat 20s crash a for 20s\nat 45s dcs-restore", "c", "it was restored or is another one; "},
 		{"a store that was emptied", "at 20s dcs-wipe", "c", "it was emptied, or is another one, and then the node is to be pointed at its own; "},
 		{"data of another cluster's store", "at 20s spoil initialize garbage for 10s", "c", "write 7"},

@@ -114,7 +114,7 @@ func Decide(v View) Plan {
 	case v.Remote.Timeline != v.Expected:
 		return Plan{Wait, fmt.Sprintf("the primary is on timeline %d and its term's is %d", v.Remote.Timeline, v.Expected)}
 	case !v.HasData:
-		return Plan{Clone, "there is no data"}
+		return Plan{Clone, "the node has no data"}
 	case v.Remote.Contains(v.Own) && v.NoStream == "" && !v.clashes():
 		return Plan{Follow, fmt.Sprintf("%s is part of timeline %d", v.Own, v.Remote.Timeline)}
 	case v.ElectionOpen:

@@ -28,7 +28,7 @@ func TestPolicy(t *testing.T) {
 	c.start("a", true)
 	c.start("b", false)
 	require.Eventually(t, func() bool {
-		return c.nodes["b"].node.Status().Why == "there is no data: the data is left as it is: no copies before midnight"
+		return c.nodes["b"].node.Status().Why == "the node has no data; the policy does not allow changing the data: no copies before midnight"
 	}, time.Minute, 10*time.Millisecond)
 	permitted.Store(true)
 	c.await("the copy", whole("a", 2, quorum.ModeQuorum))

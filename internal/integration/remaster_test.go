@@ -96,7 +96,7 @@ func TestRestartsOneAtATime(t *testing.T) {
 	other := map[string]string{"b": "c", "c": "b"}[first]
 	c.await("the other one to wait", func(r record.Cluster) bool {
 		said, _ := r.Member(other)
-		return strings.Contains(said.Why, "it is to be restarted when no other node is")
+		return strings.Contains(said.Why, "waiting for another node to finish its restart")
 	})
 	close(goOn)
 	require.Equal(t, other, receive(t, "the second restart", stopping))

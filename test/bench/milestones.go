@@ -21,15 +21,15 @@ func milestones(scenario string) []milestone {
 		{`msg="became leader"`, "new leader has acquired the lock"},
 		{`msg="promoting PostgreSQL"`, "promotion has started"},
 		{`msg=promoted`, "promotion is complete"},
-		{`msg="open to clients"`, "client access is open"},
+		{`msg="accepting client connections"`, "client access is open"},
 	}
 	switch scenario {
 	case "kill-postmaster":
 		return []milestone{
 			{`msg="PostgreSQL exited`, "all server processes have exited"},
-			{`msg="starting the server in place"`, "agent has read the records and restarts the server"},
+			{`msg="restarting the primary in place"`, "agent has read the records and restarts the server"},
 			{`msg="started PostgreSQL"`, "postmaster is running"},
-			{`msg="open to clients"`, "a standby is streaming, and client access is open"},
+			{`msg="accepting client connections"`, "a standby is streaming, and client access is open"},
 		}
 	case "switchover":
 		return append([]milestone{

@@ -106,10 +106,10 @@ func TestMilestones(t *testing.T) {
 		require.NoError(t, os.MkdirAll(filepath.Join(dir, node), 0o755))
 		require.NoError(t, os.WriteFile(filepath.Join(dir, node, "pghad.log"), []byte(strings.Join(lines, "\n")), 0o644))
 	}
-	log("a", `time=2030-01-02T03:04:04.900Z level=INFO msg="open to clients" term=1`, `not a log line`,
+	log("a", `time=2030-01-02T03:04:04.900Z level=INFO msg="accepting client connections" term=1`, `not a log line`,
 		`time=2030-01-02T03:04:05.030Z level=INFO msg="PostgreSQL exited unexpectedly" pid=7`)
-	log("b", `time=2030-01-02T03:04:05.020Z level=INFO msg="starting the server in place"`, `time=2030-01-02T03:04:05.050Z level=INFO msg="starting the server in place"`,
-		`time=2030-01-02T03:04:05.070Z level=INFO msg="started PostgreSQL"`, `time=2030-01-02T03:04:05.110Z level=INFO msg="open to clients"`)
+	log("b", `time=2030-01-02T03:04:05.020Z level=INFO msg="restarting the primary in place"`, `time=2030-01-02T03:04:05.050Z level=INFO msg="restarting the primary in place"`,
+		`time=2030-01-02T03:04:05.070Z level=INFO msg="started PostgreSQL"`, `time=2030-01-02T03:04:05.110Z level=INFO msg="accepting client connections"`)
 	on := milestones("kill-postmaster")
 	times := passed(agentLogs(dir), on, began, began.Add(time.Second))
 	require.Equal(t, []time.Duration{30 * time.Millisecond, 50 * time.Millisecond, 70 * time.Millisecond, 110 * time.Millisecond}, times)

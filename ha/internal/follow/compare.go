@@ -9,29 +9,29 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Source is what the node knows of the node that it is to stream from in place of the leader (the tag
-// replicatefrom).
+// Source tracks the node that this node is configured to stream from instead of the leader (the
+// replicatefrom tag).
 type Source struct {
 	Name    string
 	Term    uint64
-	Usable  bool      // as last judged
-	Since   time.Time // it was first judged so
-	Refused string    // why it could not be used when that was tried, "" if it could
-	At      time.Time // when that was
+	Usable  bool      // the latest assessment
+	Since   time.Time // when that assessment last changed
+	Refused string    // why the last attempt to use the source failed, or ""
+	At      time.Time // when that attempt was made
 }
 
-// refuse remembers that the source could not be used. It reports whether the node was about to use one
-// that is not the leader itself.
+// refuse records that the source could not be used. It returns false if the upstream is the leader
+// itself.
 func (s *State) refuse(v View, why string) bool {
-	if v.Aim == v.Leader {
+	if v.UpstreamNode == v.Leader {
 		return false
 	}
 	s.Source.Refused, s.Source.At = why, v.Now
 	return true
 }
 
-// compare says how the node comes back to an upstream that may not hold all that its own server does: it
-// compares the end of that, and how it came there, with the history of the upstream.
+// compare decides how the node rejoins an upstream that may lack some of the local WAL. It compares
+// the local WAL position and timeline history with the upstream's history.
 func (s *State) compare(v View) Plan {
 	switch {
 	case v.Isolated == nil:
@@ -48,9 +48,10 @@ func (s *State) compare(v View) Plan {
 	case !v.Checked && s.Unusable == "" && v.Data == role.DataPresent && v.Holds().LSN > 0 && s.Stream.Suspect():
 		return Plan{Action: CheckStream}
 	}
-	remote, promoted := v.Remote.Lineage, !v.Remote.Standby || v.Aim != v.Leader
-	// After a switchover it is known where the leader's timeline will begin, and clients wait for a member
-	// that streams from it. Everything but that waits for the promotion.
+	remote, promoted := v.Remote.Lineage, !v.Remote.Standby || v.UpstreamNode != v.Leader
+	// After a switchover, the switch point of the new timeline is known in advance, and clients are
+	// waiting for a member to stream. The node may therefore follow before the promotion. Any other
+	// action must wait for it.
 	known := promoted
 	if !promoted && v.End != nil {
 		remote, known = rejoin.Foreseen(remote, v.Timeline, v.End.Position)
@@ -66,33 +67,33 @@ func (s *State) compare(v View) Plan {
 	if !promoted && plan.Action != rejoin.Follow {
 		plan = rejoin.Plan{Action: rejoin.Wait, Why: v.Leader + " is not promoted yet"}
 	}
-	if plan.Action == rejoin.Follow && v.BelowFloor && !v.Server.IsStandby() {
-		return Plan{Action: Start} // it cannot be opened without its source
+	if plan.Action == rejoin.Follow && v.Inconsistent && !v.Server.IsStandby() {
+		return Plan{Action: Start} // the clone cannot become consistent without its source
 	}
 	if plan.Action == rejoin.Follow {
 		return Plan{Action: Point}
 	}
 	if s.refuse(v, plan.Why) {
-		return Plan{Action: Wait} // the leader is compared with instead
+		return Plan{Action: Wait} // the next step compares with the leader instead
 	}
 	v.Aside.Next = plan.Action
 	if aside := rejoin.Settle(v.Aside); aside.Step == rejoin.TakeBack || aside.Step == rejoin.GiveUp {
 		return Plan{Action: Action(aside.Step), Why: aside.Why}
 	}
-	if plan.Action == rejoin.Beside && v.Ordered { // the data that it has is good: it waits, and the order is given up after a time
+	if plan.Action == rejoin.Beside && v.Ordered { // the data is usable, so wait until the request times out
 		plan.Action = rejoin.Wait
 	}
 	return s.copy(v, Plan{Action: Action(plan.Action), Why: plan.Why})
 }
 
-// decide compares what the server holds with the lineage of its upstream.
+// decide compares the local WAL with the upstream's lineage.
 func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 	view := rejoin.View{
 		HasData: v.Data == role.DataPresent, Remote: remote, Expected: v.Timeline, Checkpointed: v.Remote.CheckpointTimeline,
-		Recorded: v.Recorded, NoRewind: s.NoRewind, ElectionOpen: v.ElectionOpen, Spared: v.Spared, Beside: v.Beside, NoBeside: s.Copies.Beside.Reason(v.Now),
+		Recorded: v.Recorded, NoRewind: s.NoRewind, ElectionOpen: v.ElectionOpen, Spared: v.MayDiscard, Beside: v.Beside, NoBeside: s.Copies.Beside.Reason(v.Now),
 	}
-	if v.BelowFloor { // what it holds is not counted
-		view.Recorded, view.NoRewind = false, "the copy is below its floor"
+	if v.Inconsistent { // an inconsistent clone does not count as a copy
+		view.Recorded, view.NoRewind = false, "the copy has not reached its minimum recovery point"
 	}
 	if s.Unusable != "" {
 		view.NoStream = s.Unusable
@@ -100,28 +101,29 @@ func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 	}
 	switch {
 	case !view.HasData:
-	case !v.BelowFloor || v.Server.IsStandby():
+	case !v.Inconsistent || v.Server.IsStandby():
 		if v.Isolated.Err != nil {
 			return rejoin.Plan{}, v.Isolated.Err
 		}
 		view.Own, view.Lineage = v.Isolated.Own, v.Isolated.Lineage
 	case v.Aside.Source == v.Term:
-		view.Own = v.Holds() // what it may hold beyond was streamed from this very leader
+		view.Own = v.Holds() // any later WAL was streamed from this same leader
 	default:
-		// It cannot be opened, so it is not known how far it had come with another leader.
-		return rejoin.Plan{Action: rejoin.Clone, Why: "the copy is below its floor and its source is gone"}, nil
+		// The server cannot be queried, so it is unknown how much WAL it received from another
+		// leader.
+		return rejoin.Plan{Action: rejoin.Clone, Why: "the copy has not reached its minimum recovery point, and its source is no longer the primary"}, nil
 	}
 	if view.HasData {
 		view.NoStream = s.NoStream(v)
 	}
-	if view.HasData && !v.BelowFloor && lostWAL(v.Crashed, view.Own, remote) {
+	if view.HasData && !v.Inconsistent && lostWAL(v.Crashed, view.Own, remote) {
 		view.NoStream = fmt.Sprintf("this node lost WAL when it crashed as the primary (recovery ended at %s), so its data cannot be rewound", view.Own)
 	}
 	if v.Ordered {
-		view.NoStream = "an operator has asked for a new copy"
+		view.NoStream = "an operator requested a re-clone"
 	}
-	if t := v.Strayed; t != 0 && (remote.Timeline == t || remote.History.Has(t)) {
-		view.NoStream = fmt.Sprintf("the timeline %d of this data was not begun by the cluster, and the primary's timeline %d is another one", t, t)
+	if t := v.DivergedTimeline; t != 0 && (remote.Timeline == t || remote.History.Has(t)) {
+		view.NoStream = fmt.Sprintf("the local timeline %d was not started by the cluster and differs from the primary's timeline %d", t, t)
 	}
 	return rejoin.Decide(view), nil
 }

@@ -11,83 +11,85 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Copies is what became of copies of the data: each may fail, and each costs a server that could serve meanwhile.
+// Copies tracks failed rewinds and clones. They need a backoff, because each attempt stops a server
+// that could otherwise serve reads.
 type Copies struct {
-	Failed  int // rewinds and clones, one after another
+	Failed  int // consecutive failed rewinds and clones
 	Renewal Renewal
-	Beside  retry.Pause // before the next side-by-side copy
+	Beside  retry.Pause // backoff for clones alongside the old data
 
-	pause   retry.Pause // before the next rewind or clone
-	shunned source      // of the last one that has failed
-	// fresh says that the data is a copy whose server has not run yet. If that does not
-	// start, another copy may not either.
+	pause      retry.Pause // backoff for rewinds and ordinary clones
+	lastFailed source      // the source of the last failed copy
+	// fresh is true if the data is a copy whose server has not run yet. If that server does not
+	// start, another copy may not start either.
 	fresh bool
 }
 
-// source is a node whose data was copied, in a term.
+// source identifies the node that was copied and the term in which it was.
 type source struct {
 	term uint64
 	node string
 }
 
-// Renewal is an operator's order to copy the data anew. If a copy fails the node goes on with the data that it had,
-// and tries again with pauses that grow.
+// Renewal is an operator's request to re-clone the node. If the clone fails, the node continues
+// with its old data and retries with backoff.
 type Renewal struct {
-	Ordered    bool   // it has yet to begin
-	Owed       bool   // it has begun, and is not there yet
-	Failed     string // why the last one has failed, "" if none has
-	FromLeader bool   // and not from a node that offers itself for copies
+	Ordered    bool   // requested but not started
+	Started    bool   // started but not completed
+	Failed     string // the error of the last attempt, or ""
+	FromLeader bool   // clone from the leader even if a node has the clonefrom tag
 }
 
 const (
-	// promptCopies is how many attempts there are before the first pause, where it may end by itself what made
-	// them fail.
+	// promptCopies is the number of attempts before the backoff starts, for failures that may be
+	// transient.
 	promptCopies = 3
-	// LongestPause is the longest pause between two attempts that came to nothing, in Timing.ElectionTimeout.
+	// LongestPause is the maximum backoff, as a multiple of Timing.ElectionTimeout.
 	LongestPause = 32
 )
 
-// Renews reports whether the data is to be copied anew although the server could go on with it. needed says that
-// commits wait for it: an order is refused then, and a copy that has failed is tried again later.
+// Renews reports whether a requested re-clone should proceed even though the data is usable. If
+// needed is true, commits are waiting for this node, and the retry of a failed re-clone is
+// postponed. New requests are refused in that case by package orders.
 func (c *Copies) Renews(now time.Time, needed bool) bool {
 	return c.Renewal.Ordered || c.Renewal.Failed != "" && c.pause.Reason(now) == "" && !needed
 }
 
-// Order takes an operator's order to copy the data anew.
+// Order records an operator's request to re-clone.
 func (c *Copies) Order(fromLeader bool) { c.Renewal.Ordered, c.Renewal.FromLeader = true, fromLeader }
 
-// Refuse takes back an order that has yet to begin.
+// Refuse cancels a request that has not started.
 func (c *Copies) Refuse() {
-	if c.Renewal.Ordered = false; !c.Renewal.Owed {
+	if c.Renewal.Ordered = false; !c.Renewal.Started {
 		c.Renewal = Renewal{}
 	}
 }
 
-// Begin says that a new copy of the data begins. It reports whether that is what an operator has ordered.
+// Begin records that a clone is starting. It reports whether an operator requested the clone.
 func (c *Copies) Begin() (ordered bool) {
 	if ordered = c.Renewal.Ordered; ordered {
-		c.Renewal = Renewal{Owed: true, FromLeader: c.Renewal.FromLeader}
+		c.Renewal = Renewal{Started: true, FromLeader: c.Renewal.FromLeader}
 	}
 	return ordered
 }
 
-// Failure is that of a rewind or clone.
+// Failure describes a failed rewind or clone.
 type Failure struct {
 	At       time.Time
 	How      Action
 	Term     uint64
-	From     string // the node
-	Replaced bool   // there was data: its server could serve meanwhile
+	From     string // the source node
+	Replaced bool   // the node had data that it could serve in the meantime
 	Err      error
 }
 
-// Fail has the next copy wait. Where there is data, each attempt stops the server that could serve meanwhile, and
-// is published, which wakes all nodes. Where there is none, the first retry comes at once, unless a person has to
-// put something right: no room, for example.
+// Fail applies a backoff to the next copy. If the node has data, each attempt stops a server that
+// could serve reads, and is published, which wakes all nodes. If it has none, the first retries are
+// immediate, unless the failure needs an operator, as a full disk does.
 func (c *Copies) Fail(f Failure, t timing.Timing) {
 	c.Failed++
-	c.shunned = source{f.Term, f.From}
-	if c.Renewal.Owed {
+	c.lastFailed = source{f.Term, f.From}
+	if c.Renewal.Started {
 		c.Renewal.Failed = f.Err.Error()
 	}
 	fault, stays := errors.AsType[*pg.FaultError](f.Err)
@@ -103,12 +105,13 @@ func (c *Copies) Fail(f Failure, t timing.Timing) {
 	}
 }
 
-// hold has the next copy wait, for longer each time: it may come to nothing as this one did.
+// hold delays the next copy with a long exponential backoff, because it may fail in the same way.
 func (c *Copies) hold(why error, now time.Time, t timing.Timing) {
 	c.pause.Grow(why.Error(), now, t.ElectionTimeout, LongestPause*t.ElectionTimeout)
 }
 
-// copy says when the data becomes a copy, and of which node, if plan is a rewind or clone. Any other plan it leaves as it is.
+// copy applies the backoff to a rewind or clone, and chooses the source of a clone. It returns any
+// other plan unchanged.
 func (s *State) copy(v View, plan Plan) Plan {
 	if plan.Action != Rewind && plan.Action != Clone {
 		return plan
@@ -119,14 +122,15 @@ func (s *State) copy(v View, plan Plan) Plan {
 	if plan.Action == Clone && !s.Copies.Renewal.FromLeader {
 		offers := slices.Clone(v.Offers)
 		for i := range offers {
-			offers[i].Shunned = s.Copies.shunned == source{v.Term, offers[i].Name}
+			offers[i].Shunned = s.Copies.lastFailed == source{v.Term, offers[i].Name}
 		}
 		plan.Source = rejoin.CloneFrom(offers, v.Published)
 	}
 	return plan
 }
 
-// Ran says that the server runs on its data. It is not ready yet if its start took too long to be waited for.
+// Ran records that the server has started on its data. The ready argument is false if the wait for
+// the start timed out.
 func (c *Copies) Ran(ready bool) {
 	if c.fresh && ready {
 		c.pause = retry.Pause{}

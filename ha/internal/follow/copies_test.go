@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestPausesBetweenCopies: copies that fail one after another wait for each other, for longer each time. Where a
-// failure may end by itself, the first ones do not.
+// TestPausesBetweenCopies verifies the backoff between failed copies. The first retries are
+// immediate if the failure may be transient.
 func TestPausesBetweenCopies(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("broken pipe")
@@ -22,12 +22,12 @@ func TestPausesBetweenCopies(t *testing.T) {
 		how      follow.Action
 		replaced bool
 		err      error
-		prompt   int // attempts without a pause after them
+		prompt   int // attempts before the backoff starts
 	}{
-		"a clone in the place of data":       {follow.Clone, true, broken, 0},
-		"a clone without room":               {follow.Clone, false, &pg.FaultError{Kind: pg.ErrDiskFull, Err: broken}, 0},
-		"a clone from a server that is away": {follow.Clone, false, &pg.FaultError{Kind: pg.ErrUnreachable, Err: broken}, 2},
-		"a rewind":                           {follow.Rewind, true, broken, 2},
+		"clone that replaces data":         {follow.Clone, true, broken, 0},
+		"clone with a full disk":           {follow.Clone, false, &pg.FaultError{Kind: pg.ErrDiskFull, Err: broken}, 0},
+		"clone from an unreachable server": {follow.Clone, false, &pg.FaultError{Kind: pg.ErrUnreachable, Err: broken}, 2},
+		"a rewind":                         {follow.Rewind, true, broken, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -6,31 +6,32 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Lateness is what a node remembers of a server that gets no stream because it has not replayed all
-// that it holds: PostgreSQL asks for one only then. The server replays later on purpose
-// (recovery_min_apply_delay), or waits for queries that conflict with replay
-// (max_standby_streaming_delay), or is on its way.
-type Lateness struct {
-	Lifted bool // it was told to replay at once, until it streams
+// ReplayDelay tracks a server that is not streaming because it has not replayed all of its local
+// WAL. PostgreSQL starts the WAL receiver only after that. Replay may be delayed deliberately
+// (recovery_min_apply_delay), be blocked by conflicting queries (max_standby_streaming_delay), or
+// simply be in progress.
+type ReplayDelay struct {
+	Lifted bool // the delay is disabled until the server streams
 
-	needed   time.Time // since when commits have waited for it, zero if they do not
-	replayed pg.LSN    // how far it was when it was looked at last, zero if it streamed then
+	needed   time.Time // since when commits have been waiting for this node, or zero
+	replayed pg.LSN    // the last observed replay position; zero if it was streaming
 }
 
-// holds reports whether the server is without a stream for that reason. A restart would bring none.
-func (d *Lateness) holds(server pg.Status) bool {
+// holds reports whether pending replay is the reason that the server is not streaming. A restart
+// would not help in that case.
+func (d *ReplayDelay) holds(server pg.Status) bool {
 	moves := d.replayed > 0 && server.Replayed > d.replayed
 	d.replayed = server.Replayed
 	awaitsWAL := server.Startup == "RecoveryRetrieveRetryInterval" || server.Startup == "RecoveryWalStream"
 	return heldBack(server) || !awaitsWAL && (moves || d.Lifted)
 }
 
-// heldBack reports whether a setting keeps the server from replaying what it holds.
+// heldBack reports whether a setting is delaying the replay of local WAL.
 func heldBack(server pg.Status) bool { return server.Delayed() || server.Conflicts() }
 
-// late leaves such a server its delay, and clients their queries, unless commits wait for it: then it
-// replays at once, and streams. Others have a TTL to come back, as the former primary does after a
-// switchover.
+// late leaves the replay delay and the conflicting queries alone unless commits are waiting for
+// this node. In that case it disables the delay after one TTL. That time allows other members to
+// return, such as the former primary after a switchover.
 func (s *State) late(v View) Plan {
 	d := &s.Delay
 	needed := v.Counts && v.CommitsWait
@@ -39,35 +40,35 @@ func (s *State) late(v View) Plan {
 	} else if d.needed.IsZero() {
 		d.needed = v.Now
 	}
-	why := whyLate(v.Server) + ", and streams from " + v.Upstream.Address() + " again when it has replayed what it holds"
+	why := whyLate(v.Server) + "; will resume streaming from " + v.Upstream.Address() + " after replaying the local WAL"
 	switch {
 	case d.Lifted:
-		why = "replays at once what it holds, because commits wait for this replica"
+		why = "replaying without delay because commits are waiting for this replica"
 	case needed && v.Now.Sub(d.needed) >= v.Timing.TTL && heldBack(v.Server):
-		if s.Stream.missed(v.Now) >= s.Stream.patience(v.Timing) { // it does not do what it is told
+		if s.Stream.noteNotStreaming(v.Now) >= s.Stream.timeout(v.Timing) { // disabling the delay had no effect
 			return s.restart(v)
 		}
 		return Plan{Action: Replay, Why: whyLate(v.Server)}
 	case needed:
-		why += "; commits wait for it"
+		why += "; commits are waiting for this replica"
 	}
-	s.Stream.excused()
+	s.Stream.resetTimer()
 	return Plan{Action: Keep, Why: why}
 }
 
-// Replays says that the server was told to replay at once.
+// Replays records that the replay delay was disabled.
 func (s *State) Replays() {
-	s.Stream.excused()
+	s.Stream.resetTimer()
 	s.Delay.Lifted = true
 }
 
 func whyLate(server pg.Status) string {
 	switch {
 	case server.Delayed():
-		return "replays later on purpose (recovery_min_apply_delay)"
+		return "replay is delayed by recovery_min_apply_delay"
 	case server.Conflicts():
-		return "waits for queries that conflict with replay (max_standby_streaming_delay)"
+		return "replay is waiting for conflicting queries (max_standby_streaming_delay)"
 	default:
-		return "replays WAL"
+		return "replaying WAL"
 	}
 }

@@ -7,75 +7,75 @@ import (
 	"github.com/pghad/pghad/ha/rejoin"
 )
 
-// Vacancy is what the node knows while there is no leader.
-type Vacancy struct {
+// Leaderless is the decision input while the cluster has no working leader.
+type Leaderless struct {
 	Replica
 
-	Missed   bool             // there is one still, and this node may help to depose it
-	Forsaken bool             // this node has led a moment ago, and no member could reach it
-	Promised time.Duration    // for how long the node has promised not to vote
-	Data     bool             // it has data, complete or not
-	Aside    rejoin.AsideView // as in View
-	Winner   string           // of the election, "" if there is none yet
-	Own      bool             // that is this node
-	CanWait  bool             // as in View
+	LeaderSuspected bool             // a suspected leader still holds the lock, and this node may help depose it
+	WasIsolated     bool             // this node recently resigned because no member could reach it
+	Promised        time.Duration    // remaining time of the node's promise not to vote
+	Data            bool             // the node has data, possibly incomplete
+	Aside           rejoin.AsideView // as in View
+	Winner          string           // the winner of the election, or ""
+	Own             bool             // this node is the winner
+	CanWait         bool             // as in View
 }
 
-var errNoVote = errors.New("this node is a recorded member and has no data to vote with")
+var errNoVote = errors.New("this node is a quorum member but has no data to vote with")
 
-// Elect says what the node does before it takes part in the election.
-func Elect(v Vacancy) Plan {
+// Elect decides how the node prepares to take part in an election.
+func Elect(v Leaderless) Plan {
 	aside := rejoin.Settle(v.Aside)
 	handed := v.End != nil && v.Winner != ""
 	switch {
-	case v.Missed:
+	case v.LeaderSuspected:
 		return Plan{Action: Depose}
-	case v.Forsaken:
-		return Plan{Action: Abstain, Why: "the other members could not reach this node while it led: they elect without it"}
-	case v.Promised > 0 && (!handed || !v.Own): // else the very primary that it has promised to hands over to it
+	case v.WasIsolated:
+		return Plan{Action: Abstain, Why: "abstaining from the election because the other members could not reach this node while it was the primary"}
+	case v.Promised > 0 && (!handed || !v.Own): // unless the promise's recipient hands over to this node
 		return Plan{Action: Promised}
-	case aside.Step == rejoin.TakeBack: // what is given up can go later
-		return Plan{Action: TakeBack, Why: aside.Why}
+	case aside.Step == rejoin.TakeBack: // deleting superseded data can wait
+		return Plan{Action: RestoreOldData, Why: aside.Why}
 	case !v.Data:
 		return Plan{Action: Abstain, Err: errNoVote}
 
-	// The old primary has handed over to another node. A node that streamed from it follows the
-	// new primary as it is; any other node gets there sooner from its own data.
-	case handed && !v.Own && v.StepsDown() && v.CanWait:
-		return Plan{Action: Wait, Why: "waiting for " + v.Winner + " to become leader"}
-	case handed && !v.Own && v.StepsOver():
+	// The former primary has handed over to another node. A node that streamed from it can follow
+	// the new primary directly. Any other node isolates its server now to save time later.
+	case handed && !v.Own && v.HandedOverCleanly() && v.CanWait:
+		return Plan{Action: Wait, Why: "waiting for " + v.Winner + " to become the leader"}
+	case handed && !v.Own && v.CanRepoint():
 		return Plan{Action: Stay}
 	case handed && !v.Own:
-		return Plan{Action: Rest}
+		return Plan{Action: StayIsolated}
 
-	case v.Server.Ended() && !v.BelowFloor:
+	case v.Server.Ended() && !v.Inconsistent:
 		return Plan{Action: StartAlone}
 	default:
 		return Plan{Action: Vote}
 	}
 }
 
-// Alone is what a node knows that has neither a leader to follow nor an election to take part in.
+// Alone is the decision input for a node with no leader to follow and no election to take part in.
 type Alone struct {
 	Replica
 
 	Stateless bool // as in View
-	NoStore   bool // the store does not answer
-	OldData   bool // from before a copy is what this node votes with: see rejoin.AsideVote
+	NoStore   bool // the store is unavailable
+	OldData   bool // the node votes with the data from before a clone; see rejoin.AsideVote
 }
 
-// Stand keeps a standby running, so that clients can read. A copy that does not count yet cannot be opened without
-// its source.
+// Stand keeps a standby running so that clients can read. A clone that has not reached its minimum
+// recovery point stays stopped, because it needs its source to become consistent.
 func Stand(v Alone) Plan {
 	switch {
-	case v.Stateless && !v.NoStore: // with a name for its data an operator can have it lead
-		return Plan{Action: Begin, Why: "this node does not remember which data it has"}
+	case v.Stateless && !v.NoStore: // an operator can select the data only if it has an incarnation
+		return Plan{Action: Begin, Why: "the node has data but no saved state"}
 	case !v.Server.Ended():
 		return Plan{Action: Wait}
-	// It goes on with the primary of its promised term, which it has followed until now.
-	case v.NoStore && v.Before.Term != 0 && v.Before.Term == v.Pledge:
+	// Resume following the primary of the promised term, as before the server exited.
+	case v.NoStore && v.Before.Term != 0 && v.Before.Term == v.PromisedTerm:
 		return Plan{Action: Again}
-	case v.BelowFloor || v.OldData:
+	case v.Inconsistent || v.OldData:
 		return Plan{Action: Wait}
 	default:
 		return Plan{Action: StartAlone}

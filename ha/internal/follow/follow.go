@@ -1,19 +1,22 @@
-// Package follow decides what a node that does not lead does next with its server. It is pure: the same
-// state and the same view give the same plan. ha.Node observes, takes a step, and carries out its plan.
+// Package follow decides what a node that is not the leader does next with its server. It performs
+// no I/O: the same state and view always give the same plan. ha.Node builds the view and executes
+// the plan.
 //
-// State.Step is for a node that has a leader, Elect for one that has none, and Stand for one that cannot elect either.
-// What happens to a replica:
+// [State.Step] decides for a node that has a leader, [Elect] for a node that has none, and [Stand]
+// for a node that cannot take part in an election either. The main cases are:
 //
-//   - It gets no stream, although its upstream is there: its server is restarted, with pauses that grow, or,
-//     if the WAL that it needs was removed, compared as below (stream.go). One that replays later on purpose
+//   - A server that cannot stream from a reachable upstream is restarted with backoff. If the WAL
+//     that it needs was removed, it is compared as described below (stream.go). A delayed standby
 //     is left alone (delay.go).
-//   - There is a new leader: the server is just repointed where all its WAL is certain to be part of what the
-//     leader holds (Step). Everywhere else it is isolated, and its history compared with that of the leader:
-//     it follows, is rewound, or gets a new copy of the data (compare.go and package rejoin).
-//   - A rewind or copy fails: it is tried again with pauses that grow, and from another node (copies.go).
+//   - When there is a new leader, the server is simply pointed at it if all of the local WAL is
+//     certain to be part of the leader's history. Otherwise the server is isolated and the
+//     histories are compared. The node then follows, is rewound, or is re-cloned (compare.go and
+//     package rejoin).
+//   - A failed rewind or clone is retried with backoff, and from another node if possible
+//     (copies.go).
 //
-// Some of it rests on more than each observation shows: what the upstream says of itself, for example. The
-// plan is then a question. Its answer belongs into the view, and the same step is taken again.
+// Some plans request information that an observation does not include, such as the upstream's
+// timeline history. The caller adds the result to the view and decides again.
 package follow
 
 import (
@@ -27,173 +30,174 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Uncounted ends the name under which a copy streams that does not count yet: no synchronous
-// setting lists it.
+// Uncounted is appended to the application name of a clone that is not consistent yet, so that no
+// synchronous setting matches it.
 const Uncounted = "~"
 
-// Replica is the server of the node, and what the node remembers of it.
+// Replica describes the local server and the node's knowledge of it.
 type Replica struct {
-	Server     pg.Status
-	Disk       pg.OnDisk // valid while no server runs
-	Before     Pointed   // where the node has pointed it last, zero if it streams from no node
-	Pledge     uint64    // the newest term or election that the node is bound to
-	BelowFloor bool      // its data is a copy that does not count yet
-	End        *End      // of the term before, if its primary has handed over
+	Server       pg.Status
+	Disk         pg.OnDisk // valid only while no server is running
+	Before       Pointed   // the upstream that the node last configured, or zero
+	PromisedTerm uint64    // the node's promised term
+	Inconsistent bool      // the data is a copy that has not reached its minimum recovery point
+	End          *End      // the end of the previous term, if it ended with a switchover
 }
 
-// Pointed is an upstream, and the term in which the server was pointed there.
+// Pointed is an upstream together with the term in which it was configured.
 type Pointed struct {
 	Term     uint64
 	Node     string
 	Upstream pg.Upstream
 }
 
-// End is where the WAL of a primary ends that has handed over.
+// End is the final WAL position of a primary that handed over in a switchover.
 type End struct {
 	From     string
-	Own      bool // that was this incarnation of this node
+	Own      bool // that primary was this incarnation of this node
 	Position pg.Position
 }
 
-// View is what the node knows when it decides.
+// View is the input of the follower's decision.
 type View struct {
 	Replica
 
 	Now    time.Time
 	Timing timing.Timing
 
-	Data      role.Data
-	Stateless bool             // there is data, and the node knows nothing of it
-	Untouched bool             // a copy was begun, and the data is what it was before
-	Aside     rejoin.AsideView // of two data directories, if there are two
-	Floor     pg.Position      // the minimum consistent position of a copy that does not count yet, zero while it is made
-	Ordered   bool             // an operator has ordered that the data is copied anew
-	Crashed   pg.Position      // see localstate.LocalState.Crashed
-	Ahead     bool             // see localstate.LocalState.Ahead
-	Strayed   pg.Timeline      // of the data, that the cluster has not begun; 0: there is none
+	Data             role.Data
+	Stateless        bool             // data is present, but the node has no saved state
+	Untouched        bool             // a copy was started but left the data unchanged
+	Aside            rejoin.AsideView // the old data directory, if one is being kept
+	MinRecoveryPoint pg.Position      // the minimum recovery point of a copy; zero while copying
+	Ordered          bool             // an operator requested a re-clone
+	Crashed          pg.Position      // see localstate.LocalState.Crashed
+	Ahead            bool             // see localstate.LocalState.Ahead
+	DivergedTimeline pg.Timeline      // a local timeline that the cluster did not start, or 0
 
-	// The term of the leader.
+	// The leader's term.
 	Term         uint64
 	Leader       string
 	Timeline     pg.Timeline
-	SameTimeline bool // as that of the term in Before
-	Promoted     bool // where the timeline begins is recorded
-	Barred       bool // the node is bound to a newer one
+	SameTimeline bool // the term in Before had the same timeline
+	Promoted     bool // the timeline's switch point is recorded
+	Barred       bool // the node has promised a newer term
 
-	Aim      string      // the node to stream from: the leader, or another one that follows it
-	Upstream pg.Upstream // its server, zero if the node has to wait
-	Why      string      // it has to, or does not stream from the node that its settings name
-	Unknown  error       // why the server of Aim is not known
+	UpstreamNode string      // the node to stream from: the leader or a cascading source
+	Upstream     pg.Upstream // that node's server; zero if this node must wait
+	Why          string      // why the node must wait or cannot use its configured source
+	Unknown      error       // why the address of that node's server is unknown
 
 	// The quorum.
-	Recorded     bool // this incarnation is a member: its copy may be needed
-	Counts       bool // its settings let it be one that commits wait for
+	Recorded     bool // this incarnation is a member, so its copy may be needed
+	Counts       bool // the node's settings allow commits to wait for it
 	Async        bool // the cluster is in async mode
-	CommitsWait  bool // too few other members stream
-	CanWait      bool // commits are confirmed without this node, and clients wait for the others
+	CommitsWait  bool // too few other members are streaming
+	CanWait      bool // clients are waiting for other nodes, which can commit without this one
 	ElectionOpen bool
-	Spared       bool // the leader has answered that the node may discard it
-	Beside       bool // or that commits need it, and the acknowledgements of this node as well
-	Checkable    bool // it can be found out what keeps a stream away
+	MayDiscard   bool // the leader has answered that the node may discard its data
+	Beside       bool // the leader has answered that it needs both the data and this node's acknowledgments
+	Checkable    bool // the controller can diagnose a missing stream
 
-	// Where a copy of the data may come from.
-	Offers    []rejoin.Source // nodes that offer themselves for that, to spare the leader
-	Published pg.Position     // what the leader has said in its term that it holds, at 0 if it has not
+	// Possible sources for a clone.
+	Offers    []rejoin.Source // nodes with the clonefrom tag
+	Published pg.Position     // the leader's published position in this term; LSN 0 if none
 
 	Answers
 }
 
-// Answers are what the node has found out in this step because a plan has asked for it, zero before.
+// Answers holds the results that plans have requested in this step. They are zero until then.
 type Answers struct {
-	// LookForData
-	Looked  bool
-	Deleted bool // the data directory is gone, although the server runs
+	// The result of CheckData.
+	DataChecked bool
+	Deleted     bool // the data directory of the running server is gone
 
-	Isolated *Isolated // Isolate
+	Isolated *Isolated // the result of Isolate
 
-	// Identify
+	// The result of Identify.
 	Remote    *pg.Remote
-	RemoteErr error // why the upstream cannot be followed, or not be asked
+	RemoteErr error // why the upstream could not be queried or cannot be followed
 
-	Primary *Primary // FindPrimary
+	Primary *Primary // the result of FindPrimary
 
-	// CheckStream
+	// The result of CheckStream.
 	Checked bool
-	Found   error // what keeps the stream away, nil if nothing was found
+	Found   error // what prevents streaming, or nil if no cause was found
 }
 
-// Isolated is a server that receives no WAL.
+// Isolated describes a server that no longer receives WAL.
 type Isolated struct {
-	Own     pg.Position // the end of what it holds
-	Err     error       // why that is not known
-	Lineage pg.Lineage  // of Own, zero if it is not known
+	Own     pg.Position // the end of the local WAL
+	Err     error       // set if that position is unknown
+	Lineage pg.Lineage  // the lineage of Own; zero if unknown
 }
 
-// Action is what to do.
+// Action identifies what the node should do.
 type Action string
 
 const (
 	Wait   Action = "wait"
-	Refuse Action = "refuse"         // the leader
-	Keep   Action = "keep following" // and do what a replica has to
-	Adopt  Action = "adopt"          // the stream that the server has already
-	Point  Action = "point"          // the running server at the upstream
-	Start  Action = "start"          // the server, as a standby of the upstream
+	Refuse Action = "refuse"         // refuse to follow the leader
+	Keep   Action = "keep following" // and do a replica's routine work
+	Adopt  Action = "adopt"          // accept the server's existing stream
+	Point  Action = "point"          // point the running server at the upstream
+	Start  Action = "start"          // start the server as a standby of the upstream
 
-	// The server was pointed at the upstream, and that is not enough.
-	Again   Action = "start again"    // it has ended
-	Restart Action = "restart"        // it gets no stream
-	Blocked Action = "wait and warn"  // it gets none, and a restart would not help
-	Replay  Action = "replay at once" // although it replays later on purpose
-	Delay   Action = "replay later"   // as before that
-	Stop    Action = "stop at once"
-	Forget  Action = "forget" // that it was pointed there: the next step begins with that
+	// Actions for a server that already points at its upstream.
+	Again   Action = "start again"       // the server has exited
+	Restart Action = "restart"           // the server is not streaming
+	Blocked Action = "wait and warn"     // the server is not streaming, and a restart would not help
+	Replay  Action = "disable the delay" // replay immediately despite a configured delay
+	Delay   Action = "restore the delay" // undo Replay
+	Stop    Action = "stop immediately"
+	Forget  Action = "forget" // forget the upstream, so that the next step starts over
 
-	// The data.
-	Begin    Action = "begin anew"     // as a new incarnation: what the data was is not known
-	TakeUp   Action = "take up"        // the data from before a copy that has come to nothing
-	Preserve Action = "preserve"       // the data of a standby that is ahead of its primary
-	Count    Action = "count the copy" // which has reached its minimum consistent position
+	// Actions on the data.
+	Begin     Action = "new incarnation" // the data's origin is unknown
+	ReuseData Action = "reuse the data"  // a failed copy left it unchanged
+	Preserve  Action = "preserve"        // keep the data of a standby that is ahead of its primary
+	Count     Action = "count the copy"  // it has reached its minimum recovery point
 
-	// The data cannot follow as it is: see package rejoin.
+	// Actions for data that cannot follow in its current state. See package rejoin.
 	Rewind = Action(rejoin.Rewind)
 	Clone  = Action(rejoin.Clone)
 	Beside = Action(rejoin.Beside)
-	Ask    = Action(rejoin.Ask) // the leader whether this copy is needed
+	Ask    = Action(rejoin.Ask) // ask the leader whether this copy is needed
 
-	Later Action = "copy later" // because the last copies have come to nothing
+	Later Action = "copy later" // backoff after failed copies
 
-	// There are two data directories: see rejoin.Settle.
-	TakeBack = Action(rejoin.TakeBack)
-	GiveUp   = Action(rejoin.GiveUp)
+	// Actions for two data directories. See rejoin.Settle.
+	RestoreOldData = Action(rejoin.TakeBack)
+	DeleteOldData  = Action(rejoin.GiveUp)
 
-	// Questions: see Answers.
-	LookForData Action = "is the data there?"
-	Isolate     Action = "what does the server hold, isolated?"
-	Identify    Action = "what is the upstream?"
-	CheckStream Action = "does the upstream send WAL?"
-	FindPrimary Action = "which server is the primary of the other cluster?"
+	// Requests for information. See Answers.
+	CheckData   Action = "check the data directory"
+	Isolate     Action = "isolate and read the position"
+	Identify    Action = "identify the upstream"
+	CheckStream Action = "diagnose the stream"
+	FindPrimary Action = "find the source primary"
 
-	// There is no leader.
-	StartAlone Action = "start isolated"   // the server
-	Depose     Action = "depose"           // the one that is missed, with the server as it is
-	Promised   Action = "keep the promise" // not to vote, and go on streaming
-	Abstain    Action = "abstain"
-	Rest       Action = "rest" // isolated, on the own data; in Elect, then vote
-	Vote       Action = "vote"
-	Stay       Action = "stay" // pointed as it is; then vote
+	// Actions for a cluster without a leader.
+	StartAlone   Action = "start isolated"   // start the server without an upstream
+	Depose       Action = "depose"           // depose the suspected leader without touching the server
+	Promised     Action = "keep the promise" // keep streaming and do not vote yet
+	Abstain      Action = "abstain"
+	StayIsolated Action = "rest" // isolate the server; in Elect, vote afterward
+	Vote         Action = "vote"
+	Stay         Action = "stay" // keep the upstream, and vote
 )
 
-// Plan is the action, and why, "" if that is plain. With an Err the node has met something that should not be.
+// Plan is an action and its reason. Why is "" for routine actions. Err is set if the node has run
+// into an error.
 type Plan struct {
 	Action Action
 	Why    string
 	Err    error
-	From   pg.Upstream // the source of a rewind, zero if that is the upstream
-	Source string      // the node that a clone is taken from, "" if that is the upstream
+	From   pg.Upstream // the source of a rewind; zero for the upstream
+	Source string      // the source node of a clone; "" for the upstream
 }
 
-// String is for people and tests.
+// String formats the plan for logs and tests.
 func (p Plan) String() string {
 	text := string(p.Action)
 	if p.Why != "" {
@@ -208,30 +212,30 @@ func (p Plan) String() string {
 	return text
 }
 
-// State is what a node remembers of its server as a standby, beside what the server shows by itself. An
-// agent that was restarted begins without it.
+// State is what a node remembers about its standby between steps. It is lost when the agent
+// restarts.
 type State struct {
 	Stream   Stream
-	Delay    Lateness
+	Delay    ReplayDelay
 	Source   Source
 	Copies   Copies
-	Question string // to the leader, whether this node's copy is needed, "" if none is asked
-	Unusable string // why no server starts on its own data, "" if that is not known
-	NoRewind string // why a rewind of this data was found impossible, "" if it was not
+	Question string // ID of the pending question whether this copy is needed, or ""
+	Unusable string // why the server cannot start on the local data, or ""
+	NoRewind string // why the data cannot be rewound, or ""
 }
 
-// Step says how the node comes to stream from the leader, and stays there.
+// Step returns the next action for streaming from the leader.
 func (s *State) Step(v View) Plan {
-	toLeader := v.Aim == v.Leader
-	bound := v.Pledge == v.Term
+	toLeader := v.UpstreamNode == v.Leader
+	bound := v.PromisedTerm == v.Term
 	aside := rejoin.Settle(v.Aside)
 	switch {
 	case v.Stateless:
-		return Plan{Action: Begin, Why: "there is data, and no state"}
+		return Plan{Action: Begin, Why: "the node has data but no saved state"}
 	case v.Untouched:
-		return Plan{Action: TakeUp}
+		return Plan{Action: ReuseData}
 	case v.Barred:
-		return Plan{Action: Refuse, Why: fmt.Sprintf("%d, and %s leads term %d", v.Pledge, v.Leader, v.Term)}
+		return Plan{Action: Refuse, Why: fmt.Sprintf("%d, but %s is the leader of term %d", v.PromisedTerm, v.Leader, v.Term)}
 	case v.Upstream.IsZero():
 		return Plan{Action: Wait, Why: v.Why, Err: v.Unknown}
 	case aside.Step == rejoin.TakeBack || aside.Step == rejoin.GiveUp:
@@ -241,27 +245,27 @@ func (s *State) Step(v View) Plan {
 
 	case v.Before == v.Target() && bound:
 		return s.keep(v)
-	// What the server holds is part of the term's timeline, and so is what it gets there.
-	case v.Server.IsStandby() && v.Before.Term == v.Term && v.Before.Node != v.Aim && bound && !v.BelowFloor:
+	// Both the local WAL and the new upstream's WAL are part of the term's timeline.
+	case v.Server.IsStandby() && v.Before.Term == v.Term && v.Before.Node != v.UpstreamNode && bound && !v.Inconsistent:
 		return s.repoint(v)
 	case v.streamsAlready():
 		return Plan{Action: Adopt}
-	case toLeader && v.StepsOver():
+	case toLeader && v.CanRepoint():
 		return Plan{Action: Point}
-	case toLeader && v.StepsDown() && !v.Promoted && v.CanWait:
+	case toLeader && v.HandedOverCleanly() && !v.Promoted && v.CanWait:
 		return Plan{Action: Wait, Why: "waiting for the promotion of " + v.Leader}
-	case toLeader && v.StepsDown():
+	case toLeader && v.HandedOverCleanly():
 		return Plan{Action: Start}
-	// Its copy counts from now on: the same stream, under the name that may be counted.
-	case v.Server.IsStandby() && bound && v.Before.Term == v.Term && v.Before.Node == v.Aim && rename(v.Before.Upstream, v.Upstream.Name) == v.Upstream:
+	// The clone has become consistent, so keep the upstream but use the regular application name.
+	case v.Server.IsStandby() && bound && v.Before.Term == v.Term && v.Before.Node == v.UpstreamNode && rename(v.Before.Upstream, v.Upstream.Name) == v.Upstream:
 		return Plan{Action: Point}
 	default:
 		return s.compare(v)
 	}
 }
 
-// repoint points the server at another node of the same term, once that has said what it is. Nothing is
-// stopped or isolated for it.
+// repoint switches the server to another upstream in the same term, after checking that upstream's
+// timeline. The server does not need to be stopped or isolated.
 func (s *State) repoint(v View) Plan {
 	err := v.RemoteErr
 	switch {
@@ -269,70 +273,70 @@ func (s *State) repoint(v View) Plan {
 	case v.Remote == nil:
 		return Plan{Action: Identify}
 	case v.Remote.Lineage.Timeline != v.Timeline:
-		err = fmt.Errorf("%s at %s is on timeline %d, and that of term %d is %d", v.Aim, v.Upstream.Address(), v.Remote.Lineage.Timeline, v.Term, v.Timeline)
+		err = fmt.Errorf("%s at %s is on timeline %d, but term %d is on timeline %d", v.UpstreamNode, v.Upstream.Address(), v.Remote.Lineage.Timeline, v.Term, v.Timeline)
 	default:
-		s.Stream.anew()
+		s.Stream.reset()
 		return Plan{Action: Point}
 	}
 	s.refuse(v, err.Error())
 	return Plan{Action: Wait, Err: err}
 }
 
-// Target is the upstream that the node is to have.
-func (v View) Target() Pointed { return Pointed{v.Term, v.Aim, v.Upstream} }
+// Target returns the desired upstream.
+func (v View) Target() Pointed { return Pointed{v.Term, v.UpstreamNode, v.Upstream} }
 
-// Holds is the end of what the server holds, as far as it is known.
+// Holds returns the end of the local WAL, as far as it is known.
 func (v View) Holds() pg.Position {
 	switch {
 	case v.Isolated == nil:
 		return v.Server.Held()
-	case v.BelowFloor && !v.Server.IsStandby(): // it cannot be opened
-		return v.Floor
+	case v.Inconsistent && !v.Server.IsStandby(): // the server cannot be queried
+		return v.MinRecoveryPoint
 	default:
 		return v.Isolated.Own
 	}
 }
 
-// pastFloor reports whether the server has flushed all that its copy of the data needs to count.
-func (v View) pastFloor() bool {
+// reachedConsistency reports whether a copy has flushed WAL up to its minimum recovery point.
+func (v View) reachedConsistency() bool {
 	held, aside := v.Server.Held(), v.Aside
 	aside.Past = true
 	step := rejoin.Settle(aside).Step
-	return v.Floor != (pg.Position{}) && held.Timeline == v.Timeline && held.Compare(v.Floor) >= 0 && (step == rejoin.Pass || step == rejoin.Leave)
+	return v.MinRecoveryPoint != (pg.Position{}) && held.Timeline == v.Timeline && held.Compare(v.MinRecoveryPoint) >= 0 && (step == rejoin.Pass || step == rejoin.Leave)
 }
 
-// StepsOver reports whether the server has only to be pointed at the successor of the
-// primary that it streamed from: that one has handed over its term, and the server holds
-// nothing beyond the end of what it wrote. A timeline has one writer, so all of it is part
-// of what the successor holds, promoted or not yet.
-func (r Replica) StepsOver() bool {
+// CanRepoint reports whether the server can simply be pointed at the target of a switchover. That
+// requires that it streamed from the former primary and has no WAL beyond that primary's final
+// position. A timeline has only one writer, so all of that WAL is also on the target, whether or
+// not it has been promoted yet.
+func (r Replica) CanRepoint() bool {
 	held := r.Server.Held()
-	return r.End != nil && r.Server.IsStandby() && r.Before.Node == r.End.From && r.Before.Term == r.Pledge &&
-		!r.BelowFloor && StreamsAs(r.Server, r.Before.Upstream.Name) &&
+	return r.End != nil && r.Server.IsStandby() && r.Before.Node == r.End.From && r.Before.Term == r.PromisedTerm &&
+		!r.Inconsistent && StreamsAs(r.Server, r.Before.Upstream.Name) &&
 		held.Timeline == r.End.Position.Timeline && held.LSN <= r.End.Position.LSN
 }
 
-// StepsDown reports whether the server is as this node left it when it handed over its
-// term: a primary that has ended, cleanly, where the successor's timeline begins. It can be
-// started as a standby of that one, and needs no start before to be compared with it. Once:
-// after that it is a standby, and compared if it gets no stream.
-func (r Replica) StepsDown() bool {
+// HandedOverCleanly reports whether the server is still as this node left it after a switchover: a
+// primary that was shut down cleanly where the new timeline begins. It can be started as a standby
+// of the new primary without comparing histories. This applies only once. Afterward the server is a
+// standby, and is compared if it cannot stream.
+func (r Replica) HandedOverCleanly() bool {
 	return r.End != nil && r.End.Own && r.Server.Ended() && r.Disk.Clean && !r.Disk.Standby &&
-		r.Disk.Timeline == r.End.Position.Timeline && !r.BelowFloor
+		r.Disk.Timeline == r.End.Position.Timeline && !r.Inconsistent
 }
 
-// streamsAlready reports whether the server streams as it should, on the term's
-// timeline: after a restart of the agent, or when the same primary
-// has begun another term on the same timeline. A timeline number is used once, so it
-// is the same server with the same history.
+// streamsAlready reports whether the server is already streaming from the desired upstream on the
+// term's timeline. This happens after a restart of the agent, or when the same primary starts
+// another term on the same timeline. Timeline IDs are never reused, so it is the same server with
+// the same history.
 func (v View) streamsAlready() bool {
-	return v.Server.IsStandby() && v.Server.StreamsFrom(v.Upstream) && !v.BelowFloor && v.Server.Receiver.Timeline == v.Timeline &&
+	return v.Server.IsStandby() && v.Server.StreamsFrom(v.Upstream) && !v.Inconsistent && v.Server.Receiver.Timeline == v.Timeline &&
 		StreamsAs(v.Server, v.Upstream.Name) &&
-		(v.Before.Upstream == v.Upstream && v.SameTimeline || v.Before.Term == 0 && v.Pledge == v.Term)
+		(v.Before.Upstream == v.Upstream && v.SameTimeline || v.Before.Term == 0 && v.PromisedTerm == v.Term)
 }
 
-// StreamsAs reports whether a server is set to stream under a name that may be
-// counted.
+// StreamsAs reports whether the server is configured to stream with the given application name,
+// without the Uncounted suffix.
 func StreamsAs(server pg.Status, name string) bool {
 	return strings.Contains(server.Upstream, name) && !strings.Contains(server.Upstream, name+Uncounted)
 }
@@ -342,14 +346,15 @@ func rename(up pg.Upstream, name string) pg.Upstream {
 	return up
 }
 
-// Aimed says that the server has an upstream: what was asked, and found impossible, on the way there is over.
-func (s *State) Aimed() { s.Question, s.NoRewind = "", "" }
+// UpstreamSet records that the server has an upstream, and clears the pending question and any
+// rewind failure.
+func (s *State) UpstreamSet() { s.Question, s.NoRewind = "", "" }
 
-// OtherData says that other data lies in the data directory: what was found about the data before says
-// nothing of it. It is a copy whose server has not run yet, or not.
-func (s *State) OtherData(fresh bool) {
+// DataReplaced clears everything that was known about the previous data directory. The fresh
+// argument is true for a copy whose server has not run yet.
+func (s *State) DataReplaced(fresh bool) {
 	s.Unusable, s.NoRewind = "", ""
-	s.Stream.anew()
+	s.Stream.reset()
 	if s.Copies.fresh = fresh; fresh {
 		s.Copies.Renewal = Renewal{}
 	}

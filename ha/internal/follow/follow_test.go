@@ -19,23 +19,23 @@ func TestDecideScripts(t *testing.T) {
 	t.Parallel()
 	script.Cases(t, "testdata/decide.txt", func(t *testing.T, body string) string {
 		v := follow.View{
-			Replica: replica(), Data: role.DataPresent, Term: 8, Leader: "b", Timeline: 4, Promoted: true, Aim: "b", Upstream: server("b"),
+			Replica: replica(), Data: role.DataPresent, Term: 8, Leader: "b", Timeline: 4, Promoted: true, UpstreamNode: "b", Upstream: server("b"),
 		}
 		for line := range strings.Lines(body) {
 			switch key, value, _ := strings.Cut(strings.TrimSpace(line), ": "); key {
-			case "data": // of which nothing is known, or which a copy has not replaced
+			case "data": // data without saved state, or unchanged by a failed copy
 				v.Stateless, v.Untouched = value == "unknown", value == "untouched"
 			case "two directories":
 				v.Aside.Kept = true
 			case "pledge":
-				_, err := fmt.Sscan(value, &v.Pledge)
+				_, err := fmt.Sscan(value, &v.PromisedTerm)
 				require.NoError(t, err)
-				v.Barred = v.Pledge > v.Term
+				v.Barred = v.PromisedTerm > v.Term
 			case "leader": // the same timeline, or not promoted yet
 				v.Promoted = value != "to be promoted"
 				v.SameTimeline = value == "same timeline"
 			case "stream from":
-				v.Aim, v.Upstream = value, server(value)
+				v.UpstreamNode, v.Upstream = value, server(value)
 			case "wait":
 				v.Upstream, v.Why = pg.Upstream{}, value
 			case "ordered":
@@ -43,30 +43,30 @@ func TestDecideScripts(t *testing.T) {
 			case "commits are confirmed by others":
 				v.CanWait = true
 			default:
-				tell(t, &v.Replica, key, value)
+				applyLine(t, &v.Replica, key, value)
 			}
 		}
 		return new(follow.State).Step(v).String()
 	})
 }
 
-// TestStand: a node without a leader and without an election keeps its server open to reads. One that has voted while a
-// promise bound it still remembers the primary that it followed. While the store is away it starts its server as that
-// one's standby only if it has promised nothing newer: otherwise it would receive WAL after its vote.
+// TestStand verifies that a node without a leader or an election keeps its server available for
+// reads. While the store is unavailable, the node may restart its server as a standby of its former
+// primary only if it has not promised a newer term. Otherwise it would receive WAL after its vote.
 func TestStand(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		change func(*follow.Alone)
 		want   follow.Action
 	}{
-		"the server runs":                       {func(v *follow.Alone) { v.Server.Process = pg.ProcessRunning }, follow.Wait},
-		"it has ended":                          {func(*follow.Alone) {}, follow.StartAlone},
-		"the store is away":                     {func(v *follow.Alone) { v.NoStore = true }, follow.Again},
-		"it has promised a newer term":          {func(v *follow.Alone) { v.NoStore, v.Pledge = true, 8 }, follow.StartAlone},
-		"the data is a copy that is no use":     {func(v *follow.Alone) { v.BelowFloor = true }, follow.Wait},
-		"the data lies beside such a copy":      {func(v *follow.Alone) { v.OldData = true }, follow.Wait},
-		"it has lost its state":                 {func(v *follow.Alone) { v.Stateless = true }, follow.Begin},
-		"it has, and the store does not answer": {func(v *follow.Alone) { v.Stateless, v.NoStore, v.Pledge = true, true, 0 }, follow.StartAlone},
+		"server running":                   {func(v *follow.Alone) { v.Server.Process = pg.ProcessRunning }, follow.Wait},
+		"server stopped":                   {func(*follow.Alone) {}, follow.StartAlone},
+		"store unavailable":                {func(v *follow.Alone) { v.NoStore = true }, follow.Again},
+		"newer term promised":              {func(v *follow.Alone) { v.NoStore, v.PromisedTerm = true, 8 }, follow.StartAlone},
+		"inconsistent clone":               {func(v *follow.Alone) { v.Inconsistent = true }, follow.Wait},
+		"old data kept alongside a clone":  {func(v *follow.Alone) { v.OldData = true }, follow.Wait},
+		"state lost":                       {func(v *follow.Alone) { v.Stateless = true }, follow.Begin},
+		"state lost and store unavailable": {func(v *follow.Alone) { v.Stateless, v.NoStore, v.PromisedTerm = true, true, 0 }, follow.StartAlone},
 	} {
 		v := follow.Alone{Replica: replica()}
 		v.Server.Process = pg.ProcessStopped
@@ -79,7 +79,7 @@ func TestStand(t *testing.T) {
 func TestElectScripts(t *testing.T) {
 	t.Parallel()
 	script.Cases(t, "testdata/elect.txt", func(t *testing.T, body string) string {
-		v := follow.Vacancy{Replica: replica(), Data: true}
+		v := follow.Leaderless{Replica: replica(), Data: true}
 		for line := range strings.Lines(body) {
 			switch key, value, _ := strings.Cut(strings.TrimSpace(line), ": "); key {
 			case "promised":
@@ -87,9 +87,9 @@ func TestElectScripts(t *testing.T) {
 				v.Promised, err = time.ParseDuration(value)
 				require.NoError(t, err)
 			case "the leader is missed":
-				v.Missed = true
+				v.LeaderSuspected = true
 			case "it led, and could not be reached":
-				v.Forsaken = true
+				v.WasIsolated = true
 			case "no data":
 				v.Data = false
 			case "two directories":
@@ -99,7 +99,7 @@ func TestElectScripts(t *testing.T) {
 			case "commits are confirmed by others":
 				v.CanWait = true
 			default:
-				tell(t, &v.Replica, key, value)
+				applyLine(t, &v.Replica, key, value)
 			}
 		}
 		return follow.Elect(v).String()
@@ -115,27 +115,27 @@ func replica() follow.Replica {
 			Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RoleStandby, Timeline: 3, Replayed: 0x148, Upstream: "host=a application_name=c.1",
 			Receiver: &pg.Receiver{State: "streaming", Host: "a", Port: 5432, Timeline: 3},
 		},
-		Before: follow.Pointed{Term: 7, Node: "a", Upstream: server("a")}, Pledge: 7,
+		Before: follow.Pointed{Term: 7, Node: "a", Upstream: server("a")}, PromisedTerm: 7,
 	}
 }
 
-// tell changes what a line names of the server.
-func tell(t *testing.T, r *follow.Replica, key, value string) {
+// applyLine applies one line of a case to the replica.
+func applyLine(t *testing.T, r *follow.Replica, key, value string) {
 	t.Helper()
 	switch key {
 	case "":
 	case "the agent was restarted":
 		r.Before = follow.Pointed{}
-	case "pointed at": // NODE in the term 8
-		r.Before, r.Pledge = follow.Pointed{Term: 8, Node: value, Upstream: server(value)}, 8
+	case "pointed at": // NODE, in term 8
+		r.Before, r.PromisedTerm = follow.Pointed{Term: 8, Node: value, Upstream: server(value)}, 8
 		r.Server.Upstream = "host=" + value + " application_name=c.1"
 		r.Server.Receiver = &pg.Receiver{State: "streaming", Host: value, Port: 5432, Timeline: 4}
 	case "under the name":
 		r.Before.Upstream.Name = value
 		r.Server.Upstream = "application_name=" + value
-	case "copy": // does not count yet
-		r.BelowFloor = true
-	case "server": // has ended, as a primary that was shut down cleanly, or as it was
+	case "copy": // not consistent yet
+		r.Inconsistent = true
+	case "server": // cleanly shut down, as a primary or a standby
 		r.Server = pg.Status{Process: pg.ProcessStopped, Health: pg.HealthDead}
 		r.Disk = pg.OnDisk{Clean: true, Standby: value == "stopped standby", Timeline: 3}
 		r.Before = follow.Pointed{}

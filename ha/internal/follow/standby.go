@@ -8,37 +8,38 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Primary is that of the other cluster, which a standby cluster follows.
+// Primary is the primary of a standby cluster's source.
 type Primary struct {
 	Upstream pg.Upstream
 	Remote   pg.Remote
-	Err      error // why no server of the other cluster answers for it
+	Err      error // set if no server of the source cluster responded
 }
 
-// StepStandby is Step for a node of a standby cluster. It streams from a server of the other cluster, or from
-// the node that does. There are no terms, and no commit waits for its data, which is needed nowhere else.
+// StepStandby is the equivalent of Step in a standby cluster. The node streams from a server of the
+// source cluster or from the standby leader. There are no terms, and no commit depends on the
+// node's data.
 func (s *State) StepStandby(v View) Plan {
 	aside := rejoin.Settle(v.Aside)
 	switch {
-	// What the node remembers of its data is from before its cluster followed another one. Now there is one copy,
-	// which is whole.
+	// Finish a clone that began before the cluster was demoted, so that only one data directory
+	// remains.
 	case aside.Step == rejoin.TakeBack || aside.Step == rejoin.GiveUp:
 		return Plan{Action: Action(aside.Step), Why: aside.Why}
 	case v.Stateless:
-		return Plan{Action: Begin, Why: "there is data, and no state"}
+		return Plan{Action: Begin, Why: "the node has data but no saved state"}
 	case v.Untouched:
-		return Plan{Action: TakeUp}
-	case v.Floor != (pg.Position{}):
+		return Plan{Action: ReuseData}
+	case v.MinRecoveryPoint != (pg.Position{}):
 		return Plan{Action: Count}
 
-	case v.Upstream.IsZero() && v.Data == role.DataPresent && v.Server.Ended(): // clients can read
-		return Plan{Action: Rest, Why: v.Why}
+	case v.Upstream.IsZero() && v.Data == role.DataPresent && v.Server.Ended(): // start the server so that clients can read
+		return Plan{Action: StayIsolated, Why: v.Why}
 	case v.Upstream.IsZero():
 		return Plan{Action: Wait, Why: v.Why, Err: v.Unknown}
 	case v.Data != role.DataPresent:
-		return s.copy(v, Plan{Action: Clone, Why: "there is no data"})
+		return s.copy(v, Plan{Action: Clone, Why: "the node has no data"})
 	case v.Ordered:
-		return s.copy(v, Plan{Action: Clone, Why: "an operator has asked for a new copy"})
+		return s.copy(v, Plan{Action: Clone, Why: "an operator requested a re-clone"})
 	case v.Before == v.Target():
 		return s.keep(v)
 	// The agent was restarted.
@@ -59,7 +60,7 @@ func (s *State) StepStandby(v View) Plan {
 		HasData: true, Remote: remote.Lineage, Expected: remote.Lineage.Timeline, Checkpointed: remote.CheckpointTimeline,
 		NoRewind: s.NoRewind, NoStream: s.Unusable,
 	}
-	if remote.Standby { // a rewind is from the primary
+	if remote.Standby { // a rewind would use the source's primary instead
 		view.Checkpointed = remote.Lineage.Timeline
 	}
 	if view.NoStream == "" {
@@ -72,7 +73,7 @@ func (s *State) StepStandby(v View) Plan {
 	case plan.Action == rejoin.Follow:
 		return Plan{Action: Point}
 	case remote.Standby && view.NoStream == "" && own.Own.Timeline > remote.Lineage.Timeline:
-		return Plan{Action: Wait, Why: fmt.Sprintf("%s has not reached timeline %d yet, which this node is on", v.Upstream.Address(), own.Own.Timeline)}
+		return Plan{Action: Wait, Why: fmt.Sprintf("%s has not reached this node's timeline %d yet", v.Upstream.Address(), own.Own.Timeline)}
 	case plan.Action != rejoin.Rewind || !remote.Standby:
 		return s.copy(v, Plan{Action: Action(plan.Action), Why: plan.Why})
 	case v.Primary == nil:
@@ -80,7 +81,7 @@ func (s *State) StepStandby(v View) Plan {
 	case v.Primary.Err != nil:
 		return Plan{Action: Wait, Err: fmt.Errorf("%s: %w", plan.Why, v.Primary.Err)}
 	case v.Primary.Remote.Standby || v.Primary.Remote.CheckpointTimeline != v.Primary.Remote.Lineage.Timeline:
-		return Plan{Action: Wait, Why: plan.Why + ": waiting for a primary of the other cluster, to rewind from it"}
+		return Plan{Action: Wait, Why: plan.Why + ": waiting for a primary in the source cluster to rewind from"}
 	default:
 		return s.copy(v, Plan{Action: Rewind, Why: plan.Why, From: v.Primary.Upstream})
 	}

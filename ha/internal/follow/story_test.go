@@ -18,20 +18,21 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// story is the node c in a cluster that b leads, told line by line; see testdata/stories.
+// story simulates node c in a cluster whose leader is b. See testdata/stories.
 type story struct {
-	state  follow.State
-	view   follow.View
-	remote pg.Remote
-	away   error // why b does not answer
-	found  error // what keeps the stream away
-	broken error // why copies of the data fail, nil if they do not
-	own    follow.Isolated
-	other  *follow.Primary // of the cluster that this one follows, nil if there are terms
+	state       follow.State
+	view        follow.View
+	remote      pg.Remote
+	unreachable error // the error from querying b
+	found       error // the result of diagnosing the stream
+	broken      error // the error from rewinds and clones, or nil
+	own         follow.Isolated
+	other       *follow.Primary // the source's primary in a standby cluster; otherwise nil
 }
 
-// TestStories plays testdata/stories/*.txt. After each "node" stands, indented, what c does in one step: its
-// questions, and the plan. What a plan does to the server is part of the story, but for what node c remembers of it.
+// TestStories runs testdata/stories/*.txt. The command "node" runs one step of c, and the indented
+// lines after it are the expected plans. The script itself must apply a plan's effects on the
+// server.
 func TestStories(t *testing.T) {
 	t.Parallel()
 	script.Stories(t, "testdata/stories/*.txt", func(t *testing.T) func([]string) string {
@@ -39,22 +40,22 @@ func TestStories(t *testing.T) {
 		s := &story{
 			view: follow.View{
 				Replica: replica(), Now: time.Unix(0, 0), Timing: timing.Timing{}.Defaults(), Data: role.DataPresent,
-				Term: 8, Leader: "b", Timeline: 4, Promoted: true, Aim: "b", Upstream: server("b"), Recorded: true, Counts: true,
+				Term: 8, Leader: "b", Timeline: 4, Promoted: true, UpstreamNode: "b", Upstream: server("b"), Recorded: true, Counts: true,
 			},
 			remote: pg.Remote{Lineage: pg.Lineage{Timeline: 4, History: pg.History{{Timeline: 3, At: 0x140}}}, CheckpointTimeline: 4, Flushed: 0x400},
 			own:    follow.Isolated{Own: pg.Position{Timeline: 3, LSN: 0x148}},
 		}
 		s.view.Checkable = true
 		return func(words []string) string {
-			said, err := s.order(words)
+			output, err := s.execute(words)
 			require.NoError(t, err, words)
-			return said
+			return output
 		}
 	})
 }
 
-// order takes one line. It returns what is to be shown.
-func (s *story) order(words []string) (string, error) {
+// execute runs one command and returns its output.
+func (s *story) execute(words []string) (string, error) {
 	rest, v := strings.Join(words[1:], " "), &s.view
 	on := rest != "no"
 	var err error
@@ -63,8 +64,8 @@ func (s *story) order(words []string) (string, error) {
 		var passed time.Duration
 		passed, err = time.ParseDuration(rest)
 		v.Now = v.Now.Add(passed)
-	case "follows": // b, in its term
-		v.Before, v.Pledge = v.Target(), v.Term
+	case "follows": // stream from b in its term
+		v.Before, v.PromisedTerm = v.Target(), v.Term
 		s.state.Copies.Ran(true)
 		s.state.Copies.Failed = 0
 		s.runs(pg.Position{Timeline: 4, LSN: 0x200})
@@ -81,17 +82,17 @@ func (s *story) order(words []string) (string, error) {
 		if s.runs(at); words[0] == "replays" {
 			s.view.Server.Startup = ""
 		}
-	case "waits": // for something before it replays on
+	case "waits": // set the wait event of the startup process
 		v.Server.Startup = strings.Replace(rest, "for its delay", pg.StartupDelays, 1)
 	case "data":
 		if v.Data = role.DataPresent; !on {
 			v.Data = role.DataNone
 		}
-	case "b": // answers, or why it does not
-		if s.away = errors.New(rest); rest == "answers" {
-			s.away = nil
+	case "b": // "answers", or an error
+		if s.unreachable = errors.New(rest); rest == "answers" {
+			s.unreachable = nil
 		}
-	case "keeps-away": // the stream
+	case "keeps-away": // the reason why streaming fails
 		s.found = map[string]error{"no": nil, "removed WAL": &pg.FaultError{Kind: pg.ErrWALRemoved, Err: errors.New("the WAL from 0/200 on was removed")}}[rest]
 		if s.found == nil && on {
 			s.found = errors.New(rest)
@@ -107,33 +108,33 @@ func (s *story) order(words []string) (string, error) {
 	case "commits-wait":
 		v.CommitsWait = on
 	case "spared":
-		v.Spared = on
-	case "incomplete": // the copy of b, made in its term, before 0/300
-		v.BelowFloor, v.Floor, v.Aside.Source = true, pg.Position{Timeline: 4, LSN: 0x300}, v.Term
-	case "standby-cluster": // of which b is the leader
-		s.other, v.Term, v.Pledge, v.Leader = &follow.Primary{Upstream: server("p")}, 0, 0, ""
-	case "copies": // of the data fail, because of
+		v.MayDiscard = on
+	case "incomplete": // a clone of b with the minimum recovery point 0/300
+		v.Inconsistent, v.MinRecoveryPoint, v.Aside.Source = true, pg.Position{Timeline: 4, LSN: 0x300}, v.Term
+	case "standby-cluster": // b is the standby leader
+		s.other, v.Term, v.PromisedTerm, v.Leader = &follow.Primary{Upstream: server("p")}, 0, 0, ""
+	case "copies": // "work", or the reason why copies fail
 		s.broken = map[string]error{
 			"work": nil, "no room": &pg.FaultError{Kind: pg.ErrDiskFull, Err: errors.New("no room")},
 			"broken off": errors.New("broken off"),
 		}[rest]
-	case "offers": // the node that offers itself for copies
+	case "offers": // the node with the clonefrom tag
 		v.Offers = []rejoin.Source{{Name: rest, Streams: true, Holds: pg.Position{Timeline: 4, LSN: 0x200}}}
 		v.Published = pg.Position{Timeline: 4, LSN: 0x200}
-	case "ordered": // by an operator: a new copy
+	case "ordered": // an operator requests a re-clone
 		s.state.Copies.Order(rest == "from the leader")
-	case "nothing-to-follow": // and why
+	case "nothing-to-follow": // REASON
 		v.Upstream, v.Why = pg.Upstream{}, rest
-	case "directories": // of data, of which one was kept beside a copy
+	case "directories": // the number of data directories
 		v.Aside.Kept = rest == "2"
-	case "standby-b": // TIMELINE, which begins at LSN on the one before
+	case "standby-b": // TIMELINE LSN, where LSN is the switch point
 		now := &s.remote.Lineage
 		if _, err = fmt.Sscan(words[1], &now.Timeline); err == nil {
 			now.History = pg.History{{Timeline: now.Timeline - 1}}
 			now.History[0].At, err = pg.ParseLSN(words[2])
 		}
 		s.remote.Standby = true
-	case "primary": // of the other cluster, on the timeline of b
+	case "primary": // the source cluster's primary, on b's timeline
 		if s.other.Err = errors.New("no server answers"); rest == "answers" {
 			s.other.Err, s.other.Remote = nil, s.remote
 			s.other.Remote.Standby, s.other.Remote.CheckpointTimeline = false, s.remote.Lineage.Timeline
@@ -141,12 +142,12 @@ func (s *story) order(words []string) (string, error) {
 	case "node":
 		return s.step(), nil
 	default:
-		err = fmt.Errorf("unknown order %q", words[0])
+		err = fmt.Errorf("unknown command %q", words[0])
 	}
 	return "", err
 }
 
-// runs has the server run as a standby without a stream.
+// runs starts the server as a standby that is not streaming.
 func (s *story) runs(at pg.Position) {
 	s.own.Own = at
 	s.view.Server = pg.Status{
@@ -155,23 +156,23 @@ func (s *story) runs(at pg.Position) {
 	}
 }
 
-// step answers the questions of a step, and notes what ha.Node does of its plan.
+// step runs one step, answers its requests for information, and updates the state as ha.Node would.
 func (s *story) step() string {
-	v, said, decide := s.view, "", s.state.Step
+	v, output, decide := s.view, "", s.state.Step
 	v.Ordered = s.state.Copies.Renews(v.Now, v.Recorded && v.CommitsWait)
 	if s.other != nil {
 		decide = s.state.StepStandby
 	}
 	for {
 		plan := decide(v)
-		said += plan.String() + "\n"
+		output += plan.String() + "\n"
 		switch plan.Action {
-		case follow.LookForData:
-			v.Looked, v.Deleted = true, v.Data == role.DataNone
+		case follow.CheckData:
+			v.DataChecked, v.Deleted = true, v.Data == role.DataNone
 		case follow.Isolate:
 			v.Isolated, s.view.Before = &s.own, follow.Pointed{}
 		case follow.Identify:
-			v.Remote, v.RemoteErr = &s.remote, s.away
+			v.Remote, v.RemoteErr = &s.remote, s.unreachable
 		case follow.FindPrimary:
 			v.Primary = s.other
 		case follow.CheckStream:
@@ -179,43 +180,43 @@ func (s *story) step() string {
 		case follow.Restart:
 			s.state.Stream.Restarted()
 			s.view.Before = follow.Pointed{}
-			return said
+			return output
 		case follow.Preserve:
 			s.view.Ahead, s.view.Recorded = true, false
-			return said
+			return output
 		case follow.Count:
-			s.view.BelowFloor, s.view.Floor = false, pg.Position{}
-			return said
+			s.view.Inconsistent, s.view.MinRecoveryPoint = false, pg.Position{}
+			return output
 		case follow.Replay:
 			s.state.Replays()
-			return said
+			return output
 		case follow.Delay:
-			s.state.Delay = follow.Lateness{}
-			return said
+			s.state.Delay = follow.ReplayDelay{}
+			return output
 		case follow.Forget, follow.Stop:
 			s.view.Before = follow.Pointed{}
-			return said
+			return output
 		case follow.Again:
 			s.state.Stream.Restarts++
-			return said
+			return output
 		case follow.Point, follow.Adopt, follow.Start:
-			s.view.Before, s.view.Pledge = v.Target(), v.Term
-			return said
+			s.view.Before, s.view.PromisedTerm = v.Target(), v.Term
+			return output
 		case follow.Action(rejoin.Rewind), follow.Action(rejoin.Clone):
 			if s.state.Copies.Begin() {
-				said += "  the operator is told that it begins\n"
+				output += "  the operator is notified that the clone has started\n"
 			}
 			if s.broken != nil {
 				s.state.Copies.Fail(follow.Failure{
-					At: v.Now, How: plan.Action, Term: v.Term, From: cmp.Or(plan.Source, v.Aim), Replaced: v.Data == role.DataPresent, Err: s.broken,
+					At: v.Now, How: plan.Action, Term: v.Term, From: cmp.Or(plan.Source, v.UpstreamNode), Replaced: v.Data == role.DataPresent, Err: s.broken,
 				}, v.Timing)
-				return said
+				return output
 			}
-			s.state.OtherData(true)
-			s.view.Before, s.view.Pledge = v.Target(), v.Term
-			return said
+			s.state.DataReplaced(true)
+			s.view.Before, s.view.PromisedTerm = v.Target(), v.Term
+			return output
 		default:
-			return said
+			return output
 		}
 	}
 }

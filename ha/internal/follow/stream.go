@@ -11,24 +11,24 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// MaxRestarts is how often a server that gets no stream from an upstream that is there is restarted one
-// time after another. After that there are longer pauses; where it cannot be found out what keeps the
-// stream away, the WAL that the server needs is taken for removed.
+// MaxRestarts is the number of consecutive restarts of a server that cannot stream from a reachable
+// upstream, before the backoff starts. If the cause cannot be diagnosed by then, the required WAL
+// is assumed to have been removed.
 const MaxRestarts = 3
 
-// Stream is the patience with a server that gets no WAL from its upstream.
+// Stream tracks how long a server has been without WAL from its upstream.
 type Stream struct {
-	Restarts int    // of the server, for want of a stream, since it had one
-	Trouble  string // what was found to keep it away, "" if nothing was, or it was not looked for
+	Restarts int    // restarts since the server last streamed
+	Trouble  string // the diagnosed cause, or ""
 
-	from    Pointed   // the upstream that the rest is about; it outlasts a restart of the server
-	dry     time.Time // since when there has been no lasting stream, zero if there is one
-	flowing time.Time // since when each look has shown one, zero if the last one has not
-	doubted bool      // it was found that none can come: the data is to be compared with the upstream's
+	from        Pointed   // the upstream that these fields refer to; survives server restarts
+	downSince   time.Time // since when there has been no stable stream, or zero
+	upSince     time.Time // since when every observation has shown a stream, or zero
+	mustCompare bool      // streaming was found to be impossible, so the histories must be compared
 }
 
-// keep looks after a server that was pointed at its upstream. The node follows on while the server streams
-// from there, and while it may do so soon.
+// keep monitors a server that already points at its upstream. The node keeps following while the
+// server streams or may soon do so.
 func (s *State) keep(v View) Plan {
 	stream := &s.Stream
 	stream.await(v.Before)
@@ -40,179 +40,181 @@ func (s *State) keep(v View) Plan {
 		return plan
 	}
 	switch {
-	// It does not start as a standby of this upstream: the node compares anew.
+	// The server does not start as a standby of this upstream, so compare the histories again.
 	case v.Server.Ended() && (stream.Restarts > MaxRestarts || v.Data == role.DataNone):
 		return Plan{Action: Forget}
 	case v.Server.Ended():
 		return Plan{Action: Again}
 
-	case !v.Server.IsStandby() && !v.Looked:
-		return Plan{Action: LookForData}
-	case !v.Server.IsStandby() && v.Deleted: // PostgreSQL would notice it within a minute, and acknowledge commits until then
+	case !v.Server.IsStandby() && !v.DataChecked:
+		return Plan{Action: CheckData}
+	case !v.Server.IsStandby() && v.Deleted: // PostgreSQL would keep acknowledging commits for up to a minute
 		return Plan{Action: Stop, Why: "the data directory of the running server was deleted"}
-	// It was restarted because it got no stream, and does not even reach again where it has been. A copy
-	// below its minimum consistent position is not counted.
-	case !v.Server.IsStandby() && stream.Restarts > 0 && v.BelowFloor && stream.dryFor(v.Now) >= 3*v.Timing.ElectionTimeout:
+	// The server was restarted because it could not stream, and has not become consistent since. It
+	// is safe to restart again, because such a copy does not count toward the quorum.
+	case !v.Server.IsStandby() && stream.Restarts > 0 && v.Inconsistent && stream.downFor(v.Now) >= 3*v.Timing.ElectionTimeout:
 		return s.restart(v)
 	case !v.Server.IsStandby():
-		return Plan{Action: Wait, Why: lead.Silence(v.Server.Process, v.Server.Err)}
+		return Plan{Action: Wait, Why: lead.NoResponse(v.Server.Process, v.Server.Err)}
 
-	case !StreamsAs(v.Server, v.Upstream.Name): // it was pointed elsewhere by hand
+	case !StreamsAs(v.Server, v.Upstream.Name): // the upstream was changed manually
 		return Plan{Action: Forget}
-	case v.pastFloor():
+	case v.reachedConsistency():
 		return Plan{Action: Count}
 	case v.Server.StreamsFrom(v.Upstream):
-		stream.shown(v.Now, v.Timing.Observe)
+		stream.noteStreaming(v.Now, v.Timing.Observe)
 		if s.Delay.Lifted {
 			return Plan{Action: Delay}
 		}
-		s.Delay = Lateness{}
+		s.Delay = ReplayDelay{}
 		return plan
-	// Its receiver waited at the end of a timeline when the server was pointed at this upstream, and has
-	// gone on over the connection that it had. Only the end of the receiver helps.
-	case v.Server.Streams() && stream.missed(v.Now) >= v.Timing.ElectionTimeout:
+	// The WAL receiver was waiting at the end of a timeline when the upstream changed, and
+	// continued on its old connection. It has to be terminated.
+	case v.Server.Streams() && stream.noteNotStreaming(v.Now) >= v.Timing.ElectionTimeout:
 		return Plan{Action: Forget}
 	case v.Server.Streams():
-		return waits("waiting for the end of the stream from " + v.Server.Receiver.Host)
+		return waits("waiting for the WAL receiver to disconnect from " + v.Server.Receiver.Host)
 	case s.Delay.holds(v.Server):
 		return s.late(v)
-	case stream.missed(v.Now) >= stream.patience(v.Timing):
+	case stream.noteNotStreaming(v.Now) >= stream.timeout(v.Timing):
 		return s.restart(v)
 	case stream.Trouble != "":
-		return waits("waiting for the stream from " + v.Upstream.Address() + ": " + stream.Trouble)
+		return waits("waiting to stream from " + v.Upstream.Address() + ": " + stream.Trouble)
 	default:
-		return waits("waiting for the stream from " + v.Upstream.Address())
+		return waits("waiting to stream from " + v.Upstream.Address())
 	}
 }
 
-// restart is for a server that does not stream although its upstream is there: a startup process that is
-// set on a timeline which it has not reached does not turn to one that forked earlier. After the restart
-// the node compares the histories anew.
+// restart handles a server that does not stream although its upstream is reachable. A restart can
+// help because a startup process that is waiting for one timeline does not switch to another that
+// forked earlier. After the restart, the node compares the histories again.
 //
-// Where it is found what keeps the stream away a restart would not help: the node waits, or, if no stream
-// can come, compares.
+// If the cause is diagnosed, a restart would not help. The node then waits or, if streaming is
+// impossible, compares the histories.
 func (s *State) restart(v View) Plan {
 	stream := &s.Stream
 	switch {
 	case v.RemoteErr != nil:
-		stream.excused()
+		stream.resetTimer()
 		return Plan{Action: Wait, Err: v.RemoteErr}
 	case v.Remote == nil:
 		return Plan{Action: Identify}
 	case !v.Checked && v.Holds().LSN > 0:
 		return Plan{Action: CheckStream}
-	case SpeaksOfData(v.Found) && !stream.doubted: // else it was compared, and half a record has misled
-		stream.doubted = true
+	case IsDataError(v.Found) && !stream.mustCompare: // if already compared, a partial record misled the check
+		stream.mustCompare = true
 		return Plan{Action: Forget}
-	case v.Found != nil && !SpeaksOfData(v.Found):
-		stream.excused()
+	case v.Found != nil && !IsDataError(v.Found):
+		stream.resetTimer()
 		stream.Trouble = v.Found.Error()
-		return Plan{Action: Blocked, Why: "waiting for the stream from " + v.Upstream.Address() + ": " + stream.Trouble}
+		return Plan{Action: Blocked, Why: "waiting to stream from " + v.Upstream.Address() + ": " + stream.Trouble}
 	default:
 		stream.Trouble = ""
 		return Plan{Action: Restart}
 	}
 }
 
-// Restarted counts a restart for want of a stream.
+// Restarted counts a restart of a server that could not stream.
 func (s *Stream) Restarted() {
-	s.excused()
-	s.doubted = false
+	s.resetTimer()
+	s.mustCompare = false
 	s.Restarts++
 }
 
-// StartFailed counts a start on the own data that has failed because of that data. It reports whether that is
-// enough: the data is then replaced as soon as it is not needed.
+// StartFailed counts a failed start if the local data caused it. It reports whether there have been
+// enough failures to consider the data unusable. The data is then replaced as soon as the cluster
+// does not need it.
 func (s *State) StartFailed(err error, now time.Time, t timing.Timing) bool {
-	if !SpeaksOfData(err) {
+	if !IsDataError(err) {
 		return false
 	}
 	if s.Stream.Restarts++; s.Stream.Restarts < MaxRestarts {
 		return false
 	}
 	s.Unusable = err.Error()
-	if s.Copies.fresh { // its source may be damaged, too
+	if s.Copies.fresh { // the source of the copy may be damaged too
 		s.Copies.hold(err, now, t)
 	}
 	return true
 }
 
-// NoStream says why no stream can come from the upstream, "" if one may: see rejoin.NoStream.
+// NoStream returns the reason why streaming from the upstream is impossible, or "" if it may be
+// possible. See rejoin.NoStream.
 func (s *State) NoStream(v View) string {
 	if !s.Stream.Suspect() {
 		return ""
 	}
-	if !v.Checkable && s.Question != "" && s.Stream.dryFor(v.Now) >= 3*v.Timing.ElectionTimeout {
-		s.Stream.excused() // it has asked for long whether its data is needed: it tries once more
+	if !v.Checkable && s.Question != "" && s.Stream.downFor(v.Now) >= 3*v.Timing.ElectionTimeout {
+		s.Stream.resetTimer() // the leader has not released the data for a long time, so try once more
 		s.Stream.Restarts = MaxRestarts - 1
 		return ""
 	}
 	view := rejoin.StreamView{
-		Restarts: s.Stream.Restarts, Enough: MaxRestarts, Checked: v.Checkable, Incomplete: v.BelowFloor && !v.Server.IsStandby(),
+		Restarts: s.Stream.Restarts, Enough: MaxRestarts, Checked: v.Checkable, Incomplete: v.Inconsistent && !v.Server.IsStandby(),
 	}
-	if SpeaksOfData(v.Found) {
+	if IsDataError(v.Found) {
 		view.Found = v.Found.Error()
 	}
 	return rejoin.NoStream(view)
 }
 
-// SpeaksOfData reports whether a server does not start, or gets no stream, because its data is
-// damaged, has diverged, or cannot be continued. Any other reason, known or not, is none to give
-// the data up: it would stand in the way of a copy, too, or goes away by itself.
-func SpeaksOfData(err error) bool {
+// IsDataError reports whether err shows that the data is damaged, has diverged, or cannot be
+// continued. No other error justifies discarding the data, because it is either transient or would
+// affect a new copy too.
+func IsDataError(err error) bool {
 	return errors.Is(err, pg.ErrCorrupt) || errors.Is(err, pg.ErrDiverged) || errors.Is(err, pg.ErrNoHistory) || errors.Is(err, pg.ErrWALRemoved)
 }
 
-// await begins anew for another upstream or term. Restarts are forgotten only for
-// another server: a new term of the same one has no other WAL.
+// await resets the timers when the upstream or term changes. The restart count is reset only for a
+// different server, because a new term on the same server has the same WAL.
 func (s *Stream) await(from Pointed) {
 	if s.from == from {
 		return
 	}
-	s.dry, s.flowing = time.Time{}, time.Time{}
+	s.downSince, s.upSince = time.Time{}, time.Time{}
 	if s.from.Upstream.Address() != from.Upstream.Address() {
-		s.Restarts, s.Trouble, s.doubted = 0, "", false
+		s.Restarts, s.Trouble, s.mustCompare = 0, "", false
 	}
 	s.from = from
 }
 
-// patience is how long there may be no stream before the server is restarted for it. It grows
-// after the first few restarts, which have not helped.
-func (s *Stream) patience(t timing.Timing) time.Duration {
+// timeout returns how long the server may be without a stream before it is restarted. It doubles
+// after the first few unsuccessful restarts.
+func (s *Stream) timeout(t timing.Timing) time.Duration {
 	const most = 5 // doublings
 	return t.ElectionTimeout << min(max(s.Restarts-MaxRestarts+1, 0), most)
 }
 
-func (s *Stream) anew() { *s = Stream{from: s.from} }
+func (s *Stream) reset() { *s = Stream{from: s.from} }
 
-// shown says that a look has shown the stream. Where the WAL that the server needs is
-// gone, streaming begins each time and ends at once: hence it has to last.
-func (s *Stream) shown(now time.Time, lasting time.Duration) {
-	if s.flowing.IsZero() {
-		s.flowing = now
-	} else if now.Sub(s.flowing) >= lasting {
-		s.anew()
-		s.flowing = now
+// noteStreaming records an observation of a stream. The state is reset only after the stream has
+// lasted, because streaming also starts briefly when the required WAL has been removed.
+func (s *Stream) noteStreaming(now time.Time, lasting time.Duration) {
+	if s.upSince.IsZero() {
+		s.upSince = now
+	} else if now.Sub(s.upSince) >= lasting {
+		s.reset()
+		s.upSince = now
 	}
 }
 
-// Suspect reports whether it is to be asked if a stream can come at all.
-func (s *Stream) Suspect() bool { return s.doubted || s.Restarts > 0 }
+// Suspect reports whether the node should check if streaming is possible at all.
+func (s *Stream) Suspect() bool { return s.mustCompare || s.Restarts > 0 }
 
-// missed says that a look has shown no stream, and returns for how long there has been none.
-func (s *Stream) missed(now time.Time) time.Duration {
-	s.flowing = time.Time{}
-	return s.dryFor(now)
+// noteNotStreaming records an observation without a stream and returns how long there has been
+// none.
+func (s *Stream) noteNotStreaming(now time.Time) time.Duration {
+	s.upSince = time.Time{}
+	return s.downFor(now)
 }
 
-// dryFor is for how long there has been no lasting stream, counted from the first call.
-func (s *Stream) dryFor(now time.Time) time.Duration {
-	if s.dry.IsZero() {
-		s.dry = now
+// downFor returns how long there has been no stable stream, measured from the first call.
+func (s *Stream) downFor(now time.Time) time.Duration {
+	if s.downSince.IsZero() {
+		s.downSince = now
 	}
-	return now.Sub(s.dry)
+	return now.Sub(s.downSince)
 }
 
-// excused lets the time without a stream count anew: the upstream is not there, or the
-// server was restarted.
-func (s *Stream) excused() { s.dry = time.Time{} }
+// resetTimer restarts the timeout, because the upstream is unreachable or the server was restarted.
+func (s *Stream) resetTimer() { s.downSince = time.Time{} }

@@ -11,15 +11,15 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Data is given up only for a sign that it is damaged, has diverged, or cannot be continued.
-func TestSpeaksOfData(t *testing.T) {
+// Data may be discarded only if it is damaged, has diverged, or cannot be continued.
+func TestIsDataError(t *testing.T) {
 	t.Parallel()
 	for kind, want := range map[error]bool{
 		pg.ErrCorrupt: true, pg.ErrDiverged: true, pg.ErrNoHistory: true, pg.ErrWALRemoved: true,
 		pg.ErrParameter: false, pg.ErrDiskFull: false, pg.ErrPermission: false, pg.ErrPortInUse: false, pg.ErrDataInUse: false,
 		pg.ErrResources: false, pg.ErrNotStarted: false, pg.ErrUnsupported: false,
 	} {
-		require.Equal(t, want, follow.SpeaksOfData(fmt.Errorf("start as a standby: %w", &pg.FaultError{Kind: kind})), kind)
+		require.Equal(t, want, follow.IsDataError(fmt.Errorf("start as a standby: %w", &pg.FaultError{Kind: kind})), kind)
 	}
-	require.False(t, follow.SpeaksOfData(errors.New("it has exited")))
+	require.False(t, follow.IsDataError(errors.New("it has exited")))
 }

@@ -9,8 +9,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// barrier is the position that k members have to flush before clients are admitted, after a promotion or a crash: then nothing
-// that clients see can vanish by the next failover. It was read after the server of this generation could be written to.
+// barrier is the WAL position that k members must flush before client access opens after a
+// promotion or crash. It ensures that the next failover cannot lose anything that clients see. It
+// is read after the server of this generation has become writable.
 type barrier struct {
 	generation uint64
 	lsn        pg.LSN
@@ -24,13 +25,15 @@ func (b *barrier) note(v View) {
 	}
 }
 
-// admit is for a primary that is well, and closed. Why is what it waits for otherwise.
+// admit decides whether a healthy primary may open client access. The why argument is the reason to
+// report if it may.
 func (s *State) admit(v View, why string) Plan {
 	switch closed := s.closed(v); {
 	case closed == "":
 		s.Admitted = true
 		return Plan{Action: OpenToClients, Why: why}
-	// Others may be recorded in the place of members that do not come, and those that come back are answered.
+	// After a while, also maintain the records, so that missing members can be replaced and
+	// returning nodes get their answers.
 	case v.StoreErr == "" && v.Now.Sub(s.barrier.since) >= v.Timing.Observe:
 		return s.tryWrite(v, Plan{Action: Serve, Why: closed})
 	default:
@@ -38,19 +41,21 @@ func (s *State) admit(v View, why string) Plan {
 	}
 }
 
-// closed says why clients are not admitted, "" if they may be: enough members hold all that they could see.
+// closed returns the reason why client access must stay closed, or "" if enough members have
+// everything that clients could see.
 func (s *State) closed(v View) string {
-	// It does not know of the election, and its server is stopped while that is held, or a moment later.
+	// A deposed primary does not know about the election. Its server stops during the election or
+	// shortly afterward.
 	if v.Now.Sub(s.Won) < v.Timing.AskEvery() {
-		return "clients are not admitted yet: a former primary that is cut off has until then to stop"
+		return "not accepting connections yet: waiting for an isolated former primary to stop"
 	}
 	view := pg.SyncView{Setting: v.Server.Sync, Flush: v.Server.Flushed, Senders: v.Server.Senders}
 	if passed, missing := quorum.Passed(view, v.Quorum, s.barrier.lsn); !passed {
-		return fmt.Sprintf("clients are not admitted until %d of the members hold what they could see, up to %s: %s",
+		return fmt.Sprintf("not accepting connections until %d of the quorum members have flushed WAL up to %s: %s",
 			v.Quorum.K, s.barrier.lsn, strings.Join(missing, ", "))
 	}
 	return ""
 }
 
-// Barrier is the position that members had to flush before clients were admitted.
+// Barrier returns the position that the members had to flush before client access opened.
 func (s *State) Barrier() pg.LSN { return s.barrier.lsn }

@@ -1,19 +1,20 @@
-// Package lead decides what the leader of a cluster does next. It is pure: the same state and the same view give the same
-// plan. ha.Node observes, takes a step, and carries out its plan.
+// Package lead decides what the leader of a cluster does next. It performs no I/O: the same state
+// and view always give the same plan. ha.Node builds the view and executes the plan.
 //
-// What happens to a leader:
+// The main cases are:
 //
-//   - It has won an election: its server is promoted, and admits clients when enough members hold all that they
-//     could see (gate.go).
-//   - Its server has crashed: it is started again in place, on its timeline, as long as that works: that is faster than a
-//     promotion elsewhere. When it does not, or has more WAL to replay than a promotion takes, the leader resigns, and
-//     others are elected. Where the others cannot elect without this node, recovery goes on for as long as it advances
-//     (recovery.go).
-//   - Its server does not answer, or cannot write: after a TTL the leader resigns (doubt).
-//   - The store is away: the primary serves as long as it may, and writes no record (withoutStore). When the store is back
-//     it gets a lease again, or steps down where another node has been elected (withoutLease).
+//   - After an election, the server is promoted. Client access opens once enough members have
+//     everything that clients could see (gate.go).
+//   - A crashed server is restarted in place on the same timeline, which is usually faster than a
+//     failover. The leader resigns if the restart fails, or if replaying the WAL would take longer
+//     than a failover. If the other nodes cannot elect without this one, recovery continues as long
+//     as it makes progress (recovery.go).
+//   - If the server does not respond or cannot write for one TTL, the leader resigns (tolerate).
+//   - While the store is unavailable, the primary serves as long as its write lease lasts and
+//     writes no records (withoutStore). Afterward it reacquires the lock, or steps down if another
+//     node was elected (withoutLease).
 //
-// A plan may be a question. Its answer belongs into the view, and the same step is taken again.
+// Some plans request information. The caller adds the result to the view and calls Step again.
 package lead
 
 import (
@@ -25,110 +26,110 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// leastStart is how long a server may still be written to that is started in place: a start that outlasts the write lease is for
-// nothing, and its server is stopped again.
-const leastStart = 250 * time.Millisecond
+// minLeaseForStart is the write lease that must remain for a restart in place. A server that
+// finishes starting after the lease has expired would only be stopped again.
+const minLeaseForStart = 250 * time.Millisecond
 
-// MaxStarts is how often a crashed primary is started in place before its leader resigns.
+// MaxStarts is the number of attempts to restart a crashed primary before the leader resigns.
 const MaxStarts = 2
 
-// View is what the leader knows when it decides.
+// View is the input of the leader's decision.
 type View struct {
 	Now    time.Time
 	Timing timing.Timing
 
 	StoreErr    string // "" if the store was read
-	Unsaved     bool   // it was, and StoreErr says why this node cannot save what it must remember of it
-	Maintenance bool   // no server is started or stopped
+	Unsaved     bool   // the store was read, but the node could not save its state; see StoreErr
+	Maintenance bool   // servers must not be started or stopped
 
 	// The leadership.
-	Term     uint64
-	Lease    bool          // the lease of `leader` is in force
-	Vanished bool          // it is, its key has vanished from the store, and the server may be written to without it
-	Lasts    time.Duration // for how long the server may be written to if nothing renews that
-	Stopping bool          // the server is about to be stopped for a switchover
-	Pledged  bool          // this node has promised the next term, to hand over: that is finished, or rolled back in a new one
+	Term         uint64
+	Lease        bool          // the lease of the leader lock is valid
+	Vanished     bool          // the lock's key has disappeared, but the write lease holds without it
+	Lasts        time.Duration // remaining time of the write lease
+	Stopping     bool          // the server is about to be stopped for a switchover
+	PromisedNext bool          // this node promised the next term for a switchover, which must be resolved
 
-	// What the store shows of it.
-	Holder   string // of `leader`, "" if there is none
-	Own      bool   // that is a holding of this node's
-	Same     bool   // it is the very holding of this leadership, by its token
-	Election uint64 // the newest one
-	Won      bool   // that is the one which this leader has won, by its nonce
-	Primary  string // the recorded one
-	Recorded bool   // that is this incarnation of the node
+	// The leadership according to the store.
+	Holder   string // the holder of the leader lock, or ""
+	Own      bool   // the lock belongs to this node
+	Same     bool   // the lock has the token of the current lease
+	Election uint64 // the ID of the newest election
+	Won      bool   // that election is the one this leader won, including its nonce
+	Primary  string // the recorded primary
+	Recorded bool   // the recorded primary is this incarnation
 
 	// The recorded quorum.
 	Quorum  quorum.Config
-	Settled bool // one record is in force, and the outcome of no write is unknown
-	Kept    bool // that record is on this node's disk
+	Settled bool // no write to the record has an unknown outcome
+	Saved   bool // the record is saved on this node's disk
 
 	// The server.
 	Server      pg.Status
 	Suspended   bool        // the server is paused until the primary knows whether it has been replaced
 	Replacement string      // see Replacement
 	Reserved    pg.Timeline // the timeline of the term
-	Former      pg.Position // after a switchover: where it begins, if the copy of the former primary is enough to admit clients; else zero
-	WasStandby  bool        // a server that has ended had not been promoted
-	Begun       bool        // the history says where the data of this term begins
-	Switched    bool        // and the same of the promotion to the server's timeline, if there was one
-	Recovery    Recovery    // of a server that has ended, or is being started in place
+	Former      pg.Position // after a switchover, the switch point if client access may stay open; else zero
+	WasStandby  bool        // the stopped server had not been promoted
+	Begun       bool        // the history records where this term's data begins
+	Switched    bool        // the history records the switch point of the server's timeline, if any
+	Recovery    Recovery    // for a server that is stopped or restarting in place
 	// Unverified means that the server crashed as a primary and that a RecoveryCheck is possible.
 	// Check is the result of that check, or nil before it has run.
-	Unverified bool
-	Check      *RecoveryCheck
-	Refuge     string // a member that can lead and has room on its disk, "" if there is none or no need
+	Unverified       bool
+	Check            *RecoveryCheck
+	SwitchoverTarget string // a member to switch over to when the disk is full, or ""
 
 	Answers
 }
 
-// Answers are what the leader has found out in this step because a plan has asked for it, zero before.
+// Answers holds the results that plans have requested in this step. They are zero until then.
 type Answers struct {
-	Tried       bool  // TryWrite
-	CannotWrite error // why the server has not written anything, nil if it has
+	Tried       bool  // TryWrite has run
+	CannotWrite error // the error from TryWrite
 
-	Prepared   bool  // Prepare
-	Unprepared error // why the server cannot be promoted yet
+	Prepared   bool  // Prepare has run
+	Unprepared error // the error from Prepare
 
-	NotPromoted error // why Promote has failed
+	NotPromoted error // the error from Promote
 }
 
-// Action is what to do.
+// Action identifies what the leader should do.
 type Action string
 
 const (
 	Wait   Action = "wait"
-	Watch  Action = "watch"            // wait, and look again soon
-	Regain Action = "regain the lease" // for a server that has gone on without it
+	Watch  Action = "watch"              // wait briefly and observe again
+	Regain Action = "reacquire the lock" // for a server that has been running without it
 
 	Resolve  Action = "resolve the switchover"
-	GiveWay  Action = "give way" // step down: another leader has taken over
+	Concede  Action = "concede" // step down because another leader has taken over
 	StepDown Action = "step down"
-	Resign   Action = "resign" // step down: the server cannot serve
+	Resign   Action = "resign" // step down because the server cannot serve
 
 	StartStandby  Action = "start a standby"
-	CheckRecovery Action = "check the recovery" // of a crashed primary: see RecoveryCheck
-	StartPrimary  Action = "start the primary"  // in place, on the timeline that it has
-	Promote       Action = "promote"            // the standby, to the reserved timeline
-	RecordSwitch  Action = "record the switch"  // of timelines, which the end of a promotion has left unrecorded
-	Await         Action = "await the members"  // which are to hold what clients would see
-	OpenToClients Action = "open to clients"
-	Serve         Action = "serve" // and keep the records
+	CheckRecovery Action = "check the recovery"      // see RecoveryCheck
+	StartPrimary  Action = "start the primary"       // restart in place on the same timeline
+	Promote       Action = "promote"                 // promote the standby onto the reserved timeline
+	RecordSwitch  Action = "record the switch point" // after an interrupted promotion
+	Await         Action = "wait for the members"    // until they have flushed the barrier
+	OpenToClients Action = "open client access"
+	Serve         Action = "serve" // maintain the records
 
-	// These come before another plan: the step is taken again when they are done.
-	LetGo    Action = "let go of the lease" // whose key has vanished
-	Settle   Action = "settle the record"   // of the quorum: no write of it may land later
-	Prepare  Action = "prepare the server"  // for its promotion: is it ready?
-	TryWrite Action = "can the server write?"
-	MoveAway Action = "ask for a switchover"
+	// After these actions, the caller calls Step again.
+	ReleaseLease      Action = "release the lease"  // because its key has disappeared
+	RewriteQuorum     Action = "rewrite the quorum" // so that no earlier write can still be applied
+	Prepare           Action = "prepare the server" // for its promotion
+	TryWrite          Action = "run the self-check"
+	RequestSwitchover Action = "request a switchover"
 )
 
-// Plan is the action, and why: what the leader waits for or why it steps down, "" if it just
-// goes on.
+// Plan is an action and its reason: what the leader is waiting for or why it steps down. Why is ""
+// for routine actions.
 type Plan struct {
 	Action Action
 	Why    string
-	Err    error // Why as an error that callers may know, nil if it is none
+	Err    error // Why as an error that wraps a sentinel, or nil
 	// Written is set when the leader resigns because its WAL is damaged. It is the highest position
 	// that the primary is known to have written.
 	Written pg.Position
@@ -136,7 +137,7 @@ type Plan struct {
 	Abstain bool
 }
 
-// String is for people and tests.
+// String formats the plan for logs and tests.
 func (p Plan) String() string {
 	if p.Why == "" {
 		return string(p.Action)
@@ -144,49 +145,49 @@ func (p Plan) String() string {
 	return string(p.Action) + ": " + p.Why
 }
 
-// State is what a leader remembers of its term. An agent that was restarted begins without it.
+// State is what a leader remembers during its term. It is lost when the agent restarts.
 type State struct {
-	Won      time.Time // the term, in an election; zero if it was taken up
-	Promoted bool      // the server has been seen as the primary of the term's timeline
-	Admitted bool      // clients have been admitted
-	Served   pg.Status // the last look at the server as that primary, with the members that streamed
+	Won      time.Time // when the election was won; zero if there was none
+	Promoted bool      // the server has been observed as the primary of the term's timeline
+	Admitted bool      // client access has been opened
+	Served   pg.Status // the last status of the server as that primary
 	Full     FullDisk
 
-	failures int // starts in place that have failed one after another
-	barrier  barrier
-	acks     acks
-	failure  string    // the latest symptom since unwell
-	tried    time.Time // when it was last tried whether the server can write
-	unwell   time.Time // since when it could not answer or write, zero if it can
+	failures     int // consecutive attempts to restart in place
+	barrier      barrier
+	acks         acks
+	failure      string    // the latest symptom since failingSince
+	tried        time.Time // the time of the last self-check
+	failingSince time.Time // since when the server has failed to respond or write; zero if healthy
 }
 
-// Step says what the leader does next.
+// Step returns the leader's next action.
 func (s *State) Step(v View) Plan {
 	s.barrier.note(v)
 	s.acks.note(v)
 	switch {
 	case v.Suspended && v.StoreErr == "" && !v.Same:
-		return Plan{Action: GiveWay, Why: "the leader lock was lost while PostgreSQL was suspended"}
+		return Plan{Action: Concede, Why: "the leader lock was lost while PostgreSQL was suspended"}
 	case v.Suspended:
 		return Plan{Action: Watch, Why: "PostgreSQL is suspended until the standbys or the store confirm that it is still the primary"}
 	case v.Vanished:
-		return Plan{Action: LetGo}
+		return Plan{Action: ReleaseLease}
 	case v.StoreErr != "":
 		return s.withoutStore(v)
 	case !v.Lease:
 		return s.withoutLease(v)
-	case v.Pledged:
+	case v.PromisedNext:
 		return Plan{Action: Resolve}
-	// The lease is in force, and the lock or the records are those of another term.
+	// The lease is valid, but the lock or the records belong to another term.
 	case !v.Same:
-		return Plan{Action: GiveWay, Why: "`leader` is another incarnation"}
+		return Plan{Action: Concede, Why: "the leader lock was acquired again with a different token"}
 	case !v.Won:
-		return Plan{Action: GiveWay, Why: fmt.Sprintf("election %d is newer than term %d", v.Election, v.Term)}
+		return Plan{Action: Concede, Why: fmt.Sprintf("election %d is newer than term %d", v.Election, v.Term)}
 	case !v.Recorded:
-		return Plan{Action: GiveWay, Why: "the recorded primary is " + v.Primary}
+		return Plan{Action: Concede, Why: "the recorded primary is " + v.Primary}
 
 	case v.Maintenance && !v.Server.IsPrimary():
-		return Plan{Action: Wait, Why: fmt.Sprintf("maintenance is on: the server is %s and is left so", v.Server.Process)}
+		return Plan{Action: Wait, Why: fmt.Sprintf("maintenance mode is on: PostgreSQL is %s and is left in that state", v.Server.Process)}
 	case v.Recovery.Runs:
 		return recovering(v)
 	case v.Server.IsStandby():
@@ -194,53 +195,53 @@ func (s *State) Step(v View) Plan {
 	case v.Server.IsPrimary():
 		return s.serve(v)
 	case !v.Server.Ended():
-		return s.doubt(v, Silence(v.Server.Process, v.Server.Err), Watch)
+		return s.tolerate(v, NoResponse(v.Server.Process, v.Server.Err), Watch)
 	default:
 		return s.start(v)
 	}
 }
 
-// promote makes the standby of a node that was elected the primary.
+// promote decides the next step in promoting the standby of an elected node.
 func (s *State) promote(v View) Plan {
 	switch {
 	case !v.Prepared:
 		return Plan{Action: Prepare}
 	case v.Unprepared != nil:
-		return s.doubt(v, v.Unprepared.Error(), Watch)
+		return s.tolerate(v, v.Unprepared.Error(), Watch)
 	case v.NotPromoted != nil:
-		err := fmt.Errorf("promotion: %w", v.NotPromoted)
+		err := fmt.Errorf("promotion failed: %w", v.NotPromoted)
 		return Plan{Action: Resign, Why: err.Error(), Err: err}
 	default:
-		s.Admitted = s.Admitted || v.Former != (pg.Position{}) // the gate stays open
+		s.Admitted = s.Admitted || v.Former != (pg.Position{}) // client access stays open
 		return Plan{Action: Promote}
 	}
 }
 
-// start brings back a server that has ended.
+// start decides how to bring back a server that has exited.
 func (s *State) start(v View) Plan {
 	switch {
 	case v.WasStandby && s.failures >= MaxStarts:
-		return Plan{Action: Resign, Why: fmt.Sprintf("the server did not start before its promotion in %d attempts", s.failures)}
+		return Plan{Action: Resign, Why: fmt.Sprintf("PostgreSQL could not be started for its promotion in %d attempts", s.failures)}
 	case v.WasStandby:
 		s.failures++
 		return Plan{Action: StartStandby}
 	case !v.Begun && !s.Promoted:
-		// Which timeline the data is on is not known, and an election can hurt nothing.
-		return Plan{Action: Resign, Why: "the server ended in the middle of its promotion"}
+		// The data's timeline is unknown, and an election is always safe.
+		return Plan{Action: Resign, Why: "PostgreSQL exited during its promotion"}
 	case s.failures >= MaxStarts:
-		return Plan{Action: Resign, Why: fmt.Sprintf("the server did not start in place in %d attempts", s.failures)}
+		return Plan{Action: Resign, Why: fmt.Sprintf("PostgreSQL could not be restarted in %d attempts", s.failures)}
 	case v.Recovery.Successor != "" && v.Recovery.Total >= LongReplay:
 		return v.Recovery.handOver()
 	case !v.Settled:
-		return Plan{Action: Settle}
+		return Plan{Action: RewriteQuorum}
 	}
 	return s.startPrimary(v, "")
 }
 
-// serve is for a server that runs as a primary.
+// serve decides the next step for a server that is running as a primary.
 func (s *State) serve(v View) Plan {
-	if v.Server.Timeline != v.Reserved { // the term knows nothing of it
-		why := fmt.Sprintf("the server is on timeline %d, the term's is %d", v.Server.Timeline, v.Reserved)
+	if v.Server.Timeline != v.Reserved { // the server was promoted outside this term
+		why := fmt.Sprintf("the server is on timeline %d, but this term is on timeline %d", v.Server.Timeline, v.Reserved)
 		return s.resign(v, Plan{Action: Wait, Why: why, Err: fmt.Errorf("%w: %s", pg.ErrWrongTimeline, why)})
 	}
 	s.Promoted, s.Served = true, v.Server
@@ -253,23 +254,24 @@ func (s *State) serve(v View) Plan {
 		return s.admit(v, "")
 	}
 	s.failures = 0
-	if s.Full.leaves(v) {
-		return Plan{Action: MoveAway}
+	if s.Full.shouldSwitchOver(v) {
+		return Plan{Action: RequestSwitchover}
 	}
 	return s.tryWrite(v, Plan{Action: Serve})
 }
 
-// tryWrite goes on with a plan, and proves once per Observe that the server can still write, unless that is to end in a moment.
+// tryWrite returns plan, but first runs a self-check once per Timing.Observe to verify that the
+// server can write. It skips the check if the server is about to be stopped.
 func (s *State) tryWrite(v View, plan Plan) Plan {
 	switch {
 	case v.Stopping:
 	case v.CannotWrite != nil:
-		if s.unwell.IsZero() {
-			s.unwell = s.tried
+		if s.failingSince.IsZero() {
+			s.failingSince = s.tried
 		}
-		return s.doubt(v, "self-check: "+v.CannotWrite.Error(), plan.Action)
+		return s.tolerate(v, "self-check: "+v.CannotWrite.Error(), plan.Action)
 	case v.Tried:
-		s.unwell = time.Time{}
+		s.failingSince = time.Time{}
 	case v.Now.Sub(s.tried) >= v.Timing.Observe:
 		s.tried = v.Now
 		return Plan{Action: TryWrite}
@@ -277,79 +279,81 @@ func (s *State) tryWrite(v View, plan Plan) Plan {
 	return plan
 }
 
-// doubt has the leader resign when the server has not been able to answer or to write for a whole TTL. One failed look proves
-// nothing: meanwhile it goes on.
-func (s *State) doubt(v View, why string, meanwhile Action) Plan {
-	if s.unwell.IsZero() {
-		s.unwell = v.Now
+// tolerate continues with the action meanwhile until the server has failed to respond or write for
+// a full TTL, and then resigns. A single failed check proves nothing.
+func (s *State) tolerate(v View, why string, meanwhile Action) Plan {
+	if s.failingSince.IsZero() {
+		s.failingSince = v.Now
 	}
 	s.failure = why
 	plan := Plan{Action: meanwhile, Why: why}
-	if v.Now.Sub(s.unwell) >= v.Timing.TTL {
+	if v.Now.Sub(s.failingSince) >= v.Timing.TTL {
 		return s.resign(v, plan)
 	}
 	return plan
 }
 
-// resign is for a server that cannot serve. In maintenance nothing is given up, and the leader goes on as in plan.
+// resign gives up the leadership because the server cannot serve. In maintenance mode, it keeps the
+// action of plan instead.
 func (s *State) resign(v View, plan Plan) Plan {
 	if v.Maintenance {
-		return Plan{Action: plan.Action, Why: "maintenance is on, nothing is done about: " + plan.Why}
+		return Plan{Action: plan.Action, Why: "maintenance mode is on, so no action is taken: " + plan.Why}
 	}
 	plan.Action = Resign
 	return plan
 }
 
-// IsFailing reports whether the server has been in doubt for long. It is not to keep others from an election for as long as
-// its term may last.
+// IsFailing reports whether the server has been failing for half a TTL. Such a primary must not
+// extend its write lease with promises, which would delay an election.
 func (s *State) IsFailing(now time.Time, t timing.Timing) bool {
-	return !s.unwell.IsZero() && now.Sub(s.unwell) >= t.TTL/2
+	return !s.failingSince.IsZero() && now.Sub(s.failingSince) >= t.TTL/2
 }
 
-// Patience is for how long a recovery may not be seen to advance. The checkpoint at its end takes as long
-// as there is memory to write, and shows nothing of that.
+// Timeouts for a recovery that shows no progress. The end-of-recovery checkpoint gets more time,
+// because it writes all dirty buffers and does not report progress.
 const (
-	Patience           = time.Minute
-	CheckpointPatience = 10 * time.Minute
+	RecoveryTimeout   = time.Minute
+	CheckpointTimeout = 10 * time.Minute
 )
 
-// recovering: the server is being started in place, and that has taken longer than a moment.
+// recovering decides whether to keep waiting for a restart in place that is taking a while.
 func recovering(v View) Plan {
 	r := v.Recovery
 	switch {
 	case v.Server.IsPrimary():
-		return Plan{Action: Wait} // the start is about to end
+		return Plan{Action: Wait} // the start is about to finish
 	case r.Successor != "" && r.left() > 0 && r.left() <= time.Second:
 		return Plan{Action: Wait, Why: r.String()}
 	case r.Successor != "":
 		return r.handOver()
-	case r.Still >= CheckpointPatience || r.Still >= Patience && !r.Ends:
-		return Plan{Action: Resign, Why: fmt.Sprintf("%s, and that has not advanced for %s", r, r.Still.Round(time.Second))}
+	case r.StalledFor >= CheckpointTimeout || r.StalledFor >= RecoveryTimeout && !r.Checkpointing:
+		return Plan{Action: Resign, Why: fmt.Sprintf("%s, but has made no progress for %s", r, r.StalledFor.Round(time.Second))}
 	}
-	return Plan{Action: Wait, Why: r.String() + "; too few replicas stream for another node to lead"}
+	return Plan{Action: Wait, Why: r.String() + "; too few replicas are streaming for another node to take over"}
 }
 
 func (r Recovery) handOver() Plan {
-	return Plan{Action: Resign, Why: fmt.Sprintf("%s, and %s can lead at once", r, r.Successor)}
+	return Plan{Action: Resign, Why: fmt.Sprintf("%s, and %s can take over immediately", r, r.Successor)}
 }
 
-// Silence says that a server does not answer, and why, if that is known.
-func Silence(process pg.Process, err string) string {
-	text := fmt.Sprintf("PostgreSQL is %s and does not answer", process)
+// NoResponse describes a server that does not respond, including the error if there is one.
+func NoResponse(process pg.Process, err string) string {
+	text := fmt.Sprintf("PostgreSQL is %s but not responding", process)
 	if err != "" {
 		text += ": " + err
 	}
 	return text
 }
 
-// withoutStore: the primary serves as long as it may, and writes no record.
+// withoutStore decides while the store is unavailable. The primary serves as long as its write
+// lease lasts, and writes no records.
 func (s *State) withoutStore(v View) Plan {
 	why := v.StoreErr
 	if !v.Unsaved {
-		why = "the store does not answer: " + why
+		why = "the store is unavailable: " + why
 	}
 	if !v.Lease && !v.Maintenance {
-		why += fmt.Sprintf("; on promises of members for another %s", v.Lasts.Round(time.Millisecond))
+		why += fmt.Sprintf("; promises from quorum members allow writes for another %s", v.Lasts.Round(time.Millisecond))
 	}
 	switch {
 	case v.Maintenance:
@@ -360,14 +364,14 @@ func (s *State) withoutStore(v View) Plan {
 		return Plan{Action: Wait, Why: v.Recovery.String() + "; " + why}
 	case v.Recovery.Runs:
 		return Plan{Action: Wait, Why: why}
-	case v.Server.Ended() && !v.Lease && v.Lasts < leastStart:
-		return Plan{Action: Wait, Why: why + "; PostgreSQL is not started for so short a time"}
-	case v.Server.Ended() && v.Settled && s.Promoted && !v.Pledged && s.failures < MaxStarts:
-		return s.startPrimary(v, why) // the record in force is known, and so is the setting
-	case v.Server.IsPrimary() && v.Settled && !v.Kept:
-		// Should the store come back without that record, this node would vouch for the one
-		// before, which may ask for more copies of what clients have seen.
-		return Plan{Action: Wait, Why: why + "; clients are not admitted by a record of the quorum that is not on this node's disk yet"}
+	case v.Server.Ended() && !v.Lease && v.Lasts < minLeaseForStart:
+		return Plan{Action: Wait, Why: why + "; the write lease expires too soon to start PostgreSQL"}
+	case v.Server.Ended() && v.Settled && s.Promoted && !v.PromisedNext && s.failures < MaxStarts:
+		return s.startPrimary(v, why) // the quorum, and therefore the setting, is known
+	case v.Server.IsPrimary() && v.Settled && !v.Saved:
+		// If the store came back without this record, the node would confirm the previous one,
+		// which may claim more copies of the visible commits than exist.
+		return Plan{Action: Wait, Why: why + "; not accepting connections until the quorum record is saved on this node's disk"}
 	case v.Server.IsPrimary() && v.Settled:
 		return s.admit(v, why)
 	default:
@@ -375,31 +379,32 @@ func (s *State) withoutStore(v View) Plan {
 	}
 }
 
-// withoutLease: the server has gone on by promises or in maintenance, and the store answers
-// again.
+// withoutLease decides when the store is available again after the server has been running on
+// promises or in maintenance mode.
 func (s *State) withoutLease(v View) Plan {
 	switch {
 	case v.Holder != "" && !v.Own:
-		return Plan{Action: GiveWay, Why: v.Holder + " holds `leader`"}
+		return Plan{Action: Concede, Why: v.Holder + " holds the leader lock"}
 	case !v.Recorded:
-		return Plan{Action: GiveWay, Why: "the recorded primary is " + v.Primary}
-	case v.Server.IsPrimary() && v.Server.Timeline == v.Reserved && v.Lasts < v.leastRegain():
-		return Plan{Action: Watch, Why: fmt.Sprintf("too late to take `leader` again, the write lease expires in %s", v.Lasts.Round(time.Millisecond))}
+		return Plan{Action: Concede, Why: "the recorded primary is " + v.Primary}
+	case v.Server.IsPrimary() && v.Server.Timeline == v.Reserved && v.Lasts < v.minLeaseForRegain():
+		return Plan{Action: Watch, Why: fmt.Sprintf("too late to reacquire the leader lock: the write lease expires in %s", v.Lasts.Round(time.Millisecond))}
 	case v.Server.IsPrimary() && v.Server.Timeline == v.Reserved:
 		return Plan{Action: Regain}
 	case v.Maintenance:
-		return Plan{Action: Wait, Why: "maintenance is on, the lease has ended, and the server does not serve in the term's timeline"}
+		return Plan{Action: Wait, Why: "maintenance mode is on, the lease has expired, and PostgreSQL is not running as this term's primary"}
 	case v.Server.Health == pg.HealthUnknown:
-		return s.doubt(v, "the lease has ended, and the server does not answer", Watch)
+		return s.tolerate(v, "the lease has expired and PostgreSQL is not responding", Watch)
 	default:
-		return Plan{Action: StepDown, Why: "the lease has ended, and the server does not serve in the term's timeline"}
+		return Plan{Action: StepDown, Why: "the lease has expired and PostgreSQL is not running as this term's primary"}
 	}
 }
 
-// leastRegain is how long the server must be writable yet if the leader is to take its lock again: it must have that before
-// the server would be stopped. Promises may last little longer than two requests, and are renewed all the time: enough for
-// one must do. Where they are brief they are never longer.
-func (v View) leastRegain() time.Duration {
+// minLeaseForRegain returns the write lease that must remain to reacquire the lock, so that the
+// request completes before the server would be stopped. Promises may last only slightly longer than
+// two requests, so time for one request has to suffice. With heartbeats, promises are even shorter,
+// and the limit is the heartbeat interval.
+func (v View) minLeaseForRegain() time.Duration {
 	if v.Timing.Promise() > 0 {
 		return min(v.Timing.Request, v.Timing.AskEvery())
 	}

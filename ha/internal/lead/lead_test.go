@@ -20,50 +20,50 @@ func TestScripts(t *testing.T) {
 	t.Parallel()
 	script.Cases(t, "testdata/decide.txt", func(t *testing.T, body string) string {
 		l := leader(t, body)
-		return l.step()[len(l.said)-1]
+		return l.step()[len(l.output)-1]
 	})
 }
 
-// node is the leader a, with member b, as a test tells of it.
+// node simulates the leader a, whose only member is b.
 type node struct {
-	state lead.State
-	view  lead.View
-	wrong lead.Answers // what goes wrong, by the question that shows it
-	said  []string     // the plans of the last step
+	state    lead.State
+	view     lead.View
+	failures lead.Answers // the failures to return for requested checks
+	output   []string     // the plans of the last step
 }
 
-// step takes one step, and does what has to be done before its plan.
+// step runs one step, including any preparatory actions, and returns all plans.
 func (n *node) step() []string {
-	n.said = nil
+	n.output = nil
 	for v := n.view; ; {
 		plan := n.state.Step(v)
-		n.said = append(n.said, plan.String())
+		n.output = append(n.output, plan.String())
 		switch plan.Action {
-		case lead.LetGo:
+		case lead.ReleaseLease:
 			v.Vanished, v.Lease = false, false
-		case lead.Settle:
+		case lead.RewriteQuorum:
 			v.Settled = true
 		case lead.Prepare:
-			v.Prepared, v.Unprepared = true, n.wrong.Unprepared
+			v.Prepared, v.Unprepared = true, n.failures.Unprepared
 		case lead.TryWrite:
-			v.Tried, v.CannotWrite = true, n.wrong.CannotWrite
+			v.Tried, v.CannotWrite = true, n.failures.CannotWrite
 		case lead.Promote:
-			if v.NotPromoted = n.wrong.NotPromoted; v.NotPromoted == nil {
-				return n.said
+			if v.NotPromoted = n.failures.NotPromoted; v.NotPromoted == nil {
+				return n.output
 			}
-		case lead.MoveAway:
+		case lead.RequestSwitchover:
 		default:
-			return n.said
+			return n.output
 		}
 	}
 }
 
-// serving is node a, whose server serves in term 7 on timeline 4.
+// serving returns node a as the healthy primary of term 7 on timeline 4.
 func serving() *node {
 	return &node{state: lead.State{Promoted: true}, view: lead.View{
 		Now: time.Unix(1000, 0), Timing: timing.Timing{}.Defaults(),
 		Term: 7, Lease: true, Lasts: 8 * time.Second, Holder: "a", Own: true, Same: true, Election: 7, Won: true, Primary: "a.1", Recorded: true,
-		Settled: true, Kept: true, Reserved: 4,
+		Settled: true, Saved: true, Reserved: 4,
 		Server: pg.Status{
 			Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, GateOpen: true, Timeline: 4, Flushed: 0x148,
 			Sync:    pg.SyncSetting{Method: pg.SyncAny, K: 1, Names: []string{"b.1"}},
@@ -74,7 +74,7 @@ func serving() *node {
 	}}
 }
 
-// leader changes what a case names of a leader whose server serves.
+// leader returns a serving node, modified by the lines of a case.
 func leader(t *testing.T, body string) *node {
 	t.Helper()
 	n := serving()
@@ -91,7 +91,7 @@ func leader(t *testing.T, body string) *node {
 		case "lease ended, the server may serve for":
 			v.Lease = false
 			v.Lasts, err = time.ParseDuration(value)
-		case "leader": // another node, none, or the same one by another lock
+		case "leader": // another node, "none", or "a" with another token
 			v.Same, v.Own, v.Holder = false, value == "a", strings.TrimPrefix(value, "none")
 		case "election":
 			v.Won = false
@@ -99,9 +99,9 @@ func leader(t *testing.T, body string) *node {
 		case "recorded primary":
 			v.Primary, v.Recorded = value, false
 		case "switchover":
-			v.Pledged = value == "pledged"
+			v.PromisedNext = value == "pledged"
 		case "record":
-			v.Settled, v.Kept = value != "unsettled", false
+			v.Settled, v.Saved = value != "unsettled", false
 		case "server":
 			v.Server.GateOpen = false
 			switch value {
@@ -116,7 +116,7 @@ func leader(t *testing.T, body string) *node {
 			default:
 				require.Equal(t, "closed primary", value)
 			}
-		case "ended as": // a standby
+		case "ended as": // as a standby
 			v.WasStandby, n.state.Promoted = true, false
 		case "b holds":
 			v.Server.Senders[0].Flush, err = pg.ParseLSN(value)
@@ -127,7 +127,7 @@ func leader(t *testing.T, body string) *node {
 			n.state.Won = v.Now
 		case "timeline":
 			_, err = fmt.Sscan(value, &v.Server.Timeline)
-		case "promotion": // its end is not recorded, or was not even seen
+		case "promotion": // not recorded, and either "seen" or not
 			v.Begun, v.Switched, n.state.Promoted = false, false, value == "seen"
 		case "failed starts":
 			for range value[0] - '0' {
@@ -143,9 +143,9 @@ func leader(t *testing.T, body string) *node {
 			v.Recovery.Done <<= 20
 			v.Recovery.For, err = time.ParseDuration(took)
 		case "has not advanced for":
-			v.Recovery.Still, err = time.ParseDuration(value)
+			v.Recovery.StalledFor, err = time.ParseDuration(value)
 		case "all is replayed":
-			v.Recovery.Ends = true
+			v.Recovery.Checkpointing = true
 		case "successor":
 			v.Recovery.Successor = value
 		default:

@@ -5,10 +5,11 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// PromotionSetting is the synchronous setting with which a new primary begins.
+// PromotionSetting returns the synchronous setting with which a new primary starts.
 //
-// k is 0 if the former primary went on alone, or had just left mode async. The new one begins with one acknowledgement: the
-// quorum tracker then records that, or empties the setting if no member streams.
+// The recorded k is 0 if the former primary was running without standbys or had just left async
+// mode. The new primary then starts with one acknowledgment. The quorum tracker later records that,
+// or clears the setting if no member is streaming.
 func PromotionSetting(recorded quorum.Config) pg.SyncSetting {
 	if len(recorded.Members) > 0 && recorded.Mode != quorum.ModeAsync {
 		recorded.K = max(recorded.K, 1)

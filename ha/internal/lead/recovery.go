@@ -8,22 +8,22 @@ import (
 	"github.com/pghad/pghad/ha/switchover"
 )
 
-// LongReplay is how many bytes of WAL take longer to replay than another node takes to lead.
+// LongReplay is the amount of WAL, in bytes, that takes longer to replay than a failover.
 const LongReplay = 256 << 20
 
-// Recovery is the crash recovery that a server needs before it can be written to.
+// Recovery describes the crash recovery that a server must complete before it accepts writes.
 type Recovery struct {
-	Runs  bool
-	Total uint64        // bytes of WAL to replay, 0 if that is not known
-	Done  uint64        // bytes of them that are replayed
-	For   time.Duration // since the start
-	Still time.Duration // for how long it has not been seen to advance
-	Ends  bool          // all WAL is replayed: a checkpoint is written, which does not show how far it is
-	// Successor is a member that can lead at once if this node resigns, "" if there is none.
+	Runs          bool
+	Total         uint64        // bytes of WAL to replay; 0 if unknown
+	Done          uint64        // bytes of WAL replayed so far
+	For           time.Duration // time since the start
+	StalledFor    time.Duration // time since the last observed progress
+	Checkpointing bool          // replay is done, and the end-of-recovery checkpoint is running
+	// Successor is a member that can take over immediately if this node resigns, or "".
 	Successor string
 }
 
-// left is how long the rest takes at the speed that recovery has had, at least; 0 if that is not known.
+// left estimates the remaining time from the average speed so far. It returns 0 if that is unknown.
 func (r Recovery) left() time.Duration {
 	if r.Done == 0 || r.Total <= r.Done {
 		return 0
@@ -31,24 +31,26 @@ func (r Recovery) left() time.Duration {
 	return time.Duration(float64(r.For) * float64(r.Total-r.Done) / float64(r.Done))
 }
 
-// String says how far it is.
+// String describes the progress of the recovery.
 func (r Recovery) String() string {
 	switch {
-	case r.Ends:
-		return "PostgreSQL has replayed its WAL after a crash, and writes a checkpoint"
+	case r.Checkpointing:
+		return "PostgreSQL is writing a checkpoint after crash recovery"
 	case r.Total == 0:
-		return "PostgreSQL recovers from a crash"
+		return "PostgreSQL is in crash recovery"
 	case !r.Runs:
 		return fmt.Sprintf("PostgreSQL has %d MB of WAL to replay after a crash", r.Total>>20)
 	}
-	return fmt.Sprintf("PostgreSQL replays WAL after a crash: %d of %d MB are done", r.Done>>20, r.Total>>20)
+	return fmt.Sprintf("PostgreSQL is in crash recovery and has replayed %d of %d MB of WAL", r.Done>>20, r.Total>>20)
 }
 
-// Successor returns a member that can lead at once if this node resigns, "" if there is none. The other nodes
-// must be enough for an election without this node's vote, which comes only when its server has replayed all WAL.
-// Then their votes show every acknowledged commit. They must also be enough to acknowledge commits, unless the new
-// primary may go on alone. Each has to replay what it has received, too: that must be much less than the bytes
-// which this node has to replay.
+// Successor returns a member that can take over immediately if this node resigns, or "" if there is
+// none.
+//
+// The other nodes must be able to complete an election without this node, which can vote only after
+// it has replayed all its WAL. Their votes then cover every acknowledged commit. There must also be
+// enough of them to acknowledge commits, unless alone allows the new primary to run without
+// standbys. Each must have much less WAL left to replay than the replay bytes of this node.
 func Successor(recorded quorum.Config, alone bool, members []switchover.Candidate, replay uint64) string {
 	needed := recorded.R()
 	if !alone {

@@ -10,7 +10,8 @@ import (
 	"github.com/pghad/pghad/ha/switchover"
 )
 
-// TestSuccessor: the other nodes lead only where their votes are enough, and have little to replay themselves.
+// TestSuccessor verifies that another node takes over only if the members have enough votes and
+// little WAL to replay.
 func TestSuccessor(t *testing.T) {
 	t.Parallel()
 	const mb = 1 << 20
@@ -35,17 +36,17 @@ func TestSuccessor(t *testing.T) {
 		members  []switchover.Candidate
 		want     string
 	}{
-		"both members stream":                         {recorded(1, "b", "c"), false, []switchover.Candidate{member("b", nil), member("c", nil)}, "b"},
-		"this node's vote is needed":                  {recorded(1, "b", "c"), true, []switchover.Candidate{member("b", nil), member("c", gone)}, ""},
-		"no member would be left to acknowledge":      {recorded(1, "b"), false, []switchover.Candidate{member("b", nil)}, ""},
-		"the other one of two, which may go on alone": {recorded(1, "b"), true, []switchover.Candidate{member("b", nil)}, "b"},
-		"commits are on this node only":               {recorded(0, "b"), true, []switchover.Candidate{member("b", nil)}, ""},
-		"its copy is not complete":                    {recorded(1, "b"), true, []switchover.Candidate{member("b", func(c *switchover.Candidate) { c.BelowFloor = true })}, ""},
-		"it may not lead":                             {recorded(1, "b"), true, []switchover.Candidate{member("b", func(c *switchover.Candidate) { c.NoFailover = true })}, ""},
-		"it votes, and another one leads":             {recorded(1, "b", "c"), true, []switchover.Candidate{member("b", func(c *switchover.Candidate) { c.NoFailover = true }), member("c", nil)}, "c"},
-		"it has as much to replay":                    {recorded(1, "b"), true, []switchover.Candidate{member("b", func(c *switchover.Candidate) { c.ReplayLag = 900 * mb })}, ""},
-		"it has less to replay":                       {recorded(1, "b"), true, []switchover.Candidate{member("b", func(c *switchover.Candidate) { c.ReplayLag = 90 * mb })}, "b"},
-		"no member is there":                          {recorded(1), true, nil, ""},
+		"both members stream":                    {recorded(1, "b", "c"), false, []switchover.Candidate{member("b", nil), member("c", nil)}, "b"},
+		"this node's vote is needed":             {recorded(1, "b", "c"), true, []switchover.Candidate{member("b", nil), member("c", gone)}, ""},
+		"no member would be left to acknowledge": {recorded(1, "b"), false, []switchover.Candidate{member("b", nil)}, ""},
+		"two nodes in relaxed mode":              {recorded(1, "b"), true, []switchover.Candidate{member("b", nil)}, "b"},
+		"commits are on this node only":          {recorded(0, "b"), true, []switchover.Candidate{member("b", nil)}, ""},
+		"member not consistent":                  {recorded(1, "b"), true, []switchover.Candidate{member("b", func(c *switchover.Candidate) { c.BelowFloor = true })}, ""},
+		"member has nofailover":                  {recorded(1, "b"), true, []switchover.Candidate{member("b", func(c *switchover.Candidate) { c.NoFailover = true })}, ""},
+		"one member only votes":                  {recorded(1, "b", "c"), true, []switchover.Candidate{member("b", func(c *switchover.Candidate) { c.NoFailover = true }), member("c", nil)}, "c"},
+		"member has as much WAL to replay":       {recorded(1, "b"), true, []switchover.Candidate{member("b", func(c *switchover.Candidate) { c.ReplayLag = 900 * mb })}, ""},
+		"member has less WAL to replay":          {recorded(1, "b"), true, []switchover.Candidate{member("b", func(c *switchover.Candidate) { c.ReplayLag = 90 * mb })}, "b"},
+		"no members":                             {recorded(1), true, nil, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -6,29 +6,30 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 )
 
-// Member is a recorded member as the leader sees it.
+// Member describes a recorded member from the leader's point of view.
 type Member struct {
-	Misses     bool // it says that it misses the leader
-	Silence    bool // it can miss one
-	NoFailover bool // it may not win an election
-	Streams    bool
+	Suspects     bool // the member suspects that the leader has failed
+	FastFailover bool // the member has fast failover enabled
+	NoFailover   bool // the member may not win an election
+	Streams      bool
 }
 
-// MayWaive says why a leader is to rely on its lease, "" if it may waive that: so many members can elect without it as soon as
-// they miss it, and one of them could then lead and commit.
+// MayWaive returns "" if the leader may waive its lease, or the reason why it may not. Enough
+// members must be able to detect its failure and elect without it, and one of them must then be
+// able to lead and commit.
 func MayWaive(recorded quorum.Config, members []Member) string {
 	if recorded.Mode == quorum.ModeAsync || recorded.K < 1 {
-		return "commits wait for no member"
+		return "commits do not wait for any standby"
 	}
-	silent, fit, streaming := 0, 0, 0
+	detectors, eligible, streaming := 0, 0, 0
 	for _, m := range members {
-		if m.Misses {
-			return "a member misses the leader"
+		if m.Suspects {
+			return "a member suspects that the leader has failed"
 		}
-		if m.Silence {
-			silent++
+		if m.FastFailover {
+			detectors++
 			if !m.NoFailover {
-				fit++
+				eligible++
 			}
 		}
 		if m.Streams {
@@ -36,12 +37,12 @@ func MayWaive(recorded quorum.Config, members []Member) string {
 		}
 	}
 	switch need := recorded.K + 1; {
-	case silent < recorded.R():
-		return fmt.Sprintf("%d members can miss the leader, an election needs %d", silent, recorded.R())
-	case fit == 0:
-		return "no member may lead that can miss the leader"
+	case detectors < recorded.R():
+		return fmt.Sprintf("%d members have fast failover enabled, but an election needs %d", detectors, recorded.R())
+	case eligible == 0:
+		return "no member with fast failover enabled may be promoted"
 	case streaming < need:
-		return fmt.Sprintf("%d members stream, and a successor would need %d of them to commit", streaming, need)
+		return fmt.Sprintf("%d members are streaming, but %d are needed for a new primary to commit", streaming, need)
 	}
 	return ""
 }

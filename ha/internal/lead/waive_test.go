@@ -10,7 +10,7 @@ import (
 
 func TestMayWaive(t *testing.T) {
 	t.Parallel()
-	well := Member{Silence: true, Streams: true}
+	healthy := Member{FastFailover: true, Streams: true}
 	node := func(name string) quorum.Member { return quorum.Member{Node: name, Incarnation: "1"} }
 	for _, tt := range []struct {
 		name    string
@@ -19,17 +19,17 @@ func TestMayWaive(t *testing.T) {
 		members []Member
 		why     string
 	}{
-		{"three nodes", quorum.ModeQuorum, 1, []Member{well, well}, ""},
-		{"five nodes", quorum.ModeQuorum, 2, []Member{well, well, well, well}, ""},
-		{"five nodes, two away", quorum.ModeQuorum, 2, []Member{well, well, {}, {}}, "2 members can miss the leader, an election needs 3"},
-		{"five nodes, one away", quorum.ModeQuorum, 2, []Member{well, well, well, {}}, ""},
-		{"two nodes", quorum.ModeQuorum, 1, []Member{well}, "1 members stream, and a successor would need 2 of them to commit"},
-		{"one of two does not stream", quorum.ModeQuorum, 1, []Member{well, {Silence: true}}, "1 members stream, and a successor would need 2 of them to commit"},
-		{"mode async", quorum.ModeAsync, 0, []Member{well, well}, "commits wait for no member"},
-		{"no member left", quorum.ModeQuorum, 0, nil, "commits wait for no member"},
-		{"an older version", quorum.ModeQuorum, 1, []Member{well, {Streams: true}}, "1 members can miss the leader, an election needs 2"},
-		{"none may lead", quorum.ModeQuorum, 1, []Member{{Silence: true, Streams: true, NoFailover: true}, {Silence: true, Streams: true, NoFailover: true}}, "no member may lead that can miss the leader"},
-		{"a member misses it", quorum.ModeQuorum, 1, []Member{well, {Silence: true, Streams: true, Misses: true}}, "a member misses the leader"},
+		{"three nodes", quorum.ModeQuorum, 1, []Member{healthy, healthy}, ""},
+		{"five nodes", quorum.ModeQuorum, 2, []Member{healthy, healthy, healthy, healthy}, ""},
+		{"five nodes, two down", quorum.ModeQuorum, 2, []Member{healthy, healthy, {}, {}}, "2 members have fast failover enabled, but an election needs 3"},
+		{"five nodes, one down", quorum.ModeQuorum, 2, []Member{healthy, healthy, healthy, {}}, ""},
+		{"two nodes", quorum.ModeQuorum, 1, []Member{healthy}, "1 members are streaming, but 2 are needed for a new primary to commit"},
+		{"one of two does not stream", quorum.ModeQuorum, 1, []Member{healthy, {FastFailover: true}}, "1 members are streaming, but 2 are needed for a new primary to commit"},
+		{"async mode", quorum.ModeAsync, 0, []Member{healthy, healthy}, "commits do not wait for any standby"},
+		{"no member left", quorum.ModeQuorum, 0, nil, "commits do not wait for any standby"},
+		{"member runs an older release", quorum.ModeQuorum, 1, []Member{healthy, {Streams: true}}, "1 members have fast failover enabled, but an election needs 2"},
+		{"no member may be promoted", quorum.ModeQuorum, 1, []Member{{FastFailover: true, Streams: true, NoFailover: true}, {FastFailover: true, Streams: true, NoFailover: true}}, "no member with fast failover enabled may be promoted"},
+		{"a member suspects the leader", quorum.ModeQuorum, 1, []Member{healthy, {FastFailover: true, Streams: true, Suspects: true}}, "a member suspects that the leader has failed"},
 	} {
 		recorded := quorum.Config{Mode: tt.mode, Primary: node("a"), K: tt.k}
 		for n := range tt.members {

@@ -1,10 +1,10 @@
-// Package orders decides what becomes of an operator's order to a single node: a restart of its server, or a new
-// copy of its data. It is pure: the same order and the same view give the same plan. ha.Node observes, takes a
-// step, and carries out its plan. What the node does otherwise comes after that.
+// Package orders decides how a node executes an operator's request (an order) to restart its server
+// or to re-clone its data. It performs no I/O: the same order and view always give the same plan.
+// ha.Node executes that plan before its regular work.
 //
-// A restart only stops the server: it starts again by the rules for one that has ended by itself. At most one
-// server of a cluster restarts in this way at a time. That needs a question: its answer belongs into the view,
-// and the same step is taken again.
+// A restart only stops the server, which the node then starts like any server that has exited. Only
+// one server in a cluster restarts this way at a time, so the plan first requests a lock. The
+// caller adds the result to the view and calls Step again.
 package orders
 
 import (
@@ -17,61 +17,61 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Order is what was ordered, and how far it has come. A restart may have conditions.
+// Order is an operator's request and its progress. A restart can have conditions.
 type Order struct {
-	Copy      bool   // the data anew; else the server is restarted
-	Role      string // of the server: primary or replica; "": any
-	OlderThan int    // the server is older than this version, like 150018; 0: any
-	Pending   bool   // settings wait for a restart
+	Copy      bool   // re-clone the data instead of restarting the server
+	Role      string // "primary" or "replica"; "" matches any role
+	OlderThan int    // the server version must be lower, e.g. 150018; 0 matches any
+	Pending   bool   // a setting must be pending a restart
 
-	by         time.Time // when its end is no longer waited for, zero before it was begun
-	generation uint64    // of the server that was stopped
+	deadline   time.Time // the deadline for completion; zero until started
+	generation uint64    // the generation of the server that was stopped
 }
 
-// View is what the node knows when it decides.
+// View is the input of the decision.
 type View struct {
 	Now    time.Time
 	Timing timing.Timing
 
-	Plan        role.Plan // what the node does otherwise
-	Why         string    // what that waits for
+	Plan        role.Plan // the node's regular plan
+	Why         string    // what that plan is waiting for
 	StoreErr    error
-	Maintenance string // its mode, "" if it is off
-	Switchover  string // the state of one that is under way, "" if none is
+	Maintenance string // the state of maintenance mode; "" if it is off
+	Switchover  string // the phase of the switchover in progress, or ""
 	Server      pg.Status
-	Incomplete  bool // the data is a copy that does not count yet
-	Needed      bool // commits wait for this node's data
+	Incomplete  bool // the data has not reached its minimum recovery point
+	Needed      bool // commits are waiting for this node
 
-	// What the node has found out in this step because a plan has asked for it, zero before.
-	Asked bool  // Turn
-	Busy  error // why the server is not to restart yet: another one does, for example
+	// The result of TakeLock, if the plan has requested it in this step.
+	Asked bool  // TakeLock has run
+	Busy  error // why the lock was not acquired, e.g. another node is restarting
 }
 
-// Action is what to do.
+// Action identifies what the node should do.
 type Action string
 
 const (
 	Wait       Action = "wait"
 	Refuse     Action = "refuse"
 	Stop       Action = "stop the server"
-	Copy       Action = "copy the data anew" // as soon as the primary confirms that this node's is not needed
+	Copy       Action = "re-clone" // once the primary confirms that the old data is not needed
 	Done       Action = "done"
-	Unfinished Action = "not seen to its end"
+	Unfinished Action = "unfinished"
 
-	// A restart that was scheduled: see Due.
+	// Actions for a scheduled restart. See Due.
 	Begin Action = "restart now"
 	Drop  Action = "drop"
 
-	Turn Action = "does another server restart?" // a question: see View
+	TakeLock Action = "take the restart lock" // see View.Asked
 )
 
-// Plan is the action, and why, "" if that is plain.
+// Plan is an action and its reason. Why is "" for routine actions.
 type Plan struct {
 	Action Action
 	Why    string
 }
 
-// String is for people and tests.
+// String formats the plan for logs and tests.
 func (p Plan) String() string {
 	if p.Why == "" {
 		return string(p.Action)
@@ -79,7 +79,7 @@ func (p Plan) String() string {
 	return string(p.Action) + ": " + p.Why
 }
 
-// Due says what becomes at a moment of a restart that is scheduled for a time.
+// Due decides what to do now about a restart that is scheduled for at.
 func Due(at, now time.Time) Action {
 	switch late := now.Sub(at); {
 	case late < 0:
@@ -91,38 +91,38 @@ func Due(at, now time.Time) Action {
 	}
 }
 
-// Step says what is done next for the order.
+// Step returns the next action for the order.
 func (o *Order) Step(v View) Plan {
 	if o.Copy {
-		return o.copyAnew(v)
+		return o.reclone(v)
 	}
 	return o.restart(v)
 }
 
 func (o *Order) restart(v View) Plan {
-	begun, s := !o.by.IsZero(), v.Server
+	begun, s := !o.deadline.IsZero(), v.Server
 	runs := s.Generation != o.generation && (s.IsStandby() || s.IsPrimary() && s.GateOpen)
 	why := o.refusal(v)
 	switch {
 	case begun && runs:
 		return Plan{Done, ""}
-	case begun && v.Now.Before(o.by):
+	case begun && v.Now.Before(o.deadline):
 		return Plan{Wait, ""}
 	case begun:
-		return Plan{Unfinished, "the server was stopped and is not back yet, the node goes on with it: " + v.Why}
+		return Plan{Unfinished, "PostgreSQL was stopped and is not running again yet; the node keeps trying: " + v.Why}
 	case why != "":
 		return Plan{Refuse, why}
 	case !v.Asked:
-		return Plan{Turn, ""}
+		return Plan{TakeLock, ""}
 	case v.Busy != nil:
-		return Plan{Wait, fmt.Sprintf("a restart waits until no other server of the cluster restarts (%v)", v.Busy)}
+		return Plan{Wait, fmt.Sprintf("waiting for another server in the cluster to finish its restart (%v)", v.Busy)}
 	default:
-		o.by, o.generation = v.Now.Add(4*v.Timing.ElectionTimeout), s.Generation
+		o.deadline, o.generation = v.Now.Add(4*v.Timing.ElectionTimeout), s.Generation
 		return Plan{Stop, ""}
 	}
 }
 
-// refusal says why the server cannot be restarted now, "" if it can.
+// refusal returns the reason why the server cannot be restarted now, or "" if it can.
 func (o *Order) refusal(v View) string {
 	s, is := v.Server, "replica"
 	if s.Role == pg.RolePrimary {
@@ -131,51 +131,51 @@ func (o *Order) refusal(v View) string {
 	leads, follows := v.Plan.Action == role.Lead && s.IsPrimary(), v.follows() && s.IsStandby()
 	switch {
 	case v.StoreErr != nil:
-		return fmt.Sprintf("the store does not answer: %v", v.StoreErr)
+		return fmt.Sprintf("the store is unavailable: %v", v.StoreErr)
 	case v.Maintenance != "":
-		return fmt.Sprintf("maintenance is %s: no node starts or stops a server", v.Maintenance)
+		return fmt.Sprintf("cannot restart in maintenance mode (%s)", v.Maintenance)
 	case leads && !s.GateOpen:
-		return "the primary does not admit clients yet"
+		return "the primary is not accepting connections yet"
 	case !leads && !follows:
-		return fmt.Sprintf("the server is %s, and the node is to %s: %s", s.Process, v.Plan.Action, v.Plan.Why)
+		return fmt.Sprintf("PostgreSQL is %s and the node's current action is %s: %s", s.Process, v.Plan.Action, v.Plan.Why)
 	case v.Switchover != "":
-		return "a switchover is " + v.Switchover
+		return "a switchover is in progress: " + v.Switchover
 	case v.Incomplete:
-		return "the copy of the data is not complete yet"
+		return "the clone is not consistent yet"
 	case o.Role != "" && o.Role != is:
 		return "restart conditions are not satisfied: the server is a " + is
 	case o.OlderThan != 0 && s.Version >= o.OlderThan:
 		return fmt.Sprintf("restart conditions are not satisfied: the server has version %d", s.Version)
 	case o.Pending && len(s.Pending) == 0:
-		return "restart conditions are not satisfied: no setting waits for a restart"
+		return "restart conditions are not satisfied: no setting is pending a restart"
 	default:
 		return ""
 	}
 }
 
-// copyAnew has the follower give the data up, if the node follows and its copy is not needed.
-func (o *Order) copyAnew(v View) Plan {
+// reclone starts a re-clone if the node is following a leader and its data is not needed.
+func (o *Order) reclone(v View) Plan {
 	switch {
 	case v.StoreErr != nil:
-		return Plan{Refuse, fmt.Sprintf("the store does not answer: %v", v.StoreErr)}
+		return Plan{Refuse, fmt.Sprintf("the store is unavailable: %v", v.StoreErr)}
 	case v.Maintenance != "":
-		return Plan{Refuse, fmt.Sprintf("maintenance is %s: no node copies data", v.Maintenance)}
+		return Plan{Refuse, fmt.Sprintf("cannot re-clone in maintenance mode (%s)", v.Maintenance)}
 	case v.Plan.Action == role.Lead:
-		return Plan{Refuse, "this node leads, and its data is the cluster's: ask for a switchover first"}
+		return Plan{Refuse, "cannot re-clone the leader; perform a switchover first"}
 	case !v.follows():
-		return Plan{Refuse, fmt.Sprintf("there is no leader to copy from: the node is to %s: %s", v.Plan.Action, v.Plan.Why)}
+		return Plan{Refuse, fmt.Sprintf("there is no leader to clone from; the node's current action is %s: %s", v.Plan.Action, v.Plan.Why)}
 	case v.Incomplete:
-		return Plan{Refuse, "a new copy of the data is being made already"}
+		return Plan{Refuse, "a clone is already in progress"}
 	case v.Needed:
-		return Plan{Refuse, "the data of this node is needed: without it too few nodes hold the acknowledged commits; " +
-			"try again when more replicas stream"}
-	case o.by.IsZero():
-		o.by = v.Now.Add(2 * v.Timing.ElectionTimeout)
+		return Plan{Refuse, "this node's data is needed: without it, too few nodes would have the acknowledged commits; " +
+			"try again when more replicas are streaming"}
+	case o.deadline.IsZero():
+		o.deadline = v.Now.Add(2 * v.Timing.ElectionTimeout)
 		return Plan{Copy, ""}
-	case v.Now.Before(o.by):
+	case v.Now.Before(o.deadline):
 		return Plan{Wait, ""}
 	default:
-		return Plan{Refuse, "the primary has not confirmed in time that the data of this node is not needed"}
+		return Plan{Refuse, "timed out waiting for the primary to confirm that this node's data is not needed"}
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// story is a node that is given orders, told line by line; see testdata/stories.
+// story simulates a node that receives operator requests. See testdata/stories.
 type story struct {
 	order *orders.Order
 	view  orders.View
@@ -25,8 +25,8 @@ type story struct {
 	due   time.Time
 }
 
-// TestStories plays testdata/stories/*.txt. After each "node" stands, indented, what the node does for its order in
-// one step: its question, and the plan.
+// TestStories runs testdata/stories/*.txt. The command "node" runs one step, and the indented lines
+// after it are the expected plans.
 func TestStories(t *testing.T) {
 	t.Parallel()
 	script.Stories(t, "testdata/stories/*.txt", func(t *testing.T) func([]string) string {
@@ -34,14 +34,14 @@ func TestStories(t *testing.T) {
 		s := &story{view: orders.View{Now: time.Unix(0, 0), Timing: timing.Timing{}.Defaults()}}
 		s.runs(pg.RoleStandby)
 		return func(words []string) string {
-			said, err := s.line(words)
+			output, err := s.line(words)
 			require.NoError(t, err, words)
-			return said
+			return output
 		}
 	})
 }
 
-// runs has the server run, and the node do what belongs to that.
+// runs starts the server in the given role and sets the node's plan to match.
 func (s *story) runs(as pg.Role) {
 	generation := s.view.Server.Generation + 1
 	s.view.Server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: as, Version: 150018, GateOpen: true, Generation: generation}
@@ -50,8 +50,8 @@ func (s *story) runs(as pg.Role) {
 	}
 }
 
-// line takes one line. It returns what is to be shown.
-func (s *story) line(words []string) (said string, err error) {
+// line runs one command and returns its output.
+func (s *story) line(words []string) (output string, err error) {
 	rest, v := strings.Join(words[1:], " "), &s.view
 	on := rest != "no"
 	switch words[0] {
@@ -59,7 +59,7 @@ func (s *story) line(words []string) (said string, err error) {
 		var passed time.Duration
 		passed, err = time.ParseDuration(rest)
 		v.Now = v.Now.Add(passed)
-	case "restart": // if CONDITIONS
+	case "restart": // CONDITION...
 		s.order = &orders.Order{Pending: slices.Contains(words, "pending")}
 		for _, word := range words[1:] {
 			switch word {
@@ -71,18 +71,18 @@ func (s *story) line(words []string) (said string, err error) {
 		}
 	case "copy":
 		s.order = &orders.Order{Copy: true}
-	case "scheduled": // in a while, or a while ago
+	case "scheduled": // DURATION from now, possibly negative
 		var until time.Duration
 		until, err = time.ParseDuration(rest)
 		s.due = v.Now.Add(until)
-	case "primary", "replica": // runs
+	case "primary", "replica": // start the server in that role
 		s.runs(map[string]pg.Role{"primary": pg.RolePrimary, "replica": pg.RoleStandby}[words[0]])
 		v.Server.GateOpen = rest != "without clients"
 	case "stopped":
 		v.Server.Process, v.Server.Health, v.Why = pg.ProcessStopped, pg.HealthDead, rest
-	case "elects": // because there is no leader
+	case "elects": // the cluster has no leader
 		v.Plan = role.Plan{Action: role.Elect, Why: "there is no leader"}
-	case "store": // answers, or not
+	case "store": // "answers", or an error
 		if v.StoreErr = errors.New(rest); rest == "answers" {
 			v.StoreErr = nil
 		}
@@ -90,11 +90,11 @@ func (s *story) line(words []string) (said string, err error) {
 		v.Maintenance = strings.TrimPrefix(rest, "no")
 	case "switchover":
 		v.Switchover = strings.TrimPrefix(rest, "no")
-	case "incomplete": // the data
+	case "incomplete": // the data is not consistent yet
 		v.Incomplete = on
-	case "needed": // the data
+	case "needed": // commits are waiting for this node
 		v.Needed = on
-	case "another": // server restarts
+	case "another": // another server is restarting
 		if s.busy = nil; on {
 			s.busy = errors.New("remaster is held by c")
 		}
@@ -106,8 +106,8 @@ func (s *story) line(words []string) (said string, err error) {
 	return "", err
 }
 
-// step answers the question of a step, and notes what ha.Node does of its plan.
-func (s *story) step() (said string) {
+// step runs one step, answers its request for the lock, and updates the state as ha.Node would.
+func (s *story) step() (output string) {
 	if !s.due.IsZero() {
 		due := orders.Due(s.due, s.view.Now)
 		if due == orders.Wait {
@@ -116,17 +116,17 @@ func (s *story) step() (said string) {
 		if s.due = (time.Time{}); due == orders.Drop {
 			return string(due) + "\n"
 		}
-		said, s.order = string(due)+"\n", &orders.Order{}
+		output, s.order = string(due)+"\n", &orders.Order{}
 	}
 	if s.order == nil {
-		return said + "nothing is ordered\n"
+		return output + "no pending request\n"
 	}
 	v := s.view
 	for {
 		plan := s.order.Step(v)
-		said += plan.String() + "\n"
+		output += plan.String() + "\n"
 		switch plan.Action {
-		case orders.Turn:
+		case orders.TakeLock:
 			v.Asked, v.Busy = true, s.busy
 			continue
 		case orders.Stop:
@@ -136,6 +136,6 @@ func (s *story) step() (said string) {
 			s.order = nil
 		default:
 		}
-		return said
+		return output
 	}
 }

@@ -12,20 +12,21 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// maxOps keeps a transaction within what stores take.
+// maxOps keeps a transaction within the size limits of the stores.
 const maxOps = 32
 
-// Lead says whether the leader writes `status` and `replics_info`, and what it has to say of itself with them. status
-// has what the leader alone knows, and timeline is that of its server.
+// Lead decides whether the leader writes `status` and `replics_info`, together with its own member
+// record. The status argument contains the fields that only the leader knows, and timeline is that
+// of its server.
 func (s *State) Lead(v View, status record.Status, timeline pg.Timeline) Plan {
 	own, awaited := s.own(v, v.Timing.Observe), v.awaitedStatus(status)
 	if own.Why == "" && awaited == "" && v.Now.Sub(s.cluster.at) < v.Timing.Observe {
 		return Plan{}
 	}
 	var lost []string
-	status.Nodes, lost = s.opinions(v)
+	status.Nodes, lost = s.nodeStatuses(v)
 	status.Format, status.Leader, status.Flushed, status.Slots = record.Format, v.Name, v.Server.Flushed, v.slots()
-	next := written{says: ofCluster{status, v.Server.Senders}, lsn: v.Server.Flushed, at: v.Now}
+	next := written{content: clusterContent{status, v.Server.Senders}, lsn: v.Server.Flushed, at: v.Now}
 	why := cmp.Or(own.Why, awaited, s.cluster.outdated(next, v.Timing.Observe, v.Timing))
 	if why == "" {
 		return Plan{}
@@ -37,7 +38,7 @@ func (s *State) Lead(v View, status record.Status, timeline pg.Timeline) Plan {
 	plan := Plan{Why: why, Effect: "office/publish", LostSlots: lost, member: own.member, cluster: next}
 	plan.Txn.If = append([]dcs.Guard{now.Status.Guard(keys.Status()), now.Replics.Guard(keys.ReplicsInfo())}, own.Txn.If...)
 	plan.Txn.Then = []dcs.Op{{Key: keys.Status(), Value: record.Encode(status)}, {Key: keys.ReplicsInfo(), Value: record.Encode(replics)}}
-	for _, vote := range now.Votes { // of elections that have ended
+	for _, vote := range now.Votes { // delete the votes of finished elections
 		if vote.ID < status.Term && len(plan.Txn.Then) < maxOps {
 			plan.Txn.Then = append(plan.Txn.Then, dcs.Op{Key: vote.Key, Delete: true})
 		}
@@ -46,34 +47,34 @@ func (s *State) Lead(v View, status record.Status, timeline pg.Timeline) Plan {
 	return plan
 }
 
-// ofCluster are `status` and what `replics_info` is made of.
-type ofCluster struct {
+// clusterContent is the content of `status` and `replics_info`.
+type clusterContent struct {
 	status  record.Status
 	senders []pg.Walsender
 }
 
-// standing has lags in steps of what is a little: a replica that has caught up is news, also where the primary writes
-// nothing more.
-func (c ofCluster) standing() any {
+// stable rounds lags to multiples of smallMove. A replica that has caught up then counts as a
+// change, even if the primary writes nothing more.
+func (c clusterContent) stable() any {
 	lags := map[string]uint64{}
-	for node, opinion := range c.status.Nodes {
-		lags[node] = opinion.Lag / aLittle
+	for node, status := range c.status.Nodes {
+		lags[node] = status.Lag / smallMove
 	}
 	return []any{c.status.Standing(), record.ReplicsInfo{Senders: c.senders}.Standing(), lags}
 }
 
-// awaitedStatus says what other nodes wait for in status, "" if there is nothing.
+// awaitedStatus names a change in status that other nodes are waiting for, or returns "".
 func (v View) awaitedStatus(status record.Status) string {
-	said := v.Records.Status.Value
-	if said.Format == 0 || v.Records.Replics.Value.Format == 0 {
+	published := v.Records.Status.Value
+	if published.Format == 0 || v.Records.Replics.Value.Format == 0 {
 		return "there is no record"
 	}
-	if said.Stalled != status.Stalled {
+	if published.Stalled != status.Stalled {
 		return "stalled commits"
 	}
-	for _, answers := range []struct{ next, said map[string]string }{{status.Spared, said.Spared}, {status.Beside, said.Beside}} {
+	for _, answers := range []struct{ next, published map[string]string }{{status.Spared, published.Spared}, {status.Beside, published.Beside}} {
 		for _, node := range slices.Sorted(maps.Keys(answers.next)) {
-			if answers.said[node] != answers.next[node] {
+			if answers.published[node] != answers.next[node] {
 				return "answer to " + node
 			}
 		}
@@ -81,8 +82,8 @@ func (v View) awaitedStatus(status record.Status) string {
 	return ""
 }
 
-// slots are the permanent physical slots that this server has, and from where on each keeps WAL: standbys follow them.
-// That of the archive is a primary's.
+// slots returns the oldest retained position of each permanent physical slot on this server. The
+// standbys advance their slots to match. Only a primary reports the archive slot.
 func (v View) slots() map[string]pg.LSN {
 	from := map[string]pg.LSN{}
 	if at, archives := v.Server.SlotsFrom[pg.ArchiveSlot]; archives && v.Server.IsPrimary() {
@@ -96,46 +97,46 @@ func (v View) slots() map[string]pg.LSN {
 	return from
 }
 
-// opinions is what the leader says of each node that has a record, is a member of the quorum, or has a replication slot
-// here: one that is away stays in the picture until an operator removes it. lost are those whose slot was just found to
-// have lost WAL.
-func (s *State) opinions(v View) (nodes map[string]record.NodeStatus, lost []string) {
+// nodeStatuses returns the leader's view of every node that has a record, is a quorum member, or
+// has a replication slot here. A node that is down remains listed until an operator removes it. The
+// lost result lists the nodes whose slots were just found to have lost WAL.
+func (s *State) nodeStatuses(v View) (nodes map[string]record.NodeStatus, lost []string) {
 	nodes = map[string]record.NodeStatus{v.Name: {Health: "alive", Stream: "none"}}
 	for _, node := range v.others() {
-		opinion := record.NodeStatus{Health: "unknown", Stream: "none"}
+		status := record.NodeStatus{Health: "unknown", Stream: "none"}
 		if slices.Contains(v.Records.Alive, node) {
-			opinion.Health = "alive"
+			status.Health = "alive"
 		}
 		for _, sender := range v.Server.Senders {
 			member, err := quorum.ParseMember(sender.Name)
 			if err != nil || member.Node != node {
 				continue
 			}
-			opinion.Stream, opinion.Sync = sender.State, sender.Sync
-			if sender.Flush != 0 && sender.Flush < v.Server.Flushed { // one that has just connected has not said what it has
-				opinion.Lag = uint64(v.Server.Flushed - sender.Flush)
+			status.Stream, status.Sync = sender.State, sender.Sync
+			if sender.Flush != 0 && sender.Flush < v.Server.Flushed { // a new connection has not reported a position yet
+				status.Lag = uint64(v.Server.Flushed - sender.Flush)
 			}
-			opinion.LagTime = record.Duration(s.flushed.since(sender.Replay, v.Now).Truncate(time.Second))
+			status.LagTime = record.Duration(s.flushed.since(sender.Replay, v.Now).Truncate(time.Second))
 		}
-		before := v.Records.Status.Value.Nodes[node] // also by an earlier leader
+		before := v.Records.Status.Value.Nodes[node] // possibly written by an earlier leader
 		switch from, there := v.Server.SlotsFrom[record.SlotName(node)]; {
-		case !there || opinion.Stream != "none":
+		case !there || status.Stream != "none":
 		case from > 0:
-			opinion.HeldWAL = uint64(v.Server.Flushed - min(from, v.Server.Flushed))
-		default: // the slot has reached its limit
-			if opinion.SlotLost = before.SlotLost; opinion.SlotLost.IsZero() {
-				opinion.SlotLost, lost = v.Wall.UTC().Truncate(time.Second), append(lost, node)
+			status.HeldWAL = uint64(v.Server.Flushed - min(from, v.Server.Flushed))
+		default: // the slot has exceeded its limit
+			if status.SlotLost = before.SlotLost; status.SlotLost.IsZero() {
+				status.SlotLost, lost = v.Wall.UTC().Truncate(time.Second), append(lost, node)
 			}
 		}
 		if _, there := v.Records.Member(node); !there {
-			opinion.Seen, opinion.Said = s.sightings.last(node, before)
+			status.Seen, status.Said = s.sightings.last(node, before)
 		}
-		nodes[node] = opinion
+		nodes[node] = status
 	}
 	return nodes, lost
 }
 
-// others are the nodes that the leader says something of.
+// others returns the other nodes that the leader reports on.
 func (v View) others() []string {
 	var nodes []string
 	for _, h := range v.Records.Members {
@@ -151,7 +152,7 @@ func (v View) others() []string {
 			nodes = append(nodes, node)
 		}
 	}
-	for node := range v.Records.Status.Value.Nodes { // an earlier leader has named it
+	for node := range v.Records.Status.Value.Nodes { // listed by an earlier leader
 		if stays(node) {
 			nodes = append(nodes, node)
 		}

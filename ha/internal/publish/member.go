@@ -13,27 +13,27 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Streaming is the state of a standby that streams, as it is published.
+// Streaming is the published state of a streaming standby.
 const Streaming = "streaming"
 
-// Step says whether the node writes members/<host>. It is taken after each observation.
+// Step decides whether the node writes members/<host>. It is called after each observation.
 func (s *State) Step(v View) Plan {
 	s.sightings.note(v.Records, v.Server, v.Name, v.Wall)
 	s.flushed.note(v.Server.Flushed, v.Now)
 	s.newer = false
 	every := v.Timing.Observe
 	if v.Leads && v.Server.IsPrimary() && v.Server.GateOpen {
-		every = max(every, 2*v.Timing.RenewEvery) // before that Lead writes it with the records of the cluster
+		every = max(every, 2*v.Timing.RenewEvery) // normally Lead writes it sooner, together with the cluster's records
 	}
 	return s.own(v, every)
 }
 
-// own is the plan for members/<host>. What no other node waits for is written again after every, at the earliest.
+// own returns the plan for members/<host>. Non-urgent changes are written at most once per every.
 func (s *State) own(v View, every time.Duration) Plan {
 	member := v.member()
 	before, _ := v.Records.Member(v.Name)
 	member.Since = s.waits.since(before, member, v.Wall)
-	next := written{says: ofMember(member), lsn: max(v.Server.Held().LSN, v.Server.Received, v.Server.Replayed), at: v.Now}
+	next := written{content: memberContent(member), lsn: max(v.Server.Held().LSN, v.Server.Received, v.Server.Replayed), at: v.Now}
 	why := cmp.Or(v.awaited(member), s.member.outdated(next, every, v.Timing))
 	if why == "" || v.Session == "" || s.newer {
 		return Plan{}
@@ -49,11 +49,11 @@ func (s *State) own(v View, every time.Duration) Plan {
 	return plan
 }
 
-type ofMember record.Member
+type memberContent record.Member
 
-func (m ofMember) standing() any { return record.Member(m).Standing() }
+func (m memberContent) stable() any { return record.Member(m).Standing() }
 
-// member is what the node says of itself, but for the times.
+// member builds the node's member record, without the timestamps.
 func (v View) member() record.Member {
 	m, server, held := v.Own, v.Server, v.Server.Held()
 	m.Role = "replica"
@@ -75,7 +75,7 @@ func (v View) member() record.Member {
 	return m
 }
 
-// awaited says what other nodes wait for in the next record of this one, "" if there is nothing.
+// awaited names a change in the next record that other nodes are waiting for, or returns "".
 func (v View) awaited(next record.Member) string {
 	before, there := v.Records.Member(v.Name)
 	counts := v.Records.Quorum.Value.InD(quorum.Member{Node: v.Name, Incarnation: next.Incarnation})
@@ -84,8 +84,8 @@ func (v View) awaited(next record.Member) string {
 		is   bool
 	}{
 		{"an operator had removed the node", slices.Contains(v.Records.Removals, v.Name)},
-		{"there is no record", !there}, // it has gone with an earlier session
-		{"data is copied from now on", v.Busy},
+		{"there is no record", !there}, // it expired with an earlier session
+		{"copy started", v.Busy},
 		{"role", before.Role != next.Role},
 		{"state", before.State != next.State},
 		{"question to the leader", before.Rejoin != next.Rejoin},
@@ -106,7 +106,7 @@ func (v View) awaited(next record.Member) string {
 	return ""
 }
 
-// guard is that of the next write of members/<host>.
+// guard returns the condition for the next write of members/<host>.
 func (v View) guard(key string) dcs.Guard {
 	for _, known := range [][]record.Host{v.Records.Members, v.Records.Garbled} {
 		for _, h := range known {

@@ -7,16 +7,17 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// Pause keeps `pause` in `config` in step with maintenance: only Patroni's tools read it. It is for the leader.
+// Pause keeps the `pause` field of `config`, which only Patroni's tools read, consistent with
+// maintenance mode. Only the leader calls it.
 func Pause(now record.Cluster) Plan {
 	on, keys := now.ShowsPause(), now.Keys
 	if now.Config.Exists() && now.Config.Value.Pause == on || now.ConfigErr != nil || now.Config.Value.Patroni != nil {
-		return Plan{} // the nodes tell of a record that cannot be read, or has Patroni's keys
+		return Plan{} // an unreadable record, or one with Patroni's keys, is reported elsewhere
 	}
-	plan := Plan{Why: "maintenance is not to be shown", Effect: "config/pause"}
+	plan := Plan{Why: "maintenance mode is off", Effect: "config/pause"}
 	switch {
 	case on:
-		plan.Why = "maintenance is to be shown"
+		plan.Why = "maintenance mode is on"
 	case !now.Config.Exists():
 		plan.Why = "there is no record"
 	}
@@ -25,8 +26,8 @@ func Pause(now record.Cluster) Plan {
 	return plan
 }
 
-// HidePause takes `pause` out of `config` for a leader of an earlier version: it cannot read a record with it, nor
-// write one without. It is for every node.
+// HidePause removes `pause` from `config` if the leader runs an older release, which can neither
+// read a record with that field nor remove it. Every node calls it.
 func HidePause(now record.Cluster) Plan {
 	leader, there := now.Member(now.Leader.Holder)
 	if !now.Config.Value.Pause || !there || leader.Pause != nil {
@@ -35,8 +36,9 @@ func HidePause(now record.Cluster) Plan {
 	return Pause(now)
 }
 
-// Switchover shows Patroni's tools which switchover is scheduled. It is for the leader. It also takes back what
-// patronictl writes where it reaches no node: a switchover that no node has checked.
+// Switchover publishes the scheduled switchover for Patroni's tools. Only the leader calls it. It
+// also removes a request that patronictl writes directly when it cannot reach any node, because no
+// node has validated that request.
 func Switchover(now record.Cluster) Plan {
 	shown, scheduled, keys := now.PatroniFailover, now.ShownSwitchover(), now.Keys
 	if shown.Value == scheduled || now.SwitchoverErr != nil {

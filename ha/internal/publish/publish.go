@@ -1,14 +1,18 @@
-// Package publish decides what a node writes of itself into the store, what the leader writes of the cluster, and
-// when. It is pure: the same state and the same view give the same plan. Package ha observes, and commits the plans.
+// Package publish decides what a node writes to the store about itself, what the leader writes
+// about the cluster, and when. It performs no I/O: the same state and view always give the same
+// plan. Package ha commits the plans.
 //
-// A record is written
+// A record is written:
 //
-//   - at once if other nodes wait for it: a role, a promised term, a question, an answer;
-//   - once per Timing.Observe if it says something else than before, or positions have moved far;
-//   - once in ten renewals of a lease if positions have moved a little, as they do on a server that is not used: each
-//     write stays in the store until that is compacted.
+//   - immediately if other nodes are waiting for the change, such as a new role, promised term,
+//     question or answer;
+//   - at most once per Timing.Observe if its content has changed or WAL positions have moved
+//     significantly;
+//   - once per ten lease renewals if positions have moved only slightly, as on an idle server.
+//     Every write occupies space in the store until it is compacted.
 //
-// The record of a primary that serves clients is written with that of the cluster, unless other nodes wait for it.
+// The member record of a serving primary is written together with the cluster's records, unless
+// other nodes are waiting for it.
 package publish
 
 import (
@@ -22,82 +26,82 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// View is what a node knows when it decides.
+// View is the input of the decision.
 type View struct {
-	Now    time.Time // by the clock that measures durations
-	Wall   time.Time // for the records
+	Now    time.Time // for measuring durations
+	Wall   time.Time // for timestamps in records
 	Timing timing.Timing
 
 	Name    string
-	Session dcs.SessionID // that the node's record vanishes with, "" if none is in force
+	Session dcs.SessionID // the session that owns the member record, or "" if there is none
 	Records record.Cluster
 	Server  pg.Status
 	Data    role.Data
-	Own     record.Member // what the node says of itself, beside what Server and Data show
-	Slots   []pg.Slot     // the permanent ones of its settings
+	Own     record.Member // the member record, except for the fields derived from Server and Data
+	Slots   []pg.Slot     // the configured permanent slots
 	Leads   bool          // the node is the leader
-	Busy    bool          // the node copies data from now on, and publishes nothing else meanwhile
+	Busy    bool          // the node is starting a copy, which blocks further updates
 }
 
-// State is what a node remembers of what it has written, and of what it has seen. An agent that was restarted begins
-// without it.
+// State is what a node remembers about its writes and observations. It is lost when the agent
+// restarts.
 type State struct {
 	member, cluster written
-	newer           bool // members/<host> was written since the store was read: which revision it has is not known
+	newer           bool // members/<host> was written since the last read, so its revision is unknown
 	waits           waits
 	sightings       sightings
-	flushed         moments // of this server, while it is the primary
+	flushed         walSamples // this server's WAL positions while it is the primary
 }
 
 // Plan is a transaction that is due.
 type Plan struct {
-	Why    string // "": nothing is due
-	Effect string // its name as a crash point, "" for the record of a node
+	Why    string // "" if nothing is due
+	Effect string // the name of the crash point; "" for a member record
 	Txn    dcs.Txn
 
 	LostSlots []string // nodes whose replication slot was just found to have lost WAL
-	Ignored   string   // a switchover that the transaction deletes, and that is not carried out
+	Ignored   string   // a switchover request that the transaction deletes without executing it
 
 	member, cluster written
 }
 
-// Written notes that a plan was carried out.
+// Written records that a plan was committed.
 func (s *State) Written(p Plan) {
-	if p.member.says != nil {
+	if p.member.content != nil {
 		s.member, s.newer = p.member, true
 	}
-	if p.cluster.says != nil {
+	if p.cluster.content != nil {
 		s.cluster = p.cluster
 	}
 }
 
-// written is what was written at a time, or would be.
+// written describes a past or proposed write.
 type written struct {
-	says words
-	lsn  pg.LSN
-	at   time.Time
+	content content
+	lsn     pg.LSN
+	at      time.Time
 }
 
-// words are records, without what is written with them each time.
-type words interface {
-	standing() any // without positions
+// content is the content of a write, without the fields that change with every write.
+type content interface {
+	stable() any // also omits WAL positions
 }
 
-// aLittle is how far positions move on a server that is not used.
-const aLittle = 64 << 10
+// smallMove is the distance, in bytes, that WAL positions may move on an idle server.
+const smallMove = 64 << 10
 
-// outdated says why next is to be written in place of w, "" if it is not yet. From one write to the next it takes at
-// least every.
+// outdated returns the reason to replace w with next, or "" if that is not due yet. Writes are at
+// least every apart.
 func (w written) outdated(next written, every time.Duration, t timing.Timing) string {
 	passed := next.at.Sub(w.at)
 	switch {
-	case w.says == nil:
+	case w.content == nil:
 		return "nothing was written yet"
-	case passed < every || reflect.DeepEqual(w.says, next.says):
+	case passed < every || reflect.DeepEqual(w.content, next.content):
 		return ""
-	case !reflect.DeepEqual(w.says.standing(), next.says.standing()):
+	case !reflect.DeepEqual(w.content.stable(), next.content.stable()):
 		return "changed"
-	case max(w.lsn, next.lsn)-min(w.lsn, next.lsn) >= aLittle:
+	case max(w.lsn, next.lsn)-min(w.lsn, next.lsn) >= smallMove:
 		return "positions have moved"
 	case passed >= 10*t.RenewEvery:
 		return "positions have moved a little"

@@ -9,18 +9,18 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// sightings are the signs of life that this node has had of the others, by name. A node that is
-// away is shown with the last one.
+// sightings records, by name, when this node last saw activity from each other node. A node that is
+// down is shown with that time.
 type sightings map[string]sighting
 
 type sighting struct {
-	revision dcs.Revision // of its record
+	revision dcs.Revision // the revision of the node's record
 	at       time.Time
-	said     string // what it waited for
+	reason   string // the node's reason for waiting
 }
 
-// note takes what an observation shows: a record that was written anew, or a stream to or from that
-// node. That a record is there says little: it stays for a TTL after the death of its agent.
+// note records activity from an observation: an updated member record, or a stream to or from the
+// node. The mere existence of a record does not count, because it outlives its agent by a TTL.
 func (s *sightings) note(records record.Cluster, server pg.Status, self string, now time.Time) {
 	if *s == nil {
 		*s = sightings{}
@@ -36,15 +36,15 @@ func (s *sightings) note(records record.Cluster, server pg.Status, self string, 
 	}
 	for _, h := range records.Members {
 		if h.Name != self && (h.Revision != (*s)[h.Name].revision || streams[h.Name]) {
-			(*s)[h.Name] = sighting{revision: h.Revision, at: now, said: h.Value.Why}
+			(*s)[h.Name] = sighting{revision: h.Revision, at: now, reason: h.Value.Why}
 		}
 	}
 }
 
-// last is the last sign of life of a node: its own, or what an earlier leader has published.
-func (s sightings) last(node string, published record.NodeStatus) (at time.Time, said string) {
+// last returns a node's last activity, as seen by this node or as published by an earlier leader.
+func (s sightings) last(node string, published record.NodeStatus) (at time.Time, reason string) {
 	if own, ok := s[node]; ok && own.at.After(published.Seen) {
-		return own.at.UTC().Truncate(time.Second), own.said
+		return own.at.UTC().Truncate(time.Second), own.reason
 	}
 	return published.Seen, published.Said
 }

@@ -10,9 +10,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// A record stays for a while after the death of its agent: only one that is written anew, or a
-// stream, is a sign of life.
-func TestLastSignOfLife(t *testing.T) {
+// A record outlives its agent, so only an updated record or a stream counts as activity.
+func TestLastActivity(t *testing.T) {
 	t.Parallel()
 	began := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	at := func(s int) time.Time { return began.Add(time.Duration(s) * time.Second) }
@@ -21,9 +20,9 @@ func TestLastSignOfLife(t *testing.T) {
 	var seen sightings
 	seen.note(records, server, "a", at(0))
 	seen.note(records, server, "a", at(1))
-	last, said := seen.last("c", record.NodeStatus{})
+	last, published := seen.last("c", record.NodeStatus{})
 	require.Equal(t, at(0), last)
-	require.Equal(t, "no room", said)
+	require.Equal(t, "no room", published)
 
 	server.Senders = []pg.Walsender{{Name: "c.1"}}
 	seen.note(records, server, "a", at(2))
@@ -31,26 +30,26 @@ func TestLastSignOfLife(t *testing.T) {
 	seen.note(records, server, "a", at(3))
 	last, _ = seen.last("c", record.NodeStatus{Seen: at(1)})
 	require.Equal(t, at(2), last)
-	last, said = seen.last("c", record.NodeStatus{Seen: at(4), Said: "it ends"})
-	require.Equal(t, at(4), last, "an earlier leader knows more")
-	require.Equal(t, "it ends", said)
+	last, published = seen.last("c", record.NodeStatus{Seen: at(4), Said: "it ends"})
+	require.Equal(t, at(4), last, "an earlier leader saw later activity")
+	require.Equal(t, "it ends", published)
 
 	follower := record.Host{Name: "b", Rec: record.Rec[record.Member]{Value: record.Member{Follows: "c"}}}
 	records.Members = append(records.Members, follower)
 	server.Receiver = &pg.Receiver{State: "streaming"}
 	seen.note(records, server, "b", at(9))
 	last, _ = seen.last("c", record.NodeStatus{})
-	require.Equal(t, at(9), last, "it streams from that one")
+	require.Equal(t, at(9), last, "streaming from a node counts as activity")
 }
 
-func TestWaitingHasABeginning(t *testing.T) {
+func TestWaitStartTime(t *testing.T) {
 	t.Parallel()
 	began := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	at := func(s int) time.Time { return began.Add(time.Duration(s) * time.Second) }
 	before := record.Member{State: "running", Why: "waits until 0/5000 is there", Since: at(-9)}
 	next := record.Member{State: "running", Why: "waits until 0/6000 is there"}
 	var w waits
-	require.Equal(t, at(-9), w.since(before, next, at(0)), "an agent before this one has waited for the same")
+	require.Equal(t, at(-9), w.since(before, next, at(0)), "the previous agent's start time is kept for the same wait")
 	require.Equal(t, at(-9), w.since(before, next, at(1)))
 	next.Why = "waits for a"
 	require.Equal(t, at(2), w.since(before, next, at(2)))

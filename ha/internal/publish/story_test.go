@@ -21,8 +21,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// story is the node a, whose server streams from b, or is the primary of b and c, told line by line; see
-// testdata/stories. The records are in a real store.
+// story simulates node a, which either streams from b or is the primary of b and c. It writes its
+// records to an in-memory store. See testdata/stories.
 type story struct {
 	t       *testing.T
 	cluster *memory.Cluster
@@ -31,12 +31,12 @@ type story struct {
 
 	state  publish.State
 	view   publish.View
-	status record.Status // of the leader
+	status record.Status // the leader's status
 	writes int
 }
 
-// TestStories plays testdata/stories/*.txt. After each "node" stands, indented, what a writes after one observation: a
-// line for each transaction, with its records and the reason.
+// TestStories runs testdata/stories/*.txt. The command "node" makes one observation. Each indented
+// line after it is an expected transaction, with its records and the reason.
 func TestStories(t *testing.T) {
 	t.Parallel()
 	script.Stories(t, "testdata/stories/*.txt", func(t *testing.T) func([]string) string {
@@ -56,15 +56,15 @@ func TestStories(t *testing.T) {
 			Mode: quorum.ModeQuorum, K: 1, Primary: quorum.Member{Node: "b", Incarnation: "1"}, Members: []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "c", Incarnation: "1"}},
 		}}))
 		s.follows()
-		return func(words []string) string {
-			said, err := s.order(words)
-			require.NoError(t, err, words)
-			return said
+		return func(content []string) string {
+			output, err := s.execute(content)
+			require.NoError(t, err, content)
+			return output
 		}
 	})
 }
 
-// follows has the server of a stream from b.
+// follows makes a stream from b.
 func (s *story) follows() {
 	s.view.Leads, s.view.Own.Follows = false, "b"
 	s.view.Server = pg.Status{
@@ -73,7 +73,7 @@ func (s *story) follows() {
 	}
 }
 
-// leads makes a the leader. b and c stream from it, and have all its WAL.
+// leads makes a the leader, with b and c streaming and caught up.
 func (s *story) leads() {
 	s.view.Leads, s.view.Own.Follows = true, ""
 	s.status = record.Status{Term: 2, Gate: "open", Spared: map[string]string{}}
@@ -85,7 +85,7 @@ func (s *story) leads() {
 	s.slots(at)
 }
 
-// slots has the server keep WAL for b and c.
+// slots creates the slots for b and c.
 func (s *story) slots(from pg.LSN) {
 	s.view.Server.Slots, s.view.Server.SlotsFrom = nil, map[string]pg.LSN{}
 	for _, node := range []string{"b", "c"} {
@@ -94,18 +94,18 @@ func (s *story) slots(from pg.LSN) {
 	}
 }
 
-// order takes one line. It returns what is to be shown.
-func (s *story) order(words []string) (string, error) {
-	v, rest := &s.view, strings.Join(words[1:], " ")
-	switch words[0] {
+// execute runs one command and returns its output.
+func (s *story) execute(content []string) (string, error) {
+	v, rest := &s.view, strings.Join(content[1:], " ")
+	switch content[0] {
 	case "node":
-		return s.look(), nil
+		return s.observe(), nil
 	case "after":
 		passed, err := time.ParseDuration(rest)
 		s.pass(passed)
 		return "", err
-	case "minute": // with an observation each second, in which so much WAL is written
-		return s.minute(words[1])
+	case "minute": // observe every second for a minute, writing BYTES of WAL each time
+		return s.minute(content[1])
 	case "follows":
 		s.follows()
 	case "leads":
@@ -122,11 +122,11 @@ func (s *story) order(words []string) (string, error) {
 		_, err := fmt.Sscan(rest, &v.Own.Pledge)
 		return "", err
 	case "copies":
-		v.Busy, v.Own.Why = rest != "no", "the data is copied from b"
+		v.Busy, v.Own.Why = rest != "no", "cloning the data from b"
 
-	case "away": // a node, from the server of a
+	case "away": // NODE disconnects from a
 		v.Server.Senders = slices.DeleteFunc(v.Server.Senders, func(w pg.Walsender) bool { return w.Name == rest+".1" })
-	case "has": // NODE BYTES less than a
+	case "has": // NODE BYTES, the node's lag
 		var node string
 		var less pg.LSN
 		_, err := fmt.Sscan(rest, &node, &less)
@@ -138,26 +138,26 @@ func (s *story) order(words []string) (string, error) {
 		return "", err
 	case "slot-lost":
 		v.Server.SlotsFrom[record.SlotName(rest)] = 0
-	case "answers": // the question of NODE
-		s.status.Spared = map[string]string{words[1]: words[2]}
+	case "answers": // NODE QUESTION
+		s.status.Spared = map[string]string{content[1]: content[2]}
 	case "says-of":
-		return s.opinion(rest), nil
+		return s.publishedStatus(rest), nil
 
-	case "new-agent": // which remembers nothing
+	case "new-agent": // restart the agent
 		s.state = publish.State{}
 	case "session-ends":
 		s.cluster.Expire(v.Session)
 		s.newSession()
-	case "deletes": // an operator
+	case "deletes": // KEY
 		_, err := s.store.Commit(s.t.Context(), dcs.Txn{Then: []dcs.Op{{Key: s.keys.Prefix() + rest, Delete: true}}})
 		return "", err
-	case "writes": // an operator, KEY VALUE
-		s.write(s.keys.Prefix()+words[1], []byte(strings.Join(words[2:], " ")))
+	case "writes": // KEY VALUE
+		s.write(s.keys.Prefix()+content[1], []byte(strings.Join(content[2:], " ")))
 	case "shows":
 		kv, err := s.store.Get(s.t.Context(), s.keys.Prefix()+rest)
 		return string(kv.Value), err
 	default:
-		return "", errors.New("unknown order")
+		return "", errors.New("unknown command")
 	}
 	return "", nil
 }
@@ -177,7 +177,7 @@ func (s *story) pass(d time.Duration) {
 	s.view.Now, s.view.Wall = s.view.Now.Add(d), s.view.Wall.Add(d)
 }
 
-// wal has so many bytes written, and received by all that stream.
+// wal writes the given number of bytes and replicates them to all streaming nodes.
 func (s *story) wal(text string) error {
 	var more pg.LSN
 	_, err := fmt.Sscan(text, &more)
@@ -200,22 +200,22 @@ func (s *story) minute(wal string) (string, error) {
 		if err := s.wal(wal); err != nil {
 			return "", err
 		}
-		s.look()
+		s.observe()
 	}
 	return fmt.Sprintf("%d transactions", s.writes-before), nil
 }
 
-// look is one observation, and what the node writes after it.
-func (s *story) look() string {
+// observe makes one observation and commits the resulting plans.
+func (s *story) observe() string {
 	kvs, err := s.store.List(s.t.Context(), s.keys.Prefix())
 	require.NoError(s.t, err)
 	s.view.Records = record.Parse(s.keys, kvs)
 	require.Empty(s.t, s.view.Records.Errs)
-	said := s.commit(publish.HidePause(s.view.Records)) + s.commit(s.state.Step(s.view))
+	output := s.commit(publish.HidePause(s.view.Records)) + s.commit(s.state.Step(s.view))
 	if s.view.Leads {
-		said += s.commit(s.state.Lead(s.view, s.status, 1)) + s.commit(publish.Pause(s.view.Records)) + s.commit(publish.Switchover(s.view.Records))
+		output += s.commit(s.state.Lead(s.view, s.status, 1)) + s.commit(publish.Pause(s.view.Records)) + s.commit(publish.Switchover(s.view.Records))
 	}
-	return said
+	return output
 }
 
 func (s *story) commit(plan publish.Plan) string {
@@ -231,22 +231,22 @@ func (s *story) commit(plan publish.Plan) string {
 		}
 		records = append(records, name)
 	}
-	said := strings.Join(records, ", ") + ": " + plan.Why + "\n"
+	output := strings.Join(records, ", ") + ": " + plan.Why + "\n"
 	if _, err := s.store.Commit(s.t.Context(), plan.Txn); err != nil {
-		return said + err.Error() + "\n"
+		return output + err.Error() + "\n"
 	}
 	s.state.Written(plan)
 	if len(plan.LostSlots) > 0 {
-		said += "warning: lost WAL: the slot of " + strings.Join(plan.LostSlots, ", ") + "\n"
+		output += "warning: lost WAL: the slot of " + strings.Join(plan.LostSlots, ", ") + "\n"
 	}
 	if plan.Ignored != "" {
-		said += "warning: not carried out: " + plan.Ignored + "\n"
+		output += "warning: ignored: " + plan.Ignored + "\n"
 	}
-	return said
+	return output
 }
 
-// opinion is what the leader has published of a node.
-func (s *story) opinion(node string) string {
+// publishedStatus returns the leader's published status of a node.
+func (s *story) publishedStatus(node string) string {
 	kv, err := s.store.Get(s.t.Context(), s.keys.Status())
 	require.NoError(s.t, err)
 	status, err := record.Decode[record.Status](kv.Key, kv.Value)

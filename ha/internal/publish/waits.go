@@ -8,14 +8,14 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// waits is since when this node has been in a state, and waited for one thing.
+// waits records since when this node has had the same state and reason for waiting.
 type waits struct {
 	state, why string
 	at         time.Time
 }
 
-// since is when the node got into the state that it is about to publish. before is what it has
-// published last, also by an agent before this one.
+// since returns when the node entered the state that it is about to publish. The before argument is
+// the last published record, which a previous agent may have written.
 func (w *waits) since(before, next record.Member, now time.Time) time.Time {
 	why := WithoutNumbers(next.Why)
 	if !w.at.IsZero() && w.state == next.State && w.why == why {
@@ -29,8 +29,8 @@ func (w *waits) since(before, next record.Member, now time.Time) time.Time {
 	return at
 }
 
-// WithoutNumbers is a reason without the words that have digits in them: positions and durations
-// change while the node waits for the same.
+// WithoutNumbers removes all words that contain digits from a reason. Positions and durations
+// change while the node is waiting for the same thing.
 func WithoutNumbers(why string) string {
 	words := strings.Fields(why)
 	kept := words[:0]

@@ -16,29 +16,28 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// AccessEvery is the time between two looks at whether the servers can connect to each other,
-// in TTLs.
+// AccessEvery is the interval between checks of the connections between servers, in TTLs.
 const AccessEvery = 3
 
-// Access is what a node knows of the connections between the servers that a failover would need.
+// Access checks the connections between servers that a failover would need.
 type Access struct {
-	Keeper pg.AccessKeeper // nil: nothing is looked after
+	Keeper pg.AccessKeeper // nil disables the checks
 
 	Timing timing.Timing
 	Clock  clock.Clock
 	Logger *slog.Logger
 
-	kept keptAccess // when the role was last looked at on a primary; belongs to Keep
+	kept keptAccess // the last check of the replication role; used only by Keep
 
-	failed map[string]time.Time // nodes whose last trials have failed, and since when; belongs to Watch
+	failed map[string]time.Time // since when connections to each node have failed; used only by Watch
 
-	mu      sync.Mutex // guards what follows
-	targets []Target   // other servers, as the last look showed them; none unless the node follows
-	role    []string   // what is wrong with the replication role, on a primary
-	trials  []string   // connections that have failed for some time, on a standby
+	mu      sync.Mutex // protects the fields below
+	targets []Target   // the servers to test; empty unless the node is following
+	role    []string   // problems with the replication role, on a primary
+	trials  []string   // persistent connection failures, on a standby
 }
 
-// keptAccess is when a primary last looked at the replication role.
+// keptAccess records a primary's last check of the replication role.
 type keptAccess struct {
 	generation uint64
 	role       pg.Role
@@ -46,21 +45,21 @@ type keptAccess struct {
 	trouble    bool
 }
 
-// Target is a server that this one may have to follow.
+// Target is a server that this node may have to follow.
 type Target struct {
 	Node    string
 	Server  pg.Upstream
-	Primary bool // it may be rewound from, too
+	Primary bool // also test the connection that pg_rewind needs
 }
 
-// Warnings are what is wrong with the connections, nil if there is nothing.
+// Warnings returns the current connection problems.
 func (a *Access) Warnings() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.Concat(a.role, a.trials)
 }
 
-// Keep has a primary look after the role by which other servers connect.
+// Keep periodically verifies and repairs, on a primary, the role with which other servers connect.
 func (a *Access) Keep(ctx context.Context, server pg.Status) {
 	now, kept, every := a.Clock.Now(), a.kept, AccessEvery*a.Timing.TTL
 	if kept.trouble {
@@ -69,45 +68,46 @@ func (a *Access) Keep(ctx context.Context, server pg.Status) {
 	if a.Keeper == nil || kept.generation == server.Generation && kept.role == server.Role && now.Sub(kept.at) < every {
 		return
 	}
-	asked, cancel := timectx.With(ctx, a.Clock, a.Timing.Request, "looking after the replication role")
+	asked, cancel := timectx.With(ctx, a.Clock, a.Timing.Request, "checking the replication role")
 	err := a.Keeper.KeepAccess(asked)
 	cancel()
 	if ctx.Err() != nil {
 		return
 	}
 	a.kept = keptAccess{server.Generation, server.Role, now, err != nil}
-	var said []string
+	var warnings []string
 	if err != nil {
-		said = []string{err.Error()}
+		warnings = []string{err.Error()}
 	}
-	a.tell(ctx, &a.role, said)
-	a.tell(ctx, &a.trials, nil)
+	a.report(ctx, &a.role, warnings)
+	a.report(ctx, &a.trials, nil)
 }
 
-// tell notes what is wrong. It logs when that begins, and when it is over.
-func (a *Access) tell(ctx context.Context, noted *[]string, said []string) {
+// report replaces the warnings in noted. It logs when problems first appear and when they are
+// resolved.
+func (a *Access) report(ctx context.Context, noted *[]string, warnings []string) {
 	a.mu.Lock()
 	before := *noted
-	*noted = said
+	*noted = warnings
 	a.mu.Unlock()
 	switch {
-	case len(said) > 0 && len(before) == 0:
-		a.Logger.WarnContext(ctx, "servers cannot connect to each other, replication would fail after a failover", "error", strings.Join(said, "; "))
-	case len(said) == 0 && len(before) > 0:
+	case len(warnings) > 0 && len(before) == 0:
+		a.Logger.WarnContext(ctx, "servers cannot connect to each other; replication would fail after a failover", "error", strings.Join(warnings, "; "))
+	case len(warnings) == 0 && len(before) > 0:
 		a.Logger.InfoContext(ctx, "servers can connect to each other again")
 	}
 }
 
-// Aim notes which servers a standby may have to follow.
-func (a *Access) Aim(ctx context.Context, targets []Target) {
-	a.tell(ctx, &a.role, nil)
+// SetTargets sets the servers that a standby may have to follow.
+func (a *Access) SetTargets(ctx context.Context, targets []Target) {
+	a.report(ctx, &a.role, nil)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.targets = targets
 }
 
-// Watch has a standby try the connections that it would need after a failover. It is not
-// the loop's work: a server that does not answer must not hold an election up.
+// Watch periodically tests the connections that a standby would need after a failover. It runs
+// outside the node's loop so that an unresponsive server cannot delay an election.
 func (a *Access) Watch(ctx context.Context) {
 	if a.Keeper == nil {
 		return
@@ -121,15 +121,15 @@ func (a *Access) Watch(ctx context.Context) {
 	}
 }
 
-// try tries all connections once, and reports whether one has failed. That is said after
-// two TTLs: the record of a node that was stopped has gone by then.
+// try tests every connection once and reports whether any failed. A failure becomes a warning after
+// two TTLs, by which time the record of a stopped node has expired.
 func (a *Access) try(ctx context.Context) bool {
 	a.mu.Lock()
 	targets := a.targets
-	a.targets = nil // a node that follows names them at each look
+	a.targets = nil // a following node sets them again in every step
 	a.mu.Unlock()
 	failed := map[string]time.Time{}
-	var said []string
+	var warnings []string
 	for _, target := range targets {
 		err := a.Keeper.TryAccess(ctx, target.Server, target.Primary)
 		if ctx.Err() != nil {
@@ -145,10 +145,10 @@ func (a *Access) try(ctx context.Context) bool {
 		}
 		failed[target.Node] = since
 		if now.Sub(since) >= 2*a.Timing.TTL {
-			said = append(said, fmt.Sprintf("this node could not follow %s: %s", target.Node, err))
+			warnings = append(warnings, fmt.Sprintf("this node would be unable to follow %s: %s", target.Node, err))
 		}
 	}
 	a.failed = failed
-	a.tell(ctx, &a.trials, said)
+	a.report(ctx, &a.trials, warnings)
 	return len(failed) > 0
 }

@@ -18,30 +18,30 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// keptRole is a controller whose servers cannot always be connected to.
-type keptRole struct {
+// fakeAccess is a pg.AccessKeeper whose connections can be made to fail.
+type fakeAccess struct {
 	mu     sync.Mutex
-	broken map[string]bool // by host; "" is the replication role here
-	looks  int
+	broken map[string]bool // by host; "" is the local replication role
+	checks int
 	tries  int
 	rewind []string
 }
 
-func (k *keptRole) fails(host string) error {
+func (k *fakeAccess) fails(host string) error {
 	if k.broken[host] {
 		return errors.New("password not accepted")
 	}
 	return nil
 }
 
-func (k *keptRole) KeepAccess(context.Context) error {
+func (k *fakeAccess) KeepAccess(context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.looks++
+	k.checks++
 	return k.fails("")
 }
 
-func (k *keptRole) TryAccess(_ context.Context, up pg.Upstream, rewind bool) error {
+func (k *fakeAccess) TryAccess(_ context.Context, up pg.Upstream, rewind bool) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.tries++
@@ -51,14 +51,14 @@ func (k *keptRole) TryAccess(_ context.Context, up pg.Upstream, rewind bool) err
 	return k.fails(up.Host)
 }
 
-func (k *keptRole) set(host string, broken bool) {
+func (k *fakeAccess) set(host string, broken bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.broken[host] = broken
 }
 
-// count is how often other servers were connected to.
-func (k *keptRole) count() int {
+// count returns the number of connection attempts.
+func (k *fakeAccess) count() int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.tries
@@ -68,13 +68,13 @@ func accessOf(keeper pg.AccessKeeper, log *bytes.Buffer) *Access {
 	return &Access{Keeper: keeper, Timing: timing.Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.NewTextHandler(log, nil))}
 }
 
-// TestAccessIsTried: a standby says which nodes it could not follow, and since when they
-// should answer.
+// TestAccessIsTried verifies that a standby warns about nodes that it has been unable to connect to
+// for a while.
 func TestAccessIsTried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		postgres := &keptRole{broken: map[string]bool{"c": true}}
+		postgres := &fakeAccess{broken: map[string]bool{"c": true}}
 		a := accessOf(postgres, &log)
 		targets := []Target{{Node: "b", Server: pg.Upstream{Host: "b"}, Primary: true}, {Node: "c", Server: pg.Upstream{Host: "c"}}}
 		ctx, end := context.WithCancel(t.Context())
@@ -82,37 +82,38 @@ func TestAccessIsTried(t *testing.T) {
 		wait.Go(func() { a.Watch(ctx) })
 		follow := func(d time.Duration) {
 			for range int(d / a.Timing.Observe) {
-				a.Aim(ctx, targets)
+				a.SetTargets(ctx, targets)
 				time.Sleep(a.Timing.Observe)
 			}
 		}
 		follow(2 * a.Timing.TTL)
-		require.Empty(t, a.Warnings(), "it may pass")
+		require.Empty(t, a.Warnings(), "no warning during the grace period")
 		follow(time.Minute)
-		require.Equal(t, []string{"this node could not follow c: password not accepted"}, a.Warnings())
+		require.Equal(t, []string{"this node would be unable to follow c: password not accepted"}, a.Warnings())
 		postgres.set("c", false)
 		follow(time.Minute)
 		require.Empty(t, a.Warnings())
 		before := postgres.count()
 		follow(time.Hour)
-		require.LessOrEqual(t, postgres.count()-before, 2*2*60+2, "seldom")
-		time.Sleep(time.Minute) // it does not follow any more
+		require.LessOrEqual(t, postgres.count()-before, 2*2*60+2, "too many connection attempts")
+		time.Sleep(time.Minute) // the node has stopped following
 		before = postgres.count()
 		time.Sleep(time.Hour)
 		require.Equal(t, before, postgres.count())
 		end()
 		wait.Wait()
-		require.NotContains(t, postgres.rewind, "c", "only the primary is rewound from")
-		require.Equal(t, 2, strings.Count(log.String(), "\n"), "one line when it begins, one when it is over: %s", log.String())
+		require.NotContains(t, postgres.rewind, "c", "the rewind connection is tested only for the primary")
+		require.Equal(t, 2, strings.Count(log.String(), "\n"), "expected one line at the start and one at the end: %s", log.String())
 	})
 }
 
-// TestRoleIsLookedAfter by a new primary at once, and seldom after that.
-func TestRoleIsLookedAfter(t *testing.T) {
+// TestRoleIsChecked verifies that a new primary checks the replication role immediately, and rarely
+// after that.
+func TestRoleIsChecked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		postgres := &keptRole{broken: map[string]bool{"": true}}
+		postgres := &fakeAccess{broken: map[string]bool{"": true}}
 		a := accessOf(postgres, &log)
 		serves := func(d time.Duration) {
 			for range int(d / a.Timing.Observe) {
@@ -125,9 +126,9 @@ func TestRoleIsLookedAfter(t *testing.T) {
 		postgres.set("", false)
 		serves(a.Timing.TTL)
 		require.Empty(t, a.Warnings())
-		before := postgres.looks
+		before := postgres.checks
 		serves(time.Hour)
-		require.LessOrEqual(t, postgres.looks-before, 2*60)
+		require.LessOrEqual(t, postgres.checks-before, 2*60)
 		require.Equal(t, 2, strings.Count(log.String(), "\n"), log.String())
 	})
 }

@@ -1,6 +1,7 @@
-// Package reach finds out which other nodes a node can reach.
+// Package reach determines which other nodes a node can reach.
 //
-// A replica misses the primary when it has been asked for no promise, and the server of the primary has not answered, for a while:
-// Primary. Peers and Access find out beforehand whether a node could reach the agents and the PostgreSQL servers of the others in a
-// failover. What is wrong there is a warning of the node until it is put right.
+// [Primary] is a replica's failure detector. It suspects the primary when the heartbeats have
+// stopped and the primary's server does not respond. [Peers] and [Access] check in advance that the
+// node could reach the other agents and PostgreSQL servers during a failover. Their failures are
+// reported as warnings until they are fixed.
 package reach

@@ -19,32 +19,33 @@ import (
 // probeEvery is how often a node probes its connection to each other node.
 const probeEvery = 30 * time.Second
 
-// Peers probes the connections to the other nodes. They are needed only while the
-// store is away, and then it is too late to find out that a password is wrong.
+// Peers probes the connections to the other agents. A store outage depends on these connections,
+// and is too late a time to discover a wrong password.
 type Peers struct {
-	Prober leadership.PeerProber // nil: nothing is probed
-	Prefix string                // of the cluster's keys
-	// Others returns the other nodes that the store shows; false while it is away, or was not read yet.
+	Prober leadership.PeerProber // nil disables probing
+	Prefix string                // the prefix of the cluster's keys
+	// Others returns the other nodes in the store. It returns false if the store is unavailable or
+	// has not been read yet.
 	Others func() ([]leadership.Peer, bool)
 
 	Timing timing.Timing
 	Clock  clock.Clock
 	Logger *slog.Logger
 
-	failed map[string]*peerFailure  // by the name of the node; belongs to Watch
-	said   atomic.Pointer[[]string] // what the node says of connections that are broken
+	failed   map[string]*peerFailure  // by node name; used only by Watch
+	warnings atomic.Pointer[[]string] // the current warnings
 }
 
-// peerFailure is a connection whose last probes have failed.
+// peerFailure describes a connection whose recent probes have failed.
 type peerFailure struct {
 	since time.Time
-	text  string // what people are told, "" before that
+	text  string // the warning; "" until the failure is reported
 }
 
-// Warnings are one for each node that cannot be asked, sorted; nil if there is none.
+// Warnings returns a sorted list with one warning for each unreachable node.
 func (p *Peers) Warnings() []string {
-	if said := p.said.Load(); said != nil {
-		return *said
+	if warnings := p.warnings.Load(); warnings != nil {
+		return *warnings
 	}
 	return nil
 }
@@ -56,14 +57,13 @@ func (p *Peers) Watch(ctx context.Context) {
 	}
 	p.failed = map[string]*peerFailure{}
 	for pause := p.Timing.Observe; timectx.Sleep(ctx, p.Clock, pause) == nil; {
-		pause = p.look(ctx)
+		pause = p.probeAll(ctx)
 	}
 }
 
-// look probes every node that the store shows, and returns when to look again. While the
-// store is away there is nothing to find out: the node then asks for promises, or is
-// asked.
-func (p *Peers) look(ctx context.Context) (pause time.Duration) {
+// probeAll probes every node in the store and returns the pause before the next round. It does
+// nothing while the store is unavailable, because the connections are then in use for promises.
+func (p *Peers) probeAll(ctx context.Context) (pause time.Duration) {
 	peers, seen := p.Others()
 	if !seen {
 		return p.Timing.Observe
@@ -75,28 +75,28 @@ func (p *Peers) look(ctx context.Context) (pause time.Duration) {
 	}
 	for name := range p.failed {
 		if !slices.ContainsFunc(peers, func(peer leadership.Peer) bool { return peer.Name == name }) {
-			p.mended(ctx, name, "the node has left the cluster")
+			p.restored(ctx, name, "the node has left the cluster")
 		}
 	}
 	var texts []string
 	for i, peer := range peers {
 		if errs[i] == nil {
-			p.mended(ctx, peer.Name, "it answers")
+			p.restored(ctx, peer.Name, "it responds")
 			continue
 		}
 		text := p.fails(ctx, peer.Name, errs[i])
 		if text == "" {
-			pause = min(pause, p.patience())
+			pause = min(pause, p.gracePeriod())
 			continue
 		}
 		texts = append(texts, text)
 	}
 	slices.Sort(texts)
-	p.said.Store(&texts)
+	p.warnings.Store(&texts)
 	return pause
 }
 
-// probe asks all at once and returns what came of it, in their order.
+// probe probes all peers concurrently and returns their errors in the same order.
 func (p *Peers) probe(ctx context.Context, peers []leadership.Peer) []error {
 	errs := make([]error, len(peers))
 	asked, cancel := timectx.With(ctx, p.Clock, p.Timing.Request, "probing the connections to other nodes")
@@ -109,11 +109,11 @@ func (p *Peers) probe(ctx context.Context, peers []leadership.Peer) []error {
 	return errs
 }
 
-// patience is how long a connection may fail before that is said: the record of a node
-// that is off has gone by then.
-func (p *Peers) patience() time.Duration { return 2 * p.Timing.TTL }
+// gracePeriod returns how long a connection may fail before it is reported. By then the record of a
+// stopped node has expired.
+func (p *Peers) gracePeriod() time.Duration { return 2 * p.Timing.TTL }
 
-// fails notes a failure. It returns what to tell people, "" if it may pass by itself.
+// fails records a failure. It returns the warning, or "" during the grace period.
 func (p *Peers) fails(ctx context.Context, name string, err error) string {
 	failure := p.failed[name]
 	if failure == nil {
@@ -121,17 +121,17 @@ func (p *Peers) fails(ctx context.Context, name string, err error) string {
 		return ""
 	}
 	if failure.text == "" {
-		if p.Clock.Since(failure.since) < p.patience() {
+		if p.Clock.Since(failure.since) < p.gracePeriod() {
 			return ""
 		}
 		p.Logger.WarnContext(ctx, "peer connection is broken; without it the primary stops when the store is unavailable", "peer", name, "error", err)
 	}
-	failure.text = fmt.Sprintf("its peer connection to %s is broken: %v; without it the primary stops when the store is away", name, err)
+	failure.text = fmt.Sprintf("the peer connection to %s is broken: %v; without it the primary stops when the store is unavailable", name, err)
 	return failure.text
 }
 
-// mended notes that a failure is over.
-func (p *Peers) mended(ctx context.Context, name, why string) {
+// restored records that a connection is no longer failing.
+func (p *Peers) restored(ctx context.Context, name, why string) {
 	if failure := p.failed[name]; failure != nil && failure.text != "" {
 		p.Logger.InfoContext(ctx, "peer connection restored", "peer", name, "because", why,
 			"after", p.Clock.Since(failure.since).Round(time.Second).String())

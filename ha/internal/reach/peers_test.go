@@ -19,7 +19,7 @@ import (
 	"github.com/pghad/pghad/ha/timing"
 )
 
-// probed are peers of which some cannot be asked.
+// probed is a PeerProber whose connections can be made to fail.
 type probed struct {
 	mu     sync.Mutex
 	broken map[string]bool
@@ -48,9 +48,9 @@ func (p *probed) count() int {
 	return p.probes
 }
 
-// TestBrokenPeerConnectionIsSaid: with one line when it begins, one when it is over, and
-// in what the node publishes meanwhile. A node that is off is no broken connection.
-func TestBrokenPeerConnectionIsSaid(t *testing.T) {
+// TestBrokenPeerConnectionIsReported verifies that a broken connection is logged when it starts and
+// ends, and is a warning in between. A node that is down does not count as a broken connection.
+func TestBrokenPeerConnectionIsReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
@@ -77,15 +77,15 @@ func TestBrokenPeerConnectionIsSaid(t *testing.T) {
 		go func() { p.Watch(ctx); close(done) }()
 
 		time.Sleep(time.Hour)
-		require.Zero(t, peers.count(), "nothing is known of the store yet")
+		require.Zero(t, peers.count(), "no probes before the store has been read")
 		shows("b", "c", "d")
 		time.Sleep(p.Timing.TTL)
-		shows("b", "c") // d was off, and its record has gone
-		require.Empty(t, p.Warnings(), "it may pass")
+		shows("b", "c") // d was down, and its record has expired
+		require.Empty(t, p.Warnings(), "no warning during the grace period")
 		time.Sleep(time.Minute)
-		require.Equal(t, []string{"its peer connection to b is broken: password is wrong; without it the primary stops when the store is away"}, p.Warnings())
+		require.Equal(t, []string{"the peer connection to b is broken: password is wrong; without it the primary stops when the store is unavailable"}, p.Warnings())
 		time.Sleep(time.Hour)
-		require.Less(t, peers.count(), 2*60*4, "not often")
+		require.Less(t, peers.count(), 2*60*4, "too many probes")
 		peers.set("b", false)
 		time.Sleep(time.Minute)
 		require.Empty(t, p.Warnings())

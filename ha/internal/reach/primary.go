@@ -19,9 +19,9 @@ import (
 // If that does not respond, it also probes the other replicas. A replica that cannot reach them
 // either draws no conclusion, because the fault may be in its own link or in the whole network.
 type Primary struct {
-	Pinger pg.Pinger            // nil disables the detector
-	Bound  func() time.Duration // remaining time of this node's promise not to vote
-	Tell   func()               // called when the result of Suspicion has changed
+	Pinger   pg.Pinger            // nil disables the detector
+	Bound    func() time.Duration // remaining time of this node's promise not to vote
+	OnChange func()               // called when the result of Suspicion has changed
 	// Promised wakes the detector after a heartbeat, while the process is awake anyway. That costs
 	// less than a timer of its own. It may be nil.
 	Promised chan struct{}
@@ -56,8 +56,8 @@ type Suspicion struct {
 	Reaches     []string
 }
 
-// Aim sets the primary to monitor.
-func (p *Primary) Aim(watched Watched) {
+// SetTarget sets the primary to monitor.
+func (p *Primary) SetTarget(watched Watched) {
 	p.mu.Lock()
 	before := p.watched
 	if before.Term != watched.Term {
@@ -84,7 +84,7 @@ func (p *Primary) Heard() {
 	p.suspicion.Missing = 0
 	p.mu.Unlock()
 	if missed {
-		p.Tell()
+		p.OnChange()
 	}
 	p.wake()
 }
@@ -106,7 +106,7 @@ func (p *Primary) conclude(term uint64, s Suspicion) {
 	p.suspicion = s
 	p.mu.Unlock()
 	if s.Missing != before.Missing || s.Unreachable != before.Unreachable || !slices.Equal(s.Reaches, before.Reaches) {
-		p.Tell()
+		p.OnChange()
 	}
 }
 

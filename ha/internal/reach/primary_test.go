@@ -55,7 +55,7 @@ func (n *network) after(d time.Duration) Suspicion {
 }
 
 func (n *network) aim(doubted bool) {
-	n.Aim(Watched{
+	n.SetTarget(Watched{
 		Term: 7, Server: pg.Upstream{Host: "a"}, Heartbeats: true, Doubted: doubted,
 		Peers: []Target{{Node: "b", Server: pg.Upstream{Host: "b"}}}, Voters: 1,
 	})
@@ -66,7 +66,7 @@ func monitor(t *testing.T, refuse bool, test func(*testing.T, *network)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		n := &network{refuse: refuse, heartbeats: true, heard: time.Now()}
-		n.Primary = &Primary{Pinger: n, Timing: timing.Timing{}.Defaults(), Clock: clock.New(), Tell: func() {}, Bound: func() time.Duration {
+		n.Primary = &Primary{Pinger: n, Timing: timing.Timing{}.Defaults(), Clock: clock.New(), OnChange: func() {}, Bound: func() time.Duration {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			return max(n.Timing.Promise()-time.Since(n.heard), 0)

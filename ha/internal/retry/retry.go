@@ -1,18 +1,18 @@
-// Package retry keeps when something that has failed may be tried again.
+// Package retry implements backoff for failed operations.
 package retry
 
 import "time"
 
-// Pause is why something has failed, and from when on it may be tried again. The zero Pause keeps nothing from being
-// tried.
+// Pause holds the reason for a failure and the earliest time for a retry. The zero Pause allows an
+// immediate attempt.
 type Pause struct {
 	Why   string
 	Until time.Time
 
-	last time.Duration // how long it was, if pauses grow
+	last time.Duration // the length of the previous pause
 }
 
-// Reason is why it may not be tried now, "" once it may.
+// Reason returns the reason for the failure while the pause lasts, and "" afterward.
 func (p Pause) Reason(now time.Time) string {
 	if !now.Before(p.Until) {
 		return ""
@@ -20,7 +20,7 @@ func (p Pause) Reason(now time.Time) string {
 	return p.Why
 }
 
-// Grow makes the next pause, twice as long as the one before.
+// Grow starts a new pause that is twice as long as the previous one, within first and longest.
 func (p *Pause) Grow(why string, now time.Time, first, longest time.Duration) {
 	p.last = min(max(first, 2*p.last), longest)
 	p.Why, p.Until = why, now.Add(p.last)

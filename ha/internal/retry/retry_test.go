@@ -9,7 +9,8 @@ import (
 	"github.com/pghad/pghad/ha/internal/retry"
 )
 
-// TestPauses: each pause is twice as long as the one before, up to the longest, and begins anew when it has worked.
+// TestPauses verifies that each pause doubles up to the maximum, and that the zero value starts
+// over.
 func TestPauses(t *testing.T) {
 	t.Parallel()
 	now, p := time.Unix(0, 0), retry.Pause{}

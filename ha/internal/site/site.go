@@ -1,4 +1,5 @@
-// Package site asks the servers of the other cluster, which a standby cluster follows or is to follow.
+// Package site queries the servers of the source cluster, which a standby cluster follows or is
+// about to follow.
 package site
 
 import (
@@ -19,10 +20,10 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// confirmEvery is between two questions whether a server holds everything.
+// confirmEvery is the polling interval of Confirm.
 const confirmEvery = 50 * time.Millisecond
 
-// Config says who asks.
+// Config contains the dependencies and the identity of the local node.
 type Config struct {
 	Postgres interface {
 		Identify(ctx context.Context, up pg.Upstream) (pg.Remote, error) // as in pg.Follower
@@ -31,28 +32,29 @@ type Config struct {
 	Logger  *slog.Logger
 	Timing  timing.Timing
 	Cluster string
-	Name    string // of this node
-	Host    string // of its server
+	Name    string // this node's name
+	Host    string // the address of this node's server
 	Port    int
-	// SearchEvery is the time between two questions to all servers while one is followed.
+	// SearchEvery is the interval for querying all servers while the node is streaming from one.
 	SearchEvery time.Duration
 }
 
-// Site is the other cluster. It belongs to one goroutine at a time.
+// Site represents the source cluster. It is not safe for concurrent use.
 type Site struct {
 	Config
-	Source []pg.Upstream // its configured servers
-	System string        // the system identifier of this cluster, "" if it has none yet
+	Source []pg.Upstream // the configured servers
+	System string        // this cluster's system identifier, or "" if it has none yet
 
-	From    standby.Server // that this node streams from or is to
-	Trouble string         // why none can be followed, "" if one can
+	From    standby.Server // the chosen upstream
+	Trouble string         // why no server can be followed, or ""
 
-	asked    time.Time // when From has answered last
-	searched time.Time // when all of them were asked last
+	asked    time.Time // when From last responded
+	searched time.Time // when all servers were last queried
 }
 
-// Choose returns the server to stream from, zero if none answers: Trouble says why. While this node's server streams only its source is asked,
-// about how far that is; all of them now and then, because another one may have become the primary.
+// Choose returns the server to stream from. If none responds, it returns zero and sets Trouble.
+// While the local server is streaming, Choose normally queries only the position of its upstream.
+// It occasionally queries all servers, because another one may have become the primary.
 func (s *Site) Choose(ctx context.Context, own pg.Status) pg.Upstream {
 	now, up := s.Clock.Now(), s.From.Upstream
 	listed := false
@@ -77,20 +79,21 @@ func (s *Site) Choose(ctx context.Context, own pg.Status) pg.Upstream {
 	s.searched, s.Trouble = s.Clock.Now(), ""
 	if err != nil {
 		if streams {
-			return up // it knows better
+			return up // the stream works even though the queries failed
 		}
 		s.Trouble = err.Error()
 		return pg.Upstream{}
 	}
 	if found.Upstream != up {
-		s.Logger.InfoContext(ctx, "server of the other cluster found", "address", found.Upstream.Address(), "primary", !found.Remote.Standby,
+		s.Logger.InfoContext(ctx, "selected a server of the source cluster", "address", found.Upstream.Address(), "primary", !found.Remote.Standby,
 			"timeline", found.Remote.Lineage.Timeline)
 	}
 	s.From, s.asked = found, s.searched
 	return found.Upstream
 }
 
-// Report is what the cluster's status says of the source; trouble is why its stream does not work, "" if it does.
+// Report describes the source for the cluster's status. The trouble argument is the reason why
+// streaming fails, or "".
 func (s *Site) Report(own pg.Status, trouble string) *record.Source {
 	remote, holds := s.From.Remote, own.Held().LSN
 	if s.From.Upstream.IsZero() {
@@ -98,14 +101,14 @@ func (s *Site) Report(own pg.Status, trouble string) *record.Source {
 	}
 	return &record.Source{
 		Address: s.From.Upstream.Address(), Primary: !remote.Standby, Timeline: remote.Lineage.Timeline,
-		Streams: own.StreamsFrom(s.From.Upstream) && trouble == "", // a receiver without its slot begins time and again
+		Streams: own.StreamsFrom(s.From.Upstream) && trouble == "", // a receiver whose slot is missing reconnects repeatedly
 		Lag:     uint64(remote.Flushed - min(remote.Flushed, holds)),
 		Trouble: cmp.Or(s.Trouble, trouble),
 	}
 }
 
-// servers are the configured servers, as this node streams from them. The name is none of a member
-// of a quorum: the other cluster does not take this node for one of its own.
+// servers returns the configured servers as upstreams. The application name is not a valid member
+// name, so the source cluster does not mistake this node for one of its own.
 func (s *Site) servers() []pg.Upstream {
 	var all []pg.Upstream
 	for _, up := range s.Source {
@@ -117,7 +120,7 @@ func (s *Site) servers() []pg.Upstream {
 	return all
 }
 
-// Search asks all servers, and chooses one.
+// Search queries all servers and chooses the best one.
 func (s *Site) Search(ctx context.Context) (standby.Server, error) {
 	var (
 		answered []standby.Server
@@ -133,28 +136,28 @@ func (s *Site) Search(ctx context.Context) (standby.Server, error) {
 	}
 	found, ok := standby.Choose(answered, s.From.Upstream)
 	if !ok {
-		return found, errors.New("no server of the other cluster can be followed: " + strings.Join(failed, "; "))
+		return found, errors.New("cannot follow any server of the source cluster: " + strings.Join(failed, "; "))
 	}
 	return found, nil
 }
 
-// Identify asks a server what it is. Its data must be that of this cluster.
+// Identify queries a server's identity and verifies that it has this cluster's system identifier.
 func (s *Site) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, error) {
-	asked, cancel := timectx.With(ctx, s.Clock, s.Timing.Request, "asking "+up.Address()+" who it is")
+	asked, cancel := timectx.With(ctx, s.Clock, s.Timing.Request, "asking "+up.Address()+" for its identity")
 	defer cancel()
 	remote, err := s.Postgres.Identify(asked, up)
 	if err != nil {
 		return remote, err
 	}
 	if s.System != "" && remote.SystemID != s.System {
-		return remote, fmt.Errorf("the server at %s is of system %s, and this cluster of %s", up.Address(), remote.SystemID, s.System)
+		return remote, fmt.Errorf("the server at %s has system identifier %s, but this cluster has %s", up.Address(), remote.SystemID, s.System)
 	}
 	return remote, nil
 }
 
-// Confirm asks the servers until one of them, a standby, holds the end of this cluster's WAL.
+// Confirm polls the servers until a standby among them has flushed this cluster's WAL up to end.
 func (s *Site) Confirm(ctx context.Context, limit time.Duration, end pg.Position) error {
-	ctx, cancel := timectx.With(ctx, s.Clock, limit, "answer of the other cluster")
+	ctx, cancel := timectx.With(ctx, s.Clock, limit, "confirmation from the other cluster")
 	defer cancel()
 	most := pg.LSN(0)
 	for {
@@ -171,8 +174,8 @@ func (s *Site) Confirm(ctx context.Context, limit time.Duration, end pg.Position
 			continue
 		}
 		if most == 0 {
-			return fmt.Errorf("no server of the other cluster has said that it holds everything, up to %s", end)
+			return fmt.Errorf("no server of the other cluster confirmed that it has all WAL up to %s", end)
 		}
-		return fmt.Errorf("the other cluster lacks the last %d bytes of WAL: it holds %s of %s", end.LSN-most, most, end.LSN)
+		return fmt.Errorf("the other cluster is missing the last %d bytes of WAL: it has %s, but needs %s", end.LSN-most, most, end.LSN)
 	}
 }

@@ -1,8 +1,10 @@
-// Package slots decides which replication slots a server keeps, and when they are looked after. It is pure: the same
-// state and the same view give the same plan. Package ha observes, and has the server keep the slots of a plan.
+// Package slots decides which replication slots a server should have and when to update them. It
+// performs no I/O: the same state and view always give the same plan. Package ha applies the plan
+// to the server.
 //
-// Each server has a physical slot for every other node, also while it is a standby: after a failover the others stream
-// from it, and need WAL that they have not received from the primary before.
+// Every server, including a standby, has a physical slot for each of the other nodes. After a
+// failover they stream from it, and may need WAL that they had not received from the former
+// primary.
 package slots
 
 import (
@@ -13,37 +15,37 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// View is what a node knows when it decides.
+// View is the input of the decision.
 type View struct {
 	Now   time.Time
-	Every time.Duration // so often slots are moved on
+	Every time.Duration // the interval for advancing slots
 
 	Name    string
 	Records record.Cluster
 	Server  pg.Status
-	Wanted  []pg.Slot // by the settings: they are permanent
+	Wanted  []pg.Slot // the configured permanent slots
 }
 
-// State is when the slots of a server were last as they should be.
+// State records the last successful update of the slots.
 type State struct {
 	generation uint64
 	role       pg.Role
 	at         time.Time
 }
 
-// Plan is what the slots are to be. Those that it does not name are left as they are.
+// Plan lists the desired slots. Slots that it does not list are left alone.
 type Plan struct {
-	Why   string // "": nothing is due
+	Why   string // "" if no update is due
 	Slots []pg.Slot
 }
 
-// Step says whether the slots have to be looked after. While none is missing they are moved on every so often: what they
-// keep until then is little, and each time costs the server a query.
+// Step decides whether the slots need an update. If none is missing, they are advanced only
+// periodically, because they retain little WAL in between and each update costs a query.
 func (s *State) Step(v View) Plan {
 	plan := Plan{Slots: append(v.nodes(), v.permanent()...)}
 	for _, slot := range plan.Slots {
 		switch there := slices.Contains(v.Server.Slots, slot.Name); {
-		case slot.Logical(): // the server does not say which it has
+		case slot.Logical(): // the server's status does not list logical slots
 		case slot.Absent && there:
 			plan.Why = slot.Name + " is not needed"
 		case !slot.Absent && !there:
@@ -54,30 +56,31 @@ func (s *State) Step(v View) Plan {
 	}
 	switch {
 	case s.generation != v.Server.Generation || s.role != v.Server.Role:
-		plan.Why = "not looked after yet"
+		plan.Why = "not updated yet"
 	case plan.Why == "" && v.Now.Sub(s.at) >= v.Every:
-		plan.Why = "moved on"
+		plan.Why = "periodic advance"
 	}
 	return plan
 }
 
-// Kept notes what came of a plan.
-func (s *State) Kept(v View, err error) {
+// Applied records the result of applying a plan.
+func (s *State) Applied(v View, err error) {
 	*s = State{}
 	if err == nil {
 		*s = State{v.Server.Generation, v.Server.Role, v.Now}
 	}
 }
 
-// lost reports whether a slot is there and keeps no WAL: it has reached its limit.
+// lost reports whether a slot exists but no longer retains WAL because it exceeded its limit.
 func (v View) lost(name string) bool {
 	from, there := v.Server.SlotsFrom[name]
 	return there && from == 0
 }
 
-// nodes are the slots of the other nodes: of each that is recorded or publishes itself. They are moved on to what the node
-// has flushed on this server's timeline: a position on another one may lie beyond the switch, and the WAL before it is
-// what a rewind needs. Nodes that an operator has removed have none.
+// nodes returns a slot for every other node that is recorded or has a member record. Each slot is
+// advanced to the node's flush position only if the node is on this server's timeline. A position
+// on another timeline may be past the switch point, and a rewind needs the WAL before that point.
+// The slots of nodes that an operator removed are dropped.
 func (v View) nodes() []pg.Slot {
 	var nodes []string
 	for _, m := range v.Records.Quorum.Value.D() {
@@ -95,7 +98,7 @@ func (v View) nodes() []pg.Slot {
 		slot := pg.Slot{Name: record.SlotName(node)}
 		member, present := v.Records.Member(node)
 		if !present && v.lost(slot.Name) {
-			continue // made anew before its node is back, it would hold WAL that is of no use
+			continue // recreating it before the node returns would retain useless WAL
 		}
 		if present && member.Timeline == v.Server.Timeline {
 			slot.Advance = pg.LSN(member.XlogLSN)
@@ -110,8 +113,9 @@ func (v View) nodes() []pg.Slot {
 	return all
 }
 
-// permanent are the slots that the settings name, and that of the archive. On a primary they stay where they are used.
-// Elsewhere physical ones follow those of the primary, and logical ones are not to be.
+// permanent returns the configured slots and the archive slot. On a primary, their consumers
+// advance them. On a standby, physical slots follow the primary's positions and logical slots are
+// dropped.
 func (v View) permanent() []pg.Slot {
 	primary, leader := v.Server.IsPrimary(), v.Records.Status.Value
 	all := slices.Clone(v.Wanted)
@@ -122,7 +126,7 @@ func (v View) permanent() []pg.Slot {
 		}
 	}
 	at, archives := leader.Slots[pg.ArchiveSlot]
-	settled := leader.Gate == "open" || leader.Source != nil // before that a leader does not say whether it archives
+	settled := leader.Gate == "open" || leader.Source != nil // until then, the leader does not publish its archive slot
 	if !primary && (archives || settled && slices.Contains(v.Server.Slots, pg.ArchiveSlot)) {
 		all = append(all, pg.Slot{Name: pg.ArchiveSlot, Advance: at, Absent: !archives})
 	}

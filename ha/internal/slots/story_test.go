@@ -18,15 +18,15 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// story is the node a, on timeline 2, and the slots of its server, told line by line; see testdata/stories.
+// story simulates the slots of node a, which is on timeline 2. See testdata/stories.
 type story struct {
 	state slots.State
 	view  slots.View
-	fails error // the server cannot make a slot
+	fails error // the error from creating slots
 }
 
-// TestStories plays testdata/stories/*.txt. After each "node" stands, indented, whether a looks after its slots, and
-// which it has then.
+// TestStories runs testdata/stories/*.txt. The command "node" runs one step. If the slots are
+// updated, the indented line after it shows the reason and the resulting slots.
 func TestStories(t *testing.T) {
 	t.Parallel()
 	script.Stories(t, "testdata/stories/*.txt", func(t *testing.T) func([]string) string {
@@ -36,15 +36,15 @@ func TestStories(t *testing.T) {
 			Server: pg.Status{Health: pg.HealthAlive, Role: pg.RolePrimary, Timeline: 2, Generation: 1, SlotsFrom: map[string]pg.LSN{}},
 		}}
 		return func(words []string) string {
-			said, err := s.order(words)
+			output, err := s.execute(words)
 			require.NoError(t, err, words)
-			return said
+			return output
 		}
 	})
 }
 
-// order takes one line. It returns what is to be shown.
-func (s *story) order(words []string) (string, error) {
+// execute runs one command and returns its output.
+func (s *story) execute(words []string) (string, error) {
 	v, rest := &s.view, strings.Join(words[1:], " ")
 	switch words[0] {
 	case "node":
@@ -80,12 +80,12 @@ func (s *story) order(words []string) (string, error) {
 		at, err := pg.ParseLSN(words[2])
 		v.Records.Status.Value.Gate, v.Records.Status.Value.Slots = "open", map[string]pg.LSN{words[1]: at}
 		return "", err
-	case "server": // works, or why it makes no slot
+	case "server": // "works", or the error from creating slots
 		if s.fails = errors.New(rest); rest == "works" {
 			s.fails = nil
 		}
 	default:
-		return "", errors.New("unknown order")
+		return "", errors.New("unknown command")
 	}
 	return "", nil
 }
@@ -102,13 +102,13 @@ func (s *story) holds(node, timeline, lsn string) error {
 	return err
 }
 
-// step has the server do what a plan says. A slot that is made keeps WAL from 0/100 on.
+// step applies one plan to the server. A new slot retains WAL from 0/100.
 func (s *story) step() string {
 	plan, server := s.state.Step(s.view), &s.view.Server
 	if plan.Why == "" {
 		return ""
 	}
-	s.state.Kept(s.view, s.fails)
+	s.state.Applied(s.view, s.fails)
 	if s.fails != nil {
 		return plan.Why + ": " + s.fails.Error()
 	}
@@ -120,10 +120,10 @@ func (s *story) step() string {
 		}
 	}
 	server.Slots = slices.Sorted(maps.Keys(server.SlotsFrom))
-	var said strings.Builder
-	fmt.Fprintf(&said, "%s:", plan.Why)
+	var output strings.Builder
+	fmt.Fprintf(&output, "%s:", plan.Why)
 	for _, name := range server.Slots {
-		fmt.Fprintf(&said, " %s from %s", name, server.SlotsFrom[name])
+		fmt.Fprintf(&output, " %s from %s", name, server.SlotsFrom[name])
 	}
-	return said.String()
+	return output.String()
 }

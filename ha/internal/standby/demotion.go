@@ -9,50 +9,50 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Demoting is what the leader of a cluster knows that is to follow another cluster from now on.
+// Demoting is the decision input for a leader whose cluster is being demoted to a standby cluster.
 type Demoting struct {
-	ID            string // of the operator's request
-	AllowDataLoss bool   // the other cluster need not hold what was committed here
+	ID            string // the ID of the operator's request
+	AllowDataLoss bool   // the other cluster does not need to have all commits
 	Term          uint64
-	Leads         bool // in that term, as the recorded primary
+	Leads         bool // this node is the leader and recorded primary of Term
 	Maintenance   bool
-	Switchover    bool // one is under way
-	Configured    bool // servers of the other cluster
+	Switchover    bool // a switchover is in progress
+	Configured    bool // servers of the other cluster are configured
 	Server        pg.Status
 
-	// What the node has found out in this step because a plan has asked for it, zero before.
-	Other    *Server // Search: the server that can be followed
-	OtherErr error   // or why there is none
-	Shipped  bool    // Ship: the server was stopped, and the other cluster holds everything
-	ShipErr  error   // or why not; then it may have been stopped
+	// The results that plans have requested in this step. They are zero until then.
+	Other    *Server // from Search: the server that can be followed
+	OtherErr error   // from Search: why there is none
+	Shipped  bool    // from Ship: the server has stopped, and the other cluster has all WAL
+	ShipErr  error   // from Ship: the failure; the server may have stopped
 }
 
-// The actions of a leader whose cluster is to follow another one.
+// Actions of a leader whose cluster is being demoted.
 const (
-	Serve  Action = "lead as before"
-	Refuse Action = "refuse" // the operator's request
-	Stop   Action = "stop"   // the server, whatever the other cluster holds
+	Serve  Action = "keep leading"
+	Refuse Action = "refuse" // refuse the operator's request
+	Stop   Action = "stop"   // stop the server regardless of what the other cluster has
 	Demote Action = "follow the other cluster"
 
-	// Questions: see Demoting.
-	Search Action = "which server can be followed?"
-	Ship   Action = "stop, and does the other cluster hold everything?"
+	// Requests for information. See Demoting.
+	Search Action = "find a server to follow"
+	Ship   Action = "stop and confirm the final WAL"
 )
 
-// demotion is how far a leader has come with a request, in a term.
+// demotion is a leader's progress on one request in one term.
 type demotion struct {
 	id      string
 	term    uint64
-	refused string // why, "" if it was not
-	loses   bool   // the other cluster need not hold what was committed here
-	shipped bool   // the server was stopped, and the other cluster holds everything
-	end     uint64 // the generation of the server since then
+	refused string // the reason for refusing, or ""
+	loses   bool   // the other cluster does not need to have all commits
+	shipped bool   // the server has stopped, and the other cluster has all WAL
+	end     uint64 // the server's generation after that stop
 }
 
-// Demote says what the leader does next about an operator's request that its cluster follow another one. Where
-// that one has followed this cluster, the server is stopped only with all that was committed sent there, and
-// starts again if that is not confirmed. Each step may be repeated, also by another leader, until the records say
-// that it is done.
+// Demote returns the leader's next action for an operator's request to follow another cluster. If
+// the other cluster replicates from this one, the server sends it all WAL while stopping, and is
+// restarted if the receipt is not confirmed. Every step can be repeated, also by another leader,
+// until the records show that the demotion is complete.
 func (s *State) Demote(v Demoting) Plan {
 	if s.demotion.id != v.ID || s.demotion.term != v.Term {
 		s.demotion = demotion{id: v.ID, term: v.Term}
@@ -65,12 +65,12 @@ func (s *State) Demote(v Demoting) Plan {
 	switch {
 	case !v.Leads:
 		return Plan{Serve, ""}
-	case d.refused != "": // the answer was not written
+	case d.refused != "": // writing the refusal failed
 		return Plan{Refuse, d.refused}
 	case v.Shipped:
 		d.shipped, d.end = true, v.Server.Generation
 		return Plan{Demote, ""}
-	// One that has been started since may have accepted commits.
+	// A server that has been started since it shipped its WAL may have accepted more commits.
 	case v.Server.Ended() && (d.loses || d.shipped && d.end == v.Server.Generation):
 		return Plan{Demote, ""}
 	case d.loses:
@@ -79,43 +79,45 @@ func (s *State) Demote(v Demoting) Plan {
 	case v.ShipErr != nil:
 		return refuse(v.ShipErr.Error())
 	case v.Maintenance:
-		return refuse("maintenance is on")
+		return refuse("maintenance mode is on")
 	case v.Switchover:
-		return refuse("a switchover is under way")
+		return refuse("a switchover is in progress")
 	case !v.Configured:
-		return refuse("standby_cluster.hosts names no server of the other cluster")
+		return refuse("standby_cluster.hosts is not configured")
 	case v.Server.Health != pg.HealthAlive:
-		return refuse("the server of the primary does not answer")
+		return refuse("the primary is not responding")
 	case v.OtherErr != nil:
 		return refuse(v.OtherErr.Error())
 	case v.Other == nil:
 		return Plan{Search, ""}
-	// A cluster that has a primary of its own receives nothing from here any more.
+	// A cluster with its own primary no longer receives WAL from this one.
 	case v.AllowDataLoss, !v.Other.Remote.Standby:
 		d.loses = true
 		return Plan{Stop, ""}
 	}
 	if why := v.lacks(); why != "" {
-		return refuse(why + ": commits would be lost. Wait until it has caught up, or allow the loss")
+		return refuse(why + ", so commits would be lost; wait until the other cluster has caught up, or allow data loss")
 	}
 	return Plan{Ship, ""}
 }
 
-// lacks says why the other cluster cannot be sent everything before the primary stops, "" if it can.
+// lacks returns the reason why the other cluster cannot receive all WAL before the primary stops,
+// or "" if it can.
 func (v Demoting) lacks() string {
 	held := v.Other.Remote.Flushed
 	if lag := v.Server.Flushed - min(v.Server.Flushed, held); lag > maxLag {
-		return fmt.Sprintf("%s, which holds the most of the other cluster, lacks %d bytes of WAL", v.Other.Upstream.Address(), lag)
+		return fmt.Sprintf("%s, the most advanced server of the other cluster, is %d bytes of WAL behind", v.Other.Upstream.Address(), lag)
 	}
 	if v.Receiver() == "" {
-		return "no server of the other cluster streams from this primary"
+		return "no server of the other cluster is streaming from this primary"
 	}
 	return ""
 }
 
-// Receiver is as whom (application_name) the other cluster streams from this primary, "" if it does not.
+// Receiver returns the application_name with which the other cluster streams from this primary, or
+// "" if it does not.
 func (v Demoting) Receiver() string {
-	// Servers of this cluster have no slash in their names.
+	// The application names of this cluster's own servers contain no slash.
 	others := slices.DeleteFunc(slices.Clone(v.Server.Senders), func(one pg.Walsender) bool {
 		return one.State != "streaming" || !strings.Contains(one.Name, "/")
 	})

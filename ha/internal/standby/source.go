@@ -7,15 +7,16 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Server is a server of the other cluster that has answered.
+// Server is a server of the source cluster that has responded.
 type Server struct {
 	Upstream pg.Upstream
 	Remote   pg.Remote
 }
 
-// Choose returns the server to stream from: the primary, or the standby that has the most while
-// there is none. Of two primaries the one on the newer timeline was elected later. The server that
-// the node streams from already is kept where another one is no better. false: none has answered.
+// Choose returns the server to stream from: the primary or, if there is none, the most advanced
+// standby. Of two primaries, the one on the newer timeline was elected later. The current upstream
+// is kept unless another server has a better role or timeline. Choose returns false if servers is
+// empty.
 func Choose(servers []Server, now pg.Upstream) (Server, bool) {
 	if len(servers) == 0 {
 		return Server{}, false

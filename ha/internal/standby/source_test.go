@@ -19,12 +19,12 @@ func TestChoose(t *testing.T) {
 		servers []standby.Server
 		want    string
 	}{
-		"the primary, however far the standbys are": {[]standby.Server{server("a", false, 3, 10), server("b", true, 3, 20)}, "a"},
-		"the primary that was elected later":        {[]standby.Server{server("a", false, 3, 99), server("c", false, 4, 10)}, "c"},
-		"no primary: the one that it has":           {[]standby.Server{server("a", true, 3, 20), server("b", true, 3, 10)}, "b"},
-		"no primary: a newer timeline":              {[]standby.Server{server("a", true, 4, 20), server("b", true, 3, 30)}, "a"},
-		"no primary: the one that has the most":     {[]standby.Server{server("a", true, 3, 20), server("c", true, 3, 30)}, "c"},
-		"equals":                                    {[]standby.Server{server("c", true, 3, 20), server("a", true, 3, 20)}, "a"},
+		"primary before more advanced standbys": {[]standby.Server{server("a", false, 3, 10), server("b", true, 3, 20)}, "a"},
+		"the primary that was elected later":    {[]standby.Server{server("a", false, 3, 99), server("c", false, 4, 10)}, "c"},
+		"no primary: the current upstream":      {[]standby.Server{server("a", true, 3, 20), server("b", true, 3, 10)}, "b"},
+		"no primary: a newer timeline":          {[]standby.Server{server("a", true, 4, 20), server("b", true, 3, 30)}, "a"},
+		"no primary: the most advanced standby": {[]standby.Server{server("a", true, 3, 20), server("c", true, 3, 30)}, "c"},
+		"equals":                                {[]standby.Server{server("c", true, 3, 20), server("a", true, 3, 20)}, "a"},
 	} {
 		chosen, ok := standby.Choose(c.servers, now)
 		require.True(t, ok, name)

@@ -1,13 +1,12 @@
-// Package standby decides what the nodes of a standby cluster do about the other cluster, which theirs follows:
-// which node streams from there (State.Step) and from which server (Choose), and how a cluster comes to
-// follow another one (State.Demote). It is pure: the same state and the same view give the same plan. What a
-// node does with its server for that says package follow.
+// Package standby decides how a standby cluster follows its source cluster: which node streams from
+// the source ([State.Step]), from which server ([Choose]), and how an ordinary cluster is demoted
+// ([State.Demote]). It performs no I/O: the same state and view always give the same plan. Package
+// follow decides what each node does with its server.
 //
-// Some of it rests on more than each observation shows. The plan is then a question. Its answer belongs into
-// the view, and the same step is taken again.
+// Some plans request information. The caller adds the result to the view and decides again.
 //
-// A standby cluster has no commits of its own. So two leaders at a time are no harm, and one that is behind
-// others gets what it lacks from its source.
+// A standby cluster has no commits of its own. Two simultaneous standby leaders are therefore
+// harmless, and a standby leader that is behind fetches the missing WAL from the source.
 package standby
 
 import (
@@ -20,61 +19,61 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// View is what a node of a standby cluster knows when it decides.
+// View is the decision input for a node of a standby cluster.
 type View struct {
 	Now    time.Time
 	Timing timing.Timing
 
 	Name   string
 	Server pg.Status
-	Barred string // why this node may not lead, "" if it may
+	Barred string // why this node may not be the standby leader, or ""
 	Peers  []Peer // the other nodes
 
-	Holder     string // of the lock `standby_leader`, "" if it is free
-	Mine       bool   // it is this node's, by a lease in force
+	Holder     string // the holder of the `standby_leader` lock, or ""
+	Mine       bool   // this node holds the lock with a valid lease
 	Switchover Switchover
 
-	// What the node has found out in this step because a plan has asked for it, zero before.
-	Refused bool         // Take: it has not got the lock; else Mine
-	Looked  bool         // Position
-	End     *pg.Position // of what the server holds; nil: it is not isolated
+	// The results that plans have requested in this step. They are zero until then.
+	Refused bool         // Take failed; if it succeeds, Mine is set
+	Looked  bool         // Position has run
+	End     *pg.Position // the end of the local WAL; nil if the server is not isolated
 }
 
 // Peer is another node.
 type Peer struct {
 	Name   string
 	Runs   bool
-	Barred bool // it may not lead
+	Barred bool // the node may not be the standby leader
 	Holds  pg.Position
 }
 
-// Action is what to do.
+// Action identifies what the node should do.
 type Action string
 
 const (
-	Lead   Action = "lead"   // stream from the other cluster
-	Follow Action = "follow" // the leader
-	Wait   Action = "wait"   // with nothing to follow
-	Resign Action = "resign" // release the lock, for another node
+	Lead   Action = "lead"   // stream from the source cluster
+	Follow Action = "follow" // stream from the standby leader
+	Wait   Action = "wait"   // there is nothing to follow
+	Resign Action = "resign" // release the lock so that another node can take it
 
-	// The leader is asked for a switchover.
-	Isolate  Action = "isolate"               // the server receives nothing from the other cluster
-	HandOver Action = "hand over"             // release the lock, for the node that has all WAL of this one
-	Finish   Action = "switchover is done"    // write that
-	Fail     Action = "switchover has failed" // write that, and go on
+	// Actions during a switchover of the standby leader.
+	Isolate  Action = "isolate"               // stop receiving WAL from the source cluster
+	HandOver Action = "hand over"             // release the lock for the target, which has all local WAL
+	Finish   Action = "switchover is done"    // record the success
+	Fail     Action = "switchover has failed" // record the failure and continue
 
-	// Questions: see View.
+	// Requests for information. See View.
 	Take     Action = "take the lock"
-	Position Action = "what does the server hold, isolated?"
+	Position Action = "read the isolated position"
 )
 
-// Plan is the action, and why, "" if that is plain.
+// Plan is an action and its reason. Why is "" for routine actions.
 type Plan struct {
 	Action Action
 	Why    string
 }
 
-// String is for people and tests.
+// String formats the plan for logs and tests.
 func (p Plan) String() string {
 	if p.Why == "" {
 		return string(p.Action)
@@ -82,22 +81,23 @@ func (p Plan) String() string {
 	return string(p.Action) + ": " + p.Why
 }
 
-// State is what a node remembers. An agent that was restarted begins without it.
+// State is what a node remembers between steps. It is lost when the agent restarts.
 type State struct {
-	vacant   time.Time // since when no node has had the lock, zero while one has it
+	vacant   time.Time // since when the lock has been free; zero while it is held
 	handing  handing
 	demotion demotion
 }
 
-// Step says which node a node of a standby cluster streams from. Of several nodes that may lead, the one that
-// holds the most comes first: the others could get nothing from one that is behind them.
+// Step decides where a node of a standby cluster streams from. Among the eligible nodes, the most
+// advanced one is preferred as the standby leader, because the others cannot stream from a node
+// that is behind them.
 func (s *State) Step(v View) Plan {
 	if v.Holder != "" {
 		s.vacant = time.Time{}
 	} else if s.vacant.IsZero() {
 		s.vacant = v.Now
 	}
-	// The last leader has handed over to a node, which comes before all others.
+	// The target of a committed switchover has priority over all other nodes.
 	next, patience := "", 2*v.Timing.Observe
 	if to := v.Switchover.To.Node; v.Switchover.Committed && v.runs(to) {
 		next, patience = to, v.Timing.ElectionTimeout
@@ -114,26 +114,26 @@ func (s *State) Step(v View) Plan {
 		return s.switchOver(v)
 	case v.Mine:
 		return Plan{Lead, ""}
-	case v.Holder == v.Name && v.Refused: // the store has not confirmed it anew yet
+	case v.Holder == v.Name && v.Refused: // the lock could not be reacquired yet
 		return Plan{Lead, ""}
-	case v.Holder == v.Name: // its lock of before a restart, or of a lease that has ended
+	case v.Holder == v.Name: // the lock is left over from a previous agent or an expired lease
 		return Plan{Take, ""}
 	case v.Holder != "" && !v.runs(v.Holder):
-		return Plan{Wait, "waiting for the server of " + v.Holder + ", which streams from the other cluster"}
+		return Plan{Wait, "waiting for the server of the standby leader " + v.Holder + " to start"}
 	case v.Holder != "":
 		return Plan{Follow, ""}
 
-	// No node leads.
-	case v.Refused: // another one has been faster
+	// There is no standby leader.
+	case v.Refused: // another node was faster
 		return Plan{Wait, ""}
 	case next == v.Name && v.Barred == "":
 		return Plan{Take, ""}
 	case next != "" && waits:
-		return Plan{Wait, next + " takes over from the last standby leader"}
+		return Plan{Wait, next + " is taking over as the standby leader"}
 	case v.Barred != "":
-		return Plan{Wait, "no node streams from the other cluster, and this one does not: " + v.Barred}
+		return Plan{Wait, "there is no standby leader, and this node is not eligible: " + v.Barred}
 	case better >= 0 && waits:
-		return Plan{Wait, fmt.Sprintf("%s may lead, and comes first", v.Peers[better].Name)}
+		return Plan{Wait, fmt.Sprintf("waiting for %s, which is preferred as the standby leader", v.Peers[better].Name)}
 	default:
 		return Plan{Take, ""}
 	}
@@ -141,7 +141,7 @@ func (s *State) Step(v View) Plan {
 
 func (p Peer) mayLead() bool { return p.Runs && !p.Barred }
 
-// runs reports whether another node does.
+// runs reports whether the named node's server is running.
 func (v View) runs(name string) bool {
 	return name == v.Name && v.Server.Health == pg.HealthAlive || slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.Name == name && p.Runs })
 }

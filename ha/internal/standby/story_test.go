@@ -16,16 +16,16 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// story is the node b of a standby cluster, whose other nodes are a and c, told line by line; see testdata/stories.
+// story simulates node b in a standby cluster with the nodes a, b and c. See testdata/stories.
 type story struct {
 	state    standby.State
 	view     standby.View
-	taken    bool // another node is faster with the lock
+	taken    bool // another node acquires the lock first
 	isolated bool
 }
 
-// TestStories plays testdata/stories/*.txt. After each "node" stands, indented, what b does in one step: its
-// questions, and the plan.
+// TestStories runs testdata/stories/*.txt. The command "node" runs one step of b, and the indented
+// lines after it are the expected plans.
 func TestStories(t *testing.T) {
 	t.Parallel()
 	script.Stories(t, "testdata/stories/*.txt", func(t *testing.T) func([]string) string {
@@ -35,9 +35,9 @@ func TestStories(t *testing.T) {
 			Peers: []standby.Peer{{Name: "a", Runs: true, Holds: pg.Position{Timeline: 3, LSN: 0x80}}, {Name: "c", Runs: true, Holds: pg.Position{Timeline: 3, LSN: 0x80}}},
 		}}
 		return func(words []string) string {
-			said, err := s.order(words)
+			output, err := s.execute(words)
 			require.NoError(t, err, words)
-			return said
+			return output
 		}
 	})
 }
@@ -46,23 +46,23 @@ func replica(held pg.LSN) pg.Status {
 	return pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RoleStandby, Timeline: 3, Replayed: held}
 }
 
-// order takes one line. It returns what is to be shown.
-func (s *story) order(words []string) (said string, err error) {
+// execute runs one command and returns its output.
+func (s *story) execute(words []string) (output string, err error) {
 	rest, v := strings.Join(words[1:], " "), &s.view
 	switch words[0] {
 	case "after":
 		var passed time.Duration
 		passed, err = time.ParseDuration(rest)
 		v.Now = v.Now.Add(passed)
-	case "leader": // by the lock, which may be free
+	case "leader": // the holder of the lock, or "none"
 		if v.Holder, v.Mine = rest, rest == "b"; rest == "none" {
 			v.Holder = ""
 		}
-	case "restarted": // the agent
+	case "restarted": // b's agent restarts
 		s.state, v.Mine = standby.State{}, false
-	case "stopped": // the server of b
+	case "stopped": // b's server stops
 		v.Server = pg.Status{Process: pg.ProcessStopped, Health: pg.HealthDead}
-	case "taken": // the lock, by another node in this moment
+	case "taken": // another node wins the race for the lock
 		s.taken = rest != "no"
 	case "barred":
 		if v.Barred = rest; rest == "no" {
@@ -70,17 +70,17 @@ func (s *story) order(words []string) (said string, err error) {
 		}
 	case "a", "c":
 		err = s.peer(&v.Peers[int(words[0][0]-'a')/2], words[1:])
-	case "switchover": // FROM TO, which b has not seen yet
+	case "switchover": // FROM TO, a new request
 		v.Switchover = standby.Switchover{ID: v.Switchover.ID + "1", From: words[1], Open: true}
 		if len(words) > 2 {
 			v.Switchover.To = quorum.Member{Node: words[2], Incarnation: "1"}
 		}
-	case "handed-over": // by its leader
+	case "handed-over": // the old leader commits the switchover
 		v.Switchover.Committed, v.Holder, v.Mine = true, "", false
 	case "node":
 		return s.step(), nil
 	default:
-		err = fmt.Errorf("unknown order %q", words[0])
+		err = fmt.Errorf("unknown command %q", words[0])
 	}
 	return "", err
 }
@@ -95,22 +95,22 @@ func (s *story) peer(peer *standby.Peer, words []string) (err error) {
 		peer.Barred = true
 	case "holds":
 		peer.Holds.LSN, err = pg.ParseLSN(words[1])
-	case "streams": // from b, and has received up to LSN
+	case "streams": // LSN that the peer has received from b
 		sender := pg.Walsender{Name: peer.Name + ".1", State: "streaming"}
 		sender.Flush, err = pg.ParseLSN(words[1])
 		s.view.Server.Senders = []pg.Walsender{sender}
 	default:
-		err = fmt.Errorf("unknown order %q", words[0])
+		err = fmt.Errorf("unknown command %q", words[0])
 	}
 	return err
 }
 
-// step answers the questions of a step, and notes what ha.Node does of its plan.
-func (s *story) step() (said string) {
+// step runs one step, answers its requests for information, and updates the state as ha.Node would.
+func (s *story) step() (output string) {
 	v := s.view
 	for {
 		plan := s.state.Step(v)
-		said += plan.String() + "\n"
+		output += plan.String() + "\n"
 		switch plan.Action {
 		case standby.Take:
 			if v.Mine, v.Refused = !s.taken, s.taken; v.Mine {
@@ -132,21 +132,21 @@ func (s *story) step() (said string) {
 		default:
 		}
 		s.isolated = plan.Action == standby.Isolate
-		return said
+		return output
 	}
 }
 
-// demotion is a, the leader of a cluster that an operator makes the standby cluster of another one; see testdata/demotion.
+// demotion simulates a, the leader of a cluster that is being demoted. See testdata/demotion.
 type demotion struct {
-	state standby.State
-	view  standby.Demoting
-	other standby.Server
-	away  error // why no server of the other cluster answers
-	fails error // why the other cluster is not seen to hold everything
-	lost  bool  // no record is written
+	state       standby.State
+	view        standby.Demoting
+	other       standby.Server
+	unreachable error // the error from Search
+	fails       error // the error from Ship
+	lost        bool  // writes to the store fail
 }
 
-// TestDemotion plays testdata/demotion/*.txt in the same way.
+// TestDemotion runs testdata/demotion/*.txt. The command "leader" runs one step.
 func TestDemotion(t *testing.T) {
 	t.Parallel()
 	script.Stories(t, "testdata/demotion/*.txt", func(t *testing.T) func([]string) string {
@@ -161,19 +161,19 @@ func TestDemotion(t *testing.T) {
 			other: standby.Server{Upstream: pg.Upstream{Host: "d", Port: 5432}, Remote: pg.Remote{Standby: true, Flushed: 0x9fff00}},
 		}
 		return func(words []string) string {
-			said, err := s.order(words)
+			output, err := s.execute(words)
 			require.NoError(t, err, words)
-			return said
+			return output
 		}
 	})
 }
 
-// order takes one line. It returns what is to be shown.
-func (s *demotion) order(words []string) (said string, err error) {
+// execute runs one command and returns its output.
+func (s *demotion) execute(words []string) (output string, err error) {
 	rest, v := strings.Join(words[1:], " "), &s.view
 	on := rest != "no"
 	switch words[0] {
-	case "asked": // once more
+	case "asked": // a new request
 		v.ID, v.AllowDataLoss, v.Leads = v.ID+"1", rest == "with data loss", true
 	case "term":
 		_, err = fmt.Sscan(rest, &v.Term)
@@ -185,30 +185,30 @@ func (s *demotion) order(words []string) (said string, err error) {
 		v.Switchover = on
 	case "configured":
 		v.Configured = on
-	case "server": // of this node
+	case "server": // the local server
 		switch rest {
 		case "silent":
 			v.Server.Health = pg.HealthUnknown
-		case "runs": // again
+		case "runs": // it is restarted
 			v.Server.Process, v.Server.Health = pg.ProcessRunning, pg.HealthAlive
 			v.Server.Generation++
 		default:
 			err = fmt.Errorf("unknown server %q", rest)
 		}
-	case "other": // cluster
-		switch s.away = nil; words[1] {
-		case "primary": // has one of its own
+	case "other": // the other cluster
+		switch s.unreachable = nil; words[1] {
+		case "primary": // it has its own primary
 			s.other.Remote.Standby = false
 		case "holds":
 			s.other.Remote.Flushed, err = pg.ParseLSN(words[2])
-		case "streams": // its best server
+		case "streams": // whether its most advanced server is streaming
 			if v.Server.Senders[1].State = "streaming"; words[2] == "no" {
 				v.Server.Senders[1].State = "catchup"
 			}
 		default:
-			s.away = errors.New(rest)
+			s.unreachable = errors.New(rest)
 		}
-	case "confirms": // that it holds everything, or why not
+	case "confirms": // "all", or the error from Ship
 		if s.fails = errors.New(rest); rest == "all" {
 			s.fails = nil
 		}
@@ -217,23 +217,23 @@ func (s *demotion) order(words []string) (said string, err error) {
 	case "leader":
 		return s.step(), nil
 	default:
-		err = fmt.Errorf("unknown order %q", words[0])
+		err = fmt.Errorf("unknown command %q", words[0])
 	}
 	return "", err
 }
 
-// step answers the questions of a step, and notes what ha.Node does of its plan.
-func (s *demotion) step() (said string) {
+// step runs one step, answers its requests for information, and updates the state as ha.Node would.
+func (s *demotion) step() (output string) {
 	v := s.view
 	for {
 		plan := s.state.Demote(v)
-		said += plan.String() + "\n"
+		output += plan.String() + "\n"
 		switch plan.Action {
 		case standby.Search:
-			v.Other, v.OtherErr = &s.other, s.away
+			v.Other, v.OtherErr = &s.other, s.unreachable
 			continue
 		case standby.Ship:
-			said += "  as " + v.Receiver() + "\n"
+			output += "  as " + v.Receiver() + "\n"
 			s.stopped()
 			v.Server, v.Shipped, v.ShipErr = s.view.Server, s.fails == nil, s.fails
 			continue
@@ -243,7 +243,7 @@ func (s *demotion) step() (said string) {
 			s.view.Leads = s.lost
 		default:
 		}
-		return said
+		return output
 	}
 }
 

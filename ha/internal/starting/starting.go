@@ -1,5 +1,5 @@
-// Package starting is the start of a primary in place, which has crashed: the start that goes on beside the leader's
-// other work.
+// Package starting tracks the restart of a crashed primary, which runs in the background while the
+// leader does its other work.
 package starting
 
 import (
@@ -10,17 +10,17 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Start is a start of the primary in place that goes on while the leader looks after the rest: with much
-// WAL to replay it takes minutes. A nil Start is none.
+// Start is a restart in progress. It can take minutes if there is much WAL to replay. A nil Start
+// means that no restart is in progress.
 type Start struct {
-	done  chan struct{} // closed at its end; err is valid then
+	done  chan struct{} // closed when the start has finished; err is then valid
 	err   error
 	began time.Time
-	file  string    // the WAL file that recovery had reached
-	moved time.Time // when it had reached that
+	file  string    // the WAL file that recovery has reached
+	moved time.Time // when recovery reached that file
 }
 
-// Begin starts the server by start, which run calls in a goroutine. ended is called at its end.
+// Begin calls start in a goroutine that run creates, and calls ended when start has returned.
 func Begin(now time.Time, run func(func()), start func() error, ended func()) *Start {
 	s := &Start{done: make(chan struct{}), began: now, moved: now}
 	run(func() {
@@ -31,7 +31,7 @@ func Begin(now time.Time, run func(func()), start func() error, ended func()) *S
 	return s
 }
 
-// Await waits for the end of the start, at most until ctx ends, and reports whether it has come.
+// Await waits until the start has finished or ctx is done, and returns the result of Ended.
 func (s *Start) Await(ctx context.Context) (ended bool, err error) {
 	select {
 	case <-s.done:
@@ -40,7 +40,7 @@ func (s *Start) Await(ctx context.Context) (ended bool, err error) {
 	return s.Ended()
 }
 
-// Ended reports whether the start is over, and why it has failed.
+// Ended reports whether the start has finished, and returns its error.
 func (s *Start) Ended() (bool, error) {
 	if s == nil {
 		return false, nil
@@ -53,8 +53,9 @@ func (s *Start) Ended() (bool, error) {
 	}
 }
 
-// Look returns how far the recovery of a server is that has been started, or what it will take.
-func (s *Start) Look(now time.Time, server pg.Status, disk pg.OnDisk) lead.Recovery {
+// Progress returns the progress of the recovery. If s is nil, it returns the amount of WAL that a
+// start would have to replay.
+func (s *Start) Progress(now time.Time, server pg.Status, disk pg.OnDisk) lead.Recovery {
 	if s == nil {
 		return lead.Recovery{Total: disk.Unreplayed}
 	}
@@ -62,7 +63,7 @@ func (s *Start) Look(now time.Time, server pg.Status, disk pg.OnDisk) lead.Recov
 		s.file, s.moved = server.Recovering, now
 	}
 	return lead.Recovery{
-		Runs: true, Total: server.Recovery.Total, Done: server.Recovery.Done, For: now.Sub(s.began), Still: now.Sub(s.moved),
-		Ends: s.file == "" && s.moved != s.began,
+		Runs: true, Total: server.Recovery.Total, Done: server.Recovery.Done, For: now.Sub(s.began), StalledFor: now.Sub(s.moved),
+		Checkpointing: s.file == "" && s.moved != s.began,
 	}
 }

@@ -1,4 +1,5 @@
-// Package writelease says until when the server of a primary may accept writes (Warrant), and until
-// when a member is bound by a promise that makes this last longer (Promiser). Both are asked and told
-// by several goroutines at once, and count by clocks that stand still or run on in their disfavour.
+// Package writelease tracks how long a primary may accept writes ([Lease]), and how long a member
+// is bound by the promises that extend that time ([Promiser]). Both are safe for concurrent use.
+// Each measures time conservatively: a host suspension can shorten a write lease and lengthen a
+// promise, but never the reverse.
 package writelease

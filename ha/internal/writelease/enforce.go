@@ -23,7 +23,7 @@ type Server struct {
 // they may just as well be unable to reach each other. The server is then suspended instead of
 // stopped. It resumes when new promises or a confirmed write to the store prove that it has not been
 // replaced, and is stopped if no such proof arrives within one TTL.
-func (w *Warrant) Enforce(ctx context.Context, server Server) error {
+func (w *Lease) Enforce(ctx context.Context, server Server) error {
 	look := max(w.timing.Margin/2, 1)
 	for {
 		left, err := w.Lasts()
@@ -34,7 +34,7 @@ func (w *Warrant) Enforce(ctx context.Context, server Server) error {
 		case w.HasLeft():
 			return nil
 		case left <= 0:
-			w.Poke() // the guard's deadline may be later
+			w.Notify() // the guard's deadline may be later
 			return server.Stop(err)
 		case valid <= 0 && !suspended:
 			w.suspend(ctx, server, left)
@@ -49,35 +49,35 @@ func (w *Warrant) Enforce(ctx context.Context, server Server) error {
 		} else if w.LeaseLeft() <= 0 {
 			left = min(left, look)
 		}
-		timer := timectx.AfterFunc(w.clocks.Clock, left, "the end of the write lease", func() { awake(w.wake) })
+		timer := timectx.AfterFunc(w.clocks.Clock, left, "write lease expiry", func() { signal(w.wake) })
 		<-w.wake
 		timer.Stop()
 	}
 }
 
 // suspend pauses the server, or ends the write lease if that is not possible within limit.
-func (w *Warrant) suspend(ctx context.Context, server Server, limit time.Duration) {
-	ctx, cancel := timectx.With(ctx, w.clocks.Clock, min(limit, w.brief/4), "suspension of the server")
+func (w *Lease) suspend(ctx context.Context, server Server, limit time.Duration) {
+	ctx, cancel := timectx.With(ctx, w.clocks.Clock, min(limit, w.brief/4), "suspending the server")
 	defer cancel()
 	err := server.Suspend(ctx)
 	w.mu.Lock()
 	if err != nil {
-		w.end(fmt.Errorf("%w: %w", errSilence, err))
+		w.end(fmt.Errorf("%w: %w", errPromisesExpired, err))
 	} else {
 		w.suspended, w.suspendedAt = true, w.clocks.Now()
 	}
 	w.mu.Unlock()
-	w.Poke()
+	w.Notify()
 }
 
 // resume lets the server continue while the write lease is known to last for valid. After a failure
 // the state of the server is unknown, so it is suspended again.
-func (w *Warrant) resume(ctx context.Context, server Server, valid time.Duration) {
+func (w *Lease) resume(ctx context.Context, server Server, valid time.Duration) {
 	w.mu.Lock()
 	since := w.suspendedAt
 	w.suspended = false // from now on, Deadline returns the deadline of a running server
 	w.mu.Unlock()
-	bounded, cancel := timectx.With(ctx, w.clocks.Clock, min(valid, w.timing.Request), "resumption of the server")
+	bounded, cancel := timectx.With(ctx, w.clocks.Clock, min(valid, w.timing.Request), "resuming the server")
 	defer cancel()
 	err := server.Resume(bounded)
 	if err == nil {
@@ -93,7 +93,7 @@ func (w *Warrant) resume(ctx context.Context, server Server, valid time.Duration
 }
 
 // Suspended reports whether the server is suspended, or is about to be.
-func (w *Warrant) Suspended() bool {
+func (w *Lease) Suspended() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.suspended || w.valid() <= 0

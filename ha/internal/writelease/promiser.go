@@ -11,64 +11,65 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 )
 
-// Promiser gives promises on behalf of a member: not to fence, and so not to
-// vote, until a time. The node's loop says whether it may, requests come from
-// elsewhere. It is safe for use by several goroutines at once.
+// Promiser gives promises on behalf of a member: the member will not isolate its standby, and
+// therefore not vote, for an interval. The node's loop decides whether promises are allowed, and
+// the requests arrive on other goroutines. It is safe for concurrent use.
 //
-// A promise is counted by the clock alone: it stands still while the machine
-// sleeps, which makes a promise last longer, never shorter.
+// Promises are measured only by the monotonic clock. It stops while the host sleeps, which can
+// lengthen a promise but never shorten it.
 type Promiser struct {
 	clock   clock.Clock
 	longest time.Duration
-	brief   time.Duration // of promises that a restart always waits out
-	ask     func()        // a request waits for the loop to make promises possible
+	brief   time.Duration // the length of a heartbeat promise, which a restarted agent always waits out
+	ask     func()        // wakes the node's loop
 
-	mu      sync.Mutex // never held over anything that waits
+	mu      sync.Mutex // never held while blocking
 	self    quorum.Member
-	term    uint64 // whose primary the server streams from, unfenced; 0: no promise is given
+	term    uint64 // the term that the server follows; 0 if promises are denied
 	nonce   string
-	why     string        // no promise is given
-	durable time.Duration // a restart would wait out a promise that is not longer
-	wanted  bool          // a request waits for that
-	asked   time.Time     // when one was last made that had to, or would have had to
-	given   given         // the last promises, all to one term
-	before  time.Time     // until when others are in force, to terms before or by an earlier agent
+	why     string        // the reason for denying promises
+	durable time.Duration // the longest promise that a restarted agent would wait out
+	wanted  bool          // a request is waiting for durable to increase
+	asked   time.Time     // the time of the last request for a promise longer than brief
+	given   given         // the promises to the most recent term
+	before  time.Time     // the expiry of promises to earlier terms or by a previous agent
 }
 
-// given is until when a node is bound by promises to one term.
+// given is the expiry of the promises to one term.
 type given struct {
 	term  uint64
 	nonce string
 	until time.Time
 }
 
-// NewPromiser gives promises for as long as longest. Those that are not longer than brief are asked for all the time, so
-// that a restart always waits out one of them. ask is called when a request waits for Arm, or has freed the node.
+// NewPromiser returns a Promiser that gives promises of at most longest. Promises of at most brief
+// are requested continuously, so a restarted agent always waits that long. The ask function is
+// called when a request is waiting for Arm or has released the node from its promises.
 func NewPromiser(clk clock.Clock, longest, brief time.Duration, ask func()) *Promiser {
-	return &Promiser{clock: clk, longest: longest, brief: brief, ask: ask, why: "this node has not looked yet"}
+	return &Promiser{clock: clk, longest: longest, brief: brief, ask: ask, why: "this node is still starting"}
 }
 
-// Longest is for how long a promise is given at most.
+// Longest returns the maximum length of a promise.
 func (p *Promiser) Longest() time.Duration { return p.longest }
 
-// Brief is how long a promise may be that a restart always waits out.
+// Brief returns the length of promise that a restarted agent always waits out.
 func (p *Promiser) Brief() time.Duration { return p.brief }
 
-// Allow lets promises be given to the primary of a term.
+// Allow allows promises to the primary of a term.
 func (p *Promiser) Allow(self quorum.Member, term uint64, nonce string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.self, p.term, p.nonce, p.why = self, term, nonce, ""
 }
 
-// Deny lets no more promises be given. Those that were given stay in force.
+// Deny refuses further promises. Existing promises remain in effect.
 func (p *Promiser) Deny(why string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.term, p.why = 0, why
 }
 
-// Bound is how long the last promise is still in force.
+// Bound returns the time until all promises have expired.
 func (p *Promiser) Bound() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -81,8 +82,8 @@ func (p *Promiser) bound() time.Duration {
 	return max(p.given.until.Sub(now), p.before.Sub(now), 0)
 }
 
-// Bind makes the node wait as if it had given its longest promise just now: a
-// node that was restarted may have, also with another configuration.
+// Bind makes the node wait as if it had just given a promise of the specified length. A restarted
+// node may have done so, possibly with a different configuration.
 func (p *Promiser) Bind(longest time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -90,7 +91,8 @@ func (p *Promiser) Bind(longest time.Duration) {
 	p.durable = longest
 }
 
-// Arm says how long a promise may be so that a restart would wait it out.
+// Arm sets the longest promise that a restarted agent would wait out. The caller has saved it on
+// disk.
 func (p *Promiser) Arm(durable time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -100,8 +102,8 @@ func (p *Promiser) Arm(durable time.Duration) {
 	}
 }
 
-// Disarm lowers that to Brief when no longer promise is in force and none was requested for a
-// while. It reports whether it has; from then on none is given that is longer.
+// Disarm lowers the limit set by Arm to Brief, if no longer promise is in effect or was recently
+// requested. It reports whether it did so.
 func (p *Promiser) Disarm() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -112,8 +114,8 @@ func (p *Promiser) Disarm() bool {
 	return true
 }
 
-// Waiting reports whether a request waits for arm, and armed whether it need not. One that
-// is refused for another reason does not wait.
+// Waiting reports whether a request is waiting for Arm, and whether the longest promises are
+// already possible. A request that would be refused for another reason does not count as waiting.
 func (p *Promiser) Waiting() (waiting, armed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -133,15 +135,15 @@ func (p *Promiser) Promise(ask leadership.PromiseRequest) leadership.Promise {
 		p.ask()
 		return leadership.Promise{Given: true, Member: p.self}
 	case ask.Ended:
-		return no("this node has promised nothing to term %d", ask.Term)
+		return no("this node has given no promise for term %d", ask.Term)
 	case p.term == 0:
 		return no("%s", p.why)
 	case ask.Member != p.self:
-		return no("this is %s, and %s was asked", p.self, ask.Member)
+		return no("this node is %s, but the request is for %s", p.self, ask.Member)
 	case ask.Term != p.term || ask.Nonce != p.nonce:
-		return no("this node follows term %d, and the request is of term %d", p.term, ask.Term)
+		return no("this node follows term %d, but the request is for term %d", p.term, ask.Term)
 	case ask.For <= 0 || ask.For > p.longest:
-		return no("a promise for %s was asked for, at most %s is given", ask.For, p.longest)
+		return no("invalid promise length %s; the maximum is %s", ask.For, p.longest)
 	}
 	now := p.clock.Now()
 	if ask.For > p.brief {
@@ -152,7 +154,7 @@ func (p *Promiser) Promise(ask leadership.PromiseRequest) leadership.Promise {
 			p.wanted = true
 			p.ask()
 		}
-		return no("not ready yet, ask again")
+		return no("not ready yet; try again")
 	}
 	if p.given.term != ask.Term || p.given.nonce != ask.Nonce {
 		if p.given.until.After(p.before) {

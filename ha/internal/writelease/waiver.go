@@ -12,27 +12,27 @@ import (
 	"github.com/pghad/pghad/ha/leadership"
 )
 
-// ErrWaived says that the lease does not count, because the leader has waived it.
-var ErrWaived = errors.New("the lease of `leader` is waived")
+// ErrWaived indicates that the lock's lease does not count because the leader has waived it.
+var ErrWaived = errors.New("the lease of the leader lock is waived")
 
-// errSilence is why a write lease ends while the lease of `leader` is waived.
-var errSilence = fmt.Errorf("%w: too few members have renewed their promise not to vote", lock.ErrExpired)
+// errPromisesExpired is the cause when a write lease ends while the lock's lease is waived.
+var errPromisesExpired = fmt.Errorf("%w: too few members renewed their promise not to vote", lock.ErrExpired)
 
-// waiver says whether a leader relies on its lease. A leader that has waived it, and has written so into
-// `quorum`, can be deposed by members that miss it, before its lease ends.
+// waiver tracks whether the leader has waived the lease of its lock. Once the waiver is recorded in
+// `quorum`, members that suspect the leader can depose it before that lease expires.
 type waiver struct {
 	on    bool
-	nonce string    // for the record that ends it
-	asked bool      // to end it, since when that is tried
-	ended time.Time // when the last one ended
+	nonce string    // the nonce for the record that revokes the waiver
+	asked bool      // revocation has been requested and is retried until it succeeds
+	ended time.Time // when the last waiver ended
 }
 
 func (r *waiver) end() { *r = waiver{ended: r.ended} }
 
-// Waive has the lease count no more, and reports whether that may be: enough promises are in force. It comes before
-// the record that says so is written, which may take effect at any time from then on. It ends with Reclaimed; nonce is for
-// the record that this follows.
-func (w *Warrant) Waive(nonce string) bool {
+// Waive stops counting the lock's lease if enough promises are in effect, and reports whether it
+// did. It must be called before the waiver is written, because that write can take effect at any
+// time afterward. The waiver ends with Reclaimed, and nonce is for the record that revokes it.
+func (w *Lease) Waive(nonce string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	left, alone := w.byPromises()
@@ -40,23 +40,24 @@ func (w *Warrant) Waive(nonce string) bool {
 		return false
 	}
 	w.waiver = waiver{on: true, nonce: nonce}
-	w.Poke()
+	w.Notify()
 	return true
 }
 
-// Reclaimed has the lease count again: a record that does not waive it is in force, and no earlier one can land.
-func (w *Warrant) Reclaimed() {
+// Reclaimed makes the lock's lease count again. The caller has written a record without the waiver,
+// and no earlier write can still be applied.
+func (w *Lease) Reclaimed() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.waiver.on {
 		w.waiver = waiver{ended: w.clocks.Clock.Now()}
-		awake(w.wake) // a suspended server may resume
+		signal(w.wake) // a suspended server may resume
 	}
 }
 
-// Reclaims notes that the lease is to be reclaimed, and reports whether it is waived. From then on that is tried until it is done.
-// nonce is for the record.
-func (w *Warrant) Reclaims() (nonce string, waived bool) {
+// RequestReclaim marks the waiver for revocation, which is then retried until it succeeds. It
+// returns the nonce for the revoking record and reports whether the lease is waived.
+func (w *Lease) RequestReclaim() (nonce string, waived bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.waiver.asked = w.waiver.on
@@ -64,15 +65,15 @@ func (w *Warrant) Reclaims() (nonce string, waived bool) {
 }
 
 // Waived reports whether the lease is waived.
-func (w *Warrant) Waived() bool {
+func (w *Lease) Waived() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.waiver.on
 }
 
-// Falters is for how long the leader can go without its lease, and whether it is to be reclaimed now: less than half of the time of
-// its promises is left.
-func (w *Warrant) Falters() (left time.Duration, now bool) {
+// ReclaimDue returns the time until the waiver must be revoked, and reports whether that is due
+// now. It is due when less than half of a promise's length remains, or after RequestReclaim.
+func (w *Lease) ReclaimDue() (left time.Duration, now bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.waiver.on || w.ended != nil {
@@ -85,7 +86,7 @@ func (w *Warrant) Falters() (left time.Duration, now bool) {
 
 // noteLatency postpones the next waiver if heartbeats are answered so late that it would soon have to
 // be revoked. On a slow network the primary therefore relies on its lease.
-func (w *Warrant) noteLatency() {
+func (w *Lease) noteLatency() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if left, _ := w.byPromises(); !w.waiver.on && left > 0 && left <= w.brief/2 {
@@ -93,40 +94,40 @@ func (w *Warrant) noteLatency() {
 	}
 }
 
-// Right is the right to write what only the leader writes, for as long as its lease is not waived: a change of the quorum under a
-// waived lease could ask for promises that no member has given.
-func (w *Warrant) Right() *Right { return &Right{w} }
+// LeaderLock returns the leader's permission to change the quorum. It is invalid while the lease is
+// waived, because the changed quorum could require promises that no member has given.
+func (w *Lease) LeaderLock() *LeaderLock { return &LeaderLock{w} }
 
-// Right is a syncrep.LeaderLock.
-type Right struct{ warrant *Warrant }
+// LeaderLock implements syncrep.LeaderLock.
+type LeaderLock struct{ owner *Lease }
 
 // Guard implements syncrep.LeaderLock.
-func (r *Right) Guard() dcs.Guard {
-	r.warrant.mu.Lock()
-	defer r.warrant.mu.Unlock()
-	return r.warrant.lease.Guard()
+func (r *LeaderLock) Guard() dcs.Guard {
+	r.owner.mu.Lock()
+	defer r.owner.mu.Unlock()
+	return r.owner.lease.Guard()
 }
 
 // Check implements syncrep.LeaderLock.
-func (r *Right) Check() error {
-	r.warrant.mu.Lock()
-	defer r.warrant.mu.Unlock()
-	if r.warrant.waiver.on {
+func (r *LeaderLock) Check() error {
+	r.owner.mu.Lock()
+	defer r.owner.mu.Unlock()
+	if r.owner.waiver.on {
 		return ErrWaived
 	}
-	return r.warrant.lease.Check()
+	return r.owner.lease.Check()
 }
 
-func (w *Warrant) tellEnded(ctx context.Context, peers leadership.Peers) {
+func (w *Lease) notifyEnded(ctx context.Context, peers leadership.Peers) {
 	w.mu.Lock()
-	questions := w.toMembers()
+	requests := w.toMembers()
 	w.mu.Unlock()
 	var wait sync.WaitGroup
-	for _, q := range questions {
+	for _, q := range requests {
 		q.ask.For, q.ask.Ended = 1, true
 		wait.Go(func() {
 			if _, err := peers.AskPromise(ctx, q.peer, q.ask); err != nil {
-				w.log.DebugContext(ctx, "member not told that the term has ended", "member", q.ask.Member.String(), "error", err)
+				w.log.DebugContext(ctx, "could not notify a member that the term has ended", "member", q.ask.Member.String(), "error", err)
 			}
 		})
 	}

@@ -22,21 +22,21 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// brief is how long brief promises are.
+// brief is the length of a heartbeat promise.
 const brief = 1300 * time.Millisecond
 
-func life(node string) quorum.Member { return quorum.Member{Node: node, Incarnation: "1"} }
+func testMember(node string) quorum.Member { return quorum.Member{Node: node, Incarnation: "1"} }
 
-// member is a promiser of b that follows term 7.
+// newPromiser returns the Promiser of member b, which follows term 7.
 func newPromiser(clk clock.Clock, asked *int) *Promiser {
-	p := &Promiser{clock: clk, longest: 10 * time.Second, ask: func() { *asked++ }, why: "not looked yet"}
-	p.Allow(life("b"), 7, "x")
+	p := &Promiser{clock: clk, longest: 10 * time.Second, ask: func() { *asked++ }, why: "still starting"}
+	p.Allow(testMember("b"), 7, "x")
 	p.Arm(10 * time.Second)
 	return p
 }
 
 func request(change func(*leadership.PromiseRequest)) leadership.PromiseRequest {
-	ask := leadership.PromiseRequest{Term: 7, Nonce: "x", Primary: life("a"), Member: life("b"), For: 10 * time.Second}
+	ask := leadership.PromiseRequest{Term: 7, Nonce: "x", Primary: testMember("a"), Member: testMember("b"), For: 10 * time.Second}
 	if change != nil {
 		change(&ask)
 	}
@@ -48,17 +48,17 @@ func TestPromiser(t *testing.T) {
 	for name, c := range map[string]struct {
 		prepare func(*Promiser)
 		ask     func(*leadership.PromiseRequest)
-		why     string // "": given
+		why     string // "" if the promise is given
 	}{
-		"given":            {nil, nil, ""},
-		"another life":     {nil, func(r *leadership.PromiseRequest) { r.Member.Incarnation = "2" }, "this is b.1, and b.2 was asked"},
-		"another term":     {nil, func(r *leadership.PromiseRequest) { r.Term = 6 }, "follows term 7"},
-		"another nonce":    {nil, func(r *leadership.PromiseRequest) { r.Nonce = "y" }, "follows term 7"},
-		"too long":         {nil, func(r *leadership.PromiseRequest) { r.For = 11 * time.Second }, "at most 10s is given"},
-		"for nothing":      {nil, func(r *leadership.PromiseRequest) { r.For = 0 }, "at most 10s is given"},
-		"follows nobody":   {func(p *Promiser) { p.Deny("this node follows no primary") }, nil, "follows no primary"},
-		"sees an election": {func(p *Promiser) { p.Deny("this node sees election 8 (fencing)") }, nil, "election 8"},
-		"not durable yet":  {func(p *Promiser) { p.Arm(0) }, nil, "not ready yet"},
+		"given":               {nil, nil, ""},
+		"another incarnation": {nil, func(r *leadership.PromiseRequest) { r.Member.Incarnation = "2" }, "this node is b.1, but the request is for b.2"},
+		"another term":        {nil, func(r *leadership.PromiseRequest) { r.Term = 6 }, "follows term 7"},
+		"another nonce":       {nil, func(r *leadership.PromiseRequest) { r.Nonce = "y" }, "follows term 7"},
+		"too long":            {nil, func(r *leadership.PromiseRequest) { r.For = 11 * time.Second }, "the maximum is 10s"},
+		"zero length":         {nil, func(r *leadership.PromiseRequest) { r.For = 0 }, "the maximum is 10s"},
+		"not following":       {func(p *Promiser) { p.Deny("this node is not following a primary") }, nil, "not following a primary"},
+		"sees an election":    {func(p *Promiser) { p.Deny("this node sees election 8 (fencing)") }, nil, "election 8"},
+		"not durable yet":     {func(p *Promiser) { p.Arm(0) }, nil, "not ready yet"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -70,13 +70,13 @@ func TestPromiser(t *testing.T) {
 			answer := p.Promise(request(c.ask))
 			require.Equal(t, c.why == "", answer.Given, answer.Why)
 			require.Contains(t, answer.Why, c.why)
-			require.Equal(t, life("b"), answer.Member)
-			require.Equal(t, c.why == "", p.Bound() > 0, "who has not promised is not bound")
+			require.Equal(t, testMember("b"), answer.Member)
+			require.Equal(t, c.why == "", p.Bound() > 0, "the node is bound only if it gave the promise")
 		})
 	}
 }
 
-func TestPromiseIsKeptAlsoWhenNoMoreAreGiven(t *testing.T) {
+func TestPromiseOutlivesDeny(t *testing.T) {
 	t.Parallel()
 	clk, asked := clock.NewMock(), 0
 	p := newPromiser(clk, &asked)
@@ -84,25 +84,25 @@ func TestPromiseIsKeptAlsoWhenNoMoreAreGiven(t *testing.T) {
 	p.Deny("an election is open")
 	clk.Add(9 * time.Second)
 	require.Equal(t, time.Second, p.Bound())
-	require.False(t, p.Disarm(), "a restart must know of it")
+	require.False(t, p.Disarm(), "the promise is still in effect")
 	shorter := request(func(r *leadership.PromiseRequest) { r.For = time.Millisecond })
-	p.Allow(life("b"), 7, "x")
+	p.Allow(testMember("b"), 7, "x")
 	require.True(t, p.Promise(shorter).Given)
-	require.Equal(t, time.Second, p.Bound(), "a later promise takes nothing back")
+	require.Equal(t, time.Second, p.Bound(), "a later, shorter promise must not shorten it")
 	clk.Add(time.Second)
 	require.Zero(t, p.Bound())
-	require.False(t, p.Disarm(), "who has just asked will ask again")
+	require.False(t, p.Disarm(), "another request is likely soon")
 	clk.Add(10 * time.Second)
 	require.True(t, p.Disarm())
-	require.False(t, p.Promise(request(nil)).Given, "nothing is promised that a restart would not know of")
-	require.Equal(t, 1, asked, "the loop is asked to make it possible")
+	require.False(t, p.Promise(request(nil)).Given, "a promise must not outlast what a restarted agent would wait for")
+	require.Equal(t, 1, asked, "the loop must be woken to arm the promiser")
 	waiting, armed := p.Waiting()
 	require.True(t, waiting)
 	require.False(t, armed)
-	require.False(t, p.Disarm(), "somebody waits")
+	require.False(t, p.Disarm(), "a request is waiting")
 	p.Deny("an election is open")
 	waiting, _ = p.Waiting()
-	require.False(t, waiting, "in vain")
+	require.False(t, waiting, "a request that would be denied does not count as waiting")
 }
 
 func TestRestartedPromiserWaitsOutTheLongestPromise(t *testing.T) {
@@ -115,10 +115,10 @@ func TestRestartedPromiserWaitsOutTheLongestPromise(t *testing.T) {
 	require.Zero(t, p.Bound())
 }
 
-// tellers answer for all members but those that are silent.
-type tellers map[string]bool
+// fakePeers gives promises for all members except those in the map, which do not respond.
+type fakePeers map[string]bool
 
-func (silent tellers) AskPromise(ctx context.Context, peer leadership.Peer, ask leadership.PromiseRequest) (leadership.Promise, error) {
+func (silent fakePeers) AskPromise(ctx context.Context, peer leadership.Peer, ask leadership.PromiseRequest) (leadership.Promise, error) {
 	if silent[peer.Name] {
 		<-ctx.Done()
 		return leadership.Promise{}, errors.New("no answer")
@@ -126,39 +126,39 @@ func (silent tellers) AskPromise(ctx context.Context, peer leadership.Peer, ask 
 	return leadership.Promise{Given: true, Member: ask.Member}, nil
 }
 
-// inOffice gives a warrant on a fresh lease, with b and c as members and k.
-func inOffice(t *testing.T, k int) (*Warrant, *memory.Cluster) {
+// newTestLease gives a warrant on a fresh lease, with b and c as members and k.
+func newTestLease(t *testing.T, k int) (*Lease, *memory.Cluster) {
 	t.Helper()
 	store := memory.New(memory.Config{Clock: clock.New()})
 	locker, err := lock.NewLocker(lock.LockerConfig{Store: store.Client("a"), Clock: clock.New()})
 	require.NoError(t, err)
 	lease, err := locker.TryAcquire(t.Context(), "/leader", []byte("a"))
 	require.NoError(t, err)
-	recorded := quorum.Config{Mode: quorum.ModeQuorum, Primary: life("a"), Members: []quorum.Member{life("b"), life("c")}, K: k}
+	recorded := quorum.Config{Mode: quorum.ModeQuorum, Primary: testMember("a"), Members: []quorum.Member{testMember("b"), testMember("c")}, K: k}
 	w := New(locker, lease, recorded, request(nil), brief)
 	w.Seen(true, false, []leadership.Peer{{Name: "b", APIURL: "b"}, {Name: "c", APIURL: "c"}})
 	t.Cleanup(func() { require.NoError(t, locker.Close(context.WithoutCancel(t.Context()))) })
 	return w, store
 }
 
-// loseLease ends the lease as the store's loss does in the end.
-func loseLease(t *testing.T, w *Warrant) {
+// loseLease ends the lock lease, as a store outage eventually would.
+func loseLease(t *testing.T, w *Lease) {
 	t.Helper()
 	require.NoError(t, w.lease.Release(t.Context()))
 }
 
-func TestWarrantLastsAsLongAsThePromises(t *testing.T) {
+func TestLeaseLastsAsLongAsThePromises(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := inOffice(t, 1)
+		w, _ := newTestLease(t, 1)
 		require.NoError(t, w.Check())
-		w.Ask(t.Context(), tellers{})
+		w.Ask(t.Context(), fakePeers{})
 		loseLease(t, w)
-		worth := w.timing.Window(10 * time.Second)
+		window := w.timing.Window(10 * time.Second)
 		left, err := w.Lasts()
-		require.ErrorIs(t, err, lock.ErrReleased, "why the lease does not count")
-		require.Equal(t, worth, left)
-		require.Equal(t, time.Now().Add(worth), w.Until())
+		require.ErrorIs(t, err, lock.ErrReleased, "the error explains why the lock lease has ended")
+		require.Equal(t, window, left)
+		require.Equal(t, time.Now().Add(window), w.Until())
 		time.Sleep(left - 1)
 		require.NoError(t, w.Check())
 		time.Sleep(1)
@@ -166,45 +166,46 @@ func TestWarrantLastsAsLongAsThePromises(t *testing.T) {
 	})
 }
 
-func TestWarrantNeedsKPromisesOfEveryRecordThatMayBeInForce(t *testing.T) {
+func TestLeaseNeedsKPromisesForEveryPossibleRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := inOffice(t, 1)
-		onlyB := tellers{"c": true}
-		ask := func(who tellers) {
+		w, _ := newTestLease(t, 1)
+		onlyB := fakePeers{"c": true}
+		ask := func(who fakePeers) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			w.Ask(ctx, who)
 		}
-		require.False(t, w.StandsAlone())
+		require.False(t, w.ValidWithoutLock())
 		ask(onlyB)
-		require.True(t, w.StandsAlone(), "one of two is k")
+		require.True(t, w.ValidWithoutLock(), "one promise satisfies k = 1")
 
-		wider := quorum.Config{Mode: quorum.ModeQuorum, Primary: life("a"), Members: []quorum.Member{life("c"), life("d")}, K: 1}
+		wider := quorum.Config{Mode: quorum.ModeQuorum, Primary: testMember("a"), Members: []quorum.Member{testMember("c"), testMember("d")}, K: 1}
 		w.Propose(wider)
-		require.False(t, w.StandsAlone(), "a record that may have landed counts c and d only")
-		ask(tellers{})
-		require.True(t, w.StandsAlone(), "b for the one, c for the other")
-		w.Settle(quorum.Config{Mode: quorum.ModeQuorum, Primary: life("a"), Members: []quorum.Member{life("b"), life("c"), life("d")}, K: 3})
-		require.False(t, w.StandsAlone(), "d has not been asked")
-		w.Settle(quorum.Config{Mode: quorum.ModeQuorum, Primary: life("a")})
-		require.True(t, w.StandsAlone(), "with k = 0 no election can do without this node")
+		require.False(t, w.ValidWithoutLock(), "the proposed record has only c and d as members")
+		ask(fakePeers{})
+		require.True(t, w.ValidWithoutLock(), "b satisfies one record and c the other")
+		w.Settle(quorum.Config{Mode: quorum.ModeQuorum, Primary: testMember("a"), Members: []quorum.Member{testMember("b"), testMember("c"), testMember("d")}, K: 3})
+		require.False(t, w.ValidWithoutLock(), "d has not been asked")
+		w.Settle(quorum.Config{Mode: quorum.ModeQuorum, Primary: testMember("a")})
+		require.True(t, w.ValidWithoutLock(), "with k = 0, every election needs this node")
 	})
 }
 
-// TestWarrantNeedsAllPromisesInModeAsync: there one vote may decide an election, whatever k is.
-func TestWarrantNeedsAllPromisesInModeAsync(t *testing.T) {
+// TestLeaseNeedsAllPromisesInAsyncMode verifies that all members must promise in async mode, where
+// one vote can decide an election.
+func TestLeaseNeedsAllPromisesInAsyncMode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := inOffice(t, 1)
-		w.Settle(quorum.Config{Mode: quorum.ModeAsync, Primary: life("a"), Members: []quorum.Member{life("b"), life("c")}})
-		require.False(t, w.StandsAlone(), "b or c may be elected by its own vote")
+		w, _ := newTestLease(t, 1)
+		w.Settle(quorum.Config{Mode: quorum.ModeAsync, Primary: testMember("a"), Members: []quorum.Member{testMember("b"), testMember("c")}})
+		require.False(t, w.ValidWithoutLock(), "b or c may be elected by its own vote")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		w.Ask(ctx, tellers{"c": true})
-		require.False(t, w.StandsAlone(), "c has not promised")
-		w.Ask(t.Context(), tellers{})
-		require.True(t, w.StandsAlone())
+		w.Ask(ctx, fakePeers{"c": true})
+		require.False(t, w.ValidWithoutLock(), "c has not promised")
+		w.Ask(t.Context(), fakePeers{})
+		require.True(t, w.ValidWithoutLock())
 		loseLease(t, w)
 		require.NoError(t, w.Check())
 		left, _ := w.Lasts()
@@ -213,11 +214,11 @@ func TestWarrantNeedsAllPromisesInModeAsync(t *testing.T) {
 	})
 }
 
-func TestWarrantOfAnotherTermHasNoOldPromises(t *testing.T) {
+func TestNewTermDiscardsOldPromises(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := inOffice(t, 1)
-		w.Ask(t.Context(), tellers{})
+		w, _ := newTestLease(t, 1)
+		w.Ask(t.Context(), fakePeers{})
 		next := request(func(r *leadership.PromiseRequest) { r.Term = 8 })
 		w.Renewed(w.lease, w.claims[0], next)
 		loseLease(t, w)
@@ -225,28 +226,28 @@ func TestWarrantOfAnotherTermHasNoOldPromises(t *testing.T) {
 	})
 }
 
-func TestWarrantAsksNobodyForAServerThatDoesNotServe(t *testing.T) {
+func TestUnhealthyPrimaryRequestsNoPromises(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := inOffice(t, 1)
+		w, _ := newTestLease(t, 1)
 		w.Seen(false, false, nil)
-		w.Ask(t.Context(), tellers{})
-		require.False(t, w.StandsAlone())
+		w.Ask(t.Context(), fakePeers{})
+		require.False(t, w.ValidWithoutLock())
 		w.Seen(false, true, nil)
 		loseLease(t, w)
 		require.NoError(t, w.Check(), "maintenance")
 		w.Seen(false, false, nil)
 		require.ErrorIs(t, w.Check(), lock.ErrReleased)
 		w.Seen(false, true, nil)
-		require.ErrorIs(t, w.Check(), lock.ErrReleased, "an end is final")
+		require.ErrorIs(t, w.Check(), lock.ErrReleased, "the end of a write lease is final")
 	})
 }
 
-func TestWarrantGuardStopsWhenTheLastPromiseEnds(t *testing.T) {
+func TestEnforceStopsServerWhenLastPromiseExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, store := inOffice(t, 1)
-		w.Ask(t.Context(), tellers{})
+		w, store := newTestLease(t, 1)
+		w.Ask(t.Context(), fakePeers{})
 		asked, stopped := time.Now(), make(chan time.Time, 1)
 		go func() {
 			_ = w.Enforce(t.Context(), Server{Stop: func(error) error { stopped <- time.Now(); return nil }})
@@ -256,28 +257,28 @@ func TestWarrantGuardStopsWhenTheLastPromiseEnds(t *testing.T) {
 	})
 }
 
-func TestWarrantGuardOutlivesALeaseThatWasReleased(t *testing.T) {
+func TestEnforceStopsServerAfterLockIsReleased(t *testing.T) {
 	t.Parallel()
 	for _, promises := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			w, _ := inOffice(t, 1)
+			w, _ := newTestLease(t, 1)
 			if promises {
-				w.Ask(t.Context(), tellers{})
+				w.Ask(t.Context(), fakePeers{})
 			}
 			stopped := make(chan error, 1)
 			go func() {
 				_ = w.Enforce(t.Context(), Server{Stop: func(cause error) error { stopped <- cause; return nil }})
 			}()
 			loseLease(t, w)
-			require.ErrorIs(t, <-stopped, lock.ErrReleased, "its key is gone, and the server serves")
+			require.ErrorIs(t, <-stopped, lock.ErrReleased, "the server must be stopped when the lock is gone")
 		})
 	}
 }
 
-func TestWarrantGuardLeavesTheServerOfATermThatWasLeft(t *testing.T) {
+func TestEnforceReturnsAfterLeave(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := inOffice(t, 1)
+		w, _ := newTestLease(t, 1)
 		ended := make(chan error, 1)
 		go func() { ended <- w.Enforce(t.Context(), Server{}) }()
 		w.Leave(errors.New("resigned"))
@@ -285,23 +286,24 @@ func TestWarrantGuardLeavesTheServerOfATermThatWasLeft(t *testing.T) {
 	})
 }
 
-// TestProbeIsNoQuestion: what a probe sends binds no node, and is not taken for a request
-// to be ready for promises.
-func TestProbeIsNoQuestion(t *testing.T) {
+// TestProbeIsNotAPromiseRequest verifies that a connection probe neither binds the node nor makes
+// it arm its promiser.
+func TestProbeIsNotAPromiseRequest(t *testing.T) {
 	t.Parallel()
-	p := &Promiser{clock: clock.New(), longest: time.Minute, ask: func() { t.Error("it is asked for") }}
+	p := &Promiser{clock: clock.New(), longest: time.Minute, ask: func() { t.Error("the probe woke the loop") }}
 	for _, following := range []bool{false, true} {
 		if following {
-			p.Allow(life("b"), 7, "nonce")
+			p.Allow(testMember("b"), 7, "nonce")
 		}
-		answer := p.Promise(leadership.PromiseRequest{Cluster: "c", Term: 1<<64 - 1, Nonce: "probe", Member: life("b"), Primary: life("a"), For: 1})
+		answer := p.Promise(leadership.PromiseRequest{Cluster: "c", Term: 1<<64 - 1, Nonce: "probe", Member: testMember("b"), Primary: testMember("a"), For: 1})
 		require.False(t, answer.Given)
 		require.Zero(t, p.Bound())
 		require.Zero(t, p.asked)
 	}
 }
 
-// TestPromiserIsFreedOfOneTermOnly: the message that a term has ended may be late, and the same primary lead again.
+// TestPromiserIsFreedOfOneTermOnly verifies that a late notification about the end of one term does
+// not release promises for a later term of the same primary.
 func TestPromiserIsFreedOfOneTermOnly(t *testing.T) {
 	t.Parallel()
 	clk, asked := clock.NewMock(), 0
@@ -314,15 +316,16 @@ func TestPromiserIsFreedOfOneTermOnly(t *testing.T) {
 	require.False(t, p.Promise(ended(6)).Given)
 	require.Equal(t, 10*time.Second, p.Bound())
 
-	p.Allow(life("b"), 8, "x")
+	p.Allow(testMember("b"), 8, "x")
 	require.True(t, p.Promise(request(func(r *leadership.PromiseRequest) { r.Term, r.For = 8, time.Second })).Given)
-	require.False(t, p.Promise(ended(7)).Given, "it has come too late")
+	require.False(t, p.Promise(ended(7)).Given, "the notification is late")
 	require.True(t, p.Promise(ended(8)).Given)
-	require.Equal(t, 10*time.Second, p.Bound(), "the promise to term 7 stays in force")
-	require.Equal(t, 1, asked, "the loop may go on with an election")
+	require.Equal(t, 10*time.Second, p.Bound(), "the promise to term 7 remains in effect")
+	require.Equal(t, 1, asked, "the loop must be woken so that it can vote")
 }
 
-// TestBriefPromisesNeedNoPreparation: a restart always waits for one of them, and for a longer one only if it is prepared.
+// TestBriefPromisesNeedNoPreparation verifies that heartbeat promises are always given, and longer
+// promises only after Arm.
 func TestBriefPromisesNeedNoPreparation(t *testing.T) {
 	t.Parallel()
 	clk, asked := clock.NewMock(), 0
@@ -343,48 +346,50 @@ func TestBriefPromisesNeedNoPreparation(t *testing.T) {
 		require.True(t, p.Promise(briefly).Given)
 		clk.Add(time.Second)
 	}
-	require.True(t, p.Disarm(), "only brief ones are in force")
+	require.True(t, p.Disarm(), "only heartbeat promises are in effect")
 	require.False(t, p.Promise(request(nil)).Given)
 }
 
-// waived gives a warrant on a lease that is waived: b and c have promised.
-func waived(t *testing.T) *Warrant {
+// waived returns a write lease whose lock lease is waived, with promises from b and c.
+func waived(t *testing.T) *Lease {
 	t.Helper()
-	w, _ := inOffice(t, 1)
+	w, _ := newTestLease(t, 1)
 	require.False(t, w.Waive("nonce"), "no member has promised anything")
-	w.AskBriefly(t.Context(), tellers{}, time.Second, func(ask func()) { ask() })
+	w.AskBriefly(t.Context(), fakePeers{}, time.Second, func(ask func()) { ask() })
 	require.True(t, w.Waive("nonce"))
 	return w
 }
 
-// worth is how long a brief promise counts: the time for stopping the server is not taken off.
-func worth(w *Warrant) time.Duration { return w.timing.Window(brief) + w.timing.Margin }
+// heartbeatWindow returns how long a heartbeat promise counts. The margin for stopping the server
+// is not subtracted.
+func heartbeatWindow(w *Lease) time.Duration { return w.timing.Window(brief) + w.timing.Margin }
 
-// TestLeaseDoesNotCountWhileItIsWaived: members may depose the leader then.
+// TestLeaseDoesNotCountWhileItIsWaived verifies that the lock lease is ignored while members may
+// depose the leader.
 func TestLeaseDoesNotCountWhileItIsWaived(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := waived(t)
 		left, _ := w.Lasts()
-		require.Equal(t, worth(w), left)
-		require.Greater(t, w.Deadline(), 5*time.Second, "the guard goes by the lease: the agent may be restarted")
-		require.ErrorIs(t, w.Right().Check(), ErrWaived, "the quorum is not changed")
+		require.Equal(t, heartbeatWindow(w), left)
+		require.Greater(t, w.Deadline(), 5*time.Second, "the guard uses the lock lease, so that the agent can be restarted")
+		require.ErrorIs(t, w.LeaderLock().Check(), ErrWaived, "the quorum must not change during a waiver")
 
 		time.Sleep(left / 4)
-		_, now := w.Falters()
+		_, now := w.ReclaimDue()
 		require.False(t, now)
 		time.Sleep(left / 2)
-		_, now = w.Falters()
-		require.True(t, now, "it is time to take the lease back")
+		_, now = w.ReclaimDue()
+		require.True(t, now, "the waiver must now be revoked")
 		w.Reclaimed()
-		require.NoError(t, w.Right().Check())
+		require.NoError(t, w.LeaderLock().Check())
 		time.Sleep(left)
 		require.NoError(t, w.Check(), "the lease counts again")
 	})
 }
 
 // enforced runs Enforce and returns a function that lists what it has done to the server so far.
-func enforced(t *testing.T, w *Warrant, suspendErr error) func() []string {
+func enforced(t *testing.T, w *Lease, suspendErr error) func() []string {
 	t.Helper()
 	var mu sync.Mutex
 	var done []string
@@ -418,22 +423,22 @@ func enforced(t *testing.T, w *Warrant, suspendErr error) func() []string {
 // node may be elected, and continues only with proof that none was.
 func TestServerIsSuspendedWhenPromisesExpire(t *testing.T) {
 	t.Parallel()
-	heartbeat := func(t *testing.T, w *Warrant) {
-		w.AskBriefly(t.Context(), tellers{}, time.Second, func(ask func()) { ask() })
+	heartbeat := func(t *testing.T, w *Lease) {
+		w.AskBriefly(t.Context(), fakePeers{}, time.Second, func(ask func()) { ask() })
 	}
 	for name, tc := range map[string]struct {
-		then func(*testing.T, *Warrant)
+		then func(*testing.T, *Lease)
 		want string
 	}{
 		"new promises":          {heartbeat, "resume"},
-		"the waiver is revoked": {func(_ *testing.T, w *Warrant) { w.Reclaimed() }, "resume"},
-		"new promises after the lease has ended": {func(t *testing.T, w *Warrant) {
+		"the waiver is revoked": {func(_ *testing.T, w *Lease) { w.Reclaimed() }, "resume"},
+		"new promises after the lease has ended": {func(t *testing.T, w *Lease) {
 			loseLease(t, w)
 			w.Seen(false, false, nil) // a suspended server does not respond
 			heartbeat(t, w)
 		}, "resume"},
-		"no proof": {func(_ *testing.T, w *Warrant) { time.Sleep(w.timing.TTL) }, "stop"},
-		"maintenance is no proof": {func(_ *testing.T, w *Warrant) {
+		"no proof": {func(_ *testing.T, w *Lease) { time.Sleep(w.timing.TTL) }, "stop"},
+		"maintenance is no proof": {func(_ *testing.T, w *Lease) {
 			w.Seen(true, true, nil)
 			time.Sleep(w.timing.TTL)
 		}, "stop"},
@@ -443,7 +448,7 @@ func TestServerIsSuspendedWhenPromisesExpire(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := waived(t)
 				actions := enforced(t, w, nil)
-				time.Sleep(worth(w) - 1)
+				time.Sleep(heartbeatWindow(w) - 1)
 				require.Empty(t, actions())
 				time.Sleep(1)
 				require.Equal(t, []string{"suspend"}, actions())
@@ -465,24 +470,25 @@ func TestServerIsStoppedIfItCannotBeSuspended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := waived(t)
 		actions := enforced(t, w, errors.New("operation not permitted"))
-		time.Sleep(worth(w))
+		time.Sleep(heartbeatWindow(w))
 		require.Equal(t, []string{"suspend", "stop"}, actions())
 		require.Zero(t, w.Deadline())
 	})
 }
 
-// TestGuardHearsOfBriefPromises when the lease has ended: members may not be ready for longer ones yet.
-func TestGuardHearsOfBriefPromises(t *testing.T) {
+// TestGuardReceivesHeartbeatPromises verifies that heartbeat promises extend the guard's deadline
+// after the lock lease has ended, because members may not be ready for longer promises yet.
+func TestGuardReceivesHeartbeatPromises(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := inOffice(t, 1)
-		ask := func() { w.AskBriefly(t.Context(), tellers{}, time.Second, func(ask func()) { ask() }) }
+		w, _ := newTestLease(t, 1)
+		ask := func() { w.AskBriefly(t.Context(), fakePeers{}, time.Second, func(ask func()) { ask() }) }
 		ask()
 		loseLease(t, w)
-		until := time.Now().Add(w.Deadline()) // as the guard knows it
+		until := time.Now().Add(w.Deadline()) // the deadline that the guard has
 		for range 40 {
 			time.Sleep(brief / 4)
-			require.True(t, time.Now().Before(until), "it would stop the server")
+			require.True(t, time.Now().Before(until), "the guard would have stopped the server")
 			ask()
 			select {
 			case <-w.Moved():
@@ -493,14 +499,15 @@ func TestGuardHearsOfBriefPromises(t *testing.T) {
 	})
 }
 
-// TestReclaimWritesTheRecordAnew, whatever the store shows: the write that waives the lease may still be on its way.
-func TestReclaimWritesTheRecordAnew(t *testing.T) {
+// TestReclaimRewritesTheRecord verifies that Reclaim writes the record even if it shows no waiver,
+// because the write of the waiver may still be in flight.
+func TestReclaimRewritesTheRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, shared := inOffice(t, 1)
+		w, shared := newTestLease(t, 1)
 		store, key := shared.Client("records"), "/quorum"
-		k := Keeper{
-			Warrant: w, Peers: tellers{}, Store: store, Key: key, Timing: timing.Timing{}.Defaults(), Clock: clock.New(),
+		k := Heartbeat{
+			Lease: w, Peers: fakePeers{}, Store: store, Key: key, Timing: timing.Timing{}.Defaults(), Clock: clock.New(),
 			Hangs: func() error { return nil },
 		}
 		before := record.Quorum{Format: 1, Version: 3, Nonce: "x", Config: w.claims[0]}
@@ -509,22 +516,22 @@ func TestReclaimWritesTheRecordAnew(t *testing.T) {
 		read, err := store.Get(t.Context(), key)
 		require.NoError(t, err)
 
-		w.AskBriefly(t.Context(), tellers{}, time.Second, func(ask func()) { ask() })
+		w.AskBriefly(t.Context(), fakePeers{}, time.Second, func(ask func()) { ask() })
 		require.True(t, w.Waive("nonce"))
 		require.NoError(t, k.Reclaim(t.Context()))
 		require.False(t, w.Waived())
 		late := before.Next("late", before.Config)
 		late.Deposable = true
 		_, err = store.Commit(t.Context(), dcs.Txn{If: []dcs.Guard{dcs.At(key, read.Revision)}, Then: []dcs.Op{{Key: key, Value: record.Encode(late)}}})
-		require.ErrorIs(t, err, dcs.ErrConflict, "it can no longer land")
-		require.NoError(t, k.Reclaim(t.Context()), "there is nothing to take back")
+		require.ErrorIs(t, err, dcs.ErrConflict, "the delayed waiver must be rejected")
+		require.NoError(t, k.Reclaim(t.Context()), "there is no waiver to revoke")
 
 		time.Sleep(k.Timing.RenewEvery)
-		w.AskBriefly(t.Context(), tellers{}, time.Second, func(ask func()) { ask() })
+		w.AskBriefly(t.Context(), fakePeers{}, time.Second, func(ask func()) { ask() })
 		require.True(t, k.MayWaive())
 		require.True(t, w.Waive("nonce"))
 		require.NoError(t, w.lease.Release(t.Context()))
-		require.ErrorIs(t, k.Reclaim(t.Context()), dcs.ErrConflict, "it was deposed")
+		require.ErrorIs(t, k.Reclaim(t.Context()), dcs.ErrConflict, "the leader was deposed")
 		require.True(t, w.Waived())
 	})
 }

@@ -37,7 +37,7 @@ func TestExitCode(t *testing.T) {
 		{nil, ExitDone, ""},
 		{&usageError{errors.New("unknown flag")}, ExitUsage, "pghad: unknown flag; see pghad --help\n"},
 		{fmt.Errorf("load: %w", problem), ExitUsage, "f:1:2: k: is wrong\n"},
-		{fmt.Errorf("node a: %w: hands off", ha.ErrForeignData), ExitUsage, "pghad: node a: data directory of another cluster: hands off\n"},
+		{fmt.Errorf("node a: %w: hands off", ha.ErrForeignData), ExitUsage, "pghad: node a: data directory belongs to another cluster: hands off\n"},
 		{fmt.Errorf("write: %w", dcs.ErrAmbiguous), ExitUnknown, "pghad: write: outcome unknown\n"},
 		{fmt.Errorf("write: %w", dcs.ErrConflict), ExitRefused, "pghad: write: transaction condition failed\n"},
 		{fmt.Errorf("read: %w", dcs.ErrUnavailable), ExitFailed, "pghad: read: store unavailable\n"},

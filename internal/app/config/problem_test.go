@@ -93,7 +93,7 @@ func TestProblems(t *testing.T) {
 		{
 			"reserved slot name", minimal,
 			[]string{"PGHAD_POSTGRES_SLOTS={pghad_b: physical}"},
-			"PGHAD_POSTGRES_SLOTS: postgres.slots: replication slot pghad_b: names that begin with pghad_ are those of nodes",
+			"PGHAD_POSTGRES_SLOTS: postgres.slots: invalid replication slot pghad_b: the prefix pghad_ is reserved for the slots of nodes",
 		},
 		{"streams from itself", minimal, []string{"PGHAD_TAGS_REPLICATEFROM=a"}, "PGHAD_TAGS_REPLICATEFROM: tags.replicatefrom: a is this node; specify another node"},
 		{

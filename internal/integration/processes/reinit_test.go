@@ -31,7 +31,7 @@ func TestReinitFails(t *testing.T) {
 	c.awaitWhole("a")
 	why, err := c.Command(c.patient(), "why")
 	require.NoError(t, err)
-	require.Contains(t, why, "the new copy of the data that was asked for has failed")
+	require.Contains(t, why, "the requested re-clone failed")
 
 	require.NoError(t, os.Remove(broken))
 	c.awaitRecords("the copy", func(now record.Cluster) bool {

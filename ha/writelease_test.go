@@ -16,12 +16,12 @@ import (
 	"github.com/pghad/pghad/internal/leasing"
 )
 
-func life(node string) quorum.Member { return quorum.Member{Node: node, Incarnation: "1"} }
+func testMember(node string) quorum.Member { return quorum.Member{Node: node, Incarnation: "1"} }
 
-// tellers answer for all members but those that are silent.
-type tellers map[string]bool
+// fakePeers gives promises for all members except those in the map, which do not respond.
+type fakePeers map[string]bool
 
-func (silent tellers) AskPromise(ctx context.Context, peer Peer, ask PromiseRequest) (Promise, error) {
+func (silent fakePeers) AskPromise(ctx context.Context, peer Peer, ask PromiseRequest) (Promise, error) {
 	if silent[peer.Name] {
 		<-ctx.Done()
 		return Promise{}, errors.New("no answer")
@@ -29,30 +29,30 @@ func (silent tellers) AskPromise(ctx context.Context, peer Peer, ask PromiseRequ
 	return Promise{Given: true, Member: ask.Member}, nil
 }
 
-// right is a write lease with what it rests on.
-type right struct {
-	*writelease.Warrant
+// testLease is a write lease together with its underlying lock lease.
+type testLease struct {
+	*writelease.Lease
 	lease  *lock.Lease
 	timing leasing.Timing
 }
 
-// inOffice gives a write lease on a fresh lease, with b and c as members and k.
-func inOffice(t *testing.T, k int) right {
+// newTestLease returns a write lease for a quorum with the members b and c and the given k.
+func newTestLease(t *testing.T, k int) testLease {
 	t.Helper()
 	store := memory.New(memory.Config{Clock: clock.New()})
 	locker, err := lock.NewLocker(lock.LockerConfig{Store: store.Client("a"), Clock: clock.New()})
 	require.NoError(t, err)
 	lease, err := locker.TryAcquire(t.Context(), "/leader", []byte("a"))
 	require.NoError(t, err)
-	recorded := quorum.Config{Mode: quorum.ModeQuorum, Primary: life("a"), Members: []quorum.Member{life("b"), life("c")}, K: k}
-	w := writelease.New(locker, lease, recorded, PromiseRequest{Term: 7, Nonce: "x", Primary: life("a"), For: 10 * time.Second}, 0)
+	recorded := quorum.Config{Mode: quorum.ModeQuorum, Primary: testMember("a"), Members: []quorum.Member{testMember("b"), testMember("c")}, K: k}
+	w := writelease.New(locker, lease, recorded, PromiseRequest{Term: 7, Nonce: "x", Primary: testMember("a"), For: 10 * time.Second}, 0)
 	w.Seen(true, false, []Peer{{Name: "b", APIURL: "b"}, {Name: "c", APIURL: "c"}})
 	t.Cleanup(func() { require.NoError(t, locker.Close(context.WithoutCancel(t.Context()))) })
-	return right{w, lease, leasing.LockerOf(locker).Timing()}
+	return testLease{w, lease, leasing.LockerOf(locker).Timing()}
 }
 
-// loseLease ends the lease as the store's loss does in the end.
-func loseLease(t *testing.T, w right) {
+// loseLease ends the lock lease, as a store outage eventually would.
+func loseLease(t *testing.T, w testLease) {
 	t.Helper()
 	require.NoError(t, w.lease.Release(t.Context()))
 }

@@ -1,0 +1,136 @@
+package ha
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/pghad/pghad/dcs/lock"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/pg"
+)
+
+// duplicateDetector tracks other agents that run with this node's name, for example because a
+// configuration file was copied to another host without changing `node`.
+//
+// The name belongs to the agent that publishes members/<host>. Any other agent steps aside: it
+// stops its server, holds the lock namesakes/<host>, and otherwise leaves the cluster alone. A
+// leader never steps aside; the other agent does.
+//
+// The duplicate takes over the name, as a new incarnation, after the name has been unused for one
+// TTL. The delay lets an agent that briefly lost its session keep the name. In maintenance mode,
+// only a recorded incarnation may take over the name, because its server may be running without an
+// agent, and only its own agent can report that the server has stopped. That restriction is lifted
+// when maintenance mode is ending and k > 0: such a server could not commit by itself, and the
+// owner of the name may have to confirm the end of maintenance mode (see mayConfirmForPrimary).
+//
+// A restarted agent recognizes its own record by LocalState.Origin or, if it has no saved state, by
+// NodeConfig.Place.
+type duplicateDetector struct {
+	*env
+
+	who      string      // the other agent that owns the name, or ""
+	free     time.Time   // since when the name has been unused; zero if it is in use
+	barred   bool        // this node may not take the name even if it is unused
+	lostRace bool        // another agent claimed the name first but has not been observed yet
+	notice   *lock.Lease // namesakes/<host>, held while this node steps aside
+	idle     string      // the last logged duplicate that steps aside for this node
+}
+
+// detect checks an observation for other agents that use this node's name.
+func (d *duplicateDetector) detect(v observation, leads bool) {
+	d.free = cmp.Or(d.free, d.cfg.Clock.Now())
+	if v.storeErr != nil {
+		d.free = time.Time{} // the previous owner may reconnect first
+		return
+	}
+	h, taken := d.duplicateRecord(v.records)
+	_, there := v.records.Member(d.cfg.Name)
+	switch {
+	case taken:
+		d.who, d.free = cmp.Or(h.Value.Place, "another host")+" ("+h.Value.ConnURL+")", time.Time{}
+	case !there && d.lostRace: // the other agent has already left again
+		d.who, d.free = "another host", d.cfg.Clock.Now()
+	}
+	d.lostRace = false
+	free := d.free
+	staysAway := !free.IsZero() && d.cfg.Clock.Since(free) >= d.cfg.Timing.TTL
+	ends := v.records.Maintenance.Mode.Value == record.MaintenanceLeaving && v.recorded().K > 0
+	d.barred = d.memory.State().Maintenance && !v.recorded().InD(d.self()) && !ends
+	if leads || staysAway && !d.barred {
+		d.who = ""
+	}
+	if idle := d.inactiveDuplicate(v); idle != d.idle {
+		d.idle = idle
+		if idle != "" {
+			d.cfg.Logger.Warn("duplicate node name: another agent is running with this node's name", "problem", idle)
+		}
+	}
+}
+
+// duplicateRecord returns the member record that another agent wrote with this node's name.
+func (d *duplicateDetector) duplicateRecord(records record.Cluster) (record.Host, bool) {
+	at := slices.IndexFunc(records.Members, func(h record.Host) bool { return h.Name == d.cfg.Name && !d.isOwn(h) })
+	if at < 0 {
+		return record.Host{}, false
+	}
+	return records.Members[at], true
+}
+
+// isOwn reports whether this agent wrote the member record, possibly before a restart.
+func (d *duplicateDetector) isOwn(h record.Host) bool {
+	origin := cmp.Or(h.Value.Origin, h.Value.Incarnation)
+	if own := d.memory.State().Origin; own != "" && origin != "" {
+		return own == origin
+	}
+	return h.Session == leasing.LockerOf(d.locker).InForce() || h.Value.Place == d.cfg.Place
+}
+
+// nameTaken describes the other agent that owns this node's name, or returns "" if there is none.
+func (d *duplicateDetector) nameTaken() string {
+	if d.who == "" {
+		return ""
+	}
+	text := fmt.Sprintf("another agent is running with the name %s on %s, so this agent is inactive; stop this agent or give it a unique name (setting \"node\")",
+		d.cfg.Name, d.who)
+	switch {
+	case d.free.IsZero():
+	case d.barred:
+		text += "; the other agent is currently down, but this agent will not replace it in maintenance mode"
+	default:
+		text += fmt.Sprintf("; the other agent is currently down, and this agent will replace it if it stays down for %s", d.cfg.Timing.TTL)
+	}
+	return text
+}
+
+// inactiveDuplicate describes the agent that steps aside for this one, or returns "".
+func (d *duplicateDetector) inactiveDuplicate(v observation) string {
+	for _, idle := range v.records.Namesakes {
+		if idle.Node == d.cfg.Name && d.notice == nil {
+			return idle.String()
+		}
+	}
+	return ""
+}
+
+// stepAside leaves the cluster to the agent that owns this node's name, and registers this agent as
+// a duplicate. It stops the local server except in maintenance mode.
+func (n *Node) stepAside(ctx context.Context, server pg.Status, why string) (time.Duration, error) {
+	n.why = why
+	n.publisher.releaseMemberLock(ctx)
+	n.drop(ctx, &n.publisher.alive)
+	own := record.Member{}
+	own.SetAddress(n.cfg.Host, n.cfg.Port)
+	n.hold(ctx, &n.duplicate.notice, n.keys.Namesake(n.cfg.Name), string(record.Encode(record.Namesake{
+		Format: record.Format, Place: n.cfg.Place, ConnURL: own.ConnURL, Version: n.cfg.Version,
+	})))
+	if server.Ended() || n.memory.State().Maintenance {
+		return n.cfg.Timing.Observe, nil
+	}
+	n.cfg.Logger.Log(ctx, slog.LevelWarn, "stopping PostgreSQL", "because", why)
+	return 0, n.server.stopWithin(ctx, n.cfg.Timing.TTL)
+}

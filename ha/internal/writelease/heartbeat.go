@@ -1,0 +1,132 @@
+package writelease
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/benbjohnson/clock"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/leadership"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/ha/timing"
+	"github.com/pghad/pghad/internal/timectx"
+)
+
+// Heartbeat maintains a write lease during fast failover. It continuously requests short promises
+// from the members, and revokes the waiver of the lock's lease when those promises run low. It is
+// safe for concurrent use.
+type Heartbeat struct {
+	Lease  *Lease
+	Peers  leadership.Peers // if nil, no heartbeats are sent and the lease is never waived
+	Store  dcs.Store
+	Key    string       // the key of the quorum record
+	Hangs  func() error // returns an error if the node's loop is hung; heartbeats then stop
+	Timing timing.Timing
+	Clock  clock.Clock
+}
+
+// Enabled reports whether heartbeats are sent at all.
+func (k *Heartbeat) Enabled() bool { return k.Peers != nil && k.Timing.Promise() > 0 }
+
+// Ask sends heartbeats, which are requests for short promises, until ctx is done. They are how the
+// members know that the primary is alive. It does not wait for a response before sending the next
+// heartbeat. When the promises run low it sends them more often, because little time remains once a
+// network interruption ends.
+//
+// Ask also wakes Watch shortly before the promises run low. That saves Watch its own timer, since
+// wakeups are the main cost of an idle process.
+func (k *Heartbeat) Ask(ctx context.Context, run func(func())) {
+	for k.Enabled() && ctx.Err() == nil {
+		pause, timeout := k.Timing.AskEvery(), k.Timing.Silence
+		left, reclaimDue := k.Lease.ReclaimDue()
+		if k.Lease.Suspended() {
+			timeout = max(timeout, k.Timing.Request) // the network may only be slow
+		} else if reclaimDue {
+			pause, timeout = pause/4, pause
+		}
+		k.Lease.noteLatency()
+		if left <= pause {
+			signal(k.Lease.reclaimDue)
+		}
+		if k.Hangs() == nil {
+			k.Lease.AskBriefly(ctx, k.Peers, timeout, run)
+		}
+		if timectx.Sleep(ctx, k.Clock, pause) != nil {
+			return
+		}
+	}
+}
+
+// Watch revokes the waiver as soon as the promises run low.
+func (k *Heartbeat) Watch(ctx context.Context) {
+	for k.Enabled() && ctx.Err() == nil {
+		pause, now := k.Lease.ReclaimDue()
+		if now && k.Reclaim(ctx) == nil {
+			continue
+		}
+		if pause > k.Timing.AskEvery() { // Ask will wake this goroutine in time
+			select {
+			case <-k.Lease.reclaimDue:
+				continue
+			case <-ctx.Done():
+				return
+			}
+		}
+		if timectx.Sleep(ctx, k.Clock, max(pause, k.Timing.AskEvery()/2)) != nil {
+			return
+		}
+	}
+}
+
+// Reclaim revokes the waiver, so that the lock's lease counts again. It rewrites the quorum record.
+// Reading it would prove nothing, because the write of the waiver may still be in flight.
+func (k *Heartbeat) Reclaim(ctx context.Context) error {
+	nonce, waived := k.Lease.RequestReclaim()
+	if !waived {
+		return nil
+	}
+	// A request that gets no response must leave time for a retry before the promises expire. Once
+	// they have, the two requests get their full timeouts, which a slow network needs.
+	timeout := min(k.Timing.Request, k.Timing.Silence/2)
+	if k.Lease.Suspended() {
+		timeout = 2 * k.Timing.Request
+	}
+	ctx, cancel := timectx.With(ctx, k.Clock, timeout, "revoking the lease waiver")
+	defer cancel()
+	kv, err := k.Store.Get(ctx, k.Key)
+	var recorded record.Quorum
+	if err == nil {
+		recorded, err = record.Decode[record.Quorum](k.Key, kv.Value)
+	}
+	if err == nil {
+		_, err = k.Store.Commit(ctx, dcs.Txn{
+			If:   []dcs.Guard{dcs.At(k.Key, kv.Revision), k.Lease.LeaderLock().Guard()},
+			Then: []dcs.Op{{Key: k.Key, Value: record.Encode(recorded.Next(nonce, recorded.Config))}},
+		})
+	}
+	if err != nil {
+		return fmt.Errorf("could not revoke the lease waiver: %w", err)
+	}
+	k.Lease.Reclaimed()
+	return nil
+}
+
+// NotifyEnded releases the members from their promises. No server of the term may be running.
+func (k *Heartbeat) NotifyEnded(ctx context.Context) {
+	if !k.Enabled() {
+		return
+	}
+	ctx, cancel := timectx.With(ctx, k.Clock, k.Timing.AskEvery(), "notifying the members that the term has ended")
+	defer cancel()
+	k.Lease.notifyEnded(ctx, k.Peers)
+}
+
+// MayWaive reports whether the lease may be waived. It returns false for a while after a
+// revocation.
+func (k *Heartbeat) MayWaive() bool {
+	w := k.Lease
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return k.Enabled() && !w.waiver.on && w.clocks.Clock.Since(w.waiver.ended) >= k.Timing.RenewEvery
+}
