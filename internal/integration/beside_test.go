@@ -17,8 +17,8 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// leaver is a node that ends as soon as it has voted, when it is told to: its vote
-// counts, and it follows nobody.
+// exitingVoter makes a node exit right after it votes, once armed. The node's vote counts, but it
+// never follows the winner.
 type leaver struct {
 	c    *cluster
 	name string
@@ -35,14 +35,14 @@ func newLeaver(c *cluster, name string) *leaver {
 	return l
 }
 
-// gone waits until it has left.
+// awaitExit waits for the node to exit and disarms the trigger.
 func (l *leaver) gone() {
 	l.c.t.Helper()
 	l.c.ended(l.name)
 	l.told.Store(false)
 }
 
-// freeze stops the process that sends WAL to a node.
+// freezeSender suspends the primary's walsender for the given standby.
 func (c *cluster) freeze(primary, standby string) {
 	c.t.Helper()
 	status, err := c.nodes[primary].controller.Status(c.t.Context())
@@ -54,10 +54,10 @@ func (c *cluster) freeze(primary, standby string) {
 			return
 		}
 	}
-	c.t.Fatalf("%s does not send to %s: %+v", primary, member, status.Senders)
+	c.t.Fatalf("%s has no walsender for %s: %+v", primary, member, status.Senders)
 }
 
-// kept reports whether a node keeps data beside its own.
+// hasRetainedData reports whether a node has a second data directory alongside its current one.
 func (c *cluster) kept(name string) bool {
 	c.t.Helper()
 	found, err := filepath.Glob(filepath.Join(c.dir, name, "data?*"))
@@ -65,17 +65,17 @@ func (c *cluster) kept(name string) bool {
 	return len(found) > 0
 }
 
-// TestCopyBesideTheData: twice the only member that could acknowledge has diverged, so
-// it copies beside its data. The first time the primary is lost before the copy has
-// passed its floor: the old data is what the node votes with, and it is elected for it,
-// since it holds a row that nobody else who is left has. The second time the copy
-// passes its floor, and the old data is given up.
+// TestCloneAlongsideOldData covers a diverged node that is the only quorum member able to
+// acknowledge commits, and that therefore clones alongside its old data. This happens twice. The
+// first time, the primary fails before the clone reaches its minimum recovery point. The node votes
+// with its old data and is elected, because it has a row that no other surviving node has. The
+// second time, the clone reaches its minimum recovery point and the old data is discarded.
 func TestCopyBesideTheData(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := newCluster(t, "a", "b", "c")
 	third := newLeaver(c, "c")
-	var rebuilt atomic.Pointer[ha.RejoinInfo] // what b did last, but for following
+	var rebuilt atomic.Pointer[ha.RejoinInfo] // b's last rejoin action other than Follow
 	copied, goOn := make(chan struct{}), make(chan struct{})
 	hold := sync.OnceFunc(func() { close(copied); <-goOn })
 	c.configure["a"] = func(cfg *ha.NodeConfig) {
@@ -97,7 +97,7 @@ func TestCopyBesideTheData(t *testing.T) {
 	lives := c.await("two members", whole("a", 3, quorum.ModeQuorum)).Quorum.Value.D()
 	require.NoError(t, c.sql("a", "CREATE TABLE t (i int)"))
 
-	t.Log("a row that c does not get, and one that nobody gets; then a is lost, and c as soon as it has voted")
+	t.Log("write one row that c misses and one that b and c miss; then stop a, and stop c after it votes")
 	c.freeze("a", "c")
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (1)"))
 	c.freeze("a", "b")
@@ -105,11 +105,11 @@ func TestCopyBesideTheData(t *testing.T) {
 	third.told.Store(true)
 	c.end("a", ha.ExitStop)
 	third.gone()
-	c.await("b to lead", func(r record.Cluster) bool { return r.Leader.Holder == "b" })
+	c.await("b to become the leader", func(r record.Cluster) bool { return r.Leader.Holder == "b" })
 
-	t.Log("a is back and has diverged: nobody else is there to acknowledge")
+	t.Log("a returns with diverged data, and no other node can acknowledge commits")
 	c.start("a", false)
-	receive(t, "a to copy beside its data", copied)
+	receive(t, "a to clone alongside its old data", copied)
 	require.True(t, c.kept("a"))
 	c.end("b", ha.ExitStop)
 	third.told.Store(true)
@@ -117,21 +117,21 @@ func TestCopyBesideTheData(t *testing.T) {
 	c.await("a leader's absence", func(r record.Cluster) bool { return !r.Leader.Held() })
 	close(goOn)
 	third.gone()
-	r := c.await("a to lead", func(r record.Cluster) bool { return r.Leader.Holder == "a" })
-	require.False(t, c.kept("a"), "the data is in its place again")
-	require.ElementsMatch(t, lives, r.Quorum.Value.D(), "nobody has begun a new life")
+	r := c.await("a to become the leader", func(r record.Cluster) bool { return r.Leader.Holder == "a" })
+	require.False(t, c.kept("a"), "the old data should be back in place")
+	require.ElementsMatch(t, lives, r.Quorum.Value.D(), "no incarnation should change")
 
-	t.Log("b is back and has diverged")
+	t.Log("b returns with diverged data")
 	c.start("b", false)
 	c.await("clients are admitted", func(r record.Cluster) bool {
 		return r.Leader.Holder == "a" && r.Status.Value.Leader == "a" && r.Status.Value.Gate == "open"
 	})
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (4)"))
 	require.Equal(t, string(rejoin.Beside), rebuilt.Load().Action)
-	require.Eventually(t, func() bool { return !c.kept("b") }, time.Minute, timing.Request/50, "the old data is given up")
+	require.Eventually(t, func() bool { return !c.kept("b") }, time.Minute, timing.Request/50, "the old data should be discarded")
 	c.start("c", false)
 	r = c.await("a whole cluster", whole("a", 3, quorum.ModeQuorum))
-	require.ElementsMatch(t, lives, r.Quorum.Value.D(), "nobody has begun a new life")
+	require.ElementsMatch(t, lives, r.Quorum.Value.D(), "no incarnation should change")
 	for _, name := range []string{"a", "b", "c"} {
 		var sum int
 		require.Eventually(t, func() bool { return c.sql(name, "SELECT sum(i) FROM t", &sum) == nil && sum == 7 }, time.Minute, timing.Request/50)

@@ -1,6 +1,6 @@
-// Package integration_test runs whole nodes in one process: ha.Node with
-// pg/pgctl on real servers, over the store in memory. It is the cheapest tier
-// that shows what the pieces do together with a real PostgreSQL.
+// Package integration_test runs complete nodes in a single process: ha.Node with pg/pgctl, real
+// PostgreSQL servers and the in-memory store. It is the cheapest test tier that exercises all
+// components together with a real PostgreSQL.
 package integration_test
 
 import (
@@ -25,27 +25,27 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// timing is short, so that a lost node is replaced in seconds, and long enough for servers
-// that share few processors with the clusters of other tests.
+// timing is short enough to replace a failed node within seconds, and long enough for servers that
+// share a few CPUs with the clusters of other tests.
 var timing = ha.Timing{
 	TTL: 6 * time.Second, RenewEvery: time.Second, Margin: 2 * time.Second, Observe: 300 * time.Millisecond,
 	Request: time.Second, RemovalDelay: time.Second, ElectionTimeout: 5 * time.Second,
 }
 
-// cluster is three nodes over one store.
+// cluster is a set of nodes that share one store.
 type cluster struct {
 	t     *testing.T
 	dir   string
 	store *memory.Cluster
 	keys  record.Keys
 	nodes map[string]*node
-	// events are those of the agents, by node, for tests that want to be told.
+	// events holds optional event callbacks, by node name.
 	events map[string]ha.Events
-	// configure changes the configuration of a node before it starts.
+	// configure holds optional functions that adjust a node's configuration before it starts.
 	configure map[string]func(*ha.NodeConfig)
 }
 
-// node is one host: its server's controller, its disk, and its agent's life.
+// node represents one host: its PostgreSQL controller, its disk and its running agent.
 type node struct {
 	name       string
 	port       int
@@ -101,7 +101,8 @@ func newCluster(t *testing.T, names ...string) *cluster {
 	return c
 }
 
-// logger shows what nodes say when the test runs with PGHAD_TEST_LOG set.
+// logger returns a logger that writes to the test output. It logs at debug level if PGHAD_TEST_LOG
+// is set.
 func logger(t *testing.T, name string) *slog.Logger {
 	t.Helper()
 	level := slog.LevelWarn
@@ -137,48 +138,48 @@ func (c *cluster) start(name string, bootstrap bool) {
 	}
 	built, err := ha.NewNode(cfg)
 	require.NoError(c.t, err)
-	ctx, cancel := context.WithCancelCause(context.WithoutCancel(c.t.Context())) // it outlives the test, whose end stops it
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(c.t.Context())) // the test's cleanup stops the node
 	n.node, n.stop, n.done = built, cancel, make(chan error, 1)
 	go func() { n.done <- built.Run(ctx) }()
 }
 
-// stop ends a node in an orderly way: a primary hands over.
+// stop shuts a node down gracefully. A primary hands over first.
 func (c *cluster) stop(name string) { c.end(name, ha.ExitHandOver) }
 
-// end ends a node, and says what becomes of its server.
+// shutDown stops a node's agent. The exit mode determines what happens to its server.
 func (c *cluster) end(name string, how ha.Exit) {
 	c.t.Helper()
 	c.nodes[name].stop(how.Cause())
 	c.ended(name)
 }
 
-// ended waits for the end of a node that was told to end.
+// awaitExit waits for a node that was told to stop.
 func (c *cluster) ended(name string) {
 	c.t.Helper()
 	n := c.nodes[name]
-	require.NoError(c.t, receive(c.t, "the end of "+name, n.done))
+	require.NoError(c.t, receive(c.t, "the exit of "+name, n.done))
 	require.NoError(c.t, n.store.Close())
 	n.stop = nil
 }
 
-// receive waits for what comes from a channel.
+// receive returns the next value from a channel, or fails the test after a timeout.
 func receive[T any](t *testing.T, what string, from <-chan T) (found T) {
 	t.Helper()
 	select {
 	case found = <-from:
 	case <-time.After(time.Minute):
-		t.Fatalf("waited too long for %s", what)
+		t.Fatalf("timed out waiting for %s", what)
 	}
 	return found
 }
 
-// await waits for a condition over all records; each look follows news of the store.
+// await waits until the cluster's records satisfy a condition. It rechecks on every watch update.
 func (c *cluster) await(what string, good func(record.Cluster) bool) record.Cluster {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
 	defer cancel()
 	observer := c.store.Client("observer")
-	defer observer.Close() //nolint:errcheck // a test's observer
+	defer observer.Close() //nolint:errcheck // test client
 	var last record.Cluster
 	for update := range observer.Watch(ctx, c.keys.Prefix()) {
 		last = record.Parse(c.keys, update.KVs)
@@ -189,14 +190,15 @@ func (c *cluster) await(what string, good func(record.Cluster) bool) record.Clus
 	for _, n := range c.nodes {
 		if n.node != nil {
 			status := n.node.Status()
-			c.t.Logf("%s: %s because %s; waits: %s; tracker: %s", n.name, status.Plan, status.Because, status.Why, status.Tracker)
+			c.t.Logf("%s: %s because %s; waiting for: %s; tracker: %s", n.name, status.Plan, status.Because, status.Why, status.Tracker)
 		}
 	}
-	c.t.Fatalf("waited too long for %s; quorum %s, failover %+v, leader %+v", what, last.Quorum.Value.Config, last.Failover.Value, last.Leader)
+	c.t.Fatalf("timed out waiting for %s; quorum %s, failover %+v, leader %+v", what, last.Quorum.Value.Config, last.Failover.Value, last.Leader)
 	return last
 }
 
-// whole reports whether leader leads a cluster of n nodes that lacks nothing in a mode.
+// healthy returns a condition that holds when the given node leads a fully healthy cluster of n
+// nodes in the given mode.
 func whole(leader string, n int, mode quorum.Mode) func(record.Cluster) bool {
 	return func(r record.Cluster) bool { return r.Leader.Holder == leader && testbed.Lacks(r, n, mode) == nil }
 }
@@ -210,7 +212,7 @@ func (c *cluster) sql(name, statement string, into ...any) error {
 	if err != nil {
 		return err
 	}
-	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // a test's session
+	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // test connection
 	if len(into) > 0 {
 		return conn.QueryRow(ctx, statement).Scan(into...)
 	}
@@ -218,7 +220,7 @@ func (c *cluster) sql(name, statement string, into ...any) error {
 	return err
 }
 
-// killServer kills the postmaster, as an operator's kill -9 or the kernel would.
+// killServer kills the postmaster with SIGKILL, as an operator or the OOM killer would.
 func (c *cluster) killServer(name string) {
 	c.t.Helper()
 	status, err := c.nodes[name].controller.Status(c.t.Context())

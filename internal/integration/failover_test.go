@@ -20,13 +20,13 @@ func TestThreeNodesFormAQuorumAndSurviveTheirPrimary(t *testing.T) {
 	require.NoError(t, c.sql("a", "CREATE TABLE t (i int)"))
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (1)"))
 
-	t.Log("the postmaster is killed: it is started in place")
+	t.Log("kill the postmaster: it should be restarted on the same node")
 	c.killServer("a")
 	require.Eventually(t, func() bool { return c.sql("a", "INSERT INTO t VALUES (2)") == nil }, timing.TTL*5, timing.Request/50)
 	r := c.await("the same primary", whole("a", 3, quorum.ModeQuorum))
-	require.Equal(t, uint64(1), r.Failover.Value.ID, "no election was needed")
+	require.Equal(t, uint64(1), r.Failover.Value.ID, "no election should be needed")
 
-	t.Log("the primary's node ends: another one is elected at once")
+	t.Log("stop the primary's node: another node should be elected immediately")
 	c.stop("a")
 	r = c.await("another primary", func(r record.Cluster) bool {
 		return r.Leader.Held() && r.Leader.Holder != "a" && r.Status.Value.Leader == r.Leader.Holder && r.Status.Value.Gate == "open"
@@ -37,7 +37,7 @@ func TestThreeNodesFormAQuorumAndSurviveTheirPrimary(t *testing.T) {
 	require.NoError(t, c.sql(successor, "SELECT count(*) FROM t", &rows))
 	require.Equal(t, 3, rows)
 
-	t.Log("the old primary comes back as a replica")
+	t.Log("the old primary rejoins as a replica")
 	c.start("a", true)
 	c.await("a whole cluster", whole(successor, 3, quorum.ModeQuorum))
 	require.NoError(t, c.sql("a", "SELECT count(*) FROM t", &rows))

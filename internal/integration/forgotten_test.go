@@ -14,17 +14,16 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// relay passes connections on to a port, and can forget them as a firewall does that is
-// restarted: the side that has connected hears that its connection is closed, and the other one
-// hears nothing any more.
+// relay forwards TCP connections to a port. It can drop them like a restarted firewall: the client
+// sees its connection close, while the server receives nothing more.
 type relay struct {
 	listener net.Listener
 	wait     sync.WaitGroup
 
-	mu    sync.Mutex // guards what follows
-	near  []net.Conn // of those who have connected
+	mu    sync.Mutex // guards the following fields
+	near  []net.Conn // connections from clients
 	far   []net.Conn
-	deaf  map[net.Conn]bool // forgotten
+	deaf  map[net.Conn]bool // server connections left half-open
 	ended bool
 }
 
@@ -98,9 +97,9 @@ func (r *relay) close() {
 	r.wait.Wait()
 }
 
-// TestForgottenConnections: the connections by which both standbys stream are lost, and the
-// primary does not hear of it. Until it notices, their slots are in use. They wait for that, and
-// neither is restarted or copies anything.
+// TestHalfOpenConnections breaks the replication connections of both standbys without the primary
+// noticing. Their slots remain active until the primary detects the loss. The standbys must wait
+// for that, without a restart or a re-clone.
 func TestForgottenConnections(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "a", "b", "c")
@@ -134,7 +133,7 @@ func TestForgottenConnections(t *testing.T) {
 	mu.Unlock()
 
 	between.forget()
-	require.NoError(t, c.sql("a", "INSERT INTO forgotten VALUES (1)"), "a commit waits until one of them streams again")
+	require.NoError(t, c.sql("a", "INSERT INTO forgotten VALUES (1)"), "the commit should wait until a standby streams again")
 	c.await("both stream again", whole("a", 3, quorum.ModeQuorum))
 	require.Empty(t, rebuilt.list())
 	mu.Lock()

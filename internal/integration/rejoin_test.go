@@ -13,9 +13,9 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// TestDivergedPrimaryIsRewound: the primary ends with WAL that it could not
-// ship, here because its walsenders stood still. It comes back by a rewind, in
-// the same life, and without the row that nobody else had.
+// TestDivergedPrimaryIsRewound stops a primary that has WAL it could not send, because its
+// walsenders were suspended. The node must rejoin by a rewind, keep its incarnation, and lose the
+// row that no other node received.
 func TestDivergedPrimaryIsRewound(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "a", "b", "c")
@@ -41,7 +41,7 @@ func TestDivergedPrimaryIsRewound(t *testing.T) {
 		require.NoError(t, syscall.Kill(sender.PID, syscall.SIGSTOP))
 	}
 	require.NoError(t, c.sql("a", "BEGIN; SET LOCAL synchronous_commit = local; INSERT INTO t VALUES (2); COMMIT"))
-	c.stop("a") // a fast stop cannot end, since it waits for the walsenders
+	c.stop("a") // a fast shutdown hangs, waiting for the walsenders
 	r := c.await("another primary", func(r record.Cluster) bool {
 		return r.Leader.Held() && r.Leader.Holder != "a" && r.Status.Value.Leader == r.Leader.Holder && r.Status.Value.Gate == "open"
 	})
@@ -60,8 +60,8 @@ func TestDivergedPrimaryIsRewound(t *testing.T) {
 	require.Contains(t, strings.Join(actions, " "), "rewind")
 	require.NotContains(t, strings.Join(actions, " "), "clone")
 	former := before.Quorum.Value.Primary
-	require.Contains(t, after.Quorum.Value.Members, former, "it is the same life")
+	require.Contains(t, after.Quorum.Value.Members, former, "the incarnation should not change")
 	var sum int
 	require.NoError(t, c.sql("a", "SELECT sum(i) FROM t", &sum))
-	require.Equal(t, 4, sum, "row 2 was on no other node")
+	require.Equal(t, 4, sum, "row 2 was never replicated")
 }

@@ -14,16 +14,16 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// awaitUpstream waits until the server of a node streams from another one.
+// awaitUpstream waits until a node streams from the given upstream node.
 func (c *cluster) awaitUpstream(name, from string) {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
 		status, err := c.nodes[name].controller.Status(c.t.Context())
 		return err == nil && status.Streams() && status.Receiver.Port == c.nodes[from].port
-	}, time.Minute, timing.Observe/3, "%s does not stream from %s", name, from)
+	}, time.Minute, timing.Observe/3, "%s is not streaming from %s", name, from)
 }
 
-// copies are the nodes from which others have copied their data.
+// cloneSources records the nodes that each node has cloned from.
 type copies struct {
 	mu   sync.Mutex
 	from map[string][]string
@@ -48,7 +48,7 @@ func (s *copies) of(name string) []string {
 	return s.from[name]
 }
 
-// slot is where a replication slot keeps WAL from, "" if there is none of that name.
+// slot returns the restart_lsn of a replication slot, or "" if the slot does not exist.
 func (c *cluster) slot(node, name string) string {
 	c.t.Helper()
 	var from string
@@ -60,12 +60,12 @@ func (c *cluster) slot(node, name string) string {
 func (c *cluster) awaitSlot(node, name string, there bool) {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool { return (c.slot(node, name) != "") == there }, time.Minute, timing.Observe/3,
-		"slot %s on %s: want there to be one: %t", name, node, there)
+		"slot %s on %s: want exists=%t", name, node, there)
 }
 
-// TestReplicasOfOtherKinds: a replica gives its data to new ones (clonefrom), and one of
-// those streams from it (replicatefrom), does not count, and turns to whoever is left.
-// Permanent slots outlast a failover.
+// TestCascadingReplicaAndPermanentSlots verifies that new nodes clone from a replica tagged
+// clonefrom. A node tagged replicatefrom streams from that replica, stays out of the quorum, and
+// switches to a surviving node when its source fails. Permanent slots survive a failover.
 func TestReplicasOfOtherKinds(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -85,7 +85,7 @@ func TestReplicasOfOtherKinds(t *testing.T) {
 	start("b")
 	c.await("one member", whole("a", 2, quorum.ModeQuorum))
 
-	t.Log("new nodes copy the replica that offers itself, and one goes on to stream from it")
+	t.Log("new nodes clone from the clonefrom replica, and one of them streams from it")
 	start("c")
 	start("d")
 	c.awaitUpstream("d", "b")
@@ -101,7 +101,7 @@ func TestReplicasOfOtherKinds(t *testing.T) {
 		require.NotEqual(t, "d", m.Node)
 	}
 
-	t.Log("permanent slots: physical ones everywhere, logical ones on the primary")
+	t.Log("permanent slots: physical slots on all nodes, logical slots on the primary")
 	for _, name := range []string{"a", "b", "c", "d"} {
 		c.awaitSlot(name, "receiver", true)
 		c.awaitSlot(name, "changes", name == "a")
@@ -111,15 +111,15 @@ func TestReplicasOfOtherKinds(t *testing.T) {
 	require.NoError(t, c.sql("a", "SELECT pg_current_wal_flush_lsn()::text", &read))
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (1)"))
 
-	t.Log("the source is lost: its replica turns to the primary as it is")
+	t.Log("stop the source: the cascading replica switches to the primary without a re-clone")
 	c.end("b", ha.ExitStop)
 	c.awaitUpstream("d", "a")
-	c.await("words about it", func(r record.Cluster) bool {
+	c.await("d to report the fallback", func(r record.Cluster) bool {
 		d, _ := r.Member("d")
 		return d.Follows == "a" && d.Why == "b says nothing of itself: streams from a"
 	})
 
-	t.Log("the primary is lost, too: the one that cascades neither votes nor leads")
+	t.Log("stop the primary too: the cascading replica neither votes nor becomes the leader")
 	c.end("a", ha.ExitStop)
 	start("b")
 	r = c.await("another primary", func(r record.Cluster) bool {
@@ -134,12 +134,12 @@ func TestReplicasOfOtherKinds(t *testing.T) {
 	require.NoError(t, err)
 	wanted, err := pg.ParseLSN(read)
 	require.NoError(t, err)
-	require.LessOrEqual(t, from, wanted, "a receiver of WAL that has read up to there can go on")
+	require.LessOrEqual(t, from, wanted, "a WAL receiver at this position should be able to resume")
 
 	start("a")
 	c.await("a whole cluster again", func(r record.Cluster) bool { return r.Leader.Holder == leader && counted(r) })
 	c.awaitSlot("a", "changes", false)
-	require.Len(t, copied.of("d"), 1, "it was copied only once")
+	require.Len(t, copied.of("d"), 1, "d should be cloned only once")
 	var rows int
 	require.Eventually(t, func() bool { return c.sql("d", "SELECT count(*) FROM t", &rows) == nil && rows == 2 }, time.Minute, timing.Observe/3)
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// TestModeOfARunningCluster: the primary records another mode and puts it in force,
-// in both directions, and only the primary does; commits go on.
+// TestChangeModeAtRuntime verifies that the primary, and only the primary, records and applies a
+// new replication mode in either direction, and that commits continue.
 func TestModeOfARunningCluster(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -53,7 +53,7 @@ func TestModeOfARunningCluster(t *testing.T) {
 	for _, name := range []string{"a", "b", "c"} {
 		require.NoError(t, c.nodes[name].node.Reconfigure(ha.Settings{Mode: quorum.ModeSync}))
 	}
-	now := c.await("mode sync: one member, which shows itself", func(r record.Cluster) bool {
+	now := c.await("mode sync, with one quorum member that has registered itself", func(r record.Cluster) bool {
 		recorded := r.Quorum.Value
 		return recorded.Mode == quorum.ModeSync && len(recorded.Members) == 1 && recorded.K == 1 && r.SyncReplica.Holder == recorded.Members[0].Node
 	})
@@ -69,18 +69,18 @@ func TestModeOfARunningCluster(t *testing.T) {
 	require.Error(t, c.nodes["a"].node.Reconfigure(ha.Settings{Mode: "some"}))
 	require.Error(t, c.nodes["a"].node.Reconfigure(ha.Settings{Exit: "soon"}))
 
-	require.Zero(t, receive(t, "the first settings", told).Record.Value.Version, "at first there are none, whether the record shows maintenance or not")
+	require.Zero(t, receive(t, "the first settings", told).Record.Value.Version, "the initial record has no settings, with or without a maintenance flag")
 	_, err := dcs.Put(t.Context(), c.nodes["a"].store, c.keys.Config(), []byte(`{"format":1,"version":1,"values":{"mode":"async"}}`))
 	require.NoError(t, err)
 	info := receive(t, "the new settings", told)
-	for info.Err == nil && info.Record.Value.Version == 0 { // a record without settings, which is for Patroni's tools
+	for info.Err == nil && info.Record.Value.Version == 0 { // a record without settings, written for Patroni's tools
 		info = receive(t, "the new settings", told)
 	}
 	require.NoError(t, info.Err)
 	require.EqualValues(t, 1, info.Record.Value.Version)
 	_, err = dcs.Put(t.Context(), c.nodes["a"].store, c.keys.Config(), []byte(`{"format":2}`))
 	require.NoError(t, err)
-	info = receive(t, "the settings after those", told)
+	info = receive(t, "the next settings", told)
 	require.ErrorIs(t, info.Err, record.ErrNewer)
-	c.await("nobody minds a record that cannot be read", whole("a", 3, quorum.ModeQuorum))
+	c.await("the cluster to stay healthy despite an unreadable record", whole("a", 3, quorum.ModeQuorum))
 }

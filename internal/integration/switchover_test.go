@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// rebuilds counts the rewinds and clones of nodes.
+// rebuilds records the rewinds and clones that nodes perform.
 type rebuilds struct {
 	mu    sync.Mutex
 	nodes []string
@@ -44,11 +44,11 @@ func (r *rebuilds) list() []string {
 	return r.nodes
 }
 
-// schedule asks for a switchover as an operator does.
+// schedule requests a switchover in the same way as the CLI.
 func (c *cluster) schedule(to string) {
 	c.t.Helper()
 	client := c.store.Client("operator")
-	defer client.Close() //nolint:errcheck // a test's client
+	defer client.Close() //nolint:errcheck // test client
 	records, err := ha.ReadRecords(c.t.Context(), client, c.keys)
 	require.NoError(c.t, err)
 	asked := record.Switchover{Hostname: records.Leader.Holder, Destination: to, ID: to + records.Leader.Holder}
@@ -95,16 +95,16 @@ func TestSwitchoversInARow(t *testing.T) {
 		})
 		require.NoError(t, c.sql(leader, "INSERT INTO t VALUES (1)"))
 		c.await("a whole cluster", whole(leader, 3, quorum.ModeQuorum))
-		require.Empty(t, rebuilt.list(), "the old primary follows as it is")
+		require.Empty(t, rebuilt.list(), "the old primary should follow without a rewind or re-clone")
 		from = leader
 	}
 	var rows int
 	require.NoError(t, c.sql(from, "SELECT count(*) FROM t", &rows))
 	require.Equal(t, 4, rows)
 
-	t.Log("to a node that is not there, the primary goes on")
+	t.Log("a switchover to an unknown node fails and leaves the primary running")
 	c.schedule("x")
-	r := c.await("the refusal", func(r record.Cluster) bool { return !r.SwitchoverState.Value.Open() })
+	r := c.await("the switchover to be rejected", func(r record.Cluster) bool { return !r.SwitchoverState.Value.Open() })
 	require.Equal(t, record.SwitchoverFailed, r.SwitchoverState.Value)
 	require.Contains(t, r.Switchover.Value.Reason, "x is no recorded member")
 	require.NoError(t, c.sql(from, "INSERT INTO t VALUES (2)"))

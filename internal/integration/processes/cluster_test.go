@@ -1,7 +1,7 @@
-// Package processes_test runs scenarios of pgconsul's own tests on clusters of real
-// processes: pghad, PostgreSQL, and etcd or ZooKeeper. What they show beyond the
-// simulated ones, in ha/hatest/testdata/plans, is that the processes are what the
-// model takes them for.
+// Package processes_test runs scenarios, many of them from pgconsul's test suite, on clusters of
+// real processes: pghad, PostgreSQL, and etcd or ZooKeeper. They complement the simulated scenarios
+// in ha/hatest/testdata/plans by showing that the real processes behave as the simulator models
+// them.
 package processes_test
 
 import (
@@ -27,37 +27,37 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// timing is short, so that a lost node is replaced in seconds, and long enough for
-// a machine that has other things to do.
+// timing is short enough to replace a failed node within seconds, and long enough for a busy host.
 var timing = ha.Timing{
 	TTL: ttl, RenewEvery: time.Second, Margin: 1500 * time.Millisecond, Observe: 500 * time.Millisecond, Request: time.Second,
 	RemovalDelay: 2 * time.Second, ElectionTimeout: 5 * time.Second,
 }
 
 const (
-	// ttl is that of timing.
+	// ttl is the lease TTL in timing.
 	ttl = 5 * time.Second
-	// patience bounds the wait for events that come within seconds.
+	// waitTimeout limits the wait for events that normally occur within seconds.
 	patience = 90 * time.Second
-	// writers is how many clients write, each of which waits for one commit at a time.
+	// writers is the number of writing clients. Each has one commit in flight at a time.
 	writers = 2
 )
 
-// slots bounds how many clusters run at once: each has ten processes and more.
+// slots limits the number of concurrent clusters, because each has ten or more processes.
 var slots = make(chan struct{}, 2)
 
-// TestMain gives the tests a network of their own, and reaps what killed nodes leave behind.
+// TestMain runs the tests in a private network namespace and reaps the orphaned processes of killed
+// nodes.
 func TestMain(m *testing.M) {
 	if err := testbed.Isolate(); err != nil {
-		fmt.Fprintln(os.Stderr, err) // tests that need it are skipped or fail
+		fmt.Fprintln(os.Stderr, err) // tests that need isolation skip or fail
 	}
 	orphans, err := reaper.Start(reaper.Config{})
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "%v: a killed node may be noticed late\n", err)
+		fmt.Fprintf(os.Stderr, "%v: detection of killed nodes may be delayed\n", err)
 	}
 	code := m.Run()
 	if programDir != "" {
-		_ = os.RemoveAll(programDir) // what is left there harms nobody
+		_ = os.RemoveAll(programDir) // best effort
 	}
 	if orphans != nil {
 		orphans.Stop()
@@ -65,10 +65,10 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// programDir is where program is.
+// programDir is the directory that contains the built binary.
 var programDir string
 
-// program is pghad, built once.
+// program builds pghad once and returns its path.
 var program = sync.OnceValues(func() (path string, err error) {
 	if programDir, err = testbed.MakeDir("pghad-processes-"); err != nil {
 		return "", err
@@ -76,27 +76,28 @@ var program = sync.OnceValues(func() (path string, err error) {
 	return testbed.Build(context.Background(), programDir, "pghad")
 })
 
-// cluster is one that works, with clients that write all the time.
+// cluster is a running cluster with clients that write continuously.
 type cluster struct {
 	*testbed.Cluster
 	t     *testing.T
 	store *testbed.Store
 
 	ledger  *workload.Ledger
-	path    string // of the ledger
+	path    string // ledger file
 	writers *workload.Writers
 	traces  map[string]testbed.Traces
-	servers map[string]int // process ids of the postmasters, as the test began
+	servers map[string]int // postmaster PIDs at the start of the test
 }
 
-// start starts a cluster of nodes a, b and so on, over a store of its own of that
-// kind, and returns when it is whole. Node a is the primary.
+// start starts a cluster of nodes a, b and so on, with its own store of the given kind, and waits
+// until it is healthy. Node a is the primary.
 func start(t *testing.T, kind string, nodes int) *cluster {
 	t.Helper()
 	return startOn(t, nil, kind, nodes)
 }
 
-// startOn does that with each server on a host of its own in a network; nil is loopback.
+// startOn is like start, but puts each server on its own host in the network. A nil network means
+// loopback.
 func startOn(t *testing.T, network *testbed.Net, kind string, nodes int) *cluster {
 	t.Helper()
 	binary, err := program()
@@ -104,13 +105,13 @@ func startOn(t *testing.T, network *testbed.Net, kind string, nodes int) *cluste
 	return startWith(t, binary, network, kind, nodes)
 }
 
-// startWith does that with some version of pghad.
+// startWith is like startOn, but runs the given pghad binary.
 func startWith(t *testing.T, binary string, network *testbed.Net, kind string, nodes int) *cluster {
 	t.Helper()
 	return startAs(t, testbed.ClusterConfig{Binary: binary, Net: network}, kind, nodes)
 }
 
-// startAs does that with a cluster of which cfg says what is special.
+// startAs is like start, but takes additional configuration.
 func startAs(t *testing.T, cfg testbed.ClusterConfig, kind string, nodes int) *cluster {
 	t.Helper()
 	if cfg.Binary == "" {
@@ -145,7 +146,7 @@ func startAs(t *testing.T, cfg testbed.ClusterConfig, kind string, nodes int) *c
 	return c
 }
 
-// write lets clients write, and keep a ledger of what was acknowledged.
+// write starts the writers and the ledger that records their acknowledged commits.
 func (c *cluster) write(ctx context.Context) {
 	c.t.Helper()
 	require.NoError(c.t, workload.CreateTable(ctx, c.Target()))
@@ -154,7 +155,7 @@ func (c *cluster) write(ctx context.Context) {
 	require.NoError(c.t, err)
 	c.t.Cleanup(func() {
 		if c.writers != nil {
-			_ = c.writers.Stop() // the test has failed already
+			_ = c.writers.Stop() // the test has already failed
 		}
 		_ = c.ledger.Close()
 	})
@@ -169,27 +170,28 @@ func (c *cluster) startWriters() {
 	require.NoError(c.t, err)
 }
 
-// patient is a context for what comes within seconds.
+// waitCtx returns a context that expires after waitTimeout.
 func (c *cluster) patient() context.Context {
 	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
 	c.t.Cleanup(cancel)
 	return ctx
 }
 
-// awaitWhole waits for a cluster that lacks nothing. leader may be "".
+// awaitHealthy waits until the cluster is fully healthy with the given leader, or with any leader
+// if it is "". It returns the leader.
 func (c *cluster) awaitWhole(leader string) string {
 	c.t.Helper()
 	ctx := c.patient()
 	for {
 		records, err := c.AwaitReady(ctx, quorum.ModeQuorum)
-		require.NoError(c.t, err, "%q is to lead", leader)
+		require.NoError(c.t, err, "expected leader: %q", leader)
 		if leader == "" || records.Leader.Holder == leader {
 			return records.Leader.Holder
 		}
 	}
 }
 
-// awaitLeader waits until somebody else than these leads and admits clients.
+// awaitLeader waits until a node other than the given ones is the leader and accepts connections.
 func (c *cluster) awaitLeader(not ...string) string {
 	c.t.Helper()
 	leader, err := c.AwaitLeader(c.patient(), not...)
@@ -197,7 +199,7 @@ func (c *cluster) awaitLeader(not ...string) string {
 	return leader
 }
 
-// awaitRecords waits until the records are good.
+// awaitRecords waits until the records satisfy a condition.
 func (c *cluster) awaitRecords(what string, good func(record.Cluster) bool) {
 	c.t.Helper()
 	ctx := c.patient()
@@ -208,26 +210,26 @@ func (c *cluster) awaitRecords(what string, good func(record.Cluster) bool) {
 			return
 		}
 	}
-	c.t.Fatalf("waited too long for %s", what)
+	c.t.Fatalf("timed out waiting for %s", what)
 }
 
-// awaitWrites waits until commits are acknowledged that were asked for from now on.
+// awaitWrites waits until commits that start after this call are acknowledged.
 func (c *cluster) awaitWrites() {
 	c.t.Helper()
 	before := c.ledger.Counts().Acknowledged
 	require.Eventually(c.t, func() bool { return c.ledger.Counts().Acknowledged > before+writers }, patience, 20*time.Millisecond,
-		"nobody's commits are acknowledged")
+		"no commits were acknowledged")
 }
 
-// silentFor requires that nothing is acknowledged that is asked for from now on.
+// requireNoCommitsFor asserts that no commit that starts after this call is acknowledged within d.
 func (c *cluster) silentFor(d time.Duration) {
 	c.t.Helper()
 	before := c.ledger.Counts().Acknowledged
 	require.Never(c.t, func() bool { return c.ledger.Counts().Acknowledged > before+writers }, d, 50*time.Millisecond, "a commit was acknowledged")
 }
 
-// check ends the writers and requires that every row that was acknowledged is on the
-// primary and on all standbys, and that no two nodes have taken writes at one time.
+// check stops the writers. It asserts that the primary and all standbys have every acknowledged
+// row, and that no two nodes accepted writes at the same time.
 func (c *cluster) check(primary string) {
 	c.t.Helper()
 	c.awaitWrites()
@@ -241,7 +243,7 @@ func (c *cluster) check(primary string) {
 	require.Positive(c.t, report.Acknowledged)
 }
 
-// requireNotCopied requires that nodes were neither rewound nor cloned.
+// requireNotCopied asserts that the nodes were neither rewound nor cloned.
 func (c *cluster) requireNotCopied(names ...string) {
 	c.t.Helper()
 	for _, name := range names {
@@ -251,17 +253,17 @@ func (c *cluster) requireNotCopied(names ...string) {
 	}
 }
 
-// requireNotRestarted requires that nodes have the servers that they began with.
+// requireNotRestarted asserts that the nodes still run their original postmasters.
 func (c *cluster) requireNotRestarted(names ...string) {
 	c.t.Helper()
 	for _, name := range names {
 		pid, err := c.Postmaster(name)
 		require.NoError(c.t, err)
-		require.Equal(c.t, c.servers[name], pid, "the server of %s was started again", name)
+		require.Equal(c.t, c.servers[name], pid, "the server of %s was restarted", name)
 	}
 }
 
-// other is a node that is none of these.
+// other returns a node that is not in the given list.
 func (c *cluster) other(than ...string) string {
 	for _, name := range c.Names() {
 		if !slices.Contains(than, name) {
@@ -271,7 +273,7 @@ func (c *cluster) other(than ...string) string {
 	return ""
 }
 
-// command gives an operator's command and does not wait for what comes of it.
+// command runs a pghad command in the background. The returned function waits for it to exit.
 func (c *cluster) command(args ...string) (wait func()) {
 	c.t.Helper()
 	done := make(chan struct{})
@@ -285,7 +287,7 @@ func (c *cluster) command(args ...string) (wait func()) {
 	return func() { <-done }
 }
 
-// postmaster is the process id of a node's server, 0 if none runs.
+// postmaster returns the PID of a node's postmaster, or 0 if it is not running.
 func (c *cluster) postmaster(name string) int {
 	pid, err := c.Postmaster(name)
 	if err != nil {
@@ -294,14 +296,14 @@ func (c *cluster) postmaster(name string) int {
 	return pid
 }
 
-// superuser runs a statement on a node over its socket.
+// superuser runs a statement as the superuser over a node's Unix socket.
 func (c *cluster) superuser(name, statement string) {
 	c.t.Helper()
 	_, err := c.Query(c.patient(), name, statement)
 	require.NoError(c.t, err)
 }
 
-// cascade lets a node stream from another one, by its tag.
+// cascade sets the replicatefrom tag of a node and restarts its agent.
 func (c *cluster) cascade(name, source string) {
 	c.t.Helper()
 	path, err := c.ConfigFile(name)
@@ -314,7 +316,7 @@ func (c *cluster) cascade(name, source string) {
 	require.NoError(c.t, c.StartNode(name))
 }
 
-// awaitUpstream waits until a node streams from another one, as it says itself.
+// awaitUpstream waits until a node's WAL receiver streams from the given upstream node.
 func (c *cluster) awaitUpstream(name, from string) {
 	c.t.Helper()
 	var port int
@@ -327,5 +329,5 @@ func (c *cluster) awaitUpstream(name, from string) {
 	require.Eventually(c.t, func() bool {
 		rows, err := c.Query(ctx, name, "SELECT sender_port FROM pg_stat_wal_receiver WHERE status = 'streaming'")
 		return err == nil && len(rows) == 1 && rows[0] == strconv.Itoa(port)
-	}, patience, 100*time.Millisecond, "%s does not stream from %s", name, from)
+	}, patience, 100*time.Millisecond, "%s is not streaming from %s", name, from)
 }

@@ -14,10 +14,10 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// late is a cluster whose node c replays late on purpose.
+// delayedCluster is a cluster in which node c is a delayed replica.
 type late struct{ *cluster }
 
-// startLate starts one; nosync keeps c out of the quorum.
+// startDelayed starts a delayedCluster. If nosync is true, c is kept out of the quorum.
 func startLate(t *testing.T, nosync bool) late {
 	t.Helper()
 	c := late{start(t, "etcd", 3)}
@@ -30,7 +30,7 @@ func startLate(t *testing.T, nosync bool) late {
 	return c
 }
 
-// configure changes the configuration file of c, which then reads it again.
+// configure edits the configuration file of c and makes its agent reload it.
 func (c late) configure(from, to string) {
 	c.t.Helper()
 	path, err := c.ConfigFile("c")
@@ -51,7 +51,7 @@ func (c late) replayWaitsFor(event string) bool {
 	return err == nil && len(rows) == 1 && rows[0] == event
 }
 
-// shown is when the last transaction was committed that c shows.
+// lastReplayed returns the commit time of the last transaction that c has replayed.
 func (c late) shown() string {
 	c.t.Helper()
 	rows, err := c.Query(c.patient(), "c", "SELECT pg_last_xact_replay_timestamp()")
@@ -59,8 +59,8 @@ func (c late) shown() string {
 	return rows[0]
 }
 
-// TestDelayOutlastsAnElection: a replica that replays late on purpose still shows what it did, and
-// no more, until the delay is taken back.
+// TestDelaySurvivesElection verifies that an election does not make a delayed replica replay
+// further. Replay resumes only when the delay is removed.
 func TestDelayOutlastsAnElection(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -85,8 +85,8 @@ func TestDelayOutlastsAnElection(t *testing.T) {
 	c.requireNotRestarted("c")
 }
 
-// TestDelayEndsWhereCommitsWait: where no other replica is left, one that replays late does not
-// keep clients from writing.
+// TestDelayYieldsToWaitingCommits verifies that a delayed replica does not block writes when it is
+// the only replica left.
 func TestDelayEndsWhereCommitsWait(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -95,16 +95,16 @@ func TestDelayEndsWhereCommitsWait(t *testing.T) {
 	require.Equal(t, "b", c.awaitLeader("a"))
 	c.awaitUpstream("c", "b")
 	c.awaitWrites()
-	require.Eventually(t, c.isDelayed, patience, ttl/50, "the delay begins anew")
+	require.Eventually(t, c.isDelayed, patience, ttl/50, "the delay should take effect again")
 	c.awaitWrites()
 	c.configure("recovery_min_apply_delay: 1h", "recovery_min_apply_delay: 0")
 	require.NoError(t, c.StartNode("a"))
 	c.check(c.awaitWhole("b"))
 }
 
-// TestReportOutlastsABrokenStream: a long report on a replica keeps it from replaying, and from
-// asking for another stream when the first one breaks. The report goes on, until commits wait for
-// this replica: then its query is canceled, and nothing is restarted.
+// TestLongQuerySurvivesBrokenStream covers a long reporting query that blocks replay on a replica,
+// which also keeps the replica from reconnecting after its stream breaks. The query continues until
+// commits depend on this replica. It is then canceled, without a restart.
 func TestReportOutlastsABrokenStream(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -129,7 +129,7 @@ func TestReportOutlastsABrokenStream(t *testing.T) {
 	}, patience, ttl/5)
 	c.superuser("a", "SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE application_name LIKE 'c.%'")
 	c.awaitRecords("a quorum without c", func(r record.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
-	require.Never(t, func() bool { return report() != nil }, 3*timing.ElectionTimeout, ttl/5, "the report was ended")
+	require.Never(t, func() bool { return report() != nil }, 3*timing.ElectionTimeout, ttl/5, "the query was canceled")
 	c.awaitWrites()
 	why, err := c.Command(c.patient(), "why")
 	require.NoError(t, err, why)
@@ -145,7 +145,7 @@ func TestReportOutlastsABrokenStream(t *testing.T) {
 	c.requireNotRestarted("c")
 }
 
-// report begins one on c, which looks at the same rows each time that it is asked.
+// report starts a repeatable read transaction on c. The returned function queries its snapshot.
 func (c late) report() (look func() error) {
 	c.t.Helper()
 	target := c.Target()
@@ -163,7 +163,7 @@ func (c late) report() (look func() error) {
 	return func() error {
 		results, err := conn.Exec(ctx, "SELECT count(*) FROM report").ReadAll()
 		if err == nil && string(results[0].Rows[0][0]) != "1000" {
-			err = fmt.Errorf("the report sees %s rows", results[0].Rows[0][0])
+			err = fmt.Errorf("the query returned %s rows", results[0].Rows[0][0])
 		}
 		return err
 	}

@@ -15,8 +15,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestPowerFailureTakesLastSeconds: all nodes lose their power, and the disk of the primary comes back without
-// what it had flushed last. The primary boots first. It waits for the others, whose disks are whole.
+// TestPowerFailureLosesRecentWAL simulates a power failure on all nodes in which the primary's disk
+// loses its most recently flushed data. The primary boots first and must wait for the other nodes,
+// whose disks are intact.
 func TestPowerFailureTakesLastSeconds(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -29,13 +30,14 @@ func TestPowerFailureTakesLastSeconds(t *testing.T) {
 	}
 	restore()
 	require.NoError(t, c.StartNode("a"))
-	c.silentFor(4 * ttl) // in which it would lead, if its vote were enough
+	c.silentFor(4 * ttl) // long enough to be elected if its own vote sufficed
 	require.NoError(t, c.StartNode("b"))
 	require.NoError(t, c.StartNode("c"))
 	c.check(c.awaitWhole(""))
 }
 
-// snapshot copies the disk of a node that runs. restore has the node, which does not, come back with that.
+// snapshot copies the disk of a running node. Call restore while the node is stopped to roll its
+// disk back.
 func (c *cluster) snapshot(name string) (restore func()) {
 	c.t.Helper()
 	config, err := c.ConfigFile(name)
@@ -51,8 +53,9 @@ func (c *cluster) snapshot(name string) (restore func()) {
 	}
 }
 
-// TestProcessesAreRestartedAlone: a primary whose processes were killed leads again by its own vote, as long
-// as its machine has not been started anew.
+// TestKilledPrimaryWaitsForSecondNode verifies that a primary whose processes were killed is not
+// elected by its own vote alone, even if its host has not rebooted. Its vote is doubtful, so the
+// election needs a second node.
 func TestProcessesAreRestartedAlone(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -70,8 +73,9 @@ func TestProcessesAreRestartedAlone(t *testing.T) {
 	c.check(c.awaitWhole("a"))
 }
 
-// TestSetBackTogether: all machines are set back to last night's snapshots, and the store is not. No node has
-// the recorded data any more. An operator has one of them lead, and the command shows what that loses.
+// TestAllDisksRolledBack rolls all hosts back to earlier snapshots while the store keeps its
+// current records, so that no node has the recorded data. An operator forces a failover, and the
+// command reports the possible data loss.
 func TestSetBackTogether(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -94,7 +98,7 @@ func TestSetBackTogether(t *testing.T) {
 	end, err := pg.ParseLSN(before[0])
 	require.NoError(t, err)
 	c.superuser(leader, "CREATE TABLE mistake AS SELECT generate_series(1, 100000)")
-	c.awaitRecords("what each node was seen to hold since", func(r record.Cluster) bool {
+	c.awaitRecords("the store to record later positions for all nodes", func(r record.Cluster) bool {
 		return !slices.ContainsFunc(r.Quorum.Value.D(), func(m quorum.Member) bool { return r.Replics.Value.Seen[m.String()].LSN <= end })
 	})
 	for _, name := range c.Names() {
@@ -109,7 +113,8 @@ func TestSetBackTogether(t *testing.T) {
 	require.Equal(t, []string{"true"}, rows)
 }
 
-// TestStateOfTheOnlyNodeIsLost: the data is whole, and nothing tells that it is the recorded one.
+// TestStateOfTheOnlyNodeIsLost covers a single node whose data is intact but whose agent state is
+// lost, so that nothing identifies the data as the recorded incarnation.
 func TestStateOfTheOnlyNodeIsLost(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -122,7 +127,8 @@ func TestStateOfTheOnlyNodeIsLost(t *testing.T) {
 	c.check("a")
 }
 
-// decideFor has an operator make a node the primary, as `why` says, where no recorded data is left.
+// forceFailoverTo follows the advice of `pghad why` to promote a node when no node has the recorded
+// data.
 func (c *cluster) decideFor(name string) {
 	c.t.Helper()
 	var why string

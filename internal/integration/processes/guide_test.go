@@ -15,34 +15,35 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// guide plays a page of the documentation: each block of commands, in their order, on the nodes that it is for.
+// guide runs the command blocks of a documentation section in order, on the nodes that the test
+// specifies.
 type guide struct {
 	c      *cluster
 	page   string
-	yaml   string // the configuration that the section asks for
+	yaml   string // the section's first YAML block
 	blocks [][]string
-	// env are variables for programs that are not pghad.
+	// env holds additional environment variables for programs other than pghad.
 	env []string
-	// vary changes a command before it is run, where the page has an example.
+	// vary replaces the page's example values in a command before it runs.
 	vary *strings.Replacer
 }
 
-// follow reads a section of a page, from its heading to the next one.
+// follow parses a section of a documentation page, from the given heading to the next one.
 func (c *cluster) follow(page, heading string) *guide {
 	c.t.Helper()
 	text, err := os.ReadFile(filepath.Join("../../../docs", page))
 	require.NoError(c.t, err)
 	_, section, found := strings.Cut(string(text), "\n"+heading+"\n")
-	require.True(c.t, found, "%s has no %q", page, heading)
+	require.True(c.t, found, "%s has no heading %q", page, heading)
 	section, _, _ = strings.Cut(section, "\n## ")
 	g := &guide{c: c, page: page, vary: strings.NewReplacer()}
-	fences := strings.Split(section, "```") // every second part is in a block
+	fences := strings.Split(section, "```") // odd elements are code blocks
 	for i := 1; i < len(fences); i += 2 {
 		language, text, _ := strings.Cut(fences[i], "\n")
 		switch {
 		case language == "yaml" && g.yaml == "":
 			g.yaml = text
-		case language == "": // what a reader types
+		case language == "": // shell commands
 			var commands []string
 			for line := range strings.Lines(text) {
 				if line = strings.TrimSpace(line); line != "" {
@@ -55,10 +56,10 @@ func (c *cluster) follow(page, heading string) *guide {
 	return g
 }
 
-// next plays the next block on some nodes, one after the other, and returns what the last command has said.
+// next runs the next block on each of the nodes in turn and returns the output of the last command.
 func (g *guide) next(nodes ...string) (said string) {
 	g.c.t.Helper()
-	require.NotEmpty(g.c.t, g.blocks, "%s has fewer commands than this test", g.page)
+	require.NotEmpty(g.c.t, g.blocks, "%s has fewer command blocks than this test expects", g.page)
 	for _, node := range nodes {
 		for _, command := range g.blocks[0] {
 			var err error
@@ -72,10 +73,10 @@ func (g *guide) next(nodes ...string) (said string) {
 	return said
 }
 
-// end requires that every command was played.
+// end asserts that all blocks have been run.
 func (g *guide) end() {
 	g.c.t.Helper()
-	require.Empty(g.c.t, g.blocks, "%s has commands that this test does not play", g.page)
+	require.Empty(g.c.t, g.blocks, "%s has commands that this test does not run", g.page)
 }
 
 func (g *guide) run(node, command string) (string, error) {
@@ -96,7 +97,7 @@ func (g *guide) run(node, command string) (string, error) {
 		return "", err
 	}
 	command, asServer := strings.CutPrefix(command, "sudo -u postgres ")
-	if asServer && os.Geteuid() == 0 && !strings.HasPrefix(command, "pghad ") { // which reads a file of this test's user
+	if asServer && os.Geteuid() == 0 && !strings.HasPrefix(command, "pghad ") { // pghad must read a file owned by the test's user
 		command = "setpriv --reuid=postgres --regid=postgres --init-groups " + command
 	}
 	shell := exec.CommandContext(ctx, "bash", "-c", command)
@@ -109,7 +110,7 @@ func (g *guide) run(node, command string) (string, error) {
 	return string(output), nil
 }
 
-// TestGuideCommands checks the reader of the pages.
+// TestGuideCommands tests the parser for documentation pages.
 func TestGuideCommands(t *testing.T) {
 	t.Parallel()
 	g := (&cluster{t: t}).follow("upgrade.md", "## Major version upgrades")

@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// proxy is an HAProxy before a cluster.
+// proxy is an HAProxy in front of a cluster.
 type proxy struct {
 	*testbed.HAProxy
 
@@ -30,7 +30,7 @@ func (p proxy) connect(port int) (*pgconn.PgConn, error) {
 	return pgconn.ConnectConfig(p.c.patient(), cfg)
 }
 
-// ask returns the node that a session leads to, and whether it is a standby.
+// backend returns the node that a session is connected to, and whether that node is a standby.
 func (p proxy) ask(conn *pgconn.PgConn) (node string, standby bool, err error) {
 	result := conn.ExecParams(p.c.patient(), "SELECT inet_server_port(), pg_is_in_recovery()", nil, nil, nil, nil).Read()
 	if result.Err != nil {
@@ -44,7 +44,7 @@ func (p proxy) ask(conn *pgconn.PgConn) (node string, standby bool, err error) {
 	return node, string(result.Rows[0][1]) == "t", nil
 }
 
-// await waits until the port for writes leads to a node.
+// await waits until the read-write port routes to the given node.
 func (p proxy) await(leader string) *pgconn.PgConn {
 	p.c.t.Helper()
 	var session *pgconn.PgConn
@@ -59,11 +59,11 @@ func (p proxy) await(leader string) *pgconn.PgConn {
 		}
 		_ = conn.Close(p.c.patient())
 		return false
-	}, patience, ttl/50, "the port for writes does not lead to %s", leader)
+	}, patience, ttl/50, "the read-write port does not route to %s", leader)
 	return session
 }
 
-// awaitReplica waits until the port for reads leads to a standby.
+// awaitReplica waits until the read-only port routes to a standby.
 func (p proxy) awaitReplica() {
 	p.c.t.Helper()
 	require.Eventually(p.c.t, func() bool {
@@ -71,14 +71,14 @@ func (p proxy) awaitReplica() {
 		if err != nil {
 			return false
 		}
-		defer conn.Close(p.c.patient()) //nolint:errcheck // it was only to read
+		defer conn.Close(p.c.patient()) //nolint:errcheck // read-only
 		_, standby, err := p.ask(conn)
 		return err == nil && standby
-	}, patience, ttl/50, "the port for reads leads to no replica")
+	}, patience, ttl/50, "the read-only port does not route to a replica")
 }
 
-// TestHAProxy: a load balancer that knows nothing but the health checks finds the primary
-// after a switchover and after the loss of a node, and replicas for reads.
+// TestHAProxy verifies that a load balancer that uses only the health checks finds the primary
+// after a switchover and after a node failure, and routes reads to replicas.
 func TestHAProxy(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -90,13 +90,13 @@ func TestHAProxy(t *testing.T) {
 	c.command("switchover", "--to", "b", "--yes")()
 	second := p.await("b")
 	_, _, err := p.ask(first)
-	require.Error(t, err, "a session with the former primary is ended")
+	require.Error(t, err, "sessions on the old primary should be terminated")
 	p.awaitReplica()
 
 	require.NoError(t, c.KillNode("b"))
 	leader := c.awaitLeader("b")
 	early, err := p.connect(p.Primary)
-	require.NoError(t, err, "a client that comes before the new primary admits any waits for that")
+	require.NoError(t, err, "a client should wait until the new primary accepts connections")
 	require.NoError(t, early.Close(c.patient()))
 	third := p.await(leader)
 	_, _, err = p.ask(second)

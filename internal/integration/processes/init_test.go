@@ -22,7 +22,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// site is a few machines without anything but the programs, each a directory and an address of loopback.
+// site simulates a few hosts that have only the binaries installed. Each host is a directory and a
+// loopback address.
 type site struct {
 	t       *testing.T
 	dir     string
@@ -32,7 +33,7 @@ type site struct {
 
 func (s site) file(node string) string { return filepath.Join(s.dir, node, "pghad.yaml") }
 
-// run runs a command of pghad on a machine, as an administrator types it there.
+// run runs a pghad command on a host, as an administrator would.
 func (s site) run(node string, args ...string) (string, error) {
 	args = append([]string{args[0], "-c", s.file(node)}, args[1:]...)
 	cmd := exec.Command(s.binary, args...)
@@ -55,7 +56,7 @@ func (s site) must(node string, args ...string) string {
 	return out
 }
 
-// start starts a node as init and join say.
+// start starts a node with the command that init and join print.
 func (s site) start(node string) *exec.Cmd {
 	s.t.Helper()
 	cmd := s.account.Command(s.binary, "run", "-c", s.file(node))
@@ -64,7 +65,7 @@ func (s site) start(node string) *exec.Cmd {
 	return cmd
 }
 
-// connect connects an application by what pghad dsn has printed on a machine.
+// connect connects with the connection string that pghad dsn prints on a host.
 func (s site) connect(ctx context.Context, node string, args ...string) (*pgconn.PgConn, error) {
 	dsn, err := s.run(node, append([]string{"dsn", "--url"}, args...)...)
 	if err != nil {
@@ -73,8 +74,9 @@ func (s site) connect(ctx context.Context, node string, args ...string) (*pgconn
 	return pgconn.Connect(ctx, dsn)
 }
 
-// TestFromNothing: three machines become a cluster by init and two joins, and an application writes with what dsn prints. The
-// administrator of any node is the superuser, certificates are renewed without a restart, and a fourth node can join.
+// TestInitAndJoin creates a three-node cluster with init and join, and writes to it using the
+// output of dsn. It also verifies superuser access from every node, certificate renewal without a
+// restart, and that a fourth node can join.
 func TestFromNothing(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
@@ -109,7 +111,7 @@ func TestFromNothing(t *testing.T) {
 	defer func() { _ = app.Close(context.WithoutCancel(ctx)) }()
 	_, err = app.Exec(ctx, "CREATE TABLE orders (id int); INSERT INTO orders VALUES (7)").ReadAll()
 	require.NoError(t, err)
-	require.NoError(t, testbed.Until(ctx, look, "a replica to show what was written", func(ctx context.Context) error {
+	require.NoError(t, testbed.Until(ctx, look, "a replica to have the new table", func(ctx context.Context) error {
 		replica, err := s.connect(ctx, "n1", "--role", "replica")
 		if err != nil {
 			return err
@@ -131,7 +133,7 @@ func TestFromNothing(t *testing.T) {
 	renewed, err := x509.ParseCertificate(block.Bytes)
 	require.NoError(t, err)
 	require.NoError(t, agents["n2"].Process.Signal(syscall.SIGHUP))
-	require.NoError(t, testbed.Until(ctx, look, "n2 to show its new certificate", func(ctx context.Context) error {
+	require.NoError(t, testbed.Until(ctx, look, "n2 to present its new certificate", func(ctx context.Context) error {
 		conn, err := s.connect(ctx, "n1", "--node", "n2")
 		if err != nil {
 			return err
@@ -139,14 +141,14 @@ func TestFromNothing(t *testing.T) {
 		defer func() { _ = conn.Close(ctx) }()
 		encrypted, ok := conn.Conn().(*tls.Conn)
 		if !ok || !encrypted.ConnectionState().PeerCertificates[0].Equal(renewed) {
-			return errors.New("it shows another one")
+			return errors.New("the server presented a different certificate")
 		}
 		return nil
 	}))
 
 	s.must("n1", "bundle", "n4=127.77.0.4")
-	s.must("n4", "join", "n4.bundle", data("n4")) // checks that it can run, against the cluster
+	s.must("n4", "join", "n4.bundle", data("n4")) // join also runs the preflight checks against the cluster
 }
 
-// look is the pause between two looks at something that has no event.
+// pollInterval is the interval for polling conditions that cannot be watched.
 const look = 200 * time.Millisecond

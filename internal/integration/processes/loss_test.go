@@ -11,14 +11,14 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// TestFailoverWithALoss: of three nodes the primary and a replica are gone for good.
-// The last one leads when an operator has permitted what may be lost by that, and writes
-// go on when a new machine has joined it.
+// TestFailoverWithDataLoss permanently removes the primary and one replica of a three-node cluster.
+// The last node becomes the leader once an operator accepts the possible data loss, and writes
+// resume when a replacement node has joined.
 func TestFailoverWithALoss(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := start(t, "etcd", 3)
-	require.NoError(t, c.writers.Stop()) // so that b has everything, which nobody can know later
+	require.NoError(t, c.writers.Stop()) // b then has all commits, although pghad cannot know that
 	c.writers = nil
 	var lsn []string
 	var err error
@@ -38,7 +38,7 @@ func TestFailoverWithALoss(t *testing.T) {
 	require.Contains(t, why, "1 of the 2 votes needed")
 	require.Contains(t, why, "a is offline")
 
-	t.Log("without a permission the loss is named, and nothing is decided")
+	t.Log("without --allow-data-loss, the command reports the risk and changes nothing")
 	_, err = c.Command(c.patient(), "failover", "--yes", "--timeout", "2s")
 	var refused *exec.ExitError
 	require.ErrorAs(t, err, &refused)
@@ -63,7 +63,7 @@ func TestFailoverWithALoss(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, past, "operator  possible: a was ")
 
-	t.Log("b waits for somebody who acknowledges, and a new machine does")
+	t.Log("commits on b wait until a replacement node acknowledges them")
 	c.startWriters()
 	c.silentFor(ttl / 2)
 	for _, name := range []string{"a", "c"} {

@@ -16,9 +16,9 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestBackToAMoment follows docs/backup.md with a backup of a replica. After a table is dropped, the
-// cluster is restored to a time that is too early, then to a later time, then back to its original
-// data with --undo, and finally to the later time again.
+// TestPointInTimeRecovery follows docs/backup.md with a backup taken from a replica. The cluster is
+// restored to a time that is too early, then to a later time, then back to its original data with
+// --undo, and finally to the later time again.
 func TestBackToAMoment(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "guides")
@@ -28,7 +28,7 @@ func TestBackToAMoment(t *testing.T) {
 			testbed.Skipf(t, "pgBackRest: apt-get install pgbackrest")
 		}
 		backToAMoment(t, "## Backups with pgBackRest", func(c *cluster, dir string) (vary []string, env []string) {
-			// A restore empties the spool directory, so that must not be the repository.
+			// A restore empties the spool directory, so it must be separate from the repository.
 			global := "[global]\nrepo1-path=" + dir + "/repo\nlog-path=" + dir + "\nlock-path=" + dir + "\nspool-path=" + dir + "/spool\nbackup-standby=y\nstart-fast=y\nlog-level-console=warn\nrepo1-retention-full=4\n"
 			var text strings.Builder
 			text.WriteString(global + "[orders]\n")
@@ -37,8 +37,8 @@ func TestBackToAMoment(t *testing.T) {
 				fmt.Fprintf(&text, "pg%[1]d-path=%[2]s/data\npg%[1]d-port=%[3]d\npg%[1]d-socket-path=%[2]s/run\n", i+1, home, node.Port)
 			}
 			file := filepath.Join(dir, "pgbackrest.conf")
-			require.NoError(t, os.WriteFile(file, []byte(text.String()), 0o644)) // PostgreSQL's user reads it
-			own := filepath.Join(dir, "node.conf")                               // on a machine of its own a node knows itself only
+			require.NoError(t, os.WriteFile(file, []byte(text.String()), 0o644)) // read by the PostgreSQL user
+			own := filepath.Join(dir, "node.conf")                               // on a real host, a node's file lists only that node
 			require.NoError(t, os.WriteFile(own, []byte(global), 0o644))
 			return []string{
 				"pgbackrest --stanza=orders archive-", "pgbackrest --config=" + own + " --stanza=orders --pg1-path=$PWD archive-",
@@ -83,7 +83,7 @@ func (c *cluster) readConfig(name string, into any) {
 	require.NoError(c.t, yaml.Unmarshal(text, into))
 }
 
-// configureAll adds the first block of YAML of a guide to the configuration of each node, and restarts pghad.
+// configureAll merges YAML into the configuration of each node and restarts pghad.
 func (c *cluster) configureAll(added string) {
 	c.t.Helper()
 	var more yaml.MapSlice
@@ -124,7 +124,7 @@ func backToAMoment(t *testing.T, section string, prepare func(c *cluster, dir st
 	vary, env := prepare(c, dir)
 	taking := c.follow("backup.md", section)
 	taking.vary, taking.env = strings.NewReplacer(vary...), env
-	for len(taking.blocks) > 1 { // before the nodes archive
+	for len(taking.blocks) > 1 { // steps that precede enabling archiving
 		taking.next("b")
 	}
 	c.configureAll(taking.vary.Replace(taking.yaml))
@@ -148,7 +148,8 @@ func backToAMoment(t *testing.T, section string, prepare func(c *cluster, dir st
 	c.writers = nil
 
 	others := c.others(leader)
-	// restore plays the guide up to the start of the agents, with other arguments for pghad restore.
+	// restore follows the guide up to the start of the agents, with the given arguments for pghad
+	// restore.
 	restore := func(arguments, sum string) *guide {
 		g := c.follow("backup.md", "## Point-in-time recovery")
 		g.vary = strings.NewReplacer("--time '2026-05-04 13:59:00+02'", arguments)
@@ -173,7 +174,7 @@ func backToAMoment(t *testing.T, section string, prepare func(c *cluster, dir st
 	g.end()
 }
 
-// others are the nodes but one.
+// others returns all nodes except the given one.
 func (c *cluster) others(than string) []string {
 	var found []string
 	for _, name := range c.Names() {

@@ -25,7 +25,7 @@ const (
 	installPrometheus = "apt-get install prometheus"
 )
 
-// TestAlertRules: the rules of the example fire when they are to, by Prometheus' own tool.
+// TestAlertRules checks the example alert rules and runs their unit tests with promtool.
 func TestAlertRules(t *testing.T) {
 	t.Parallel()
 	program := testbed.Need(t, "promtool", installPrometheus)
@@ -37,14 +37,14 @@ func TestAlertRules(t *testing.T) {
 	}
 }
 
-// prometheus is a Prometheus that scrapes a cluster.
+// prometheus is a Prometheus server that scrapes a cluster.
 type prometheus struct {
 	c   *cluster
 	url string
 }
 
-// startPrometheus starts Prometheus with the files of the example, of which only the addresses
-// and the time between two scrapes are replaced.
+// startPrometheus starts Prometheus with the example files, replacing only the addresses and the
+// intervals.
 func startPrometheus(c *cluster) prometheus {
 	c.t.Helper()
 	t := c.t
@@ -92,7 +92,7 @@ func startPrometheus(c *cluster) prometheus {
 	return prometheus{c: c, url: "http://" + address}
 }
 
-// get asks Prometheus, and decodes the data of its answer.
+// get calls the Prometheus API and decodes the data field of the response.
 func (p prometheus) get(path string, query url.Values, data any) error {
 	request, err := http.NewRequestWithContext(p.c.patient(), http.MethodGet, p.url+path+"?"+query.Encode(), nil)
 	if err != nil {
@@ -102,7 +102,7 @@ func (p prometheus) get(path string, query url.Values, data any) error {
 	if err != nil {
 		return err
 	}
-	defer response.Body.Close() //nolint:errcheck // read
+	defer response.Body.Close() //nolint:errcheck // read-only
 	answer := struct {
 		Status string `json:"status"`
 		Error  string `json:"error"`
@@ -117,7 +117,7 @@ func (p prometheus) get(path string, query url.Values, data any) error {
 	return nil
 }
 
-// await waits until a query has a result.
+// await waits until a query returns a result.
 func (p prometheus) await(query, what string) {
 	p.c.t.Helper()
 	require.EventuallyWithT(p.c.t, func(now *assert.CollectT) {
@@ -129,21 +129,22 @@ func (p prometheus) await(query, what string) {
 	}, patience, ttl/20, "%s: %s", what, query)
 }
 
-// silent are the alerts that do not show in the scenario of TestPrometheus, and why.
+// inactiveAlerts lists the alerts that do not trigger in TestPrometheus, with the reason.
 var silent = map[string]string{
 	"PghadTwoPrimaries": "no two nodes accept writes",
 	"PghadCommitsWait":  "one of two replicas is enough",
-	"PghadDiskFull":     "there is room",
-	"PghadStoreAway":    "the store answers",
+	"PghadDiskFull":     "the disk has free space",
+	"PghadStoreAway":    "the store is available",
 	"PghadHung":         "no agent hangs",
-	"PghadReplicaLag":   "less is written than it takes",
-	"PghadSlotKeepsWAL": "less is written than it takes",
+	"PghadReplicaLag":   "too little WAL is written",
+	"PghadSlotKeepsWAL": "too little WAL is written",
 	"PghadRestarts":     "PostgreSQL starts at the first attempt",
-	"PghadWarnings":     "nothing is wrong",
+	"PghadWarnings":     "there are no warnings",
 }
 
-// TestPrometheus: a real Prometheus finds data for each panel of the dashboard. Each alert shows
-// in a failover or in maintenance, or is silent for a reason, and then what it looks at is there.
+// TestPrometheus verifies that a real Prometheus has data for every dashboard panel. Every alert
+// must either trigger during a failover or maintenance mode, or be listed in inactiveAlerts, in
+// which case its metrics must exist.
 func TestPrometheus(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -166,10 +167,10 @@ func TestPrometheus(t *testing.T) {
 	p.await("max(patroni_is_paused) == 0", "the end of maintenance")
 
 	require.NoError(t, c.store.Kill())
-	p.await("patroni_failsafe_mode_is_active == 1 and pghad_write_lease_remaining_seconds > 0", "the primary answers, and serves, without the store")
-	p.await(`last_over_time(pghad_store_errors_total{operation="list"}[1m]) > 0`, "the errors of the store")
+	p.await("patroni_failsafe_mode_is_active == 1 and pghad_write_lease_remaining_seconds > 0", "the primary keeps serving without the store")
+	p.await(`last_over_time(pghad_store_errors_total{operation="list"}[1m]) > 0`, "store errors")
 	require.NoError(t, c.store.Start(c.patient()))
-	p.await("max(patroni_failsafe_mode_is_active) == 0", "the store is back")
+	p.await("max(patroni_failsafe_mode_is_active) == 0", "the store is available again")
 	c.awaitWhole(leader)
 
 	text, err := os.ReadFile(filepath.Join(monitoring, "dashboard.json"))
@@ -209,7 +210,7 @@ func TestPrometheus(t *testing.T) {
 	for _, rule := range found.Groups[0].Rules {
 		require.Equal(t, "ok", rule.Health, "%s: %s", rule.Name, rule.LastError)
 		if _, is := silent[rule.Name]; !is {
-			p.await(fmt.Sprintf("last_over_time(ALERTS{alertname=%q}[1h])", rule.Name), "the alert showed")
+			p.await(fmt.Sprintf("last_over_time(ALERTS{alertname=%q}[1h])", rule.Name), "the alert triggered")
 			continue
 		}
 		left--
@@ -219,6 +220,6 @@ func TestPrometheus(t *testing.T) {
 			p.await(fmt.Sprintf("last_over_time(%s[1h])", name), rule.Name)
 		}
 	}
-	require.Zero(t, left, "an alert that is said to be silent is not there")
+	require.Zero(t, left, "inactiveAlerts lists an alert that does not exist")
 	c.check(leader)
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestMoveToAnotherStore does what docs/store.md says for that. Clients write all the time.
+// TestMoveToAnotherStore follows the procedure in docs/store.md while clients write.
 func TestMoveToAnotherStore(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -44,7 +44,7 @@ func TestMoveToAnotherStore(t *testing.T) {
 	}
 	require.NoError(t, c.CloseClient())
 	c.store.Endpoints = next.Endpoints
-	for ctx := c.patient(); ; { // each node writes into the new store what it remembers
+	for ctx := c.patient(); ; { // retry until each node has published its state to the new store
 		if _, err = c.Command(ctx, "rebuild-records", "--yes"); err == nil {
 			break
 		}
@@ -59,7 +59,7 @@ func TestMoveToAnotherStore(t *testing.T) {
 	for _, name := range c.Names() {
 		now, err := c.Postmaster(name)
 		require.NoError(t, err)
-		require.Equal(t, c.servers[name], now, "PostgreSQL of %s was stopped", name)
+		require.Equal(t, c.servers[name], now, "PostgreSQL on %s was restarted", name)
 	}
 	c.check("a")
 }

@@ -22,13 +22,13 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-var picture = flag.String("picture", "", "write a picture of the page after the failover to this file")
+var picture = flag.String("picture", "", "write a screenshot of the web UI after the failover to this file")
 
-// browser is a Chromium that is driven over the WebDriver protocol.
+// browser controls Chromium through the WebDriver protocol.
 type browser struct {
 	c       *cluster
 	session string // URL
-	ending  bool   // the test's context has ended
+	ending  bool   // the test's context is already canceled
 }
 
 func startBrowser(c *cluster) *browser {
@@ -51,16 +51,16 @@ func startBrowser(c *cluster) *browser {
 				"--disable-background-networking", "--disable-component-update", "--no-first-run", "--no-proxy-server",
 			}},
 		}}}, &created) == nil
-	}, patience, ttl/10, "Chromium does not start")
+	}, patience, ttl/10, "Chromium did not start")
 	b.session += "/session/" + created.SessionID
-	t.Cleanup(func() { // Chromium outlives its driver
+	t.Cleanup(func() { // killing the driver would leave Chromium running
 		b.ending = true
 		require.NoError(t, b.call(http.MethodDelete, "", nil, nil))
 	})
 	return b
 }
 
-// call is one command of the protocol.
+// call sends one WebDriver command.
 func (b *browser) call(method, path string, input, output any) error {
 	var body []byte
 	if input != nil {
@@ -83,7 +83,7 @@ func (b *browser) call(method, path string, input, output any) error {
 	if err != nil {
 		return err
 	}
-	defer response.Body.Close() //nolint:errcheck // it is read
+	defer response.Body.Close() //nolint:errcheck // read-only
 	text, err := io.ReadAll(response.Body)
 	if err != nil {
 		return err
@@ -99,12 +99,12 @@ func (b *browser) call(method, path string, input, output any) error {
 	}{output})
 }
 
-// run runs a function's body in the page.
+// run executes a JavaScript function body in the page.
 func (b *browser) run(script string, output any) error {
 	return b.call(http.MethodPost, "/execute/sync", map[string]any{"script": script, "args": []any{}}, output)
 }
 
-// await waits until the page shows a text, without being loaded again.
+// await waits until the page shows the given text, without reloading it.
 func (b *browser) await(text string) {
 	b.c.t.Helper()
 	shown := ""
@@ -113,7 +113,8 @@ func (b *browser) await(text string) {
 	}, patience, ttl/20, "the page does not show %q", text)
 }
 
-// TestPage: the page shows a failover as it happens, by itself; its actions ask first, and work with the keyboard.
+// TestPage verifies that the web UI shows a failover without a reload, and that its actions ask for
+// confirmation and work with the keyboard.
 func TestPage(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "page")
@@ -130,7 +131,7 @@ func TestPage(t *testing.T) {
 	b.await("As seen by c")
 	require.NoError(t, b.run("window.loadedOnce = true", nil))
 
-	// With the keyboard alone: the first action is the switchover to b.
+	// Use only the keyboard. The first action is the switchover to b.
 	require.NoError(t, b.run("document.querySelector('#actions button').focus()", nil))
 	var focused string
 	require.NoError(t, b.run("return document.activeElement.textContent", &focused))
@@ -177,14 +178,15 @@ func TestPage(t *testing.T) {
 	b.await("failover from b to " + leader + ", unavailable for")
 	var same bool
 	require.NoError(t, b.run("return window.loadedOnce === true", &same))
-	require.True(t, same, "the page was loaded again")
+	require.True(t, same, "the page was reloaded")
 	b.picture("")
 	require.NoError(t, b.run("document.querySelector('#events details').open = true", nil))
 	b.await(leader + " is accepting connections after")
 	b.picture("steps")
 }
 
-// picture writes what the page shows, if pictures are wanted; name tells those from the one that was asked for.
+// picture saves a screenshot if -picture is set. A non-empty name is added to the file name as a
+// suffix.
 func (b *browser) picture(name string) {
 	if *picture == "" {
 		return

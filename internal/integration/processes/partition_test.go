@@ -9,8 +9,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// partition is a whole cluster of which each node and each server of the store is on a
-// host of its own.
+// partition is a cluster in which every node and every store server has its own simulated host.
 type partition struct {
 	*cluster
 
@@ -34,8 +33,8 @@ func (p *partition) cut(cuts ...testbed.Cut) (heal func()) {
 	}
 }
 
-// TestPrimaryCutOffFromStore shows that a primary serves on which the store does not
-// renew, because its members promise to elect nobody.
+// TestPrimaryCutOffFromStore verifies that a primary that cannot renew its lease keeps serving,
+// because its quorum members promise not to vote.
 func TestPrimaryCutOffFromStore(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -55,8 +54,8 @@ func TestPrimaryCutOffFromStore(t *testing.T) {
 	}
 }
 
-// TestPrimaryCutOffFromPeers shows that another node takes over from a primary that reaches the store and no member, and that it
-// comes back as a replica.
+// TestPrimaryCutOffFromPeers verifies that another node takes over from a primary that reaches the
+// store but no quorum member, and that the old primary rejoins as a replica.
 func TestPrimaryCutOffFromPeers(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -69,8 +68,9 @@ func TestPrimaryCutOffFromPeers(t *testing.T) {
 	c.check(leader)
 }
 
-// TestPrimaryCutOff shows that another node takes over from a primary that only clients
-// still reach, that nothing is acknowledged by both, and that it comes back as a replica.
+// TestPrimaryCutOff verifies that another node takes over from a primary that only clients can
+// reach, that the two never acknowledge commits at the same time, and that the old primary rejoins
+// as a replica.
 func TestPrimaryCutOff(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")

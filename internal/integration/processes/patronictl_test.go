@@ -18,14 +18,14 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// patronictl is the real one, before a cluster on etcd.
+// patronictl runs the real patronictl against a cluster on etcd.
 type patronictl struct {
 	*cluster
 
 	program, config string
 }
 
-// run runs a command to its end and returns all that it writes.
+// run runs a command and returns its combined output.
 func (p patronictl) run(command string, args ...string) (string, error) {
 	cmd := exec.CommandContext(p.patient(), p.program, append([]string{"-c", p.config, command, p.Name()}, args...)...)
 	cmd.Env = []string{"PATH=/usr/bin:/bin", "LC_ALL=C.UTF-8", "HOME=" + filepath.Dir(p.config)}
@@ -34,7 +34,7 @@ func (p patronictl) run(command string, args ...string) (string, error) {
 	return string(output), err
 }
 
-// must is run for a command that succeeds.
+// must is like run, but fails the test if the command fails.
 func (p patronictl) must(command string, args ...string) string {
 	p.t.Helper()
 	output, err := p.run(command, args...)
@@ -42,7 +42,7 @@ func (p patronictl) must(command string, args ...string) string {
 	return output
 }
 
-// roles are those of the members by what list says.
+// roles returns the role of each member according to patronictl list.
 func (p patronictl) roles() map[string]string {
 	p.t.Helper()
 	var members []struct {
@@ -57,7 +57,7 @@ func (p patronictl) roles() map[string]string {
 	return roles
 }
 
-// TestPatronictl: what docs/rest.md says of each command of Patroni's patronictl.
+// TestPatronictl verifies the behavior that docs/rest.md documents for each patronictl command.
 func TestPatronictl(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "patroni")
@@ -72,8 +72,8 @@ func TestPatronictl(t *testing.T) {
 	p.pauses()
 
 	said := ""
-	for ctx := p.patient(); p.awaitWhole("") != "b"; { // on a busy machine the time for it may be too short: see moveTo
-		require.NoError(t, ctx.Err(), "b does not become the primary")
+	for ctx := p.patient(); p.awaitWhole("") != "b"; { // a switchover can time out on a busy host; see moveTo
+		require.NoError(t, ctx.Err(), "b did not become the primary")
 		said = p.must("switchover", "--leader", "a", "--candidate", "b", "--force")
 	}
 	require.Contains(t, said, "Successfully switched over to")
@@ -81,10 +81,10 @@ func TestPatronictl(t *testing.T) {
 
 	at := time.Now().Add(time.Hour).UTC().Truncate(time.Second)
 	require.Contains(t, p.must("switchover", "--leader", "b", "--candidate", "a", "--scheduled", at.Format(time.RFC3339), "--force"), "Switchover scheduled")
-	p.awaitRecords("failover to show the switchover", func(now record.Cluster) bool { return now.PatroniFailover.Value != "" })
+	p.awaitRecords("the failover record to contain the switchover", func(now record.Cluster) bool { return now.PatroniFailover.Value != "" })
 	require.Contains(t, p.must("list"), "Switchover scheduled at: "+at.Format("2006-01-02T15:04:05-07:00"))
 	require.Contains(t, p.must("flush", "switchover", "--force"), "Success")
-	p.awaitRecords("failover to show none", func(now record.Cluster) bool { return now.PatroniFailover.Value == "" })
+	p.awaitRecords("the failover record to be cleared", func(now record.Cluster) bool { return now.PatroniFailover.Value == "" })
 	require.NotContains(t, p.must("list"), "scheduled")
 
 	before := p.postmaster("c")
@@ -98,7 +98,7 @@ func TestPatronictl(t *testing.T) {
 	_, err := p.Command(p.patient(), "edit-config", "--set", "postgres.parameters.work_mem=8MB", "--yes", "--wait")
 	require.NoError(t, err)
 	require.Contains(t, p.must("show-config"), "work_mem: 8MB")
-	p.pauses() // with a configuration in the same record
+	p.pauses() // the record now also contains settings
 	require.Contains(t, p.must("show-config"), "work_mem: 8MB")
 
 	p.edits()
@@ -116,32 +116,33 @@ func TestPatronictl(t *testing.T) {
 	p.check("b")
 }
 
-// edits changes the configuration, beside what pghad edit-config has set.
+// checkEditConfig changes the configuration with patronictl and verifies that settings from pghad
+// edit-config are preserved.
 func (p patronictl) edits() {
 	p.t.Helper()
 	p.must("edit-config", "--force", "--set", "ttl=20", "--pg", "random_page_cost=1.5")
 	var now record.Cluster
-	p.awaitRecords("the nodes to write what patronictl has set", func(next record.Cluster) bool {
+	p.awaitRecords("the nodes to convert patronictl's settings", func(next record.Cluster) bool {
 		now = next
 		return now.ConfigErr == nil && now.Config.Value.Patroni == nil && now.Config.Value.Values["timing.ttl"] != nil
 	})
 	require.JSONEq(p.t, `{"timing.ttl":"20s","postgres.parameters":{"work_mem":"8MB","random_page_cost":"1.5"}}`, string(record.Encode(now.Config.Value.Values)))
-	p.awaitRecords("all nodes to go by it", func(now record.Cluster) bool {
+	p.awaitRecords("all nodes to apply the settings", func(now record.Cluster) bool {
 		return !slices.ContainsFunc(now.Members, func(h record.Host) bool {
 			return h.Value.Config == nil || h.Value.Config.Version != now.Config.Value.Version
 		})
 	})
 
 	version := now.Config.Value.Version
-	p.must("edit-config", "--force", "--set", "ttl=1") // which no node can go by
-	p.awaitRecords("the nodes to take it out", func(next record.Cluster) bool {
+	p.must("edit-config", "--force", "--set", "ttl=1") // an invalid value
+	p.awaitRecords("the nodes to remove the invalid value", func(next record.Cluster) bool {
 		now = next
 		return now.ConfigErr == nil && now.Config.Value.Patroni == nil && now.Config.Value.Version > version
 	})
 	require.JSONEq(p.t, `"20s"`, string(now.Config.Value.Values["timing.ttl"]))
 }
 
-// pauses begins and ends maintenance.
+// checkPause enables and disables maintenance mode.
 func (p patronictl) pauses() {
 	p.t.Helper()
 	const footer = "Maintenance mode: on"

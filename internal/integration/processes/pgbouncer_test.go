@@ -21,7 +21,7 @@ import (
 
 const poolerExample = "../../../examples/haproxy/"
 
-// inReadme finds what the README of the example has between two texts.
+// inReadme returns the text between two markers in the example's README.
 func inReadme(t *testing.T, before, after string) string {
 	t.Helper()
 	text, err := os.ReadFile(poolerExample + "README.md")
@@ -33,8 +33,8 @@ func inReadme(t *testing.T, before, after string) string {
 	return part
 }
 
-// startPgBouncer starts PgBouncer before a node, with the example's file, and gives the node the
-// example's commands for it. Only addresses, paths and the name of the database are replaced.
+// startPgBouncer starts PgBouncer in front of a node with the example's configuration, and adds the
+// example's pooler commands to the node. Only addresses, paths and the database name are replaced.
 func startPgBouncer(c *cluster, program string, node workload.Node, users string) (port int) {
 	c.t.Helper()
 	t := c.t
@@ -68,7 +68,7 @@ func startPgBouncer(c *cluster, program string, node workload.Node, users string
 	var settings struct{ Pooler map[string][]string }
 	require.NoError(t, yaml.Unmarshal([]byte(replace.Replace(inReadme(t, "```yaml\n", "```"))), &settings))
 	require.Len(t, settings.Pooler, 2)
-	if os.Geteuid() == 0 { // the agent then is not the user that PgBouncer runs as
+	if os.Geteuid() == 0 { // the agent and PgBouncer then run as different users
 		for action, command := range settings.Pooler {
 			settings.Pooler[action] = append([]string{"runuser", "-u", account.Name, "--"}, command...)
 		}
@@ -86,8 +86,8 @@ func startPgBouncer(c *cluster, program string, node workload.Node, users string
 	return ports[0]
 }
 
-// TestPgBouncer: clients that write through HAProxy and PgBouncer get to the new primary after a
-// switchover, and pghad lets them into the PgBouncer of the primary only.
+// TestPgBouncer verifies that clients that write through HAProxy and PgBouncer reach the new
+// primary after a switchover, and that only the primary's PgBouncer accepts them.
 func TestPgBouncer(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -102,7 +102,7 @@ func TestPgBouncer(t *testing.T) {
 	for _, node := range c.Target().Nodes {
 		ports[node.Name] = startPgBouncer(c, program, node, users[0]+"\n")
 	}
-	// admits waits until the PgBouncer of one node lets clients in, and no other.
+	// awaitPooler waits until only the leader's PgBouncer accepts connections.
 	admits := func(leader string) {
 		t.Helper()
 		for name, port := range ports {
@@ -114,7 +114,7 @@ func TestPgBouncer(t *testing.T) {
 					_ = conn.Close(c.patient())
 				}
 				return (err == nil) == (name == leader)
-			}, patience, ttl/50, "%s leads, and the PgBouncer of %s does not do what it should", leader, name)
+			}, patience, ttl/50, "the leader is %s, but the PgBouncer of %s is in the wrong state", leader, name)
 		}
 	}
 	admits("a")

@@ -17,8 +17,9 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// TestPowerFailureOfAll: all machines lose their power at once, and boot in another order. Their lock files are empty, or
-// name processes that are other programs now. The cluster comes back by itself, with every acknowledged row.
+// TestPowerFailureOfAll simulates a simultaneous power failure on all hosts, which then boot in a
+// different order. Their lock files are empty or contain PIDs that other programs now use. The
+// cluster must recover automatically, with every acknowledged row.
 func TestPowerFailureOfAll(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -48,14 +49,14 @@ func TestPowerFailureOfAll(t *testing.T) {
 	c.check(c.awaitWhole(""))
 }
 
-// otherProgram starts a program of the user that a file belongs to, and returns its process number.
+// otherProgram starts an unrelated process as the owner of the given file and returns its PID.
 func otherProgram(t *testing.T, like string) string {
 	t.Helper()
 	info, err := os.Stat(like)
 	require.NoError(t, err)
 	owner, ok := info.Sys().(*syscall.Stat_t)
 	require.True(t, ok)
-	cmd := exec.Command("cat") // waits for the end of its input
+	cmd := exec.Command("cat") // runs until its input is closed
 	if os.Geteuid() == 0 {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid}}
 	}
@@ -64,7 +65,7 @@ func otherProgram(t *testing.T, like string) string {
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() {
 		_ = input.Close()
-		_ = cmd.Wait() // it has nothing to say
+		_ = cmd.Wait() // the exit status is irrelevant
 	})
 	return strconv.Itoa(cmd.Process.Pid)
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// TestPromotedByHand: an operator promotes a replica whose agent is dead, and writes to it. Its
-// timeline is the newest then. It is not elected when the primary is gone, and follows after its
-// data was made the cluster's again.
+// TestPromotedByHand manually promotes a replica whose agent is dead and writes to it, which gives
+// it the newest timeline. That node must not be elected when the primary fails, and it rejoins once
+// its diverged changes are discarded.
 func TestPromotedByHand(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")

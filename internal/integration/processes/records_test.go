@@ -12,30 +12,29 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// moveTo moves the primary on purpose. On a machine that is busy with other things the
-// time for that may be too short: then it is asked for again.
+// moveTo switches over to the given node. It retries, because a switchover can time out on a busy
+// host.
 func (c *cluster) moveTo(name string) {
 	c.t.Helper()
 	for ctx := c.patient(); c.awaitWhole("") != name; {
-		require.NoError(c.t, ctx.Err(), "%s does not become the primary", name)
+		require.NoError(c.t, ctx.Err(), "%s did not become the primary", name)
 		c.command("switchover", "--to", name, "--yes")()
 	}
 }
 
-// awaitRebuilt waits until the history shows that the records were written anew for the
-// nth time.
+// awaitRebuilt waits until the history shows that the records were rebuilt for the nth time.
 func (c *cluster) awaitRebuilt(nth int) {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
 		out, err := c.Command(c.patient(), "history", "-o", "json")
 		return err == nil && strings.Count(out, string(record.CauseRebuilt)) >= nth
-	}, patience, 100*time.Millisecond, "the records are not written anew")
+	}, patience, 100*time.Millisecond, "the records were not rebuilt")
 }
 
-// TestStoreRestoredAndEmptied: the store comes back within the time of a lease as it was
-// before a switchover, with a `leader` whose session its node still renews; and later it
-// comes back empty. Nobody obeys it, and all goes on once the primary has written its
-// records anew.
+// TestStoreRestoredAndEmptied restores the store, within one lease period, to its state before a
+// switchover. The restored `leader` record belongs to a session that its node still renews. Later
+// the store restarts empty. In both cases the nodes ignore the stale store, and the cluster
+// continues once the primary has rebuilt the records.
 func TestStoreRestoredAndEmptied(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -55,14 +54,14 @@ func TestStoreRestoredAndEmptied(t *testing.T) {
 	c.awaitRebuilt(1)
 	leader := c.awaitWhole("")
 
-	t.Log("emptied, after an outage for which the primary has promises")
+	t.Log("empty the store after an outage during which the primary relies on promises")
 	postmaster := c.postmaster(leader)
 	require.NoError(t, store.Kill())
-	require.Never(t, func() bool { return c.postmaster(leader) != postmaster }, ttl+ttl/5, ttl/50, "the server of the primary was stopped")
+	require.Never(t, func() bool { return c.postmaster(leader) != postmaster }, ttl+ttl/5, ttl/50, "the primary was stopped")
 	require.NoError(t, store.ReplaceData(""))
 	require.NoError(t, store.Start(c.patient()))
 	c.awaitRebuilt(2)
 	leader = c.awaitWhole("")
-	c.requireNotCopied("a", "c") // b may have lost its office with the restored store, and then have WAL that nobody else has
+	c.requireNotCopied("a", "c") // b may have lost leadership in the restore and have unreplicated WAL
 	c.check(leader)
 }

@@ -9,11 +9,12 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// kinds are the stores on which the rows are shown that are about stores.
+// kinds lists the stores for the scenarios that depend on the store. The scenario numbers in this
+// file refer to the table of pgconsul scenarios.
 var kinds = []string{"etcd", "zookeeper"}
 
-// TestStoreAndPrimaryLost is row 18: nobody takes over while the store is away, and a
-// failover completes when it is back.
+// TestStoreAndPrimaryLost (scenario 18) verifies that no node takes over while the store is down,
+// and that the failover completes when the store returns.
 func TestStoreAndPrimaryLost(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -35,7 +36,7 @@ func TestStoreAndPrimaryLost(t *testing.T) {
 	}
 }
 
-// TestStoreLost is row 19: nothing happens for as long as the replicas are there.
+// TestStoreLost (scenario 19) verifies that a store outage has no effect while the replicas are up.
 func TestStoreLost(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -55,8 +56,8 @@ func TestStoreLost(t *testing.T) {
 	}
 }
 
-// TestStoreAndReplicasLost is row 20: the primary is stopped when its lease has ended,
-// and nobody promises it anything.
+// TestStoreAndReplicasLost (scenario 20) verifies that the primary is stopped when its lease has
+// expired and it holds no promises.
 func TestStoreAndReplicasLost(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -73,7 +74,8 @@ func TestStoreAndReplicasLost(t *testing.T) {
 	c.check(leader)
 }
 
-// TestPrimaryLost is row 33: the other replica is neither rewound nor restarted.
+// TestPrimaryLost (scenario 33) verifies that a failover neither rewinds nor restarts the other
+// replica.
 func TestPrimaryLost(t *testing.T) {
 	t.Parallel()
 	for _, kind := range kinds {
@@ -93,29 +95,29 @@ func TestPrimaryLost(t *testing.T) {
 	}
 }
 
-// TestPrimaryLostOfTwo is row 31: the last node takes over, and serves when there is
-// another one that acknowledges.
+// TestPrimaryLostOfTwo (scenario 31) verifies that the surviving node of two takes over, and
+// accepts commits once another node acknowledges them.
 func TestPrimaryLostOfTwo(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := start(t, "etcd", 2)
 	require.NoError(t, c.KillNode("a"))
-	c.awaitRecords("b to lead", func(r record.Cluster) bool { return r.Leader.Holder == "b" })
+	c.awaitRecords("b to become the leader", func(r record.Cluster) bool { return r.Leader.Holder == "b" })
 	c.silentFor(ttl)
 	require.NoError(t, c.StartNode("a"))
 	c.awaitWhole("b")
 	c.check("b")
 }
 
-// TestAgentOfTheWinnerKilled is row 24: the agent of the winner is killed while it
-// promotes its server, and finishes when it is back.
+// TestAgentOfTheWinnerKilled (scenario 24) kills the election winner's agent during promotion. The
+// restarted agent must complete the promotion.
 func TestAgentOfTheWinnerKilled(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := start(t, "etcd", 3)
 	require.NoError(t, c.KillNode("a"))
 	var winner string
-	c.awaitRecords("a winner that promotes", func(r record.Cluster) bool {
+	c.awaitRecords("an election winner", func(r record.Cluster) bool {
 		winner = r.Leader.Holder
 		return r.Leader.Held() && winner != "a"
 	})
@@ -129,8 +131,8 @@ func TestAgentOfTheWinnerKilled(t *testing.T) {
 	c.check(leader)
 }
 
-// TestAllReplicasLost is rows 23 and 37: the last replicas are lost, commits wait, and
-// go on when they are back.
+// TestAllReplicasLost (scenarios 23 and 37) verifies that commits wait while all replicas are down
+// and resume when they return.
 func TestAllReplicasLost(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -148,8 +150,8 @@ func TestAllReplicasLost(t *testing.T) {
 	c.check("a")
 }
 
-// TestAgentOfAReplicaKilled is row 36: the replica does not count until its agent is
-// back, and its server goes on.
+// TestAgentOfAReplicaKilled (scenario 36) verifies that a replica leaves the quorum until its agent
+// returns, and that its server keeps running.
 func TestAgentOfAReplicaKilled(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -162,8 +164,8 @@ func TestAgentOfAReplicaKilled(t *testing.T) {
 	c.check("a")
 }
 
-// TestReplayPaused is row 38: a pause of replay keeps nobody from voting, and the
-// winner replays everything.
+// TestReplayPaused (scenario 38) verifies that paused replay does not prevent a node from voting,
+// and that the winner replays all its WAL.
 func TestReplayPaused(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -180,8 +182,8 @@ func TestReplayPaused(t *testing.T) {
 	c.check(leader)
 }
 
-// TestSwitchoverKill9 is row 57: the agent of the old primary, or of the target, is
-// killed in a phase of a switchover, and comes back after its lease or within it.
+// TestSwitchoverKill9 (scenario 57) kills the agent of the old primary or of the target in each
+// phase of a switchover, and restarts it before or after its lease expires.
 func TestSwitchoverKill9(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -211,7 +213,7 @@ func TestSwitchoverKill9(t *testing.T) {
 			})
 			require.NoError(t, c.KillAgent(tc.victim))
 			if tc.late {
-				c.awaitRecords("a term of another node", func(r record.Cluster) bool { return r.Leader.Held() && r.Leader.Holder != tc.victim })
+				c.awaitRecords("another node to become the leader", func(r record.Cluster) bool { return r.Leader.Held() && r.Leader.Holder != tc.victim })
 			}
 			require.NoError(t, c.StartNode(tc.victim))
 			c.awaitRecords("the end of the switchover", func(r record.Cluster) bool { return !r.SwitchoverState.Value.Open() })
@@ -222,8 +224,8 @@ func TestSwitchoverKill9(t *testing.T) {
 	}
 }
 
-// TestTargetLostAfterTheCommitPoint is row 2: the target cannot finish; another one
-// leads, nobody is rewound, and the target follows when it is back.
+// TestTargetLostAfterTheCommitPoint (scenario 2) kills the target of a committed switchover.
+// Another node takes over, and the target rejoins as a replica.
 func TestTargetLostAfterTheCommitPoint(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -240,9 +242,9 @@ func TestTargetLostAfterTheCommitPoint(t *testing.T) {
 	c.check(leader)
 }
 
-// TestCascade is rows 11 and 12: a node that streams from a replica follows the primary
-// while that one is away, and its source again when it is back; also where that one was
-// the primary that was lost.
+// TestCascade (scenarios 11 and 12) verifies that a cascading replica follows the primary while its
+// source is down and switches back when the source returns, even if the source was the failed
+// primary.
 func TestCascade(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -258,7 +260,7 @@ func TestCascade(t *testing.T) {
 	c.awaitLeader("a", "c")
 	wait()
 	c.awaitUpstream("d", "b")
-	c.requireNotCopied("d") // and not asked below: of a primary that dies, d may have WAL that no member has, and is rewound then
+	c.requireNotCopied("d") // not checked later: d may get WAL that no quorum member has and be rewound
 	require.NoError(t, c.KillNode("b"))
 	leader := c.awaitLeader("b")
 	c.awaitUpstream("d", leader)

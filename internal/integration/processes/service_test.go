@@ -9,9 +9,9 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestServiceOfDebian: PostgreSQL is run by the programs of Debian's service, which has its
-// configuration outside the data directory. The cluster begins with a server that the service has
-// made, and fails over, switches over and takes nodes back as one whose servers pghad runs.
+// TestDebianService runs PostgreSQL through Debian's service tools, which keep the configuration
+// outside the data directory. The cluster starts from a server that those tools created.
+// Switchover, failover and rejoin must work as they do when pghad runs the servers itself.
 func TestServiceOfDebian(t *testing.T) {
 	prove.Only(t, "clusters")
 	testbed.Need(t, "pg_ctlcluster", "apt-get install postgresql-common")

@@ -13,9 +13,9 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// TestDiskSetBack: a replica comes back with the disk that it had when a snapshot was taken, its
-// agent's state included, while the primary is away. What it has acknowledged since is on the
-// primary alone: it must not be elected.
+// TestDiskRolledBack restarts a replica from an earlier disk snapshot, including its agent's state,
+// while the primary is down. The commits that it acknowledged after the snapshot exist only on the
+// primary, so the replica must not be elected.
 func TestDiskSetBack(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -31,7 +31,7 @@ func TestDiskSetBack(t *testing.T) {
 	require.NoError(t, c.KillNode("b"))
 	c.awaitWrites()
 	later := time.Now()
-	c.awaitRecords("what the primary has seen of c since", func(r record.Cluster) bool {
+	c.awaitRecords("the primary to publish a later position for c", func(r record.Cluster) bool {
 		return r.Replics.Value.Sampled.After(later)
 	})
 	require.NoError(t, c.KillNode("c"))
@@ -45,5 +45,5 @@ func TestDiskSetBack(t *testing.T) {
 	c.check(c.awaitWhole(""))
 }
 
-// copyAll copies a directory with owners, modes and links.
+// copyAll copies a directory, preserving owners, modes and links.
 func copyAll(from, to string) error { return exec.Command("cp", "-a", from, to).Run() }

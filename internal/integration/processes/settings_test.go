@@ -26,10 +26,10 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// TestSettings goes through all settings of the installed PostgreSQL, with unusual values and
-// from each place that they may come from. Under them a cluster grows, loses its primary,
-// rewinds that one and switches over. Many settings are tried at once; a group that fails is
-// halved until the report names the setting.
+// TestSettings tries unusual values for every parameter of the installed PostgreSQL, from each
+// possible source. With those values a cluster adds a node, fails over, rewinds the old primary and
+// switches over. Many parameters are tested at once; a failing group is bisected to identify the
+// parameter.
 func TestSettings(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "settings")
@@ -52,28 +52,28 @@ func TestSettings(t *testing.T) {
 				names := slices.Sorted(maps.Keys(chosen))
 				t.Logf("%d settings", len(names))
 				culprits, err := narrow(names, func(names []string) error { return try(t, from, pick(chosen, names)) })
-				require.NoError(t, err, "from %s these do not work: %.2000v", from.name, pick(chosen, culprits))
+				require.NoError(t, err, "these settings fail with source %s: %.2000v", from.name, pick(chosen, culprits))
 			})
 		}
 	}
 }
 
-// source is a place that settings may come from.
+// source is one way to set parameters.
 type source struct {
 	name    string
 	takes   func(parameter) bool
-	checked bool // pghad checks what comes from there
+	checked bool // pghad validates values from this source
 	apply   func(trial *trial, ctx context.Context) error
 }
 
 var sources = []source{
-	{name: "file", takes: inFile, checked: true}, // from the beginning
+	{name: "file", takes: inFile, checked: true}, // set before the first start
 	{name: "record", takes: inFile, checked: true, apply: (*trial).record},
 	{name: "roles", takes: inSession, apply: (*trial).alterRoles},
 	{name: "system", takes: inFile, apply: (*trial).alterSystem},
 }
 
-// inFile leaves out what PostgreSQL takes for a transaction only.
+// inFile excludes parameters that apply only to a single transaction.
 func inFile(p parameter) bool {
 	return !strings.HasPrefix(p.Name, "transaction_") || p.Name == "transaction_timeout"
 }
@@ -82,8 +82,8 @@ func inSession(p parameter) bool {
 	return inFile(p) && (p.Context == "user" || p.Context == "superuser")
 }
 
-// narrow finds a smallest part of names that fails, or nothing. A part that fails only together
-// with others is returned with them.
+// narrow bisects names to find a minimal failing subset. The error is nil if nothing fails.
+// Parameters that fail only in combination are returned together.
 func narrow(names []string, try func([]string) error) ([]string, error) {
 	err := try(names)
 	if err == nil || len(names) < 2 {
@@ -110,11 +110,11 @@ type trial struct {
 	*testbed.Cluster
 	chosen  map[string]string
 	dir     string
-	marks   int     // rows that were acknowledged
-	refused []error // statements that the server has refused
+	marks   int     // number of acknowledged commits
+	refused []error // statements that the server rejected
 }
 
-// try lets a cluster work with settings from a source.
+// try runs the scenario on a new cluster with the chosen settings from the given source.
 func try(t *testing.T, from source, chosen map[string]string) (err error) {
 	t.Helper()
 	slots <- struct{}{}
@@ -152,7 +152,7 @@ func try(t *testing.T, from source, chosen map[string]string) (err error) {
 	return err
 }
 
-// files makes what the settings name.
+// createFiles creates the files that the settings refer to.
 func (c *trial) files() error {
 	certificate, err := testbed.NewCertificate(c.dir, netip.MustParseAddr("127.0.0.1"))
 	if err != nil {
@@ -166,8 +166,8 @@ func (c *trial) files() error {
 		account.MakeDir(filepath.Join(c.dir, "logs")), os.Chmod(c.dir, 0o777)) // for external_pid_file
 }
 
-// work is the life of a cluster: it is created, grows, loses its primary, which then has more
-// than the others, and is switched over.
+// runScenario creates the cluster, adds a node, kills the primary while it has unreplicated WAL,
+// and switches over.
 func (c *trial) work(ctx context.Context, from source) error {
 	for _, step := range []struct {
 		what string
@@ -197,7 +197,7 @@ func (c *trial) work(ctx context.Context, from source) error {
 			if err != nil {
 				return err
 			}
-			// On a busy machine one may be given up in time.
+			// A switchover can time out on a busy host.
 			if err := testbed.Until(ctx, time.Second, "a switchover", func(ctx context.Context) error {
 				_, err := c.Command(ctx, "switchover", "--to", "a", "--yes")
 				return err
@@ -207,7 +207,7 @@ func (c *trial) work(ctx context.Context, from source) error {
 			return errors.Join(c.whole(ctx, "a", 3), c.mark(ctx, "a", "on"), c.marked(ctx, leader))
 		}},
 	} {
-		limited, cancel := context.WithTimeoutCause(ctx, 2*patience, errors.New("it has taken too long"))
+		limited, cancel := context.WithTimeoutCause(ctx, 2*patience, errors.New("timed out"))
 		err := step.do(limited)
 		cancel()
 		if err != nil {
@@ -217,7 +217,7 @@ func (c *trial) work(ctx context.Context, from source) error {
 	return nil
 }
 
-// whole waits until a node leads n nodes, which lack nothing.
+// awaitHealthy waits until the given node leads a healthy cluster of n nodes.
 func (c *trial) whole(ctx context.Context, leader string, n int) error {
 	return testbed.Until(ctx, 100*time.Millisecond, fmt.Sprintf("%s to lead %d nodes", leader, n), func(ctx context.Context) error {
 		r, err := c.Records(ctx)
@@ -231,7 +231,7 @@ func (c *trial) whole(ctx context.Context, leader string, n int) error {
 	})
 }
 
-// failOver kills the primary when it has a commit that no other node has.
+// failOver kills the primary while it has a commit that no other node has.
 func (c *trial) failOver(ctx context.Context) error {
 	if err := c.freezeSenders(ctx, "a"); err != nil {
 		return err
@@ -257,12 +257,13 @@ func (c *trial) failOver(ctx context.Context) error {
 		return err
 	}
 	if back, err := traces.Comeback(); err != nil || !slices.Contains(back.Steps, "rewind") || slices.Contains(back.Steps, "clone") {
-		return errors.Join(err, fmt.Errorf("a came back by %s, and not by a rewind", back))
+		return errors.Join(err, fmt.Errorf("a rejoined by %s, want a rewind", back))
 	}
 	return c.marked(ctx, "a")
 }
 
-// freezeSenders stops the walsenders of a node. Those of pghad's own questions come and go.
+// freezeSenders suspends a node's walsenders. It loops because pghad's own probes start short-lived
+// walsenders.
 func (c *trial) freezeSenders(ctx context.Context, node string) error {
 	frozen := map[string]bool{}
 	return testbed.Until(ctx, 10*time.Millisecond, "the walsenders to be stopped", func(ctx context.Context) error {
@@ -285,13 +286,13 @@ func (c *trial) freezeSenders(ctx context.Context, node string) error {
 	})
 }
 
-// mark commits a row.
+// mark commits a marker table.
 func (c *trial) mark(ctx context.Context, name, synchronous string) error {
 	c.marks++
 	return c.sql(ctx, name, synchronous, "CREATE TABLE mark_"+strconv.Itoa(c.marks)+" ()")
 }
 
-// marked waits until a node shows all rows.
+// awaitMarks waits until a node has all marker tables.
 func (c *trial) marked(ctx context.Context, name string) error {
 	for {
 		rows, err := c.Query(ctx, name, "SELECT count(*) FROM pg_class WHERE relname ~ '^mark_'")
@@ -299,12 +300,12 @@ func (c *trial) marked(ctx context.Context, name string) error {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("%s shows %v of %d commits: %w", name, rows, c.marks, errors.Join(context.Cause(ctx), err))
+			return fmt.Errorf("%s has %v of %d commits: %w", name, rows, c.marks, errors.Join(context.Cause(ctx), err))
 		}
 	}
 }
 
-// sql runs a statement as a client that sets for itself what it needs.
+// sql runs a statement in a session that overrides the settings it depends on.
 func (c *trial) sql(ctx context.Context, name, synchronous, statement string) error {
 	target := c.Target()
 	config, err := pgconn.ParseConfig("sslmode=prefer")
@@ -326,12 +327,12 @@ func (c *trial) sql(ctx context.Context, name, synchronous, statement string) er
 	if err != nil {
 		return fmt.Errorf("connect to %s at %s: %w", name, net.JoinHostPort(config.Host, strconv.Itoa(int(config.Port))), err)
 	}
-	defer func() { _ = conn.Close(ctx) }() // nothing depends on it
+	defer func() { _ = conn.Close(ctx) }() // cleanup
 	_, err = conn.Exec(ctx, statement).ReadAll()
 	return err
 }
 
-// record sets them for the whole cluster.
+// record applies the settings through the cluster-wide configuration.
 func (c *trial) record(ctx context.Context) error {
 	text, err := yaml.Marshal(map[string]any{"postgres": map[string]any{"parameters": c.chosen}})
 	if err != nil {
@@ -345,19 +346,20 @@ func (c *trial) record(ctx context.Context) error {
 	return err
 }
 
-// alterRoles sets them for the roles and the database that pghad works with.
+// alterRoles applies the settings to the roles and the database that pghad uses.
 func (c *trial) alterRoles(ctx context.Context) error {
 	return c.alter(ctx, []string{"a"}, "ALTER ROLE ALL", "ALTER DATABASE postgres", "ALTER ROLE postgres", "ALTER ROLE replicator", "ALTER ROLE postgres IN DATABASE postgres")
 }
 
-// alterSystem sets them on each server.
+// alterSystem applies the settings with ALTER SYSTEM on each server.
 func (c *trial) alterSystem(ctx context.Context) error {
 	nodes := []string{"a", "b"}
 	if err := c.alter(ctx, nodes, "ALTER SYSTEM"); err != nil {
 		return err
 	}
 	for _, name := range nodes {
-		// pghad may have had some of them read already: pre_auth_delay holds up a new session.
+		// Retry, because pghad may already have reloaded some settings, and pre_auth_delay delays
+		// new sessions.
 		if err := testbed.Until(ctx, 100*time.Millisecond, "a reload of "+name, func(ctx context.Context) error {
 			_, err := c.Query(ctx, name, "SELECT pg_reload_conf()")
 			return err
@@ -368,7 +370,8 @@ func (c *trial) alterSystem(ctx context.Context) error {
 	return nil
 }
 
-// alter sets them by statements that begin like that. What PostgreSQL refuses a user cannot set.
+// alter applies the settings with statements that start with the given prefixes. Statements that
+// PostgreSQL rejects are only recorded, because a user could not apply them either.
 func (c *trial) alter(ctx context.Context, nodes []string, beginnings ...string) error {
 	var statements []string
 	for _, beginning := range beginnings {
@@ -386,7 +389,7 @@ func (c *trial) alter(ctx context.Context, nodes []string, beginnings ...string)
 	return nil
 }
 
-// literal is a value in SQL. Lists are several.
+// literal formats a value as SQL. A list parameter gets one literal per element.
 func literal(parameter, value string) string {
 	quote := func(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
 	if !slices.Contains([]string{"search_path", "shared_preload_libraries", "session_preload_libraries", "local_preload_libraries", "temp_tablespaces", "DateStyle"}, parameter) {

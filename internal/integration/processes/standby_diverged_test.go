@@ -13,9 +13,9 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// TestDivergedSite: a site was promoted while the other one went on, and that becomes its standby
-// cluster. All of its nodes end with the data of the new site, also one that was off meanwhile, which
-// was the primary.
+// TestDivergedSite promotes a standby cluster while the original cluster keeps writing, and then
+// demotes the original cluster. All its nodes must end up with the data of the new site, including
+// the former primary, which was down during the demotion.
 func TestDivergedSite(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -34,7 +34,7 @@ func TestDivergedSite(t *testing.T) {
 	c.awaitWrites()
 	require.NoError(t, c.writers.Stop())
 	c.writers = nil
-	c.awaitRecords("the lost node to leave the quorum", func(r record.Cluster) bool {
+	c.awaitRecords("the failed node to leave the quorum", func(r record.Cluster) bool {
 		return !slices.ContainsFunc(r.Quorum.Value.D(), func(m quorum.Member) bool { return m.Node == "a" })
 	})
 

@@ -17,7 +17,8 @@ func (c *cluster) configure(setting string) {
 	require.NoError(c.t, err, out)
 }
 
-// useWAL begins some WAL files on a primary, and has it remove those that are not needed any more.
+// useWAL switches through several WAL segments on a primary and runs a checkpoint to remove the
+// unneeded ones.
 func (c *cluster) useWAL(primary string) {
 	c.t.Helper()
 	for range 4 {
@@ -28,7 +29,7 @@ func (c *cluster) useWAL(primary string) {
 	c.superuser(primary, "CHECKPOINT")
 }
 
-// look remembers what the data of all nodes is, for requireNotCopied.
+// resetTraces records the current state of every node's data as the baseline for requireNotCopied.
 func (c *cluster) look() {
 	c.t.Helper()
 	for _, name := range c.Names() {
@@ -38,16 +39,16 @@ func (c *cluster) look() {
 	}
 }
 
-// TestStandbyClusterSlot: the other cluster holds the WAL of its slot for a standby cluster that is off,
-// also across a failover. Where the slot is missing the standby cluster waits and says so, and where its
-// WAL is gone it is copied anew.
+// TestStandbyClusterSlot verifies that the source cluster's slot retains WAL for a stopped standby
+// cluster, even across a failover. If the slot is missing, the standby cluster waits and reports
+// the problem. If the WAL has been removed, it re-clones.
 func TestStandbyClusterSlot(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := start(t, "etcd", 2)
 	site := startStandby(c, "d", "e")
 	site.configure("standby_cluster.slot=site_b")
-	site.awaitRecords("the standby leader to miss its slot", func(r record.Cluster) bool {
+	site.awaitRecords("the standby leader to report the missing slot", func(r record.Cluster) bool {
 		source := r.Status.Value.Source
 		return source != nil && !source.Streams && source.Trouble != ""
 	})
@@ -71,7 +72,7 @@ func TestStandbyClusterSlot(t *testing.T) {
 	held, err := c.Query(c.patient(), "b", `SELECT (pg_wal_lsn_diff(redo_lsn, restart_lsn) > 5 * 16 * 1024 * 1024)::text
  FROM pg_control_checkpoint(), pg_replication_slots WHERE slot_name = 'site_b'`)
 	require.NoError(t, err)
-	require.Equal(t, []string{"true"}, held, "the slot does not hold what a checkpoint would have removed")
+	require.Equal(t, []string{"true"}, held, "the slot should retain WAL that a checkpoint would have removed")
 	require.NoError(t, site.Start())
 	site.awaitFollowing(2)
 	for _, name := range site.Names() {
@@ -86,10 +87,10 @@ func TestStandbyClusterSlot(t *testing.T) {
 	for left, ctx := needed, c.patient(); len(left) > 0; {
 		c.useWAL("b")
 		left, err = c.Query(ctx, "b", "SELECT name FROM pg_ls_waldir() WHERE name LIKE '%"+needed[0]+"'")
-		require.NoError(t, err, "the WAL is still there")
+		require.NoError(t, err, "the WAL was not removed")
 	}
 	require.NoError(t, site.Start())
-	leader := site.awaitFollowing(2) // a stream without its WAL begins, and ends at once
+	leader := site.awaitFollowing(2) // without its WAL, a stream starts and fails immediately
 	site.awaitCaughtUp(leader, c, "b")
 	back, err := site.traces[leader].Comeback()
 	require.NoError(t, err)

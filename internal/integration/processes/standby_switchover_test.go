@@ -11,8 +11,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// TestStandbySwitchover: another node of a standby cluster streams from the other cluster, by a command and
-// by the REST API. No server is stopped, promoted or copied.
+// TestStandbySwitchover changes the standby leader through the CLI and through the REST API. No
+// server may be stopped, promoted or re-cloned.
 func TestStandbySwitchover(t *testing.T) {
 	t.Parallel()
 	c := start(t, "etcd", 2)

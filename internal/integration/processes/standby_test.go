@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// startStandby starts a standby cluster, which follows c, and returns when all of its nodes stream.
+// startStandby starts a standby cluster that follows c and waits until all its nodes stream.
 func startStandby(c *cluster, names ...string) *cluster {
 	c.t.Helper()
 	binary, err := program()
@@ -31,8 +31,8 @@ func startStandby(c *cluster, names ...string) *cluster {
 	return site
 }
 
-// awaitFollowing waits until a standby cluster streams from a primary of the other one, with all of so
-// many nodes, and returns the node that does.
+// awaitFollowing waits until a standby cluster streams from the source cluster's primary with the
+// given number of nodes. It returns the standby leader.
 func (c *cluster) awaitFollowing(nodes int, not ...string) (leader string) {
 	c.t.Helper()
 	c.awaitRecords("all nodes of the standby cluster to stream", func(r record.Cluster) bool {
@@ -54,8 +54,8 @@ func (c *cluster) awaitFollowing(nodes int, not ...string) (leader string) {
 	return leader
 }
 
-// awaitCaughtUp waits until a node of a standby cluster has replayed all that the primary of the
-// other one has written. Nothing writes there any more.
+// awaitCaughtUp waits until a node of a standby cluster has replayed up to the current WAL position
+// of the source cluster's primary.
 func (c *cluster) awaitCaughtUp(node string, of *cluster, primary string) {
 	c.t.Helper()
 	ctx := c.patient()
@@ -64,11 +64,11 @@ func (c *cluster) awaitCaughtUp(node string, of *cluster, primary string) {
 	require.Eventually(c.t, func() bool {
 		rows, err := c.Query(ctx, node, "SELECT (pg_last_wal_replay_lsn() >= '"+end[0]+"')::text")
 		return err == nil && rows[0] == "true"
-	}, patience, ttl/50, "%s does not reach %s", node, end[0])
+	}, patience, ttl/50, "%s did not reach %s", node, end[0])
 }
 
-// TestStandbyCluster: a cluster follows another one through a switchover and a failover there, and the
-// loss of its own leader; then it is promoted, with all rows.
+// TestStandbyCluster verifies that a standby cluster survives the failure of its own leader and
+// follows its source through a switchover and a failover. After promotion it must have every row.
 func TestStandbyCluster(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -76,7 +76,7 @@ func TestStandbyCluster(t *testing.T) {
 	site := startStandby(c, "d", "e", "f")
 	leader := site.awaitFollowing(3)
 	_, err := site.Query(site.patient(), leader, "CREATE TABLE nonsense ()")
-	require.ErrorContains(t, err, "read-only", "a standby cluster accepts writes")
+	require.ErrorContains(t, err, "read-only", "the standby cluster accepted a write")
 
 	require.NoError(t, site.KillNode(leader))
 	next := site.awaitFollowing(2, leader)
@@ -113,15 +113,15 @@ func TestStandbyCluster(t *testing.T) {
 	require.Contains(t, strings.ToLower(out+err.Error()), "is not a standby cluster")
 }
 
-// TestSitesChangePlaces: a cluster becomes a standby cluster of the one that has followed it, and that is
-// promoted. That is refused while WAL does not arrive there. No row is lost, and no node of either is copied anew.
+// TestSitesSwapRoles demotes a cluster and promotes its standby cluster. The demotion is refused
+// while the standby cluster is not receiving WAL. No row is lost and no node is re-cloned.
 func TestSitesChangePlaces(t *testing.T) {
 	t.Parallel()
 	c := start(t, "etcd", 2)
 	site := startStandby(c, "d", "e")
 	hosts := strings.Join(site.Addresses(), ",")
 
-	// While the standby cluster takes no WAL the primary goes on.
+	// The primary must keep running while the standby cluster is not receiving WAL.
 	receiver, err := site.Process(site.awaitFollowing(2), "receiver")
 	require.NoError(t, err)
 	require.NoError(t, receiver.Signal(syscall.SIGSTOP))
@@ -152,5 +152,5 @@ func TestSitesChangePlaces(t *testing.T) {
 	require.Eventually(t, func() bool {
 		rows, err := c.Query(c.patient(), "a", "SELECT id::text FROM own")
 		return err == nil && len(rows) == 1 && rows[0] == "7"
-	}, patience, ttl/50, "the former primary does not follow")
+	}, patience, ttl/50, "the old primary is not replicating")
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// withoutStandby takes out of a node's configuration what the first released version does not know.
+// withoutStandby removes the configuration keys that the first released version does not support.
 func (c *cluster) withoutStandby(name string) {
 	c.t.Helper()
 	path, err := c.ConfigFile(name)
@@ -31,8 +31,8 @@ func (c *cluster) withoutStandby(name string) {
 	require.NoError(c.t, os.WriteFile(path, text, 0o600))
 }
 
-// TestOldNodeInStandbyCluster: a node of the first released version in a standby cluster starts no server
-// and changes no records, also where it is the only one that runs.
+// TestOldNodeInStandbyCluster verifies that a node of the first released version in a standby
+// cluster neither starts its server nor changes records, even if it is the only running node.
 func TestOldNodeInStandbyCluster(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -52,11 +52,11 @@ func TestOldNodeInStandbyCluster(t *testing.T) {
 	site.withoutStandby("e")
 
 	require.NoError(t, site.KillNode("d"))
-	site.awaitRecords("the end of the standby leader", func(r record.Cluster) bool { return !r.StandbyLeader.Held() && len(r.Members) == 0 })
+	site.awaitRecords("the standby leader's lease to expire", func(r record.Cluster) bool { return !r.StandbyLeader.Held() && len(r.Members) == 0 })
 	quorum, err := site.Records(site.patient())
 	require.NoError(t, err)
 	require.NoError(t, site.StartNode("e"))
-	site.awaitRecords("the old node to say what it waits for", func(r record.Cluster) bool {
+	site.awaitRecords("the old node to report why it is waiting", func(r record.Cluster) bool {
 		said, _ := r.Member("e")
 		return strings.Contains(said.Why, "record of a newer format")
 	})
@@ -65,7 +65,7 @@ func TestOldNodeInStandbyCluster(t *testing.T) {
 	now, err := site.Records(site.patient())
 	require.NoError(t, err)
 	require.Equal(t, quorum.Quorum, now.Quorum)
-	require.Zero(t, site.postmaster("e"), "the old node has started its server")
+	require.Zero(t, site.postmaster("e"), "the old node started its server")
 
 	require.NoError(t, site.StopAgent(site.patient(), "e"))
 	require.NoError(t, site.Install("e", after))

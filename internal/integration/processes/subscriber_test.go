@@ -14,9 +14,10 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestSubscriberWasAhead: a logical subscriber has got WAL that no synchronous standby had when the primary was
-// lost, and tells the next primary how far it is. That one comes back whole from a power failure in which the
-// disk of its only member is lost: it leads again by itself.
+// TestSubscriberWasAhead covers a logical subscriber that received WAL that no synchronous standby
+// had when the primary failed, and that reports this position to the next primary. That primary is
+// then killed, and its only quorum member loses its disk. The primary restarts with intact data and
+// must become the leader again without an operator.
 func TestSubscriberWasAhead(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -49,7 +50,7 @@ func TestSubscriberWasAhead(t *testing.T) {
 	c.superuser("a", "INSERT INTO big VALUES (0, '')")
 	awaitRows("1")
 
-	t.Log("the subscriber gets ahead of all members, and the primary is lost for good")
+	t.Log("the subscriber gets ahead of all quorum members, and the primary fails permanently")
 	var receivers []testbed.Process
 	for _, name := range []string{"b", "c"} {
 		receiver, err := c.Process(name, "receiver")
@@ -59,11 +60,11 @@ func TestSubscriberWasAhead(t *testing.T) {
 	}
 	waits, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	go c.Query(waits, "a", "INSERT INTO big SELECT g, repeat('x', 100) FROM generate_series(1, 100000) g") //nolint:errcheck // nobody acknowledges it
+	go c.Query(waits, "a", "INSERT INTO big SELECT g, repeat('x', 100) FROM generate_series(1, 100000) g") //nolint:errcheck // the commit is never acknowledged
 	awaitRows("100001")
 	require.NoError(t, c.KillNode("a"))
 	for _, receiver := range receivers {
-		_ = receiver.Signal(syscall.SIGCONT) // it may have ended
+		_ = receiver.Signal(syscall.SIGCONT) // may have exited already
 	}
 	leader := c.awaitLeader("a")
 	other := c.other("a", leader)
@@ -72,11 +73,11 @@ func TestSubscriberWasAhead(t *testing.T) {
 	require.Eventually(t, func() bool {
 		rows, err := c.Query(c.patient(), leader, "SELECT (replay_lsn > pg_current_wal_flush_lsn())::text FROM pg_stat_replication WHERE application_name = 's' AND replay_lsn IS NOT NULL")
 		return err == nil && len(rows) == 1 && rows[0] == "true"
-	}, patience, ttl/50, "the subscriber does not say that it is ahead")
+	}, patience, ttl/50, "the subscriber did not report a position ahead of the primary")
 	later := time.Now()
 	c.superuser(leader, "CREATE TABLE later AS SELECT generate_series(1, 10000)")
 	led := uint64(0)
-	c.awaitRecords("the primary to publish what it has seen since, without a in the quorum", func(r record.Cluster) bool {
+	c.awaitRecords("the primary to remove a from the quorum and publish new positions", func(r record.Cluster) bool {
 		led = r.Failover.Value.ID
 		return len(r.Quorum.Value.Members) == 1 && r.Replics.Value.Sampled.After(later)
 	})
@@ -85,7 +86,7 @@ func TestSubscriberWasAhead(t *testing.T) {
 	require.NoError(t, c.ReplaceNode(other))
 	require.NoError(t, c.StartNode(leader))
 	require.NoError(t, c.StartNode(other))
-	c.awaitRecords("it to lead again", func(r record.Cluster) bool {
+	c.awaitRecords("the primary to be elected again", func(r record.Cluster) bool {
 		term, err := r.InOffice()
 		return err == nil && term.ID > led && term.Primary == leader
 	})

@@ -10,8 +10,9 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestReplicationTLS: servers that demand certificates of each other stream, copy, switch over
-// and rewind, and admit the replication role neither without TLS nor without a certificate.
+// TestReplicationTLS verifies streaming, cloning, switchover and rewind between servers that
+// require client certificates. The replication role must be rejected without TLS or without a
+// certificate.
 func TestReplicationTLS(t *testing.T) {
 	prove.Only(t, "clusters")
 	t.Parallel()
@@ -26,7 +27,7 @@ func TestReplicationTLS(t *testing.T) {
 	require.Equal(t, "b", c.awaitWhole("b"))
 	c.awaitWrites()
 
-	// b is lost with a commit that no other node has.
+	// Kill b while it has a commit that no other node has.
 	senders, err := c.Query(c.patient(), "b", "SELECT pid FROM pg_stat_replication")
 	require.NoError(t, err)
 	for _, pid := range senders {

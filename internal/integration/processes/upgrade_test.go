@@ -15,10 +15,11 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// released are the commits whose clusters and programs every later one must go on with, oldest first.
+// released lists the commits, oldest first, whose clusters and binaries all later versions must
+// remain compatible with.
 var released = []string{"d5be1ef", "6b01107"}
 
-// releasedProgram builds pghad as it was at a commit, from the history of this repository.
+// releasedProgram builds pghad from a commit in this repository's history.
 func releasedProgram(t *testing.T, released string) string {
 	t.Helper()
 	dir := testbed.Dir(t)
@@ -34,15 +35,16 @@ func releasedProgram(t *testing.T, released string) string {
 	}
 	archive := filepath.Join(dir, "source.tar")
 	if err := run("../../..", "git", "archive", "-o", archive, released); err != nil {
-		testbed.Skipf(t, "the history of this repository, with commit %s: %v", released, err)
+		testbed.Skipf(t, "repository history with commit %s: %v", released, err)
 	}
 	require.NoError(t, run(source, "tar", "-xf", archive))
 	require.NoError(t, run(source, "go", "build", "-buildvcs=false", "-o", binary, "./cmd/pghad"))
 	return binary
 }
 
-// TestUpgrade: a cluster that a released version has made is upgraded node by node while
-// clients write, and one node goes back. Nothing is lost, copied anew or rewound.
+// TestUpgrade performs a rolling upgrade of a cluster created by a released version while clients
+// write, and downgrades one node again. No commit may be lost, and no node may be re-cloned or
+// rewound.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -54,7 +56,8 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// upgradeFrom does that with the program of a release. The first one cannot read that Patroni's tools are shown maintenance.
+// upgradeFrom runs the upgrade test from the given binary. readsPause is false for the first
+// release, which cannot read the pause flag that is written for Patroni's tools.
 func upgradeFrom(t *testing.T, before string, readsPause bool) {
 	t.Helper()
 	after, err := program()
@@ -73,20 +76,21 @@ func upgradeFrom(t *testing.T, before string, readsPause bool) {
 	}
 	change("c", after)
 	change("b", after)
-	change("a", after) // hands over to one of the new version
+	change("a", after) // hands over to an upgraded node
 
-	// An old node leads, in maintenance, which Patroni's tools are shown until a node is there that cannot read that.
+	// Downgrade the leader in maintenance mode. The pause flag for Patroni's tools is published
+	// only while every node can read it.
 	c.moveTo("b")
 	_, err = c.Command(c.patient(), "maintenance", "enable", "--wait")
 	require.NoError(t, err)
 	c.awaitRecords("config to show maintenance", func(now record.Cluster) bool { return now.Config.Value.Pause })
 	change("b", before)
-	c.awaitRecords("config to show maintenance where every node can read that", func(now record.Cluster) bool { return now.Maintenance.On() && now.Config.Value.Pause == readsPause })
+	c.awaitRecords("the pause flag to be set only if every node can read it", func(now record.Cluster) bool { return now.Maintenance.On() && now.Config.Value.Pause == readsPause })
 	_, err = c.Command(c.patient(), "maintenance", "disable", "--wait")
 	require.NoError(t, err)
 
 	leader := c.awaitWhole("")
-	t.Logf("%s, which leads, is lost, and comes back", leader)
+	t.Logf("kill and restart the leader %s", leader)
 	require.NoError(t, c.KillNode(leader))
 	next := c.awaitLeader(leader)
 	require.NoError(t, c.StartNode(leader))

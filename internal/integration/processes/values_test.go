@@ -9,7 +9,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// parameter is one of PostgreSQL's settings, as pg_settings has it.
+// parameter is a row of pg_settings.
 type parameter struct {
 	Name    string   `json:"name"`
 	Context string   `json:"context"`
@@ -20,7 +20,7 @@ type parameter struct {
 	Preset  string   `json:"boot_val"`
 }
 
-// catalogue lists every setting that the installed server knows and that can be set.
+// listParameters returns all settable parameters of the installed server.
 func catalogue(ctx context.Context, dir, bin string) ([]parameter, error) {
 	server, err := testbed.NewPostgres(testbed.PostgresConfig{BinDir: bin, Dir: dir})
 	if err != nil {
@@ -32,7 +32,7 @@ func catalogue(ctx context.Context, dir, bin string) ([]parameter, error) {
 	if err := server.Start(ctx); err != nil {
 		return nil, err
 	}
-	defer func() { _ = server.Kill() }() // the test sees what is left of it
+	defer func() { _ = server.Kill() }() // the test's cleanup detects leftover processes
 	rows, err := server.Query(ctx, "SELECT row_to_json(s)::text FROM pg_settings s WHERE context <> 'internal' ORDER BY name")
 	if err != nil {
 		return nil, err
@@ -46,11 +46,11 @@ func catalogue(ctx context.Context, dir, bin string) ([]parameter, error) {
 	return list, nil
 }
 
-// rounds is how many values of a setting are tried at most.
+// rounds is the maximum number of values tested per parameter.
 const rounds = 3
 
-// values are those of a setting that are tried: legal, and unusual. There are none for a text
-// that chosenValues does not know.
+// values returns valid but unusual values for a parameter. It returns nil for a string parameter
+// that is missing from chosenValues.
 func (p parameter) values() []string {
 	if chosen, ok := chosenValues[p.Name]; ok {
 		return chosen
@@ -70,13 +70,14 @@ func (p parameter) values() []string {
 	return nil
 }
 
-// chosenValues are for texts, and for settings whose limits no machine has or whose effect would
-// be that of another fault. {dir} is a directory of the cluster.
+// chosenValues lists values for string parameters, and for parameters whose limits exceed any
+// host's resources or would amount to injecting a different fault. {dir} is replaced with the
+// cluster's directory.
 var chosenValues = map[string][]string{
-	// What the memory, the processes and the files of a machine allow.
+	// Limited by the host's memory, processes and file descriptors.
 	"autovacuum_max_workers":          {"1", "20"},
 	"autovacuum_work_mem":             {"1MB", "100GB"},
-	"huge_pages":                      {"off", "try"}, // on needs pages that the machine has reserved
+	"huge_pages":                      {"off", "try"}, // "on" requires reserved huge pages
 	"huge_page_size":                  {"0"},
 	"max_connections":                 {"20", "300"},
 	"max_files_per_process":           {"64", "100000"},
@@ -96,15 +97,15 @@ var chosenValues = map[string][]string{
 	"track_activity_query_size":       {"100", "64kB"},
 	"wal_buffers":                     {"32kB", "16MB"},
 	"wal_decode_buffer_size":          {"64kB", "16MB"},
-	"wal_sync_method":                 {"fsync", "fdatasync"}, // with the others each base backup holds up commits, on a slow disk for longer than a primary may take
+	"wal_sync_method":                 {"fsync", "fdatasync"}, // with other methods, a base backup on a slow disk stalls commits past the primary's timeout
 	"min_wal_size":                    {"32MB", "10GB"},
 	"max_wal_size":                    {"32MB", "1TB"},
 
-	// Texts.
+	// String parameters.
 	"application_name":                 {"it's \"mine\""},
 	"archive_cleanup_command":          {"true", "false"},
 	"backtrace_functions":              {"exec_simple_query"},
-	"bonjour":                          {"off"}, // is of another system
+	"bonjour":                          {"off"}, // not supported on Linux
 	"bonjour_name":                     {"here"},
 	"client_encoding":                  {"LATIN1", "SQL_ASCII", "EUC_JP"},
 	"createrole_self_grant":            {"set, inherit"},
@@ -133,7 +134,7 @@ var chosenValues = map[string][]string{
 	"log_line_prefix":                  {"", "%m [%p] %q%u@%d ", "%t:%r"},
 	"log_timezone":                     {"Pacific/Apia"},
 	"oauth_validator_libraries":        {""},
-	"recovery_min_apply_delay":         {"0", "200ms"}, // a longer one is for single nodes
+	"recovery_min_apply_delay":         {"0", "200ms"}, // longer delays are meant for individual nodes
 	"recovery_end_command":             {"true", "false"},
 	"restrict_nonsystem_relation_kind": {"view, foreign-table"},
 	"search_path":                      {"", "none", "\"$user\", public, pg_catalog"},
@@ -150,7 +151,7 @@ var chosenValues = map[string][]string{
 	"ssl_key_file":                     {"{dir}/key.pem"},
 	"ssl_passphrase_command":           {"false"},
 	"ssl_tls13_ciphers":                {"TLS_AES_256_GCM_SHA384"},
-	"ssl_max_protocol_version":         {"TLSv1.2", "TLSv1.3"}, // of older ones libssl has none left
+	"ssl_max_protocol_version":         {"TLSv1.2", "TLSv1.3"}, // libssl no longer supports older versions
 	"ssl_min_protocol_version":         {"TLSv1", "TLSv1.2"},
 	"synchronized_standby_slots":       {""},
 	"syslog_ident":                     {"pghad test"},
@@ -160,10 +161,10 @@ var chosenValues = map[string][]string{
 	"unix_socket_group":                {""},
 	"wal_consistency_checking":         {"all"},
 
-	// One excludes the others.
+	// Mutually exclusive with the other log_*_stats parameters.
 	"log_statement_stats": {"off"},
 
-	// Settings of pghad, which a superuser may overwrite by ALTER SYSTEM.
+	// Managed by pghad, but a superuser can override them with ALTER SYSTEM.
 	"archive_command":           {"false"},
 	"archive_library":           {"none"},
 	"cluster_name":              {"other"},
@@ -187,8 +188,8 @@ var chosenValues = map[string][]string{
 	"unix_socket_directories":   {"/none"},
 }
 
-// choose gives each setting its value of a round: the same one in each round if it has no
-// other. Of those with several, different settings begin with different ones.
+// choose returns each parameter's value for a round. Parameters with several values cycle through
+// them, starting at different offsets.
 func choose(list []parameter, round int) map[string]string {
 	chosen := make(map[string]string)
 	for i, p := range list {

@@ -1,5 +1,5 @@
-// Package stores_test runs clusters of real processes on the stores that keep a cluster in one object: Kubernetes, Consul,
-// S3 and DynamoDB.
+// Package stores_test runs clusters of real processes on the stores that keep a cluster in a single
+// object: Kubernetes, Consul, S3 and DynamoDB.
 package stores_test
 
 import (
@@ -17,18 +17,18 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// patience bounds the wait for events that come within seconds.
+// waitTimeout limits the wait for events that normally occur within seconds.
 const patience = 2 * time.Minute
 
-// TestMain reaps what killed nodes leave behind.
+// TestMain reaps the orphaned processes of killed nodes.
 func TestMain(m *testing.M) {
 	orphans, err := reaper.Start(reaper.Config{})
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "%v: a killed node may be noticed late\n", err)
+		fmt.Fprintf(os.Stderr, "%v: detection of killed nodes may be delayed\n", err)
 	}
 	code := m.Run()
 	if programDir != "" {
-		_ = os.RemoveAll(programDir) // what is left there harms nobody
+		_ = os.RemoveAll(programDir) // best effort
 	}
 	if orphans != nil {
 		orphans.Stop()
@@ -36,10 +36,10 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// programDir is where program is.
+// programDir is the directory that contains the built binaries.
 var programDir string
 
-// program is pghad, built once.
+// program builds pghad once and returns its path.
 var program = sync.OnceValues(func() (path string, err error) {
 	if programDir, err = testbed.MakeDir("pghad-stores-"); err != nil {
 		return "", err
@@ -47,7 +47,7 @@ var program = sync.OnceValues(func() (path string, err error) {
 	return testbed.Build(context.Background(), programDir, "pghad", "pghad-guard")
 })
 
-// start starts a cluster on a store, and returns when it is whole.
+// start starts a cluster on a store and waits until it is healthy.
 func start(tb testing.TB, store *testbed.Store, cfg testbed.ClusterConfig) (c *testbed.Cluster, leader string) {
 	tb.Helper()
 	var err error
@@ -57,10 +57,10 @@ func start(tb testing.TB, store *testbed.Store, cfg testbed.ClusterConfig) (c *t
 	return testbed.StartCluster(tb, cfg)
 }
 
-// await waits until look finds what it wants.
+// await polls until check returns nil.
 func await(tb testing.TB, what string, look func(ctx context.Context) error) {
 	tb.Helper()
-	ctx, cancel := context.WithTimeoutCause(tb.Context(), patience, errors.New("waited too long"))
+	ctx, cancel := context.WithTimeoutCause(tb.Context(), patience, errors.New("timed out"))
 	defer cancel()
 	require.NoError(tb, testbed.Until(ctx, 100*time.Millisecond, what, look))
 }

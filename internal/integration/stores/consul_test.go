@@ -14,7 +14,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestServiceFollowsTheCluster: Consul knows each node by the tag of its role, and gives nobody a primary that is none.
+// TestServiceFollowsTheCluster verifies that each node is registered in Consul with its role as a
+// tag, and that Consul stops returning a failed primary.
 func TestServiceFollowsTheCluster(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")
@@ -31,7 +32,7 @@ func TestServiceFollowsTheCluster(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			defer answer.Body.Close() //nolint:errcheck // it was read
+			defer answer.Body.Close() //nolint:errcheck // read-only
 			var found []struct {
 				Service struct {
 					ID   string `json:"ID"`
@@ -47,7 +48,7 @@ func TestServiceFollowsTheCluster(t *testing.T) {
 			}
 			slices.Sort(ids)
 			if !slices.Equal(ids, want) {
-				return fmt.Errorf("the services with the tag %s are %v, and are to be %v", tag, ids, want)
+				return fmt.Errorf("services with tag %s: got %v, want %v", tag, ids, want)
 			}
 			return nil
 		}
@@ -60,12 +61,12 @@ func TestServiceFollowsTheCluster(t *testing.T) {
 		}
 		return ids
 	}
-	await(t, "the primary at Consul", serving("primary", c.Name()+"/"+leader))
-	await(t, "the replicas at Consul", serving("replica", others(leader)...))
+	await(t, "the primary to be registered", serving("primary", c.Name()+"/"+leader))
+	await(t, "the replicas to be registered", serving("replica", others(leader)...))
 
 	require.NoError(t, c.KillNode(leader))
 	next, err := c.AwaitLeader(t.Context(), leader)
 	require.NoError(t, err)
-	await(t, "the new primary at Consul, and not the dead one", serving("primary", c.Name()+"/"+next))
-	await(t, "the replicas that are left", serving("replica", others(leader, next)...))
+	await(t, "the new primary to replace the failed one", serving("primary", c.Name()+"/"+next))
+	await(t, "only the remaining replicas to be registered", serving("replica", others(leader, next)...))
 }

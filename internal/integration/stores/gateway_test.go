@@ -16,8 +16,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// forgetful answers each twelfth write with a refusal after the server has carried it out, as a gateway does that has lost the
-// connection to it.
+// flakyGateway returns 503 for every twelfth write after the server has applied it, like a gateway
+// that has lost its upstream connection.
 func forgetful(server http.Handler) http.Handler {
 	var writes atomic.Int64
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -38,7 +38,8 @@ func forgetful(server http.Handler) http.Handler {
 	})
 }
 
-// TestFailoversBehindAGateway: a cluster whose store is wrong about every twelfth write replaces its primary, again and again.
+// TestFailoversBehindAGateway verifies that repeated failovers succeed although the store reports
+// every twelfth successful write as failed.
 func TestFailoversBehindAGateway(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")

@@ -17,8 +17,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestPodsFollowTheCluster: with the rights of examples/kubernetes, and no others, nodes work, and the Services there lead to the
-// pods of the primary and of the replicas.
+// TestPodsFollowTheCluster verifies that nodes work with only the permissions granted in
+// examples/kubernetes, and that the example's Services select the primary and replica pods.
 func TestPodsFollowTheCluster(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")
@@ -41,7 +41,7 @@ func TestPodsFollowTheCluster(t *testing.T) {
 					return err
 				}
 				if !slices.Equal(pods, want) {
-					return fmt.Errorf("the service %s leads to %v, and is to lead to %v", service, pods, want)
+					return fmt.Errorf("service %s selects %v, want %v", service, pods, want)
 				}
 			}
 			return nil
@@ -61,10 +61,11 @@ func TestPodsFollowTheCluster(t *testing.T) {
 	require.NoError(t, c.KillNode(next))
 	last, err := c.AwaitLeader(t.Context(), next)
 	require.NoError(t, err)
-	await(t, "the services after the loss of a node", leadTo(last, without(next, last)...))
+	await(t, "the services after a node failure", leadTo(last, without(next, last)...))
 }
 
-// makePod makes a pod of the StatefulSet, as its controller would, which does not run here.
+// makePod creates a pod from the StatefulSet's template, because no StatefulSet controller runs in
+// this test.
 func makePod(t *testing.T, store *testbed.Store, name string) {
 	t.Helper()
 	answer, err := store.AskKubernetes(t.Context(), http.MethodGet, "/apis/apps/v1/namespaces/default/statefulsets/orders", nil)
@@ -81,13 +82,13 @@ func makePod(t *testing.T, store *testbed.Store, name string) {
 	pod := set.Spec.Template
 	pod.Metadata["name"] = name
 	volumes, _ := pod.Spec["volumes"].([]any)
-	pod.Spec["volumes"] = append(volumes, map[string]any{"name": "data", "emptyDir": map[string]any{}}) // in place of the claim
+	pod.Spec["volumes"] = append(volumes, map[string]any{"name": "data", "emptyDir": map[string]any{}}) // replaces the volume claim
 	manifest, err := json.Marshal(map[string]any{"apiVersion": "v1", "kind": "Pod", "metadata": pod.Metadata, "spec": pod.Spec})
 	require.NoError(t, err)
 	require.NoError(t, store.Apply(t.Context(), string(manifest)))
 }
 
-// podsOf returns the names of the pods that a Service selects, in order.
+// podsOf returns the sorted names of the pods that a Service selects.
 func podsOf(ctx context.Context, store *testbed.Store, service string) ([]string, error) {
 	answer, err := store.AskKubernetes(ctx, http.MethodGet, "/api/v1/namespaces/default/services/"+service, nil)
 	if err != nil {

@@ -19,21 +19,22 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-var others = flag.Int("others", 100, "BenchmarkKillBesideOthers: how many other clusters the API server serves")
+var others = flag.Int("others", 100, "number of other clusters on the API server in BenchmarkKillBesideOthers")
 
-// BenchmarkKillBesideOthers measures how long it takes until another node admits clients after that of the primary was killed, with
-// the daemon's default timings, on a kube-apiserver that serves other clusters too, each of three nodes that renew and watch:
+// BenchmarkKillBesideOthers measures the time from killing the primary's node until another node
+// accepts connections. It uses the daemon's default timing and a kube-apiserver that also serves
+// other clusters, each with three nodes that renew and watch:
 //
 //	scripts/object-stores go test ./internal/integration/stores -run '^$' -bench KillBesideOthers -benchtime 3x -timeout 0 -args -others 100
 //
-// It also says how many renewals of the others the API server has taken meanwhile, and how long one took.
+// It also logs the rate and mean latency of the other clusters' renewals.
 func BenchmarkKillBesideOthers(b *testing.B) {
 	store := testbed.StartStore(b, testbed.StoreConfig{Kind: testbed.StoreKubernetes})
 	c, leader := start(b, store, testbed.ClusterConfig{})
 	ctx, leave := context.WithCancel(b.Context())
 	var (
 		nodes         sync.WaitGroup
-		renewals, sum atomic.Int64 // and how long they took
+		renewals, sum atomic.Int64 // count and total duration
 	)
 	for n := range *others {
 		for range 3 {
@@ -46,7 +47,7 @@ func BenchmarkKillBesideOthers(b *testing.B) {
 	}
 	defer nodes.Wait()
 	defer leave()
-	<-time.After(30 * time.Second) // until all have begun
+	<-time.After(30 * time.Second) // wait for all background nodes to start
 	var took []time.Duration
 	for b.Loop() {
 		_, err := c.AwaitReady(b.Context(), "quorum")
@@ -61,25 +62,25 @@ func BenchmarkKillBesideOthers(b *testing.B) {
 		require.NoError(b, c.StartNode(leader))
 		leader = next
 	}
-	b.Logf("until another node admits clients: %v; a renewal of the others takes %s, and there are %.0f a second", took,
+	b.Logf("failover times: %v; background renewals: %s each, %.0f per second", took,
 		time.Duration(sum.Load()/max(renewals.Load(), 1)), float64(renewals.Load())/took[len(took)-1].Seconds())
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(float64(took[len(took)-1].Milliseconds()), "ms")
 }
 
-// restingNode does to a store what a node at rest does, until ctx ends.
+// idleNode generates the store traffic of an idle node until ctx is canceled.
 func restingNode(ctx context.Context, store *testbed.Store, object string, renewed func(time.Duration)) error {
 	s, err := store.OpenObject(store.Endpoints[0], object)
 	if err != nil {
 		return err
 	}
-	defer s.Close() //nolint:errcheck // it is over
+	defer s.Close() //nolint:errcheck // cleanup
 	timing := ha.Timing{}.Defaults()
 	pause := time.NewTimer(mathrand.N(20 * time.Second))
 	defer pause.Stop()
 	var session dcs.Session
 	for range s.Watch(ctx, "/") {
-		break // it goes on
+		break // the store keeps its watch open
 	}
 	for {
 		select {
@@ -89,7 +90,7 @@ func restingNode(ctx context.Context, store *testbed.Store, object string, renew
 		}
 		began := time.Now()
 		if session == nil {
-			records := make([]byte, 3000) // as large as those of a cluster
+			records := make([]byte, 3000) // the typical size of a cluster's records
 			_, _ = rand.Read(records)
 			if _, err = dcs.Put(ctx, s, "/records", []byte(base64.StdEncoding.EncodeToString(records))); err == nil {
 				session, err = s.NewSession(ctx, timing.TTL)
@@ -98,7 +99,7 @@ func restingNode(ctx context.Context, store *testbed.Store, object string, renew
 			renewed(time.Since(began))
 		}
 		if err != nil && dcs.SurelyNotDone(err) && ctx.Err() == nil {
-			session = nil // it begins anew
+			session = nil // start a new session
 		}
 		pause.Reset(timing.RenewEvery)
 	}

@@ -23,7 +23,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// onCluster is a store in tables of a cluster whose nodes are killed: a backend of dcstest.
+// onCluster is a dcstest backend whose store tables are in a pghad cluster, so that the test can
+// kill its nodes.
 type onCluster struct {
 	cluster *testbed.Cluster
 	tables  string
@@ -31,7 +32,7 @@ type onCluster struct {
 
 var tables atomic.Uint64
 
-// address names all nodes of the cluster.
+// address returns a connection string that lists all nodes of the cluster.
 func (b *onCluster) address() string {
 	target, hosts, ports := b.cluster.Target(), []string{}, []string{}
 	for _, address := range b.cluster.Addresses() {
@@ -42,7 +43,7 @@ func (b *onCluster) address() string {
 		strings.Join(hosts, ","), strings.Join(ports, ","), target.User, target.Password, target.Database)
 }
 
-// withPool is a store that closes its pool.
+// withPool is a store that also closes its connection pool.
 type withPool struct {
 	*postgres.Store
 	pool *pgxpool.Pool
@@ -69,7 +70,8 @@ func (b *onCluster) Client(tb testing.TB, _ string) (dcs.Store, clock.Clock) {
 // True implements dcstest.Cluster.
 func (b *onCluster) True() clock.Clock { return clock.New() }
 
-// KillLeader implements dcstest.LeaderKiller: the whole node of the primary dies, and another one takes over.
+// KillLeader implements dcstest.LeaderKiller. It kills the primary's entire node, which causes a
+// failover.
 func (b *onCluster) KillLeader(ctx context.Context) error { return b.kill(ctx, true) }
 
 // KillFollower implements dcstest.FollowerKiller.
@@ -85,7 +87,7 @@ func (b *onCluster) kill(ctx context.Context, primary bool) error {
 			return b.cluster.KillNode(name)
 		}
 	}
-	return errors.New("there is no such node")
+	return errors.New("no such node")
 }
 
 // Restore implements dcstest.LeaderKiller.
@@ -97,7 +99,8 @@ func (b *onCluster) Restore(ctx context.Context) error {
 	return err
 }
 
-// TestLocksOutliveTheirServer holds dcs/postgres to the contract of a store on a cluster that loses its primary again and again.
+// TestLocksSurviveFailover runs the store conformance suite against dcs/postgres on a cluster whose
+// primary is killed repeatedly.
 func TestLocksOutliveTheirServer(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")

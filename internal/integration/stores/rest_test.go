@@ -17,11 +17,11 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// requests are those that a store was sent.
+// requests counts the requests that a store receives.
 type requests struct {
 	mu                    sync.Mutex
 	reads, writes, others int
-	watches               int // that were opened
+	watches               int // watches opened
 	largest               int64
 }
 
@@ -51,23 +51,24 @@ func (r *requests) begin() {
 	r.reads, r.writes, r.others, r.watches, r.largest = 0, 0, 0, 0, 0
 }
 
-// restTiming is three times the default, so that a busy machine does not disturb the cluster; for each renewal it sends as much.
+// idleTiming is three times the default timing, so that a busy host does not disturb the cluster.
+// The number of requests per renewal is the same.
 var restTiming = ha.Timing{
 	TTL: 30 * time.Second, RenewEvery: 9 * time.Second, Margin: 6 * time.Second, Observe: 3 * time.Second, Request: 6 * time.Second,
 	ElectionTimeout: 30 * time.Second,
 }
 
-// received is a line of etcd's metrics: how often it was sent a request of a kind.
+// received matches the etcd metric that counts received messages per gRPC method.
 var received = regexp.MustCompile(`(?m)^grpc_server_msg_received_total\{.*grpc_method="(\w+)".*\} (\S+)$`)
 
-// receivedBy is what an etcd was sent, by kind.
+// receivedBy returns the number of messages that etcd has received, by gRPC method.
 func receivedBy(t *testing.T, endpoint string) map[string]int {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, endpoint+"/metrics", http.NoBody)
 	require.NoError(t, err)
 	response, err := http.DefaultClient.Do(request)
 	require.NoError(t, err)
-	defer func() { _ = response.Body.Close() }() // it was read
+	defer func() { _ = response.Body.Close() }() // read-only
 	text, err := io.ReadAll(response.Body)
 	require.NoError(t, err)
 	sum := map[string]int{}
@@ -79,11 +80,12 @@ func receivedBy(t *testing.T, endpoint string) map[string]int {
 	return sum
 }
 
-// TestRequestsToEtcdAtRest: nodes at rest renew their sessions and prove their locks, and read nothing.
+// TestIdleRequestsToEtcd verifies that idle nodes only renew their sessions and verify their locks,
+// and do not poll the records.
 func TestRequestsToEtcdAtRest(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "stores")
-	const renewals = 10 // of each node
+	const renewals = 10 // per node
 	store := testbed.StartStore(t, testbed.StoreConfig{})
 	c, _ := start(t, store, testbed.ClusterConfig{Timing: restTiming})
 	require.NoError(t, c.CloseClient())
@@ -93,21 +95,22 @@ func TestRequestsToEtcdAtRest(t *testing.T) {
 	after := receivedBy(t, store.Endpoints[0])
 	sent := func(kind string) int { return after[kind] - before[kind] }
 	all := renewals * len(c.Names())
-	t.Logf("%d renewals: %d to keep alive, %d transactions, %d reads", all, sent("LeaseKeepAlive"), sent("Txn"), sent("Range"))
+	t.Logf("%d renewals: %d keepalives, %d transactions, %d reads", all, sent("LeaseKeepAlive"), sent("Txn"), sent("Range"))
 	require.LessOrEqual(t, sent("LeaseKeepAlive"), all*5/4)
-	require.LessOrEqual(t, sent("Txn"), all*3/2, "positions that have moved a little are written, too")
-	require.LessOrEqual(t, sent("Range"), all/2, "each node looks once a minute how etcd is")
+	require.LessOrEqual(t, sent("Txn"), all*3/2, "small changes of WAL positions are written too")
+	require.LessOrEqual(t, sent("Range"), all/2, "each node checks etcd's health once a minute")
 }
 
-// TestRequestsAtRest: a cluster that nobody uses sends what docs/store.md says.
+// TestIdleRequests verifies the request rates that docs/store.md gives for an idle cluster.
 func TestRequestsAtRest(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")
 	const (
-		settle   = 2 * time.Minute // after which all are calm: positions that have moved a little are written once in ten renewals
-		renewals = 10              // of each node
+		settle   = 2 * time.Minute // time to become idle; small position changes are written every ten renewals
+		renewals = 10              // per node
 	)
-	// reads for each renewal. On Consul each change answers the question of each node, which is asked again.
+	// The values are reads per renewal. On Consul, each change completes every node's blocking
+	// query, which the node then repeats.
 	for kind, reads := range map[string]int{testbed.StoreKubernetes: 0, testbed.StoreConsul: 3, testbed.StoreS3: 1, testbed.StoreDynamoDB: 1} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
@@ -123,7 +126,8 @@ func TestRequestsAtRest(t *testing.T) {
 			defer sent.mu.Unlock()
 			all := renewals * len(c.Names())
 			t.Logf("%s: %d renewals, %d writes of up to %d bytes, %d reads, %d watches, %d others", kind, all, sent.writes, sent.largest, sent.reads, sent.watches, sent.others)
-			// A write that another node's has overtaken is sent again, and once a minute each node asks how large the object is.
+			// A write that conflicts with another node's write is retried, and each node queries
+			// the object size once a minute.
 			require.LessOrEqual(t, sent.writes, all*5/4)
 			require.LessOrEqual(t, sent.reads+sent.watches, all*(2*reads+1)/2)
 		})

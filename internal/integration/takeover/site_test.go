@@ -24,26 +24,27 @@ import (
 )
 
 const (
-	// patience bounds the wait for events that come within seconds.
+	// waitTimeout limits the wait for events that normally occur within seconds.
 	patience = 2 * time.Minute
-	// patroniProgram is Debian's: another Python that comes first in PATH lacks Patroni's modules.
+	// patroniProgram is Debian's Patroni. The path is absolute because another Python earlier in
+	// PATH may lack Patroni's modules.
 	patroniProgram = "/usr/bin/patroni"
 	clientRole     = "client"
 	password       = "secret"
 )
 
-// site is a cluster of Patroni's, and of pghad's as far as it was taken over.
+// site is a Patroni cluster in which some nodes may have been migrated to pghad.
 type site struct {
 	t       *testing.T
 	dir     string
-	binary  string // pghad
-	bin     string // directory of PostgreSQL's programs
+	binary  string // path of pghad
+	bin     string // PostgreSQL binary directory
 	account testbed.Account
 	etcd    string
 	nodes   []*machine
 }
 
-// machine is what a node has.
+// machine holds the directory, ports and agent process of one node.
 type machine struct {
 	name      string
 	dir       string
@@ -54,7 +55,7 @@ type machine struct {
 
 func (m *machine) path(name string) string { return filepath.Join(m.dir, name) }
 
-// newSite starts a cluster of three nodes under Patroni, with a as the primary.
+// newSite starts a three-node Patroni cluster in which node a is the primary.
 func newSite(t *testing.T) *site {
 	t.Helper()
 	if _, err := os.Stat(patroniProgram); err != nil {
@@ -84,7 +85,7 @@ func newSite(t *testing.T) *site {
 		s.write(m, "patroni.yml", 0o600, string(text))
 		s.startPatroni(m)
 		if i == 0 {
-			s.await("the first node to take writes", func() error {
+			s.await("the first node to accept writes", func() error {
 				_, err := s.query(m, testbed.ClientRoleSQL(clientRole, password))
 				return err
 			})
@@ -94,7 +95,8 @@ func newSite(t *testing.T) *site {
 	return s
 }
 
-// The scripts do what those of Debian's package do by pg_createcluster, without a place in /etc/postgresql.
+// These scripts imitate the pg_createcluster scripts of Debian's Patroni package, without using
+// /etc/postgresql.
 const (
 	createScript = `#!/bin/sh
 set -e
@@ -111,7 +113,7 @@ echo "data_directory = '$data'" > "$here/etc/postgresql.conf" && touch "$here/et
 `
 )
 
-// patroni is the configuration of a node.
+// patroni returns the Patroni configuration of a node.
 func (s *site) patroni(m *machine) map[string]any {
 	login := func(user string) map[string]string { return map[string]string{"username": user, "password": password} }
 	server := map[string]any{
@@ -151,11 +153,11 @@ func (s *site) node(name string) *machine {
 			return m
 		}
 	}
-	s.t.Fatalf("there is no node %s", name)
+	s.t.Fatalf("unknown node %s", name)
 	return nil
 }
 
-// start starts an agent, as systemctl start does.
+// start starts an agent, like systemctl start.
 func (s *site) start(m *machine, program string, args ...string) {
 	s.t.Helper()
 	log, err := os.OpenFile(m.path("agent.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -171,27 +173,27 @@ func (s *site) start(m *machine, program string, args ...string) {
 func (s *site) startPatroni(m *machine) { s.start(m, patroniProgram, m.path("patroni.yml")) }
 func (s *site) startPghad(m *machine)   { s.start(m, s.binary, "run", "-c", m.path("pghad.yaml")) }
 
-// stop stops the agent of a node, as systemctl stop does with KillMode=process.
+// stop stops a node's agent, like systemctl stop with KillMode=process.
 func (s *site) stop(m *machine) {
 	s.t.Helper()
 	require.NoError(s.t, m.agent.Process.Signal(syscall.SIGTERM))
 	select {
 	case <-m.done:
 	case <-time.After(patience):
-		s.t.Fatalf("the agent of %s does not end", m.name)
+		s.t.Fatalf("the agent of %s did not exit", m.name)
 	}
 }
 
-// end kills all that is left.
+// cleanup kills all remaining processes.
 func (s *site) end() {
 	if s.t.Failed() {
 		for _, m := range s.nodes {
-			s.t.Logf("the log of %s ends:\n%s", m.name, testbed.Tail(m.path("agent.log")))
+			s.t.Logf("end of the log of %s:\n%s", m.name, testbed.Tail(m.path("agent.log")))
 		}
 	}
 	for _, m := range s.nodes {
 		if m.agent != nil {
-			_ = m.agent.Process.Kill() // it may have ended
+			_ = m.agent.Process.Kill() // may have exited already
 			<-m.done
 		}
 	}
@@ -202,7 +204,7 @@ func (s *site) end() {
 	}
 }
 
-// run runs a command of an operator on a node, and returns what it has written.
+// run runs an operator command and returns its standard output.
 func (s *site) run(program string, args ...string) (string, error) {
 	var out, errs bytes.Buffer
 	cmd := s.account.Command(program, args...)
@@ -215,7 +217,7 @@ func (s *site) run(program string, args ...string) (string, error) {
 	case <-child.Done():
 		err = child.Err()
 	case <-time.After(patience):
-		err = errors.Join(errors.New("it does not end"), child.Kill())
+		err = errors.Join(errors.New("timed out"), child.Kill())
 	}
 	if err != nil {
 		err = fmt.Errorf("%s %s: %w: %s", filepath.Base(program), strings.Join(args, " "), err, errs.Bytes())
@@ -234,13 +236,13 @@ func (s *site) patronictl(args ...string) string {
 	return out
 }
 
-// query returns the first column of what a statement of the superuser returns.
+// query runs a statement as the superuser and returns the first column of the result.
 func (s *site) query(m *machine, sql string) ([]string, error) {
 	conn, err := pgconn.Connect(s.t.Context(), fmt.Sprintf("host=127.0.0.1 port=%d user=postgres password=%s dbname=postgres sslmode=disable connect_timeout=2", m.port, password))
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = conn.Close(s.t.Context()) }() // nothing depends on it
+	defer func() { _ = conn.Close(s.t.Context()) }() // cleanup
 	results, err := conn.Exec(s.t.Context(), sql).ReadAll()
 	var column []string
 	for _, result := range results {
@@ -251,7 +253,7 @@ func (s *site) query(m *machine, sql string) ([]string, error) {
 	return column, err
 }
 
-// ask is query for one value, "" for none.
+// queryValue runs a query for a single value. It returns "" if there are no rows.
 func (s *site) ask(m *machine, sql string) string {
 	s.t.Helper()
 	rows, err := s.query(m, sql)
@@ -266,10 +268,11 @@ func (s *site) await(what string, try func() error) {
 	require.NoError(s.t, testbed.Until(ctx, 200*time.Millisecond, what, func(context.Context) error { return try() }))
 }
 
-// awaitPatroni waits until all nodes are Patroni's, with that leader and a synchronous standby.
+// awaitPatroni waits until Patroni manages all nodes, with the given leader and a synchronous
+// standby.
 func (s *site) awaitPatroni(leader string) {
 	s.t.Helper()
-	s.await("Patroni's cluster to be whole", func() error {
+	s.await("the Patroni cluster to be healthy", func() error {
 		var members []struct {
 			Member string `json:"Member"`
 			Role   string `json:"Role"`
@@ -294,7 +297,7 @@ func (s *site) awaitPatroni(leader string) {
 	})
 }
 
-// postmaster is the process id of a node's server.
+// postmaster returns the PID of a node's postmaster.
 func (s *site) postmaster(m *machine) string {
 	s.t.Helper()
 	text, err := os.ReadFile(filepath.Join(m.path("data"), "postmaster.pid"))
@@ -303,7 +306,7 @@ func (s *site) postmaster(m *machine) string {
 	return pid
 }
 
-// target is the cluster as clients reach it.
+// target returns the connection details for clients.
 func (s *site) target() workload.Target {
 	target := workload.Target{User: clientRole, Password: password, Database: "postgres"}
 	for _, m := range s.nodes {
