@@ -11,7 +11,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestCheckSaysWhatIsWrong: before a node is started, `pghad check` tells a store that is away from one that refuses the node, and why.
+// TestCheckDiagnosesStoreErrors verifies that `pghad check` distinguishes an unreachable store from
+// one that rejects the node, and reports the cause.
 func TestCheckSaysWhatIsWrong(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")
@@ -29,12 +30,12 @@ func TestCheckSaysWhatIsWrong(t *testing.T) {
 		env    string
 		want   []string
 	}{
-		"consul is off": {
+		"Consul is down": {
 			kind: testbed.StoreConsul, change: func(t *testing.T, store *testbed.Store) { t.Helper(); require.NoError(t, store.Kill()) },
 			want: []string{"could not reach the store", "connection refused"},
 		},
 		"wrong token": {kind: testbed.StoreConsul, env: "PGHAD_DCS_PASSWORD=wrong", want: []string{"denied access", "ACL not found"}},
-		"no rights": {
+		"no permissions": {
 			kind: testbed.StoreKubernetes, change: func(t *testing.T, store *testbed.Store) {
 				t.Helper()
 				require.NoError(t, store.KubernetesUser(testbed.KubernetesStranger))

@@ -1,4 +1,5 @@
-// Package takeover_test moves clusters of Debian's Patroni to pghad, and back, while clients write.
+// Package takeover_test migrates clusters from Debian's Patroni to pghad and back while clients
+// write.
 package takeover_test
 
 import (
@@ -19,7 +20,8 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// TestMain gives the tests a network of their own, and reaps the servers whose agents have ended.
+// TestMain runs the tests in a private network namespace and reaps servers whose agents have
+// exited.
 func TestMain(m *testing.M) {
 	if err := testbed.Isolate(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -35,8 +37,9 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// TestTakeOver: a cluster is taken over node by node, given back before the last step, and taken over for good.
-// Clients are interrupted by the restart of the primary alone, no acknowledged row is lost, and no data is copied.
+// TestTakeOver migrates a cluster node by node, reverts the migration before the last node, and
+// then completes it. Only the restart of the primary interrupts clients, no acknowledged row is
+// lost, and no node is re-cloned.
 func TestTakeOver(t *testing.T) {
 	prove.Only(t, "patroni")
 	s := newSite(t)
@@ -50,18 +53,18 @@ func TestTakeOver(t *testing.T) {
 		s.write(m, "pghad.yaml", 0o600, text)
 	}
 
-	t.Log("each step says what is missing")
+	t.Log("pghad check reports each missing step")
 	s.refused(a, "Patroni is not paused")
 	s.patronictl("pause", "--wait")
 	s.refused(b, "the primary is on a; begin there")
 	s.refused(a, "Patroni still runs on this node")
 
-	t.Log("the primary and a replica are taken over")
+	t.Log("migrate the primary and one replica")
 	s.takeOver(a, a)
 	clients.awaitWrites()
 	s.takeOver(b, a)
 
-	t.Log("and given back, without a restart")
+	t.Log("revert both without a restart")
 	servers := []string{s.postmaster(a), s.postmaster(b), s.postmaster(c)}
 	_, err := s.pghad(a, "migrate", "--undo")
 	require.ErrorContains(t, err, "maintenance mode is off")
@@ -84,7 +87,7 @@ func TestTakeOver(t *testing.T) {
 		require.Equal(t, servers[i], s.postmaster(m), "the server of %s was restarted", m.name)
 	}
 
-	t.Log("Patroni rules as before")
+	t.Log("Patroni manages the cluster again")
 	s.patronictl("restart", "orders", "--role", "replica", "--force")
 	s.awaitPatroni("a")
 	s.patronictl("switchover", "--master", "a", "--candidate", s.syncStandby(), "--force")
@@ -98,7 +101,7 @@ func TestTakeOver(t *testing.T) {
 	s.awaitPatroni(leader.name)
 	clients.awaitWrites()
 
-	t.Log("all nodes are taken over")
+	t.Log("migrate all nodes")
 	s.patronictl("pause", "--wait")
 	s.takeOver(leader, leader)
 	for _, m := range s.nodes {
@@ -106,7 +109,7 @@ func TestTakeOver(t *testing.T) {
 			s.takeOver(m, leader)
 		}
 	}
-	s.await("the slots of Patroni to be dropped", func() error {
+	s.await("Patroni's slots to be dropped", func() error {
 		if left := s.ask(leader, `SELECT slot_name FROM pg_replication_slots WHERE slot_name NOT LIKE 'pghad%'`); left != "" {
 			return errors.New(left)
 		}
@@ -116,19 +119,19 @@ func TestTakeOver(t *testing.T) {
 	require.NoError(t, err)
 	clients.awaitWrites()
 	for _, m := range s.nodes {
-		require.Equal(t, data[m.name], inode(t, m), "the data of %s was copied", m.name)
+		require.Equal(t, data[m.name], inode(t, m), "%s was re-cloned", m.name)
 	}
 	clients.check("a")
 }
 
-// refused requires that a node says why its server cannot be taken over yet.
+// refused asserts that pghad check fails with the given reason why the node cannot be migrated yet.
 func (s *site) refused(m *machine, why string) {
 	s.t.Helper()
 	_, err := s.pghad(m, "check")
 	require.ErrorContains(s.t, err, why)
 }
 
-// takeOver has pghad take over the server of a node.
+// takeOver stops Patroni on a node and lets pghad take over its server.
 func (s *site) takeOver(m, leader *machine) {
 	s.t.Helper()
 	s.stop(m)
@@ -140,25 +143,25 @@ func (s *site) takeOver(m, leader *machine) {
 		if m == leader {
 			rows, err := s.query(m, "SELECT current_setting('pghad.revision')")
 			if err == nil && len(rows) != 1 {
-				err = errors.New("it does not run by pghad")
+				err = errors.New("pghad does not manage the server yet")
 			}
 			return err
 		}
 		there, err := s.query(leader, "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'")
 		if now := strings.Join(there, " "); err == nil && !strings.Contains(now, m.name+".") {
-			err = errors.New("there stream: " + now)
+			err = errors.New("streaming standbys: " + now)
 		}
 		return err
 	})
 }
 
-// syncStandby is the member that Patroni may promote.
+// syncStandby returns the standby that Patroni may promote.
 func (s *site) syncStandby() string {
 	s.t.Helper()
 	return s.ask(s.node("a"), "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'")
 }
 
-// inode is that of a file which every copy of the data makes anew.
+// inode returns the inode of PG_VERSION, which changes whenever the node is re-cloned.
 func inode(t *testing.T, m *machine) uint64 {
 	t.Helper()
 	info, err := os.Stat(filepath.Join(m.path("data"), "PG_VERSION"))
@@ -168,7 +171,7 @@ func inode(t *testing.T, m *machine) uint64 {
 	return stat.Ino
 }
 
-// clients write all the time.
+// clients is a workload that writes continuously.
 type clients struct {
 	s       *site
 	path    string
@@ -186,14 +189,14 @@ func startClients(s *site) *clients {
 	c.writers, err = workload.StartWriters(workload.WritersConfig{Ledger: c.ledger, Target: s.target(), Count: 2})
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() {
-		_ = c.writers.Stop() // check has looked at the error
+		_ = c.writers.Stop() // check has already verified the error
 		_ = c.ledger.Close()
 	})
 	c.awaitWrites()
 	return c
 }
 
-// awaitWrites waits until commits are acknowledged that were asked for from now on.
+// awaitWrites waits until commits that start after this call are acknowledged.
 func (c *clients) awaitWrites() {
 	c.s.t.Helper()
 	before := c.ledger.Counts().Acknowledged
@@ -205,7 +208,7 @@ func (c *clients) awaitWrites() {
 	})
 }
 
-// check requires that every acknowledged row is on all nodes.
+// check asserts that all nodes have every acknowledged row.
 func (c *clients) check(primary string) {
 	t := c.s.t
 	t.Helper()
