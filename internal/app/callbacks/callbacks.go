@@ -8,20 +8,21 @@ import (
 	"time"
 )
 
-// State is what the PostgreSQL of a node is to its clients.
+// State is the state of a node's PostgreSQL server as clients see it.
 type State string
 
 const (
-	// Unknown: it does not answer, or the node has not looked yet. Nothing is run for it.
+	// Unknown means that the server is not responding or has not been checked yet. It triggers no
+	// commands.
 	Unknown State = ""
 	Stopped State = "stopped"
 	Replica State = "replica"
-	// Primary: it admits clients, and the node has the right to accept writes.
+	// Primary means that client access is open and the node holds a write lease.
 	Primary State = "primary"
 )
 
-// Config has the commands: program and arguments, none for nothing. What Patroni's callbacks get
-// follows the arguments: the name of the action, the role, and the name of the cluster.
+// Config holds the commands, each as a program and its arguments. An empty command is skipped. As
+// in Patroni, callbacks receive three more arguments: the action, the role and the cluster name.
 type Config struct {
 	Cluster      string
 	OnStart      []string
@@ -29,55 +30,55 @@ type Config struct {
 	OnRestart    []string
 	OnReload     []string
 	OnRoleChange []string
-	// PoolerOpen and PoolerClose are run until they succeed.
+	// PoolerOpen and PoolerClose are retried until they succeed.
 	PoolerOpen  []string
 	PoolerClose []string
-	Timeout     time.Duration // after which a command is killed
-	// Announce, if not nil, is called with each state until it succeeds, and again from time to time, because what it has
-	// told may get lost.
+	Timeout     time.Duration // a command is killed after this time
+	// Announce, if not nil, publishes the state. It is retried until it succeeds, and then repeated
+	// periodically because the published state can be lost.
 	Announce func(context.Context, State) error
 }
 
 const (
-	firstPause      = time.Second // before a pooler's command that failed is run again
-	longestPause    = 30 * time.Second
-	announceTimeout = 5 * time.Second
-	announceEvery   = time.Minute
-	untilNews       = time.Duration(1<<63 - 1)
+	minBackoff       = time.Second // initial backoff for pooler commands and announcements
+	maxBackoff       = 30 * time.Second
+	announceTimeout  = 5 * time.Second
+	announceInterval = time.Minute
+	untilChanged     = time.Duration(1<<63 - 1)
 )
 
-// Runner runs the commands. See, Reloaded and Configure may be called from any goroutine.
+// Runner runs the commands. SetState, Reloaded and Configure are safe for concurrent use.
 type Runner struct {
 	logger *slog.Logger
 
-	mu      sync.Mutex // guards what follows; never held over a command
+	mu      sync.Mutex // protects the next four fields; never held while a command runs
 	cfg     Config
-	state   State // newest
+	state   State // the latest state
 	reloads int
-	changed chan struct{} // closed by the next change
+	changed chan struct{} // closed on the next change
 
-	told   progress // belongs to tell
-	pooler pooler   // belongs to keepPooler
+	reported progress // owned by runCallback
+	pooler   pooler   // owned by syncPooler
 
-	pause time.Duration // after an announcement that failed; belongs to announce
+	pause time.Duration // backoff after a failed announcement; owned by announce
 }
 
-// New makes a Runner, which does nothing before Run.
+// New returns a Runner. It runs no commands until Run is called.
 func New(cfg Config, logger *slog.Logger) *Runner {
 	return &Runner{logger: logger, cfg: cfg, changed: make(chan struct{})}
 }
 
-// Configure takes other commands from now on.
+// Configure replaces the commands.
 func (r *Runner) Configure(cfg Config) { r.change(func() { r.cfg = cfg }) }
 
-// See takes what the server is now.
-func (r *Runner) See(state State) {
-	if _, before, _, _ := r.now(); state != before && state != Unknown {
+// SetState records the current state of the server. Unknown is ignored.
+func (r *Runner) SetState(state State) {
+	if _, before, _, _ := r.snapshot(); state != before && state != Unknown {
 		r.change(func() { r.state = state })
 	}
 }
 
-// Reloaded says that the configuration of the server was read again.
+// Reloaded records that the server's configuration was reloaded.
 func (r *Runner) Reloaded() { r.change(func() { r.reloads++ }) }
 
 func (r *Runner) change(set func()) {
@@ -88,19 +89,19 @@ func (r *Runner) change(set func()) {
 	r.changed = make(chan struct{})
 }
 
-func (r *Runner) now() (cfg Config, state State, reloads int, changed <-chan struct{}) {
+func (r *Runner) snapshot() (cfg Config, state State, reloads int, changed <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.cfg, r.state, r.reloads, r.changed
 }
 
-// Run runs the commands until ctx ends.
+// Run runs the commands until ctx is canceled.
 func (r *Runner) Run(ctx context.Context) {
 	var wait sync.WaitGroup
-	for _, step := range []func(context.Context) time.Duration{r.tell, r.keepPooler, r.announce} {
+	for _, step := range []func(context.Context) time.Duration{r.runCallback, r.syncPooler, r.announce} {
 		wait.Go(func() {
 			for ctx.Err() == nil {
-				_, _, _, changed := r.now()
+				_, _, _, changed := r.snapshot()
 				pause := step(ctx)
 				if pause == 0 {
 					continue
@@ -118,55 +119,55 @@ func (r *Runner) Run(ctx context.Context) {
 	wait.Wait()
 }
 
-// Finish runs what is due for the last state, after Run has returned.
+// Finish runs the commands for the final state. It must be called after Run has returned.
 func (r *Runner) Finish(ctx context.Context, state State) {
-	r.See(state)
+	r.SetState(state)
 	var wait sync.WaitGroup
-	wait.Go(func() { r.tell(ctx) })
-	wait.Go(func() { r.keepPooler(ctx) })
+	wait.Go(func() { r.runCallback(ctx) })
+	wait.Go(func() { r.syncPooler(ctx) })
 	wait.Go(func() { r.announce(ctx) })
 	wait.Wait()
 }
 
-// announce tells of the newest state, and returns how long there is nothing to do.
+// announce publishes the latest state and returns the delay until its next call.
 func (r *Runner) announce(ctx context.Context) time.Duration {
-	cfg, state, _, _ := r.now()
+	cfg, state, _, _ := r.snapshot()
 	if cfg.Announce == nil || state == Unknown {
-		return untilNews
+		return untilChanged
 	}
-	asked, cancel := context.WithTimeout(ctx, announceTimeout)
+	requestCtx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
-	if err := cfg.Announce(asked, state); err != nil {
-		r.pause = min(max(firstPause, 2*r.pause), longestPause)
-		r.logger.WarnContext(ctx, "the role is not announced yet", "role", string(state), "error", err)
+	if err := cfg.Announce(requestCtx, state); err != nil {
+		r.pause = min(max(minBackoff, 2*r.pause), maxBackoff)
+		r.logger.WarnContext(ctx, "could not publish the node's role; retrying", "role", string(state), "error", err)
 		return r.pause
 	}
 	r.pause = 0
-	return announceEvery
+	return announceInterval
 }
 
-// tell runs the callback that is due, and returns how long there is nothing to do.
-func (r *Runner) tell(ctx context.Context) time.Duration {
-	cfg, state, reloads, _ := r.now()
-	action, command := r.told.next(cfg, state, reloads)
+// runCallback runs the callback that is due, if any, and returns the delay until its next call.
+func (r *Runner) runCallback(ctx context.Context) time.Duration {
+	cfg, state, reloads, _ := r.snapshot()
+	action, command := r.reported.next(cfg, state, reloads)
 	if action == "" {
-		return untilNews
+		return untilChanged
 	}
 	if len(command) > 0 {
-		command = slices.Concat(command, []string{action, string(r.told.role), cfg.Cluster})
-		_ = r.run(ctx, cfg.Timeout, action, command, func(newest State) bool { return newest != state }) // it is logged
+		command = slices.Concat(command, []string{action, string(r.reported.role), cfg.Cluster})
+		_ = r.run(ctx, cfg.Timeout, action, command, func(newest State) bool { return newest != state }) // run logs the error.
 	}
 	return 0
 }
 
-// progress is what callbacks were told of.
+// progress tracks what has been reported to the callbacks.
 type progress struct {
-	state   State // the last one
-	role    State // Primary or Replica: the last one
+	state   State // the last reported state
+	role    State // the last reported role, Primary or Replica
 	reloads int
 }
 
-// next is the action that is due, "" for none, and its command.
+// next returns the action that is due and its command. The action is empty if none is due.
 func (p *progress) next(cfg Config, state State, reloads int) (action string, command []string) {
 	before := *p
 	p.state, p.reloads = state, reloads
@@ -188,28 +189,29 @@ func (p *progress) next(cfg Config, state State, reloads int) (action string, co
 	return "on_restart", cfg.OnRestart
 }
 
-// pooler is what is known of the connection pooler: nothing when the node starts.
+// pooler is the last known state of the connection pooler. It is unknown at startup.
 type pooler struct {
 	known, open bool
 	pause       time.Duration
 }
 
-// keepPooler opens the pooler on a primary and closes it elsewhere, and returns how long there is nothing to do.
-func (r *Runner) keepPooler(ctx context.Context) time.Duration {
-	cfg, state, _, _ := r.now()
+// syncPooler opens the pooler on a primary and closes it otherwise. It returns the delay until its
+// next call.
+func (r *Runner) syncPooler(ctx context.Context) time.Duration {
+	cfg, state, _, _ := r.snapshot()
 	open := state == Primary
 	action, command := "pooler.close", cfg.PoolerClose
 	if open {
 		action, command = "pooler.open", cfg.PoolerOpen
 	}
 	if state == Unknown || len(command) == 0 || r.pooler.known && r.pooler.open == open {
-		return untilNews
+		return untilChanged
 	}
 	err := r.run(ctx, cfg.Timeout, action, command, func(newest State) bool { return open != (newest == Primary) })
 	if err == nil {
 		r.pooler = pooler{known: true, open: open}
 		return 0
 	}
-	r.pooler = pooler{pause: min(max(firstPause, 2*r.pooler.pause), longestPause)}
+	r.pooler = pooler{pause: min(max(minBackoff, 2*r.pooler.pause), maxBackoff)}
 	return r.pooler.pause
 }

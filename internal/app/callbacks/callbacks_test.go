@@ -15,16 +15,16 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// site is a directory with a log that its commands write to.
-type site struct {
+// fixture holds commands that append to a log file.
+type fixture struct {
 	t   *testing.T
 	log string
 	cfg Config
 }
 
-func newSite(t *testing.T) *site {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	s := &site{t: t, log: filepath.Join(t.TempDir(), "log")}
+	s := &fixture{t: t, log: filepath.Join(t.TempDir(), "log")}
 	say := []string{"sh", "-c", `echo "$@" >> ` + s.log, "-", "said"}
 	s.cfg = Config{
 		Cluster: "orders", Timeout: time.Minute,
@@ -33,8 +33,8 @@ func newSite(t *testing.T) *site {
 	return s
 }
 
-// expect waits until the commands have said so much.
-func (s *site) expect(lines ...string) {
+// expect waits until the log consists of the given lines.
+func (s *fixture) expect(lines ...string) {
 	s.t.Helper()
 	require.EventuallyWithT(s.t, func(c *assert.CollectT) {
 		text, _ := os.ReadFile(s.log)
@@ -42,8 +42,8 @@ func (s *site) expect(lines ...string) {
 	}, time.Minute, 10*time.Millisecond)
 }
 
-// begin runs the commands until the test ends, or end is called.
-func (s *site) begin(r *Runner) (end func()) {
+// start runs r until the test ends or end is called.
+func (s *fixture) start(r *Runner) (end func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var wait sync.WaitGroup
 	wait.Go(func() { r.Run(ctx) })
@@ -54,21 +54,21 @@ func (s *site) begin(r *Runner) (end func()) {
 
 func TestCallbacks(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
+	s := newFixture(t)
 	r := New(s.cfg, slog.New(slog.DiscardHandler))
-	end := s.begin(r)
-	r.See(Stopped) // it has not run yet: nothing to say
-	r.See(Replica)
+	end := s.start(r)
+	r.SetState(Stopped) // The server has never run, so no callback is due.
+	r.SetState(Replica)
 	s.expect("said on_start replica orders")
-	r.See(Unknown) // no answer is not the end
-	r.See(Primary)
+	r.SetState(Unknown) // An unresponsive server does not count as stopped.
+	r.SetState(Primary)
 	s.expect("said on_start replica orders", "said on_role_change primary orders")
 	r.Reloaded()
 	s.expect("said on_start replica orders", "said on_role_change primary orders", "said on_reload primary orders")
 	require.NoError(t, os.Remove(s.log))
-	r.See(Stopped)
+	r.SetState(Stopped)
 	s.expect("said on_stop primary orders")
-	r.See(Primary)
+	r.SetState(Primary)
 	s.expect("said on_stop primary orders", "said on_restart primary orders")
 	require.NoError(t, os.Remove(s.log))
 	end()
@@ -76,20 +76,21 @@ func TestCallbacks(t *testing.T) {
 	s.expect("said on_stop primary orders")
 }
 
-// TestOutdatedCommandIsKilled, with what it has started: the newest state counts, and nothing waits for an old one.
+// TestOutdatedCommandIsKilled verifies that a state change kills the running callback and its
+// children, so that the new callback does not wait for it.
 func TestOutdatedCommandIsKilled(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
+	s := newFixture(t)
 	s.cfg.OnStart = []string{"sh", "-c", "echo begun >> " + s.log + "; sleep 3600 & wait"}
 	var log bytes.Buffer
 	r := New(s.cfg, slog.New(slog.NewTextHandler(&log, nil)))
-	end := s.begin(r)
-	r.See(Replica)
+	end := s.start(r)
+	r.SetState(Replica)
 	s.expect("begun")
-	r.See(Primary)
+	r.SetState(Primary)
 	s.expect("begun", "said on_role_change primary orders")
 	end()
-	require.Contains(t, log.String(), "killed: the state that it was run for is over")
+	require.Contains(t, log.String(), "killed: the server's state has changed")
 }
 
 func TestTimeout(t *testing.T) {
@@ -97,27 +98,28 @@ func TestTimeout(t *testing.T) {
 	var log bytes.Buffer
 	r := New(Config{}, slog.New(slog.NewTextHandler(&log, nil)))
 	err := r.run(t.Context(), 50*time.Millisecond, "on_start", []string{"sh", "-c", "echo why; sleep 3600"}, func(State) bool { return false })
-	require.EqualError(t, err, "killed: it has run for 50ms")
+	require.EqualError(t, err, "killed: timed out after 50ms")
 	require.Contains(t, log.String(), "output=why")
 	require.Error(t, r.run(t.Context(), time.Minute, "on_start", []string{"/nowhere"}, func(State) bool { return false }))
 	require.Contains(t, log.String(), "/nowhere: no such file")
 }
 
-// TestPooler: it is closed on a node that is no primary, also at first, and opened until that succeeds.
+// TestPooler verifies that the pooler is closed on any node that is not a primary, including at
+// startup, and that opening it is retried until it succeeds.
 func TestPooler(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
+	s := newFixture(t)
 	s.cfg = Config{Timeout: time.Minute, PoolerClose: []string{"sh", "-c", "echo closed >> " + s.log}}
 	s.cfg.PoolerOpen = []string{"sh", "-c", "test -e " + s.log + ".once && echo open >> " + s.log + " || { touch " + s.log + ".once; exit 1; }"}
 	r := New(s.cfg, slog.New(slog.DiscardHandler))
-	s.begin(r)
-	r.See(Replica)
+	s.start(r)
+	r.SetState(Replica)
 	s.expect("closed")
-	r.See(Primary)
+	r.SetState(Primary)
 	s.expect("closed", "open")
-	r.See(Stopped)
+	r.SetState(Stopped)
 	s.expect("closed", "open", "closed")
-	r.See(Replica)
-	r.See(Primary)
+	r.SetState(Replica)
+	r.SetState(Primary)
 	s.expect("closed", "open", "closed", "open")
 }

@@ -1,4 +1,5 @@
-// Package callbacks runs a site's own commands when the PostgreSQL of a node starts, stops or
-// changes its role, and opens and closes a connection pooler with the role. A node never waits for
-// them: they are told of the newest state, and one that still runs for an older state is killed.
+// Package callbacks runs user-defined commands when a node's PostgreSQL server starts, stops or
+// changes its role, and opens or closes a connection pooler to match the role. The node never waits
+// for these commands. They see only the latest state, and a command that is still running for an
+// older state is killed.
 package callbacks

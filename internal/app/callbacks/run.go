@@ -11,23 +11,23 @@ import (
 	"time"
 )
 
-// maxOutput is how much of what a command writes is logged.
+// maxOutput is the number of bytes of a command's output that are logged.
 const maxOutput = 1000
 
-var errOutdated = errors.New("the state that it was run for is over")
+var errOutdated = errors.New("the server's state has changed")
 
-// run runs a command to its end. It kills the command, with all that this has started, when the timeout has
-// passed, and when the newest state makes it useless.
-func (r *Runner) run(ctx context.Context, timeout time.Duration, action string, command []string, useless func(newest State) bool) error {
-	ctx, stop := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it has run for %s", timeout))
+// run runs a command and logs the result. It kills the command's process group on timeout, or when
+// obsolete returns true for the latest state.
+func (r *Runner) run(ctx context.Context, timeout time.Duration, action string, command []string, obsolete func(newest State) bool) error {
+	ctx, stop := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %s", timeout))
 	defer stop()
 	ctx, cancel := context.WithCancelCause(ctx)
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
 		for ctx.Err() == nil {
-			_, newest, _, changed := r.now()
-			if useless(newest) {
+			_, newest, _, changed := r.snapshot()
+			if obsolete(newest) {
 				cancel(errOutdated)
 			}
 			select {
@@ -37,11 +37,11 @@ func (r *Runner) run(ctx context.Context, timeout time.Duration, action string, 
 		}
 	}()
 	output := &tail{}
-	cmd := exec.CommandContext(ctx, command[0], command[1:]...) //nolint:gosec // of the site's configuration
+	cmd := exec.CommandContext(ctx, command[0], command[1:]...) //nolint:gosec // the command comes from the configuration
 	cmd.Stdout, cmd.Stderr = output, output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = time.Second // a process that has left the group may hold its output open
+	cmd.WaitDelay = time.Second // A process that left the group may keep the output pipe open.
 	begun := time.Now()
 	err := cmd.Run()
 	if cause := context.Cause(ctx); err != nil && cause != nil {
@@ -52,16 +52,16 @@ func (r *Runner) run(ctx context.Context, timeout time.Duration, action string, 
 	took := time.Since(begun).Round(time.Millisecond).String()
 	switch {
 	case err == nil:
-		r.logger.InfoContext(ctx, "command has run", "for", action, "command", command, "took", took)
+		r.logger.InfoContext(ctx, "callback succeeded", "for", action, "command", command, "took", took)
 	case errors.Is(err, errOutdated), errors.Is(err, context.Canceled):
-		r.logger.InfoContext(ctx, "command was killed", "for", action, "command", command, "took", took, "reason", err)
+		r.logger.InfoContext(ctx, "callback was killed", "for", action, "command", command, "took", took, "reason", err)
 	default:
-		r.logger.WarnContext(ctx, "command has failed", "for", action, "command", command, "took", took, "error", err, "output", output.String())
+		r.logger.WarnContext(ctx, "callback failed", "for", action, "command", command, "took", took, "error", err, "output", output.String())
 	}
 	return err
 }
 
-// tail keeps the end of what is written to it.
+// tail keeps the last maxOutput bytes written to it.
 type tail struct{ text bytes.Buffer }
 
 func (t *tail) Write(data []byte) (int, error) {

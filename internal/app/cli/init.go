@@ -24,7 +24,7 @@ import (
 type placeFlags struct{ file, dataDir string }
 
 func (f *placeFlags) add(cmd *cobra.Command) {
-	cmd.Flags().StringVarP(&f.file, "config", "c", setup.UsualFile, "configuration `FILE` to create; certificates and passwords go in a directory next to it, such as /etc/pghad")
+	cmd.Flags().StringVarP(&f.file, "config", "c", setup.DefaultFile, "configuration `FILE` to create; certificates and passwords go in a directory next to it, such as /etc/pghad")
 	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", "PostgreSQL data `DIRECTORY`; defaults to a directory named after the cluster in the home of the postgres user")
 }
 
@@ -194,7 +194,7 @@ func nextSteps(place setup.Place, others []setup.Node, bundles []string) string 
 		fmt.Fprintf(&text, "  scp %s %s: && ssh -t %s sudo pghad join %s\n", bundles[i], host, node.Address, filepath.Base(bundles[i]))
 	}
 	file := ""
-	if place.File != setup.UsualFile {
+	if place.File != setup.DefaultFile {
 		file = " -c " + place.File
 	}
 	fmt.Fprintf(&text, "\nThen connect to the cluster, for example from this host:\n  psql \"$(sudo pghad dsn --url%s)\"\n", file)
@@ -221,7 +221,7 @@ func setupError(err error) error {
 // prepareNode checks that a node can run while its files can still be removed. The member argument
 // is true if the node runs an embedded etcd member.
 func (a *app) prepareNode(ctx context.Context, place setup.Place, member bool) error {
-	stopped, err := place.MakeRoom(ctx)
+	stopped, err := place.StopDefaultServer(ctx)
 	if err != nil {
 		return &outcomeError{code: ExitRefused, err: err}
 	}

@@ -115,7 +115,7 @@ func (a *app) awaitCluster(ctx context.Context, timeout time.Duration, place set
 		default:
 			last = errors.New(verdict.Text)
 		}
-		if silent := cluster.Silent(ctx, node); err != nil && len(silent) > 0 {
+		if silent := cluster.UnreachableMembers(ctx, node); err != nil && len(silent) > 0 {
 			return a.print(fmt.Sprintf("cluster %s is waiting for %s to join\n", cluster.Name, strings.Join(silent, " and ")))
 		}
 		if timectx.Pause(ctx, time.Second/2) != nil {
@@ -165,7 +165,7 @@ With embedded etcd, a node that is not one of the etcd members uses it as a clie
 		}
 		return a.print(paths[0] + " was created. It contains a private key: copy it to the node securely, run sudo pghad join " + filepath.Base(paths[0]) + " there, and then delete it\n")
 	}
-	cmd.Flags().StringVarP(&file, "config", "c", setup.UsualFile, "configuration `FILE` of this node")
+	cmd.Flags().StringVarP(&file, "config", "c", setup.DefaultFile, "configuration `FILE` of this node")
 	cmd.Flags().StringVar(&dir, "bundles", ".", "`DIRECTORY` for the bundle")
 	return cmd
 }

@@ -69,7 +69,7 @@ func (h *hooks) run(ctx context.Context, node interface{ Status() ha.NodeStatus 
 	for ctx.Err() == nil {
 		select {
 		case now := <-ticker.C:
-			h.runner.See(callbackState(node.Status(), now))
+			h.runner.SetState(callbackState(node.Status(), now))
 		case <-ctx.Done():
 		}
 	}

@@ -32,7 +32,7 @@ func checkTakeOver(ctx context.Context, cfg *config.Config, at address, seen sto
 	if err := pgctl.CheckTakeOver(controllerConfig(cfg, at, "", logger), existingOf(cfg)); err != nil {
 		return false, cfg.Problem(key, config.InKeys(err.Error()))
 	}
-	view, err := migrate.Look(ctx, file)
+	view, err := migrate.Inspect(ctx, file)
 	if err != nil {
 		return false, cfg.Problem(key, err.Error())
 	}

@@ -53,7 +53,7 @@ func replaceDamagedData(ctx context.Context, cfg *config.Config, logger *slog.Lo
 	dir := cfg.DCS.Embedded.DataDir
 	client, err := connect(cfg, others(cfg))
 	if err == nil {
-		bounded, cancel := context.WithTimeout(ctx, askPatience)
+		bounded, cancel := context.WithTimeout(ctx, requestTimeout)
 		_, err = client.Get(bounded, "/") // a linearizable read needs a majority
 		cancel()
 		_ = client.Close() // only used for reading

@@ -1,11 +1,11 @@
-// Package member runs a node's part of the embedded store: one member of an etcd
-// that consists of the nodes themselves, so that three machines need nothing else.
+// Package member runs a node's member of the embedded etcd. The nodes form the etcd cluster
+// themselves, so three hosts need no external store.
 //
-// A member is a process of its own (Run), started by the agent and started again
-// when it ends (Start). It lives as long as the agent: it ends when its standard
-// input does, whatever has ended the agent, and not by the signals that end an
-// agent in order, which needs the store to let go of its locks.
+// The member is a separate process (Run) that the agent starts and restarts (Start). It lives
+// exactly as long as the agent: it exits when its standard input is closed, however the agent
+// exits. It ignores the signals that shut the agent down, because the agent still needs the store
+// to release its locks.
 //
-// A member without data joins the store that is there, or makes one with all others (see
-// settle). Members, Remove and Repair are for people.
+// A member without data joins the existing etcd cluster, or bootstraps a new one together with all
+// other members; see bootstrapOrJoin. Members, Remove and Repair implement operator commands.
 package member

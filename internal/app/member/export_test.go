@@ -1,4 +1,4 @@
 package member
 
-// PortPatience is how long an agent waits for the ports of its member.
-const PortPatience = portPatience
+// PortTimeout is how long an agent waits for its member's ports to become free.
+const PortTimeout = portPatience

@@ -15,21 +15,23 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// identity is that of a store which is to be made. It is kept until this member begins: one
-// that was restarted meanwhile must know what the others have heard of it.
+// identity is the random ID of an etcd cluster that is being bootstrapped. It is stored on disk
+// until this member starts, so that a member that restarts during bootstrap still reports the same
+// ID to the others.
 type identity struct {
 	path string
 
-	mu    sync.Mutex // guards value, which is written under it
+	mu    sync.Mutex // protects value and the file
 	value string
 }
 
-// openIdentity reads what was kept. The member that is the first by name draws one.
+// openIdentity loads the stored identity. If there is none, the member whose name sorts first
+// generates one.
 func openIdentity(cfg *config.Config) (*identity, error) {
 	i := &identity{path: filepath.Join(cfg.DCS.Embedded.DataDir, "identity")}
 	data, err := os.ReadFile(i.path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("identity of the store: %w", err)
+		return nil, fmt.Errorf("could not read the store identity: %w", err)
 	}
 	i.value = strings.TrimSpace(string(data))
 	if i.value == "" && cfg.Node == slices.Min(slices.Collect(maps.Keys(cfg.DCS.Embedded.Members))) {
@@ -44,7 +46,7 @@ func (i *identity) get() string {
 	return i.value
 }
 
-// set returns when the value is on disk.
+// set stores the value durably.
 func (i *identity) set(value string) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -60,13 +62,13 @@ func (i *identity) set(value string) error {
 		err = syncDirectory(filepath.Dir(i.path))
 	}
 	if err != nil {
-		return fmt.Errorf("identity of the store: %w", err)
+		return fmt.Errorf("could not save the store identity: %w", err)
 	}
 	i.value = value
 	return nil
 }
 
-// forget returns when the value is no longer on disk.
+// forget removes the stored value durably.
 func (i *identity) forget() error {
 	err := os.Remove(i.path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -76,13 +78,13 @@ func (i *identity) forget() error {
 		err = syncDirectory(filepath.Dir(i.path))
 	}
 	if err != nil {
-		return fmt.Errorf("identity of the store: %w", err)
+		return fmt.Errorf("could not remove the store identity: %w", err)
 	}
 	return nil
 }
 
 func syncDirectory(dir string) error {
-	file, err := os.Open(dir) //nolint:gosec // the operator names the directory
+	file, err := os.Open(dir) //nolint:gosec // the path comes from the configuration
 	if err != nil {
 		return err
 	}

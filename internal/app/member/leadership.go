@@ -70,7 +70,7 @@ func transferLeadership(ctx context.Context, cfg *config.Config, server *etcdser
 			continue
 		}
 		committed := server.CommittedIndex()
-		bounded, cancel := context.WithTimeout(ctx, askPatience)
+		bounded, cancel := context.WithTimeout(ctx, requestTimeout)
 		status, err := client.Status(bounded, m.ClientURLs[0])
 		usable := err == nil && status.RaftAppliedIndex+maxLag >= committed
 		if usable {

@@ -23,19 +23,19 @@ import (
 	"github.com/pghad/pghad/internal/testlog"
 )
 
-// patience bounds the wait for events that come within seconds.
-const patience = time.Minute
+// eventTimeout limits waits for events that normally take seconds.
+const eventTimeout = time.Minute
 
-// trio is the configuration of three nodes on this machine.
-func trio(t *testing.T, scheme string, more ...string) []*config.Config {
+// threeNodes returns the configurations of three nodes on this host.
+func threeNodes(t *testing.T, scheme string, more ...string) []*config.Config {
 	t.Helper()
 	ports, err := testbed.FreePorts(6)
 	require.NoError(t, err)
-	return group(t, scheme, ports, []string{"a", "b", "c"}, more...)
+	return nodeConfigs(t, scheme, ports, []string{"a", "b", "c"}, more...)
 }
 
-// group is the configuration of nodes on this machine, with two ports for each.
-func group(t *testing.T, scheme string, ports []int, names []string, more ...string) []*config.Config {
+// nodeConfigs returns the configurations of the named nodes on this host. Each node uses two ports.
+func nodeConfigs(t *testing.T, scheme string, ports []int, names []string, more ...string) []*config.Config {
 	t.Helper()
 	var endpoints, peers []string
 	for i, name := range names {
@@ -73,8 +73,8 @@ func run(t *testing.T, cfg *config.Config) (stop func()) {
 	return stop
 }
 
-// logged runs a member, and returns how to end it and what it has logged.
-func logged(t *testing.T, cfg *config.Config) (stop func(), said func() string) {
+// runLogged runs a member. It returns functions to stop the member and to read its log.
+func runLogged(t *testing.T, cfg *config.Config) (stop func(), output func() string) {
 	t.Helper()
 	var log testlog.Buffer
 	parent, child := io.Pipe()
@@ -88,21 +88,21 @@ func logged(t *testing.T, cfg *config.Config) (stop func(), said func() string) 
 	}, log.String
 }
 
-// runOnce runs a member that ends by itself.
+// runOnce runs a member that is expected to exit by itself.
 func runOnce(t *testing.T, cfg *config.Config) error {
 	t.Helper()
 	parent, child := io.Pipe()
-	defer child.Close() //nolint:errcheck // a pipe's never fails
+	defer child.Close() //nolint:errcheck // closing a pipe cannot fail
 	return member.Run(t.Context(), cfg, parent, slog.New(slog.DiscardHandler))
 }
 
-// TestMembers: three agree, by TLS with certificates on all sides, and the loss of
-// one is not noticed.
+// TestMembers verifies that three members form a cluster with mutual TLS and tolerate the loss of
+// any one.
 func TestMembers(t *testing.T) {
 	t.Parallel()
 	files, err := testbed.NewCertificate(t.TempDir())
 	require.NoError(t, err)
-	all := trio(t, "https", "PGHAD_DCS_TLS_CA_FILE="+files.CA, "PGHAD_DCS_TLS_CERT_FILE="+files.Cert, "PGHAD_DCS_TLS_KEY_FILE="+files.Key)
+	all := threeNodes(t, "https", "PGHAD_DCS_TLS_CA_FILE="+files.CA, "PGHAD_DCS_TLS_CERT_FILE="+files.Cert, "PGHAD_DCS_TLS_KEY_FILE="+files.Key)
 	var stops []func()
 	for _, cfg := range all {
 		stops = append(stops, run(t, cfg))
@@ -118,22 +118,22 @@ func TestMembers(t *testing.T) {
 			return err == nil
 		}
 	}
-	require.Eventually(t, put("three"), patience, 10*time.Millisecond)
+	require.Eventually(t, put("three"), eventTimeout, 10*time.Millisecond)
 	stops[0]()
-	require.Eventually(t, put("two"), patience, 10*time.Millisecond)
+	require.Eventually(t, put("two"), eventTimeout, 10*time.Millisecond)
 	run(t, all[0])
 	stops[1]()
-	require.Eventually(t, put("two others"), patience, 10*time.Millisecond, "it is back with its data")
+	require.Eventually(t, put("two others"), eventTimeout, 10*time.Millisecond, "the restarted member must rejoin with its data")
 	kv, err := store.Get(t.Context(), "/k")
 	require.NoError(t, err)
 	require.Equal(t, "two others", string(kv.Value))
 }
 
-// TestMemberEndsWhileItIsWatched: the agents of all nodes watch it, and its own next one
-// needs its ports.
-func TestMemberEndsWhileItIsWatched(t *testing.T) {
+// TestMemberStopsWhileWatched verifies that open watches do not delay a member's shutdown, because
+// the next member on the node needs its ports.
+func TestMemberStopsWhileWatched(t *testing.T) {
 	t.Parallel()
-	all := trio(t, "http")
+	all := threeNodes(t, "http")
 	stop := run(t, all[0])
 	run(t, all[1])
 	run(t, all[2])
@@ -142,12 +142,12 @@ func TestMemberEndsWhileItIsWatched(t *testing.T) {
 	store, err := daemon.OpenStore(t.Context(), &other, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close()) })
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), eventTimeout)
 	defer cancel()
 	news := store.Watch(ctx, "/")
 	for update := range news {
 		if update.Err == nil {
-			break // it is told what there is
+			break // The watch is established.
 		}
 	}
 	ended := make(chan struct{})
@@ -157,14 +157,14 @@ func TestMemberEndsWhileItIsWatched(t *testing.T) {
 	}()
 	select {
 	case <-ended:
-	case <-time.After(member.PortPatience):
-		require.Fail(t, "an agent that was started meanwhile has given up")
+	case <-time.After(member.PortTimeout):
+		require.Fail(t, "shutdown took longer than a new agent waits for the ports")
 	}
 }
 
 func TestStartRefusesAPortThatIsTaken(t *testing.T) {
 	t.Parallel()
-	cfg := trio(t, "http")[0]
+	cfg := threeNodes(t, "http")[0]
 	taken, err := net.Listen("tcp", cfg.DCS.Addresses()[0])
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, taken.Close()) })
@@ -183,18 +183,18 @@ func TestOtherStoresHaveNoMember(t *testing.T) {
 	require.NoError(t, err)
 	require.Nil(t, m)
 	m.Close()
-	require.ErrorContains(t, member.Run(t.Context(), cfg, strings.NewReader(""), slog.New(slog.DiscardHandler)), "where dcs.type is embedded")
+	require.ErrorContains(t, member.Run(t.Context(), cfg, strings.NewReader(""), slog.New(slog.DiscardHandler)), "requires dcs.type embedded")
 }
 
-// timing is short, so that a lost node is replaced in seconds.
+// timing is short, so that a failover takes only seconds.
 var timing = ha.Timing{
 	TTL: 4 * time.Second, RenewEvery: time.Second, Margin: time.Second, Observe: 500 * time.Millisecond, Request: time.Second,
 	RemovalDelay: 2 * time.Second, ElectionTimeout: 5 * time.Second,
 }
 
-// TestClusterOfItsOwnStore: three nodes that need nothing else. One is lost with
-// its member, another leads; it comes back with both.
-func TestClusterOfItsOwnStore(t *testing.T) {
+// TestClusterWithEmbeddedStore verifies that a cluster without an external store fails over when a
+// node and its member are killed, and that both rejoin.
+func TestClusterWithEmbeddedStore(t *testing.T) {
 	testbed.NeedPostgres(t)
 	orphans, err := reaper.Start(reaper.Config{})
 	require.NoError(t, err)
@@ -203,7 +203,7 @@ func TestClusterOfItsOwnStore(t *testing.T) {
 	c, first := testbed.StartCluster(t, testbed.ClusterConfig{
 		Dir: dir, Store: &testbed.Store{Kind: testbed.StoreEmbedded}, Timing: timing, Parameters: map[string]string{"shared_buffers": "32MB"},
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*eventTimeout)
 	defer cancel()
 	require.NoError(t, c.KillNode(first))
 	second, err := c.AwaitLeader(ctx, first)
@@ -213,7 +213,7 @@ func TestClusterOfItsOwnStore(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, second, whole.Leader.Holder)
 
-	// Agents end in order, each with its member.
+	// Each agent stops its member when it shuts down.
 	require.NoError(t, c.Stop(ctx))
 	require.Empty(t, testbed.Running(dir))
 }

@@ -24,7 +24,7 @@ func awaitMembers(t *testing.T, cfg *config.Config, ok func([]member.Info) bool)
 	require.Eventually(t, func() bool {
 		members, err := member.Members(t.Context(), cfg)
 		return err == nil && len(members) == 3 && ok(members)
-	}, patience, 100*time.Millisecond)
+	}, eventTimeout, 100*time.Millisecond)
 }
 
 // write stores a key, retrying until the store is available.
@@ -38,13 +38,13 @@ func write(t *testing.T, cfg *config.Config, key, value string) {
 		defer cancel()
 		_, err := dcs.Put(ctx, store, key, []byte(value))
 		return err == nil
-	}, patience, 10*time.Millisecond)
+	}, eventTimeout, 10*time.Millisecond)
 }
 
 // TestLeadershipAvoidsThePrimary verifies that the etcd leader moves away from the primary's node.
 func TestLeadershipAvoidsThePrimary(t *testing.T) {
 	t.Parallel()
-	all := trio(t, "http")
+	all := threeNodes(t, "http")
 	for _, cfg := range all {
 		run(t, cfg)
 	}
@@ -68,7 +68,7 @@ func TestLeadershipAvoidsThePrimary(t *testing.T) {
 // becomes a voter again.
 func TestCrashingMemberRejoins(t *testing.T) {
 	t.Parallel()
-	all := trio(t, "http")
+	all := threeNodes(t, "http")
 	stop := run(t, all[0])
 	run(t, all[1])
 	stopOther := run(t, all[2])

@@ -16,18 +16,17 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// retention is how long old states of the records are kept. They are not read.
+// retention is how long etcd keeps old revisions. pghad never reads them.
 const retention = "1h"
 
-// errParent says that the agent has ended, and the member with it.
-var errParent = errors.New("the agent has ended")
+// errParent is the cancellation cause when the agent has exited.
+var errParent = errors.New("the agent has exited")
 
-// Run is the hidden command member: it serves as the member that cfg describes
-// until parent, its standard input, ends. A member without data takes a place among the
-// others first, see settle.
+// Run implements the hidden member command. It runs the member until parent, its standard input, is
+// closed. A member without data first bootstraps or joins a cluster; see bootstrapOrJoin.
 func Run(ctx context.Context, cfg *config.Config, parent io.Reader, logger *slog.Logger) error {
 	if cfg.DCS.Type != config.StoreEmbedded {
-		return errors.New("member is for pghad's own use, where dcs.type is embedded")
+		return errors.New("the member command is internal to pghad and requires dcs.type embedded")
 	}
 	settings, err := etcdConfig(cfg)
 	if err != nil {
@@ -38,8 +37,8 @@ func Run(ctx context.Context, cfg *config.Config, parent io.Reader, logger *slog
 	}
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	go func() { // ends with the process
-		_, _ = io.Copy(io.Discard, parent) // whatever ends it
+	go func() { // runs until the process exits
+		_, _ = io.Copy(io.Discard, parent) // EOF and errors both mean that the agent is gone.
 		end(errParent)
 	}()
 	stopped, err := countCrashes(ctx, cfg, logger)
@@ -57,25 +56,25 @@ func startAndServe(ctx context.Context, cfg *config.Config, settings *embed.Conf
 	switch {
 	case ctx.Err() != nil:
 		if server != nil {
-			leave(server)
+			shutdown(server)
 		}
-		return nil // that is why
+		return nil // Any error was caused by the cancellation.
 	case err != nil:
-		return fmt.Errorf("start the member of the embedded store: %w", err)
+		return fmt.Errorf("could not start the embedded etcd member: %w", err)
 	}
 	return serve(ctx, cfg, server, logger)
 }
 
-// start starts the member on its data. One that has none tries until it has a place: a
-// store that was made a moment ago accepts no member yet.
+// start starts the member. A member without data retries until it has joined, because a newly
+// created cluster rejects membership changes at first.
 func start(ctx context.Context, cfg *config.Config, settings *embed.Config, logger *slog.Logger) (*embed.Etcd, error) {
 	for {
-		if err := takeRestored(cfg); err != nil {
+		if err := installRestored(cfg); err != nil {
 			return nil, err
 		}
 		there, err := hasData(cfg.DCS.Embedded.DataDir)
 		if err == nil && !there {
-			err = settle(ctx, cfg, settings, logger)
+			err = bootstrapOrJoin(ctx, cfg, settings, logger)
 		}
 		if errors.Is(err, errRestored) {
 			continue
@@ -86,7 +85,7 @@ func start(ctx context.Context, cfg *config.Config, settings *embed.Config, logg
 		settings.ForceNewCluster = there && wantsRepair(cfg)
 		server, err := embed.StartEtcd(settings)
 		if err == nil && settings.ForceNewCluster {
-			go repaired(ctx, cfg, server.Server, logger)
+			go finishRepair(ctx, cfg, server.Server, logger)
 		}
 		if err == nil {
 			return server, nil
@@ -94,45 +93,46 @@ func start(ctx context.Context, cfg *config.Config, settings *embed.Config, logg
 		if has, unread := hasData(cfg.DCS.Embedded.DataDir); there || has || unread != nil {
 			return nil, err
 		}
-		logger.DebugContext(ctx, "the member of the embedded store tries again to join", "error", err)
-		if err := timectx.Pause(ctx, settleEvery); err != nil {
+		logger.DebugContext(ctx, "embedded etcd member could not join; retrying", "error", err)
+		if err := timectx.Pause(ctx, pollInterval); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// serve lets the member serve until ctx ends.
+// serve runs the member until ctx is canceled, the member fails, or a repair or restore is
+// requested.
 func serve(ctx context.Context, cfg *config.Config, server *embed.Etcd, logger *slog.Logger) error {
-	promoted, stop := context.WithCancel(ctx)
+	background, stop := context.WithCancel(ctx)
 	defer stop()
-	go promote(promoted, server.Server, logger)
-	go avoidPrimary(promoted, cfg, server.Server, logger)
+	go promote(background, server.Server, logger)
+	go avoidPrimary(background, cfg, server.Server, logger)
 	repair := make(chan struct{})
-	go awaitRepair(promoted, cfg, server.Server, repair)
+	go awaitRepair(background, cfg, server.Server, repair)
 	select {
 	case <-repair:
-		leave(server)
-		return errors.New("member of the embedded store: an operator has it go on alone, or with restored records")
+		shutdown(server)
+		return errors.New("embedded etcd member is restarting for a requested repair or restore")
 	case <-ctx.Done():
 	case err := <-server.Err():
 		server.Close()
-		return leaveRemoved(ctx, cfg, uint64(server.Server.MemberID()), err)
-	case <-server.Server.StopNotify(): // a member that was removed learns it so
+		return handleUnexpectedStop(ctx, cfg, uint64(server.Server.MemberID()), err)
+	case <-server.Server.StopNotify(): // This is how a member learns that it was removed.
 		server.Close()
-		return leaveRemoved(ctx, cfg, uint64(server.Server.MemberID()), errors.New("it has stopped by itself"))
+		return handleUnexpectedStop(ctx, cfg, uint64(server.Server.MemberID()), errors.New("the server stopped unexpectedly"))
 	}
-	leave(server)
+	shutdown(server)
 	return nil
 }
 
-// closePatience is how long a member waits for those who watch it. They go to another one
-// only when the connection ends, which would take etcd 7 s: too long for an agent that was
-// killed, whose next life needs the ports before its lease is over.
-const closePatience = time.Second
+// closeTimeout limits the wait for clients with open watches. They switch to another member only
+// when the connection closes, which etcd delays for 7 s. That is too long for a killed agent, whose
+// replacement needs the ports before the lease expires.
+const closeTimeout = time.Second
 
-// leave ends a member, which hands its leadership over before. What is left after
-// closePatience ends with the process.
-func leave(server *embed.Etcd) {
+// shutdown stops the member, which first transfers its etcd leadership. Connections that are still
+// open after closeTimeout are closed when the process exits.
+func shutdown(server *embed.Etcd) {
 	server.Server.Stop()
 	closed := make(chan struct{})
 	go func() {
@@ -141,21 +141,21 @@ func leave(server *embed.Etcd) {
 	}()
 	select {
 	case <-closed:
-	case <-time.After(closePatience):
+	case <-time.After(closeTimeout):
 	}
 }
 
-// etcdConfig is what the member is in etcd's terms. Where it has data, that says who the
-// members are; settle says it for one that has none.
+// etcdConfig returns the member's etcd configuration. A member with data reads the membership from
+// that data; otherwise bootstrapOrJoin fills it in.
 func etcdConfig(cfg *config.Config) (*embed.Config, error) {
 	c := cfg.DCS.Embedded
 	client, err := url.Parse(c.Listen)
 	if err != nil {
-		return nil, cfg.Problem("dcs.embedded.listen", err.Error()) // has been checked
+		return nil, cfg.Problem("dcs.embedded.listen", err.Error()) // already validated
 	}
 	peer, err := url.Parse(c.Members[cfg.Node])
 	if err != nil {
-		return nil, cfg.Problem("dcs.embedded.members", err.Error()) // has been checked
+		return nil, cfg.Problem("dcs.embedded.members", err.Error()) // already validated
 	}
 	settings := embed.NewConfig()
 	settings.Name = cfg.Node

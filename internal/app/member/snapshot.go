@@ -17,18 +17,18 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Content is what a snapshot holds.
+// Content summarizes a snapshot.
 type Content struct {
 	Revision int64
 	Keys     int
 	Size     int64 // in bytes
 }
 
-// Snapshot saves the records of the embedded store in a file, in etcd's own format. It asks one
-// member after the other, and needs no majority.
+// Snapshot saves the embedded etcd to a file in etcd's snapshot format. It tries each member in
+// turn and does not need a majority.
 func Snapshot(ctx context.Context, cfg *config.Config, path string) (Content, error) {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-		return Content{}, fmt.Errorf("snapshot of the embedded store: %s is there already; write another name, or remove it", path)
+		return Content{}, fmt.Errorf("snapshot file %s already exists; choose another name, or remove the file", path)
 	}
 	options, err := clientOptions(cfg, nil)
 	if err != nil {
@@ -42,7 +42,7 @@ func Snapshot(ctx context.Context, cfg *config.Config, path string) (Content, er
 		}
 		return Read(path)
 	}
-	return Content{}, fmt.Errorf("snapshot of the embedded store: no member gives one: %w", failed)
+	return Content{}, fmt.Errorf("could not get a snapshot from any member of the embedded etcd: %w", failed)
 }
 
 func save(ctx context.Context, options clientv3.Config, endpoint, path string) error {
@@ -51,10 +51,10 @@ func save(ctx context.Context, options clientv3.Config, endpoint, path string) e
 	if err != nil {
 		return err
 	}
-	asked, cancel := context.WithTimeout(ctx, askPatience)
-	_, err = client.Status(asked, endpoint)
+	requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
+	_, err = client.Status(requestCtx, endpoint)
 	cancel()
-	_ = client.Close() // nothing depends on it any more
+	_ = client.Close() // the client is no longer needed
 	if err != nil {
 		return err
 	}
@@ -62,33 +62,33 @@ func save(ctx context.Context, options clientv3.Config, endpoint, path string) e
 	return err
 }
 
-// Read checks a snapshot and says what it holds.
+// Read validates a snapshot file and returns its summary.
 func Read(path string) (Content, error) {
 	info, err := os.Stat(path)
 	if err != nil {
-		return Content{}, fmt.Errorf("snapshot: %w", err)
+		return Content{}, fmt.Errorf("could not read the snapshot: %w", err)
 	}
 	if !info.Mode().IsRegular() || info.Size() == 0 {
-		return Content{}, fmt.Errorf("snapshot: %s is no snapshot of etcd; write the name of a file that pghad store snapshot has made", path)
+		return Content{}, fmt.Errorf("%s is not an etcd snapshot; specify a file created by pghad store snapshot", path)
 	}
 	status, err := snapshot.NewV3(zap.NewNop()).Status(path)
 	if err != nil {
-		return Content{}, fmt.Errorf("snapshot: %s is damaged, or no snapshot of etcd (%w); take another one", path, err)
+		return Content{}, fmt.Errorf("%s is damaged or is not an etcd snapshot (%w); use another snapshot", path, err)
 	}
 	return Content{Revision: status.Revision, Keys: status.TotalKey, Size: info.Size()}, nil
 }
 
-// restoredDir is where a restored store lies until the member takes it up.
+// restoredDir holds restored data until the member installs it.
 const restoredDir = "restored"
 
-// revisionBump is how much higher the revisions of a restored store are than those of its
-// snapshot: a guard that was read before must not meet another value under the same number.
+// revisionBump is added to the revisions of a restored store, so that a transaction condition based
+// on an earlier read cannot match a different value with the same revision.
 const revisionBump = 1_000_000_000
 
-// Restore has the member of this node go on alone with the records of a snapshot, as a store of
-// its own: it has a new number, so that no member of the former one takes part in it. It returns
-// when the member has taken the records up; the others join it once they have no data. It is refused
-// with ErrMajority where the store works.
+// Restore restarts this node's member as a single-member cluster with the contents of a snapshot.
+// The cluster has a new ID, so members of the old cluster cannot take part in it; they join once
+// they have no data. Restore waits until the member has installed the data. It returns ErrMajority
+// if the store is still available.
 func Restore(ctx context.Context, cfg *config.Config, path string) error {
 	if _, err := Read(path); err != nil {
 		return err
@@ -99,7 +99,7 @@ func Restore(ctx context.Context, cfg *config.Config, path string) error {
 	dir := cfg.DCS.Embedded.DataDir
 	ready, making := filepath.Join(dir, restoredDir), filepath.Join(dir, restoredDir+".new")
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.RemoveAll(making), os.RemoveAll(ready)); err != nil {
-		return fmt.Errorf("restore the embedded store: %w", err)
+		return fmt.Errorf("could not restore the embedded etcd: %w", err)
 	}
 	url := cfg.DCS.Embedded.Members[cfg.Node]
 	err := snapshot.NewV3(zap.NewNop()).Restore(snapshot.RestoreConfig{
@@ -107,28 +107,28 @@ func Restore(ctx context.Context, cfg *config.Config, path string) error {
 		InitialClusterToken: token(cfg, rand.Text()), RevisionBump: revisionBump, MarkCompacted: true,
 	})
 	if err != nil {
-		return errors.Join(fmt.Errorf("restore the embedded store from %s: %w", path, err), os.RemoveAll(making))
+		return errors.Join(fmt.Errorf("could not restore the embedded etcd from %s: %w", path, err), os.RemoveAll(making))
 	}
 	if err := errors.Join(os.Rename(making, ready), syncDirectory(dir)); err != nil {
-		return fmt.Errorf("restore the embedded store: %w", err)
+		return fmt.Errorf("could not restore the embedded etcd: %w", err)
 	}
 	for wantsRestore(cfg) {
-		if err := timectx.Pause(ctx, settleEvery); err != nil {
-			return fmt.Errorf("restore the embedded store: its member has not taken the records up yet; does pghad run here? It does it as soon as it does: %w", err)
+		if err := timectx.Pause(ctx, pollInterval); err != nil {
+			return fmt.Errorf("the restore of the embedded etcd is still pending; it will finish as soon as pghad is running on this node: %w", err)
 		}
 	}
 	return nil
 }
 
-// wantsRestore reports whether there are restored records that the member has not taken up.
+// wantsRestore reports whether restored data is waiting to be installed.
 func wantsRestore(cfg *config.Config) bool {
 	_, err := os.Stat(filepath.Join(cfg.DCS.Embedded.DataDir, restoredDir))
 	return err == nil
 }
 
-// takeRestored puts restored records in the place of the member's data, which is set aside. No
-// member runs here. What was cut off is done again.
-func takeRestored(cfg *config.Config) error {
+// installRestored replaces the member's data with restored data, and retains the old data under
+// another name. The member must not be running. It is safe to repeat after an interruption.
+func installRestored(cfg *config.Config) error {
 	if !wantsRestore(cfg) {
 		return nil
 	}
@@ -139,12 +139,12 @@ func takeRestored(cfg *config.Config) error {
 			return err
 		}
 		if err := errors.Join(os.Rename(from, filepath.Join(dir, "member")), syncDirectory(dir)); err != nil {
-			return fmt.Errorf("take up the restored store: %w", err)
+			return fmt.Errorf("could not install the restored etcd data: %w", err)
 		}
 	}
 	err := errors.Join(os.RemoveAll(filepath.Join(dir, restoredDir)), os.RemoveAll(filepath.Join(dir, repairMark)), os.RemoveAll(filepath.Join(dir, "identity")))
 	if err != nil {
-		return fmt.Errorf("take up the restored store: %w", err)
+		return fmt.Errorf("could not install the restored etcd data: %w", err)
 	}
 	return nil
 }

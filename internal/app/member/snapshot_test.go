@@ -16,14 +16,14 @@ import (
 	"github.com/pghad/pghad/internal/app/member"
 )
 
-// TestRestoreASnapshot: a store goes on with the records of a snapshot and with higher revisions,
-// and a member without data joins it.
+// TestRestoreASnapshot verifies that a restored store has the snapshot's records and higher
+// revisions, and that an empty member can join it.
 func TestRestoreASnapshot(t *testing.T) {
 	t.Parallel()
-	all := trio(t, "http")
+	all := threeNodes(t, "http")
 	a, b, c := all[0], all[1], all[2]
 	stops := []func(){run(t, a), run(t, b), run(t, c)}
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*eventTimeout)
 	defer cancel()
 	put(ctx, t, a, "in the snapshot")
 	file := filepath.Join(t.TempDir(), "store.db")
@@ -31,7 +31,7 @@ func TestRestoreASnapshot(t *testing.T) {
 	require.NoError(t, err)
 	require.Positive(t, content.Keys)
 	_, err = member.Snapshot(ctx, b, file)
-	require.ErrorContains(t, err, "is there already")
+	require.ErrorContains(t, err, "already exists")
 	put(ctx, t, a, "later")
 	require.ErrorIs(t, member.Restore(ctx, a, file), member.ErrMajority)
 
@@ -44,7 +44,7 @@ func TestRestoreASnapshot(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := os.Stat(filepath.Join(a.DCS.Embedded.DataDir, "restored"))
 		return err == nil
-	}, patience, 10*time.Millisecond)
+	}, eventTimeout, 10*time.Millisecond)
 	run(t, a)
 	require.NoError(t, <-restored)
 	kv := get(ctx, t, a)
@@ -54,12 +54,12 @@ func TestRestoreASnapshot(t *testing.T) {
 	require.Eventually(t, func() bool {
 		found, err := member.Members(ctx, a)
 		return err == nil && len(found) == 2 && found[0].State != "learner" && found[1].State == "member"
-	}, patience, 50*time.Millisecond, "b joins")
+	}, eventTimeout, 50*time.Millisecond, "b joins")
 	require.Greater(t, put(ctx, t, a, "after it"), dcs.Revision(1_000_000_000))
 }
 
-// only is a configuration that asks one member.
-func only(cfg *config.Config) *config.Config {
+// localOnly returns a copy of cfg whose only endpoint is the node's own member.
+func localOnly(cfg *config.Config) *config.Config {
 	one := *cfg
 	one.DCS.Endpoints = []string{cfg.DCS.Embedded.Listen}
 	return &one
@@ -67,40 +67,40 @@ func only(cfg *config.Config) *config.Config {
 
 func put(ctx context.Context, t *testing.T, cfg *config.Config, value string) (written dcs.Revision) {
 	t.Helper()
-	store, err := daemon.OpenStore(ctx, only(cfg), slog.New(slog.DiscardHandler))
+	store, err := daemon.OpenStore(ctx, localOnly(cfg), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
-	defer store.Close() //nolint:errcheck // nothing depends on it any more
+	defer store.Close() //nolint:errcheck // the store is no longer needed
 	require.Eventually(t, func() bool {
-		asked, cancel := context.WithTimeout(ctx, 2*time.Second)
+		requestCtx, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
-		written, err = dcs.Put(asked, store, "/k", []byte(value))
+		written, err = dcs.Put(requestCtx, store, "/k", []byte(value))
 		return err == nil
-	}, patience, 10*time.Millisecond)
+	}, eventTimeout, 10*time.Millisecond)
 	return written
 }
 
 func get(ctx context.Context, t *testing.T, cfg *config.Config) (kv dcs.KV) {
 	t.Helper()
-	store, err := daemon.OpenStore(ctx, only(cfg), slog.New(slog.DiscardHandler))
+	store, err := daemon.OpenStore(ctx, localOnly(cfg), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
-	defer store.Close() //nolint:errcheck // nothing depends on it any more
+	defer store.Close() //nolint:errcheck // the store is no longer needed
 	require.Eventually(t, func() bool {
-		asked, cancel := context.WithTimeout(ctx, 2*time.Second)
+		requestCtx, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
-		kv, err = store.Get(asked, "/k")
+		kv, err = store.Get(requestCtx, "/k")
 		return err == nil
-	}, patience, 10*time.Millisecond)
+	}, eventTimeout, 10*time.Millisecond)
 	return kv
 }
 
-func TestReadRefusesWhatIsNoSnapshot(t *testing.T) {
+func TestReadRejectsInvalidSnapshot(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	text, empty := filepath.Join(dir, "text"), filepath.Join(dir, "empty")
 	require.NoError(t, os.WriteFile(text, []byte("records"), 0o600))
 	require.NoError(t, os.WriteFile(empty, nil, 0o600))
 	for path, want := range map[string]string{
-		dir: "is no snapshot of etcd", empty: "is no snapshot of etcd", text: "is damaged, or no snapshot of etcd", dir + "/none": "no such file",
+		dir: "is not an etcd snapshot", empty: "is not an etcd snapshot", text: "is damaged or is not an etcd snapshot", dir + "/none": "no such file",
 	} {
 		_, err := member.Read(path)
 		require.ErrorContains(t, err, want)

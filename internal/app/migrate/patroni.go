@@ -1,4 +1,5 @@
-// Package migrate writes the configuration of a node from that of another program.
+// Package migrate converts a Patroni node's configuration to pghad's, and checks whether its server
+// can be taken over.
 package migrate
 
 import (
@@ -21,42 +22,43 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// Result is a configuration in pghad's words.
+// Result is a converted configuration.
 type Result struct {
-	// Keys has the values of pghad's keys, each with dots between the levels, as YAML would hold it.
+	// Keys maps dotted pghad keys to their YAML values.
 	Keys map[string]any
-	// Notes say what has no equivalent, or another meaning. Each is a sentence that begins with Patroni's key.
+	// Notes describes settings that have no equivalent or a different meaning. Each note starts
+	// with the Patroni key.
 	Notes []string
 }
 
-// Site is where a configuration comes from.
+// Site describes the host that a configuration comes from.
 type Site struct {
-	File string // its path, for taking over the server that runs by it; "" if it has none
-	// Read reads other files of the node.
+	File string // the path of the Patroni configuration, needed for the takeover; may be empty
+	// Read reads other files on the node.
 	Read func(path string) ([]byte, error)
 }
 
-// FromPatroni translates Patroni's configuration of a node.
+// FromPatroni converts the Patroni configuration of a node.
 func FromPatroni(data []byte, site Site) (Result, error) {
 	var root map[string]any
 	if err := yaml.Unmarshal(data, &root); err != nil {
-		return Result{}, fmt.Errorf("not valid YAML: %s", firstLine(err.Error()))
+		return Result{}, fmt.Errorf("invalid YAML: %s", firstLine(err.Error()))
 	}
 	p := patroni{tree: tree{values: root}, Result: Result{Keys: map[string]any{}}, site: site}
 	if p.text("scope") == "" || p.text("postgresql.data_dir") == "" {
-		return Result{}, errors.New("this is no configuration of a Patroni node: scope or postgresql.data_dir is missing")
+		return Result{}, errors.New("not a Patroni node configuration: scope or postgresql.data_dir is missing")
 	}
 	if p.has("citus") {
-		return Result{}, errors.New("citus: pghad does not look after the groups of a Citus cluster, so this one cannot be migrated")
+		return Result{}, errors.New("citus: Citus clusters cannot be migrated, because pghad does not manage Citus groups")
 	}
-	p.current()
+	p.loadDynamic()
 	p.identity()
 	p.store()
 	p.dynamic()
 	p.server()
 	p.access()
 	p.api()
-	p.rest()
+	p.extras()
 	for _, key := range p.unread() {
 		p.note(key, "has no equivalent")
 	}
@@ -64,7 +66,7 @@ func FromPatroni(data []byte, site Site) (Result, error) {
 	return p.Result, nil
 }
 
-// YAML is the result as a configuration file.
+// YAML formats the result as a configuration file.
 func (r Result) YAML() (string, error) {
 	root := yaml.MapSlice{}
 	for _, key := range config.Keys() {
@@ -74,45 +76,46 @@ func (r Result) YAML() (string, error) {
 	}
 	text, err := yaml.MarshalWithOptions(root, yaml.IndentSequence(true))
 	if err != nil {
-		return "", fmt.Errorf("write the configuration: %w", err)
+		return "", fmt.Errorf("could not generate the configuration: %w", err)
 	}
 	return string(text), nil
 }
 
-// insert puts a value under a path.
+// insert adds a value at a nested path.
 func insert(into yaml.MapSlice, path []string, value any) yaml.MapSlice {
 	if len(path) == 1 {
 		return append(into, yaml.MapItem{Key: path[0], Value: value})
 	}
 	if last := len(into) - 1; last >= 0 && into[last].Key == path[0] {
-		level, _ := into[last].Value.(yaml.MapSlice) // made below
+		level, _ := into[last].Value.(yaml.MapSlice) // Inner levels are always a MapSlice.
 		into[last].Value = insert(level, path[1:], value)
 		return into
 	}
 	return append(into, yaml.MapItem{Key: path[0], Value: insert(nil, path[1:], value)})
 }
 
-// patroni is a translation under way.
+// patroni holds the state of one conversion.
 type patroni struct {
 	tree
 	Result
 	site Site
 }
 
-// dynamicFile is where each node of Patroni keeps what all of them go by, in the data directory.
+// dynamicFile is the file in the data directory in which Patroni caches the dynamic configuration.
 const dynamicFile = "patroni.dynamic.json"
 
-// current puts what all nodes go by now in the place of what they began with.
-func (p *patroni) current() {
+// loadDynamic replaces bootstrap.dcs, which holds only the initial values, with the current dynamic
+// configuration.
+func (p *patroni) loadDynamic() {
 	path := filepath.Join(p.text("postgresql.data_dir"), dynamicFile)
 	text, err := p.site.Read(path)
 	now := map[string]any{}
 	if err == nil {
-		err = yaml.Unmarshal(text, &now) // JSON is YAML
+		err = yaml.Unmarshal(text, &now) // JSON is valid YAML.
 	}
 	if err != nil {
-		p.note("bootstrap.dcs", fmt.Sprintf("is what the cluster began with; what patronictl edit-config has changed since is missing here (%s), "+
-			"so run this on the node, as root", firstLine(err.Error())))
+		p.note("bootstrap.dcs", fmt.Sprintf("holds only the initial settings; later changes made with patronictl edit-config could not be read (%s); "+
+			"run this command on the node, as root", firstLine(err.Error())))
 		return
 	}
 	delete(now, "pause")
@@ -145,7 +148,8 @@ func (p *patroni) set(key string, value any) {
 
 func (p *patroni) note(key, text string) { p.Notes = append(p.Notes, key+": "+text) }
 
-// identity: pghad's keys in the store are apart from Patroni's, so that both can be there meanwhile.
+// identity converts the cluster and node names. It uses a separate namespace, so that pghad and
+// Patroni can share the store during the migration.
 func (p *patroni) identity() {
 	p.set("namespace", "pghad")
 	for key, name := range map[string]string{"cluster": "scope", "node": "name"} {
@@ -157,17 +161,17 @@ func (p *patroni) identity() {
 			return '-'
 		}, strings.ToLower(given))
 		if valid = strings.TrimLeft(valid, "-_"); valid != given {
-			p.note(name, fmt.Sprintf("%q is %q here: names consist of a-z, 0-9, - and _", given, valid))
+			p.note(name, fmt.Sprintf("%q was renamed to %q, because names may contain only a-z, 0-9, - and _", given, valid))
 		}
 		if err := record.ValidName(key, valid); err != nil {
 			p.note(name, err.Error())
 		}
 		p.set(key, valid)
 	}
-	_ = p.text("namespace") // see above
+	_ = p.text("namespace") // Mark Patroni's namespace as handled.
 }
 
-// store translates the section of the store that Patroni uses.
+// store converts Patroni's DCS section.
 func (p *patroni) store() {
 	for _, kind := range []string{"etcd3", "etcd"} {
 		if !p.has(kind) {
@@ -190,7 +194,7 @@ func (p *patroni) store() {
 		p.copy(kind+".cert", "dcs.tls.cert_file")
 		p.copy(kind+".key", "dcs.tls.key_file")
 		if kind == "etcd" {
-			p.note("etcd", "Patroni speaks version 2 of etcd's protocol here, pghad version 3: the same servers do, unless they are older than 3.4")
+			p.note("etcd", "Patroni uses the etcd v2 API here, and pghad uses v3; the same servers will work if they run etcd 3.4 or later")
 		}
 		return
 	}
@@ -204,20 +208,21 @@ func (p *patroni) store() {
 	}
 	for _, other := range []string{"consul", "kubernetes", "raft", "exhibitor"} {
 		if p.has(other) {
-			p.note(other, "is no store of pghad: set dcs.type to etcd or zookeeper, or to embedded, which needs no servers")
+			p.note(other, "cannot be converted; set dcs.type to etcd or zookeeper, or to embedded, which needs no external servers")
 			p.skip(other)
 		}
 	}
 }
 
-// dynamic translates what Patroni writes into the store for all nodes. Its timings mean other things.
+// dynamic converts Patroni's dynamic configuration. The timing settings are omitted, because they
+// have different meanings in pghad.
 func (p *patroni) dynamic() {
 	const dcs = "bootstrap.dcs."
-	strict := p.truth(dcs + "synchronous_mode_strict")
+	strict := p.boolean(dcs + "synchronous_mode_strict")
 	switch mode := strings.ToLower(p.text(dcs + "synchronous_mode")); mode {
 	case "", "false", "off", "no":
 		p.set("mode", "async")
-		p.note(dcs+"synchronous_mode", "is off, so mode is async: a failover may lose commits; mode: quorum loses none")
+		p.note(dcs+"synchronous_mode", "is off, so mode is set to async, in which a failover may lose commits; use mode: quorum to prevent that")
 	case "quorum":
 		p.set("mode", "quorum")
 	default:
@@ -233,7 +238,7 @@ func (p *patroni) dynamic() {
 	}
 	for _, timing := range []string{"ttl", "loop_wait", "retry_timeout"} {
 		if p.text(dcs+timing) != "" {
-			p.note(dcs+timing, "is left out: pghad's defaults replace a lost primary within 10 s; see timing in pghad help config")
+			p.note(dcs+timing, "was omitted; with its default timing, pghad replaces a failed primary within 10 s (see timing in pghad help config)")
 		}
 	}
 	for _, needless := range []string{
@@ -244,14 +249,14 @@ func (p *patroni) dynamic() {
 		p.skip(dcs + needless)
 	}
 	if p.has(dcs + "standby_cluster") {
-		p.note(dcs+"standby_cluster", "a standby cluster is not taken over: create a new one with bootstrap_from: standby, and remove this one")
+		p.note(dcs+"standby_cluster", "a standby cluster cannot be taken over; create a new one with bootstrap_from: standby, and remove this one")
 		p.skip(dcs + "standby_cluster")
 	}
 	p.slots(dcs + "slots")
-	p.skip("bootstrap") // what is only for a new cluster has been used
+	p.skip("bootstrap") // The remaining keys apply only to a new cluster.
 }
 
-// slots translates permanent replication slots.
+// slots converts permanent replication slots.
 func (p *patroni) slots(key string) {
 	slots := map[string]string{}
 	for _, name := range p.names(key) {
@@ -263,7 +268,7 @@ func (p *patroni) slots(key string) {
 	p.set("postgres.slots", slots)
 }
 
-// server translates where PostgreSQL is and what it is told.
+// server converts PostgreSQL's paths, addresses and parameters.
 func (p *patroni) server() {
 	p.copy("postgresql.data_dir", "postgres.data_dir")
 	p.copy("postgresql.bin_dir", "postgres.bin_dir")
@@ -277,13 +282,14 @@ func (p *patroni) server() {
 	}
 	p.set("bootstrap_from", config.FromExisting)
 	if p.site.File != "" {
-		p.set("bootstrap", true) // of the primary alone, see View
+		p.set("bootstrap", true) // Only the primary bootstraps; see View.Refusal.
 		p.set("existing.patroni", p.site.File)
 	}
 	if dir := p.text("postgresql.config_dir"); dir != "" && dir != p.text("postgresql.data_dir") {
 		p.set("existing.config_file", strings.TrimRight(dir, "/")+"/postgresql.conf")
 	}
-	// What Patroni sets by itself and pghad would set higher: replicas do not replay with less than the primary has.
+	// Keep Patroni's defaults for these parameters. pghad's are higher, and a standby cannot replay
+	// WAL if its values are lower than the primary's.
 	parameters := map[string]string{"max_wal_senders": "10", "max_replication_slots": "10"}
 	for _, section := range []string{"bootstrap.dcs.postgresql.parameters", "postgresql.parameters"} {
 		for _, name := range p.names(section) {
@@ -302,7 +308,7 @@ func (p *patroni) server() {
 		}
 		delete(parameters, name)
 		if !slices.Contains([]string{"unix_socket_directories", "archive_command", "archive_mode"}, name) {
-			p.note("postgresql.parameters."+name, "is left out: pghad sets it")
+			p.note("postgresql.parameters."+name, "was omitted, because pghad manages it")
 		}
 	}
 	p.set("postgres.parameters", parameters)
@@ -311,45 +317,46 @@ func (p *patroni) server() {
 	p.skip("postgresql.use_unix_socket_repl")
 }
 
-// access translates roles and who may connect.
+// access converts the roles and the client authentication rules.
 func (p *patroni) access() {
 	const roles = "postgresql.authentication."
 	p.copy(roles+"replication.username", "postgres.replication.user")
 	p.copy(roles+"replication.password", "postgres.replication.password")
 	p.copy(roles+"superuser.username", "postgres.superuser")
-	p.skip(roles + "superuser.password") // pghad uses the local socket
-	p.skip(roles + "rewind")             // the replication role does that, too
+	p.skip(roles + "superuser.password") // pghad uses the local socket.
+	p.skip(roles + "rewind")             // pghad rewinds with the replication role.
 	var lines []string
 	for _, section := range []string{"postgresql.pg_hba", "bootstrap.dcs.postgresql.pg_hba"} {
 		lines = clientRules(p.list(section))
 		if len(lines) > 0 {
-			break // the first of them that is there counts
+			break // As in Patroni, the first section that is set takes precedence.
 		}
 	}
 	if len(lines) == 0 {
-		lines = p.ownHBA()
+		lines = p.readHBA()
 	}
 	p.set("postgres.hba", lines)
 	p.set("postgres.ident", p.list("postgresql.pg_ident"))
 }
 
-// ownHBA are the rules of a pg_hba.conf that is not written by Patroni.
-func (p *patroni) ownHBA() []string {
+// readHBA returns the rules from a pg_hba.conf that Patroni does not manage.
+func (p *patroni) readHBA() []string {
 	dir := cmp.Or(p.text("postgresql.config_dir"), p.text("postgresql.data_dir"))
 	path := cmp.Or(p.text("postgresql.parameters.hba_file"), filepath.Join(dir, "pg_hba.conf"))
 	text, err := p.site.Read(path)
 	if rules := clientRules(p.list("bootstrap.pg_hba")); err != nil && len(rules) > 0 {
-		return rules // which Patroni has added to that file
+		return rules // Patroni added these rules to the file at bootstrap.
 	}
 	if err != nil {
-		p.note("postgresql.pg_hba", fmt.Sprintf("is not set, and the server's own file cannot be read (%s): write its lines into postgres.hba, "+
-			"or no client gets in", firstLine(err.Error())))
+		p.note("postgresql.pg_hba", fmt.Sprintf("is not set, and the server's pg_hba.conf could not be read (%s); copy its rules to postgres.hba, "+
+			"or no client will be able to connect", firstLine(err.Error())))
 		return nil
 	}
 	return clientRules(strings.Split(string(text), "\n"))
 }
 
-// clientRules are the lines of a pg_hba.conf that admit clients: pghad admits its own nodes.
+// clientRules returns the pg_hba.conf rules other than those for replication, which pghad generates
+// itself.
 func clientRules(lines []string) []string {
 	var rules []string
 	for _, line := range lines {
@@ -363,7 +370,7 @@ func clientRules(lines []string) []string {
 	return rules
 }
 
-// api translates the REST API.
+// api converts the REST API settings.
 func (p *patroni) api() {
 	p.copy("restapi.listen", "api.listen")
 	p.copy("restapi.connect_address", "api.advertise")
@@ -382,8 +389,8 @@ func (p *patroni) api() {
 	p.skip("ctl")
 }
 
-// agentPassword gives the nodes a password for each other, the same on all: one that follows from that of
-// replication.
+// agentPassword sets the API password with which the nodes authenticate each other. It is derived
+// from the replication password, so that every node computes the same value.
 func (p *patroni) agentPassword() {
 	secret, _ := p.Keys["postgres.replication.password"].(string)
 	if secret == "" || p.Keys["api.listen"] == nil {
@@ -393,17 +400,17 @@ func (p *patroni) agentPassword() {
 	code.Write([]byte("agents of cluster " + p.text("scope")))
 	p.set("api.username", "pghad")
 	p.set("api.password", hex.EncodeToString(code.Sum(nil)))
-	p.note("restapi", "has no user, and pghad's nodes ask each other there: api.username and api.password are new, and the same on all nodes")
+	p.note("restapi", "has no authentication, which pghad's nodes need among themselves; api.username and api.password were generated, and are the same on all nodes")
 }
 
-// rest translates tags, callbacks and the watchdog.
-func (p *patroni) rest() {
+// extras converts tags, callbacks and the watchdog settings.
+func (p *patroni) extras() {
 	free := map[string]string{}
 	for _, name := range p.names("tags") {
 		value := p.text("tags." + name)
 		switch name {
 		case "nofailover", "noloadbalance", "nosync", "clonefrom":
-			if p.truth("tags." + name) {
+			if p.boolean("tags." + name) {
 				p.set("tags."+name, true)
 			}
 		case "failover_priority":
@@ -427,10 +434,10 @@ func (p *patroni) rest() {
 	p.skip("log")
 }
 
-// copy moves one value as it is.
+// copy copies one value unchanged.
 func (p *patroni) copy(from, to string) { p.set(to, p.text(from)) }
 
-// cutPort splits "host,host:port".
+// cutPort splits "host,host:port" into the hosts and the port.
 func cutPort(address string) (hosts, port string) {
 	i := strings.LastIndexByte(address, ':')
 	if i < 0 || strings.HasSuffix(address, "]") {

@@ -13,9 +13,10 @@ import (
 	"github.com/pghad/pghad/internal/app/migrate"
 )
 
-var update = flag.Bool("update", false, "write the expected results")
+var update = flag.Bool("update", false, "update the golden files")
 
-// TestFromPatroni: the result is a valid configuration, and what was lost is said.
+// TestFromPatroni compares the converted configurations and their notes with golden files, and
+// verifies that they load.
 func TestFromPatroni(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/*.patroni.yml")
@@ -44,18 +45,19 @@ func TestFromPatroni(t *testing.T) {
 func TestBadInput(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"":                             "this is no configuration of a Patroni node: scope or postgresql.data_dir is missing",
-		"scope: [a":                    "not valid YAML: ",
-		"cluster: orders\n":            "this is no configuration of a Patroni node",
-		"scope: {a: b}\npostgresql: 5": "this is no configuration of a Patroni node",
-		"scope: a\npostgresql: {data_dir: /a}\ncitus: {group: 0}": "citus: pghad does not look after the groups of a Citus cluster",
+		"":                             "not a Patroni node configuration: scope or postgresql.data_dir is missing",
+		"scope: [a":                    "invalid YAML: ",
+		"cluster: orders\n":            "not a Patroni node configuration",
+		"scope: {a: b}\npostgresql: 5": "not a Patroni node configuration",
+		"scope: a\npostgresql: {data_dir: /a}\ncitus: {group: 0}": "citus: Citus clusters cannot be migrated",
 	} {
 		_, err := migrate.FromPatroni([]byte(text), migrate.Site{Read: os.ReadFile})
 		require.ErrorContains(t, err, want, text)
 	}
 }
 
-// TestFromNode: what the files of the node say counts more than what the cluster began with.
+// TestFromNode verifies that the files in the data directory take precedence over the bootstrap
+// section.
 func TestFromNode(t *testing.T) {
 	t.Parallel()
 	files := map[string]string{
@@ -75,11 +77,12 @@ func TestFromNode(t *testing.T) {
 	require.Equal(t, map[string]string{"max_connections": "300", "max_wal_senders": "12", "max_replication_slots": "10"}, result.Keys["postgres.parameters"])
 	require.Equal(t, []string{"local all all peer", "host app app 10.0.0.0/8 scram-sha-256"}, result.Keys["postgres.hba"])
 	require.Equal(t, "quorum", result.Keys["mode"])
-	require.NotContains(t, result.Keys, "existing.patroni", "the configuration came from no file")
+	require.NotContains(t, result.Keys, "existing.patroni", "the configuration was not read from a file")
 	require.Empty(t, result.Notes)
 }
 
-// TestRefusal: a server is taken over only while Patroni leaves it alone, that of the primary first.
+// TestRefusal verifies that a takeover requires Patroni to be paused and stopped, and must start
+// with the primary.
 func TestRefusal(t *testing.T) {
 	t.Parallel()
 	primary := migrate.View{File: "/etc/patroni/config.yml", Name: "a", Paused: true, Leader: "a", Cluster: "orders"}
@@ -91,15 +94,15 @@ func TestRefusal(t *testing.T) {
 		want   string
 	}{
 		{"the primary", primary, func(*migrate.View) {}, ""},
-		{"the primary, later", primary, func(v *migrate.View) { v.Leader = "" }, ""},
+		{"the primary, after the leader key expired", primary, func(v *migrate.View) { v.Leader = "" }, ""},
 		{"a replica", replica, func(*migrate.View) {}, ""},
 		{"not paused", primary, func(v *migrate.View) { v.Paused = false }, "run patronictl -c /etc/patroni/config.yml pause --wait"},
 		{"resumed meanwhile", replica, func(v *migrate.View) { v.Paused = false }, "run patronictl -c /etc/patroni/config.yml pause --wait"},
-		{"another leader", primary, func(v *migrate.View) { v.Leader = "b" }, "the primary is on b; begin there"},
-		{"a replica first", replica, func(v *migrate.View) { v.Created = false }, "the server here is a replica; begin on the node of the primary"},
-		{"two primaries", replica, func(v *migrate.View) { v.Standby = false }, "cluster orders has one already"},
-		{"the agent runs", primary, func(v *migrate.View) { v.Agent = "10.0.0.1:8008" }, "systemctl disable --now patroni"},
-		{"given up and begun again", replica, func(v *migrate.View) { v.Abandoned = true }, "run pghad migrate --undo"},
+		{"another leader", primary, func(v *migrate.View) { v.Leader = "b" }, "the primary is on b; migrate that node first"},
+		{"a replica first", replica, func(v *migrate.View) { v.Created = false }, "this server is a replica; migrate the primary first"},
+		{"two primaries", replica, func(v *migrate.View) { v.Standby = false }, "cluster orders already has one"},
+		{"Patroni is running", primary, func(v *migrate.View) { v.Agent = "10.0.0.1:8008" }, "systemctl disable --now patroni"},
+		{"abandoned and restarted", replica, func(v *migrate.View) { v.Abandoned = true }, "run pghad migrate --undo"},
 	} {
 		c.change(&c.view)
 		if c.want == "" {

@@ -16,55 +16,56 @@ import (
 	"github.com/goccy/go-yaml"
 )
 
-// View is what a node knows when it is to take over the server that Patroni runs there.
+// View holds the facts that decide whether a node may take over its server from Patroni.
 type View struct {
-	File      string // Patroni's configuration of this node
-	Name      string // of this node for Patroni, "" if File does not say it
-	Agent     string // where the REST API of this node's Patroni answers, "" if it does not
-	Paused    bool   // by the records of Patroni
-	Leader    string // by the same, "" if there is none
-	Standby   bool   // the server here is a standby
-	Created   bool   // pghad has a primary for this cluster
-	Cluster   string // pghad's name for it
-	Abandoned bool   // pghad had the server, and Patroni has started it since
+	File      string // the node's Patroni configuration file
+	Name      string // the node's name in Patroni; empty if File does not set it
+	Agent     string // the address of the local Patroni REST API; empty if it is not running
+	Paused    bool   // Patroni is in maintenance mode
+	Leader    string // Patroni's leader; empty if there is none
+	Standby   bool   // the local server is a standby
+	Created   bool   // the pghad cluster already exists
+	Cluster   string // the name of the pghad cluster
+	Abandoned bool   // Patroni has started the server since pghad last managed it
 }
 
-// Refusal says why the server cannot be taken over now, and what to do; "" if it can.
+// Refusal returns the reason why the server cannot be taken over now, with a hint. It returns an
+// empty string if the takeover may proceed.
 func (v View) Refusal() string {
 	switch {
 	case v.Abandoned:
-		return "Patroni has run this server since pghad did, so what pghad knows of it is old; run pghad migrate --undo, then start pghad again"
+		return "Patroni has managed this server since pghad last did, so pghad's state is outdated; run pghad migrate --undo, and then start pghad again"
 	case !v.Paused:
-		return "Patroni is not paused, and would replace the primary; run patronictl -c " + v.File + " pause --wait"
+		return "Patroni is not paused and would fail over; run patronictl -c " + v.File + " pause --wait"
 	case !v.Created && v.Leader != "" && v.Name != "" && v.Leader != v.Name:
-		return "the primary is on " + v.Leader + "; begin there, and come back when pghad runs there"
+		return "the primary is on " + v.Leader + "; migrate that node first, and retry here once pghad is running there"
 	case !v.Created && v.Standby:
-		return "the server here is a replica; begin on the node of the primary, and come back when pghad runs there"
+		return "this server is a replica; migrate the primary first, and retry here once pghad is running there"
 	case v.Created && !v.Standby:
-		return "the server here is a primary, and cluster " + v.Cluster + " has one already, perhaps of an attempt that was given up; " +
-			"if this one is right, run pghad migrate --undo on all nodes, then start pghad again here"
+		return "this server is a primary, but cluster " + v.Cluster + " already has one, possibly from an abandoned migration; " +
+			"if this server is the correct primary, run pghad migrate --undo on all nodes, and then start pghad here again"
 	case v.Agent != "":
-		return "Patroni still runs on this node (it answers at " + v.Agent + "); stop it, PostgreSQL goes on running: systemctl disable --now patroni"
+		return "Patroni is still running on this node (at " + v.Agent + "); stop it with systemctl disable --now patroni (PostgreSQL keeps running)"
 	}
 	return ""
 }
 
-// Look asks for what Patroni says of itself: its records by patronictl, which reaches any of its stores, and the
-// agent of this node by a connection.
-func Look(ctx context.Context, file string) (View, error) {
+// Inspect returns Patroni's state. It reads the cluster state with patronictl, which supports all
+// of Patroni's stores, and connects to the local REST API to detect a running Patroni.
+func Inspect(ctx context.Context, file string) (View, error) {
 	view := View{File: file}
-	data, err := os.ReadFile(file) //nolint:gosec // the user names the file
+	data, err := os.ReadFile(file) //nolint:gosec // the path comes from the configuration
 	if err != nil {
-		return view, fmt.Errorf("%w; write the path of Patroni's configuration, readable for the user of pghad", err)
+		return view, fmt.Errorf("%w; specify Patroni's configuration file, which must be readable by the pghad user", err)
 	}
 	own := tree{}
 	if err := yaml.Unmarshal(data, &own.values); err != nil {
-		return view, fmt.Errorf("%s: not valid YAML: %s", file, firstLine(err.Error()))
+		return view, fmt.Errorf("%s: invalid YAML: %s", file, firstLine(err.Error()))
 	}
 	view.Name = own.text("name")
 	var config, list []byte
 	var errConfig, errList error
-	var wait sync.WaitGroup // each starts a Python
+	var wait sync.WaitGroup // Each call starts a Python interpreter, which is slow.
 	wait.Go(func() { config, errConfig = patronictl(ctx, file, "show-config") })
 	wait.Go(func() { list, errList = patronictl(ctx, file, "list", "-f", "json") })
 	wait.Wait()
@@ -73,43 +74,43 @@ func Look(ctx context.Context, file string) (View, error) {
 	}
 	dynamic := tree{}
 	if err := yaml.Unmarshal(config, &dynamic.values); err != nil {
-		return view, fmt.Errorf("patronictl show-config: %s", firstLine(err.Error()))
+		return view, fmt.Errorf("could not parse the output of patronictl show-config: %s", firstLine(err.Error()))
 	}
-	view.Paused = dynamic.truth("pause")
+	view.Paused = dynamic.boolean("pause")
 	var members []struct {
 		Member string `json:"Member"`
 		Role   string `json:"Role"`
 	}
 	if err := json.Unmarshal(list, &members); err != nil {
-		return view, fmt.Errorf("patronictl list: %w", err)
+		return view, fmt.Errorf("could not parse the output of patronictl list: %w", err)
 	}
 	for _, member := range members {
 		if member.Role == "Leader" {
 			view.Leader = member.Member
 		}
 	}
-	if api := cmp.Or(own.text("restapi.connect_address"), own.text("restapi.listen")); answers(ctx, api) {
+	if api := cmp.Or(own.text("restapi.connect_address"), own.text("restapi.listen")); isListening(ctx, api) {
 		view.Agent = api
 	}
 	return view, nil
 }
 
-// patronictl runs a command of Patroni's own tool.
+// patronictl runs a patronictl command and returns its output.
 func patronictl(ctx context.Context, file string, args ...string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	text, err := exec.CommandContext(ctx, "patronictl", append([]string{"-c", file}, args...)...).Output() //nolint:gosec // the user names the file
+	text, err := exec.CommandContext(ctx, "patronictl", append([]string{"-c", file}, args...)...).Output() //nolint:gosec // the path comes from the configuration
 	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
 		return nil, fmt.Errorf("patronictl %s: %w: %s", strings.Join(args, " "), err, lastLine(string(failed.Stderr)))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the state of Patroni's cluster is not known: %w", err)
+		return nil, fmt.Errorf("could not determine the state of the Patroni cluster: %w", err)
 	}
 	return text, nil
 }
 
-// answers reports whether a program listens at an address.
-func answers(ctx context.Context, address string) bool {
+// isListening reports whether address accepts TCP connections.
+func isListening(ctx context.Context, address string) bool {
 	if address == "" {
 		return false
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// tree is a configuration of nested maps. It remembers what was read of it.
+// tree is a configuration of nested maps. It tracks which paths have been read.
 type tree struct {
 	values map[string]any
 	read   []string
@@ -22,13 +22,13 @@ func (t *tree) find(path string) any {
 	return at
 }
 
-// has reports whether there is something at path.
+// has reports whether path has a value.
 func (t *tree) has(path string) bool { return t.find(path) != nil }
 
-// skip counts what is at path, and below it, as read.
+// skip marks path and everything below it as read.
 func (t *tree) skip(path string) { t.read = append(t.read, path) }
 
-// text is the scalar at path, "" if there is none.
+// text returns the scalar at path, or an empty string.
 func (t *tree) text(path string) string {
 	t.skip(path)
 	switch v := t.find(path).(type) {
@@ -39,12 +39,12 @@ func (t *tree) text(path string) string {
 	}
 }
 
-// truth is a boolean in any of the ways in which YAML has it.
-func (t *tree) truth(path string) bool {
+// boolean returns the value at path, and accepts any YAML spelling of true.
+func (t *tree) boolean(path string) bool {
 	return slices.Contains([]string{"true", "yes", "on", "1"}, strings.ToLower(t.text(path)))
 }
 
-// list is the list at path; a text is one with commas.
+// list returns the list at path. A string is split at commas.
 func (t *tree) list(path string) []string {
 	t.skip(path)
 	items, is := t.find(path).([]any)
@@ -58,13 +58,13 @@ func (t *tree) list(path string) []string {
 	return texts
 }
 
-// names are the keys below path, sorted.
+// names returns the sorted keys below path.
 func (t *tree) names(path string) []string {
 	level, _ := t.find(path).(map[string]any)
 	return slices.Sorted(maps.Keys(level))
 }
 
-// unread are the highest paths of which nothing was read.
+// unread returns the topmost paths under which nothing has been read.
 func (t *tree) unread() []string {
 	var left []string
 	var walk func(prefix string, level map[string]any)

@@ -14,18 +14,18 @@ import (
 	"time"
 )
 
-// How long certificates are good. Nothing but the nodes of one cluster believes this authority, and a certificate that ends
-// stops the cluster: so they last longer than the machines.
+// These are the certificate lifetimes. They are meant to outlast the hardware, because an expired
+// certificate stops the cluster, and only the nodes of one cluster trust the CA.
 const (
 	authorityYears = 20
 	nodeYears      = 10
 )
 
-// superuser is the common name of the nodes' certificates. PostgreSQL takes it for the role that a client with such a
-// certificate may be: an administrator on one node can work on the primary of another.
+// superuser is the common name in node certificates. PostgreSQL's cert authentication uses it as
+// the role name, so an administrator on one node can connect to the primary on another.
 const superuser = "postgres"
 
-// authority signs the certificates of a cluster's nodes.
+// authority is the CA that signs the certificates of a cluster's nodes.
 type authority struct {
 	cert *x509.Certificate
 	key  crypto.Signer
@@ -34,7 +34,7 @@ type authority struct {
 func newAuthority(cluster string, now time.Time) (authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return authority{}, fmt.Errorf("make the key of the authority: %w", err)
+		return authority{}, fmt.Errorf("could not generate the CA key: %w", err)
 	}
 	template := &x509.Certificate{
 		Subject:  pkix.Name{Organization: []string{"pghad"}, CommonName: "cluster " + cluster},
@@ -44,7 +44,7 @@ func newAuthority(cluster string, now time.Time) (authority, error) {
 	return authority{cert, key}, err
 }
 
-// readAuthority reads an authority from PEM.
+// readAuthority loads a CA from its PEM certificate and key.
 func readAuthority(certificate, key []byte) (authority, error) {
 	cert, err := readCertificate(certificate)
 	if err != nil {
@@ -52,28 +52,29 @@ func readAuthority(certificate, key []byte) (authority, error) {
 	}
 	block, _ := pem.Decode(key)
 	if block == nil {
-		return authority{}, errors.New("the key of the authority is not in PEM form")
+		return authority{}, errors.New("the CA key is not in PEM format")
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
-		return authority{}, fmt.Errorf("the key of the authority: %w", err)
+		return authority{}, fmt.Errorf("invalid CA key: %w", err)
 	}
 	signer, ok := parsed.(crypto.Signer)
 	if public, is := cert.PublicKey.(interface{ Equal(crypto.PublicKey) bool }); !ok || !is || !public.Equal(signer.Public()) {
-		return authority{}, errors.New("the key is not that of the authority's certificate")
+		return authority{}, errors.New("the CA key does not match the CA certificate")
 	}
 	return authority{cert, signer}, nil
 }
 
-// issue makes a certificate for a node, with a new key. It is good for servers and for clients.
+// issue creates a new key and a certificate for a node, valid for both server and client
+// authentication.
 func (a authority) issue(cluster string, node Node, now time.Time) (certificate, key []byte, err error) {
 	own, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make the key of node %s: %w", node.Name, err)
+		return nil, nil, fmt.Errorf("could not generate the key of node %s: %w", node.Name, err)
 	}
 	template := &x509.Certificate{
 		Subject: pkix.Name{Organization: []string{cluster}, OrganizationalUnit: []string{node.Name}, CommonName: superuser},
-		// PostgreSQL 13 and 14 look for an address among the names.
+		// libpq 13 and 14 match IP addresses against the DNS names.
 		DNSNames: []string{node.Address, "localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback},
 		NotAfter: now.AddDate(nodeYears, 0, 0), KeyUsage: x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
@@ -92,13 +93,13 @@ func (a authority) issue(cluster string, node Node, now time.Time) (certificate,
 }
 
 func sign(template, parent *x509.Certificate, public crypto.PublicKey, signer crypto.Signer, now time.Time) (*x509.Certificate, error) {
-	template.NotBefore = now.Add(-time.Hour) // clocks differ
+	template.NotBefore = now.Add(-time.Hour) // Allow for clock skew.
 	if parent != template && template.NotAfter.After(parent.NotAfter) {
 		template.NotAfter = parent.NotAfter
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, public, signer)
 	if err != nil {
-		return nil, fmt.Errorf("sign a certificate: %w", err)
+		return nil, fmt.Errorf("could not sign the certificate: %w", err)
 	}
 	return x509.ParseCertificate(der)
 }
@@ -110,7 +111,7 @@ func encodeCertificate(cert *x509.Certificate) []byte {
 func encodeKey(key crypto.Signer) ([]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		return nil, fmt.Errorf("write a key: %w", err)
+		return nil, fmt.Errorf("could not encode the private key: %w", err)
 	}
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), nil
 }
@@ -118,7 +119,7 @@ func encodeKey(key crypto.Signer) ([]byte, error) {
 func readCertificate(text []byte) (*x509.Certificate, error) {
 	block, _ := pem.Decode(text)
 	if block == nil || block.Type != "CERTIFICATE" {
-		return nil, errors.New("no certificate in PEM form")
+		return nil, errors.New("no PEM certificate found")
 	}
 	return x509.ParseCertificate(block.Bytes)
 }

@@ -16,41 +16,41 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// Cluster is what is the same on all nodes. Its JSON is in bundles and beside the authority's key: fields are added, never
-// renamed or removed.
+// Cluster holds the settings that all nodes share. Its JSON is stored in join bundles and next to
+// the CA key, so fields may be added but never renamed or removed.
 type Cluster struct {
 	Name  string `json:"name"`
 	Nodes []Node `json:"nodes"`
 	Store Store  `json:"store"`
-	// Clients are the networks from which applications connect, as pg_hba.conf has them.
+	// Clients lists the networks that applications connect from, in pg_hba.conf syntax.
 	Clients []string `json:"clients"`
 }
 
-// Node is a node and the address at which the others and clients reach it.
+// Node is a node's name and the address at which other nodes and clients reach it.
 type Node struct {
 	Name    string `json:"name"`
 	Address string `json:"address"`
 }
 
-// Store says where the cluster's records are.
+// Store describes the store that holds the cluster's records.
 type Store struct {
 	Type      string   `json:"type"`
 	Endpoints []string `json:"endpoints,omitempty"`
-	Chroot    string   `json:"chroot,omitempty"`   // of ZooKeeper
-	Bucket    string   `json:"bucket,omitempty"`   // of S3
-	Table     string   `json:"table,omitempty"`    // of DynamoDB
-	Username  string   `json:"username,omitempty"` // its password is a file of each node
-	// Members are the nodes that run the embedded store.
+	Chroot    string   `json:"chroot,omitempty"`   // ZooKeeper only
+	Bucket    string   `json:"bucket,omitempty"`   // S3 only
+	Table     string   `json:"table,omitempty"`    // DynamoDB only
+	Username  string   `json:"username,omitempty"` // the password is in a file on each node
+	// Members lists the nodes that run the embedded etcd.
 	Members []string `json:"members,omitempty"`
 }
 
-// Ports of the members of an embedded store.
+// These are the ports of the embedded etcd.
 const (
 	clientPort = "2379"
 	peerPort   = "2380"
 )
 
-// ParseNodes reads "n1=10.0.0.11,n2=10.0.0.12".
+// ParseNodes parses a list such as "n1=10.0.0.11,n2=10.0.0.12".
 func ParseNodes(text string) ([]Node, error) {
 	var nodes []Node
 	for item := range strings.SplitSeq(text, ",") {
@@ -61,7 +61,7 @@ func ParseNodes(text string) ([]Node, error) {
 		}
 		for _, other := range nodes {
 			if other.Name == node.Name || other.Address == node.Address {
-				return nil, fmt.Errorf("nodes %s=%s and %s=%s: each node needs a name and an address of its own", other.Name, other.Address, node.Name, node.Address)
+				return nil, fmt.Errorf("nodes %s=%s and %s=%s conflict: each node needs a unique name and address", other.Name, other.Address, node.Name, node.Address)
 			}
 		}
 		nodes = append(nodes, node)
@@ -71,19 +71,20 @@ func ParseNodes(text string) ([]Node, error) {
 
 func (n Node) check() error {
 	if err := record.ValidName("node", n.Name); err != nil {
-		return fmt.Errorf("%w; write nodes like n1=10.0.0.11,n2=10.0.0.12", err)
+		return fmt.Errorf("%w; specify nodes as n1=10.0.0.11,n2=10.0.0.12", err)
 	}
 	ip, err := netip.ParseAddr(n.Address)
 	switch {
 	case err == nil && (ip.IsUnspecified() || ip.IsMulticast()):
-		return fmt.Errorf("node %s: %s is no address at which others reach it; write its own", n.Name, n.Address)
+		return fmt.Errorf("node %s: %s is a wildcard or multicast address; specify the node's own address", n.Name, n.Address)
 	case err != nil && (n.Address == "" || strings.ContainsAny(n.Address, ":/ \t'\"\\*") || strings.Trim(n.Address, "0123456789.") == ""):
-		return fmt.Errorf("node %s: %q is no IP address and no name of a machine; write %[1]s=10.0.0.11, without a port", n.Name, n.Address)
+		return fmt.Errorf("node %s: %q is not an IP address or host name; use the form %[1]s=10.0.0.11, without a port", n.Name, n.Address)
 	}
 	return nil
 }
 
-// ParseStore reads where the records are to be: "embedded", "consul", or an address like http://10.0.0.1:2379.
+// ParseStore parses a store specification: "embedded", "consul", or a URL such as
+// http://10.0.0.1:2379.
 func ParseStore(text string) (Store, error) {
 	scheme, rest, _ := strings.Cut(text, "://")
 	hosts, path, _ := strings.Cut(rest, "/")
@@ -108,11 +109,11 @@ func ParseStore(text string) (Store, error) {
 	case scheme == config.StoreDynamoDB && path == "":
 		return Store{Type: scheme, Table: hosts}, nil
 	}
-	return Store{}, fmt.Errorf("store %q is unknown: write embedded, http://HOST:2379 or https://HOST:2379 for etcd, zookeeper://HOST:2181/CHROOT, "+
-		"consul for the agent of each node, s3://BUCKET or dynamodb://TABLE, with commas between hosts", redact(text))
+	return Store{}, fmt.Errorf("invalid store %q: use embedded, http://HOST:2379 or https://HOST:2379 (etcd), zookeeper://HOST:2181/CHROOT, "+
+		"consul (the local Consul agent), s3://BUCKET or dynamodb://TABLE; separate multiple hosts with commas", redact(text))
 }
 
-// redact hides user and password in an address.
+// redact removes the user name and password from a URL.
 func redact(text string) string {
 	if at := strings.LastIndexByte(text, '@'); at >= 0 {
 		return "..." + text[at:]
@@ -120,15 +121,15 @@ func redact(text string) string {
 	return text
 }
 
-// complete checks the cluster as a whole, and chooses the members of an embedded store: its first node, and others up to an odd
-// number.
+// complete validates the cluster and chooses the members of an embedded etcd: the first node and
+// enough others to make an odd number, at most five.
 func (c *Cluster) complete(first Node) error {
 	if err := record.ValidName("cluster", c.Name); err != nil {
 		return err
 	}
 	for _, network := range c.Clients {
 		if _, err := netip.ParsePrefix(network); err != nil && network != sameNetwork {
-			return fmt.Errorf("%q is no network; write it like 10.0.0.0/24", network)
+			return fmt.Errorf("invalid network %q; use CIDR notation, such as 10.0.0.0/24", network)
 		}
 	}
 	if len(c.Clients) == 0 {
@@ -138,7 +139,7 @@ func (c *Cluster) complete(first Node) error {
 		return nil
 	}
 	if len(c.Nodes) == 2 {
-		return errors.New("with two nodes neither could go on without the other: the embedded store needs three or five; add a node, or name a store that runs elsewhere")
+		return errors.New("the embedded etcd needs three or five nodes, because with two it cannot survive the loss of either; add a node, or use an external store")
 	}
 	members := slices.DeleteFunc(slices.Clone(c.Nodes), func(n Node) bool { return n == first })
 	members = slices.Insert(members, 0, first)
@@ -147,7 +148,7 @@ func (c *Cluster) complete(first Node) error {
 	}
 	for _, node := range members[:len(members)-1+len(members)%2] {
 		if net.ParseIP(node.Address) == nil {
-			return fmt.Errorf("node %s: the embedded store listens at its address, and %s is a name; write the IP address", node.Name, node.Address)
+			return fmt.Errorf("node %s: the embedded etcd needs an IP address to listen on, but %s is a host name; specify the IP address", node.Name, node.Address)
 		}
 		c.Store.Members = append(c.Store.Members, node.Name)
 		c.Store.Endpoints = append(c.Store.Endpoints, serverURL(node.Address, clientPort))
@@ -155,14 +156,14 @@ func (c *Cluster) complete(first Node) error {
 	return nil
 }
 
-// sameNetwork is PostgreSQL's word for the networks that the server itself is in.
+// sameNetwork is the pg_hba.conf keyword for the subnets that the server is connected to.
 const sameNetwork = "samenet"
 
 func serverURL(host, port string) string {
 	return (&url.URL{Scheme: "https", Host: net.JoinHostPort(host, port)}).String()
 }
 
-// Find returns a node by its name.
+// Find returns the node with the given name.
 func (c *Cluster) Find(name string) (Node, error) {
 	var names []string
 	for _, node := range c.Nodes {
@@ -174,20 +175,20 @@ func (c *Cluster) Find(name string) (Node, error) {
 	return Node{}, fmt.Errorf("cluster %s has no node %q; its nodes are %s", c.Name, name, strings.Join(names, ", "))
 }
 
-// self is the node whose address this machine has: the first one, if it has several.
+// self returns the first node whose address belongs to this host.
 func (c *Cluster) self() (Node, error) {
 	var all []string
 	for _, node := range c.Nodes {
-		if isOwn(node.Address) {
+		if isLocal(node.Address) {
 			return node, nil
 		}
 		all = append(all, node.Address)
 	}
-	return Node{}, fmt.Errorf("this machine has none of the addresses %s; run init on one of the nodes", strings.Join(all, ", "))
+	return Node{}, fmt.Errorf("this host has none of the addresses %s; run init on one of the nodes", strings.Join(all, ", "))
 }
 
-// isOwn reports whether this machine has an address: whether something could listen there.
-func isOwn(address string) bool {
+// isLocal reports whether address belongs to this host, by trying to listen on it.
+func isLocal(address string) bool {
 	listener, err := net.Listen("tcp", net.JoinHostPort(address, "0"))
 	if err != nil {
 		return false
@@ -196,7 +197,7 @@ func isOwn(address string) bool {
 	return true
 }
 
-// Add names another node, or gives one that is there another address.
+// Add adds a node, or changes the address of an existing node.
 func (c *Cluster) Add(node Node) error {
 	if err := node.check(); err != nil {
 		return err
@@ -204,14 +205,14 @@ func (c *Cluster) Add(node Node) error {
 	at := slices.IndexFunc(c.Nodes, func(n Node) bool { return n.Name == node.Name })
 	for i, other := range c.Nodes {
 		if i != at && other.Address == node.Address {
-			return fmt.Errorf("%s is the address of node %s", node.Address, other.Name)
+			return fmt.Errorf("address %s is already used by node %s", node.Address, other.Name)
 		}
 	}
 	switch {
 	case at < 0:
 		c.Nodes = append(c.Nodes, node)
 	case c.Nodes[at].Address != node.Address && slices.Contains(c.Store.Members, node.Name):
-		return fmt.Errorf("node %s runs a member of the store at %s, which all nodes know by that address; add a node of another name at %s in its place",
+		return fmt.Errorf("cannot change the address of node %s, because all nodes refer to its embedded etcd member by the address %s; replace it with a new node at %s under a different name",
 			node.Name, c.Nodes[at].Address, node.Address)
 	default:
 		c.Nodes[at] = node
@@ -219,24 +220,25 @@ func (c *Cluster) Add(node Node) error {
 	return nil
 }
 
-// Database is the name of the first database where none is given.
+// database returns the default name of the application database.
 func (c *Cluster) database() string {
 	return cmp.Or(strings.ReplaceAll(c.Name, "-", "_"), "app")
 }
 
-// Silent are the other members of an embedded store that nothing answers for: it begins when all are there.
-func (c *Cluster) Silent(ctx context.Context, own string) []string {
-	var silent []string
+// UnreachableMembers returns the other members of the embedded etcd that do not accept connections.
+// A new store starts only when all members are running.
+func (c *Cluster) UnreachableMembers(ctx context.Context, own string) []string {
+	var unreachable []string
 	for _, node := range c.Nodes {
 		if node.Name == own || !slices.Contains(c.Store.Members, node.Name) {
 			continue
 		}
 		conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", net.JoinHostPort(node.Address, peerPort))
 		if err != nil {
-			silent = append(silent, node.Name)
+			unreachable = append(unreachable, node.Name)
 			continue
 		}
 		_ = conn.Close()
 	}
-	return silent
+	return unreachable
 }

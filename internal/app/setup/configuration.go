@@ -13,13 +13,13 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// configuration is the file of a node, as an administrator would write it.
-var configuration = template.Must(template.New("").Funcs(template.FuncMap{"q": quote, "list": quoteList}).Parse(`# Node {{.Node.Name}} of cluster {{.Cluster.Name}}. Every key: man pghad.yaml, or pghad help config. What is to be the same on all
-# nodes, like settings of PostgreSQL, is set once by pghad edit-config.
+// configuration is the template of a node's configuration file.
+var configuration = template.Must(template.New("").Funcs(template.FuncMap{"q": quote, "list": quoteList}).Parse(`# Node {{.Node.Name}} of cluster {{.Cluster.Name}}. See "man pghad.yaml" or "pghad help config" for all keys.
+# Use "pghad edit-config" for cluster-wide settings, such as PostgreSQL parameters.
 cluster: {{.Cluster.Name}}
 node: {{.Node.Name}}
 {{- if .Database}}
-bootstrap: true # this node creates the cluster, with a database for an application
+bootstrap: true # this node creates the cluster and the application database
 initdb:
   database: {{q .Database}}
   password_file: {{q (.File "database-password")}}
@@ -68,7 +68,7 @@ postgres:
   socket_dir: {{.SocketDir}}
 {{- end}}
   connect_address: {{q .Node.Address}}
-{{- if .Everywhere}}
+{{- if .ListenOnAll}}
   listen: '*'
 {{- end}}
   parameters:
@@ -82,13 +82,13 @@ postgres:
     sslcert: {{q (.File "node.crt")}}
     sslkey: {{q (.File "node.key")}}
   hba:
-    - hostssl all postgres all cert # pghad psql on the other nodes, by their certificates
+    - hostssl all postgres all cert # lets "pghad psql" on other nodes connect with the node certificate
 {{- range .Cluster.Clients}}
     - hostssl all all {{.}} scram-sha-256
 {{- end}}
 
 api:
-{{- if .Everywhere}}
+{{- if .ListenOnAll}}
   listen: 0.0.0.0:8008
 {{- end}}
   username: pghad
@@ -99,63 +99,65 @@ api:
     ca_file: {{q (.File "ca.crt")}}
 `))
 
-// page is what the template is filled from.
-type page struct {
+// templateData is the input of the configuration template.
+type templateData struct {
 	Cluster  *Cluster
 	Node     Node
-	Database string // of the node that creates the cluster, "" on the others
+	Database string // set only on the bootstrap node
 	place    Place
 	files    map[string]string
 }
 
-// File is the path of one of the node's files.
-func (p page) File(name string) string { return p.place.path(name) }
+// File returns the path of one of the node's files.
+func (p templateData) File(name string) string { return p.place.path(name) }
 
-// Has reports whether the node has a file.
-func (p page) Has(name string) bool { return p.files[name] != "" }
+// Has reports whether the node has the named file.
+func (p templateData) Has(name string) bool { return p.files[name] != "" }
 
-// DataDir is PostgreSQL's.
-func (p page) DataDir() string {
+// DataDir returns PostgreSQL's data directory.
+func (p templateData) DataDir() string {
 	if p.place.DataDir != "" {
 		return p.place.DataDir
 	}
 	return filepath.Join(p.place.Owner.Home, p.Cluster.Name)
 }
 
-// SocketDir is where psql looks, "" for a directory of pghad's own.
-func (p page) SocketDir() string { return p.place.socketDir() }
+// SocketDir returns psql's default socket directory, or an empty string to use pghad's own.
+func (p templateData) SocketDir() string { return p.place.socketDir() }
 
-// Everywhere reports whether servers listen at every address: a machine may have its own name for loopback.
-func (p page) Everywhere() bool { return net.ParseIP(p.Node.Address) == nil }
+// ListenOnAll reports whether the servers must listen on all addresses. That is the case if the
+// node's address is a host name, which may resolve to a loopback address locally.
+func (p templateData) ListenOnAll() bool { return net.ParseIP(p.Node.Address) == nil }
 
-// StoreType is dcs.type: nodes without a member use the embedded store as any etcd.
-func (p page) StoreType() string {
+// StoreType returns the value of dcs.type. Nodes that run no member use the embedded etcd like an
+// external one.
+func (p templateData) StoreType() string {
 	if p.Cluster.Store.Type == config.StoreEmbedded && p.Listen() == "" {
 		return config.StoreEtcd
 	}
 	return p.Cluster.Store.Type
 }
 
-// Listen is where this node's member of an embedded store listens, "" without one.
-func (p page) Listen() string {
+// Listen returns the client URL of this node's etcd member, or an empty string if it has none.
+func (p templateData) Listen() string {
 	if !slices.Contains(p.Cluster.Store.Members, p.Node.Name) {
 		return ""
 	}
 	return serverURL(p.Node.Address, clientPort)
 }
 
-// Members are those of the embedded store, each with the address for the others.
-func (p page) Members() []Node {
+// Members returns the members of the embedded etcd with their peer URLs.
+func (p templateData) Members() []Node {
 	var members []Node
 	for _, name := range p.Cluster.Store.Members {
-		node, _ := p.Cluster.Find(name) // is there
+		node, _ := p.Cluster.Find(name) // Every member is a node.
 		members = append(members, Node{name, serverURL(node.Address, peerPort)})
 	}
 	return members
 }
 
-// StoreTLS are the keys below dcs.tls, with their files.
-func (p page) StoreTLS() []Node {
+// StoreTLS returns the keys of the dcs.tls section with their file paths.
+func (p templateData) StoreTLS() []Node {
 	files := []Node{{"ca_file", "store-ca.crt"}, {"cert_file", "store.crt"}, {"key_file", "store.key"}}
 	if p.Cluster.Store.Type == config.StoreEmbedded {
 		files = []Node{{"ca_file", "ca.crt"}, {"cert_file", "node.crt"}, {"key_file", "node.key"}}
@@ -169,18 +171,18 @@ func (p page) StoreTLS() []Node {
 	return keys
 }
 
-func (p page) write() ([]byte, error) {
+func (p templateData) write() ([]byte, error) {
 	var out bytes.Buffer
 	if err := configuration.Execute(&out, p); err != nil {
-		return nil, fmt.Errorf("write the configuration: %w", err)
+		return nil, fmt.Errorf("could not generate the configuration: %w", err)
 	}
 	return out.Bytes(), nil
 }
 
-// plain are the texts that mean themselves in YAML, also within a list.
+// plain matches strings that need no quotes in YAML, even inside a list.
 var plain = regexp.MustCompile(`^[A-Za-z/][A-Za-z0-9/._:-]*$|^[0-9.]+\.[0-9.]+\.[0-9]+$`)
 
-// quote writes a text in YAML.
+// quote formats text as a YAML string.
 func quote(text string) string {
 	if plain.MatchString(text) && !slices.Contains([]string{"on", "off", "yes", "no", "true", "false", "null"}, strings.ToLower(text)) {
 		return text

@@ -1,7 +1,8 @@
-// Package setup makes what the nodes of a new cluster need before they can start: an authority and a certificate for
-// each node, passwords, and one configuration file a node.
+// Package setup generates the files that the nodes of a new cluster need: a CA, a certificate for
+// each node, passwords, and a configuration file for each node.
 //
-// New writes it for the first node. NewBundle has it for another one in a single file, from which Join writes it there.
-// The files of a node lie in a directory beside its configuration: /etc/pghad for /etc/pghad.yaml. No file that is there
-// is ever replaced, but for a certificate by a newer one of the same node.
+// New writes the files of the first node. NewBundle packs the files of another node into a join
+// bundle, and Join installs them there. A node's files are stored in a directory named after its
+// configuration file, such as /etc/pghad for /etc/pghad.yaml. Existing files are never overwritten,
+// except to renew the node's certificate.
 package setup

@@ -13,59 +13,62 @@ import (
 	"syscall"
 )
 
-// UsualFile is the configuration file that the package's systemd unit reads.
-const UsualFile = "/etc/pghad.yaml"
+// DefaultFile is the configuration file that the packaged systemd unit reads.
+const DefaultFile = "/etc/pghad.yaml"
 
-// Place is where a node's files are on this machine, and the user that pghad and PostgreSQL run as.
+// Place describes where a node's files are on this host, and the user that pghad and PostgreSQL run
+// as.
 type Place struct {
-	File    string // configuration
-	DataDir string // of PostgreSQL; "" is below the home directory of Owner
+	File    string // the configuration file
+	DataDir string // PostgreSQL's data directory; the default is under Owner.Home
 	Owner   Owner
 }
 
-// Owner is a user of this machine.
+// Owner is an operating system user.
 type Owner struct {
 	Name     string
 	Home     string
 	uid, gid int
-	other    bool // this process is root and has to become this user
+	other    bool // this process runs as root and must switch to this user
 }
 
-// NewPlace finds the user that PostgreSQL runs as: postgres for root, and oneself otherwise.
+// NewPlace returns a Place whose owner is postgres if the process runs as root, and otherwise the
+// current user.
 func NewPlace(file, dataDir string) (Place, error) {
 	account, err := user.Current()
 	root := os.Geteuid() == 0
 	if root {
 		if account, err = user.Lookup("postgres"); err != nil {
-			return Place{}, errors.New("there is no user postgres on this machine: install PostgreSQL first, on Debian by apt install postgresql")
+			return Place{}, errors.New("user postgres does not exist on this host; install PostgreSQL first (on Debian: apt install postgresql)")
 		}
 	}
 	if err != nil {
-		return Place{}, fmt.Errorf("own user: %w", err)
+		return Place{}, fmt.Errorf("could not determine the current user: %w", err)
 	}
 	uid, errUID := strconv.Atoi(account.Uid)
 	gid, errGID := strconv.Atoi(account.Gid)
 	if err := errors.Join(errUID, errGID); err != nil {
-		return Place{}, fmt.Errorf("user %s: %w", account.Username, err)
+		return Place{}, fmt.Errorf("invalid ID of user %s: %w", account.Username, err)
 	}
 	if file, err = filepath.Abs(file); err != nil {
-		return Place{}, fmt.Errorf("configuration file: %w", err)
+		return Place{}, fmt.Errorf("invalid configuration file path: %w", err)
 	}
 	if dataDir != "" && !filepath.IsAbs(dataDir) {
-		return Place{}, fmt.Errorf("data directory %s: write the path from the root, with / at the front", dataDir)
+		return Place{}, fmt.Errorf("data directory %s must be an absolute path", dataDir)
 	}
 	return Place{File: file, DataDir: dataDir, Owner: Owner{account.Username, account.HomeDir, uid, gid, root}}, nil
 }
 
-// Attributes are those of a process that runs as this user.
+// Attributes returns the attributes that make a child process run as this user.
 func (o Owner) Attributes() *syscall.SysProcAttr {
 	if !o.other {
 		return nil
 	}
-	return &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(o.uid), Gid: uint32(o.gid)}} //nolint:gosec // ids of the system
+	return &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(o.uid), Gid: uint32(o.gid)}} //nolint:gosec // user and group IDs fit in 32 bits
 }
 
-// Dir is the directory of the node's certificates and passwords: /etc/pghad for /etc/pghad.yaml.
+// Dir returns the directory for the node's certificates and passwords, such as /etc/pghad for
+// /etc/pghad.yaml.
 func (p Place) Dir() string {
 	if ending := filepath.Ext(p.File); ending != "" {
 		return strings.TrimSuffix(p.File, ending)
@@ -75,11 +78,12 @@ func (p Place) Dir() string {
 
 func (p Place) path(name string) string { return filepath.Join(p.Dir(), name) }
 
-// socketDir is where psql looks for the server. Only one server of a machine can have it: the node with the usual file.
+// socketDir returns psql's default socket directory if this node may use it, and otherwise an empty
+// string. Only one node per host may: the one with the default configuration file.
 func (p Place) socketDir() string {
 	const usual = "/var/run/postgresql"
 	info, err := os.Stat(usual)
-	if p.File != UsualFile || err != nil {
+	if p.File != DefaultFile || err != nil {
 		return ""
 	}
 	if status, ok := info.Sys().(*syscall.Stat_t); !ok || int(status.Uid) != p.Owner.uid {
@@ -88,27 +92,29 @@ func (p Place) socketDir() string {
 	return usual
 }
 
-// text is a file that is to be written.
-type text struct {
+// fileSpec describes a file to write.
+type fileSpec struct {
 	path    string
 	content []byte
-	private bool // only its owner may read it
-	root    bool // it belongs to root, and not to the user that pghad runs as
+	private bool // readable only by its owner
+	root    bool // owned by root instead of the pghad user
 }
 
-func (t text) mode() fs.FileMode {
-	if t.private {
+func (f fileSpec) mode() fs.FileMode {
+	if f.private {
 		return 0o600
 	}
 	return 0o644
 }
 
-// ErrExists is the kind of the error of a file that is there already. Nothing was changed.
-var ErrExists = errors.New("is there already")
+// ErrExists is wrapped by errors about a file that already exists. Nothing has been changed in that
+// case.
+var ErrExists = errors.New("already exists")
 
-// create writes new files and the directories that they need. Either all are there at the end, or none. undo removes them.
-func (p Place) create(files []text) (undo func(), err error) {
-	for _, file := range slices.Backward(files) { // the configuration first, which says most
+// create writes new files and creates their directories. After an error, it leaves none of them
+// behind. undo removes them.
+func (p Place) create(files []fileSpec) (undo func(), err error) {
+	for _, file := range slices.Backward(files) { // Check the configuration file first; its name is the most helpful.
 		if _, err := os.Lstat(file.path); err == nil {
 			return nil, fmt.Errorf("%s %w; nothing was changed", file.path, ErrExists)
 		}
@@ -116,7 +122,7 @@ func (p Place) create(files []text) (undo func(), err error) {
 	var made []string
 	undo = func() {
 		for _, path := range slices.Backward(made) {
-			_ = os.Remove(path) // a directory with other files stays
+			_ = os.Remove(path) // A directory that contains other files is kept.
 		}
 	}
 	for _, file := range files {
@@ -129,7 +135,7 @@ func (p Place) create(files []text) (undo func(), err error) {
 			}
 			err := os.MkdirAll(dir, mode)
 			if err == nil {
-				err = os.Chmod(dir, mode) // whatever the umask is
+				err = os.Chmod(dir, mode) // Override the umask.
 			}
 			if err != nil {
 				undo()
@@ -145,8 +151,8 @@ func (p Place) create(files []text) (undo func(), err error) {
 	return undo, nil
 }
 
-// replace puts a file in the place of one that may be there, in one step.
-func (p Place) replace(file text) error {
+// replace creates or replaces a file atomically.
+func (p Place) replace(file fileSpec) error {
 	final := file.path
 	file.path += ".new"
 	if err := p.write(file, os.O_TRUNC); err != nil {
@@ -155,13 +161,13 @@ func (p Place) replace(file text) error {
 	return os.Rename(file.path, final)
 }
 
-func (p Place) write(file text, flag int) (err error) {
+func (p Place) write(file fileSpec, flag int) (err error) {
 	out, err := os.OpenFile(file.path, os.O_WRONLY|os.O_CREATE|flag, file.mode())
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, out.Close()) }()
-	if err := out.Chmod(file.mode()); err != nil { // whatever the umask is
+	if err := out.Chmod(file.mode()); err != nil { // Override the umask.
 		return err
 	}
 	if !file.root && p.Owner.other {
@@ -175,10 +181,11 @@ func (p Place) write(file text, flag int) (err error) {
 	return out.Sync()
 }
 
-// WritePrivate writes a new file that only the user can read who has started this program, also by sudo.
+// WritePrivate writes a new file that only the invoking user can read. Under sudo, that is the user
+// who ran sudo.
 func WritePrivate(path string, content []byte, env []string) error {
 	if _, err := os.Lstat(path); err == nil {
-		return fmt.Errorf("%s %w: delete it if it is not needed; nothing was changed", path, ErrExists)
+		return fmt.Errorf("%s %w; delete it if it is no longer needed (nothing was changed)", path, ErrExists)
 	}
 	owner := map[string]int{}
 	for _, variable := range env {
@@ -189,5 +196,5 @@ func WritePrivate(path string, content []byte, env []string) error {
 	}
 	uid, sudo := owner["SUDO_UID"]
 	p := Place{Owner: Owner{uid: uid, gid: owner["SUDO_GID"], other: sudo && os.Geteuid() == 0}}
-	return p.write(text{path: path, content: content, private: true}, os.O_EXCL)
+	return p.write(fileSpec{path: path, content: content, private: true}, os.O_EXCL)
 }

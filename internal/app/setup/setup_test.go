@@ -24,19 +24,19 @@ func TestParseNodes(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                        `node name "": must have 1 to 48`,
 		"N1=10.0.0.11":            `node name "N1": must have 1 to 48`,
-		"n1":                      `node n1: "" is no IP address`,
-		"n1=10.0.0.11:5432":       `write n1=10.0.0.11, without a port`,
-		"n1=10.0.0":               `"10.0.0" is no IP address`,
-		"n1=0.0.0.0":              "others reach it",
-		"n1=10.0.0.1,n2=10.0.0.1": "each node needs a name and an address of its own",
-		"n1=10.0.0.1,n1=10.0.0.2": "each node needs a name and an address of its own",
+		"n1":                      `node n1: "" is not an IP address`,
+		"n1=10.0.0.11:5432":       `use the form n1=10.0.0.11, without a port`,
+		"n1=10.0.0":               `"10.0.0" is not an IP address`,
+		"n1=0.0.0.0":              "wildcard or multicast address",
+		"n1=10.0.0.1,n2=10.0.0.1": "each node needs a unique name and address",
+		"n1=10.0.0.1,n1=10.0.0.2": "each node needs a unique name and address",
 	} {
 		_, err := ParseNodes(text)
 		require.ErrorContains(t, err, want, text)
 	}
 }
 
-// place is one in a directory of its own.
+// place returns a Place in a new temporary directory.
 func place(t *testing.T) Place {
 	t.Helper()
 	dir := t.TempDir()
@@ -54,7 +54,8 @@ func clusterOf(t *testing.T, nodes, store string) Cluster {
 
 const three = "n1=127.0.0.1,n2=127.0.0.2,n3=127.0.0.3"
 
-// TestConfigurations: what is written for each kind of store and node is a configuration that a node takes.
+// TestConfigurations verifies that the generated configuration is valid for every kind of store and
+// node.
 func TestConfigurations(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
@@ -82,7 +83,7 @@ func TestConfigurations(t *testing.T) {
 			require.NoError(t, err)
 			node, err := bundle.Cluster.Find(tt.node)
 			require.NoError(t, err)
-			texts, err := here.files(page{&bundle.Cluster, node, "", here, bundle.Files})
+			texts, err := here.files(templateData{&bundle.Cluster, node, "", here, bundle.Files})
 			require.NoError(t, err)
 			_, err = here.create(texts)
 			require.NoError(t, err)
@@ -98,7 +99,8 @@ func TestConfigurations(t *testing.T) {
 	}
 }
 
-// TestStoreWithPassword: what a store demands that runs elsewhere goes to each node.
+// TestStoreWithPassword verifies that the credentials of an external store are installed on every
+// node.
 func TestStoreWithPassword(t *testing.T) {
 	t.Parallel()
 	here, there := place(t), place(t)
@@ -120,7 +122,8 @@ func TestStoreWithPassword(t *testing.T) {
 	}
 }
 
-// TestCertificates: nodes, and clients of each version of PostgreSQL, accept each other's certificates, and no other cluster's.
+// TestCertificates verifies that a node certificate is valid for servers and clients, works with
+// all libpq versions, and is not trusted by another cluster's CA.
 func TestCertificates(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -141,11 +144,12 @@ func TestCertificates(t *testing.T) {
 	}
 	_, err = cert.Verify(x509.VerifyOptions{Roots: others})
 	require.Error(t, err)
-	require.Contains(t, cert.DNSNames, "10.0.0.11", "libpq 14 compares addresses with names")
+	require.Contains(t, cert.DNSNames, "10.0.0.11", "libpq 14 matches IP addresses against DNS names")
 	require.Equal(t, "postgres", cert.Subject.CommonName)
 }
 
-// TestNothingIsOverwritten: a second run changes nothing, and one that fails leaves nothing.
+// TestNothingIsOverwritten verifies that a second run changes nothing and that a failed run leaves
+// no files behind.
 func TestNothingIsOverwritten(t *testing.T) {
 	t.Parallel()
 	here := place(t)
@@ -165,7 +169,7 @@ func TestNothingIsOverwritten(t *testing.T) {
 	undo()
 	require.Empty(t, contents(t, here))
 
-	require.NoError(t, os.MkdirAll(filepath.Join(here.Dir(), "node.key"), 0o755)) // in the way
+	require.NoError(t, os.MkdirAll(filepath.Join(here.Dir(), "node.key"), 0o755)) // a conflicting path
 	_, _, err = New(clusterOf(t, three, "embedded"), Options{Place: here, Now: time.Now()})
 	require.ErrorIs(t, err, ErrExists)
 	require.Empty(t, contents(t, here))
@@ -194,7 +198,7 @@ func contents(t *testing.T, of Place) map[string]content {
 	return found
 }
 
-// TestJoinAgain: a node that is there gets newer certificates, and nothing else.
+// TestJoinAgain verifies that joining again installs a newer certificate and changes nothing else.
 func TestJoinAgain(t *testing.T) {
 	t.Parallel()
 	here, there, now := place(t), place(t), time.Now()
@@ -233,13 +237,14 @@ func TestJoinAgain(t *testing.T) {
 
 	_, _, err = Join(bundle(Node{Name: "n3"}, 0), there)
 	require.ErrorIs(t, err, ErrExists)
-	require.ErrorContains(t, err, "for node n2 of cluster my-orders, and the bundle is for node n3")
+	require.ErrorContains(t, err, "for node n2 of cluster my-orders, but the bundle is for node n3")
 	_, _, err = Join(bundle(Node{Name: "n4", Address: "203.0.113.4"}, 0), place(t))
-	require.ErrorContains(t, err, "this machine does not have that address")
-	require.Len(t, bundle(Node{Name: "n4"}, 0).Cluster.Nodes, 4, "it is known from now on")
+	require.ErrorContains(t, err, "this host does not have that address")
+	require.Len(t, bundle(Node{Name: "n4"}, 0).Cluster.Nodes, 4, "the new node must be remembered")
 }
 
-// TestBundlesAreChecked: what no pghad has written is refused, and can name no file outside the node's directory.
+// TestBundlesAreChecked verifies that invalid bundles are rejected, including one with a path
+// outside the node's directory.
 func TestBundlesAreChecked(t *testing.T) {
 	t.Parallel()
 	here := place(t)
@@ -248,12 +253,12 @@ func TestBundlesAreChecked(t *testing.T) {
 	data, err := NewBundle(here, Node{Name: "n2"}, time.Now())
 	require.NoError(t, err)
 	for want, change := range map[string]func(*Bundle){
-		"which this version of pghad does not know": func(b *Bundle) { b.Format = 2 },
-		"holds a file":              func(b *Bundle) { b.Files["../../cron.d/x"] = "x" },
-		"api-password is missing":   func(b *Bundle) { delete(b.Files, "api-password") },
-		`has no node "x"`:           func(b *Bundle) { b.Node = "x" },
-		"certificate that cannot":   func(b *Bundle) { b.Files["node.crt"] = "x" },
-		"is no bundle: pghad init ": func(b *Bundle) { b.Format = 0 },
+		"has unsupported format":  func(b *Bundle) { b.Format = 2 },
+		"unexpected file":         func(b *Bundle) { b.Files["../../cron.d/x"] = "x" },
+		"api-password is missing": func(b *Bundle) { delete(b.Files, "api-password") },
+		`has no node "x"`:         func(b *Bundle) { b.Node = "x" },
+		"invalid certificate":     func(b *Bundle) { b.Files["node.crt"] = "x" },
+		"is not a join bundle":    func(b *Bundle) { b.Format = 0 },
 	} {
 		var b Bundle
 		require.NoError(t, json.Unmarshal(data, &b))
@@ -264,16 +269,16 @@ func TestBundlesAreChecked(t *testing.T) {
 		require.ErrorContains(t, err, want)
 	}
 	_, err = ReadBundle(data[:len(data)/2])
-	require.ErrorContains(t, err, "is no bundle")
+	require.ErrorContains(t, err, "is not a join bundle")
 }
 
-// TestClustersThatCannotBe: each is refused by one sentence.
-func TestClustersThatCannotBe(t *testing.T) {
+// TestInvalidClusters verifies the errors for invalid node lists and stores.
+func TestInvalidClusters(t *testing.T) {
 	t.Parallel()
 	for want, cluster := range map[string]Cluster{
-		"with two nodes neither could go on":      clusterOf(t, "n1=127.0.0.1,n2=127.0.0.2", "embedded"),
-		"write the IP address":                    clusterOf(t, "n1=localhost", "embedded"),
-		"this machine has none of the addresses ": clusterOf(t, "n1=203.0.113.1,n2=203.0.113.2", "consul"),
+		"needs three or five nodes":            clusterOf(t, "n1=127.0.0.1,n2=127.0.0.2", "embedded"),
+		"specify the IP address":               clusterOf(t, "n1=localhost", "embedded"),
+		"this host has none of the addresses ": clusterOf(t, "n1=203.0.113.1,n2=203.0.113.2", "consul"),
 	} {
 		here := place(t)
 		_, _, err := New(cluster, Options{Place: here, Now: time.Now()})
@@ -282,7 +287,7 @@ func TestClustersThatCannotBe(t *testing.T) {
 	}
 	for _, store := range []string{"", "redis://x", "http://", "http://user:secret@10.0.0.1:2379", "s3://a/b"} {
 		_, err := ParseStore(store)
-		require.ErrorContains(t, err, "is unknown: write embedded")
+		require.ErrorContains(t, err, "invalid store")
 		require.NotContains(t, err.Error(), "secret")
 	}
 	seven := clusterOf(t, three+",n4=127.0.0.4,n5=127.0.0.5,n6=127.0.0.6,n7=127.0.0.7", "embedded")

@@ -54,11 +54,11 @@ tags:
 callbacks:
   on_role_change: /usr/local/bin/vip
 
-# bootstrap.dcs.loop_wait: is left out: pghad's defaults replace a lost primary within 10 s; see timing in pghad help config
-# bootstrap.dcs.retry_timeout: is left out: pghad's defaults replace a lost primary within 10 s; see timing in pghad help config
-# bootstrap.dcs.ttl: is left out: pghad's defaults replace a lost primary within 10 s; see timing in pghad help config
-# bootstrap.dcs: is what the cluster began with; what patronictl edit-config has changed since is missing here (open /var/lib/postgresql/15/main/patroni.dynamic.json: no such file or directory), so run this on the node, as root
-# name: "DB1.example.org" is "db1-example-org" here: names consist of a-z, 0-9, - and _
+# bootstrap.dcs.loop_wait: was omitted; with its default timing, pghad replaces a failed primary within 10 s (see timing in pghad help config)
+# bootstrap.dcs.retry_timeout: was omitted; with its default timing, pghad replaces a failed primary within 10 s (see timing in pghad help config)
+# bootstrap.dcs.ttl: was omitted; with its default timing, pghad replaces a failed primary within 10 s (see timing in pghad help config)
+# bootstrap.dcs: holds only the initial settings; later changes made with patronictl edit-config could not be read (open /var/lib/postgresql/15/main/patroni.dynamic.json: no such file or directory); run this command on the node, as root
+# name: "DB1.example.org" was renamed to "db1-example-org", because names may contain only a-z, 0-9, - and _
 # postgresql.create_replica_method: has no equivalent
 # postgresql.pg_clonecluster: has no equivalent
-# restapi: has no user, and pghad's nodes ask each other there: api.username and api.password are new, and the same on all nodes
+# restapi: has no authentication, which pghad's nodes need among themselves; api.username and api.password were generated, and are the same on all nodes

@@ -24,7 +24,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// store is the store as clients see it.
+// store wraps a store client with test helpers.
 type store struct {
 	t *testing.T
 	dcs.Store
@@ -38,12 +38,12 @@ func openStore(t *testing.T, cfg *config.Config) store {
 	return store{t, s}
 }
 
-// said is a text that is read when a test has failed.
-type said struct{ text *string }
+// lazyString is a failure message that is evaluated only when it is printed.
+type lazyString struct{ text *string }
 
-func (s said) String() string { return *s.text }
+func (s lazyString) String() string { return *s.text }
 
-// put writes once the store takes it.
+// put writes a value, retrying until the store is available.
 func (s store) put(value string) {
 	s.t.Helper()
 	last := ""
@@ -53,7 +53,7 @@ func (s store) put(value string) {
 		_, err := dcs.Put(ctx, s, "/k", []byte(value))
 		last = fmt.Sprint(err)
 		return err == nil
-	}, patience, 10*time.Millisecond, "%v", said{&last})
+	}, eventTimeout, 10*time.Millisecond, "%v", lazyString{&last})
 }
 
 func (s store) has(value string) {
@@ -63,9 +63,9 @@ func (s store) has(value string) {
 	require.Equal(s.t, value, string(kv.Value))
 }
 
-// whole waits until so many members count, as etcd itself says, and none of those that are
-// gone. It returns their numbers by name.
-func whole(t *testing.T, cfg *config.Config, members int, gone ...uint64) map[string]uint64 {
+// awaitVoters waits until etcd reports exactly the given number of members, all of them voting and
+// none with an ID in gone. It returns their IDs by name.
+func awaitVoters(t *testing.T, cfg *config.Config, members int, gone ...uint64) map[string]uint64 {
 	t.Helper()
 	client, err := clientv3.New(clientv3.Config{Endpoints: cfg.DCS.Endpoints, Logger: zap.NewNop()})
 	require.NoError(t, err)
@@ -87,7 +87,7 @@ func whole(t *testing.T, cfg *config.Config, members int, gone ...uint64) map[st
 		}
 		last = fmt.Sprint(list.Members)
 		return len(ids) == members && len(list.Members) == members
-	}, patience, 50*time.Millisecond, "%v", said{&last})
+	}, eventTimeout, 50*time.Millisecond, "%v", lazyString{&last})
 	return ids
 }
 
@@ -96,64 +96,65 @@ func wipe(t *testing.T, cfg *config.Config) {
 	require.NoError(t, os.RemoveAll(cfg.DCS.Embedded.DataDir))
 }
 
-// TestReplacedMachine: it takes its place again by itself, and then another one may be lost.
-func TestReplacedMachine(t *testing.T) {
+// TestReplacedHost verifies that a member that lost its data rejoins automatically, and that the
+// cluster then tolerates another failure.
+func TestReplacedHost(t *testing.T) {
 	t.Parallel()
-	all := trio(t, "http")
+	all := threeNodes(t, "http")
 	stops := []func(){run(t, all[0]), run(t, all[1]), run(t, all[2])}
 	s := openStore(t, all[0])
 	s.put("one")
-	ids := whole(t, all[0], 3)
-	for i, cfg := range all { // also the one that has made the store
+	ids := awaitVoters(t, all[0], 3)
+	for i, cfg := range all { // including the member that generated the identity
 		stops[i]()
 		wipe(t, cfg)
 		s.put("without " + cfg.Node)
 		stops[i] = run(t, cfg)
-		ids = whole(t, cfg, 3, ids[cfg.Node])
+		ids = awaitVoters(t, cfg, 3, ids[cfg.Node])
 	}
 	stops[0]()
 	s.put("two")
 	s.has("two")
 }
 
-// TestOtherMembersMayHaveTheRecords: members without data make no store while one is
-// silent, nor beside one that has the records and no majority.
-func TestOtherMembersMayHaveTheRecords(t *testing.T) {
+// TestNoBootstrapWhileDataMayExist verifies that empty members do not create a new cluster while
+// another member is unreachable, or has data but no majority.
+func TestNoBootstrapWhileDataMayExist(t *testing.T) {
 	t.Parallel()
-	all := trio(t, "http")
+	all := threeNodes(t, "http")
 	stops := []func(){run(t, all[0]), run(t, all[1]), run(t, all[2])}
 	openStore(t, all[0]).put("one")
-	whole(t, all[0], 3)
+	awaitVoters(t, all[0], 3)
 	for i, cfg := range all {
 		stops[i]()
 		if i > 0 {
 			wipe(t, cfg)
 		}
 	}
-	first, said := logged(t, all[1])
+	first, log := runLogged(t, all[1])
 	defer first()
-	second, alsoSaid := logged(t, all[2])
+	second, otherLog := runLogged(t, all[2])
 	defer second()
 	require.Eventually(t, func() bool {
-		return strings.Contains(said(), "a to answer, which may have the records") && strings.Contains(alsoSaid(), "a to answer, which may have the records")
-	}, patience, 10*time.Millisecond)
+		return strings.Contains(log(), "a to respond") && strings.Contains(otherLog(), "a to respond")
+	}, eventTimeout, 10*time.Millisecond)
 	ended := make(chan error, 1)
 	go func() { ended <- runOnce(t, all[0]) }()
-	require.Eventually(t, func() bool { return strings.Contains(said(), "a majority of the members that have data") }, patience, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return strings.Contains(log(), "a majority of the members that have data") }, eventTimeout, 10*time.Millisecond)
 	require.NoDirExists(t, filepath.Join(all[1].DCS.Embedded.DataDir, "member", "wal"))
 	require.NoDirExists(t, filepath.Join(all[2].DCS.Embedded.DataDir, "member", "wal"))
 
-	// An operator has it go on with the data that is left. Its agent would start the member
-	// again, as this test does.
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	// The operator repairs the store from the remaining data. The test restarts the member, as its
+	// agent would.
+	ctx, cancel := context.WithTimeout(t.Context(), eventTimeout)
 	defer cancel()
-	require.ErrorContains(t, member.Repair(ctx, all[1]), "has no data of it; run this on a node that has")
+	require.ErrorContains(t, member.Repair(ctx, all[1]), "contains no etcd data")
 	done := make(chan error, 1)
 	go func() { done <- member.Repair(ctx, all[0]) }()
-	require.ErrorContains(t, <-ended, "an operator has it go on alone")
+	require.ErrorContains(t, <-ended, "requested repair or restore")
 	run(t, all[0])
 	require.NoError(t, <-done)
-	whole(t, all[0], 3)
+	awaitVoters(t, all[0], 3)
 	openStore(t, all[1]).has("one")
 	require.ErrorIs(t, member.Repair(ctx, all[0]), member.ErrMajority)
 
@@ -168,58 +169,60 @@ func TestOtherMembersMayHaveTheRecords(t *testing.T) {
 	require.ErrorContains(t, member.Remove(ctx, all[0], "d"), "no member of that name")
 }
 
-// TestThreeMembersBecomeFive: the new ones join, and then two of five may be lost.
+// TestThreeMembersBecomeFive verifies that two new members can join, and that the cluster then
+// tolerates two failures.
 func TestThreeMembersBecomeFive(t *testing.T) {
 	t.Parallel()
 	ports, err := testbed.FreePorts(10)
 	require.NoError(t, err)
 	names := []string{"a", "b", "c", "d", "e"}
 	var stops []func()
-	for _, cfg := range group(t, "http", ports, names[:3]) {
+	for _, cfg := range nodeConfigs(t, "http", ports, names[:3]) {
 		stops = append(stops, run(t, cfg))
 	}
-	all := group(t, "http", ports, names)
+	all := nodeConfigs(t, "http", ports, names)
 	s := openStore(t, all[0])
 	s.put("one")
 	run(t, all[3])
 	run(t, all[4])
-	whole(t, all[0], 5)
+	awaitVoters(t, all[0], 5)
 	stops[0]()
 	stops[1]()
 	s.put("two")
 	s.has("two")
 }
 
-// TestRemovedDataComesBack: a disk that was away belongs to a member that the others have
-// replaced; it is set aside, and the node joins anew.
+// TestRemovedDataComesBack verifies that a member that starts on the old disk of a replaced member
+// renames that data and rejoins.
 func TestRemovedDataComesBack(t *testing.T) {
 	t.Parallel()
-	all := trio(t, "http")
+	all := threeNodes(t, "http")
 	stops := []func(){run(t, all[0]), run(t, all[1]), run(t, all[2])}
 	s := openStore(t, all[0])
 	s.put("one")
-	ids := whole(t, all[0], 3)
+	ids := awaitVoters(t, all[0], 3)
 	dir := all[2].DCS.Embedded.DataDir
 	stops[2]()
 	require.NoError(t, os.Rename(dir, dir+".away"))
 	stops[2] = run(t, all[2])
-	ids = whole(t, all[0], 3, ids["c"])
+	ids = awaitVoters(t, all[0], 3, ids["c"])
 	stops[2]()
 	wipe(t, all[2])
 	require.NoError(t, os.Rename(dir+".away", dir))
 	s.put("two")
-	require.ErrorContains(t, runOnce(t, all[2]), "the others have removed it")
+	require.ErrorContains(t, runOnce(t, all[2]), "was removed from the cluster")
 	require.DirExists(t, filepath.Join(dir, "member.removed"))
 	run(t, all[2])
-	whole(t, all[0], 3, ids["c"])
+	awaitVoters(t, all[0], 3, ids["c"])
 	s.has("two")
 }
 
-// TestStoreOfTheFirstRelease: its members were all made at once, with numbers that follow
-// from their names. It opens whole, and a replaced machine joins it.
+// TestStoreOfTheFirstRelease verifies compatibility with a store from the first release, whose
+// member IDs were derived without an identity. The store must open intact and accept a replaced
+// host.
 func TestStoreOfTheFirstRelease(t *testing.T) {
 	t.Parallel()
-	all := trio(t, "http")
+	all := threeNodes(t, "http")
 	var initial []string
 	for _, cfg := range all {
 		initial = append(initial, cfg.Node+"="+cfg.DCS.Embedded.Members[cfg.Node])
@@ -241,17 +244,17 @@ func TestStoreOfTheFirstRelease(t *testing.T) {
 	}
 	s := openStore(t, all[0])
 	s.put("one")
-	ids := whole(t, all[0], 3)
-	// The others stay of the former version meanwhile.
+	ids := awaitVoters(t, all[0], 3)
+	// The other members still run the old version.
 	servers[2].Close()
 	wipe(t, all[2])
 	run(t, all[2])
-	whole(t, all[0], 3, ids["c"])
+	awaitVoters(t, all[0], 3, ids["c"])
 	servers[0].Close()
 	run(t, all[0])
-	whole(t, all[0], 3)
+	awaitVoters(t, all[0], 3)
 	servers[1].Close()
 	s.has("one")
 	run(t, all[1])
-	whole(t, all[0], 3)
+	awaitVoters(t, all[0], 3)
 }
