@@ -64,9 +64,9 @@ type NodeStatus struct {
 	AgentVersion string   // NodeConfig.Version
 	Settings     Settings // currently in effect
 	Timing       Timing
-	// Records contains the cluster's records as of ReadAt, the time by the node's clock of the last
-	// successful read from a store that was not stale. It is nil if there has been no such read.
-	// The caller must not modify it.
+	// Records contains the cluster's records as of ReadAt, the time by the node's clock at which
+	// a store that was not stale last returned or confirmed them. It is nil if the node has never
+	// read such a store. The caller must not modify it.
 	Records *record.Cluster
 	ReadAt  time.Time
 }
@@ -100,7 +100,7 @@ func (n *Node) announce(ctx context.Context, plan role.Plan, v observation) {
 	}
 	if v.storeErr == nil && v.staleReason == "" {
 		records := v.records
-		status.Records, status.ReadAt = &records, n.observer.idleCache.currentAt
+		status.Records, status.ReadAt = &records, n.observer.recordsAsOf()
 	}
 	if v.storeErr != nil {
 		status.StoreErr = v.storeErr.Error()

@@ -29,11 +29,12 @@ type idleCache struct {
 	watched atomic.Pointer[watched] // the last update from the watch; nil after an error
 
 	// Used only by the loop's goroutine.
-	server    pg.Status    // the last observed status, without positions
-	read      watched      // the result of the last read
-	currentAt time.Time    // when that result was last known to be current
-	wrote     dcs.Revision // the revision of the node's last write
-	at        time.Time    // when that write was sent
+	server      pg.Status    // the last observed status, without positions
+	read        watched      // the result of the last read
+	currentAt   time.Time    // when that result was last known to be current
+	confirmedAt time.Time    // the AsOf time of the last watch update that replaced a read
+	wrote       dcs.Revision // the revision of the node's last write
+	at          time.Time    // when that write was sent
 }
 
 // watched is a snapshot of the cluster's keys. The news field is computed on demand.
@@ -72,7 +73,20 @@ func (o *observer) cachedRecords(idle bool, server pg.Status) ([]dcs.KV, bool) {
 	if r.read.news == nil {
 		r.read.news = o.cfg.Reader.News(r.read.kvs)
 	}
-	return seen.kvs, seen.news.Equal(r.read.news)
+	if !seen.news.Equal(r.read.news) {
+		return nil, false
+	}
+	r.confirmedAt = seen.asOf
+	return seen.kvs, true
+}
+
+// recordsAsOf returns when the records of the last observation were last known to be current. An
+// idle node may not have read the store for much longer than that.
+func (o *observer) recordsAsOf() time.Time {
+	if r := &o.idleCache; r.confirmedAt.After(r.currentAt) {
+		return r.confirmedAt
+	}
+	return o.idleCache.currentAt
 }
 
 // otherNodes returns the other nodes according to the watch. It returns false if the store is

@@ -26,7 +26,7 @@ function size(bytes) {
 // severity maps a verdict code to the color of the status banner.
 function severity(code) {
   if (code === "accepting") return "good";
-  return code === "maintenance" ? "warn" : "bad";
+  return code === "standby" || code === "switching" ? "warn" : "bad";
 }
 
 function showVerdict(why) {
