@@ -22,6 +22,7 @@ func TestFence(t *testing.T) {
 	runOnOneServer(t, map[string]func(*testing.T, string, string){
 		"the lock stays held until the transaction ends": testOpenTransaction,
 		"a fenced key cannot move to another session":    testFencedMove,
+		"a release waits for the transaction":            testFencedRelease,
 		"database/sql and wrappers":                      testDatabaseSQL,
 		"read-only transaction":                          testReadOnlyTransaction,
 		"an idle transaction times out":                  testIdleTransaction,
@@ -47,6 +48,22 @@ func testOpenTransaction(t *testing.T, dsn, tables string) {
 	require.NoError(t, <-closed)
 	require.Greater(t, b.acquire(t, mailer).Token(), lease.Token())
 	require.ErrorIs(t, a.fence(t.Context(), tokenOnly{lease}), postgres.ErrNotHeld)
+}
+
+func testFencedRelease(t *testing.T, dsn, tables string) {
+	a, b := newClient(t, dsn, tables, time.Minute), newClient(t, dsn, tables, time.Minute)
+	a.acquire(t, "/jobs/other") // keeps the session open
+	lease := a.acquire(t, mailer)
+	tx := a.beginFenced(t, lease)
+	short, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	require.Error(t, lease.Release(short))
+	_, err := b.locker.TryAcquire(t.Context(), mailer, nil)
+	require.ErrorIs(t, err, lock.ErrHeld)
+
+	require.NoError(t, tx.Commit(t.Context()))
+	require.NoError(t, lease.Release(t.Context()))
+	b.acquire(t, mailer)
 }
 
 func testFencedMove(t *testing.T, dsn, tables string) {

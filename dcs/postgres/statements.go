@@ -33,6 +33,7 @@ const (
 	// same fencing tokens again after a failover or restore has lost its latest increments.
 	nextRevisionSQL = `UPDATE {head} SET revision = greatest(revision + 1, (date_part('epoch', clock_timestamp()) * 1e6)::bigint)
  WHERE format = {format}`
+	expiryDueSQL   = `EXISTS (SELECT FROM {sessions} WHERE ends <= clock_timestamp() OR ends > clock_timestamp() + ttl)`
 	knownFormatSQL = `(SELECT format FROM {head}) = {format}`
 
 	// failedGuardsSQL returns an array with the positions of the failing guards. Its parameters come
@@ -71,7 +72,7 @@ const (
  SELECT op.*, revision FROM fenced, op WHERE request <> ALL(failed) AND request <> ALL(requests)
 ){deletes}{puts}
 SELECT (SELECT format FROM {head}), coalesce(fenced.revision, 0), guards, lost, fenced.requests,
- EXISTS (SELECT FROM {sessions} WHERE ends <= clock_timestamp() OR ends > clock_timestamp() + ttl),
+ ` + expiryDueSQL + `,
  CASE WHEN fenced.revision > 0 AND NOT $5::int[] <@ (fenced.failed || fenced.requests) THEN pg_notify('{channel}', '') END
  FROM checked LEFT JOIN fenced ON true`
 
@@ -84,6 +85,33 @@ SELECT (SELECT format FROM {head}), coalesce(fenced.revision, 0), guards, lost, 
  SELECT key, value, revision, revision, nullif(session, '') FROM applied WHERE value IS NOT NULL
  ON CONFLICT (key) DO UPDATE SET value = excluded.value, revision = excluded.revision, session = excluded.session
 )`
+
+	// acquireSQL and releaseSQL are cheaper forms of writeSQL for a single acquisition or release.
+	// They return a row only if they have applied it, and leave all other cases to writeSQL.
+	//
+	// acquireSQL creates the keys $1 with the values $2 in session $3, if none of the keys exists.
+	acquireSQL = `WITH locked AS (
+ ` + nextRevisionSQL + ` AND revision = (SELECT revision FROM {head})
+ AND NOT EXISTS (SELECT FROM {keys} WHERE key = ANY($1::text[])) AND EXISTS (SELECT FROM {sessions} WHERE id = $3::text AND renewals >= 0)
+ RETURNING revision
+), written AS (
+ INSERT INTO {keys} (key, value, revision, created, session) SELECT unnest($1::text[]), unnest($2::bytea[]), revision, revision, $3::text FROM locked
+)
+SELECT revision, ` + expiryDueSQL + `, pg_notify('{channel}', '') FROM locked`
+
+	// releaseSQL deletes the keys $1 if all of them exist, none is fenced, and key $2 has the revision
+	// $3, the token $4 and the session $5. Referring to locked makes it lock the head row first.
+	releaseSQL = `WITH locked AS (
+ ` + nextRevisionSQL + ` AND revision = (SELECT revision FROM {head})
+ AND (SELECT k.revision = $3::bigint AND created = $4::bigint AND session = $5::text FROM {keys} k WHERE key = $2::text)
+ RETURNING revision
+), unfenced AS (
+ SELECT revision FROM locked WHERE cardinality($1::text[]) =
+  cardinality(ARRAY(SELECT true FROM {keys} WHERE key = ANY($1::text[]) AND locked.revision > 0 FOR UPDATE SKIP LOCKED))
+), deleted AS (
+ DELETE FROM {keys} WHERE key = ANY($1::text[]) AND EXISTS (SELECT FROM unfenced)
+)
+SELECT revision, false, pg_notify('{channel}', '') FROM unfenced`
 
 	// readSQL returns the keys in each range with the range's position. The first row reports
 	// whether the server is a standby, even if no key matches.
@@ -164,6 +192,7 @@ type statements struct {
 	read, check                       string
 	lockHead                          string
 	write, writePuts, writeDeletes    string
+	acquire, release                  string
 	newSession, renew                 string
 	sessions, sessionKeys             string
 	markExpired, extendOnce           string
@@ -197,6 +226,8 @@ func statementsFor(prefix string) statements {
 		write:        write(deletesSQL, putsSQL),
 		writePuts:    write("", putsSQL),
 		writeDeletes: write(deletesSQL, ""),
+		acquire:      fill(acquireSQL),
+		release:      fill(releaseSQL),
 
 		newSession:  fill("INSERT INTO {sessions} (id, ttl, renewals, ends, spared) VALUES ($1, $2, 0, clock_timestamp() + $2::interval, false)"),
 		renew:       fill(renewSQL),

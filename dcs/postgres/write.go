@@ -182,6 +182,11 @@ func (c *opColumns) add(request int, ops []dcs.Op) {
 
 // sendWrites commits a batch in one database transaction and one round trip.
 func (s *Store) sendWrites(ctx context.Context, conn *pgx.Conn, requests []*writeRequest, sent func()) error {
+	if len(requests) == 1 && s.lockFirst == 0 {
+		if applied, err := s.sendLockWrite(ctx, conn, requests[0], sent); applied || err != nil {
+			return err
+		}
+	}
 	var (
 		all    []int32
 		guards guardColumns
@@ -249,6 +254,44 @@ func (s *Store) sendWrites(ctx context.Context, conn *pgx.Conn, requests []*writ
 		}
 	}
 	return nil
+}
+
+// sendLockWrite tries to commit a Locker's acquisition or release with a specialized statement. It
+// returns false if the transaction has another form or was not applied for any reason.
+func (s *Store) sendLockWrite(ctx context.Context, conn *pgx.Conn, r *writeRequest, sent func()) (applied bool, err error) {
+	guards, ops := r.txn.If, r.txn.Then
+	if len(guards) == 0 || len(ops) == 0 {
+		return false, nil
+	}
+	var (
+		columns   opColumns
+		statement string
+		args      []any
+	)
+	columns.add(0, ops)
+	creates := func(g dcs.Guard, op dcs.Op) bool { return g.Absent && g.Key == op.Key && op.Session == ops[0].Session }
+	switch g := guards[0]; {
+	case ops[0].Session != "" && slices.EqualFunc(guards, ops, creates):
+		statement, args = s.sql.acquire, []any{columns.keys, columns.values, string(ops[0].Session)}
+	case len(guards) == 1 && !columns.hasPuts && g.Revision != 0 && g.Created != 0:
+		session := s.owned.sessionOf(g.Key, g.Revision)
+		statement, args = s.sql.release, []any{columns.keys, g.Key, bigint(g.Revision), bigint(g.Created), string(session)}
+	default:
+		return false, nil
+	}
+	pipeline := newTransaction()
+	pipeline.Queue(statement, args...).Query(func(rows pgx.Rows) error {
+		tag, err := pgx.ForEachRow(rows, []any{(*uint64)(&r.revision), &r.expiryDue, nil}, func() error { return nil })
+		applied = tag.RowsAffected() > 0
+		return err
+	})
+	sent()
+	if err := s.commitWithHead(ctx, conn, pipeline); err != nil || !applied {
+		return false, err
+	}
+	s.owned.apply(ops, r.revision)
+	s.watches.wake()
+	return true, nil
 }
 
 // commitWithHead commits a transaction that locks the head row.
