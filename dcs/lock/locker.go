@@ -26,6 +26,10 @@ const TwinSuffix = leasing.TwinSuffix // .twin
 // is left to later renewals or to the end of the session.
 const attempts = 3
 
+// maxConcurrentAttempts limits the attempts that Acquire calls make at once. Thousands of runnable
+// goroutines would otherwise delay the one that renews the session.
+const maxConcurrentAttempts = 500
+
 // LockerConfig configures a Locker. Only Store is required. Zero values select the defaults.
 //
 // A lease is valid until
@@ -122,6 +126,9 @@ type Locker struct {
 	// missing later, for example during a restore, are retried like any other outage.
 	authorized atomic.Bool
 
+	acquiring    atomic.Int64  // Acquire calls in progress
+	attemptSlots chan struct{} // semaphore for their attempts
+
 	workers taskGroup // expiry and renewal goroutines
 	holds   taskGroup // Hold calls in progress
 
@@ -166,6 +173,7 @@ func NewLocker(cfg LockerConfig) (*Locker, error) {
 	closing, cancel := context.WithCancelCause(context.Background())
 	return &Locker{
 		cfg: cfg, timing: timing, clocks: leasing.Clocks{Clock: cfg.Clock, Wall: cfg.Wall}, log: cfg.Logger, closing: closing, close: cancel,
+		attemptSlots: make(chan struct{}, maxConcurrentAttempts),
 	}, nil
 }
 
@@ -224,7 +232,11 @@ func (l *Locker) Acquire(ctx context.Context, key string, value []byte) (*Lease,
 	defer cancel(context.Canceled)
 	defer context.AfterFunc(l.closing, func() { cancel(ErrClosed) })()
 
+	l.acquiring.Add(1)
+	defer l.acquiring.Add(-1)
+
 	var updates <-chan dcs.Update
+	var seenHeld bool // the last update of the watch showed the lock as held
 	var reason error
 	waits := waitReporter{locker: l, key: key}
 	for try := 1; ; try++ {
@@ -234,7 +246,7 @@ func (l *Locker) Acquire(ctx context.Context, key string, value []byte) (*Lease,
 		case cause != nil:
 			return nil, fmt.Errorf("acquire %s: %w", key, cause)
 		}
-		lease, err := l.TryAcquire(ctx, key, value)
+		lease, err := l.throttledTryAcquire(ctx, key, value)
 		if waits.report(ctx, lease, err); err == nil || permanent(err) {
 			return lease, err
 		}
@@ -261,8 +273,25 @@ func (l *Locker) Acquire(ctx context.Context, key string, value []byte) (*Lease,
 		if updates == nil {
 			updates = l.cfg.Store.Watch(ctx, key)
 		}
-		updates = l.awaitFree(ctx, key, updates, pause)
+		// The timer is only a fallback for a watch that misses the release. With many waiters, skip
+		// some retries while the watch shows the lock as held, so that their total rate is bounded.
+		for skipped := int64(0); ; skipped++ {
+			updates = l.awaitFree(ctx, key, updates, pause, &seenHeld)
+			if updates == nil || !seenHeld || ctx.Err() != nil || skipped >= l.acquiring.Load()/maxConcurrentAttempts {
+				break
+			}
+		}
 	}
+}
+
+// throttledTryAcquire calls TryAcquire when fewer than maxConcurrentAttempts are in progress.
+func (l *Locker) throttledTryAcquire(ctx context.Context, key string, value []byte) (*Lease, error) {
+	select {
+	case l.attemptSlots <- struct{}{}:
+		defer func() { <-l.attemptSlots }()
+	case <-ctx.Done(): // TryAcquire reports the error without sending anything
+	}
+	return l.TryAcquire(ctx, key, value)
 }
 
 // permanent reports whether retrying after err is pointless.
@@ -274,7 +303,12 @@ func permanent(err error) bool {
 // returns the watch, or nil if the watch was closed. The order of simultaneous events does not
 // matter: the caller always checks ctx and then the lock, and an update that was already delivered
 // is always consumed.
-func (l *Locker) awaitFree(ctx context.Context, key string, updates <-chan dcs.Update, pause time.Duration) <-chan dcs.Update {
+//
+// It sets seenHeld to whether the last update showed the key.
+func (l *Locker) awaitFree(ctx context.Context, key string, updates <-chan dcs.Update, pause time.Duration, seenHeld *bool) <-chan dcs.Update {
+	showsKey := func(u dcs.Update) bool {
+		return u.Err == nil && slices.ContainsFunc(u.KVs, func(kv dcs.KV) bool { return kv.Key == key })
+	}
 	timer := l.cfg.Clock.Timer(pause)
 	defer timer.Stop()
 	for {
@@ -283,15 +317,16 @@ func (l *Locker) awaitFree(ctx context.Context, key string, updates <-chan dcs.U
 			if !open {
 				return nil
 			}
-			if u.Err == nil && !slices.ContainsFunc(u.KVs, func(kv dcs.KV) bool { return kv.Key == key }) {
+			if *seenHeld = showsKey(u); u.Err == nil && !*seenHeld {
 				return updates
 			}
 		case <-timer.C:
 			select {
-			case _, open := <-updates:
+			case u, open := <-updates:
 				if !open {
 					return nil
 				}
+				*seenHeld = showsKey(u)
 			default:
 			}
 			return updates

@@ -3,6 +3,7 @@ package lock_test
 import (
 	"context"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -19,9 +20,11 @@ import (
 type slowReadStore struct {
 	dcs.Store
 	rejecting atomic.Bool
+	reads     atomic.Int64
 }
 
 func (s *slowReadStore) Get(ctx context.Context, key string) (dcs.KV, error) {
+	s.reads.Add(1)
 	time.Sleep(20 * time.Millisecond)
 	return s.Store.Get(ctx, key)
 }
@@ -73,4 +76,38 @@ func TestManyLocks(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestManyWaiters verifies that many waiters retry less often, but still notice a release at once.
+func TestManyWaiters(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const locks = 1000
+		cluster := memory.New(memory.Config{})
+		defer cluster.Close()
+		store := &slowReadStore{Store: cluster.Client("b")}
+		holder, err := lock.New(lock.Config{Store: cluster.Client("a")})
+		require.NoError(t, err)
+		waiter, err := lock.New(lock.Config{Store: store})
+		require.NoError(t, err)
+		defer waiter.Close(context.Background()) //nolint:errcheck // test cleanup
+		var wg sync.WaitGroup
+		for i := range locks {
+			key := fmt.Sprintf("/tenants/%04d", i)
+			_, err := holder.Acquire(t.Context(), key, nil)
+			require.NoError(t, err)
+			wg.Go(func() {
+				if _, err := waiter.Acquire(t.Context(), key, nil); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		time.Sleep(30 * time.Second)
+		require.Less(t, store.reads.Load(), int64(7*locks), "a single waiter retries at least 10 times in 30 s")
+
+		released := time.Now()
+		require.NoError(t, holder.Close(t.Context()))
+		wg.Wait()
+		require.Less(t, time.Since(released), time.Second, "the retry timer takes at least 1.5 s")
+	})
 }

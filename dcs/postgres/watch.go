@@ -112,15 +112,15 @@ func (set *watchSet) wake() {
 }
 
 // predictConflict reports whether a guard requires the absence of a key that a watch last saw
-// present. It also returns the number of watched prefixes.
-func (set *watchSet) predictConflict(guards []dcs.Guard) (conflicts bool, watches int) {
+// present.
+func (set *watchSet) predictConflict(guards []dcs.Guard) bool {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	return slices.ContainsFunc(guards, func(g dcs.Guard) bool {
 		return g.Absent && slices.ContainsFunc(set.byPrefix[g.Key], func(w *watch) bool {
 			return w.current && len(w.last) > 0 && w.last[0].Key == g.Key
 		})
-	}), len(set.byPrefix)
+	})
 }
 
 // startPoll returns a read request for each watched prefix. If there is none, pollLoop must exit.

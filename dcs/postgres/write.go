@@ -61,25 +61,13 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 	if len(txn.Then) == 0 {
 		return 0, s.check(ctx, c, txn.If)
 	}
-	if conflicts, watches := s.watches.predictConflict(txn.If); conflicts {
+	if s.watches.predictConflict(txn.If) {
 		// The caller is waiting for a lock that is still held, and one query can confirm that.
-		s.alignWaiters(ctx, watches)
 		if err := s.check(ctx, c, txn.If); err != nil {
 			return 0, err
 		}
 	}
 	return s.write(ctx, c, txn)
-}
-
-// alignWaiters delays the periodic retry of a waiter until the next multiple of an interval, so that
-// thousands of waiters share a few queries. The interval grows with the number of watches.
-func (s *Store) alignWaiters(ctx context.Context, watches int) {
-	if watches < 100 {
-		return
-	}
-	interval := time.Duration(min(watches/100, 10)) * 10 * time.Millisecond
-	now := s.cfg.Clock.Now()
-	_ = timectx.Sleep(ctx, s.cfg.Clock, now.Truncate(interval).Add(interval).Sub(now)) // the next request reports the error
 }
 
 func sizeOf(txn dcs.Txn) (size int) {
