@@ -2,11 +2,13 @@ package pgctl_test
 
 import (
 	"fmt"
+	"os"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/prove"
+	"github.com/pghad/pghad/pg"
 )
 
 // TestZeroFillIsRestored verifies that wal_init_zero is disabled when a standby is pointed at an
@@ -39,4 +41,25 @@ func TestFollowRepeatedly(t *testing.T) {
 		})
 		require.Equal(t, "off", b.sql("SHOW wal_init_zero"), "streaming must start before the reload that restores wal_init_zero, which would also wake the postmaster")
 	}
+}
+
+// TestZeroFillLeavesAnEmptyDirectoryAlone covers a standby whose data was retired while
+// wal_init_zero was still disabled.
+func TestZeroFillLeavesAnEmptyDirectoryAlone(t *testing.T) {
+	t.Parallel()
+	a := newPrimary(t, "a")
+	b := newStandby(t, "b", a)
+	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))
+	require.NoError(t, b.Close())
+	require.NoError(t, os.Rename(b.cfg.DataDir, b.cfg.DataDir+".former-0"))
+	require.NoError(t, os.Mkdir(b.cfg.DataDir, 0o700))
+	owner, err := os.Stat(a.cfg.DataDir)
+	require.NoError(t, err)
+	require.NoError(t, chownLike(b.cfg.DataDir, owner))
+	b.open()
+
+	later := newStandby(t, "c", a) // its timer expires after that of b
+	later.await("wal_init_zero is re-enabled", func() bool { return later.sql("SHOW wal_init_zero") == "on" })
+	_, err = b.OnDisk(b.ctx())
+	require.ErrorIs(t, err, pg.ErrNoData)
 }

@@ -309,6 +309,11 @@ func (l *launcher) scheduleZeroFill() {
 			return // the server or controller is stopping; the next start reschedules this
 		}
 		defer done()
+		// The data may have been retired or lost. Configuration files in the empty directory would
+		// prevent a clone.
+		if l.data.checkComplete() != nil {
+			return
+		}
 		if err := l.config.change(ctx, func(s *conf.State) { s.SkipZeroFill = false }); err != nil {
 			l.log.Warn("could not restore wal_init_zero", "error", err.Error())
 		}
