@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -83,10 +84,9 @@ func (f *restoreFixture) promote(n *node, timeline pg.Timeline) {
 	f.primary = n
 }
 
-// branch replaces the primary by a point-in-time recovery.
+// branch replaces the retired primary by a point-in-time recovery.
 func (f *restoreFixture) branch(backup pgctl.Backup) {
 	f.t.Helper()
-	f.retire()
 	n := newNode(f.t, "b", twoPhase, f.archive.command)
 	require.NoError(f.t, n.Restore(n.ctx(), backup))
 	disk, err := n.OnDisk(n.ctx())
@@ -118,12 +118,14 @@ func TestRestoreChoosesTheTimelineOfTheTarget(t *testing.T) {
 	f.primary.sql("BEGIN; INSERT INTO t VALUES (4); CREATE TABLE u(); DROP TABLE u; PREPARE TRANSACTION 'p'")
 	prepared := f.primary.sql("SELECT transaction FROM pg_prepared_xacts")
 	f.primary.sql("COMMIT PREPARED 'p'")
-	beyond := f.primary.sql("SELECT clock_timestamp()")
+	f.retire()
+	beyond := time.Now().Format(time.RFC3339Nano)
 
 	f.branch(f.to("time", first.time))
 	f.primary.sql("SELECT pg_create_restore_point('twice')")
 	branched := f.insert("10")
 	f.insert("11")
+	f.retire()
 	f.branch(f.to("time", second.time))
 	f.insert("20")
 	f.retire()
