@@ -8,6 +8,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -39,8 +40,8 @@ func binariesToJoin(cfg *config.Config, now record.Cluster) (binDir string, err 
 	return "", nil
 }
 
-// majorOf returns the cluster's major version as reported by the primary, or else by any other
-// node. It returns 0 if the version is unknown.
+// majorOf returns the cluster's major version as reported by the primary, or else by the last data
+// replacement or any other node. It returns 0 if the version is unknown.
 func majorOf(cfg *config.Config, now record.Cluster) (major int) {
 	for _, h := range now.Members {
 		switch version := h.Value.Server / 10000; {
@@ -50,6 +51,10 @@ func majorOf(cfg *config.Config, now record.Cluster) (major int) {
 		default:
 			major = version
 		}
+	}
+	// Right after an upgrade or an undo, the primary is not running and other nodes may have old data.
+	if replaced := safeguard.LastReplacement(now).Major; replaced != 0 && !now.Follows() {
+		return replaced
 	}
 	return major
 }

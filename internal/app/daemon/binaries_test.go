@@ -39,6 +39,12 @@ func TestBinariesToJoin(t *testing.T) {
 	_, err = binariesToJoin(own, record.Cluster{})
 	require.NoError(t, err, "no cluster yet")
 
+	undone := running(980000)
+	undone.Generation.Value = record.Generation{Number: 2, Term: 4, Node: "d", Major: version / 10000}
+	undone.History.Value = record.History{{ID: 4, Primary: "d", Cause: record.CauseReplaced}}
+	_, err = binariesToJoin(own, undone)
+	require.NoError(t, err, "the last data replacement takes precedence over replicas")
+
 	// The version of existing data takes precedence over that of the other nodes.
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "data"), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "data", "PG_VERSION"), []byte("15\n"), 0o600))
