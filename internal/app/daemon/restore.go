@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
 // RestoreRequest holds the options of a point-in-time recovery.
@@ -32,6 +33,10 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 		return err
 	}
 	defer r.close()
+	// An empty data directory would get the newest installed binaries, which may not be the cluster's.
+	if version, err := major.Version(cfg.Postgres.DataDir); err == nil && r.cfg.Postgres.BinDir == "" {
+		r.cfg.Postgres.BinDir, _ = pgctl.FindBinDirOf(version) // the controller reports missing binaries
+	}
 	backup := request.Backup
 	backup.Command, backup.RestoreCommand, backup.Progress = fillTarget(cfg.Backup.Command, backup.Target, backup.Value), cfg.Backup.RestoreCommand, r.Say
 	target := cmp.Or(strings.TrimSpace(backup.Target+" "+backup.Value), "the end of the archive")
