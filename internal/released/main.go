@@ -1,16 +1,16 @@
-// Command released writes a Go file that uses every name of a module's public API. A
-// later version of the module is compatible if that file still compiles with it.
+// Command released generates a Go file that uses every name in a module's public API. A later
+// version of the module is compatible if that file still compiles.
 //
 //	go run ./internal/released VERSION [DIR]
 //
-// It writes the API of the checkout in DIR, by default this one, to api/released_test.go
-// beside it. Whatever compiles tests checks that file (go vet, go test, make test), and an
-// error there names what an existing program would miss. After each release write it anew.
+// It reads the API of the checkout in DIR, by default the current one, and writes
+// internal/released/api/released_test.go. Any command that compiles tests (go vet, go test, make
+// test) checks that file, and a compile error names what existing programs would be missing.
+// Regenerate the file after each release.
 //
-// The file follows names: a type that has moved is compatible if an alias is left in its
-// place. Texts that are constants keep their value, because files and stores have them.
-// For one that has changed the error is "duplicate key false", on the line that names it. The
-// file does not see what a function does.
+// The check is by name, so a type may move if it leaves an alias behind. String constants must keep
+// their values, because they appear in files and stores. A changed value causes the error
+// "duplicate key false" on the line that names the constant. Behavior is not checked.
 package main
 
 import (
@@ -45,7 +45,7 @@ func main() {
 	}
 }
 
-// write returns the file for the module in dir.
+// write generates the file for the module in dir.
 func write(dir, version string) ([]byte, error) {
 	public, exports, err := list(dir)
 	if err != nil {
@@ -53,7 +53,7 @@ func write(dir, version string) ([]byte, error) {
 	}
 	load := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
 		if exports[path] == "" {
-			return nil, fmt.Errorf("go list knows no package %s", path)
+			return nil, fmt.Errorf("go list did not report package %s", path)
 		}
 		return os.Open(exports[path])
 	})
@@ -68,7 +68,7 @@ func write(dir, version string) ([]byte, error) {
 	return f.text(version)
 }
 
-// listed is what go list says of a package.
+// listed holds the fields of go list's output that are needed.
 type listed struct {
 	ImportPath string `json:"ImportPath"`
 	Name       string `json:"Name"`
@@ -79,8 +79,8 @@ type listed struct {
 	} `json:"Module"`
 }
 
-// list returns the packages of the module in dir that its users can import, and of each
-// package where its compiled types are.
+// list returns the public packages of the module in dir, and the path of every package's export
+// data.
 func list(dir string) (public []string, exports map[string]string, err error) {
 	cmd := exec.Command("go", "list", "-export", "-deps", "-json=ImportPath,Name,Export,Module", "./...")
 	cmd.Dir = dir

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// released is the API of a library, as its first version has it.
+// released is the source of the first version of a library.
 const released = `package lib
 
 import "io"
@@ -43,7 +43,7 @@ type List[T any] struct{ All []T }
 func (l *List[V]) Add(v V) { l.All = append(l.All, v) }
 `
 
-// change is released with other lines in place of some.
+// change returns released with the given old and new pairs replaced.
 func change(pairs ...string) string { return strings.NewReplacer(pairs...).Replace(released) }
 
 func TestIncompatibleChangesAreNamed(t *testing.T) {
@@ -75,26 +75,26 @@ func TestIncompatibleChangesAreNamed(t *testing.T) {
 		"func (*Lock) Release(interface{ Write([]byte) (int, error) }, ...int) {}\n")
 	require.Contains(t, build(change("type Lock struct{ Name string }", "type Lock = moved.Lock", `import "io"`, `import "example.com/lib/moved"`,
 		"func (Lock) Key() string                   { return \"\" }\n", "", "func (*Lock) Release(w io.Writer, n ...int) {}\n", "")),
-		"cannot use (*lib.Lock).Release", "an alias is followed to what it stands for")
+		"cannot use (*lib.Lock).Release", "an alias must be resolved to its target")
 	put("moved/moved.go", "package moved\n\nimport \"io\"\n\ntype Lock struct{ Name, More string }\n\nfunc (Lock) Key() string { return \"\" }\n"+
 		"func (*Lock) Release(io.Writer, ...int) {}\n")
 	require.Empty(t, build(change("type Lock struct{ Name string }", "type Lock = moved.Lock", `import "io"`, `import "example.com/lib/moved"`,
 		"func (Lock) Key() string                   { return \"\" }\n", "", "func (*Lock) Release(w io.Writer, n ...int) {}\n", "",
-		"	sealed()", "	sealed()\n	More()", "const Limit", "func Added() {}\n\nconst Limit")), "a type has moved, and names have been added")
+		"	sealed()", "	sealed()\n	More()", "const Limit", "func Added() {}\n\nconst Limit")), "moving a type and adding names is compatible")
 
-	for _, broken := range []struct{ what, before, after, says string }{
+	for _, broken := range []struct{ what, before, after, want string }{
 		{"a function is removed", "func Removed()          {}", "", "undefined: lib.Removed"},
 		{"a signature is changed", "func Changed(n int) int { return n }", "func Changed(n int64) int { return 0 }", "cannot use lib.Changed"},
 		{"an interface that users implement has one more method", "([]byte, error) }", "([]byte, error); Close() error }", "does not implement lib.Store (missing method Close)"},
 		{"a method is removed from an interface", "	Get() int\n", "", "(missing method Get)"},
 		{"a constant has another type", "const Limit = 10", "const Limit = 10.5", "lib.Limit"},
-		{"a text has another value", `".old"`, `".new"`, "duplicate key false"},
+		{"a string constant has another value", `".old"`, `".new"`, "duplicate key false"},
 		{"a type has another underlying type", "type Size uint64", "type Size int64", "(type lib.Size) does not satisfy ~uint64"},
 		{"a field has another type", "Lock struct{ Name string }", "Lock struct{ Name []byte }", "&v.Name"},
 		{"a method needs a pointer", "func (Lock) Key()", "func (*Lock) Key()", "lib.Lock.Key"},
 		{"a variable is removed", "var ErrGone error", "", "undefined: lib.ErrGone"},
 		{"a generic method is renamed", "Add(v V)", "Append(v V)", "Add undefined"},
 	} {
-		require.Contains(t, build(change(broken.before, broken.after)), broken.says, broken.what)
+		require.Contains(t, build(change(broken.before, broken.after)), broken.want, broken.what)
 	}
 }

@@ -18,12 +18,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// update makes TestAPI write the snapshot instead of comparing with it.
-var update = flag.Bool("update", false, "write testdata/api.txt anew")
+// update makes TestAPI rewrite the snapshot instead of comparing against it.
+var update = flag.Bool("update", false, "rewrite testdata/api.txt")
 
-// TestAPI compares what go doc says of every public package with
-// testdata/api.txt, so that a change of the API is seen in review. After a
-// deliberate change run `make api` and commit the file with it.
+// TestAPI compares the exported declarations of every public package with testdata/api.txt, so that
+// API changes are visible in review. After a deliberate change, run `make api` and commit the file.
 func TestAPI(t *testing.T) {
 	t.Parallel()
 	var now strings.Builder
@@ -41,10 +40,10 @@ func TestAPI(t *testing.T) {
 		return
 	}
 	before, err := os.ReadFile(path)
-	require.NoError(t, err, "there is no snapshot of the API: make api writes it")
+	require.NoError(t, err, "the API snapshot is missing; create it with make api")
 	if changes := lineChanges(string(before), now.String()); len(changes) > 0 {
 		t.Errorf("the public API differs from testdata/api.txt.\n"+
-			"If that is on purpose: make api, and commit the file with the change.\n%s", strings.Join(changes, "\n"))
+			"If the change is intended, run make api and commit the file.\n%s", strings.Join(changes, "\n"))
 	}
 }
 
@@ -93,10 +92,9 @@ func public(p listed) bool {
 		!strings.HasPrefix(path, module+"/examples/")
 }
 
-// lineChanges returns what distinguishes two snapshots: packages that only one
-// has, and for the others the lines that only one has, each with its package,
-// at most 40 in all. Snapshots that differ only in the order of their lines give
-// one line that says so.
+// lineChanges returns up to 40 differences between two snapshots: added and removed packages, and
+// added and removed lines with their package. If only the order of the lines differs, it returns a
+// single line that says so.
 func lineChanges(before, after string) []string {
 	if before == after {
 		return nil
@@ -130,7 +128,7 @@ func lineChanges(before, after string) []string {
 	return changes
 }
 
-// byPackage returns the lines of each package that are not empty.
+// byPackage returns the non-empty lines of each package.
 func byPackage(text string) map[string][]string {
 	lines := make(map[string][]string)
 	var in string
@@ -146,7 +144,7 @@ func byPackage(text string) map[string][]string {
 	return lines
 }
 
-// without returns the lines less the others, counting repetitions.
+// without returns the multiset difference of lines and others.
 func without(lines, others []string) []string {
 	spare := make(map[string]int, len(others))
 	for _, line := range others {
@@ -179,7 +177,7 @@ func TestLineChanges(t *testing.T) {
 		{"changed", "==== p\na\nb\n", "==== p\na\nc\n", []string{"- p: b", "+ p: c"}},
 		{"new package", "==== p\na\n", "==== p\na\n==== q\na\n", []string{"+ package q"}},
 		{"removed package", "==== p\na\n==== q\na\n", "==== p\na\n", []string{"- package q"}},
-		{"one of two the same", "==== p\na\nb\na\n", "==== p\na\nb\n", []string{"- p: a"}},
+		{"duplicate line removed", "==== p\na\nb\na\n", "==== p\na\nb\n", []string{"- p: a"}},
 		{"order", "==== p\na\nb\n", "==== p\nb\na\n", []string{"(the same lines in another order)"}},
 	}
 	for _, test := range tests {

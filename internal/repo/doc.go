@@ -1,3 +1,3 @@
-// Package repo tests the repository as a whole: which package may import which,
-// and that the public API changes only on purpose. It has no code of its own.
+// Package repo contains tests of the repository as a whole, such as the import rules and the
+// snapshot of the public API. It has no other code.
 package repo

@@ -15,10 +15,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// module is the import path that the rules write as ".".
+// module is the import path that the rules abbreviate as ".".
 const module = "github.com/pghad/pghad"
 
-// listed is what the rules need to know of a package, as go list prints it.
+// listed holds the fields of go list's output that the rules need.
 type listed struct {
 	ImportPath string   `json:"ImportPath"`
 	Name       string   `json:"Name"`
@@ -28,16 +28,16 @@ type listed struct {
 	Deps       []string `json:"Deps"`    // direct and indirect, without tests
 }
 
-// root returns the directory of the module, and reads all its directories on
-// the way: go test caches a result by the files that the test itself has
-// opened, and what go list and go doc open it does not see.
+// root returns the module's directory. It also reads all subdirectories, because go test
+// invalidates cached results only for files that the test process itself opened, not for those that
+// go list opened.
 func root(t *testing.T) string {
 	t.Helper()
 	top, err := filepath.Abs(filepath.Join("..", ".."))
 	require.NoError(t, err)
 	err = filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil // removed since its directory was read
+			return nil // The entry was removed during the walk.
 		}
 		if err == nil && entry.IsDir() && path != top && (strings.HasPrefix(entry.Name(), ".") || entry.Name() == "bin") {
 			return fs.SkipDir
@@ -48,8 +48,8 @@ func root(t *testing.T) string {
 	return top
 }
 
-// list returns all packages of the module as they are built for goos, sorted by
-// import path. Packages that do not compile are listed too.
+// list returns all packages of the module as built for goos, sorted by import path. It includes
+// packages that do not compile.
 func list(t *testing.T, goos string) []listed {
 	t.Helper()
 	out := runGo(t, goos, "list", "-e", "-json=ImportPath,Name,Dir,GoFiles,Imports,Deps", "./...")
@@ -67,8 +67,8 @@ func list(t *testing.T, goos string) []listed {
 	return packages
 }
 
-// runGo runs a go command at the module's root for goos on amd64, without cgo,
-// so that the answer is the same on every machine.
+// runGo runs a go command in the module's root for goos on amd64 without cgo, so that the output is
+// the same on every host.
 func runGo(t *testing.T, goos string, args ...string) []byte {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", args...)

@@ -13,10 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// silenced finds the linters that a comment silences.
+// silenced matches the linter names in a suppression comment.
 var silenced = regexp.MustCompile(`//\s*nolint:([\w, -]+)`)
 
-// TestNolint refuses comments that silence a linter which is off: the linter itself reports none of them.
+// TestNolint rejects suppressions of disabled linters, which golangci-lint does not report.
 func TestNolint(t *testing.T) {
 	t.Parallel()
 	top := root(t)
@@ -43,7 +43,7 @@ func TestNolint(t *testing.T) {
 	}
 }
 
-// TestNolintIsRead checks the checker.
+// TestNolintIsRead tests silencesNothing.
 func TestNolintIsRead(t *testing.T) {
 	t.Parallel()
 	src := strings.Join([]string{
@@ -52,12 +52,12 @@ func TestNolintIsRead(t *testing.T) {
 		"//" + "nolint: lll // long",
 	}, "\n")
 	require.Equal(t, []string{
-		"2: wrapcheck is off in .golangci.yml: remove it from the nolint comment",
-		"3: lll is off in .golangci.yml: remove it from the nolint comment",
+		"2: wrapcheck is disabled in .golangci.yml; remove it from the nolint comment",
+		"3: lll is disabled in .golangci.yml; remove it from the nolint comment",
 	}, silencesNothing(src, []string{"wrapcheck", "lll"}))
 }
 
-// silencesNothing lists the lines of a file whose comments silence one of the linters that are off.
+// silencesNothing returns a finding for each suppression of a linter in off.
 func silencesNothing(src string, off []string) []string {
 	var findings []string
 	for n, line := range strings.Split(src, "\n") {
@@ -67,7 +67,7 @@ func silencesNothing(src string, off []string) []string {
 		}
 		for name := range strings.SplitSeq(match[1], ",") {
 			if name = strings.TrimSpace(name); slices.Contains(off, name) {
-				findings = append(findings, fmt.Sprintf("%d: %s is off in .golangci.yml: remove it from the nolint comment", n+1, name))
+				findings = append(findings, fmt.Sprintf("%d: %s is disabled in .golangci.yml; remove it from the nolint comment", n+1, name))
 			}
 		}
 	}

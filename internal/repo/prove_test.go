@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestProveHasEachPart: a test that `make test` leaves to a part of `make prove` is left to one
-// that there is, and says so in the form that scripts/prove looks for.
+// TestProveHasEachPart verifies that every call of prove.Only names an existing part of `make
+// prove`, in the form that scripts/prove searches for.
 func TestProveHasEachPart(t *testing.T) {
 	t.Parallel()
 	out, err := exec.CommandContext(t.Context(), filepath.Join(root(t), "scripts", "prove"), "--list").Output()
@@ -33,7 +33,7 @@ func TestProveHasEachPart(t *testing.T) {
 			return err
 		}
 		calls := left.FindAllStringSubmatch(string(text), -1)
-		require.Len(t, calls, strings.Count(string(text), "prove.Only("), "%s: prove.Only(t, \"PART\") stands at the beginning of a test function", path)
+		require.Len(t, calls, strings.Count(string(text), "prove.Only("), "%s: prove.Only(t, \"PART\") must be at the start of a test function", path)
 		for _, call := range calls {
 			require.True(t, parts[call[1]], "%s: scripts/prove has no part %q", path, call[1])
 		}

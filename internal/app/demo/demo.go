@@ -2,17 +2,16 @@ package demo
 
 import "context"
 
-// Run plays Options.Script and prints its result, or shows the cluster live
-// until the key q or the end of ctx. The error is about the demo itself; what
-// the cluster did wrong is in the result, which is not OK then. The caller ends
-// ctx on an interrupt.
+// Run runs Options.Script and prints its result. Without a script, it shows the cluster live until
+// the user presses q or ctx is canceled. An error means that the demo itself failed; a failure of
+// the cluster is reported in the result. The caller should cancel ctx on an interrupt.
 func Run(ctx context.Context, o Options) (Result, error) {
 	o, err := o.withDefaults()
 	if err != nil {
 		return Result{}, err
 	}
 	if o.Script == "" {
-		return show(ctx, o)
+		return runLive(ctx, o)
 	}
 	result, err := playScript(ctx, o)
 	result.DCS, result.DCSMembers = o.DCS, o.DCSMembers

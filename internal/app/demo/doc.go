@@ -1,19 +1,16 @@
-// Package demo is a highly available cluster on one machine with nothing to
-// configure: three nodes that are this very program (`run -c FILE`), a
-// configuration store, and clients that write and remember what they were
-// promised. The store is an etcd that is this very program too, or one or three
-// processes of the etcd or of the ZooKeeper that is installed.
+// Package demo runs a highly available cluster on one host, without any configuration. It consists
+// of three nodes that are child processes of this executable (`run -c FILE`), a store, and clients
+// that write rows and record which ones were acknowledged. The store is an etcd built into this
+// executable, or one or three processes of an installed etcd or ZooKeeper. Optionally, the clients
+// connect through HAProxy, as an application would.
 //
-// On request clients reach the primary through HAProxy, as an application would.
+// Run either shows the cluster live or runs a script, which injects a fault and ends with a
+// verdict. The verdict comes from package workload, which does not trust the agents: it compares
+// the acknowledged writes with the rows on every node. A script can have more expectations, for
+// example that no write fails or that no node needs a rewind. Unmet expectations are listed in the
+// result, whose verdict is then "broken".
 //
-// Run shows it live, or plays a script: one fault, and a verdict at the end. The
-// verdict comes from package workload, which trusts no agent: it compares what
-// was acknowledged with the rows on every node. A script may promise more, for
-// example that clients notice nothing, or that no node had to be rewound; what
-// of that did not hold is said in the result, and its verdict is broken.
-//
-// All files are in one temporary directory. It is removed at the end, and so is
-// every process, also after an interrupt. If the demo is killed, another child,
-// the sweeper, sees its standard input end, waits a moment for the nodes to stop,
-// and removes what is left.
+// All files are in one temporary directory. The directory and all processes are removed at the end,
+// even after an interrupt. If the demo is killed, a child process called the sweeper sees its
+// standard input close, waits briefly for the nodes to stop, and removes whatever is left.
 package demo

@@ -14,19 +14,19 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// EtcdOptions configure the child process that is etcd.
+// EtcdOptions configures the etcd child process.
 type EtcdOptions struct {
-	// Dir is the directory of the demo. The data is in its folder etcd.
+	// Dir is the demo's directory. The data is stored in its etcd subdirectory.
 	Dir string
-	// ClientURL is where it listens: http://127.0.0.1:PORT.
+	// ClientURL is the listen address, in the form http://127.0.0.1:PORT.
 	ClientURL string
 }
 
-// RunEtcd is the hidden command demo-etcd: an etcd of one member, on whatever
-// data is there, until ctx ends.
+// RunEtcd implements the hidden demo-etcd command. It runs a single-member etcd until ctx is
+// canceled, and reuses any existing data.
 func RunEtcd(ctx context.Context, o EtcdOptions) error {
 	if o.Dir == "" || o.ClientURL == "" {
-		return errors.New("demo-etcd is for the demo's own use; it needs --dir and --client-url")
+		return errors.New("demo-etcd is internal to the demo; it requires --dir and --client-url")
 	}
 	config, err := etcdConfig(filepath.Join(o.Dir, "etcd"), o.ClientURL)
 	if err != nil {
@@ -34,7 +34,7 @@ func RunEtcd(ctx context.Context, o EtcdOptions) error {
 	}
 	server, err := embed.StartEtcd(config)
 	if err != nil {
-		return fmt.Errorf("start etcd: %w", err)
+		return fmt.Errorf("could not start etcd: %w", err)
 	}
 	defer server.Close()
 	select {
@@ -45,13 +45,14 @@ func RunEtcd(ctx context.Context, o EtcdOptions) error {
 	}
 }
 
-// etcdConfig is an etcd that elects itself at once and grants short leases.
+// etcdConfig returns the configuration of an etcd that elects itself quickly and grants short
+// leases.
 func etcdConfig(dir, client string) (*embed.Config, error) {
 	clientURL, err := url.Parse(client)
 	if err != nil {
-		return nil, fmt.Errorf("client URL: %w", err)
+		return nil, fmt.Errorf("invalid client URL: %w", err)
 	}
-	// No client may connect there: the member is alone.
+	// A single member has no peers, so any port will do.
 	peerURL := url.URL{Scheme: "http", Host: "127.0.0.1:0"}
 	config := embed.NewConfig()
 	config.Name = "demo"
@@ -65,20 +66,21 @@ func etcdConfig(dir, client string) (*embed.Config, error) {
 	return config, nil
 }
 
-// newEmbeddedEtcd is a store of one etcd in a process of this program, which does not run yet.
+// newEmbeddedEtcd returns a single-member etcd that runs as a child process of program. It is not
+// started yet.
 func newEmbeddedEtcd(program, dir string) (*testbed.Store, error) {
 	ports, err := testbed.FreePorts(1)
 	if err != nil {
 		return nil, err
 	}
 	url, folder := fmt.Sprintf("http://127.0.0.1:%d", ports[0]), filepath.Join(dir, "etcd")
-	if err := os.Mkdir(folder, 0o700); err != nil { //nolint:gosec // a folder of our own directory
-		return nil, fmt.Errorf("prepare etcd: %w", err)
+	if err := os.Mkdir(folder, 0o700); err != nil { //nolint:gosec // inside the demo's own directory
+		return nil, fmt.Errorf("could not create the etcd directory: %w", err)
 	}
 	return testbed.StoreOf(testbed.StoreEtcd, []string{url}, testbed.NewServer(testbed.ServerConfig{
 		Name: "etcd", Log: filepath.Join(folder, "etcd.log"),
 		Command: func() (*exec.Cmd, error) {
-			cmd := exec.Command(program, "demo-etcd", "--dir", dir, "--client-url", url) //nolint:gosec // this program
+			cmd := exec.Command(program, "demo-etcd", "--dir", dir, "--client-url", url) //nolint:gosec // the pghad executable
 			cmd.Dir = "/"
 			return cmd, nil
 		},

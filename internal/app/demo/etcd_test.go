@@ -18,11 +18,11 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// patience bounds the wait for events that come within seconds.
-const patience = 30 * time.Second
+// eventTimeout limits waits for events that normally take seconds.
+const eventTimeout = 30 * time.Second
 
-// TestMain is also the program that the tests start: as the children of a demo,
-// and as a demo that starts them and dies.
+// TestMain lets the test binary act as the demo's child processes, and as a demo that starts them
+// and then dies.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "demo-etcd" {
 		os.Exit(exitCode(etcdMain(os.Args[2:])))
@@ -62,8 +62,8 @@ func sweepMain(args []string) error {
 	return RunSweep(context.Background(), SweepOptions{Dir: *dir, Grace: 100 * time.Millisecond})
 }
 
-// startAndDie starts the children of a demo, freezes its etcd and another process
-// that works in the directory, and ends without ending them.
+// startAndDie starts the demo's children, freezes etcd and another process in the directory, and
+// exits without cleaning up.
 func startAndDie(dir string) error {
 	program, err := os.Executable()
 	if err != nil {
@@ -76,7 +76,7 @@ func startAndDie(dir string) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), eventTimeout)
 	defer cancel()
 	if err := e.Start(ctx); err != nil {
 		return err
@@ -104,19 +104,19 @@ func TestEverythingIsSweptWhenTheDemoDies(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := os.Stat(dir)
 		return errors.Is(err, os.ErrNotExist)
-	}, patience, 10*time.Millisecond, "the directory is removed")
-	require.NoError(t, testbed.Sweep(t.Context(), dir), "and nothing works in it any more")
+	}, eventTimeout, 10*time.Millisecond, "the directory must be removed")
+	require.NoError(t, testbed.Sweep(t.Context(), dir), "no process may remain in the directory")
 }
 
-// What was written before is there again, at the same address, whether etcd was
-// killed or stood still.
+// TestEtcdComesBack verifies that etcd serves the same data at the same address after it was killed
+// or frozen.
 func TestEtcdComesBack(t *testing.T) {
 	t.Parallel()
 	program, err := os.Executable()
 	require.NoError(t, err)
 	e, err := newEmbeddedEtcd(program, testbed.Dir(t))
 	require.NoError(t, err)
-	require.NoError(t, e.Kill(), "nothing runs yet")
+	require.NoError(t, e.Kill(), "killing an etcd that was never started must succeed")
 	require.NoError(t, e.Start(t.Context()))
 	t.Cleanup(func() { require.NoError(t, e.Kill()) })
 	store, err := e.Open(t.Context())
@@ -135,15 +135,15 @@ func TestEtcdComesBack(t *testing.T) {
 	require.NoError(t, e.Pause())
 	soon, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	require.ErrorIs(t, testbed.EtcdHealth(soon, e.Endpoints[0]), context.DeadlineExceeded, "it accepts, and does not answer")
+	require.ErrorIs(t, testbed.EtcdHealth(soon, e.Endpoints[0]), context.DeadlineExceeded, "a frozen etcd accepts connections but does not respond")
 	require.NoError(t, e.Resume())
 	require.NoError(t, e.AwaitServing(t.Context()))
 	require.NoError(t, e.Pause())
-	require.NoError(t, e.Kill(), "also while it stands still")
+	require.NoError(t, e.Kill(), "killing a frozen etcd must succeed")
 }
 
-func TestChildrenWantTheirFlags(t *testing.T) {
+func TestChildrenRequireFlags(t *testing.T) {
 	t.Parallel()
-	require.ErrorContains(t, RunEtcd(t.Context(), EtcdOptions{}), "it needs --dir and --client-url")
-	require.ErrorContains(t, RunSweep(t.Context(), SweepOptions{}), "it needs --dir")
+	require.ErrorContains(t, RunEtcd(t.Context(), EtcdOptions{}), "it requires --dir and --client-url")
+	require.ErrorContains(t, RunSweep(t.Context(), SweepOptions{}), "it requires --dir")
 }

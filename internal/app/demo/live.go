@@ -16,35 +16,35 @@ import (
 )
 
 const (
-	redraw     = 200 * time.Millisecond // of the live picture
-	plainEvery = time.Second            // of lines where there is no terminal
-	eventLines = 8
+	redrawInterval = 200 * time.Millisecond // on a terminal
+	plainInterval  = time.Second            // between status lines without a terminal
+	eventLines     = 8
 )
 
-// live is a demo that a person watches.
+// live is the state of the interactive demo.
 type live struct {
 	*stage
-	out      io.Writer
-	terminal bool
-	killed   string // the node that r starts again
-	first    string // the first leader
-	leader   string // last seen
-	blind    bool   // the store is killed
-	cut      bool   // HAProxy is stopped
-	seen     clusterview.View
-	moving   chan error // the end of a switchover; nil: none runs
-	starting chan error // the end of the store's start; nil: it is not being started
-	gaps     int        // told
-	printed  int        // events already printed where there is no terminal
-	before   workload.Counts
-	at       time.Time
+	out         io.Writer
+	terminal    bool
+	killed      string // the node that the r key restarts
+	first       string // the initial leader
+	leader      string // the last leader seen
+	storeDown   bool   // the store has been killed
+	haproxyDown bool   // HAProxy has been stopped
+	seen        clusterview.View
+	moving      chan error // the result of the running switchover, or nil
+	starting    chan error // the result of starting the store, or nil
+	gaps        int        // the number of outages already reported
+	printed     int        // the number of events already printed without a terminal
+	before      workload.Counts
+	at          time.Time
 }
 
-// show plays no script: it shows the cluster until q or the end of ctx, and then
-// checks what was promised.
-func show(ctx context.Context, o Options) (Result, error) {
+// runLive shows the cluster until the user presses q or ctx is canceled, and then verifies the
+// acknowledged writes.
+func runLive(ctx context.Context, o Options) (Result, error) {
 	result := Result{Scenario: "live", Verdict: workload.VerdictError}
-	starting, cancel := context.WithTimeoutCause(ctx, setUpTime, errors.New("the cluster was not whole in time"))
+	starting, cancel := context.WithTimeoutCause(ctx, setUpTime, errors.New("timed out waiting for the cluster to become healthy"))
 	defer cancel()
 	s, err := setUp(starting, o)
 	if err != nil {
@@ -54,16 +54,16 @@ func show(ctx context.Context, o Options) (Result, error) {
 	if err = l.begin(starting); err == nil {
 		err = l.watch(ctx, o)
 	}
-	s.events = nil // the screen is no longer ours
+	s.events = nil // The live view has been closed.
 	if err == nil {
-		// Also after an interrupt: what was promised is checked.
+		// Verify the writes even after an interrupt.
 		result, err = l.end(context.WithoutCancel(ctx), result.Scenario)
 	} else if ctx.Err() == nil {
 		s.logs()
 	}
 	keep := o.Keep && !result.OK()
 	if keep {
-		s.sayf("everything is kept in %s", s.dir)
+		s.sayf("files are kept in %s", s.dir)
 	}
 	if err = errors.Join(err, s.tearDown(keep)); err != nil {
 		return result, err
@@ -80,23 +80,23 @@ func (l *live) begin(ctx context.Context) error {
 	return l.startClients(ctx)
 }
 
-// end stops the clients and checks what they were promised.
+// end stops the clients and verifies their acknowledged writes.
 func (l *live) end(ctx context.Context, scenario string) (Result, error) {
 	p := &play{stage: l.stage, victim: l.first}
 	now, cancel := context.WithTimeout(ctx, time.Second)
-	_, err := l.awaitWhole(now)
+	_, err := l.awaitHealthy(now)
 	cancel()
 	p.rejoined = err == nil
 	if err := l.stopClients(); err != nil {
 		return Result{Scenario: scenario, Verdict: workload.VerdictError}, err
 	}
-	return p.judge(ctx, scenario)
+	return p.evaluate(ctx, scenario)
 }
 
-// watch shows the picture and obeys keys.
+// watch draws the live view and handles key presses.
 func (l *live) watch(ctx context.Context, o Options) error {
 	keys := make(chan byte)
-	every := plainEvery
+	every := plainInterval
 	file, isFile := o.Stdout.(*os.File)
 	if isFile && term.IsTerminal(int(file.Fd())) && term.IsTerminal(int(o.Stdin.Fd())) {
 		restore, err := openTerminal(o.Stdin, file)
@@ -104,15 +104,15 @@ func (l *live) watch(ctx context.Context, o Options) error {
 			return err
 		}
 		defer restore()
-		l.terminal, every = true, redraw
-		go readKeys(ctx, o.Stdin, keys) // ends with the process: a terminal cannot be made to give up a read
+		l.terminal, every = true, redrawInterval
+		go readKeys(ctx, o.Stdin, keys) // runs until the process exits, because a terminal read cannot be canceled
 	}
 	l.events = &events{most: eventLines}
-	l.sayf("%s leads", l.leader)
+	l.sayf("%s is the primary", l.leader)
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	ctx, cancel := context.WithCancel(ctx)
-	defer l.giveUp(cancel)
+	defer l.awaitPending(cancel)
 	for {
 		l.draw(ctx)
 		select {
@@ -120,32 +120,32 @@ func (l *live) watch(ctx context.Context, o Options) error {
 		case <-ctx.Done():
 			return nil
 		case err := <-l.moving:
-			l.tellMove(err)
+			l.reportSwitchover(err)
 		case err := <-l.starting:
-			l.tellStart(err)
+			l.reportStoreStart(err)
 		case key := <-keys:
 			if key == 'q' || key == interrupt {
 				return nil
 			}
-			l.obey(ctx, key)
+			l.handleKey(ctx, key)
 		}
 	}
 }
 
-// interrupt is what Ctrl-C sends in raw mode.
+// interrupt is the byte that Ctrl-C sends in raw mode.
 const interrupt = 3
 
-// openTerminal makes keys come one by one and unseen, on a screen of its own.
+// openTerminal switches the terminal to raw mode and to the alternate screen.
 func openTerminal(in, out *os.File) (restore func(), err error) {
 	fd := int(in.Fd())
 	before, err := term.MakeRaw(fd)
 	if err != nil {
-		return nil, fmt.Errorf("prepare the terminal: %w", err)
+		return nil, fmt.Errorf("could not set up the terminal: %w", err)
 	}
-	_, _ = io.WriteString(out, "\x1b[?1049h\x1b[?25l") // other screen, no cursor
+	_, _ = io.WriteString(out, "\x1b[?1049h\x1b[?25l") // alternate screen, hidden cursor
 	return func() {
 		_, _ = io.WriteString(out, "\x1b[?25h\x1b[?1049l")
-		_ = term.Restore(fd, before) // nothing else can be done
+		_ = term.Restore(fd, before) // best effort
 	}, nil
 }
 
@@ -163,141 +163,140 @@ func readKeys(ctx context.Context, in io.Reader, keys chan<- byte) {
 	}
 }
 
-// obey does what a key asks for.
-func (l *live) obey(ctx context.Context, key byte) {
+// handleKey performs the action for a key.
+func (l *live) handleKey(ctx context.Context, key byte) {
 	var err error
 	switch key {
 	case 'p':
 		if err = l.cluster.KillPostmaster(l.leader); err == nil {
-			l.sayf("the postmaster of %s is killed", l.leader)
+			l.sayf("killed the postmaster of %s", l.leader)
 		}
 	case 'n':
-		err = l.down("everything", l.cluster.KillNode)
+		err = l.killLeader("all processes", l.cluster.KillNode)
 	case 'a':
-		err = l.down("the agent", l.cluster.KillAgent)
+		err = l.killLeader("the agent", l.cluster.KillAgent)
 	case 'r':
 		if l.killed == "" {
 			l.sayf("no node is down")
 			return
 		}
 		if err = l.cluster.StartNode(l.killed); err == nil {
-			l.sayf("%s is started again", l.killed)
+			l.sayf("restarted %s", l.killed)
 			l.killed = ""
 		}
 	case 's':
-		l.move(ctx)
+		l.startSwitchover(ctx)
 	case 'd':
-		err = l.switchDCS(ctx)
+		err = l.toggleStore(ctx)
 	case 'h':
-		err = l.switchHAProxy(ctx)
+		err = l.toggleHAProxy(ctx)
 	}
 	if err != nil {
 		l.sayf("%v", err)
 	}
 }
 
-// down kills something of the leader that r starts again.
-func (l *live) down(what string, kill func(string) error) error {
+// killLeader kills processes of the leader and remembers the node for the r key.
+func (l *live) killLeader(what string, kill func(string) error) error {
 	if l.killed != "" {
-		l.sayf("%s is down already; r starts it again", l.killed)
+		l.sayf("%s is already down; press r to restart it", l.killed)
 		return nil
 	}
 	if err := kill(l.leader); err != nil {
 		return err
 	}
 	l.killed = l.leader
-	l.sayf("%s of %s is killed", what, l.leader)
+	l.sayf("killed %s of %s", what, l.leader)
 	return nil
 }
 
-// switchDCS kills the servers of the store, or starts them again, and does not
-// wait for them to serve.
-func (l *live) switchDCS(ctx context.Context) error {
+// toggleStore kills or restarts the store's servers. It does not wait for them to become ready.
+func (l *live) toggleStore(ctx context.Context) error {
 	switch {
 	case l.starting != nil:
-		l.sayf("%s is being started", l.servers.Title())
+		l.sayf("%s is still starting", l.servers.Title())
 		return nil
-	case l.blind:
+	case l.storeDown:
 		starting := make(chan error, 1)
 		l.starting = starting
-		go func() { starting <- l.servers.Start(ctx) }() // giveUp or the end of the start waits for it
-		l.sayf("%s is started again", l.servers.Title())
+		go func() { starting <- l.servers.Start(ctx) }() // watch or awaitPending receives the result.
+		l.sayf("restarting %s", l.servers.Title())
 		return nil
 	}
 	if err := l.servers.Kill(); err != nil {
 		return err
 	}
-	l.blind = true
-	l.sayf("%s is killed; d starts it again", l.servers.Title())
+	l.storeDown = true
+	l.sayf("killed %s; press d to restart it", l.servers.Title())
 	return nil
 }
 
-// switchHAProxy stops the load balancer, or starts it again.
-func (l *live) switchHAProxy(ctx context.Context) error {
+// toggleHAProxy stops or restarts the load balancer.
+func (l *live) toggleHAProxy(ctx context.Context) error {
 	if l.haproxy == nil {
-		l.sayf("there is no HAProxy; start the demo with --haproxy")
+		l.sayf("HAProxy is not in use; start the demo with --haproxy")
 		return nil
 	}
-	do, says := func(context.Context) error { return l.haproxy.Stop() }, "HAProxy is stopped; h starts it again"
-	if l.cut {
-		do, says = l.haproxy.Start, "HAProxy is started again"
+	do, says := func(context.Context) error { return l.haproxy.Stop() }, "stopped HAProxy; press h to restart it"
+	if l.haproxyDown {
+		do, says = l.haproxy.Start, "restarted HAProxy"
 	}
 	if err := do(ctx); err != nil {
 		return err
 	}
-	l.cut = !l.cut
+	l.haproxyDown = !l.haproxyDown
 	l.sayf("%s", says)
 	return nil
 }
 
-func (l *live) tellStart(err error) {
+func (l *live) reportStoreStart(err error) {
 	l.starting = nil
 	if err != nil {
 		l.sayf("%v", err)
 		return
 	}
-	l.blind = false
-	l.sayf("%s serves again", l.servers.Title())
+	l.storeDown = false
+	l.sayf("%s is available again", l.servers.Title())
 }
 
-// move asks for a switchover, and does not wait for it.
-func (l *live) move(ctx context.Context) {
+// startSwitchover requests a switchover in the background.
+func (l *live) startSwitchover(ctx context.Context) {
 	if l.moving != nil {
-		l.sayf("a switchover is under way")
+		l.sayf("a switchover is already in progress")
 		return
 	}
-	l.sayf("pghad switchover")
+	l.sayf("running pghad switchover")
 	moving := make(chan error, 1)
 	l.moving = moving
-	go func() { // giveUp or the end of the switchover waits for it
+	go func() { // watch or awaitPending receives the result.
 		_, err := l.cluster.Command(ctx, "switchover", "--yes")
 		moving <- err
 	}()
 }
 
-func (l *live) tellMove(err error) {
+func (l *live) reportSwitchover(err error) {
 	l.moving = nil
 	if err != nil {
 		l.sayf("%v", err)
 		return
 	}
-	l.sayf("the switchover is done")
+	l.sayf("switchover completed")
 }
 
-// giveUp waits for what is still under way when watching ends.
-func (l *live) giveUp(cancel context.CancelFunc) {
+// awaitPending cancels the background operations and waits for them.
+func (l *live) awaitPending(cancel context.CancelFunc) {
 	cancel()
 	if l.moving != nil {
-		l.tellMove(<-l.moving)
+		l.reportSwitchover(<-l.moving)
 	}
 	if l.starting != nil {
-		l.tellStart(<-l.starting)
+		l.reportStoreStart(<-l.starting)
 	}
 }
 
-// draw looks at everything once and shows it.
+// draw takes a snapshot of the cluster and displays it.
 func (l *live) draw(ctx context.Context) {
-	p := l.look(ctx)
+	p := l.snapshot(ctx)
 	lines := p.lines()
 	if l.terminal {
 		keys := keysLine
@@ -305,7 +304,7 @@ func (l *live) draw(ctx context.Context) {
 			keys += haproxyKey
 		}
 		lines = append(lines, "", keys)
-		// Home, each line cleared behind its text, the rest of the screen cleared.
+		// Move the cursor home, and clear the rest of each line and of the screen.
 		_, _ = io.WriteString(l.out, "\x1b[H"+strings.Join(lines, "\x1b[K\r\n")+"\x1b[K\x1b[J")
 		return
 	}
@@ -314,20 +313,20 @@ func (l *live) draw(ctx context.Context) {
 		_, _ = fmt.Fprintln(l.out, line)
 	}
 	l.printed = total
-	_, _ = fmt.Fprintf(l.out, "%6.2fs  leader %s, %s, %.0f a second, outage %s now, %s the longest\n", time.Since(l.began).Seconds(),
+	_, _ = fmt.Fprintf(l.out, "%6.2fs  leader %s, %s, %.0f rows/s, current outage %s, longest %s\n", time.Since(l.began).Seconds(),
 		l.leader, p.Counts, p.Rate, milliseconds(p.Open), milliseconds(p.Longest))
 }
 
-// look gathers a picture, and notes what has changed since the last.
-func (l *live) look(ctx context.Context) picture {
+// snapshot collects the data for the live view and reports changes since the last call as events.
+func (l *live) snapshot(ctx context.Context) picture {
 	view, stale := l.records(ctx)
 	if view.Leader != "" && view.Term > 0 && view.Leader != l.leader {
-		l.sayf("%s leads, on timeline %d", view.Leader, view.Timeline)
+		l.sayf("%s is the primary (timeline %d)", view.Leader, view.Timeline)
 		l.leader = view.Leader
 	}
 	gaps := l.writers.Gaps().All()
 	for _, gap := range gaps[l.gaps:] {
-		l.sayf("writes stood still for %s", milliseconds(gap.Length()))
+		l.sayf("writes were interrupted for %s", milliseconds(gap.Length()))
 	}
 	l.gaps = len(gaps)
 	now, counts := time.Now(), l.ledger.Counts()
@@ -346,10 +345,10 @@ func (l *live) look(ctx context.Context) picture {
 	return p
 }
 
-// records are what the store says, or what it said last while it does not answer.
+// records returns the cluster's records, or the last known ones while the store is unavailable.
 func (l *live) records(ctx context.Context) (view clusterview.View, stale bool) {
-	if l.blind {
-		return l.seen, true // asking would take a second
+	if l.storeDown {
+		return l.seen, true // A request would block for a second.
 	}
 	view, err := l.view(ctx)
 	if err != nil {

@@ -10,24 +10,23 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// keep watches the leader's lock after what was away has come back: `before` is
-// what the records said while all was well. It returns once the same node has
-// held the lock for longer than a lease without a break, so that it must have
-// been renewed, or once another node holds it, which breaks the script's
-// promise, as does a lock that was not held again within the time of a lease.
-func (p *play) keep(ctx context.Context, before clusterview.View) error {
-	hold := holding{leader: before.Leader, need: p.timing.TTL + p.servers.late}
+// verifyLockKept watches the leader lock after a fault has ended. before is the state before the
+// fault. It returns once the same node has held the lock continuously for longer than a lease,
+// which proves a renewal. The script's expectation is broken if another node takes the lock, or if
+// reacquiring it takes longer than a lease.
+func (p *play) verifyLockKept(ctx context.Context, before clusterview.View) error {
+	hold := lockTracker{leader: before.Leader, need: p.timing.TTL + p.servers.expiryDelay}
 	back := time.Now()
 	p.lock = &Lock{Leader: before.Leader, TermBefore: before.Term}
-	err := testbed.Until(ctx, 20*time.Millisecond, "the leader's lock to be held", func(ctx context.Context) error {
+	err := testbed.Until(ctx, 20*time.Millisecond, "the leader lock to be held", func(ctx context.Context) error {
 		view, err := p.view(ctx)
 		if err == nil {
 			p.lock.TermAfter = view.Term
 		}
-		return hold.look(view, err, time.Since(back))
+		return hold.observe(view, err, time.Since(back))
 	})
-	if errors.Is(err, errMoved) {
-		p.breakf("%s was to go on, and %v", before.Leader, err)
+	if errors.Is(err, errLeaderChanged) {
+		p.breakf("%s should have remained the leader, but %v", before.Leader, err)
 		return nil
 	}
 	if err != nil {
@@ -35,34 +34,34 @@ func (p *play) keep(ctx context.Context, before clusterview.View) error {
 	}
 	p.lock.Kept, p.lock.HeldAgainMS = true, hold.since.Milliseconds()
 	if hold.since > p.timing.TTL {
-		p.breakf("%s held the leader's lock again only after %d ms, more than a lease", before.Leader, p.lock.HeldAgainMS)
+		p.breakf("%s took %d ms to reacquire the leader lock, which is longer than a lease", before.Leader, p.lock.HeldAgainMS)
 	}
 	p.sayf("%s", p.lock)
 	return nil
 }
 
-// errMoved says that the lock has become another node's.
-var errMoved = errors.New("another node leads")
+// errLeaderChanged indicates that another node holds the lock.
+var errLeaderChanged = errors.New("another node is the leader")
 
-// holding finds out since when a node holds the lock without a break. Times count
-// from one moment.
-type holding struct {
+// lockTracker determines since when a node has held the lock continuously. All times are relative
+// to the same starting point.
+type lockTracker struct {
 	leader string
-	need   time.Duration // how long it must have held it
+	need   time.Duration // the required holding time
 	held   bool
 	since  time.Duration
 }
 
-// look takes one look at the records, at the given time. It returns nil once the
-// node has held the lock for long enough, a fatal errMoved if it is another
-// node's, and else what is missing.
-func (h *holding) look(view clusterview.View, err error, at time.Duration) error {
+// observe processes one read of the records. It returns nil once the node has held the lock long
+// enough, a final errLeaderChanged if another node holds it, and otherwise an error that describes
+// the current state.
+func (h *lockTracker) observe(view clusterview.View, err error, at time.Duration) error {
 	switch {
 	case err != nil:
 		h.held = false
 		return err
 	case view.Leader != "" && view.Leader != h.leader:
-		return testbed.FinalError{Err: fmt.Errorf("%w: %s", errMoved, view.Leader)}
+		return testbed.FinalError{Err: fmt.Errorf("%w: %s", errLeaderChanged, view.Leader)}
 	case view.Leader == "" || view.Term == 0:
 		h.held = false
 		return fmt.Errorf("there is no leader: %s", view.Why)
@@ -70,7 +69,7 @@ func (h *holding) look(view clusterview.View, err error, at time.Duration) error
 		h.held, h.since = true, at
 	}
 	if at-h.since < h.need {
-		return fmt.Errorf("%s has held it for %s", h.leader, at-h.since)
+		return fmt.Errorf("%s has held the lock for only %s", h.leader, at-h.since)
 	}
 	return nil
 }

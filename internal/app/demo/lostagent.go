@@ -11,22 +11,21 @@ import (
 )
 
 const (
-	// orphanTime is how much longer than a lease a killed agent stays away.
+	// orphanTime is how long a killed agent stays down after its lease has expired.
 	orphanTime = 5 * time.Second
-	// restartTime is how long an agent that is restarted stays away.
+	// restartTime is the downtime of a restarted agent.
 	restartTime = time.Second
-	// hangGrace is what a loaded machine may add to the time after which another node
-	// leads.
+	// hangGrace is the extra time that a failover may take on a loaded host.
 	hangGrace = 5 * time.Second
-	// burstSessions is how many sessions wait for a frozen node to go on.
+	// burstSessions is the number of sessions that wait for a frozen node to resume.
 	burstSessions = 4
 )
 
-// killAgent kills the agent of the primary and leaves its PostgreSQL running,
-// until well after another node must have taken over. The orphan believes that it
-// is the primary; what it is sent must not be acknowledged any more.
+// killAgent kills the primary's agent but not its PostgreSQL, and keeps the agent down until well
+// after the failover. The orphaned server still believes that it is the primary, but must not
+// acknowledge any more writes.
 func (p *play) killAgent(ctx context.Context) error {
-	if err := p.strike("the agent", p.cluster.KillAgent); err != nil {
+	if err := p.kill("the agent", p.cluster.KillAgent); err != nil {
 		return err
 	}
 	killed := time.Now()
@@ -41,47 +40,47 @@ func (p *play) killAgent(ctx context.Context) error {
 		return err
 	}
 	if view.Leader == p.victim {
-		p.breakf("%s still leads, %s after its agent was killed", p.victim, p.timing.TTL+orphanTime)
+		p.breakf("%s is still the leader %s after its agent was killed", p.victim, p.timing.TTL+orphanTime)
 	}
-	p.sayf("the agent of %s is started again; its PostgreSQL %s", p.victim, p.serverState())
+	p.sayf("restarting the agent of %s; its PostgreSQL %s", p.victim, p.serverState())
 	if err := p.bringBack(ctx); err != nil {
 		return err
 	}
-	return p.tellLate()
+	return p.reportLateWrites()
 }
 
-// serverState says whether there is a server of the node that was hit.
+// serverState describes whether the victim's postmaster is running.
 func (p *play) serverState() string {
 	if _, err := p.cluster.Postmaster(p.victim); err != nil {
-		return "has ended"
+		return "has exited"
 	}
-	return "is there"
+	return "is still running"
 }
 
-// freezes is for how many leases something stays frozen.
-const freezes = 3
+// freezeLeases is the duration of a freeze, in lease TTLs.
+const freezeLeases = 3
 
-// freezeAgent stops the agent of the primary for three leases, and lets it go on.
-// Meanwhile the guard stops its PostgreSQL, and another node takes over.
+// freezeAgent suspends the primary's agent for three leases. Meanwhile, the guard stops its
+// PostgreSQL and another node takes over.
 func (p *play) freezeAgent(ctx context.Context) error {
 	return p.freeze(ctx, "the agent", p.cluster.FreezeAgent, p.cluster.ThawAgent)
 }
 
-// freezeNode stops every process of the primary's node for three leases. When they go
-// on, its PostgreSQL still believes that it is the primary, until its guard has run.
-// That is measured, by sessions that have waited for the moment.
+// freezeNode suspends every process of the primary's node for three leases. When they resume,
+// PostgreSQL believes that it is still the primary until the guard acts. Sessions that were opened
+// in advance measure that window.
 func (p *play) freezeNode(ctx context.Context) error {
 	burst, err := workload.OpenBurst(ctx, p.cluster.Target(), p.victim, burstSessions)
 	if err != nil {
 		return err
 	}
 	defer burst.Close()
-	return p.freeze(ctx, "everything", p.cluster.FreezeNode, func(name string) error {
+	return p.freeze(ctx, "all processes", p.cluster.FreezeNode, func(name string) error {
 		return p.thaw(ctx, burst, name)
 	})
 }
 
-// thaw lets a frozen node go on, and measures for how long it acknowledges.
+// thaw resumes a frozen node and measures how long it keeps acknowledging writes.
 func (p *play) thaw(ctx context.Context, burst *workload.Burst, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, p.timing.TTL)
 	defer cancel()
@@ -91,14 +90,14 @@ func (p *play) thaw(ctx context.Context, burst *workload.Burst, name string) err
 	if err != nil {
 		return err
 	}
-	err = testbed.Until(ctx, time.Millisecond, "the end of its server", func(context.Context) error {
+	err = testbed.Until(ctx, time.Millisecond, "the old primary to exit", func(context.Context) error {
 		if _, err := p.cluster.Postmaster(name); err == nil {
-			return errors.New("it still runs")
+			return errors.New("it is still running")
 		}
 		return nil
 	})
 	if err != nil {
-		p.breakf("the thawed server of %s: %v", name, err)
+		p.breakf("the resumed server of %s: %v", name, err)
 	} else {
 		p.thawed.gone = p.ledger.Now()
 	}
@@ -108,57 +107,56 @@ func (p *play) thaw(ctx context.Context, burst *workload.Burst, name string) err
 		GoneMS:       float64(time.Since(began).Microseconds()) / 1000,
 	}
 	if p.mode != ModeAsync && result.Acknowledged > 0 {
-		p.breakf("the thawed server of %s has acknowledged %d writes without a quorum", name, result.Acknowledged)
+		p.breakf("the resumed server of %s acknowledged %d writes without a quorum", name, result.Acknowledged)
 	}
 	p.sayf("%s", p.thaws)
 	return nil
 }
 
-// thawed is when a node went on that had been frozen, by the ledger.
+// thawed records, in ledger time, when a frozen node resumed.
 type thawed struct {
-	at, gone time.Duration // gone: when no postmaster was left
+	at, gone time.Duration // gone is when its postmaster had exited
 }
 
-// never is later than everything in a ledger.
+// never is later than any time in a ledger.
 const never = time.Duration(1<<63 - 1)
 
-// excuses reports whether a thawed server in mode async has acknowledged a write before
-// its guard had run. Nothing but a watchdog device keeps it from that; it is no second
-// writer for longer.
+// excuses reports whether a conflict is a write that a resumed server acknowledged in async mode
+// before its guard acted. Only a watchdog device can prevent such writes. Later writes are not
+// excused.
 func (t *thawed) excuses(victim, mode string, c workload.Conflict) bool {
 	return t != nil && mode == ModeAsync && c.Entry.Node == victim && c.Entry.Done >= t.at && c.Entry.Done <= t.gone && t.gone != never
 }
 
 func (p *play) freeze(ctx context.Context, what string, freeze, thaw func(string) error) error {
-	if err := p.hit(what, "frozen", freeze); err != nil {
+	if err := p.inject(what, "froze", freeze); err != nil {
 		return err
 	}
 	frozen := time.Now()
 	if err := p.awaitWrites(ctx); err != nil {
 		return err
 	}
-	if err := timectx.Pause(ctx, freezes*p.timing.TTL-time.Since(frozen)); err != nil {
+	if err := timectx.Pause(ctx, freezeLeases*p.timing.TTL-time.Since(frozen)); err != nil {
 		return err
 	}
-	p.sayf("%s of %s goes on; its PostgreSQL %s", what, p.victim, p.serverState())
+	p.sayf("resuming %s of %s; its PostgreSQL %s", what, p.victim, p.serverState())
 	if err := p.comeBack(ctx, thaw); err != nil {
 		return err
 	}
-	return p.tellLate()
+	return p.reportLateWrites()
 }
 
-// hangAgent lets the loop of the primary's agent hang in a call of the operating
-// system, while the rest of its process goes on and renews its locks. Nothing looks
-// after the server then. The node must notice that by itself, and let another one
-// lead.
+// hangAgent blocks the main loop of the primary's agent in a system call, while the rest of the
+// process keeps renewing its locks. Nothing supervises the server then, so the node must detect the
+// hang itself and give up leadership.
 func (p *play) hangAgent(ctx context.Context) error {
 	hang := func(name string) error { return p.cluster.HangAgent(ctx, name) }
-	if err := p.hit("the loop of the agent", "hung", hang); err != nil {
+	if err := p.inject("the agent loop", "blocked", hang); err != nil {
 		return err
 	}
 	hung := time.Now()
-	// What a loop may take, then the lease, then an election.
-	limit := p.timing.TTL + p.timing.ElectionTimeout + p.timing.Observe + p.timing.Request + p.timing.TTL + p.servers.late + p.timing.ElectionTimeout
+	// The limit is one loop iteration, plus the lease, plus an election.
+	limit := p.timing.TTL + p.timing.ElectionTimeout + p.timing.Observe + p.timing.Request + p.timing.TTL + p.servers.expiryDelay + p.timing.ElectionTimeout
 	bounded, cancel := context.WithTimeout(ctx, limit+hangGrace)
 	defer cancel()
 	_, err := p.cluster.AwaitLeader(bounded, p.victim)
@@ -169,24 +167,24 @@ func (p *play) hangAgent(ctx context.Context) error {
 	case err != nil:
 		return err
 	default:
-		p.sayf("another node leads after %d ms; %s", took.Milliseconds(), p.ledger.Counts())
+		p.sayf("another node became the leader after %d ms; %s", took.Milliseconds(), p.ledger.Counts())
 	}
 	if !p.cluster.AgentHangs(p.victim) {
-		p.breakf("the agent of %s was to hang all the time, and does not", p.victim)
+		p.breakf("the agent of %s should still be hanging, but is not", p.victim)
 	}
 	p.hang = &Hang{DeposedMS: took.Milliseconds(), LimitMS: limit.Milliseconds()}
 	if err := timectx.Pause(ctx, p.timing.TTL); err != nil {
 		return err
 	}
-	p.sayf("the agent of %s goes on; its PostgreSQL %s", p.victim, p.serverState())
+	p.sayf("resuming the agent of %s; its PostgreSQL %s", p.victim, p.serverState())
 	if err := p.comeBack(ctx, p.cluster.WakeAgent); err != nil {
 		return err
 	}
-	return p.tellLate()
+	return p.reportLateWrites()
 }
 
-// tellLate says how often the deposed primary was tried.
-func (p *play) tellLate() error {
+// reportLateWrites reports the writes that were sent to the former primary after the failover.
+func (p *play) reportLateWrites() error {
 	_, entries, err := workload.ReadLedger(p.ledgerPath())
 	if err != nil {
 		return err
@@ -198,12 +196,12 @@ func (p *play) tellLate() error {
 			acknowledged++
 		}
 	}
-	p.sayf("%s was sent %d writes after its successor had acknowledged one; it acknowledged %d of them", p.victim, len(late), acknowledged)
+	p.sayf("%s received %d writes after the new primary's first commit, and acknowledged %d of them", p.victim, len(late), acknowledged)
 	return nil
 }
 
-// restartAgent kills the agent of the primary and starts it again within its
-// lease. Clients are to notice nothing: the same server goes on in the same term.
+// restartAgent kills the primary's agent and restarts it before its lease expires. Clients must not
+// notice: the same server continues in the same term.
 func (p *play) restartAgent(ctx context.Context) error {
 	before, err := p.view(ctx)
 	if err != nil {
@@ -213,7 +211,7 @@ func (p *play) restartAgent(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := p.strike("the agent", p.cluster.KillAgent); err != nil {
+	if err := p.kill("the agent", p.cluster.KillAgent); err != nil {
 		return err
 	}
 	if err := timectx.Pause(ctx, restartTime); err != nil {
@@ -222,18 +220,18 @@ func (p *play) restartAgent(ctx context.Context) error {
 	if err := p.cluster.StartNode(p.victim); err != nil {
 		return err
 	}
-	p.sayf("the agent of %s is started again", p.victim)
-	if err := p.keep(ctx, before); err != nil {
+	p.sayf("restarted the agent of %s", p.victim)
+	if err := p.verifyLockKept(ctx, before); err != nil {
 		return err
 	}
 	if p.lock.TermAfter != before.Term {
-		p.breakf("the term was %d before and is %d now", before.Term, p.lock.TermAfter)
+		p.breakf("the term changed from %d to %d", before.Term, p.lock.TermAfter)
 	}
 	switch now, err := p.cluster.Postmaster(p.victim); {
 	case err != nil:
 		p.breakf("%v", err)
 	case now != postmaster:
-		p.breakf("the postmaster of %s was process %d before and is %d now", p.victim, postmaster, now)
+		p.breakf("the postmaster of %s was restarted (PID %d, now %d)", p.victim, postmaster, now)
 	}
 	return p.awaitRejoined(ctx)
 }

@@ -7,17 +7,16 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// longOutage is how long the store is away: three times as long as a lease.
+// longOutage is the duration of a store outage: three times the default lease TTL.
 const longOutage = 30 * time.Second
 
-// dcsOutage kills all servers of the store, and starts them again on the same
-// data.
+// dcsOutage kills all servers of the store and restarts them with their data.
 func (p *play) dcsOutage(ctx context.Context) error {
 	return p.loseDCS(ctx, "killed", p.servers.Kill, p.servers.Start)
 }
 
-// dcsFreeze lets all servers of the store stand still with all their connections.
-// When they go on, no session has been renewed for so long that they end them all.
+// dcsFreeze suspends all servers of the store, leaving their connections open. When they resume,
+// every session has expired.
 func (p *play) dcsFreeze(ctx context.Context) error {
 	thaw := func(ctx context.Context) error {
 		if err := p.servers.Resume(); err != nil {
@@ -28,8 +27,8 @@ func (p *play) dcsFreeze(ctx context.Context) error {
 	return p.loseDCS(ctx, "frozen", p.servers.Pause, thaw)
 }
 
-// loseDCS takes the store away for a while. Clients must notice nothing, and no
-// other node may take the primary's place.
+// loseDCS makes the store unavailable for a while. Clients must not notice, and there must be no
+// failover.
 func (p *play) loseDCS(ctx context.Context, how string, away func() error, back func(context.Context) error) error {
 	before, err := p.view(ctx)
 	if err != nil {
@@ -43,15 +42,15 @@ func (p *play) loseDCS(ctx context.Context, how string, away func() error, back 
 	if err := away(); err != nil {
 		return err
 	}
-	p.sayf("%s is %s for %s", p.servers.Title(), how, outage)
+	p.sayf("%s will be %s for %s", p.servers.Title(), how, outage)
 	if err := timectx.Pause(ctx, outage); err != nil {
 		return err
 	}
 	if err := back(ctx); err != nil {
 		return err
 	}
-	p.sayf("%s serves again; %s", p.servers.Title(), p.ledger.Counts())
-	if err := p.keep(ctx, before); err != nil {
+	p.sayf("%s is available again; %s", p.servers.Title(), p.ledger.Counts())
+	if err := p.verifyLockKept(ctx, before); err != nil {
 		return err
 	}
 	return p.awaitRejoined(ctx)

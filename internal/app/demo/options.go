@@ -11,81 +11,80 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 )
 
-// Options say what Run does. Zero fields mean the defaults.
+// Options configures Run. Zero values select the defaults.
 type Options struct {
-	// Script is the name of a script (Scripts). Empty: a live picture, until the
-	// key q or the end of the context.
+	// Script is one of Scripts. If it is empty, Run shows the live view until the user presses q or
+	// the context is canceled.
 	Script string
-	// JSON makes the result one JSON object on Stdout.
+	// JSON prints the result as one JSON object on Stdout.
 	JSON bool
-	// Sabotage plants what the verdict must find (Sabotages). With a script only.
+	// Sabotage is one of Sabotages: a deliberate failure that the verdict must detect. It requires
+	// a script.
 	Sabotage string
-	// DCS is what holds the records (DCSKinds). Default: DCSEmbedded, for which nothing
-	// has to be installed.
+	// DCS is the kind of store, one of DCSKinds. The default is DCSEmbedded, which needs no
+	// installed software.
 	DCS string
-	// DCSMembers is how many servers that consists of: 1 or 3, and 1 for
-	// DCSEmbedded. Default: 1.
+	// DCSMembers is the number of store servers: 1 (the default) or, for DCSEtcd and DCSZooKeeper,
+	// 3.
 	DCSMembers int
-	// Mode is how commits are made durable, as mode in the configuration. Default:
-	// ModeQuorum. In ModeAsync a failover may lose commits; that two nodes accept
-	// writes at one time, it may not.
+	// Mode is the replication mode, as in the configuration. The default is ModeQuorum. In
+	// ModeAsync a failover may lose commits, but two nodes must still never accept writes at the
+	// same time.
 	Mode string
-	// HAProxy puts an HAProxy before the nodes, and the clients' writes through it.
+	// HAProxy routes the clients' writes through an HAProxy in front of the nodes.
 	HAProxy bool
-	// Quick gives the nodes short timings (a lease of 3 s). Default: those of the
-	// daemon, so that what is measured is what a user gets.
+	// Quick shortens the nodes' timing (a TTL of 3 s). By default the demo uses the agent's
+	// defaults, so that the measurements match what users get.
 	Quick bool
-	// Limit is how long a script may play until it is stuck. Setting up, checking
-	// and cleaning up come on top. Default: 50 s, and twice that where the script
-	// itself lets time pass.
+	// Limit is the time after which a script counts as stuck. It excludes setup, verification and
+	// cleanup. The default is 50 s, or a multiple of that for scripts that include long waits.
 	Limit time.Duration
-	// Keep leaves the directory in place if the verdict is not ok, and says
-	// where it is.
+	// Keep retains the directory, and prints its path, if the verdict is not ok.
 	Keep bool
 
-	// Program is the program that runs nodes (`run -c FILE`) and the embedded etcd
-	// (`demo-etcd --dir DIR --client-url URL`). Default: this one.
+	// Program is the executable that runs the nodes (`run -c FILE`) and the built-in etcd
+	// (`demo-etcd --dir DIR --client-url URL`). The default is the current executable.
 	Program string
-	// BinDir holds PostgreSQL's programs. Default: the newest of this machine.
+	// BinDir holds the PostgreSQL binaries. The default is the newest installed version.
 	BinDir string
 
-	Stdin  *os.File  // keys of the live picture. Default: os.Stdin
-	Stdout io.Writer // result and live picture. Default: os.Stdout
-	Stderr io.Writer // progress. Default: os.Stderr
+	Stdin  *os.File  // key presses for the live view; default os.Stdin
+	Stdout io.Writer // the result and the live view; default os.Stdout
+	Stderr io.Writer // progress messages; default os.Stderr
 }
 
-// What Options.Mode can be.
+// These are the values of Options.Mode.
 const (
 	ModeQuorum = string(quorum.ModeQuorum)
 	ModeAsync  = string(quorum.ModeAsync)
 )
 
-// What --sabotage plants.
+// These are the values of Options.Sabotage.
 const (
 	SabotageLose       = "lose"
 	SabotageTwoWriters = "two-writers"
-	SabotageFailWrite  = "fail-write" // of scripts that promise that clients notice nothing
+	SabotageFailWrite  = "fail-write" // only for scripts that expect every write to succeed
 )
 
-// Sabotages are the names that Options.Sabotage knows.
+// Sabotages returns the valid values of Options.Sabotage.
 func Sabotages() []string { return []string{SabotageFailWrite, SabotageLose, SabotageTwoWriters} }
 
-// withDefaults checks the options and fills what is empty.
+// withDefaults validates the options and fills in the defaults.
 func (o Options) withDefaults() (Options, error) {
 	if _, known := scripts[o.Script]; o.Script != "" && !known {
-		return o, fmt.Errorf("there is no script %q; use one of %s", o.Script, strings.Join(Scripts(), ", "))
+		return o, fmt.Errorf("unknown script %q; use one of %s", o.Script, strings.Join(Scripts(), ", "))
 	}
 	if o.Sabotage != "" && !slices.Contains(Sabotages(), o.Sabotage) {
-		return o, fmt.Errorf("there is no sabotage %q; use one of %s", o.Sabotage, strings.Join(Sabotages(), ", "))
+		return o, fmt.Errorf("unknown sabotage %q; use one of %s", o.Sabotage, strings.Join(Sabotages(), ", "))
 	}
 	if o.Script == "" && (o.Sabotage != "" || o.JSON) {
-		return o, fmt.Errorf("sabotage and JSON belong to a script; add one of %s", strings.Join(Scripts(), ", "))
+		return o, fmt.Errorf("sabotage and JSON output require a script; use one of %s", strings.Join(Scripts(), ", "))
 	}
-	if o.Sabotage == SabotageFailWrite && !scripts[o.Script].calm {
-		return o, fmt.Errorf("the script %s does not promise that every write succeeds; use --sabotage %s with one that does", o.Script, o.Sabotage)
+	if o.Sabotage == SabotageFailWrite && !scripts[o.Script].noErrors {
+		return o, fmt.Errorf("script %s allows writes to fail; use --sabotage %s with a script that does not", o.Script, o.Sabotage)
 	}
 	if NeedsHAProxy(o.Script) && !o.HAProxy {
-		return o, fmt.Errorf("the script %s stops HAProxy; use one before the nodes", o.Script)
+		return o, fmt.Errorf("script %s requires HAProxy; add --haproxy", o.Script)
 	}
 	if o.DCS == "" {
 		o.DCS = DCSEmbedded
@@ -101,7 +100,7 @@ func (o Options) withDefaults() (Options, error) {
 		o.Mode = ModeQuorum
 	case ModeQuorum, ModeAsync:
 	default:
-		return o, fmt.Errorf("there is no mode %q; use %s or %s", o.Mode, ModeQuorum, ModeAsync)
+		return o, fmt.Errorf("unknown mode %q; use %s or %s", o.Mode, ModeQuorum, ModeAsync)
 	}
 	if o.Limit <= 0 {
 		o.Limit = scripts[o.Script].limit
@@ -109,7 +108,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Program == "" {
 		program, err := os.Executable()
 		if err != nil {
-			return o, fmt.Errorf("path of this program: %w", err)
+			return o, fmt.Errorf("could not find the pghad executable: %w", err)
 		}
 		o.Program = program
 	}
@@ -128,11 +127,11 @@ func (o Options) withDefaults() (Options, error) {
 func checkDCS(kind string, members int) error {
 	switch {
 	case !slices.Contains(DCSKinds(), kind):
-		return fmt.Errorf("there is no store %q; use one of %s", kind, strings.Join(DCSKinds(), ", "))
+		return fmt.Errorf("unknown store %q; use one of %s", kind, strings.Join(DCSKinds(), ", "))
 	case members != 1 && members != 3:
-		return fmt.Errorf("a store of %d members is not offered; use 1 or 3", members)
+		return fmt.Errorf("a store with %d members is not supported; use 1 or 3", members)
 	case members != 1 && kind != DCSEtcd && kind != DCSZooKeeper:
-		return fmt.Errorf("the %s store has one member; use %d with %s or %s", kind, members, DCSEtcd, DCSZooKeeper)
+		return fmt.Errorf("the %s store supports only one member; for %d members, use %s or %s", kind, members, DCSEtcd, DCSZooKeeper)
 	}
 	return nil
 }

@@ -17,14 +17,13 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// BenchmarkOutage measures how long clients cannot write, with the daemon's
-// default timings, beside the same clients on one server without any manager
-// that a script restarts at once:
+// BenchmarkOutage measures how long clients cannot write, with the default timing. The baseline is
+// a single unmanaged server that is restarted immediately.
 //
 //	go test ./internal/app/demo -run '^$' -bench Outage -benchtime 10x -timeout 0
 //
-// One iteration is one run of the script. The figures are milliseconds, and
-// writes of a run that were not acknowledged.
+// Each iteration runs the script once. The metrics are milliseconds and unacknowledged writes per
+// run.
 func BenchmarkOutage(b *testing.B) {
 	testbed.NeedPostgres(b)
 	program := buildProgram(b)
@@ -44,12 +43,12 @@ func BenchmarkOutage(b *testing.B) {
 	}
 }
 
-// BenchmarkThaw measures for how long a server acknowledges writes that has stood still
-// with its guard until another node led, in mode async, until that guard has run:
+// BenchmarkThaw measures how long a former primary acknowledges writes in async mode when it and
+// its guard resume after being frozen through a failover.
 //
 //	go test ./internal/app/demo -run '^$' -bench Thaw -benchtime 10x -timeout 0
 //
-// The figures are microseconds since before the node went on, and acknowledged writes.
+// The metrics are microseconds since just before the node resumed, and acknowledged writes.
 func BenchmarkThaw(b *testing.B) {
 	testbed.NeedPostgres(b)
 	program := buildProgram(b)
@@ -68,14 +67,14 @@ func BenchmarkThaw(b *testing.B) {
 	})
 }
 
-// figure is one number of a run.
+// figure is one measurement of a run.
 type figure struct {
 	unit  string
 	value int64
 }
 
-// figures are what is measured of a run: the longest outage, the writes that were
-// not acknowledged, and what its script has besides.
+// figures returns the measurements of a run: the longest outage, the unacknowledged writes, and any
+// that are specific to the script.
 func figures(result demo.Result) []figure {
 	all := []figure{{"ms", result.OutageMS}, {"unacknowledged", int64(result.Failed + result.Unknown)}}
 	for i, s := range result.Switchovers {
@@ -88,8 +87,7 @@ func figures(result demo.Result) []figure {
 	return all
 }
 
-// report runs one script per iteration and reports the median of each figure and
-// its spread.
+// report calls run once per iteration and reports the minimum, median and maximum of each figure.
 func report(b *testing.B, run func() []figure) {
 	b.Helper()
 	var units []string
@@ -113,8 +111,8 @@ func report(b *testing.B, run func() []figure) {
 	}
 }
 
-// restartedServer kills the postmaster of a server that nobody manages, and
-// starts it again as soon as nothing of it is left.
+// restartedServer kills the postmaster of an unmanaged server, restarts it as soon as its processes
+// have exited, and returns the outage in milliseconds.
 func restartedServer(b *testing.B) int64 {
 	b.Helper()
 	server := testbed.StartPostgres(b, map[string]string{"shared_buffers": "32MB"})
@@ -129,7 +127,7 @@ func restartedServer(b *testing.B) int64 {
 	require.NoError(b, err)
 	writers, err := workload.StartWriters(workload.WritersConfig{Target: target, Ledger: ledger})
 	require.NoError(b, err)
-	<-time.After(2*time.Second + rand.N(time.Second)) // undisturbed writing, as in the scripts
+	<-time.After(2*time.Second + rand.N(time.Second)) // steady load, as in the scripts
 	fault := ledger.Now()
 	require.NoError(b, server.Kill())
 	require.NoError(b, server.Start(ctx))

@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// events are the last things that happened. Safe for concurrent use.
+// events holds the most recent event lines. It is safe for concurrent use.
 type events struct {
 	mu    sync.Mutex
 	most  int
@@ -26,19 +26,19 @@ func (e *events) add(line string) {
 	e.total++
 }
 
-// last returns the lines that are kept, and how many there were in all.
+// last returns the retained lines and the total number of lines ever added.
 func (e *events) last() (lines []string, total int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return append([]string(nil), e.lines...), e.total
 }
 
-// picture is one look at a running demo.
+// picture is one frame of the live view.
 type picture struct {
 	View    clusterview.View
-	Stale   bool // the store does not answer: View is what it said last
+	Stale   bool // the store is unavailable, and View is the last known state
 	Looks   []workload.Look
-	Down    map[string]bool // nodes whose agent does not run
+	Down    map[string]bool // nodes whose agent is not running
 	Counts  workload.Counts
 	Rate    float64 // acknowledged rows per second
 	Open    time.Duration
@@ -46,20 +46,20 @@ type picture struct {
 	Events  []string
 }
 
-const keysLine = "kill: p postmaster  a agent  n node   r start it again   s switchover   d stop and start the store   q quit"
+const keysLine = "kill: p postmaster  a agent  n node   r restart   s switchover   d stop/start the store   q quit"
 
-// haproxyKey follows it where there is an HAProxy.
-const haproxyKey = "   h stop and start HAProxy"
+// haproxyKey is appended to keysLine if HAProxy is in use.
+const haproxyKey = "   h stop/start HAProxy"
 
-// lines draws the picture, the same for the same picture.
+// lines renders the picture. The output is deterministic.
 func (p picture) lines() []string {
 	leader := p.View.Leader
 	if leader == "" {
-		leader = "nobody"
+		leader = "none"
 	}
 	news := quorumText(p.View)
 	if p.Stale {
-		news = "the store does not answer; this is from before"
+		news = "store unavailable; showing the last known state"
 	}
 	lines := []string{
 		fmt.Sprintf("leader %-8s term %-4d timeline %-4d %s", leader, p.View.Term, p.View.Timeline, news),
@@ -72,8 +72,8 @@ func (p picture) lines() []string {
 	}
 	lines = append(
 		lines, "",
-		fmt.Sprintf("rows %s, %.0f a second", p.Counts, p.Rate),
-		fmt.Sprintf("outage %s now, %s the longest", milliseconds(p.Open), milliseconds(p.Longest)),
+		fmt.Sprintf("rows: %s, %.0f per second", p.Counts, p.Rate),
+		fmt.Sprintf("outage: %s now, longest %s", milliseconds(p.Open), milliseconds(p.Longest)),
 		"",
 	)
 	lines = append(lines, p.Events...)
@@ -83,7 +83,7 @@ func (p picture) lines() []string {
 	return lines
 }
 
-// head is where the primary's WAL ends.
+// head returns the primary's current WAL position.
 func (p picture) head() uint64 {
 	var head uint64
 	for _, look := range p.Looks {
@@ -95,8 +95,8 @@ func (p picture) head() uint64 {
 }
 
 func (p picture) nodeLine(look workload.Look, head uint64) string {
-	said, _ := p.View.Node(look.Node)
-	role, state, lag := "standby", "waits", ""
+	node, _ := p.View.Node(look.Node)
+	role, state, lag := "standby", "waiting", ""
 	switch {
 	case p.Down[look.Node] && look.Err != "":
 		role, state = "-", "killed"
@@ -113,7 +113,7 @@ func (p picture) nodeLine(look workload.Look, head uint64) string {
 	if role == "standby" && head > 0 {
 		lag = fmt.Sprintf("%d B", max(head, look.LSN)-look.LSN)
 	}
-	return fmt.Sprintf("%-6s %-9s %-10s %10s  %-8s %s", look.Node, role, state, lag, said.Quorum, said.Why)
+	return fmt.Sprintf("%-6s %-9s %-10s %10s  %-8s %s", look.Node, role, state, lag, node.Quorum, node.Why)
 }
 
 func quorumText(view clusterview.View) string {

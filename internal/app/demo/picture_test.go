@@ -37,14 +37,14 @@ a      -         killed                 member
 b      primary   running                primary
 c      standby   streaming       100 B  member   rewinds
 
-rows 1234 acknowledged, 2 unknown, 0 failed, 395 a second
-outage 120 ms now, 2500 ms the longest
+rows: 1234 acknowledged, 2 unknown, 0 failed, 395 per second
+outage: 120 ms now, longest 2500 ms
 
   1.00s  a leads
   9.00s  b leads`, "\n"), strings.Join(p.lines(), "\n"))
-	require.Contains(t, strings.Join(picture{}.lines(), "\n"), "leader nobody")
+	require.Contains(t, strings.Join(picture{}.lines(), "\n"), "leader none")
 	p.Stale = true
-	require.Contains(t, p.lines()[0], "leader b        term 2    timeline 2    the store does not answer")
+	require.Contains(t, p.lines()[0], "leader b        term 2    timeline 2    store unavailable")
 	p.Down["b"] = true
 	require.Contains(t, strings.Join(p.lines(), "\n"), "b      primary   no agent")
 }
@@ -66,12 +66,12 @@ func TestOptions(t *testing.T) {
 		options Options
 		err     string
 	}{
-		"no such script":             {Options{Script: "flood"}, "use one of dcs-freeze, dcs-outage, freeze-agent, freeze-node, hang-agent, kill-agent, kill-node, kill-postmaster, rejoin, restart-agent, stop-each, stop-haproxy, stop-leader, stop-replica, stop-store, switchover"},
-		"no such mode":               {Options{Script: "rejoin", Mode: "sync"}, "use quorum or async"},
-		"no such sabotage":           {Options{Script: "rejoin", Sabotage: "bribe"}, "use one of fail-write, lose, two-writers"},
-		"sabotage that has no sense": {Options{Script: "rejoin", Sabotage: "fail-write"}, "rejoin does not promise"},
-		"sabotage without a script":  {Options{Sabotage: "lose"}, "belong to a script"},
-		"JSON without a script":      {Options{JSON: true}, "belong to a script"},
+		"no such script":            {Options{Script: "flood"}, "use one of dcs-freeze, dcs-outage, freeze-agent, freeze-node, hang-agent, kill-agent, kill-node, kill-postmaster, rejoin, restart-agent, stop-each, stop-haproxy, stop-leader, stop-replica, stop-store, switchover"},
+		"no such mode":              {Options{Script: "rejoin", Mode: "sync"}, "use quorum or async"},
+		"no such sabotage":          {Options{Script: "rejoin", Sabotage: "bribe"}, "use one of fail-write, lose, two-writers"},
+		"inapplicable sabotage":     {Options{Script: "rejoin", Sabotage: "fail-write"}, "rejoin allows writes to fail"},
+		"sabotage without a script": {Options{Sabotage: "lose"}, "require a script"},
+		"JSON without a script":     {Options{JSON: true}, "require a script"},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {

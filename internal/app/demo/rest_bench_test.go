@@ -22,44 +22,44 @@ import (
 )
 
 var (
-	restWarmUp = flag.Duration("rest-warm-up", time.Minute, "BenchmarkRest: how long a whole cluster is left alone before it is measured")
-	restLength = flag.Duration("rest-length", 2*time.Minute, "BenchmarkRest: how long it is measured, per iteration")
+	restWarmUp = flag.Duration("rest-warm-up", time.Minute, "BenchmarkRest: idle time before the measurement starts")
+	restLength = flag.Duration("rest-length", 2*time.Minute, "BenchmarkRest: duration of each iteration")
 )
 
-// BenchmarkRest measures what a cluster of three nodes costs that nobody uses, with
-// guards, on an etcd, with the daemon's default timings:
+// BenchmarkRest measures the resource usage of an idle three-node cluster with guards, an external
+// etcd and the default timing.
 //
 //	go test ./internal/app/demo -run '^$' -bench Rest -benchtime 1x -rest-warm-up 10m -timeout 0
 //
-// Resident sets are read at the end of each iteration, in KiB, of the agents and of the
-// guards; CPU time is that of an agent, in thousandths of a percent of a core. Requests
-// are those that etcd was sent, by method, in thousandths per node and renewal period,
-// and transactions also per node and publish interval.
+// It reports the resident size of the agents and guards in KiB at the end of each iteration, and an
+// agent's CPU usage in thousandths of a percent of one core. Requests to etcd are reported by
+// method, in thousandths per node and renewal period. Transactions are also reported per node and
+// publish interval.
 func BenchmarkRest(b *testing.B) {
 	testbed.NeedPostgres(b)
 	testbed.NeedEtcd(b)
-	c := newRestingCluster(b)
+	c := newIdleCluster(b)
 	<-time.After(*restWarmUp)
 	report(b, func() []figure { return c.measure(b, *restLength) })
 }
 
-// restingCluster is a cluster of real nodes without clients.
-type restingCluster struct {
+// idleCluster is a cluster of real nodes without clients.
+type idleCluster struct {
 	cluster *testbed.Cluster
 	etcd    *testbed.Store
 }
 
-func newRestingCluster(tb testing.TB) *restingCluster {
+func newIdleCluster(tb testing.TB) *idleCluster {
 	tb.Helper()
 	etcd := testbed.StartStore(tb, testbed.StoreConfig{})
 	cluster, _ := testbed.StartCluster(tb, testbed.ClusterConfig{
 		Binary: buildProgram(tb), Store: etcd, Parameters: map[string]string{"shared_buffers": "32MB"},
 	})
-	return &restingCluster{cluster: cluster, etcd: etcd}
+	return &idleCluster{cluster: cluster, etcd: etcd}
 }
 
-// measure leaves the cluster alone for a while and says what that has cost.
-func (c *restingCluster) measure(tb testing.TB, length time.Duration) []figure {
+// measure returns the resource usage of the idle cluster over the given period.
+func (c *idleCluster) measure(tb testing.TB, length time.Duration) []figure {
 	tb.Helper()
 	timing := ha.Timing{}.Defaults()
 	nodes := int64(len(c.cluster.Names()))
@@ -88,12 +88,12 @@ func (c *restingCluster) measure(tb testing.TB, length time.Duration) []figure {
 	return append(all, figure{"Txn-per-interval", perPeriod(after["Txn"]-before["Txn"], timing.Observe)})
 }
 
-// handled is a line of etcd's metrics.
+// handled matches a request counter in etcd's metrics.
 var handled = regexp.MustCompile(`^grpc_server_(?:handled|msg_received)_total\{.*grpc_method="(\w+)".*\} (\S+)$`)
 
-// requests are those that etcd has taken so far, by method. Of streams their messages
-// count.
-func (c *restingCluster) requests(tb testing.TB) map[string]int64 {
+// requests returns the number of requests that etcd has received, by method. Each stream message
+// counts as one request.
+func (c *idleCluster) requests(tb testing.TB) map[string]int64 {
 	tb.Helper()
 	answer, err := http.Get(c.etcd.Endpoints[0] + "/metrics")
 	require.NoError(tb, err)
@@ -102,7 +102,7 @@ func (c *restingCluster) requests(tb testing.TB) map[string]int64 {
 	for lines := bufio.NewScanner(answer.Body); lines.Scan(); {
 		found := handled.FindStringSubmatch(lines.Text())
 		if found == nil || strings.HasPrefix(lines.Text(), "grpc_server_handled_total") {
-			continue // received messages count requests and streams alike
+			continue // Received messages already cover both requests and streams.
 		}
 		n, err := strconv.ParseFloat(found[2], 64)
 		require.NoError(tb, err)
@@ -111,8 +111,8 @@ func (c *restingCluster) requests(tb testing.TB) map[string]int64 {
 	return counts
 }
 
-// processes are a node's agent and guard.
-func (c *restingCluster) processes(tb testing.TB, name string) (agent, guard int) {
+// processes returns the PIDs of a node's agent and guard.
+func (c *idleCluster) processes(tb testing.TB, name string) (agent, guard int) {
 	tb.Helper()
 	agent, err := c.cluster.Agent(name)
 	require.NoError(tb, err)
@@ -124,12 +124,12 @@ func (c *restingCluster) processes(tb testing.TB, name string) (agent, guard int
 	require.True(tb, found)
 	guard, err = strconv.Atoi(strings.Fields(parent)[0])
 	require.NoError(tb, err)
-	require.NotEqual(tb, agent, guard, "a guard is its parent")
+	require.NotEqual(tb, agent, guard, "the postmaster's parent must be the guard")
 	return agent, guard
 }
 
-// cpu is the CPU time of each agent so far, to the hundredth of a second.
-func (c *restingCluster) cpu(tb testing.TB) map[string]time.Duration {
+// cpu returns the CPU time used by each agent, with a resolution of 10 ms.
+func (c *idleCluster) cpu(tb testing.TB) map[string]time.Duration {
 	tb.Helper()
 	times := make(map[string]time.Duration)
 	for _, name := range c.cluster.Names() {
@@ -139,13 +139,13 @@ func (c *restingCluster) cpu(tb testing.TB) map[string]time.Duration {
 	return times
 }
 
-// taskTime is the CPU time of a process so far.
+// taskTime returns the CPU time used by a process.
 func taskTime(tb testing.TB, pid int) time.Duration {
 	tb.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	require.NoError(tb, err)
 	fields := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
-	const user, tick = 11, 10 * time.Millisecond // field 14 of stat, counted behind the name; USER_HZ is 100
+	const user, tick = 11, 10 * time.Millisecond // utime is field 14 of stat, indexed from after the name; USER_HZ is 100.
 	var sum time.Duration
 	for _, field := range fields[user : user+2] {
 		n, err := strconv.ParseInt(field, 10, 64)
@@ -155,7 +155,7 @@ func taskTime(tb testing.TB, pid int) time.Duration {
 	return sum
 }
 
-// memoryOf is a line of a process's status, in KiB.
+// memoryOf returns a value from /proc/PID/status, in KiB.
 func memoryOf(tb testing.TB, pid int, key string) int64 {
 	tb.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))

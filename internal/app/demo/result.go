@@ -9,69 +9,69 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// Result is the end of a script. Its JSON is one object with these keys.
+// Result is the outcome of a script. It is printed as one JSON object with these keys.
 type Result struct {
 	Scenario     string           `json:"scenario"`
-	DCS          string           `json:"dcs,omitempty"`         // what held the records
-	DCSMembers   int              `json:"dcs_members,omitempty"` // how many servers that consisted of
-	Acknowledged int              `json:"acknowledged"`          // rows that clients were promised
-	Failed       int              `json:"failed"`                // writes that were refused
-	Unknown      int              `json:"unknown"`               // writes of which clients heard nothing
-	Lost         int              `json:"lost"`                  // of those acknowledged, missing on a node
-	TwoWriters   int              `json:"two_writers"`           // acknowledgements that only two writers at one time explain
-	OutageMS     int64            `json:"outage_ms"`             // longest gap between two acknowledgements since the fault; 0 below 100
-	Promoted     string           `json:"promoted"`              // the primary at the end if it is another node than before the fault
-	Rejoined     bool             `json:"rejoined"`              // the node that was hit is a part of the cluster again
+	DCS          string           `json:"dcs,omitempty"`         // the kind of store
+	DCSMembers   int              `json:"dcs_members,omitempty"` // the number of store servers
+	Acknowledged int              `json:"acknowledged"`          // writes that were acknowledged to clients
+	Failed       int              `json:"failed"`                // writes that were rejected
+	Unknown      int              `json:"unknown"`               // writes with an unknown outcome
+	Lost         int              `json:"lost"`                  // acknowledged rows that are missing on a node
+	TwoWriters   int              `json:"two_writers"`           // acknowledgments that prove two simultaneous primaries
+	OutageMS     int64            `json:"outage_ms"`             // the longest gap between acknowledgments after the fault; 0 if below 100
+	Promoted     string           `json:"promoted"`              // the final primary, if it changed
+	Rejoined     bool             `json:"rejoined"`              // the affected node has rejoined the cluster
 	Verdict      workload.Verdict `json:"verdict"`               // ok, lost, two_writers, stuck, broken, error
 
-	Switchovers []Switchover `json:"switchovers,omitempty"` // of the script switchover
-	Lock        *Lock        `json:"lock,omitempty"`        // of scripts that take the store or the agent from it
-	Hang        *Hang        `json:"hang,omitempty"`        // of the script hang-agent
-	Thaw        *Thaw        `json:"thaw,omitempty"`        // of the script freeze-node
-	Notices     []Notice     `json:"notices,omitempty"`     // of the scripts stop-...
-	Broken      []string     `json:"broken,omitempty"`      // what else was promised and did not hold
+	Switchovers []Switchover `json:"switchovers,omitempty"` // set by the switchover script
+	Lock        *Lock        `json:"lock,omitempty"`        // set by scripts in which the leader must keep its lock
+	Hang        *Hang        `json:"hang,omitempty"`        // set by hang-agent
+	Thaw        *Thaw        `json:"thaw,omitempty"`        // set by freeze-node
+	Notices     []Notice     `json:"notices,omitempty"`     // set by the stop-* scripts
+	Broken      []string     `json:"broken,omitempty"`      // other expectations that were not met
 }
 
-// Switchover is one planned move of the primary.
+// Switchover describes one switchover.
 type Switchover struct {
 	From     string `json:"from"`
-	To       string `json:"to"`        // the node that was asked for; empty: the best
-	Leader   string `json:"leader"`    // who leads afterwards; empty: nobody
-	OutageMS int64  `json:"outage_ms"` // longest gap between two acknowledgements around it; 0 below 100
-	TotalMS  int64  `json:"total_ms"`  // all such gaps of 100 ms and above together
-	TookMS   int64  `json:"took_ms"`   // until the command returned
-	Followed bool   `json:"followed"`  // the old primary follows the new one with the data that it had
-	How      string `json:"how"`       // how it came to follow, as its log and its data say
+	To       string `json:"to"`        // the requested target; empty for the best candidate
+	Leader   string `json:"leader"`    // the leader afterward; empty if there is none
+	OutageMS int64  `json:"outage_ms"` // the longest gap between acknowledgments; 0 if below 100
+	TotalMS  int64  `json:"total_ms"`  // the sum of all gaps of at least 100 ms
+	TookMS   int64  `json:"took_ms"`   // the duration of the command
+	Followed bool   `json:"followed"`  // the old primary became a replica without a rewind or re-clone
+	How      string `json:"how"`       // how it rejoined, according to its log and data
 }
 
-// Lock is what became of the leader's lock.
+// Lock describes what happened to the leader lock.
 type Lock struct {
-	Leader      string `json:"leader"`        // which node held it before
-	Kept        bool   `json:"kept"`          // the same node holds it in the end, without a break since HeldAgainMS
-	HeldAgainMS int64  `json:"held_again_ms"` // from the return of what was away
+	Leader      string `json:"leader"`        // the holder before the fault
+	Kept        bool   `json:"kept"`          // the same node has held it continuously since HeldAgainMS
+	HeldAgainMS int64  `json:"held_again_ms"` // measured from the end of the fault
 	TermBefore  uint64 `json:"term_before"`
 	TermAfter   uint64 `json:"term_after"`
 }
 
-// Hang is how long a node kept its term whose agent's loop hung.
+// Hang describes how long a node remained the leader while its agent's loop was blocked.
 type Hang struct {
-	DeposedMS int64 `json:"deposed_ms"` // until another node led and admitted clients
-	LimitMS   int64 `json:"limit_ms"`   // at the latest, by the nodes' timings
+	DeposedMS int64 `json:"deposed_ms"` // until another leader accepted connections
+	LimitMS   int64 `json:"limit_ms"`   // the maximum that the timing allows
 }
 
-// Thaw is what a server did that had stood still, with its agent and its guard, until
-// another node led. In mode async nothing but a watchdog device keeps it from
-// acknowledging writes until its guard has run.
+// Thaw describes what a former primary did when it resumed after being frozen, with its agent and
+// guard, through a failover. In async mode, only a watchdog device can stop it from acknowledging
+// writes before the guard acts.
 type Thaw struct {
-	Acknowledged int     `json:"acknowledged"` // writes of the sessions that had waited for it
-	WindowMS     float64 `json:"window_ms"`    // from before it went on to the last of them; 0 without any
-	GoneMS       float64 `json:"gone_ms"`      // until its postmaster was gone
+	Acknowledged int     `json:"acknowledged"` // writes acknowledged to the waiting sessions
+	WindowMS     float64 `json:"window_ms"`    // from just before resuming to the last such write, or 0
+	GoneMS       float64 `json:"gone_ms"`      // until the postmaster exited
 }
 
-// OK reports whether the promise was kept and the cluster did what it should.
+// OK reports whether no guarantee was violated and all expectations were met.
 func (r Result) OK() bool { return r.Verdict == workload.VerdictOK }
 
-// write prints the result, as JSON or in words.
+// write prints the result as JSON or as text.
 func (r Result) write(out io.Writer, asJSON bool) error {
 	if asJSON {
 		return json.NewEncoder(out).Encode(r)
@@ -85,13 +85,13 @@ func (r Result) text() string {
 	if r.Promoted != "" {
 		promoted = r.Promoted + " was promoted"
 	}
-	rejoined := "the cluster is not whole"
+	rejoined := "the cluster is degraded"
 	if r.Rejoined {
-		rejoined = "the cluster is whole again"
+		rejoined = "the cluster is healthy again"
 	}
 	var text strings.Builder
-	fmt.Fprintf(&text, "%s: %s\n  %d rows acknowledged, %d lost, %d acknowledged by a second writer; %d writes failed, %d are unknown\n"+
-		"  writes stood still for %d ms; %s; %s\n",
+	fmt.Fprintf(&text, "%s: %s\n  %d rows acknowledged, %d lost, %d acknowledged by a second primary; %d writes failed, %d had an unknown outcome\n"+
+		"  writes were interrupted for %d ms; %s; %s\n",
 		r.Scenario, r.Verdict, r.Acknowledged, r.Lost, r.TwoWriters, r.Failed, r.Unknown, r.OutageMS, promoted, rejoined)
 	for _, s := range r.Switchovers {
 		fmt.Fprintf(&text, "  %s\n", s)
@@ -114,38 +114,38 @@ func (r Result) text() string {
 	return text.String()
 }
 
-// String tells it in one sentence.
+// String returns a one-line summary.
 func (s Switchover) String() string {
 	to := s.To
 	if to == "" {
-		to = "the best"
+		to = "the best candidate"
 	}
-	leads := s.Leader + " leads"
+	leads := s.Leader + " is the leader"
 	if s.Leader == "" {
 		leads = "there is no leader"
 	}
-	return fmt.Sprintf("from %s to %s: writes stood still for %d ms, %d ms in all; done after %d ms; %s; %s came back by: %s",
+	return fmt.Sprintf("from %s to %s: writes were interrupted for %d ms (%d ms in total); completed in %d ms; %s; %s rejoined by: %s",
 		s.From, to, s.OutageMS, s.TotalMS, s.TookMS, leads, s.From, s.How)
 }
 
-// String tells it in one sentence.
+// String returns a one-line summary.
 func (l Lock) String() string {
 	if !l.Kept {
-		return fmt.Sprintf("%s has not kept the leader's lock; term %d before, %d after", l.Leader, l.TermBefore, l.TermAfter)
+		return fmt.Sprintf("%s lost the leader lock; term %d before, %d after", l.Leader, l.TermBefore, l.TermAfter)
 	}
-	return fmt.Sprintf("%s held the leader's lock again after %d ms; term %d before, %d after", l.Leader, l.HeldAgainMS, l.TermBefore, l.TermAfter)
+	return fmt.Sprintf("%s held the leader lock again after %d ms; term %d before, %d after", l.Leader, l.HeldAgainMS, l.TermBefore, l.TermAfter)
 }
 
-// String tells it in one sentence.
+// String returns a one-line summary.
 func (h Hang) String() string {
-	return fmt.Sprintf("another node led %d ms after the agent had begun to hang, at most %d ms are allowed", h.DeposedMS, h.LimitMS)
+	return fmt.Sprintf("another node became the leader %d ms after the agent hung (limit %d ms)", h.DeposedMS, h.LimitMS)
 }
 
-// String tells it in one sentence.
+// String returns a one-line summary.
 func (t Thaw) String() string {
 	if t.Acknowledged == 0 {
-		return fmt.Sprintf("the thawed server has acknowledged nothing; its postmaster was gone after %.1f ms", t.GoneMS)
+		return fmt.Sprintf("the resumed server acknowledged no writes; its postmaster exited after %.1f ms", t.GoneMS)
 	}
-	return fmt.Sprintf("the thawed server has acknowledged %d writes, the last after %.1f ms; its postmaster was gone after %.1f ms",
+	return fmt.Sprintf("the resumed server acknowledged %d writes, the last after %.1f ms; its postmaster exited after %.1f ms",
 		t.Acknowledged, t.WindowMS, t.GoneMS)
 }

@@ -46,8 +46,8 @@ func TestResultOfSwitchovers(t *testing.T) {
 	require.NoError(t, result.write(&out, false))
 	for _, want := range []string{
 		"switchover: broken",
-		"from a to b: writes stood still for 180 ms, 290 ms in all; done after 700 ms; b leads; a came back by: follow",
-		"from b to the best: ", "there is no leader", "broken: b was rewound",
+		"from a to b: writes were interrupted for 180 ms (290 ms in total); completed in 700 ms; b is the leader; a rejoined by: follow",
+		"from b to the best candidate: ", "there is no leader", "broken: b was rewound",
 	} {
 		require.Contains(t, out.String(), want)
 	}
@@ -59,8 +59,8 @@ func TestResultOfALock(t *testing.T) {
 	var out bytes.Buffer
 	require.NoError(t, result.write(&out, true))
 	require.Contains(t, out.String(), `"lock":{"leader":"a","kept":true,"held_again_ms":300,"term_before":1,"term_after":2}`)
-	require.Equal(t, "a held the leader's lock again after 300 ms; term 1 before, 2 after", result.Lock.String())
-	require.Contains(t, Lock{Leader: "a"}.String(), "a has not kept")
+	require.Equal(t, "a held the leader lock again after 300 ms; term 1 before, 2 after", result.Lock.String())
+	require.Contains(t, Lock{Leader: "a"}.String(), "a lost the leader lock")
 }
 
 func TestVerdict(t *testing.T) {
@@ -69,5 +69,5 @@ func TestVerdict(t *testing.T) {
 	require.Equal(t, workload.VerdictOK, verdict(workload.VerdictOK, false, nil))
 	require.Equal(t, workload.VerdictBroken, verdict(workload.VerdictOK, false, broken))
 	require.Equal(t, workload.VerdictStuck, verdict(workload.VerdictOK, true, broken))
-	require.Equal(t, workload.VerdictLost, verdict(workload.VerdictLost, true, broken), "rows come first")
+	require.Equal(t, workload.VerdictLost, verdict(workload.VerdictLost, true, broken), "lost rows take precedence")
 }

@@ -15,42 +15,42 @@ import (
 )
 
 const (
-	// setUpTime is how long a cluster may take to be whole for the first time. That
-	// takes a loaded machine long, and says nothing about the cluster.
+	// setUpTime limits the initial startup of the cluster. It is generous, because slow startup on
+	// a loaded host is not a failure of the cluster.
 	setUpTime = 2 * time.Minute
-	// scriptTime is how long most scripts may play.
+	// scriptTime is the time limit of most scripts.
 	scriptTime = 50 * time.Second
-	// checkTime bounds the check at the end.
+	// checkTime limits the final verification.
 	checkTime = 6 * time.Second
 )
 
-// errStuck is the cause of a script's end when its time is up.
-var errStuck = errors.New("the time of the script is up")
+// errStuck is the cancellation cause when a script exceeds its time limit.
+var errStuck = errors.New("the script timed out")
 
-// script is a fault that can be played.
+// script is a fault scenario.
 type script struct {
 	play func(*play, context.Context) error
 	// limit is the default of Options.Limit.
 	limit time.Duration
-	// calm: clients are to notice nothing at all.
-	calm bool
-	// haproxy: it needs Options.HAProxy.
+	// noErrors is true if every write must succeed.
+	noErrors bool
+	// haproxy is true if the script requires Options.HAProxy.
 	haproxy bool
 }
 
-// scripts are the faults that can be played, by name.
+// scripts holds the scripts by name.
 var scripts = map[string]script{
 	"kill-postmaster": {play: (*play).killPostmaster, limit: scriptTime},
 	"kill-node":       {play: (*play).killNode, limit: scriptTime},
 	"rejoin":          {play: (*play).rejoin, limit: scriptTime},
 	"switchover":      {play: (*play).switchover, limit: 2 * scriptTime},
-	"dcs-outage":      {play: (*play).dcsOutage, limit: 2 * scriptTime, calm: true},
-	"dcs-freeze":      {play: (*play).dcsFreeze, limit: 2 * scriptTime, calm: true},
+	"dcs-outage":      {play: (*play).dcsOutage, limit: 2 * scriptTime, noErrors: true},
+	"dcs-freeze":      {play: (*play).dcsFreeze, limit: 2 * scriptTime, noErrors: true},
 	"kill-agent":      {play: (*play).killAgent, limit: 2 * scriptTime},
 	"freeze-agent":    {play: (*play).freezeAgent, limit: 2 * scriptTime},
 	"hang-agent":      {play: (*play).hangAgent, limit: 3 * scriptTime},
 	"freeze-node":     {play: (*play).freezeNode, limit: 2 * scriptTime},
-	"restart-agent":   {play: (*play).restartAgent, limit: scriptTime, calm: true},
+	"restart-agent":   {play: (*play).restartAgent, limit: scriptTime, noErrors: true},
 	"stop-replica":    {play: (*play).stopReplica, limit: scriptTime},
 	"stop-leader":     {play: (*play).stopLeader, limit: scriptTime},
 	"stop-store":      {play: (*play).stopStore, limit: 2 * scriptTime},
@@ -58,28 +58,28 @@ var scripts = map[string]script{
 	"stop-each":       {play: (*play).stopEach, limit: 4 * scriptTime, haproxy: true},
 }
 
-// planted is the verdict that each sabotage must lead to.
+// planted maps each sabotage to the verdict that it must produce.
 var planted = map[string]workload.Verdict{
 	SabotageLose:       workload.VerdictLost,
 	SabotageTwoWriters: workload.VerdictTwoWriters,
 	SabotageFailWrite:  workload.VerdictBroken,
 }
 
-// Scripts are the names that Options.Script knows.
+// Scripts returns the valid values of Options.Script.
 func Scripts() []string { return slices.Sorted(maps.Keys(scripts)) }
 
-// NeedsHAProxy reports whether a script can be played with Options.HAProxy only.
+// NeedsHAProxy reports whether a script requires Options.HAProxy.
 func NeedsHAProxy(script string) bool { return scripts[script].haproxy }
 
-// play is one run of a script.
+// play is the state of one run of a script.
 type play struct {
 	*stage
-	victim   string        // which node was hit
-	fault    time.Duration // when, by the ledger
-	calm     bool          // no write may fail
-	quick    bool          // not as long as a user would wait
+	victim   string        // the node that the fault targets
+	fault    time.Duration // the time of the fault, in ledger time
+	noErrors bool          // no write may fail
+	quick    bool          // use shorter waits
 	rejoined bool
-	stuck    bool // the time was up before it had come to its end
+	stuck    bool // the script timed out
 
 	switchovers []Switchover
 	lock        *Lock
@@ -87,18 +87,18 @@ type play struct {
 	thawed      *thawed
 	thaws       *Thaw
 	stops       []stopped
-	broken      []string // what did not hold
+	broken      []string // the expectations that were not met
 }
 
-// breakf notes that something did not hold which the script promises.
+// breakf records and prints an expectation that was not met.
 func (p *play) breakf(format string, args ...any) {
 	sentence := fmt.Sprintf(format, args...)
 	p.broken = append(p.broken, sentence)
 	p.sayf("broken: %s", sentence)
 }
 
-// playScript sets up, plays, checks and cleans up. The error is about the demo
-// itself; what the cluster did wrong is in the result.
+// playScript sets up a cluster, runs the script, verifies the data and cleans up. An error means
+// that the demo itself failed; a failure of the cluster is reported in the result.
 func playScript(ctx context.Context, o Options) (Result, error) {
 	result := Result{Scenario: o.Script, Verdict: workload.VerdictError}
 	starting, cancel := context.WithTimeoutCause(ctx, max(o.Limit, setUpTime), errStuck)
@@ -107,7 +107,7 @@ func playScript(ctx context.Context, o Options) (Result, error) {
 	if err != nil {
 		return result, err
 	}
-	p := &play{stage: s, calm: scripts[o.Script].calm, quick: o.Quick}
+	p := &play{stage: s, noErrors: scripts[o.Script].noErrors, quick: o.Quick}
 	if err = p.begin(starting); err == nil {
 		timed, cancel := context.WithTimeoutCause(ctx, o.Limit, errStuck)
 		defer cancel()
@@ -119,14 +119,14 @@ func playScript(ctx context.Context, o Options) (Result, error) {
 		err = p.stopClients()
 	}
 	if err == nil {
-		result, err = p.judge(ctx, o.Script)
+		result, err = p.evaluate(ctx, o.Script)
 	}
 	if !result.OK() && result.Verdict != planted[o.Sabotage] && ctx.Err() == nil {
 		s.logs()
 	}
 	keep := o.Keep && !result.OK()
 	if keep {
-		s.sayf("everything is kept in %s", s.dir)
+		s.sayf("files are kept in %s", s.dir)
 	}
 	if down := s.tearDown(keep); down != nil {
 		result.Verdict = workload.VerdictError
@@ -135,40 +135,40 @@ func playScript(ctx context.Context, o Options) (Result, error) {
 	return result, err
 }
 
-// sabotage plants what has to be there before the fault.
+// sabotage applies the sabotages that must precede the fault.
 func (p *play) sabotage(ctx context.Context, o Options) error {
 	switch o.Sabotage {
 	case SabotageTwoWriters:
 		var err error
 		if p.twin, err = p.cluster.PlantWriter(ctx, p.victim, p.pinned, p.ledgerPath()); err == nil {
-			p.sayf("sabotage: a twin of %s takes writes", p.victim)
+			p.sayf("sabotage: a copy of %s now accepts writes", p.victim)
 		}
 		return err
 	case SabotageFailWrite:
-		p.sayf("sabotage: the sessions of all clients on %s are ended", p.victim)
+		p.sayf("sabotage: terminating all client sessions on %s", p.victim)
 		return p.cluster.EndSessions(ctx, p.victim)
 	}
 	return nil
 }
 
-// begin waits for the cluster that the script is played on.
+// begin waits until the cluster is ready for the script.
 func (p *play) begin(ctx context.Context) error {
 	view, err := p.awaitCluster(ctx)
 	if err != nil {
 		return err
 	}
 	p.victim = view.Leader
-	p.sayf("%s leads on timeline %d; the others stream and count", view.Leader, view.Timeline)
+	p.sayf("%s is the primary (timeline %d), and both replicas are streaming", view.Leader, view.Timeline)
 	return nil
 }
 
-// perform does all that happens from then on to the check.
+// perform starts the clients, runs the script and stops the clients.
 func (p *play) perform(ctx context.Context, o Options) error {
 	if err := p.startClients(ctx); err != nil {
 		return err
 	}
-	// A fault in step with the nodes' timers would measure their phase.
-	if err := timectx.Pause(ctx, p.steady()+rand.N(p.timing.RenewEvery)); err != nil { //nolint:gosec // not a secret
+	// The random delay keeps the phase of the nodes' timers from biasing the measurement.
+	if err := timectx.Pause(ctx, p.steady()+rand.N(p.timing.RenewEvery)); err != nil { //nolint:gosec // not used for security
 		return err
 	}
 	if err := p.sabotage(ctx, o); err != nil {
@@ -189,13 +189,13 @@ func (p *play) perform(ctx context.Context, o Options) error {
 		if err != nil {
 			return err
 		}
-		p.sayf("sabotage: the acknowledged rows %v are deleted", ids)
+		p.sayf("sabotage: deleted the acknowledged rows %v", ids)
 	}
 	return nil
 }
 
 func (p *play) killPostmaster(ctx context.Context) error {
-	if err := p.strike("the postmaster", p.cluster.KillPostmaster); err != nil {
+	if err := p.kill("the postmaster", p.cluster.KillPostmaster); err != nil {
 		return err
 	}
 	if err := p.awaitWrites(ctx); err != nil {
@@ -205,7 +205,7 @@ func (p *play) killPostmaster(ctx context.Context) error {
 }
 
 func (p *play) killNode(ctx context.Context) error {
-	if err := p.strike("everything", p.cluster.KillNode); err != nil {
+	if err := p.kill("all processes", p.cluster.KillNode); err != nil {
 		return err
 	}
 	return p.awaitWrites(ctx)
@@ -215,26 +215,25 @@ func (p *play) rejoin(ctx context.Context) error {
 	if err := p.killNode(ctx); err != nil {
 		return err
 	}
-	if err := timectx.Pause(ctx, time.Second); err != nil { // rows that the old primary lacks
+	if err := timectx.Pause(ctx, time.Second); err != nil { // Let the new primary write rows that the old one lacks.
 		return err
 	}
-	p.sayf("%s is started again", p.victim)
+	p.sayf("restarting %s", p.victim)
 	return p.bringBack(ctx)
 }
 
-// bringBack starts the agent of the node that was hit and waits until the node
-// counts again.
+// bringBack restarts the victim's agent and waits until the node has rejoined.
 func (p *play) bringBack(ctx context.Context) error {
 	return p.comeBack(ctx, p.cluster.StartNode)
 }
 
-// comeBack lets the node that was hit go on and waits until it counts again.
-func (p *play) comeBack(ctx context.Context, goOn func(string) error) error {
+// comeBack revives the victim by calling resume, and waits until it has rejoined.
+func (p *play) comeBack(ctx context.Context, resume func(string) error) error {
 	traces, err := p.cluster.Traces(p.victim)
 	if err != nil {
 		return err
 	}
-	if err := goOn(p.victim); err != nil {
+	if err := resume(p.victim); err != nil {
 		return err
 	}
 	if err := p.awaitRejoined(ctx); err != nil {
@@ -244,50 +243,50 @@ func (p *play) comeBack(ctx context.Context, goOn func(string) error) error {
 	if err != nil {
 		return err
 	}
-	p.sayf("%s came back by: %s", p.victim, back)
+	p.sayf("%s rejoined by: %s", p.victim, back)
 	return nil
 }
 
-// strike hits the primary with SIGKILL.
-func (p *play) strike(what string, kill func(string) error) error { return p.hit(what, "killed", kill) }
+// kill applies a fault that sends SIGKILL to processes of the primary.
+func (p *play) kill(what string, do func(string) error) error { return p.inject(what, "killed", do) }
 
-// hit does something to the primary.
-func (p *play) hit(what, how string, do func(string) error) error {
+// inject applies a fault to the primary and reports it.
+func (p *play) inject(what, how string, do func(string) error) error {
 	p.fault = p.ledger.Now()
 	if err := do(p.victim); err != nil {
 		return err
 	}
-	p.sayf("%s of %s is %s", what, p.victim, how)
+	p.sayf("%s %s of %s", how, what, p.victim)
 	return nil
 }
 
-// awaitWrites waits until clients have found a primary after the fault.
+// awaitWrites waits until the clients can write again after the fault.
 func (p *play) awaitWrites(ctx context.Context) error {
-	err := testbed.Until(ctx, 5*time.Millisecond, "writes to go on", func(context.Context) error {
+	err := testbed.Until(ctx, 5*time.Millisecond, "writes to resume", func(context.Context) error {
 		if !p.writers.Resumed(p.fault) {
-			return errors.New("nothing was acknowledged since the fault")
+			return errors.New("no write has been acknowledged since the fault")
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	p.sayf("writes go on after %d ms", p.writers.Gaps().Longest(p.fault).Length().Milliseconds())
+	p.sayf("writes resumed after %d ms", p.writers.Gaps().Longest(p.fault).Length().Milliseconds())
 	return nil
 }
 
-// awaitRejoined waits until the node that was hit counts again.
+// awaitRejoined waits until the victim has rejoined and the cluster is healthy.
 func (p *play) awaitRejoined(ctx context.Context) error {
-	view, err := p.awaitWhole(ctx)
+	view, err := p.awaitHealthy(ctx)
 	if err != nil {
 		return err
 	}
 	p.rejoined = true
-	p.sayf("the cluster is whole: %s leads on timeline %d", view.Leader, view.Timeline)
+	p.sayf("the cluster is healthy: %s is the primary (timeline %d)", view.Leader, view.Timeline)
 	return nil
 }
 
-// steady is how long writing goes on undisturbed before and after a fault.
+// steady returns the duration of undisturbed load before and after a fault.
 func (p *play) steady() time.Duration {
 	if p.quick {
 		return time.Second
@@ -295,9 +294,9 @@ func (p *play) steady() time.Duration {
 	return 2 * time.Second
 }
 
-// judge checks what was promised. A script that is stuck is checked as far as
-// that is possible. Clients have stopped.
-func (p *play) judge(ctx context.Context, scenario string) (Result, error) {
+// evaluate verifies the data and the script's expectations, as far as possible if the script is
+// stuck. The clients must have stopped.
+func (p *play) evaluate(ctx context.Context, scenario string) (Result, error) {
 	result := Result{Scenario: scenario, Rejoined: p.rejoined, Switchovers: p.switchovers, Lock: p.lock, Hang: p.hang, Thaw: p.thaws, Verdict: workload.VerdictError}
 	if p.writers == nil {
 		result.Verdict = workload.VerdictStuck
@@ -306,7 +305,7 @@ func (p *play) judge(ctx context.Context, scenario string) (Result, error) {
 	result.OutageMS = p.writers.Gaps().Longest(p.fault).Length().Milliseconds()
 	counts := p.ledger.Counts()
 	result.Acknowledged, result.Failed, result.Unknown = counts.Acknowledged, counts.Failed, counts.Unknown
-	if p.calm {
+	if p.noErrors {
 		if err := p.breakUnacknowledged(counts); err != nil {
 			return result, err
 		}
@@ -325,18 +324,18 @@ func (p *play) judge(ctx context.Context, scenario string) (Result, error) {
 		err = unread
 	}
 	if err != nil {
-		p.sayf("check: %v", err)
-		return result, fmt.Errorf("check: %w", err)
+		p.sayf("verification failed: %v", err)
+		return result, fmt.Errorf("could not verify the data: %w", err)
 	}
 	rows := report.Verdict()
 	if rows == workload.VerdictLost && p.mode == ModeAsync {
-		rows = workload.VerdictOK // it may lose some, and says how many
+		rows = workload.VerdictOK // Async mode may lose rows; the result reports how many.
 	}
 	result.Verdict = verdict(rows, p.stuck || leaderless, p.broken)
 	return result, nil
 }
 
-// verdict is the worst of what was found: in the rows first.
+// verdict returns the most severe finding. Problems with the rows take precedence.
 func verdict(rows workload.Verdict, stuck bool, broken []string) workload.Verdict {
 	switch {
 	case rows != workload.VerdictOK:
@@ -350,8 +349,8 @@ func verdict(rows workload.Verdict, stuck bool, broken []string) workload.Verdic
 	}
 }
 
-// check compares the ledger with the rows on every node, as far as there is a
-// primary.
+// check compares the ledger with the rows on every node. If there is no primary, leaderless is
+// true.
 func (p *play) check(ctx context.Context) (report workload.Report, leaderless bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTime)
 	defer cancel()
@@ -363,13 +362,13 @@ func (p *play) check(ctx context.Context) (report workload.Report, leaderless bo
 		Ledger: p.ledgerPath(), Target: p.cluster.Target(), Primary: primary, CatchUp: checkTime / 2,
 	})
 	if errors.Is(err, workload.ErrNoPrimary) {
-		p.sayf("check: %v", err)
+		p.sayf("verification is incomplete: %v", err)
 		return report, true, nil
 	}
 	return report, false, err
 }
 
-// breakUnacknowledged is for scripts of which clients are to notice nothing.
+// breakUnacknowledged records a broken expectation if any write was not acknowledged.
 func (p *play) breakUnacknowledged(counts workload.Counts) error {
 	if counts.Failed+counts.Unknown == 0 {
 		return nil
@@ -380,17 +379,17 @@ func (p *play) breakUnacknowledged(counts workload.Counts) error {
 	}
 	at := slices.IndexFunc(entries, func(e workload.Entry) bool { return e.Outcome != workload.Acknowledged })
 	if at < 0 {
-		return errors.New("the ledger has fewer writes without an acknowledgement than were counted")
+		return errors.New("the ledger contains fewer unacknowledged writes than were counted")
 	}
 	first := entries[at]
-	p.breakf("%d writes failed and %d are unknown, first id %d of %s on %s, sent %d ms after the fault: %s",
+	p.breakf("%d writes failed and %d had an unknown outcome; the first was id %d from %s on %s, sent %d ms after the fault: %s",
 		counts.Failed, counts.Unknown, first.ID, first.Writer, first.Node, (first.Sent - p.fault).Milliseconds(), first.Reason)
 	return nil
 }
 
-// explain says what the check found.
+// explain prints the findings of the verification.
 func (p *play) explain(report workload.Report) {
-	p.sayf("%d acknowledged, %d unknown, %d failed; the primary is %q; not asked: %v",
+	p.sayf("%d acknowledged, %d unknown, %d failed; the primary is %q; nodes not checked: %v",
 		report.Acknowledged, report.Unknown, report.Failed, report.Primary, report.Absent)
 	const most = 3
 	for i, conflict := range report.Conflicts {
@@ -405,12 +404,12 @@ func (p *play) explain(report workload.Report) {
 			p.sayf("... and %d more", len(report.Lost)-most)
 			break
 		}
-		p.sayf("lost: id %d is not on %s", loss.ID, loss.Node)
+		p.sayf("lost: id %d is missing on %s", loss.ID, loss.Node)
 	}
 	if len(report.Resurrected) > 0 {
-		p.sayf("rows that had failed for sure are there: %v", report.Resurrected)
+		p.sayf("rows exist although their writes were reported as failed: %v", report.Resurrected)
 	}
 	if len(report.Behind) > 0 {
-		p.sayf("standbys that do not catch up: %v", report.Behind)
+		p.sayf("standbys that did not catch up: %v", report.Behind)
 	}
 }

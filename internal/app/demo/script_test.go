@@ -20,10 +20,10 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// limit is far beyond what a script takes: a busy machine is not a failure.
+// limit is far longer than any script needs, so that a busy host causes no failure.
 const limit = 5 * time.Minute
 
-// buildProgram builds pghad, and its guard beside it.
+// buildProgram builds pghad and pghad-guard into one directory.
 func buildProgram(tb testing.TB) string {
 	tb.Helper()
 	path, err := testbed.Build(tb.Context(), testbed.Dir(tb), "pghad", "pghad-guard")
@@ -31,13 +31,13 @@ func buildProgram(tb testing.TB) string {
 	return path
 }
 
-// planted is how many writes SabotageFailWrite makes fail: one of each session,
-// those of the four writers and of the pinned one.
+// planted is the number of writes that SabotageFailWrite causes to fail: one for each of the four
+// writers and one for the pinned writer.
 const planted = 5
 
-// Scripts on real nodes, and each sabotage, which the verdict must find: what a
-// script promises must hold beside it. One after the other: several clusters at a
-// time would only measure the machine.
+// TestScripts runs scripts on real nodes. The verdict must detect each sabotage, and the script's
+// other expectations must still hold. The cases run sequentially, because concurrent clusters would
+// overload the host.
 func TestScripts(t *testing.T) {
 	prove.Only(t, "demo")
 	testbed.NeedPostgres(t)
@@ -45,21 +45,21 @@ func TestScripts(t *testing.T) {
 	tests := []scriptTest{
 		{script: "rejoin", want: workload.VerdictOK},
 		{script: "switchover", want: workload.VerdictOK},
-		{script: "dcs-outage", patient: true, want: workload.VerdictOK},
+		{script: "dcs-outage", defaultTiming: true, want: workload.VerdictOK},
 		{script: "kill-agent", want: workload.VerdictOK},
 		{script: "hang-agent", mode: demo.ModeAsync, want: workload.VerdictOK},
 		{script: "stop-each", haproxy: true, want: workload.VerdictOK},
 		{script: "kill-postmaster", sabotage: demo.SabotageLose, want: workload.VerdictLost},
-		{script: "dcs-freeze", sabotage: demo.SabotageTwoWriters, patient: true, want: workload.VerdictTwoWriters},
-		{script: "restart-agent", sabotage: demo.SabotageFailWrite, patient: true, want: workload.VerdictBroken},
+		{script: "dcs-freeze", sabotage: demo.SabotageTwoWriters, defaultTiming: true, want: workload.VerdictTwoWriters},
+		{script: "restart-agent", sabotage: demo.SabotageFailWrite, defaultTiming: true, want: workload.VerdictBroken},
 	}
 	for _, test := range tests {
 		t.Run(test.script+" "+test.sabotage, func(t *testing.T) { test.run(t, program) })
 	}
 }
 
-// The same on the stores of this machine, with the timings of a user: more servers
-// take their time on a loaded machine.
+// TestScriptsOnOtherStores runs scripts on the installed stores. It uses the default timing,
+// because the additional servers slow down a loaded host.
 func TestScriptsOnOtherStores(t *testing.T) {
 	prove.Only(t, "demo")
 	testbed.NeedPostgres(t)
@@ -71,7 +71,7 @@ func TestScriptsOnOtherStores(t *testing.T) {
 		{dcs: demo.DCSZooKeeper, members: 1, script: "switchover", want: workload.VerdictOK},
 		{dcs: demo.DCSEtcd, members: 3, script: "restart-agent", want: workload.VerdictOK},
 	} {
-		test.patient = true
+		test.defaultTiming = true
 		t.Run(test.dcs+" "+test.script, func(t *testing.T) { test.run(t, program) })
 	}
 }
@@ -83,7 +83,7 @@ type scriptTest struct {
 	mode             string
 	script, sabotage string
 	haproxy          bool
-	patient          bool // not with short timings: nobody is to be elected, on a loaded machine either
+	defaultTiming    bool // use the default timing, so that load cannot cause an election
 	want             workload.Verdict
 }
 
@@ -97,7 +97,7 @@ func (test scriptTest) run(t *testing.T, program string) {
 	var out, progress bytes.Buffer
 	result, err := demo.Run(t.Context(), demo.Options{
 		DCS: test.dcs, DCSMembers: test.members, Mode: test.mode, Script: test.script, Sabotage: test.sabotage, HAProxy: test.haproxy,
-		JSON: true, Quick: !test.patient, Limit: limit, Program: program, Stdout: &out, Stderr: &progress,
+		JSON: true, Quick: !test.defaultTiming, Limit: limit, Program: program, Stdout: &out, Stderr: &progress,
 	})
 	require.NoError(t, err, "%s", &progress)
 	require.Equal(t, test.want, result.Verdict, "%s", &progress)
@@ -109,15 +109,15 @@ func (test scriptTest) run(t *testing.T, program string) {
 		require.Equal(t, test.sabotage == demo.SabotageTwoWriters, result.Lost > 0)
 	}
 	require.Equal(t, test.sabotage == demo.SabotageTwoWriters, result.TwoWriters > 0)
-	if test.sabotage == "" { // else it is about what was planted
+	if test.sabotage == "" { // A sabotage may break expectations.
 		require.Empty(t, result.Broken)
 	}
-	lookInto(t, result)
+	checkDetails(t, result)
 	nothingIsLeft(t, temp)
 }
 
-// What is not installed is said in one sentence, with the package that has it,
-// and nothing is left.
+// TestMissingServer verifies that a missing store server produces a one-line error that names its
+// package, and that nothing is left behind.
 func TestMissingServer(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
@@ -144,36 +144,36 @@ func TestMissingServer(t *testing.T) {
 func TestOptionsOfStores(t *testing.T) {
 	t.Parallel()
 	for want, o := range map[string]demo.Options{
-		`there is no store "redis"; use one of embedded, etcd, zookeeper, kubernetes, consul, s3, dynamodb`: {DCS: "redis"},
-		"a store of 2 members is not offered; use 1 or 3":                                                   {DCS: demo.DCSEtcd, DCSMembers: 2},
-		"the embedded store has one member; use 3 with etcd or zookeeper":                                   {DCSMembers: 3},
+		`unknown store "redis"; use one of embedded, etcd, zookeeper, kubernetes, consul, s3, dynamodb`: {DCS: "redis"},
+		"a store with 2 members is not supported; use 1 or 3":                                           {DCS: demo.DCSEtcd, DCSMembers: 2},
+		"the embedded store supports only one member; for 3 members, use etcd or zookeeper":             {DCSMembers: 3},
 	} {
 		_, err := demo.Run(t.Context(), o)
 		require.EqualError(t, err, want)
 	}
 }
 
-// lookInto looks at what a script has measured besides.
-func lookInto(t *testing.T, result demo.Result) {
+// checkDetails verifies the script-specific fields of a result.
+func checkDetails(t *testing.T, result demo.Result) {
 	t.Helper()
 	switch result.Scenario {
 	case "switchover":
 		require.Len(t, result.Switchovers, 3)
-		require.NotEmpty(t, result.Switchovers[0].To, "a named one")
-		require.Empty(t, result.Switchovers[1].To, "the best")
+		require.NotEmpty(t, result.Switchovers[0].To, "the first target is named")
+		require.Empty(t, result.Switchovers[1].To, "the second target is the best candidate")
 		for _, s := range result.Switchovers {
 			require.True(t, s.Followed, "%s", s)
 			require.NotEqual(t, s.From, s.Leader)
 		}
 	case "dcs-outage", "dcs-freeze":
-		if result.OK() { // else it is about what was planted
+		if result.OK() { // A sabotage may cause failed writes.
 			require.Zero(t, result.Failed+result.Unknown)
 		}
 		require.Empty(t, result.Promoted)
 		require.True(t, result.Lock.Kept)
 	case "restart-agent":
-		if !result.OK() { // as planted
-			require.Len(t, result.Broken, 1, "the same term, the same postmaster")
+		if !result.OK() { // The sabotage was detected.
+			require.Len(t, result.Broken, 1, "the term and the postmaster must not change")
 			require.Contains(t, result.Broken[0], "writes failed")
 		}
 		require.LessOrEqual(t, result.Failed+result.Unknown, planted)
@@ -206,8 +206,8 @@ func nothingIsLeft(t *testing.T, temp string) {
 	require.Empty(t, left)
 }
 
-// Without a terminal the live demo prints lines, and an interrupt ends it with
-// the same check as a script's.
+// TestLiveWithoutTerminal verifies that the live demo prints plain lines without a terminal, and
+// verifies the data after an interrupt.
 func TestLiveWithoutTerminal(t *testing.T) {
 	testbed.NeedPostgres(t)
 	program := buildProgram(t)
@@ -221,7 +221,7 @@ func TestLiveWithoutTerminal(t *testing.T) {
 	go func() {
 		defer close(reading)
 		for scanner := bufio.NewScanner(lines); scanner.Scan(); {
-			_, _ = seen.WriteString(scanner.Text() + "\n") // a buffer
+			_, _ = seen.WriteString(scanner.Text() + "\n") // Writing to a buffer cannot fail.
 			if strings.Contains(scanner.Text(), "leader a") && !strings.Contains(scanner.Text(), " 0 acknowledged") {
 				interrupt()
 			}
@@ -238,9 +238,8 @@ func TestLiveWithoutTerminal(t *testing.T) {
 	nothingIsLeft(t, temp)
 }
 
-// However a demo ends, nothing of it is left: when it is asked to end, by its
-// own doing; when it is killed, by its sweeper's. Not an agent, nor a server that
-// has lost its own, nor an etcd that stands still.
+// TestNothingIsLeft verifies that no files or processes survive the demo, including an orphaned
+// server or a frozen etcd. The demo cleans up after SIGINT, and the sweeper after SIGKILL.
 func TestNothingIsLeft(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "demo")
@@ -248,11 +247,11 @@ func TestNothingIsLeft(t *testing.T) {
 	program := buildProgram(t)
 	tests := []struct {
 		sig         syscall.Signal
-		script, say string // ended when it says this
+		script, say string // The signal is sent when this text is printed.
 	}{
-		{sig: syscall.SIGINT, script: "kill-agent", say: "the agent of a is killed"},
-		{sig: syscall.SIGKILL, script: "kill-agent", say: "the agent of a is killed"},
-		{sig: syscall.SIGKILL, script: "dcs-freeze", say: "etcd is frozen"},
+		{sig: syscall.SIGINT, script: "kill-agent", say: "killed the agent of a"},
+		{sig: syscall.SIGKILL, script: "kill-agent", say: "killed the agent of a"},
+		{sig: syscall.SIGKILL, script: "dcs-freeze", say: "etcd will be frozen"},
 	}
 	for _, test := range tests {
 		t.Run(test.script+" "+test.sig.String(), func(t *testing.T) {
@@ -266,7 +265,7 @@ func TestNothingIsLeft(t *testing.T) {
 			lines := bufio.NewReader(progress)
 			for {
 				line, err := lines.ReadString('\n')
-				require.NoError(t, err, "the demo ended before it said %q", test.say)
+				require.NoError(t, err, "the demo exited before it printed %q", test.say)
 				if strings.Contains(line, test.say) {
 					break
 				}
@@ -278,7 +277,7 @@ func TestNothingIsLeft(t *testing.T) {
 			if test.sig == syscall.SIGKILL {
 				require.Eventually(t, func() bool {
 					left, err := os.ReadDir(temp)
-					return err == nil && len(left) == 0 && len(testbed.Running(temp)) == 0 // its sweeper goes last
+					return err == nil && len(left) == 0 && len(testbed.Running(temp)) == 0 // The sweeper exits last.
 				}, limit, 50*time.Millisecond)
 			}
 			nothingIsLeft(t, temp)

@@ -21,14 +21,13 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// secretMark is in every secret of TestSecretsAreKept.
+// secretMark is a substring of every secret in TestSecretsDoNotLeak.
 const secretMark = "sEcReTmArK"
 
-// A cluster whose secrets are marked: none of them is in what it writes (logs, records,
-// files, answers, output of commands), in the arguments of any process, or in the
-// environment of PostgreSQL. What has to hold one is the file by which PostgreSQL logs
-// in at another node, for its user only.
-func TestSecretsAreKept(t *testing.T) {
+// TestSecretsDoNotLeak verifies that no secret appears in logs, records, files, API responses,
+// command output, process arguments or PostgreSQL's environment. The only exception is PostgreSQL's
+// password file, which must be readable only by its owner.
+func TestSecretsDoNotLeak(t *testing.T) {
 	testbed.NeedPostgres(t)
 	testbed.NeedEtcd(t)
 	dir := testbed.Dir(t)
@@ -41,7 +40,7 @@ func TestSecretsAreKept(t *testing.T) {
 		"PGHAD_DCS_USERNAME=root", "PGHAD_DCS_PASSWORD=store-" + secretMark,
 		"PGHAD_API_USERNAME=pghad", "PGHAD_API_PASSWORD=api-" + secretMark,
 		"PGHAD_POSTGRES_REPLICATION_PASSWORD=replication-" + secretMark,
-		`PGHAD_CALLBACKS_ON_START=[sh, -c, "env | grep ^PGHAD_; exit 1"]`, // the log has what a command that fails has written
+		`PGHAD_CALLBACKS_ON_START=[sh, -c, "env | grep ^PGHAD_; exit 1"]`, // The output of a failed callback is logged.
 	}
 	arguments := watchArguments(t)
 	cluster, leader := testbed.StartCluster(t, testbed.ClusterConfig{
@@ -50,13 +49,13 @@ func TestSecretsAreKept(t *testing.T) {
 		Parameters: map[string]string{"shared_buffers": "32MB"},
 	})
 
-	var said strings.Builder
+	var output strings.Builder
 	for _, command := range [][]string{{"list"}, {"why"}, {"history"}, {"check"}, {"show-config"}, {"show-config", "--explain"}, {"nothing", "--x=" + "y"}} {
 		out, err := cluster.Command(ctx, command[0], command[1:]...)
-		fmt.Fprintln(&said, out, err)
+		fmt.Fprintln(&output, out, err)
 	}
-	require.Contains(t, said.String(), "[redacted]", "show-config says that there are secrets")
-	said.WriteString(askWrongly(ctx, t, store))
+	require.Contains(t, output.String(), "[redacted]", "show-config must mark the secrets as redacted")
+	output.WriteString(sendUnauthorized(ctx, t, store))
 	require.NoError(t, cluster.KillNode(leader))
 	_, err := cluster.AwaitLeader(ctx, leader)
 	require.NoError(t, err)
@@ -68,9 +67,9 @@ func TestSecretsAreKept(t *testing.T) {
 		require.NoError(t, err)
 		environment, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", postmaster))
 		require.NoError(t, err)
-		require.NotContains(t, string(environment), secretMark, "PostgreSQL can show its environment to its superusers")
+		require.NotContains(t, string(environment), secretMark, "superusers can read PostgreSQL's environment")
 	}
-	require.NotContains(t, said.String(), secretMark)
+	require.NotContains(t, output.String(), secretMark)
 	require.NotContains(t, arguments(), secretMark)
 	kvs, err := store.Get(ctx, "", clientv3.WithPrefix())
 	require.NoError(t, err)
@@ -83,11 +82,11 @@ func TestSecretsAreKept(t *testing.T) {
 	require.NoError(t, err)
 	log, err := os.ReadFile(logs[0])
 	require.NoError(t, err)
-	require.Contains(t, string(log), "PGHAD_API_USERNAME=pghad", "what commands of the site are given")
-	lookThrough(t, dir)
+	require.Contains(t, string(log), "PGHAD_API_USERNAME=pghad", "the callback must have logged its environment")
+	scanFiles(t, dir)
 }
 
-// login makes etcd demand a login, and is one.
+// login enables authentication in etcd and returns an authenticated client.
 func login(t *testing.T, server *testbed.EtcdServer, password string) *clientv3.Client {
 	t.Helper()
 	open := func(config clientv3.Config) *clientv3.Client {
@@ -107,8 +106,7 @@ func login(t *testing.T, server *testbed.EtcdServer, password string) *clientv3.
 	return open(clientv3.Config{Username: "root", Password: password})
 }
 
-// watchArguments collects the arguments of all processes until its result is called.
-// Those of this test are not meant.
+// watchArguments samples the command lines of all processes until the returned function is called.
 func watchArguments(t *testing.T) (seen func() string) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
@@ -144,10 +142,10 @@ func watchArguments(t *testing.T) (seen func() string) {
 	}
 }
 
-// askWrongly asks every node what it must refuse, and returns what it has said.
-func askWrongly(ctx context.Context, t *testing.T, store *clientv3.Client) string {
+// sendUnauthorized sends requests with wrong passwords to every node and returns the responses.
+func sendUnauthorized(ctx context.Context, t *testing.T, store *clientv3.Client) string {
 	t.Helper()
-	var said strings.Builder
+	var output strings.Builder
 	members, err := store.Get(ctx, "/service/demo/members/", clientv3.WithPrefix())
 	require.NoError(t, err)
 	require.Len(t, members.Kvs, 3)
@@ -155,7 +153,7 @@ func askWrongly(ctx context.Context, t *testing.T, store *clientv3.Client) strin
 		_, rest, found := strings.Cut(string(kv.Value), `"api_url":"`)
 		require.True(t, found)
 		at, _, _ := strings.Cut(rest, `"`)
-		said.Write(kv.Value)
+		output.Write(kv.Value)
 		for _, password := range []string{"", "wrong", "api-" + secretMark[:5]} {
 			request, err := http.NewRequestWithContext(ctx, http.MethodPost, at, strings.NewReader(`{"format":1}`))
 			require.NoError(t, err)
@@ -166,14 +164,14 @@ func askWrongly(ctx context.Context, t *testing.T, store *clientv3.Client) strin
 			require.NoError(t, err)
 			require.NoError(t, answer.Body.Close())
 			require.NotEqual(t, http.StatusOK, answer.StatusCode)
-			fmt.Fprintln(&said, answer.Status, answer.Header, string(body))
+			fmt.Fprintln(&output, answer.Status, answer.Header, string(body))
 		}
 	}
-	return said.String()
+	return output.String()
 }
 
-// lookThrough looks for the mark in all files of a cluster.
-func lookThrough(t *testing.T, dir string) {
+// scanFiles searches all files of a cluster for secretMark.
+func scanFiles(t *testing.T, dir string) {
 	t.Helper()
 	files := 0
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
@@ -192,12 +190,12 @@ func lookThrough(t *testing.T, dir string) {
 		switch {
 		case !bytes.Contains(data, []byte(secretMark)):
 		case entry.Name() == "passfile":
-			require.Zero(t, info.Mode().Perm()&0o077, "%s is for its owner only", path)
+			require.Zero(t, info.Mode().Perm()&0o077, "%s must be readable only by its owner", path)
 		default:
-			require.Fail(t, "a secret is in "+path)
+			require.Fail(t, "found a secret in "+path)
 		}
 		return nil
 	})
 	require.NoError(t, err)
-	require.Greater(t, files, 2000, "three data directories with their logs")
+	require.Greater(t, files, 2000, "expected three data directories and their logs")
 }

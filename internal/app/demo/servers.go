@@ -8,44 +8,44 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// What Options.DCS may be.
+// These are the values of Options.DCS.
 const (
-	DCSEmbedded  = testbed.StoreEmbedded  // an etcd that is a process of this program
-	DCSEtcd      = testbed.StoreEtcd      // as it is installed on this machine
-	DCSZooKeeper = testbed.StoreZooKeeper // as it is installed on this machine
+	DCSEmbedded  = testbed.StoreEmbedded  // the etcd built into pghad
+	DCSEtcd      = testbed.StoreEtcd      // an installed etcd
+	DCSZooKeeper = testbed.StoreZooKeeper // an installed ZooKeeper
 
-	// Those that keep a cluster in one object: see scripts/object-stores.
-	DCSKubernetes = testbed.StoreKubernetes // an API server
+	// The following stores keep a cluster in a single object; see scripts/object-stores.
+	DCSKubernetes = testbed.StoreKubernetes // a Kubernetes API server
 	DCSConsul     = testbed.StoreConsul
-	DCSS3         = testbed.StoreS3       // a MinIO
-	DCSDynamoDB   = testbed.StoreDynamoDB // an emulator of it
+	DCSS3         = testbed.StoreS3       // MinIO
+	DCSDynamoDB   = testbed.StoreDynamoDB // a DynamoDB emulator
 )
 
-// DCSKinds are the names that Options.DCS knows.
+// DCSKinds returns the valid values of Options.DCS.
 func DCSKinds() []string { return testbed.StoreKinds() }
 
 const (
-	// etcdLate is how much later than its lease says etcd may remove a key: it
-	// looks every 500 ms.
-	etcdLate = time.Second
-	// zookeeperTick is the tick of a ZooKeeper by default. It ends sessions at
-	// its ticks, and grants two of them at least.
+	// etcdExpiryDelay is the allowance for etcd to delete a key after its lease has expired. etcd
+	// checks every 500 ms.
+	etcdExpiryDelay = time.Second
+	// zookeeperTick is ZooKeeper's default tick. Sessions expire on a tick and last at least two
+	// ticks.
 	zookeeperTick = 2 * time.Second
-	// quickTick is for nodes with short timings.
+	// quickTick is the tick for Options.Quick.
 	quickTick = 100 * time.Millisecond
 )
 
-// servers are the configuration store of a demo.
+// servers is the demo's store.
 type servers struct {
 	*testbed.Store
 
-	late time.Duration // how much later than its session says a key may be removed
+	expiryDelay time.Duration // how long a key may outlive its session
 }
 
-// newServers prepares the store that the options ask for. Nothing runs yet. The error says
-// what has to be installed if something has.
+// newServers prepares the requested store without starting it. If software is missing, the error
+// names the package to install.
 func newServers(o Options, dir string) (*servers, error) {
-	s := &servers{late: etcdLate}
+	s := &servers{expiryDelay: etcdExpiryDelay}
 	config := testbed.StoreConfig{Kind: o.DCS, Servers: o.DCSMembers, Dir: filepath.Join(dir, o.DCS)}
 	var err error
 	switch o.DCS {
@@ -53,11 +53,11 @@ func newServers(o Options, dir string) (*servers, error) {
 		s.Store, err = newEmbeddedEtcd(o.Program, dir)
 	case DCSZooKeeper:
 		tick := quickTick
-		if !o.Quick { // as ZooKeeper's own sample has it, so that what is measured is what a user gets
+		if !o.Quick { // Use ZooKeeper's sample configuration, so that measurements match what users get.
 			tick = zookeeperTick
 			config.Settings = []string{fmt.Sprintf("tickTime=%d", tick.Milliseconds()), "initLimit=10", "syncLimit=5"}
 		}
-		s.late = tick + etcdLate
+		s.expiryDelay = tick + etcdExpiryDelay
 		s.Store, err = testbed.NewStore(config)
 	default:
 		s.Store, err = testbed.NewStore(config)

@@ -19,30 +19,29 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// namespace of the records; the default of the configuration.
+// namespace is the default store namespace.
 const namespace = "service"
 
-// quickTiming is shorter than the defaults, which are for machines that are
-// apart. A dead node is noticed after ttl at the latest, plus the time that the
-// store takes to look for expired sessions (servers.late).
+// quickTiming is shorter than the defaults, which are meant for separate hosts. A dead node is
+// detected within the TTL plus the store's delay in expiring sessions (servers.expiryDelay).
 var quickTiming = ha.Timing{
 	TTL: 3 * time.Second, RenewEvery: 700 * time.Millisecond, Margin: time.Second, Observe: 500 * time.Millisecond,
 	Request: 700 * time.Millisecond, RemovalDelay: 2 * time.Second, ElectionTimeout: 5 * time.Second,
 }
 
-// stage is everything that a demo consists of.
+// stage holds all components of a running demo.
 type stage struct {
 	dir     string
 	began   time.Time
-	err     io.Writer // progress and logs
-	events  *events   // of the live picture; nil: progress goes to err
-	timing  ha.Timing // of the nodes
-	mode    string    // of commits
+	err     io.Writer // receives progress messages and logs
+	events  *events   // the live view's events; if nil, progress goes to err
+	timing  ha.Timing // the nodes' timing
+	mode    string    // the replication mode
 	reaper  *reaper.Reaper
 	sweeper *testbed.Sweeper
 	servers *servers
 	cluster *testbed.Cluster
-	haproxy *testbed.HAProxy // before the cluster; nil: clients look for the primary themselves
+	haproxy *testbed.HAProxy // if nil, clients find the primary themselves
 	looker  *workload.Looker
 	twin    *testbed.PostgresServer
 	ledger  *workload.Ledger
@@ -50,8 +49,8 @@ type stage struct {
 	pinned  *workload.PinnedWriters
 }
 
-// setUp makes a stage with all processes started, and waits for nothing. On an
-// error nothing is left.
+// setUp starts all processes but does not wait for the cluster. After an error, it leaves nothing
+// behind.
 func setUp(ctx context.Context, o Options) (*stage, error) {
 	s := &stage{began: time.Now(), err: o.Stderr, mode: o.Mode}
 	if err := s.build(ctx, o); err != nil {
@@ -63,7 +62,7 @@ func setUp(ctx context.Context, o Options) (*stage, error) {
 func (s *stage) build(ctx context.Context, o Options) error {
 	var err error
 	if s.reaper, err = reaper.Start(reaper.Config{}); err != nil {
-		s.sayf("%v: a killed node may be noticed late", err)
+		s.sayf("%v; detecting a killed node may take longer", err)
 	}
 	if s.dir, err = testbed.MakeDir("pghad-demo-"); err != nil {
 		return err
@@ -74,12 +73,12 @@ func (s *stage) build(ctx context.Context, o Options) error {
 	if s.servers, err = newServers(o, s.dir); err != nil {
 		return err
 	}
-	// Before ports for the nodes are chosen: it takes a while, in which another
-	// program could take them.
+	// Start the store before choosing the nodes' ports, because another program could take them in
+	// the meantime.
 	if err := s.servers.Start(ctx); err != nil {
 		return err
 	}
-	var timing ha.Timing // the daemon's own
+	var timing ha.Timing // The zero value selects the defaults.
 	if o.Quick {
 		timing = quickTiming
 	}
@@ -115,7 +114,7 @@ func (s *stage) view(ctx context.Context) (clusterview.View, error) {
 	return s.show(s.cluster.Records(ctx))
 }
 
-// show makes the picture of records.
+// show builds a view from the records.
 func (s *stage) show(records record.Cluster, err error) (clusterview.View, error) {
 	if err != nil {
 		return clusterview.View{}, err
@@ -123,24 +122,24 @@ func (s *stage) show(records record.Cluster, err error) (clusterview.View, error
 	return clusterview.Build(namespace, s.cluster.Name(), clusterstate.Reading{Cluster: records, At: time.Now()}), nil
 }
 
-// awaitCluster waits for the cluster to be made and whole.
+// awaitCluster waits until the cluster is bootstrapped and healthy.
 func (s *stage) awaitCluster(ctx context.Context) (clusterview.View, error) {
-	s.sayf("three nodes and %s are started: the first makes a database, the others copy it", s.servers.Title())
+	s.sayf("started three nodes and %s; the first node runs initdb, and the others clone it", s.servers.Title())
 	return s.show(s.cluster.Launch(ctx, quorum.Mode(s.mode)))
 }
 
-// awaitWhole waits until all nodes stream and are counted.
-func (s *stage) awaitWhole(ctx context.Context) (clusterview.View, error) {
+// awaitHealthy waits until all replicas are streaming and are quorum members.
+func (s *stage) awaitHealthy(ctx context.Context) (clusterview.View, error) {
 	return s.show(s.cluster.AwaitReady(ctx, quorum.Mode(s.mode)))
 }
 
-// startClients makes the table of clients and starts writers. Pinned ones, which look for a
-// second primary, do not use HAProxy.
+// startClients creates the test table and starts the writers. The pinned writers, which detect a
+// second primary, bypass HAProxy.
 func (s *stage) startClients(ctx context.Context) error {
 	target := s.cluster.Target()
 	if s.haproxy != nil {
 		target = s.haproxy.Target()
-		s.sayf("HAProxy leads to the primary at port %d, and to replicas at port %d", s.haproxy.Primary, s.haproxy.Replica)
+		s.sayf("HAProxy routes port %d to the primary and port %d to the replicas", s.haproxy.Primary, s.haproxy.Replica)
 	}
 	if err := workload.CreateTable(ctx, target); err != nil {
 		return err
@@ -153,7 +152,7 @@ func (s *stage) startClients(ctx context.Context) error {
 	return err
 }
 
-// stopClients stops writing.
+// stopClients stops all writers.
 func (s *stage) stopClients() error {
 	var errs []error
 	if s.writers != nil {
@@ -165,8 +164,8 @@ func (s *stage) stopClients() error {
 	return errors.Join(errs...)
 }
 
-// tearDown ends every process and, unless keep, removes every file. It works on
-// a stage that is only half built, too.
+// tearDown kills all processes and, unless keep is true, removes all files. It also works on a
+// partially built stage.
 func (s *stage) tearDown(keep bool) error {
 	var errs []error
 	errs = append(errs, s.stopClients())
@@ -186,7 +185,7 @@ func (s *stage) tearDown(keep bool) error {
 		errs = append(errs, s.twin.Kill())
 	}
 	if s.servers != nil {
-		errs = append(errs, s.servers.Kill()) // their data is not needed any more
+		errs = append(errs, s.servers.Kill()) // The store's data is no longer needed.
 	}
 	if s.sweeper != nil {
 		errs = append(errs, s.sweeper.Stop())
@@ -198,22 +197,22 @@ func (s *stage) tearDown(keep bool) error {
 		s.reaper.Stop()
 	}
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("clean up: %w", err)
+		return fmt.Errorf("could not clean up: %w", err)
 	}
 	return nil
 }
 
-// sayf tells a line of progress.
+// sayf prints a progress message.
 func (s *stage) sayf(format string, args ...any) {
 	line := fmt.Sprintf("%6.2fs  %s", time.Since(s.began).Seconds(), fmt.Sprintf(format, args...))
 	if s.events != nil {
 		s.events.add(line)
 		return
 	}
-	_, _ = io.WriteString(s.err, line+"\n") // nobody to tell
+	_, _ = io.WriteString(s.err, line+"\n") // There is nowhere to report an error.
 }
 
-// logs prints the ends of all logs.
+// logs prints the tail of every log.
 func (s *stage) logs() {
 	var text strings.Builder
 	for _, name := range s.cluster.Names() {
@@ -223,5 +222,5 @@ func (s *stage) logs() {
 	if s.haproxy != nil {
 		text.WriteString("=== HAProxy\n" + s.haproxy.LogTail())
 	}
-	_, _ = io.WriteString(s.err, text.String()) // nobody to tell
+	_, _ = io.WriteString(s.err, text.String()) // There is nowhere to report an error.
 }

@@ -12,35 +12,35 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// Notice is what an application notices when a part is stopped, and started again.
+// Notice describes the impact on an application of stopping and restarting a component.
 type Notice struct {
-	Stopped string `json:"stopped"`  // the part
-	PauseMS int64  `json:"pause_ms"` // longest time without an acknowledged write; 0 below 100
-	Errors  int    `json:"errors"`   // writes that ended with an error
+	Stopped string `json:"stopped"`  // the component
+	PauseMS int64  `json:"pause_ms"` // the longest time without an acknowledged write; 0 if below 100
+	Errors  int    `json:"errors"`   // writes that returned an error
 	Lost    int    `json:"lost"`     // acknowledged rows that are missing on a node
 }
 
-// String tells it in one sentence.
+// String returns a one-line summary.
 func (n Notice) String() string {
-	notices := "nothing"
-	switch pause := fmt.Sprintf("no write for %d ms", n.PauseMS); {
+	notices := "no disruption"
+	switch pause := fmt.Sprintf("a write pause of %d ms", n.PauseMS); {
 	case n.Errors > 0 && n.PauseMS > 0:
-		notices = fmt.Sprintf("%s and %d writes that end with an error", pause, n.Errors)
+		notices = fmt.Sprintf("%s and %d failed writes", pause, n.Errors)
 	case n.Errors > 0:
-		notices = fmt.Sprintf("%d writes that end with an error", n.Errors)
+		notices = fmt.Sprintf("%d failed writes", n.Errors)
 	case n.PauseMS > 0:
 		notices = pause
 	}
-	return fmt.Sprintf("%s is stopped: an application notices %s; %d acknowledged rows are lost", n.Stopped, notices, n.Lost)
+	return fmt.Sprintf("stopping %s caused %s; %d acknowledged rows were lost", n.Stopped, notices, n.Lost)
 }
 
-// stopped is a part that was stopped, and the time for which it is to blame.
+// stopped is a component that was stopped, and the period attributed to that stop.
 type stopped struct {
 	part     string
-	from, to time.Duration // by the ledger
+	from, to time.Duration // in ledger time
 }
 
-// stopReplica stops a node that does not lead, as a service manager does.
+// stopReplica stops a replica's agent gracefully, as systemd would.
 func (p *play) stopReplica(ctx context.Context) error {
 	view, err := p.view(ctx)
 	if err != nil {
@@ -50,7 +50,7 @@ func (p *play) stopReplica(ctx context.Context) error {
 	return p.stopNode(ctx, "the replica "+names[0], names[0], func() error { return timectx.Pause(ctx, p.steady()) })
 }
 
-// stopLeader stops the primary's node in the same way.
+// stopLeader stops the leader's agent gracefully.
 func (p *play) stopLeader(ctx context.Context) error {
 	view, err := p.view(ctx)
 	if err != nil {
@@ -62,11 +62,11 @@ func (p *play) stopLeader(ctx context.Context) error {
 	})
 }
 
-func (p *play) stopNode(ctx context.Context, part, name string, away func() error) error {
-	return p.stop(ctx, part, func() error { return p.cluster.StopAgent(ctx, name) }, away, func() error { return p.cluster.StartNode(name) })
+func (p *play) stopNode(ctx context.Context, part, name string, wait func() error) error {
+	return p.stop(ctx, part, func() error { return p.cluster.StopAgent(ctx, name) }, wait, func() error { return p.cluster.StartNode(name) })
 }
 
-// stopStore stops the member of the store that leads the others, for longer than a lease.
+// stopStore stops the store's leader for longer than a lease.
 func (p *play) stopStore(ctx context.Context) error {
 	member, others, err := p.servers.Leader(ctx)
 	if err != nil {
@@ -74,19 +74,19 @@ func (p *play) stopStore(ctx context.Context) error {
 	}
 	part := "the only member of the store"
 	if len(others) > 0 {
-		part = "the leading member of the store"
+		part = "the leader of the store"
 	}
-	away := func() error { return timectx.Pause(ctx, p.timing.TTL*3/2) }
-	return p.stop(ctx, part, member.Stop, away, func() error { return member.Start(ctx) })
+	wait := func() error { return timectx.Pause(ctx, p.timing.TTL*3/2) }
+	return p.stop(ctx, part, member.Stop, wait, func() error { return member.Start(ctx) })
 }
 
-// stopHAProxy stops the load balancer, without which no client reaches the primary.
+// stopHAProxy stops the load balancer, which cuts off all clients.
 func (p *play) stopHAProxy(ctx context.Context) error {
-	away := func() error { return timectx.Pause(ctx, p.steady()) }
-	return p.stop(ctx, "HAProxy", p.haproxy.Stop, away, func() error { return p.haproxy.Start(ctx) })
+	wait := func() error { return timectx.Pause(ctx, p.steady()) }
+	return p.stop(ctx, "HAProxy", p.haproxy.Stop, wait, func() error { return p.haproxy.Start(ctx) })
 }
 
-// stopEach does all of it, one after the other.
+// stopEach stops each component in turn.
 func (p *play) stopEach(ctx context.Context) error {
 	for _, stop := range []func(context.Context) error{p.stopReplica, p.stopLeader, p.stopStore, p.stopHAProxy} {
 		if err := stop(ctx); err != nil {
@@ -96,9 +96,9 @@ func (p *play) stopEach(ctx context.Context) error {
 	return nil
 }
 
-// stop stops a part, leaves it away, starts it again, and waits until the cluster is whole and
-// clients write.
-func (p *play) stop(ctx context.Context, part string, stop, away, start func() error) error {
+// stop stops a component, calls wait, and restarts the component. It returns when the cluster is
+// healthy and the clients can write.
+func (p *play) stop(ctx context.Context, part string, stop, wait, start func() error) error {
 	from := p.ledger.Now()
 	if len(p.stops) == 0 {
 		p.fault = from
@@ -106,7 +106,7 @@ func (p *play) stop(ctx context.Context, part string, stop, away, start func() e
 	for _, step := range []struct {
 		do   func() error
 		says string
-	}{{stop, " is stopped"}, {away, ""}, {start, " is started again"}} {
+	}{{stop, " was stopped"}, {wait, ""}, {start, " was restarted"}} {
 		if err := step.do(); err != nil {
 			return err
 		}
@@ -117,10 +117,10 @@ func (p *play) stop(ctx context.Context, part string, stop, away, start func() e
 	if err := p.awaitRejoined(ctx); err != nil {
 		return err
 	}
-	whole := p.ledger.Now()
-	err := testbed.Until(ctx, 5*time.Millisecond, "writes to go on", func(context.Context) error {
-		if last, _ := p.writers.Gaps().Last(); last < whole {
-			return errors.New("nothing was acknowledged since")
+	healthy := p.ledger.Now()
+	err := testbed.Until(ctx, 5*time.Millisecond, "writes to resume", func(context.Context) error {
+		if last, _ := p.writers.Gaps().Last(); last < healthy {
+			return errors.New("no write has been acknowledged since the restart")
 		}
 		return nil
 	})
@@ -134,8 +134,8 @@ func (p *play) stop(ctx context.Context, part string, stop, away, start func() e
 	return nil
 }
 
-// notices are what an application noticed of each stop. Clients have stopped, and lost are the ids
-// of rows that are.
+// notices returns the impact of each stop. lost holds the IDs of the lost rows. The clients must
+// have stopped.
 func (p *play) notices(lost []uint64) ([]Notice, error) {
 	if len(p.stops) == 0 {
 		return nil, nil
@@ -147,12 +147,12 @@ func (p *play) notices(lost []uint64) ([]Notice, error) {
 	return blame(p.stops, entries, lost, p.writers.Gaps()), nil
 }
 
-// blame attributes to each stop what went wrong until the next one.
+// blame attributes each failure to the most recent stop.
 func blame(stops []stopped, entries []workload.Entry, lost []uint64, gaps *workload.Gaps) []Notice {
 	notices := make([]Notice, len(stops))
 	for i, s := range stops {
 		notices[i].Stopped = s.part
-		notices[i].PauseMS, _ = standstill(gaps.Between(s.from, s.to))
+		notices[i].PauseMS, _ = summarizeGaps(gaps.Between(s.from, s.to))
 	}
 	for _, entry := range entries {
 		at := len(stops) - 1

@@ -26,12 +26,12 @@ func TestBlame(t *testing.T) {
 		entry(3, 1990, workload.Acknowledged, false),
 		entry(4, 2050, workload.Unknown, false),
 		entry(5, 2051, workload.Failed, false),
-		entry(6, 2052, workload.Failed, true), // no application: it does not use HAProxy
+		entry(6, 2052, workload.Failed, true), // A pinned writer bypasses HAProxy and does not count.
 	}, []uint64{3}, &gaps)
 	require.Equal(t, []Notice{
 		{Stopped: "the replica b", PauseMS: 820, Lost: 1},
 		{Stopped: "HAProxy", PauseMS: 1450, Errors: 2},
 	}, notices)
-	require.Equal(t, "HAProxy is stopped: an application notices no write for 1450 ms and 2 writes that end with an error; 0 acknowledged rows are lost", notices[1].String())
-	require.Equal(t, "x is stopped: an application notices nothing; 0 acknowledged rows are lost", Notice{Stopped: "x"}.String())
+	require.Equal(t, "stopping HAProxy caused a write pause of 1450 ms and 2 failed writes; 0 acknowledged rows were lost", notices[1].String())
+	require.Equal(t, "stopping x caused no disruption; 0 acknowledged rows were lost", Notice{Stopped: "x"}.String())
 }

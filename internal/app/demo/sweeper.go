@@ -13,22 +13,20 @@ import (
 // orphanGrace is the default of SweepOptions.Grace.
 const orphanGrace = 10 * time.Second
 
-// SweepOptions configure the child process that cleans up after a demo which was
-// killed.
+// SweepOptions configures the child process that cleans up after a killed demo.
 type SweepOptions struct {
-	// Dir is the directory of the demo.
+	// Dir is the demo's directory.
 	Dir string
-	// Parent is open as long as the demo lives: standard input. Default: os.Stdin.
+	// Parent reaches EOF when the demo exits. The default is os.Stdin.
 	Parent io.Reader
-	// Grace is how long the nodes of a demo that died may take to stop by
-	// themselves. The kernel has asked them to. Default: 10 s.
+	// Grace is how long the nodes may take to stop by themselves; the kernel signals them when the
+	// demo dies. The default is 10 s.
 	Grace time.Duration
 }
 
-// RunSweep is the hidden command demo sweep: it waits until the demo has died,
-// however it did, ends every process that works in the demo's directory or names
-// it, and removes the directory. It is a process of its own because every other
-// one is there to be killed or frozen.
+// RunSweep implements the hidden demo sweep command. It waits until the demo has exited, kills
+// every process that uses or refers to the demo's directory, and removes the directory. It is a
+// separate process, because the demo may kill or freeze any of the others.
 func RunSweep(ctx context.Context, o SweepOptions) error {
 	if o.Parent == nil {
 		o.Parent = os.Stdin
@@ -37,14 +35,14 @@ func RunSweep(ctx context.Context, o SweepOptions) error {
 		o.Grace = orphanGrace
 	}
 	if o.Dir == "" {
-		return errors.New("demo sweep is for the demo's own use; it needs --dir")
+		return errors.New("demo sweep is internal to the demo; it requires --dir")
 	}
 	if !testbed.Orphaned(ctx, o.Parent) {
 		return nil
 	}
-	patient, cancel := context.WithTimeout(ctx, o.Grace)
+	graceCtx, cancel := context.WithTimeout(ctx, o.Grace)
 	defer cancel()
-	return testbed.Sweep(patient, o.Dir)
+	return testbed.Sweep(graceCtx, o.Dir)
 }
 
 func startSweeper(program, dir string) (*testbed.Sweeper, error) {

@@ -12,13 +12,13 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// switchover moves the primary three times, as a user would: to a node that is
-// named, to the best one, and back.
+// switchover performs three switchovers through the CLI: to a named node, to the best candidate,
+// and back.
 func (p *play) switchover(ctx context.Context) error {
 	p.fault = p.ledger.Now()
 	route := route{first: p.victim}
 	for range 3 {
-		view, err := p.awaitWhole(ctx)
+		view, err := p.awaitHealthy(ctx)
 		if err != nil {
 			return err
 		}
@@ -35,15 +35,16 @@ func (p *play) switchover(ctx context.Context) error {
 	return p.awaitRejoined(ctx)
 }
 
-// route are the targets of the switchovers, one after the other.
+// route generates the sequence of switchover targets.
 type route struct {
-	first string // the first leader
+	first string // the initial leader
 	steps int
-	last  string // the leader before the last step
+	last  string // the leader before the previous step
 }
 
-// next is the next target, empty for the best: another node than the leader, the
-// best, back to where it began; if that is where the best was, one step back.
+// next returns the next target. The first is any replica, the second is empty (the best candidate),
+// and the third is the initial leader. If that node is already the leader, the third is the
+// previous leader instead.
 func (r *route) next(view clusterview.View, names []string) string {
 	last := r.last
 	r.last = view.Leader
@@ -65,8 +66,8 @@ func (r *route) next(view clusterview.View, names []string) string {
 	}
 }
 
-// move asks for one switchover and waits until the cluster is whole again. What
-// is wrong with it breaks the script's promise.
+// move performs one switchover and waits until the cluster is healthy again. Any problem is
+// recorded as a broken expectation.
 func (p *play) move(ctx context.Context, before clusterview.View, to string) (Switchover, error) {
 	result := Switchover{From: before.Leader, To: to}
 	traces, err := p.cluster.Traces(before.Leader)
@@ -74,17 +75,17 @@ func (p *play) move(ctx context.Context, before clusterview.View, to string) (Sw
 		return result, err
 	}
 	asked, began := p.ledger.Now(), time.Now()
-	refused := p.ask(ctx, to)
+	refused := p.runSwitchover(ctx, to)
 	result.TookMS = time.Since(began).Milliseconds()
 	if ctx.Err() != nil {
 		return result, context.Cause(ctx)
 	}
 	if refused != nil {
-		p.breakf("the switchover from %s was not done: %v", before.Leader, refused)
+		p.breakf("the switchover from %s failed: %v", before.Leader, refused)
 	} else if err := p.awaitMoved(ctx, before, asked); err != nil {
 		return result, err
 	}
-	after, err := p.awaitWhole(ctx)
+	after, err := p.awaitHealthy(ctx)
 	if err != nil {
 		return result, err
 	}
@@ -92,34 +93,34 @@ func (p *play) move(ctx context.Context, before clusterview.View, to string) (Sw
 		return result, err
 	}
 	gaps := p.writers.Gaps().Between(asked, p.ledger.Now())
-	result.OutageMS, result.TotalMS = standstill(gaps)
+	result.OutageMS, result.TotalMS = summarizeGaps(gaps)
 	back, err := traces.Comeback()
 	if err != nil {
 		return result, err
 	}
 	result.Leader, result.How, result.Followed = after.Leader, back.String(), back.Followed()
-	p.judgeMove(result, refused)
+	p.checkSwitchover(result, refused)
 	return result, nil
 }
 
-// ask runs the command.
-func (p *play) ask(ctx context.Context, to string) error {
+// runSwitchover runs pghad switchover.
+func (p *play) runSwitchover(ctx context.Context, to string) error {
 	args := []string{"--yes"}
-	what := "the best"
+	what := "the best candidate"
 	if to != "" {
 		args = append(args, "--to", to)
 		what = to
 	}
-	p.sayf("pghad switchover, to %s", what)
+	p.sayf("running pghad switchover to %s", what)
 	_, err := p.cluster.Command(ctx, "switchover", args...)
 	return err
 }
 
-// awaitMoved waits until another node leads and clients have found it.
+// awaitMoved waits until another node is the leader and the clients can write to it.
 func (p *play) awaitMoved(ctx context.Context, before clusterview.View, asked time.Duration) error {
 	return testbed.Until(ctx, 5*time.Millisecond, "writes on another primary", func(ctx context.Context) error {
 		if !p.writers.Resumed(asked) {
-			return errors.New("no session that was opened since has acknowledged anything")
+			return errors.New("no new session has acknowledged a write yet")
 		}
 		view, err := p.view(ctx)
 		if err != nil {
@@ -132,21 +133,21 @@ func (p *play) awaitMoved(ctx context.Context, before clusterview.View, asked ti
 	})
 }
 
-// judgeMove notes what a switchover should have done and did not.
-func (p *play) judgeMove(s Switchover, refused error) {
+// checkSwitchover records the expectations that a switchover did not meet.
+func (p *play) checkSwitchover(s Switchover, refused error) {
 	switch {
 	case refused != nil:
 	case s.Leader == s.From:
-		p.breakf("%s leads again after a switchover that was said to be done", s.Leader)
+		p.breakf("%s is still the leader after a switchover that reported success", s.Leader)
 	case s.To != "" && s.Leader != s.To:
-		p.breakf("%s leads, and the switchover was to %s", s.Leader, s.To)
+		p.breakf("%s is the leader, but the switchover target was %s", s.Leader, s.To)
 	case !s.Followed:
-		p.breakf("%s did not simply follow %s: %s", s.From, s.Leader, s.How)
+		p.breakf("%s needed a rewind or re-clone to follow %s: %s", s.From, s.Leader, s.How)
 	}
 }
 
-// standstill is the longest of some gaps, and their sum, in milliseconds.
-func standstill(gaps []workload.Gap) (longest, total int64) {
+// summarizeGaps returns the longest gap and the sum of all gaps, in milliseconds.
+func summarizeGaps(gaps []workload.Gap) (longest, total int64) {
 	var most, sum time.Duration
 	for _, gap := range gaps {
 		most = max(most, gap.Length())

@@ -18,9 +18,9 @@ func TestRoute(t *testing.T) {
 	tests := map[string]struct {
 		leaders, targets []string
 	}{
-		"back to the first":                   {leaders: []string{"a", "b", "c"}, targets: []string{"b", "", "a"}},
-		"the best was the first: a step back": {leaders: []string{"a", "b", "a"}, targets: []string{"b", "", "b"}},
-		"another beginning":                   {leaders: []string{"b", "a", "c"}, targets: []string{"a", "", "b"}},
+		"back to the first":                  {leaders: []string{"a", "b", "c"}, targets: []string{"b", "", "a"}},
+		"best candidate is the first leader": {leaders: []string{"a", "b", "a"}, targets: []string{"b", "", "b"}},
+		"another first leader":               {leaders: []string{"b", "a", "c"}, targets: []string{"a", "", "b"}},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -33,28 +33,28 @@ func TestRoute(t *testing.T) {
 	}
 }
 
-func TestJudgeMove(t *testing.T) {
+func TestCheckSwitchover(t *testing.T) {
 	t.Parallel()
 	good := Switchover{From: "a", To: "b", Leader: "b", Followed: true, How: "follow"}
 	tests := map[string]struct {
-		spoil   func(*Switchover)
+		mutate  func(*Switchover)
 		refused error
 		broken  string
 	}{
-		"as asked":             {spoil: func(*Switchover) {}},
-		"to the best":          {spoil: func(s *Switchover) { s.To, s.Leader = "", "c" }},
-		"not moved":            {spoil: func(s *Switchover) { s.Leader = "a" }, broken: "a leads again"},
-		"to somebody else":     {spoil: func(s *Switchover) { s.Leader = "c" }, broken: "c leads, and the switchover was to b"},
-		"rewound":              {spoil: func(s *Switchover) { s.Followed, s.How = false, "rewind, follow" }, broken: "a did not simply follow b: rewind, follow"},
-		"refused: said before": {spoil: func(s *Switchover) { s.Leader = "a" }, refused: errors.New("no")},
+		"as requested":                 {mutate: func(*Switchover) {}},
+		"to the best candidate":        {mutate: func(s *Switchover) { s.To, s.Leader = "", "c" }},
+		"not moved":                    {mutate: func(s *Switchover) { s.Leader = "a" }, broken: "a is still the leader"},
+		"wrong target":                 {mutate: func(s *Switchover) { s.Leader = "c" }, broken: "c is the leader, but the switchover target was b"},
+		"rewound":                      {mutate: func(s *Switchover) { s.Followed, s.How = false, "rewind, follow" }, broken: "a needed a rewind or re-clone to follow b: rewind, follow"},
+		"refusal was already reported": {mutate: func(s *Switchover) { s.Leader = "a" }, refused: errors.New("no")},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p := &play{stage: &stage{err: &bytes.Buffer{}}}
 			s := good
-			test.spoil(&s)
-			p.judgeMove(s, test.refused)
+			test.mutate(&s)
+			p.checkSwitchover(s, test.refused)
 			if test.broken == "" {
 				require.Empty(t, p.broken)
 				return
@@ -65,13 +65,13 @@ func TestJudgeMove(t *testing.T) {
 	}
 }
 
-func TestStandstill(t *testing.T) {
+func TestSummarizeGaps(t *testing.T) {
 	t.Parallel()
 	ms := func(n int) time.Duration { return time.Duration(n) * time.Millisecond }
-	longest, total := standstill([]workload.Gap{{From: ms(10), To: ms(200)}, {From: ms(300), To: ms(420)}})
+	longest, total := summarizeGaps([]workload.Gap{{From: ms(10), To: ms(200)}, {From: ms(300), To: ms(420)}})
 	require.Equal(t, int64(190), longest)
 	require.Equal(t, int64(310), total)
-	longest, total = standstill(nil)
+	longest, total = summarizeGaps(nil)
 	require.Zero(t, longest)
 	require.Zero(t, total)
 }
