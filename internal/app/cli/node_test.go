@@ -138,13 +138,13 @@ func TestRunRefusesInvalidSetup(t *testing.T) {
 		listener, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(n.port))
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, listener.Close()) })
-		n.refused(t, fmt.Sprintf("FILE:8:9: postgres.port: 127.0.0.1:%d is used by another program; stop that one, or write another port", n.port))
+		n.refused(t, fmt.Sprintf("FILE:8:9: postgres.port: 127.0.0.1:%d is already in use; stop the program that uses it, or choose another port", n.port))
 	})
 	t.Run("address of another machine", func(t *testing.T) {
 		t.Parallel()
 		n := newNode(t, unreachable, "")
 		n.write(t, strings.Replace(n.config, "listen: 127.0.0.1", "listen: 192.0.2.1", 1))
-		const sentence = ":7:11: postgres.listen: 192.0.2.1 is not an address of this machine; write one that is"
+		const sentence = ":7:11: postgres.listen: 192.0.2.1 is not an address of this host; use a local address"
 		got := pghad(t.Context(), "check", "-c", n.file)
 		require.Equal(t, result{2, "", n.file + sentence + "\n"}, got)
 
@@ -168,24 +168,24 @@ func TestRunRefusesInvalidSetup(t *testing.T) {
 		t.Parallel()
 		n := newNode(t, unreachable, "")
 		require.NoError(t, os.WriteFile(filepath.Join(n.dir, "data"), nil, 0o600))
-		n.refused(t, "FILE:6:13: postgres.data_dir: "+n.dir+"/data is not a directory; write the path of one, or of one that can be made")
+		n.refused(t, "FILE:6:13: postgres.data_dir: "+n.dir+"/data is not a directory; choose another path")
 	})
 	t.Run("missing parent directory", func(t *testing.T) {
 		t.Parallel()
 		n := newNode(t, unreachable, "")
 		n.write(t, strings.Replace(n.config, n.dir+"/data", n.dir+"/not/there", 1))
-		n.refused(t, "FILE:6:13: postgres.data_dir: "+n.dir+"/not does not exist; make it, or write another path")
+		n.refused(t, "FILE:6:13: postgres.data_dir: "+n.dir+"/not does not exist; create it, or choose another path")
 	})
 	t.Run("data directory contains other files", func(t *testing.T) {
 		t.Parallel()
 		n := newNode(t, unreachable, "")
 		require.NoError(t, os.MkdirAll(filepath.Join(n.dir, "data", "photos"), 0o700))
-		n.refused(t, "FILE:6:13: postgres.data_dir: "+n.dir+"/data is not empty and holds no PostgreSQL data; empty it, or write another path")
+		n.refused(t, "FILE:6:13: postgres.data_dir: "+n.dir+"/data is not empty and is not a PostgreSQL data directory; empty it, or choose another path")
 	})
 	t.Run("missing log directory", func(t *testing.T) {
 		t.Parallel()
 		n := newNode(t, unreachable, "  log: /nowhere/postgres.log\n")
-		n.refused(t, "FILE:10:8: postgres.log: /nowhere is not a directory; make it, or write another path")
+		n.refused(t, "FILE:10:8: postgres.log: /nowhere is not a directory; create it, or choose another path")
 	})
 }
 
@@ -201,8 +201,8 @@ func TestRunRefusesDataOfAnotherCluster(t *testing.T) {
 	require.NoError(t, os.MkdirAll(filepath.Dir(control), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(n.dir, "data", "PG_VERSION"), []byte("15\n"), 0o600))
 	require.NoError(t, os.WriteFile(control, []byte{42, 0, 0, 0, 0, 0, 0, 0}, 0o600))
-	n.refused(t, "FILE:6:13: postgres.data_dir: "+n.dir+"/data holds data of another cluster "+
-		"(system identifier 42, cluster orders has 7301234567890123456); write another directory, or the right cluster")
+	n.refused(t, "FILE:6:13: postgres.data_dir: "+n.dir+"/data contains data of another cluster "+
+		"(system identifier 42, but cluster orders has 7301234567890123456); correct the data directory or the cluster name")
 	kvs, err := store.List(t.Context(), "/service/orders/")
 	require.NoError(t, err)
 	require.Len(t, kvs, 1, "nothing was written to the store")
@@ -311,7 +311,7 @@ func TestRunWithoutStore(t *testing.T) {
 	n := newNode(t, "http://127.0.0.1:1", "timing: {request: 200ms}\n")
 	running, stop := context.WithCancel(t.Context())
 	defer stop()
-	log := &lineWriter{wanted: "store cannot be reached; trying again", seen: make(chan struct{})}
+	log := &lineWriter{wanted: "could not reach the store; retrying", seen: make(chan struct{})}
 	ended := make(chan int, 1)
 	go func() {
 		ended <- cli.Run(running, []string{"run", "-c", n.file}, cli.Streams{In: strings.NewReader(""), Out: io.Discard, Err: log})

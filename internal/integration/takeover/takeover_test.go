@@ -56,8 +56,8 @@ func TestTakeOver(t *testing.T) {
 	t.Log("pghad check reports each missing step")
 	s.refused(a, "Patroni is not paused")
 	s.patronictl("pause", "--wait")
-	s.refused(b, "the primary is on a; begin there")
-	s.refused(a, "Patroni still runs on this node")
+	s.refused(b, "the primary is on a; migrate that node first")
+	s.refused(a, "Patroni is still running on this node")
 
 	t.Log("migrate the primary and one replica")
 	s.takeOver(a, a)
