@@ -16,68 +16,66 @@ import (
 	"github.com/pghad/pghad/internal/simworld"
 )
 
-// ErrDead is what every call of an agent to the world returns after the agent
-// has been killed. Nothing that it does has an effect any more.
+// ErrDead is returned by every call that an agent makes to its environment after it was killed.
+// Such calls have no effect.
 var ErrDead = simworld.ErrDead
 
-// Agent is the program that runs on a host: ha.Node in our own simulations, or
-// anything else. It must touch the world through env only, return soon after
-// ctx ends, and wait for its goroutines. It is started anew after a crash, and
-// finds what is on its Disk.
+// Agent is the program that runs on a simulated host, for example an ha.Node. It must access its
+// environment only through env. When ctx is canceled, it must wait for its goroutines and return
+// promptly. After a crash it is called again, and only the contents of its Disk are preserved.
 type Agent func(ctx context.Context, env Env) error
 
-// Env is everything that an agent has of its host. A new one is made for each
-// start.
+// Env is an agent's interface to its simulated host. Each start of an agent gets a new Env.
 type Env struct {
-	Name     string // of the host
-	Address  string // under which other hosts reach its server
+	Name     string // the node name
+	Address  string // the address of this host's server
 	Port     int
-	Life     int // how many agents were started on this host before
+	Life     int // number of earlier agent starts on this host
 	Store    dcs.Store
 	Clock    clock.Clock
 	Wall     func() time.Time
 	Rand     io.Reader
 	Disk     ha.Disk
 	Postgres ha.PostgresController // nil without Config.Postgres
-	// Peers asks the agents of other hosts, at the APIURL that they have; Serve
-	// lets handler answer what they ask of this one, for the rest of its life.
+	// Peers sends requests to other agents at their APIURL. Serve registers the handler for
+	// requests to this agent, which stays registered until the agent exits.
 	Peers ha.Peers
 	Serve func(handler PromiseHandler)
-	// Obey lets operators ask of this agent what is done to its own server, for the rest of its life.
+	// Obey registers the target of operators' restart and re-clone requests, until the agent exits.
 	Obey    func(node Obedient)
 	APIURL  string
 	Logger  *slog.Logger
-	Effects ha.Effects // crash points
+	Effects ha.Effects // hooks for crash points
 }
 
-// Obedient is an agent that does to its own server what operators ask. *ha.Node is one.
+// Obedient is an agent that accepts operator requests for its own server. *ha.Node implements it.
 type Obedient interface {
 	Restart(ctx context.Context, req ha.RestartRequest) error
 	Reinitialize(ctx context.Context, req ha.ReinitializeRequest) error
 }
 
-// agent is one life of the program on a host.
+// agent is one process of the program on a host, from its start to its exit.
 type agent struct {
 	*simworld.Agent
 
 	host  *host
 	world *world
-	hangs bool             // its looks at its server do not return
-	hung  []*simworld.Task // those looks
+	hangs bool             // whether status checks of its server block
+	hung  []*simworld.Task // the blocked status checks
 	serve PromiseHandler   // guarded by World.Mu
 	obeys Obedient
 	// foreign is the key prefix of another cluster's store, if the agent is configured to use that.
 	foreign string
 }
 
-// adopt makes an agent of one of the world's.
+// adopt wraps a simworld.Agent.
 func (w *world) adopt(life *simworld.Agent) *agent {
 	a := &agent{Agent: life, host: w.host(life.Host.Name), world: w}
 	life.Own = a
 	return a
 }
 
-// program makes what runs on a machine, for each start.
+// program returns the main function for a new agent process on a node.
 func (w *world) program(life *simworld.Agent) func(context.Context) {
 	a := w.adopt(life)
 	if last := a.host.agent; last != nil && last.foreign != "" && knowsItsCluster(a.host.disk) {
@@ -95,18 +93,18 @@ func (w *world) program(life *simworld.Agent) func(context.Context) {
 	return a.runs(w.cfg.Agent, env)
 }
 
-// runs is the program with its connection to the store, which ends with it.
+// runs returns a function that runs program and then closes its store client.
 func (a *agent) runs(program Agent, env Env) func(context.Context) {
 	return func(ctx context.Context) {
 		_ = program(ctx, env)
-		_ = env.Store.Close() // it has none to report
+		_ = env.Store.Close() // never fails
 	}
 }
 
 func (a *agent) env() Env {
 	h, w := a.host, a.world
 	return Env{
-		Name: cmp.Or(h.plays, h.name), Address: h.name, Port: 5432, Life: a.Life - 1,
+		Name: cmp.Or(h.alias, h.name), Address: h.name, Port: 5432, Life: a.Life - 1,
 		Store: a.OpenStore(a.Clock), Clock: a.Clock, Wall: a.Clock.Wall, Rand: a.Rand(),
 		Serve: func(handler PromiseHandler) {
 			w.Mu.Lock()
@@ -126,7 +124,7 @@ func (a *agent) env() Env {
 	}
 }
 
-// disk keeps the agent's local state on its host.
+// disk stores the agent's local state on its host.
 type disk struct{ agent *agent }
 
 var _ ha.Disk = (*disk)(nil)
@@ -138,12 +136,12 @@ func (d *disk) Load() (localstate.LocalState, error) {
 	return d.agent.host.disk, nil
 }
 
-// Save is durable when it returns. A crash before that leaves the old state or
-// the new one.
+// Save is atomic, and durable once it returns. An earlier crash leaves either the old or the new
+// state.
 func (d *disk) Save(state localstate.LocalState) error {
 	h, w := d.agent.host, d.agent.world
 	says := func() string {
-		return fmt.Sprintf("%s saved pledge %d, seen %d/%d, published %s, floor %s", h.name,
+		return fmt.Sprintf("%s saved promised term %d, seen %d/%d, published %s, minimum recovery point %s", h.name,
 			state.Pledge, state.SeenTerm, state.SeenQuorum, state.Published, state.Floor)
 	}
 	return d.agent.Save(says, func() {

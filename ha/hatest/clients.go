@@ -8,31 +8,31 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// client inserts rows with ids that no other client inserts. It finds the
-// primary as real ones do: by trying the servers until one takes its insert. A
-// pinned one knows a single server.
+// client inserts rows with unique IDs. Like a real client, it finds the primary by trying each
+// server until one accepts its insert. A pinned client uses only one server.
 type client struct {
 	sim     *simulation
 	name    string
 	pinned  string
-	level   pgtest.Level // synchronous_commit; empty: as the server has it
-	host    string       // of the session
+	level   pgtest.Level // synchronous_commit; empty for the server's default
+	host    string       // the host of the current session
 	session *pgtest.Session
-	next    int // of the servers to try
+	next    int // index of the next server to try
 	count   int
-	asked   time.Duration // when the commit under way was asked for; meaningful while waits
+	asked   time.Duration // when the pending commit was sent; valid while waits is true
 	waits   bool
 	id      digest
 }
 
-// clientPatience is after which time a client gives up a commit and its session.
-const clientPatience = 10 * time.Second
+// clientTimeout is how long a client waits for a commit before it closes its session.
+const clientTimeout = 10 * time.Second
 
-// levels are those that careless clients lower synchronous_commit to, and one above it.
+// levels are the synchronous_commit values of the clients in Plan.Careless: two below "on" and one
+// above.
 var levels = []pgtest.Level{pgtest.LevelLocal, pgtest.LevelRemoteWrite, pgtest.LevelRemoteApply}
 
-// promised reports whether a commit is one that the promise is about: a client
-// that lowers synchronous_commit gives it up, for this commit and for no other.
+// promised reports whether the durability guarantee covers a commit. Lowering synchronous_commit
+// waives the guarantee for that commit only.
 func promised(row pgtest.Commit) bool {
 	return row.Level != pgtest.LevelLocal && row.Level != pgtest.LevelRemoteWrite
 }
@@ -54,7 +54,7 @@ func (s *simulation) startClients() {
 	}
 }
 
-// sleep lets the client go on after its pause.
+// sleep schedules the client's next action after a random pause.
 func (c *client) sleep() {
 	c.count++
 	w := c.sim.world
@@ -73,7 +73,7 @@ func (c *client) act() {
 	case c.session.Lost():
 		c.leave()
 	case c.session.Busy():
-		if c.sim.world.Now()-c.asked > clientPatience {
+		if c.sim.world.Now()-c.asked > clientTimeout {
 			c.session.Close()
 			c.leave()
 		}
@@ -89,7 +89,7 @@ func (c *client) act() {
 	c.done(false)
 }
 
-// leave forgets the session; what was under way is unknown.
+// leave drops the session. A pending commit counts as failed, although its outcome is unknown.
 func (c *client) leave() {
 	c.session = nil
 	if c.waits {
@@ -98,7 +98,8 @@ func (c *client) leave() {
 	}
 }
 
-// done counts an operation. Pinned clients are refused most of the time.
+// done counts an operation. It ignores clients with a special level, and pinned clients, which are
+// rejected most of the time.
 func (c *client) done(ok bool) {
 	if c.pinned != "" || c.level != "" {
 		return
@@ -109,8 +110,7 @@ func (c *client) done(ok bool) {
 	}
 }
 
-// insert asks for one more commit, on the server that the client knows or on
-// the next one that takes it.
+// insert starts a commit on the current session, or on the next server that accepts it.
 func (c *client) insert() bool {
 	id := c.name + "-" + strconv.Itoa(c.count)
 	if c.session != nil {
@@ -159,7 +159,7 @@ func (c *client) commit(id string) bool {
 	return true
 }
 
-// cancelOn lets the clients on a server cancel what they wait for.
+// cancelOn makes all waiting clients cancel their commit, regardless of host.
 func (s *simulation) cancelOn(host string) {
 	for _, c := range s.clients {
 		if c.session != nil && c.waits && c.session.Busy() {

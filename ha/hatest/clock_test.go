@@ -14,9 +14,9 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// runTimer runs one agent that sleeps for ten seconds of its own time, and
-// returns the world time at which it woke, and what its clocks showed then.
-func runTimer(t *testing.T, trouble func(w *hatest.World)) (woke, mono, wall time.Duration) {
+// runTimer runs an agent that sleeps for ten seconds on its own clock. It returns the true time at
+// which the agent woke up, and the time that elapsed on its monotonic and wall clocks.
+func runTimer(t *testing.T, fault func(w *hatest.World)) (woke, mono, wall time.Duration) {
 	t.Helper()
 	var world *hatest.World
 	done := false
@@ -31,24 +31,24 @@ func runTimer(t *testing.T, trouble func(w *hatest.World)) (woke, mono, wall tim
 		world = w
 		w.Start()
 		w.RunFor(4 * time.Second)
-		trouble(w)
+		fault(w)
 		require.True(t, w.RunUntil(time.Minute, func() bool { return done }))
 	})
 	return woke, mono, wall
 }
 
-func TestClocksOfAHost(t *testing.T) {
+func TestHostClocks(t *testing.T) {
 	t.Parallel()
-	const tick = time.Microsecond // of rounding
+	const tick = time.Microsecond // tolerance for rounding
 	for _, tc := range []struct {
 		name             string
-		trouble          func(w *hatest.World)
+		fault            func(w *hatest.World)
 		woke, mono, wall time.Duration
 	}{
 		{"exact", func(*hatest.World) {}, 10 * time.Second, 10 * time.Second, 10 * time.Second},
 		{"fast", func(w *hatest.World) { w.SetRate("a", 1.5) }, 8 * time.Second, 10 * time.Second, 10 * time.Second},
 		{"slow", func(w *hatest.World) { w.SetRate("a", 0.5) }, 16 * time.Second, 10 * time.Second, 10 * time.Second},
-		{"time of day set forward", func(w *hatest.World) { w.StepWall("a", time.Hour) }, 10 * time.Second, 10 * time.Second, time.Hour + 10*time.Second},
+		{"wall clock stepped forward", func(w *hatest.World) { w.StepWall("a", time.Hour) }, 10 * time.Second, 10 * time.Second, time.Hour + 10*time.Second},
 		{"paused", func(w *hatest.World) {
 			w.PauseAgent("a")
 			w.RunFor(20 * time.Second)
@@ -57,7 +57,7 @@ func TestClocksOfAHost(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			woke, mono, wall := runTimer(t, tc.trouble)
+			woke, mono, wall := runTimer(t, tc.fault)
 			require.InDelta(t, tc.woke, woke, float64(tick))
 			require.InDelta(t, tc.mono, mono, float64(tick))
 			require.InDelta(t, tc.wall, wall, float64(tick))
@@ -65,8 +65,8 @@ func TestClocksOfAHost(t *testing.T) {
 	}
 }
 
-// What a killed agent still does reaches nothing, and it ends.
-func TestADeadAgentHasNoEffect(t *testing.T) {
+// TestKilledAgentHasNoEffect verifies that store and disk calls fail after an agent is killed.
+func TestKilledAgentHasNoEffect(t *testing.T) {
 	t.Parallel()
 	var after error
 	cfg := hatest.Config{Hosts: []string{"a"}, Agent: func(ctx context.Context, env hatest.Env) error {
@@ -84,12 +84,13 @@ func TestADeadAgentHasNoEffect(t *testing.T) {
 	})
 }
 
-// What a controller is no longer waited for does not happen later.
-func TestAnEffectThatIsGivenUpDoesNotHappen(t *testing.T) {
+// TestCanceledEffectIsNotApplied verifies that a canceled server operation does not take effect
+// later.
+func TestCanceledEffectIsNotApplied(t *testing.T) {
 	t.Parallel()
-	var said strings.Builder
+	var output strings.Builder
 	cfg := hatest.Config{
-		Hosts: []string{"a"}, Postgres: &pgtest.Config{}, SlowDown: 1000, Transcript: &said,
+		Hosts: []string{"a"}, Postgres: &pgtest.Config{}, SlowDown: 1000, Transcript: &output,
 		Agent: func(ctx context.Context, env hatest.Env) error {
 			asked, cancel := context.WithCancel(ctx)
 			defer cancel()
@@ -103,6 +104,6 @@ func TestAnEffectThatIsGivenUpDoesNotHappen(t *testing.T) {
 		w.Start()
 		w.RunFor(time.Minute)
 	})
-	require.Contains(t, said.String(), "abandoned sync/settings")
-	require.NotContains(t, said.String(), "does sync/settings")
+	require.Contains(t, output.String(), "abandoned sync/settings")
+	require.NotContains(t, output.String(), "does sync/settings")
 }

@@ -17,28 +17,27 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// The keys of the cluster's configuration that simulated agents go by.
+// The keys of the cluster configuration that simulated agents apply.
 const (
 	configMode   = "mode"
 	configStrict = "strict"
-	// configSources is a map from nodes to those that they stream from. In the daemon
-	// it is a tag of each node.
+	// configSources maps nodes to their replication sources. In the daemon, this is a tag of each
+	// node.
 	configSources = "replicatefrom"
-	configCopies  = "clonefrom" // the nodes that may be copied, with a value for each
-	configSlots   = "slots"     // permanent ones, by name
+	configCopies  = "clonefrom" // a map whose keys are the preferred clone sources
+	configSlots   = "slots"     // permanent slots, by name
 )
 
-// goal is what the record of the cluster's configuration says, of a cluster that
-// goes without one by what it was made with.
+// goal is the decoded cluster configuration record.
 type goal struct {
-	mode    quorum.Mode // "" where the record does not say
-	strict  *bool       // nil where it does not
+	mode    quorum.Mode // "" if not set
+	strict  *bool       // nil if not set
 	sources map[string]string
 	copies  map[string]string
 	slots   map[string]string
 }
 
-func wantedBy(config record.Config) (goal, error) {
+func parseGoal(config record.Config) (goal, error) {
 	w := goal{}
 	for key, to := range map[string]any{configMode: &w.mode, configStrict: &w.strict, configSources: &w.sources, configCopies: &w.copies, configSlots: &w.slots} {
 		raw, ok := config.Values[key]
@@ -52,9 +51,8 @@ func wantedBy(config record.Config) (goal, error) {
 	return w, nil
 }
 
-// configured reports whether an incident is none of the configuration, or sets a
-// value that there is.
-func configured(i Incident) bool {
+// validConfigValue returns false if the incident sets the mode or strictness to an invalid value.
+func validConfigValue(i Incident) bool {
 	switch i.Verb {
 	case configMode:
 		return quorum.Mode(i.Args[0]).Valid()
@@ -65,18 +63,17 @@ func configured(i Incident) bool {
 	}
 }
 
-// takeUpDelay is how long an agent takes to go by another configuration.
-const takeUpDelay = time.Millisecond
+// reconfigureDelay is how long an agent takes to apply a new configuration.
+const reconfigureDelay = time.Millisecond
 
-// goBy is an Events.Config that lets a node go by the record of the cluster's
-// configuration, a moment later, as the daemon does. The node's other settings are its
-// own.
-func goBy(clk clock.Clock, name string, own ha.Settings, node func() *ha.Node) func(ha.ConfigInfo) {
+// applyConfig returns an Events.Config callback that applies the cluster configuration to a node
+// asynchronously, as the daemon does. The remaining settings come from own.
+func applyConfig(clk clock.Clock, name string, own ha.Settings, node func() *ha.Node) func(ha.ConfigInfo) {
 	return func(info ha.ConfigInfo) {
 		if info.Err != nil {
 			return
 		}
-		w, err := wantedBy(info.Record.Value)
+		w, err := parseGoal(info.Record.Value)
 		if err != nil {
 			return
 		}
@@ -87,17 +84,17 @@ func goBy(clk clock.Clock, name string, own ha.Settings, node func() *ha.Node) f
 		}
 		settings.Tags = record.Tags{ReplicateFrom: w.sources[name], CloneFrom: w.copies[name] != ""}
 		settings.Slots, _ = ha.ParseSlots(w.slots)
-		clk.AfterFunc(takeUpDelay, func() { _ = node().Reconfigure(settings) })
+		clk.AfterFunc(reconfigureDelay, func() { _ = node().Reconfigure(settings) })
 	}
 }
 
-// configure changes one value of the cluster's configuration.
-func (d *desk) configure(ctx context.Context, key string, value any) error {
+// configure sets one value in the cluster configuration.
+func (d *console) configure(ctx context.Context, key string, value any) error {
 	return d.configureAs(ctx, key, func(goal) any { return value })
 }
 
-// cascade lets a node stream from another one; "primary" is what all others do.
-func (d *desk) cascade(ctx context.Context, node, from string) error {
+// cascade sets a node's replication source. The source "primary" restores the default.
+func (d *console) cascade(ctx context.Context, node, from string) error {
 	return d.configureAs(ctx, configSources, func(now goal) any {
 		sources := maps.Clone(now.sources)
 		if sources == nil {
@@ -111,9 +108,9 @@ func (d *desk) cascade(ctx context.Context, node, from string) error {
 	})
 }
 
-// configureAs changes one value to what it is to be in place of what there is.
-func (d *desk) configureAs(ctx context.Context, key string, value func(goal) any) error {
-	return d.insist(ctx, func(ctx context.Context) error {
+// configureAs sets one configuration value, which it computes from the current configuration.
+func (d *console) configureAs(ctx context.Context, key string, value func(goal) any) error {
+	return d.retry(ctx, func(ctx context.Context) error {
 		read, err := d.cmd.Config(ctx)
 		if err != nil {
 			return err
@@ -122,26 +119,27 @@ func (d *desk) configureAs(ctx context.Context, key string, value func(goal) any
 		if values == nil {
 			values = map[string]json.RawMessage{}
 		}
-		now, err := wantedBy(read.Record.Value)
+		now, err := parseGoal(read.Record.Value)
 		if err != nil {
 			return err
 		}
 		values[key] = record.Encode(value(now))
 		_, err = d.cmd.WriteConfig(ctx, read, values, d.agent.Name)
 		if errors.Is(err, dcs.ErrConflict) {
-			return fmt.Errorf("the configuration was changed meanwhile: %w", err)
+			return fmt.Errorf("configuration was changed concurrently: %w", err)
 		}
 		return err
 	})
 }
 
-// goal is what the cluster is to go by now.
+// goal returns the configuration that the cluster should currently have.
 func (s *simulation) goal() goal {
-	w, err := wantedBy(s.records.Config.Value)
+	w, err := parseGoal(s.records.Config.Value)
 	if err != nil || w.mode == "" {
 		w.mode = s.plan.Mode
 		if slices.ContainsFunc(s.plan.Incidents, func(i Incident) bool { return i.Verb == configMode }) {
-			// The record that changed it may be gone with the store's contents: the mode stays.
+			// If a wipe of the store deleted the configuration record, the recorded mode stays in
+			// effect.
 			w.mode = s.records.Quorum.Value.Mode
 		}
 	}
@@ -151,9 +149,9 @@ func (s *simulation) goal() goal {
 	return w
 }
 
-// unsettled says what keeps the quorum from being what the mode that is wanted makes
-// of it, or nothing.
-func (s *simulation) unsettled() string {
+// quorumProblem returns how the quorum differs from what the configured mode requires, or "" if it
+// does not.
+func (s *simulation) quorumProblem() string {
 	recorded, mode := s.records.Quorum.Value, s.goal().mode
 	members := -1
 	for _, name := range s.core() {
@@ -165,13 +163,13 @@ func (s *simulation) unsettled() string {
 		members = min(members, 1)
 	}
 	k := map[quorum.Mode]int{quorum.ModeQuorum: (members + 1) / 2, quorum.ModeSync: members}[mode]
-	switch inForce := s.servers.cluster.Server(recorded.Primary.Node).Setting; {
+	switch actual := s.servers.cluster.Server(recorded.Primary.Node).Setting; {
 	case recorded.Mode != mode:
-		return fmt.Sprintf("mode %s is wanted, %s is recorded", mode, recorded.Mode)
+		return fmt.Sprintf("configured mode is %s, but the recorded mode is %s", mode, recorded.Mode)
 	case len(recorded.Members) != members || recorded.K != k:
-		return fmt.Sprintf("the quorum is not whole, k = %d of %d members is wanted: %v", k, members, recorded.Config)
-	case inForce.String() != recorded.Setting().String():
-		return fmt.Sprintf("'%s' is in force, and recorded is %v", inForce, recorded.Config)
+		return fmt.Sprintf("quorum is incomplete: expected k = %d with %d members, got %v", k, members, recorded.Config)
+	case actual.String() != recorded.Setting().String():
+		return fmt.Sprintf("synchronous_standby_names is '%s', but the quorum record is %v", actual, recorded.Config)
 	}
 	return ""
 }

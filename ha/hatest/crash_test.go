@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// readPlan reads one of testdata/plans.
+// readPlan reads a plan from testdata/plans.
 func readPlan(t *testing.T, name string) hatest.Plan {
 	t.Helper()
 	text, err := os.ReadFile("testdata/plans/" + name + ".plan")
@@ -26,16 +26,16 @@ func readPlan(t *testing.T, name string) hatest.Plan {
 	return p
 }
 
-// scenario is what happens while agents die: a plan, without what it expects
-// when no agent dies.
+// scenario is a stored plan into which crashes are injected. Its expectations are removed because
+// they assume that no agent crashes.
 type scenario struct {
 	plan   hatest.Plan
-	begins time.Duration // of what happens
-	points []string      // that are passed from then on
+	begins time.Duration // time of the first incident
+	points []string      // crash points that the incidents cause agents to pass
 }
 
-// newScenario finds out which crash points what happens passes: those that are
-// passed more often than without it.
+// newScenario loads a plan and finds its crash points, which are those that are passed more often
+// with the plan's incidents than without them.
 func newScenario(t *testing.T, name string) scenario {
 	t.Helper()
 	s := scenario{plan: readPlan(t, name)}
@@ -56,8 +56,8 @@ func newScenario(t *testing.T, name string) scenario {
 	return s
 }
 
-// strike runs the scenario with more incidents, at points that are passed from
-// its beginning on.
+// strike runs the scenario with additional incidents, which are triggered at crash points after the
+// scenario begins.
 func (s scenario) strike(t *testing.T, strikes ...hatest.Incident) {
 	t.Helper()
 	p := s.plan
@@ -69,25 +69,25 @@ func (s scenario) strike(t *testing.T, strikes ...hatest.Incident) {
 	r := simulate(t, p)
 	if r.Violation != nil {
 		t.Errorf("%v: %s", strikes, r.Violation)
-		saveFailureAs(t, r, strings.Map(plain, fmt.Sprint(strikes)))
+		saveFailureAs(t, r, strings.Map(fileNameRune, fmt.Sprint(strikes)))
 	}
 	if r.Excuse != "" && *marks {
-		sayf("%v: excused: %s\n", strikes, r.Excuse)
+		printf("%v: excused: %s\n", strikes, r.Excuse)
 	}
 }
 
-// plain is for names of files.
-func plain(r rune) rune {
+// fileNameRune replaces characters that are unsuitable for file names.
+func fileNameRune(r rune) rune {
 	if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' {
 		return r
 	}
 	return '-'
 }
 
-// scenarios are what happens while agents die.
+// scenarios names the stored plans into which crashes are injected.
 var scenarios = []string{"failover", "switchover", "dcs-outage", "agent-restart", "rejoin", "quorum-change", "copy-that-is-needed"}
 
-// strikes are what can happen at a crash point with -sweep.
+// strikes are the incidents that -sweep injects at each crash point.
 var strikes = []hatest.Incident{
 	{Verb: "kill-agent", Nth: 1, For: time.Second},
 	{Verb: "kill-agent", Nth: 2, For: 3 * time.Second},
@@ -103,16 +103,13 @@ var strikes = []hatest.Incident{
 	{Verb: "dcs-reset", Nth: 1},
 }
 
-// TestCrashPoints ends the agent right before and right after each effect of a
-// failover, of a switchover, of an outage of the store, of a restart of the agent, of
-// a return after a rewind or a clone, of changes of the quorum, of a copy beside the
-// data, and of what follows: another run each time. Without -sweep it does so at a
-// sample that depends on -first.
+// TestCrashPoints kills the agent immediately before and after each side effect of a scenario, with
+// one run per crash point. Without -sweep it tests a sample that depends on -first.
 func TestCrashPoints(t *testing.T) {
 	prove.Only(t, "crash-points")
 	for _, name := range scenarios {
 		s := newScenario(t, name)
-		if name == "failover" { // with the birth of the cluster
+		if name == "failover" { // include the bootstrap
 			s.begins, s.points = 0, nil
 			for _, point := range hatest.CrashPoints() {
 				s.points = append(s.points, "before "+point, "after "+point)
@@ -134,15 +131,15 @@ func TestCrashPoints(t *testing.T) {
 	}
 }
 
-// sample picks some of so many, others for each -first.
+// sample returns up to some distinct indexes below all. The selection depends on -first.
 func sample(all, some int) []int {
 	return rand.New(rand.NewPCG(*first, 0)).Perm(all)[:min(some, all)]
 }
 
-// pairs is how many pairs of crash points of each scenario are struck without -sweep.
+// pairs is the number of crash point pairs per scenario that are tested without -sweep.
 const pairs = 6
 
-// TestPairsOfCrashPoints ends two agents, or one twice, in one scenario.
+// TestPairsOfCrashPoints kills two agents, or the same agent twice, in each scenario.
 func TestPairsOfCrashPoints(t *testing.T) {
 	prove.Only(t, "crash-points")
 	for _, name := range scenarios {

@@ -6,7 +6,7 @@ import (
 	"github.com/pghad/pghad/ha/hatest/internal/diagram"
 )
 
-// WriteDiagram turns a transcript into a sequence diagram, as Mermaid draws them:
-// what nodes write into the store, what they ask one another and do to their servers,
-// how they decide, and what befalls them. It shows the end of a long run.
+// WriteDiagram converts a transcript to a Mermaid sequence diagram. It shows store writes, requests
+// between agents, server operations, log messages and incidents. For a long run it shows only the
+// end.
 func WriteDiagram(out io.Writer, transcript io.Reader) error { return diagram.Write(out, transcript) }

@@ -1,75 +1,82 @@
-// Package hatest simulates clusters: the code that ships, unchanged and with
-// its goroutines, on machines, clocks, disks, a network, a store and PostgreSQL
-// servers that exist only in memory. One seed is one schedule: the same seed
-// gives the same run, every time, with any GOMAXPROCS, with and without the race
-// detector, a few hundred times faster than time passes.
+// Package hatest tests code that is built on package ha, without real servers. It has two main
+// entry points:
+//
+//   - [Check] runs your agent in a simulated cluster under random faults, and fails the test if an
+//     acknowledged commit is lost or another invariant is violated.
+//   - [NewFixture] returns an in-memory cluster for unit tests of code that uses the pieces of
+//     package ha.
+//
+// The simulator runs production code unchanged, including its goroutines. Hosts, clocks, disks, the
+// network, the store and the PostgreSQL servers exist only in memory. It is deterministic: a seed
+// always produces the same run, with any GOMAXPROCS and with or without the race detector. It runs
+// a few hundred times faster than real time.
 //
 // # How it works
 //
-// A World lives in a testing/synctest bubble. Whatever an agent does that leaves
-// its own memory goes through a bus: each leg of a call to the store, news of a
-// watch, an effect on PostgreSQL, a save to disk, and the firing of a timer. The
-// goroutine waits; one driver lets everything come to rest, takes the one thing
-// that is due next, lets it happen, and waits for rest again. When something is
-// due follows from a hash of the seed and of what it is, not from the order in
-// which things were asked for, so that no race of goroutines shows, and one thing
-// taken out of a run leaves the rest as it was.
+// A [World] runs in a testing/synctest bubble. Every interaction of an agent with its environment
+// goes through an event queue: store requests and replies, watch updates, operations on PostgreSQL,
+// disk writes and timers. The calling goroutine blocks. A single driver waits until all goroutines
+// are blocked, executes the next event, and waits again. An event's due time is derived from a hash
+// of the seed and the event's identity, not from the order of submission. Goroutine scheduling
+// therefore does not affect a run, and removing one event does not change the delays of the others.
 //
 // # Simulating your own agent
 //
-// Programs that need no PostgreSQL are simulated with package dcs/sim, which also draws their
-// trouble. This is for agents that keep a cluster.
+// This package is for agents that manage a PostgreSQL cluster. For programs that do not need
+// PostgreSQL, use package dcs/sim, which also generates faults.
 //
-// Run makes a World with an Agent of yours on each host: any function that
-// touches the world through its Env only (Store, Clock, Wall, Rand, Disk,
-// Postgres, Peers, Logger), and lets others ask it by Env.Serve. The function
-// given to Run drives it: World.Start, World.RunFor, World.RunUntil,
-// World.KillAgent, World.Cut, and World.Operate for what operators do. What must
-// hold is looked at by the condition of RunUntil, after everything that happens.
+// To script a scenario yourself, call [Run]. It creates a World with your [Agent] on each host. An
+// agent is any function that accesses its environment only through its [Env]. The function passed
+// to Run drives the simulation with methods such as [World.Start], [World.RunFor],
+// [World.KillAgent], [World.Cut] and [World.Operate]. Check invariants in the condition of
+// [World.RunUntil], which is evaluated after every event.
 //
-// An agent's goroutines must end when its context does and its calls fail, must
-// not hold a mutex while they wait, and must not let the order of a map, or a
-// select over several things that can be ready at once, decide what they
-// do. Two goroutines may ask the same at one instant if they do so from different
-// places in the code: they are put in order by their stacks.
+// An agent's goroutines must exit when its context is canceled and its calls fail. They must not
+// hold a mutex while they wait. Their behavior must not depend on map iteration order, or on a
+// select with several cases that can be ready at once. Two goroutines may make identical calls at
+// the same instant if they do so from different call sites; the simulator orders them by stack
+// trace.
 //
 // # Simulating clusters
 //
-// Simulate runs ha.Node, by a Plan: configuration, and incidents that happen at
-// a time or at a crash point. Incidents are faults, and what operators do:
-// switchovers, maintenance, servers stopped by hand, invalid records.
-// NewPlan draws one from a seed; a Plan is text (ParsePlan), and a failure is
-// kept as a Plan, not as a seed. A Plan can expect more than must always hold:
-// see Expectation. Clients insert rows, some into whichever server takes them and
-// one into each server. After a time everything is healed, and the cluster must
-// become well in bounded time.
+// [Simulate] runs ha.Node under a [Plan], which consists of a configuration and of incidents that
+// occur at a given time or crash point. An incident is a fault or an operator action, such as a
+// switchover, maintenance mode, a manual server stop or an invalid record. [NewPlan] generates a
+// plan from a seed. Plans have a text form (see [ParsePlan]), and failures are saved as plans
+// rather than seeds. A plan can add its own assertions; see [Expectation].
 //
-// Oracles look at the model and the store, never at agents:
+// Clients insert rows throughout the run. Some use whichever server accepts writes, and one is
+// pinned to each server. At the end of the plan all faults are healed, and the cluster must become
+// healthy within a time limit.
 //
-//   - an acknowledged commit is on every later primary;
-//   - the newest acknowledged commit is held by as many members of the recorded
-//     quorum as the record counts on, at every moment;
-//   - a node acknowledges nothing that a newer primary does not have;
-//   - no two servers are ever primary of one timeline, and each was reserved;
-//   - a node becomes leader with R votes, none of them by a node that has more WAL
-//     than the winner or still receives, or with the vote of the recorded primary; or
-//     leadership was handed over to it; or it led before, and its server never stopped;
-//   - leadership is handed over when no process of the old primary is left and the
-//     successor holds all of its WAL; the old primary then follows as it is;
-//   - when a node becomes leader no other server admits clients, unless its agent is
-//     dead, disturbed, or has a wrong clock;
-//   - a node that has promised a primary not to vote keeps to that while the primary
-//     counts on it;
-//   - in maintenance no node changes its role, and no agent starts or stops a server;
-//   - a second agent of a name writes nothing but that it is there, while the first is;
-//   - records are written under the revision that they replace, and what only
-//     the leader writes under its token;
-//   - when all trouble has ended, one primary, all others stream from it, the
-//     quorum is whole, no switchover is open and no maintenance on.
+// Oracles inspect the PostgreSQL model and the store, never the agents. They check these
+// invariants:
 //
-// If the healed cluster has to wait for an operator by design, for example because too few
-// copies are left for an election, the simulator performs the documented manual procedure and
-// the cluster must then become healthy.
+//   - Every later primary has each acknowledged commit.
+//   - At all times, the newest acknowledged commit is on as many recorded nodes as the quorum
+//     record requires.
+//   - A node never acknowledges a commit that a newer primary lacks.
+//   - No two servers are ever primary on the same timeline, and each timeline was reserved first.
+//   - A node becomes leader only with R votes, with the vote of the recorded primary, by a
+//     handover, or because it was the leader before and its server never stopped. A vote does not
+//     count if the voter has more WAL than the winner or is still receiving WAL.
+//   - A handover happens only after all processes of the old primary have exited and the successor
+//     has all of its WAL. The old primary then rejoins without a rewind or re-clone.
+//   - When a node becomes leader, no other server accepts writes, unless its agent is dead, is
+//     impaired or has a faulty clock.
+//   - A node that has promised not to vote keeps that promise for as long as the primary relies on
+//     it.
+//   - In maintenance mode no node changes its role, and no agent starts or stops a server.
+//   - While the original node is present, a duplicate node writes only the record that reports the
+//     duplicate.
+//   - Writes to protected records are conditional on the revision that they replace. Records that
+//     only the leader writes are also conditional on its fencing token.
+//   - After all faults are healed there is one primary, all replicas stream, the quorum is
+//     complete, no switchover is in progress and maintenance mode is off.
+//
+// If the healed cluster has to wait for an operator by design, for example because too few copies
+// are left for an election, the simulator performs the documented manual procedure and the cluster
+// must then become healthy.
 //
 // A run is excused only if an acknowledged commit was really lost under one of two documented
 // exceptions, and Result.Excuse names it:
@@ -77,94 +84,99 @@
 //   - A disk fault erased the commit on a voter, faults kept the other copies from voting, the
 //     election waited for its timeout, and the history reports a possible loss. The run continues
 //     under all oracles.
-//   - A node that had never seen newer records led under a restored store and acknowledged
-//     commits. The run ends if two primaries have diverged.
+//   - A node that had never seen newer records led under a restored store and acknowledged commits.
+//     The run ends if two primaries have diverged.
 //
 // A loss in async mode or with an operator's permission needs no excuse, but the history must
 // report it.
 //
 // # Faults
 //
-// The catalogue of faults that high availability of PostgreSQL must live with, and the
-// incidents that stand for them:
+// This table lists the faults that a PostgreSQL HA system must tolerate, and the incidents or
+// settings that simulate them:
 //
-//	F1  postmaster killed                  kill-server
-//	F2  any other process killed           kill-backend: which one makes no difference, the postmaster ends all
-//	F3  postmaster stopped                 freeze NODE postmaster
-//	F4  one process stopped                freeze NODE startup|receiver|checkpointer; freeze-commit: a backend in its commit
-//	F5  agent killed at a crash point      kill-agent on a point; TestCrashPoints: at each, and at pairs of them
-//	F6  agent stopped                      pause-agent; hang-agent: only its loop
-//	F7  machine stopped                    pause-host
-//	F8  machine suspended                  suspend: its monotonic clock stands still
-//	F9  machine crashes                    crash
-//	F10 what was not flushed is lost       crash: of servers; an agent's save is kept or not
-//	F11 machine lost with its disk         lose-disk, as many as the record counts on; core, leaves
-//	    machine set back to a snapshot     set-back
-//	    disk without its last seconds      lose-tail NODE all, or data, wal, state where these are on disks of their own
-//	F12 cut from all                       isolate
-//	F13 cut one way                        cut
-//	F14 cut from some                      part; ring: each reaches one neighbour
-//	F15 cut from one kind of peer          dcs-cut, peers-cut, clients-cut, postgres-cut
-//	F16 links cut, mended in another order swizzle
-//	F17 flapping link                      flap
-//	F18 latency of a link                  slow; Network for all
-//	F19 bandwidth                          not modelled: WAL has no size that takes time; slow-disk holds it up
-//	F20 connections reset                  dcs-reset; disconnect: of clients; receivers by cut
-//	F21 member of the store killed         not modelled: the store is one authority; dcs-down for a moment is what is seen
-//	F22 its leader killed in a write       not modelled as such: Network.Loss, and sessions that live longer
-//	F23 store lost                         dcs-down, dcs-stall; dcs-wipe, dcs-restore: with all that it knew
-//	F24 stale reads                        of watches, by Network.Stale and watch-lag; reads are linearizable by contract, lists key by key: Network.Torn
-//	F25 slow store                         dcs-slow
-//	F26 outcome unknown                    Network.Loss: the request or the reply
-//	    outcome wrongly told               dcs-untrue: a refusal after the write was carried out
-//	F27 write applied late                 Network.Loss: half of the lost requests
-//	F28 session ends early, or late        expire; sessions of the store linger
-//	F29 watch late, silent, with gaps      Network.Stale, watch-lag, mute-watch; gaps whenever there is more than one change
-//	F30 store that takes no writes         dcs-readonly
-//	F31 time of day set                    wall
-//	F32 clock too fast or slow             rate; rates for all
-//	F33 disk full                          fill-disk: no WAL file can be made; elsewhere it is not modelled
-//	F34 slow disk                          slow-disk; an error of fsync is a server that ends: kill-backend
-//	F35 damaged files                      lose-history, damage
-//	    damaged WAL tail, no reboot        damage-wal NODE BYTES server, or agent to kill the agent as well
-//	    records of another cluster         wrong-store NODE young, clone, restored or other
-//	F36 rewind fails                       fail and hang at each step of it, crash, kill-agent on its crash points
-//	F37 clone fails                        the same; its source dies by any incident
-//	F38 promotion fails, or seems to       the same
-//	F39 stop fails, or hangs               the same; freeze NODE receiver, part
-//	F40 slot lost, WAL gone                recycle, load
-//	F41 replay held up                     pause-replay, hold-replay, freeze NODE startup
-//	F42 people                             manual-stop, promote-by-hand, empty-setting, impostor, receiver, delete-lock, garbage,
-//	                                       spoil; namesake: a second agent of one name
-//	F43 nodes configured differently       Plan.Own, Next (a change that is rolled out by restarts), First, NoFailover, Relaxed;
-//	                                       not: versions of the program
-//	F44 clients                            cancel, disconnect, freeze-commit; sessions that go on; Plan.Careless:
-//	                                       lower synchronous_commit, which opts out of the promise
-//	F45 operators who do not talk          storm, switchover, schedule, maintenance-on, mode, strict, failover
-//	F46 rare branches made frequent        by values only: timing at the edge, long tails, lazy processes
-//	F47 starved agent                      starve: all that it hears and does is late
-//	F48 pid files                          not modelled: of a process that was killed the model shows that it ends late
+//	F1  postmaster killed            kill-server
+//	F2  other process killed         kill-backend (the postmaster terminates all others)
+//	F3  postmaster frozen            freeze NODE postmaster
+//	F4  other process frozen         freeze NODE startup|receiver|checkpointer, freeze-commit
+//	F5  agent killed at crash point  kill-agent on a point; see TestCrashPoints
+//	F6  agent frozen                 pause-agent; hang-agent blocks only its main loop
+//	F7  host paused                  pause-host
+//	F8  host suspended               suspend (the monotonic clock stops)
+//	F9  host crash                   crash
+//	F10 unflushed data lost          crash (an agent's pending disk write may or may not survive)
+//	F11 host and disk lost           lose-disk (at most k recorded nodes), core, leaves
+//	    host reverted to a snapshot  set-back
+//	    recent disk writes lost      lose-tail NODE all|data|wal|state
+//	F12 host isolated                isolate
+//	F13 one-way partition            cut
+//	F14 partial partition            part; ring (each host reaches one neighbor)
+//	F15 one service unreachable      dcs-cut, peers-cut, clients-cut, postgres-cut
+//	F16 links healed out of order    swizzle (a generated series of cut and part)
+//	F17 flapping link                flap (a generated series of cut)
+//	F18 link latency                 slow; Network for all links
+//	F19 limited bandwidth            not modeled; slow-disk delays WAL
+//	F20 connection reset             dcs-reset; disconnect for clients; cut for replication
+//	F21 store member killed          not modeled; looks like a short dcs-down
+//	F22 store leader dies in a write not modeled directly; Network.Loss and late session expiry
+//	F23 store unavailable            dcs-down, dcs-stall
+//	    store contents lost          dcs-wipe, dcs-restore
+//	F24 stale reads                  Network.Stale, watch-lag (reads are linearizable by contract)
+//	    non-atomic lists             Network.Torn
+//	F25 slow store                   dcs-slow
+//	F26 unknown outcome              Network.Loss of the request or the reply
+//	    wrong outcome reported       dcs-untrue (a failure is reported for an applied write)
+//	F27 write applied late           Network.Loss (half of the lost requests arrive late)
+//	F28 early or late session expiry expire; sessions also outlast their TTL at random
+//	F29 late, silent or gappy watch  Network.Stale, watch-lag, mute-watch; updates are coalesced
+//	F30 read-only store              dcs-readonly
+//	F31 wall clock step              wall
+//	F32 clock drift                  rate; the setting rates for all hosts
+//	F33 disk full                    fill-disk (only the creation of WAL files fails)
+//	F34 slow disk                    slow-disk; for an fsync error, use kill-backend
+//	F35 corrupt files                lose-history, damage
+//	    corrupt WAL tail, no reboot  damage-wal NODE BYTES server|agent
+//	    records of another cluster   wrong-store NODE young|clone|restored|other
+//	F36 rewind fails                 fail or hang at each step; crash, kill-agent at crash points
+//	F37 clone fails                  as F36, or any incident on the source
+//	F38 promotion fails or times out as F36
+//	F39 shutdown fails or hangs      as F36; freeze NODE receiver, part
+//	F40 slot dropped, WAL removed    recycle, load
+//	F41 replay delayed               pause-replay, hold-replay, freeze NODE startup
+//	F42 human error                  manual-stop, promote-by-hand, empty-setting, impostor,
+//	                                 receiver, delete-lock, garbage, spoil, namesake
+//	F43 configuration mismatch       Plan.Own, Next, First, NoFailover, Relaxed
+//	                                 (mixed pghad versions are not modeled)
+//	F44 client behavior              cancel, disconnect, freeze-commit, long-lived sessions,
+//	                                 Plan.Careless (lowers synchronous_commit)
+//	F45 uncoordinated operators      storm, switchover, schedule, maintenance-on, mode, strict,
+//	                                 failover
+//	F46 rare code paths              extreme timing, long latency tails, slow processes
+//	F47 CPU starvation               starve (delays all of an agent's input and output)
+//	F48 stale PID files              not modeled; a killed process may take time to exit
 //
 // # Commands
 //
-// A range of seeds, with one line at the end, and a hash of each run with -trace:
+// Run a range of seeds and print a summary line. Add -trace to print a hash of each run:
 //
 //	go test -v -timeout 0 ./ha/hatest -run 'TestSimulation$' -args -first 1 -seeds 200
 //
-// Failures are kept, in the directory -save or in one that is named: the plan, a
-// shrunk one, its transcript, and a sequence diagram of that. -marks prints which
-// situations were visited, in which phases what has struck, and -kind NAME draws plans
-// with little else than one kind of the swarm; -with TEXT leaves out seeds whose plan has not got that text.
-// One plan, or one seed, with its transcript:
+// For a failure, the test saves the plan, a minimized plan, its transcript and a sequence diagram
+// in the directory given by -save, or in a temporary directory whose path it prints. The flag
+// -marks prints which situations were covered and which incidents occurred in which phase. The flag
+// -kind NAME generates plans that focus on one kind of swarm fault, and -with TEXT skips seeds
+// whose plan does not contain TEXT.
+//
+// Print the transcript of one plan or seed:
 //
 //	go test -v ./ha/hatest -run 'TestPlan$' -args -plan FILE
 //	go test -v ./ha/hatest -run 'TestPlan$' -args -plan seed:17
 //
-// Everything in testdata/plans (its README.md says where each is from), each crash point and each pair of them, the
-// planted defects, and the speed:
+// Run the plans in testdata/plans (described in its README.md), all crash points and pairs of crash
+// points, the mutants, and the benchmark:
 //
 //	go test -v ./ha/hatest -run TestPlans
-//	go test -v -timeout 0 ./ha/hatest -run 'CrashPoints' -args -sweep
-//	go test -v ./ha/hatest -run TestMutants
+//	PGHAD_PROVE=1 go test -v -timeout 0 ./ha/hatest -run CrashPoints -args -sweep
+//	PGHAD_PROVE=1 go test -v ./ha/hatest -run TestMutants
 //	go test ./ha/hatest -run '^$' -bench Simulation
 package hatest

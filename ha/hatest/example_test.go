@@ -12,8 +12,8 @@ import (
 	"github.com/pghad/pghad/ha/hatest"
 )
 
-// counter is an agent of one's own: it counts as long as it holds a lock. All that it does
-// to the world it does through env.
+// counter is a custom agent that writes its name once per second while it holds a lock. It accesses
+// its environment only through env.
 func counter(ctx context.Context, env hatest.Env) error {
 	locker, err := lock.NewLocker(lock.LockerConfig{Store: env.Store, Clock: env.Clock, Wall: env.Wall})
 	if err != nil {
@@ -39,9 +39,10 @@ func counter(ctx context.Context, env hatest.Env) error {
 	return nil
 }
 
-// This is how an agent of one's own is simulated: its machine is cut off, and another one
-// goes on. Package examples/simulation has more, also of agents that keep PostgreSQL servers.
-func TestAgentOfOnesOwn(t *testing.T) {
+// TestCustomAgent shows how to simulate a custom agent. It disconnects the lock holder from the
+// store and waits for another host to take over. See examples/simulation for agents that manage
+// PostgreSQL servers.
+func TestCustomAgent(t *testing.T) {
 	t.Parallel()
 	cfg := hatest.Config{Seed: 1, Hosts: []string{"a", "b"}, Agent: counter}
 	hatest.Run(t, cfg, func(w *hatest.World) {
@@ -60,11 +61,11 @@ func TestAgentOfOnesOwn(t *testing.T) {
 	})
 }
 
-// The same cluster of ha.Node, by a plan: what happens to it, and when.
-func ExampleSimulate() { //nolint:testableexamples // it takes a test, see TestPlanOfOnesOwn
+// This example runs a cluster of ha.Node agents under a plan in which the leader crashes.
+func ExampleSimulate() { //nolint:testableexamples // needs a *testing.T; see TestCustomPlan
 	test := func(t *testing.T) {
 		t.Helper()
-		plan, err := hatest.ParsePlan(planOfOnesOwn)
+		plan, err := hatest.ParsePlan(customPlan)
 		require.NoError(t, err)
 		result := hatest.Simulate(t, plan, nil)
 		require.Nil(t, result.Violation)
@@ -73,7 +74,7 @@ func ExampleSimulate() { //nolint:testableexamples // it takes a test, see TestP
 	_ = test
 }
 
-const planOfOnesOwn = `
+const customPlan = `
 seed 17
 nodes 3
 clients 3 every=400ms
@@ -86,9 +87,9 @@ mode quorum
 at 20s crash leader for 30s
 `
 
-func TestPlanOfOnesOwn(t *testing.T) {
+func TestCustomPlan(t *testing.T) {
 	t.Parallel()
-	plan, err := hatest.ParsePlan(planOfOnesOwn)
+	plan, err := hatest.ParsePlan(customPlan)
 	require.NoError(t, err)
 	result := hatest.Simulate(t, plan, nil)
 	require.Nil(t, result.Violation)

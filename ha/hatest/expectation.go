@@ -16,63 +16,63 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Expectation is what one plan expects beyond what must always hold: in the end, at
-// a time, at every moment of a span, or at some moment of it.
+// Expectation is an assertion that a plan makes in addition to the invariants. It can apply to the
+// end of the run, to a point in time, or to an interval:
 //
-//	expect leader a                     in the end, when all is well
-//	expect at 40s leader a              then
-//	expect from 20s until 40s leader a  all the time between
-//	expect from 20s by 40s leader a     at some time between
+//	expect leader a                     at the end, once the cluster is healthy
+//	expect at 40s leader a              at that time
+//	expect from 20s until 40s leader a  throughout the interval
+//	expect from 20s by 40s leader a     at some time in the interval
 //
-// What is true at a moment:
+// These expectations check the current state:
 //
-//	leader a            who holds the leader lock; "nobody"
-//	primary a           whose server takes writes of clients; "nobody", "a+b"
-//	alone nobody        whose server takes writes and waits for no standby
-//	switchover done     the phase of the last switchover; "none"
-//	maintenance on      whether it is on, "leaving", or "off"
-//	mode quorum         the recorded mode
-//	sync-replica b      who holds the sign of the one member in mode sync; "nobody"
-//	quorum b,c          the recorded members, by the names of their nodes
-//	quorum +b           it has a member on that node; -b: it has none
-//	k 1                 how many acknowledgements are recorded
-//	running 2+          how many servers run
-//	server a running    the state of a server's processes: stopped, crashed, ...
-//	role a standby      what a server is: primary, standby, unknown
-//	streams b a         from where a server streams; "nobody"
-//	copy-of b a         of which node the data was last cloned; "nobody"
-//	slots b a,c         the nodes that a server keeps slots for, and slots of other names
-//	says b its copy     a part of what a node publishes of itself: what it waits for
-//	switch-reason text  a part of what the last switchover says of itself
+//	leader a            the holder of the leader lock, or "nobody"
+//	primary a           the servers that accept writes, such as "a+b" or "nobody"
+//	alone nobody        the servers that accept writes without a synchronous standby
+//	switchover done     the phase of the latest switchover, or "none"
+//	maintenance on      the maintenance mode: "on", "leaving" or "off"
+//	mode quorum         the recorded replication mode
+//	sync-replica b      the holder of the sync replica lock in sync mode, or "nobody"
+//	quorum b,c          the quorum members
+//	quorum +b           b is a quorum member; -b means that it is not
+//	k 1                 the recorded number of required acknowledgments
+//	running 2+          the number of running servers
+//	server a running    a server's process state, such as "stopped" or "crashed"
+//	role a standby      a server's role: "primary", "standby" or "unknown"
+//	streams b a         the node that b streams from, or "nobody"
+//	copy-of b a         the node that b was last cloned from, or "nobody"
+//	slots b a,c         the replication slots on b, by node name where possible
+//	says b text         a substring of the status message that b publishes
+//	switch-reason text  a substring of the reason in the latest switchover record
 //
-// What is counted: from the beginning, or within a span that ends "until":
+// These count events since the start of the run, or within an "until" interval:
 //
 //	failovers 1         promotions after the first term
-//	terms 2             elections that were won, and other beginnings of a term
-//	rebuilds 0          rewinds and clones, besides the first copy of each node
-//	rewinds a 1         of one node, by an agent of it
-//	clones a 0          the same, besides its first copy
-//	starts a 0          how often its server was started
-//	acks a 0            commits that it has acknowledged to clients
+//	terms 2             terms in the history
+//	rebuilds 0          rewinds and re-clones on all nodes
+//	rewinds a 1         rewinds of a node by its agent
+//	clones a 0          re-clones of a node, excluding its initial clone
+//	starts a 0          starts of a node's server
+//	acks a 0            commits that a node acknowledged to clients
 //
-// A word after ! is meant to be another one. A number is meant exactly, or is the least ("2+") or the most ("2-") that is well.
-// Of the whole run there is also
+// A word with the prefix "!" matches any other value. A number must match exactly, unless it is a
+// lower bound ("2+") or an upper bound ("2-").
 //
-//	writes 5s           no longer than that without an acknowledged commit
+// One expectation applies to the whole period from the first commit to the plan's length:
 //
-// which looks from the first commit to the end of the plan's length.
+//	writes 5s           the longest permitted interval without an acknowledged commit
 type Expectation struct {
-	At              time.Duration // zero: in the end, unless it is of a span
-	From, Until, By time.Duration // of a span: all of it until Until, or some time by By
+	At              time.Duration // zero means the end of the run, unless an interval is set
+	From, Until, By time.Duration // an interval: always true until Until, or true once by By
 	What            string
-	Of              string // the node that it is about; empty: the cluster
+	Of              string // the node to check; empty for the cluster
 	Want            string
 }
 
-// span reports whether the expectation is of a span.
+// span reports whether the expectation applies to an interval.
 func (e Expectation) span() bool { return e.Until > 0 || e.By > 0 }
 
-// String is the line of the plan.
+// String returns the expectation as a line of a plan.
 func (e Expectation) String() string {
 	var b strings.Builder
 	b.WriteString("expect ")
@@ -91,38 +91,38 @@ func (e Expectation) String() string {
 	return b.String() + e.Want
 }
 
-// wanted is how what is looked at is compared with what is wanted.
-type wanted int
+// comparison selects how an observed value is compared with the expected one.
+type comparison int
 
 const (
-	word     wanted = iota // it is the same
-	amount                 // the number, at least, or at most
-	duration               // it is no longer
-	text                   // it contains the rest of the line
-	names                  // exactly these, or with one, or without one
+	word     comparison = iota // equal, or not equal with "!"
+	amount                     // an exact number, or a lower or upper bound
+	duration                   // at most the given duration
+	text                       // contains the rest of the line
+	names                      // an exact list, or one that includes or excludes a name
 )
 
-// sight is something that an expectation looks at.
-type sight struct {
-	wanted  wanted
-	of      bool // a node
-	counter bool
-	got     func(s *simulation, of string) string
+// probe reads the value that an expectation checks.
+type probe struct {
+	comparison comparison
+	of         bool // whether it takes a node argument
+	counter    bool
+	got        func(s *simulation, of string) string
 }
 
-// sights are all that expectations can look at, by their names.
-var sights = map[string]sight{
+// probes maps the keywords of expectations to their probes.
+var probes = map[string]probe{
 	"leader":        {got: func(s *simulation, _ string) string { return s.records.Leader.Holder }},
 	"primary":       {got: func(s *simulation, _ string) string { return strings.Join(s.serving(), "+") }},
 	"alone":         {got: func(s *simulation, _ string) string { return strings.Join(s.alone(), "+") }},
 	"switchover":    {got: func(s *simulation, _ string) string { return cmp.Or(string(s.records.SwitchoverState.Value), "none") }},
-	"switch-reason": {wanted: text, got: func(s *simulation, _ string) string { return s.records.Switchover.Value.Reason }},
+	"switch-reason": {comparison: text, got: func(s *simulation, _ string) string { return s.records.Switchover.Value.Reason }},
 	"maintenance":   {got: func(s *simulation, _ string) string { return maintenanceWords[s.records.Maintenance.Mode.Value] }},
 	"sync-replica":  {got: func(s *simulation, _ string) string { return s.records.SyncReplica.Holder }},
 	"mode":          {got: func(s *simulation, _ string) string { return string(s.records.Quorum.Value.Mode) }},
-	"quorum":        {wanted: names, got: func(s *simulation, _ string) string { return nodesOf(s.records.Quorum.Value.Members) }},
-	"k":             {wanted: amount, got: func(s *simulation, _ string) string { return strconv.Itoa(s.records.Quorum.Value.K) }},
-	"running":       {wanted: amount, got: func(s *simulation, _ string) string { return strconv.Itoa(s.running()) }},
+	"quorum":        {comparison: names, got: func(s *simulation, _ string) string { return nodesOf(s.records.Quorum.Value.Members) }},
+	"k":             {comparison: amount, got: func(s *simulation, _ string) string { return strconv.Itoa(s.records.Quorum.Value.K) }},
+	"running":       {comparison: amount, got: func(s *simulation, _ string) string { return strconv.Itoa(s.running()) }},
 	"server": {of: true, got: func(s *simulation, of string) string {
 		return s.unlessSuspended(of, string(s.servers.cluster.Server(of).Process))
 	}},
@@ -131,26 +131,26 @@ var sights = map[string]sight{
 	}},
 	"streams": {of: true, got: func(s *simulation, of string) string { return s.servers.cluster.Server(of).Receiver }},
 	"copy-of": {of: true, got: func(s *simulation, of string) string { return s.servers.cluster.Server(of).Origin }},
-	"slots":   {wanted: names, of: true, got: func(s *simulation, of string) string { return s.slotsOf(of) }},
-	"says":    {wanted: text, of: true, got: (*simulation).says},
+	"slots":   {comparison: names, of: true, got: func(s *simulation, of string) string { return s.slotsOf(of) }},
+	"says":    {comparison: text, of: true, got: (*simulation).publishedReason},
 
-	"failovers": {wanted: amount, counter: true, got: func(s *simulation, _ string) string { return strconv.Itoa(s.result.Failovers) }},
-	"terms":     {wanted: amount, counter: true, got: func(s *simulation, _ string) string { return strconv.Itoa(len(s.records.History.Value)) }},
-	"rebuilds":  {wanted: amount, counter: true, got: func(s *simulation, _ string) string { return strconv.Itoa(s.oracle.rebuilds) }},
-	"rewinds":   {wanted: amount, counter: true, of: true, got: counted("rewind")},
-	"clones":    {wanted: amount, counter: true, of: true, got: counted("clone")},
-	"starts":    {wanted: amount, counter: true, of: true, got: counted("start")},
-	"acks":      {wanted: amount, counter: true, of: true, got: counted("ack")},
+	"failovers": {comparison: amount, counter: true, got: func(s *simulation, _ string) string { return strconv.Itoa(s.result.Failovers) }},
+	"terms":     {comparison: amount, counter: true, got: func(s *simulation, _ string) string { return strconv.Itoa(len(s.records.History.Value)) }},
+	"rebuilds":  {comparison: amount, counter: true, got: func(s *simulation, _ string) string { return strconv.Itoa(s.oracle.rebuilds) }},
+	"rewinds":   {comparison: amount, counter: true, of: true, got: counted("rewind")},
+	"clones":    {comparison: amount, counter: true, of: true, got: counted("clone")},
+	"starts":    {comparison: amount, counter: true, of: true, got: counted("start")},
+	"acks":      {comparison: amount, counter: true, of: true, got: counted("ack")},
 
-	"writes": {wanted: duration, counter: true, got: func(s *simulation, _ string) string { return s.oracle.silence.String() }},
+	"writes": {comparison: duration, counter: true, got: func(s *simulation, _ string) string { return s.oracle.longestOutage.String() }},
 }
 
 var maintenanceWords = map[record.MaintenanceMode]string{
 	record.MaintenanceOff: "off", record.MaintenanceOn: "on", record.MaintenanceLeaving: "leaving",
 }
 
-// slotsOf are the nodes that a server keeps slots for, and the names of its other
-// slots.
+// slotsOf returns a server's replication slots as a sorted list. Slots of cluster nodes are shown
+// by node name.
 func (s *simulation) slotsOf(node string) string {
 	var names []string
 	for _, slot := range s.servers.cluster.Server(node).Slots {
@@ -163,7 +163,7 @@ func (s *simulation) slotsOf(node string) string {
 	return strings.Join(names, ",")
 }
 
-// tally is something that the oracle counts for expectations.
+// tally identifies a counter that the oracle maintains for expectations.
 type tally struct{ what, of string }
 
 func counted(what string) func(*simulation, string) string {
@@ -184,24 +184,24 @@ func parseExpectation(line []string) (Expectation, error) {
 		}
 	}
 	e.What = r.Word()
-	sight, known := sights[e.What]
+	probe, known := probes[e.What]
 	if r.Err == nil && !known {
 		return e, fmt.Errorf("unknown expectation %q", e.What)
 	}
-	if sight.of {
+	if probe.of {
 		e.Of = r.Word()
 	}
 	e.Want = r.Word()
-	if sight.wanted == text {
+	if probe.comparison == text {
 		e.Want, r.Words = strings.Join(append([]string{e.Want}, r.Words...), " "), nil
 	}
 	if err := r.End(); err != nil {
 		return e, err
 	}
-	return e, e.check(sight)
+	return e, e.check(probe)
 }
 
-// readSpan reads "from" a time "until" or "by" another.
+// readSpan parses the interval after "from".
 func (e *Expectation) readSpan(r *words.Reader) {
 	e.From = r.Duration()
 	end := &e.Until
@@ -210,31 +210,31 @@ func (e *Expectation) readSpan(r *words.Reader) {
 	case "by":
 		end = &e.By
 	default:
-		r.Fail(fmt.Errorf("want \"until\" or \"by\", not %q", how))
+		r.Fail(fmt.Errorf("expected \"until\" or \"by\", not %q", how))
 	}
 	if *end = r.Duration(); *end <= e.From {
-		r.Fail(errors.New("a span ends after it begins"))
+		r.Fail(errors.New("an interval must end after it starts"))
 	}
 }
 
-// check says why nothing could come up to the expectation, or everything.
-func (e Expectation) check(what sight) error {
+// check rejects expectations that are malformed or could never fail.
+func (e Expectation) check(what probe) error {
 	switch {
 	case e.What == "writes" && (e.At > 0 || e.span()):
-		return errors.New("this is an expectation of the whole run")
+		return errors.New("\"writes\" applies to the whole run and cannot have a time")
 	case what.counter && e.By > 0:
-		return errors.New("what is counted is counted until the end of a span")
-	case what.wanted == duration:
+		return errors.New("counters require \"until\" instead of \"by\"")
+	case what.comparison == duration:
 		_, err := time.ParseDuration(e.Want)
 		return err
-	case what.wanted == amount:
+	case what.comparison == amount:
 		_, _, err := e.bounds()
 		return err
 	}
 	return nil
 }
 
-// bounds are the least and the most that is well; -1: no bound.
+// bounds returns the lower and upper bound of a numeric expectation. A bound of -1 means unlimited.
 func (e Expectation) bounds() (least, most int, err error) {
 	digits := strings.TrimRight(e.Want, "+-")
 	n, err := strconv.ParseUint(digits, 10, 31)
@@ -246,19 +246,19 @@ func (e Expectation) bounds() (least, most int, err error) {
 	case "":
 	case "+":
 		if most = -1; least == 0 {
-			return 0, 0, errors.New("no number is less than nought")
+			return 0, 0, errors.New("\"0+\" is always true")
 		}
 	case "-":
 		least = -1
 	default:
-		return 0, 0, fmt.Errorf("want a number, or one with + or -, not %q", e.Want)
+		return 0, 0, fmt.Errorf("expected a number with an optional + or - suffix, not %q", e.Want)
 	}
 	return least, most, nil
 }
 
-// met compares.
+// met reports whether an observed value satisfies the expectation.
 func (e Expectation) met(got string) bool {
-	switch sights[e.What].wanted {
+	switch probes[e.What].comparison {
 	case amount:
 		n, err := strconv.Atoi(got)
 		least, most, _ := e.bounds()
@@ -284,10 +284,10 @@ func (e Expectation) met(got string) bool {
 	return got == e.Want
 }
 
-// watched is an expectation of a span that has begun.
+// watched is an expectation whose interval has started.
 type watched struct {
 	Expectation
-	before int // of a counter, when the span began
+	before int // the counter's value at the start of the interval
 }
 
 // expectAt schedules the expectations that have a time.
@@ -305,23 +305,23 @@ func (s *simulation) expectAt() {
 	}
 }
 
-// watch begins with a span.
+// watch starts checking an expectation at the start of its interval.
 func (s *simulation) watch(w *watched) {
-	if sights[w.What].counter {
-		w.before, _ = strconv.Atoi(s.sees(w.Expectation))
+	if probes[w.What].counter {
+		w.before, _ = strconv.Atoi(s.observe(w.Expectation))
 	}
 	s.spans = append(s.spans, w)
 	s.watchAll()
 }
 
-// watchAll looks at all spans, after every event. What is found does not need to be
-// looked at any more, either way.
+// watchAll checks the active intervals after every event, and removes those whose outcome is
+// decided.
 func (s *simulation) watchAll() {
 	s.spans = slices.DeleteFunc(s.spans, func(w *watched) bool {
-		if sights[w.What].counter {
+		if probes[w.What].counter {
 			return false
 		}
-		got := s.sees(w.Expectation)
+		got := s.observe(w.Expectation)
 		met := w.met(got)
 		if !met && w.Until > 0 {
 			s.unmet(w.Expectation, got)
@@ -330,18 +330,18 @@ func (s *simulation) watchAll() {
 	})
 }
 
-// endWatch ends a span.
+// endWatch evaluates an expectation at the end of its interval.
 func (s *simulation) endWatch(w *watched) {
 	n := slices.Index(s.spans, w)
 	if n < 0 {
 		return
 	}
 	s.spans = slices.Delete(s.spans, n, n+1)
-	got := s.sees(w.Expectation)
+	got := s.observe(w.Expectation)
 	switch {
 	case w.By > 0:
 		s.unmet(w.Expectation, got)
-	case sights[w.What].counter:
+	case probes[w.What].counter:
 		after, _ := strconv.Atoi(got)
 		if got = strconv.Itoa(after - w.before); !w.met(got) {
 			s.unmet(w.Expectation, got)
@@ -349,7 +349,7 @@ func (s *simulation) endWatch(w *watched) {
 	}
 }
 
-// expectInTheEnd looks at those that have no time.
+// expectInTheEnd checks the expectations that have no time or interval.
 func (s *simulation) expectInTheEnd() {
 	for _, e := range s.plan.Expect {
 		if e.At == 0 && !e.span() {
@@ -359,23 +359,23 @@ func (s *simulation) expectInTheEnd() {
 }
 
 func (s *simulation) expect(e Expectation) {
-	if got := s.sees(e); !e.met(got) {
+	if got := s.observe(e); !e.met(got) {
 		if e.What == "writes" {
-			got += ", until " + s.oracle.silentTill.String()
+			got += ", until " + s.oracle.outageEnd.String()
 		}
 		s.unmet(e, got)
 	}
 }
 
-// unmet keeps what was expected in vain. The run goes on: there may be more.
+// unmet records a failed expectation. The run continues so that it can report the others too.
 func (s *simulation) unmet(e Expectation, got string) {
-	v := &Violation{Rule: ruleExpectation, Text: fmt.Sprintf("%s: it is %s", e, got), At: s.world.Now()}
+	v := &Violation{Rule: ruleExpectation, Text: fmt.Sprintf("%s: got %s", e, got), At: s.world.Now()}
 	s.world.Printf("!!! %s", v)
 	s.result.Unmet = append(s.result.Unmet, v)
 }
 
-func (s *simulation) sees(e Expectation) string {
-	return cmp.Or(sights[e.What].got(s, e.Of), "nobody")
+func (s *simulation) observe(e Expectation) string {
+	return cmp.Or(probes[e.What].got(s, e.Of), "nobody")
 }
 
 // unlessSuspended returns "suspended" if the server of a node is suspended, and otherwise state.
@@ -386,7 +386,7 @@ func (s *simulation) unlessSuspended(node, state string) string {
 	return state
 }
 
-// serving are the hosts whose servers take writes of clients.
+// serving returns the hosts whose servers accept writes.
 func (s *simulation) serving() []string {
 	var names []string
 	for _, h := range s.world.machines() {
@@ -397,12 +397,12 @@ func (s *simulation) serving() []string {
 	return names
 }
 
-// alone are those of them where commits wait for no standby.
+// alone returns the hosts whose servers accept writes without waiting for a standby.
 func (s *simulation) alone() []string {
 	return slices.DeleteFunc(s.serving(), func(name string) bool { return s.servers.cluster.Server(name).Commits })
 }
 
-// running is how many servers run.
+// running returns the number of running servers.
 func (s *simulation) running() int {
 	n := 0
 	for _, h := range s.world.machines() {
@@ -413,20 +413,20 @@ func (s *simulation) running() int {
 	return n
 }
 
-// says is what a node publishes of itself: what it does or waits for.
-func (s *simulation) says(node string) string {
+// publishedReason returns the status message in a node's member record.
+func (s *simulation) publishedReason(node string) string {
 	kv, err := s.world.Store().Get(context.Background(), s.keys.Member(node))
 	if err != nil {
 		return ""
 	}
-	said, err := record.Decode[record.Member](kv.Key, kv.Value)
+	published, err := record.Decode[record.Member](kv.Key, kv.Value)
 	if err != nil {
 		return ""
 	}
-	return said.Why
+	return published.Why
 }
 
-// nodesOf are the names of the members' nodes.
+// nodesOf returns the members' node names, separated by commas.
 func nodesOf(members []quorum.Member) string {
 	var nodes []string
 	for _, m := range members {

@@ -11,8 +11,8 @@ import (
 	"github.com/pghad/pghad/ha/hatest"
 )
 
-// An expectation that cannot fail shows nothing: with the contrary of each, none of
-// them is met.
+// TestExpectationsCanFail negates the expectations of stored plans and verifies that all of them
+// then fail.
 func TestExpectationsCanFail(t *testing.T) {
 	files, err := filepath.Glob("testdata/plans/*.plan")
 	require.NoError(t, err)
@@ -29,7 +29,7 @@ func TestExpectationsCanFail(t *testing.T) {
 			r := simulate(t, p)
 			var unmet []string
 			for _, v := range r.Unmet {
-				text, _, _ := strings.Cut(v.Text, ": it is")
+				text, _, _ := strings.Cut(v.Text, ": got ")
 				unmet = append(unmet, text)
 			}
 			for _, e := range p.Expect {
@@ -39,7 +39,7 @@ func TestExpectationsCanFail(t *testing.T) {
 	}
 }
 
-func TestExpectationsAreRead(t *testing.T) {
+func TestParseExpectations(t *testing.T) {
 	t.Parallel()
 	good := hatest.NewPlan(1).String()
 	for _, line := range []string{
@@ -55,8 +55,8 @@ func TestExpectationsAreRead(t *testing.T) {
 	}
 }
 
-// A run that ends while a machine is suspended ends: the clock there stands still, and the
-// goroutines of its agents wait by it.
+// TestEndWhileSuspended verifies that a run terminates while a host is suspended, although that
+// host's goroutines are waiting on a stopped clock.
 func TestEndWhileSuspended(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("testdata/ends-while-suspended.plan")

@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-// Contrary is an expectation of the same thing that is not met where this one is.
+// Contrary returns an expectation that fails whenever e is met.
 func (e Expectation) Contrary() Expectation {
-	what := sights[e.What]
-	if e.span() && what.wanted != text && !what.counter { // not always is at some time not
+	what := probes[e.What]
+	if e.span() && what.comparison != text && !what.counter { // the negation of "always" is "at some time not"
 		e.Until, e.By = e.By, e.Until
 	}
-	switch what.wanted {
+	switch what.comparison {
 	case amount:
 		least, most, _ := e.bounds()
 		switch {
@@ -46,7 +46,7 @@ func (e Expectation) Contrary() Expectation {
 	return e
 }
 
-// Kinds are the names of the swarm.
+// Kinds returns the names of the swarm faults.
 func Kinds() []string {
 	var names []string
 	for _, kind := range swarm {
@@ -55,14 +55,14 @@ func Kinds() []string {
 	return names
 }
 
-// NewPlanOf draws a plan with little else than one kind of the swarm.
+// NewPlanOf generates a plan that contains only leader faults and one kind of swarm fault.
 func NewPlanOf(seed uint64, kind string) Plan {
 	p := NewPlan(seed)
 	r := newRand(seed, "one kind")
 	n := slices.Index(Kinds(), kind)
 	p.Incidents, p.Expect = nil, nil
 	for at := warmUp; at < p.Length; at += 2*p.Timing.TTL + time.Duration(r.ExpFloat64()*float64(10*time.Second)) {
-		i := ousters[r.IntN(len(ousters))].draw(&p, r)
+		i := leaderFaults[r.IntN(len(leaderFaults))].draw(&p, r)
 		i.At = at.Round(time.Millisecond)
 		p.Incidents = append(p.Incidents, i)
 	}

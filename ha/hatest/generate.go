@@ -12,8 +12,8 @@ import (
 	"github.com/pghad/pghad/internal/simworld/draw"
 )
 
-// NewPlan draws a plan from a seed. Each kind of draw has a stream of its own, so that a
-// new one does not shift the others.
+// NewPlan generates a random plan from a seed. Each part of the generator uses its own random
+// stream, so that adding a part does not change the values that the others draw.
 func NewPlan(seed uint64) Plan {
 	p := Plan{Seed: seed}
 	drawTopology(&p, newRand(seed, streamTopology))
@@ -32,7 +32,7 @@ func NewPlan(seed uint64) Plan {
 	drawGroup(&p, newRand(seed, streamGroup))
 	drawCascades(&p, newRand(seed, streamCascades))
 	drawSchedules(&p, newRand(seed, streamSchedules))
-	drawNamesakes(&p, newRand(seed, streamNamesakes))
+	drawDuplicates(&p, newRand(seed, streamNamesakes))
 	drawSkew(&p, newRand(seed, streamSkew))
 	drawNoFailover(&p, newRand(seed, streamNoFailover))
 	drawCareless(&p, newRand(seed, streamCareless))
@@ -43,21 +43,21 @@ func NewPlan(seed uint64) Plan {
 	drawDated(&p, newRand(seed, streamDated))
 	drawUntrue(&p, newRand(seed, streamUntrue))
 	drawObject(&p, newRand(seed, streamObject))
-	drawMeddling(&p, newRand(seed, streamMeddling))
+	drawInterference(&p, newRand(seed, streamMeddling))
 	drawRelapses(&p, newRand(seed, streamRelapses))
 	drawTails(&p, newRand(seed, streamTails))
 	drawWALDamage(&p, newRand(seed, streamWALDamage))
 	drawForeign(&p, newRand(seed, streamForeign))
 	drawSilence(&p, newRand(seed, streamSilence))
 	drawPartitions(&p, newRand(seed, streamPartitions))
-	p.Incidents = slices.DeleteFunc(p.Incidents, func(i Incident) bool { return p.unknown(i) != "" }) // of two nodes there is no second replica
+	p.Incidents = slices.DeleteFunc(p.Incidents, func(i Incident) bool { return p.unknownNode(i) != "" }) // a two-node cluster has no replica2
 	return p
 }
 
 func pick[T any](r *rand.Rand, from ...T) T { return draw.Pick(r, from...) }
 
 func drawTopology(p *Plan, r *rand.Rand) {
-	switch size := r.IntN(40); { // of two nodes that have diverged neither can be helped: such a run shows little
+	switch size := r.IntN(40); { // two nodes are rare, because they often cannot recover from divergence
 	case size < 1:
 		p.Nodes = 2
 	case size < 3:
@@ -73,12 +73,12 @@ func drawTopology(p *Plan, r *rand.Rand) {
 	p.Retry = pick(r, 200*time.Millisecond, time.Second, 5*time.Second)
 	p.Timing = ha.Timing{}.Defaults()
 	switch r.IntN(4) {
-	case 0: // short, at the edge of what is allowed
+	case 0: // close to the shortest valid timing
 		p.Timing = ha.Timing{
 			TTL: 4 * time.Second, RenewEvery: time.Second, Margin: 800 * time.Millisecond, Observe: 500 * time.Millisecond,
 			Request: 700 * time.Millisecond, RemovalDelay: 2 * time.Second, ElectionTimeout: 4 * time.Second,
 		}.Defaults()
-	case 1: // long
+	case 1: // a long TTL
 		p.Timing.TTL, p.Timing.RenewEvery = 15*time.Second, 4*time.Second
 	}
 	p.Network = Network{LatencyMin: 200 * time.Microsecond, LatencyMax: 2 * time.Millisecond, Tail: 100 * time.Millisecond}
@@ -88,18 +88,18 @@ func drawTopology(p *Plan, r *rand.Rand) {
 	p.Network.Loss = pick(r, 0, 0, 0.005, 0.03)
 	p.Network.Stale = pick(r, 0, 0.1, 0.5)
 	for range p.Nodes {
-		p.Rates = append(p.Rates, 1+float64(r.IntN(1001)-500)/1e5) // up to half a percent
+		p.Rates = append(p.Rates, 1+float64(r.IntN(1001)-500)/1e5) // drift of up to 0.5%
 	}
 }
 
-// drawTorn gives some plans a store whose lists are no snapshots.
+// drawTorn gives some plans a store whose lists are not atomic.
 func drawTorn(p *Plan, r *rand.Rand) {
 	if r.IntN(4) == 0 {
 		p.Network.Torn = pick(r, 0.1, 0.5, 1)
 	}
 }
 
-// drawDated gives some plans a store whose watches say as of when what they show is true.
+// drawDated gives some plans a store whose watches report when their state was current.
 func drawDated(p *Plan, r *rand.Rand) {
 	if r.IntN(4) == 0 {
 		p.Network.Dated = pick(r, 0.5, 1)
@@ -112,13 +112,13 @@ func drawWorkload(p *Plan, r *rand.Rand) {
 	p.Length = time.Duration(40+r.IntN(80)) * time.Second
 }
 
-// family draws one incident of a kind.
+// family generates incidents of one kind.
 type family struct {
 	name string
 	draw func(p *Plan, r *rand.Rand) Incident
 }
 
-// span is a length of time that has something to do with the leases.
+// span returns a random duration on the scale of the TTL.
 func span(p *Plan, r *rand.Rand) time.Duration { return draw.Span(r, p.Timing.TTL) }
 
 func brief(r *rand.Rand) time.Duration { return draw.Brief(r) }
@@ -130,17 +130,18 @@ func target(p *Plan, r *rand.Rand) string {
 	return "replica" + strconv.Itoa(1+r.IntN(p.Nodes-1))
 }
 
-// CrashPoints are the effects of ha.Node: each can be struck before and after.
+// CrashPoints returns the names of the side effects of ha.Node. An incident can be triggered before
+// or after each of them.
 func CrashPoints() []string { return slices.Concat(points, rarePoints) }
 
-// switchoverPoints are those of a switchover, on both sides of it.
+// switchoverPoints are the crash points of a switchover, on both the old and the new primary.
 var switchoverPoints = []string{
 	"switchover/accept", "switchover/stopping", "switchover/yield", "switchover/pledge", "switchover/commit", "switchover/finish",
 	"election/take-over", "server/promote",
 }
 
-// rarePoints are those of a copy beside the data, and of a store that was restored. No
-// plan is drawn with one of them: most never come there.
+// rarePoints are the crash points of a side-by-side re-clone and of a restored store. Generated
+// plans do not use them, because most runs never reach them.
 var rarePoints = []string{"rejoin/beside", "rejoin/past-floor", "rejoin/take-back", "rejoin/give-up", "office/withdraw-quorum", "config/pause"}
 
 var points = []string{
@@ -245,8 +246,8 @@ var families = []family{
 	}},
 }
 
-// ousters are the kinds of trouble after which another node has to lead.
-var ousters = []family{
+// leaderFaults are the faults that usually cause a failover.
+var leaderFaults = []family{
 	{"crash", func(p *Plan, r *rand.Rand) Incident {
 		return Incident{Verb: "crash", Args: []string{"leader"}, For: long(p, r)}
 	}},
@@ -267,20 +268,20 @@ var ousters = []family{
 	}},
 }
 
-// long is longer than a lease.
+// long returns a random duration that exceeds the TTL.
 func long(p *Plan, r *rand.Rand) time.Duration { return draw.Long(r, p.Timing.TTL) }
 
-// warmUp is the time in which the cluster comes into being.
+// warmUp is the time reserved for bootstrapping the cluster before the first fault.
 const warmUp = 12 * time.Second
 
-// maxFamilies is how many kinds of trouble a plan has at most, besides the swarm's.
+// maxFamilies is the maximum number of fault families in a plan, excluding swarm faults.
 const maxFamilies = 12 - maxKinds
 
-// drawIncidents lets a few kinds of trouble loose, not all of them: what happens
-// often in one run does not happen in another.
+// drawIncidents adds faults from a random subset of the families, so that different runs stress
+// different code.
 func drawIncidents(p *Plan, r *rand.Rand) {
 	on := []family{families[r.IntN(len(families))]}
-	ouster := ousters[r.IntN(len(ousters))]
+	leaderFault := leaderFaults[r.IntN(len(leaderFaults))]
 	for _, f := range families {
 		if r.IntN(3) == 0 && len(on) < maxFamilies {
 			on = append(on, f)
@@ -291,7 +292,7 @@ func drawIncidents(p *Plan, r *rand.Rand) {
 	for at := warmUp; at < p.Length; {
 		f := on[r.IntN(len(on))]
 		if r.IntN(5) < 2 {
-			f = ouster
+			f = leaderFault
 		}
 		i := f.draw(p, r)
 		if i.Point == "" {
@@ -303,67 +304,67 @@ func drawIncidents(p *Plan, r *rand.Rand) {
 	names := p.nodeNames()
 	out := r.IntN(len(names))
 	if p.Nodes == 2 {
-		return // no standby would be left to acknowledge: commits would wait for ever, as they should
+		return // without its only standby, the primary would correctly block commits forever
 	}
 	switch r.IntN(10) {
-	case 0, 1: // one of the nodes does not survive the trouble
+	case 0, 1: // one node does not survive the fault phase
 		p.Core = slices.Delete(names, out, out+1)
-	case 2, 3, 4: // one is lost when all is well again
+	case 2, 3, 4: // one node is lost after the cluster has recovered
 		p.Leaves = names[out]
 	}
 }
 
-// outages are ways to lose the store for longer than a lease lasts. The times
-// are counted from when it begins.
+// outages are scenarios in which the store is unavailable for longer than the TTL. Times are
+// relative to the start of the outage.
 var outages = []func(p *Plan, r *rand.Rand) []Incident{
-	func(p *Plan, r *rand.Rand) []Incident { // for all
+	func(p *Plan, r *rand.Rand) []Incident { // all nodes lose the store
 		return []Incident{{Verb: "dcs-down", For: long(p, r)}}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // and nodes cannot ask one another
+	func(p *Plan, r *rand.Rand) []Incident { // an agent also loses its peers
 		return []Incident{
 			{Verb: "dcs-down", For: long(p, r)},
 			{At: within(p, r), Verb: "peers-cut", Args: []string{target(p, r)}, For: long(p, r)},
 		}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // for the leader: the requests, or the replies only
+	func(p *Plan, r *rand.Rand) []Incident { // the leader's requests or replies are lost
 		links := pick(r, []string{"leader", storeHost}, []string{storeHost, "leader"})
 		return []Incident{{Verb: "cut", Args: links, For: long(p, r)}}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // for the leader and some of the others
+	func(p *Plan, r *rand.Rand) []Incident { // the leader and one replica lose the store
 		return []Incident{
 			{Verb: "dcs-cut", Args: []string{"leader"}, For: long(p, r)},
 			{At: within(p, r), Verb: "dcs-cut", Args: []string{"replica1"}, For: long(p, r)},
 		}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // for all the others
+	func(p *Plan, r *rand.Rand) []Incident { // all replicas lose the store
 		var all []Incident
 		for n := range p.Nodes - 1 {
 			all = append(all, Incident{At: within(p, r), Verb: "dcs-cut", Args: []string{"replica" + strconv.Itoa(1+n)}, For: long(p, r)})
 		}
 		return all
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // which does not refuse, but hang
+	func(p *Plan, r *rand.Rand) []Incident { // requests hang instead of failing
 		return []Incident{{Verb: "dcs-stall", For: long(p, r)}}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // and an agent is restarted meanwhile
+	func(p *Plan, r *rand.Rand) []Incident { // an agent restarts during the outage
 		return []Incident{
 			{Verb: "dcs-down", For: long(p, r)},
 			{At: within(p, r), Verb: "kill-agent", Args: []string{target(p, r)}, For: brief(r)},
 		}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // and a node is lost meanwhile
+	func(p *Plan, r *rand.Rand) []Incident { // a node fails during the outage
 		verb := pick(r, "crash", "pause-host", "isolate", "kill-server")
 		return []Incident{
 			{Verb: "dcs-down", For: long(p, r)}, {At: within(p, r), Verb: verb, Args: []string{target(p, r)}, For: span(p, r)},
 		}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // for the leader, and one who has promised is restarted when the others could elect
+	func(p *Plan, r *rand.Rand) []Incident { // a replica restarts while the leader relies on its promise
 		return []Incident{
 			{Verb: "dcs-cut", Args: []string{"leader"}, For: 3 * p.Timing.TTL},
 			{At: p.Timing.TTL + within(p, r), Verb: "kill-agent", Args: []string{"replica1"}, For: brief(r)},
 		}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // for the leader, which loses sight of one after another
+	func(p *Plan, r *rand.Rand) []Incident { // the leader loses the store, then each replica in turn
 		ttl := p.Timing.TTL
 		return []Incident{
 			{Verb: "dcs-cut", Args: []string{"leader"}, For: 6 * ttl},
@@ -373,12 +374,12 @@ var outages = []func(p *Plan, r *rand.Rand) []Incident{
 	},
 }
 
-// within is a time within a lease.
+// within returns a random duration below the TTL.
 func within(p *Plan, r *rand.Rand) time.Duration {
 	return time.Duration(r.Int64N(int64(p.Timing.TTL)))
 }
 
-// drawOutages lets every third plan lose the store, a few times.
+// drawOutages adds store outages to a third of the plans.
 func drawOutages(p *Plan, r *rand.Rand) {
 	if r.IntN(3) > 0 {
 		return
@@ -392,7 +393,7 @@ func drawOutages(p *Plan, r *rand.Rand) {
 	}
 }
 
-// planned are what operators do. Somewhat later something may come in between.
+// planned are operator actions, some of them followed by a fault.
 var planned = []func(p *Plan, r *rand.Rand) []Incident{
 	func(p *Plan, r *rand.Rand) []Incident {
 		return []Incident{switchTo(p, r)}
@@ -400,19 +401,19 @@ var planned = []func(p *Plan, r *rand.Rand) []Incident{
 	func(p *Plan, r *rand.Rand) []Incident {
 		return []Incident{switchTo(p, r), families[r.IntN(len(families))].draw(p, r)}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // something happens in the middle of it
+	func(p *Plan, r *rand.Rand) []Incident { // a fault during a switchover
 		return []Incident{switchTo(p, r), {
 			Point: pick(r, "before ", "after ") + pick(r, switchoverPoints...), Host: "any", Nth: 1, For: pick(r, brief(r), span(p, r)),
 			Verb: pick(r, "kill-agent", "kill-agent", "crash", "pause-agent", "dcs-cut", "isolate"), Args: []string{"self"},
 		}}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // to the other side, while the server stops
+	func(p *Plan, r *rand.Rand) []Incident { // the target fails while the primary stops
 		return []Incident{switchTo(p, r), {
 			Point: pick(r, "before switchover/yield", "does yield/signal", "does yield/signal"), Host: "any", Nth: 1, For: pick(r, brief(r), span(p, r)),
 			Verb: pick(r, "crash", "kill-server", "kill-agent", "isolate"), Args: []string{"target"},
 		}}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // the commit point is not answered, or not heard
+	func(p *Plan, r *rand.Rand) []Incident { // the commit request or its reply is lost
 		return []Incident{switchTo(p, r), {
 			Point: "before switchover/commit", Host: "any", Nth: 1, For: span(p, r),
 			Verb: "cut", Args: pick(r, []string{"self", storeHost}, []string{storeHost, "self"}),
@@ -424,11 +425,11 @@ var planned = []func(p *Plan, r *rand.Rand) []Incident{
 	func(p *Plan, r *rand.Rand) []Incident {
 		return []Incident{{Verb: "maintenance-on", For: long(p, r)}}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // for which there is a reason
+	func(p *Plan, r *rand.Rand) []Incident { // manual work and a fault in maintenance mode
 		return []Incident{
 			{Verb: "maintenance-on", For: 2 * long(p, r)},
 			{Verb: "manual-stop", Args: []string{target(p, r)}, For: span(p, r)},
-			ousters[r.IntN(len(ousters))].draw(p, r),
+			leaderFaults[r.IntN(len(leaderFaults))].draw(p, r),
 		}
 	},
 }
@@ -441,13 +442,13 @@ func switchTo(p *Plan, r *rand.Rand) Incident {
 	return Incident{Verb: "switchover", Args: []string{to}}
 }
 
-// drawPlanned lets operators loose on every second plan.
+// drawPlanned adds operator actions to half of the plans.
 func drawPlanned(p *Plan, r *rand.Rand) {
 	if r.IntN(2) > 0 {
 		return
 	}
 	for at := warmUp + time.Duration(r.Int64N(int64(15*time.Second))); at < p.Length; {
-		do := planned[r.IntN(5)] // most often a switchover, with or without trouble
+		do := planned[r.IntN(5)] // prefer a switchover, with or without a fault
 		if r.IntN(2) == 0 {
 			do = planned[r.IntN(len(planned))]
 		}
@@ -462,9 +463,8 @@ func drawPlanned(p *Plan, r *rand.Rand) {
 	}
 }
 
-// guardTrouble is what can befall a guard. An agent that cannot tell it a deadline
-// is trouble of that kind, too.
-var guardTrouble = []func(p *Plan, r *rand.Rand) Incident{
+// guardFaults are faults of the guard, or of the agent's requests to it.
+var guardFaults = []func(p *Plan, r *rand.Rand) Incident{
 	func(p *Plan, r *rand.Rand) Incident {
 		return Incident{Verb: "pause-guard", Args: []string{target(p, r)}, For: span(p, r)}
 	},
@@ -476,9 +476,8 @@ var guardTrouble = []func(p *Plan, r *rand.Rand) Incident{
 	},
 }
 
-// drawGuard gives two of three plans guards, which nothing befalls in most of them,
-// and some of those the mode in which nothing but guards and leases keeps two
-// servers from taking writes at one time.
+// drawGuard enables guards in two thirds of the plans. Some of those get guard faults, and some use
+// async mode, in which only guards and leases prevent two writable primaries.
 func drawGuard(p *Plan, r *rand.Rand) {
 	if r.IntN(3) == 0 {
 		return
@@ -491,13 +490,13 @@ func drawGuard(p *Plan, r *rand.Rand) {
 		return
 	}
 	for at := warmUp; at < p.Length; at += time.Duration(r.ExpFloat64() * float64(30*time.Second)) {
-		i := guardTrouble[r.IntN(len(guardTrouble))](p, r)
+		i := guardFaults[r.IntN(len(guardFaults))](p, r)
 		i.At = at.Round(time.Millisecond)
 		p.Incidents = append(p.Incidents, i)
 	}
 }
 
-// drawExits lets agents be told to end in every fourth plan, as at an upgrade.
+// drawExits adds graceful agent restarts, as during an upgrade, to a quarter of the plans.
 func drawExits(p *Plan, r *rand.Rand) {
 	if r.IntN(4) > 0 {
 		return
@@ -510,8 +509,8 @@ func drawExits(p *Plan, r *rand.Rand) {
 	}
 }
 
-// drawHangs lets an agent hang in every eighth plan, in most of them for longer than
-// its locks may outlast that.
+// drawHangs makes an agent hang in one plan in eight, usually for long enough that it must lose its
+// locks.
 func drawHangs(p *Plan, r *rand.Rand) {
 	if r.IntN(8) > 0 {
 		return

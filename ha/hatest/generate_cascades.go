@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// drawCascades lets nodes of every third plan of which no more is expected stream from others than the
-// primary for some time, or to the end, and be copied in its place. Each streams from one that comes before
-// it, so that there is no circle. Two others go on to stream from the primary, since commits would wait
-// without them: so no node is lost for good in such a plan.
+// drawCascades adds cascading replication, and sometimes a clone source or a permanent slot, to a
+// third of the eligible plans. Each node streams from one with a lower name, which rules out
+// cycles. At least two replicas keep streaming from the primary, and no node is lost permanently,
+// because commits would otherwise block.
 func drawCascades(p *Plan, r *rand.Rand) {
 	if r.IntN(3) > 0 || p.Nodes < 4 || p.Budget || p.Leaves != "" || len(p.Core)+len(p.Expect) > 0 {
 		return

@@ -9,8 +9,7 @@ import (
 	"github.com/pghad/pghad/ha"
 )
 
-// drawTiming takes the timing of every third plan from a wide range, and of some of
-// these at the edge of what is allowed.
+// drawTiming gives a third of the plans a timing from a wide range, including extreme valid values.
 func drawTiming(p *Plan, r *rand.Rand) {
 	if r.IntN(3) > 0 {
 		return
@@ -20,7 +19,7 @@ func drawTiming(p *Plan, r *rand.Rand) {
 	}
 }
 
-// anyTiming is one from a wide range, which may be beyond the edge of what is allowed.
+// anyTiming returns a timing from a wide range. The result may be invalid.
 func anyTiming(r *rand.Rand) ha.Timing {
 	fraction := func(low, high float64) float64 { return low + r.Float64()*(high-low) }
 	of := func(d time.Duration, low, high float64) time.Duration {
@@ -30,7 +29,7 @@ func anyTiming(r *rand.Rand) ha.Timing {
 	t := ha.Timing{TTL: ttl, RenewEvery: of(ttl, 0.1, 0.33), Observe: of(ttl, 0.05, 0.4), RemovalDelay: of(ttl, 0.1, 1)}
 	room := time.Duration(0.97*float64(ttl)) - 2*t.RenewEvery
 	t.Request = of(t.RenewEvery, 0.4, 1)
-	if r.IntN(3) == 0 { // not a moment more than must be
+	if r.IntN(3) == 0 { // leave no slack
 		t.Margin, t.Request = room.Round(time.Millisecond), t.RenewEvery
 		t.ElectionTimeout = t.Observe + 2*t.Request + 100*time.Millisecond
 	} else {
@@ -40,17 +39,16 @@ func anyTiming(r *rand.Rand) ha.Timing {
 	return t.Defaults()
 }
 
-// drawBudget keeps every second plan, and all with two nodes, within what the cluster tolerates at every moment,
-// and gives runs with long leases time enough for something to happen.
+// drawBudget limits half of the plans, and all two-node plans, to faults that the cluster can
+// tolerate. It also lengthens plans with a long TTL so that leases can expire.
 func drawBudget(p *Plan, r *rand.Rand) {
 	p.Budget = r.IntN(2) == 0 || p.Nodes == 2
 	p.Length = max(p.Length, 8*p.Timing.TTL)
 }
 
-// bounded are kinds of trouble that must change nothing but, for a moment, how long
-// writes take.
+// bounded are faults that may delay writes briefly but must not cause a failover.
 var bounded = []func(p *Plan, r *rand.Rand) Incident{
-	func(p *Plan, r *rand.Rand) Incident { // shorter than a lease that was just renewed, less what it takes to stop
+	func(p *Plan, r *rand.Rand) Incident { // ends before the lease runs out
 		return Incident{Verb: pick(r, "dcs-down", "dcs-stall"), For: shortOutage(p, r)}
 	},
 	func(p *Plan, r *rand.Rand) Incident {
@@ -59,7 +57,7 @@ var bounded = []func(p *Plan, r *rand.Rand) Incident{
 	func(p *Plan, r *rand.Rand) Incident {
 		return Incident{Verb: "pause-agent", Args: []string{"leader"}, For: shortOutage(p, r)}
 	},
-	func(p *Plan, _ *rand.Rand) Incident { // slow is not dead, as long as the four messages of a renewal fit into what is left of a lease
+	func(p *Plan, _ *rand.Rand) Incident { // the four messages of a renewal still fit into the remaining lease
 		slow := min(leftOfLease(p)/4-p.Network.Tail, p.Timing.Request*3/10)
 		return Incident{Verb: "dcs-slow", Args: []string{max(slow, time.Millisecond).String()}, For: 3 * p.Timing.TTL}
 	},
@@ -83,20 +81,20 @@ var bounded = []func(p *Plan, r *rand.Rand) Incident{
 	},
 }
 
-// shortOutage is less than what is left of a lease at the worst moment.
+// shortOutage returns a duration that the lease survives even if the outage starts just before a
+// renewal.
 func shortOutage(p *Plan, r *rand.Rand) time.Duration {
 	left := leftOfLease(p) - p.Timing.Request
 	return max(time.Duration(r.Float64()*0.9*float64(left)), 50*time.Millisecond).Round(time.Millisecond)
 }
 
-// leftOfLease is what is left of a lease when it is time to renew it.
+// leftOfLease returns the remaining lease time when a renewal is due.
 func leftOfLease(p *Plan) time.Duration {
 	return time.Duration(0.97*float64(p.Timing.TTL)) - p.Timing.Margin - p.Timing.RenewEvery
 }
 
-// drawGroup turns some plans into those of which more is expected: without any
-// trouble no node ever changes its role; nor does one with a single fault that must
-// be endured.
+// drawGroup turns some plans into stability tests. They have no fault or a single tolerable one,
+// and they expect no failover and only short write outages.
 func drawGroup(p *Plan, r *rand.Rand) {
 	group := r.IntN(100)
 	if group >= 18 {
@@ -105,7 +103,7 @@ func drawGroup(p *Plan, r *rand.Rand) {
 	p.Incidents, p.Core, p.Leaves, p.Budget = nil, nil, "", false
 	p.Network.Loss, p.Network.Tail = 0, min(p.Network.Tail, p.Timing.Request/5)
 	p.SlowDown = min(p.SlowDown, 3)
-	quiet := 10*time.Second + 8*p.Every // servers can be lazy
+	quiet := 10*time.Second + 8*p.Every // allows for randomly delayed server processes
 	begins := 30*time.Second + 2*p.Timing.TTL
 	if group >= 10 {
 		i := bounded[r.IntN(len(bounded))](p, r)
@@ -115,11 +113,11 @@ func drawGroup(p *Plan, r *rand.Rand) {
 		i.At = begins.Round(time.Millisecond)
 		p.Incidents = []Incident{i}
 		p.Length = i.At + i.For + 2*p.Timing.TTL + 10*time.Second
-		standby := len(i.Args) > 0 && i.Args[0] != "leader" // commits may wait until it is no member any more
+		standby := len(i.Args) > 0 && i.Args[0] != "leader" // commits may block until it leaves the quorum
 		if standby {
 			quiet += p.Timing.TTL + p.Timing.RemovalDelay + 2*p.Timing.Observe
 		}
-		if standby && p.Nodes < 4 { // with two standbys or fewer none may be there to acknowledge
+		if standby && p.Nodes < 4 { // there may be no other standby to acknowledge
 			quiet = p.Length
 		}
 	}

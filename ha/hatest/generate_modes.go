@@ -7,21 +7,21 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 )
 
-// reconfigurations are what operators do with the configuration of the cluster. What
-// stands second comes somewhat later.
+// reconfigurations are changes of the cluster configuration. The incidents of an entry occur in
+// order, a few seconds apart.
 var reconfigurations = []func(p *Plan, r *rand.Rand) []Incident{
 	func(_ *Plan, r *rand.Rand) []Incident { return []Incident{changeMode(r)} },
-	func(_ *Plan, r *rand.Rand) []Incident { return []Incident{changeMode(r), changeMode(r)} }, // the first may be under way
-	func(_ *Plan, r *rand.Rand) []Incident { // something happens in the middle of it
+	func(_ *Plan, r *rand.Rand) []Incident { return []Incident{changeMode(r), changeMode(r)} }, // the changes may overlap
+	func(_ *Plan, r *rand.Rand) []Incident { // a fault during the change
 		return []Incident{changeMode(r), {
 			Point: pick(r, "before ", "after ") + pick(r, trackerPoints...), Host: "any", Nth: 1 + r.IntN(3), For: brief(r),
 			Verb: pick(r, "kill-agent", "kill-agent", "crash", "dcs-cut", "isolate"), Args: []string{"self"},
 		}}
 	},
 	func(p *Plan, r *rand.Rand) []Incident {
-		return []Incident{changeMode(r), ousters[r.IntN(len(ousters))].draw(p, r)}
+		return []Incident{changeMode(r), leaderFaults[r.IntN(len(leaderFaults))].draw(p, r)}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // commits need not wait if no standby is there
+	func(p *Plan, r *rand.Rand) []Incident { // strict mode is off while the standbys are down
 		return []Incident{
 			{Verb: "strict", Args: []string{"off"}},
 			{Verb: "crash", Args: []string{"replica1"}, For: 2 * long(p, r)},
@@ -29,7 +29,7 @@ var reconfigurations = []func(p *Plan, r *rand.Rand) []Incident{
 			{Verb: "strict", Args: []string{"on"}},
 		}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // a node does not come back for a while
+	func(p *Plan, r *rand.Rand) []Incident { // a node is removed while it is down
 		gone := pick(r, "a", "b", "c")
 		away := 3 * long(p, r)
 		return []Incident{
@@ -40,15 +40,15 @@ var reconfigurations = []func(p *Plan, r *rand.Rand) []Incident{
 	},
 }
 
-// trackerPoints are the steps of the quorum tracker.
+// trackerPoints are the crash points of the quorum tracker.
 var trackerPoints = []string{"quorum/write record", "quorum/write setting", "quorum/checkpoint", "quorum/read barrier"}
 
 func changeMode(r *rand.Rand) Incident {
 	return Incident{Verb: "mode", Args: []string{string(pick(r, quorum.ModeQuorum, quorum.ModeSync, quorum.ModeAsync))}}
 }
 
-// drawModes gives every eighth plan mode sync from the beginning, if it has no other,
-// and lets operators change the mode in every fourth plan.
+// drawModes starts one plan in eight in sync mode, unless it already has a mode, and adds
+// configuration changes to a quarter of the plans.
 func drawModes(p *Plan, r *rand.Rand) {
 	if sync := r.IntN(8) == 0; sync && p.Mode == "" {
 		p.Mode = quorum.ModeSync

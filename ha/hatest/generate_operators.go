@@ -7,17 +7,16 @@ import (
 	"time"
 )
 
-// forgets reports whether a node may lose what it remembers.
+// forgets reports whether the plan can make a node or the store lose its state.
 func (p *Plan) forgets() bool {
 	return slices.ContainsFunc(p.Incidents, func(i Incident) bool {
 		return slices.Contains([]string{"lose-disk", "lose-state", "namesake", "set-back", "dcs-wipe", "dcs-restore"}, i.Verb)
 	})
 }
 
-// drawRestores empties the store in some plans that all nodes survive with what they
-// remember, or puts an older copy in its place; an operator has the records rebuilt some
-// time later, or only when all other trouble has ended. A node that has kept nothing, and
-// may create the cluster, would take an emptied store for a new one.
+// drawRestores wipes the store, or restores an old copy of it, in some plans. An operator rebuilds
+// the records later, at the latest after all faults are healed. All nodes must survive with their
+// local state, because a bootstrap node without state would treat an empty store as a new cluster.
 func drawRestores(p *Plan, r *rand.Rand) {
 	if r.IntN(4) > 0 || p.forgets() || len(p.Core)+len(p.Expect) > 0 || p.Leaves != "" {
 		return
@@ -39,9 +38,9 @@ func drawRestores(p *Plan, r *rand.Rand) {
 	}
 }
 
-// drawOverrides lets machines crash in some plans, the primary's and as many others that
-// the rest may not elect anybody, and an operator decide. A loss is permitted by one who
-// knows that all who are missing are off.
+// drawOverrides crashes the primary and so many replicas that the rest may be unable to elect a
+// leader. An operator then requests a failover, and permits data loss only if all missing nodes are
+// really down.
 func drawOverrides(p *Plan, r *rand.Rand) {
 	if r.IntN(6) > 0 || p.Nodes < 3 || p.Budget || len(p.Core)+len(p.Expect) > 0 || p.Leaves != "" {
 		return
@@ -62,7 +61,7 @@ func drawOverrides(p *Plan, r *rand.Rand) {
 	})
 }
 
-// drawOrders has operators restart servers, and have data copied anew, in a fifth of the plans.
+// drawOrders adds restart and re-clone requests to a fifth of the plans.
 func drawOrders(p *Plan, r *rand.Rand) {
 	if r.IntN(5) > 0 || len(p.Expect) > 0 {
 		return

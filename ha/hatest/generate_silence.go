@@ -7,8 +7,9 @@ import (
 	"github.com/pghad/pghad/ha"
 )
 
-// drawSilence has the primary of every fourth plan always wait for the end of its lease, and gives some nodes of others a silence of
-// their own, or none, as earlier versions have. Every third of the plans that all nodes survive gets trouble that lasts about so long.
+// drawSilence disables fast failover in a quarter of the plans. Nodes with their own timing get
+// their own silence timeout, or none, like earlier versions. A third of the plans in which all
+// nodes survive also get faults that last about as long as that timeout.
 func drawSilence(p *Plan, r *rand.Rand) {
 	draw := func(t *ha.Timing, off int) {
 		most := t.TTL / 2
@@ -30,13 +31,14 @@ func drawSilence(p *Plan, r *rand.Rand) {
 	every := logUniform(r, 3*time.Second, 20*time.Second)
 	for at := warmUp; at < p.Length; at += time.Duration(r.ExpFloat64() * float64(every)) {
 		for range 1 + r.IntN(2) {
-			p.Incidents = append(p.Incidents, hush(p, r, at))
+			p.Incidents = append(p.Incidents, briefSilence(p, r, at))
 		}
 	}
 }
 
-// hush keeps nodes from hearing of one another for about as long as a primary may be silent.
-func hush(p *Plan, r *rand.Rand, at time.Duration) Incident {
+// briefSilence returns a fault that interrupts communication for about as long as the silence
+// timeout.
+func briefSilence(p *Plan, r *rand.Rand, at time.Duration) Incident {
 	whose := target(p, r)
 	lasts := logUniform(r, max(p.Timing.Silence, ha.DefaultSilence)/5, 4*max(p.Timing.Silence, ha.DefaultSilence))
 	i := pick(r,

@@ -7,10 +7,9 @@ import (
 	"github.com/pghad/pghad/ha"
 )
 
-// drawSkew configures the nodes of every sixth plan of which no more is expected
-// differently: some have a timing of their own, or all have another one after a restart of
-// their agents, which comes one by one, and to some never. In every eighth the nodes differ
-// in who is to win, or in what the cluster's configuration does not say.
+// drawSkew configures nodes differently from each other, in plans without expectations. In one plan
+// in six, some nodes have their own timing, or a rolling restart applies a new timing and may never
+// finish. In one plan in eight, the nodes differ in failover priority and local strictness.
 func drawSkew(p *Plan, r *rand.Rand) {
 	names := p.nodeNames()
 	if len(p.Expect) > 0 {
@@ -50,23 +49,22 @@ func drawSkew(p *Plan, r *rand.Rand) {
 	}
 }
 
-// otherTiming is one that is allowed, in most cases.
+// otherTiming returns a random timing and reports whether it is valid.
 func otherTiming(r *rand.Rand) (t ha.Timing, ok bool) {
 	t = anyTiming(r)
 	return t, t.Validate() == nil
 }
 
-// drawCareless adds clients to every fifth plan that lower synchronous_commit.
+// drawCareless adds clients that change synchronous_commit to a fifth of the plans.
 func drawCareless(p *Plan, r *rand.Rand) {
 	if r.IntN(5) == 0 {
 		p.Careless = 1 + r.IntN(len(levels))
 	}
 }
 
-// drawNoFailover keeps one node from winning elections in some plans that all nodes
-// survive. In every second of them it has the most when the primary is lost, and for a
-// while no other node can stream that from it: this election has no winner, and
-// another one follows.
+// drawNoFailover tags one node nofailover in some plans in which all nodes survive. In half of
+// them, that node is the most advanced when the primary fails, and the others temporarily cannot
+// stream from it. The first election then has no winner, and another must follow.
 func drawNoFailover(p *Plan, r *rand.Rand) {
 	if r.IntN(5) > 0 || p.Nodes < 3 || p.Budget || p.Mode != "" || len(p.Core)+len(p.Expect) > 0 || p.Leaves != "" {
 		return
@@ -79,15 +77,15 @@ func drawNoFailover(p *Plan, r *rand.Rand) {
 	}
 	t := p.slowest()
 	at := (warmUp + time.Duration(r.Int64N(int64(5*time.Second)))).Round(time.Millisecond)
-	const falls = 2 * time.Second // behind
-	vain := 2*t.TTL + 2*t.ElectionTimeout + 10*time.Second
+	const falls = 2 * time.Second // time for the other replicas to fall behind
+	outage := 2*t.TTL + 2*t.ElectionTimeout + 10*time.Second
 	for _, name := range names[1:] {
 		if name != ahead {
 			p.Incidents = append(p.Incidents,
-				Incident{At: at, Verb: "part", Args: []string{first, name}, For: vain},
-				Incident{At: at + falls, Verb: "part", Args: []string{ahead, name}, For: vain})
+				Incident{At: at, Verb: "part", Args: []string{first, name}, For: outage},
+				Incident{At: at + falls, Verb: "part", Args: []string{ahead, name}, For: outage})
 		}
 	}
-	p.Incidents = append(p.Incidents, Incident{At: at + falls + 100*time.Millisecond, Verb: "crash", Args: []string{first}, For: vain})
-	p.Length = max(p.Length, at+falls+vain)
+	p.Incidents = append(p.Incidents, Incident{At: at + falls + 100*time.Millisecond, Verb: "crash", Args: []string{first}, For: outage})
+	p.Length = max(p.Length, at+falls+outage)
 }

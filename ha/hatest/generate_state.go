@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// drawLosses lets a node lose what its agent remembers, but not its data, in some of the
-// plans that all nodes survive: the life that it had is gone like any other.
+// drawLosses makes a node lose its local state, and thus its incarnation, but not its data. It
+// applies to some of the plans in which all nodes survive.
 func drawLosses(p *Plan, r *rand.Rand) {
 	disks := slices.ContainsFunc(p.Incidents, func(i Incident) bool { return i.Verb == "lose-disk" })
 	if r.IntN(6) > 0 || len(p.Core) > 0 || p.Leaves != "" || disks {
@@ -19,8 +19,7 @@ func drawLosses(p *Plan, r *rand.Rand) {
 	})
 }
 
-// drawSchedules lets an operator ask for a switchover that is due later, in some of the
-// plans in which much happens: whatever happens before that time.
+// drawSchedules adds a scheduled switchover to some plans that have several other incidents.
 func drawSchedules(p *Plan, r *rand.Rand) {
 	if r.IntN(6) > 0 || p.Budget || len(p.Incidents) < 3 {
 		return
@@ -33,8 +32,8 @@ func drawSchedules(p *Plan, r *rand.Rand) {
 	})
 }
 
-// drawTails has all machines lose their power at once in some plans. One disk comes back without its
-// last seconds, and the machines boot one after another.
+// drawTails adds a power failure of all hosts to some plans. One disk loses its last seconds of
+// writes, and the hosts reboot at different times.
 func drawTails(p *Plan, r *rand.Rand) {
 	if r.IntN(5) > 0 || len(p.Core)+len(p.Expect) > 0 || p.Leaves != "" {
 		return

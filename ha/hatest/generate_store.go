@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// drawUntrue lets the store of some plans be wrong about single writes, mostly about those that decide who leads.
+// drawUntrue makes the store report failure for single writes that it has applied, mostly writes
+// that decide leadership.
 func drawUntrue(p *Plan, r *rand.Rand) {
 	if r.IntN(6) != 0 || len(p.Incidents) == 0 || len(p.Expect) > 0 {
 		return
@@ -22,8 +23,9 @@ func drawUntrue(p *Plan, r *rand.Rand) {
 	}
 }
 
-// drawObject gives some plans a store of one object, unless they do to the store what can only be done to one that has sessions itself.
+// drawObject gives some plans a single-object store, unless their incidents need a store with
+// native sessions.
 func drawObject(p *Plan, r *rand.Rand) {
-	bounded := p.Expect != nil && p.strikes("dcs-slow") // nodes write one after the other there: that costs leases sooner than drawGroup expects
-	p.Object = r.IntN(8) == 0 && !bounded && !slices.ContainsFunc([]string{"expire", "dcs-wipe", "dcs-restore", "dcs-relapse", "namesake"}, p.strikes)
+	bounded := p.Expect != nil && p.hasIncident("dcs-slow") // such a store serializes writes, so leases expire sooner than drawGroup assumes
+	p.Object = r.IntN(8) == 0 && !bounded && !slices.ContainsFunc([]string{"expire", "dcs-wipe", "dcs-restore", "dcs-relapse", "namesake"}, p.hasIncident)
 }

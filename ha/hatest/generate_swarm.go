@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/internal/simworld/draw"
 )
 
-// swarm are kinds of trouble of which a plan has a few, and most plans others. Each
-// is one incident or several that belong together, with times from its beginning.
+// swarm lists additional kinds of faults for swarm testing, in which each plan uses a small random
+// subset. Each entry returns related incidents with relative times.
 var swarm = []struct {
 	name string
 	draw func(p *Plan, r *rand.Rand) []Incident
@@ -42,7 +42,7 @@ var swarm = []struct {
 	}},
 	{"fill-disk", func(p *Plan, r *rand.Rand) []Incident {
 		whose := target(p, r)
-		return []Incident{ // which a primary notices when it needs a new file
+		return []Incident{ // a primary only notices when it needs a new WAL segment
 			{Verb: "fill-disk", Args: []string{whose}, For: span(p, r)},
 			{At: 50 * time.Millisecond, Verb: "load", Args: []string{whose, strconv.Itoa(17 << 20)}},
 		}
@@ -50,7 +50,7 @@ var swarm = []struct {
 	{"lose-history", func(p *Plan, r *rand.Rand) []Incident {
 		return []Incident{{Verb: "lose-history", Args: []string{target(p, r)}}}
 	}},
-	{"recycle", func(p *Plan, r *rand.Rand) []Incident { // while the standby is away
+	{"recycle", func(p *Plan, r *rand.Rand) []Incident { // while the standby is down
 		standby := replica(p, r)
 		return []Incident{
 			{Verb: pick(r, "kill-server", "kill-backend"), Args: []string{standby}},
@@ -67,7 +67,7 @@ var swarm = []struct {
 	{"hang-step", func(p *Plan, r *rand.Rand) []Incident { return atStep("hang", p, r) }},
 	{"swizzle", swizzle},
 	{"flap", flap},
-	{"ring", func(p *Plan, r *rand.Rand) []Incident { // each sees one of its neighbours only
+	{"ring", func(p *Plan, r *rand.Rand) []Incident { // each host loses its link to the next
 		var all []Incident
 		names, lasts := p.nodeNames(), span(p, r)
 		for n := range names {
@@ -77,7 +77,7 @@ var swarm = []struct {
 	}},
 }
 
-// steps are those of the operations on a server: each can fail, or hang.
+// steps are the steps of server operations that can fail or hang.
 var steps = []string{
 	"fence/settings", "fence/reload", "fence/end-receiver", "fence/wake", "gate/open", "settle/settings", "standby/settings", "reload",
 	"sync/settings", "sync/drop-senders", "checkpoint", "start/prepare", "start/launch", "start/kill", "stop/signal", "stop/kill",
@@ -86,8 +86,8 @@ var steps = []string{
 	"clone/begin", "clone/copy", "clone/start", "clone/swap",
 }
 
-// atStep lets a step of an operation fail, or hang, on a node, and mostly gives a
-// reason for operations meanwhile.
+// atStep makes one step of an operation fail or hang on a node. It usually adds an incident that
+// triggers such operations.
 func atStep(how string, p *Plan, r *rand.Rand) []Incident {
 	lasts := 2 * long(p, r)
 	all := []Incident{{Verb: how, Args: []string{pick(r, target(p, r), replica(p, r)), pick(r, steps...)}, For: lasts}}
@@ -96,20 +96,20 @@ func atStep(how string, p *Plan, r *rand.Rand) []Incident {
 	}
 	why := Incident{Verb: "switchover", Args: []string{pick(r, "best", "replica1")}}
 	switch step := all[0].Args[1]; {
-	case strings.HasPrefix(step, "clone/"): // nothing else gives a reason for a copy
+	case strings.HasPrefix(step, "clone/"): // trigger a clone
 		why = Incident{Verb: "lose-disk", Args: all[0].Args[:1], For: lasts / 4}
-	case strings.HasPrefix(step, "yield/"): // only who hands over does that
+	case strings.HasPrefix(step, "yield/"): // only the old primary of a switchover yields
 		all[0].Args[0] = "leader"
 	case r.IntN(3) > 0:
-		why = ousters[r.IntN(len(ousters))].draw(p, r)
+		why = leaderFaults[r.IntN(len(leaderFaults))].draw(p, r)
 		why.For = min(why.For, lasts/2)
 	}
 	why.At = 10 * time.Millisecond
 	return append(all, why)
 }
 
-// swizzle cuts links between machines, the store's among them, one by one, and
-// restores them in another order.
+// swizzle cuts random links between hosts, including the store, one by one, and heals them in a
+// different order.
 func swizzle(p *Plan, r *rand.Rand) []Incident {
 	names := append(p.nodeNames(), storeHost)
 	var all []Incident
@@ -131,7 +131,7 @@ func swizzle(p *Plan, r *rand.Rand) []Incident {
 	return all
 }
 
-// flap cuts one link again and again, about as often as a node looks.
+// flap cuts and heals one link repeatedly, at about the polling or renewal interval.
 func flap(p *Plan, r *rand.Rand) []Incident {
 	links := pick(r, []string{"leader", storeHost}, []string{storeHost, "leader"}, []string{"leader", "replica1"}, []string{replica(p, r), storeHost})
 	period := time.Duration((0.5 + 1.5*r.Float64()) * float64(pick(r, p.Timing.Observe, p.Timing.RenewEvery)))
@@ -148,16 +148,16 @@ func logUniform(r *rand.Rand, low, high time.Duration) time.Duration {
 	return draw.LogUniform(r, low, high)
 }
 
-// maxKinds is how many kinds of the swarm a plan has at most.
+// maxKinds is the maximum number of swarm kinds in a plan.
 const maxKinds = 5
 
-// drawSwarm lets a few kinds of the swarm loose on most plans that have incidents.
+// drawSwarm adds a few kinds of swarm faults to most plans that have incidents.
 func drawSwarm(p *Plan, r *rand.Rand) {
 	if len(p.Incidents) == 0 || r.IntN(4) == 0 {
 		return
 	}
 	kinds := r.Perm(len(swarm))[:1+r.IntN(maxKinds)]
-	if r.IntN(5) > 0 { // after that there often is no way to help
+	if r.IntN(5) > 0 { // keep lose-history rare, because it often blocks the cluster
 		kinds = slices.DeleteFunc(kinds, func(n int) bool { return swarm[n].name == "lose-history" })
 	}
 	if len(kinds) > 0 {
@@ -165,16 +165,16 @@ func drawSwarm(p *Plan, r *rand.Rand) {
 	}
 }
 
-// drawKinds lets some kinds of the swarm loose.
+// drawKinds adds swarm faults of the given kinds.
 func drawKinds(p *Plan, r *rand.Rand, kinds []int) {
 	rate := logUniform(r, 4*time.Second, 40*time.Second)
-	calm := pick(r, 0, p.Timing.Observe, p.Timing.TTL) // at least between two of them
+	gap := pick(r, 0, p.Timing.Observe, p.Timing.TTL) // minimum gap between faults
 	for at := warmUp + time.Duration(r.Int64N(int64(10*time.Second))); at < p.Length; {
 		all := swarm[kinds[r.IntN(len(kinds))]].draw(p, r)
 		for _, i := range all {
 			i.At, i.For = (at + i.At).Round(time.Millisecond), i.For.Round(time.Millisecond)
 			p.Incidents = append(p.Incidents, i)
 		}
-		at += calm + time.Duration(r.ExpFloat64()*float64(rate))
+		at += gap + time.Duration(r.ExpFloat64()*float64(rate))
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/pghad/pghad/ha/hatest"
 )
 
-// Whatever is drawn can be written down and read again, and every group and size is
-// drawn often enough.
+// TestNewPlan verifies that generated plans survive a round trip through their text form, and that
+// each group, cluster size and verb occurs often enough.
 func TestNewPlan(t *testing.T) {
 	t.Parallel()
 	const plans = 1500
@@ -21,12 +21,12 @@ func TestNewPlan(t *testing.T) {
 		require.NoError(t, err, "seed %d", seed)
 		require.Equal(t, p.String(), read.String(), "seed %d", seed)
 		sizes[p.Nodes]++
-		faults := slices.DeleteFunc(slices.Clone(p.Incidents), func(i hatest.Incident) bool { return i.Verb == "namesake" }) // no client may notice one
+		faults := slices.DeleteFunc(slices.Clone(p.Incidents), func(i hatest.Incident) bool { return i.Verb == "namesake" }) // duplicates do not affect clients
 		switch {
 		case len(p.Expect) == 0:
 			groups["open"]++
 		case len(faults) == 0:
-			groups["nothing happens"]++
+			groups["no fault"]++
 		default:
 			require.Len(t, faults, 1, "seed %d", seed)
 			groups["one fault"]++
@@ -42,7 +42,7 @@ func TestNewPlan(t *testing.T) {
 		require.Greater(t, sizes[nodes], plans/100, "%d nodes", nodes)
 	}
 	require.Greater(t, sizes[3], plans/2)
-	for group, least := range map[string]int{"nothing happens": plans / 12, "one fault": plans / 20, "within budget": plans / 3} {
+	for group, least := range map[string]int{"no fault": plans / 12, "one fault": plans / 20, "within budget": plans / 3} {
 		require.Greater(t, groups[group], least, group)
 	}
 	for _, verb := range []string{

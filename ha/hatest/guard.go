@@ -11,24 +11,23 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// guard is pghad-guard on one host: it holds the deadline until which the server
-// may run writable, by two clocks of the host, and stops the server at once when
-// either has passed it, whatever has become of the agent. It can be stopped like
-// any program, and it stops with its machine.
+// guard models pghad-guard on one host. It tracks the server's write deadline on two clocks and
+// stops the server as soon as either one passes it, regardless of the agent's state. Like any
+// process, the guard can be paused, alone or with its host.
 type guard struct {
 	host   *host
 	set    bool
-	boot   time.Duration // the deadline by the clock that also counts while the machine is suspended
-	wall   time.Duration // the deadline by the time of day
-	life   uint64        // generation of the server that runs writable, or is about to; zero: none
+	boot   time.Duration // deadline on the boot clock, which includes time spent suspended
+	wall   time.Duration // deadline on the wall clock
+	life   uint64        // generation of the server that is or will be writable; zero if none
 	paused int
-	thawed time.Duration // when it last was paused
-	passed bool          // the deadline has, which is final for this server: it is about to be stopped
-	late   bool          // it has had something to do while it could not
+	thawed time.Duration // when the last pause ended
+	passed bool          // the deadline has passed, and stopping this server cannot be canceled
+	late   bool          // a stop became due while the guard was paused
 	armed  uint64
 }
 
-// guardDelay is how long a guard takes at most to act.
+// guardDelay is the guard's maximum reaction time.
 const guardDelay = 50 * time.Millisecond
 
 var (
@@ -36,7 +35,7 @@ var (
 	_ ha.DeadlineShortener = (*controller)(nil)
 )
 
-// errUnguarded is what a controller without a guard says of deadlines.
+// errUnguarded is returned by the deadline methods if the host has no guard.
 var errUnguarded = fmt.Errorf("the server has no guard: %w", errors.ErrUnsupported)
 
 // SetDeadline implements ha.DeadlineSetter.
@@ -81,7 +80,7 @@ func (c *controller) Promote(ctx context.Context, warrant pg.Warrant, next pg.Ti
 	return c.Controller.Promote(ctx, warrant, next, kept)
 }
 
-// declare tells the guard that the server is about to run writable.
+// declare notifies the guard that the server is about to become writable.
 func (c *controller) declare(ctx context.Context, say func(*guard) error) error {
 	g := c.agent.host.guard
 	if g == nil {
@@ -99,15 +98,15 @@ func (c *controller) guarded(ctx context.Context, what string, do func() error) 
 	})
 }
 
-// mayRun refuses unless there is a deadline that is ahead.
+// mayRun returns an error unless the guard has a deadline in the future.
 func (g *guard) mayRun() error {
 	if !g.set || g.left() <= 0 {
-		return fmt.Errorf("%w: the guard has no deadline that is ahead", pg.ErrNoWarrant)
+		return fmt.Errorf("%w: the guard has no future deadline", pg.ErrNoWarrant)
 	}
 	return nil
 }
 
-// runs holds the deadline for the server as it is now.
+// runs applies the deadline to the currently running server.
 func (g *guard) runs() error {
 	err := g.mayRun()
 	if err == nil {
@@ -116,9 +115,8 @@ func (g *guard) runs() error {
 	return err
 }
 
-// launches is told right before a server is started. Only then is it known which
-// one a start as a primary was declared for: the one before may have been ending
-// still.
+// launches is called immediately before a server starts. Only then is the generation of a declared
+// primary known, because the previous server may still have been shutting down at the declaration.
 func (g *guard) launches() error {
 	server := g.server()
 	if server.Signal {
@@ -133,17 +131,17 @@ func (g *guard) launches() error {
 
 func (g *guard) server() pgtest.Server { return g.host.world.servers.cluster.Server(g.host.name) }
 
-// setDeadline is called by the driver, when the request has come.
+// setDeadline handles the agent's request. It runs on the driver goroutine.
 func (g *guard) setDeadline(left time.Duration) error {
 	boot, wall := g.now()
 	if g.passed && g.server().Generation == g.life {
-		return errors.New("the deadline has passed, and the server is being stopped")
+		return errors.New("the deadline has passed and the server is being stopped")
 	}
 	g.set, g.boot, g.wall = true, boot+left, wall+left
 	if server := g.server(); server.Writable {
 		g.life = server.Generation
 	}
-	g.look()
+	g.check()
 	return nil
 }
 
@@ -155,15 +153,15 @@ func (g *guard) now() (boot, wall time.Duration) {
 	return g.host.Time.BootAt(w.Now()), wall
 }
 
-// left is how long it is to the deadline, in world time.
+// left returns the time until the deadline, in true simulation time.
 func (g *guard) left() time.Duration {
 	boot, wall := g.now()
 	return time.Duration(float64(min(g.boot-boot, g.wall-wall)) / g.host.Time.Rate)
 }
 
-// look stops the server if its deadline has passed, and looks again when it will
-// have.
-func (g *guard) look() {
+// check stops the server if the deadline has passed, and otherwise schedules another check for the
+// deadline.
+func (g *guard) check() {
 	if !g.set || g.passed {
 		return
 	}
@@ -174,7 +172,7 @@ func (g *guard) look() {
 	if left := g.left(); left > 0 {
 		w.After(left+1, id, nil, func() {
 			if g.armed == armed {
-				g.look()
+				g.check()
 			}
 		})
 		return
@@ -187,7 +185,7 @@ func (g *guard) look() {
 	})
 }
 
-// stop stops the server at once, if it still is the one that runs writable.
+// stop kills the server, unless it has been replaced by another generation.
 func (g *guard) stop() {
 	w := g.host.world
 	if g.host.Halted || g.paused > 0 {
@@ -206,7 +204,7 @@ func (g *guard) stop() {
 	}
 }
 
-// resume lets the guard see to what it could not do before.
+// resume performs a stop that became due during a pause.
 func (g *guard) resume() {
 	if g.late {
 		g.late = false
@@ -216,7 +214,7 @@ func (g *guard) resume() {
 	}
 }
 
-// pause stops the guard's program.
+// pause freezes the guard process.
 func (g *guard) pause() (undo func()) {
 	g.paused++
 	return func() {
@@ -227,16 +225,16 @@ func (g *guard) pause() (undo func()) {
 	}
 }
 
-// die is kill -9: the kernel ends the server with its guard. The next server has
-// another guard.
+// die simulates SIGKILL of the guard, which makes the kernel terminate the server too. The next
+// server gets a new guard.
 func (g *guard) die() {
 	if g.server().Generation == g.life {
-		_ = g.host.world.servers.cluster.KillBackend(g.host.name) // else there is none to end
+		_ = g.host.world.servers.cluster.KillBackend(g.host.name) // fails only if no server is running
 	}
 	g.forget()
 }
 
-// forget is the end of the machine.
+// forget resets the guard, as after a crash of the host.
 func (g *guard) forget() {
 	g.set, g.life, g.passed, g.late = false, 0, false, false
 	g.armed++

@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/internal/simworld"
 )
 
-// incidentsOf are those of a plan, as a world knows them.
+// incidentsOf converts a plan's incidents to the simworld type.
 func incidentsOf(plan []Incident) []simworld.Incident {
 	all := make([]simworld.Incident, len(plan))
 	for n, i := range plan {
@@ -25,137 +25,138 @@ func incidentsOf(plan []Incident) []simworld.Incident {
 	return all
 }
 
-// scene lets incidents befall a cluster.
+// scene applies incidents to a simulated cluster.
 type scene struct{ *simulation }
 
 var _ simworld.Scene = scene{}
 
-// Aim implements simworld.Scene: it finds out whom an incident befalls now.
+// Aim implements simworld.Scene. It resolves placeholders such as "leader" and checks the budget.
 func (s scene) Aim(i simworld.Incident) (simworld.Incident, bool) {
 	aimed := i
 	aimed.Args = make([]string, len(i.Args))
 	for n, arg := range i.Args {
 		aimed.Args[n] = s.resolve(arg)
 	}
-	return aimed, s.affordable(Incident(aimed))
+	return aimed, s.withinBudget(Incident(aimed))
 }
 
 // Begin implements simworld.Scene.
 func (s scene) Begin(i simworld.Incident) (undo func()) { return s.begin(Incident(i)) }
 
 // Disturb implements simworld.Scene.
-func (s scene) Disturb(i simworld.Incident, undo func()) func() { return s.disturb(Incident(i), undo) }
+func (s scene) Disturb(i simworld.Incident, undo func()) func() { return s.impair(Incident(i), undo) }
 
-// Note implements simworld.Scene: it remembers an incident for the oracles.
+// Note implements simworld.Scene. It records an incident for the oracles.
 func (s scene) Note(i, aimed simworld.Incident, undo func()) func() {
-	undo = s.trackIncident(Incident(aimed), s.trouble(Incident(aimed), undo))
-	s.visitsTrouble(Incident(i))
+	undo = s.trackIncident(Incident(aimed), s.trackFault(Incident(aimed), undo))
+	s.markIncident(Incident(i))
 	return undo
 }
 
 // Touch implements simworld.Scene.
 func (s scene) Touch() { s.servers.touch() }
 
-// affordable reports whether a plan with a budget can bear one more incident: then
-// so few hosts are in trouble that the others can elect a primary and commit.
-func (s *simulation) affordable(i Incident) bool {
-	if !s.plan.Budget || i.atDesk() {
+// withinBudget reports whether an incident may start. If the plan has a budget, enough hosts must
+// remain unaffected to elect a primary and commit.
+func (s *simulation) withinBudget(i Incident) bool {
+	if !s.plan.Budget || i.isManual() {
 		return true
 	}
-	troubled := map[string]bool{}
-	for _, other := range s.troubled {
-		troubled[other] = true
+	faulty := map[string]bool{}
+	for _, other := range s.faulty {
+		faulty[other] = true
 	}
 	if h := s.hostOf(i); h != nil {
-		troubled[h.name] = true
+		faulty[h.name] = true
 	} else {
-		troubled[storeHost] = true
+		faulty[storeHost] = true
 	}
-	return len(troubled) <= max((s.plan.Nodes-1)/2, 1)
+	return len(faulty) <= max((s.plan.Nodes-1)/2, 1)
 }
 
-// trouble remembers whether there is any, and when it last began or ended.
-func (s *simulation) trouble(i Incident, undo func()) func() {
-	if i.atDesk() && i.Verb != "manual-stop" {
+// trackFault counts the incident as an active fault and records when it starts and ends.
+func (s *simulation) trackFault(i Incident, undo func()) func() {
+	if i.isManual() && i.Verb != "manual-stop" {
 		return undo
 	}
 	o := &s.oracle
-	o.lastTrouble, o.clean = s.world.Now(), ""
+	o.lastFault, o.clean = s.world.Now(), ""
 	lasts := kinds[i.Verb].lasts
-	if lasts == noTime {
+	if lasts == untracked {
 		return undo
 	}
-	o.troubles++
+	o.faults++
 	whose := storeHost
 	if h := s.hostOf(i); h != nil {
 		whose = h.name
 	}
-	if lasts != atOnce {
-		s.troubled = append(s.troubled, whose)
+	if lasts != momentary {
+		s.faulty = append(s.faulty, whose)
 	}
 	return func() {
-		if n := slices.Index(s.troubled, whose); n >= 0 && lasts != atOnce {
-			s.troubled = slices.Delete(s.troubled, n, n+1)
+		if n := slices.Index(s.faulty, whose); n >= 0 && lasts != momentary {
+			s.faulty = slices.Delete(s.faulty, n, n+1)
 		}
-		o.troubles, o.lastTrouble, o.clean = o.troubles-1, s.world.Now(), ""
+		o.faults, o.lastFault, o.clean = o.faults-1, s.world.Now(), ""
 		undo()
 	}
 }
 
-// disturb remembers for how long a host cannot be expected to act in time.
-func (s *simulation) disturb(i Incident, undo func()) func() {
-	burden := kinds[i.Verb].burden
-	if burden == copes || i.Verb == "fail" && !strings.HasPrefix(i.Args[1], "stop") {
+// impair records the period during which the affected host cannot be expected to act in time.
+func (s *simulation) impair(i Incident, undo func()) func() {
+	impact := kinds[i.Verb].impact
+	if impact == unimpaired || i.Verb == "fail" && !strings.HasPrefix(i.Args[1], "stop") {
 		return undo
 	}
 	h := s.hostOf(i)
 	if h == nil {
 		return undo
 	}
-	h.troubles++
+	h.faults++
 	if i.Verb == "rate" {
 		h.rates++
 	}
-	calmDown := func() {
-		h.troubles--
-		h.calm = s.world.Now() + 2*s.timing.TTL
+	endImpairment := func() {
+		h.faults--
+		h.reliableAt = s.world.Now() + 2*s.timing.TTL
 		if i.Verb == "rate" {
 			h.rates--
-			h.steady = h.calm
+			h.clockOKAt = h.reliableAt
 		}
 	}
 	if i.Verb == "expire" {
-		h.robbed = s.world.Now() + 2*s.timing.TTL
+		h.revokedUntil = s.world.Now() + 2*s.timing.TTL
 	}
-	if burden == shaken {
-		calmDown()
+	if impact == brieflyImpaired {
+		endImpairment()
 		return undo
 	}
 	return func() {
 		undo()
-		calmDown()
+		endImpairment()
 	}
 }
 
-// hostOf is the host that an incident is about, nil if there is none.
+// hostOf returns the host that an incident targets, or nil.
 func (s *simulation) hostOf(i Incident) *host {
-	if !kinds[i.Verb].aims() {
+	if !kinds[i.Verb].targetsHost() {
 		return nil
 	}
 	return s.world.host(i.Args[0])
 }
 
-// begin does it. It returns how to take it back, or nil if it could not be done.
+// begin starts an incident. It returns a function that ends it, or nil if the incident is not
+// applicable now.
 func (s *simulation) begin(i Incident) (undo func()) {
 	k, h := kinds[i.Verb], s.hostOf(i)
-	if h == nil && k.aims() {
+	if h == nil && k.targetsHost() {
 		return nil
 	}
 	s.servers.touch()
 	return k.begin(s, i, h)
 }
 
-// isolate cuts a host off from clients, too.
+// isolate disconnects a host from all other hosts and from the clients.
 func (s *simulation) isolate(h *host) (undo func()) {
 	isolated, cut := s.world.Isolate(h.Host), s.cutClients(h)
 	return func() {
@@ -192,7 +193,7 @@ func (s *simulation) cancel(h *host) (undo func()) {
 	return func() {}
 }
 
-// hang lets effects on a server that begin so not end for a while.
+// hang blocks the server operations whose name starts with the incident's second argument.
 func (s *simulation) hang(i Incident, h *host) (undo func()) {
 	until := s.world.Now() + i.For
 	if i.For == 0 {
@@ -202,7 +203,8 @@ func (s *simulation) hang(i Incident, h *host) (undo func()) {
 	return func() {}
 }
 
-// fail lets effects on a server that begin so fail.
+// fail injects errors into the server operations whose name starts with the incident's second
+// argument.
 func (s *simulation) fail(i Incident, h *host) (undo func()) {
 	h.failing = append(h.failing, i.Args[1])
 	return func() {
@@ -211,13 +213,13 @@ func (s *simulation) fail(i Incident, h *host) (undo func()) {
 	}
 }
 
-// hang is that effects on a server which begin so do not end before a time.
+// hang blocks server operations with the name prefix effect until a given time.
 type hang struct {
 	effect string
 	until  time.Duration
 }
 
-// hangs is how long an effect on the host's server takes at least.
+// hangs returns how much longer an operation on the host's server is blocked.
 func (h *host) hangs(effect string) time.Duration {
 	var longest time.Duration
 	for _, hang := range h.hanging {
@@ -226,26 +228,25 @@ func (h *host) hangs(effect string) time.Duration {
 		}
 	}
 	if longest > 0 {
-		h.world.visitsStep(markStepHangs, effect)
+		h.world.markStepFault(markStepHangs, effect)
 	}
 	return longest
 }
 
-// failure is what comes of an effect on the host's server: it fails if it begins
-// with what an incident "fail" names.
+// failure returns an error if a "fail" incident matches the operation.
 func (h *host) failure(effect string) error {
 	for _, prefix := range h.failing {
 		if strings.HasPrefix(effect, prefix) {
-			h.world.visitsStep(markStepFails, effect)
-			return fmt.Errorf("%s on %s: it does not work today", effect, h.name)
+			h.world.markStepFault(markStepFails, effect)
+			return fmt.Errorf("%s on %s: injected failure", effect, h.name)
 		}
 	}
 	return nil
 }
 
-// resolve finds out whom a word of a plan means now: "leader" is the holder of
-// the leader lock, or the last one; "replica1" the first of the others; "target"
-// the one to whom the last switchover goes.
+// resolve maps a placeholder to a node name. "leader" is the current or most recent leader,
+// "replicaN" is the Nth of the other nodes, and "target" is the target of the latest switchover.
+// Other words are returned unchanged.
 func (s *simulation) resolve(word string) string {
 	switch word {
 	case "leader":
@@ -282,9 +283,8 @@ func (s *simulation) leader() string {
 	return "a"
 }
 
-// loseDisk is the end of the machine with what its agent remembers, and with its data
-// or not. The promise holds for as many copies destroyed at a time as commits wait
-// for: more are not destroyed.
+// loseDisk crashes a host and erases its local state and, if data is true, its data directory. It
+// does nothing if mayDestroy forbids the loss.
 func (s *simulation) loseDisk(h *host, data bool) func() {
 	if h.Down || !s.mayDestroy() {
 		return nil
@@ -293,12 +293,13 @@ func (s *simulation) loseDisk(h *host, data bool) func() {
 	s.destroyed[h.disk.Member(h.name)] = true
 	h.disk = localstate.LocalState{}
 	if data {
-		_ = s.servers.cluster.LoseDisk(h.name) // it exists
+		_ = s.servers.cluster.LoseDisk(h.name) // fails only for an unknown node
 	}
 	return undo
 }
 
-// mayDestroy reports whether the promise still holds if one more life is destroyed.
+// mayDestroy reports whether the durability guarantee still applies if one more copy is destroyed.
+// The guarantee covers the loss of at most k recorded copies.
 func (s *simulation) mayDestroy() bool {
 	recorded, lost := s.records.Quorum.Value, 0
 	for _, m := range recorded.D() {
@@ -309,18 +310,17 @@ func (s *simulation) mayDestroy() bool {
 	return lost < recorded.K
 }
 
-// loseState takes what the agent remembers, and leaves the data: the life that the
-// node had is not known any more.
+// loseState erases a node's local state, including its incarnation, but keeps its data directory.
 func (s *simulation) loseState(h *host) func() {
 	undo := s.loseDisk(h, false)
 	if undo != nil {
-		s.world.Reach(markForgot)
+		s.world.Reach(markStateLost)
 	}
 	return undo
 }
 
-// hangAgent has the agent's next look at its server never return, like a call of the
-// operating system about a dead disk. Everything else of its program goes on.
+// hangAgent makes the agent's next status check of its server block, like a system call on a dead
+// disk. The agent's other goroutines keep running.
 func (s *simulation) hangAgent(h *host) func() {
 	if !h.Alive() || h.agent.hangs {
 		return nil
@@ -337,7 +337,7 @@ func (s *simulation) hangAgent(h *host) func() {
 	}
 }
 
-// kept are the records of the store, without what belongs to a session.
+// kept returns the records that are not attached to a session.
 func (s *simulation) kept() []dcs.KV {
 	kvs, err := s.world.Store().List(context.Background(), s.keys.Prefix())
 	if err != nil {
@@ -346,15 +346,15 @@ func (s *simulation) kept() []dcs.KV {
 	return slices.DeleteFunc(kvs, func(kv dcs.KV) bool { return kv.Session != "" })
 }
 
-// replaceStore ends every session and puts a copy in the place of everything that the
-// store holds. From then on no node may go by it until its records have been written
-// anew, unless it shows the same.
+// replaceStore expires all sessions and replaces the contents of the store with copied. If that
+// changes the quorum or election record, nodes must not trust the store until its records are
+// rebuilt.
 func (s *simulation) replaceStore(copied []dcs.KV) func() {
 	for _, h := range s.world.machines() {
 		h.Expire()
-		// It serves on until it hears of that, and others may lead by the copy at once.
-		h.robbed = s.world.Now() + 2*s.timing.TTL
-		h.calm = max(h.calm, h.robbed)
+		// The host keeps serving until it notices, while others can become leader immediately.
+		h.revokedUntil = s.world.Now() + 2*s.timing.TTL
+		h.reliableAt = max(h.reliableAt, h.revokedUntil)
 	}
 	ctx := context.Background()
 	kvs, err := s.world.Store().List(ctx, s.keys.Prefix())
@@ -366,7 +366,7 @@ func (s *simulation) replaceStore(copied []dcs.KV) func() {
 	}
 	for _, kv := range kvs {
 		if (kv.Key == s.keys.Quorum() || kv.Key == s.keys.FailoverState()) && !same(kv.Key, kv.Value) {
-			s.disbelieved = true
+			s.staleStore = true
 		}
 		if _, err := s.world.Store().Commit(ctx, dcs.Txn{Then: []dcs.Op{{Key: kv.Key, Delete: true}}}); err != nil {
 			return nil
@@ -377,13 +377,12 @@ func (s *simulation) replaceStore(copied []dcs.KV) func() {
 			return nil
 		}
 	}
-	s.world.Reach(markForgetful)
+	s.world.Reach(markStoreReplaced)
 	return func() {}
 }
 
-// relapse puts the copy in the place of what the store holds so quickly that no
-// session ends: a client that renews one that is in the copy keeps the locks in the
-// copy alive.
+// relapse restores the store from the snapshot, including its sessions, so quickly that none of
+// them expires. A client that renews such a session keeps the snapshot's locks alive.
 func (s *simulation) relapse() func() {
 	before := s.kept()
 	s.world.DCS.Restore(s.backup)
@@ -392,20 +391,20 @@ func (s *simulation) relapse() func() {
 			continue
 		}
 		if !slices.ContainsFunc(before, func(was dcs.KV) bool { return was.Key == kv.Key && bytes.Equal(was.Value, kv.Value) }) {
-			s.disbelieved = true
+			s.staleStore = true
 		}
 	}
 	s.world.Reach("the store was emptied or restored")
 	return func() {}
 }
 
-// spoils are values that no program should write under a key: garbage, a record
-// of a later version, and a well-formed record of another program.
-var spoils = map[string]string{"garbage": "]}\x00 not what it was {[", "newer": `{"format": 99, "k": {}}`, "foreign": `{"format": "1"}`}
+// corruptValues are the values that the "spoil" incident can write: garbage, a record in a future
+// format, and a well-formed record of another program.
+var corruptValues = map[string]string{"garbage": "]}\x00 not what it was {[", "newer": `{"format": 99, "k": {}}`, "foreign": `{"format": "1"}`}
 
-// spoil overwrites the value of a key without any guard. In the end an operator
-// writes back what it was, unless it has been written since.
-func (s *simulation) spoil(name, value string) func() {
+// corruptRecord overwrites a key unconditionally. When the incident ends, an operator restores the
+// original value, unless the key has been written in the meantime.
+func (s *simulation) corruptRecord(name, value string) func() {
 	ctx, key := context.Background(), s.keys.Prefix()+name
 	before, err := s.world.Store().Get(ctx, key)
 	if err != nil && !errors.Is(err, dcs.ErrNotFound) {
@@ -415,10 +414,10 @@ func (s *simulation) spoil(name, value string) func() {
 		return nil
 	}
 	s.world.Reach("a record was overwritten")
-	if was, spoilt := s.spoilt[key]; spoilt && slices.Contains(slices.Collect(maps.Values(spoils)), string(before.Value)) {
-		before = was // by another incident, which has not ended
+	if was, corrupted := s.corrupted[key]; corrupted && slices.Contains(slices.Collect(maps.Values(corruptValues)), string(before.Value)) {
+		before = was // another active incident already corrupted the key
 	}
-	s.spoilt[key] = before
+	s.corrupted[key] = before
 	return func() {
 		now, err := s.world.Store().Get(ctx, key)
 		if err != nil || string(now.Value) != value {
@@ -428,12 +427,12 @@ func (s *simulation) spoil(name, value string) func() {
 		if back.Delete {
 			back.Value, back.Session = nil, ""
 		}
-		// A session that has ended in between has taken the key with it.
+		// This fails if the key's session has expired, which also deleted the key.
 		_, _ = s.world.Store().Commit(ctx, dcs.Txn{If: []dcs.Guard{{Key: key, Revision: now.Revision}}, Then: []dcs.Op{back}})
 	}
 }
 
-// cutClients keeps the clients from a host.
+// cutClients disconnects all clients from a host.
 func (s *simulation) cutClients(h *host) (undo func()) {
 	w := s.world
 	for _, c := range s.clients {

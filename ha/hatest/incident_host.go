@@ -7,7 +7,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// loseHistory: after a restart the server does not find what it holds on that timeline.
+// loseHistory deletes the history file of the server's current timeline. After a restart, the
+// server cannot find its WAL on that timeline.
 func (s *simulation) loseHistory(h *host) (undo func()) {
 	cluster := s.servers.cluster
 	if !s.mayDestroy() || cluster.RemoveHistory(h.name, cluster.Server(h.name).Held.Timeline) != nil {
@@ -53,8 +54,8 @@ func (s *simulation) holdReplay(h *host) (undo func()) {
 	return func() { _ = s.servers.cluster.ReleaseReplay(h.name) }
 }
 
-// freezeCommit stops the first session of a server that waits for its commit, as a
-// process that hangs in the kernel does.
+// freezeCommit freezes the first backend on a server that is waiting for its commit, as if the
+// process were stuck in the kernel.
 func (s *simulation) freezeCommit(h *host) (undo func()) {
 	for _, c := range s.clients {
 		if c.session == nil || c.host != h.name || !c.waits || !c.session.Busy() {
@@ -63,13 +64,13 @@ func (s *simulation) freezeCommit(h *host) (undo func()) {
 		name := c.session.Name()
 		if s.servers.cluster.Freeze(h.name, name) == nil {
 			s.world.Reach(markFrozenCommit)
-			return func() { _ = s.servers.cluster.Thaw(h.name, name) } // it may be gone
+			return func() { _ = s.servers.cluster.Thaw(h.name, name) } // the backend may have exited
 		}
 	}
 	return nil
 }
 
-// disconnect lets the clients of a server go away in the middle of what they do.
+// disconnect closes all client sessions on a server, even during a commit.
 func (s *simulation) disconnect(h *host) (undo func()) {
 	for _, c := range s.clients {
 		if c.session != nil && c.host == h.name {
@@ -80,8 +81,8 @@ func (s *simulation) disconnect(h *host) (undo func()) {
 	return func() {}
 }
 
-// recycle takes from a standby the WAL that it has not received yet: its slot is
-// dropped, if it is not in use, and the primary has no reason to keep old files.
+// recycle makes the primary remove WAL that a standby has not yet received. It drops the standby's
+// slot, if that is inactive, and switches WAL segments.
 func (s *simulation) recycle(h *host) (undo func()) {
 	primary := s.leader()
 	if primary == h.name || s.servers.cluster.DropSlot(primary, record.SlotName(h.name)) != nil {
@@ -95,9 +96,9 @@ func (s *simulation) recycle(h *host) (undo func()) {
 	return func() {}
 }
 
-// loseTail takes a snapshot of a machine's disk. At the end of the incident the machine crashes, and comes back with
-// that: with older data, and with what its agent had kept then; or with one of these, or its WAL, where they are on
-// disks of their own.
+// loseTail takes a snapshot of a host's disk. When the incident ends, the host crashes and reboots
+// from the snapshot. The argument what selects the part that is reverted: "all", or "data", "wal"
+// or "state" to simulate separate disks.
 func (s *simulation) loseTail(h *host, what string) (undo func()) {
 	kept, snapshot := h.disk, s.servers.cluster.SnapshotDisk
 	if what == "wal" {
@@ -116,10 +117,10 @@ func (s *simulation) loseTail(h *host, what string) (undo func()) {
 		s.destroyed[h.disk.Member(h.name)] = true
 		if what == "state" || what == "all" {
 			h.disk = kept
-			delete(s.oracle.quiet, h.name) // it may not remember maintenance that has begun since
+			delete(s.oracle.confirmed, h.name) // the node may have forgotten that maintenance mode is on
 		}
 		if what != "state" {
-			_ = restore() // the node exists
+			_ = restore() // fails only for an unknown node
 		}
 		start()
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// impostor connects a receiver under the name of a node to the primary. What it acknowledges says nothing of the node's copy,
-// which is one of the destroyed copies then.
+// impostor connects a WAL receiver to the primary under a node's name. Its acknowledgments do not
+// reflect the node's data, so that node counts as a destroyed copy.
 func (s *simulation) impostor(h *host) (undo func()) {
 	member, primary := s.member(h.name), s.leader()
 	if h.name != primary && !s.mayDestroy() {
@@ -18,7 +18,7 @@ func (s *simulation) impostor(h *host) (undo func()) {
 	if err != nil {
 		return nil
 	}
-	if h.name == primary { // which is no member of its own quorum
+	if h.name == primary { // the primary is not a member of its own quorum
 		return end
 	}
 	s.destroyed[member] = true
@@ -29,7 +29,8 @@ func (s *simulation) impostor(h *host) (undo func()) {
 	}
 }
 
-// promoteByHand has the node give up the life of that data: it is one of the destroyed copies.
+// promoteByHand promotes a standby without its agent. The node must then abandon its incarnation,
+// so it counts as a destroyed copy.
 func (s *simulation) promoteByHand(h *host) (undo func()) {
 	if !s.mayDestroy() || s.servers.cluster.SignalPromotion(h.name) != nil {
 		return nil
@@ -39,7 +40,7 @@ func (s *simulation) promoteByHand(h *host) (undo func()) {
 	return func() {}
 }
 
-// load writes so many bytes.
+// load writes the given number of bytes of WAL.
 func (s *simulation) load(i Incident, h *host) (undo func()) {
 	size, err := strconv.ParseUint(i.Args[1], 10, 40)
 	if err != nil || s.servers.cluster.Load(h.name, pg.LSN(size)) != nil {
@@ -48,7 +49,8 @@ func (s *simulation) load(i Incident, h *host) (undo func()) {
 	return func() {}
 }
 
-// receiver connects a program that receives WAL, and says that it is so many bytes ahead.
+// receiver connects a third-party WAL receiver that reports a position the given number of bytes
+// ahead of the real one.
 func (s *simulation) receiver(i Incident, h *host) (undo func()) {
 	ahead, err := strconv.ParseUint(i.Args[1], 10, 40)
 	if err != nil {
@@ -61,10 +63,10 @@ func (s *simulation) receiver(i Incident, h *host) (undo func()) {
 	return end
 }
 
-// emptySetting takes the list of synchronous standbys from a server, past its agent.
+// emptySetting clears synchronous_standby_names on a server, bypassing its agent.
 func (s *simulation) emptySetting(h *host) (undo func()) {
 	s.oracle.emptied[h.name] = true
-	s.operate(func(ctx context.Context, d *desk) error {
+	s.operate(func(ctx context.Context, d *console) error {
 		return d.onServer(ctx, s.servers, h.name, func(ctx context.Context, k *controller) error {
 			return k.SetSync(ctx, pg.SyncSetting{})
 		})

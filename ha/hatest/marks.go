@@ -7,10 +7,10 @@ import (
 	"github.com/pghad/pghad/internal/simworld"
 )
 
-// The situations that a run can visit. Result.Reached counts them: simulations that
-// never get into one of them prove nothing about it.
+// Coverage marks name the situations that a run can reach. Result.Reached counts them, so that
+// tests can verify that the simulation exercises each one.
 const (
-	// Of the store.
+	// The store.
 	markLateRequest    = simworld.MarkLateRequest
 	markAppliedCommit  = simworld.MarkAppliedCommit
 	markLostCommit     = simworld.MarkLostCommit
@@ -22,113 +22,113 @@ const (
 	markTornList       = simworld.MarkTornList
 	markReset          = simworld.MarkReset
 	markUntrue         = simworld.MarkFalseFailure
-	markLeaderExpired  = "leader lock gone, primary serves"
-	markLockDeleted    = "an operator deletes the key of a lock"
+	markLeaderExpired  = "leader lock lost while the primary accepts writes"
+	markLockDeleted    = "lock key deleted by an operator"
 
-	// Of elections.
+	// Elections.
 	markElection       = "election opened"
-	markElectionAgain  = "election opened while another had not ended"
-	markDeposed        = "leader deposed that its members missed"
-	markWinner         = "winner named"
-	markWinnerGone     = "winner named that does not become leader"
-	markTie            = "election among equals"
-	markByPrimary      = "leader by the vote of the recorded primary"
-	markByQuorum       = "leader by a quorum of votes"
-	markReturn         = "return of the recorded primary"
-	markTakenUp        = "leader lock taken up again"
-	markTakenNotServed = "leader lock gone before the promotion"
+	markElectionAgain  = "election opened before the previous one finished"
+	markDeposed        = "leader deposed by fast failover"
+	markWinner         = "winner chosen"
+	markWinnerGone     = "winner never became leader"
+	markTie            = "election with tied positions"
+	markByPrimary      = "elected with the vote of the recorded primary"
+	markByQuorum       = "elected by a quorum of votes"
+	markReturn         = "recorded primary resumed leadership"
+	markLockMoved      = "leader lock moved to a new session"
+	markTakenNotServed = "leader lock lost before the promotion"
 	markStandbyAhead   = "standby ahead of the new primary"
-	markSecondTerm     = "promotion within a lease of another one"
-	markMayLose        = "commits lost in mode async"
+	markSecondTerm     = "two promotions within one TTL"
+	markMayLose        = "commits lost in async mode"
 	markDoubtful       = "election that relied on doubtful votes"
-	markTwoWriters     = "two servers take writes"
+	markTwoWriters     = "two servers accept writes"
 
-	// Of switchovers.
+	// Switchovers.
 	markCommitPoint     = "commit point of a switchover"
 	markHandover        = "handover"
 	markSwitchDone      = "switchover done"
-	markSwitchFailed    = "switchover failed: "       // and the phase in which it was
-	markSwitchStruck    = "trouble in a switchover: " // and its phase
-	markSwitchElection  = "election while a switchover is open"
+	markSwitchFailed    = "switchover failed: "         // followed by the phase
+	markSwitchStruck    = "fault during a switchover: " // followed by the phase
+	markSwitchElection  = "election during a switchover"
 	markSwitchCancelled = "switchover cancelled"
 
-	// Of servers.
-	markNoServer     = "no server runs"
-	markNoMachine    = "no machine is up"
-	markRestart      = "primary started again in its term"
+	// Servers.
+	markNoServer     = "all servers down"
+	markNoMachine    = "all hosts down"
+	markRestart      = "primary restarted within its term"
 	markRewind       = "rewind"
-	markClone        = "clone of a node that had data"
-	markStepFails    = "step of an operation fails: " // and the operation
-	markStepHangs    = "step of an operation hangs: " // and the operation
-	markFrozenCommit = "backend frozen in its commit"
+	markClone        = "re-clone"
+	markStepFails    = "operation step failed: " // followed by the operation
+	markStepHangs    = "operation step hung: "   // followed by the operation
+	markFrozenCommit = "backend frozen during a commit"
 	markHistoryLost  = "history file lost"
-	markDestroyed    = "copy destroyed that the record counts on"
-	markForgot       = "state of a node lost, its data not"
+	markDestroyed    = "recorded copy destroyed"
+	markStateLost    = "local state lost, data intact"
 	markGuardStops   = "guard stops a server"
 
-	// Of the quorum.
+	// The quorum.
 	markGrows      = "quorum grows"
 	markShrinks    = "quorum shrinks"
-	markMoreAcks   = "more acknowledgements recorded"
-	markFewerAcks  = "fewer acknowledgements recorded"
+	markMoreAcks   = "k increased"
+	markFewerAcks  = "k decreased"
 	markModeChange = "mode changed"
 
-	// Of promises and maintenance.
-	markPromise      = "promise given"
-	markPromiseNot   = "promise refused"
-	markLateQuestion = simworld.MarkLatePeerRequest
-	markMaintenance  = "maintenance on"
-	markLeaving      = "maintenance being left"
+	// Promises and maintenance mode.
+	markPromise        = "promise given"
+	markPromiseRefused = "promise refused"
+	markLateQuestion   = simworld.MarkLatePeerRequest
+	markMaintenance    = "maintenance on"
+	markLeaving        = "maintenance ending"
 
-	// Of operators who decide, and stores that forget.
-	markDecided   = "election decided by an operator"
-	markUnblocked = "operator intervened in a blocked cluster"
-	markNamedLoss = "commits lost that an operator has named"
-	markForgetful = "the store was emptied or restored"
-	markRebuilt   = "records rebuilt by an operator"
-	markRewritten = "records rebuilt by the recorded primary"
+	// Operator decisions and stale stores.
+	markDecided       = "election decided by an operator"
+	markUnblocked     = "operator intervened in a blocked cluster"
+	markNamedLoss     = "commits lost with an operator's permission"
+	markStoreReplaced = "the store was emptied or restored"
+	markRebuilt       = "records rebuilt by an operator"
+	markRewritten     = "records rebuilt by the recorded primary"
 
-	// Of agents that were given the name of another one.
-	markNamesake = "second agent of a name keeps still"
-	markHeir     = "second agent of a name takes it up"
+	// Duplicate nodes.
+	markDuplicate = "duplicate node waits"
+	markNameTaken = "duplicate node takes over the name"
 
-	// Of clients, and of nodes configured differently.
-	markCareless     = "commit acknowledged to a client that has lowered synchronous_commit"
-	markCarelessLost = "commit lost of a client that has lowered synchronous_commit"
-	markSkewed       = "leader elected among agents of different timing"
+	// Clients and configuration differences.
+	markCareless     = "commit acknowledged with a lowered synchronous_commit"
+	markCarelessLost = "commit lost with a lowered synchronous_commit"
+	markSkewed       = "election among nodes with different timing"
 
-	// Of clocks.
-	markStep  = "time of day set by more than a lease"
-	markStood = "machine stood still for more than a lease"
+	// Clocks.
+	markStep      = "wall clock stepped by more than one TTL"
+	markLongPause = "host paused for more than one TTL"
 )
 
-// openPhases are the phases of a switchover that has not ended.
+// openPhases are the phases of a switchover in progress.
 var openPhases = []record.SwitchoverPhase{
 	record.SwitchoverScheduled, record.SwitchoverPreparing, record.SwitchoverStopping, record.SwitchoverCommitted,
 }
 
-// operations are those whose steps can fail or hang.
+// operations are the server operations whose steps can fail or hang.
 var operations = []string{"promote", "start", "stop", "yield", "fence", "rewind", "clone", "sync"}
 
-// often are the marks that a few dozen seeds reach.
-var often = []string{
+// frequentMarks are the marks that a few dozen seeds are enough to reach.
+var frequentMarks = []string{
 	markAppliedCommit, markLostCommit, markAppliedRenew, markLostRenew, markLateRequest, markStaleWatch, markLeaderExpired,
-	markElection, markDeposed, markWinner, markByQuorum, markByPrimary, markReturn, markTakenUp, markStandbyAhead,
+	markElection, markDeposed, markWinner, markByQuorum, markByPrimary, markReturn, markLockMoved, markStandbyAhead,
 	markCommitPoint, markHandover, markSwitchDone, markSwitchFailed + string(record.SwitchoverScheduled),
 	markRestart, markRewind, markGrows, markShrinks, markPromise, markMaintenance, markLeaving, markGuardStops,
 }
 
-// Marks are all situations that the simulator looks out for; those that a few dozen
-// seeds reach come first, and there are so many of them.
+// Marks returns the names of all situations that Result.Reached can count. A few dozen seeds are
+// enough to reach those in all[:frequent].
 func Marks() (all []string, frequent int) {
-	all = append(slices.Clone(often),
+	all = append(slices.Clone(frequentMarks),
 		markAppliedSession, markSilentWatch, markTornList, markReset, markUntrue, markLockDeleted, markElectionAgain, markWinnerGone, markTie, markTakenNotServed,
 		markSecondTerm, markMayLose, markDoubtful, markUnblocked, markTwoWriters, markSwitchElection, markSwitchCancelled, markNoServer, markNoMachine, markClone,
-		markFrozenCommit, markHistoryLost, markDestroyed, markForgot, markMoreAcks, markFewerAcks, markModeChange, markPromiseNot, markLateQuestion,
-		markStep, markStood, markNamesake, markHeir, markCareless, markCarelessLost, markSkewed, markDecided, markNamedLoss, markForgetful, markRebuilt, markRewritten,
+		markFrozenCommit, markHistoryLost, markDestroyed, markStateLost, markMoreAcks, markFewerAcks, markModeChange, markPromiseRefused, markLateQuestion,
+		markStep, markLongPause, markDuplicate, markNameTaken, markCareless, markCarelessLost, markSkewed, markDecided, markNamedLoss, markStoreReplaced, markRebuilt, markRewritten,
 	)
 	for _, phase := range openPhases {
-		if phase != record.SwitchoverCommitted { // which only goes forward
+		if phase != record.SwitchoverCommitted { // a committed switchover cannot fail
 			all = append(all, markSwitchFailed+string(phase))
 		}
 		all = append(all, markSwitchStruck+string(phase))
@@ -136,6 +136,6 @@ func Marks() (all []string, frequent int) {
 	for _, operation := range operations {
 		all = append(all, markStepFails+operation, markStepHangs+operation)
 	}
-	slices.Sort(all[len(often):])
-	return slices.Compact(all), len(often)
+	slices.Sort(all[len(frequentMarks):])
+	return slices.Compact(all), len(frequentMarks)
 }

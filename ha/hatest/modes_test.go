@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// changes are all changes of the mode, from what to what.
+// changes returns all pairs of different replication modes.
 func changes() (all [][2]quorum.Mode) {
 	modes := []quorum.Mode{quorum.ModeQuorum, quorum.ModeSync, quorum.ModeAsync}
 	for _, from := range modes {
@@ -28,9 +28,9 @@ func changes() (all [][2]quorum.Mode) {
 	return all
 }
 
-// TestModeChangesAreResumed ends the agent, or the machine, right before and right
-// after each step of each change of the mode: in the end the mode is the one that is
-// wanted, and nothing is lost that the mode recorded meanwhile does not permit.
+// TestModeChangesAreResumed kills the agent or crashes the host before and after each step of each
+// mode change. The cluster must reach the requested mode and lose only what the mode recorded at
+// the time permits.
 func TestModeChangesAreResumed(t *testing.T) {
 	prove.Only(t, "crash-points")
 	p := readPlan(t, "mode-changes")
@@ -63,7 +63,7 @@ func TestModeChangesAreResumed(t *testing.T) {
 	}
 }
 
-// strikeInChange runs a change of the mode in which something happens.
+// strikeInChange runs a mode change with one additional incident.
 func strikeInChange(t *testing.T, p hatest.Plan, strike hatest.Incident) {
 	t.Helper()
 	strike.Host, strike.Args = "any", []string{"self"}
@@ -71,13 +71,13 @@ func strikeInChange(t *testing.T, p hatest.Plan, strike hatest.Incident) {
 	r := simulate(t, p)
 	if r.Violation != nil || r.Excuse != "" {
 		t.Errorf("%s, %v, %s: %v %s", p.Mode, p.Incidents[0].Args, strike, r.Violation, r.Excuse)
-		saveFailureAs(t, r, strings.Map(plain, fmt.Sprint(p.Mode, p.Incidents)))
+		saveFailureAs(t, r, strings.Map(fileNameRune, fmt.Sprint(p.Mode, p.Incidents)))
 	}
 }
 
-// A standby goes on serving readers while a switchover to it is only being prepared: that
-// can take long, and come to nothing. Where the former primary holds all that they see, it
-// never stops.
+// TestTargetServesUntilThePrimaryStops verifies that a switchover target keeps accepting read-only
+// clients during the preparation, which can take long and may fail. If the old primary alone
+// provides enough copies of the visible commits, client access is never closed.
 func TestTargetServesUntilThePrimaryStops(t *testing.T) {
 	for text, closes := range map[string]bool{
 		"nodes 3\nat 20s switchover c\n":                                         false,

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestMutantsTable holds the table of mutants, testdata/mutants/README.md, and the
-// patches together: what it names is there, and it names what is there.
+// TestMutantsTable verifies that testdata/mutants/README.md lists exactly the existing patches and
+// names only existing tests.
 func TestMutantsTable(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("testdata/mutants/README.md")
@@ -36,7 +36,7 @@ func TestMutantsTable(t *testing.T) {
 	}
 }
 
-// hasTest reports whether a package, by its path in the module, has a test.
+// hasTest reports whether the package in dir, relative to the module root, defines the test.
 func hasTest(t *testing.T, dir, name string) bool {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(moduleRoot, dir, "*_test.go"))

@@ -28,25 +28,24 @@ import (
 )
 
 var (
-	mutants         = flag.String("mutants", "", "TestMutants: which mutants are played: names with commas between, or all; default a sample that the commit chooses")
-	mutantSeeds     = flag.Int("mutant-seeds", 500, "TestMutants: within so many seeds each defect must be found")
-	mutantElsewhere = flag.Bool("mutants-elsewhere", false, "TestMutants: the tests outside this package must not find the defects, but for those that a patch names")
+	mutants         = flag.String("mutants", "", "TestMutants: comma-separated mutant names, or \"all\" (default: a sample that depends on the commit)")
+	mutantSeeds     = flag.Int("mutant-seeds", 500, "TestMutants: maximum number of seeds for detecting each mutant")
+	mutantElsewhere = flag.Bool("mutants-elsewhere", false, "TestMutants: verify that other packages' tests detect a mutant only if its patch lists them")
 	mutantFirst     = flag.Uint64("mutant-first", 1, "TestMutants: the first seed")
-	hunt            = flag.String("hunt", "", "TestHunt: the name of a mutant; run seeds until a rule is broken that it is expected to break")
+	hunt            = flag.String("hunt", "", "TestHunt: run seeds until the named mutant violates an expected rule")
 )
 
-// elsewhere are the packages whose tests must not find a mutant. Those of the stores are
-// not among them: they use locks alone.
+// elsewhere lists the packages that -mutants-elsewhere tests. The store backends are omitted
+// because they use only locks.
 var elsewhere = []string{"./dcs/lock", "./ha", "./ha/election", "./ha/leadership", "./ha/localstate", "./ha/quorum", "./ha/record", "./ha/rejoin", "./ha/role", "./ha/switchover", "./ha/syncrep", "./ha/api", "./pg", "./pg/pgtest", "./internal/integration", "./examples/..."}
 
-// simulated are tests outside this package that use it to find defects, and
-// tests that plant defects themselves.
+// simulated matches the tests in other packages that use the simulator or inject bugs themselves.
 const simulated = "TestLockerRandom|TestLockerMutants|TestClusters|TestPlantedBug.*"
 
-// mutantSlots bounds how many mutants are built and run at once.
+// mutantSlots limits how many mutants are built and run concurrently.
 var mutantSlots = make(chan struct{}, 2)
 
-// TestPatchesApply to the code as it is: each plants its defect there.
+// TestPatchesApply verifies that every mutant patch applies to the current source.
 func TestPatchesApply(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "mutants")
@@ -66,8 +65,8 @@ func TestMutants(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "mutants")
 	patches := mutantPatches(t)
-	played := chosen(t, patches)
-	sayf("of %d mutants these are played (-mutants all: every one): %s\n", len(patches), strings.Join(played, ", "))
+	selected := chosen(t, patches)
+	printf("%d mutants exist; running these (use -mutants all for all): %s\n", len(patches), strings.Join(selected, ", "))
 	for _, patch := range patches {
 		name := mutantName(patch)
 		t.Run(name, func(t *testing.T) {
@@ -76,7 +75,7 @@ func TestMutants(t *testing.T) {
 			overlay, err := m.Overlay(t.TempDir(), moduleRoot)
 			require.NoError(t, err)
 			m.namesTests(t)
-			if !slices.Contains(played, name) {
+			if !slices.Contains(selected, name) {
 				t.Skip("not selected; use -mutants all to run every mutant")
 			}
 			mutantSlots <- struct{}{}
@@ -105,11 +104,11 @@ func mutantName(patch string) string { return strings.TrimSuffix(filepath.Base(p
 // storedSeeds is the number of schedules of a stored plan that are tried.
 const storedSeeds = 20
 
-// mutantSample is how many mutants are played by default.
+// mutantSample is the number of mutants that run by default.
 const mutantSample = 8
 
-// chosen are the names of the mutants that are played. In the sample each patch has
-// the same chance: they are sorted by a hash of name and commit.
+// chosen returns the names of the mutants to run. The default sample is ordered by a hash of name
+// and commit, so that each mutant is equally likely.
 func chosen(t *testing.T, patches []string) []string {
 	t.Helper()
 	all := make([]string, len(patches))
@@ -125,18 +124,18 @@ func chosen(t *testing.T, patches []string) []string {
 		require.Subset(t, all, names)
 		return names
 	}
-	turn := turns(t)
-	slices.SortFunc(all, func(a, b string) int { return cmp.Compare(turn(a), turn(b)) })
+	rank := commitHasher(t)
+	slices.SortFunc(all, func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
 	return slices.Sorted(slices.Values(all[:min(mutantSample, len(all))]))
 }
 
-// turns gives each name a number that is another one with each commit, so that all have
-// their turn.
-func turns(t *testing.T) func(name string) uint64 {
+// commitHasher returns a function that hashes a name with the current commit, so that each commit
+// gets a different sample.
+func commitHasher(t *testing.T) func(name string) uint64 {
 	t.Helper()
 	commit, err := exec.CommandContext(t.Context(), "git", "rev-parse", "HEAD").Output()
 	if err != nil {
-		commit = nil // not a working tree: always the same sample
+		commit = nil // outside a Git checkout, use a fixed sample
 	}
 	return func(name string) uint64 {
 		h := fnv.New64a()
@@ -145,16 +144,16 @@ func turns(t *testing.T) func(name string) uint64 {
 	}
 }
 
-// planted is a defect in the code under test.
+// planted is a mutant with its parsed header.
 type planted struct {
 	*mutant.Mutant
 	world  world       // the simulation that catches it
 	seeds  int         // the number of seeds within which it must be caught
-	expect []string    // the rules by which it may be found
-	found  []lowerTier // that find it, too
+	expect []string    // the rules whose violation counts as detection
+	found  []lowerTier // other tests that also detect it
 }
 
-// lowerTier are tests of one package that find a defect.
+// lowerTier names the tests in one package that detect a mutant.
 type lowerTier struct {
 	dir   string
 	tests []string
@@ -165,15 +164,15 @@ func (l lowerTier) needsServers() bool {
 	return l.dir == "./internal/integration" || strings.HasPrefix(l.dir, "./examples/")
 }
 
-// quarry is what a hunt has found.
-type quarry struct {
+// huntResult is the output of TestHunt.
+type huntResult struct {
 	Seed   uint64         `json:"seed"`
-	Rule   string         `json:"rule"` // empty: nothing
+	Rule   string         `json:"rule"` // empty if the mutant was not detected
 	Text   string         `json:"text"`
-	Others map[string]int `json:"others"` // rules that were broken on the way, and are not expected
+	Others map[string]int `json:"others"` // counts of unexpected violations in earlier seeds
 }
 
-// isFound builds the tests with the defect and lets them hunt it.
+// isFound builds this package's tests with the mutant and verifies that TestHunt detects it.
 func (m *planted) isFound(t *testing.T, overlay string) {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), m.Name+".test")
@@ -181,20 +180,20 @@ func (m *planted) isFound(t *testing.T, overlay string) {
 	out := m.run(t, exec.CommandContext(t.Context(), binary,
 		"-test.run", "^TestHunt$", "-test.timeout", "0", "-hunt", m.Name, "-mutant-seeds", fmt.Sprint(*mutantSeeds), "-mutant-first", fmt.Sprint(*mutantFirst),
 		"-save", *save))
-	var found quarry
-	_, said, ok := bytes.Cut(out, []byte(quarryMark))
+	var found huntResult
+	_, output, ok := bytes.Cut(out, []byte(huntResultPrefix))
 	require.True(t, ok, "%s", out)
-	require.NoError(t, json.NewDecoder(bytes.NewReader(said)).Decode(&found), "%s", out)
-	require.NotEmpty(t, found.Rule, "not found in %d seeds by any of %q; other rules that were broken: %v", m.seeds, m.expect, found.Others)
-	t.Logf("found by seed %d: %s (other rules broken before: %v)", found.Seed, found.Text, found.Others)
+	require.NoError(t, json.NewDecoder(bytes.NewReader(output)).Decode(&found), "%s", out)
+	require.NotEmpty(t, found.Rule, "not detected in %d seeds by any of %q; other violations: %v", m.seeds, m.expect, found.Others)
+	t.Logf("detected by seed %d: %s (earlier violations: %v)", found.Seed, found.Text, found.Others)
 
 	if clean := m.world(t, found.Seed).Violation; clean != nil {
-		require.NotContains(t, m.expect, clean.Rule, "seed %d breaks the rule without the defect, too: %s", found.Seed, clean)
+		require.NotContains(t, m.expect, clean.Rule, "seed %d also violates the rule without the mutant: %s", found.Seed, clean)
 	}
 }
 
-// namesTests checks that the tests exist that are to find the defect: without its turn
-// the sample does not run them.
+// namesTests verifies that the tests in the patch's "Found" header exist, even if the mutant is not
+// in the sample.
 func (m *planted) namesTests(t *testing.T) {
 	t.Helper()
 	for _, below := range m.found {
@@ -204,27 +203,27 @@ func (m *planted) namesTests(t *testing.T) {
 			require.True(t, slices.ContainsFunc(files, func(file string) bool {
 				source, err := os.ReadFile(file)
 				return err == nil && bytes.Contains(source, []byte("func "+name+"("))
-			}), "%s: Found: there is no %s in %s", m.Name, name, below.dir)
+			}), "%s: Found: test %s does not exist in %s", m.Name, name, below.dir)
 		}
 	}
 }
 
-// isFoundBelow runs tests that find the defect without a simulation.
+// isFoundBelow verifies that the given tests detect the mutant without the simulator.
 func (m *planted) isFoundBelow(t *testing.T, overlay string, tiers []lowerTier) {
 	t.Helper()
 	for _, below := range tiers {
 		cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "^("+strings.Join(below.tests, "|")+")$", below.dir)
 		cmd.Dir = moduleRoot
-		out, _ := cmd.CombinedOutput() // it fails by each of them
+		out, _ := cmd.CombinedOutput() // expected to fail; the output is checked below
 		for _, name := range below.tests {
-			require.Contains(t, string(out), "--- FAIL: "+name+" ", "%s: %s does not find the defect", m.Name, name)
+			require.Contains(t, string(out), "--- FAIL: "+name+" ", "%s: %s does not detect the mutant", m.Name, name)
 		}
 	}
 }
 
-// passesElsewhere runs the tests of the other packages with the defect, but for those that
-// are known to find it. It takes one package at a time: they start servers, and other
-// mutants are played meanwhile.
+// passesElsewhere verifies that the other packages' tests pass with the mutant, except for those
+// that the patch lists. It tests one package at a time, because they start servers and other
+// mutants run concurrently.
 func (m *planted) passesElsewhere(t *testing.T, overlay string) {
 	t.Helper()
 	packages := m.concerned(t, overlay)
@@ -239,12 +238,12 @@ func (m *planted) passesElsewhere(t *testing.T, overlay string) {
 		cmd := exec.CommandContext(t.Context(), "go", "test", "-overlay", overlay, "-skip", "^("+strings.Join(skip, "|")+")$", pkg)
 		cmd.Dir = moduleRoot
 		out, err := cmd.CombinedOutput()
-		assert.NoError(t, err, "%s is noticed by tests of %s, which the patch does not name:\n%s", m.Name, pkg, out)
+		assert.NoError(t, err, "%s is detected by tests in %s that the patch does not list:\n%s", m.Name, pkg, out)
 	}
 }
 
-// concerned are the packages of elsewhere whose tests are built with a package that the
-// overlay changes. Others cannot notice the defect.
+// concerned returns the packages in elsewhere whose tests depend on a package that the overlay
+// changes.
 func (m *planted) concerned(t *testing.T, overlay string) []string {
 	t.Helper()
 	text, err := os.ReadFile(overlay)
@@ -269,7 +268,7 @@ func (m *planted) concerned(t *testing.T, overlay string) []string {
 	return packages
 }
 
-// list asks go about packages and their tests.
+// list runs "go list -test" with the given format.
 func (m *planted) list(t *testing.T, format string, packages []string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", append([]string{"list", "-test", "-f", format}, packages...)...)
@@ -285,16 +284,17 @@ func (m *planted) run(t *testing.T, cmd *exec.Cmd) []byte {
 	return out
 }
 
-// quarryMark begins the line in which TestHunt says what it has found.
-const quarryMark = "\nquarry: "
+// huntResultPrefix starts the output line that contains a huntResult.
+const huntResultPrefix = "\nhunt result: "
 
-// TestHunt is TestMutants in the binary with the defect.
+// TestHunt searches for a violation. TestMutants runs it in a test binary that was built with the
+// mutant.
 func TestHunt(t *testing.T) {
 	if *hunt == "" {
 		t.Skip("no -hunt")
 	}
 	m := readMutant(t, filepath.Join("testdata", "mutants", *hunt+".patch"))
-	found := quarry{Others: map[string]int{}}
+	found := huntResult{Others: map[string]int{}}
 	for n := range m.seeds {
 		seed := *mutantFirst + uint64(n)
 		r := m.world(t, seed)
@@ -313,15 +313,15 @@ func TestHunt(t *testing.T) {
 	}
 	line, err := json.Marshal(found)
 	require.NoError(t, err)
-	_, err = fmt.Fprintf(os.Stdout, "%s%s\n", quarryMark, line)
+	_, err = fmt.Fprintf(os.Stdout, "%s%s\n", huntResultPrefix, line)
 	require.NoError(t, err)
 }
 
-// moduleRoot is where the paths of a patch begin.
+// moduleRoot is the directory to which the paths in a patch are relative.
 var moduleRoot = filepath.Join("..", "..")
 
-// readMutant reads a patch, whose header says in which world the defect shows,
-// and what rules may find it.
+// readMutant reads a patch. Its header names the plan or world that exposes the bug, and the rules
+// that may detect it.
 func readMutant(t *testing.T, path string) *planted {
 	t.Helper()
 	m, err := mutant.Read(path)
@@ -347,15 +347,14 @@ func readMutant(t *testing.T, path string) *planted {
 	}
 	for _, found := range m.Header["Found"] {
 		words := strings.Fields(found)
-		require.Greater(t, len(words), 1, "%s: Found: %s: want a package and its tests", path, found)
+		require.Greater(t, len(words), 1, "%s: Found: %s: expected a package and test names", path, found)
 		p.found = append(p.found, lowerTier{words[0], words[1:]})
 	}
-	require.NotEmpty(t, p.expect, "%s does not say which rule it breaks", path)
+	require.NotEmpty(t, p.expect, "%s has no Expect header", path)
 	return p
 }
 
-// TestLocks lets a few seeds of the locks alone go by: without a defect no two
-// leases are in force at once.
+// TestLocks verifies that the lock simulation reports no violation without a mutant.
 func TestLocks(t *testing.T) {
 	for seed := range uint64(10) {
 		require.Nil(t, simulateLocks(t, seed+1), "seed %d", seed+1)
@@ -364,15 +363,15 @@ func TestLocks(t *testing.T) {
 
 const (
 	ruleTwoLeases = "two leases in force"
-	ruleNoLease   = "nobody gets the lock"
+	ruleNoLease   = "lock rarely acquired"
 )
 
-// simulateLocks is a world of nothing but Lockers that compete for one lock,
-// over a bad network that is cut again and again. Its oracle looks at every
-// instant of true time, by each holder's own clock.
+// simulateLocks runs Lockers that compete for one lock over a lossy network with repeated
+// partitions. After every event it checks that at most one lease is valid according to its holder's
+// clock.
 func simulateLocks(t *testing.T, seed uint64) (violation *hatest.Violation) {
 	t.Helper()
-	holders := map[string]func() bool{} // by host; whether its lease is in force
+	holders := map[string]func() bool{} // by host, reports whether its lease is valid
 	var mu sync.Mutex
 	terms := 0
 	cfg := hatest.Config{
@@ -400,17 +399,17 @@ func simulateLocks(t *testing.T, seed uint64) (violation *hatest.Violation) {
 			}
 			return violation != nil
 		}
-		trouble := rand.New(rand.NewPCG(seed, 1))
+		fault := rand.New(rand.NewPCG(seed, 1))
 		spell := func(most time.Duration) bool {
-			return w.RunUntil(time.Duration(1+trouble.Int64N(int64(most))), overlap)
+			return w.RunUntil(time.Duration(1+fault.Int64N(int64(most))), overlap)
 		}
 		w.Start()
 		for range 12 {
 			if spell(15 * time.Second) {
 				return
 			}
-			host := w.Hosts()[trouble.IntN(3)]
-			links := [][2]string{{host, "dcs"}, {"dcs", host}}[trouble.IntN(2):]
+			host := w.Hosts()[fault.IntN(3)]
+			links := [][2]string{{host, "dcs"}, {"dcs", host}}[fault.IntN(2):]
 			for _, l := range links {
 				w.Cut(l[0], l[1])
 			}
@@ -429,8 +428,8 @@ func simulateLocks(t *testing.T, seed uint64) (violation *hatest.Violation) {
 	return violation
 }
 
-// compete is an agent that takes the lock as often as it can. Its margin is
-// shorter than a request may take.
+// compete is an agent that acquires the lock whenever it can. Its safety margin is deliberately
+// shorter than the request timeout.
 func compete(ctx context.Context, env hatest.Env, won func(*lock.Lease)) error {
 	locker, err := lock.NewLocker(lock.LockerConfig{
 		Store: env.Store, TTL: 10 * time.Second, RenewEvery: 3 * time.Second, Margin: 500 * time.Millisecond, Request: 3 * time.Second,
@@ -439,7 +438,7 @@ func compete(ctx context.Context, env hatest.Env, won func(*lock.Lease)) error {
 	if err != nil {
 		return fmt.Errorf("agent of %s: %w", env.Name, err)
 	}
-	defer func() { _ = locker.Close(context.WithoutCancel(ctx)) }() // at the end the world is gone
+	defer func() { _ = locker.Close(context.WithoutCancel(ctx)) }() // fails once the simulation has ended
 	for {
 		lease, err := locker.Acquire(ctx, "/locks/one", []byte(env.Name))
 		if err != nil {
@@ -447,7 +446,7 @@ func compete(ctx context.Context, env hatest.Env, won func(*lock.Lease)) error {
 		}
 		won(lease)
 		<-lease.Context().Done()
-		_ = lease.Release(context.WithoutCancel(ctx)) // it expires
+		_ = lease.Release(context.WithoutCancel(ctx)) // on failure, the lock expires
 		if ctx.Err() != nil {
 			return nil
 		}

@@ -91,8 +91,8 @@ func simulateStored(t *testing.T, seed uint64) hatest.Result {
 	return r
 }
 
-// promisesPlan lets primaries live on promises, which travel slowly, until none
-// can be asked any more.
+// promisesPlan makes the primary depend on promises over a slow network, and then disconnects it
+// from its peers.
 func promisesPlan(seed uint64) hatest.Plan {
 	const long = 40 * time.Second
 	p := hatest.Plan{
@@ -113,7 +113,8 @@ func promisesPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// silentPlan cuts primaries off, or lets them stand still, for about as long as their members bear. Requests to the store get lost.
+// silentPlan interrupts communication with the primary for about the silence timeout, on a network
+// that loses store requests.
 func silentPlan(seed uint64) hatest.Plan {
 	p := hatest.Plan{
 		Seed: seed, Nodes: 3, Clients: 1, Every: 400 * time.Millisecond, Length: 3 * time.Minute, SlowDown: 1, Retry: time.Second,
@@ -141,8 +142,8 @@ func silentPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// changesPlan lets the quorum change again and again, by writes of which many get no
-// reply, and some land late.
+// changesPlan causes repeated quorum changes on a network that loses replies and applies some
+// writes late.
 func changesPlan(seed uint64) hatest.Plan {
 	p := hatest.Plan{
 		Seed: seed, Nodes: 4, Clients: 2, Every: 200 * time.Millisecond, Length: 3 * time.Minute, SlowDown: 1, Retry: time.Second,
@@ -162,7 +163,7 @@ func changesPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// stubbornPlan lets primaries become unable to serve, and hard to stop.
+// stubbornPlan makes both the primary's self-check and its shutdown hang.
 func stubbornPlan(seed uint64) hatest.Plan {
 	p := hatest.Plan{
 		Seed: seed, Nodes: 3, Clients: 2, Every: 200 * time.Millisecond, Length: 2 * time.Minute, SlowDown: 1, Retry: time.Second, Guard: true,
@@ -180,9 +181,8 @@ func stubbornPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// bereftPlan takes the disk of the one replica that acknowledges, and crashes the
-// primary while it is copied anew: whatever was acknowledged is on the primary alone,
-// and no node may take over.
+// bereftPlan destroys the disk of the only acknowledging replica and crashes the primary during the
+// re-clone. The latest commits then exist only on the primary, so no other node may take over.
 func bereftPlan(seed uint64) hatest.Plan {
 	p := hatest.Plan{
 		Seed: seed, Nodes: 3, Clients: 2, Every: 200 * time.Millisecond, Length: 2 * time.Minute, SlowDown: 10, Retry: time.Second,
@@ -201,7 +201,7 @@ func bereftPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// threeNodes is a plan in which nothing happens yet: a world adds its incidents.
+// threeNodes returns a three-node plan without incidents.
 func threeNodes(seed uint64, length time.Duration) hatest.Plan {
 	return hatest.Plan{
 		Seed: seed, Nodes: 3, Clients: 2, Every: 200 * time.Millisecond, Length: length, SlowDown: 1, Retry: time.Second, Mode: quorum.ModeQuorum,
@@ -210,8 +210,8 @@ func threeNodes(seed uint64, length time.Duration) hatest.Plan {
 	}
 }
 
-// numbPlan freezes the checkpointers of those who take over: what settings they have
-// read is what they have had for a while.
+// numbPlan freezes the standbys' checkpointers before a failover, so that the new primary's
+// checkpointer has outdated settings.
 func numbPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, time.Minute)
 	const at = 20 * time.Second
@@ -223,8 +223,8 @@ func numbPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// hastyPlan lets the one standby that has acknowledged for a while start anew right before
-// an election, and replay slowly what it holds. The other one is behind.
+// hastyPlan restarts the only up-to-date standby just before an election and delays its WAL replay.
+// The other standby lags.
 func hastyPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 90*time.Second)
 	p.Timing = ha.Timing{RemovalDelay: time.Minute}.Defaults()
@@ -239,8 +239,8 @@ func hastyPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// deniedPlan takes the disk of the primary, so that both others are needed, and lets their
-// promotions fail after they have reserved their timeline.
+// deniedPlan destroys the primary's disk, so that both standbys must vote, and makes their
+// promotions fail after they have reserved a timeline.
 func deniedPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 2*time.Minute)
 	const at = 20 * time.Second
@@ -254,9 +254,9 @@ func deniedPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// unsurePlan takes the store from the primary when it has sent the record that a standby,
-// which is to cascade from now on, is no member any more, and before it has heard that this
-// is written. That standby still promises; the other one decides alone now.
+// unsurePlan disconnects the primary from the store while it removes a cascading standby from the
+// quorum, so that the outcome of the write is unknown. The removed standby still gives promises,
+// but the other standby can now win an election alone.
 func unsurePlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 80*time.Second)
 	p.Guard = true
@@ -270,8 +270,8 @@ func unsurePlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// forgottenPlan takes what the agent of the primary remembers, while one of the others is
-// away: of those that are left only one is still recorded.
+// forgottenPlan erases the primary's local state while one standby is down, so that only one
+// running node is still recorded.
 func forgottenPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 80*time.Second)
 	p.Timing = ha.Timing{RemovalDelay: time.Minute}.Defaults()
@@ -284,8 +284,8 @@ func forgottenPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// connectingPlan lets a standby's receiver try to connect to a primary without an agent while
-// an election fences it, and the startup process, which is to end it, stand still.
+// connectingPlan pauses the primary's agent. While the election isolates a standby, that standby's
+// WAL receiver is still connecting, and the startup process that should terminate it is frozen.
 func connectingPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 80*time.Second)
 	p.Timing = ha.Timing{RemovalDelay: time.Minute}.Defaults()
@@ -300,8 +300,8 @@ func connectingPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// outdatedPlan lets a node come back that makes commits wait for one more acknowledgement,
-// while the standbys cannot change their own setting. One of them takes over then.
+// outdatedPlan brings back a node, which raises k, while the standbys cannot update their own
+// synchronous_standby_names. One of them then takes over.
 func outdatedPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 90*time.Second)
 	p.Nodes = 4
@@ -317,8 +317,8 @@ func outdatedPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// undecidedPlan lets one node hand over to the next again and again, over a store of which
-// many replies are lost, and some requests land late.
+// undecidedPlan requests repeated switchovers on a network that loses store replies and applies
+// some writes late.
 func undecidedPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 3*time.Minute)
 	p.Network = hatest.Network{LatencyMin: time.Millisecond, LatencyMax: 20 * time.Millisecond, Tail: time.Second, Loss: 0.1}
@@ -328,8 +328,8 @@ func undecidedPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// unreadyPlan lets a new primary's checkpointer stand still while its first standbys come:
-// until that has read the setting no session waits for them.
+// unreadyPlan freezes a new primary's checkpointer while the first standbys connect. Commits do not
+// wait for standbys until the checkpointer has loaded the setting.
 func unreadyPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 30*time.Second)
 	at := time.Duration(rand.New(rand.NewPCG(seed, 12)).Int64N(int64(200 * time.Millisecond)))
@@ -337,8 +337,8 @@ func unreadyPlan(seed uint64) hatest.Plan {
 	return p
 }
 
-// aheadPlan cuts a busy primary off, and needs its vote when the others have gone on without
-// it: by its position alone it is ahead of them.
+// aheadPlan isolates a busy primary, and later needs its vote after the others have moved to a new
+// timeline. Its LSN is then higher than theirs, although its timeline is older.
 func aheadPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 2*time.Minute)
 	p.Timing = ha.Timing{RemovalDelay: time.Minute}.Defaults()

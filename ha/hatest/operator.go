@@ -16,12 +16,12 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// operatorHost is the name of the machine at which operators sit, for links.
+// operatorHost is the name of the host on which operator commands run.
 const operatorHost = "operator"
 
-// Operate runs a program as an operator would: on a machine of its own, called
-// "operator", with a connection to the store that can be cut like any other.
-// Several can run at once. Env has no Disk, no Peers and no Postgres.
+// Operate runs a program on a separate host named "operator", whose connection to the store can be
+// cut like any other. Several programs can run concurrently. Their Env has no Disk, Peers or
+// Postgres.
 func (w *World) Operate(program Agent) {
 	w.world.operate(program)
 	w.world.Settle()
@@ -36,35 +36,35 @@ func (w *world) operateAs(program func(context.Context, *agent, Env) error) {
 	a.Run(a.runs(func(ctx context.Context, env Env) error { return program(ctx, a, env) }, a.env()))
 }
 
-// desk is what an operator has: the commands, which need the store only, and
-// tools that write into the store whatever one likes.
-type desk struct {
+// console provides an operator's tools: the admin commands, which need only the store, and raw
+// writes to the store.
+type console struct {
 	agent *agent
 	env   Env
 	keys  record.Keys
 	cmd   *admin.Operator
 }
 
-func newDesk(a *agent, env Env, keys record.Keys, timing ha.Timing) (*desk, error) {
+func newConsole(a *agent, env Env, keys record.Keys, timing ha.Timing) (*console, error) {
 	cmd, err := admin.NewOperator(admin.OperatorConfig{
 		Store: env.Store, Keys: keys, Timing: timing, Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &desk{agent: a, env: env, keys: keys, cmd: cmd}, nil
+	return &console{agent: a, env: env, keys: keys, cmd: cmd}, nil
 }
 
-// patienceAtDesk is how long an operator goes on trying.
-const patienceAtDesk = 30 * time.Second
+// operatorTimeout is how long an operator keeps retrying a command.
+const operatorTimeout = 30 * time.Second
 
-// insist gives a command again and again until it is done or refused: what an
-// operator does when it says that the store did not answer.
-func (d *desk) insist(ctx context.Context, command func(context.Context) error) error {
+// retry repeats a command until it succeeds, is refused or exceeds operatorTimeout, as an operator
+// would after a store error.
+func (d *console) retry(ctx context.Context, command func(context.Context) error) error {
 	began := d.env.Clock.Now()
 	for {
 		err := command(ctx)
-		if err == nil || errors.Is(err, admin.ErrRefused) || errors.Is(err, ErrDead) || d.env.Clock.Since(began) > patienceAtDesk {
+		if err == nil || errors.Is(err, admin.ErrRefused) || errors.Is(err, ErrDead) || d.env.Clock.Since(began) > operatorTimeout {
 			return err
 		}
 		if err := timectx.Sleep(ctx, d.env.Clock, 500*time.Millisecond); err != nil {
@@ -73,11 +73,11 @@ func (d *desk) insist(ctx context.Context, command func(context.Context) error) 
 	}
 }
 
-// switchover asks the present primary to hand over to a node, or to the best, and
-// watches it do so.
-func (d *desk) switchover(ctx context.Context, to string) error {
+// switchover requests a switchover to the given node, or to the best candidate if to is empty, and
+// waits for the result.
+func (d *console) switchover(ctx context.Context, to string) error {
 	var id string
-	err := d.insist(ctx, func(ctx context.Context) (err error) {
+	err := d.retry(ctx, func(ctx context.Context) (err error) {
 		id, err = d.cmd.ScheduleSwitchover(ctx, admin.SwitchoverRequest{To: to, By: d.agent.Name})
 		return err
 	})
@@ -87,33 +87,34 @@ func (d *desk) switchover(ctx context.Context, to string) error {
 	ctx, cancel := timectx.With(ctx, d.env.Clock, d.cmd.SwitchoverBound(), "watching a switchover")
 	defer cancel()
 	result, err := d.cmd.AwaitSwitchover(ctx, id, nil)
-	d.env.Logger.Info("switchover watched", "phase", string(result.Phase), "leader", result.Leader, "reason", result.Reason, "error", err)
+	d.env.Logger.Info("switchover result", "phase", string(result.Phase), "leader", result.Leader, "reason", result.Reason, "error", err)
 	return nil
 }
 
-// schedule asks for a switchover that begins after a while, as the operator's clock
-// has it, the leader at that time.
-func (d *desk) schedule(ctx context.Context, to string, in, tolerance time.Duration) error {
+// schedule requests a switchover after a delay, measured on the operator's clock, from whichever
+// node is then the leader.
+func (d *console) schedule(ctx context.Context, to string, in, tolerance time.Duration) error {
 	req := admin.SwitchoverRequest{To: to, By: d.agent.Name, At: d.env.Wall().Add(in), Tolerance: tolerance}
-	return d.insist(ctx, func(ctx context.Context) error {
+	return d.retry(ctx, func(ctx context.Context) error {
 		_, err := d.cmd.ScheduleSwitchover(ctx, req)
 		return err
 	})
 }
 
-// cancel calls a switchover off.
-func (d *desk) cancel(ctx context.Context) error {
-	return d.insist(ctx, func(ctx context.Context) error { return d.cmd.CancelSwitchover(ctx, "", d.agent.Name) })
+// cancel cancels the current switchover.
+func (d *console) cancel(ctx context.Context) error {
+	return d.retry(ctx, func(ctx context.Context) error { return d.cmd.CancelSwitchover(ctx, "", d.agent.Name) })
 }
 
-// errNotOff is what stops an operator who would have to state what is not so.
-var errNotOff = errors.New("not all nodes that are missing are off")
+// errNotOff aborts a failover in which the operator would have to confirm falsely that a node is
+// down.
+var errNotOff = errors.New("a missing node is not powered off")
 
-// failover has a primary elected. Where that may lose commits the operator permits
-// it, if lossy, and if every node of which nothing is heard is off.
-func (d *desk) failover(ctx context.Context, to string, lossy bool, off func(quorum.Member) bool) error {
+// failover forces an election. The operator decides it only if all missing nodes are powered off,
+// and permits data loss only if lossy is true.
+func (d *console) failover(ctx context.Context, to string, lossy bool, off func(quorum.Member) bool) error {
 	req := admin.FailoverRequest{Candidate: to, By: d.agent.Name, AllowLoss: lossy}
-	return d.insist(ctx, func(ctx context.Context) error {
+	return d.retry(ctx, func(ctx context.Context) error {
 		shown, err := d.cmd.PreviewFailover(ctx, req)
 		if err != nil {
 			return err
@@ -124,7 +125,7 @@ func (d *desk) failover(ctx context.Context, to string, lossy bool, off func(quo
 				return err
 			}
 		}
-		now, err := d.cmd.AwaitVotes(ctx, id, patienceAtDesk/2, nil)
+		now, err := d.cmd.AwaitVotes(ctx, id, operatorTimeout/2, nil)
 		if err != nil || now.Leader.Held() {
 			return err
 		}
@@ -140,10 +141,10 @@ func (d *desk) failover(ctx context.Context, to string, lossy bool, off func(quo
 	})
 }
 
-// rebuild writes the records anew, from what the nodes remember, as soon as that is
-// possible. The operator states of those that say nothing that they are off for good, if
-// all of them are; so is the recorded life of a node that speaks for another one.
-func (d *desk) rebuild(ctx context.Context, off func(node string) bool) error {
+// rebuild reconstructs the records from the nodes' local state, retrying until it succeeds. The
+// operator excludes the unresponsive nodes if each of them is permanently down or now has a
+// different incarnation.
+func (d *console) rebuild(ctx context.Context, off func(node string) bool) error {
 	req := admin.RebuildRequest{By: d.agent.Name}
 	for {
 		p, err := d.cmd.ProposeRecords(ctx, req)
@@ -156,16 +157,16 @@ func (d *desk) rebuild(ctx context.Context, off func(node string) bool) error {
 		if err == nil || errors.Is(err, ErrDead) {
 			return err
 		}
-		d.env.Logger.Info("records not rebuilt yet", "error", err)
+		d.env.Logger.Info("could not rebuild records; retrying", "error", err)
 		if err := timectx.Sleep(ctx, d.env.Clock, time.Second); err != nil {
 			return err
 		}
 	}
 }
 
-// maintenance turns it on, or asks for its end.
-func (d *desk) maintenance(ctx context.Context, on bool) error {
-	return d.insist(ctx, func(ctx context.Context) error {
+// maintenance enables maintenance mode or requests its end.
+func (d *console) maintenance(ctx context.Context, on bool) error {
+	return d.retry(ctx, func(ctx context.Context) error {
 		if on {
 			return d.cmd.EnableMaintenance(ctx, d.agent.Name)
 		}
@@ -173,8 +174,8 @@ func (d *desk) maintenance(ctx context.Context, on bool) error {
 	})
 }
 
-// rubbish are records of a switchover as no program should write them.
-var rubbish = map[string]func(now record.Cluster) (phase, value string){
+// invalidSwitchovers generate the invalid switchover records for the "garbage" incident.
+var invalidSwitchovers = map[string]func(now record.Cluster) (phase, value string){
 	"null": func(record.Cluster) (phase, value string) {
 		return "scheduled", `{"hostname": null, "timeline": null, "destination": null}`
 	},
@@ -197,32 +198,32 @@ var rubbish = map[string]func(now record.Cluster) (phase, value string){
 	"empty": func(record.Cluster) (phase, value string) { return "", "" },
 }
 
-// deletedLocks are the locks whose keys an operator may delete. A plan that says
-// "leader" would mean a host.
+// deletedLocks are the locks that the "delete-lock" incident can delete. The leader lock is named
+// "leadership" because "leader" is a placeholder for a host.
 var deletedLocks = map[string]func(record.Keys) string{
 	"leadership": record.Keys.Leader,
 	"manager":    record.Keys.EpochManager,
 	"switchover": record.Keys.SwitchoverLock,
 }
 
-// deleteLock deletes the key of a lock, also one that is held.
-func (d *desk) deleteLock(ctx context.Context, name string) error {
+// deleteLock deletes a lock's key, even if the lock is held.
+func (d *console) deleteLock(ctx context.Context, name string) error {
 	ctx, cancel := timectx.With(ctx, d.env.Clock, 2*time.Second, "deleting a lock")
 	defer cancel()
 	_, err := d.env.Store.Commit(ctx, dcs.Txn{Then: []dcs.Op{{Key: deletedLocks[name](d.keys), Delete: true}}})
 	return err
 }
 
-// garbage writes rubbish over the records of a switchover, whatever they are.
-func (d *desk) garbage(ctx context.Context, kind string) error {
-	return d.insist(ctx, func(ctx context.Context) error {
-		ctx, cancel := timectx.With(ctx, d.env.Clock, 2*time.Second, "writing rubbish")
+// garbage unconditionally overwrites the switchover records with invalid values.
+func (d *console) garbage(ctx context.Context, kind string) error {
+	return d.retry(ctx, func(ctx context.Context) error {
+		ctx, cancel := timectx.With(ctx, d.env.Clock, 2*time.Second, "writing garbage")
 		defer cancel()
 		now, err := ha.ReadRecords(ctx, d.env.Store, d.keys)
 		if err != nil {
 			return err
 		}
-		phase, value := rubbish[kind](now)
+		phase, value := invalidSwitchovers[kind](now)
 		_, err = d.env.Store.Commit(ctx, dcs.Txn{Then: []dcs.Op{
 			{Key: d.keys.SwitchoverState(), Value: []byte(phase)},
 			{Key: d.keys.SwitchoverMaster(), Value: []byte(value)},

@@ -12,101 +12,102 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// The rules that an oracle can find broken. They read the model and the store,
-// never the agents.
+// The rules that the oracles enforce. Oracles inspect the model and the store, never the agents.
+// Mutant patches refer to these names.
 const (
-	ruleLost     = "acknowledged commit lost"
-	ruleLatent   = "acknowledged commit on too few of D"
-	ruleWriters  = "two nodes gain acknowledgements"
-	ruleTimeline = "timeline used twice"
-	ruleElection = "leadership without an election"
-	ruleGuard    = "unguarded write"
-	ruleOutlives = "primary outlives its lease"
-	ruleLiveness = "liveness"
-	rulePromoted = "promotion without leadership"
-	ruleHandover = "handover that is not complete"
-	rulePromise  = "promise broken"
-	ruleQuiet    = "change of roles in maintenance"
-	ruleLoss     = "loss that is not published"
-	ruleOnlyCopy = "only copy destroyed"
-	ruleNamesake = "second agent of a name acts"
+	ruleLost        = "acknowledged commit lost"
+	ruleLatent      = "acknowledged commit on too few of D"
+	ruleWriters     = "two nodes gain acknowledgements"
+	ruleTimeline    = "timeline used twice"
+	ruleElection    = "leadership without an election"
+	ruleGuard       = "unguarded write"
+	ruleOutlives    = "primary outlives its lease"
+	ruleLiveness    = "liveness"
+	rulePromoted    = "promotion without leadership"
+	ruleHandover    = "handover that is not complete"
+	rulePromise     = "promise broken"
+	ruleMaintenance = "change of roles in maintenance"
+	ruleLoss        = "loss that is not published"
+	ruleOnlyCopy    = "only copy destroyed"
+	ruleDuplicate   = "second agent of a name acts"
 
 	ruleExpectation = "expectation"
 )
 
-// oracle looks after every event whether the invariants hold.
+// oracle checks the invariants after every event.
 type oracle struct {
 	sim      *simulation
-	keys     []string // protected
+	keys     []string // keys that require conditional writes
 	byLeader []string
-	read     []string // keys of the records that are looked at
-	votes    string   // what the keys of votes begin with
+	read     []string // keys of the records that the oracles use
+	votes    string   // key prefix of the votes
 
 	acked    []pgtest.Commit
-	careless []pgtest.Commit // were acknowledged to who has lowered synchronous_commit
-	top      pgtest.Commit   // the newest acknowledged commit of the newest timeline
+	careless []pgtest.Commit // acknowledged commits that the guarantee does not cover
+	top      pgtest.Commit   // the last acknowledged commit on the newest timeline
 	promoted map[pg.Timeline]string
-	reserved map[pg.Timeline]quorum.Mode // the mode in which each timeline was reserved
-	// reservedBy is who has reserved it, which a store that is restored may have forgotten.
-	reservedBy map[pg.Timeline]string
-	primary    string        // that was promoted last
-	life       quorum.Member // of its data then
-	newest     pg.Timeline
-	whole      pg.Timeline              // all of acked was on its primary
-	dirty      bool                     // something has happened on which latent loss depends
-	rows       map[string]pgtest.Commit // under way, by session
-	well       time.Duration
-	looked     time.Duration
+	reserved map[pg.Timeline]quorum.Mode // the replication mode when each timeline was reserved
+	// reservedBy maps each timeline to the node that reserved it. A restored store may have lost
+	// that information.
+	reservedBy   map[pg.Timeline]string
+	primary      string        // the most recently promoted node
+	life         quorum.Member // its incarnation at that time
+	newest       pg.Timeline
+	whole        pg.Timeline              // the last timeline whose primary was checked against acked
+	dirty        bool                     // whether check must run again
+	rows         map[string]pgtest.Commit // commits in progress, by session
+	healthySince time.Duration
+	lastPoll     time.Duration
 
-	recorded quorum.Config // that there was last: a store that was emptied has forgotten it
-	version  uint64        // the highest of the recorded quorum that there ever was
-	taken    uint64        // the newest term that was ever taken
-	promises []promiseGiven
-	quiet    map[string]bool   // nodes that have said that they keep to the maintenance
-	gates    map[string]uint64 // the server, by its generation, of each node that has admitted clients
-	seen     map[string]bool   // commits that clients have seen, and that were not acknowledged, by id
+	recorded  quorum.Config // the last quorum record; survives a wipe of the store
+	version   uint64        // the highest version that the quorum record ever had
+	taken     uint64        // the highest term in which a node became leader
+	promises  []promiseGiven
+	confirmed map[string]bool   // nodes that have confirmed maintenance mode
+	gates     map[string]uint64 // by node, the server generation that last opened client access
+	seen      map[string]bool   // IDs of unacknowledged commits that became visible to clients
 
-	came map[string]time.Duration // when the record of a name that is there was written first
-	left map[string]time.Duration // when the record of a name has vanished; looked at where there are namesakes
-	heir map[string]bool          // whether a second agent has written the record of a name last
+	appeared map[string]time.Duration // when each existing member record was created
+	left     map[string]time.Duration // when each member record was deleted; only tracked with duplicates
+	tookName map[string]bool          // whether a duplicate node was the last to write each member record
 
 	elections map[uint64]electionFacts            // by term
 	erased    map[pgtest.RecordID][]quorum.Member // the copies from which a disk fault removed each WAL record
 	stale     map[string]bool                     // commits acknowledged by the leader of a restored store, by ID
 
-	// For expectations.
-	lastAck     time.Duration // zero: there was none
-	silence     time.Duration // the longest time without one
-	silentTill  time.Duration
-	copied      map[string]bool // has had its first copy
-	vain        map[string]vain // of a node that has resumed leadership when its server had ended
-	rebuilds    int
-	counts      map[tally]int            // what else expectations ask for
-	byHand      map[string]bool          // was promoted past its agent, and has not been started again since
-	byCopy      map[string]bool          // has become leader by an older copy of the store, see unelected
-	impostors   map[string]int           // how many tools acknowledge commits of a server in the place of members
-	emptied     map[string]bool          // servers whose setting was emptied by hand
-	clean       string                   // has handed over, and there was no trouble before and since
-	freed       map[string]time.Duration // when members were last freed of their promises to a term
-	deposed     time.Duration            // when members last deposed a leader that they missed
-	troubles    int                      // that last
-	lastTrouble time.Duration            // when one last began or ended
-	promotedAt  time.Duration            // when the last promotion ended
+	// State for expectations.
+	lastAck       time.Duration // time of the last acknowledgment, or zero
+	longestOutage time.Duration // longest interval between acknowledgments
+	outageEnd     time.Duration
+	copied        map[string]bool        // nodes that have received their initial data
+	staleResume   map[string]staleResume // nodes that resumed leadership after their server had stopped
+	rebuilds      int
+	counts        map[tally]int            // other counters for expectations
+	byHand        map[string]bool          // nodes that were promoted manually and not restarted since
+	staleLeader   map[string]bool          // nodes that became leader under a stale store; see unelected
+	impostors     map[string]int           // by server, the number of receivers that impersonate members
+	emptied       map[string]bool          // servers whose synchronous_standby_names was cleared manually
+	clean         string                   // the node that handed over, if no fault occurred around that time
+	freed         map[string]time.Duration // when each member was released from its promise for a term
+	deposed       time.Duration            // when a fast failover last deposed a leader
+	faults        int                      // number of active faults
+	lastFault     time.Duration            // when a fault last started or ended
+	promotedAt    time.Duration            // when the last promotion finished
 }
 
-// vain is leadership resumed with a server that had ended, by one run of the agent.
-type vain struct {
+// staleResume identifies an agent process that resumed leadership although its server had stopped.
+type staleResume struct {
 	timeline pg.Timeline
 	life     int
 }
 
 func (o *oracle) init(s *simulation) {
-	o.sim, o.well, o.looked = s, -1, -1
+	o.sim, o.healthySince, o.lastPoll = s, -1, -1
 	o.promoted, o.reserved, o.rows = map[pg.Timeline]string{}, map[pg.Timeline]quorum.Mode{}, map[string]pgtest.Commit{}
-	o.quiet, o.copied, o.vain = map[string]bool{}, map[string]bool{}, map[string]vain{}
-	o.counts, o.byHand, o.byCopy = map[tally]int{}, map[string]bool{}, map[string]bool{}
-	o.came, o.freed = map[string]time.Duration{}, map[string]time.Duration{}
-	o.left, o.heir, o.reservedBy = map[string]time.Duration{}, map[string]bool{}, map[pg.Timeline]string{}
+	o.confirmed, o.copied, o.staleResume = map[string]bool{}, map[string]bool{}, map[string]staleResume{}
+	o.counts, o.byHand, o.staleLeader = map[tally]int{}, map[string]bool{}, map[string]bool{}
+	o.appeared, o.freed = map[string]time.Duration{}, map[string]time.Duration{}
+	o.left, o.tookName, o.reservedBy = map[string]time.Duration{}, map[string]bool{}, map[pg.Timeline]string{}
 	o.impostors, o.emptied = map[string]int{}, map[string]bool{}
 	o.gates, o.seen = map[string]uint64{}, map[string]bool{}
 	o.elections, o.erased, o.stale = map[uint64]electionFacts{}, map[pgtest.RecordID][]quorum.Member{}, map[string]bool{}
@@ -125,10 +126,10 @@ func (o *oracle) useKeys() {
 	o.votes = s.keys.Prefix() + "election/"
 }
 
-// fired is told of every event of a server, after it.
+// fired is called after every server event.
 func (o *oracle) fired(e pgtest.Event) {
 	switch e.Action {
-	case "receive": // may overwrite what no node has read
+	case "receive": // can overwrite WAL that no other node has received
 		o.dirty = true
 	case "acknowledge":
 		o.dirty = true
@@ -138,83 +139,83 @@ func (o *oracle) fired(e pgtest.Event) {
 		}
 	case "writable":
 		o.becamePrimary(e.Node)
-		o.opens(e.Node)
-	case "end of local WAL": // of a start as a primary
+		o.gateOpened(e.Node)
+	case "end of local WAL": // the server may be starting as a primary
 		if o.sim.servers.cluster.Server(e.Node).Writable {
 			o.becamePrimary(e.Node)
-			o.opens(e.Node)
+			o.gateOpened(e.Node)
 		}
 	case "reload":
 		if e.Process == "postmaster" {
-			o.opens(e.Node)
+			o.gateOpened(e.Node)
 		}
 	}
 }
 
-// acknowledged: each node that has become primary in the meantime has it, too, or has had it
-// until its disk was lost. A paused primary may release what it had gathered before the
-// others were fenced.
+// acknowledged records an acknowledged commit. If a newer primary exists, it must have the commit
+// too, unless its disk was lost since. This case arises when a paused primary resumes and confirms
+// commits that it had replicated before the standbys were isolated.
 func (o *oracle) acknowledged(row pgtest.Commit) {
 	s := o.sim
-	if !promised(row) || o.meddled(row) {
+	if !promised(row) || o.bypassedQuorum(row) {
 		s.world.Reach(markCareless)
 		o.careless = append(o.careless, row)
 		return
 	}
-	o.heard()
+	o.trackOutage()
 	o.counts[tally{"ack", row.Node}]++
 	if o.newest > row.Timeline && o.endedAsync(row.Timeline) && !s.guarded(s.world.host(row.Node)) {
 		s.world.Reach(markTwoWriters)
-		return // the former primary was not stopped in time
+		return // permitted in async mode: nothing stopped the old primary in time
 	}
 	if o.forks(row) {
 		return
 	}
 	o.acked = append(o.acked, row)
-	o.rise(row)
+	o.updateTop(row)
 	if o.primary != "" && o.newest > row.Timeline && !s.destroyed[o.life] && !s.servers.cluster.Contains(o.primary, row) {
-		s.violatef(ruleWriters, "%s acknowledged %s (%s), and %s is primary of timeline %d without it",
-			row.Node, row.ID, lsnOf(row), o.primary, o.newest)
+		s.violatef(ruleWriters, "%s acknowledged %s (%s), but %s is the primary of timeline %d and lacks it",
+			row.Node, row.ID, positionOf(row), o.primary, o.newest)
 	}
 }
 
-// meddled reports whether a commit was acknowledged because of what a person or a tool has done past the agents: it may be on
-// too few nodes.
-func (o *oracle) meddled(row pgtest.Commit) bool {
+// bypassedQuorum reports whether a commit may have been acknowledged because of an impostor or a
+// manually cleared setting. Such a commit can be on too few nodes.
+func (o *oracle) bypassedQuorum(row pgtest.Commit) bool {
 	if o.impostors[row.Node] > 0 || !o.emptied[row.Node] {
 		return o.impostors[row.Node] > 0
 	}
-	now, err := o.sim.servers.cluster.Commit(row.ID) // it has meanwhile what the commit was released by
+	now, err := o.sim.servers.cluster.Commit(row.ID) // reload the commit to see which standbys released it
 	return err == nil && len(now.Released) == 0
 }
 
-// rise keeps the newest acknowledged commit.
-func (o *oracle) rise(row pgtest.Commit) {
+// updateTop tracks the newest acknowledged commit.
+func (o *oracle) updateTop(row pgtest.Commit) {
 	if row.Timeline > o.top.Timeline || (row.Timeline == o.top.Timeline && row.End > o.top.End) {
 		o.top = row
 	}
 }
 
-// becamePrimary: a new primary has everything that was ever acknowledged, and a
-// timeline that no other primary has had.
+// becamePrimary checks that a new primary has every acknowledged commit and uses a timeline that no
+// other primary has used.
 func (o *oracle) becamePrimary(node string) {
 	s := o.sim
 	server := s.servers.cluster.Server(node)
 	t := server.Held.Timeline
 	if o.unelected(node) {
-		s.world.Reach("a server was promoted by hand")
+		s.world.Reach("server promoted manually")
 		return
 	}
-	if v, ok := o.vain[node]; ok && v.timeline == t && v.life != s.world.host(node).Lives {
-		s.violatef(ruleElection, "%s is primary of timeline %d again without an election, and had ended before it resumed leadership", node, t)
+	if v, ok := o.staleResume[node]; ok && v.timeline == t && v.life != s.world.host(node).Lives {
+		s.violatef(ruleElection, "%s restarted as primary of timeline %d without an election, although its server had stopped before it resumed leadership", node, t)
 	}
 	if other, used := o.promoted[t]; used && other != node {
-		s.violatef(ruleTimeline, "%s is primary of timeline %d, and %s was, too", node, t, other)
+		s.violatef(ruleTimeline, "%s is primary of timeline %d, which %s has already used", node, t, other)
 	}
 	if _, again := o.promoted[t]; !again {
 		if len(o.promoted) > 0 {
 			s.result.Failovers++
-			o.inMaintenance(node, "is promoted")
+			o.forbidInMaintenance(node, "was promoted")
 		}
 		o.mayPromote(node, t)
 	} else {
@@ -222,21 +223,21 @@ func (o *oracle) becamePrimary(node string) {
 	}
 	o.promoted[t] = node
 	if t < o.newest {
-		return // a promotion of an older term has come to its end; it can acknowledge nothing
+		return // a late promotion from an older term, which cannot acknowledge commits
 	}
 	if t > o.newest && o.newest > 0 {
-		s.visitsPromotion(node, t)
+		s.markPromotion(node, t)
 	} else {
 		s.world.ReachIf(t == o.newest, markRestart)
 	}
 	o.newest, o.primary, o.life = t, node, s.member(node)
-	o.hasAll(node)
+	o.checkAllPresent(node)
 	o.whole = t
 }
 
-// hasAll: what a primary lacks of what was acknowledged was lost by an election in
-// mode async, which has said that it may be: see lost.
-func (o *oracle) hasAll(node string) {
+// checkAllPresent checks that a primary has all acknowledged commits. It passes each missing commit
+// to lost, which decides whether the loss is permitted.
+func (o *oracle) checkAllPresent(node string) {
 	s := o.sim
 	missing := func(row pgtest.Commit) bool { return !s.servers.cluster.Contains(node, row) }
 	before := len(o.careless)
@@ -253,12 +254,12 @@ func (o *oracle) hasAll(node string) {
 			continue
 		}
 		kept = append(kept, row)
-		o.rise(row)
+		o.updateTop(row)
 	}
 	o.acked = kept
 }
 
-// mayPromote: the history says that this node has reserved the timeline.
+// mayPromote checks that the node reserved the timeline in the history record.
 func (o *oracle) mayPromote(node string, t pg.Timeline) {
 	if t == 1 {
 		return
@@ -274,7 +275,7 @@ func (o *oracle) recordsChanged() {
 		o.recorded, o.version = recorded.Config, max(o.version, recorded.Version)
 	}
 	if o.sim.records.Maintenance.Mode.Value != record.MaintenanceOn {
-		clear(o.quiet) // the node that is to confirm its end keeps to it no longer, and others may begin another one
+		clear(o.confirmed) // nodes may now leave maintenance mode, and must confirm it again next time
 	}
 	seen := map[pg.Timeline]bool{}
 	for _, term := range o.sim.records.History.Value {
@@ -284,52 +285,51 @@ func (o *oracle) recordsChanged() {
 		seen[term.Timeline] = true
 		if _, known := o.reserved[term.Timeline]; !known {
 			o.reservedBy[term.Timeline] = term.Primary
-			o.reserved[term.Timeline] = o.sim.records.Quorum.Value.Mode // which a new leader leaves as it is
+			o.reserved[term.Timeline] = o.sim.records.Quorum.Value.Mode // a new leader does not change the mode when it takes over
 		}
 	}
 }
 
-// committed looks at every transaction that the store has carried out.
+// committed checks every transaction that the store applies.
 func (o *oracle) committed(host string, txn dcs.Txn) {
 	if host == spareHost {
-		o.underName(txn)
+		o.checkDuplicateWrite(txn)
 	}
 	for _, op := range txn.Then {
 		if op.Key == o.sim.keys.Quorum() {
 			o.recordsRebuilt(host, op, txn)
 		}
 		if name, ok := strings.CutPrefix(op.Key, o.sim.keys.Member("")); ok && host != spareHost {
-			delete(o.heir, name)
+			delete(o.tookName, name)
 		}
 		if slices.Contains(o.keys, op.Key) && !guards(txn, op.Key) && host != operatorHost {
-			o.sim.violatef(ruleGuard, "%s wrote %s whatever it was", host, op.Key)
+			o.sim.violatef(ruleGuard, "%s wrote %s unconditionally", host, op.Key)
 		}
 		if slices.Contains(o.byLeader, op.Key) && !guards(txn, o.sim.keys.Leader()) {
-			o.sim.violatef(ruleGuard, "%s wrote %s without the guard of the leader lock", host, op.Key)
+			o.sim.violatef(ruleGuard, "%s wrote %s without a condition on the leader lock", host, op.Key)
 		}
 		switch {
 		case op.Key == o.sim.keys.Leader() && !op.Delete:
-			o.tookOffice(host, txn)
+			o.checkLeaderAcquired(host, txn)
 		case op.Key == o.sim.keys.FailoverState():
 			o.election(host, op.Value)
 		}
 	}
 }
 
-// recordsRebuilt: a store that was emptied or restored is worth believing again when all its
-// records are written anew, or a quorum above every one that there ever was by who has seen
-// that. Besides an operator only the node may do that which is the primary by it. Whether it
-// is enough to go by, check says.
+// recordsRebuilt detects that a wiped or restored store has become trustworthy again. That happens
+// when all records are rewritten, or when a node that knows the store is stale writes a quorum
+// record with a higher version than ever before. Only an operator or the primary named in the new
+// record may do this. The method check verifies that the new record is safe.
 func (o *oracle) recordsRebuilt(host string, op dcs.Op, txn dcs.Txn) {
 	s := o.sim
 	all := slices.ContainsFunc(txn.Then, func(other dcs.Op) bool { return other.Key == s.keys.Initialize() })
 	next, err := record.Decode[record.Quorum](op.Key, op.Value)
-	if !s.disbelieved || err != nil || !all && (next.Version <= o.version || s.believes(host)) {
+	if !s.staleStore || err != nil || !all && (next.Version <= o.version || s.trustsStore(host)) {
 		return
 	}
-	s.disbelieved = false
-	// A timeline that was reserved last in what was lost, and that no server has begun, is free
-	// again.
+	s.staleStore = false
+	// A timeline whose reservation was lost, and that no server has reached, can be reserved again.
 	newest := pg.Timeline(0)
 	for _, h := range s.world.machines() {
 		newest = max(newest, s.servers.cluster.Server(h.name).Held.Timeline)
@@ -340,21 +340,21 @@ func (o *oracle) recordsRebuilt(host string, op dcs.Op, txn dcs.Txn) {
 			delete(o.reservedBy, t)
 		}
 	}
-	o.forgetVain(txn)
+	o.releaseUnusedTimelines(txn)
 	if host == operatorHost {
 		s.world.Reach(markRebuilt)
 		return
 	}
 	s.world.Reach(markRewritten)
 	if next.Primary.Node != host {
-		s.violatef(ruleElection, "%s writes the records anew, and %s is the primary by them", host, next.Primary)
+		s.violatef(ruleElection, "%s rebuilt the records, but they name %s as the primary", host, next.Primary)
 	}
 }
 
-// forgetVain: an operator may have let a node lead without the others, who did not know of it
-// when they wrote the records anew. Where nothing was acknowledged on its timeline, that
-// number is free again: the node has to give up what it has made of it.
-func (o *oracle) forgetVain(txn dcs.Txn) {
+// releaseUnusedTimelines frees the timelines that are missing from the rebuilt history and have no
+// acknowledged commits. An operator may have promoted a node without the knowledge of the nodes
+// that rebuilt the records. That node must discard its timeline.
+func (o *oracle) releaseUnusedTimelines(txn dcs.Txn) {
 	for _, op := range txn.Then {
 		if op.Key != o.sim.keys.History() {
 			continue
@@ -375,16 +375,16 @@ func (o *oracle) forgetVain(txn dcs.Txn) {
 	}
 }
 
-// check is the oracle of latent loss: whatever election the record permits now
-// finds everything that was acknowledged.
+// check detects latent loss. Every election that the current quorum record permits must find all
+// acknowledged commits.
 func (o *oracle) check() {
 	if !o.dirty {
 		return
 	}
 	o.dirty = false
 	s := o.sim
-	if s.disbelieved {
-		return // no node counts on what it says
+	if s.staleStore {
+		return // no node relies on the quorum record
 	}
 	recorded := s.records.Quorum.Value
 	if o.top.Node == "" || o.stale[o.top.ID] || recorded.Version == 0 || recorded.Mode == quorum.ModeAsync {
@@ -402,12 +402,12 @@ func (o *oracle) check() {
 		count(m)
 	}
 	if holders < recorded.K+1 && !slices.ContainsFunc(s.records.History.Value, func(t record.Term) bool { return s.decidesLoss(t, o.top) }) {
-		s.violatef(o.ruleOf(o.top, ruleLatent), "%s (%s), acknowledged by %s, is on %d of %v, the record counts on %d",
-			o.top.ID, lsnOf(o.top), o.top.Node, holders, recorded.D(), recorded.K+1)
+		s.violatef(o.ruleOf(o.top, ruleLatent), "%s (%s), acknowledged by %s, is on %d of %v, but the quorum record requires %d",
+			o.top.ID, positionOf(o.top), o.top.Node, holders, recorded.D(), recorded.K+1)
 	}
 }
 
-// final is the last look: the primary has everything.
+// final checks at the end of the run that the primary has all acknowledged commits.
 func (o *oracle) final() {
-	o.hasAll(o.sim.records.Quorum.Value.Primary.Node)
+	o.checkAllPresent(o.sim.records.Quorum.Value.Primary.Node)
 }

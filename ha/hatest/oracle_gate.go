@@ -2,14 +2,14 @@ package hatest
 
 import "github.com/pghad/pghad/pg/pgtest"
 
-// ruleGate: what clients see on a primary stays. A server that ends and comes back
-// shows every commit that it had flushed, also those that no standby has
-// acknowledged (P3). So the gate opens when the quorum holds them.
+// ruleGate requires that a commit is never lost once it was visible to clients on a primary. After
+// a restart, PostgreSQL shows every locally flushed commit, including those that no standby has
+// acknowledged. Client access must therefore stay closed until the quorum has them.
 const ruleGate = "visible commit lost"
 
-// opens is told when a server may have begun to admit clients as a primary: what it
-// shows them from then on counts as acknowledged, by the name of a rule of its own.
-func (o *oracle) opens(node string) {
+// gateOpened is called when a primary may have started to accept connections. All commits that are
+// visible on it then count as acknowledged, and losing one violates ruleGate.
+func (o *oracle) gateOpened(node string) {
 	s := o.sim
 	server := s.servers.cluster.Server(node)
 	if !serves(server) || o.gates[node] == server.Generation || o.unelected(node) {
@@ -17,7 +17,7 @@ func (o *oracle) opens(node string) {
 	}
 	o.gates[node] = server.Generation
 	if server.Held.Timeline < o.newest {
-		return // a primary of an older term: what it shows is old
+		return // a deposed primary, whose reads are stale anyway
 	}
 	known := map[string]bool{}
 	for _, row := range o.acked {
@@ -29,18 +29,19 @@ func (o *oracle) opens(node string) {
 		}
 		known[row.ID], o.seen[row.ID] = true, true
 		o.acked = append(o.acked, row)
-		o.rise(row)
+		o.updateTop(row)
 		o.dirty = true
 	}
 }
 
-// opensByHand is told when an operator admits clients to a server without asking the
-// quorum: what those see may vanish, and that is no violation.
-func (o *oracle) opensByHand(node string) {
+// gateOpenedManually is called when an operator opens client access without waiting for the quorum.
+// Losing the commits that this exposes is not a violation.
+func (o *oracle) gateOpenedManually(node string) {
 	o.gates[node] = o.sim.servers.cluster.Server(node).Generation
 }
 
-// ruleOf is the rule that is broken where a commit is lost, or nearly so.
+// ruleOf returns ruleGate for a commit that was visible but never acknowledged, and otherwise the
+// given rule.
 func (o *oracle) ruleOf(row pgtest.Commit, acknowledged string) string {
 	if o.seen[row.ID] {
 		return ruleGate

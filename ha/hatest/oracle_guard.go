@@ -9,9 +9,8 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// endedAsync reports whether the next timeline after t was reserved while mode async
-// was recorded. Then nothing but leases and guards kept the primary of t from taking
-// writes beside its successor, and that may lack some.
+// endedAsync reports whether the timeline after t was reserved in async mode. In that mode only
+// leases and guards prevent two writable primaries, and the successor may lack commits.
 func (o *oracle) endedAsync(t pg.Timeline) bool {
 	next := pg.Timeline(0)
 	for reserved := range o.reserved {
@@ -22,17 +21,18 @@ func (o *oracle) endedAsync(t pg.Timeline) bool {
 	return o.reserved[next] == quorum.ModeAsync
 }
 
-// guarded reports whether the guard of a host can be expected to have stopped its
-// server by now, if its deadline has passed. A machine that stood still needs a
-// moment.
+// guarded reports whether a host's guard can be expected to have stopped its server if the deadline
+// has passed. A host or guard that was just resumed needs up to guardDelay.
 func (s *simulation) guarded(h *host) bool {
 	now := s.world.Now()
 	return h.guard != nil && !h.Halted && now > h.Thawed+guardDelay && h.guard.paused == 0 && now > h.guard.thawed+guardDelay &&
-		h.rates == 0 && now >= h.steady && now >= h.robbed
+		h.rates == 0 && now >= h.clockOKAt && now >= h.revokedUntil
 }
 
-// decidesLoss reports whether an operator has decided in a term that a commit may be lost: by an election, or by recording a copy
-// in place of all others. That may be on an older timeline than the commit, which no later term has begun then.
+// decidesLoss reports whether an operator accepted the loss of a commit in the given term, either
+// by forcing an election or by recording one copy in place of all others. In the second case the
+// copy may be on an older timeline than the commit, provided that no later term started the
+// commit's timeline.
 func (s *simulation) decidesLoss(term record.Term, row pgtest.Commit) bool {
 	if term.Loss == nil || term.Cause != record.CauseOperator {
 		return false
@@ -42,5 +42,5 @@ func (s *simulation) decidesLoss(term record.Term, row pgtest.Commit) bool {
 	})
 }
 
-// stopped is told when a guard stops a server: in maintenance none does.
-func (o *oracle) stopped(h *host) { o.inMaintenance(h.name, "is stopped by its guard") }
+// stopped is called when a guard stops a server, which must not happen in maintenance mode.
+func (o *oracle) stopped(h *host) { o.forbidInMaintenance(h.name, "was stopped by its guard") }

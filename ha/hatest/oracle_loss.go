@@ -44,13 +44,13 @@ func (o *oracle) recordElection(host string, state record.FailoverState) {
 	facts := electionFacts{opened: o.elections[state.ID].opened, async: s.records.Quorum.Value.Mode == quorum.ModeAsync}
 	// The host measures the timeout with its own clock, which may drift or be faulty.
 	h, timeout := s.world.host(host), time.Duration(state.Deadline)
-	facts.waited = now-facts.opened >= timeout-timeout/100 || h.rates > 0 || now < h.steady
+	facts.waited = now-facts.opened >= timeout-timeout/100 || h.rates > 0 || now < h.clockOKAt
 	votes := s.records.ValidVotes()
 	for _, m := range s.records.Quorum.Value.D() {
 		if n := slices.IndexFunc(votes, func(v record.Vote) bool { return v.Member == m }); n >= 0 {
 			facts.voters = append(facts.voters, m)
 			facts.doubtful = facts.doubtful || !votes[n].Whole
-		} else if !s.world.host(m.Node).Alive() || o.troubles > 0 || o.lastTrouble > facts.opened {
+		} else if !s.world.host(m.Node).Alive() || o.faults > 0 || o.lastFault > facts.opened {
 			facts.away = append(facts.away, m)
 		}
 	}
@@ -110,7 +110,7 @@ func (o *oracle) lost(node string, row pgtest.Commit) {
 			return
 		}
 	}
-	s.violatef(o.ruleOf(row, rule), "%s is primary without %s (%s), which %s acknowledged", node, row.ID, lsnOf(row), row.Node)
+	s.violatef(o.ruleOf(row, rule), "%s is primary without %s (%s), which %s acknowledged", node, row.ID, positionOf(row), row.Node)
 }
 
 // lostByDisk reports whether a disk fault erased the commit on a node that cast a vote, while a
@@ -124,7 +124,7 @@ func (o *oracle) lostByDisk(facts electionFacts, row pgtest.Commit) bool {
 // under the records of a restored store and has diverged from the acknowledged history.
 func (o *oracle) forks(row pgtest.Commit) bool {
 	s, cluster := o.sim, o.sim.servers.cluster
-	if o.byCopy[row.Node] && s.disbelieved {
+	if o.staleLeader[row.Node] && s.staleStore {
 		o.stale[row.ID] = true
 	}
 	if len(o.stale) == 0 {

@@ -10,44 +10,44 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// keptTo looks who has said that it keeps to the maintenance.
-func (o *oracle) keptTo(changed []string) {
+// trackMaintenance records which nodes have confirmed maintenance mode.
+func (o *oracle) trackMaintenance(changed []string) {
 	s := o.sim
 	if s.records.Maintenance.Mode.Value != record.MaintenanceOn {
 		return
 	}
 	for _, h := range s.world.machines() {
 		key := s.keys.Member(h.name)
-		if o.quiet[h.name] || !slices.Contains(changed, key) {
+		if o.confirmed[h.name] || !slices.Contains(changed, key) {
 			continue
 		}
 		kv, err := s.world.Store().Get(context.Background(), key)
 		if err != nil {
 			continue
 		}
-		if said, err := record.Decode[record.Member](key, kv.Value); err == nil && said.Maintenance && cmp.Or(said.Place, h.name) == h.name {
-			o.quiet[h.name] = true
+		if published, err := record.Decode[record.Member](key, kv.Value); err == nil && published.Maintenance && cmp.Or(published.Place, h.name) == h.name {
+			o.confirmed[h.name] = true
 		}
 	}
 }
 
-// isQuiet reports whether maintenance is on, and every node keeps to it.
-func (o *oracle) isQuiet() bool {
-	return o.sim.records.Maintenance.Mode.Value == record.MaintenanceOn && len(o.quiet) == len(o.sim.world.machines())
+// maintenanceConfirmed reports whether maintenance mode is on and all nodes have confirmed it.
+func (o *oracle) maintenanceConfirmed() bool {
+	return o.sim.records.Maintenance.Mode.Value == record.MaintenanceOn && len(o.confirmed) == len(o.sim.world.machines())
 }
 
-// inMaintenance is told of changes of roles.
-func (o *oracle) inMaintenance(host, what string) {
-	if o.isQuiet() {
-		o.sim.violatef(ruleQuiet, "%s %s", host, what)
+// forbidInMaintenance reports an action as a violation if all nodes are in maintenance mode.
+func (o *oracle) forbidInMaintenance(host, what string) {
+	if o.maintenanceConfirmed() {
+		o.sim.violatef(ruleMaintenance, "%s %s", host, what)
 	}
 }
 
-// acted is told of what is done to servers: in maintenance no agent starts or
-// stops one, except that a primary of an earlier term is stopped.
-func (o *oracle) acted(a *agent, h *host, effect string) {
+// checkEffect is called before each operation on a server. In maintenance mode an agent must not
+// start or stop a server, except to stop a deposed primary.
+func (o *oracle) checkEffect(a *agent, h *host, effect string) {
 	if strings.HasPrefix(effect, "beside/") {
-		o.ofTwo(h, effect)
+		o.checkSideBySide(h, effect)
 	}
 	starts := strings.HasPrefix(effect, "start/launch") || strings.HasPrefix(effect, "promote/signal")
 	if effect == "start/launch" {
@@ -55,7 +55,7 @@ func (o *oracle) acted(a *agent, h *host, effect string) {
 		delete(o.byHand, h.name)
 	}
 	if effect == "gate/open" && a.host.name == operatorHost {
-		o.gates[h.name] = o.sim.servers.cluster.Server(h.name).Generation // what it shows is the operator's doing
+		o.gates[h.name] = o.sim.servers.cluster.Server(h.name).Generation // the operator is responsible for what becomes visible
 	}
 	stops := strings.HasPrefix(effect, "stop/signal") || strings.HasPrefix(effect, "stop/kill") || strings.HasPrefix(effect, "yield/signal")
 	if !starts && !stops || a.host.name == operatorHost {
@@ -64,11 +64,11 @@ func (o *oracle) acted(a *agent, h *host, effect string) {
 	s := o.sim
 	server := s.servers.cluster.Server(h.name)
 	if effect != "start/launch" && (server.Process == pg.ProcessStopped || server.Process == pg.ProcessCrashed) {
-		return // a signal that came when the server had ended
+		return // the server had already exited
 	}
 	deposed := s.records.Quorum.Value.Primary != s.member(h.name) && (server.Writable || server.Process == pg.ProcessStopping)
 	if stops && deposed {
 		return
 	}
-	o.inMaintenance(h.name, "does "+effect)
+	o.forbidInMaintenance(h.name, "performed "+effect)
 }

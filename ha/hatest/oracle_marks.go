@@ -9,13 +9,13 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// visits marks what has become of the records.
-func (s *simulation) visits(before, now record.Cluster) {
+// markRecordChanges records the coverage marks for a change of the records.
+func (s *simulation) markRecordChanges(before, now record.Cluster) {
 	w := s.world
 	if before.Quorum.Value.Version == 0 {
 		return
 	}
-	s.visitsElection(before, now)
+	s.markElectionChanges(before, now)
 	if phase, was := now.SwitchoverState.Value, before.SwitchoverState.Value; phase != was {
 		w.ReachIf(phase == record.SwitchoverDone, markSwitchDone)
 		w.ReachIf(phase == record.SwitchoverFailed, markSwitchFailed+string(was))
@@ -33,7 +33,7 @@ func (s *simulation) visits(before, now record.Cluster) {
 	}
 }
 
-func (s *simulation) visitsElection(before, now record.Cluster) {
+func (s *simulation) markElectionChanges(before, now record.Cluster) {
 	w := s.world
 	if before.Leader.Held() && !now.Leader.Held() {
 		server := s.servers.cluster.Server(before.Leader.Holder)
@@ -53,8 +53,8 @@ func (s *simulation) visitsElection(before, now record.Cluster) {
 	w.ReachIf(is.Phase == record.PhaseWon && is.Handover == nil, markWinner)
 }
 
-// visitsPromotion marks what a new primary finds.
-func (s *simulation) visitsPromotion(node string, t pg.Timeline) {
+// markPromotion records the coverage marks for a promotion.
+func (s *simulation) markPromotion(node string, t pg.Timeline) {
 	w, o := s.world, &s.oracle
 	w.ReachIf(o.promotedAt > 0 && w.Now()-o.promotedAt < s.timing.TTL, markSecondTerm)
 	o.promotedAt = w.Now()
@@ -73,12 +73,12 @@ func (s *simulation) visitsPromotion(node string, t pg.Timeline) {
 	}
 }
 
-// visitsTrouble marks in which phase an incident strikes, and what it leaves.
-func (s *simulation) visitsTrouble(i Incident) {
+// markIncident records the phase in which an incident occurs and the state that it causes.
+func (s *simulation) markIncident(i Incident) {
 	w := s.world
 	kind, _, _ := strings.Cut(i.Verb, " ")
 	s.result.Matrix[s.phase()+" x "+kind]++
-	if phase := s.records.SwitchoverState.Value; phase.Open() && !i.atDesk() {
+	if phase := s.records.SwitchoverState.Value; phase.Open() && !i.isManual() {
 		w.Reach(markSwitchStruck + string(phase))
 	}
 	runs, up := 0, 0
@@ -101,11 +101,11 @@ func (s *simulation) visitsTrouble(i Incident) {
 		by, _ := time.ParseDuration(i.Args[1])
 		w.ReachIf(by.Abs() > s.timing.TTL, markStep)
 	case "pause-host", "suspend":
-		w.ReachIf(i.For > s.timing.TTL, markStood)
+		w.ReachIf(i.For > s.timing.TTL, markLongPause)
 	}
 }
 
-// phase is what the cluster is in the middle of.
+// phase returns the name of the cluster's current activity, for Result.Matrix.
 func (s *simulation) phase() string {
 	r := &s.records
 	switch state := r.Failover.Value; {
@@ -122,14 +122,14 @@ func (s *simulation) phase() string {
 	case !s.servers.cluster.Server(r.Leader.Holder).Writable:
 		return "promotion"
 	case s.world.StoreDown > 0 || s.world.Now() < s.world.StoreStalledUntil:
-		return "store away"
+		return "store unavailable"
 	default:
 		return "rest"
 	}
 }
 
-// visitsStep marks that a step of an operation fails or hangs.
-func (w *world) visitsStep(how, effect string) {
+// markStepFault records that a step of an operation failed or hung.
+func (w *world) markStepFault(how, effect string) {
 	operation, _, _ := strings.Cut(effect, "/")
 	if slices.Contains(operations, operation) {
 		w.Reach(how + operation)

@@ -29,7 +29,7 @@ func (p Plan) progressBound() time.Duration {
 func (s *simulation) trackIncident(i Incident, undo func()) func() {
 	p := &s.progress
 	p.since = s.world.Now()
-	if kinds[i.Verb].lasts == noTime || i.atDesk() && i.Verb != "manual-stop" {
+	if kinds[i.Verb].lasts == untracked || i.isManual() && i.Verb != "manual-stop" {
 		return undo
 	}
 	p.active = append(p.active, &i)
@@ -52,13 +52,13 @@ func (s *simulation) checkProgress() {
 	if able == nil {
 		p.since = now
 	} else if idle := now - max(p.since, s.oracle.lastAck); idle > s.plan.progressBound() {
-		s.violatef(ruleProgress, "%v could have served for %s: %s", able, idle.Round(time.Second), s.unwell())
+		s.violatef(ruleProgress, "%v could have served for %s: %s", able, idle.Round(time.Second), s.healthProblem())
 	}
 }
 
 // ableNodes returns healthy, mutually connected nodes that can elect a primary and commit, or nil.
 func (s *simulation) ableNodes() []string {
-	if s.disbelieved || s.records.Maintenance.On() || s.plan.Interval > 0 {
+	if s.staleStore || s.records.Maintenance.On() || s.plan.Interval > 0 {
 		return nil
 	}
 	var healthy []string

@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// promiseGiven is a promise of which the primary has heard, by world time.
+// promiseGiven is a promise that the primary has received. Its times are true simulation time.
 type promiseGiven struct {
 	by          quorum.Member
 	host        string
@@ -18,22 +18,22 @@ type promiseGiven struct {
 	term        uint64
 	sent, given time.Duration
 	length      time.Duration
-	ended       bool // it frees the member instead: no server of the term is left
+	ended       bool // true for a release: the term's primary has stopped
 }
 
-// until is when the server of a primary that counts as it should has stopped at
-// the latest, if it has nothing else to rely on.
+// until returns the latest time at which a correct primary that relies only on this promise stops
+// accepting writes.
 func (p promiseGiven) until(drift float64) time.Duration {
 	return p.sent + time.Duration(float64(p.length)*(1-drift)/(1+drift))
 }
 
-// promised remembers a promise.
+// promised records a promise or its release.
 func (o *oracle) promised(p promiseGiven) {
 	now, drift := o.sim.world.Now(), o.sim.timing.MaxDrift
 	o.promises = slices.DeleteFunc(o.promises, func(old promiseGiven) bool {
 		return old.until(drift) <= now || p.ended && old.by == p.by && old.term == p.term
 	})
-	// The answer to an earlier question may come after the member was freed.
+	// The reply to an earlier request can arrive after the member was released.
 	if to := fmt.Sprint(p.by, p.term); p.ended {
 		o.freed[to] = p.given
 	} else if at, freed := o.freed[to]; !freed || p.given > at {
@@ -41,8 +41,8 @@ func (o *oracle) promised(p promiseGiven) {
 	}
 }
 
-// isPromised reports whether no other node can be elected: enough members have
-// promised this one not to fence, or no election can do without it.
+// isPromised reports whether no other node can be elected, because enough members have promised not
+// to vote or because every election needs the primary's vote.
 func (o *oracle) isPromised(primary string) bool {
 	now, recorded := o.sim.world.Now(), o.recorded
 	given := 0
@@ -57,21 +57,22 @@ func (o *oracle) isPromised(primary string) bool {
 	if recorded.Mode == quorum.ModeAsync {
 		needed = len(recorded.Members)
 	}
-	if needed == 0 { // every vote is needed, and its own is not given
+	if needed == 0 { // an election needs every vote, including the primary's
 		return o.sim.member(primary) == recorded.Primary
 	}
 	return given >= needed
 }
 
-// saved: a member binds itself to no open election while a promise that it has
-// given is in force, also when its agent was restarted. It may follow a node that
-// was elected without it, or named by that very primary: then the term is over
-// for which it was given. A disk that was set back does not know of a promise: then the quorum alone keeps commits.
+// saved checks a write of a node's local state. A member must not join an open election while its
+// promise is in effect, even after a restart of its agent. It may follow a node that was elected
+// without it or that the primary handed over to, because the promise's term has then ended. A node
+// whose disk was reverted is exempt because it has forgotten the promise; only the quorum protects
+// commits in that case.
 func (o *oracle) saved(h *host, before localstate.LocalState) {
 	s := o.sim
 	o.dirty = o.dirty || h.disk.BelowFloor() != before.BelowFloor()
 	now, pledge, state := s.world.Now(), h.disk.Pledge, s.records.Failover.Value
-	if pledge <= before.Pledge || h.disk.Incarnation != before.Incarnation || h.rates > 0 || now < h.steady || s.destroyed[h.disk.Member(h.name)] {
+	if pledge <= before.Pledge || h.disk.Incarnation != before.Incarnation || h.rates > 0 || now < h.clockOKAt || s.destroyed[h.disk.Member(h.name)] {
 		return
 	}
 	if pledge < state.ID || pledge == state.ID && state.Phase == record.PhaseTaken {
@@ -80,7 +81,7 @@ func (o *oracle) saved(h *host, before localstate.LocalState) {
 	for _, p := range o.promises {
 		over := p.term < o.taken || state.ID == pledge && state.Handover != nil && state.Handover.From.Node == p.primary
 		if p.host == h.name && p.by == h.disk.Member(h.name) && pledge > p.term && now < p.until(s.timing.MaxDrift) && !over {
-			s.violatef(rulePromise, "%s pledges %d, and has promised %s in term %d not to, at %s for %s",
+			s.violatef(rulePromise, "%s joined term %d despite its promise to %s in term %d, given at %s for %s",
 				h.name, pledge, p.primary, p.term, p.given, p.length)
 		}
 	}

@@ -11,24 +11,24 @@ import (
 	"github.com/pghad/pghad/internal/simworld"
 )
 
-// PromiseHandler answers what the agents of other hosts ask of this one: see
-// ha.Peers. Its context ends with the agent.
+// PromiseHandler handles promise requests from other agents; see ha.Peers. Its context is canceled
+// when the agent exits.
 type PromiseHandler func(context.Context, ha.PromiseRequest) (ha.Promise, error)
 
-// apiPort is where agents serve one another.
+// apiPort is the port of the agents' API.
 const apiPort = 8008
 
-// apiURL is the Env.APIURL of a host.
+// apiURL returns the Env.APIURL of a host.
 func apiURL(host string) string {
 	return (&url.URL{Scheme: "http", Host: net.JoinHostPort(host, strconv.Itoa(apiPort))}).String()
 }
 
-// peers is an agent's connection to the agents of other hosts.
+// peers is an agent's client for the other agents.
 type peers struct{ agent *agent }
 
 var _ ha.Peers = (*peers)(nil)
 
-// AskPromise implements ha.Peers. What becomes of the question: see simworld.Message.
+// AskPromise implements ha.Peers. See simworld.Message for how requests are delivered or lost.
 func (p *peers) AskPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseRequest) (ha.Promise, error) {
 	asked := func(err error) error { return fmt.Errorf("ask %s for a promise: %w", peer.Name, err) }
 	if cause := context.Cause(ctx); cause != nil {
@@ -36,7 +36,7 @@ func (p *peers) AskPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseRequ
 	}
 	to, err := url.Parse(peer.APIURL)
 	if err != nil || to.Hostname() == "" {
-		return ha.Promise{}, asked(fmt.Errorf("%q is no address", peer.APIURL))
+		return ha.Promise{}, asked(fmt.Errorf("invalid address %q", peer.APIURL))
 	}
 	q := &question{asker: p.agent, ask: ask}
 	gaveUp, err := p.agent.Ask(ctx, q.message(to.Hostname()))
@@ -49,13 +49,13 @@ func (p *peers) AskPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseRequ
 	return q.heard, nil
 }
 
-// question is one question for a promise.
+// question is one promise request.
 type question struct {
 	asker   *agent
 	ask     ha.PromiseRequest
-	promise ha.Promise // the answer, and its error
+	promise ha.Promise // the handler's result
 	err     error
-	heard   ha.Promise // the answer when it has arrived
+	heard   ha.Promise // the result, once the requester has received it
 }
 
 func (q *question) message(to string) *simworld.Message {
@@ -71,7 +71,7 @@ func (q *question) message(to string) *simworld.Message {
 		Answer: func(a *simworld.Agent) { q.promise, q.err = serves(a)(a.Ctx, q.ask) },
 		Answered: func(m *simworld.Message) {
 			if q.ask.Ended && q.promise.Given {
-				q.tell(m) // it is free, whether the other one hears so or not
+				q.tell(m) // the member is released even if the reply is lost
 			}
 		},
 		Says: func(refused error) string {
@@ -84,7 +84,7 @@ func (q *question) message(to string) *simworld.Message {
 	}
 }
 
-// hear is told of every answer that has reached the one who asked, right before that one goes on.
+// hear is called when a reply arrives, just before the requester resumes.
 func (q *question) hear(m *simworld.Message, refused error) error {
 	if refused != nil {
 		return refused
@@ -94,7 +94,7 @@ func (q *question) hear(m *simworld.Message, refused error) error {
 	switch {
 	case q.err != nil || m.Over():
 	case !q.promise.Given:
-		w.Reach(markPromiseNot)
+		w.Reach(markPromiseRefused)
 	default:
 		w.Reach(markPromise)
 		if !q.ask.Ended {
@@ -104,7 +104,7 @@ func (q *question) hear(m *simworld.Message, refused error) error {
 	return q.err
 }
 
-// tell tells the oracles of a promise.
+// tell reports a promise to the oracles.
 func (q *question) tell(m *simworld.Message) {
 	for _, f := range q.asker.world.onPromise {
 		f(promiseGiven{

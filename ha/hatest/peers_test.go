@@ -14,22 +14,22 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 )
 
-// answer is what became of one question.
+// answer is the result of one promise request.
 type answer struct {
 	promise ha.Promise
 	err     error
 	took    time.Duration
 }
 
-// asked lets the agent of a ask that of b ten seconds after the start, for two
-// seconds at most. It returns the answer, nil if there was none in a minute, and
-// how often b was asked.
-func asked(t *testing.T, network hatest.Network, trouble func(w *hatest.World)) (got *answer, times int) {
+// requestPromise makes agent a send a request to b after ten seconds, with a timeout of two
+// seconds. It returns the result, or nil if the call did not return within a minute, and the number
+// of requests that b handled.
+func requestPromise(t *testing.T, network hatest.Network, fault func(w *hatest.World)) (got *answer, times int) {
 	t.Helper()
 	agent := func(ctx context.Context, env hatest.Env) error {
 		env.Serve(func(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
 			times++
-			// A handler may take its time.
+			// Handlers may block.
 			err := env.Disk.Save(localstate.LocalState{Pledge: ask.Term})
 			return ha.Promise{Given: true, Member: quorum.Member{Node: env.Name}}, err
 		})
@@ -51,7 +51,7 @@ func asked(t *testing.T, network hatest.Network, trouble func(w *hatest.World)) 
 	hatest.Run(t, hatest.Config{Seed: 1, Hosts: []string{"a", "b"}, Agent: agent, Network: network}, func(w *hatest.World) {
 		w.Start()
 		w.RunFor(time.Second)
-		trouble(w)
+		fault(w)
 		w.RunUntil(time.Minute, func() bool { return got != nil })
 		w.ResumeAgent("b")
 		w.RunFor(time.Second)
@@ -64,23 +64,23 @@ func TestPeers(t *testing.T) {
 	for _, tc := range []struct {
 		name     string
 		network  hatest.Network
-		trouble  func(w *hatest.World)
+		fault    func(w *hatest.World)
 		answered bool
-		times    int // b was asked
+		times    int // requests handled by b
 	}{
-		{"well", hatest.Network{}, func(*hatest.World) {}, true, 1},
-		{"the way there is cut", hatest.Network{}, func(w *hatest.World) { w.Cut("a", "b") }, false, 0},
-		{"the way back is cut", hatest.Network{}, func(w *hatest.World) { w.Cut("b", "a") }, false, 1},
-		{"agents do not reach each other", hatest.Network{}, func(w *hatest.World) { w.CutPeers("b") }, false, 0},
-		{"and do again", hatest.Network{}, func(w *hatest.World) { w.CutPeers("b"); w.HealPeers("b") }, true, 1},
-		{"everything is lost", hatest.Network{Loss: 1}, func(*hatest.World) {}, false, 0},
-		{"its agent is dead", hatest.Network{}, func(w *hatest.World) { w.KillAgent("b") }, false, 0},
-		{"its agent is new", hatest.Network{}, func(w *hatest.World) { w.KillAgent("b"); w.Start("b") }, true, 1},
-		{"its agent is paused, and answers when nobody waits", hatest.Network{}, func(w *hatest.World) { w.PauseAgent("b") }, false, 1},
+		{"healthy", hatest.Network{}, func(*hatest.World) {}, true, 1},
+		{"request path cut", hatest.Network{}, func(w *hatest.World) { w.Cut("a", "b") }, false, 0},
+		{"reply path cut", hatest.Network{}, func(w *hatest.World) { w.Cut("b", "a") }, false, 1},
+		{"peers cut", hatest.Network{}, func(w *hatest.World) { w.CutPeers("b") }, false, 0},
+		{"peers healed", hatest.Network{}, func(w *hatest.World) { w.CutPeers("b"); w.HealPeers("b") }, true, 1},
+		{"all messages lost", hatest.Network{Loss: 1}, func(*hatest.World) {}, false, 0},
+		{"peer killed", hatest.Network{}, func(w *hatest.World) { w.KillAgent("b") }, false, 0},
+		{"peer restarted", hatest.Network{}, func(w *hatest.World) { w.KillAgent("b"); w.Start("b") }, true, 1},
+		{"peer paused until after the timeout", hatest.Network{}, func(w *hatest.World) { w.PauseAgent("b") }, false, 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			got, times := asked(t, tc.network, tc.trouble)
+			got, times := requestPromise(t, tc.network, tc.fault)
 			require.NotNil(t, got)
 			require.LessOrEqual(t, got.took, 2*time.Second)
 			require.Equal(t, tc.times, times)
@@ -95,8 +95,9 @@ func TestPeers(t *testing.T) {
 	}
 }
 
-// Who asks is killed, asked at no address, or out of time: it returns.
-func TestPeersThatAreNotAsked(t *testing.T) {
+// TestPeerRequestErrors verifies that a request fails if the address is invalid, the context is
+// canceled or the caller is killed.
+func TestPeerRequestErrors(t *testing.T) {
 	t.Parallel()
 	var errs []string
 	agent := func(ctx context.Context, env hatest.Env) error {
@@ -120,13 +121,13 @@ func TestPeersThatAreNotAsked(t *testing.T) {
 		w.KillAgent("a")
 		require.Len(t, errs, 4)
 	})
-	for n, want := range []string{"is no address", "is no address", "context canceled", "killed"} {
+	for n, want := range []string{"invalid address", "invalid address", "context canceled", "killed"} {
 		require.True(t, strings.HasPrefix(errs[n], "ask "), errs[n])
 		require.Contains(t, errs[n], want)
 	}
 }
 
-// An operator has a way to the store of its own, which can be cut.
+// TestOperator verifies that operators have their own connection to the store, which can be cut.
 func TestOperator(t *testing.T) {
 	t.Parallel()
 	idle := func(ctx context.Context, _ hatest.Env) error {

@@ -15,54 +15,55 @@ import (
 	"github.com/pghad/pghad/internal/simworld/words"
 )
 
-// Plan is everything that is decided about a run before it begins. Its text is
-// what a failure is saved as: it does not change when the code that draws plans
-// from seeds does.
+// Plan describes a simulated cluster and its incidents. Failures are saved in the plan's text form,
+// which, unlike a seed, stays valid when the plan generator changes.
 //
-// The text has a line for each setting, and then a line for each Incident.
-// Empty lines and lines that begin with # are ignored.
+// The text has one line per setting, followed by one line per [Incident] or [Expectation]. Empty
+// lines and lines that start with # are ignored.
 type Plan struct {
-	Seed     uint64 // of everything that is not in the plan: latencies, jitter
+	Seed     uint64 // seeds everything that the plan leaves open, such as latencies
 	Nodes    int
-	Clients  int           // besides one that is pinned to each node
-	Every    time.Duration // between two inserts of a client, on average
-	Length   time.Duration // of the time with faults; then everything is healed
-	SlowDown float64       // of servers and disks
-	Retry    time.Duration // wal_retrieve_retry_interval of the servers
+	Clients  int           // in addition to one client pinned to each node
+	Every    time.Duration // mean interval between a client's inserts
+	Length   time.Duration // duration of the fault phase, after which all faults are healed
+	SlowDown float64       // factor for the duration of server and disk operations
+	Retry    time.Duration // the servers' wal_retrieve_retry_interval
 	Timing   ha.Timing
 	Network  Network
-	Rates    []float64 // of each node's clock; missing ones are exact
-	Core     []string  // the nodes that are healed in the end; empty: all
-	Leaves   string    // the node that is lost once all is well; empty: none
+	Rates    []float64 // clock rate of each node; the default is 1
+	Core     []string  // nodes that survive the fault phase; empty means all
+	Leaves   string    // a node that is lost permanently after the cluster has recovered
 	Mode     quorum.Mode
-	Guard    bool // a guard holds each server's deadline
-	// NoFailover are the nodes that may not win an election, Interval is the least one
-	// between two automatic failovers.
+	Guard    bool // whether a guard enforces each server's deadline
+	// NoFailover lists the nodes that must not win an election. Interval is the minimum interval
+	// between automatic failovers.
 	NoFailover []string
 	Interval   time.Duration
-	// First are nodes of a higher priority than all others.
+	// First lists the nodes that have a higher failover priority than the others.
 	First []string
-	// Own are nodes whose agents have another timing than Timing. Next, where it is not
-	// zero, is that of all agents that are not the first on their host: a change that is
-	// rolled out by restarts, and may never be complete.
+	// Own overrides Timing for individual nodes. Next, if not zero, is the timing of every agent
+	// that has been restarted. It simulates a rolling configuration change, which may never
+	// complete.
 	Own  []OwnTiming
 	Next ha.Timing
-	// Relaxed are nodes whose own configuration lets commits wait for no standby when
-	// none is left, as long as the cluster's does not say.
+	// Relaxed lists the nodes whose local configuration allows commits without a synchronous
+	// standby when none is available. The cluster configuration takes precedence.
 	Relaxed []string
-	// Careless is how many more clients lower synchronous_commit, each to another level.
+	// Careless is the number of additional clients that set synchronous_commit, each to a different
+	// level.
 	Careless int
-	// Budget leaves out what would strike while so many other hosts are in trouble that
-	// the cluster need not be able to bear it.
+	// Budget skips incidents that would affect more hosts at once than the cluster is designed to
+	// tolerate.
 	Budget bool
-	// Object makes the store of one object: sessions end by the clocks of the nodes.
+	// Object selects a store that keeps all keys in a single object, where the nodes' clocks
+	// determine when sessions expire.
 	Object bool
 
 	Incidents []Incident
-	Expect    []Expectation // beyond what must always hold
+	Expect    []Expectation // checked in addition to the invariants
 }
 
-// shortestTTL is that of all timings that a node may have.
+// shortestTTL returns the shortest TTL that any node may use.
 func (p Plan) shortestTTL() time.Duration {
 	shortest := p.Timing.TTL
 	for _, own := range append([]OwnTiming{{Timing: p.Next}}, p.Own...) {
@@ -79,7 +80,7 @@ type OwnTiming struct {
 	Timing ha.Timing
 }
 
-// timingOf is what an agent of a node goes by, after so many agents there.
+// timingOf returns the timing of a node's agent after the given number of restarts.
 func (p Plan) timingOf(node string, life int) ha.Timing {
 	if p.Next.TTL > 0 && life > 0 {
 		return p.Next
@@ -92,7 +93,7 @@ func (p Plan) timingOf(node string, life int) ha.Timing {
 	return p.Timing
 }
 
-// slowest is, of each duration, the longest that any agent goes by.
+// slowest returns, for each timing parameter, the longest value that any agent uses.
 func (p Plan) slowest() ha.Timing {
 	t := p.Timing
 	for _, o := range append([]OwnTiming{{Timing: p.Next}}, p.Own...) {
@@ -103,7 +104,7 @@ func (p Plan) slowest() ha.Timing {
 	return t
 }
 
-// settings are those of a node.
+// settings returns the local settings of a node.
 func (p Plan) settings(node string) ha.Settings {
 	own := ha.Settings{NoFailover: slices.Contains(p.NoFailover, node), MinFailoverInterval: p.Interval, Relaxed: slices.Contains(p.Relaxed, node)}
 	if slices.Contains(p.First, node) {
@@ -112,23 +113,23 @@ func (p Plan) settings(node string) ha.Settings {
 	return own
 }
 
-// Incident is something that is done to the cluster: at a time, or when an
-// agent passes a crash point for the nth time since then.
+// Incident is a fault or an operator action. It occurs at time At or, if Point is set, the Nth time
+// that an agent passes that crash point after At.
 type Incident struct {
 	At    time.Duration
-	Point string // "before election/vote", "does yield/signal"; empty: at the time At
-	Host  string // whose agent passes Point; "any"
+	Point string // a crash point such as "before election/vote"; optional
+	Host  string // the host whose agent must pass Point, or "any"
 	Nth   int
 
 	Verb string
 	Args []string
-	For  time.Duration // zero: for good, or at once
+	For  time.Duration // duration; zero means until the end of the plan, or instantaneous
 }
 
-// String is the line of the plan.
+// String returns the incident as a line of a plan.
 func (i Incident) String() string { return simworld.Incident(i).String() }
 
-// String is the text that ParsePlan reads.
+// String returns the plan in the format that [ParsePlan] reads.
 func (p Plan) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "seed %d\nnodes %d\nclients %d every=%s\nlength %s\n", p.Seed, p.Nodes, p.Clients, p.Every, p.Length)
@@ -200,7 +201,7 @@ func timingText(t ha.Timing) string {
 	return text + "\n"
 }
 
-// ParsePlan reads the text of a plan.
+// ParsePlan parses and validates the text form of a plan.
 func ParsePlan(text string) (Plan, error) {
 	var p Plan
 	for number, line := range strings.Split(text, "\n") {
@@ -213,7 +214,7 @@ func ParsePlan(text string) (Plan, error) {
 		}
 	}
 	if p.Nodes < 1 || p.Length <= 0 || p.Every <= 0 || p.SlowDown <= 0 || p.Retry <= 0 {
-		return Plan{}, errors.New("plan: nodes, length, clients and servers are required, and positive")
+		return Plan{}, errors.New("plan: the settings nodes, length, clients and servers are required and must be positive")
 	}
 	for _, own := range append([]OwnTiming{{"", p.Timing}, {"", cmp.Or(p.Next, p.Timing)}}, p.Own...) {
 		if err := own.Timing.Validate(); err != nil {
@@ -222,10 +223,10 @@ func ParsePlan(text string) (Plan, error) {
 	}
 	for _, e := range p.Expect {
 		if max(e.At, e.Until, e.By) > p.Length {
-			return Plan{}, fmt.Errorf("plan: %q is after the end of its length, %s", e, p.Length)
+			return Plan{}, fmt.Errorf("plan: %q extends beyond the plan's length of %s", e, p.Length)
 		}
 		if e.Of != "" && !slices.Contains(p.nodeNames(), e.Of) {
-			return Plan{}, fmt.Errorf("plan: %q: there is no node %q", e, e.Of)
+			return Plan{}, fmt.Errorf("plan: %q: unknown node %q", e, e.Of)
 		}
 	}
 	return p, p.checkNames()
@@ -238,9 +239,9 @@ func (p *Plan) parse(line string) error {
 	case "seed":
 		p.Seed = r.Uint()
 	case "nodes":
-		p.Nodes = int(r.Uint()) //nolint:gosec // checked by its use
+		p.Nodes = int(r.Uint()) //nolint:gosec // plans are trusted test input
 	case "clients":
-		p.Clients = int(r.Uint()) //nolint:gosec // checked by its use
+		p.Clients = int(r.Uint()) //nolint:gosec // plans are trusted test input
 		r.Pairs(map[string]any{"every": &p.Every})
 	case "length":
 		p.Length = r.Duration()
@@ -256,7 +257,7 @@ func (p *Plan) parse(line string) error {
 	case "relaxed":
 		p.Relaxed, r.Words = r.Words, nil
 	case "careless":
-		p.Careless = int(r.Uint()) //nolint:gosec // checked by its use
+		p.Careless = int(r.Uint()) //nolint:gosec // plans are trusted test input
 	case "network":
 		(*simworld.Network)(&p.Network).Read(r)
 	case "rates":
@@ -290,7 +291,7 @@ func (p *Plan) parse(line string) error {
 		p.Expect = append(p.Expect, e)
 		return err
 	default:
-		return fmt.Errorf("unknown word %q", all[0])
+		return fmt.Errorf("unknown keyword %q", all[0])
 	}
 	return r.End()
 }
@@ -301,11 +302,11 @@ func parseIncident(line string) (Incident, error) {
 	if err != nil {
 		return i, err
 	}
-	if _, known := rubbish[strings.Join(i.Args, " ")]; i.Verb == "garbage" && !known {
-		return i, fmt.Errorf("unknown kind of rubbish %q", i.Args)
+	if _, known := invalidSwitchovers[strings.Join(i.Args, " ")]; i.Verb == "garbage" && !known {
+		return i, fmt.Errorf("unknown kind of garbage %q", i.Args)
 	}
-	if i.Verb == "spoil" && spoils[i.Args[1]] == "" {
-		return i, fmt.Errorf("unknown way to spoil a record %q", i.Args[1])
+	if i.Verb == "spoil" && corruptValues[i.Args[1]] == "" {
+		return i, fmt.Errorf("unknown kind of corruption %q", i.Args[1])
 	}
 	if i.Verb == "delete-lock" && deletedLocks[i.Args[0]] == nil {
 		return i, fmt.Errorf("unknown lock %q", i.Args[0])
@@ -321,17 +322,18 @@ func parseIncident(line string) (Incident, error) {
 	if i.Verb == "schedule" {
 		for _, text := range i.Args[1:] {
 			if _, err := time.ParseDuration(text); err != nil {
-				return i, fmt.Errorf("want who takes over, in how long and with which tolerance: %w", err)
+				return i, fmt.Errorf("expected a target, a delay and a tolerance: %w", err)
 			}
 		}
 	}
-	if !configured(i) {
-		return i, fmt.Errorf("mode is quorum, sync or async, strict is on or off, not %q", i.Args)
+	if !validConfigValue(i) {
+		return i, fmt.Errorf("invalid value %q: mode must be quorum, sync or async, and strict must be on or off", i.Args)
 	}
 	return i, nil
 }
 
-// readTiming reads the rest of a line. Without a silence there is none: see timing.Timing.Silence.
+// readTiming parses the rest of a timing line. Fast failover is disabled unless the line sets
+// "silence"; see timing.Timing.Silence.
 func readTiming(r *words.Reader) ha.Timing {
 	t := ha.Timing{}.Defaults()
 	t.Silence = -1
@@ -342,12 +344,12 @@ func readTiming(r *words.Reader) ha.Timing {
 	return t
 }
 
-// strikes reports whether the plan has an incident of a kind.
-func (p Plan) strikes(verb string) bool {
+// hasIncident reports whether the plan contains an incident with the given verb.
+func (p Plan) hasIncident(verb string) bool {
 	return slices.ContainsFunc(p.Incidents, func(i Incident) bool { return i.Verb == verb })
 }
 
-// nodeNames are a, b, c, ...
+// nodeNames returns the names of the nodes: a, b, c and so on.
 func (p Plan) nodeNames() []string {
 	names := make([]string, p.Nodes)
 	for i := range names {

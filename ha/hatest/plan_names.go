@@ -7,15 +7,15 @@ import (
 	"strings"
 )
 
-// checkNames refuses a plan that is about a node which there is not: nothing would happen to it,
-// and the run would pass.
+// checkNames rejects a plan that refers to an unknown node. Otherwise the incident would have no
+// effect and the run would pass without testing anything.
 func (p Plan) checkNames() error {
 	nodes := p.nodeNames()
 	there := func(what, name string) error {
 		if slices.Contains(nodes, name) {
 			return nil
 		}
-		return fmt.Errorf("plan: %s: there is no node %q, the nodes are %s", what, name, strings.Join(nodes, ", "))
+		return fmt.Errorf("plan: %s: unknown node %q (the nodes are %s)", what, name, strings.Join(nodes, ", "))
 	}
 	for _, setting := range []struct {
 		name  string
@@ -38,24 +38,24 @@ func (p Plan) checkNames() error {
 		}
 	}
 	for _, i := range p.Incidents {
-		if name := p.unknown(i); name != "" {
+		if name := p.unknownNode(i); name != "" {
 			return there(strconv.Quote(i.String()), name)
 		}
 	}
 	return nil
 }
 
-// unknown is the first word of an incident that should name a node, and does not; empty if there is none.
-func (p Plan) unknown(i Incident) string {
+// unknownNode returns the first invalid node name in an incident, or "" if all are valid.
+func (p Plan) unknownNode(i Incident) string {
 	for _, name := range i.nodes() {
-		if !slices.Contains(p.nodeNames(), name) && !p.stands(name) {
+		if !slices.Contains(p.nodeNames(), name) && !p.isPlaceholder(name) {
 			return name
 		}
 	}
 	return ""
 }
 
-// nodes are the words of an incident that name a node, or stand for one.
+// nodes returns the node names and placeholders that an incident refers to.
 func (i Incident) nodes() []string {
 	var names []string
 	if i.Point != "" && i.Host != "any" {
@@ -78,16 +78,16 @@ func (i Incident) nodes() []string {
 			names = append(names, i.Args[1])
 		}
 	default:
-		if kinds[i.Verb].aims() {
+		if kinds[i.Verb].targetsHost() {
 			names = append(names, i.Args[0])
 		}
 	}
 	return names
 }
 
-// stands reports whether a word stands for a node that is known only when the incident begins:
-// see simulation.resolve.
-func (p Plan) stands(word string) bool {
+// isPlaceholder reports whether word refers to a node that is determined only when the incident
+// starts. See simulation.resolve.
+func (p Plan) isPlaceholder(word string) bool {
 	if number, is := strings.CutPrefix(word, "replica"); is {
 		n, err := strconv.Atoi(number)
 		return err == nil && 0 < n && n < p.Nodes

@@ -19,13 +19,13 @@ type blocker struct {
 }
 
 var blockers = []blocker{
-	{(*simulation).dividedByCopy, (*simulation).rebuildWithoutStaleNodes},
-	{(*simulation).endUnconfirmed, (*simulation).forceMaintenanceOff},
-	{(*simulation).tooFewLives, (*simulation).forceFailover},
-	{(*simulation).lossTooLarge, (*simulation).forceFailover},
-	{(*simulation).nobodyMayWin, (*simulation).forceFailover},
-	{(*simulation).onlyInDoubt, (*simulation).forceFailover},
-	{(*simulation).historyLost, (*simulation).recloneWithoutHistory},
+	{(*simulation).blockedByRestoredStore, (*simulation).rebuildWithoutStaleNodes},
+	{(*simulation).blockedInMaintenance, (*simulation).forceMaintenanceOff},
+	{(*simulation).blockedByLostCopies, (*simulation).forceFailover},
+	{(*simulation).blockedByMaxLag, (*simulation).forceFailover},
+	{(*simulation).blockedByNoFailover, (*simulation).forceFailover},
+	{(*simulation).blockedByDamage, (*simulation).forceFailover},
+	{(*simulation).blockedByLostHistory, (*simulation).recloneWithoutHistory},
 }
 
 const (
@@ -40,7 +40,7 @@ const (
 // cluster is blocked, an operator intervenes and the time limit starts again.
 func (s *simulation) recovers(healthy func() bool) bool {
 	previous, interventions := "", 0
-	for left := s.recovery(); left > 0; {
+	for left := s.recoveryTimeout(); left > 0; {
 		if s.world.RunUntil(min(left, checkBlockedEvery), healthy) {
 			return true
 		}
@@ -51,11 +51,11 @@ func (s *simulation) recovers(healthy func() bool) bool {
 			s.world.Reach(markUnblocked)
 			resolve(s)
 			s.world.Settle()
-			left, reason, interventions = s.recovery(), "", interventions+1
+			left, reason, interventions = s.recoveryTimeout(), "", interventions+1
 		}
 		previous = reason
 	}
-	s.violatef(ruleLiveness, "%s after the end of all trouble and %d interventions: %s", s.recovery(), interventions, s.unwell())
+	s.violatef(ruleLiveness, "%s after the end of all trouble and %d interventions: %s", s.recoveryTimeout(), interventions, s.healthProblem())
 	return false
 }
 
@@ -83,19 +83,19 @@ func (s *simulation) forceFailover() {
 		}
 	}
 	down := func(m quorum.Member) bool { return s.isOff(m) || s.damaged[m] }
-	s.operate(func(ctx context.Context, d *desk) error { return d.failover(ctx, best, true, down) })
+	s.operate(func(ctx context.Context, d *console) error { return d.failover(ctx, best, true, down) })
 }
 
 func (s *simulation) forceMaintenanceOff() {
-	s.operate(func(ctx context.Context, d *desk) error { return d.insist(ctx, d.cmd.ForceMaintenanceOff) })
+	s.operate(func(ctx context.Context, d *console) error { return d.retry(ctx, d.cmd.ForceMaintenanceOff) })
 }
 
 // rebuildWithoutStaleNodes powers off the nodes that trust the restored store, deletes the
 // records, rebuilds them from the other nodes, and powers the stale nodes on again.
 func (s *simulation) rebuildWithoutStaleNodes() {
-	stale := slices.DeleteFunc(s.core(), func(name string) bool { return !s.believes(name) })
+	stale := slices.DeleteFunc(s.core(), func(name string) bool { return !s.trustsStore(name) })
 	for _, name := range stale {
-		if s.oracle.byCopy[name] {
+		if s.oracle.staleLeader[name] {
 			s.destroyed[s.member(name)] = true // the operator abandons the history that it has led
 		}
 		if boot := s.world.host(name).Crash(); boot != nil {
@@ -103,7 +103,7 @@ func (s *simulation) rebuildWithoutStaleNodes() {
 		}
 	}
 	s.replaceStore(nil)
-	s.operate(func(ctx context.Context, d *desk) error {
+	s.operate(func(ctx context.Context, d *console) error {
 		return d.rebuild(ctx, func(node string) bool { return s.world.host(node).Down })
 	})
 }

@@ -11,8 +11,7 @@ type digest = hash.Digest
 
 func newDigest() digest { return hash.New() }
 
-// stream names an independent source of randomness of a run. A draw from one
-// never shifts another.
+// stream names an independent random number stream. Drawing from one stream never affects another.
 type stream string
 
 const (
@@ -52,7 +51,8 @@ const (
 	streamWorkload   stream = "workload"
 )
 
-// newRand is a generator for what is drawn in order, as a plan is.
+// newRand returns a generator for values that are drawn in a fixed order, such as the parts of a
+// plan.
 func newRand(seed uint64, s stream) *rand.Rand { return noise.Rand(seed, string(s)) }
 
 func newNoise(seed uint64, s stream) noise.Noise { return noise.Stream(seed, string(s)) }

@@ -13,23 +13,23 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// servers lets the model of PostgreSQL live in a world: what its processes may
-// do next happens when its time has come.
+// servers runs the PostgreSQL model inside a world. It schedules each enabled event of the model
+// after a random delay.
 type servers struct {
 	world   *world
 	cluster *pgtest.Cluster
 	view    *pgtest.View
-	plans   [][]*pending // of each server: what it could do at the last look
+	plans   [][]*pending // per server, the events that were enabled at the last refresh
 	spare   []*pending
-	done    []*pending // are used again: there are millions of events
+	done    []*pending // free list, because a run has millions of events
 	round   uint64
-	changed bool                 // something may have changed that the model does not count
-	fired   []func(pgtest.Event) // are told of every event, after it
-	touched func()               // is told when something has changed otherwise
+	changed bool                 // forces a full refresh after a change that the model does not track
+	fired   []func(pgtest.Event) // called after every event
+	touched func()               // called for changes other than events
 	retry   time.Duration        // wal_retrieve_retry_interval
 	timeout time.Duration        // wal_sender_timeout and wal_receiver_timeout
-	cutOff  map[string]int       // hosts whose servers have no network
-	lazy    float64              // share of events that take a process long
+	cutOff  map[string]int       // hosts whose server is disconnected from the network
+	lazy    float64              // fraction of events with a long delay
 }
 
 // defaultStreamTimeout is the replication timeout that the daemon configures by default.
@@ -38,12 +38,12 @@ const defaultStreamTimeout = 8 * time.Second
 // statusInterval is wal_receiver_status_interval.
 const statusInterval = 10 * time.Second
 
-// pending is an event that waits for its time.
+// pending is a scheduled event of the model.
 type pending struct {
 	event pgtest.Event
-	round uint64 // of the last look that found it enabled
-	at    int    // its place then; -1: there was none
-	gone  bool   // fired, or no longer possible
+	round uint64 // the last refresh that found it enabled
+	at    int    // its index at that refresh, or -1
+	gone  bool   // fired or no longer enabled
 	item  simworld.Item
 	of    *servers
 	host  *host
@@ -57,7 +57,7 @@ func (p *pending) Machine() *simworld.Host { return p.host.Host }
 // Gone implements simworld.Process.
 func (p *pending) Gone() bool { return p.gone }
 
-// Forget implements simworld.Process: what is gone is used again.
+// Forget implements simworld.Process. It returns p to the free list.
 func (p *pending) Forget() { p.of.done = append(p.of.done, p) }
 
 // Happen implements simworld.Process.
@@ -65,7 +65,7 @@ func (p *pending) Happen() bool { return p.of.fire(p) }
 
 func (p *pending) String() string { return p.event.String() }
 
-// waiting finds an event among those that wait. They are few: a map would cost more.
+// waiting finds a scheduled event. The list is so short that a linear search is faster than a map.
 func waiting(plans []*pending, e pgtest.Event) *pending {
 	for _, p := range plans {
 		if p.event == e && !p.gone {
@@ -92,11 +92,11 @@ func newServers(w *world, cfg pgtest.Config, retry time.Duration) (*servers, err
 	s.cluster, s.view = cluster, cluster.View()
 	s.plans = make([][]*pending, len(cluster.Nodes()))
 	w.Background = append(w.Background, s.refresh)
-	w.OnLinks = s.touch // whom servers reach is looked at anew
+	w.OnLinks = s.touch // a change of connectivity can enable or disable events
 	return s, nil
 }
 
-// cut takes the network from the server of a host, while its agent has it.
+// cut disconnects a host's server from the network without affecting its agent.
 func (s *servers) cut(name string) (heal func()) {
 	s.cutOff[name]++
 	return func() {
@@ -107,7 +107,7 @@ func (s *servers) cut(name string) (heal func()) {
 	}
 }
 
-// controller makes a controller of the server on a host, for one agent.
+// controller returns a controller through which an agent manages a host's server.
 func (s *servers) controller(a *agent, name string) *controller {
 	c, err := s.cluster.Controller(name, &runner{agent: a, servers: s, host: s.world.host(name)})
 	if err != nil {
@@ -116,16 +116,20 @@ func (s *servers) controller(a *agent, name string) *controller {
 	return &controller{Controller: c, agent: a}
 }
 
-// controller is that of the model, except for four things: Status can hang, a machine that stands still
-// does not answer a Ping, CheckStream finds nothing where a plan says so ("fail NODE stream/check"), and a Stop ends whatever else is under way at once. When several goroutines of an agent
-// do something because of one event (a lease that ends), which of them comes first
-// must not matter, hence it waits at the bus until the others have come to rest.
+// controller wraps the model's controller and differs from it in four ways:
+//
+//   - Status can hang.
+//   - A paused host does not answer Ping.
+//   - CheckStream misses problems during the incident "fail NODE stream/check".
+//   - Stop first yields to the scheduler. It aborts all other operations, so it must wait until the
+//     agent's other goroutines are blocked. Otherwise the run would depend on goroutine order when
+//     one event, such as a lease expiry, wakes several of them.
 type controller struct {
 	*pgtest.Controller
 	agent *agent
 }
 
-// Status implements ha.Observer. While the agent hangs it heeds no context.
+// Status implements ha.Observer. During a "hang-agent" incident it blocks and ignores ctx.
 func (c *controller) Status(ctx context.Context) (pg.Status, error) {
 	if a := c.agent; a.hangs {
 		_, err := a.Exchange(context.WithoutCancel(ctx), "hang", "look", func(t *simworld.Task, _ digest) {
@@ -162,7 +166,7 @@ func (c *controller) Ping(ctx context.Context, up pg.Upstream) error {
 // CheckStream implements ha.StreamChecker.
 func (c *controller) CheckStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
 	if c.agent.host.failure("stream/check") != nil {
-		return nil //nolint:nilerr // it finds nothing
+		return nil //nolint:nilerr // the check misses the problem
 	}
 	return c.Controller.CheckStream(ctx, up, own)
 }
@@ -175,8 +179,8 @@ func (c *controller) Stop(ctx context.Context, mode pg.StopMode) error {
 	return c.Controller.Stop(ctx, mode)
 }
 
-// touch says that something other than an event is about to change the model.
-// It is called by the driver.
+// touch signals that something other than an event is about to change the model. It runs on the
+// driver goroutine.
 func (s *servers) touch() {
 	s.changed = true
 	if s.touched != nil {
@@ -184,18 +188,18 @@ func (s *servers) touch() {
 	}
 }
 
-// refresh schedules what has become possible and drops what no longer is.
+// refresh schedules newly enabled events and cancels those that are no longer enabled.
 func (s *servers) refresh() {
 	for _, n := range s.view.Update(s.changed) {
 		s.plans[n], s.spare = s.replan(s.plans[n], s.view.Enabled(n)), s.plans[n]
 	}
 	if s.changed = false; s.world.cfg.careful {
-		s.missesNothing()
+		s.verifyView()
 	}
 }
 
-// replan gives the events of one server their times. Most of them have waited since
-// the last look, and stand in the order of that.
+// replan updates the scheduled events of one server. Most were already scheduled at the last
+// refresh and appear in the same order, which is the fast path.
 func (s *servers) replan(before []*pending, enabled []pgtest.Event) []*pending {
 	s.round++
 	plans, next := s.spare[:0], 0
@@ -223,8 +227,8 @@ func (s *servers) replan(before []*pending, enabled []pgtest.Event) []*pending {
 	return plans
 }
 
-// missesNothing ends the test if the view has missed something.
-func (s *servers) missesNothing() {
+// verifyView panics if the incrementally updated view disagrees with the model.
+func (s *servers) verifyView() {
 	var waiting []pgtest.Event
 	for _, plans := range s.plans {
 		for _, p := range plans {
@@ -232,11 +236,11 @@ func (s *servers) missesNothing() {
 		}
 	}
 	if enabled := s.cluster.Enabled(); !slices.Equal(enabled, waiting) {
-		panic(fmt.Sprintf("hatest: servers could do %v, and are taken to do %v", enabled, waiting))
+		panic(fmt.Sprintf("hatest: enabled server events %v differ from scheduled events %v", enabled, waiting))
 	}
 }
 
-// plan gives an event its time.
+// plan schedules an event.
 func (s *servers) plan(e pgtest.Event) *pending {
 	w := s.world
 	var p *pending
@@ -254,7 +258,7 @@ func (s *servers) plan(e pgtest.Event) *pending {
 	return p
 }
 
-// fire lets an event happen, and reports whether it was possible.
+// fire executes an event and reports whether it was still enabled.
 func (s *servers) fire(p *pending) bool {
 	p.gone = true
 	if !s.cluster.Fire(p.event) {
@@ -266,14 +270,14 @@ func (s *servers) fire(p *pending) bool {
 	return true
 }
 
-// delay is how long a process takes to do what it may do.
+// delay returns the time until an enabled event fires.
 func (s *servers) delay(e pgtest.Event, id digest) time.Duration {
 	w := s.world
 	roll := w.Durations.Of("event", id)
 	switch {
 	case e.Rare():
 		if roll.Chance(0.9) {
-			return simworld.Never // it does the ordinary thing instead
+			return simworld.Never // let the common alternative happen instead
 		}
 	case e.Action == "wake":
 		return s.retry
@@ -290,11 +294,11 @@ func (s *servers) delay(e pgtest.Event, id digest) time.Duration {
 	return time.Duration(float64(roll.Spread(20*time.Microsecond, 2*time.Millisecond)) * w.cfg.SlowDown)
 }
 
-// runner brings what a controller does to the bus.
+// runner executes a controller's operations as scheduled events.
 type runner struct {
 	agent   *agent
 	servers *servers
-	host    *host // of the server
+	host    *host // the server's host
 }
 
 var (
@@ -302,10 +306,11 @@ var (
 	_ pgtest.Clock  = (*runner)(nil)
 )
 
-// Now is the time of the agent's host.
+// Now returns the time on the agent's host.
 func (r *runner) Now() time.Time { return r.agent.Clock.Now() }
 
-// Effect takes its time, and then fails if an incident says so.
+// Effect waits for the operation's simulated duration, and then fails if a "fail" incident matches
+// it.
 func (r *runner) Effect(ctx context.Context, name string) error {
 	return r.agent.effect(ctx, name, r.host, func() error {
 		if strings.HasPrefix(name, "look/") {
@@ -318,45 +323,44 @@ func (r *runner) Effect(ctx context.Context, name string) error {
 		if g := r.host.guard; g != nil {
 			switch name {
 			case "promote/signal":
-				g.life = g.server().Generation // it may have been restarted since it was declared
+				g.life = g.server().Generation // the server may have restarted since the declaration
 			case "start/launch":
 				if err := g.launches(); err != nil {
 					return err
 				}
 			}
 		}
-		r.agent.world.does(r.agent, r.host, name)
+		r.agent.world.beforeEffect(r.agent, r.host, name)
 		return nil
 	})
 }
 
-// effect is something that an agent does to the server of a host.
+// effect schedules an agent's operation on a host's server.
 func (a *agent) effect(ctx context.Context, name string, on *host, due func() error) error {
 	return a.Effect(ctx, name, func() time.Duration { return on.hangs(name) }, due)
 }
 
-// patience is how long a controller tries the gentle way of something.
-const patience = 2 * time.Second
+// gracePeriod is the base timeout after which a controller escalates to a more forceful method.
+const gracePeriod = 2 * time.Second
 
-// yieldPatience is how long a switchover waits for standbys that are not its
-// target.
-const yieldPatience = 300 * time.Millisecond
+// yieldTimeout is how long a switchover waits for standbys other than its target.
+const yieldTimeout = 300 * time.Millisecond
 
-// Await waits for the condition. A wait for which there is a harder way ends
-// with pgtest.ErrImpatient.
+// Await waits until done returns true. If the controller has a more forceful fallback for this
+// wait, it times out with pgtest.ErrImpatient.
 func (r *runner) Await(ctx context.Context, what string, done func() bool) error {
 	limit := time.Duration(0)
 	switch {
 	case what == "the end of the old processes":
-		limit = patience
+		limit = gracePeriod
 	case strings.HasPrefix(what, "the flush of the target"):
-		limit = patience * 3 / 4
+		limit = gracePeriod * 3 / 4
 	case strings.HasPrefix(what, "the fence"), strings.HasPrefix(what, "the flush of the other"), strings.HasPrefix(what, "the end of the server"):
-		limit = patience / 4
+		limit = gracePeriod / 4
 	case what == "the promotion":
-		limit = 10 * patience
+		limit = 10 * gracePeriod
 	case what == "the flush of the other standbys", what == "the end of the server that yields":
-		limit = yieldPatience
+		limit = yieldTimeout
 	}
 	return r.agent.Await(ctx, what, done, limit, pgtest.ErrImpatient)
 }

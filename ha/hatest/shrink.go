@@ -10,10 +10,9 @@ import (
 	"github.com/pghad/pghad/internal/simworld/shrink"
 )
 
-// Shrink looks for a smaller plan that breaks the same rule: it drops incidents
-// for as long as that goes on, then nodes and whatever makes a plan harder to read,
-// and rounds the times, in at most limit runs. It returns the last plan that did, and
-// what came of it.
+// Shrink searches for a smaller plan that violates the same rule. It removes incidents and nodes,
+// resets settings to simple values, and rounds times, using at most limit runs. It returns the
+// result of the smallest plan that still fails.
 func Shrink(t *testing.T, r Result, limit int, run func(*testing.T, Plan) Result) Result {
 	t.Helper()
 	if r.Violation == nil {
@@ -32,7 +31,7 @@ func Shrink(t *testing.T, r Result, limit int, run func(*testing.T, Plan) Result
 		return true
 	}
 	prune := func() {
-		// First what makes each further run shorter: nothing after the violation matters.
+		// Truncate the plan after the violation first, which speeds up all further runs.
 		p := r.Plan
 		p.Length = min(p.Length, r.Violation.At+time.Second)
 		p.Incidents = slices.DeleteFunc(slices.Clone(p.Incidents), func(i Incident) bool { return i.At > r.Violation.At })
@@ -80,20 +79,20 @@ func Shrink(t *testing.T, r Result, limit int, run func(*testing.T, Plan) Result
 			_ = still(p)
 		}
 	}
-	if r.Violation.At < at { // it may take less now
+	if r.Violation.At < at { // an earlier violation may need fewer incidents
 		prune()
 	}
 	return r
 }
 
-// mentions reports whether anything in the plan names a node.
+// mentions reports whether the plan refers to the node by name.
 func (p Plan) mentions(node string) bool {
 	return p.Leaves == node || slices.Contains(p.Core, node) || slices.Contains(p.NoFailover, node) || slices.Contains(p.First, node) ||
 		slices.ContainsFunc(p.Incidents, func(i Incident) bool { return i.Host == node || slices.Contains(i.Args, node) }) ||
 		slices.ContainsFunc(p.Expect, func(e Expectation) bool { return e.Of == node })
 }
 
-// roundTimes rounds when incidents begin, and how long they go on.
+// roundTimes rounds the start times and durations of all incidents.
 func (p Plan) roundTimes(to time.Duration) {
 	for n := range p.Incidents {
 		i := &p.Incidents[n]

@@ -10,8 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/hatest"
 )
 
-// Two incidents of many are needed for a failure, far from each other: they are
-// what is left.
+// TestShrink verifies that Shrink keeps only the two distant incidents that cause a failure.
 func TestShrink(t *testing.T) {
 	t.Parallel()
 	runs := 0
@@ -36,11 +35,11 @@ func TestShrink(t *testing.T) {
 	require.Less(t, runs, 100)
 }
 
-func TestPlansThatCannotBeRead(t *testing.T) {
+func TestInvalidPlans(t *testing.T) {
 	t.Parallel()
 	good := hatest.NewPlan(1).String()
-	for _, tc := range []struct{ line, says string }{
-		{"dance", `unknown word "dance"`},
+	for _, tc := range []struct{ line, want string }{
+		{"dance", `unknown keyword "dance"`},
 		{"at 3s explode a", `unknown incident "explode"`},
 		{"at soon crash a", "invalid duration"},
 		{"at 3s crash", "unexpected end of line"},
@@ -50,31 +49,31 @@ func TestPlansThatCannotBeRead(t *testing.T) {
 		{"from soon on \"before a\" any 1 crash a", "expected a time"},
 		{"from 3s at 4s crash a", "expected a time"},
 		{"network speed=3", `unknown setting "speed"`},
-		{"at 3s garbage pile", `unknown kind of rubbish ["pile"]`},
-		{"at 3s schedule b soon 1m", "want who takes over, in how long"},
+		{"at 3s garbage pile", `unknown kind of garbage ["pile"]`},
+		{"at 3s schedule b soon 1m", "expected a target, a delay"},
 		{"expect luck 1", `unknown expectation "luck"`},
 		{"expect failovers -1", "invalid syntax"},
 		{"expect writes often", "invalid duration"},
-		{"expect at 3s writes 1s", "of the whole run"},
-		{"expect failovers 0+", "no number is less than nought"},
+		{"expect at 3s writes 1s", "applies to the whole run"},
+		{"expect failovers 0+", "always true"},
 		{"expect failovers 1!", "invalid syntax"},
-		{"expect from 3s to 4s leader a", `want "until" or "by", not "to"`},
-		{"expect from 3s until 2s leader a", "ends after it begins"},
-		{"expect from 3s by 4s failovers 1", "until the end of a span"},
-		{"expect at 3h leader a", "after the end of its length"},
-		{"expect acks z 1", `there is no node "z"`},
-		{"at 3s crash d", `"at 3s crash d": there is no node "d", the nodes are a, b, c`},
-		{"at 3s crash replica3", `there is no node "replica3"`},
-		{"at 3s cut a etcd", `there is no node "etcd"`},
-		{"at 3s switchover d", `there is no node "d"`},
-		{`on "before election/vote" d 1 crash a`, `there is no node "d"`},
-		{"core a d", `core: there is no node "d"`},
-		{"leaves d", `leaves: there is no node "d"`},
+		{"expect from 3s to 4s leader a", `expected "until" or "by", not "to"`},
+		{"expect from 3s until 2s leader a", "must end after it starts"},
+		{"expect from 3s by 4s failovers 1", "counters require"},
+		{"expect at 3h leader a", "beyond the plan's length"},
+		{"expect acks z 1", `unknown node "z"`},
+		{"at 3s crash d", `"at 3s crash d": unknown node "d" (the nodes are a, b, c)`},
+		{"at 3s crash replica3", `unknown node "replica3"`},
+		{"at 3s cut a etcd", `unknown node "etcd"`},
+		{"at 3s switchover d", `unknown node "d"`},
+		{`on "before election/vote" d 1 crash a`, `unknown node "d"`},
+		{"core a d", `core: unknown node "d"`},
+		{"leaves d", `leaves: unknown node "d"`},
 		{"expect leader", "unexpected end of line"},
 		{"expect leader a b", `unexpected "b" at end of line`},
 	} {
 		_, err := hatest.ParsePlan(good + tc.line + "\n")
-		require.ErrorContains(t, err, tc.says, "%s", tc.line)
+		require.ErrorContains(t, err, tc.want, "%s", tc.line)
 		require.ErrorContains(t, err, "plan")
 	}
 	_, err := hatest.ParsePlan("seed 1\n")

@@ -22,11 +22,11 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// Result is what came of a plan.
+// Result is the outcome of running a plan.
 type Result struct {
 	Plan      Plan
-	Violation *Violation   // the first one; nil if there was none
-	Unmet     []*Violation // expectations of the plan; the first is the Violation if there is no other
+	Violation *Violation   // the first violation, or nil
+	Unmet     []*Violation // unmet expectations; the first is also the Violation if there is no other
 	Excuse    string       // the documented exception under which an acknowledged commit was lost, if any
 	Trace     uint64
 	Simulated time.Duration
@@ -35,16 +35,16 @@ type Result struct {
 	// LongestOutage is the longest time between two acknowledged commits before the faults ended.
 	LongestOutage time.Duration
 
-	Operations int // of clients that may go to any server
+	Operations int // inserts attempted by clients that may use any server
 	Succeeded  int
 	StoreCalls uint64
-	StoreReads uint64         // of StoreCalls, those that only read
-	Points     map[string]int // crash points passed
-	Reached    map[string]int // situations visited: see Marks
-	Matrix     map[string]int // "phase x kind" of the incidents that struck in it
+	StoreReads uint64         // the read-only subset of StoreCalls
+	Points     map[string]int // how often each crash point was passed
+	Reached    map[string]int // how often each situation occurred; see Marks
+	Matrix     map[string]int // incident counts, keyed by "phase x verb"
 }
 
-// Violation is an invariant that did not hold.
+// Violation describes a failed check of an invariant.
 type Violation struct {
 	Rule string
 	Text string
@@ -53,29 +53,29 @@ type Violation struct {
 
 func (v *Violation) String() string { return fmt.Sprintf("%s at %s: %s", v.Rule, v.At, v.Text) }
 
-// Simulate runs a plan on clusters of ha.Node. Transcript may be nil.
+// Simulate runs a plan on a cluster of ha.Node agents. The transcript may be nil.
 func Simulate(t *testing.T, plan Plan, transcript io.Writer) Result {
 	t.Helper()
 	return SimulateAgent(t, plan, NodeAgent(plan), transcript)
 }
 
-// NodeAgent is ha.Node as it ships, configured as the plan says.
+// NodeAgent returns an agent that runs an unmodified ha.Node with the plan's configuration.
 func NodeAgent(plan Plan) Agent {
-	var reader *record.Reader // each node has its own if there are no such keys, and says so
+	var reader *record.Reader // if nil, each node creates its own and reports the invalid keys
 	if keys, err := record.NewKeys("service", cluster); err == nil {
 		reader = record.NewReader(keys)
 	}
 	return func(ctx context.Context, env Env) error {
 		simworld.Share(env.Store)
 		own := plan.settings(env.Name)
-		var node *ha.Node // for what it calls itself
+		var node *ha.Node // captured by the Config callback
 		var err error
 		node, err = ha.NewNode(ha.NodeConfig{
 			Cluster: cluster, Name: env.Name, Store: env.Store, Postgres: env.Postgres, Disk: env.Disk,
 			Host: env.Address, Port: env.Port, Place: env.Address, Timing: plan.timingOf(env.Name, env.Life), Mode: plan.Mode, Bootstrap: env.Name == "a", Version: "simulated",
 			Relaxed: own.Relaxed, Priority: own.Priority, NoFailover: own.NoFailover, MinFailoverInterval: own.MinFailoverInterval,
 			Peers: env.Peers, APIURL: env.APIURL, Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger, Effects: env.Effects, Reader: reader,
-			Events: ha.Events{Config: goBy(env.Clock, env.Name, own, func() *ha.Node { return node })},
+			Events: ha.Events{Config: applyConfig(env.Clock, env.Name, own, func() *ha.Node { return node })},
 		})
 		if err != nil {
 			return fmt.Errorf("agent of %s: %w", env.Name, err)
@@ -89,7 +89,7 @@ func NodeAgent(plan Plan) Agent {
 // cluster is the name of the simulated cluster.
 const cluster = "sim"
 
-// SimulateAgent runs a plan with any agent that keeps the records of ha.
+// SimulateAgent runs a plan with any agent that maintains the records of package ha.
 func SimulateAgent(t *testing.T, plan Plan, agent Agent, transcript io.Writer) Result {
 	t.Helper()
 	if transcript == nil {
@@ -101,15 +101,15 @@ func SimulateAgent(t *testing.T, plan Plan, agent Agent, transcript io.Writer) R
 	return result
 }
 
-// simulate runs a plan. It gives up, and reports false, where it would have had to be
-// careful.
+// simulate runs a plan. If careful is false and the order of two events turns out to be ambiguous,
+// it aborts and returns ok == false. The caller must then repeat the run in careful mode.
 func simulate(t *testing.T, plan Plan, agent Agent, transcript io.Writer, careful bool) (result Result, ok bool) {
 	t.Helper()
 	cfg := Config{
 		careful: careful,
 		Seed:    plan.Seed, Hosts: plan.nodeNames(), Agent: agent, Network: plan.Network, SlowDown: plan.SlowDown,
-		Postgres: &pgtest.Config{}, Guard: plan.Guard, spare: plan.strikes("namesake"), Retry: plan.Retry, Transcript: transcript,
-		object: plan.Object, streamTimeout: plan.Timing.ElectionTimeout * 4 / 5, // as the daemon derives it
+		Postgres: &pgtest.Config{}, Guard: plan.Guard, spare: plan.hasIncident("namesake"), Retry: plan.Retry, Transcript: transcript,
+		object: plan.Object, streamTimeout: plan.Timing.ElectionTimeout * 4 / 5, // the same formula as in the daemon
 	}
 	run(t, cfg, func(w *world) error {
 		s, err := newSimulation(w, plan)
@@ -122,7 +122,7 @@ func simulate(t *testing.T, plan Plan, agent Agent, transcript io.Writer, carefu
 		}
 		s.result.Plan, s.result.Trace, s.result.Events = plan, uint64(w.Trace), w.Events
 		s.result.Simulated, s.result.StoreCalls = w.Now(), w.StoreCalls
-		s.result.StoreReads, s.result.LongestOutage = w.StoreReads, s.oracle.silence
+		s.result.StoreReads, s.result.LongestOutage = w.StoreReads, s.oracle.longestOutage
 		s.result.Points, s.result.Reached = w.Points, w.Reached
 		result, ok = s.result, !w.Ambiguous
 		return nil
@@ -136,38 +136,38 @@ type simulation struct {
 
 	world    *world
 	plan     Plan
-	timing   ha.Timing // the slowest of any agent
+	timing   ha.Timing // the longest timing values of any agent
 	servers  *servers
 	keys     record.Keys
 	reader   *record.Reader
-	records  record.Cluster // as the store holds them now
+	records  record.Cluster // the current contents of the store
 	workload noise.Noise
 	clients  []*client
-	hosts    []string // that clients know
-	// destroyed are copies of the data whose disk was lost from outside.
+	hosts    []string // the hosts that clients connect to
+	// destroyed holds the copies of the data that a fault has destroyed or made unreliable.
 	destroyed map[quorum.Member]bool
-	spoilt    map[string]dcs.KV      // by key: what it was before another program has overwritten it
-	damaged   map[quorum.Member]bool // of these, whose data is there and does not start
-	troubled  []string               // hosts, and the store, once for each incident that goes on
-	// maintained is when an operator has last asked for the end of maintenance.
-	maintained time.Duration
-	// calledOff is when an operator has last called off a switchover that is due later.
-	calledOff time.Duration
-	decided   time.Duration // when an operator has last decided for the only vote, see onlyDoubt
-	// rebuilt is when one has last begun to have the records rebuilt after all trouble.
+	corrupted map[string]dcs.KV      // original values of corrupted records, by key
+	damaged   map[quorum.Member]bool // destroyed copies whose data exists but cannot start
+	faulty    []string               // the host (or the store) affected by each active incident
+	// lastResume is when an operator last requested the end of maintenance mode.
+	lastResume time.Duration
+	// lastCancel is when an operator last canceled a scheduled switchover.
+	lastCancel time.Duration
+	decided    time.Duration // when an operator last forced an election; see electionInDoubt
+	// rebuilt is when an operator started to rebuild the records after the faults were healed.
 	rebuilt time.Duration
-	copied  []dcs.KV        // of the store, for an older one to be restored
-	backup  memory.Snapshot // the same with its sessions
-	// disbelieved: the store shows less than it did, and its records have not been written
-	// anew.
-	disbelieved bool
-	progress    progress
+	copied  []dcs.KV        // the records saved by dcs-copy, for dcs-restore
+	backup  memory.Snapshot // the same including sessions, for dcs-relapse
+	// staleStore is true from the time the store was wiped or restored until its records are
+	// rebuilt.
+	staleStore bool
+	progress   progress
 	// forked ends the run: because of a restored store, two primaries have acknowledged commits
 	// that the other one lacks, so the oracles no longer have a single history to check.
 	forked bool
-	gone   string // the node that was lost when all was well
+	gone   string // the node that was removed after recovery; see Plan.Leaves
 	oracle oracle
-	spans  []*watched // expectations that are looked at now
+	spans  []*watched // expectations whose interval is in progress
 	result Result
 }
 
@@ -175,7 +175,7 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	if err := plan.checkNames(); err != nil {
 		return nil, err
 	}
-	s := &simulation{world: w, plan: plan, timing: plan.slowest(), destroyed: map[quorum.Member]bool{}, spoilt: map[string]dcs.KV{}, damaged: map[quorum.Member]bool{}, workload: newNoise(plan.Seed, streamWorkload)}
+	s := &simulation{world: w, plan: plan, timing: plan.slowest(), destroyed: map[quorum.Member]bool{}, corrupted: map[string]dcs.KV{}, damaged: map[quorum.Member]bool{}, workload: newNoise(plan.Seed, streamWorkload)}
 	s.Injector = simworld.NewInjector(w.World, scene{s})
 	var err error
 	if s.keys, err = record.NewKeys("service", cluster); err != nil {
@@ -190,15 +190,15 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	}
 	s.oracle.init(s)
 	w.OnChange = append(w.OnChange, s.readRecords)
-	w.OnChange = append(w.OnChange, s.oracle.keptTo)
-	if plan.strikes("namesake") {
-		w.OnChange = append(w.OnChange, s.oracle.namesChanged)
+	w.OnChange = append(w.OnChange, s.oracle.trackMaintenance)
+	if plan.hasIncident("namesake") {
+		w.OnChange = append(w.OnChange, s.oracle.trackMemberRecords)
 	}
 	w.OnCommit = append(w.OnCommit, s.oracle.committed)
-	w.OnMark = append(w.OnMark, ofNodes(s.oracle.marked), ofNodes(s.Hook))
+	w.OnMark = append(w.OnMark, skipDuplicate(s.oracle.marked), skipDuplicate(s.Hook))
 	w.onPromise = append(w.onPromise, s.oracle.promised)
 	w.onSave = append(w.onSave, s.oracle.saved)
-	w.onEffect = append(w.onEffect, s.oracle.acted)
+	w.onEffect = append(w.onEffect, s.oracle.checkEffect)
 	w.onGuard = append(w.onGuard, s.oracle.stopped)
 	s.servers.fired = append(s.servers.fired, s.oracle.fired)
 	s.servers.touched = func() { s.oracle.dirty = true }
@@ -208,8 +208,8 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	return s, nil
 }
 
-// readRecords keeps the decoded records up to date, as far as oracles look at
-// them: what nodes publish of themselves changes all the time.
+// readRecords decodes the records again if one that the oracles use has changed. It ignores member
+// records, which change constantly.
 func (s *simulation) readRecords(changed []string) {
 	watched := func(key string) bool {
 		return slices.Contains(s.oracle.read, key) || strings.HasPrefix(key, s.oracle.votes)
@@ -223,12 +223,12 @@ func (s *simulation) readRecords(changed []string) {
 	}
 	before := s.records
 	s.records = s.reader.Parse(slices.DeleteFunc(kvs, func(kv dcs.KV) bool { return !watched(kv.Key) }))
-	s.visits(before, s.records)
+	s.markRecordChanges(before, s.records)
 	s.oracle.recordsChanged()
 }
 
-// run is the life of the cluster: it comes into being, has trouble, and must be
-// well again in a while after the trouble has ended.
+// run starts the cluster, injects the plan's incidents, heals all faults, and then requires the
+// cluster to recover within a time limit.
 func (s *simulation) run() {
 	w := s.world
 	s.startClients()
@@ -237,20 +237,20 @@ func (s *simulation) run() {
 	if w.RunUntil(s.plan.Length, stop) {
 		return
 	}
-	s.oracle.heard()
+	s.oracle.trackOutage()
 	s.Heal()
-	s.loseTheRest()
+	s.crashNonCore()
 	w.Printf("=== healed, core %v", s.core())
-	well := func() bool { return stop() || s.wellSince() >= s.timing.TTL }
-	if !s.recovers(well) {
+	healthy := func() bool { return stop() || s.healthyFor() >= s.timing.TTL }
+	if !s.recovers(healthy) {
 		return
 	}
 	if s.plan.Leaves != "" && !stop() {
 		s.gone = s.plan.Leaves
-		s.loseTheRest()
-		s.oracle.well = -1
+		s.crashNonCore()
+		s.oracle.healthySince = -1
 		w.Printf("=== %s is lost, core %v", s.gone, s.core())
-		if !s.recovers(well) {
+		if !s.recovers(healthy) {
 			return
 		}
 	}
@@ -267,7 +267,7 @@ func (s *simulation) violatef(rule, format string, args ...any) {
 	}
 }
 
-// core are the nodes that are well in the end.
+// core returns the nodes that must be healthy at the end of the run.
 func (s *simulation) core() []string {
 	names := s.plan.Core
 	if len(names) == 0 {
@@ -276,8 +276,8 @@ func (s *simulation) core() []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == s.gone })
 }
 
-// loseTheRest ends the machines that do not come back.
-func (s *simulation) loseTheRest() {
+// crashNonCore crashes the hosts that are permanently lost, and restarts dead agents on the others.
+func (s *simulation) crashNonCore() {
 	for _, h := range s.world.machines() {
 		if !slices.Contains(s.core(), h.name) {
 			h.Crash()
@@ -288,52 +288,52 @@ func (s *simulation) loseTheRest() {
 	s.world.Settle()
 }
 
-// recovery is how long the cluster has to become well.
-func (s *simulation) recovery() time.Duration {
+// recoveryTimeout returns the time limit for the cluster to become healthy.
+func (s *simulation) recoveryTimeout() time.Duration {
 	t := s.timing
 	wait := 6*t.TTL + 6*t.ElectionTimeout + 4*t.RemovalDelay + 6*s.plan.Retry + 60*time.Second
 	return time.Duration(float64(wait) * (1 + s.plan.SlowDown/10))
 }
 
-// lookEvery is how often it is looked whether the cluster is well.
-const lookEvery = 200 * time.Millisecond
+// healthCheckInterval is the interval between checks of the cluster's health.
+const healthCheckInterval = 200 * time.Millisecond
 
-// wellSince is for how long the cluster has been well.
-func (s *simulation) wellSince() time.Duration {
+// healthyFor returns how long the cluster has been continuously healthy.
+func (s *simulation) healthyFor() time.Duration {
 	o := &s.oracle
-	if now := s.world.Now(); o.looked < 0 || now-o.looked > lookEvery {
-		o.looked = now
-		if s.tidy(); s.world.AgentsChanged {
-			s.world.Settle() // an operator has begun outside of any event
+	if now := s.world.Now(); o.lastPoll < 0 || now-o.lastPoll > healthCheckInterval {
+		o.lastPoll = now
+		if s.cleanUp(); s.world.AgentsChanged {
+			s.world.Settle() // cleanUp started an operator outside of an event
 		}
-		if s.unwell() != "" {
-			o.well = -1
-		} else if o.well < 0 {
-			o.well = now
+		if s.healthProblem() != "" {
+			o.healthySince = -1
+		} else if o.healthySince < 0 {
+			o.healthySince = now
 		}
 	}
-	if o.well < 0 {
+	if o.healthySince < 0 {
 		return 0
 	}
-	return s.world.Now() - o.well
+	return s.world.Now() - o.healthySince
 }
 
-// unwell says what keeps the cluster from being well, or nothing.
-func (s *simulation) unwell() string {
+// healthProblem returns the reason why the cluster is not healthy, or "" if it is.
+func (s *simulation) healthProblem() string {
 	leader := s.records.Leader.Holder
 	if !s.records.Leader.Held() {
 		return "no node holds the leader lock"
 	}
 	if !slices.Contains(s.core(), leader) {
-		return leader + " holds the leader lock and is gone"
+		return leader + " holds the leader lock but is permanently down"
 	}
 	primary := s.servers.cluster.Server(leader)
 	if !primary.Writable || !primary.GateOpen {
-		return fmt.Sprintf("the server of %s is %s, role %s, gate open: %t", leader, primary.Process, primary.Role, primary.GateOpen)
+		return fmt.Sprintf("server of leader %s does not accept writes: process %s, role %s, client access %t", leader, primary.Process, primary.Role, primary.GateOpen)
 	}
 	recorded := s.records.Quorum.Value
 	if recorded.Primary.Node != leader {
-		return fmt.Sprintf("the recorded primary is %s, the leader is %s", recorded.Primary, leader)
+		return fmt.Sprintf("recorded primary is %s, but the leader is %s", recorded.Primary, leader)
 	}
 	for _, name := range s.core() {
 		if name == leader {
@@ -345,34 +345,35 @@ func (s *simulation) unwell() string {
 		}
 		server := s.servers.cluster.Server(name)
 		if server.Receiver != cmp.Or(source, leader) {
-			return fmt.Sprintf("%s (%s, %s) streams from %q, not from %s: %s", name, server.Process, server.Startup, server.Receiver, cmp.Or(source, leader), server.Refusal)
+			return fmt.Sprintf("%s (%s, %s) streams from %q instead of %s: %s", name, server.Process, server.Startup, server.Receiver, cmp.Or(source, leader), server.Refusal)
 		}
 		if !server.GateOpen {
-			return name + " streams and admits no clients"
+			return name + " is streaming but does not accept connections"
 		}
 		if s.goal().sources[name] != "" {
 			continue
 		}
 		member := s.world.host(name).disk.Member(name)
 		if !slices.Contains(recorded.Members, member) && s.goal().mode != quorum.ModeSync {
-			return fmt.Sprintf("%s is not a recorded member: %v", member, recorded.Config)
+			return fmt.Sprintf("%s is not a quorum member: %v", member, recorded.Config)
 		}
 	}
-	if why := s.unsettled(); why != "" {
+	if why := s.quorumProblem(); why != "" {
 		return why
 	}
 	if phase := s.records.SwitchoverState.Value; phase.Open() {
-		return fmt.Sprintf("a switchover is %s: %s", phase, s.records.Switchover.Value.Reason)
+		return fmt.Sprintf("switchover is still in phase %s: %s", phase, s.records.Switchover.Value.Reason)
 	}
 	if s.records.Maintenance.On() {
-		return fmt.Sprintf("maintenance is %q since %s under %s", s.records.Maintenance.Mode.Value, s.records.Maintenance.Since.Value, s.records.Maintenance.Master.Value)
+		return fmt.Sprintf("maintenance mode is %q since %s with primary %s", s.records.Maintenance.Mode.Value, s.records.Maintenance.Since.Value, s.records.Maintenance.Master.Value)
 	}
 	return ""
 }
 
-// onlyInDoubt: the data of a member is damaged, so that it cannot vote, and too few votes of the others are beyond doubt: the commits
-// that they may lack may be in the damaged data alone. An operator has to decide.
-func (s *simulation) onlyInDoubt() string {
+// blockedByDamage detects that a recorded node cannot vote because its data is corrupt, while too
+// few of the other votes are free of doubt. The corrupt node may have the only copy of some
+// commits, so an operator must decide.
+func (s *simulation) blockedByDamage() string {
 	if s.records.Leader.Held() {
 		return ""
 	}
@@ -390,25 +391,26 @@ func (s *simulation) onlyInDoubt() string {
 	if damaged == "" || sure >= recorded.R() {
 		return ""
 	}
-	return "only votes in doubt: the data of " + damaged + " is damaged"
+	return "too few reliable votes: the data of " + damaged + " is corrupt"
 }
 
-// dividedByCopy: the store was restored to a copy that some nodes know to be old and others
-// do not. Those who believe it cannot lead by it, and are not among those that say what they
-// remember, of which there are too few: an operator has to say that the others are off.
-func (s *simulation) dividedByCopy() string {
-	if !s.disbelieved {
+// blockedByRestoredStore detects a restored store that only some nodes recognize as stale. The
+// other nodes cannot elect a leader, and they do not publish the state that a rebuild of the
+// records needs. An operator must declare them powered off.
+func (s *simulation) blockedByRestoredStore() string {
+	if !s.staleStore {
 		return ""
 	}
-	believing := slices.DeleteFunc(s.core(), func(name string) bool { return !s.believes(name) })
-	if len(believing) == 0 {
+	trusting := slices.DeleteFunc(s.core(), func(name string) bool { return !s.trustsStore(name) })
+	if len(trusting) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("divided by an older copy of the store: %v have never seen anything newer", believing)
+	return fmt.Sprintf("nodes disagree about the restored store: %v never saw newer records", trusting)
 }
 
-// believes reports whether a node has never read newer or other records than the store shows.
-func (s *simulation) believes(node string) bool {
+// trustsStore reports whether a node has never seen records that are newer than, or conflict with,
+// those in the store.
+func (s *simulation) trustsStore(node string) bool {
 	known, state, recorded := s.world.host(node).disk, s.records.Failover.Value, s.records.Quorum.Value
 	kept, err := record.Decode[record.Remembered]("remembered", []byte(known.Remembered))
 	if err == nil && kept.History.Forked(s.records.History.Value) != 0 {
@@ -418,20 +420,21 @@ func (s *simulation) believes(node string) bool {
 		(known.SeenQuorum < recorded.Version || known.SeenQuorum == recorded.Version && known.SeenQuorumNonce == recorded.Nonce)
 }
 
-// endUnconfirmed: commits wait for no standby, and the machine of the primary has lost its
-// disk in maintenance. Whether another machine of that name runs, only an operator knows.
-func (s *simulation) endUnconfirmed() string {
+// blockedInMaintenance detects that the primary lost its disk in maintenance mode while commits
+// waited for no standby. Only an operator can confirm that no other host runs a server under that
+// name.
+func (s *simulation) blockedInMaintenance() string {
 	m := s.records.Maintenance
 	if m.Mode.Value != record.MaintenanceLeaving || s.records.Quorum.Value.K > 0 || s.servers.cluster.Server(m.Master.Value).Data {
 		return ""
 	}
-	return "maintenance ends when an operator has said that no server of " + m.Master.Value + " runs: its data is gone"
+	return "an operator must end maintenance mode because " + m.Master.Value + " has lost its data"
 }
 
-// nobodyMayWin: the most advanced node that is left and has a vote is set to nofailover, and
-// no other has been able to stream what it lacks: or none that is known to hold a part of
-// that, because the primary of the newest timeline has not recorded where that begins.
-func (s *simulation) nobodyMayWin() string {
+// blockedByNoFailover detects that the most advanced remaining voter is tagged nofailover and no
+// eligible node can catch up from it. A node can catch up only if the history shows that its WAL is
+// a prefix of that voter's, which requires that the start of the newest timeline was recorded.
+func (s *simulation) blockedByNoFailover() string {
 	if s.records.Leader.Held() || len(s.plan.NoFailover) == 0 {
 		return ""
 	}
@@ -452,29 +455,28 @@ func (s *simulation) nobodyMayWin() string {
 		own, node := s.servers.cluster.Log(m.Node), s.servers.cluster.Server(m.Node)
 		mayWin := !slices.Contains(s.plan.NoFailover, m.Node) && !s.world.host(m.Node).disk.BelowFloor()
 		if mayWin && lineage.Contains(node.Held) && len(own) <= len(log) && slices.Equal(own, log[:len(own)]) {
-			return "" // it can stream the rest
+			return "" // this node can stream the missing WAL
 		}
 	}
-	return fmt.Sprintf("no node may win: %s holds the most of those that are left, and is set to nofailover", best)
+	return fmt.Sprintf("no eligible candidate: %s is the most advanced remaining node but is tagged nofailover", best)
 }
 
-// historyLost: the history file of the primary's timeline, or of one before, was
-// removed. A standby that does not follow it already cannot do so any more.
-func (s *simulation) historyLost() string {
+// blockedByLostHistory detects that a standby cannot switch to the primary's timeline because a
+// timeline history file was deleted.
+func (s *simulation) blockedByLostHistory() string {
 	if s.world.Reached[markHistoryLost] == 0 {
 		return ""
 	}
 	for _, name := range s.core() {
 		if refusal := s.servers.cluster.Server(name).Refusal; strings.Contains(refusal, "no history file") {
-			return "history lost: " + refusal
+			return "timeline history file lost: " + refusal
 		}
 	}
 	return ""
 }
 
-// tooFewLives: no node may take over, because too few of the incarnations that
-// the record counts on are left.
-func (s *simulation) tooFewLives() string {
+// blockedByLostCopies detects that too few of the recorded incarnations remain for an election.
+func (s *simulation) blockedByLostCopies() string {
 	recorded := s.records.Quorum.Value
 	left := 0
 	for _, m := range recorded.D() {
@@ -492,14 +494,15 @@ func (s *simulation) tooFewLives() string {
 		need = 1
 	}
 	if left < need {
-		return fmt.Sprintf("too few copies of the data: of %v only %d are left, an election needs %d", recorded.D(), left, need)
+		return fmt.Sprintf("too few copies of the data: of %v, %d remain and an election needs %d", recorded.D(), left, need)
 	}
 	return ""
 }
 
-// lossTooLarge: in mode async, the primary that is gone had published more than may be lost:
-// a timeline that none of the remaining voters holds, or too much of the one that they hold.
-func (s *simulation) lossTooLarge() string {
+// blockedByMaxLag detects, in async mode, that a failover would lose more than is permitted. The
+// lost primary published either a timeline that no remaining voter has, or a position that is too
+// far ahead of them.
+func (s *simulation) blockedByMaxLag() string {
 	primary := s.records.Quorum.Value.Primary
 	if s.records.Quorum.Value.Mode != quorum.ModeAsync || s.records.Leader.Held() || slices.Contains(s.core(), primary.Node) && s.member(primary.Node) == primary {
 		return ""
@@ -508,36 +511,36 @@ func (s *simulation) lossTooLarge() string {
 	if err != nil {
 		return ""
 	}
-	said := record.Parse(s.keys, kvs).PublishedBy(primary)
-	if said.Timeline == 0 {
+	published := record.Parse(s.keys, kvs).PublishedBy(primary)
+	if published.Timeline == 0 {
 		return ""
 	}
 	var best pg.Position
-	anew := 0 // copies that were being made anew when the primary went
+	recloning := 0 // voters that were being re-cloned when the primary was lost
 	for _, name := range s.core() {
 		held := s.servers.cluster.Server(name).Held
 		switch h := s.world.host(name); {
 		case !s.records.Quorum.Value.InD(s.member(name)):
 		case h.disk.BelowFloor():
-			anew++
+			recloning++
 		case held.Compare(best) > 0:
 			best = held
 		}
 	}
-	if anew > 1 {
-		return "" // never more than one at a time: an operator could name no node any more
+	if recloning > 1 {
+		return "" // only one node may be re-cloned at a time, so report a violation
 	}
-	if best.Timeline < said.Timeline {
-		return fmt.Sprintf("loss unknown: %s has published timeline %d, and none of the remaining voters holds it", primary, said.Timeline)
+	if best.Timeline < published.Timeline {
+		return fmt.Sprintf("size of the loss is unknown: %s published timeline %d, which no remaining voter has", primary, published.Timeline)
 	}
-	if best.Timeline == said.Timeline && best.LSN+leadership.DefaultMaxLag < said.LSN {
-		return fmt.Sprintf("loss too large: %s has published %s, and those who are left and have a vote hold no more than %s", primary, said, best)
+	if best.Timeline == published.Timeline && best.LSN+leadership.DefaultMaxLag < published.LSN {
+		return fmt.Sprintf("loss is too large: %s published %s, but the remaining voters have at most %s", primary, published, best)
 	}
 	return ""
 }
 
-// protected are the keys that are never written without naming the value that
-// is replaced.
+// protected returns the keys that may only be written conditionally on their previous value, and
+// the subset that only the leader may write.
 func protected(keys record.Keys) (all, byLeader []string) {
 	byLeader = []string{keys.Quorum(), keys.Timeline(), keys.History(), keys.Status(), keys.ReplicsInfo()}
 	all = []string{
@@ -551,5 +554,7 @@ func guards(txn dcs.Txn, key string) bool {
 	return slices.ContainsFunc(txn.If, func(g dcs.Guard) bool { return g.Key == key })
 }
 
-// lsnOf is for messages.
-func lsnOf(row pgtest.Commit) pg.Position { return pg.Position{Timeline: row.Timeline, LSN: row.End} }
+// positionOf returns the WAL position of a commit.
+func positionOf(row pgtest.Commit) pg.Position {
+	return pg.Position{Timeline: row.Timeline, LSN: row.End}
+}

@@ -27,27 +27,27 @@ import (
 var (
 	first = flag.Uint64("first", 1, "first seed of TestSimulation and TestStandbyCluster")
 	seeds = flag.Int("seeds", 8, "number of seeds of TestSimulation and TestStandbyCluster")
-	spend = flag.Duration("spend", 0, "TestSimulation: go on after -seeds until so much processor time is spent")
+	spend = flag.Duration("spend", 0, "TestSimulation: continue after -seeds until this much CPU time is used")
 	again = flag.Uint64("again", 3, "number of seeds of TestDeterminism")
 	trace = flag.Bool("trace", false, "print the hash of each seed's trace")
-	save  = flag.String("save", "", "directory in which failures are saved: plan, shrunk plan and transcript")
-	marks = flag.Bool("marks", false, "print how often each crash point was passed and each situation was visited; from 2,000 seeds on each must have been")
-	sweep = flag.Bool("sweep", false, "TestCrashPoints, TestPairsOfCrashPoints and TestPlans: everything, not a sample")
-	with  = flag.String("with", "", "TestSimulation: leave out seeds whose plan has not got this text, like \" namesake \"")
-	kind  = flag.String("kind", "", "TestSimulation: plans with little else than this kind of trouble")
+	save  = flag.String("save", "", "directory for the plan, minimized plan and transcript of each failure")
+	marks = flag.Bool("marks", false, "print the counts of crash points and coverage marks; with 2,000 or more seeds, require all marks")
+	sweep = flag.Bool("sweep", false, "TestCrashPoints, TestPairsOfCrashPoints and TestPlans: run all cases instead of a sample")
+	with  = flag.String("with", "", "TestSimulation: skip seeds whose plan does not contain this text, such as \" namesake \"")
+	kind  = flag.String("kind", "", "TestSimulation: generate plans that focus on this kind of swarm fault")
 	fast  = flag.Bool("default-silence", false, "TestPlan: use the default silence where the plan sets none")
 	plan  = flag.String("plan", "", "TestPlan: run this plan, or seed:N, once and print its transcript")
 )
 
-// TestMain lets garbage pile up: the runs are short, and much of it is theirs. One
-// goroutine runs at a time, hence a second processor would only be woken in vain.
+// TestMain makes garbage collection rare, because runs are short and allocate heavily. It uses one
+// processor because only one goroutine runs at a time.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(2000)
 	runtime.GOMAXPROCS(1)
 	m.Run()
 }
 
-// cpuTime is what this process has used of the processors.
+// cpuTime returns the CPU time that this process has used.
 func cpuTime() time.Duration {
 	var use syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &use); err != nil {
@@ -56,7 +56,7 @@ func cpuTime() time.Duration {
 	return time.Duration(use.Utime.Nano() + use.Stime.Nano())
 }
 
-// summary adds up runs.
+// summary aggregates the results of several runs.
 type summary struct {
 	runs, failures, excused, faulty, withFailover, failovers int
 	events, storeCalls                                       uint64
@@ -79,7 +79,7 @@ func (s *summary) add(r hatest.Result) {
 		kind, _, _ := strings.Cut(r.Excuse, ":")
 		s.excuses[kind]++
 	}
-	if len(r.Plan.Incidents) > 1 { // one alone often is one that must be borne
+	if len(r.Plan.Incidents) > 1 { // a single incident is often one that must not cause a failover
 		s.faulty++
 		if r.Failovers > 0 {
 			s.withFailover++
@@ -107,10 +107,10 @@ func (s *summary) line(cpu time.Duration) string {
 		s.runs, s.failures, s.excused, s.events, s.simulated.Round(time.Second), s.failovers, s.simulated.Seconds()/cpu.Seconds())
 }
 
-// unreached are the marks that should have been reached by so many seeds: all by two
-// thousand, some by sixty. The seldom ones are demanded with -marks only: where each run
-// has seeds of its own, what comes once in a thousand must not decide whether it passes.
-func (s *summary) unreached(seeds int) (frequent, seldom []string) {
+// unreached returns the coverage marks that the given number of seeds should have reached but did
+// not. Frequent marks are expected after 60 seeds and rare ones after 2,000. Rare marks fail the
+// test only with -marks, because they would make runs with varying seeds flaky.
+func (s *summary) unreached(seeds int) (frequent, rare []string) {
 	all, often := hatest.Marks()
 	if *kind != "" || *with != "" || seeds < 60 {
 		return nil, nil
@@ -118,29 +118,29 @@ func (s *summary) unreached(seeds int) (frequent, seldom []string) {
 	reached := func(mark string) bool { return s.reached[mark] > 0 }
 	frequent = slices.DeleteFunc(slices.Clone(all[:often]), reached)
 	if seeds >= 2000 {
-		seldom = slices.DeleteFunc(slices.Clone(all[often:]), reached)
+		rare = slices.DeleteFunc(slices.Clone(all[often:]), reached)
 	}
-	return frequent, seldom
+	return frequent, rare
 }
 
-// idle says why the runs have not shown much: too little happened in them.
+// idle returns an error if the runs had too little activity to be meaningful.
 func (s *summary) idle() error {
 	seconds := s.simulated.Seconds()
 	switch {
 	case s.faulty >= 20 && s.withFailover*10 < s.faulty*7:
-		return fmt.Errorf("of %d seeds with faults only %d have a failover", s.faulty, s.withFailover)
+		return fmt.Errorf("of %d seeds with faults, only %d had a failover", s.faulty, s.withFailover)
 	case s.succeeded*10 < s.operations*3:
 		return fmt.Errorf("of %d client operations only %d succeeded", s.operations, s.succeeded)
 	case float64(s.operations) < 5*seconds:
-		return fmt.Errorf("only %.1f client operations a simulated second", float64(s.operations)/seconds)
-	case float64(s.storeCalls) < 5*seconds: // a node at rest reads and writes seldom
-		return fmt.Errorf("only %.1f calls to the store a simulated second", float64(s.storeCalls)/seconds)
+		return fmt.Errorf("only %.1f client operations per simulated second", float64(s.operations)/seconds)
+	case float64(s.storeCalls) < 5*seconds: // idle nodes rarely access the store
+		return fmt.Errorf("only %.1f store calls per simulated second", float64(s.storeCalls)/seconds)
 	}
 	return nil
 }
 
-// sayf prints a line as it is, for programs that read the output.
-func sayf(format string, args ...any) { _, _ = fmt.Fprintf(os.Stdout, format, args...) }
+// printf writes to standard output without the testing prefix, so that scripts can parse it.
+func printf(format string, args ...any) { _, _ = fmt.Fprintf(os.Stdout, format, args...) }
 
 func simulate(t *testing.T, p hatest.Plan) hatest.Result { return hatest.Simulate(t, p, nil) }
 
@@ -148,11 +148,11 @@ func saveFailure(t *testing.T, r hatest.Result) {
 	saveFailureAs(t, r, fmt.Sprintf("seed-%d", r.Plan.Seed))
 }
 
-// saved is how many failures were saved. Without -save only the first few are: where
-// many seeds fail, most of them do so for one reason.
+// saved counts the failures. Without -save only the first few are saved, because many failing seeds
+// usually have one cause.
 var saved int
 
-// saveFailureAs shrinks a failure, writes down what a person needs, and says where.
+// saveFailureAs minimizes a failure, saves the files needed to debug it, and prints their paths.
 func saveFailureAs(t *testing.T, r hatest.Result, name string) {
 	dir := *save
 	if saved++; dir == "" {
@@ -172,17 +172,17 @@ func saveFailureAs(t *testing.T, r hatest.Result, name string) {
 	hatest.Simulate(t, small.Plan, out)
 	require.NoError(t, out.Close())
 	writeDiagram(t, name)
-	sayf("    the plan:                  %s.plan\n", name)
-	sayf("    what is left of it:        %s.small.plan\n", name)
+	printf("    plan:            %s.plan\n", name)
+	printf("    minimized plan:  %s.small.plan\n", name)
 	for _, i := range small.Plan.Incidents {
-		sayf("        %s\n", i)
+		printf("        %s\n", i)
 	}
-	sayf("    what happens in that:      %s.transcript\n", name)
-	sayf("    the same as a picture:     %s.mmd (Mermaid)\n", name)
-	sayf("    again:                     go test -v ./ha/hatest -run 'TestPlan$' -args -plan %s.small.plan\n", name)
+	printf("    transcript:      %s.transcript\n", name)
+	printf("    Mermaid diagram: %s.mmd\n", name)
+	printf("    to reproduce:    go test -v ./ha/hatest -run 'TestPlan$' -args -plan %s.small.plan\n", name)
 }
 
-// writeDiagram draws what a transcript tells.
+// writeDiagram converts a saved transcript to a Mermaid file.
 func writeDiagram(t *testing.T, name string) {
 	transcript, err := os.Open(name + ".transcript")
 	require.NoError(t, err)
@@ -208,29 +208,29 @@ func TestSimulation(t *testing.T) {
 		r := simulate(t, p)
 		sum.add(r)
 		if *trace {
-			sayf("seed=%d trace=%016x\n", seed, r.Trace)
+			printf("seed=%d trace=%016x\n", seed, r.Trace)
 		}
 		if r.Excuse != "" {
-			sayf("seed=%d excuse=%q nodes=%d core=%v leaves=%q\n", seed, r.Excuse, r.Plan.Nodes, r.Plan.Core, r.Plan.Leaves)
+			printf("seed=%d excuse=%q nodes=%d core=%v leaves=%q\n", seed, r.Excuse, r.Plan.Nodes, r.Plan.Core, r.Plan.Leaves)
 		}
 		if r.Violation != nil {
 			t.Errorf("seed %d: %s", seed, r.Violation)
-			sayf("seed=%d failure=%q\n", seed, r.Violation)
+			printf("seed=%d failure=%q\n", seed, r.Violation)
 			saveFailure(t, r)
 		}
 	}
-	sayf("%s\n", sum.line(cpuTime()-began))
+	printf("%s\n", sum.line(cpuTime()-began))
 	if *marks {
 		for _, m := range []map[string]int{sum.points, sum.reached, sum.matrix, sum.excuses} {
 			for _, k := range slices.Sorted(maps.Keys(m)) {
-				sayf("%8d %s\n", m[k], k)
+				printf("%8d %s\n", m[k], k)
 			}
 		}
-		sayf("with faults %d, of these with a failover %d; operations %d, succeeded %d; store calls %d\n",
+		printf("with faults %d, of these with a failover %d; operations %d, succeeded %d; store calls %d\n",
 			sum.faulty, sum.withFailover, sum.operations, sum.succeeded, sum.storeCalls)
 	}
 	if sum.failures > 0 || *spend > 0 {
-		sayf("again: go test -v -timeout 0 ./ha/hatest -run 'TestSimulation$' -args -first %d -seeds %d\n", *first, run)
+		printf("to reproduce: go test -v -timeout 0 ./ha/hatest -run 'TestSimulation$' -args -first %d -seeds %d\n", *first, run)
 	}
 	if sum.runs >= 100 {
 		require.NoError(t, sum.idle())
@@ -238,18 +238,18 @@ func TestSimulation(t *testing.T) {
 	if sum.runs >= 2000 && *kind == "" && *with == "" {
 		require.Less(t, sum.excused*200, sum.runs, "at least 0.5%% of the runs were excused: %v", sum.excuses)
 	}
-	frequent, seldom := sum.unreached(run)
-	if len(seldom) > 0 {
-		sayf("situations that no run got into, and that are seldom: %s\n", strings.Join(seldom, "; "))
+	frequent, rare := sum.unreached(run)
+	if len(rare) > 0 {
+		printf("rare situations that no run reached: %s\n", strings.Join(rare, "; "))
 	}
 	if *marks {
-		frequent = append(frequent, seldom...)
+		frequent = append(frequent, rare...)
 	}
-	require.Empty(t, frequent, "situations that no run got into; the range began at %d", *first)
+	require.Empty(t, frequent, "no run reached these situations (first seed %d)", *first)
 }
 
-// TestDeterminism runs a few seeds again, on one processor and on several, and with
-// a transcript, for which a run waits more often than it must.
+// TestDeterminism verifies that a seed produces the same trace with different values of GOMAXPROCS,
+// and in the careful mode that a transcript enables.
 func TestDeterminism(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for seed := range *again {
@@ -269,7 +269,7 @@ func TestDeterminism(t *testing.T) {
 	}
 }
 
-// TestPlan runs one plan, to look into a failure.
+// TestPlan runs the plan given by -plan and prints its transcript, for debugging.
 func TestPlan(t *testing.T) {
 	if *plan == "" {
 		t.Skip("no -plan")
@@ -287,11 +287,11 @@ func TestPlan(t *testing.T) {
 		p, _ = withDefaultSilence(p)
 	}
 	r := hatest.Simulate(t, p, os.Stdout)
-	sayf("violation=%v excuse=%q failovers=%d trace=%016x\n", r.Violation, r.Excuse, r.Failovers, r.Trace)
+	printf("violation=%v excuse=%q failovers=%d trace=%016x\n", r.Violation, r.Excuse, r.Failovers, r.Trace)
 	require.Nil(t, r.Violation)
 }
 
-// excuseOf is the kind of the excuse with which a kept plan ends, "" for none.
+// excuseOf returns the excuse that a stored plan declares, or "".
 func excuseOf(text string) string {
 	_, after, _ := strings.Cut(text, "\n# Excuse: ")
 	kind, _, _ := strings.Cut(after, "\n")
@@ -335,7 +335,7 @@ func TestPlans(t *testing.T) {
 			require.NoError(t, err)
 			again, err := hatest.ParsePlan(p.String())
 			require.NoError(t, err)
-			require.Equal(t, p, again, "a plan reads what it writes")
+			require.Equal(t, p, again, "the plan must survive a round trip through its text form")
 			check := func(t *testing.T, p hatest.Plan) {
 				t.Helper()
 				r := simulate(t, p)
@@ -356,9 +356,9 @@ func TestPlans(t *testing.T) {
 	}
 }
 
-// TestNodesAtRestReadSeldom: while nothing happens but the writing of clients, a node
-// asks the store hardly more often than it renews its lease.
-func TestNodesAtRestReadSeldom(t *testing.T) {
+// TestIdleNodesReadRarely verifies that the nodes of a stable cluster read from the store less than
+// once per lease renewal.
+func TestIdleNodesReadRarely(t *testing.T) {
 	const text = `seed 1
 nodes 3
 clients 2 every=200ms
@@ -369,7 +369,7 @@ network min=200µs max=2ms tail=20ms loss=0 stale=0
 	p, err := hatest.ParsePlan(text + "length 1m\n")
 	require.NoError(t, err)
 	short := simulate(t, p)
-	// A switchover that is due much later keeps no node from resting.
+	// A switchover that is scheduled far in the future must not increase the polling rate.
 	p, err = hatest.ParsePlan(text + `length 10m
 at 20s schedule b 9m 1m
 expect from 25s until 9m15s switchover scheduled
@@ -379,13 +379,13 @@ expect switchover done
 	long := simulate(t, p)
 	require.Nil(t, long.Violation, "%s", long.Violation)
 	reads, periods := long.StoreReads-short.StoreReads, (long.Simulated-short.Simulated)/p.Timing.RenewEvery
-	require.Greater(t, long.Succeeded, 1000, "clients write")
-	t.Logf("%d reads in %d periods of three nodes", reads, periods)
+	require.Greater(t, long.Succeeded, 1000, "clients must be able to write")
+	t.Logf("three nodes made %d reads in %d renewal periods", reads, periods)
 	require.Less(t, reads, uint64(3*periods), "reads of three nodes in %d renewal periods", periods)
 }
 
-// BenchmarkSimulation reports simulated seconds and failovers per second of the
-// process's CPU time. Bubbles need a test, so it runs its seeds in one.
+// BenchmarkSimulation reports simulated seconds and failovers per second of CPU time. It runs the
+// seeds inside a test because synctest requires a *testing.T.
 func BenchmarkSimulation(b *testing.B) {
 	sum, began, seed := newSummary(), cpuTime(), *first
 	ok := testing.RunTests(func(string, string) (bool, error) { return true, nil }, []testing.InternalTest{{
@@ -398,7 +398,7 @@ func BenchmarkSimulation(b *testing.B) {
 		},
 	}})
 	if !ok {
-		b.Fatal("the simulation did not end")
+		b.Fatal("the simulation failed")
 	}
 	cpu := (cpuTime() - began).Seconds()
 	b.ReportMetric(sum.simulated.Seconds()/cpu, "simulated-s/cpu-s")

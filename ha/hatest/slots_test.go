@@ -15,35 +15,35 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// slotAsked is a server that is told to stream by a slot only.
-type slotAsked struct {
+// slotChecker wraps a controller and asserts that every upstream has a replication slot.
+type slotChecker struct {
 	ha.PostgresController
 
 	t       *testing.T
 	streams *atomic.Int64
 }
 
-func (s slotAsked) StartStandby(ctx context.Context, up pg.Upstream) error {
-	s.look(up)
+func (s slotChecker) StartStandby(ctx context.Context, up pg.Upstream) error {
+	s.check(up)
 	return s.PostgresController.StartStandby(ctx, up)
 }
 
-func (s slotAsked) Follow(ctx context.Context, up pg.Upstream) error {
-	s.look(up)
+func (s slotChecker) Follow(ctx context.Context, up pg.Upstream) error {
+	s.check(up)
 	return s.PostgresController.Follow(ctx, up)
 }
 
-func (s slotAsked) look(up pg.Upstream) {
+func (s slotChecker) check(up pg.Upstream) {
 	if !up.IsZero() {
 		s.streams.Add(1)
 		assert.NotEmpty(s.t, up.Slot, "streams from %s", up.Host)
 	}
 }
 
-// TestEachStandbyStreamsByItsSlot: a slot has one walsender. Without it a standby that is
-// connected twice, since its former connection was lost without a word, is counted twice, and
-// ANY 2 acknowledges what one standby has.
-func TestEachStandbyStreamsByItsSlot(t *testing.T) {
+// TestStandbysUseSlots verifies that standbys always stream through a slot, which allows only one
+// WAL sender. Without a slot, a standby that reconnects after a silently lost connection could be
+// counted twice, and satisfy ANY 2 by itself.
+func TestStandbysUseSlots(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"failover", "rejoin", "row-10-cascade-source-becomes-primary", "row-01-anywhere-switchover", "copy-of-a-replica"} {
 		t.Run(name, func(t *testing.T) {
@@ -55,7 +55,7 @@ func TestEachStandbyStreamsByItsSlot(t *testing.T) {
 			var streams atomic.Int64
 			agent := hatest.NodeAgent(plan)
 			hatest.SimulateAgent(t, plan, func(ctx context.Context, env hatest.Env) error {
-				env.Postgres = slotAsked{env.Postgres, t, &streams}
+				env.Postgres = slotChecker{env.Postgres, t, &streams}
 				return agent(ctx, env)
 			}, nil)
 			require.NotZero(t, streams.Load())

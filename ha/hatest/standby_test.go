@@ -18,7 +18,7 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// site is one of two clusters, each of which can follow the other.
+// site is one of two clusters, either of which can be a standby cluster of the other.
 type site struct {
 	name  string
 	hosts []string
@@ -26,11 +26,11 @@ type site struct {
 
 var (
 	near = site{"near", []string{"a", "b", "c"}}
-	far  = site{"far", []string{"d", "e", "f"}} // a standby cluster
+	far  = site{"far", []string{"d", "e", "f"}} // initially the standby cluster
 )
 
-// of are the sites of a host: its own, and the other one.
-func of(host string) (own, other site) {
+// sitesOf returns a host's own site and the other site.
+func sitesOf(host string) (own, other site) {
 	if slices.Contains(near.hosts, host) {
 		return near, far
 	}
@@ -44,9 +44,9 @@ func (s site) keys(t *testing.T) record.Keys {
 	return keys
 }
 
-// siteAgent is ha.Node in one of the sites.
+// siteAgent runs an ha.Node in the host's site.
 func siteAgent(ctx context.Context, env hatest.Env) error {
-	own, other := of(env.Name)
+	own, other := sitesOf(env.Name)
 	node, err := ha.NewNode(ha.NodeConfig{
 		Cluster: own.name, Name: env.Name, Store: env.Store, Postgres: env.Postgres, Disk: env.Disk, Host: env.Address, Port: env.Port, Place: env.Address,
 		Bootstrap: env.Name == own.hosts[0], Standby: own.name == far.name, Version: "simulated", Peers: env.Peers, APIURL: env.APIURL,
@@ -66,7 +66,7 @@ func siteAgent(ctx context.Context, env hatest.Env) error {
 	return node.Run(ctx)
 }
 
-// sites are both clusters in one world.
+// sites is a world that contains both clusters.
 type sites struct {
 	*hatest.World
 
@@ -75,7 +75,7 @@ type sites struct {
 	rows int
 }
 
-// primary is the node of a site that takes writes, "" if there is none.
+// primary returns the node of a site that accepts writes, or "".
 func (s *sites) primary(of site) string {
 	for _, host := range of.hosts {
 		if server := s.Cluster().Server(host); server.Role == pg.RolePrimary && server.GateOpen {
@@ -85,7 +85,7 @@ func (s *sites) primary(of site) string {
 	return ""
 }
 
-// standbyLeader is the node of a site that streams from the other one.
+// standbyLeader returns the node of a site that streams from the other site, or "".
 func (s *sites) standbyLeader(of site) string {
 	for _, host := range of.hosts {
 		if from := s.Cluster().Server(host).Receiver; from != "" && !slices.Contains(of.hosts, from) {
@@ -95,7 +95,7 @@ func (s *sites) standbyLeader(of site) string {
 	return ""
 }
 
-// write asks the primary of a site for a commit.
+// write starts a commit on the primary of a site.
 func (s *sites) write(to site) {
 	session, err := s.Cluster().Connect("client", s.primary(to))
 	if err != nil {
@@ -103,11 +103,11 @@ func (s *sites) write(to site) {
 	}
 	s.rows++
 	if session.Begin() == nil && session.Insert(fmt.Sprintf("row %d", s.rows)) == nil {
-		_, _ = session.Commit() // it may be refused
+		_, _ = session.Commit() // failures are expected during faults
 	}
 }
 
-// operate gives a command to a site, and does not wait for what comes of it.
+// operate starts an operator command on a site without waiting for its result.
 func (s *sites) operate(on site, command func(context.Context, *admin.Operator) error) {
 	keys := on.keys(s.t)
 	s.Operate(func(ctx context.Context, env hatest.Env) error {
@@ -119,15 +119,15 @@ func (s *sites) operate(on site, command func(context.Context, *admin.Operator) 
 	})
 }
 
-// crash takes the power from a machine.
+// crash simulates a power failure of a host.
 func (s *sites) crash(host string) {
 	if host != "" {
 		s.KillAgent(host)
-		_ = s.Cluster().CrashNode(host) // it may be off
+		_ = s.Cluster().CrashNode(host) // the host may already be down
 	}
 }
 
-// disturb lets something happen to the sites, and returns what ends it.
+// disturb injects a random fault or switchover and returns a function that heals it.
 func (s *sites) disturb() (heal func()) {
 	leader, primary := s.standbyLeader(far), s.primary(near)
 	switchover := func(ctx context.Context, o *admin.Operator) error {
@@ -156,8 +156,9 @@ func (s *sites) disturb() (heal func()) {
 	return func() {}
 }
 
-// awaitFollowing waits until all nodes of a site have what the primary of the other one has, one of them from
-// there and the others from that one. Until then no server of the site may take writes.
+// awaitFollowing waits until all nodes of the standby site have caught up with the source's
+// primary. The standby leader must stream from that primary, and the other nodes from the standby
+// leader. No server of the standby site may be promoted in the meantime.
 func (s *sites) awaitFollowing(standby, source site) {
 	s.t.Helper()
 	follows := func() bool {
@@ -186,7 +187,7 @@ func (s *sites) awaitFollowing(standby, source site) {
 	}
 }
 
-// records of a site.
+// records returns the current records of a site.
 func (s *sites) records(of site) record.Cluster {
 	now, err := ha.ReadRecords(context.Background(), s.Store(), of.keys(s.t))
 	require.NoError(s.t, err)
@@ -199,12 +200,12 @@ func (s *sites) requireStandby(of site) {
 	}
 }
 
-// changePlaces makes the cluster that takes writes the standby cluster of the one that follows it, as documented, in the
-// middle of trouble and of writes. Each commit that was acknowledged is there afterwards.
-func (s *sites) changePlaces(from, to site) {
+// swapRoles follows the documented procedure to swap the primary and standby clusters, during
+// faults and writes. It verifies that no acknowledged commit is lost.
+func (s *sites) swapRoles(from, to site) {
 	s.t.Helper()
 	for try := 0; !s.records(from).Follows(); try++ {
-		require.Less(s.t, try, 60, "%s does not become a standby cluster", from.name)
+		require.Less(s.t, try, 60, "%s did not become a standby cluster", from.name)
 		heal := func() {}
 		if try < 10 {
 			heal = s.lag(from, to)
@@ -221,24 +222,25 @@ func (s *sites) changePlaces(from, to site) {
 	s.promote(to)
 	for _, row := range s.Cluster().Ledger() {
 		if row.Outcome == pgtest.Acked {
-			require.True(s.t, s.Cluster().Contains(s.primary(to), row), "%s was acknowledged, and is lost", row.ID)
+			require.True(s.t, s.Cluster().Contains(s.primary(to), row), "acknowledged commit %s was lost", row.ID)
 		}
 	}
 	s.awaitFollowing(from, to)
 }
 
-// promote makes a standby cluster one of its own.
+// promote promotes a standby cluster.
 func (s *sites) promote(of site) {
 	s.t.Helper()
 	for try := 0; s.records(of).Follows(); try++ {
-		require.Less(s.t, try, 60, "%s is not promoted", of.name)
+		require.Less(s.t, try, 60, "%s was not promoted", of.name)
 		s.operate(of, func(ctx context.Context, o *admin.Operator) error { return o.PromoteCluster(ctx, "test") })
 		s.RunFor(5 * time.Second)
 	}
 	require.True(s.t, s.RunUntil(5*time.Minute, func() bool { return s.primary(of) != "" }), "%s has no primary", of.name)
 }
 
-// lag keeps the standby cluster from receiving WAL, some of the time, and returns what ends that.
+// lag randomly keeps the standby cluster from receiving WAL. It returns a function that heals any
+// link that it cut.
 func (s *sites) lag(from, to site) (heal func()) {
 	leader, primary := s.standbyLeader(to), s.primary(from)
 	if leader == "" || primary == "" {
@@ -258,8 +260,10 @@ func (s *sites) lag(from, to site) (heal func()) {
 	return func() {}
 }
 
-// TestStandbyCluster: a cluster follows another one through random trouble on both sides, and promotes no
-// server. Then it is promoted while the other one goes on, and that becomes its standby cluster.
+// TestStandbyCluster verifies that a standby cluster follows its source through random faults on
+// both sides without promoting a server. It then swaps the sites twice. Finally it promotes the
+// standby cluster while the source still accepts writes, and verifies that the diverged source can
+// become a standby cluster.
 func TestStandbyCluster(t *testing.T) {
 	t.Parallel()
 	for seed := *first; seed < *first+uint64(*seeds); seed++ {
@@ -282,8 +286,8 @@ func TestStandbyCluster(t *testing.T) {
 					require.True(t, w.RunUntil(time.Minute, func() bool { return !s.records(far).SwitchoverState.Value.Open() }))
 				}
 
-				s.changePlaces(near, far)
-				s.changePlaces(far, near)
+				s.swapRoles(near, far)
+				s.swapRoles(far, near)
 
 				s.promote(far)
 				require.True(t, w.RunUntil(5*time.Minute, func() bool { return s.primary(near) != "" }))
@@ -299,7 +303,7 @@ func TestStandbyCluster(t *testing.T) {
 				}))
 				s.awaitFollowing(near, far)
 				require.True(t, slices.ContainsFunc(w.Cluster().Ledger(), func(row pgtest.Commit) bool { return !w.Cluster().Contains(s.primary(far), row) }),
-					"there was nothing to discard")
+					"the sites did not diverge")
 			})
 		})
 	}

@@ -11,15 +11,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// cases are the published ones that there are.
+// cases are the numbers of the published failure cases that the README must list.
 var cases = []int{
 	1, 3, 4, 5, 7, 9, 10, 11, 14, 16, 17, 18, 19, 21, 23, 25, 26, 27, 28, 30, 32, 33, 34, 35, 38, 39,
 	42, 43, 44, 46, 47, 48, 50, 51, 52, 55, 56, 57, 59, 60,
 }
 
-// The page beside the plans and the plans are held together: each row and case has
-// plans or a reason, and each plan of a row or case is on the page, says where it is
-// from, and expects something.
+// TestPlansAreListed verifies that testdata/plans/README.md matches the plans. Each row and case
+// needs a plan or a reason for having none. Each row or case plan must be listed, name its source
+// and have an expectation.
 func TestPlansAreListed(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("testdata/plans/README.md")
@@ -40,7 +40,7 @@ func TestPlansAreListed(t *testing.T) {
 		for _, m := range found {
 			files, err := filepath.Glob("testdata/plans/" + m[1] + ".plan")
 			require.NoError(t, err)
-			require.NotEmpty(t, files, "%s: there is no plan %s", entry, m[1])
+			require.NotEmpty(t, files, "%s: plan %s does not exist", entry, m[1])
 			for _, file := range files {
 				listed[strings.TrimSuffix(filepath.Base(file), ".plan")] = true
 			}
@@ -61,9 +61,9 @@ func TestPlansAreListed(t *testing.T) {
 			continue
 		}
 		require.True(t, listed[name], "%s is not in testdata/plans/README.md: add it to its row", name)
-		require.NotEmpty(t, readPlan(t, name).Expect, "%s expects nothing", name)
+		require.NotEmpty(t, readPlan(t, name).Expect, "%s has no expectations", name)
 		text, err := os.ReadFile(file)
 		require.NoError(t, err)
-		require.True(t, strings.HasPrefix(string(text), "# Source: "), "%s does not say where it is from", name)
+		require.True(t, strings.HasPrefix(string(text), "# Source: "), "%s does not start with a Source comment", name)
 	}
 }

@@ -13,15 +13,15 @@ import (
 	"github.com/pghad/pghad/ha/hatest"
 )
 
-// keyPairs counts what one node sees of two keys that another one always writes together.
+// keyPairs counts a reader's observations of two keys that are always written in one transaction.
 type keyPairs struct{ seen, torn int }
 
-// look counts a state, in which neither key may be older than it was in the last one.
-func (p *keyPairs) look(t *testing.T, kvs []dcs.KV, last map[string]int) {
+// observe records one observation and asserts that neither key has an older value than before.
+func (p *keyPairs) observe(t *testing.T, kvs []dcs.KV, last map[string]int) {
 	for _, kv := range kvs {
 		n, err := strconv.Atoi(string(kv.Value))
 		assert.NoError(t, err)
-		assert.GreaterOrEqual(t, n, last[kv.Key], "%s goes back", kv.Key)
+		assert.GreaterOrEqual(t, n, last[kv.Key], "%s went backward", kv.Key)
 		last[kv.Key] = n
 	}
 	p.seen++
@@ -43,14 +43,14 @@ func seePairs(t *testing.T, torn float64) (lists, watches keyPairs) {
 		if env.Name == "watcher" {
 			last := map[string]int{}
 			for u := range env.Store.Watch(ctx, "/pair/") {
-				watches.look(t, u.KVs, last)
+				watches.observe(t, u.KVs, last)
 			}
 			return ctx.Err()
 		}
 		last := map[string]int{}
 		for ctx.Err() == nil {
 			if kvs, err := env.Store.List(ctx, "/pair/"); err == nil {
-				lists.look(t, kvs, last)
+				lists.observe(t, kvs, last)
 			}
 		}
 		return ctx.Err()
@@ -63,8 +63,8 @@ func seePairs(t *testing.T, torn float64) (lists, watches keyPairs) {
 	return lists, watches
 }
 
-// TestTornLists: where the network says so, lists and watches are no snapshots, as those of
-// ZooKeeper; each key by itself never goes back. The same seed shows the same.
+// TestTornLists verifies that Network.Torn makes lists and watch updates non-atomic, as in
+// ZooKeeper, while each key stays monotonic and runs stay deterministic.
 func TestTornLists(t *testing.T) {
 	lists, watches := seePairs(t, 0)
 	require.NotZero(t, lists.seen)

@@ -15,85 +15,84 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// storeHost is the name of the machine that the store runs on.
+// storeHost is the name of the host that runs the store.
 const storeHost = simworld.StoreHost
 
-// Config describes a world. Hosts and Agent are required.
+// Config configures a [World]. Hosts and Agent are required.
 type Config struct {
 	Seed  uint64
-	Hosts []string // names of the machines
-	Agent Agent    // the program that runs on each of them
+	Hosts []string // host names
+	Agent Agent    // the program that runs on each host
 
-	// Postgres, where not nil, puts a PostgreSQL server without data on each host:
-	// Env.Postgres controls it. Nodes, Reachable and Now are filled in.
+	// Postgres, if not nil, puts an uninitialized PostgreSQL server on each host, which the agent
+	// controls through Env.Postgres. The simulator sets the fields Nodes, Reachable and Now.
 	Postgres *pgtest.Config
-	// Guard lets a guard hold each server's deadline: Env.Postgres is an
-	// ha.DeadlineSetter then.
+	// Guard adds a guard that enforces each server's deadline. Env.Postgres then supports
+	// ha.DeadlineSetter.
 	Guard bool
-	// Retry is wal_retrieve_retry_interval of the servers; default 1 s.
+	// Retry is the servers' wal_retrieve_retry_interval. The default is 1 s.
 	Retry time.Duration
 
 	Network Network
-	// SlowDown multiplies the durations of what servers and disks do; default 1.
+	// SlowDown multiplies the duration of server and disk operations. The default is 1.
 	SlowDown float64
 
-	// Transcript is told everything that happens, a line each; nil: nothing.
+	// Transcript, if not nil, receives one line for each event.
 	Transcript io.Writer
 
 	// streamTimeout is the replication timeout; zero selects defaultStreamTimeout.
 	streamTimeout time.Duration
-	// spare adds a machine on which nothing runs, and which is none of Hosts.
+	// spare adds an idle host that is not listed in Hosts.
 	spare bool
-	// object makes the store of one object.
+	// object selects a store that keeps all keys in a single object.
 	object bool
-	// careful makes a run that takes longer, and is never ambiguous: see simworld.Config.
+	// careful selects a slower mode in which the order of events is never ambiguous. See
+	// simworld.Config.
 	careful bool
 }
 
-// World is a simulated cluster: machines with clocks and disks, a network, a
-// store, and PostgreSQL servers. It is driven by one goroutine, which lets one
-// thing happen at a time.
+// World is a simulated cluster: hosts with clocks and disks, a network, a store and PostgreSQL
+// servers. A single driver goroutine executes one event at a time.
 //
-// The methods may only be called by that goroutine: from the function given to
-// Run, and from what the World itself calls.
+// Its methods may only be called on that goroutine, that is, from the function passed to [Run] and
+// from callbacks that the World invokes.
 type World struct{ world *world }
 
-// Run makes a world inside a bubble of its own and calls drive, which decides
-// what happens when, and for how long. When drive returns everything is ended.
+// Run creates a World in a new synctest bubble and calls drive, which controls the simulation. When
+// drive returns, Run stops all agents.
 func Run(t *testing.T, cfg Config, drive func(w *World)) {
 	t.Helper()
 	cfg.careful = true
 	run(t, cfg, func(w *world) error {
 		drive(&World{world: w})
 		if w.RealTimerUse != "" {
-			t.Logf("hatest: an agent waits by package time, so that a seed may have several runs: take Env.Clock. What it did when it was woken so: %s", w.RealTimerUse)
+			t.Logf("hatest: an agent uses timers from package time, so runs may not be reproducible; use Env.Clock instead (first action after such a timer: %s)", w.RealTimerUse)
 		}
 		return nil
 	})
 }
 
-// Start starts an agent on each host, or on those named.
+// Start starts an agent on each of the given hosts, or on all hosts if none is given.
 func (w *World) Start(hosts ...string) { w.world.Start(hosts...) }
 
-// RunFor lets everything happen that happens within d.
+// RunFor advances the simulation by d.
 func (w *World) RunFor(d time.Duration) { w.RunUntil(d, func() bool { return false }) }
 
-// RunUntil lets things happen until done, for at most d, and reports whether
-// it was done.
+// RunUntil advances the simulation until done returns true or d has elapsed, and reports whether
+// done returned true.
 func (w *World) RunUntil(d time.Duration, done func() bool) bool { return w.world.RunUntil(d, done) }
 
-// Now is the time since the beginning, by a clock that no host has.
+// Now returns the true time since the start of the simulation. Host clocks may differ from it.
 func (w *World) Now() time.Duration { return w.world.Now() }
 
-// Hosts are the names of the machines, sorted.
+// Hosts returns the sorted host names.
 func (w *World) Hosts() []string { return w.world.Names() }
 
-// Store is a connection to the store that is always there and takes no time:
-// for oracles, and for what operators do.
+// Store returns a store client that is not subject to faults or latency. It is meant for oracles
+// and test setup.
 func (w *World) Store() dcs.Store { return w.world.Store() }
 
-// Cluster is the model of the PostgreSQL servers, for oracles; nil if the world
-// has none.
+// Cluster returns the model of the PostgreSQL servers, or nil if Config.Postgres is not set.
 func (w *World) Cluster() *pgtest.Cluster {
 	if w.world.servers == nil {
 		return nil
@@ -101,14 +100,13 @@ func (w *World) Cluster() *pgtest.Cluster {
 	return w.world.servers.cluster
 }
 
-// Trace is a hash of everything that has happened. The same seed and the same
-// code give the same one.
+// Trace returns a hash of all events so far. The same seed and code always produce the same hash.
 func (w *World) Trace() uint64 { return uint64(w.world.Trace) }
 
-// Events is how many things have happened.
+// Events returns the number of events executed so far.
 func (w *World) Events() uint64 { return w.world.Events }
 
-// KillAgent ends the agent of a host as kill -9 does. Its server lives on.
+// KillAgent kills a host's agent as SIGKILL would. Its server keeps running.
 func (w *World) KillAgent(name string) {
 	if h := w.world.host(name); h != nil && h.Agent != nil {
 		h.Agent.Kill()
@@ -116,67 +114,66 @@ func (w *World) KillAgent(name string) {
 	}
 }
 
-// PauseAgent stops the program of a host as SIGSTOP does: no reply, timer or
-// news reaches it. Its server and its clocks go on.
+// PauseAgent freezes a host's agent as SIGSTOP would, so that no reply, timer or watch update
+// reaches it. The host's server and clocks keep running.
 func (w *World) PauseAgent(name string) {
 	if h := w.world.host(name); h != nil && h.Alive() {
 		h.Agent.Pause()
 	}
 }
 
-// ResumeAgent ends a pause: what has come due meanwhile is there at once.
+// ResumeAgent resumes a paused agent. Events that became due during the pause are delivered
+// immediately.
 func (w *World) ResumeAgent(name string) {
 	if h := w.world.host(name); h != nil && h.Agent != nil {
 		h.Agent.Resume()
 	}
 }
 
-// StepWall sets the time of day of a host forward or back. Its timers do not
-// notice.
+// StepWall steps a host's wall clock forward or backward. Timers are not affected.
 func (w *World) StepWall(name string, by time.Duration) {
 	if h := w.world.host(name); h != nil {
 		h.ChangeTime(func(t *hosttime.Time) { t.Wall += by })
 	}
 }
 
-// SetRate makes both clocks of a host run faster (more than 1) or slower than
-// time does.
+// SetRate sets the speed of a host's monotonic and wall clocks relative to true time. A rate above
+// 1 makes them run fast.
 func (w *World) SetRate(name string, rate float64) {
 	if h := w.world.host(name); h != nil && rate > 0 {
 		h.ChangeTime(func(t *hosttime.Time) { t.Rate = rate })
 	}
 }
 
-// Cut cuts the link from one machine to another, one way. It must be called as
-// often to Heal. The store's machine is called "dcs".
+// Cut blocks traffic from one host to another, in that direction only. Cuts are counted, so each
+// needs its own call to [World.Heal]. The store's host is named "dcs".
 func (w *World) Cut(from, to string) { w.world.Cut(from, to) }
 
-// Heal takes back one Cut.
+// Heal reverts one call to [World.Cut].
 func (w *World) Heal(from, to string) { w.world.Heal(from, to) }
 
-// Reachable reports whether what one machine sends arrives at another one.
+// Reachable reports whether traffic from one host arrives at another.
 func (w *World) Reachable(from, to string) bool { return w.world.Reachable(from, to) }
 
-// CutPeers keeps the agent of a host from being asked by others, and from
-// asking them: its server and its connection to the store are not concerned. It
-// must be called as often to HealPeers.
+// CutPeers blocks all requests between a host's agent and the other agents. It does not affect the
+// host's server or its connection to the store. Each call needs its own call to [World.HealPeers].
 func (w *World) CutPeers(name string) { w.world.CutPeers(name) }
 
-// HealPeers takes back one CutPeers.
+// HealPeers reverts one call to [World.CutPeers].
 func (w *World) HealPeers(name string) { w.world.HealPeers(name) }
 
-// world is a simulated world with what belongs to clusters.
+// world extends simworld.World with PostgreSQL servers, guards and local state.
 type world struct {
 	*simworld.World
 
 	cfg     Config
-	hosts   []*host  // machines, the spare one, the operators', the store's
+	hosts   []*host  // in order: nodes, spare (if any), operator, store
 	servers *servers // nil without Config.Postgres
 
 	onPromise []func(promiseGiven)
 	onSave    []func(h *host, before localstate.LocalState)
-	onEffect  []func(a *agent, h *host, effect string) // on a server
-	onGuard   []func(h *host)                          // has stopped the server
+	onEffect  []func(a *agent, h *host, effect string) // called before an operation on a server
+	onGuard   []func(h *host)                          // called after a guard has stopped a server
 }
 
 func run(t *testing.T, cfg Config, drive func(w *world) error) {
@@ -221,32 +218,34 @@ func (w *world) host(name string) *host {
 	return nil
 }
 
-// machines are the hosts that agents run on.
+// machines returns the hosts of the cluster's nodes.
 func (w *world) machines() []*host { return w.hosts[:len(w.cfg.Hosts)] }
 
-// withServers are the machines, and the spare one.
+// withServers returns the hosts that have a PostgreSQL server: the nodes and the spare host.
 func (w *world) withServers() []*host { return w.hosts[:len(w.hosts)-2] }
 
-// host is a machine, with what belongs to a node of a cluster.
+// host extends simworld.Host with the state of a cluster node.
 type host struct {
 	*simworld.Host
 
 	world *world
 	name  string
-	plays string // the name that its agent was given, where that is another one's
-	agent *agent // that was started last
+	alias string // the node name that the agent uses, if it is a duplicate
+	agent *agent // the most recently started agent
 	disk  localstate.LocalState
-	// Something keeps the agent or its server from acting in time, or the store
-	// or its clock from keeping to what was agreed: now, or until calm.
-	troubles int
-	calm     time.Duration
-	// Its clock goes at another rate than it may: now, or until steady.
-	rates   int
-	steady  time.Duration
-	robbed  time.Duration // until when the store may have given away what the host holds
-	failing []string      // effects on its server that fail; see host.failure
-	hanging []hang        // effects on its server that take long
-	guard   *guard        // of its server; nil without Config.Guard
+	// faults counts the active incidents that may keep the agent or its server from acting in time,
+	// or that break the assumptions about the store or the clock. The host counts as impaired until
+	// reliableAt even after they end.
+	faults     int
+	reliableAt time.Duration
+	// rates counts the active incidents that make the clock drift beyond the permitted bound. The
+	// clock counts as faulty until clockOKAt even after they end.
+	rates        int
+	clockOKAt    time.Duration
+	revokedUntil time.Duration // until then, the host may not know that the store revoked its locks
+	failing      []string      // name prefixes of server operations that fail; see host.failure
+	hanging      []hang        // server operations that hang
+	guard        *guard        // nil without Config.Guard
 }
 
 // Ends implements simworld.Attached.
@@ -259,14 +258,14 @@ func (h *host) Ends() {
 // Ended implements simworld.Attached.
 func (h *host) Ended() {
 	if h.world.servers != nil {
-		_ = h.world.servers.cluster.CrashNode(h.name) // it exists
+		_ = h.world.servers.cluster.CrashNode(h.name) // fails only for an unknown node
 	}
 }
 
 // TimeChanges implements simworld.Attached.
 func (h *host) TimeChanges() {
 	if h.guard != nil {
-		h.guard.look()
+		h.guard.check()
 	}
 }
 
@@ -277,9 +276,9 @@ func (h *host) GoesOn() {
 	}
 }
 
-// does is a crash point within what an agent does to a server: right before the
-// effect, which does not happen if the agent is killed.
-func (w *world) does(a *agent, h *host, effect string) {
+// beforeEffect is called immediately before an agent changes a server. It is a crash point: if the
+// agent is killed here, the change does not happen.
+func (w *world) beforeEffect(a *agent, h *host, effect string) {
 	if a.host == h {
 		a.Mark(effect, "does")
 	}

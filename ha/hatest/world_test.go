@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/hatest"
 )
 
-// holder is a small agent: it holds a lock and works while it has it.
+// holder is a minimal agent that acquires a lock and holds it until the lease ends.
 func holder(ctx context.Context, env hatest.Env) error {
 	locker, err := lock.NewLocker(lock.LockerConfig{Store: env.Store, Clock: env.Clock, Wall: env.Wall, Logger: env.Logger})
 	if err != nil {
@@ -56,7 +56,7 @@ func runHolders(t *testing.T, seed uint64) (trace uint64, transcript string) {
 	return trace, text.String()
 }
 
-func TestTheSameSeedIsTheSameRun(t *testing.T) {
+func TestSameSeedSameRun(t *testing.T) {
 	for seed := range uint64(3) {
 		trace, transcript := runHolders(t, seed)
 		for range 3 {
@@ -67,7 +67,7 @@ func TestTheSameSeedIsTheSameRun(t *testing.T) {
 	}
 }
 
-// leader holds a lock for as long as its lease lasts, and asks for it again.
+// leader is an agent that works while its lease is valid and then reacquires the lock.
 func leader(ctx context.Context, env hatest.Env) error {
 	locker, err := lock.New(lock.Config{Store: env.Store, Clock: env.Clock, Wall: env.Wall, Logger: env.Logger})
 	if err != nil {
@@ -88,17 +88,18 @@ func leader(ctx context.Context, env hatest.Env) error {
 	return nil
 }
 
-// One seed is one run of an agent of one's own, also when it is paused, cut off and killed.
-func TestOwnAgentHasOneTrace(t *testing.T) {
+// TestCustomAgentIsDeterministic verifies that a custom agent produces the same run for a seed,
+// even with pauses, partitions and kills.
+func TestCustomAgentIsDeterministic(t *testing.T) {
 	run := func(seed uint64) (trace uint64, transcript string) {
 		var text strings.Builder
 		hatest.Run(t, hatest.Config{Seed: seed, Hosts: []string{"a", "b", "c"}, Agent: leader, Transcript: &text}, func(w *hatest.World) {
-			trouble := rand.New(rand.NewPCG(seed, 1))
-			span := func() time.Duration { return time.Duration(trouble.Int64N(int64(25 * time.Second))) }
+			fault := rand.New(rand.NewPCG(seed, 1))
+			span := func() time.Duration { return time.Duration(fault.Int64N(int64(25 * time.Second))) }
 			w.Start()
 			for range 8 {
 				w.RunFor(span())
-				switch host := w.Hosts()[trouble.IntN(3)]; trouble.IntN(3) {
+				switch host := w.Hosts()[fault.IntN(3)]; fault.IntN(3) {
 				case 0:
 					w.PauseAgent(host)
 					w.RunFor(span())
@@ -126,24 +127,24 @@ func TestOwnAgentHasOneTrace(t *testing.T) {
 	}
 }
 
-// twins asks the same of the store from two places at once, time and again.
+// twins repeatedly makes identical store calls from two call sites at the same instant.
 func twins(ctx context.Context, env hatest.Env) error {
 	for ctx.Err() == nil {
 		var both sync.WaitGroup
 		both.Go(func() {
 			_, _ = env.Store.Get(ctx, "/key")
-			env.Logger.Info("left has heard")
+			env.Logger.Info("left got a reply")
 		})
 		both.Go(func() {
 			_, _ = env.Store.Get(ctx, "/key")
-			env.Logger.Info("right has heard")
+			env.Logger.Info("right got a reply")
 		})
 		both.Wait()
 	}
 	return ctx.Err()
 }
 
-func TestEqualCallsOfOneInstantAreToldApart(t *testing.T) {
+func TestSimultaneousCallsAreOrdered(t *testing.T) {
 	run := func() string {
 		var text strings.Builder
 		cfg := hatest.Config{Seed: 1, Hosts: []string{"a"}, Agent: twins, Transcript: &text}
@@ -155,11 +156,11 @@ func TestEqualCallsOfOneInstantAreToldApart(t *testing.T) {
 		return text.String()
 	}
 	first := run()
-	require.Contains(t, first, "left has heard")
+	require.Contains(t, first, "left got a reply")
 	for range 5 {
 		require.Equal(t, digestOf(first), digestOf(run()), "transcripts differ")
 	}
 }
 
-// digestOf keeps long texts out of messages.
+// digestOf hashes a transcript to keep failure messages short.
 func digestOf(text string) [sha256.Size]byte { return sha256.Sum256([]byte(text)) }

@@ -1,4 +1,4 @@
-// Package diagram draws the transcript of a simulation as a sequence diagram.
+// Package diagram converts a simulation transcript to a sequence diagram.
 package diagram
 
 import (
@@ -9,18 +9,18 @@ import (
 	"strings"
 )
 
-// What a transcript calls the store, and how the keys of its cluster begin.
+// The store's host name and the cluster's key prefix, as they appear in transcripts.
 const (
 	storeHost = "dcs"
 	prefix    = "/service/sim/"
 )
 
-// diagramLength is how many arrows and notes a diagram shows at most: the last ones.
+// diagramLength is the maximum number of arrows and notes. Earlier ones are omitted.
 const diagramLength = 150
 
-// Write turns a transcript into a sequence diagram, as Mermaid draws them:
-// what nodes write into the store, what they ask one another and do to their servers,
-// how they decide, and what befalls them. It shows the end of a long run.
+// Write converts a transcript to a Mermaid sequence diagram. It shows store writes, requests
+// between agents, server operations, log messages and incidents. For a long run it shows only the
+// end.
 func Write(out io.Writer, transcript io.Reader) error {
 	var d diagram
 	lines := bufio.NewScanner(transcript)
@@ -29,7 +29,7 @@ func Write(out io.Writer, transcript io.Reader) error {
 		d.line(lines.Text())
 	}
 	if err := lines.Err(); err != nil {
-		return fmt.Errorf("diagram: reading the transcript: %w", err)
+		return fmt.Errorf("diagram: could not read transcript: %w", err)
 	}
 	if _, err := io.WriteString(out, d.String()); err != nil {
 		return fmt.Errorf("diagram: %w", err)
@@ -37,21 +37,21 @@ func Write(out io.Writer, transcript io.Reader) error {
 	return nil
 }
 
-// diagram is what a transcript tells about who did what to whom.
+// diagram holds the participants and steps parsed from a transcript.
 type diagram struct {
 	hosts []string
 	steps []step
 }
 
-// step is an arrow, or a note if from and to are one.
+// step is an arrow, or a note if from equals to.
 type step struct {
 	at       string
-	from, to string // "" is everybody
+	from, to string // "" means all participants
 	arrow    string
 	text     string
 }
 
-// line adds what one line of a transcript tells.
+// line parses one transcript line.
 func (d *diagram) line(line string) {
 	at, rest, ok := strings.Cut(strings.TrimSpace(line), " ")
 	if !ok {
@@ -95,7 +95,7 @@ func (d *diagram) line(line string) {
 	}
 }
 
-// String is the diagram in Mermaid's language.
+// String returns the diagram in Mermaid syntax.
 func (d *diagram) String() string {
 	var b strings.Builder
 	b.WriteString("sequenceDiagram\n")
@@ -107,7 +107,7 @@ func (d *diagram) String() string {
 	steps := d.steps
 	if skipped := len(steps) - diagramLength; skipped > 0 {
 		steps = steps[skipped:]
-		fmt.Fprintf(&b, "    Note over %s,%s: %d steps before these are left out\n", all[0], all[len(all)-1], skipped)
+		fmt.Fprintf(&b, "    Note over %s,%s: %d earlier steps omitted\n", all[0], all[len(all)-1], skipped)
 	}
 	for _, s := range steps {
 		text := s.at + " " + mermaidText(s.text)
@@ -123,7 +123,7 @@ func (d *diagram) String() string {
 	return b.String()
 }
 
-// mermaidText is short, and without what means something to Mermaid.
+// mermaidText shortens text and replaces the characters that are special in Mermaid.
 func mermaidText(text string) string {
 	text = strings.ReplaceAll(text, prefix, "")
 	text = strings.NewReplacer(";", ",", "#", "no. ", "\"", "'", "<", "(", ">", ")").Replace(text)

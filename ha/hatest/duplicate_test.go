@@ -17,33 +17,33 @@ import (
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
-// TestSecondAgentOfAName: the configuration of c was copied to d, and nothing changed in
-// it. That agent does nothing to the cluster but say so; when c is gone for good it takes
-// its place, as another life, and c steps aside when it comes back.
-func TestSecondAgentOfAName(t *testing.T) {
-	keys, agent := withNamesake(t, "c", quorum.ModeQuorum)
+// TestDuplicateNode runs host d with an unchanged copy of c's configuration. The duplicate must
+// only report itself. Once c is gone, the duplicate takes over the name as a new incarnation, and c
+// must stay passive when it returns.
+func TestDuplicateNode(t *testing.T) {
+	keys, agent := withDuplicate(t, "c", quorum.ModeQuorum)
 	hatest.Run(t, hatest.Config{Seed: 1, Hosts: []string{"a", "b", "c", "d"}, Agent: agent, Postgres: &pgtest.Config{}}, func(w *hatest.World) {
 		read := func() record.Cluster {
 			now, err := ha.ReadRecords(t.Context(), w.Store(), keys)
 			require.NoError(t, err)
 			return now
 		}
-		// The node c as the records count on it, and whose server that is.
+		// counted reports whether quorum member c runs on the given host and streams from a.
 		counted := func(now record.Cluster, host string) bool {
-			said, there := now.Member("c")
-			member := slices.ContainsFunc(now.Quorum.Value.Members, func(m quorum.Member) bool { return m.Node == "c" && m.Incarnation == said.Incarnation })
-			return there && member && said.Place == host && w.Cluster().Server(host).Receiver == "a"
+			published, there := now.Member("c")
+			inQuorum := slices.ContainsFunc(now.Quorum.Value.Members, func(m quorum.Member) bool { return m.Node == "c" && m.Incarnation == published.Incarnation })
+			return there && inQuorum && published.Place == host && w.Cluster().Server(host).Receiver == "a"
 		}
 		w.Start("a", "b", "c")
 		require.True(t, w.RunUntil(time.Minute, func() bool { return counted(read(), "c") }))
 		before := read()
 
 		w.Start("d")
-		require.True(t, w.RunUntil(5*time.Second, func() bool { return len(read().Namesakes) == 1 }), "it says so at once")
+		require.True(t, w.RunUntil(5*time.Second, func() bool { return len(read().Namesakes) == 1 }), "the duplicate must report itself promptly")
 		require.Contains(t, read().Namesakes[0].String(), "duplicate node name c: a second agent on d")
 		w.RunFor(time.Minute)
 		now := read()
-		require.True(t, counted(now, "c"), "c goes on")
+		require.True(t, counted(now, "c"), "c must be unaffected")
 		require.Equal(t, before.Quorum, now.Quorum)
 		require.Equal(t, before.Failover, now.Failover)
 		require.Equal(t, pg.ProcessStopped, w.Cluster().Server("d").Process)
@@ -55,29 +55,28 @@ func TestSecondAgentOfAName(t *testing.T) {
 		require.True(t, w.RunUntil(2*time.Second, func() bool {
 			now := read().Members[2]
 			return now.Name == "c" && now.Session != earlier.Session && now.Value.Place == earlier.Value.Place
-		}), "c is known, and waits for nothing")
+		}), "a restarted c must reclaim its name without waiting")
 		w.RunFor(30 * time.Second)
 		require.True(t, counted(read(), "c"))
 
 		w.KillAgent("c")
 		require.NoError(t, w.Cluster().KillPostmaster("c"))
-		require.True(t, w.RunUntil(2*time.Minute, func() bool { return counted(read(), "d") }), "it takes the place of c")
+		require.True(t, w.RunUntil(2*time.Minute, func() bool { return counted(read(), "d") }), "the duplicate must replace c")
 		require.Empty(t, read().Namesakes)
 
 		w.Start("c")
 		require.True(t, w.RunUntil(time.Minute, func() bool { return len(read().Namesakes) == 1 && counted(read(), "d") }))
 		w.RunFor(30 * time.Second)
-		require.True(t, counted(read(), "d"), "the one who has the name goes on")
+		require.True(t, counted(read(), "d"), "the current holder must keep the name")
 		require.NotEqual(t, pg.ProcessRunning, w.Cluster().Server("c").Process)
 	})
 }
 
-// TestSecondAgentOfANameInMaintenance: the server of a, whose commits wait for no standby, may
-// run without its agent, and the configuration of a was copied to d. That d has no server that
-// could be written to says nothing of a, so it does not confirm the end of maintenance: others
-// could lead then.
-func TestSecondAgentOfANameInMaintenance(t *testing.T) {
-	keys, agent := withNamesake(t, "a", quorum.ModeAsync)
+// TestDuplicateNodeInMaintenance verifies that a duplicate of the primary does not confirm the end
+// of maintenance mode. The real primary may still be running in async mode without its agent, so an
+// election could create a second primary.
+func TestDuplicateNodeInMaintenance(t *testing.T) {
+	keys, agent := withDuplicate(t, "a", quorum.ModeAsync)
 	hatest.Run(t, hatest.Config{Seed: 1, Hosts: []string{"a", "b", "c", "d"}, Agent: agent, Postgres: &pgtest.Config{}}, func(w *hatest.World) {
 		read := func() record.Cluster {
 			now, err := ha.ReadRecords(t.Context(), w.Store(), keys)
@@ -104,13 +103,13 @@ func TestSecondAgentOfANameInMaintenance(t *testing.T) {
 		now := read()
 		require.Equal(t, record.MaintenanceLeaving, now.Maintenance.Mode.Value)
 		require.False(t, now.Leader.Held())
-		said, _ := now.Member("a")
-		require.Contains(t, said.Why, "pghad maintenance disable --force")
+		published, _ := now.Member("a")
+		require.Contains(t, published.Why, "pghad maintenance disable --force")
 	})
 }
 
-// withNamesake is the agent of four nodes, of which d runs under the name of another one.
-func withNamesake(t *testing.T, name string, mode quorum.Mode) (record.Keys, hatest.Agent) {
+// withDuplicate returns an agent under which host d uses the given node name.
+func withDuplicate(t *testing.T, name string, mode quorum.Mode) (record.Keys, hatest.Agent) {
 	t.Helper()
 	p, err := hatest.ParsePlan(`seed 1
 nodes 3

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// drawNamesakes starts a second agent under the name of a node in every tenth plan,
-// also in those in which no client may notice anything.
-func drawNamesakes(p *Plan, r *rand.Rand) {
+// drawDuplicates starts a duplicate node in one plan in ten. That includes the stability tests of
+// drawGroup, because a duplicate must not affect clients.
+func drawDuplicates(p *Plan, r *rand.Rand) {
 	if r.IntN(10) > 0 {
 		return
 	}

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// meddling is what people and other programs do past the agents, and what a store or a disk does that nothing else in a
-// plan does. Each is one incident or several that belong together, with times from its beginning.
-var meddling = []func(p *Plan, r *rand.Rand) []Incident{
+// interference lists actions of people and programs that bypass the agents, and unusual store and
+// disk faults. Each entry returns related incidents with relative times.
+var interference = []func(p *Plan, r *rand.Rand) []Incident{
 	func(p *Plan, r *rand.Rand) []Incident {
 		return []Incident{{Verb: "set-back", Args: []string{target(p, r)}, For: span(p, r)}}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // mostly while the node is cut off, so that it matters
+	func(p *Plan, r *rand.Rand) []Incident { // usually while the standby is isolated
 		standby := replica(p, r)
 		return []Incident{{Verb: "isolate", Args: []string{standby}, For: pick(r, 0, span(p, r))}, {At: brief(r), Verb: "promote-by-hand", Args: []string{standby}}}
 	},
@@ -40,7 +40,7 @@ var meddling = []func(p *Plan, r *rand.Rand) []Incident{
 	func(p *Plan, r *rand.Rand) []Incident {
 		return []Incident{{Verb: "forget", Args: []string{target(p, r)}}}
 	},
-	func(p *Plan, r *rand.Rand) []Incident { // a person acts on all nodes at once
+	func(p *Plan, r *rand.Rand) []Incident { // the same incident on all nodes at once
 		var all []Incident
 		verb, lasts := pick(r, "kill-server", "kill-agent", "crash", "restart", "forget", "dcs-reset", "expire"), span(p, r)
 		for _, name := range p.nodeNames() {
@@ -54,26 +54,27 @@ var meddling = []func(p *Plan, r *rand.Rand) []Incident{
 	},
 }
 
-// drawMeddling lets a few of these loose on a quarter of the plans in which clients may notice something.
-func drawMeddling(p *Plan, r *rand.Rand) {
+// drawInterference adds a few kinds of interference to a quarter of the plans that have no
+// expectations.
+func drawInterference(p *Plan, r *rand.Rand) {
 	if r.IntN(4) > 0 || len(p.Expect) > 0 || p.Nodes < 3 {
 		return
 	}
-	kinds := r.Perm(len(meddling))[:1+r.IntN(3)]
+	kinds := r.Perm(len(interference))[:1+r.IntN(3)]
 	for at := warmUp + time.Duration(r.Int64N(int64(20*time.Second))); at < p.Length; at += long(p, r) + time.Duration(r.ExpFloat64()*float64(20*time.Second)) {
-		for _, i := range meddling[kinds[r.IntN(len(kinds))]](p, r) {
+		for _, i := range interference[kinds[r.IntN(len(kinds))]](p, r) {
 			i.At, i.For = (at + i.At).Round(time.Millisecond), i.For.Round(time.Millisecond)
-			if (i.Verb != "isolate" || i.For > 0) && (i.Verb != "spoil" || !p.strikes("dcs-copy")) { // what is spoilt in a copy stays so when that is restored
+			if (i.Verb != "isolate" || i.For > 0) && (i.Verb != "spoil" || !p.hasIncident("dcs-copy")) { // a restored snapshot would stay corrupt
 				p.Incidents = append(p.Incidents, i)
 			}
 		}
 	}
 }
 
-// drawRelapses has a store show an older copy, with the sessions of that time, in some plans that all nodes survive with what
-// they remember.
+// drawRelapses reverts the store to a snapshot, including its sessions, in some plans in which all
+// nodes survive with their local state.
 func drawRelapses(p *Plan, r *rand.Rand) {
-	if r.IntN(12) > 0 || p.forgets() || p.strikes("spoil") || len(p.Core)+len(p.Expect) > 0 || p.Leaves != "" {
+	if r.IntN(12) > 0 || p.forgets() || p.hasIncident("spoil") || len(p.Core)+len(p.Expect) > 0 || p.Leaves != "" {
 		return
 	}
 	at := warmUp + time.Duration(r.Int64N(int64(20*time.Second)))

@@ -1,0 +1,52 @@
+package hatest
+
+import (
+	"github.com/pghad/pghad/ha/rejoin"
+	"github.com/pghad/pghad/pg/pgtest"
+)
+
+// votesWith reports whether the data that a host would vote with contains a commit. During a
+// side-by-side re-clone, the node votes with its old data until it discards that. Any other clone
+// that has not reached its minimum recovery point does not count.
+func (s *simulation) votesWith(h *host, row pgtest.Commit) bool {
+	cluster := s.servers.cluster
+	switch {
+	case h.disk.Aside == rejoin.AsideVote && cluster.Server(h.name).Kept:
+		return cluster.Keeps(h.name, row)
+	case h.disk.BelowFloor():
+		return false
+	default:
+		return cluster.Contains(h.name, row)
+	}
+}
+
+// checkSideBySide checks an operation on a node that has both its old data directory and a new
+// clone. The node must not delete the directory that it votes with, or an acknowledged commit that
+// the other directory lacks.
+func (o *oracle) checkSideBySide(h *host, effect string) {
+	s := o.sim
+	cluster, kept := s.servers.cluster, s.servers.cluster.Server(h.name).Kept
+	o.dirty = true
+	switch effect {
+	case "beside/swap":
+		s.world.Reach("clone swapped in, old data retained")
+	case "beside/give-up":
+		if kept && (h.disk.Aside != rejoin.AsideGivenUp || h.disk.BelowFloor()) {
+			s.violatef(ruleOnlyCopy, "%s deleted the data that it votes with", h.name)
+		}
+		for _, row := range o.acked {
+			if cluster.Keeps(h.name, row) && !cluster.Contains(h.name, row) {
+				s.violatef(ruleOnlyCopy, "%s deleted its old data, but the clone lacks %s (%s), which %s acknowledged", h.name, row.ID, positionOf(row), row.Node)
+				return
+			}
+		}
+		if kept {
+			s.world.Reach("old data discarded after a re-clone")
+		}
+	case "beside/back":
+		if h.disk.Aside == rejoin.AsideGivenUp {
+			s.violatef(ruleOnlyCopy, "%s deleted the clone that it votes with", h.name)
+		}
+		s.world.Reach("old data restored after an incomplete re-clone")
+	}
+}
