@@ -82,9 +82,9 @@ func TestExternalInterference(t *testing.T) {
 	// it here.
 	const quotas = "/api/v1/namespaces/default/resourcequotas"
 	quota := `{"apiVersion":"v1","kind":"ResourceQuota","metadata":{"name":"few"},"spec":{"hard":{"count/configmaps":"2"}},"status":{"hard":{"count/configmaps":"2"},"used":{"count/configmaps":"2"}}}`
-	_, err = server.AskKubernetes(t.Context(), http.MethodPost, quotas, []byte(quota))
+	_, err = server.KubernetesRequest(t.Context(), http.MethodPost, quotas, []byte(quota))
 	require.NoError(t, err)
-	_, err = server.AskKubernetes(t.Context(), http.MethodPut, quotas+"/few/status", []byte(quota))
+	_, err = server.KubernetesRequest(t.Context(), http.MethodPut, quotas+"/few/status", []byte(quota))
 	require.NoError(t, err)
 	require.Eventually(t, func() bool {
 		_, err = dcs.Put(t.Context(), open("service/third"), "/k", nil)
@@ -94,7 +94,7 @@ func TestExternalInterference(t *testing.T) {
 	holds(orders, "of orders")
 
 	const path = "/api/v1/namespaces/default/configmaps/service.orders"
-	before, err := server.AskKubernetes(t.Context(), http.MethodGet, path, nil)
+	before, err := server.KubernetesRequest(t.Context(), http.MethodGet, path, nil)
 	require.NoError(t, err)
 	var object struct {
 		Data map[string]string `json:"data"`
@@ -103,7 +103,7 @@ func TestExternalInterference(t *testing.T) {
 	replace := func(state string) {
 		body, err := json.Marshal(map[string]any{"apiVersion": "v1", "kind": "ConfigMap", "metadata": map[string]any{"name": "service.orders"}, "data": map[string]string{"state": state}})
 		require.NoError(t, err)
-		_, err = server.AskKubernetes(t.Context(), http.MethodPut, path, body)
+		_, err = server.KubernetesRequest(t.Context(), http.MethodPut, path, body)
 		require.NoError(t, err)
 	}
 	replace("edited by hand")

@@ -17,7 +17,7 @@ import (
 	"github.com/pghad/pghad/dcs/s3"
 )
 
-// Ports of a MinIO and of a DynamoDB that have a host of their own.
+// Ports that MinIO and DynamoDB use on a dedicated host.
 const (
 	minioPort        = 9000
 	minioConsolePort = 9001
@@ -25,18 +25,19 @@ const (
 )
 
 const (
-	awsUser   = "tester"
-	awsSecret = "tester-secret"
-	awsRegion = "us-east-1"
-	awsPlace  = "pghad" // bucket and table
+	awsUser     = "tester"
+	awsSecret   = "tester-secret"
+	awsRegion   = "us-east-1"
+	awsResource = "pghad" // name of the bucket and the table
 )
 
-// UseTestCredentials gives this process and its children credentials for the stores of the test bed, in place of those that the
-// environment has for AWS, and keeps the SDK of AWS from looking for others.
+// UseTestCredentials replaces the AWS credentials in the environment of this process and its
+// children with those of the test stores. It also keeps the AWS SDK from searching for other
+// credentials.
 var UseTestCredentials = sync.OnceValue(func() error {
 	for _, name := range []string{"AWS_PROFILE", "AWS_SESSION_TOKEN"} {
 		if err := os.Unsetenv(name); err != nil {
-			return fmt.Errorf("credentials of the store: %w", err)
+			return fmt.Errorf("set test credentials: %w", err)
 		}
 	}
 	for name, value := range map[string]string{
@@ -44,13 +45,13 @@ var UseTestCredentials = sync.OnceValue(func() error {
 		"AWS_CONFIG_FILE": os.DevNull, "AWS_SHARED_CREDENTIALS_FILE": os.DevNull,
 	} {
 		if err := os.Setenv(name, value); err != nil {
-			return fmt.Errorf("credentials of the store: %w", err)
+			return fmt.Errorf("set test credentials: %w", err)
 		}
 	}
 	return nil
 })
 
-// newS3 prepares a MinIO with one bucket.
+// newS3 prepares a MinIO server with one bucket.
 func newS3(program string, host *Host, cfg StoreConfig) (*objectServer, error) {
 	if err := UseTestCredentials(); err != nil {
 		return nil, err
@@ -60,19 +61,19 @@ func newS3(program string, host *Host, cfg StoreConfig) (*objectServer, error) {
 		return nil, err
 	}
 	data := filepath.Join(cfg.Dir, "data")
-	if err := os.MkdirAll(filepath.Join(data, awsPlace), 0o700); err != nil { // a directory is a bucket
-		return nil, fmt.Errorf("make a bucket: %w", err)
+	if err := os.MkdirAll(filepath.Join(data, awsResource), 0o700); err != nil { // MinIO treats a directory as a bucket
+		return nil, fmt.Errorf("create bucket: %w", err)
 	}
 	return &objectServer{
 		endpoint: host.url(ports[0]),
-		settings: yaml.MapSlice{{Key: "bucket", Value: awsPlace}},
+		settings: yaml.MapSlice{{Key: "bucket", Value: awsResource}},
 		command: func() *exec.Cmd {
 			cmd := exec.Command(program, "server", "--quiet", "--address="+host.at(ports[0]), "--console-address="+host.at(ports[1]), data) //nolint:gosec // installed by the user
 			cmd.Env = append(os.Environ(), "MINIO_ROOT_USER="+awsUser, "MINIO_ROOT_PASSWORD="+awsSecret, "MINIO_UPDATE=off", "HOME="+cfg.Dir)
 			return cmd
 		},
 		open: func(endpoint, object string) (dcs.Store, error) {
-			return s3.Open(context.Background(), s3.Config{Bucket: awsPlace, Key: object, Endpoint: endpoint})
+			return s3.Open(context.Background(), s3.Config{Bucket: awsResource, Key: object, Endpoint: endpoint})
 		},
 	}, nil
 }
@@ -80,7 +81,7 @@ func newS3(program string, host *Host, cfg StoreConfig) (*objectServer, error) {
 //go:embed dynamodb.py
 var dynamodbProgram []byte
 
-// newDynamoDB prepares an emulator of DynamoDB.
+// newDynamoDB prepares a DynamoDB emulator.
 func newDynamoDB(program string, host *Host, cfg StoreConfig) (*objectServer, error) {
 	if err := UseTestCredentials(); err != nil {
 		return nil, err
@@ -93,13 +94,13 @@ func newDynamoDB(program string, host *Host, cfg StoreConfig) (*objectServer, er
 	if err := os.WriteFile(script, dynamodbProgram, 0o600); err != nil {
 		return nil, fmt.Errorf("prepare DynamoDB: %w", err)
 	}
-	python := filepath.Join(filepath.Dir(program), "python3") // which has the module
+	python := filepath.Join(filepath.Dir(program), "python3") // the interpreter that has moto installed
 	open := func(endpoint, object string) (*dynamodb.Store, error) {
-		return dynamodb.Open(context.Background(), dynamodb.Config{Table: awsPlace, Key: object, Endpoint: endpoint})
+		return dynamodb.Open(context.Background(), dynamodb.Config{Table: awsResource, Key: object, Endpoint: endpoint})
 	}
 	return &objectServer{
 		endpoint: host.url(ports[0]),
-		settings: yaml.MapSlice{{Key: "table", Value: awsPlace}},
+		settings: yaml.MapSlice{{Key: "table", Value: awsResource}},
 		command: func() *exec.Cmd {
 			return exec.Command(python, script, host.Address(), strconv.Itoa(ports[0]), data) //nolint:gosec // installed by the user
 		},
@@ -109,7 +110,7 @@ func newDynamoDB(program string, host *Host, cfg StoreConfig) (*objectServer, er
 			if err != nil {
 				return err
 			}
-			defer store.Close() //nolint:errcheck // it is over
+			defer store.Close() //nolint:errcheck // cleanup
 			return store.CreateTable(ctx)
 		},
 	}, nil

@@ -17,22 +17,23 @@ import (
 	"time"
 )
 
-// Certificate are the files of a certificate for 127.0.0.1 and other addresses, good for
-// servers and for clients, and of the authority that has signed it. They are good for a day.
+// Certificate holds the file paths of a test certificate and its CA. The certificate is valid for
+// one day, for both server and client authentication, and covers 127.0.0.1 and any additional
+// addresses.
 type Certificate struct {
-	CA        string // certificate of the authority
+	CA        string // CA certificate
 	Cert, Key string
-	Both      string // key and certificate, as ZooKeeper wants them
+	Both      string // key and certificate in one file, for ZooKeeper
 }
 
-// NewCertificate writes a certificate of a new authority to dir.
+// NewCertificate creates a CA and a certificate signed by it, and writes them to dir.
 func NewCertificate(dir string, others ...netip.Addr) (Certificate, error) {
 	files := Certificate{
 		CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "cert.pem"), Key: filepath.Join(dir, "key.pem"), Both: filepath.Join(dir, "both.pem"),
 	}
 	authorityKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return files, fmt.Errorf("make a certificate: %w", err)
+		return files, fmt.Errorf("generate CA key: %w", err)
 	}
 	authority := &x509.Certificate{
 		Subject: pkix.Name{CommonName: "authority"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
@@ -42,7 +43,7 @@ func NewCertificate(dir string, others ...netip.Addr) (Certificate, error) {
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return files, fmt.Errorf("make a certificate: %w", err)
+		return files, fmt.Errorf("generate key: %w", err)
 	}
 	addresses := []net.IP{net.IPv4(127, 0, 0, 1)}
 	for _, address := range others {
@@ -57,7 +58,7 @@ func NewCertificate(dir string, others ...netip.Addr) (Certificate, error) {
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		return files, fmt.Errorf("write a key: %w", err)
+		return files, fmt.Errorf("encode key: %w", err)
 	}
 	block := func(kind string, der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}) }
 	for path, text := range map[string][]byte{
@@ -73,7 +74,8 @@ func NewCertificate(dir string, others ...netip.Addr) (Certificate, error) {
 	return files, nil
 }
 
-// Config is for clients that prove who they are by the certificate, and for servers.
+// Config returns a TLS configuration for servers, and for clients that authenticate with the
+// certificate.
 func (c Certificate) Config() (*tls.Config, error) {
 	pair, err := tls.LoadX509KeyPair(c.Cert, c.Key)
 	if err != nil {
@@ -88,7 +90,7 @@ func (c Certificate) Config() (*tls.Config, error) {
 	return &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: roots, MinVersion: tls.VersionTLS13}, nil
 }
 
-// sign makes the certificate of a template for a key.
+// sign creates a certificate for key from a template.
 func sign(template, parent *x509.Certificate, key, signer *ecdsa.PrivateKey) (*x509.Certificate, error) {
 	now := time.Now()
 	template.SerialNumber = big.NewInt(now.UnixNano())

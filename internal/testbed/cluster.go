@@ -27,89 +27,88 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// clusterPatience bounds the end of a node's processes.
-const clusterPatience = 30 * time.Second
+// clusterTimeout limits the wait for a node's processes to exit.
+const clusterTimeout = 30 * time.Second
 
 // ClusterConfig configures a Cluster.
 type ClusterConfig struct {
-	// Binary is the program pghad.
+	// Binary is the path of the pghad executable.
 	Binary string
-	// Dir is where everything goes: a folder a node with configuration, data and
-	// logs. It must exist, and the servers' user must be able to search it.
+	// Dir gets one subdirectory per node for its configuration, data and logs. It must exist and be
+	// searchable by the PostgreSQL user.
 	Dir string
-	// Names of the nodes. Default: a, b, c. The first one creates the cluster.
+	// Names lists the nodes. The first one bootstraps the cluster. The default is a, b and c.
 	Names []string
-	// Store holds the records. Of the kind StoreEmbedded, each node has a member: its
-	// endpoints, and how clients secure their connections, are filled in.
+	// Store is the cluster's store. For StoreEmbedded, each node runs an etcd member, and
+	// NewCluster fills in the store's endpoints and TLS configuration.
 	Store *Store
-	// BinDir holds PostgreSQL's programs. Default: the newest of this machine.
+	// BinDir is the PostgreSQL binary directory. The default is the newest installed version.
 	BinDir string
-	// Timing is the section of that name in each configuration file. Default: the daemon's.
+	// Timing sets the timing section of each configuration file. If zero, the daemon's defaults
+	// apply.
 	Timing ha.Timing
-	// Mode, as mode in each configuration file. Default: the daemon's.
+	// Mode sets the replication mode in each configuration file. If empty, the daemon's default
+	// applies.
 	Mode string
-	// Parameters are PostgreSQL's settings on each node.
+	// Parameters holds PostgreSQL parameters for all nodes.
 	Parameters map[string]string
-	// LogLevel of the agents. Default: info.
+	// LogLevel is the agents' log level. The default is info.
 	LogLevel string
-	// Env are variables of all agents and commands, beside those of this process that
-	// are not pghad's: "NAME=value".
+	// Env holds additional NAME=value variables for all agents and commands, which also inherit
+	// AgentEnv.
 	Env []string
-	// EnvOf are more variables, of one agent.
+	// EnvOf returns additional environment variables for one agent.
 	EnvOf func(node string) []string
-	// Follows is the cluster that this one follows, as a standby cluster. Default: none.
+	// Follows, if set, makes this a standby cluster of the given cluster.
 	Follows *Cluster
-	// Net gives each node a host of its own, called like the node, with the ports that
-	// PostgreSQL and pghad usually have. Default: all nodes on loopback, each with ports of
-	// its own.
+	// Net, if set, gives each node its own host, named after the node and using the standard ports
+	// of PostgreSQL and pghad. Otherwise all nodes use free ports on loopback.
 	Net *Net
-	// Service has PostgreSQL of each node run by a service of Debian's (postgresql-common), with
-	// its configuration outside the data directory. The first node takes over a server that the
-	// service has made.
+	// Service runs each PostgreSQL server through Debian's service tools (postgresql-common), with
+	// its configuration outside the data directory. The first node takes over a server that those
+	// tools created.
 	Service bool
-	// TLS has the nodes demand it of each other, with certificates, and verify them in full.
+	// TLS makes replication connections require TLS with fully verified certificates.
 	TLS bool
 }
 
-// Cluster is a cluster of real nodes on this machine: an agent (`pghad run`) and
-// its PostgreSQL each. What ends a node here ends it as a fault does. Its
-// methods may be called from several goroutines at once.
+// Cluster is a cluster of real nodes on the local machine, each consisting of an agent (`pghad
+// run`) and a PostgreSQL server. Its methods inject faults and are safe for concurrent use.
 //
-// A program that uses one starts an internal/reaper first: the processes of a
-// killed node become this process's, or else those of process 1, which may not
-// reap them for seconds.
+// A program that uses a Cluster should start an internal/reaper first. Otherwise the processes of a
+// killed node are reparented to PID 1, which may take seconds to reap them.
 type Cluster struct {
 	cfg         ClusterConfig
 	account     Account
 	nodes       []*clusterNode
-	password    string // of the role for clients
-	replication string // password of the role for replication
-	api         string // password by which agents ask each other, where others could
-	// files secure the embedded store where it is not on loopback; nil: nothing does.
+	password    string // client role password
+	replication string // replication role password
+	api         string // API password, used when the API is not on loopback
+	// files is the certificate of the embedded store. It is nil on loopback, where TLS is not used.
 	files *Certificate
-	// servers secures the connections between the servers; nil before it is made.
+	// servers is the certificate for replication connections. It is created on first use.
 	servers *Certificate
 	keys    record.Keys
 
 	mu     sync.Mutex  // guards client
-	client dcs.Store   // of observers; nil: none has asked
-	role   atomic.Bool // the role for clients is made
+	client dcs.Store   // store client for observers; created on first use
+	role   atomic.Bool // whether the client role has been created
 }
 
-// clusterNode is one node.
+// clusterNode is one node of a Cluster.
 type clusterNode struct {
 	name string
 	dir  string
 	host *Host
-	port int // of PostgreSQL
-	api  int // port of the agent, for other nodes
-	// Ports of the member of an embedded store, for its clients and for the others.
+	port int // PostgreSQL port
+	api  int // agent API port
+	// Client and peer ports of the node's embedded etcd member.
 	client, peer int
 
-	mu      sync.Mutex // guards what follows, and is held while starting and killing
-	binary  string     // pghad, as this node runs it
-	process *process
-	silent  *os.File // what a hung agent reads; nil if it does not hang
+	mu         sync.Mutex // guards the following fields; held while starting and killing
+	binary     string     // pghad executable for this node
+	process    *process
+	fifoWriter *os.File // write end of the FIFO that blocks a hung agent, or nil
 }
 
 func (n *clusterNode) config() string { return filepath.Join(n.dir, "pghad.yaml") }
@@ -126,8 +125,7 @@ const (
 	agentUser       = "agents"
 )
 
-// NewCluster makes the folders and configuration files of a cluster. Nothing
-// runs yet.
+// NewCluster creates the directories and configuration files of a cluster without starting it.
 func NewCluster(cfg ClusterConfig) (*Cluster, error) {
 	if len(cfg.Names) == 0 {
 		cfg.Names = []string{"a", "b", "c"}
@@ -147,7 +145,7 @@ func NewCluster(cfg ClusterConfig) (*Cluster, error) {
 		return nil, err
 	}
 	c := &Cluster{cfg: cfg, account: account, password: rand.Text(), replication: rand.Text(), api: rand.Text()}
-	if followed := cfg.Follows; followed != nil { // the roles are those of its data
+	if followed := cfg.Follows; followed != nil { // a standby cluster has the roles of its source
 		c.password, c.replication = followed.password, followed.replication
 	}
 	for _, name := range cfg.Names {
@@ -178,7 +176,7 @@ func NewCluster(cfg ClusterConfig) (*Cluster, error) {
 	return c, nil
 }
 
-// prepare makes a node's folder and configuration file.
+// prepare creates a node's directory and configuration file.
 func (c *Cluster) prepare(node *clusterNode, first bool) error {
 	if err := c.account.MakeDir(node.dir); err != nil {
 		return err
@@ -205,8 +203,7 @@ func (c *Cluster) prepare(node *clusterNode, first bool) error {
 	return os.WriteFile(node.config(), text, 0o600)
 }
 
-// settings are a node's configuration, in the order in which a person would
-// write them.
+// settings returns a node's configuration, with the keys in their conventional order.
 func (c *Cluster) settings(node *clusterNode, first bool) yaml.MapSlice {
 	settings := yaml.MapSlice{
 		{Key: "cluster", Value: clusterName},
@@ -226,9 +223,9 @@ func (c *Cluster) settings(node *clusterNode, first bool) yaml.MapSlice {
 				{Key: "password", Value: c.replication},
 			}},
 			{Key: "parameters", Value: c.cfg.Parameters},
-			{Key: "hba", Value: []string{"host all " + clientRole + " " + node.host.Neighbours() + " scram-sha-256"}},
+			{Key: "hba", Value: []string{"host all " + clientRole + " " + node.host.Subnet() + " scram-sha-256"}},
 		}},
-		{Key: "api", Value: c.line(node)},
+		{Key: "api", Value: c.apiSection(node)},
 		{Key: "log", Value: yaml.MapSlice{{Key: "level", Value: c.cfg.LogLevel}}},
 	}
 	if c.cfg.Mode != "" {
@@ -243,7 +240,7 @@ func (c *Cluster) settings(node *clusterNode, first bool) yaml.MapSlice {
 			"ttl": t.TTL.String(), "renew": t.RenewEvery.String(), "margin": t.Margin.String(), "observe": t.Observe.String(),
 			"request": t.Request.String(), "removal_delay": t.RemovalDelay.String(), "election_timeout": t.ElectionTimeout.String(),
 		}
-		if c.cfg.Timing.Silence != 0 { // released versions do not know this key
+		if c.cfg.Timing.Silence != 0 { // older releases reject this key
 			timing["silence"] = max(t.Silence, 0).String()
 		}
 		settings = append(settings, yaml.MapItem{Key: "timing", Value: timing})
@@ -251,9 +248,9 @@ func (c *Cluster) settings(node *clusterNode, first bool) yaml.MapSlice {
 	return settings
 }
 
-// line is the section api of a node. Where other machines can reach the API, pghad
-// demands a password.
-func (c *Cluster) line(node *clusterNode) yaml.MapSlice {
+// apiSection returns the api section of a node's configuration. pghad requires a password if other
+// hosts can reach the API.
+func (c *Cluster) apiSection(node *clusterNode) yaml.MapSlice {
 	section := yaml.MapSlice{{Key: "listen", Value: node.host.at(node.api)}}
 	if node.host != nil {
 		section = append(section, yaml.MapItem{Key: "username", Value: agentUser}, yaml.MapItem{Key: "password", Value: c.api})
@@ -261,8 +258,8 @@ func (c *Cluster) line(node *clusterNode) yaml.MapSlice {
 	return section
 }
 
-// embedStore says where clients find the members of an embedded store, and makes the
-// certificate that pghad demands for those which others could reach.
+// embedStore fills in the endpoints of an embedded store. If the members are not on loopback, it
+// also creates the certificate that pghad then requires.
 func (c *Cluster) embedStore() error {
 	if c.cfg.Store.Kind != StoreEmbedded {
 		return nil
@@ -287,7 +284,7 @@ func (c *Cluster) embedStore() error {
 	return nil
 }
 
-// memberURL is that of a port of a member of the embedded store.
+// memberURL returns the URL for a port of an embedded etcd member.
 func (c *Cluster) memberURL(node *clusterNode, port int) string {
 	if c.files == nil {
 		return node.host.url(port)
@@ -295,7 +292,7 @@ func (c *Cluster) memberURL(node *clusterNode, port int) string {
 	return "https://" + node.host.at(port)
 }
 
-// store is the section dcs of a node.
+// store returns the dcs section of a node's configuration.
 func (c *Cluster) store(node *clusterNode) yaml.MapSlice {
 	if object := c.cfg.Store.object; object != nil {
 		return object.section(c.cfg.Store.Kind)
@@ -321,13 +318,13 @@ func (c *Cluster) store(node *clusterNode) yaml.MapSlice {
 	return section
 }
 
-// Names of the nodes.
+// Names returns the node names.
 func (c *Cluster) Names() []string { return slices.Clone(c.cfg.Names) }
 
-// Name of the cluster, as its records have it.
+// Name returns the cluster name.
 func (c *Cluster) Name() string { return clusterName }
 
-// Addresses are those of the servers of all nodes.
+// Addresses returns the host:port of every node's PostgreSQL server.
 func (c *Cluster) Addresses() []string {
 	addresses := make([]string, len(c.nodes))
 	for i, node := range c.nodes {
@@ -336,7 +333,7 @@ func (c *Cluster) Addresses() []string {
 	return addresses
 }
 
-// ConfigFile of a node.
+// ConfigFile returns the path of a node's configuration file.
 func (c *Cluster) ConfigFile(name string) (string, error) {
 	node, err := c.node(name)
 	if err != nil {
@@ -345,8 +342,8 @@ func (c *Cluster) ConfigFile(name string) (string, error) {
 	return node.config(), nil
 }
 
-// DialAt connects to an address from where a node is, or for another name from where this
-// process is.
+// DialAt connects to an address from the named node's host. If name is not a node, it connects from
+// this process's network.
 func (c *Cluster) DialAt(ctx context.Context, name, address string) (net.Conn, error) {
 	var host *Host
 	if node, err := c.node(name); err == nil {
@@ -355,7 +352,7 @@ func (c *Cluster) DialAt(ctx context.Context, name, address string) (net.Conn, e
 	return host.Dial(ctx, address)
 }
 
-// Target is the cluster as clients reach it, once AwaitReady has returned.
+// Target returns the connection details for clients. They work once AwaitReady has returned.
 func (c *Cluster) Target() workload.Target {
 	target := workload.Target{User: clientRole, Password: c.password, Database: "postgres"}
 	for _, node := range c.nodes {
@@ -372,7 +369,7 @@ func (c *Cluster) node(name string) (*clusterNode, error) {
 	return c.nodes[at], nil
 }
 
-// Start starts every node that does not run.
+// Start starts every node that is not running.
 func (c *Cluster) Start() error {
 	for _, node := range c.nodes {
 		if err := c.StartNode(node.name); err != nil {
@@ -382,9 +379,8 @@ func (c *Cluster) Start() error {
 	return nil
 }
 
-// StartNode starts the agent of a node, which sees to the rest: it starts
-// PostgreSQL, or takes over the one that an agent which was killed (KillAgent)
-// has left. It does nothing when the agent runs.
+// StartNode starts a node's agent, which then starts PostgreSQL or adopts a server left behind by
+// KillAgent. It does nothing if the agent is already running.
 func (c *Cluster) StartNode(name string) error {
 	node, err := c.node(name)
 	if err != nil {
@@ -406,14 +402,14 @@ func (c *Cluster) StartNode(name string) error {
 		cmd.Env = append(cmd.Env, c.cfg.EnvOf(name)...)
 	}
 	cmd.Stdout, cmd.Stderr = log, log
-	// An agent that is asked to end stops its server; one that is killed cannot.
+	// If this process dies, SIGTERM lets the agent stop its server, which SIGKILL would not.
 	if node.process, err = launchOn(node.host, cmd, syscall.SIGTERM); err != nil {
 		return fmt.Errorf("node %s: %w", name, err)
 	}
 	return nil
 }
 
-// Install gives a node another version of pghad, from its next start on.
+// Install sets the pghad executable that a node uses from its next start.
 func (c *Cluster) Install(name, binary string) error {
 	node, err := c.node(name)
 	if err != nil {
@@ -425,12 +421,13 @@ func (c *Cluster) Install(name, binary string) error {
 	return nil
 }
 
-// AgentEnv is the environment without what would override a configuration file.
+// AgentEnv returns this process's environment without the variables that would override a
+// configuration file.
 func AgentEnv() []string {
 	return slices.DeleteFunc(serverEnv(), func(v string) bool { return strings.HasPrefix(v, "PGHAD_") })
 }
 
-// runs reports whether the agent runs. The lock must be held.
+// runs reports whether the agent is running. The caller must hold mu.
 func (n *clusterNode) runs() bool {
 	if n.process == nil {
 		return false
@@ -443,7 +440,7 @@ func (n *clusterNode) runs() bool {
 	}
 }
 
-// AgentRuns reports whether the agent of a node runs.
+// AgentRuns reports whether a node's agent is running.
 func (c *Cluster) AgentRuns(name string) bool {
 	node, err := c.node(name)
 	if err != nil {
@@ -454,7 +451,7 @@ func (c *Cluster) AgentRuns(name string) bool {
 	return node.runs()
 }
 
-// Agent is the process id of a node's agent.
+// Agent returns the PID of a node's agent.
 func (c *Cluster) Agent(name string) (int, error) {
 	node, err := c.node(name)
 	if err != nil {
@@ -463,13 +460,13 @@ func (c *Cluster) Agent(name string) (int, error) {
 	node.mu.Lock()
 	defer node.mu.Unlock()
 	if !node.runs() {
-		return 0, fmt.Errorf("the agent of node %s does not run", name)
+		return 0, fmt.Errorf("the agent of node %s is not running", name)
 	}
 	return node.process.cmd.Process.Pid, nil
 }
 
-// AgentDone is closed when the agent of a node, as it was last started, has
-// ended; nil if it was never started.
+// AgentDone returns a channel that is closed when the node's most recently started agent exits. It
+// returns nil if the agent was never started.
 func (c *Cluster) AgentDone(name string) <-chan struct{} {
 	node, err := c.node(name)
 	if err != nil {
@@ -483,14 +480,14 @@ func (c *Cluster) AgentDone(name string) <-chan struct{} {
 	return node.process.done
 }
 
-// KillNode ends a whole node as a power failure does: its agent, its PostgreSQL
-// and whatever they had started. It returns when nothing of the node is left.
+// KillNode kills a node's agent, its PostgreSQL server and all their children, as a power failure
+// would. It returns when all of them have exited.
 func (c *Cluster) KillNode(name string) error {
 	node, err := c.node(name)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), clusterPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), clusterTimeout)
 	defer cancel()
 	node.mu.Lock()
 	defer node.mu.Unlock()
@@ -500,8 +497,8 @@ func (c *Cluster) KillNode(name string) error {
 	return nil
 }
 
-// kill ends all of the node's processes. The agent is frozen first, so that it
-// can neither react nor start anything while the others are found and killed.
+// kill kills all processes of the node. It suspends the agent first, so that the agent cannot react
+// or start new processes while the others are being killed.
 func (n *clusterNode) kill(ctx context.Context) error {
 	var victims []proc
 	if n.runs() {
@@ -514,7 +511,7 @@ func (n *clusterNode) kill(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := n.unmute(); err != nil {
+	if err := n.closeFIFO(); err != nil {
 		return err
 	}
 	victims = append(victims, serverProcesses(n.data())...)
@@ -522,20 +519,19 @@ func (n *clusterNode) kill(ctx context.Context) error {
 		if err := killAndWait(ctx, victims); err != nil {
 			return err
 		}
-		victims = processesIn(n.dir) // what was forked in between
+		victims = processesIn(n.dir) // processes forked in the meantime
 	}
 	return nil
 }
 
-// KillAgent ends the agent of a node with SIGKILL and leaves its PostgreSQL
-// alone, an orphan. From then on its postmaster is a child of the process that
-// adopts orphans here: of this one if it runs an internal/reaper, else of process
-// 1; and it stays so when an agent that was started anew has taken it over.
+// KillAgent kills a node's agent with SIGKILL and leaves PostgreSQL running. The orphaned
+// postmaster is reparented to this process if it runs an internal/reaper, and otherwise to PID 1.
+// That does not change when a restarted agent adopts the server.
 func (c *Cluster) KillAgent(name string) error {
 	return c.onAgent(name, func(n *clusterNode) error { return n.process.kill() })
 }
 
-// onAgent does something to the agent of a node, which must run.
+// onAgent calls do with the node locked. It fails if the agent is not running.
 func (c *Cluster) onAgent(name string, do func(*clusterNode) error) error {
 	node, err := c.node(name)
 	if err != nil {
@@ -544,23 +540,23 @@ func (c *Cluster) onAgent(name string, do func(*clusterNode) error) error {
 	node.mu.Lock()
 	defer node.mu.Unlock()
 	if !node.runs() {
-		return fmt.Errorf("the agent of node %s does not run", name)
+		return fmt.Errorf("the agent of node %s is not running", name)
 	}
 	return do(node)
 }
 
-// FreezeAgent stops the agent of a node as SIGSTOP does, and nothing else.
+// FreezeAgent suspends only the node's agent with SIGSTOP.
 func (c *Cluster) FreezeAgent(name string) error { return c.signalAgent(name, syscall.SIGSTOP) }
 
-// ThawAgent lets a frozen agent go on.
+// ThawAgent resumes a frozen agent.
 func (c *Cluster) ThawAgent(name string) error { return c.signalAgent(name, syscall.SIGCONT) }
 
 func (c *Cluster) signalAgent(name string, sig syscall.Signal) error {
 	return c.onAgent(name, func(n *clusterNode) error { return n.process.signal(sig) })
 }
 
-// FreezeNode stops every process of a node: its agent, its guard and its PostgreSQL.
-// The machine, and so its clocks, goes on.
+// FreezeNode suspends all processes of a node: the agent, the guard and PostgreSQL. The host's
+// clocks keep running.
 func (c *Cluster) FreezeNode(name string) error {
 	if err := c.FreezeAgent(name); err != nil {
 		return err
@@ -575,8 +571,8 @@ func (c *Cluster) FreezeNode(name string) error {
 	return nil
 }
 
-// ThawNode lets a frozen node go on: in the worst order, a server before its guard and
-// a guard before its agent.
+// ThawNode resumes a frozen node in the worst-case order: the server first, then the guard, then
+// the agent.
 func (c *Cluster) ThawNode(name string) error {
 	node, err := c.node(name)
 	if err != nil {
@@ -593,7 +589,7 @@ func (c *Cluster) ThawNode(name string) error {
 	return c.ThawAgent(name)
 }
 
-// processes are those of a node but its agent.
+// processes returns all processes of the node except its agent.
 func (n *clusterNode) processes() []proc {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -611,8 +607,8 @@ func (n *clusterNode) processes() []proc {
 	return found
 }
 
-// ReplaceNode puts a new machine in the place of a lost one: nothing is left of it but
-// its name, its address and its configuration. It is not started.
+// ReplaceNode simulates replacing a lost host. Only the node's name, address and configuration
+// remain. The node is not started.
 func (c *Cluster) ReplaceNode(name string) error {
 	if err := c.KillNode(name); err != nil {
 		return err
@@ -620,8 +616,7 @@ func (c *Cluster) ReplaceNode(name string) error {
 	return c.LoseDisk(name, true)
 }
 
-// KillPostmaster ends the postmaster of a node with SIGKILL, and nothing else:
-// its backends notice by themselves.
+// KillPostmaster kills only the node's postmaster with SIGKILL. The backends exit when they notice.
 func (c *Cluster) KillPostmaster(name string) error {
 	node, err := c.node(name)
 	if err != nil {
@@ -637,8 +632,7 @@ func (c *Cluster) KillPostmaster(name string) error {
 	return nil
 }
 
-// Postmaster is the process id of a node's postmaster, as whose child ever it
-// runs.
+// Postmaster returns the PID of a node's postmaster, regardless of its parent process.
 func (c *Cluster) Postmaster(name string) (int, error) {
 	node, err := c.node(name)
 	if err != nil {
@@ -656,9 +650,8 @@ func (n *clusterNode) postmaster() (proc, error) {
 	return found[0], nil
 }
 
-// Stop asks all agents to end, which stops their servers, and kills what is left
-// when ctx ends. It returns when nothing is left; the error says so if something
-// is, or had to be killed.
+// Stop shuts down all agents, which stop their servers, and kills whatever remains when ctx is
+// done. It returns an error if an agent had to be killed or a process survived.
 func (c *Cluster) Stop(ctx context.Context) error {
 	errs := make([]error, len(c.nodes))
 	var stops sync.WaitGroup
@@ -675,7 +668,7 @@ func (c *Cluster) Stop(ctx context.Context) error {
 	return errors.Join(errors.Join(errs...), c.Kill())
 }
 
-// Kill kills every node and returns when nothing is left.
+// Kill kills every node and waits until all processes have exited.
 func (c *Cluster) Kill() error {
 	var errs []error
 	for _, node := range c.nodes {
@@ -685,18 +678,17 @@ func (c *Cluster) Kill() error {
 	return errors.Join(errs...)
 }
 
-// leftovers is an error if a process of the cluster still runs.
+// leftovers returns an error if any process of the cluster is still running.
 func (c *Cluster) leftovers() error {
 	for _, node := range c.nodes {
 		if left := processesIn(node.dir); len(left) > 0 {
-			return fmt.Errorf("node %s has left process %d behind, %s", node.name, left[0].pid, left[0].commandLine())
+			return fmt.Errorf("node %s still has process %d: %s", node.name, left[0].pid, left[0].commandLine())
 		}
 	}
 	return nil
 }
 
-// LogTail returns the last lines of what a node's agent and PostgreSQL have
-// written.
+// LogTail returns the last lines of a node's agent log and PostgreSQL log.
 func (c *Cluster) LogTail(name string) string {
 	node, err := c.node(name)
 	if err != nil {
@@ -709,13 +701,12 @@ func (c *Cluster) LogTail(name string) string {
 	return text
 }
 
-// ClientRoleSQL makes a role that package workload can work with.
+// ClientRoleSQL returns SQL that creates a role with the privileges that package workload needs.
 func ClientRoleSQL(role, password string) string {
 	return fmt.Sprintf(`CREATE ROLE %[1]s LOGIN PASSWORD '%[2]s' IN ROLE pg_monitor; GRANT CREATE ON SCHEMA public TO %[1]s`, role, password)
 }
 
-// EndSessions ends every session of clients on a node, as an operator's
-// pg_terminate_backend does.
+// EndSessions terminates all client sessions on a node with pg_terminate_backend.
 func (c *Cluster) EndSessions(ctx context.Context, name string) error {
 	node, err := c.node(name)
 	if err != nil {
@@ -723,13 +714,13 @@ func (c *Cluster) EndSessions(ctx context.Context, name string) error {
 	}
 	_, err = c.superuser(ctx, node, fmt.Sprintf(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '%s'`, clientRole))
 	if err != nil {
-		return fmt.Errorf("end the sessions of clients on %s: %w", name, err)
+		return fmt.Errorf("terminate client sessions on %s: %w", name, err)
 	}
 	return nil
 }
 
-// Query runs SQL on a node over the socket that only the node's own user may use, and
-// returns the first column of what it answers.
+// Query runs SQL as the superuser over a node's Unix socket and returns the first column of the
+// result.
 func (c *Cluster) Query(ctx context.Context, name, sql string) ([]string, error) {
 	node, err := c.node(name)
 	if err != nil {
@@ -737,17 +728,17 @@ func (c *Cluster) Query(ctx context.Context, name, sql string) ([]string, error)
 	}
 	column, err := c.superuser(ctx, node, sql)
 	if err != nil {
-		return nil, fmt.Errorf("SQL on %s: %w", name, err)
+		return nil, fmt.Errorf("query %s: %w", name, err)
 	}
 	return column, nil
 }
 
-// superuser runs SQL on a node over its socket, and returns the first column.
+// superuser is like Query, but takes the node itself.
 func (c *Cluster) superuser(ctx context.Context, node *clusterNode, sql string) ([]string, error) {
 	return QuerySocket(ctx, node.socket(), node.port, sql)
 }
 
-// Try runs statements on a node, one after the other, and returns what the server has refused.
+// Try runs statements on a node in order and returns the errors of those that the server rejected.
 func (c *Cluster) Try(ctx context.Context, name string, statements []string) (refused []error, err error) {
 	node, err := c.node(name)
 	if err != nil {
@@ -755,13 +746,13 @@ func (c *Cluster) Try(ctx context.Context, name string, statements []string) (re
 	}
 	conn, err := dialSocket(ctx, node.socket(), node.port, "postgres")
 	if err != nil {
-		return nil, fmt.Errorf("SQL on %s: %w", name, err)
+		return nil, fmt.Errorf("query %s: %w", name, err)
 	}
-	defer func() { _ = conn.Close(ctx) }() // nothing depends on it
+	defer func() { _ = conn.Close(ctx) }() // cleanup
 	for _, sql := range statements {
 		_, err := conn.Exec(ctx, sql).ReadAll()
 		if _, ok := errors.AsType[*pgconn.PgError](err); err != nil && !ok {
-			return refused, fmt.Errorf("SQL on %s: %w", name, err)
+			return refused, fmt.Errorf("query %s: %w", name, err)
 		}
 		if err != nil {
 			refused = append(refused, fmt.Errorf("%s: %w", sql, err))
@@ -770,36 +761,36 @@ func (c *Cluster) Try(ctx context.Context, name string, statements []string) (re
 	return refused, nil
 }
 
-// QuerySocket runs SQL on the server whose socket is in a directory, as its superuser
-// postgres without a password, and returns the first column of what it answers.
+// QuerySocket runs SQL as user postgres, without a password, on the server whose socket is in dir.
+// It returns the first column of the result.
 func QuerySocket(ctx context.Context, dir string, port int, sql string) ([]string, error) {
 	return QuerySocketDatabase(ctx, dir, port, "postgres", sql)
 }
 
-// QuerySocketDatabase is QuerySocket for another database than postgres.
+// QuerySocketDatabase is like QuerySocket, but connects to the given database.
 func QuerySocketDatabase(ctx context.Context, dir string, port int, database, sql string) ([]string, error) {
 	conn, err := dialSocket(ctx, dir, port, database)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = conn.Close(ctx) }() // nothing depends on it
+	defer func() { _ = conn.Close(ctx) }() // cleanup
 	return firstColumn(ctx, conn, sql)
 }
 
-// dialSocket connects to the server whose socket is in a directory, as its superuser.
+// dialSocket connects as the superuser to the server whose socket is in dir.
 func dialSocket(ctx context.Context, dir string, port int, database string) (*pgconn.PgConn, error) {
 	config, err := pgconn.ParseConfig("sslmode=disable connect_timeout=2")
 	if err != nil {
 		return nil, err
 	}
-	config.Host, config.Port, config.Fallbacks = dir, uint16(port), nil //nolint:gosec // a port
+	config.Host, config.Port, config.Fallbacks = dir, uint16(port), nil //nolint:gosec // a port number fits
 	config.User, config.Database = "postgres", database
 	config.RuntimeParams = maps.Clone(plainSession)
 	return pgconn.ConnectConfig(ctx, config)
 }
 
-// plainSession are settings of a session that does its work whatever a test has set for the
-// server, its databases and roles.
+// plainSession holds session settings that make queries work regardless of the parameters that a
+// test has set for the server, databases or roles.
 var plainSession = map[string]string{ //nolint:gosec // no passwords
 	"client_encoding": "UTF8", "client_min_messages": "warning", "commit_delay": "0", "default_transaction_deferrable": "off",
 	"default_transaction_isolation": "read committed", "default_transaction_read_only": "off", "geqo": "off", "hash_mem_multiplier": "1",
@@ -807,7 +798,7 @@ var plainSession = map[string]string{ //nolint:gosec // no passwords
 	"search_path": "public", "session_preload_libraries": "", "statement_timeout": "0", "work_mem": "4MB",
 }
 
-// firstColumn runs SQL and returns the first column of what it answers.
+// firstColumn runs SQL and returns the first column of the result.
 func firstColumn(ctx context.Context, conn *pgconn.PgConn, sql string) ([]string, error) {
 	results, err := conn.Exec(ctx, sql).ReadAll()
 	if err != nil {
@@ -822,50 +813,50 @@ func firstColumn(ctx context.Context, conn *pgconn.PgConn, sql string) ([]string
 	return column, nil
 }
 
-// PlantWriter makes two writers: a Twin of the primary, called twin, and a client that writes
-// there. It returns when the twin has acknowledged a write. The caller kills the twin.
+// PlantWriter creates a deliberate split brain: it starts a Twin of the primary, named "twin", and
+// a client that writes to it. It returns once the twin has acknowledged a write. The caller must
+// kill the twin.
 func (c *Cluster) PlantWriter(ctx context.Context, primary string, clients *workload.PinnedWriters, ledger string) (*PostgresServer, error) {
 	twin, err := c.Twin(ctx, primary)
 	if err != nil {
 		return nil, err
 	}
 	clients.Add(workload.Node{Name: "twin", Host: twin.Host(), Port: twin.Port()})
-	return twin, Until(ctx, 100*time.Millisecond, "the twin to acknowledge", func(context.Context) error {
+	return twin, Until(ctx, 100*time.Millisecond, "the twin to acknowledge a write", func(context.Context) error {
 		_, entries, err := workload.ReadLedger(ledger)
 		if err != nil {
 			return FinalError{err}
 		}
 		if !slices.ContainsFunc(entries, func(e workload.Entry) bool { return e.Node == "twin" && e.Outcome == workload.Acknowledged }) {
-			return errors.New("it has acknowledged nothing")
+			return errors.New("no write acknowledged yet")
 		}
 		return nil
 	})
 }
 
-// Twin makes a server that is a copy of the primary's data and takes writes of
-// its own: what the cluster exists to prevent. It runs outside the cluster; the
-// caller kills it.
+// Twin starts a writable copy of the primary outside the cluster, which is the split brain that
+// pghad must prevent. The caller must kill it.
 func (c *Cluster) Twin(ctx context.Context, primary string) (*PostgresServer, error) {
 	node, err := c.node(primary)
 	if err != nil {
 		return nil, err
 	}
 	dir := filepath.Join(c.cfg.Dir, "twin")
-	if err := os.Mkdir(dir, 0o755); err != nil { //nolint:gosec // searched by the server's user
-		return nil, fmt.Errorf("make a twin: %w", err)
+	if err := os.Mkdir(dir, 0o755); err != nil { //nolint:gosec // must be searchable by the PostgreSQL user
+		return nil, fmt.Errorf("create twin: %w", err)
 	}
 	twin, err := NewPostgres(PostgresConfig{BinDir: c.cfg.BinDir, Dir: dir, Parameters: map[string]string{
 		"synchronous_standby_names": "", "primary_conninfo": "", "primary_slot_name": "", "restore_command": "",
 		"archive_mode": "off", "cluster_name": "twin",
 	}})
 	if err != nil {
-		return nil, fmt.Errorf("make a twin: %w", err)
+		return nil, fmt.Errorf("create twin: %w", err)
 	}
 	if err := twin.CopyFrom(ctx, node.host.Address(), node.port, replicationRole, c.replication); err != nil {
-		return nil, fmt.Errorf("make a twin of %s: %w", primary, err)
+		return nil, fmt.Errorf("create twin of %s: %w", primary, err)
 	}
 	if err := twin.Start(ctx); err != nil {
-		return nil, fmt.Errorf("make a twin of %s: %w", primary, err)
+		return nil, fmt.Errorf("start twin of %s: %w", primary, err)
 	}
 	return twin, nil
 }

@@ -11,20 +11,20 @@ import (
 	"syscall"
 )
 
-// processTitles are the processes of a node that Process finds, by a part of the title that
-// each gives itself; the postmaster and the guard are known otherwise.
+// processTitles maps the process kinds of Cluster.Process to a substring of their process title.
+// The postmaster and the guard are identified in other ways.
 var processTitles = map[string]string{
 	"startup": "startup", "receiver": "walreceiver", "checkpointer": "checkpointer", "backend": "client ",
 }
 
-// Process is one process of a node, which may have ended since it was found.
+// Process is a process of a node. It may have exited since it was found.
 type Process struct{ proc }
 
-// Signal sends a signal; a process that has ended is no error.
+// Signal sends a signal. It is not an error if the process has exited.
 func (p Process) Signal(sig syscall.Signal) error { return signalAll([]proc{p.proc}, sig) }
 
-// Process finds a process of a node: postmaster, startup, receiver, checkpointer, backend
-// (one that serves a client), or guard.
+// Process finds a node's process of the given kind: postmaster, startup, receiver, checkpointer,
+// backend (a client backend) or guard.
 func (c *Cluster) Process(name, kind string) (Process, error) {
 	node, err := c.node(name)
 	if err != nil {
@@ -43,15 +43,15 @@ func (c *Cluster) Process(name, kind string) (Process, error) {
 			return filepath.Base(program) != "pghad-guard"
 		})
 	default:
-		return Process{}, fmt.Errorf("there is no kind of process %q", kind)
+		return Process{}, fmt.Errorf("unknown process kind %q", kind)
 	}
 	if len(found) == 0 {
-		return Process{}, fmt.Errorf("node %s has no %s at the moment", name, kind)
+		return Process{}, fmt.Errorf("node %s has no running %s process", name, kind)
 	}
 	return Process{found[0]}, nil
 }
 
-// Backend is a process of a node's server by the number that the server knows it by.
+// Backend returns the process of a node's server that has the given PID.
 func (c *Cluster) Backend(name, pid string) (Process, error) {
 	node, err := c.node(name)
 	if err != nil {
@@ -62,24 +62,24 @@ func (c *Cluster) Backend(name, pid string) (Process, error) {
 			return Process{p}, nil
 		}
 	}
-	return Process{}, fmt.Errorf("the server of node %s has no process %s any more", name, pid)
+	return Process{}, fmt.Errorf("the server of node %s has no process %s", name, pid)
 }
 
-// StopAgent asks the agent of a node to end, as a service manager does, and kills it when
-// ctx ends first, which is an error.
+// StopAgent stops a node's agent with SIGTERM, as a service manager would. If ctx is done first, it
+// kills the agent and returns an error.
 func (c *Cluster) StopAgent(ctx context.Context, name string) error {
 	return c.onAgent(name, func(n *clusterNode) error { return n.process.stop(ctx) })
 }
 
-// LoseDisk removes what a node has on its disk: what its agent remembers, and with data
-// also the database. Nothing of the node may run.
+// LoseDisk deletes the agent's state directory and, if data is true, the data directory. The node
+// must not be running.
 func (c *Cluster) LoseDisk(name string, data bool) error {
 	node, err := c.node(name)
 	if err != nil {
 		return err
 	}
 	if left := node.processes(); len(left) > 0 {
-		return fmt.Errorf("lose the disk of %s: process %d still uses it, %s", name, left[0].pid, left[0].commandLine())
+		return fmt.Errorf("wipe the disk of %s: still in use by process %d: %s", name, left[0].pid, left[0].commandLine())
 	}
 	lost := []string{node.state()}
 	if data {
@@ -87,13 +87,13 @@ func (c *Cluster) LoseDisk(name string, data bool) error {
 	}
 	for _, dir := range lost {
 		if err := RemoveAll(dir); err != nil {
-			return fmt.Errorf("lose the disk of %s: %w", name, err)
+			return fmt.Errorf("wipe the disk of %s: %w", name, err)
 		}
 	}
 	return nil
 }
 
-// Logs are the files that a node writes for people.
+// Logs returns the paths of a node's log files.
 func (c *Cluster) Logs(name string) ([]string, error) {
 	node, err := c.node(name)
 	if err != nil {
@@ -102,16 +102,16 @@ func (c *Cluster) Logs(name string) ([]string, error) {
 	return []string{node.log(), node.server(), filepath.Join(node.state(), "guard.log")}, nil
 }
 
-// Namesake starts a second agent that believes to be a node, with a machine, a directory and
-// ports of its own: what comes of copying a configuration file. Stop ends it with all that it
-// has started, and removes its files.
-func (c *Cluster) Namesake(name string) (stop func() error, err error) {
+// StartDuplicate starts a second agent with the name of an existing node but its own host,
+// directory and ports, as happens when a configuration file is copied. Calling stop kills the
+// duplicate and its children and removes its files.
+func (c *Cluster) StartDuplicate(name string) (stop func() error, err error) {
 	node, err := c.node(name)
 	if err != nil {
 		return nil, err
 	}
 	if c.cfg.Store.Kind == StoreEmbedded {
-		return nil, errors.New("a second agent would need a member of the embedded store")
+		return nil, errors.New("a duplicate node is not supported with the embedded store, because it would need its own etcd member")
 	}
 	host, err := c.cfg.Net.HostOf(name + "-namesake")
 	if err != nil {
@@ -130,7 +130,7 @@ func (c *Cluster) Namesake(name string) (stop func() error, err error) {
 		err = alone.StartNode(name)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("start a namesake of %s: %w", name, err), stop())
+		return nil, errors.Join(fmt.Errorf("start a duplicate of %s: %w", name, err), stop())
 	}
 	return stop, nil
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/goccy/go-yaml"
 )
 
-// byService makes a server of Debian's in the place of a node's own, and returns the node's
-// settings with the commands that start and stop it. The commands are what its unit runs.
+// byService creates the node's server with pg_createcluster. It returns the node's settings
+// extended with the start and stop commands that Debian's systemd unit runs.
 func (c *Cluster) byService(node *clusterNode, first bool, settings yaml.MapSlice) (yaml.MapSlice, error) {
 	version, root := filepath.Base(filepath.Dir(c.cfg.BinDir)), filepath.Join(node.dir, "etc")
 	if err := c.account.MakeDir(root); err != nil {

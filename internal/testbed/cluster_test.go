@@ -18,12 +18,12 @@ import (
 	"github.com/pghad/pghad/internal/reaper"
 )
 
-// patience bounds the wait for events that come within milliseconds.
-const patience = 30 * time.Second
+// waitTimeout limits the wait for events that normally occur within milliseconds.
+const waitTimeout = 30 * time.Second
 
-// standIn is a program in pghad's place: a command that says
-// how it was called and fails, and an agent with a child that works in the data
-// directory like a postmaster. The agent takes over a child that it finds.
+// standIn is a fake pghad. "move" prints its arguments and fails. "run" acts as an agent with a
+// child that, like a postmaster, has the data directory as its working directory. The agent adopts
+// an existing child.
 const standIn = `#!/bin/sh
 case $1 in
 move)
@@ -61,10 +61,10 @@ func standInCluster(t *testing.T) (*Cluster, string) {
 	return c, dir
 }
 
-// server waits for the stand-in of node a's postmaster.
+// server waits for node a's fake postmaster.
 func server(t *testing.T, c *Cluster) []proc {
 	t.Helper()
-	require.Eventually(t, func() bool { return len(serverProcesses(c.nodes[0].data())) > 0 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return len(serverProcesses(c.nodes[0].data())) > 0 }, waitTimeout, time.Millisecond)
 	return serverProcesses(c.nodes[0].data())
 }
 
@@ -87,15 +87,15 @@ func TestClusterConfigurations(t *testing.T) {
 		}
 		require.NoError(t, yaml.Unmarshal(text, &settings))
 		require.Equal(t, name, settings.Node)
-		require.Equal(t, name == "a", settings.Bootstrap, "one node creates the cluster")
+		require.Equal(t, name == "a", settings.Bootstrap, "only one node should bootstrap the cluster")
 		require.Equal(t, "3s", settings.Timing["ttl"])
 		ports[fmt.Sprint("127.0.0.1:", settings.Postgres["port"])] = true
 		ports[settings.API["listen"]] = true
 		info, err := os.Stat(path)
 		require.NoError(t, err)
-		require.Equal(t, os.FileMode(0o600), info.Mode().Perm(), "it holds a password")
+		require.Equal(t, os.FileMode(0o600), info.Mode().Perm(), "the file contains a password")
 	}
-	require.Len(t, ports, 6, "two a node, for clients and for the other nodes")
+	require.Len(t, ports, 6, "each node has a PostgreSQL port and an API port")
 	require.Len(t, c.Target().Nodes, 3)
 }
 
@@ -103,23 +103,23 @@ func TestClusterFaults(t *testing.T) {
 	t.Parallel()
 	c, dir := standInCluster(t)
 	require.NoError(t, c.Start())
-	require.NoError(t, c.Start(), "what runs is left alone")
+	require.NoError(t, c.Start(), "running nodes should be left alone")
 	server(t, c)
 	require.True(t, c.AgentRuns("a"))
 
 	require.NoError(t, c.KillPostmaster("a"))
-	<-c.AgentDone("a") // the stand-in ends with its child
+	<-c.AgentDone("a") // the fake agent exits with its child
 	require.False(t, c.AgentRuns("a"))
 	require.ErrorContains(t, c.KillPostmaster("a"), "no running postmaster")
-	require.ErrorContains(t, c.KillAgent("a"), "does not run")
+	require.ErrorContains(t, c.KillAgent("a"), "is not running")
 
 	require.NoError(t, c.StartNode("a"))
 	server(t, c)
 	require.NoError(t, c.KillAgent("a"))
-	require.NotEmpty(t, serverProcesses(c.nodes[0].data()), "the server outlives its agent")
+	require.NotEmpty(t, serverProcesses(c.nodes[0].data()), "the server should outlive its agent")
 	require.NoError(t, c.KillNode("a"))
 	require.Empty(t, serverProcesses(c.nodes[0].data()))
-	require.True(t, c.AgentRuns("b"), "the others are left alone")
+	require.True(t, c.AgentRuns("b"), "other nodes should be unaffected")
 
 	require.NoError(t, c.StartNode("a"))
 	server(t, c)
@@ -133,8 +133,8 @@ func TestClusterFaults(t *testing.T) {
 	require.Contains(t, c.LogTail("a"), "agent of a")
 }
 
-// A server outlives its agent as a child of this process, the next agent takes it
-// over, and however it ends then, it is reaped here and at once.
+// TestOrphanedServerIsTakenOver verifies that a server outlives its agent as a child of this
+// process, that the next agent adopts it, and that this process reaps it promptly when it exits.
 func TestOrphanedServerIsTakenOver(t *testing.T) {
 	t.Parallel()
 	orphans, err := reaper.Start(reaper.Config{})
@@ -151,13 +151,13 @@ func TestOrphanedServerIsTakenOver(t *testing.T) {
 	require.Eventually(t, func() bool {
 		orphan, found := readProc(before.pid)
 		return found && orphan.parent == os.Getpid()
-	}, patience, time.Millisecond)
+	}, waitTimeout, time.Millisecond)
 
 	require.NoError(t, c.StartNode("a"))
 	require.Eventually(t, func() bool {
 		back, err := traces.Comeback()
 		return err == nil && back.Followed()
-	}, patience, 10*time.Millisecond, "the stand-in says so when it takes over")
+	}, waitTimeout, 10*time.Millisecond, "the fake agent should log that it adopted the server")
 	pid, err := c.Postmaster("a")
 	require.NoError(t, err)
 	require.Equal(t, before.pid, pid)
@@ -165,10 +165,10 @@ func TestOrphanedServerIsTakenOver(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, found := readProc(pid)
 		return !found
-	}, patience, time.Millisecond, "not even a zombie is left")
+	}, waitTimeout, time.Millisecond, "the zombie should be reaped")
 	<-c.AgentDone("a")
 
-	// A process without a parent here is found too, even if it stands still.
+	// An orphaned process is found too, even if it is suspended.
 	require.NoError(t, c.StartNode("a"))
 	orphan := server(t, c)
 	require.NoError(t, c.KillAgent("a"))
@@ -185,13 +185,13 @@ func TestComeback(t *testing.T) {
 		followed bool
 		text     string
 	}{
-		"nothing":          {text: "its log says nothing"},
-		"followed":         {log: "time=1 level=INFO msg=following term=2 primary=b\n", followed: true, text: "follow"},
-		"followed twice":   {log: "time=1 msg=following term=2\ntime=2 msg=following term=3\n", followed: true, text: "follow, follow"},
-		"other words":      {log: "time=1 msg=\"is following\"\ntime=1 msg=followings\n", text: "its log says nothing"},
-		"rewound":          {log: "time=1 msg=rebuilding how=rewind from=b\ntime=2 msg=following term=2\n", text: "rewind, follow"},
-		"cloned":           {log: "time=1 msg=rebuilding how=clone from=b\n", data: cloned, text: "clone; its data was copied"},
-		"rewound silently": {log: "time=1 msg=following term=2\n", data: rewound, text: "follow; its data was copied"},
+		"nothing":                 {text: "no rejoin logged"},
+		"followed":                {log: "time=1 level=INFO msg=following term=2 primary=b\n", followed: true, text: "follow"},
+		"followed twice":          {log: "time=1 msg=following term=2\ntime=2 msg=following term=3\n", followed: true, text: "follow, follow"},
+		"similar messages":        {log: "time=1 msg=\"is following\"\ntime=1 msg=followings\n", text: "no rejoin logged"},
+		"rewound":                 {log: "time=1 msg=rebuilding how=rewind from=b\ntime=2 msg=following term=2\n", text: "rewind, follow"},
+		"cloned":                  {log: "time=1 msg=rebuilding how=clone from=b\n", data: cloned, text: "clone; its data was copied"},
+		"rewound without logging": {log: "time=1 msg=following term=2\n", data: rewound, text: "follow; its data was copied"},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -199,7 +199,7 @@ func TestComeback(t *testing.T) {
 			c, _ := standInCluster(t)
 			node := c.nodes[0]
 			require.NoError(t, os.Mkdir(node.data(), 0o700))
-			require.NoError(t, os.WriteFile(node.log(), []byte("msg=rebuilding how=clone\n"), 0o600), "of earlier times")
+			require.NoError(t, os.WriteFile(node.log(), []byte("msg=rebuilding how=clone\n"), 0o600), "entries from before the baseline")
 			traces, err := c.Traces("a")
 			require.NoError(t, err)
 			log, err := os.OpenFile(node.log(), os.O_APPEND|os.O_WRONLY, 0)
@@ -218,14 +218,14 @@ func TestComeback(t *testing.T) {
 	}
 }
 
-// cloned replaces the data.
+// cloned replaces the data directory.
 func cloned(t *testing.T, data string) {
 	t.Helper()
 	require.NoError(t, os.Rename(data, data+".old"))
 	require.NoError(t, os.Mkdir(data, 0o700))
 }
 
-// rewound leaves what pg_rewind leaves once the server has started.
+// rewound creates the file that remains after pg_rewind and a server start.
 func rewound(t *testing.T, data string) {
 	t.Helper()
 	require.NoError(t, os.WriteFile(filepath.Join(data, "backup_label.old"), []byte("x"), 0o600))
@@ -245,7 +245,7 @@ func TestCommand(t *testing.T) {
 	time.AfterFunc(50*time.Millisecond, cancel)
 	_, err = c.Command(ctx, "hang")
 	require.ErrorIs(t, err, context.Canceled)
-	require.Empty(t, processesIn(c.nodes[0].dir), "a command that is given up is ended")
+	require.Empty(t, processesIn(c.nodes[0].dir), "a canceled command should be killed")
 }
 
 func TestSweep(t *testing.T) {
@@ -253,10 +253,10 @@ func TestSweep(t *testing.T) {
 	c, dir := standInCluster(t)
 	require.NoError(t, c.StartNode("a"))
 	server(t, c)
-	patient, cancel := context.WithCancel(t.Context())
+	grace, cancel := context.WithCancel(t.Context())
 	cancel()
-	require.NoError(t, Sweep(patient, dir))
+	require.NoError(t, Sweep(grace, dir))
 	require.Empty(t, Running(dir))
 	require.NoDirExists(t, dir)
-	require.NoError(t, Sweep(patient, dir), "nothing to sweep is no error")
+	require.NoError(t, Sweep(grace, dir), "sweeping a missing directory should succeed")
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// withTLS adds to a node's settings that servers connect to each other by TLS only. They share
-// one certificate, which is good for all their addresses.
+// withTLS changes a node's settings to require TLS for replication. All servers share one
+// certificate that covers all their addresses.
 func (c *Cluster) withTLS(settings yaml.MapSlice) error {
 	if c.servers == nil {
 		var addresses []netip.Addr
@@ -45,7 +45,7 @@ func (c *Cluster) withTLS(settings yaml.MapSlice) error {
 	return nil
 }
 
-// sectionOf is what stands below a key.
+// sectionOf returns the mapping stored under a key.
 func sectionOf(settings yaml.MapSlice, key string) yaml.MapSlice {
 	for _, item := range settings {
 		if section, ok := item.Value.(yaml.MapSlice); ok && item.Key == key {
@@ -55,7 +55,7 @@ func sectionOf(settings yaml.MapSlice, key string) yaml.MapSlice {
 	return nil
 }
 
-// setItem gives a key that is there another value.
+// setItem replaces the value of an existing key.
 func setItem(settings yaml.MapSlice, key string, value any) {
 	for i := range settings {
 		if settings[i].Key == key {
@@ -64,8 +64,8 @@ func setItem(settings yaml.MapSlice, key string, value any) {
 	}
 }
 
-// DialReplication connects to a node's server as the other servers do, with their password, and
-// with TLS or without. It shows no certificate.
+// DialReplication opens a replication connection to a node with the replication password, with or
+// without TLS. It does not present a client certificate.
 func (c *Cluster) DialReplication(ctx context.Context, name string, encrypted bool) error {
 	node, err := c.node(name)
 	if err != nil {

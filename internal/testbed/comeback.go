@@ -13,25 +13,25 @@ import (
 	"syscall"
 )
 
-// Comeback says how a node came to follow a primary.
+// Comeback describes how a node rejoined a primary.
 type Comeback struct {
-	// Steps are what its agent has logged, in order: follow, rewind, clone.
+	// Steps lists the actions that the agent logged, in order: follow, rewind or clone.
 	Steps []string
-	// Copied is what the data itself shows, whatever the agent says: it was
-	// copied from another node, wholly (clone) or in part (rewind).
+	// Copied reports whether the data directory itself shows a clone or a rewind, regardless of
+	// what the agent logged.
 	Copied bool
 }
 
-// Followed reports whether the node has come back on the data that it had.
+// Followed reports whether the node rejoined with its existing data, without a rewind or clone.
 func (c Comeback) Followed() bool {
 	return !c.Copied && len(c.Steps) > 0 && !slices.ContainsFunc(c.Steps, func(step string) bool { return step != stepFollow })
 }
 
-// String tells it in one phrase.
+// String returns a one-line summary.
 func (c Comeback) String() string {
 	text := strings.Join(c.Steps, ", ")
 	if text == "" {
-		text = "its log says nothing"
+		text = "no rejoin logged"
 	}
 	if c.Copied {
 		text += "; its data was copied"
@@ -41,19 +41,17 @@ func (c Comeback) String() string {
 
 const stepFollow = "follow"
 
-// comebackStep matches the line in which an agent says that it begins to follow
-// a primary, or to copy one.
+// comebackStep matches the log lines in which an agent starts to follow a primary, rewind or clone.
 var comebackStep = regexp.MustCompile(`\bmsg=(?:(following)\b|rebuilding\b.*\bhow=([a-z]+))`)
 
-// Traces are a node's log and data at one moment. What they show later beyond
-// that is a Comeback.
+// Traces is a baseline of a node's log and data directory. Comeback reports the changes since then.
 type Traces struct {
 	node *clusterNode
-	log  int64  // where it ended
-	data string // what a copy changes
+	log  int64  // log size
+	data string // result of copyMark
 }
 
-// Traces looks at a node.
+// Traces records the current state of a node's log and data directory.
 func (c *Cluster) Traces(name string) (Traces, error) {
 	node, err := c.node(name)
 	if err != nil {
@@ -73,7 +71,7 @@ func (c *Cluster) Traces(name string) (Traces, error) {
 	return t, nil
 }
 
-// Comeback says how the node has come back since the traces were taken.
+// Comeback reports how the node has rejoined since the baseline was taken.
 func (t Traces) Comeback() (Comeback, error) {
 	mark, err := copyMark(t.node.data())
 	if err != nil {
@@ -84,7 +82,7 @@ func (t Traces) Comeback() (Comeback, error) {
 	if err != nil {
 		return Comeback{}, fmt.Errorf("log of node %s: %w", t.node.name, err)
 	}
-	defer func() { _ = log.Close() }() // it was only read
+	defer func() { _ = log.Close() }() // read-only
 	if _, err := log.Seek(t.log, io.SeekStart); err != nil {
 		return Comeback{}, fmt.Errorf("log of node %s: %w", t.node.name, err)
 	}
@@ -105,9 +103,9 @@ func (t Traces) Comeback() (Comeback, error) {
 	return back, nil
 }
 
-// copyMark is a text that differs after a copy: a clone makes a new directory,
-// and pg_rewind and pg_basebackup both leave a backup_label, which PostgreSQL
-// renames when it has started from it.
+// copyMark returns a fingerprint that changes after a clone or rewind. A clone creates a new
+// directory, and both pg_rewind and pg_basebackup write a backup_label, which PostgreSQL renames at
+// startup.
 func copyMark(data string) (string, error) {
 	var mark strings.Builder
 	for _, path := range []string{data, filepath.Join(data, "backup_label"), filepath.Join(data, "backup_label.old")} {

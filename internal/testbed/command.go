@@ -10,11 +10,9 @@ import (
 	"syscall"
 )
 
-// Command runs a command of the program to its end, as a user would: `pghad NAME
-// ARGS... -c FILE`, with the configuration file of the first node. It returns
-// what was written to standard output. The error has what was written to
-// standard error, and the exit code as an *exec.ExitError. A command that has not
-// ended when ctx does is killed.
+// Command runs `pghad NAME ARGS... -c FILE` with the first node's configuration file and returns
+// its standard output. The error includes standard error and wraps an *exec.ExitError with the exit
+// code. The command is killed if ctx is done first.
 func (c *Cluster) Command(ctx context.Context, name string, args ...string) (string, error) {
 	var out, errs bytes.Buffer
 	args = append(append([]string{name}, args...), "-c", c.nodes[0].config())

@@ -11,17 +11,17 @@ import (
 	"github.com/pghad/pghad/dcs/consul"
 )
 
-// Ports of a Consul that has a host of its own.
+// Ports that Consul uses on a dedicated host.
 const (
 	consulHTTPPort = 8500
 	consulRPCPort  = 8300
 	consulSerfPort = 8301
 )
 
-// ConsulToken is the ACL token that may do everything. Without a token nothing is allowed.
+// ConsulToken is the ACL token with full permissions. Requests without a token are denied.
 const ConsulToken = "root"
 
-// newConsul prepares a Consul of one server.
+// newConsul prepares a single-server Consul.
 func newConsul(program string, host *Host, cfg StoreConfig) (*objectServer, error) {
 	ports, err := host.ports(consulHTTPPort, consulRPCPort, consulSerfPort)
 	if err != nil {

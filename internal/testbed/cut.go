@@ -10,37 +10,37 @@ import (
 	"sync"
 )
 
-// Cut says which packets get lost: those between two groups of hosts. Connections stay
-// open and hang, as they do when a cable is pulled.
+// Cut describes a network partition that drops the packets between two groups of hosts. Connections
+// stay open and hang, as if a cable had been pulled.
 type Cut struct {
-	// From and To are names of hosts, Clients among them. None: all others that there are
-	// when the cut is made.
+	// From and To list host names, which may include Clients. An empty list means all other hosts
+	// that exist when the cut is applied.
 	From, To []string
-	// OneWay lets pass what To sends to From.
+	// OneWay drops only the packets that From sends to To.
 	OneWay bool
-	// Ports restrict the cut to connections with servers on these ports, both ways of
-	// them; see PostgresTraffic, AgentTraffic and StoreTraffic. None: everything.
+	// Ports limits the cut to connections to these server ports, in both directions. See
+	// PostgresTraffic, AgentTraffic and StoreTraffic. If empty, all traffic is affected.
 	Ports []int
-	// Reset answers with a reset instead of silence: connections break when one of their
-	// ends sends something, and new ones are refused.
+	// Reset answers packets with a TCP reset instead of dropping them. Existing connections break
+	// when either end sends, and new ones are refused.
 	Reset bool
 }
 
-// cut is a Cut in force.
+// cut is an active Cut with its hosts resolved.
 type cut struct {
 	Cut
 
 	from, to []place
 }
 
-// place is a host, or nil for where this process is.
+// place is a network endpoint. A nil host stands for this process.
 type place struct {
 	host *Host
 	addr netip.Addr
 }
 
-// Cut puts cuts in force, all of them or none. heal ends them and leaves all others as
-// they are, in whatever order they are healed; a second call does nothing.
+// Cut applies either all of the cuts or none. Calling heal removes them without affecting other
+// cuts, so cuts can be healed in any order. Further calls to heal do nothing.
 func (n *Net) Cut(ctx context.Context, cuts ...Cut) (heal func() error, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -57,24 +57,24 @@ func (n *Net) Cut(ctx context.Context, cuts ...Cut) (heal func() error, err erro
 	}
 	n.cuts = append(n.cuts, added...)
 	if err := n.enforce(ctx, added); err != nil {
-		err = errors.Join(err, n.mend(added))
-		n.cuts = without(n.cuts, added) // no test will heal them
+		err = errors.Join(err, n.removeCuts(added))
+		n.cuts = without(n.cuts, added) // the caller gets no heal function
 		return nil, fmt.Errorf("cut: %w", err)
 	}
 	return func() error {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		if err := n.mend(added); err != nil {
+		if err := n.removeCuts(added); err != nil {
 			return fmt.Errorf("heal a cut: %w", err)
 		}
 		return nil
 	}, nil
 }
 
-// ends looks the hosts up. It needs the lock.
+// ends resolves the host names of a cut. The caller must hold mu.
 func (n *Net) ends(from, to []string) (fromPlaces, toPlaces []place, err error) {
 	if len(from) == 0 && len(to) == 0 {
-		return nil, nil, errors.New("between whom? name hosts")
+		return nil, nil, errors.New("From and To cannot both be empty")
 	}
 	if fromPlaces, err = n.places(from, to); err != nil {
 		return nil, nil, err
@@ -83,7 +83,7 @@ func (n *Net) ends(from, to []string) (fromPlaces, toPlaces []place, err error) 
 	return fromPlaces, toPlaces, err
 }
 
-// places are the hosts of these names, or all but others.
+// places resolves host names. If names is empty, it returns all hosts except others.
 func (n *Net) places(names, others []string) ([]place, error) {
 	all := map[string]place{Clients: {addr: n.self}}
 	order := []string{Clients}
@@ -105,28 +105,28 @@ func (n *Net) places(names, others []string) ([]place, error) {
 	return places, nil
 }
 
-// mend takes cuts out of force. It needs the lock.
-func (n *Net) mend(cuts []*cut) error {
+// removeCuts deactivates cuts. The caller must hold mu.
+func (n *Net) removeCuts(cuts []*cut) error {
 	before := len(n.cuts)
 	n.cuts = without(n.cuts, cuts)
 	if len(n.cuts) == before {
-		return nil // it has been, or the network is closed
+		return nil // already removed, or the network is closed
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), netPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), netTimeout)
 	defer cancel()
 	err := n.enforce(ctx, cuts)
 	if err != nil {
-		n.cuts = append(n.cuts, cuts...) // some may be in force: it can be tried again
+		n.cuts = append(n.cuts, cuts...) // some may still be active; allow a retry
 	}
 	return err
 }
 
-// without removes what is in force no longer.
+// without returns all with the elements of ended removed.
 func without[T comparable](all, ended []T) []T {
 	return slices.DeleteFunc(all, func(one T) bool { return slices.Contains(ended, one) })
 }
 
-// enforce gives all hosts that cuts concern the rules that now are in force there.
+// enforce updates the firewall rules on every host that the cuts affect.
 func (n *Net) enforce(ctx context.Context, cuts []*cut) error {
 	concerned := map[place]bool{}
 	for _, c := range cuts {
@@ -148,11 +148,11 @@ func (n *Net) enforce(ctx context.Context, cuts []*cut) error {
 	return errors.Join(all...)
 }
 
-// filter replaces the rules of a host in one step. Each host drops what it gets, so that
-// the sender gets no error.
+// filter atomically replaces a host's firewall rules. Packets are dropped on the receiving host, so
+// that the sender gets no error.
 func (n *Net) filter(ctx context.Context, at *Host) error {
 	table := n.table()
-	script := table + "\ndelete " + table + "\n" // only what exists can be deleted, and it may not
+	script := table + "\ndelete " + table + "\n" // create the table first, because deleting a missing table fails
 	if rules := n.rules(place{host: at, addr: n.addr(at)}); len(rules) > 0 {
 		script += table + " {\nchain cuts {\ntype filter hook input priority 0; policy accept;\n" + strings.Join(rules, "\n") + "\n}\n}\n"
 	}
@@ -168,7 +168,7 @@ func (n *Net) addr(at *Host) netip.Addr {
 	return at.Addr
 }
 
-// rules are those by which cuts are in force at a place.
+// rules returns the nftables rules that implement the active cuts at a place.
 func (n *Net) rules(at place) []string {
 	var rules []string
 	for _, c := range n.cuts {
@@ -182,7 +182,7 @@ func (n *Net) rules(at place) []string {
 	return rules
 }
 
-// rules drop what comes from any of these.
+// rules returns the rules that drop packets from the given places.
 func (c *cut) rules(from []place, at place) []string {
 	var addresses []string
 	for _, p := range from {
@@ -195,7 +195,7 @@ func (c *cut) rules(from []place, at place) []string {
 	}
 	match, verdict := "ip saddr { "+strings.Join(addresses, ", ")+" } ", "drop"
 	if c.Reset {
-		// A reset itself passes, for it is how the other end learns.
+		// Let reset packets through, because they notify the other end.
 		verdict = "tcp flags & rst == 0 reject with tcp reset"
 	}
 	if len(c.Ports) == 0 {

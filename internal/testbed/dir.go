@@ -6,12 +6,12 @@ import (
 	"path/filepath"
 )
 
-// MakeDir makes a temporary directory that servers of another user can search,
-// as each folder above their data must be. The caller removes it.
+// MakeDir creates a temporary directory that other users can search, as PostgreSQL requires for
+// every ancestor of its data directory. The caller must remove it.
 func MakeDir(prefix string) (string, error) {
 	dir, err := os.MkdirTemp("", prefix)
 	if err != nil {
-		return "", fmt.Errorf("make a directory: %w", err)
+		return "", fmt.Errorf("create temporary directory: %w", err)
 	}
 	if dir, err = filepath.Abs(dir); err == nil {
 		err = searchable(dir)
@@ -22,9 +22,9 @@ func MakeDir(prefix string) (string, error) {
 	return dir, nil
 }
 
-// searchable opens dir, and looks whether what is above it is open.
+// searchable makes dir searchable by other users and verifies that its ancestors are too.
 func searchable(dir string) error {
-	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // to be searched by another user; what is secret in it has modes of its own
+	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // another user must search it; secret files have their own modes
 		return err
 	}
 	if os.Geteuid() != 0 {
@@ -36,7 +36,7 @@ func searchable(dir string) error {
 			return err
 		}
 		if info.Mode()&0o001 == 0 {
-			return fmt.Errorf("%s cannot be searched by the user that PostgreSQL runs as; set TMPDIR to a directory that can", above)
+			return fmt.Errorf("%s is not searchable by the PostgreSQL user; set TMPDIR to a directory that is", above)
 		}
 		if above == filepath.Dir(above) {
 			return nil
@@ -44,8 +44,7 @@ func searchable(dir string) error {
 	}
 }
 
-// Dir makes a temporary directory for a test, as MakeDir does, and removes it at
-// cleanup.
+// Dir is like MakeDir, but removes the directory when the test finishes.
 func Dir(tb TB) string {
 	tb.Helper()
 	dir, err := MakeDir("pghad-test-")

@@ -1,24 +1,23 @@
-// Package testbed runs the real servers that tests, the demo and benchmarks
-// need, on free loopback ports and in directories of their own.
+// Package testbed runs real servers for tests, benchmarks and the demo, on free loopback ports and
+// in temporary directories.
 //
-// Each server is a plain type with Start, Stop, Kill and Restart, usable
-// without package testing; beside it stands a helper for tests that starts one,
-// stops it at cleanup and skips, loudly, when the program is not installed.
+// Each server is a type with Start, Stop, Kill and Restart methods that does not depend on package
+// testing. Each also has a test helper that starts the server, stops it at cleanup, and reports a
+// skip if the program is not installed.
 //
-// A Cluster is nodes of pghad over a Store of any kind. Cluster.AwaitReady waits until it is
-// whole, and says what it lacks; Lacks is the definition, for all who have its records.
+// A Cluster is a set of pghad nodes on a Store of any kind. Cluster.AwaitReady waits until it is
+// healthy. CheckHealthy defines that condition in terms of the cluster's records.
 //
-// A Net gives each of them a host of its own in place of loopback, whose links can be cut
-// (Net.Cut) and slowed down (Net.Slow). That takes root on Linux, and a process that has
-// called Isolate at its start:
+// A Net gives each server its own simulated host, whose links can be cut (Net.Cut) or delayed
+// (Net.Slow). This requires root on Linux, and the process must call Isolate at startup:
 //
 //	func TestMain(m *testing.M) {
 //		if err := testbed.Isolate(); err != nil {
-//			fmt.Fprintln(os.Stderr, err) // tests that need it are skipped or fail
+//			fmt.Fprintln(os.Stderr, err) // tests that need isolation skip or fail
 //		}
 //		os.Exit(m.Run())
 //	}
 //
-// Every process started here is a child of the caller, is waited for, and dies
-// with the caller's process where the system can arrange that.
+// Every process that this package starts is a child of the caller and is reaped. Where the
+// operating system supports it, the child dies with the caller.
 package testbed

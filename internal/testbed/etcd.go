@@ -16,33 +16,30 @@ import (
 
 // EtcdConfig configures an EtcdServer.
 type EtcdConfig struct {
-	// Binary is the program; empty means the etcd found in PATH.
+	// Binary is the etcd executable. If empty, it is looked up in PATH.
 	Binary string
-	// Dir is where data and log go. It must exist.
+	// Dir holds the data and the log. It must exist.
 	Dir string
-	// Args are more arguments, after those given by the test bed, which they
-	// may override.
+	// Args holds additional arguments, which can override the defaults.
 	Args []string
-	// TLS makes clients connect by TLS; nil means without.
+	// TLS, if set, requires TLS for client connections.
 	TLS *EtcdTLS
-	// Host is where the server runs; nil means loopback. The members of an EtcdCluster
-	// each have their own, by their names.
+	// Host is the host that runs the server, or nil for loopback. In an EtcdCluster, each member
+	// gets its own host, named after the member.
 	Host *Host
-	// Net is where an EtcdCluster runs; nil means loopback.
+	// Net is the network of an EtcdCluster, or nil for loopback.
 	Net *Net
 }
 
-// EtcdTLS are the files by which an etcd secures what clients send.
+// EtcdTLS holds the files that secure client connections to etcd.
 type EtcdTLS struct {
 	Cert, Key string
-	// ClientCA makes clients prove who they are by a certificate that this
-	// authority has signed; empty means that anybody may come.
+	// ClientCA, if set, requires clients to present a certificate signed by this CA.
 	ClientCA string
 }
 
-// EtcdServer is an etcd, alone or a member of an EtcdCluster. It calls for an
-// election after half a second and grants sessions from one second on, which is
-// quicker than etcd's own defaults.
+// EtcdServer is a standalone etcd or a member of an EtcdCluster. Its election timeout is 500 ms and
+// its minimum lease TTL is one second, both shorter than etcd's defaults.
 type EtcdServer struct {
 	*Server
 
@@ -52,10 +49,10 @@ type EtcdServer struct {
 	peer   int // port
 	health int // port, without TLS
 
-	members []*EtcdServer // of the cluster, this one included
+	members []*EtcdServer // all cluster members, including this one
 }
 
-// NewEtcdServer prepares a server without starting it. It says when etcd is not
+// NewEtcdServer prepares a server without starting it. It returns an error if etcd is not
 // installed.
 func NewEtcdServer(cfg EtcdConfig) (*EtcdServer, error) {
 	s, err := newEtcdServer(cfg, "etcd")
@@ -92,10 +89,10 @@ func newEtcdServer(cfg EtcdConfig, name string) (*EtcdServer, error) {
 	return s, nil
 }
 
-// Endpoints are the client URLs, the same over the whole life of the server.
+// Endpoints returns the client URLs, which do not change across restarts.
 func (s *EtcdServer) Endpoints() []string { return []string{s.clientURL()} }
 
-// Address is the host and port where clients connect.
+// Address returns the host:port for clients.
 func (s *EtcdServer) Address() string { return s.cfg.Host.at(s.client) }
 
 func (s *EtcdServer) args() []string {
@@ -131,25 +128,24 @@ func (s *EtcdServer) clientURL() string {
 	return "http://" + s.Address()
 }
 
-// etcdEnv is this process's environment without what would configure etcd
-// behind the arguments' back. Old versions run on anything but amd64 only when
-// told so.
+// etcdEnv returns this process's environment without the ETCD_ variables, which would conflict with
+// the arguments. It sets ETCD_UNSUPPORTED_ARCH, which old versions need on anything but amd64.
 func etcdEnv() []string {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "ETCD_") })
 	return append(env, "ETCD_UNSUPPORTED_ARCH="+runtime.GOARCH)
 }
 
-// EtcdHealth asks the etcd at a client URL whether it can serve, and says why
-// not.
+// EtcdHealth queries the health endpoint of the etcd at clientURL and returns an error if it is
+// unhealthy.
 func EtcdHealth(ctx context.Context, clientURL string) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, clientURL+"/health", http.NoBody)
 	if err != nil {
-		return fmt.Errorf("make a health request: %w", err)
+		return fmt.Errorf("create health request: %w", err)
 	}
 	transport := &http.Transport{DisableKeepAlives: true}
 	response, err := (&http.Client{Transport: transport}).Do(request)
 	if err != nil {
-		return fmt.Errorf("ask etcd for its health: %w", err)
+		return fmt.Errorf("query etcd health: %w", err)
 	}
 	defer func() { _ = response.Body.Close() }()
 	var answer struct {
@@ -159,23 +155,23 @@ func EtcdHealth(ctx context.Context, clientURL string) error {
 		return fmt.Errorf("read etcd's health: %w", err)
 	}
 	if answer.Health != "true" {
-		return fmt.Errorf("etcd says that its health is %q", answer.Health)
+		return fmt.Errorf("etcd reports health %q", answer.Health)
 	}
 	return nil
 }
 
-// etcdInstall is how to get it.
+// etcdInstall is the command that installs etcd.
 const etcdInstall = "apt-get install etcd-server"
 
-// NeedEtcd returns the path of etcd. The test is skipped, or fails with CI=true,
-// when it is not installed.
+// NeedEtcd returns the path of etcd. If etcd is not installed, it skips the test, or fails it if
+// CI=true.
 func NeedEtcd(tb TB) string {
 	tb.Helper()
 	return Need(tb, "etcd", etcdInstall)
 }
 
-// StartEtcd starts an etcd for a test and stops it at cleanup. The test is
-// skipped, or fails with CI=true, when etcd is not installed.
+// StartEtcd starts an etcd for a test and stops it at cleanup. It skips or fails the test like
+// NeedEtcd.
 func StartEtcd(tb TB, args ...string) *EtcdServer {
 	tb.Helper()
 	s, err := NewEtcdServer(EtcdConfig{Binary: NeedEtcd(tb), Dir: tb.TempDir(), Args: args})

@@ -11,15 +11,15 @@ import (
 	"path/filepath"
 )
 
-// EtcdCluster is several etcds that agree. A majority of them serves.
+// EtcdCluster is an etcd cluster. It is available while a majority of its members is running.
 type EtcdCluster struct{ group[*EtcdServer] }
 
-// NewEtcdCluster prepares a cluster of n members without starting them. It says
-// when etcd is not installed. TLS is for servers that are alone. On a network the
-// members' hosts are called etcd1, etcd2 and so on.
+// NewEtcdCluster prepares a cluster of n members without starting them. It returns an error if etcd
+// is not installed. TLS is supported only for standalone servers. On a Net, the hosts are named
+// etcd1, etcd2 and so on.
 func NewEtcdCluster(cfg EtcdConfig, n int) (*EtcdCluster, error) {
 	if cfg.TLS != nil {
-		return nil, errors.New("a cluster of etcds is started without TLS only")
+		return nil, errors.New("TLS is not supported for an etcd cluster")
 	}
 	c := &EtcdCluster{}
 	for i := range n {
@@ -41,7 +41,7 @@ func NewEtcdCluster(cfg EtcdConfig, n int) (*EtcdCluster, error) {
 	return c, nil
 }
 
-// Endpoints are the client URLs of all members.
+// Endpoints returns the client URLs of all members.
 func (c *EtcdCluster) Endpoints() []string {
 	var urls []string
 	for _, s := range c.members {
@@ -50,16 +50,16 @@ func (c *EtcdCluster) Endpoints() []string {
 	return urls
 }
 
-// leads asks the server whether it leads.
+// leads reports whether the server is the Raft leader.
 func (s *EtcdServer) leads(ctx context.Context) (bool, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, s.cfg.Host.url(s.client)+"/v3/maintenance/status", bytes.NewBufferString("{}"))
 	if err != nil {
-		return false, fmt.Errorf("make a request for etcd's status: %w", err)
+		return false, fmt.Errorf("create etcd status request: %w", err)
 	}
 	transport := &http.Transport{DisableKeepAlives: true}
 	response, err := (&http.Client{Transport: transport}).Do(request)
 	if err != nil {
-		return false, fmt.Errorf("ask etcd for its status: %w", err)
+		return false, fmt.Errorf("query etcd status: %w", err)
 	}
 	defer func() { _ = response.Body.Close() }()
 	var status struct {
@@ -74,9 +74,8 @@ func (s *EtcdServer) leads(ctx context.Context) (bool, error) {
 	return status.Leader != "" && status.Leader == status.Header.MemberID, nil
 }
 
-// StartEtcdCluster starts a cluster for a test and stops it at cleanup. The test
-// is skipped, or fails with CI=true, when etcd is not installed. Without cfg.Dir
-// the files go to the test's directory.
+// StartEtcdCluster starts a cluster for a test and stops it at cleanup. It skips or fails the test
+// like NeedEtcd. If cfg.Dir is empty, the test's temporary directory is used.
 func StartEtcdCluster(tb TB, cfg EtcdConfig, n int) *EtcdCluster {
 	tb.Helper()
 	if cfg.Binary == "" {
@@ -86,16 +85,15 @@ func StartEtcdCluster(tb TB, cfg EtcdConfig, n int) *EtcdCluster {
 		cfg.Dir = tb.TempDir()
 	}
 	c, err := NewEtcdCluster(cfg, n)
-	startFor(tb, "a cluster of etcds", c, err)
+	startFor(tb, "the etcd cluster", c, err)
 	return c
 }
 
-// BuildEtcd builds the etcd that the module is written for, with the go command,
-// and returns the path of the program in dir. It is much newer than that of some
-// distributions.
+// BuildEtcd builds the etcd version that go.mod requires into dir and returns the path of the
+// executable. That version is much newer than the one in some distributions.
 func BuildEtcd(ctx context.Context, dir string) (string, error) {
 	program := filepath.Join(dir, "etcd")
-	// Built like pghad, which contains most of it, it mostly comes from the cache.
+	// pghad embeds most of etcd, so using the same build flags lets this build hit the cache.
 	cmd := exec.CommandContext(ctx, "go", "build", "-o", program, "go.etcd.io/etcd/server/v3") //nolint:gosec // The directory is the caller's.
 	if output, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build etcd: %w: %s", err, bytes.TrimSpace(output))

@@ -8,7 +8,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-func TestEtcdClusterLivesWithoutItsLeader(t *testing.T) {
+func TestEtcdClusterSurvivesLeaderFailure(t *testing.T) {
 	t.Parallel()
 	c := testbed.StartEtcdCluster(t, testbed.EtcdConfig{}, 3)
 	require.Len(t, c.Endpoints(), 3)
@@ -23,7 +23,7 @@ func TestEtcdClusterLivesWithoutItsLeader(t *testing.T) {
 	require.NoError(t, c.Start(t.Context()))
 	leads, err := leader.Leads(t.Context())
 	require.NoError(t, err)
-	require.False(t, leads, "it comes back as a follower")
+	require.False(t, leads, "the old leader should rejoin as a follower")
 
 	require.NoError(t, next.Pause())
 	third, _, err := c.Leader(t.Context())
@@ -36,8 +36,8 @@ func TestEtcdClusterLivesWithoutItsLeader(t *testing.T) {
 	require.False(t, listens(t, third.Endpoints()[0]))
 }
 
-func TestEtcdClusterIsWithoutTLS(t *testing.T) {
+func TestEtcdClusterRejectsTLS(t *testing.T) {
 	t.Parallel()
 	_, err := testbed.NewEtcdCluster(testbed.EtcdConfig{Binary: "etcd", TLS: &testbed.EtcdTLS{}}, 3)
-	require.ErrorContains(t, err, "without TLS only")
+	require.ErrorContains(t, err, "TLS is not supported")
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// listens says whether connections are accepted at the endpoint.
+// listens reports whether the endpoint accepts connections.
 func listens(t *testing.T, endpoint string) bool {
 	t.Helper()
 	u, err := url.Parse(endpoint)
@@ -23,7 +23,7 @@ func listens(t *testing.T, endpoint string) bool {
 	return true
 }
 
-func TestEtcdServerLives(t *testing.T) {
+func TestEtcdServerLifecycle(t *testing.T) {
 	t.Parallel()
 	s := testbed.StartEtcd(t)
 	endpoint := s.Endpoints()[0]
@@ -47,12 +47,12 @@ func TestEtcdServerLives(t *testing.T) {
 	require.NoError(t, s.AwaitServing(t.Context()))
 	require.Contains(t, s.LogTail(), "etcd")
 	require.NoError(t, s.Pause())
-	require.NoError(t, s.Stop(), "a frozen server is stopped too")
+	require.NoError(t, s.Stop(), "stopping a frozen server should work")
 	require.False(t, listens(t, endpoint))
-	require.ErrorContains(t, s.AwaitServing(t.Context()), "does not run")
+	require.ErrorContains(t, s.AwaitServing(t.Context()), "is not running")
 }
 
-func TestEtcdServerSaysWhyItDoesNotStart(t *testing.T) {
+func TestEtcdServerReportsStartupFailure(t *testing.T) {
 	t.Parallel()
 	binary := testbed.Need(t, "etcd", "apt-get install etcd-server")
 	s, err := testbed.NewEtcdServer(testbed.EtcdConfig{Binary: binary, Dir: t.TempDir(), Args: []string{"--no-such-flag"}})

@@ -10,21 +10,22 @@ import (
 	"time"
 )
 
-// Front puts a handler before the server of a store that keeps each cluster in one object: nodes and clients that are prepared from
-// now on reach the server through it, until the test ends. wrap gets what passes a request on.
+// Front puts an HTTP handler in front of a single-object store until the test ends. Nodes and
+// clients that are prepared afterward connect through it. wrap receives the handler that forwards
+// requests to the real server.
 func (s *Store) Front(tb TB, wrap func(server http.Handler) http.Handler) {
 	tb.Helper()
 	server, err := url.Parse(s.object.endpoint)
 	if err != nil {
-		tb.Fatalf("address of the store: %v", err)
+		tb.Fatalf("parse the store's address: %v", err)
 	}
 	listener, err := new(net.ListenConfig).Listen(tb.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
-		tb.Fatalf("listen before the store: %v", err)
+		tb.Fatalf("listen for the store proxy: %v", err)
 	}
-	// The host that clients have asked for stays as it is: S3 signs it.
+	// The Host header must stay unchanged, because S3 request signatures cover it.
 	proxy := httputil.NewSingleHostReverseProxy(server)
-	proxy.FlushInterval = -1 // events of a watch
+	proxy.FlushInterval = -1 // deliver watch events immediately
 	proxy.ErrorHandler = func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }
 	front := &http.Server{Handler: wrap(proxy), ReadHeaderTimeout: time.Minute}
 	serve := func() error { return front.Serve(listener) }
@@ -32,7 +33,7 @@ func (s *Store) Front(tb TB, wrap func(server http.Handler) http.Handler) {
 		files := s.object.files
 		security, err := files.Config()
 		if err != nil {
-			tb.Fatalf("certificate of the store: %v", err)
+			tb.Fatalf("load the store's certificate: %v", err)
 		}
 		proxy.Transport = &http.Transport{TLSClientConfig: &tls.Config{RootCAs: security.RootCAs, MinVersion: tls.VersionTLS12}, ForceAttemptHTTP2: true}
 		serve = func() error { return front.ServeTLS(listener, files.Cert, files.Key) }
@@ -42,7 +43,7 @@ func (s *Store) Front(tb TB, wrap func(server http.Handler) http.Handler) {
 	tb.Cleanup(func() {
 		closed := front.Close()
 		if err := <-served; !errors.Is(err, http.ErrServerClosed) || closed != nil {
-			tb.Errorf("before the store: %v", errors.Join(err, closed))
+			tb.Errorf("store proxy: %v", errors.Join(err, closed))
 		}
 	})
 	s.object.endpoint = server.Scheme + "://" + listener.Addr().String()

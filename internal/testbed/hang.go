@@ -11,72 +11,71 @@ import (
 	"time"
 )
 
-// fifo of a node, of which one name takes the place of a file for a moment.
+// fifo returns the path of the FIFO that temporarily replaces postmaster.pid.
 func (n *clusterNode) fifo() string { return filepath.Join(n.dir, "hang") }
 
-// HangAgent lets the agent of a node hang: its next look at its server reads a file and
-// does not return, as if that were on a dead disk. Nothing ends the read but WakeAgent,
-// or the end of the process; everything else in the process goes on, and so does its
-// server. It returns when the agent hangs.
+// HangAgent makes a node's agent hang in its next server check, as if it were reading from a dead
+// disk. Only WakeAgent or the exit of the process ends the read. The agent's other goroutines and
+// its server keep running. HangAgent returns once the agent is blocked.
 //
-// The agent finds a fifo in place of the server's postmaster.pid, which is back when
-// HangAgent returns.
+// It works by replacing postmaster.pid with a FIFO. The real file is restored before HangAgent
+// returns.
 func (c *Cluster) HangAgent(ctx context.Context, name string) error {
 	return c.onAgent(name, func(n *clusterNode) error {
 		if err := n.hang(ctx); err != nil {
-			return fmt.Errorf("let the agent of node %s hang: %w", name, err)
+			return fmt.Errorf("hang the agent of node %s: %w", name, err)
 		}
 		return nil
 	})
 }
 
-// hang needs the lock.
+// hang implements HangAgent. The caller must hold mu.
 func (n *clusterNode) hang(ctx context.Context) (err error) {
-	file, kept, bait := filepath.Join(n.data(), "postmaster.pid"), n.fifo()+".kept", n.fifo()+".bait"
-	if err := errors.Join(n.mute(), os.Link(file, kept), os.Link(n.fifo(), bait)); err != nil {
-		return errors.Join(err, n.unmute(), removeAll(kept, bait))
+	file, kept, fifoLink := filepath.Join(n.data(), "postmaster.pid"), n.fifo()+".kept", n.fifo()+".bait"
+	if err := errors.Join(n.openFIFO(), os.Link(file, kept), os.Link(n.fifo(), fifoLink)); err != nil {
+		return errors.Join(err, n.closeFIFO(), removeAll(kept, fifoLink))
 	}
 	defer func() { err = errors.Join(err, os.Rename(kept, file)) }()
-	if err := os.Rename(bait, file); err != nil {
-		return errors.Join(err, n.unmute(), removeAll(bait))
+	if err := os.Rename(fifoLink, file); err != nil {
+		return errors.Join(err, n.closeFIFO(), removeAll(fifoLink))
 	}
-	look := time.NewTicker(5 * time.Millisecond)
-	defer look.Stop()
+	ticker := time.NewTicker(5 * time.Millisecond)
+	defer ticker.Stop()
 	for !n.hangs() {
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-n.process.done:
-			return errors.New("it has ended")
+			return errors.New("the agent exited")
 		case <-ctx.Done():
-			return fmt.Errorf("it does not look at its server: %w", context.Cause(ctx))
+			return fmt.Errorf("the agent did not check its server: %w", context.Cause(ctx))
 		}
 	}
 	return nil
 }
 
-// mute makes the fifo, with one writer that writes nothing: a reader waits.
-func (n *clusterNode) mute() error {
+// openFIFO creates the FIFO and holds it open without writing, so that readers block.
+func (n *clusterNode) openFIFO() error {
 	err := syscall.Mkfifo(n.fifo(), 0o600)
 	if err == nil {
-		n.silent, err = os.OpenFile(n.fifo(), os.O_RDWR, 0) // alone it would wait for a reader
+		n.fifoWriter, err = os.OpenFile(n.fifo(), os.O_RDWR, 0) // O_WRONLY would block until there is a reader
 	}
 	if err != nil {
-		return fmt.Errorf("make the fifo %s: %w", n.fifo(), err)
+		return fmt.Errorf("create FIFO %s: %w", n.fifo(), err)
 	}
 	return nil
 }
 
-// unmute lets readers of the fifo see its end.
-func (n *clusterNode) unmute() error {
+// closeFIFO closes and removes the FIFO, so that its readers get EOF.
+func (n *clusterNode) closeFIFO() error {
 	var err error
-	if n.silent != nil {
-		err = n.silent.Close()
-		n.silent = nil
+	if n.fifoWriter != nil {
+		err = n.fifoWriter.Close()
+		n.fifoWriter = nil
 	}
 	return errors.Join(err, removeAll(n.fifo()))
 }
 
-// hangs reports whether the agent reads the fifo. It needs the lock.
+// hangs reports whether the agent has the FIFO open. The caller must hold mu.
 func (n *clusterNode) hangs() bool {
 	fifo, err := os.Stat(n.fifo())
 	if err != nil || !n.runs() {
@@ -92,7 +91,7 @@ func (n *clusterNode) hangs() bool {
 	})
 }
 
-// AgentHangs reports whether the agent of a node hangs by HangAgent.
+// AgentHangs reports whether a node's agent is blocked by HangAgent.
 func (c *Cluster) AgentHangs(name string) bool {
 	node, err := c.node(name)
 	if err != nil {
@@ -103,7 +102,7 @@ func (c *Cluster) AgentHangs(name string) bool {
 	return node.hangs()
 }
 
-// WakeAgent lets the read return in which the agent of a node hangs.
+// WakeAgent unblocks an agent that HangAgent has blocked.
 func (c *Cluster) WakeAgent(name string) error {
 	node, err := c.node(name)
 	if err != nil {
@@ -111,7 +110,7 @@ func (c *Cluster) WakeAgent(name string) error {
 	}
 	node.mu.Lock()
 	defer node.mu.Unlock()
-	if err := node.unmute(); err != nil {
+	if err := node.closeFIFO(); err != nil {
 		return fmt.Errorf("wake the agent of node %s: %w", name, err)
 	}
 	return nil

@@ -17,20 +17,20 @@ import (
 
 const haproxyInstall = "apt-get install haproxy"
 
-// HAProxy is a load balancer before a cluster, on loopback, with the configuration of
-// examples/haproxy.
+// HAProxy is a load balancer in front of a cluster. It listens on loopback and uses the
+// configuration in examples/haproxy.
 type HAProxy struct {
 	*Server
 
-	Primary, Replica int // ports that lead to the primary, and to a replica
+	Primary, Replica int // ports that route to the primary and to the replicas
 
 	cluster *Cluster
 	poolers map[string]int
 }
 
-// NewHAProxy prepares an HAProxy without starting it. Its files go into dir, which is made if
-// it is not there. poolers are the ports of connection poolers before the nodes, by their names;
-// nil is none. The error says when HAProxy is not installed.
+// NewHAProxy prepares an HAProxy without starting it. Its files are written to dir, which is
+// created if necessary. poolers, if not nil, maps node names to the ports of connection poolers in
+// front of them. It returns an error if HAProxy is not installed.
 func NewHAProxy(c *Cluster, dir string, poolers map[string]int) (*HAProxy, error) {
 	program, err := findHAProxy("/usr/sbin", "/usr/local/sbin")
 	if err != nil {
@@ -51,7 +51,7 @@ func NewHAProxy(c *Cluster, dir string, poolers map[string]int) (*HAProxy, error
 	h.Server = NewServer(ServerConfig{
 		Name: "HAProxy", Log: filepath.Join(dir, "haproxy.log"),
 		Command: func() (*exec.Cmd, error) {
-			cmd := exec.Command(program, "-db", "-f", config) //nolint:gosec // installed on this machine
+			cmd := exec.Command(program, "-db", "-f", config) //nolint:gosec // a locally installed program
 			cmd.Dir = "/"
 			return cmd, nil
 		},
@@ -66,8 +66,8 @@ func NewHAProxy(c *Cluster, dir string, poolers map[string]int) (*HAProxy, error
 	return h, nil
 }
 
-// StartHAProxy starts one for a test and stops it at cleanup. The test is skipped, or fails with
-// CI=true, when HAProxy is not installed.
+// StartHAProxy starts an HAProxy for a test and stops it at cleanup. It skips or fails the test
+// like NeedHAProxy.
 func StartHAProxy(tb TB, c *Cluster, poolers map[string]int) *HAProxy {
 	tb.Helper()
 	NeedHAProxy(tb)
@@ -81,7 +81,7 @@ func StartHAProxy(tb TB, c *Cluster, poolers map[string]int) *HAProxy {
 	return h
 }
 
-// NeedHAProxy skips a test, or fails it with CI=true, when HAProxy is not installed.
+// NeedHAProxy skips the test if HAProxy is not installed, or fails it if CI=true.
 func NeedHAProxy(tb TB) {
 	tb.Helper()
 	SkipIfShort(tb)
@@ -90,8 +90,8 @@ func NeedHAProxy(tb TB) {
 	}
 }
 
-// findHAProxy looks for the program in PATH and in the directories of administrators' programs,
-// which PATH has for root only.
+// findHAProxy searches PATH and then the given sbin directories, which are usually only in root's
+// PATH.
 func findHAProxy(dirs ...string) (string, error) {
 	for _, dir := range append([]string{""}, dirs...) {
 		if path, err := exec.LookPath(filepath.Join(dir, "haproxy")); err == nil {
@@ -101,7 +101,7 @@ func findHAProxy(dirs ...string) (string, error) {
 	return "", errors.New("HAProxy is not installed; on Debian it is in the package haproxy: " + haproxyInstall)
 }
 
-// fill puts the ports and the nodes of the cluster into the example's configuration.
+// fill substitutes the cluster's ports and nodes into the example configuration.
 func (h *HAProxy) fill(example string) string {
 	var config strings.Builder
 	for line := range strings.Lines(example) {
@@ -110,7 +110,7 @@ func (h *HAProxy) fill(example string) string {
 		case len(fields) < 2 || fields[0] != "server" || !strings.HasPrefix(fields[1], "db"):
 			line = strings.ReplaceAll(line, "*:5000", h.address())
 			config.WriteString(strings.ReplaceAll(line, "*:5001", "127.0.0.1:"+strconv.Itoa(h.Replica)))
-		case fields[1] == "db1": // the others are alike
+		case fields[1] == "db1": // use this line as the template for all nodes
 			for _, node := range h.cluster.nodes {
 				port := node.port
 				if pooler, ok := h.poolers[node.name]; ok {
@@ -127,7 +127,7 @@ func (h *HAProxy) fill(example string) string {
 
 func (h *HAProxy) address() string { return "127.0.0.1:" + strconv.Itoa(h.Primary) }
 
-// Target is the cluster as clients reach it through HAProxy, which leads them to the primary.
+// Target returns the connection details for clients that reach the primary through HAProxy.
 func (h *HAProxy) Target() workload.Target {
 	target := h.cluster.Target()
 	target.Behind = target.Nodes

@@ -8,7 +8,7 @@ import (
 	"github.com/pghad/pghad/examples/haproxy"
 )
 
-// What is filled in is all that the example has of its own.
+// TestHAProxyConfiguration verifies that fill replaces every example address and port.
 func TestHAProxyConfiguration(t *testing.T) {
 	t.Parallel()
 	h := &HAProxy{Primary: 15000, Replica: 15001, cluster: &Cluster{nodes: []*clusterNode{{name: "a", port: 15432, api: 18008}, {name: "b", port: 15433, api: 18009}}}}

@@ -12,21 +12,21 @@ import (
 	"strings"
 )
 
-// Host is one machine of a Net: a network namespace with an address. What runs on it
-// reaches its own loopback and the other hosts, and nothing else. The servers of this
-// package take a nil *Host for loopback of this process.
+// Host is a simulated host on a Net: a network namespace with an address. Its processes can reach
+// only their own loopback and the other hosts. Throughout this package, a nil *Host means the
+// loopback interface of this process.
 type Host struct {
 	Name string
 	Addr netip.Addr
 
 	net       *Net
-	link      string   // the bridge's end of its cable
-	namespace *os.File // keeps it alive
-	wire      *wire    // in its cable, nil if there is none; guarded by Net.mu
+	link      string   // bridge side of the host's veth pair
+	namespace *os.File // keeps the namespace alive
+	wire      *wire    // delays packets, or nil; guarded by Net.mu
 }
 
-// Do runs f on the host, as far as it opens sockets: what listens there, or connects from
-// there, goes on to do so when f has returned. Goroutines that f starts are elsewhere.
+// Do runs f in the host's network namespace. Sockets that f opens stay in that namespace after it
+// returns. Goroutines that f starts do not run in the namespace.
 func (h *Host) Do(f func() error) error {
 	done := make(chan error)
 	onThread(func() {
@@ -39,7 +39,7 @@ func (h *Host) Do(f func() error) error {
 	return <-done
 }
 
-// enter brings a thread that onThread has given to the host.
+// enter moves the current thread, which must come from onThread, into the host's namespace.
 func (h *Host) enter() error {
 	if h == nil {
 		return nil
@@ -50,7 +50,7 @@ func (h *Host) enter() error {
 	return nil
 }
 
-// Dial connects from the host to an address with a literal IP.
+// Dial connects from the host to an IP address and port.
 func (h *Host) Dial(ctx context.Context, address string) (conn net.Conn, err error) {
 	err = h.Do(func() error {
 		conn, err = new(net.Dialer).DialContext(ctx, "tcp", address)
@@ -68,7 +68,7 @@ func (h *Host) Listen(ctx context.Context, port int) (listener net.Listener, err
 	return listener, err
 }
 
-// Address is where servers on the host listen.
+// Address returns the IP address that servers on the host listen on.
 func (h *Host) Address() string {
 	if h == nil {
 		return "127.0.0.1"
@@ -76,22 +76,22 @@ func (h *Host) Address() string {
 	return h.Addr.String()
 }
 
-// Neighbours are the addresses that can reach the host, as pg_hba.conf has them.
-func (h *Host) Neighbours() string {
+// Subnet returns the range of addresses that can reach the host, in CIDR notation for pg_hba.conf.
+func (h *Host) Subnet() string {
 	if h == nil {
 		return "127.0.0.1/32"
 	}
 	return h.net.prefix.String()
 }
 
-// at is a port of the host, as host:port.
+// at returns host:port for a port on the host.
 func (h *Host) at(port int) string { return net.JoinHostPort(h.Address(), strconv.Itoa(port)) }
 
-// url of a port of the host, without TLS.
+// url returns the HTTP URL for a port on the host.
 func (h *Host) url(port int) string { return "http://" + h.at(port) }
 
-// ports are those that servers on the host are known by, which are free on a host of its
-// own; on loopback any that are free.
+// ports returns the given well-known ports on a dedicated host, and the same number of free ports
+// on loopback.
 func (h *Host) ports(known ...int) ([]int, error) {
 	if h == nil {
 		return FreePorts(len(known))
@@ -99,7 +99,7 @@ func (h *Host) ports(known ...int) ([]int, error) {
 	return known, nil
 }
 
-// processes are those that run on the host.
+// processes returns the processes in the host's namespace.
 func (h *Host) processes() ([]proc, error) {
 	own, err := h.namespace.Stat()
 	if err != nil {
@@ -115,7 +115,7 @@ func (h *Host) processes() ([]proc, error) {
 	return found, nil
 }
 
-// close ends what is left on the host, and lets go of it.
+// close kills the host's remaining processes and releases its namespace.
 func (h *Host) close(ctx context.Context) error {
 	left, err := h.processes()
 	if err == nil {
@@ -124,11 +124,11 @@ func (h *Host) close(ctx context.Context) error {
 	return errors.Join(err, h.namespace.Close())
 }
 
-// run runs a program of the system on the host, or where this process is for nil.
+// run runs a system command on the host, or in this process's namespace if h is nil.
 func (h *Host) run(ctx context.Context, input, name string, args ...string) error {
 	output, err := runOn(ctx, h, input, name, args...)
 	if err != nil {
-		return fmt.Errorf("%s %s: %w: %s; it was told:\n%s", name, strings.Join(args, " "), err, strings.TrimSpace(output), input)
+		return fmt.Errorf("%s %s: %w: %s; input:\n%s", name, strings.Join(args, " "), err, strings.TrimSpace(output), input)
 	}
 	return nil
 }

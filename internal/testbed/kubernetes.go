@@ -24,17 +24,17 @@ import (
 	"github.com/pghad/pghad/dcs/kubernetes"
 )
 
-// kubernetesPort is that of an API server that has a host of its own.
+// kubernetesPort is the port that the API server uses on a dedicated host.
 const kubernetesPort = 6443
 
-// Users of the API server, by their tokens.
+// Users of the API server. Each name is also the user's bearer token.
 const (
 	KubernetesAdmin    = "admin"
-	KubernetesAccount  = "pghad"    // service account pghad in the namespace default; it has the rights that Apply gives it
-	KubernetesStranger = "stranger" // has none
+	KubernetesAccount  = "pghad"    // service account pghad in the default namespace; grant it permissions with Apply
+	KubernetesStranger = "stranger" // has no permissions
 )
 
-// newKubernetes prepares an API server on an etcd of its own.
+// newKubernetes prepares an API server with its own etcd.
 func newKubernetes(program string, host *Host, cfg StoreConfig) (*objectServer, error) {
 	etcd, err := NewEtcdServer(EtcdConfig{Dir: cfg.Dir, Host: host})
 	if err != nil {
@@ -54,7 +54,7 @@ func newKubernetes(program string, host *Host, cfg StoreConfig) (*objectServer, 
 	}
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
-		return nil, fmt.Errorf("make a key for service accounts: %w", err)
+		return nil, fmt.Errorf("generate service account key: %w", err)
 	}
 	signer, tokens := filepath.Join(cfg.Dir, "signer.pem"), filepath.Join(cfg.Dir, "tokens.csv")
 	for path, content := range map[string][]byte{
@@ -81,7 +81,7 @@ func newKubernetes(program string, host *Host, cfg StoreConfig) (*objectServer, 
 				"--service-cluster-ip-range=10.0.0.0/24", "--disable-admission-plugins=ServiceAccount", "--profiling=false")
 		},
 		ready: func(ctx context.Context, _ string) error {
-			_, err := askKubernetes(ctx, admin, http.MethodGet, "/api/v1/namespaces/default", nil)
+			_, err := kubernetesRequest(ctx, admin, http.MethodGet, "/api/v1/namespaces/default", nil)
 			return err
 		},
 	}
@@ -96,8 +96,8 @@ func newKubernetes(program string, host *Host, cfg StoreConfig) (*objectServer, 
 	return o, nil
 }
 
-// writeKubeconfig writes how a user reaches the API server, and returns the path of the file. NewCertificate has written the
-// server's authority beside it.
+// writeKubeconfig writes a user's kubeconfig and returns its path. The file refers to the CA
+// certificate that NewCertificate wrote to the same directory.
 func writeKubeconfig(dir, endpoint, token string) (string, error) {
 	text, err := yaml.Marshal(yaml.MapSlice{
 		{Key: "current-context", Value: "test"},
@@ -117,19 +117,19 @@ func writeKubeconfig(dir, endpoint, token string) (string, error) {
 
 func kubeconfigOf(token string) string { return "kubeconfig-" + token }
 
-// KubernetesUser makes a user of an API server the one as whom nodes and clients that are prepared from now on come.
+// KubernetesUser selects the user that nodes and clients prepared after this call authenticate as.
 func (s *Store) KubernetesUser(token string) (err error) {
 	s.object.user = token
 	s.object.kubeconfig, err = writeKubeconfig(filepath.Dir(s.object.kubeconfig), s.object.endpoint, token)
 	return err
 }
 
-// AskKubernetes sends a request to an API server as its administrator.
-func (s *Store) AskKubernetes(ctx context.Context, method, path string, body []byte) ([]byte, error) {
-	return askKubernetes(ctx, filepath.Join(filepath.Dir(s.object.kubeconfig), kubeconfigOf(KubernetesAdmin)), method, path, body)
+// KubernetesRequest sends a request to the API server as the administrator.
+func (s *Store) KubernetesRequest(ctx context.Context, method, path string, body []byte) ([]byte, error) {
+	return kubernetesRequest(ctx, filepath.Join(filepath.Dir(s.object.kubeconfig), kubeconfigOf(KubernetesAdmin)), method, path, body)
 }
 
-func askKubernetes(ctx context.Context, kubeconfig, method, path string, body []byte) ([]byte, error) {
+func kubernetesRequest(ctx context.Context, kubeconfig, method, path string, body []byte) ([]byte, error) {
 	access, err := kubernetes.FromKubeconfig(kubeconfig, "")
 	if err != nil {
 		return nil, err
@@ -149,7 +149,7 @@ func askKubernetes(ctx context.Context, kubeconfig, method, path string, body []
 	if err != nil {
 		return nil, err
 	}
-	defer response.Body.Close() //nolint:errcheck // it was read
+	defer response.Body.Close() //nolint:errcheck // read-only
 	text, err := io.ReadAll(response.Body)
 	if err == nil && response.StatusCode >= http.StatusMultipleChoices {
 		err = fmt.Errorf("%s %s: %s: %s", method, path, response.Status, text)
@@ -157,7 +157,7 @@ func askKubernetes(ctx context.Context, kubeconfig, method, path string, body []
 	return text, err
 }
 
-// Apply creates the objects of a manifest in the namespace default. A field that the API server does not know is an error.
+// Apply creates the objects of a manifest in the default namespace. Unknown fields are an error.
 func (s *Store) Apply(ctx context.Context, manifest string) error {
 	for document := range strings.SplitSeq(manifest, "\n---\n") {
 		var parsed map[string]any
@@ -169,7 +169,7 @@ func (s *Store) Apply(ctx context.Context, manifest string) error {
 		if version, _ := parsed["apiVersion"].(string); version != "v1" {
 			group = "/apis/" + version
 		}
-		subjects, _ := parsed["subjects"].([]any) // whose namespace kubectl fills in
+		subjects, _ := parsed["subjects"].([]any) // kubectl would fill in their namespace
 		for _, subject := range subjects {
 			if subject, is := subject.(map[string]any); is {
 				subject["namespace"] = "default"
@@ -179,7 +179,7 @@ func (s *Store) Apply(ctx context.Context, manifest string) error {
 		if err != nil {
 			return fmt.Errorf("manifest: %w", err)
 		}
-		if _, err := s.AskKubernetes(ctx, http.MethodPost, group+"/namespaces/default/"+strings.ToLower(kind)+"s?fieldValidation=Strict", body); err != nil {
+		if _, err := s.KubernetesRequest(ctx, http.MethodPost, group+"/namespaces/default/"+strings.ToLower(kind)+"s?fieldValidation=Strict", body); err != nil {
 			return err
 		}
 	}

@@ -12,16 +12,16 @@ import (
 	"time"
 )
 
-// Machine is a directory that stands for a machine: every process that works in it, or
-// names a path in it on its command line, runs there, whatever process has started it.
-// It lets agents of any make be hit in the same way.
+// Machine simulates a host by a directory. A process belongs to the machine if its working
+// directory is inside Dir or its command line contains a path inside Dir, regardless of its parent.
+// This allows injecting the same faults into any HA agent.
 type Machine struct {
 	Dir  string
-	Data string // of its PostgreSQL
+	Data string // PostgreSQL data directory
 }
 
-// Kill ends everything as a power failure does: all stand still before the first is
-// killed, so that none can react. It returns when nothing is left.
+// Kill kills all processes as a power failure would. It suspends them first so that none can react,
+// and returns when all have exited.
 func (m Machine) Kill(ctx context.Context) error {
 	if err := m.Freeze(); err != nil {
 		return err
@@ -34,7 +34,7 @@ func (m Machine) Kill(ctx context.Context) error {
 	return nil
 }
 
-// Freeze lets every process stand still with its connections open.
+// Freeze suspends all processes. Their connections stay open.
 func (m Machine) Freeze() error {
 	if err := freezeAll(func() []proc { return processesIn(m.Dir) }); err != nil {
 		return fmt.Errorf("freeze everything in %s: %w", m.Dir, err)
@@ -42,31 +42,30 @@ func (m Machine) Freeze() error {
 	return nil
 }
 
-// Thaw ends a Freeze.
+// Thaw resumes the processes after Freeze.
 func (m Machine) Thaw() error { return signalAll(processesIn(m.Dir), syscall.SIGCONT) }
 
-// KillPostmaster ends the postmaster with SIGKILL, and nothing else.
+// KillPostmaster kills only the postmaster with SIGKILL.
 func (m Machine) KillPostmaster() error {
 	found := serverProcesses(m.Data)
 	if len(found) == 0 {
-		return fmt.Errorf("no postmaster runs in %s", m.Data)
+		return fmt.Errorf("no postmaster is running in %s", m.Data)
 	}
 	return signalAll(found[:1], syscall.SIGKILL)
 }
 
-// KillAgents ends everything but PostgreSQL with SIGKILL. It returns when none of that
-// is left.
+// KillAgents kills all processes except PostgreSQL with SIGKILL and waits until they have exited.
 func (m Machine) KillAgents(ctx context.Context) error {
 	agents := m.agents()
 	if len(agents) == 0 {
-		return fmt.Errorf("nothing but PostgreSQL runs in %s", m.Dir)
+		return fmt.Errorf("no agent is running in %s", m.Dir)
 	}
 	return errors.Join(signalAll(agents, syscall.SIGSTOP), killAndWait(ctx, agents))
 }
 
-// agents are the processes that are not PostgreSQL's.
+// agents returns the processes that do not belong to PostgreSQL.
 func (m Machine) agents() []proc {
-	all := processesIn(m.Dir) // first: a backend that is new since would count as an agent
+	all := processesIn(m.Dir) // list these first, or a backend started in between would count as an agent
 	servers := make(map[int]bool)
 	for _, p := range serverProcesses(m.Data) {
 		servers[p.pid] = true
@@ -74,30 +73,30 @@ func (m Machine) agents() []proc {
 	return slices.DeleteFunc(all, func(p proc) bool { return servers[p.pid] })
 }
 
-// Usage is what processes cost.
+// Usage is the resource usage of a set of processes.
 type Usage struct {
 	Processes int
-	PSS       int64         // proportional share of the memory, in bytes
-	CPU       time.Duration // so far, with that of children that have ended, to the hundredth of a second
+	PSS       int64         // proportional set size in bytes
+	CPU       time.Duration // cumulative, including exited children; 10 ms resolution
 }
 
-// AgentUsage is what everything but PostgreSQL costs.
+// AgentUsage returns the resource usage of all processes except PostgreSQL.
 func (m Machine) AgentUsage() (Usage, error) { return usage(m.agents()) }
 
-// Usage is what everything costs.
+// Usage returns the resource usage of all processes.
 func (m Machine) Usage() (Usage, error) { return usage(processesIn(m.Dir)) }
 
 func usage(procs []proc) (Usage, error) {
 	var sum Usage
 	for _, p := range procs {
 		pss, cpu, err := p.usage()
-		// Agents start programs that end at once; their time is their parent's then. One that
-		// is just ending has no memory any more, and is no zombie yet.
+		// Agents start short-lived programs, whose CPU time is added to the parent when they exit.
+		// An exiting process can have released its memory without being a zombie yet.
 		if errors.Is(err, syscall.ESRCH) || err != nil && !p.alive() {
 			continue
 		}
 		if err != nil {
-			return sum, fmt.Errorf("what process %d costs: %w", p.pid, err)
+			return sum, fmt.Errorf("read resource usage of process %d: %w", p.pid, err)
 		}
 		sum.Processes++
 		sum.PSS += pss
@@ -109,7 +108,7 @@ func usage(procs []proc) (Usage, error) {
 // usage reads the memory and the CPU time of a process.
 func (p proc) usage() (pss int64, cpu time.Duration, err error) {
 	dir := "/proc/" + strconv.Itoa(p.pid)
-	rollup, err := os.ReadFile(dir + "/smaps_rollup") //nolint:gosec // of a process that was just listed
+	rollup, err := os.ReadFile(dir + "/smaps_rollup") //nolint:gosec // a path under /proc
 	if err != nil {
 		return 0, 0, err
 	}
@@ -124,7 +123,7 @@ func (p proc) usage() (pss int64, cpu time.Duration, err error) {
 	return pss, cpu, err
 }
 
-// kilobytes reads a line "Pss:  123 kB", in bytes.
+// kilobytes parses a line such as "Pss:  123 kB" and returns the value in bytes.
 func kilobytes(text, key string) (int64, error) {
 	_, rest, found := strings.Cut(text, "\n"+key)
 	fields := strings.Fields(rest)
@@ -135,11 +134,10 @@ func kilobytes(text, key string) (int64, error) {
 	return n << 10, err
 }
 
-// cpuTime reads the time that a process and its children that have ended have run, in
-// and outside the kernel.
+// cpuTime parses the user and system time of a process and its exited children.
 func cpuTime(stat string) (time.Duration, error) {
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
-	const user, tick = 11, 10 * time.Millisecond // field 14 of stat, counted behind the name; USER_HZ is 100
+	const user, tick = 11, 10 * time.Millisecond // field 14 of stat, indexed after the name; USER_HZ is 100
 	if len(fields) < user+4 {
 		return 0, fmt.Errorf("stat has %d fields", len(fields))
 	}

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// threadNet is the network namespace of the thread that asks.
+// threadNet is the path of the calling thread's network namespace.
 const threadNet = "/proc/thread-self/ns/net"
 
 // isolate returns only if it fails.
@@ -23,10 +23,10 @@ func isolate() error {
 	onThread(func() {
 		failed <- func() error {
 			if err := unix.Unshare(unix.CLONE_NEWNET | unix.CLONE_NEWNS); err != nil {
-				return fmt.Errorf("make namespaces: %w", err)
+				return fmt.Errorf("create namespaces: %w", err)
 			}
 			if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
-				return fmt.Errorf("keep mounts to oneself: %w", err)
+				return fmt.Errorf("make mounts private: %w", err)
 			}
 			if err := loopbackUp(); err != nil {
 				return err
@@ -41,9 +41,9 @@ func isolate() error {
 	return <-failed
 }
 
-// onThread runs f on a thread that ends with it, whatever f has made of that. It is never
-// the first thread of the process: that one does not end, and where it is the system says
-// that the process is.
+// onThread runs f on a dedicated OS thread that exits with f, so that f may change the thread's
+// namespace. It never uses the main thread, which cannot exit and whose namespace /proc reports for
+// the whole process.
 func onThread(f func()) {
 	go func() {
 		runtime.LockOSThread()
@@ -62,11 +62,11 @@ func onThread(f func()) {
 	}()
 }
 
-// loopbackUp makes loopback work in the namespace of this thread.
+// loopbackUp brings up the loopback interface in the current thread's namespace.
 func loopbackUp() error {
 	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return fmt.Errorf("start loopback: %w", err)
+		return fmt.Errorf("bring up loopback: %w", err)
 	}
 	request, err := unix.NewIfreq("lo")
 	if err == nil {
@@ -74,13 +74,13 @@ func loopbackUp() error {
 		err = unix.IoctlIfreq(socket, unix.SIOCSIFFLAGS, request)
 	}
 	if err = errors.Join(err, unix.Close(socket)); err != nil {
-		return fmt.Errorf("start loopback: %w", err)
+		return fmt.Errorf("bring up loopback: %w", err)
 	}
 	return nil
 }
 
-// newNamespace makes a network namespace. It lives as long as the file is open or a
-// process is in it, and has no name that anybody would have to remove.
+// newNamespace creates an anonymous network namespace. It exists while the returned file is open or
+// a process is in it, so it needs no cleanup.
 func newNamespace() (*os.File, error) {
 	type result struct {
 		file *os.File
@@ -90,7 +90,7 @@ func newNamespace() (*os.File, error) {
 	onThread(func() {
 		err := unix.Unshare(unix.CLONE_NEWNET)
 		if err != nil {
-			made <- result{err: fmt.Errorf("make a network namespace: %w", err)}
+			made <- result{err: fmt.Errorf("create network namespace: %w", err)}
 			return
 		}
 		file, err := os.Open(threadNet)
@@ -100,7 +100,7 @@ func newNamespace() (*os.File, error) {
 	return r.file, r.err
 }
 
-// enterNamespace brings a thread that onThread has given into a network namespace.
+// enterNamespace moves the current thread, which must come from onThread, into a network namespace.
 func enterNamespace(namespace *os.File) error {
 	if err := unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET); err != nil {
 		return fmt.Errorf("enter a network namespace: %w", err)
@@ -108,8 +108,8 @@ func enterNamespace(namespace *os.File) error {
 	return nil
 }
 
-// openTap makes a network device whose cable is a file of Ethernet frames. It is there until
-// the file is closed.
+// openTap creates a TAP device and returns the file that carries its Ethernet frames. The device
+// exists until the file is closed.
 func openTap(name string) (*os.File, error) {
 	const device = "/dev/net/tun"
 	fd, err := unix.Open(device, unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
@@ -122,7 +122,7 @@ func openTap(name string) (*os.File, error) {
 		err = unix.IoctlIfreq(fd, unix.TUNSETIFF, request)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("make the device %s: %w", name, err), unix.Close(fd))
+		return nil, errors.Join(fmt.Errorf("create device %s: %w", name, err), unix.Close(fd))
 	}
 	return os.NewFile(uintptr(fd), name), nil
 }

@@ -8,7 +8,7 @@ import (
 	"runtime"
 )
 
-var errNoNamespaces = errors.New("only Linux has network namespaces")
+var errNoNamespaces = errors.New("network namespaces require Linux")
 
 func isolate() error { return errNoNamespaces }
 

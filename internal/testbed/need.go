@@ -6,9 +6,8 @@ import (
 	"os/exec"
 )
 
-// Need returns the path of a program that the test cannot do without. When it
-// is not installed, the test fails if the environment says CI=true, and is
-// skipped otherwise; install says how to get it.
+// Need returns the path of a program that the test requires. If it is not installed, Need skips the
+// test, or fails it if CI=true. install is the command that installs the program.
 func Need(tb TB, program, install string) string {
 	tb.Helper()
 	SkipIfShort(tb)
@@ -16,7 +15,7 @@ func Need(tb TB, program, install string) string {
 	if err == nil {
 		return path
 	}
-	const message = "%s is not installed here; install it with: %s (%v)"
+	const message = "%s is not installed; install it with: %s (%v)"
 	if os.Getenv("CI") == "true" {
 		tb.Fatalf("NOT TESTED: "+message, program, install, err)
 	}

@@ -16,12 +16,12 @@ import (
 	"time"
 )
 
-// Clients is the name by which cuts know the process that has made the Net, with its
-// clients and the commands that it gives.
+// Clients is the host name that refers, in a Cut, to the process that created the Net, including
+// its clients and the commands that it runs.
 const Clients = "clients"
 
-// Ports that the servers of this package have on hosts of a Net. Each host has an address
-// of its own, so each kind of traffic has ports of its own.
+// Ports that servers use on the hosts of a Net. Each host has its own address, so the port
+// identifies the kind of traffic.
 const (
 	postgresPort = 5432
 	agentPort    = 8008
@@ -36,13 +36,13 @@ const (
 	zookeeperElectionPort = 3888
 )
 
-// PostgresTraffic are the ports of what clients and standbys have with PostgreSQL.
+// PostgresTraffic returns the ports of client and replication connections to PostgreSQL.
 func PostgresTraffic() []int { return []int{postgresPort} }
 
-// AgentTraffic are the ports of what agents have with each other without the store.
+// AgentTraffic returns the ports of direct connections between agents.
 func AgentTraffic() []int { return []int{agentPort} }
 
-// StoreTraffic are the ports of a store, for its clients and among its members.
+// StoreTraffic returns the client and peer ports of the stores.
 func StoreTraffic() []int {
 	return []int{
 		etcdClientPort, etcdPeerPort,
@@ -52,70 +52,70 @@ func StoreTraffic() []int {
 
 var errNetClosed = errors.New("the network is closed")
 
-// netPatience bounds what the system's programs take for a change.
-const netPatience = 30 * time.Second
+// netTimeout limits the system commands that change the network.
+const netTimeout = 30 * time.Second
 
-// Net is a network of hosts on this machine: a bridge, to which each host has a cable, and
-// on which this process has an address too. Its process must be isolated (Isolate). Its
-// methods may be called from several goroutines at once.
+// Net is a simulated network on the local machine: a bridge that connects each host through a veth
+// pair, and on which this process also has an address. The process must have called Isolate. A Net
+// is safe for concurrent use.
 //
-// To look at a host from a shell: nsenter --net --target PID, of any process on it.
+// To inspect a host from a shell, run nsenter --net --target PID with any process on that host.
 type Net struct {
 	number int
 	prefix netip.Prefix
 	self   netip.Addr
 
-	mu     sync.Mutex // guards what follows, and is held while the network changes
+	mu     sync.Mutex // guards the following fields; held while the network changes
 	hosts  []*Host
 	cuts   []*cut
-	slow   []*slowness
+	slow   []*delayRule
 	closed bool
 }
 
-// nets are the numbers of the networks of this process. One is not used twice: the kernel
-// may still know addresses of the former one.
+// nets counts the networks that this process has created. Numbers are never reused, because the
+// kernel may still have cached addresses of an earlier network.
 var nets struct {
 	sync.Mutex
 	made int
 }
 
-// NewNet makes a network without hosts. It needs iproute2, and nftables for Cut.
+// NewNet creates a network without hosts. It requires iproute2 and nftables.
 func NewNet(ctx context.Context) (*Net, error) {
 	if !Isolated() {
-		return nil, fmt.Errorf("make a network: %w", ErrNotIsolated)
+		return nil, fmt.Errorf("create network: %w", ErrNotIsolated)
 	}
 	for program, debian := range map[string]string{"ip": "iproute2", "nft": "nftables"} {
 		if _, err := exec.LookPath(program); err != nil {
-			return nil, fmt.Errorf("make a network: %w; on Debian: apt-get install %s", err, debian)
+			return nil, fmt.Errorf("create network: %w; on Debian: apt-get install %s", err, debian)
 		}
 	}
 	nets.Lock()
 	defer nets.Unlock()
 	if nets.made == 255 {
-		return nil, errors.New("make a network: this process has made 255 already")
+		return nil, errors.New("create network: the limit of 255 networks per process is reached")
 	}
 	nets.made++
 	n := &Net{number: nets.made}
 	n.self = netip.AddrFrom4([4]byte{10, 77, byte(n.number), 1}) //nolint:gosec // checked above
 	n.prefix = netip.PrefixFrom(n.self, 24).Masked()
-	// A bridge whose address is not set takes the lowest of its ports, and another one
-	// when that goes, which its neighbours would have to learn.
+	// Set the MAC address explicitly. Otherwise the bridge uses the lowest address among its ports
+	// and changes it when that port is removed, which the hosts would have to relearn.
 	err := ip(ctx, nil,
 		fmt.Sprintf("link add %s address 02:77:00:00:%02x:01 type bridge", n.bridge(), n.number),
 		fmt.Sprintf("address add %s/24 dev %s", n.self, n.bridge()),
 		fmt.Sprintf("link set %s up", n.bridge()))
 	if err != nil {
-		return nil, fmt.Errorf("make a network: %w", err)
+		return nil, fmt.Errorf("create network: %w", err)
 	}
 	return n, nil
 }
 
 func (n *Net) bridge() string { return fmt.Sprintf("net%d", n.number) }
 
-// Prefix is the range of the network's addresses.
+// Prefix returns the network's address range.
 func (n *Net) Prefix() netip.Prefix { return n.prefix }
 
-// Host returns the host of that name, which is made if there is none.
+// Host returns the named host, creating it if necessary.
 func (n *Net) Host(ctx context.Context, name string) (*Host, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -123,7 +123,7 @@ func (n *Net) Host(ctx context.Context, name string) (*Host, error) {
 		return nil, fmt.Errorf("host %s: %w", name, errNetClosed)
 	}
 	if name == "" || name == Clients {
-		return nil, fmt.Errorf("a host cannot be called %q", name)
+		return nil, fmt.Errorf("invalid host name %q", name)
 	}
 	if at := n.find(name); at != nil {
 		return at, nil
@@ -153,7 +153,7 @@ func (n *Net) Host(ctx context.Context, name string) (*Host, error) {
 	return h, nil
 }
 
-// find needs the lock.
+// find returns the named host or nil. The caller must hold mu.
 func (n *Net) find(name string) *Host {
 	at := slices.IndexFunc(n.hosts, func(h *Host) bool { return h.Name == name })
 	if at < 0 {
@@ -162,20 +162,19 @@ func (n *Net) find(name string) *Host {
 	return n.hosts[at]
 }
 
-// HostOf makes a host of that name; nil, which is loopback, without a network.
+// HostOf is like Host, but returns nil (loopback) if n is nil.
 func (n *Net) HostOf(name string) (*Host, error) {
 	if n == nil {
 		return nil, nil //nolint:nilnil // see Host
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), netPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), netTimeout)
 	defer cancel()
 	return n.Host(ctx, name)
 }
 
-// Close ends every process that is left on a host, and removes the network. A second call
-// does nothing.
+// Close kills all processes on the hosts and removes the network. Further calls do nothing.
 func (n *Net) Close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), netPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), netTimeout)
 	defer cancel()
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -186,7 +185,7 @@ func (n *Net) Close() error {
 	errs := []error{n.rewire(ctx)}
 	removal := []string{"link delete " + n.bridge()}
 	for _, h := range n.hosts {
-		removal = append(removal, "link delete "+h.link) // with its other end
+		removal = append(removal, "link delete "+h.link) // also deletes its peer
 	}
 	errs = append(errs, ip(ctx, nil, removal...), n.filter(ctx, nil))
 	for _, h := range n.hosts {
@@ -198,15 +197,16 @@ func (n *Net) Close() error {
 	return nil
 }
 
-// ip has iproute2 carry out commands on a host.
+// ip runs iproute2 commands on a host.
 func ip(ctx context.Context, on *Host, commands ...string) error {
 	return on.run(ctx, strings.Join(commands, "\n")+"\n", "ip", "-batch", "-")
 }
 
-// runOn runs a program of the system to its end, on a host or for nil where this process is.
+// runOn runs a system command on a host, or in this process's namespace if on is nil, and waits for
+// it.
 func runOn(ctx context.Context, on *Host, input, name string, args ...string) (output string, err error) {
 	var out bytes.Buffer
-	cmd := exec.Command(name, args...) //nolint:gosec // a program of the system
+	cmd := exec.Command(name, args...) //nolint:gosec // a system command
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(input), &out, &out
 	p, err := launchOn(on, cmd, syscall.SIGKILL)
 	if err != nil {
@@ -221,14 +221,14 @@ func runOn(ctx context.Context, on *Host, input, name string, args ...string) (o
 	return out.String(), err
 }
 
-// StartNet makes a network for a test and removes it at cleanup. The package's TestMain
-// must have called Isolate. Without root the test is skipped; where only a program is
-// missing, it fails with CI=true.
+// StartNet creates a network for a test and removes it at cleanup. The package's TestMain must have
+// called Isolate. Without root, the test is skipped. If a required program is missing, the test is
+// skipped, or fails if CI=true.
 func StartNet(tb TB) *Net {
 	tb.Helper()
 	SkipIfShort(tb)
 	if runtime.GOOS != "linux" || os.Geteuid() != 0 {
-		Skipf(tb, "only root on Linux can make networks; run the tests as root")
+		Skipf(tb, "simulated networks require root on Linux; run the tests as root")
 	}
 	n, err := NewNet(tb.Context())
 	switch {

@@ -18,12 +18,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// ownerVariable makes this test binary a process that has a network and waits.
+// ownerVariable makes the test binary run owner instead of the tests.
 const ownerVariable = "TESTBED_OWNER"
 
 func TestMain(m *testing.M) {
 	if err := Isolate(); err != nil {
-		fmt.Fprintln(os.Stderr, err) // tests that need it are skipped or fail
+		fmt.Fprintln(os.Stderr, err) // tests that need isolation skip or fail
 	}
 	if os.Getenv(ownerVariable) != "" {
 		owner()
@@ -31,8 +31,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// owner makes a network with a host, starts a child on it that would run for long, says
-// its process id, and waits to be killed.
+// owner creates a network with one host, starts a long-running child on it, prints the child's PID
+// and waits to be killed.
 func owner() {
 	ctx := context.Background()
 	n, err := NewNet(ctx)
@@ -41,7 +41,7 @@ func owner() {
 		if h, err = n.Host(ctx, "a"); err == nil {
 			var p *process
 			if p, err = launchOn(h, exec.Command("sleep", "1000"), syscall.SIGKILL); err == nil {
-				_, _ = fmt.Fprintln(os.Stdout, p.cmd.Process.Pid) // or the test waits for it
+				_, _ = fmt.Fprintln(os.Stdout, p.cmd.Process.Pid) // the test waits for this line
 				<-p.done
 			}
 		}
@@ -50,7 +50,7 @@ func owner() {
 	os.Exit(1)
 }
 
-// hostsOf makes a network with hosts.
+// hostsOf creates a network with the named hosts.
 func hostsOf(t *testing.T, names ...string) (n *Net, hosts map[string]*Host) {
 	t.Helper()
 	n = StartNet(t)
@@ -63,10 +63,10 @@ func hostsOf(t *testing.T, names ...string) (n *Net, hosts map[string]*Host) {
 	return n, hosts
 }
 
-// line is an open connection between a client and a server.
+// line holds both ends of an open connection.
 type line struct{ client, server net.Conn }
 
-// connect opens one from a host, nil for this process, to a port of another.
+// connect opens a connection from one host (nil for this process) to a port on another.
 func connect(t *testing.T, from, to *Host, port int) line {
 	t.Helper()
 	var listener net.Listener
@@ -74,10 +74,10 @@ func connect(t *testing.T, from, to *Host, port int) line {
 	require.Eventually(t, func() bool {
 		listener, err = to.Listen(t.Context(), port)
 		return !errors.Is(err, syscall.EADDRINUSE)
-	}, patience, time.Millisecond, "the one before is closed, but a child that was forked meanwhile has it until it becomes its program")
+	}, waitTimeout, time.Millisecond, "the port is still in use; a forked child holds the previous listener until it calls exec")
 	require.NoError(t, err)
 	defer func() { require.NoError(t, listener.Close()) }()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	client, err := from.Dial(ctx, to.at(port))
 	require.NoError(t, err)
@@ -87,11 +87,11 @@ func connect(t *testing.T, from, to *Host, port int) line {
 	return line{client, server}
 }
 
-// aWhile is long enough for a packet that passes, if not on every machine at every time:
-// then a test finds less, and does not fail.
-const aWhile = 200 * time.Millisecond
+// shortWait is usually long enough for a packet to arrive. If it is not, a test misses a bug but
+// does not fail.
+const shortWait = 200 * time.Millisecond
 
-// passes says whether a word arrives within a time.
+// passes sends a byte and reports whether it arrives within the given time.
 func passes(t *testing.T, from, to net.Conn, within time.Duration) bool {
 	t.Helper()
 	_, err := from.Write([]byte("x"))
@@ -117,8 +117,8 @@ func TestHostsReachEachOtherAndNothingElse(t *testing.T) {
 	require.Same(t, hosts["a"], again)
 	for _, from := range []*Host{nil, hosts["a"]} {
 		l := connect(t, from, hosts["b"], postgresPort)
-		require.True(t, passes(t, l.client, l.server, patience))
-		require.True(t, passes(t, l.server, l.client, patience))
+		require.True(t, passes(t, l.client, l.server, waitTimeout))
+		require.True(t, passes(t, l.server, l.client, waitTimeout))
 	}
 	routes, err := runOn(t.Context(), hosts["a"], "", "ip", "route")
 	require.NoError(t, err)
@@ -126,15 +126,15 @@ func TestHostsReachEachOtherAndNothingElse(t *testing.T) {
 	links, err := net.Interfaces()
 	require.NoError(t, err)
 	for _, link := range links {
-		require.True(t, link.Flags&(net.FlagUp|net.FlagLoopback) == 0 || link.Name == "lo" || strings.HasPrefix(link.Name, "net"), "%s leads elsewhere", link.Name)
+		require.True(t, link.Flags&(net.FlagUp|net.FlagLoopback) == 0 || link.Name == "lo" || strings.HasPrefix(link.Name, "net"), "unexpected interface %s", link.Name)
 	}
 	_, err = n.Host(t.Context(), Clients)
-	require.ErrorContains(t, err, "cannot be called")
+	require.ErrorContains(t, err, "invalid host name")
 	_, err = n.Cut(t.Context(), Cut{From: []string{"a"}, To: []string{"d"}})
 	require.ErrorContains(t, err, `no host "d"`)
 }
 
-// Each case says in which directions of which connections something still arrives.
+// TestCut verifies, for each kind of cut, in which directions each connection still delivers data.
 func TestCut(t *testing.T) {
 	t.Parallel()
 	const there, back, both, none = "there", "back", "both", "none"
@@ -144,12 +144,12 @@ func TestCut(t *testing.T) {
 		// from this process to b's PostgreSQL.
 		peers, agents, others, clients string
 	}{
-		"nothing":      {nil, both, both, both, both},
-		"two ways":     {[]Cut{{From: []string{"a"}, To: []string{"b"}}}, none, none, both, both},
-		"one way":      {[]Cut{{From: []string{"a"}, To: []string{"b"}, OneWay: true}}, back, back, both, both},
-		"the way back": {[]Cut{{From: []string{"b"}, To: []string{"a"}, OneWay: true}}, there, there, both, both},
-		"one kind":     {[]Cut{{From: []string{"b"}, To: []string{"a"}, Ports: PostgresTraffic()}}, none, both, both, both},
-		"one kind, one way": {
+		"nothing":           {nil, both, both, both, both},
+		"both directions":   {[]Cut{{From: []string{"a"}, To: []string{"b"}}}, none, none, both, both},
+		"one way":           {[]Cut{{From: []string{"a"}, To: []string{"b"}, OneWay: true}}, back, back, both, both},
+		"reverse direction": {[]Cut{{From: []string{"b"}, To: []string{"a"}, OneWay: true}}, there, there, both, both},
+		"one port":          {[]Cut{{From: []string{"b"}, To: []string{"a"}, Ports: PostgresTraffic()}}, none, both, both, both},
+		"one port, one way": {
 			[]Cut{{From: []string{"a"}, To: []string{"b"}, Ports: AgentTraffic(), OneWay: true}}, both, back, both, both,
 		},
 		"from all":     {[]Cut{{To: []string{"b"}}}, none, none, both, none},
@@ -182,18 +182,18 @@ func TestCut(t *testing.T) {
 						lost = append(lost, end)
 						continue
 					}
-					require.True(t, arrives(t, end, patience), "%s to %s, %s", l.client.LocalAddr(), l.client.RemoteAddr(), way)
+					require.True(t, arrives(t, end, waitTimeout), "%s to %s, %s", l.client.LocalAddr(), l.client.RemoteAddr(), way)
 				}
 			}
-			// What was sent at the same time would be there by now, or soon.
-			soon := time.Now().Add(aWhile)
+			// Data that was sent at the same time would have arrived by now, or shortly after.
+			soon := time.Now().Add(shortWait)
 			for _, end := range lost {
 				require.False(t, arrives(t, end, time.Until(soon)), "from %s to %s", end.RemoteAddr(), end.LocalAddr())
 			}
 			require.NoError(t, heal())
-			require.NoError(t, heal(), "a second time is nothing")
+			require.NoError(t, heal(), "a second heal should do nothing")
 			for _, end := range lost {
-				require.True(t, arrives(t, end, patience), "it is sent again")
+				require.True(t, arrives(t, end, waitTimeout), "TCP should retransmit the data")
 			}
 		})
 	}
@@ -208,11 +208,11 @@ func TestCutsHealInAnyOrder(t *testing.T) {
 	second, err := n.Cut(t.Context(), Cut{To: []string{"b"}})
 	require.NoError(t, err)
 	require.NoError(t, first())
-	require.False(t, passes(t, l.client, l.server, aWhile), "the other one holds")
+	require.False(t, passes(t, l.client, l.server, shortWait), "the second cut should still be active")
 	third, err := n.Cut(t.Context(), Cut{From: []string{"a"}, To: []string{"b"}, Ports: StoreTraffic()})
 	require.NoError(t, err)
 	require.NoError(t, second())
-	require.True(t, arrives(t, l.server, patience), "the last one is not for this")
+	require.True(t, arrives(t, l.server, waitTimeout), "the remaining cut should not affect this port")
 	require.NoError(t, third())
 	rules, err := runOn(t.Context(), hosts["b"], "", "nft", "list", "ruleset")
 	require.NoError(t, err)
@@ -266,10 +266,10 @@ func TestNetCloseLeavesNothing(t *testing.T) {
 	require.NotContains(t, rules+"\n", n.table()+"\n")
 }
 
-// A program that is killed with its network leaves nothing: not even the kernel has it any more.
+// TestNetDiesWithItsOwner verifies that the kernel removes the network of a killed process.
 func TestNetDiesWithItsOwner(t *testing.T) {
 	t.Parallel()
-	StartNet(t) // or skip
+	StartNet(t) // skips the test if networks are unavailable
 	cmd := exec.Command("/proc/self/exe")
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), ownerVariable + "=yes"}
 	said, err := cmd.StdoutPipe()
@@ -283,7 +283,7 @@ func TestNetDiesWithItsOwner(t *testing.T) {
 	_, err = fmt.Sscan(text, &child)
 	require.NoError(t, err, text)
 
-	// A cable whose other end is gone is gone too.
+	// A veth device disappears when the namespace of its peer is destroyed.
 	require.NoError(t, ip(t.Context(), nil,
 		fmt.Sprintf("link add toowner type veth peer name probe netns %d", p.cmd.Process.Pid),
 		fmt.Sprintf("link add tohost type veth peer name probe netns %d", child)))
@@ -296,15 +296,16 @@ func TestNetDiesWithItsOwner(t *testing.T) {
 		require.Eventually(t, func() bool {
 			_, err := net.InterfaceByName(name)
 			return err != nil
-		}, patience, 10*time.Millisecond, name)
+		}, waitTimeout, 10*time.Millisecond, name)
 	}
 	require.Eventually(t, func() bool {
 		orphan, found := readProc(child)
 		return !found || orphan.dead()
-	}, patience, 10*time.Millisecond, "the child has no parent")
+	}, waitTimeout, 10*time.Millisecond, "the child should die with its parent")
 }
 
-// Each way has its own delay, and only the kind of traffic that was meant.
+// TestSlow verifies that each direction has its own delay and that only the selected ports are
+// affected.
 func TestSlow(t *testing.T) {
 	t.Parallel()
 	n, hosts := hostsOf(t, "a", "b")
@@ -316,12 +317,12 @@ func TestSlow(t *testing.T) {
 	require.NoError(t, err)
 	healBack, err := n.Slow(t.Context(), back, back/10, Cut{From: []string{"b"}, To: []string{"a", Clients}, OneWay: true, Ports: PostgresTraffic()})
 	require.NoError(t, err)
-	// takes is the least of some tries: a machine that is busy only adds to it.
+	// takes returns the minimum of several attempts, because load can only add delay.
 	takes := func(from, to net.Conn) time.Duration {
-		least := patience
+		least := waitTimeout
 		for range 5 {
 			sent := time.Now()
-			require.True(t, passes(t, from, to, patience))
+			require.True(t, passes(t, from, to, waitTimeout))
 			least = min(least, time.Since(sent))
 		}
 		return least
@@ -344,10 +345,10 @@ func TestSlow(t *testing.T) {
 			names++
 		}
 	}
-	require.Equal(t, len(hosts), names, "nothing but the cables is left")
+	require.Equal(t, len(hosts), names, "only the hosts' veth devices should remain")
 }
 
-// What is much arrives whole and in order, through jitter too.
+// TestSlowKeepsOrder verifies that a large transfer arrives complete and in order despite jitter.
 func TestSlowKeepsOrder(t *testing.T) {
 	t.Parallel()
 	n, hosts := hostsOf(t, "a", "b")
@@ -359,10 +360,10 @@ func TestSlowKeepsOrder(t *testing.T) {
 		sent[i] = byte(i / 251)
 	}
 	go func() {
-		_, _ = l.client.Write(sent) // the other end sees what is missing
+		_, _ = l.client.Write(sent) // the reader detects missing data
 		_ = l.client.Close()
 	}()
-	require.NoError(t, l.server.SetReadDeadline(time.Now().Add(patience)))
+	require.NoError(t, l.server.SetReadDeadline(time.Now().Add(waitTimeout)))
 	got, err := io.ReadAll(l.server)
 	require.NoError(t, err)
 	require.True(t, bytes.Equal(sent, got))
@@ -375,7 +376,7 @@ func TestPostgresOnHost(t *testing.T) {
 	s, err := NewPostgres(PostgresConfig{BinDir: bin, Dir: Dir(t), Host: hosts["a"]})
 	require.NoError(t, err)
 	require.NoError(t, s.Init(t.Context()))
-	require.NoError(t, s.Start(t.Context()), "it answers this process")
+	require.NoError(t, s.Start(t.Context()), "the server should be reachable from this process")
 	defer func() { require.NoError(t, s.Kill()) }()
 	require.Equal(t, hosts["a"].Addr.String()+":5432", s.Address())
 	conn, err := hosts["b"].Dial(t.Context(), s.Address())
@@ -383,5 +384,5 @@ func TestPostgresOnHost(t *testing.T) {
 	require.NoError(t, conn.Close())
 	found, err := hosts["a"].processes()
 	require.NoError(t, err)
-	require.Greater(t, len(found), 1, "its children are there too")
+	require.Greater(t, len(found), 1, "the server's children should be on the host too")
 }

@@ -12,23 +12,23 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// objectServer is the server of a store that keeps a cluster in one object.
+// objectServer is the server of a store that keeps each cluster in a single object.
 type objectServer struct {
 	endpoint string
-	settings yaml.MapSlice // of the section dcs of a node, beside type and endpoints
-	// Of Kubernetes: its certificate, the user as whom nodes and clients come, and the file that says so, which nodes have in place of
-	// endpoints.
+	settings yaml.MapSlice // keys of a node's dcs section other than type and endpoints
+	// For Kubernetes only: the server certificate, the user that nodes and clients authenticate as,
+	// and that user's kubeconfig, which nodes use instead of endpoints.
 	files            Certificate
 	user, kubeconfig string
-	behind           *Server // what the server keeps its data in; nil: it does so itself
+	behind           *Server // separate storage backend, or nil
 	command          func() *exec.Cmd
-	// open makes a client for an object, by any way to the server.
+	// open creates a client for an object through the given endpoint.
 	open func(endpoint, object string) (dcs.Store, error)
-	// ready asks the server once, and makes what has to be there; nil: an object is read.
+	// ready checks the server once and creates any required resources. If nil, read is used.
 	ready func(ctx context.Context, endpoint string) error
 }
 
-// objectStores are the kinds of them.
+// objectStores lists the supported single-object stores by kind.
 var objectStores = map[string]struct {
 	program string
 	prepare func(program string, host *Host, cfg StoreConfig) (*objectServer, error)
@@ -39,12 +39,12 @@ var objectStores = map[string]struct {
 	StoreDynamoDB:   {"moto_server", newDynamoDB},
 }
 
-// newObjectStore prepares one without starting it.
+// newObjectStore prepares a single-object store without starting it.
 func newObjectStore(cfg StoreConfig) (*objectServer, *Server, error) {
 	kind := objectStores[cfg.Kind]
 	program, err := exec.LookPath(kind.program)
 	if err != nil {
-		return nil, nil, fmt.Errorf("%s is not installed; scripts/object-stores COMMAND runs a command with it", kind.program)
+		return nil, nil, fmt.Errorf("%s is not installed; run the command through scripts/object-stores to provide it", kind.program)
 	}
 	host, err := cfg.Net.HostOf(cfg.Kind + "1")
 	if err != nil {
@@ -64,25 +64,26 @@ func newObjectStore(cfg StoreConfig) (*objectServer, *Server, error) {
 	}), nil
 }
 
-// read asks for an object that is not there.
+// read checks that the server responds by reading an object that does not exist.
 func (o *objectServer) read(ctx context.Context, endpoint string) error {
 	store, err := o.open(endpoint, "ready")
 	if err != nil {
 		return err
 	}
-	defer store.Close() //nolint:errcheck // it is over
+	defer store.Close() //nolint:errcheck // cleanup
 	asked, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	_, err = store.List(asked, "/")
 	return err
 }
 
-// OpenObject makes a client of a store that keeps each cluster in one object: of an object of any name, by any way to the server.
+// OpenObject creates a client of a single-object store for the named object, through the given
+// endpoint.
 func (s *Store) OpenObject(endpoint, object string) (dcs.Store, error) {
 	return s.object.open(endpoint, object)
 }
 
-// section is the section dcs of a node.
+// section returns the dcs section of a node's configuration.
 func (o *objectServer) section(kind string) yaml.MapSlice {
 	section := yaml.MapSlice{{Key: "type", Value: kind}}
 	if o.kubeconfig != "" {
@@ -91,7 +92,7 @@ func (o *objectServer) section(kind string) yaml.MapSlice {
 	return append(append(section, yaml.MapItem{Key: "endpoints", Value: []string{o.endpoint}}), o.settings...)
 }
 
-// Start starts all servers that do not run and waits until each serves.
+// Start starts all stopped servers and waits until they are ready.
 func (s *Store) Start(ctx context.Context) error {
 	if s.object != nil && s.object.behind != nil {
 		if err := s.object.behind.Start(ctx); err != nil {
@@ -101,7 +102,7 @@ func (s *Store) Start(ctx context.Context) error {
 	return s.group.Start(ctx)
 }
 
-// Kill ends all servers as a crash does, also those that stand still.
+// Kill kills all servers, including suspended ones.
 func (s *Store) Kill() error {
 	err := s.group.Kill()
 	if err == nil && s.object != nil && s.object.behind != nil {

@@ -11,32 +11,31 @@ import (
 	"sync"
 )
 
-// Ports are taken from below the range that the kernel gives to outgoing
-// connections. A port from that range can be taken by a client's end while its
-// server is down for a moment; worse, a client that tries the port of a dead
-// server can then be connected with itself.
+// Ports are allocated below the kernel's ephemeral range. An outgoing connection could take an
+// ephemeral port while its server is briefly down, and a client that dials such a port can even
+// connect to itself.
 const (
 	lowestPort      = 10000
 	usualRangeStart = 32768
 )
 
-// handedOut are the ports that this process has been given; each is given once.
+// handedOut records the ports that this process has allocated. No port is allocated twice.
 var handedOut struct {
 	sync.Mutex
-	ports map[int]net.Listener // what keeps other processes from them; nil where nothing can
+	ports map[int]net.Listener // the socket that reserves each port, or nil if unsupported
 }
 
-// claim keeps a port for this process, for the rest of its life, among all that ask
-// FreePorts: by an abstract socket, which vanishes with the process.
+// claim reserves a port against other processes that use FreePorts. The reservation is an abstract
+// Unix socket, which disappears when this process exits.
 func claim(port int) (net.Listener, error) {
 	if runtime.GOOS != "linux" {
-		return nil, nil //nolint:nilnil // nothing is held where nothing can be
+		return nil, nil //nolint:nilnil // abstract sockets exist only on Linux
 	}
 	return net.Listen("unix", fmt.Sprintf("@pghad-port-%d", port))
 }
 
-// FreePorts finds n loopback ports on which no process listens at the moment, and
-// that no other process has been given in this way.
+// FreePorts returns n loopback ports that are not in use and that FreePorts has not given to any
+// other process.
 func FreePorts(n int) ([]int, error) {
 	handedOut.Lock()
 	defer handedOut.Unlock()
@@ -56,7 +55,7 @@ func FreePorts(n int) ([]int, error) {
 			last = err
 			continue
 		}
-		handedOut.ports[port] = claimed // also if another process listens: not again
+		handedOut.ports[port] = claimed // keep the claim even if the port is busy, to skip it next time
 		listener, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
 		if err != nil {
 			last = err
@@ -73,7 +72,7 @@ func FreePorts(n int) ([]int, error) {
 	return ports, nil
 }
 
-// outgoingStart is where the kernel's range for outgoing connections begins.
+// outgoingStart returns the first port of the kernel's ephemeral range.
 func outgoingStart() int {
 	data, err := os.ReadFile("/proc/sys/net/ipv4/ip_local_port_range")
 	if err != nil {

@@ -21,11 +21,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// postgresPatience bounds how long one start or stop of a PostgreSQL may take.
-const postgresPatience = 30 * time.Second
+// postgresTimeout limits the time to start or stop PostgreSQL.
+const postgresTimeout = 30 * time.Second
 
-// PostgresBinDir finds the programs of the newest PostgreSQL of this machine, unless the
-// environment variable PGHAD_POSTGRES_BIN names their directory.
+// PostgresBinDir returns the directory in PGHAD_POSTGRES_BIN, or else the binary directory of the
+// newest installed PostgreSQL.
 func PostgresBinDir() (string, error) {
 	if dir := os.Getenv("PGHAD_POSTGRES_BIN"); dir != "" {
 		return dir, nil
@@ -45,10 +45,10 @@ func PostgresBinDir() (string, error) {
 			return dir, nil
 		}
 	}
-	return "", errors.New("PostgreSQL is not installed: neither /usr/lib/postgresql/*/bin nor PATH has its server")
+	return "", errors.New("PostgreSQL is not installed: no server binaries found in /usr/lib/postgresql/*/bin or PATH")
 }
 
-// major reads the 15 of /usr/lib/postgresql/15/bin.
+// major extracts the major version from a path such as /usr/lib/postgresql/15/bin.
 func major(dir string) int {
 	n, err := strconv.Atoi(filepath.Base(filepath.Dir(dir)))
 	if err != nil {
@@ -57,8 +57,7 @@ func major(dir string) int {
 	return n
 }
 
-// NeedPostgres returns the directory of PostgreSQL's programs. It fails or skips
-// the test as Need does.
+// NeedPostgres returns the PostgreSQL binary directory. It skips or fails the test like Need.
 func NeedPostgres(tb TB) string {
 	tb.Helper()
 	SkipIfShort(tb)
@@ -76,16 +75,16 @@ func NeedPostgres(tb TB) string {
 
 // PostgresConfig configures a PostgresServer.
 type PostgresConfig struct {
-	BinDir string // empty: the newest of this machine
-	// Dir is where data, socket and log go. It must exist, and the server's user
-	// must be able to search it (MakeDir).
+	BinDir string // default: the newest installed version
+	// Dir holds the data, socket and log. It must exist and be searchable by the PostgreSQL user;
+	// see MakeDir.
 	Dir        string
-	Parameters map[string]string // given on the command line, so they win over the data's own
-	Host       *Host             // where it runs; nil: loopback
+	Parameters map[string]string // passed on the command line, so they override configuration files
+	Host       *Host             // nil means loopback
 }
 
-// PostgresServer is one PostgreSQL without an agent. Clients reach it at the
-// address of its host with a password.
+// PostgresServer is a PostgreSQL server without an agent. Clients connect to its host's address
+// with a password.
 type PostgresServer struct {
 	cfg     PostgresConfig
 	account Account
@@ -98,7 +97,7 @@ type PostgresServer struct {
 	process *process
 }
 
-// NewPostgres prepares a server. Its data comes from Init or CopyFrom.
+// NewPostgres prepares a server. Call Init or CopyFrom to create its data directory.
 func NewPostgres(cfg PostgresConfig) (*PostgresServer, error) {
 	if cfg.BinDir == "" {
 		dir, err := PostgresBinDir()
@@ -118,18 +117,18 @@ func NewPostgres(cfg PostgresConfig) (*PostgresServer, error) {
 	return &PostgresServer{cfg: cfg, account: account, port: ports[0], Superuser: "postgres", Password: rand.Text()}, nil
 }
 
-// Host and port of the server.
+// Host returns the server's IP address.
 func (s *PostgresServer) Host() string { return s.cfg.Host.Address() }
 
-// Port of the server, the same over its life.
+// Port returns the server's port, which does not change across restarts.
 func (s *PostgresServer) Port() int { return s.port }
 
-// LogFile is where the server's messages go.
+// LogFile returns the path of the server log.
 func (s *PostgresServer) LogFile() string { return s.path("postgres.log") }
 
 func (s *PostgresServer) path(name string) string { return filepath.Join(s.cfg.Dir, name) }
 
-// makeDirs makes the directories that belong to the server's user.
+// makeDirs creates the directories that the PostgreSQL user owns.
 func (s *PostgresServer) makeDirs() error {
 	for _, name := range []string{"data", "run"} {
 		if err := s.account.MakeDir(s.path(name)); err != nil {
@@ -139,7 +138,7 @@ func (s *PostgresServer) makeDirs() error {
 	return nil
 }
 
-// writeFile writes a file that only the server's user can read.
+// writeFile writes a file that only the PostgreSQL user can read.
 func (s *PostgresServer) writeFile(name, text string) error {
 	if err := os.WriteFile(s.path(name), []byte(text), 0o600); err != nil {
 		return fmt.Errorf("prepare PostgreSQL: %w", err)
@@ -150,7 +149,7 @@ func (s *PostgresServer) writeFile(name, text string) error {
 	return nil
 }
 
-// Init makes an empty database.
+// Init creates the data directory with initdb.
 func (s *PostgresServer) Init(ctx context.Context) error {
 	if err := s.makeDirs(); err != nil {
 		return err
@@ -162,9 +161,8 @@ func (s *PostgresServer) Init(ctx context.Context) error {
 		"--pwfile="+s.path("password"), "--no-sync", "--locale=C", "--encoding=UTF8")
 }
 
-// CopyFrom makes the database a copy of another server's, taken by the
-// replication role. Started, the copy is a primary on the timeline of the
-// source: a twin.
+// CopyFrom creates the data directory from a base backup of another server. When started, the copy
+// runs as a second primary on the source's timeline.
 func (s *PostgresServer) CopyFrom(ctx context.Context, host string, port int, user, password string) error {
 	if err := s.makeDirs(); err != nil {
 		return err
@@ -182,8 +180,8 @@ func (s *PostgresServer) CopyFrom(ctx context.Context, host string, port int, us
 	return nil
 }
 
-// Follow makes the server a standby of another one, from its next start on, or at once
-// if it is a standby already.
+// Follow configures the server as a standby of upstream. This takes effect at the next start, or
+// immediately if it is already a standby.
 func (s *PostgresServer) Follow(upstream *PostgresServer) error {
 	conninfo := fmt.Sprintf("host=%s port=%d user=%s password=%s application_name=%s", upstream.Host(), upstream.Port(),
 		upstream.Superuser, upstream.Password, filepath.Base(s.cfg.Dir))
@@ -199,17 +197,17 @@ func (s *PostgresServer) Follow(upstream *PostgresServer) error {
 	return err
 }
 
-// Query runs SQL as the superuser, and returns the first column of what it answers.
+// Query runs SQL as the superuser and returns the first column of the result.
 func (s *PostgresServer) Query(ctx context.Context, sql string) ([]string, error) {
 	conn, err := s.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = conn.Close(ctx) }() // nothing depends on it
+	defer func() { _ = conn.Close(ctx) }() // cleanup
 	return firstColumn(ctx, conn, sql)
 }
 
-// tool runs one of PostgreSQL's programs to its end as the server's user.
+// tool runs a PostgreSQL binary as the PostgreSQL user and waits for it.
 func (s *PostgresServer) tool(ctx context.Context, env []string, name string, args ...string) error {
 	cmd := s.account.Command(filepath.Join(s.cfg.BinDir, name), args...)
 	cmd.Env = append(cmd.Env, env...)
@@ -230,7 +228,7 @@ func (s *PostgresServer) tool(ctx context.Context, env []string, name string, ar
 	return nil
 }
 
-// serverEnv is the environment without what configures PostgreSQL's programs.
+// serverEnv returns the environment without the variables that affect PostgreSQL's programs.
 func serverEnv() []string {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
 		return strings.HasPrefix(v, "PG") || strings.HasPrefix(v, "LC_") || strings.HasPrefix(v, "LANG")
@@ -238,8 +236,8 @@ func serverEnv() []string {
 	return append(env, "LC_ALL=C")
 }
 
-// Start starts the server and waits until it admits clients. It does nothing
-// when the server runs.
+// Start starts the server and waits until it accepts connections. It does nothing if the server is
+// already running.
 func (s *PostgresServer) Start(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -249,7 +247,7 @@ func (s *PostgresServer) Start(ctx context.Context) error {
 	if err := s.writeFile("ident", ""); err != nil {
 		return err
 	}
-	if err := s.writeFile("hba", fmt.Sprintf("host all all %[1]s scram-sha-256\nhost replication all %[1]s scram-sha-256\n", s.cfg.Host.Neighbours())); err != nil {
+	if err := s.writeFile("hba", fmt.Sprintf("host all all %[1]s scram-sha-256\nhost replication all %[1]s scram-sha-256\n", s.cfg.Host.Subnet())); err != nil {
 		return err
 	}
 	log, err := os.OpenFile(s.LogFile(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -263,7 +261,7 @@ func (s *PostgresServer) Start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, postgresPatience)
+	ctx, cancel := context.WithTimeout(ctx, postgresTimeout)
 	defer cancel()
 	if err := s.awaitClients(ctx, p); err != nil {
 		return errors.Join(err, p.kill(), killAndWait(ctx, serverProcesses(s.path("data"))))
@@ -277,7 +275,7 @@ func (s *PostgresServer) args() []string {
 		"listen_addresses":        s.Host(),
 		"port":                    strconv.Itoa(s.port),
 		"unix_socket_directories": s.path("run"),
-		// A copy's configuration may name its source's files.
+		// The configuration of a copy may refer to the source's files.
 		"data_directory":    s.path("data"),
 		"hba_file":          s.path("hba"),
 		"ident_file":        s.path("ident"),
@@ -293,22 +291,21 @@ func (s *PostgresServer) args() []string {
 	return args
 }
 
-// awaitClients returns once the server says who it admits: a refused password
-// is an answer too.
+// awaitClients waits until the server accepts connections. A password failure counts as success.
 func (s *PostgresServer) awaitClients(ctx context.Context, p *process) error {
-	look := time.NewTicker(10 * time.Millisecond)
-	defer look.Stop()
+	ticker := time.NewTicker(10 * time.Millisecond)
+	defer ticker.Stop()
 	for {
 		err := s.ping(ctx)
 		if err == nil {
 			return nil
 		}
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-p.done:
-			return fmt.Errorf("PostgreSQL ended while it started: %w; its log ends:\n%s", p.err, Tail(s.LogFile()))
+			return fmt.Errorf("PostgreSQL exited during startup: %w; end of log:\n%s", p.err, Tail(s.LogFile()))
 		case <-ctx.Done():
-			return fmt.Errorf("PostgreSQL does not answer: %w: %w; its log ends:\n%s", context.Cause(ctx), err, Tail(s.LogFile()))
+			return fmt.Errorf("PostgreSQL is not responding: %w: %w; end of log:\n%s", context.Cause(ctx), err, Tail(s.LogFile()))
 		}
 	}
 }
@@ -318,7 +315,7 @@ func (s *PostgresServer) connect(ctx context.Context) (*pgconn.PgConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	config.Host, config.Port, config.Fallbacks = s.Host(), uint16(s.port), nil //nolint:gosec // a port
+	config.Host, config.Port, config.Fallbacks = s.Host(), uint16(s.port), nil //nolint:gosec // a port number fits
 	config.User, config.Password, config.Database = s.Superuser, s.Password, "postgres"
 	return pgconn.ConnectConfig(ctx, config)
 }
@@ -330,16 +327,15 @@ func (s *PostgresServer) ping(ctx context.Context) error {
 	}
 	var refused *pgconn.PgError
 	if errors.As(err, &refused) && refused.Code == "28P01" {
-		return nil // invalid_password: it is open, with passwords of the copy's source
+		return nil // invalid_password: the server is up, but a copy has its source's passwords
 	}
 	return err
 }
 
-// Stop ends the server in order. It does nothing when the server does not run.
+// Stop performs a fast shutdown. It does nothing if the server is not running.
 func (s *PostgresServer) Stop() error { return s.end(syscall.SIGINT) }
 
-// Kill ends the server as a crash does, with all of its processes. It does
-// nothing when the server does not run.
+// Kill kills all processes of the server. It does nothing if the server is not running.
 func (s *PostgresServer) Kill() error { return s.end(syscall.SIGKILL) }
 
 func (s *PostgresServer) end(how syscall.Signal) error {
@@ -348,22 +344,22 @@ func (s *PostgresServer) end(how syscall.Signal) error {
 	if s.process == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), postgresPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), postgresTimeout)
 	defer cancel()
 	err := s.process.signal(how)
 	select {
 	case <-s.process.done:
 	case <-ctx.Done():
-		err = errors.Join(err, fmt.Errorf("PostgreSQL did not end when asked: %w", context.Cause(ctx)), s.process.kill())
+		err = errors.Join(err, fmt.Errorf("PostgreSQL did not shut down: %w", context.Cause(ctx)), s.process.kill())
 	}
-	// Backends outlive a killed postmaster by some milliseconds.
+	// Backends outlive a killed postmaster by a few milliseconds.
 	err = errors.Join(err, killAndWait(ctx, serverProcesses(s.path("data"))))
 	s.process = nil
 	return err
 }
 
-// StartPostgres starts an empty server for a test and stops it at cleanup. The
-// test is skipped, or fails with CI=true, when PostgreSQL is not installed.
+// StartPostgres starts a new server for a test and stops it at cleanup. It skips or fails the test
+// like NeedPostgres.
 func StartPostgres(tb TB, parameters map[string]string) *PostgresServer {
 	tb.Helper()
 	s, err := NewPostgres(PostgresConfig{BinDir: NeedPostgres(tb), Dir: Dir(tb), Parameters: parameters})
@@ -384,15 +380,15 @@ func StartPostgres(tb TB, parameters map[string]string) *PostgresServer {
 	return s
 }
 
-// Address of the server, for people.
+// Address returns the server's host:port.
 func (s *PostgresServer) Address() string { return net.JoinHostPort(s.Host(), strconv.Itoa(s.port)) }
 
-// Pause stops all processes of the server, whose connections stay open.
+// Pause suspends all processes of the server. Connections stay open.
 func (s *PostgresServer) Pause() error {
 	return freezeAll(func() []proc { return serverProcesses(s.path("data")) })
 }
 
-// Resume lets them go on.
+// Resume resumes the server after Pause.
 func (s *PostgresServer) Resume() error {
 	return signalAll(serverProcesses(s.path("data")), syscall.SIGCONT)
 }

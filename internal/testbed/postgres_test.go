@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPostgresLivesAndDies(t *testing.T) {
+func TestPostgresLifecycle(t *testing.T) {
 	t.Parallel()
 	s := StartPostgres(t, map[string]string{"work_mem": "5MB"})
 	data := s.path("data")
@@ -18,18 +18,18 @@ func TestPostgresLivesAndDies(t *testing.T) {
 	require.NoError(t, err)
 	found := serverProcesses(data)
 	require.Greater(t, len(found), 1)
-	require.Equal(t, strings.Fields(string(pids))[0], strconv.Itoa(found[0].pid), "the postmaster comes first")
-	require.NoError(t, s.Start(t.Context()), "a second start is no error")
+	require.Equal(t, strings.Fields(string(pids))[0], strconv.Itoa(found[0].pid), "the postmaster should be listed first")
+	require.NoError(t, s.Start(t.Context()), "a second start should succeed")
 
 	require.NoError(t, s.Kill())
-	require.Empty(t, serverProcesses(data), "not one backend is left")
-	require.NoError(t, s.Kill(), "a second kill is no error")
-	require.NoError(t, s.Start(t.Context()), "it recovers")
+	require.Empty(t, serverProcesses(data), "no backend should remain")
+	require.NoError(t, s.Kill(), "a second kill should succeed")
+	require.NoError(t, s.Start(t.Context()), "the server should recover")
 	require.NoError(t, s.Stop())
 	require.Empty(t, serverProcesses(data))
 }
 
-func TestPostgresSaysWhyItDoesNotStart(t *testing.T) {
+func TestPostgresReportsStartupFailure(t *testing.T) {
 	t.Parallel()
 	s, err := NewPostgres(PostgresConfig{BinDir: NeedPostgres(t), Dir: Dir(t), Parameters: map[string]string{"no_such_setting": "1"}})
 	require.NoError(t, err)
@@ -43,10 +43,10 @@ func TestFreePorts(t *testing.T) {
 	require.NoError(t, err)
 	seen := make(map[int]bool)
 	for _, port := range ports {
-		require.False(t, seen[port], "given twice")
+		require.False(t, seen[port], "port allocated twice")
 		seen[port] = true
 		require.GreaterOrEqual(t, port, lowestPort)
-		require.Less(t, port, outgoingStart(), "clients' ends do not get it")
+		require.Less(t, port, outgoingStart(), "the port should be below the ephemeral range")
 	}
 }
 

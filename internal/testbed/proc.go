@@ -14,31 +14,30 @@ import (
 	"time"
 )
 
-// proc is one line of the process table. The start time tells it from a later
-// process with the same id.
+// proc is an entry of the process table. The start time distinguishes it from a later process with
+// the same PID.
 type proc struct {
 	pid, parent int
 	state       byte
 	started     string
 }
 
-// dead reports whether the process has ended. A zombie has: it only waits for
-// its parent to reap it.
+// dead reports whether the process has exited. Zombies count as dead.
 func (p proc) dead() bool { return p.state == 'Z' || p.state == 'X' }
 
-// readProc looks a process up; false if there is none.
+// readProc reads a process from /proc. It returns false if the process does not exist.
 func readProc(pid int) (proc, bool) {
 	data, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
 		return proc{}, false
 	}
 	_, rest, found := bytes.Cut(data, []byte("("))
-	end := bytes.LastIndexByte(rest, ')') // the name may hold anything
+	end := bytes.LastIndexByte(rest, ')') // the name can contain any character
 	if !found || end < 0 {
 		return proc{}, false
 	}
 	fields := strings.Fields(string(rest[end+1:]))
-	const startTime = 19 // field 22 of stat, counted behind the name
+	const startTime = 19 // field 22 of stat, indexed after the name
 	if len(fields) <= startTime {
 		return proc{}, false
 	}
@@ -49,13 +48,13 @@ func readProc(pid int) (proc, bool) {
 	return proc{pid: pid, parent: parent, state: fields[0][0], started: fields[startTime]}, true
 }
 
-// alive reports whether p still runs.
+// alive reports whether p is still running.
 func (p proc) alive() bool {
 	now, found := readProc(p.pid)
 	return found && now.started == p.started && !now.dead()
 }
 
-// processes returns all that live, by process id.
+// processes returns all live processes, sorted by PID.
 func processes() []proc {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
@@ -75,7 +74,7 @@ func processes() []proc {
 	return all
 }
 
-// descendants are the children of root, their children, and so on.
+// descendants returns all direct and indirect children of root.
 func descendants(root int) []proc {
 	children := make(map[int][]proc)
 	for _, p := range processes() {
@@ -90,8 +89,8 @@ func descendants(root int) []proc {
 	return found
 }
 
-// serverProcesses are all processes of the PostgreSQL server on dataDir: each
-// works in it. The postmaster comes first.
+// serverProcesses returns the processes of the PostgreSQL server in dataDir, identified by their
+// working directory. The postmaster comes first.
 func serverProcesses(dataDir string) []proc {
 	resolved, err := filepath.EvalSymlinks(dataDir)
 	if err != nil {
@@ -109,7 +108,7 @@ func serverProcesses(dataDir string) []proc {
 		own[p.pid] = true
 	}
 	slices.SortStableFunc(found, func(a, b proc) int {
-		return boolCompare(own[a.parent], own[b.parent]) // no parent among them: the postmaster
+		return boolCompare(own[a.parent], own[b.parent]) // only the postmaster's parent is outside the set
 	})
 	return found
 }
@@ -125,7 +124,7 @@ func boolCompare(a, b bool) int {
 	}
 }
 
-// signalAll sends sig to each that still is what it was.
+// signalAll sends sig to each process that is still alive and whose PID has not been reused.
 func signalAll(procs []proc, sig syscall.Signal) error {
 	var errs []error
 	for _, p := range procs {
@@ -139,8 +138,8 @@ func signalAll(procs []proc, sig syscall.Signal) error {
 	return errors.Join(errs...)
 }
 
-// freezeAll lets all processes stand still that find returns, also those that were started
-// while the others were found.
+// freezeAll suspends the processes that find returns. It repeats to catch processes that start in
+// the meantime.
 func freezeAll(find func() []proc) error {
 	for frozen := 0; ; {
 		found := find()
@@ -154,37 +153,37 @@ func freezeAll(find func() []proc) error {
 	}
 }
 
-// killAndWait kills each and returns when none is left.
+// killAndWait kills the processes and waits until all have exited.
 func killAndWait(ctx context.Context, procs []proc) error {
 	if err := signalAll(procs, syscall.SIGKILL); err != nil {
 		return err
 	}
-	look := time.NewTicker(2 * time.Millisecond)
-	defer look.Stop()
+	ticker := time.NewTicker(2 * time.Millisecond)
+	defer ticker.Stop()
 	for {
 		left := slices.IndexFunc(procs, proc.alive)
 		if left < 0 {
 			return nil
 		}
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-ctx.Done():
-			return fmt.Errorf("process %d does not end though killed: %w", procs[left].pid, context.Cause(ctx))
+			return fmt.Errorf("process %d did not exit after SIGKILL: %w", procs[left].pid, context.Cause(ctx))
 		}
 	}
 }
 
-// commandLine of the process, for people.
+// commandLine returns the command line of the process.
 func (p proc) commandLine() string {
 	data, err := os.ReadFile("/proc/" + strconv.Itoa(p.pid) + "/cmdline")
 	if err != nil {
-		return "which has ended by now"
+		return "(exited)"
 	}
 	return strings.TrimSpace(strings.ReplaceAll(string(data), "\x00", " "))
 }
 
-// processesIn are all processes that work in dir or name a path in it on their
-// command line, but this one.
+// processesIn returns all other processes whose working directory is inside dir or whose command
+// line contains a path inside dir.
 func processesIn(dir string) []proc {
 	var found []proc
 	for _, p := range processes() {
@@ -197,8 +196,8 @@ func processesIn(dir string) []proc {
 	return found
 }
 
-// Running are the command lines of all processes that work in dir or name a path
-// in it, but this one.
+// Running returns the command lines of all other processes whose working directory is inside dir or
+// whose command line contains a path inside dir.
 func Running(dir string) []string {
 	var lines []string
 	for _, p := range processesIn(dir) {
@@ -207,17 +206,16 @@ func Running(dir string) []string {
 	return lines
 }
 
-// Sweep kills every process that works in dir, or was started with a path in it,
-// and removes dir. It first gives them until patient ends to end by themselves.
-// It is for what a caller that died has left.
-func Sweep(patient context.Context, dir string) error {
-	look := time.NewTicker(20 * time.Millisecond)
-	defer look.Stop()
+// Sweep cleans up after a caller that has died. It waits for the processes that use dir (see
+// Running) to exit, kills them once grace is done, and removes dir.
+func Sweep(grace context.Context, dir string) error {
+	ticker := time.NewTicker(20 * time.Millisecond)
+	defer ticker.Stop()
 	for left := processesIn(dir); len(left) > 0; left = processesIn(dir) {
 		select {
-		case <-look.C:
-		case <-patient.Done():
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(patient), clusterPatience)
+		case <-ticker.C:
+		case <-grace.Done():
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(grace), clusterTimeout)
 			err := killAndWait(ctx, left)
 			cancel()
 			if err != nil {

@@ -11,24 +11,23 @@ import (
 	"syscall"
 )
 
-// process is a child that is waited for.
+// process is a child process that a dedicated thread waits for.
 type process struct {
 	cmd  *exec.Cmd
 	done chan struct{} // closed once the child has been reaped
-	err  error         // how it ended; valid once done is closed
+	err  error         // result of Wait; valid once done is closed
 }
 
-// Child is a program that this process has started and waits for.
+// Child is a child process started by StartChild.
 type Child struct{ process *process }
 
-// StartChild starts cmd in a process group of its own. When this process dies,
-// however it dies, the kernel sends onDeath to the child (on Linux); 0 sends
-// nothing.
+// StartChild starts cmd in its own process group. On Linux, the kernel sends onDeath to the child
+// when this process dies for any reason. If onDeath is 0, no signal is sent.
 func StartChild(cmd *exec.Cmd, onDeath syscall.Signal) (*Child, error) {
 	return (*Host)(nil).StartChild(cmd, onDeath)
 }
 
-// StartChild does that on the host.
+// StartChild is like the StartChild function, but runs cmd on the host.
 func (h *Host) StartChild(cmd *exec.Cmd, onDeath syscall.Signal) (*Child, error) {
 	p, err := launchOn(h, cmd, onDeath)
 	if err != nil {
@@ -37,29 +36,29 @@ func (h *Host) StartChild(cmd *exec.Cmd, onDeath syscall.Signal) (*Child, error)
 	return &Child{process: p}, nil
 }
 
-// Done is closed when the child has ended.
+// Done returns a channel that is closed when the child has exited.
 func (c *Child) Done() <-chan struct{} { return c.process.done }
 
-// Err is how the child ended. It may be asked once Done is closed.
+// Err returns the child's exit error. It is valid once Done is closed.
 func (c *Child) Err() error { return c.process.err }
 
-// Kill ends the child without giving it a say and waits for it.
+// Kill kills the child with SIGKILL and waits for it.
 func (c *Child) Kill() error { return c.process.kill() }
 
-// Pause stops the child where it stands, with all its connections open, as a
-// frozen machine would be. It returns when every thread stands still: the signal
-// alone does not wait, and a thread that runs on could answer once more.
+// Pause suspends the child with its connections open, like a frozen host. It waits until every
+// thread has stopped, because signal delivery is asynchronous and a running thread could still
+// answer a request.
 func (c *Child) Pause() error { return c.process.pause() }
 
-// Resume ends a Pause.
+// Resume resumes the child after Pause.
 func (c *Child) Resume() error { return c.process.signal(syscall.SIGCONT) }
 
 // launch starts cmd, which is killed when this process dies.
 func launch(cmd *exec.Cmd) (*process, error) { return launchOn(nil, cmd, syscall.SIGKILL) }
 
-// launchOn starts cmd on a host, or for nil where this process is. One thread starts the
-// child and waits for it: a child that gets a signal at its parent's death gets it at the
-// death of the thread that started it, so that thread must not end earlier.
+// launchOn starts cmd on a host, or in this process's namespace if host is nil. The same thread
+// starts the child and waits for it. The kernel sends the parent-death signal when the starting
+// thread exits, so that thread must outlive the child.
 func launchOn(host *Host, cmd *exec.Cmd, onDeath syscall.Signal) (*process, error) {
 	bind(cmd, onDeath)
 	p := &process{cmd: cmd, done: make(chan struct{})}
@@ -68,7 +67,7 @@ func launchOn(host *Host, cmd *exec.Cmd, onDeath syscall.Signal) (*process, erro
 		defer close(p.done)
 		err := host.enter()
 		if err == nil {
-			err = cmd.Start() // a child is where the thread is that starts it
+			err = cmd.Start() // the child inherits this thread's namespace
 		}
 		started <- err
 		if err == nil {
@@ -81,7 +80,7 @@ func launchOn(host *Host, cmd *exec.Cmd, onDeath syscall.Signal) (*process, erro
 	return p, nil
 }
 
-// stop asks the child to end, insists when ctx ends first, and waits for it.
+// stop sends SIGTERM and waits for the child. It kills the child if ctx is done first.
 func (p *process) stop(ctx context.Context) error {
 	if err := p.signal(syscall.SIGTERM); err != nil {
 		return err
@@ -90,11 +89,11 @@ func (p *process) stop(ctx context.Context) error {
 	case <-p.done:
 		return nil
 	case <-ctx.Done():
-		return errors.Join(fmt.Errorf("%s did not end when asked: %w", p.cmd.Path, context.Cause(ctx)), p.kill())
+		return errors.Join(fmt.Errorf("%s did not exit after SIGTERM: %w", p.cmd.Path, context.Cause(ctx)), p.kill())
 	}
 }
 
-// kill ends the child without giving it a say and waits for it.
+// kill kills the child with SIGKILL and waits for it.
 func (p *process) kill() error {
 	err := p.signal(syscall.SIGKILL)
 	if err == nil {
@@ -103,7 +102,7 @@ func (p *process) kill() error {
 	return err
 }
 
-// pause stops the child where it stands and waits until it does.
+// pause suspends the child and waits until it has stopped.
 func (p *process) pause() error {
 	if err := p.signal(syscall.SIGSTOP); err != nil {
 		return err
@@ -111,7 +110,7 @@ func (p *process) pause() error {
 	return awaitStopped(p.cmd.Process.Pid)
 }
 
-// signal sends sig; a child that has ended is no error.
+// signal sends sig. It is not an error if the child has exited.
 func (p *process) signal(sig syscall.Signal) error {
 	if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("send %s to %s, pid %d: %w", sig, p.cmd.Path, p.cmd.Process.Pid, err)

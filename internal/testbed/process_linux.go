@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// bind has the kernel send onDeath to the child when this process dies, however
-// it dies: a test binary that panics leaves no server behind.
+// bind makes the kernel send onDeath to the child when this process dies for any reason, so that a
+// panicking test leaves no server behind.
 func bind(cmd *exec.Cmd, onDeath syscall.Signal) {
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
 	cmd.SysProcAttr.Pdeathsig = onDeath
-	cmd.SysProcAttr.Setpgid = true // an interrupt at the terminal is for the parent, which stops its servers in order
+	cmd.SysProcAttr.Setpgid = true // Ctrl-C reaches only the parent, which shuts its servers down
 }
 
 // awaitStopped waits until every thread of a process is in state T.
@@ -29,8 +29,8 @@ func awaitStopped(pid int) error {
 		}
 		stopped := 0
 		for _, path := range stats {
-			text, err := os.ReadFile(path) //nolint:gosec // of a process of our own
-			// The state follows the name, which stands in parentheses.
+			text, err := os.ReadFile(path) //nolint:gosec // a path under /proc
+			// The state follows the parenthesized name.
 			if _, state, ok := bytes.Cut(text, []byte(") ")); err != nil || ok && bytes.HasPrefix(state, []byte("T")) {
 				stopped++
 			}
@@ -39,5 +39,5 @@ func awaitStopped(pid int) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("process %d does not stand still 10s after SIGSTOP", pid)
+	return fmt.Errorf("process %d has not stopped 10s after SIGSTOP", pid)
 }

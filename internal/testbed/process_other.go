@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// bind does nothing: only Linux ties a child's life to its parent's.
+// bind does nothing, because only Linux supports parent-death signals.
 func bind(*exec.Cmd, syscall.Signal) {}
 
-// awaitStopped does nothing: only Linux shows the state of threads.
+// awaitStopped does nothing, because thread states are read from Linux's /proc.
 func awaitStopped(int) error { return nil }

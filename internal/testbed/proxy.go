@@ -10,9 +10,8 @@ import (
 	"sync"
 )
 
-// Proxy is a way to a server that can be cut, in both directions or on the way
-// back. The server's end and the client's see open connections meanwhile. Its
-// methods may be called from several goroutines at once.
+// Proxy is a TCP proxy that can block traffic in both directions or drop only the server's replies.
+// Both ends see an open connection in the meantime. A Proxy is safe for concurrent use.
 type Proxy struct {
 	listener net.Listener
 	target   string
@@ -21,23 +20,23 @@ type Proxy struct {
 
 	mu      sync.Mutex
 	closed  bool
-	healed  chan struct{} // closed by Heal; nil while everything passes
-	mute    bool          // what the server sends is dropped
-	late    bool          // but what comes before the next answer
-	dropped func()        // told that an answer has been dropped; may be nil
+	healed  chan struct{} // closed by Heal; nil while no fault is active
+	mute    bool          // drop data from the server
+	late    bool          // start dropping only at the next response
+	dropped func()        // called when a response is dropped; may be nil
 	pairs   map[*proxied]bool
 }
 
 // proxied is one connection through a Proxy.
 type proxied struct {
 	client, server net.Conn
-	lossy          bool // some of what the server sent has been dropped; guarded by Proxy.mu
+	lossy          bool // data from the server has been dropped; guarded by Proxy.mu
 }
 
-// NewProxy listens on a free loopback port for connections to target, a
-// host:port. For each connection inspect makes a function that is given all that
-// the server sends, in pieces, and says how many answers to requests were
-// completed by each; nil counts every piece.
+// NewProxy listens on a free loopback port and forwards connections to target, a host:port. inspect
+// is called once per connection. The function it returns receives each chunk that the server sends
+// and returns the number of responses that the chunk completes. If inspect is nil, every chunk
+// counts as one response.
 func NewProxy(target string, inspect func() func([]byte) int) (*Proxy, error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -51,20 +50,19 @@ func NewProxy(target string, inspect func() func([]byte) int) (*Proxy, error) {
 	return p, nil
 }
 
-// Address is the host and port where clients connect.
+// Address returns the host:port for clients.
 func (p *Proxy) Address() string { return p.listener.Addr().String() }
 
-// Cut lets nothing pass any more. What is sent meanwhile arrives after Heal, as
-// TCP sends it again.
+// Cut blocks all traffic. Data sent in the meantime is delivered after Heal, as with TCP
+// retransmission.
 func (p *Proxy) Cut() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.begin()
 }
 
-// DropReplies drops what the server sends. When an answer has been dropped it
-// calls dropped, each time, with a lock held under which the proxy cannot be
-// used.
+// DropReplies discards everything that the server sends and calls dropped for each discarded
+// response. dropped runs with the proxy's lock held and must not call the proxy.
 func (p *Proxy) DropReplies(dropped func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -72,7 +70,7 @@ func (p *Proxy) DropReplies(dropped func()) {
 	p.mute, p.dropped = true, dropped
 }
 
-// DropAnswers is DropReplies from the next answer on: what the server sends before passes.
+// DropAnswers is like DropReplies, but lets data through until the next response.
 func (p *Proxy) DropAnswers(dropped func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -80,7 +78,7 @@ func (p *Proxy) DropAnswers(dropped func()) {
 	p.mute, p.late, p.dropped = true, true, dropped
 }
 
-// begin takes the way out of service. The caller holds mu.
+// begin starts a fault. The caller must hold mu.
 func (p *Proxy) begin() {
 	if p.healed == nil {
 		p.healed = make(chan struct{})
@@ -88,8 +86,8 @@ func (p *Proxy) begin() {
 	p.mute, p.late, p.dropped = false, false, nil
 }
 
-// Heal makes the way work again. Connections of which something was dropped are
-// reset, since what comes next would make no sense.
+// Heal ends the current fault. Connections that lost data are reset, because the rest of their
+// stream would be corrupt.
 func (p *Proxy) Heal() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -104,7 +102,7 @@ func (p *Proxy) Heal() {
 	}
 }
 
-// Close ends all connections and waits until nothing of the proxy is left.
+// Close closes all connections and waits for the proxy's goroutines to exit.
 func (p *Proxy) Close() error {
 	err := p.listener.Close()
 	p.mu.Lock()
@@ -125,7 +123,7 @@ func (p *Proxy) Close() error {
 }
 
 func (p *Proxy) accept() {
-	// What a test looks for by labels is not the proxy.
+	// Clear the inherited profiler labels, which tests use to find leaked goroutines.
 	pprof.SetGoroutineLabels(context.Background())
 	for {
 		client, err := p.listener.Accept()
@@ -136,7 +134,7 @@ func (p *Proxy) accept() {
 	}
 }
 
-// serve carries one connection. While the way is cut it does not even begin.
+// serve forwards one connection. While the proxy is cut, it does not dial the server.
 func (p *Proxy) serve(client net.Conn) {
 	defer func() { _ = client.Close() }()
 	c := &proxied{client: client}
@@ -147,7 +145,7 @@ func (p *Proxy) serve(client net.Conn) {
 	if !p.pass(c, true) {
 		return
 	}
-	server, err := net.Dial("tcp", p.target) //nolint:noctx // It is loopback: a connection is accepted or refused at once.
+	server, err := net.Dial("tcp", p.target) //nolint:noctx // a loopback dial succeeds or fails immediately
 	if err != nil {
 		c.reset()
 		return
@@ -162,18 +160,18 @@ func (p *Proxy) serve(client net.Conn) {
 	ways.Wait()
 }
 
-// carry copies one direction until it ends, and then ends the other one too.
-func (p *Proxy) carry(c *proxied, to, from net.Conn, inspect func([]byte) int, there bool) {
+// carry copies data in one direction until that side closes, and then closes both sides.
+func (p *Proxy) carry(c *proxied, to, from net.Conn, inspect func([]byte) int, toServer bool) {
 	defer c.close()
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buffer)
 		if n > 0 {
 			answers := inspect(buffer[:n])
-			if p.drops(c, there, answers) {
+			if p.drops(c, toServer, answers) {
 				continue
 			}
-			if !p.pass(c, there) {
+			if !p.pass(c, toServer) {
 				return
 			}
 			if _, err := to.Write(buffer[:n]); err != nil {
@@ -189,11 +187,11 @@ func (p *Proxy) carry(c *proxied, to, from net.Conn, inspect func([]byte) int, t
 	}
 }
 
-// drops reports whether what the server has sent is to be dropped.
-func (p *Proxy) drops(c *proxied, there bool, answers int) bool {
+// drops reports whether a chunk should be discarded.
+func (p *Proxy) drops(c *proxied, toServer bool, answers int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if there || !p.mute && !c.lossy || p.late && answers == 0 && !c.lossy {
+	if toServer || !p.mute && !c.lossy || p.late && answers == 0 && !c.lossy {
 		return false
 	}
 	c.lossy = true
@@ -203,19 +201,19 @@ func (p *Proxy) drops(c *proxied, there bool, answers int) bool {
 	return true
 }
 
-// pass waits while the way is cut, and reports whether the connection goes on.
-// On the way there everything passes while only replies are dropped.
-func (p *Proxy) pass(c *proxied, there bool) bool {
+// pass blocks while the proxy is cut and reports whether the connection is still open. Requests are
+// not blocked while only replies are being dropped.
+func (p *Proxy) pass(c *proxied, toServer bool) bool {
 	for {
 		p.mu.Lock()
 		healed := p.healed
-		if p.mute && (there || p.late) {
+		if p.mute && (toServer || p.late) {
 			healed = nil
 		}
-		goesOn := !p.closed && p.pairs[c]
+		open := !p.closed && p.pairs[c]
 		p.mu.Unlock()
-		if !goesOn || healed == nil {
-			return goesOn
+		if !open || healed == nil {
+			return open
 		}
 		<-healed
 	}
@@ -244,7 +242,7 @@ func (p *Proxy) remove(c *proxied) {
 	delete(p.pairs, c)
 }
 
-// reset ends both ends at once, as if the machine between them had failed.
+// reset aborts both sides of the connection with a TCP reset.
 func (c *proxied) reset() {
 	for _, conn := range []net.Conn{c.client, c.server} {
 		if tcp, ok := conn.(*net.TCPConn); ok {

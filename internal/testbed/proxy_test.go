@@ -14,8 +14,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// echo is a server that says again each line that it has heard, and tells of it.
-func echo(t *testing.T) (address string, heard <-chan string) {
+// echo starts a server that echoes each line and also sends it to the returned channel.
+func echo(t *testing.T) (address string, received <-chan string) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -57,21 +57,21 @@ func dial(t *testing.T, p *testbed.Proxy) line {
 	return line{Conn: conn, input: bufio.NewReader(conn)}
 }
 
-func (l line) say(t *testing.T, text string) {
+func (l line) send(t *testing.T, text string) {
 	t.Helper()
 	_, err := io.WriteString(l, text+"\n")
 	require.NoError(t, err)
 }
 
-func (l line) hear(t *testing.T) string {
+func (l line) receive(t *testing.T) string {
 	t.Helper()
 	text, err := l.input.ReadString('\n')
 	require.NoError(t, err)
 	return text
 }
 
-// hearsNothing waits for a moment in which a line would have come.
-func (l line) hearsNothing(t *testing.T) {
+// expectNothing asserts that no line arrives within a short time.
+func (l line) expectNothing(t *testing.T) {
 	t.Helper()
 	require.NoError(t, l.SetReadDeadline(time.Now().Add(50*time.Millisecond)))
 	_, err := l.input.ReadString('\n')
@@ -81,39 +81,39 @@ func (l line) hearsNothing(t *testing.T) {
 
 func TestProxy(t *testing.T) {
 	t.Parallel()
-	server, heard := echo(t)
+	server, received := echo(t)
 	p, err := testbed.NewProxy(server, nil)
 	require.NoError(t, err)
 	a, b := dial(t, p), dial(t, p)
-	a.say(t, "1")
-	require.Equal(t, "1\n", a.hear(t))
-	require.Equal(t, "1", <-heard)
+	a.send(t, "1")
+	require.Equal(t, "1\n", a.receive(t))
+	require.Equal(t, "1", <-received)
 
 	p.Cut()
-	a.say(t, "2")
+	a.send(t, "2")
 	late := dial(t, p)
-	late.say(t, "late")
-	a.hearsNothing(t)
-	require.Empty(t, heard)
+	late.send(t, "late")
+	a.expectNothing(t)
+	require.Empty(t, received)
 	p.Heal()
-	require.Equal(t, "2\n", a.hear(t), "nothing of it was lost")
-	require.Equal(t, "late\n", late.hear(t))
-	require.ElementsMatch(t, []string{"2", "late"}, []string{<-heard, <-heard})
+	require.Equal(t, "2\n", a.receive(t), "no data should be lost")
+	require.Equal(t, "late\n", late.receive(t))
+	require.ElementsMatch(t, []string{"2", "late"}, []string{<-received, <-received})
 
 	dropped := make(chan struct{}, 10)
 	p.DropReplies(func() { dropped <- struct{}{} })
-	a.say(t, "3")
-	require.Equal(t, "3", <-heard)
+	a.send(t, "3")
+	require.Equal(t, "3", <-received)
 	<-dropped
-	a.hearsNothing(t)
+	a.expectNothing(t)
 	p.Heal()
 	_, err = a.input.ReadString('\n')
-	require.Error(t, err, "what comes next would make no sense")
-	b.say(t, "4")
-	require.Equal(t, "4\n", b.hear(t), "from the others nothing was kept")
+	require.Error(t, err, "a connection that lost data should be reset")
+	b.send(t, "4")
+	require.Equal(t, "4\n", b.receive(t), "other connections should be unaffected")
 
 	p.Cut()
-	b.say(t, "5")
+	b.send(t, "5")
 	require.NoError(t, p.Close())
 	_, err = b.input.ReadString('\n')
 	require.Error(t, err)
@@ -121,7 +121,7 @@ func TestProxy(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestProxyToNobody(t *testing.T) {
+func TestProxyToClosedPort(t *testing.T) {
 	t.Parallel()
 	p, err := testbed.NewProxy("127.0.0.1:1", nil)
 	require.NoError(t, err)

@@ -16,15 +16,16 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// Lacks says what a cluster of n nodes lacks to be whole in a mode, as its records have it;
-// nil is nothing. In a whole cluster a leader admits clients, all other nodes stream from it,
-// and its commits wait for as many of them as the mode says.
-func Lacks(r record.Cluster, n int, mode quorum.Mode) error {
-	leader, err := Admits(r)
+// CheckHealthy returns nil if the records describe a fully healthy cluster of n nodes in the given
+// mode, or else an error that says what is missing. In a healthy cluster the leader accepts
+// connections, all other nodes stream from it, and commits wait for as many standbys as the mode
+// requires.
+func CheckHealthy(r record.Cluster, n int, mode quorum.Mode) error {
+	leader, err := ServingLeader(r)
 	if err != nil {
 		return err
 	}
-	recorded, members, k := r.Quorum.Value, n-1, n/2 // k: the half of the members, rounded up
+	recorded, members, k := r.Quorum.Value, n-1, n/2 // k is half of the members, rounded up
 	switch mode {
 	case quorum.ModeSync:
 		members, k = min(members, 1), min(members, 1)
@@ -33,13 +34,13 @@ func Lacks(r record.Cluster, n int, mode quorum.Mode) error {
 	case quorum.ModeQuorum:
 	}
 	if recorded.Mode != mode || recorded.K != k || len(recorded.Members) != members {
-		return fmt.Errorf("the recorded quorum is %s, and %d of %d members in mode %s are waited for", recorded.Config, k, members, mode)
+		return fmt.Errorf("the recorded quorum is %s, want %d of %d members in mode %s", recorded.Config, k, members, mode)
 	}
 	for _, m := range recorded.Members {
-		said, _ := r.Member(m.Node)
-		// The leader's opinion, which is what a switchover goes by, is some moments old.
-		if sync := r.Status.Value.Nodes[m.Node].Sync; said.Incarnation != m.Incarnation || sync != string(mode) { // sync_state has the same words
-			return fmt.Errorf("%s does not say yet that %s streams from it and counts: %q; %s", leader, m.Node, sync, said.Why)
+		reported, _ := r.Member(m.Node)
+		// A switchover relies on the leader's published view, which lags slightly.
+		if sync := r.Status.Value.Nodes[m.Node].Sync; reported.Incarnation != m.Incarnation || sync != string(mode) { // sync_state uses the same names as the modes
+			return fmt.Errorf("%s does not yet report %s as a streaming quorum member: %q; %s", leader, m.Node, sync, reported.Why)
 		}
 	}
 	streaming := 0
@@ -53,30 +54,30 @@ func Lacks(r record.Cluster, n int, mode quorum.Mode) error {
 		}
 	}
 	if streaming != n-1 {
-		return fmt.Errorf("%d nodes stream from %s, and %d are waited for", streaming, leader, n-1)
+		return fmt.Errorf("%d nodes stream from %s, want %d", streaming, leader, n-1)
 	}
 	return nil
 }
 
-// Admits is the leader, if it admits clients. The error says why none does.
-func Admits(r record.Cluster) (leader string, err error) {
+// ServingLeader returns the leader if it accepts connections, or else an error with the reason.
+func ServingLeader(r record.Cluster) (leader string, err error) {
 	term, err := r.InOffice()
 	if err != nil {
 		return "", err
 	}
-	if said := r.Status.Value; said.Leader != term.Primary || said.Term != term.ID || said.Gate != "open" {
-		return "", fmt.Errorf("%s, the leader of term %d, does not admit clients yet: %s", term.Primary, term.ID, said.Gate)
+	if reported := r.Status.Value; reported.Leader != term.Primary || reported.Term != term.ID || reported.Gate != "open" {
+		return "", fmt.Errorf("%s, the leader of term %d, is not accepting connections yet: %s", term.Primary, term.ID, reported.Gate)
 	}
 	return term.Primary, nil
 }
 
-// Client is a client of the store, for observers. It is closed by Kill.
+// Client returns a shared store client for observing the cluster. Kill closes it.
 func (c *Cluster) Client(ctx context.Context) (dcs.Store, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.client == nil {
 		client, err := c.cfg.Store.Open(ctx)
-		if err != nil { // the client is no nil of its interface then
+		if err != nil { // do not keep the result: it may be a typed nil
 			return nil, err
 		}
 		c.client = client
@@ -84,7 +85,7 @@ func (c *Cluster) Client(ctx context.Context) (dcs.Store, error) {
 	return c.client, nil
 }
 
-// CloseClient ends what Client has begun, until it is called again.
+// CloseClient closes the shared store client. The next call to Client opens a new one.
 func (c *Cluster) CloseClient() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -96,10 +97,10 @@ func (c *Cluster) CloseClient() error {
 	return err
 }
 
-// Keys are those of the cluster's records.
+// Keys returns the store keys of the cluster's records.
 func (c *Cluster) Keys() record.Keys { return c.keys }
 
-// Records are what the store says of the cluster.
+// Records reads the cluster's records from the store.
 func (c *Cluster) Records(ctx context.Context) (record.Cluster, error) {
 	store, err := c.Client(ctx)
 	if err != nil {
@@ -110,8 +111,7 @@ func (c *Cluster) Records(ctx context.Context) (record.Cluster, error) {
 	return clusterstate.Read(ctx, store, c.keys)
 }
 
-// Launch starts every node and waits for a whole cluster, as AwaitReady does, or until an
-// agent ends by itself.
+// Launch starts every node and waits like AwaitReady. It fails early if an agent exits.
 func (c *Cluster) Launch(ctx context.Context, mode quorum.Mode) (record.Cluster, error) {
 	if err := c.Start(); err != nil {
 		return record.Cluster{}, err
@@ -119,35 +119,35 @@ func (c *Cluster) Launch(ctx context.Context, mode quorum.Mode) (record.Cluster,
 	return c.awaitReady(ctx, mode, func() error {
 		for _, name := range c.cfg.Names {
 			if !c.AgentRuns(name) {
-				return FinalError{fmt.Errorf("the agent of %s has ended: %s", name, c.LogTail(name))}
+				return FinalError{fmt.Errorf("the agent of %s exited: %s", name, c.LogTail(name))}
 			}
 		}
 		return nil
 	})
 }
 
-// AwaitReady waits until the cluster lacks nothing in a mode, as its records say (Lacks) and
-// as its servers say themselves, and returns those records. From then on clients can log in
-// (Target). The error says what was missing.
+// AwaitReady waits until both the records (see CheckHealthy) and the servers show a healthy cluster
+// in the given mode, and returns the records. Clients can then connect with Target. On timeout, the
+// error describes what was missing.
 func (c *Cluster) AwaitReady(ctx context.Context, mode quorum.Mode) (record.Cluster, error) {
 	return c.awaitReady(ctx, mode, func() error { return nil })
 }
 
-func (c *Cluster) awaitReady(ctx context.Context, mode quorum.Mode, worthwhile func() error) (r record.Cluster, err error) {
+func (c *Cluster) awaitReady(ctx context.Context, mode quorum.Mode, checkAgents func() error) (r record.Cluster, err error) {
 	target := c.Target()
-	target.ConnectTimeout = time.Second // on a loaded machine those of a restarted server all come at once
+	target.ConnectTimeout = time.Second // on a busy host, a restarted server gets many connections at once
 	looker, err := workload.NewLooker(target)
 	if err != nil {
 		return r, err
 	}
 	defer looker.Close()
-	err = Until(ctx, 50*time.Millisecond, "the cluster to be whole", func(ctx context.Context) error {
-		if err := worthwhile(); err != nil {
+	err = Until(ctx, 50*time.Millisecond, "the cluster to be healthy", func(ctx context.Context) error {
+		if err := checkAgents(); err != nil {
 			return err
 		}
 		var err error
 		if r, err = c.Records(ctx); err == nil {
-			err = Lacks(r, len(c.nodes), mode)
+			err = CheckHealthy(r, len(c.nodes), mode)
 		}
 		if err != nil {
 			return err
@@ -156,37 +156,36 @@ func (c *Cluster) awaitReady(ctx context.Context, mode quorum.Mode, worthwhile f
 		if err := c.createClientRole(ctx, leader); err != nil {
 			return err
 		}
-		primary, err := workload.Whole(looker.Look(ctx))
+		primary, err := workload.HealthyPrimary(looker.Look(ctx))
 		switch counted := map[bool]int{true: len(r.Quorum.Value.Members)}[mode != quorum.ModeAsync]; {
 		case err != nil:
 			return err
 		case primary.Node != leader:
-			return fmt.Errorf("%s leads, and %s takes writes", leader, primary.Node)
+			return fmt.Errorf("the leader is %s, but %s accepts writes", leader, primary.Node)
 		case primary.Counted != counted:
-			return fmt.Errorf("%s waits for some of %d standbys, not of %d", leader, primary.Counted, counted)
+			return fmt.Errorf("%s has %d synchronous standbys, want %d", leader, primary.Counted, counted)
 		}
 		return nil
 	})
 	return r, err
 }
 
-// AwaitLeader waits until another node than these leads and admits clients.
+// AwaitLeader waits until a node other than the given ones is the leader and accepts connections.
 func (c *Cluster) AwaitLeader(ctx context.Context, not ...string) (leader string, err error) {
 	err = Until(ctx, 20*time.Millisecond, "another primary", func(ctx context.Context) error {
 		r, err := c.Records(ctx)
 		if err == nil {
-			leader, err = Admits(r)
+			leader, err = ServingLeader(r)
 		}
 		if err == nil && slices.Contains(not, leader) {
-			err = fmt.Errorf("%s leads", leader)
+			err = fmt.Errorf("%s is the leader", leader)
 		}
 		return err
 	})
 	return leader, err
 }
 
-// createClientRole makes the role of Target on the primary, over the socket that only the
-// node's own user may use, unless it is there.
+// createClientRole creates the role used by Target on the primary, unless it exists.
 func (c *Cluster) createClientRole(ctx context.Context, primary string) error {
 	if c.role.Load() {
 		return nil
@@ -200,16 +199,16 @@ func (c *Cluster) createClientRole(ctx context.Context, primary string) error {
 	return err
 }
 
-// launchPatience is how long the cluster of a test may take to be whole on a busy machine.
-const launchPatience = 5 * time.Minute
+// launchTimeout limits the time for a test cluster to become healthy on a busy host.
+const launchTimeout = 5 * time.Minute
 
-// StartCluster starts a cluster in mode quorum for a test, waits until it is whole, and kills it
-// at cleanup. A test that has failed shows the ends of its logs. Of what cfg lacks, Binary is
-// built, Dir is made, and Store is an etcd.
+// StartCluster starts a cluster in quorum mode for a test, waits until it is healthy, and kills it
+// at cleanup. If the test fails, it prints the ends of the logs. By default it builds pghad,
+// creates a temporary directory and starts an etcd.
 func StartCluster(tb TB, cfg ClusterConfig) (c *Cluster, leader string) {
 	tb.Helper()
 	c = PrepareCluster(tb, cfg)
-	ctx, cancel := context.WithTimeout(tb.Context(), launchPatience)
+	ctx, cancel := context.WithTimeout(tb.Context(), launchTimeout)
 	defer cancel()
 	records, err := c.Launch(ctx, quorum.ModeQuorum)
 	if err != nil {
@@ -218,7 +217,7 @@ func StartCluster(tb TB, cfg ClusterConfig) (c *Cluster, leader string) {
 	return c, records.Leader.Holder
 }
 
-// PrepareCluster is StartCluster for a test that starts the nodes itself.
+// PrepareCluster is like StartCluster, but does not start the nodes.
 func PrepareCluster(tb TB, cfg ClusterConfig) (c *Cluster) {
 	tb.Helper()
 	if cfg.BinDir == "" {

@@ -9,8 +9,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// wholeRecords are those of a cluster of the nodes a, b and c that lacks nothing.
-func wholeRecords() record.Cluster {
+// healthyRecords returns the records of a healthy cluster with nodes a, b and c.
+func healthyRecords() record.Cluster {
 	a, b, c := quorum.Member{Node: "a", Incarnation: "1"}, quorum.Member{Node: "b", Incarnation: "2"}, quorum.Member{Node: "c", Incarnation: "3"}
 	r := record.Cluster{Leader: record.Lock{Holder: "a", Created: 1}}
 	r.Quorum.Value.Config = quorum.Config{Mode: quorum.ModeQuorum, Primary: a, Members: []quorum.Member{b, c}, K: 1}
@@ -23,39 +23,39 @@ func wholeRecords() record.Cluster {
 	return r
 }
 
-func TestLacks(t *testing.T) {
+func TestCheckHealthy(t *testing.T) {
 	t.Parallel()
-	require.NoError(t, Lacks(wholeRecords(), 3, quorum.ModeQuorum))
+	require.NoError(t, CheckHealthy(healthyRecords(), 3, quorum.ModeQuorum))
 	tests := map[string]func(*record.Cluster){
-		"no node holds the leader lock":        func(r *record.Cluster) { r.Leader = record.Lock{} },
-		"does not admit clients yet: it waits": func(r *record.Cluster) { r.Status.Value.Gate = "it waits" },
-		"does not admit clients yet: open":     func(r *record.Cluster) { r.Status.Value.Term = 0 }, // said of an earlier term
-		"the recorded quorum is":               func(r *record.Cluster) { r.Quorum.Value.Members = r.Quorum.Value.Members[:1] },
-		"a does not say yet that b streams":    func(r *record.Cluster) { r.Status.Value.Nodes["b"] = record.NodeStatus{} },
-		"a does not say yet that c streams":    func(r *record.Cluster) { r.Members[2].Value.Incarnation = "4" },
+		"no node holds the leader lock":           func(r *record.Cluster) { r.Leader = record.Lock{} },
+		"not accepting connections yet: it waits": func(r *record.Cluster) { r.Status.Value.Gate = "it waits" },
+		"not accepting connections yet: open":     func(r *record.Cluster) { r.Status.Value.Term = 0 }, // status from an earlier term
+		"the recorded quorum is":                  func(r *record.Cluster) { r.Quorum.Value.Members = r.Quorum.Value.Members[:1] },
+		"a does not yet report b":                 func(r *record.Cluster) { r.Status.Value.Nodes["b"] = record.NodeStatus{} },
+		"a does not yet report c":                 func(r *record.Cluster) { r.Members[2].Value.Incarnation = "4" },
 		"node c is standby, stopped; it rewinds": func(r *record.Cluster) {
 			r.Members[2].Value = record.Member{Incarnation: "3", Role: "standby", State: "stopped", Why: "it rewinds"}
 		},
 	}
-	for want, spoil := range tests {
-		r := wholeRecords()
-		spoil(&r)
-		require.ErrorContains(t, Lacks(r, 3, quorum.ModeQuorum), want)
+	for want, corrupt := range tests {
+		r := healthyRecords()
+		corrupt(&r)
+		require.ErrorContains(t, CheckHealthy(r, 3, quorum.ModeQuorum), want)
 	}
-	require.ErrorContains(t, Lacks(wholeRecords(), 4, quorum.ModeQuorum), "the recorded quorum is")
-	require.ErrorContains(t, Lacks(wholeRecords(), 3, quorum.ModeAsync), "0 of 2 members in mode async")
+	require.ErrorContains(t, CheckHealthy(healthyRecords(), 4, quorum.ModeQuorum), "the recorded quorum is")
+	require.ErrorContains(t, CheckHealthy(healthyRecords(), 3, quorum.ModeAsync), "0 of 2 members in mode async")
 }
 
 func TestModes(t *testing.T) {
 	t.Parallel()
-	async := wholeRecords()
+	async := healthyRecords()
 	async.Quorum.Value.Mode, async.Quorum.Value.K = quorum.ModeAsync, 0
 	async.Status.Value.Nodes = map[string]record.NodeStatus{"b": {Sync: "async"}, "c": {Sync: "async"}}
-	require.NoError(t, Lacks(async, 3, quorum.ModeAsync))
-	one := wholeRecords()
+	require.NoError(t, CheckHealthy(async, 3, quorum.ModeAsync))
+	one := healthyRecords()
 	one.Quorum.Value.Mode, one.Quorum.Value.Members = quorum.ModeSync, one.Quorum.Value.Members[:1]
 	one.Status.Value.Nodes = map[string]record.NodeStatus{"b": {Sync: "sync"}, "c": {Sync: "async"}}
-	require.NoError(t, Lacks(one, 3, quorum.ModeSync))
+	require.NoError(t, CheckHealthy(one, 3, quorum.ModeSync))
 	one.Members[2].Value.State = "starting"
-	require.ErrorContains(t, Lacks(one, 3, quorum.ModeSync), "node c is", "the other one is there all the same")
+	require.ErrorContains(t, CheckHealthy(one, 3, quorum.ModeSync), "node c is", "a replica outside the quorum must stream too")
 }

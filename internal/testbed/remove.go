@@ -10,9 +10,9 @@ import (
 	"strings"
 )
 
-// RemoveAll removes dir as os.RemoveAll does, with the shared memory that servers which
-// were killed in it have left: there may be 4,096 such segments on a machine, and then no
-// server starts any more. No process may work in dir.
+// RemoveAll is like os.RemoveAll, but also removes the shared memory left behind by servers that
+// were killed in dir. A machine typically allows 4,096 segments, and no server can start once they
+// are used up. No process may be using dir.
 func RemoveAll(dir string) error {
 	err := filepath.WalkDir(dir, func(path string, found fs.DirEntry, err error) error {
 		switch {
@@ -23,7 +23,7 @@ func RemoveAll(dir string) error {
 		case !found.IsDir():
 			return nil
 		}
-		text, err := os.ReadFile(filepath.Join(path, "postmaster.pid")) //nolint:gosec // a directory of the caller's
+		text, err := os.ReadFile(filepath.Join(path, "postmaster.pid")) //nolint:gosec // the caller's directory
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
@@ -38,8 +38,8 @@ func RemoveAll(dir string) error {
 	return errors.Join(err, os.RemoveAll(dir))
 }
 
-// segment is the identifier of a server's shared memory, by its lock file: the second
-// number of the seventh line.
+// segment returns the shared memory ID from the contents of postmaster.pid: the second number on
+// the seventh line.
 func segment(lock string) (int, bool) {
 	lines := strings.Split(lock, "\n")
 	if len(lines) < 7 {

@@ -10,20 +10,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// How PostgreSQL lays out what it keeps in shared memory from one start to the next, with
-// which it removes what a server that was killed has left (pg_shmem.h, dsm.c; 64 bits).
+// Layout of the shared memory structures that PostgreSQL uses to clean up after a killed server, on
+// 64-bit platforms. See pg_shmem.h and dsm.c.
 const (
-	ownerSize      = 56         // the segment that says who owns the data directory
-	ownerControl   = 24         // in that: the number of the list below
-	controlMagic   = 0x9a503d32 // the list of dynamic segments begins so
+	ownerSize      = 56         // size of PGShmemHeader, the data directory interlock segment
+	ownerControl   = 24         // offset of the DSM control segment's handle in that header
+	controlMagic   = 0x9a503d32 // magic number of the DSM control segment
 	controlCount   = 4
 	controlItems   = 16
-	controlItem    = 40 // each of which begins with the segment's number
+	controlItem    = 40 // size of an item, which starts with a segment handle
 	dynamicSegment = "/dev/shm/PostgreSQL.%d"
 )
 
-// removeSegment removes a server's shared memory by the identifier of its first segment,
-// unless that has gone, or is another one's by now.
+// removeSegment removes a server's shared memory, given the ID of its System V segment. It does
+// nothing if the segment no longer exists or now belongs to another process.
 func removeSegment(id int) error {
 	var now unix.SysvShmDesc
 	_, err := unix.SysvShmCtl(id, unix.IPC_STAT, &now)
@@ -43,12 +43,12 @@ func removeSegment(id int) error {
 	return errors.Join(err, removed)
 }
 
-// removeDynamic removes the segments in a list, and the list.
+// removeDynamic removes a DSM control segment and all the segments that it lists.
 func removeDynamic(control uint32) error {
 	path := fmt.Sprintf(dynamicSegment, control)
-	list, err := os.ReadFile(path) //nolint:gosec // a number in a fixed place
+	list, err := os.ReadFile(path) //nolint:gosec // a fixed path with a numeric suffix
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // the server keeps them elsewhere
+		return nil // the server uses another DSM implementation
 	}
 	if err != nil {
 		return err

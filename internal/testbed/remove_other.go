@@ -2,5 +2,5 @@
 
 package testbed
 
-// removeSegment leaves shared memory to the system.
+// removeSegment does nothing on this platform.
 func removeSegment(int) error { return nil }

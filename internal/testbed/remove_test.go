@@ -12,7 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Nothing is left of a server that was killed: neither its data nor its shared memory.
+// TestRemoveAll verifies that RemoveAll deletes both the data and the shared memory of a killed
+// server.
 func TestRemoveAll(t *testing.T) {
 	s := StartPostgres(t, nil)
 	lock, err := os.ReadFile(filepath.Join(s.path("data"), "postmaster.pid"))
@@ -35,7 +36,7 @@ func TestRemoveAll(t *testing.T) {
 	}
 	require.True(t, held(), "segment %d", id)
 	require.NoError(t, s.Kill())
-	require.True(t, held(), "a server that is killed leaves it")
+	require.True(t, held(), "a killed server should leave its segment behind")
 	require.NoError(t, RemoveAll(s.path("data")))
 	require.False(t, held())
 	for _, path := range dynamic {

@@ -11,25 +11,26 @@ import (
 	"time"
 )
 
-// serverPatience bounds how long one start or stop of a server may take.
-const serverPatience = 3 * time.Minute
+// serverTimeout limits the time to start or stop a server.
+const serverTimeout = 3 * time.Minute
 
-// ServerConfig says what a Server is.
+// ServerConfig configures a Server.
 type ServerConfig struct {
-	Name string // for people
-	Log  string // file of what it writes
-	Data string // directory of what it stores; for CopyData and ReplaceData
-	Host *Host  // where it runs; nil: loopback
-	// Command makes the command of one start.
+	Name string // used in messages
+	Log  string // log file
+	Data string // data directory, for CopyData and ReplaceData
+	Host *Host  // nil means loopback
+	// Command returns the command to run for each start.
 	Command func() (*exec.Cmd, error)
-	// Serves asks the server once, and says why it does not serve.
+	// Serves checks once whether the server is ready.
 	Serves func(ctx context.Context) error
-	// Leads asks a server whether it leads the others; nil: it is alone.
+	// Leads reports whether the server is the leader of its cluster. It is nil for a standalone
+	// server.
 	Leads func(ctx context.Context) (bool, error)
 }
 
-// Server is a server program of any kind. Its address and its data survive Stop, Kill and
-// Restart. Its methods may be called from several goroutines at once.
+// Server manages an arbitrary server process. Its address and data survive Stop, Kill and Restart.
+// A Server is safe for concurrent use.
 type Server struct {
 	cfg ServerConfig
 
@@ -40,7 +41,8 @@ type Server struct {
 // NewServer prepares a server without starting it.
 func NewServer(cfg ServerConfig) *Server { return &Server{cfg: cfg} }
 
-// Start starts the server and waits until it serves. It does nothing when the server runs.
+// Start starts the server and waits until it is ready. It does nothing if the server is already
+// running.
 func (s *Server) Start(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,16 +70,16 @@ func (s *Server) Start(ctx context.Context) error {
 	return nil
 }
 
-// Stop ends the server in order. It does nothing when the server does not run.
+// Stop shuts the server down gracefully. It does nothing if the server is not running.
 func (s *Server) Stop() error {
 	return s.end(func(p *process) error {
-		ctx, cancel := context.WithTimeout(context.Background(), serverPatience)
+		ctx, cancel := context.WithTimeout(context.Background(), serverTimeout)
 		defer cancel()
 		return p.stop(ctx)
 	})
 }
 
-// Kill ends the server as a crash does. It does nothing when the server does not run.
+// Kill kills the server with SIGKILL. It does nothing if the server is not running.
 func (s *Server) Kill() error { return s.end((*process).kill) }
 
 // Restart stops the server and starts it with the same address and data.
@@ -88,16 +90,16 @@ func (s *Server) Restart(ctx context.Context) error {
 	return s.Start(ctx)
 }
 
-// Pause stops the server with all its connections open, as a frozen machine would be. It
-// returns when every thread stands still.
+// Pause suspends the server with its connections open, like a frozen host. It returns when every
+// thread has stopped.
 func (s *Server) Pause() error { return s.running((*process).pause) }
 
-// Resume ends a Pause.
+// Resume resumes the server after Pause.
 func (s *Server) Resume() error {
 	return s.running(func(p *process) error { return p.signal(syscall.SIGCONT) })
 }
 
-// AwaitServing waits until a server that runs serves, which after Resume takes it a moment.
+// AwaitServing waits until a running server is ready, for example after Resume.
 func (s *Server) AwaitServing(ctx context.Context) error {
 	var running *process
 	if err := s.running(func(p *process) error { running = p; return nil }); err != nil {
@@ -106,13 +108,13 @@ func (s *Server) AwaitServing(ctx context.Context) error {
 	return s.awaitServing(ctx, running)
 }
 
-// LogFile is where the server writes.
+// LogFile returns the path of the server's log.
 func (s *Server) LogFile() string { return s.cfg.Log }
 
-// LogTail returns the last lines of what the server has written.
+// LogTail returns the last lines of the server's log.
 func (s *Server) LogTail() string { return Tail(s.cfg.Log) }
 
-// Leads asks the server whether it leads. One that is alone does.
+// Leads reports whether the server is the leader of its cluster. A standalone server always is.
 func (s *Server) Leads(ctx context.Context) (bool, error) {
 	if s.cfg.Leads == nil {
 		return true, nil
@@ -120,14 +122,14 @@ func (s *Server) Leads(ctx context.Context) (bool, error) {
 	return s.cfg.Leads(ctx)
 }
 
-// CopyData copies what a server that does not run has stored, sessions included, to a
-// directory that must not exist.
+// CopyData copies the data of a stopped server, including its sessions, to a directory that must
+// not exist.
 func (s *Server) CopyData(to string) error {
 	return s.stopped(func() error { return os.CopyFS(to, os.DirFS(s.cfg.Data)) })
 }
 
-// ReplaceData puts such a copy in the place of the data of a server that does not run, or
-// nothing if from is empty.
+// ReplaceData replaces the data of a stopped server with a copy made by CopyData. If from is empty,
+// it only deletes the data.
 func (s *Server) ReplaceData(from string) error {
 	return s.stopped(func() error {
 		err := os.RemoveAll(s.cfg.Data)
@@ -138,15 +140,15 @@ func (s *Server) ReplaceData(from string) error {
 	})
 }
 
-// server makes this type and those that embed it members of a group.
+// server allows Server and the types that embed it to be members of a group.
 func (s *Server) server() *Server { return s }
 
-// stopped does something to the data of a server that does not run.
+// stopped calls do with the lock held. It fails if the server is running.
 func (s *Server) stopped(do func() error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.process != nil {
-		return fmt.Errorf("%s runs; stop it first", s.cfg.Name)
+		return fmt.Errorf("%s is running; stop it first", s.cfg.Name)
 	}
 	if err := do(); err != nil {
 		return fmt.Errorf("data of %s: %w", s.cfg.Name, err)
@@ -154,12 +156,12 @@ func (s *Server) stopped(do func() error) error {
 	return nil
 }
 
-// running does something to a server that runs.
+// running calls do with the lock held. It fails if the server is not running.
 func (s *Server) running(do func(*process) error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.process == nil {
-		return fmt.Errorf("%s does not run; start it first", s.cfg.Name)
+		return fmt.Errorf("%s is not running; start it first", s.cfg.Name)
 	}
 	return do(s.process)
 }
@@ -170,61 +172,61 @@ func (s *Server) end(how func(*process) error) error {
 	if s.process == nil {
 		return nil
 	}
-	// A frozen server would not see the request to end.
+	// Resume first, because a suspended server would not handle SIGTERM.
 	err := errors.Join(s.process.signal(syscall.SIGCONT), how(s.process))
 	s.process = nil
 	return err
 }
 
-// awaitServing returns once the server says that it serves, or why it will not.
+// awaitServing waits until the server is ready. It fails early if the process exits.
 func (s *Server) awaitServing(ctx context.Context, p *process) error {
-	ctx, cancel := context.WithTimeout(ctx, serverPatience)
+	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
 	defer cancel()
-	err := Until(ctx, 20*time.Millisecond, s.cfg.Name+" to serve", func(ctx context.Context) error {
+	err := Until(ctx, 20*time.Millisecond, s.cfg.Name+" to be ready", func(ctx context.Context) error {
 		select {
 		case <-p.done:
-			return FinalError{fmt.Errorf("%s ended while it started: %w", s.cfg.Name, p.err)}
+			return FinalError{fmt.Errorf("%s exited during startup: %w", s.cfg.Name, p.err)}
 		default:
 		}
-		ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // a server that starts may drop the question
+		ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // a starting server may never answer this request
 		defer cancel()
 		return s.cfg.Serves(ctx)
 	})
 	if err != nil {
-		return fmt.Errorf("%w; its log ends:\n%s", err, s.LogTail())
+		return fmt.Errorf("%w; end of log:\n%s", err, s.LogTail())
 	}
 	return nil
 }
 
-// group is several servers to which the same is done at the same time.
+// group is a set of servers that are operated on concurrently.
 type group[S interface{ server() *Server }] struct{ members []S }
 
-// Members are the servers.
+// Members returns the servers.
 func (g group[S]) Members() []S { return g.members }
 
-// Start starts all members that do not run and waits until each serves.
+// Start starts all stopped members and waits until they are ready.
 func (g group[S]) Start(ctx context.Context) error {
 	return g.Each(func(s *Server) error { return s.Start(ctx) })
 }
 
-// Stop ends all members in order.
+// Stop shuts down all members gracefully.
 func (g group[S]) Stop() error { return g.Each((*Server).Stop) }
 
-// Kill ends all members as a crash does, also those that stand still.
+// Kill kills all members, including suspended ones.
 func (g group[S]) Kill() error { return g.Each((*Server).Kill) }
 
-// Pause stops all members that run with all their connections open.
+// Pause suspends all running members with their connections open.
 func (g group[S]) Pause() error { return g.Each((*Server).Pause) }
 
-// Resume ends a Pause.
+// Resume resumes all members after Pause.
 func (g group[S]) Resume() error { return g.Each((*Server).Resume) }
 
-// AwaitServing waits until all members, which run, serve.
+// AwaitServing waits until all members are ready. They must be running.
 func (g group[S]) AwaitServing(ctx context.Context) error {
 	return g.Each(func(s *Server) error { return s.AwaitServing(ctx) })
 }
 
-// Each does something to all members.
+// Each calls do for all members concurrently and joins the errors.
 func (g group[S]) Each(do func(*Server) error) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(g.members))
@@ -235,13 +237,13 @@ func (g group[S]) Each(do func(*Server) error) error {
 	return errors.Join(errs...)
 }
 
-// Leader is the member that says that it leads, and the others. It waits until there is one.
+// Leader waits until a member reports that it is the leader. It returns that member and the others.
 func (g group[S]) Leader(ctx context.Context) (leader S, others []S, err error) {
-	err = Until(ctx, 20*time.Millisecond, "a server of the store to lead", func(ctx context.Context) error {
+	err = Until(ctx, 20*time.Millisecond, "the store to elect a leader", func(ctx context.Context) error {
 		var found bool
 		others = nil
 		for _, s := range g.members {
-			asked, cancel := context.WithTimeout(ctx, time.Second) // a frozen member does not answer
+			asked, cancel := context.WithTimeout(ctx, time.Second) // a suspended member does not respond
 			leads, err := s.server().Leads(asked)
 			cancel()
 			if err == nil && leads {
@@ -251,14 +253,15 @@ func (g group[S]) Leader(ctx context.Context) (leader S, others []S, err error) 
 			}
 		}
 		if !found {
-			return errors.New("no member leads")
+			return errors.New("no member is the leader")
 		}
 		return nil
 	})
 	return leader, others, err
 }
 
-// startFor starts what a test has prepared, unless that went wrong, and kills it at cleanup.
+// startFor starts prepared servers for a test and kills them at cleanup. It fails the test if err,
+// the result of preparing them, is not nil.
 func startFor(tb TB, what string, servers interface {
 	Start(ctx context.Context) error
 	Kill() error

@@ -5,13 +5,12 @@ import (
 	"os"
 )
 
-// notTestedVariable names a file that takes a line for each test that was skipped
-// because something is missing. scripts/test prints it at the end: a skip is silent in
-// the output of go test, and a run with skips looks like a complete one.
+// notTestedVariable is the environment variable that names a file listing the tests skipped for a
+// missing dependency. scripts/test prints the file at the end, because go test does not show skips
+// and such a run would look complete.
 const notTestedVariable = "PGHAD_NOT_TESTED"
 
-// Skipf skips a test for which something is missing, and has the summary of scripts/test
-// say so.
+// Skipf skips a test because a dependency is missing, and adds it to the summary of scripts/test.
 func Skipf(tb TB, format string, args ...any) {
 	tb.Helper()
 	message := fmt.Sprintf(format, args...)
@@ -21,19 +20,20 @@ func Skipf(tb TB, format string, args ...any) {
 			name = named.Name()
 		}
 		if err := appendLine(path, name+": "+message); err != nil {
-			tb.Errorf("note that %s is skipped: %v", name, err)
+			tb.Errorf("could not record that %s was skipped: %v", name, err)
 		}
 	}
 	tb.Skipf("NOT TESTED: %s", message)
 }
 
-// appendLine adds a line in one write, so that those of several processes do not mix.
+// appendLine appends a line in a single write, so that lines from concurrent processes do not
+// interleave.
 func appendLine(path, line string) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644) //nolint:gosec // for people
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644) //nolint:gosec // not secret
 	if err != nil {
 		return err
 	}
-	defer f.Close() //nolint:errcheck // a note for people
+	defer f.Close() //nolint:errcheck // best effort
 	_, err = f.WriteString(line + "\n")
 	return err
 }

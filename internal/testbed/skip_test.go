@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// skipped is a test that is skipped.
+// skipped is a fake TB that records the format of its last message.
 type skipped struct {
 	TB
 	said string
@@ -19,7 +19,7 @@ func (s *skipped) Name() string              { return "TestOfADisk" }
 func (s *skipped) Skipf(f string, _ ...any)  { s.said = f }
 func (s *skipped) Errorf(f string, _ ...any) { s.said = f }
 
-// A test that is skipped is noted for the summary.
+// TestSkipf verifies that a skipped test is recorded for the summary.
 func TestSkipf(t *testing.T) {
 	list := filepath.Join(t.TempDir(), "list")
 	t.Setenv(notTestedVariable, list)

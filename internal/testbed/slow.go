@@ -7,66 +7,68 @@ import (
 	"time"
 )
 
-// lag is how much later than usual something arrives.
+// lag is an added packet delay.
 type lag struct {
 	by, jitter time.Duration
-	ports      []int // as Cut.Ports
+	ports      []int // see Cut.Ports
 }
 
-// slowness is what one call of Slow has made: on which host's cable which ways are slow.
-type slowness struct {
+// delayRule is an active delay created by Slow. It lists the affected routes by the host whose link
+// applies the delay.
+type delayRule struct {
 	lag
 
-	ways map[*Host][]way
+	routes map[*Host][]route
 }
 
-// way is a direction between two places.
-type way struct{ from, to place }
+// route is one direction between two places.
+type route struct{ from, to place }
 
-// Slow lets packets arrive later, by that much and up to jitter more: those that the cuts
-// would drop, with Cut.OneWay in one direction only. A connection keeps its order. heal ends
-// it as that of Cut does; what is under way then is lost, and sent again by who has sent it.
+// Slow delays the packets that the given cuts would drop, by a fixed time plus a random jitter.
+// With Cut.OneWay, only one direction is delayed. Packets of a connection stay in order. heal works
+// as for Cut; packets in flight at that moment are lost and retransmitted by their sender.
 //
-// Until then this process carries all that the hosts send and get, those of From rather than
-// those of To. It needs the device /dev/net/tun.
+// Until then, this process forwards all traffic of the affected hosts, preferring those in From.
+// This requires /dev/net/tun.
 func (n *Net) Slow(ctx context.Context, by, jitter time.Duration, cuts ...Cut) (heal func() error, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.closed {
 		return nil, fmt.Errorf("slow links: %w", errNetClosed)
 	}
-	var added []*slowness
+	var added []*delayRule
 	for _, c := range cuts {
 		if c.Reset {
-			return nil, errors.New("slow links: what is reset does not arrive later")
+			return nil, errors.New("slow links: Cut.Reset is not supported")
 		}
 		from, to, err := n.ends(c.From, c.To)
 		if err != nil {
 			return nil, fmt.Errorf("slow links: %w", err)
 		}
-		added = append(added, &slowness{lag: lag{by: by, jitter: jitter, ports: c.Ports}, ways: ways(from, to, c.OneWay)})
+		added = append(added, &delayRule{lag: lag{by: by, jitter: jitter, ports: c.Ports}, routes: routes(from, to, c.OneWay)})
 	}
 	n.slow = append(n.slow, added...)
 	if err := n.rewire(ctx); err != nil {
-		err = errors.Join(err, n.hasten(added))
-		n.slow = without(n.slow, added) // no test will heal them
+		err = errors.Join(err, n.removeDelays(added))
+		n.slow = without(n.slow, added) // the caller gets no heal function
 		return nil, fmt.Errorf("slow links: %w", err)
 	}
 	return func() error {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		if err := n.hasten(added); err != nil {
+		if err := n.removeDelays(added); err != nil {
 			return fmt.Errorf("heal slow links: %w", err)
 		}
 		return nil
 	}, nil
 }
 
-// ways are those between two groups, each once, by the host on whose cable it is slow: one
-// of the first group, for it is mostly the smaller one, unless that is this process.
-func ways(from, to []place, oneWay bool) map[*Host][]way {
-	found, seen := map[*Host][]way{}, map[way]bool{}
-	add := func(at *Host, w way) {
+// routes returns the distinct routes between two groups, keyed by the host whose link applies the
+// delay. That is the host in the first group, which is usually smaller, unless that place is this
+// process.
+func routes(from, to []place, oneWay bool) map[*Host][]route {
+	found, seen := map[*Host][]route{}, map[route]bool{}
+	add := func(at *Host, w route) {
 		if !seen[w] {
 			found[at], seen[w] = append(found[at], w), true
 		}
@@ -80,39 +82,39 @@ func ways(from, to []place, oneWay bool) map[*Host][]way {
 			if at == nil {
 				at = other.host
 			}
-			add(at, way{one, other})
+			add(at, route{one, other})
 			if !oneWay {
-				add(at, way{other, one})
+				add(at, route{other, one})
 			}
 		}
 	}
 	return found
 }
 
-// hasten ends slownesses. It needs the lock.
-func (n *Net) hasten(ended []*slowness) error {
+// removeDelays deactivates delay rules. The caller must hold mu.
+func (n *Net) removeDelays(ended []*delayRule) error {
 	before := len(n.slow)
 	n.slow = without(n.slow, ended)
 	if len(n.slow) == before {
-		return nil // it has been, or the network is closed
+		return nil // already removed, or the network is closed
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), netPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), netTimeout)
 	defer cancel()
 	err := n.rewire(ctx)
 	if err != nil {
-		n.slow = append(n.slow, ended...) // some may be in force: it can be tried again
+		n.slow = append(n.slow, ended...) // some may still be active; allow a retry
 	}
 	return err
 }
 
-// rewire gives each host whose traffic is slow a wire in its cable, and takes out those that
-// are not needed. It needs the lock.
+// rewire inserts a wire into the link of each host that has delays, and removes wires that are no
+// longer needed. The caller must hold mu.
 func (n *Net) rewire(ctx context.Context) error {
 	var errs []error
 	for _, h := range n.hosts {
 		lags := map[[2][4]byte][]lag{}
 		for _, s := range n.slow {
-			for _, w := range s.ways[h] {
+			for _, w := range s.routes[h] {
 				key := [2][4]byte{w.from.addr.As4(), w.to.addr.As4()}
 				lags[key] = append(lags[key], s.lag)
 			}
@@ -129,8 +131,8 @@ func (n *Net) rewire(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// insertWire leads the host's cable to a bridge of its own, and from there by a wire to that
-// of the network.
+// insertWire moves the host's link to a private bridge and connects that bridge to the network's
+// bridge through a wire.
 func (h *Host) insertWire(ctx context.Context, lags map[[2][4]byte][]lag) error {
 	near, far, aside := h.link+"n", h.link+"f", h.link+"b"
 	w, err := openWire(near, far)
@@ -152,9 +154,9 @@ func (h *Host) insertWire(ctx context.Context, lags map[[2][4]byte][]lag) error 
 	return nil
 }
 
-// removeWire connects the host's cable with the network's bridge again. The devices are
-// deleted by their names: one that is only closed lives on in a child that was forked before
-// and has not become its program yet.
+// removeWire reconnects the host's link to the network's bridge. It deletes the devices by name,
+// because closing them is not enough while a forked child that has not yet called exec holds their
+// descriptors.
 func (h *Host) removeWire(ctx context.Context) error {
 	err := ip(ctx, nil,
 		"link set "+h.link+" master "+h.net.bridge(),

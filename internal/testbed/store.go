@@ -12,20 +12,20 @@ import (
 	"github.com/pghad/pghad/dcs/zk"
 )
 
-// Kinds of stores, as dcs.type in a configuration file has them.
+// Store kinds, as used for dcs.type in a configuration file.
 const (
 	StoreEtcd      = "etcd"
 	StoreZooKeeper = "zookeeper"
-	StoreEmbedded  = "embedded" // each node of the cluster has a member
+	StoreEmbedded  = "embedded" // each node runs an etcd member
 
-	// Those that keep a cluster in one object, on one server: see scripts/object-stores.
+	// These stores keep each cluster in a single object on one server. See scripts/object-stores.
 	StoreKubernetes = "kubernetes"
 	StoreConsul     = "consul"
 	StoreS3         = "s3"
 	StoreDynamoDB   = "dynamodb"
 )
 
-// StoreKinds are all of them.
+// StoreKinds returns all store kinds.
 func StoreKinds() []string {
 	return []string{StoreEmbedded, StoreEtcd, StoreZooKeeper, StoreKubernetes, StoreConsul, StoreS3, StoreDynamoDB}
 }
@@ -33,27 +33,28 @@ func StoreKinds() []string {
 // StoreConfig configures a Store.
 type StoreConfig struct {
 	Kind     string   // default: StoreEtcd
-	Servers  int      // default: 1; there are none of StoreEmbedded, and more only of StoreEtcd and StoreZooKeeper
-	Dir      string   // where its files go; it is made if it is not there
-	Settings []string // arguments of etcd, or lines of zoo.cfg, which override those of the test bed
-	Net      *Net     // gives each server a host of its own; nil: loopback
+	Servers  int      // default: 1; only etcd and ZooKeeper support more; ignored for StoreEmbedded
+	Dir      string   // created if necessary
+	Settings []string // etcd arguments or zoo.cfg lines that override the defaults
+	Net      *Net     // gives each server its own host; nil means loopback
 }
 
-// Store is the store of a cluster, of any kind, with the servers that it consists of.
+// Store is a store of any kind, together with its servers.
 type Store struct {
-	group[*Server] // none of StoreEmbedded
+	group[*Server] // empty for StoreEmbedded
 
 	Kind      string
-	Endpoints []string    // where clients connect; those of StoreEmbedded are known once there is a Cluster
-	Hosts     []string    // names of the servers' hosts on a Net
-	TLS       *tls.Config // of clients; nil: none
+	Endpoints []string    // client endpoints; NewCluster sets them for StoreEmbedded
+	Hosts     []string    // the servers' host names on a Net
+	TLS       *tls.Config // client TLS configuration, or nil
 
-	Username, Password string // by which Open logs in
+	Username, Password string // credentials for Open
 
-	object *objectServer // nil: it is a store of another kind
+	object *objectServer // nil unless this is a single-object store
 }
 
-// NewStore prepares a store without starting it. It says when its program is not installed.
+// NewStore prepares a store without starting it. It returns an error if the server program is not
+// installed.
 func NewStore(cfg StoreConfig) (*Store, error) {
 	s := &Store{Kind: cfg.Kind}
 	if s.Kind == StoreEmbedded {
@@ -89,7 +90,7 @@ func NewStore(cfg StoreConfig) (*Store, error) {
 		}
 		s.object, s.Endpoints, s.members = object, []string{object.endpoint}, []*Server{server}
 	default:
-		return nil, fmt.Errorf("there is no store %q; use one of %q", s.Kind, StoreKinds())
+		return nil, fmt.Errorf("unknown store %q; use one of %q", s.Kind, StoreKinds())
 	}
 	for i := range s.members {
 		s.Hosts = append(s.Hosts, fmt.Sprintf("%s%d", s.Kind, i+1))
@@ -97,13 +98,13 @@ func NewStore(cfg StoreConfig) (*Store, error) {
 	return s, nil
 }
 
-// StoreOf is a store that consists of given servers.
+// StoreOf returns a Store that consists of existing servers.
 func StoreOf(kind string, endpoints []string, servers ...*Server) *Store {
 	return &Store{group: group[*Server]{servers}, Kind: kind, Endpoints: endpoints}
 }
 
-// StartStore starts a store for a test and stops it at cleanup. The test is skipped, or
-// fails with CI=true, when its program is not installed.
+// StartStore starts a store for a test and stops it at cleanup. If the server program is not
+// installed, it skips the test, or fails it if CI=true.
 func StartStore(tb TB, cfg StoreConfig) *Store {
 	tb.Helper()
 	switch cfg.Kind {
@@ -122,7 +123,7 @@ func StartStore(tb TB, cfg StoreConfig) *Store {
 	return s
 }
 
-// Open makes a client of the store, which connects at its first call.
+// Open creates a store client, which connects on first use.
 func (s *Store) Open(ctx context.Context) (dcs.Store, error) {
 	if s.Kind == StoreZooKeeper {
 		return zk.Open(ctx, zk.Config{Servers: s.Endpoints, TLS: s.TLS, Username: s.Username, Password: s.Password})
@@ -133,7 +134,7 @@ func (s *Store) Open(ctx context.Context) (dcs.Store, error) {
 	return etcd.Open(ctx, etcd.Config{Endpoints: s.Endpoints, TLS: s.TLS, Username: s.Username, Password: s.Password})
 }
 
-// Title is what the store is called for people.
+// Title returns the store's display name.
 func (s *Store) Title() string {
 	switch n := len(s.members); n {
 	case 0:
@@ -145,7 +146,7 @@ func (s *Store) Title() string {
 	}
 }
 
-// LogTail returns the last lines of what each server has written.
+// LogTail returns the last lines of each server's log.
 func (s *Store) LogTail() string {
 	var text strings.Builder
 	for i, m := range s.members {
@@ -154,8 +155,8 @@ func (s *Store) LogTail() string {
 	return text.String()
 }
 
-// Mend lets every server run again, whatever has been done to it.
-func (s *Store) Mend(ctx context.Context) error {
-	_ = s.Resume() // they need not run
+// Revive resumes or restarts every server that is suspended or stopped.
+func (s *Store) Revive(ctx context.Context) error {
+	_ = s.Resume() // fails for stopped servers, which Start handles
 	return s.Start(ctx)
 }

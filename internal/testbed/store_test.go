@@ -10,9 +10,9 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Whatever a store consists of, all of it goes away and comes back, with what was
-// written before.
-func TestStoreGoesAndComesBack(t *testing.T) {
+// TestStoreOutageAndRecovery verifies that all servers of a store can be stopped and restarted, and
+// that the data survives.
+func TestStoreOutageAndRecovery(t *testing.T) {
 	t.Parallel()
 	for _, config := range []StoreConfig{{Kind: StoreEtcd, Servers: 3}, {Kind: StoreZooKeeper}} {
 		t.Run(config.Kind, func(t *testing.T) {
@@ -36,15 +36,15 @@ func TestStoreGoesAndComesBack(t *testing.T) {
 			require.NoError(t, s.Kill())
 			require.False(t, answers(100*time.Millisecond))
 			require.NoError(t, s.Start(t.Context()))
-			require.Eventually(t, func() bool { return answers(time.Second) }, patience, time.Millisecond)
+			require.Eventually(t, func() bool { return answers(time.Second) }, waitTimeout, time.Millisecond)
 
 			require.NoError(t, s.Pause())
 			require.False(t, answers(100*time.Millisecond))
-			require.NoError(t, s.Mend(t.Context()))
+			require.NoError(t, s.Revive(t.Context()))
 			require.NoError(t, s.AwaitServing(t.Context()))
-			require.Eventually(t, func() bool { return answers(time.Second) }, patience, time.Millisecond)
+			require.Eventually(t, func() bool { return answers(time.Second) }, waitTimeout, time.Millisecond)
 			require.NoError(t, s.Pause())
-			require.NoError(t, s.Kill(), "also while they stand still")
+			require.NoError(t, s.Kill(), "killing suspended servers should work")
 		})
 	}
 }

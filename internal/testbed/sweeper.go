@@ -9,14 +9,15 @@ import (
 	"os/exec"
 )
 
-// Sweeper is a child process that cleans up after this one, however that ends: all others
-// are there to be killed or frozen. Its program calls Orphaned, and then Sweep.
+// Sweeper is a child process that cleans up after this process dies for any reason. It must be a
+// separate process because all the others may be killed or frozen. The sweeper's program calls
+// Orphaned and then Sweep.
 type Sweeper struct {
 	child  *Child
-	parent io.Closer // its standard input
+	parent io.Closer // the child's standard input
 }
 
-// StartSweeper starts program as one.
+// StartSweeper starts program as a sweeper.
 func StartSweeper(program string, args ...string) (*Sweeper, error) {
 	cmd := exec.Command(program, args...) //nolint:gosec // the caller's own program
 	cmd.Dir = "/"
@@ -24,14 +25,14 @@ func StartSweeper(program string, args ...string) (*Sweeper, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start the sweeper: %w", err)
 	}
-	child, err := StartChild(cmd, 0) // it does not die with this process: it has work to do then
+	child, err := StartChild(cmd, 0) // no parent-death signal: the sweeper must outlive this process
 	if err != nil {
 		return nil, fmt.Errorf("start the sweeper: %w", err)
 	}
 	return &Sweeper{child: child, parent: parent}, nil
 }
 
-// Stop ends the child before it notices anything.
+// Stop kills the sweeper without triggering a cleanup.
 func (s *Sweeper) Stop() error {
 	err := s.child.Kill()
 	if closed := s.parent.Close(); !errors.Is(closed, os.ErrClosed) {
@@ -40,12 +41,12 @@ func (s *Sweeper) Stop() error {
 	return err
 }
 
-// Orphaned waits, in the sweeper, until its parent has died, and reports false if ctx ends
-// before. parent is its standard input.
+// Orphaned blocks in the sweeper until its parent has died, which it detects by EOF on parent, its
+// standard input. It returns false if ctx is done first.
 func Orphaned(ctx context.Context, parent io.Reader) bool {
 	orphaned := make(chan struct{})
-	go func() { // ends with the process
-		_, _ = io.Copy(io.Discard, parent) // whatever ends it
+	go func() { // exits with the process
+		_, _ = io.Copy(io.Discard, parent) // an error also means that the parent is gone
 		close(orphaned)
 	}()
 	select {

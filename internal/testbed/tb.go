@@ -2,8 +2,8 @@ package testbed
 
 import "context"
 
-// TB is what this package needs of a test: the part of testing.TB that it uses.
-// The demo links this package, and a program does not link package testing.
+// TB is the subset of testing.TB that this package uses. It exists because the demo links this
+// package and must not link package testing.
 type TB interface {
 	Helper()
 	Cleanup(f func())

@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// FinalError is an error that no waiting can mend: Until returns Err at once.
+// FinalError wraps a permanent error. Until returns Err immediately instead of retrying.
 type FinalError struct{ Err error }
 
 func (f FinalError) Error() string { return f.Err.Error() }
 
-// Unwrap returns the error proper.
+// Unwrap returns the underlying error.
 func (f FinalError) Unwrap() error { return f.Err }
 
-// Until calls try every so often until it returns nil or ctx ends.
+// Until calls try at the given interval until it returns nil or ctx is done.
 func Until(ctx context.Context, every time.Duration, what string, try func(context.Context) error) error {
-	look := time.NewTicker(every)
-	defer look.Stop()
+	ticker := time.NewTicker(every)
+	defer ticker.Stop()
 	for {
 		err := try(ctx)
 		if err == nil {
@@ -28,7 +28,7 @@ func Until(ctx context.Context, every time.Duration, what string, try func(conte
 			return f.Err
 		}
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return fmt.Errorf("wait for %s: %w: %w", what, context.Cause(ctx), err)
 		}

@@ -12,15 +12,15 @@ import (
 	"time"
 )
 
-// wire carries frames between two network devices, some later than they came.
+// wire forwards Ethernet frames between two TAP devices and delays some of them.
 type wire struct {
 	near, far *os.File
-	lags      atomic.Pointer[map[[2][4]byte][]lag] // by addresses of the sender and the receiver
+	lags      atomic.Pointer[map[[2][4]byte][]lag] // keyed by source and destination address
 	done      chan struct{}
 	tasks     sync.WaitGroup
 }
 
-// openWire makes the two devices, which are there until close.
+// openWire creates the two devices, which exist until close is called.
 func openWire(near, far string) (*wire, error) {
 	one, err := openTap(near)
 	if err != nil {
@@ -33,7 +33,7 @@ func openWire(near, far string) (*wire, error) {
 	return &wire{near: one, far: other, done: make(chan struct{})}, nil
 }
 
-// carry begins to carry, in both directions.
+// carry starts forwarding in both directions.
 func (w *wire) carry() {
 	for _, ends := range [][2]*os.File{{w.near, w.far}, {w.far, w.near}} {
 		l := &lane{to: ends[1], last: map[flow]time.Time{}, wake: make(chan struct{}, 1)}
@@ -42,7 +42,7 @@ func (w *wire) carry() {
 	}
 }
 
-// close drops what is under way.
+// close stops forwarding and drops the frames in flight.
 func (w *wire) close() error {
 	close(w.done)
 	err := errors.Join(w.near.Close(), w.far.Close())
@@ -53,7 +53,7 @@ func (w *wire) close() error {
 	return nil
 }
 
-// read takes frames until the device is closed.
+// read forwards frames from a device until it is closed.
 func (w *wire) read(from *os.File, l *lane) {
 	buffer := make([]byte, 1<<16)
 	for {
@@ -61,7 +61,7 @@ func (w *wire) read(from *os.File, l *lane) {
 		if errors.Is(err, os.ErrClosed) {
 			return
 		}
-		if err != nil { // the device is down, which it is before it is up
+		if err != nil { // the device is not up yet
 			select {
 			case <-w.done:
 				return
@@ -74,7 +74,7 @@ func (w *wire) read(from *os.File, l *lane) {
 	}
 }
 
-// delay of a packet, drawn anew for each.
+// delay returns the delay for one packet, with a new random jitter each time.
 func (w *wire) delay(f flow) time.Duration {
 	var delay time.Duration
 	for _, lag := range (*w.lags.Load())[f.addresses] {
@@ -95,7 +95,7 @@ type flow struct {
 	ports     [2]uint16
 }
 
-// flowOf reads it from an Ethernet frame; what is not IPv4 has none.
+// flowOf extracts the flow from an Ethernet frame. It returns the zero flow for anything but IPv4.
 func flowOf(frame []byte) flow {
 	const (
 		ethernet = 14
@@ -123,23 +123,23 @@ type lane struct {
 	wake chan struct{}
 
 	mu    sync.Mutex
-	queue []parcel           // by when they are due
-	last  map[flow]time.Time // when the last one is due of each flow that has some under way
+	queue []queuedFrame      // sorted by due time
+	last  map[flow]time.Time // due time of the last queued frame of each flow
 }
 
-type parcel struct {
+type queuedFrame struct {
 	due   time.Time
 	flow  flow
 	frame []byte
 }
 
-// send delivers a frame after a delay, and after all that came before it in its flow.
+// send delivers a frame after a delay, but never before earlier frames of the same flow.
 func (l *lane) send(frame []byte, f flow, delay time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	last, waits := l.last[f]
 	if delay == 0 && !waits {
-		_, _ = l.to.Write(frame) // a frame may get lost
+		_, _ = l.to.Write(frame) // packet loss is acceptable
 		return
 	}
 	due := time.Now().Add(delay)
@@ -147,13 +147,13 @@ func (l *lane) send(frame []byte, f flow, delay time.Duration) {
 		due = last
 	}
 	l.last[f] = due
-	at, _ := slices.BinarySearchFunc(l.queue, due, func(p parcel, due time.Time) int {
+	at, _ := slices.BinarySearchFunc(l.queue, due, func(p queuedFrame, due time.Time) int {
 		if p.due.After(due) {
 			return 1
 		}
-		return -1 // behind those that are due at the same time
+		return -1 // insert after frames with the same due time
 	})
-	l.queue = slices.Insert(l.queue, at, parcel{due, f, frame})
+	l.queue = slices.Insert(l.queue, at, queuedFrame{due, f, frame})
 	if at == 0 {
 		select {
 		case l.wake <- struct{}{}:
@@ -162,10 +162,10 @@ func (l *lane) send(frame []byte, f flow, delay time.Duration) {
 	}
 }
 
-// deliver writes what is due until done is closed.
+// deliver writes frames as they become due, until done is closed.
 func (l *lane) deliver(done <-chan struct{}) {
 	for {
-		var next <-chan time.Time // nil: nothing is under way
+		var next <-chan time.Time // nil while the queue is empty
 		if wait, some := l.flush(); some {
 			next = time.After(wait)
 		}
@@ -178,7 +178,7 @@ func (l *lane) deliver(done <-chan struct{}) {
 	}
 }
 
-// flush writes what is due, and says how long the next one has.
+// flush writes the frames that are due and returns the time until the next one, if any.
 func (l *lane) flush() (wait time.Duration, some bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -187,7 +187,7 @@ func (l *lane) flush() (wait time.Duration, some bool) {
 		if wait := time.Until(p.due); wait > 0 {
 			return wait, true
 		}
-		_, _ = l.to.Write(p.frame) // a frame may get lost
+		_, _ = l.to.Write(p.frame) // packet loss is acceptable
 		l.queue = l.queue[1:]
 		if l.last[p.flow].Equal(p.due) {
 			delete(l.last, p.flow)

@@ -15,8 +15,7 @@ import (
 )
 
 const (
-	// zookeeperTick makes sessions from 200 ms on possible; ZooKeeper's own
-	// default is 2 s.
+	// zookeeperTick allows session timeouts as short as 200 ms. ZooKeeper's default tick is 2 s.
 	zookeeperTick = 100 * time.Millisecond
 
 	zookeeperInstall = "apt-get install zookeeper"
@@ -24,19 +23,18 @@ const (
 
 // ZooKeeperConfig configures a ZooKeeperServer or a ZooKeeperEnsemble.
 type ZooKeeperConfig struct {
-	// Java is the program; empty means the java found in PATH.
+	// Java is the java executable. If empty, it is looked up in PATH.
 	Java string
-	// ClassPath is where ZooKeeper's classes are; empty means where Debian's
-	// package, or a distribution whose zkServer.sh is in PATH, has them.
+	// ClassPath locates ZooKeeper's classes. If empty, it is derived from Debian's package or from
+	// a zkServer.sh in PATH.
 	ClassPath string
-	// Dir is where data, configuration and log go. It must exist.
+	// Dir holds the data, configuration and log. It must exist.
 	Dir string
-	// Settings are more lines for zoo.cfg, after those given by the test bed,
-	// which they may override.
+	// Settings holds additional zoo.cfg lines, which can override the defaults.
 	Settings []string
-	// Host is where a ZooKeeperServer runs; nil means loopback.
+	// Host is the host that runs a ZooKeeperServer, or nil for loopback.
 	Host *Host
-	// Net is where a ZooKeeperEnsemble runs; nil means loopback.
+	// Net is the network of a ZooKeeperEnsemble, or nil for loopback.
 	Net *Net
 }
 
@@ -44,7 +42,7 @@ func (c *ZooKeeperConfig) find() error {
 	if c.Java == "" {
 		path, err := exec.LookPath("java")
 		if err != nil {
-			return errors.New("java is not installed, without which ZooKeeper does not run; on Debian it comes with the package zookeeper: " + zookeeperInstall)
+			return errors.New("java is not installed, but ZooKeeper requires it; on Debian it comes with the package zookeeper: " + zookeeperInstall)
 		}
 		c.Java = path
 	}
@@ -58,8 +56,8 @@ func (c *ZooKeeperConfig) find() error {
 	return nil
 }
 
-// zookeeperClassPath finds ZooKeeper's classes. Debian's archive names most of
-// what it needs in its manifest, but no logger and not all that TLS takes.
+// zookeeperClassPath returns ZooKeeper's class path. The manifest of Debian's JAR lists most
+// dependencies, but omits a logger and some libraries needed for TLS.
 func zookeeperClassPath() (string, error) {
 	const debian = "/usr/share/java/"
 	if _, err := os.Stat(debian + "zookeeper.jar"); err == nil {
@@ -85,12 +83,12 @@ func zookeeperClassPath() (string, error) {
 	return "", errors.New("ZooKeeper is not installed; on Debian it is in the package zookeeper: " + zookeeperInstall)
 }
 
-// ZooKeeperServer is a ZooKeeper of its own, or a member of an ensemble.
+// ZooKeeperServer is a standalone ZooKeeper or a member of an ensemble.
 type ZooKeeperServer struct {
 	*Server
 
 	cfg      ZooKeeperConfig
-	id       int // in an ensemble from 1 on, otherwise 0
+	id       int // 1-based in an ensemble, 0 if standalone
 	client   int // port
 	secure   int // port
 	peer     int // port
@@ -98,8 +96,8 @@ type ZooKeeperServer struct {
 	members  []*ZooKeeperServer
 }
 
-// NewZooKeeperServer prepares a ZooKeeper without starting it. It says when
-// ZooKeeper is not installed.
+// NewZooKeeperServer prepares a server without starting it. It returns an error if ZooKeeper is not
+// installed.
 func NewZooKeeperServer(cfg ZooKeeperConfig) (*ZooKeeperServer, error) {
 	if err := cfg.find(); err != nil {
 		return nil, err
@@ -133,24 +131,24 @@ func newZooKeeperServer(cfg ZooKeeperConfig, id int) (*ZooKeeperServer, error) {
 	return s, nil
 }
 
-// Address is where clients connect, the same over the whole life of the server.
+// Address returns the host:port for clients, which does not change across restarts.
 func (s *ZooKeeperServer) Address() string { return s.cfg.Host.at(s.client) }
 
-// SecureAddress is where clients connect by TLS. Nothing listens there unless
-// the settings say secureClientPort=${secure}, with the rest of what TLS takes.
+// SecureAddress returns the host:port for TLS clients. The server listens there only if its
+// settings include secureClientPort=${secure} and the other TLS options.
 func (s *ZooKeeperServer) SecureAddress() string { return s.cfg.Host.at(s.secure) }
 
-// Mode is what the server says it is: standalone, leader or follower. An error
-// says that it does not serve.
+// Mode returns the server's mode: standalone, leader or follower. It returns an error if the server
+// is not serving requests.
 func (s *ZooKeeperServer) Mode(ctx context.Context) (string, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", s.Address())
 	if err != nil {
-		return "", fmt.Errorf("ask ZooKeeper for its mode: %w", err)
+		return "", fmt.Errorf("query ZooKeeper's mode: %w", err)
 	}
 	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	if _, err := io.WriteString(conn, "srvr"); err != nil {
-		return "", fmt.Errorf("ask ZooKeeper for its mode: %w", err)
+		return "", fmt.Errorf("query ZooKeeper's mode: %w", err)
 	}
 	answer, err := io.ReadAll(conn)
 	if err != nil {
@@ -161,10 +159,10 @@ func (s *ZooKeeperServer) Mode(ctx context.Context) (string, error) {
 			return strings.TrimSpace(mode), nil
 		}
 	}
-	return "", fmt.Errorf("ZooKeeper does not serve: %s", strings.TrimSpace(string(answer)))
+	return "", fmt.Errorf("ZooKeeper is not serving requests: %s", strings.TrimSpace(string(answer)))
 }
 
-// command writes the configuration and makes the command that reads it.
+// command writes the configuration file and returns the command that starts the server.
 func (s *ZooKeeperServer) command() (*exec.Cmd, error) {
 	data, file := s.Server.cfg.Data, filepath.Join(s.cfg.Dir, "zoo.cfg")
 	err := os.MkdirAll(data, 0o700)
@@ -174,8 +172,8 @@ func (s *ZooKeeperServer) command() (*exec.Cmd, error) {
 	if err == nil && s.id > 0 {
 		err = os.WriteFile(filepath.Join(data, "myid"), []byte(strconv.Itoa(s.id)+"\n"), 0o600)
 	}
-	// A small heap and the simplest collector and compiler: it starts in half
-	// the time. Its files are gone after the test, so it need not wait for disks.
+	// A small heap and the simplest garbage collector and JIT halve the startup time. The data is
+	// discarded after the test, so fsync is disabled.
 	return exec.Command(s.cfg.Java, //nolint:gosec // The program is the caller's choice.
 		"-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-XX:-UsePerfData",
 		"-Dzookeeper.forceSync=no", "-Dzookeeper.preAllocSize=1024", "-Dzookeeper.cnxTimeout=1000",
@@ -189,7 +187,7 @@ func (s *ZooKeeperServer) zooCfg(data string) string {
 	lines := []string{
 		"dataDir=" + data,
 		fmt.Sprintf("tickTime=%d", zookeeperTick.Milliseconds()),
-		// Long sessions are for tests; without this twenty ticks are the most.
+		// Some tests need long sessions. The default limit is 20 ticks.
 		fmt.Sprintf("maxSessionTimeout=%d", (24 * time.Hour).Milliseconds()),
 		"maxClientCnxns=0",
 		"admin.enableServer=false",
@@ -198,7 +196,7 @@ func (s *ZooKeeperServer) zooCfg(data string) string {
 	if s.id == 0 {
 		lines = append(lines, "clientPortAddress="+s.cfg.Host.Address(), fmt.Sprintf("clientPort=%d", s.client))
 	} else {
-		// A loaded machine takes its time; a member that is missing for 2 s is gone.
+		// Allow a slow start on a busy host, but drop a member that is unresponsive for 2 s.
 		lines = append(lines, "initLimit=100", "syncLimit=20")
 		for _, m := range s.members {
 			lines = append(lines, fmt.Sprintf("server.%d=%s:%d;%s", m.id, m.cfg.Host.at(m.peer), m.election, m.Address()))
@@ -210,14 +208,13 @@ func (s *ZooKeeperServer) zooCfg(data string) string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// NeedZooKeeper skips the test when ZooKeeper is not installed, or fails it with
-// CI=true.
+// NeedZooKeeper skips the test if ZooKeeper is not installed, or fails it if CI=true.
 func NeedZooKeeper(tb TB) {
 	tb.Helper()
 	needZooKeeper(tb, &ZooKeeperConfig{})
 }
 
-// needZooKeeper completes cfg for a test, or skips the test.
+// needZooKeeper fills in the defaults of cfg for a test, or skips the test.
 func needZooKeeper(tb TB, cfg *ZooKeeperConfig) {
 	tb.Helper()
 	cfg.Java = Need(tb, "java", zookeeperInstall)
@@ -230,8 +227,8 @@ func needZooKeeper(tb TB, cfg *ZooKeeperConfig) {
 	cfg.Dir = tb.TempDir()
 }
 
-// StartZooKeeper starts a ZooKeeper for a test and stops it at cleanup. The
-// test is skipped, or fails with CI=true, when ZooKeeper is not installed.
+// StartZooKeeper starts a server for a test and stops it at cleanup. It skips or fails the test
+// like NeedZooKeeper.
 func StartZooKeeper(tb TB, settings ...string) *ZooKeeperServer {
 	tb.Helper()
 	cfg := ZooKeeperConfig{Settings: settings}

@@ -2,12 +2,12 @@ package testbed
 
 import "fmt"
 
-// ZooKeeperEnsemble is several ZooKeepers that agree. A majority of them serves.
+// ZooKeeperEnsemble is a ZooKeeper cluster. It is available while a majority of its members is
+// running.
 type ZooKeeperEnsemble struct{ group[*ZooKeeperServer] }
 
-// NewZooKeeperEnsemble prepares an ensemble of n members without starting them.
-// It says when ZooKeeper is not installed. On a network the members' hosts are called
-// zookeeper1, zookeeper2 and so on.
+// NewZooKeeperEnsemble prepares an ensemble of n members without starting them. It returns an error
+// if ZooKeeper is not installed. On a Net, the hosts are named zookeeper1, zookeeper2 and so on.
 func NewZooKeeperEnsemble(cfg ZooKeeperConfig, n int) (*ZooKeeperEnsemble, error) {
 	if err := cfg.find(); err != nil {
 		return nil, err
@@ -21,7 +21,7 @@ func NewZooKeeperEnsemble(cfg ZooKeeperConfig, n int) (*ZooKeeperEnsemble, error
 		}
 		cfg.Host = host
 		if n == 1 {
-			id = 0 // it is alone
+			id = 0 // standalone
 		}
 		s, err := newZooKeeperServer(cfg, id)
 		if err != nil {
@@ -35,7 +35,7 @@ func NewZooKeeperEnsemble(cfg ZooKeeperConfig, n int) (*ZooKeeperEnsemble, error
 	return e, nil
 }
 
-// Addresses are where clients connect.
+// Addresses returns the client addresses of all members.
 func (e *ZooKeeperEnsemble) Addresses() []string {
 	var addresses []string
 	for _, s := range e.members {
@@ -44,13 +44,13 @@ func (e *ZooKeeperEnsemble) Addresses() []string {
 	return addresses
 }
 
-// StartZooKeeperEnsemble starts an ensemble for a test and stops it at cleanup.
-// The test is skipped, or fails with CI=true, when ZooKeeper is not installed.
+// StartZooKeeperEnsemble starts an ensemble for a test and stops it at cleanup. It skips or fails
+// the test like NeedZooKeeper.
 func StartZooKeeperEnsemble(tb TB, n int, settings ...string) *ZooKeeperEnsemble {
 	tb.Helper()
 	cfg := ZooKeeperConfig{Settings: settings}
 	needZooKeeper(tb, &cfg)
 	e, err := NewZooKeeperEnsemble(cfg, n)
-	startFor(tb, "an ensemble of ZooKeepers", e, err)
+	startFor(tb, "the ZooKeeper ensemble", e, err)
 	return e
 }

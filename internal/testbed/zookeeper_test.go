@@ -8,7 +8,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-func TestZooKeeperServerLives(t *testing.T) {
+func TestZooKeeperServerLifecycle(t *testing.T) {
 	t.Parallel()
 	s := testbed.StartZooKeeper(t)
 	mode, err := s.Mode(t.Context())
@@ -30,13 +30,13 @@ func TestZooKeeperServerLives(t *testing.T) {
 	require.NoError(t, s.AwaitServing(t.Context()))
 	require.Contains(t, s.LogTail(), "zookeeper")
 	require.NoError(t, s.Pause())
-	require.NoError(t, s.Stop(), "a frozen server is stopped too")
-	require.ErrorContains(t, s.AwaitServing(t.Context()), "does not run")
+	require.NoError(t, s.Stop(), "stopping a frozen server should work")
+	require.ErrorContains(t, s.AwaitServing(t.Context()), "is not running")
 	_, err = s.Mode(t.Context())
 	require.Error(t, err)
 }
 
-func TestZooKeeperServerSaysWhyItDoesNotStart(t *testing.T) {
+func TestZooKeeperServerReportsStartupFailure(t *testing.T) {
 	t.Parallel()
 	testbed.Need(t, "java", "apt-get install zookeeper")
 	s, err := testbed.NewZooKeeperServer(testbed.ZooKeeperConfig{Dir: t.TempDir(), Settings: []string{"tickTime=soon"}})
@@ -56,7 +56,7 @@ func TestZooKeeperEnsembleLosesItsLeader(t *testing.T) {
 	next, _, err := e.Leader(t.Context())
 	require.NoError(t, err)
 	require.NotSame(t, leader, next)
-	require.NoError(t, leader.Start(t.Context()), "it follows the new one")
+	require.NoError(t, leader.Start(t.Context()), "the old leader should rejoin")
 	mode, err := leader.Mode(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, "follower", mode)

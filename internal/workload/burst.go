@@ -9,30 +9,30 @@ import (
 	"time"
 )
 
-// Burst is a set of sessions on one node that are opened while it is well, and later
-// write as fast as it lets them: they find out for how long it acknowledges. Their rows
-// belong to no ledger's run.
+// Burst is a set of sessions that are opened on a healthy node and later write as fast as possible,
+// to measure how long the node keeps acknowledging commits. Their rows are not recorded in a
+// ledger.
 type Burst struct {
 	run      string
 	sessions []*session
 }
 
-// burstPatience is how long the node may take to open a session.
-const burstPatience = 10 * time.Second
+// burstConnectTimeout limits the time to open one session.
+const burstConnectTimeout = 10 * time.Second
 
-// BurstResult is what a burst has found.
+// BurstResult is the result of Burst.Run.
 type BurstResult struct {
-	Acknowledged int           // writes
-	Last         time.Duration // from the call of Run to the last acknowledgement; 0 without any
+	Acknowledged int           // number of acknowledged writes
+	Last         time.Duration // time from the start of Run to the last acknowledgment, or 0
 }
 
-// OpenBurst opens n sessions on a node that takes writes. Close must be called.
+// OpenBurst opens n sessions on a node that accepts writes. The caller must call Close.
 func OpenBurst(ctx context.Context, target Target, name string, n int) (*Burst, error) {
 	if err := target.check(); err != nil {
 		return nil, err
 	}
 	target = target.withDefaults()
-	target.ConnectTimeout = burstPatience
+	target.ConnectTimeout = burstConnectTimeout
 	at := slices.IndexFunc(target.Nodes, func(n Node) bool { return n.Name == name })
 	if at < 0 {
 		return nil, fmt.Errorf("workload: the target has no node %q", name)
@@ -43,7 +43,7 @@ func OpenBurst(ctx context.Context, target Target, name string, n int) (*Burst, 
 		if err == nil {
 			b.sessions = append(b.sessions, s)
 			if !s.writable() {
-				err = fmt.Errorf("%s takes no writes", name)
+				err = fmt.Errorf("%s does not accept writes", name)
 			}
 		}
 		if err != nil {
@@ -54,12 +54,11 @@ func OpenBurst(ctx context.Context, target Target, name string, n int) (*Burst, 
 	return b, nil
 }
 
-// Run lets each session send a write, calls begun, and lets each write again as soon as
-// it has an answer. A session ends with its first write that is not
-// acknowledged, which the statement timeout bounds. Run returns when all have ended, or
-// ctx has. It is called once.
+// Run starts writing on all sessions and then calls begun. Each session writes continuously until a
+// write is not acknowledged within the statement timeout. Run returns when all sessions have
+// stopped or ctx is done. It must be called only once.
 //
-// The node may stand still when Run is called, and go on by what begun does.
+// The node may be frozen when Run is called, and begun may resume it.
 func (b *Burst) Run(ctx context.Context, begun func() error) (BurstResult, error) {
 	var (
 		mu      sync.Mutex
@@ -88,7 +87,7 @@ func (b *Burst) Run(ctx context.Context, begun func() error) (BurstResult, error
 	return result, err
 }
 
-// Close ends the sessions. On nil it does nothing.
+// Close closes the sessions. It does nothing if b is nil.
 func (b *Burst) Close() {
 	if b == nil {
 		return

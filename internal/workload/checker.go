@@ -12,50 +12,50 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Verdict is the result of a run in one word.
+// Verdict is the overall result of a run.
 type Verdict string
 
 const (
 	VerdictOK         Verdict = "ok"
-	VerdictLost       Verdict = "lost"        // an acknowledged row is gone
-	VerdictTwoWriters Verdict = "two_writers" // two nodes acknowledged writes at one time
-	VerdictStuck      Verdict = "stuck"       // the cluster did not become whole in time
-	VerdictBroken     Verdict = "broken"      // no row is gone, but something else that was promised did not hold
-	VerdictError      Verdict = "error"       // the run itself went wrong
+	VerdictLost       Verdict = "lost"        // an acknowledged row is missing
+	VerdictTwoWriters Verdict = "two_writers" // two nodes acknowledged writes at the same time
+	VerdictStuck      Verdict = "stuck"       // the cluster did not recover in time
+	VerdictBroken     Verdict = "broken"      // no row is missing, but another guarantee was violated
+	VerdictError      Verdict = "error"       // the test harness failed
 )
 
-// CheckConfig is what a check needs.
+// CheckConfig configures Check.
 type CheckConfig struct {
-	Ledger string // its path; writers have stopped
-	Target Target // all nodes that were written to
+	Ledger string // path of the ledger; the writers must have stopped
+	Target Target // all nodes that received writes
 
-	// Primary is who the cluster says is its primary. Empty: the node that takes
-	// writes on the newest timeline.
+	// Primary is the node that the cluster reports as its primary. If empty, Check uses the
+	// writable node with the newest timeline.
 	Primary string
-	// CatchUp is how long a standby that streams may take to replay what the
-	// primary has; 5 s.
+	// CatchUp limits the time for a streaming standby to catch up with the primary. The default is
+	// 5 s.
 	CatchUp time.Duration
 }
 
-// Report is what a check found.
+// Report is the result of Check.
 type Report struct {
 	Acknowledged, Unknown, Failed int
 
 	Primary     string
 	Lost        []Loss
 	Conflicts   []Conflict
-	Resurrected []uint64 // rows that surely had failed, and are there: the ledger's classification is wrong
-	Behind      []string // standbys that stream and did not catch up
-	Absent      []string // nodes that did not answer or do not stream; nothing is said of their rows
+	Resurrected []uint64 // rows that exist although classified as failed, which is a bug in this package
+	Behind      []string // streaming standbys that did not catch up
+	Absent      []string // unreachable or non-streaming nodes, whose rows were not checked
 }
 
-// Loss is an acknowledged row that a node does not have.
+// Loss is an acknowledged row that is missing on a node.
 type Loss struct {
 	ID   uint64
 	Node string
 }
 
-// LostIDs are the acknowledged ids that are missing on at least one node.
+// LostIDs returns the acknowledged IDs that are missing on at least one node.
 func (r Report) LostIDs() []uint64 {
 	ids := make([]uint64, 0, len(r.Lost))
 	for _, loss := range r.Lost {
@@ -65,8 +65,8 @@ func (r Report) LostIDs() []uint64 {
 	return slices.Compact(ids)
 }
 
-// Verdict is the worst that was found. Two writers come before lost rows, which
-// they explain.
+// Verdict returns the most severe finding. Two writers take precedence over lost rows, because they
+// would explain the loss.
 func (r Report) Verdict() Verdict {
 	switch {
 	case len(r.Conflicts) > 0:
@@ -82,10 +82,9 @@ func (r Report) Verdict() Verdict {
 	}
 }
 
-// Check connects anew to every node and compares the rows with the ledger: every
-// acknowledged id is on the primary, and on every standby that streams once it
-// has replayed what the primary had when its rows were read. ErrNoPrimary if no
-// node takes writes until ctx ends.
+// Check opens new connections to all nodes and compares their rows with the ledger. Every
+// acknowledged ID must be on the primary, and on every streaming standby once it has caught up with
+// the primary. Check returns ErrNoPrimary if no node accepts writes before ctx is done.
 func Check(ctx context.Context, config CheckConfig) (Report, error) {
 	target := config.Target.withDefaults()
 	if err := target.check(); err != nil {
@@ -136,8 +135,8 @@ func Check(ctx context.Context, config CheckConfig) (Report, error) {
 	return report, nil
 }
 
-// checkPrimary opens a session to the primary: to the named node once it takes
-// writes, or to whichever does.
+// checkPrimary waits until the named node, or any node if name is empty, accepts writes, and
+// returns a session to it.
 func checkPrimary(ctx context.Context, target Target, name string) (*session, error) {
 	if name == "" {
 		s, err := openPrimary(ctx, target, "checker")
@@ -157,7 +156,7 @@ func checkPrimary(ctx context.Context, target Target, name string) (*session, er
 		}
 		if err == nil {
 			s.close()
-			err = errors.New("it is a standby")
+			err = errors.New("the server is a standby")
 		}
 		if timectx.Pause(ctx, target.PollEvery) != nil {
 			return nil, fmt.Errorf("check: %w: %s: %w", ErrNoPrimary, name, err)
@@ -165,12 +164,12 @@ func checkPrimary(ctx context.Context, target Target, name string) (*session, er
 	}
 }
 
-// openAnswering opens a session to a node, which may take its time on a busy machine. One
-// that refuses to listen is down.
-func openAnswering(ctx context.Context, target Target, node Node, patience time.Duration) (*session, error) {
+// openWithRetry opens a session to a node and retries until the timeout, because a busy host may
+// respond slowly. A refused connection means that the node is down and is not retried.
+func openWithRetry(ctx context.Context, target Target, node Node, timeout time.Duration) (*session, error) {
 	for begun := time.Now(); ; {
 		s, err := target.open(ctx, node, "checker")
-		if err == nil || errors.Is(err, syscall.ECONNREFUSED) || time.Since(begun) > patience {
+		if err == nil || errors.Is(err, syscall.ECONNREFUSED) || time.Since(begun) > timeout {
 			return s, err
 		}
 		if err := timectx.Pause(ctx, target.PollEvery); err != nil {
@@ -179,14 +178,14 @@ func openAnswering(ctx context.Context, target Target, node Node, patience time.
 	}
 }
 
-// checkStandby compares one node's rows, if it streams.
+// checkStandby compares a node's rows with the ledger if the node is streaming.
 func (r *Report) checkStandby(
-	ctx context.Context, target Target, node Node, run, end string, patience time.Duration, entries []Entry,
+	ctx context.Context, target Target, node Node, run, end string, timeout time.Duration, entries []Entry,
 ) error {
-	s, err := openAnswering(ctx, target, node, patience)
+	s, err := openWithRetry(ctx, target, node, timeout)
 	if err != nil {
 		r.Absent = append(r.Absent, node.Name)
-		return nil // a node may be down; the report says so
+		return nil // a node that is down is only listed in the report
 	}
 	defer s.close()
 	for waited := time.Now(); ; {
@@ -196,9 +195,9 @@ func (r *Report) checkStandby(
 		if err != nil {
 			return fmt.Errorf("check %s: %w", node.Name, err)
 		}
-		standby, streams, there := rows[0][0] == "t", rows[0][1] == "t", rows[0][2] == "t"
+		standby, streams, caughtUp := rows[0][0] == "t", rows[0][1] == "t", rows[0][2] == "t"
 		switch {
-		case standby && streams && there:
+		case standby && streams && caughtUp:
 			have, err := readRows(ctx, s, run)
 			if err != nil {
 				return err
@@ -208,10 +207,10 @@ func (r *Report) checkStandby(
 		case !standby:
 			r.Absent = append(r.Absent, node.Name)
 			return nil
-		case time.Since(waited) > patience && streams:
+		case time.Since(waited) > timeout && streams:
 			r.Behind = append(r.Behind, node.Name)
 			return nil
-		case time.Since(waited) > patience:
+		case time.Since(waited) > timeout:
 			r.Absent = append(r.Absent, node.Name)
 			return nil
 		}
@@ -221,7 +220,7 @@ func (r *Report) checkStandby(
 	}
 }
 
-// compare notes what node lacks of entries, and what it has though it failed.
+// compare records the acknowledged entries that node lacks and the failed entries that it has.
 func (r *Report) compare(node string, entries []Entry, rows map[uint64]bool) {
 	for _, entry := range entries {
 		switch {
@@ -233,7 +232,7 @@ func (r *Report) compare(node string, entries []Entry, rows map[uint64]bool) {
 	}
 }
 
-// readRows returns the ids of a run that the session's node has.
+// readRows returns the IDs of a run that exist on the session's node.
 func readRows(ctx context.Context, s *session, run string) (map[uint64]bool, error) {
 	rows := make(map[uint64]bool)
 	err := s.each(ctx, func(row []string) error {

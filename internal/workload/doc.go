@@ -1,15 +1,12 @@
-// Package workload puts clients on a cluster and proves afterwards that none of
-// them was lied to. It is written once for the demo, tests, chaos runs,
-// benchmarks and examples.
+// Package workload runs clients against a cluster and afterward verifies that no acknowledged write
+// was lost. The demo, tests, chaos runs, benchmarks and examples all use it.
 //
-// Writers insert unique ids through whichever node takes writes. Each id is in a
-// Ledger (a file) before it is sent, and gets one of three outcomes after:
-// acknowledged, unknown or failed. PinnedWriters do the same but never change
-// node: they are what sees a second writer. After the run Check connects anew to
-// every node and compares the rows with the ledger.
+// Writers insert unique IDs on whichever node accepts writes. Each ID is recorded in a Ledger file
+// before it is sent, and later gets one of three outcomes: acknowledged, unknown or failed.
+// PinnedWriters do the same but never switch nodes, which lets them detect a second primary. After
+// the run, Check connects to every node and compares the rows with the ledger.
 //
-// A client here never sends a cancel request, also not by an expiring context:
-// PostgreSQL ends a commit's wait for its standbys on a cancel and then reports
-// success for a commit that only one node has. Time limits are kept by closing
-// the socket, and the outcome is then unknown.
+// Writers never send a cancel request, not even when a context expires. A cancel makes PostgreSQL
+// stop waiting for its standbys and report success for a commit that may exist on only one node.
+// Timeouts are enforced by closing the socket instead, and the outcome is then unknown.
 package workload

@@ -5,21 +5,20 @@ import (
 	"time"
 )
 
-// GapFloor is the shortest gap between two acknowledgements that counts as an
-// outage: below it is the noise of a busy machine.
+// GapFloor is the shortest interval between two acknowledgments that counts as an outage. Shorter
+// intervals are normal on a busy host.
 const GapFloor = 100 * time.Millisecond
 
-// Gap is a time without any acknowledgement, from one to the next, in the times
-// of the ledger.
+// Gap is an interval between two consecutive acknowledgments, in ledger time.
 type Gap struct {
 	From, To time.Duration
 }
 
-// Length of the gap.
+// Length returns the duration of the gap.
 func (g Gap) Length() time.Duration { return g.To - g.From }
 
-// Gaps collects the gaps between acknowledgements over all writers. Measuring
-// begins with the first acknowledgement. Its methods may be called concurrently.
+// Gaps collects the gaps between the acknowledgments of all writers, starting with the first
+// acknowledgment. It is safe for concurrent use.
 type Gaps struct {
 	mu      sync.Mutex
 	started bool
@@ -28,27 +27,26 @@ type Gaps struct {
 	gaps    []Gap
 }
 
-// Acknowledged notes an acknowledgement at at. Times may come slightly out of
-// order.
+// Acknowledged records an acknowledgment at the given time. Times may arrive slightly out of order.
 func (g *Gaps) Acknowledged(at time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !g.ended {
-		g.note(at)
+		g.record(at)
 	}
 }
 
-// End ends the measuring: a gap that is still open is closed at at.
+// End stops measuring and closes any open gap at the given time.
 func (g *Gaps) End(at time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.started && !g.ended {
-		g.note(at)
+		g.record(at)
 	}
 	g.ended = true
 }
 
-func (g *Gaps) note(at time.Duration) {
+func (g *Gaps) record(at time.Duration) {
 	if g.started && at-g.last >= GapFloor {
 		g.gaps = append(g.gaps, Gap{From: g.last, To: at})
 	}
@@ -58,16 +56,16 @@ func (g *Gaps) note(at time.Duration) {
 	g.started = true
 }
 
-// All returns the gaps of GapFloor and above, in order.
+// All returns the gaps of at least GapFloor, in chronological order.
 func (g *Gaps) All() []Gap {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return append([]Gap(nil), g.gaps...)
 }
 
-// Longest returns the longest gap that ended after since: with since at a fault,
-// the outage that the fault made, counted from the last acknowledgement before
-// it. The zero Gap if nothing reached GapFloor.
+// Longest returns the longest gap that ended after since, or the zero Gap if there is none. If
+// since is the time of a fault, this is the resulting outage, measured from the last acknowledgment
+// before it.
 func (g *Gaps) Longest(since time.Duration) Gap {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -80,8 +78,8 @@ func (g *Gaps) Longest(since time.Duration) Gap {
 	return longest
 }
 
-// Between returns the gaps that reach into a span of time, in order, each in full
-// length.
+// Between returns the gaps that overlap an interval, in chronological order and without clipping
+// them.
 func (g *Gaps) Between(from, to time.Duration) []Gap {
 	var found []Gap
 	for _, gap := range g.All() {
@@ -92,8 +90,8 @@ func (g *Gaps) Between(from, to time.Duration) []Gap {
 	return found
 }
 
-// Open returns how long the present gap lasts at now; 0 below GapFloor, before
-// the first acknowledgement, and after End.
+// Open returns the length of the current gap at now. It returns 0 if that is below GapFloor, before
+// the first acknowledgment, and after End.
 func (g *Gaps) Open(now time.Duration) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -103,7 +101,7 @@ func (g *Gaps) Open(now time.Duration) time.Duration {
 	return now - g.last
 }
 
-// Last returns when the last acknowledgement came, and whether there was one.
+// Last returns the time of the last acknowledgment and whether there has been one.
 func (g *Gaps) Last() (time.Duration, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// ConnString is what an ordinary client is configured with: all nodes, of which it takes the
-// one that takes writes.
+// ConnString returns the multi-host connection string that an ordinary client would use to find the
+// writable node.
 func (t Target) ConnString() string {
 	hosts := make([]string, len(t.Nodes))
 	for i, node := range t.Nodes {
@@ -29,29 +29,29 @@ func (t Target) ConnString() string {
 	return u.String()
 }
 
-// HeartbeatConfig says how a Heartbeat reads.
+// HeartbeatConfig configures a Heartbeat.
 type HeartbeatConfig struct {
 	Target Target
-	Now    func() time.Duration // the time of its gaps
-	Every  time.Duration        // one read in this time; 100 ms
+	Now    func() time.Duration // clock for the gaps
+	Every  time.Duration        // interval between reads; default 100 ms
 }
 
-// Heartbeat is an ordinary client: a driver with a connection string of several hosts, which
-// reads all the time. How long it goes without an answer is how available the cluster is to
-// an application that does nothing clever.
+// Heartbeat is an ordinary client that reads continuously through a multi-host connection string.
+// The gaps between its responses measure availability for an application without special failover
+// logic.
 type Heartbeat struct {
 	gaps Gaps
 	now  func() time.Duration
-	crew
+	workerGroup
 }
 
-// StartHeartbeat starts reading. Stop must be called.
+// StartHeartbeat starts reading. The caller must call Stop.
 func StartHeartbeat(config HeartbeatConfig) (*Heartbeat, error) {
 	if err := config.Target.check(); err != nil {
 		return nil, err
 	}
 	if config.Now == nil {
-		return nil, errors.New("workload: a heartbeat needs a time")
+		return nil, errors.New("workload: HeartbeatConfig.Now is required")
 	}
 	if config.Every <= 0 {
 		config.Every = 100 * time.Millisecond
@@ -59,18 +59,18 @@ func StartHeartbeat(config HeartbeatConfig) (*Heartbeat, error) {
 	if _, err := pgconn.ParseConfig(config.Target.ConnString()); err != nil {
 		return nil, fmt.Errorf("workload: connection string: %w", err)
 	}
-	h := &Heartbeat{now: config.Now, crew: newCrew(nil)}
+	h := &Heartbeat{now: config.Now, workerGroup: newWorkerGroup(nil)}
 	h.workers.Go(func() { h.beat(config) })
 	return h, nil
 }
 
-// Gaps are the gaps between answers.
+// Gaps returns the gaps between responses.
 func (h *Heartbeat) Gaps() *Gaps { return &h.gaps }
 
-// Stop ends reading, and measuring.
+// Stop stops reading and measuring.
 func (h *Heartbeat) Stop() {
 	h.gaps.End(h.now())
-	_ = h.stop() // it notes no errors
+	_ = h.stop() // a heartbeat never records an error
 }
 
 func (h *Heartbeat) beat(config HeartbeatConfig) {
@@ -79,13 +79,13 @@ func (h *Heartbeat) beat(config HeartbeatConfig) {
 		if conn != nil {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			defer cancel()
-			_ = conn.Close(ctx) // nothing depends on it
+			_ = conn.Close(ctx) // cleanup
 			conn = nil
 		}
 	}
 	defer leave()
 	for h.stopping.Err() == nil {
-		// What pgx does when the time is up, a cancel request, harms no read.
+		// pgx may send a cancel request on timeout, which is harmless for a read.
 		ctx, cancel := context.WithTimeout(h.stopping, time.Second*time.Duration(1+len(config.Target.Nodes)))
 		var err error
 		if conn == nil {
@@ -102,6 +102,6 @@ func (h *Heartbeat) beat(config HeartbeatConfig) {
 		} else {
 			leave()
 		}
-		_ = timectx.Pause(h.stopping, config.Every) // the loop looks at the context
+		_ = timectx.Pause(h.stopping, config.Every) // the loop checks the context
 	}
 }

@@ -12,27 +12,27 @@ import (
 	"time"
 )
 
-// Entry is one write of the ledger.
+// Entry is one write in the ledger.
 type Entry struct {
 	ID       uint64
 	Writer   string
 	Node     string // the server it was sent to
-	Timeline uint32 // of that node when the session was opened: names its reign
+	Timeline uint32 // the node's timeline when the session was opened
 	Backend  int
-	Pinned   bool // the writer never changes node
+	Pinned   bool // the writer never switches nodes
 
-	Sent    time.Duration // read before it was sent
-	Done    time.Duration // read after its end was seen; 0 without an outcome
-	Outcome Outcome       // Unknown if the writer died before it knew
-	Reason  string        // why not acknowledged
+	Sent    time.Duration // taken before the write was sent
+	Done    time.Duration // taken after the outcome was known; 0 if there is none
+	Outcome Outcome       // Unknown if the writer died first
+	Reason  string        // why the write was not acknowledged
 }
 
-// line is what stands in the file, one JSON object a line: a head when the file
-// is opened, a line before a write is sent (with an id and no outcome), a line
-// after (with both).
+// line is one JSON line of the ledger file. A header is written whenever the file is opened. Each
+// write has one line before it is sent, with only an ID, and one afterward, with the ID and the
+// outcome.
 type line struct {
 	Run    string     `json:"run,omitempty"`
-	Opened *time.Time `json:"opened,omitempty"` // times in the lines that follow count from here
+	Opened *time.Time `json:"opened,omitempty"` // origin of the times in the following lines
 
 	ID       uint64        `json:"id,omitempty"`
 	Writer   string        `json:"writer,omitempty"`
@@ -45,52 +45,51 @@ type line struct {
 	Reason   string        `json:"reason,omitempty"`
 }
 
-// Counts is how many writes ended how. Open ones have no outcome yet.
+// Counts holds the number of writes by outcome. Open writes have no outcome yet.
 type Counts struct{ Acknowledged, Unknown, Failed, Open int }
 
-// Ledger is an append-only file of writes. It survives a kill of the process at
-// any point, not a power failure: lines are written at once, never fsynced. All
-// methods may be called concurrently.
+// Ledger is an append-only log of writes. It survives the process being killed at any point, but
+// not a power failure, because lines are written immediately but never synced. It is safe for
+// concurrent use.
 type Ledger struct {
 	run  string
-	base time.Time // of all times; monotonic
+	base time.Time // origin of all times; monotonic
 
 	mu     sync.Mutex
 	file   *os.File
 	next   uint64
 	counts Counts
-	broken error // a line could not be written: the file may end in half a line
+	broken error // set after a failed write, which may have left a partial line
 }
 
-// OpenLedger creates the ledger at path, or goes on with the one that is there:
-// with its run and above its ids. Times of a continued ledger are right only as
-// far as the wall clock is.
+// OpenLedger creates the ledger at path. If the file exists, it continues the same run with higher
+// IDs. The times of a continued ledger are only as accurate as the wall clock.
 func OpenLedger(path string) (*Ledger, error) {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR|os.O_APPEND, 0o600) //nolint:gosec // the caller's own path
 	if err != nil {
 		return nil, fmt.Errorf("open ledger: %w", err)
 	}
-	past, err := readLines(file)
+	contents, err := readLines(file)
 	if err != nil {
 		_ = file.Close()
 		return nil, fmt.Errorf("ledger %s: %w", path, err)
 	}
-	l := &Ledger{run: past.run, base: time.Now(), file: file, next: past.last + 1}
+	l := &Ledger{run: contents.run, base: time.Now(), file: file, next: contents.last + 1}
 	if l.run == "" {
 		l.run = rand.Text()
 	} else {
-		l.base = l.base.Add(-l.base.Sub(past.opened)) // goes on in the times of the first opening
+		l.base = l.base.Add(-l.base.Sub(contents.opened)) // keep the time origin of the first header
 	}
-	for _, entry := range past.entries {
+	for _, entry := range contents.entries {
 		l.counts.add(entry.Outcome)
 	}
 	opened := l.base
-	head := line{Run: l.run, Opened: &opened}
-	if past.torn {
+	header := line{Run: l.run, Opened: &opened}
+	if contents.torn {
 		_, err = file.WriteString("\n")
 	}
 	if err == nil {
-		err = l.append(head)
+		err = l.append(header)
 	}
 	if err != nil {
 		_ = file.Close()
@@ -99,21 +98,21 @@ func OpenLedger(path string) (*Ledger, error) {
 	return l, nil
 }
 
-// Run names the rows of this ledger in the table.
+// Run returns the ID that identifies this ledger's rows in the table.
 func (l *Ledger) Run() string { return l.run }
 
-// Now is the present time as entries count it.
+// Now returns the current ledger time.
 func (l *Ledger) Now() time.Duration { return time.Since(l.base) }
 
-// Counts returns how many writes ended how so far.
+// Counts returns the number of writes so far, by outcome.
 func (l *Ledger) Counts() Counts {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.counts
 }
 
-// Begin gives a write its id and notes it in the file. Only after that may it be
-// sent. Sent is set by Begin.
+// Begin assigns an ID and a Sent time to a write and records it in the file. The write must not be
+// sent before Begin returns.
 func (l *Ledger) Begin(e Entry) (Entry, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -123,18 +122,18 @@ func (l *Ledger) Begin(e Entry) (Entry, error) {
 		ID: e.ID, Writer: e.Writer, Node: e.Node, Timeline: e.Timeline, Backend: e.Backend, Pinned: e.Pinned, At: e.Sent,
 	})
 	if err != nil {
-		return e, fmt.Errorf("ledger: note id %d: %w", e.ID, err)
+		return e, fmt.Errorf("ledger: record id %d: %w", e.ID, err)
 	}
 	l.counts.Open++
 	return e, nil
 }
 
-// End notes how a write ended. seen is when that was seen, by Now.
+// End records the outcome of a write. seen is the ledger time at which the outcome became known.
 func (l *Ledger) End(e Entry, seen time.Duration, outcome Outcome, reason string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.append(line{ID: e.ID, At: seen, Outcome: outcome, Reason: reason}); err != nil {
-		return fmt.Errorf("ledger: note the outcome of id %d: %w", e.ID, err)
+		return fmt.Errorf("ledger: record the outcome of id %d: %w", e.ID, err)
 	}
 	l.counts.Open--
 	l.counts.add(outcome)
@@ -152,8 +151,7 @@ func (c *Counts) add(outcome Outcome) {
 	}
 }
 
-// append writes one line by one write call, so that a kill leaves at most the
-// last line torn.
+// append writes a line with a single system call, so that a kill can truncate only the last line.
 func (l *Ledger) append(content line) error {
 	data, err := json.Marshal(content)
 	if err != nil {
@@ -165,7 +163,7 @@ func (l *Ledger) append(content line) error {
 	return l.broken
 }
 
-// Close closes the file. Writers must have stopped.
+// Close closes the file. All writers must have stopped.
 func (l *Ledger) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -175,35 +173,34 @@ func (l *Ledger) Close() error {
 	return nil
 }
 
-// ReadLedger reads a ledger back: its run, and its entries in the order of their
-// ids. A write without an outcome is unknown, and so is one whose outcome's line
-// was torn by a kill.
+// ReadLedger returns a ledger's run ID and its entries in ID order. A write is Unknown if its
+// outcome line is missing or truncated.
 func ReadLedger(path string) (run string, entries []Entry, err error) {
 	file, err := os.Open(path) //nolint:gosec // the caller's own path
 	if err != nil {
 		return "", nil, fmt.Errorf("open ledger: %w", err)
 	}
-	past, err := readLines(file)
+	contents, err := readLines(file)
 	if closeErr := file.Close(); err == nil {
 		err = closeErr
 	}
 	if err != nil {
 		return "", nil, fmt.Errorf("ledger %s: %w", path, err)
 	}
-	return past.run, past.entries, nil
+	return contents.run, contents.entries, nil
 }
 
-// past is what a ledger file holds.
-type past struct {
+// contents is a parsed ledger file.
+type contents struct {
 	run     string
-	opened  time.Time // first time
-	last    uint64    // highest id
+	opened  time.Time // from the first header
+	last    uint64    // highest ID
 	entries []Entry
-	torn    bool // the last line has no end
+	torn    bool // the last line has no newline
 }
 
-func readLines(file io.Reader) (past, error) {
-	var p past
+func readLines(file io.Reader) (contents, error) {
+	var p contents
 	index := make(map[uint64]int)
 	reader := bufio.NewReader(file)
 	var torn error
@@ -212,28 +209,28 @@ func readLines(file io.Reader) (past, error) {
 		atEnd := errors.Is(err, io.EOF)
 		switch {
 		case err != nil && !atEnd:
-			return past{}, err
+			return contents{}, err
 		case len(data) == 0:
 			return p, nil
 		}
-		p.torn = atEnd // a line that is whole but for its end counts: the next opening ends it
+		p.torn = atEnd // a line that lacks only its newline is valid; OpenLedger adds it
 		var content line
 		if err := json.Unmarshal(data, &content); err != nil {
-			torn = fmt.Errorf("line %d is not a line of a ledger: %w", number, err)
+			torn = fmt.Errorf("line %d is not a valid ledger line: %w", number, err)
 			continue
 		}
 		if torn != nil && content.Run == "" {
-			return past{}, torn // only a kill tears a line, and the next opening follows it with a head
+			return contents{}, torn // a truncated line is valid only before a header
 		}
 		torn = nil
-		if err := p.take(content, index); err != nil {
-			return past{}, fmt.Errorf("line %d: %w", number, err)
+		if err := p.add(content, index); err != nil {
+			return contents{}, fmt.Errorf("line %d: %w", number, err)
 		}
 	}
 }
 
-// take adds one line.
-func (p *past) take(content line, index map[uint64]int) error {
+// add applies one line.
+func (p *contents) add(content line, index map[uint64]int) error {
 	switch {
 	case content.Run != "":
 		if p.run != "" && p.run != content.Run {
@@ -241,7 +238,7 @@ func (p *past) take(content line, index map[uint64]int) error {
 		}
 		if p.run == "" {
 			if content.Opened == nil {
-				return errors.New("a head without its time")
+				return errors.New("header has no timestamp")
 			}
 			p.run, p.opened = content.Run, *content.Opened
 		}
@@ -252,7 +249,7 @@ func (p *past) take(content line, index map[uint64]int) error {
 		index[content.ID] = len(p.entries)
 		p.entries = append(p.entries, Entry{
 			ID: content.ID, Writer: content.Writer, Node: content.Node, Timeline: content.Timeline, Backend: content.Backend,
-			Pinned: content.Pinned, Sent: content.At, Outcome: Unknown, Reason: "the writer ended before it knew",
+			Pinned: content.Pinned, Sent: content.At, Outcome: Unknown, Reason: "the writer exited before the outcome was known",
 		})
 		p.last = max(p.last, content.ID)
 	default:

@@ -51,7 +51,7 @@ func TestLedgerKeepsThreeOutcomes(t *testing.T) {
 	require.NotEmpty(t, entries[3].Reason)
 }
 
-// A write is in the file before Begin returns, so before it can be sent.
+// TestLedgerIsWrittenBeforeTheWriteIsSent verifies that a write is in the file when Begin returns.
 func TestLedgerIsWrittenBeforeTheWriteIsSent(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "ledger")
@@ -64,8 +64,8 @@ func TestLedgerIsWrittenBeforeTheWriteIsSent(t *testing.T) {
 	require.Equal(t, entry.ID, entries[0].ID)
 }
 
-// Whatever a kill leaves of the last line, what was acknowledged before it is
-// still known, and a new opening goes on above it.
+// TestLedgerSurvivesAKillAtEveryByte truncates the file at every offset. Earlier acknowledgments
+// must be preserved, and a reopened ledger must continue with higher IDs.
 func TestLedgerSurvivesAKillAtEveryByte(t *testing.T) {
 	t.Parallel()
 	whole := filepath.Join(t.TempDir(), "whole")
@@ -97,7 +97,7 @@ func TestLedgerSurvivesAKillAtEveryByte(t *testing.T) {
 		require.NoError(t, err, "cut at %d", cut)
 		require.Len(t, after, len(before)+1)
 		require.ElementsMatch(t, before, after[:len(before)])
-		require.EqualValues(t, len(before)+1, entry.ID, "ids are never used twice")
+		require.EqualValues(t, len(before)+1, entry.ID, "IDs should never be reused")
 		for i, e := range before {
 			if e.Outcome == workload.Acknowledged {
 				require.Equal(t, full[i], e)
@@ -122,14 +122,14 @@ func TestLedgerContinuesItsTimes(t *testing.T) {
 	require.Equal(t, one.ID+1, two.ID)
 }
 
-func TestLedgerRefusesWhatIsNoLedger(t *testing.T) {
+func TestLedgerRejectsInvalidFiles(t *testing.T) {
 	t.Parallel()
 	head := `{"run":"r","opened":"2026-01-02T03:04:05Z"}` + "\n"
 	tests := map[string]struct{ text, err string }{
-		"rubbish in the middle": {head + "rubbish\n" + `{"id":1,"node":"a"}` + "\n", "line 2 is not a line of a ledger"},
-		"sent twice":            {head + `{"id":1,"node":"a"}` + "\n" + `{"id":1,"node":"a"}` + "\n", "line 3: id 1 is sent twice"},
-		"outcome of nothing":    {head + `{"id":1,"outcome":"acknowledged"}` + "\n", "line 2: an outcome for id 1, which was not sent"},
-		"two runs":              {head + `{"run":"s","opened":"2026-01-02T03:04:05Z"}` + "\n", "two runs"},
+		"garbage in the middle":   {head + "rubbish\n" + `{"id":1,"node":"a"}` + "\n", "line 2 is not a valid ledger line"},
+		"sent twice":              {head + `{"id":1,"node":"a"}` + "\n" + `{"id":1,"node":"a"}` + "\n", "line 3: id 1 is sent twice"},
+		"outcome without a write": {head + `{"id":1,"outcome":"acknowledged"}` + "\n", "line 2: an outcome for id 1, which was not sent"},
+		"two runs":                {head + `{"run":"s","opened":"2026-01-02T03:04:05Z"}` + "\n", "two runs"},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -9,26 +9,25 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// locator finds the node that takes writes by asking all nodes, each over a kept
-// session of its own: a stand-in for libpq's target_session_attrs=read-write. It
-// asks only while a caller waits. Of several nodes that say yes the one with the
-// newest timeline is taken.
+// locator finds the writable node by polling all nodes over persistent sessions, similar to libpq's
+// target_session_attrs=read-write. It polls only while a caller is waiting. If several nodes are
+// writable, it picks the one with the newest timeline.
 type locator struct {
 	target  Target
 	cancel  context.CancelCauseFunc
 	polls   sync.WaitGroup
-	looking atomic.Int64
+	waiters atomic.Int64
 
 	mu      sync.Mutex
 	answers []answer      // by node
 	changed chan struct{} // closed and replaced with each answer
-	wake    chan struct{} // closed and replaced when a caller begins to wait
+	wake    chan struct{} // closed and replaced when a caller starts waiting
 }
 
-// answer is what a node said last.
+// answer is the latest poll result for a node.
 type answer struct {
 	asked    time.Time
-	timeline uint32 // 0: no, or no answer
+	timeline uint32 // 0 if not writable or unreachable
 }
 
 func newLocator(target Target) *locator {
@@ -43,21 +42,21 @@ func newLocator(target Target) *locator {
 	return l
 }
 
-// stop ends the polls and waits for them.
+// stop stops polling and waits for the goroutines to exit.
 func (l *locator) stop() {
 	l.cancel(context.Canceled)
 	l.polls.Wait()
 }
 
-// primary waits for a node that takes writes, asked after the call began.
+// primary waits until a poll that started after this call finds a writable node.
 func (l *locator) primary(ctx context.Context) (Node, error) {
 	began := time.Now()
 	l.mu.Lock()
-	l.looking.Add(1)
+	l.waiters.Add(1)
 	close(l.wake)
 	l.wake = make(chan struct{})
 	l.mu.Unlock()
-	defer l.looking.Add(-1)
+	defer l.waiters.Add(-1)
 	for {
 		node, found, changed := l.best(began)
 		if found {
@@ -83,7 +82,7 @@ func (l *locator) best(since time.Time) (node Node, found bool, changed <-chan s
 	return node, newest > 0, l.changed
 }
 
-// poll asks node i as long as a caller waits.
+// poll polls node i while a caller is waiting.
 func (l *locator) poll(ctx context.Context, i int) {
 	var s *session
 	defer func() {
@@ -95,7 +94,7 @@ func (l *locator) poll(ctx context.Context, i int) {
 		l.mu.Lock()
 		wake := l.wake
 		l.mu.Unlock()
-		if l.looking.Load() == 0 {
+		if l.waiters.Load() == 0 {
 			select {
 			case <-wake:
 			case <-ctx.Done():
@@ -103,7 +102,7 @@ func (l *locator) poll(ctx context.Context, i int) {
 			}
 		}
 		asked := time.Now()
-		s = l.ask(ctx, i, s)
+		s = l.probe(ctx, i, s)
 		a := answer{asked: asked}
 		if s != nil {
 			a.timeline = s.timeline
@@ -113,16 +112,16 @@ func (l *locator) poll(ctx context.Context, i int) {
 		close(l.changed)
 		l.changed = make(chan struct{})
 		l.mu.Unlock()
-		_ = timectx.Pause(ctx, l.target.PollEvery) // the loop looks at ctx
+		_ = timectx.Pause(ctx, l.target.PollEvery) // the loop checks ctx
 	}
 }
 
-// ask asks once over s, or over a new session if s is nil or broken. It returns
-// nil if there is no answer. Behind a load balancer a new session may lead to
-// another server, so one with a standby is not kept.
-func (l *locator) ask(ctx context.Context, i int, s *session) *session {
+// probe queries node i once over s, or over a new session if s is nil or broken. It returns the
+// session, or nil if the node did not respond. Behind a load balancer, a session to a standby is
+// not reused, because a new session may reach another server.
+func (l *locator) probe(ctx context.Context, i int, s *session) *session {
 	if s != nil {
-		if (s.writable() || len(l.target.Behind) == 0) && s.look(ctx) == nil {
+		if (s.writable() || len(l.target.Behind) == 0) && s.checkRole(ctx) == nil {
 			return s
 		}
 		s.close()

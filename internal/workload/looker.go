@@ -7,27 +7,27 @@ import (
 	"sync"
 )
 
-// Look is what a node says of itself to a client that may read statistics.
+// Look is a node's state as seen by a client with access to the statistics views.
 type Look struct {
 	Node string
-	Err  string // why it does not answer; all else is zero then
+	Err  string // the query error; if set, the fields below are zero
 
 	Primary   bool
-	Timeline  uint32 // of a primary
-	LSN       uint64 // what a primary has flushed, or a standby replayed
-	Receiving bool   // a standby: its walreceiver streams
-	Counted   int    // a primary: streaming standbys whose acknowledgements count
+	Timeline  uint32 // primary only
+	LSN       uint64 // flushed LSN on a primary, replayed LSN on a standby
+	Receiving bool   // standby only: the WAL receiver is streaming
+	Counted   int    // primary only: number of streaming synchronous standbys
 }
 
-// Looker looks at all nodes of a target, over one kept session each. One
-// goroutine uses it.
+// Looker queries the state of all nodes of a target over persistent sessions. It is not safe for
+// concurrent use.
 type Looker struct {
 	target   Target
 	sessions []*session
 }
 
-// NewLooker returns a Looker. Close must be called. The user must be a member of
-// pg_monitor, or standbys do not seem to stream.
+// NewLooker returns a Looker. The caller must call Close. The user must be a member of pg_monitor,
+// or standbys will not appear to be streaming.
 func NewLooker(target Target) (*Looker, error) {
 	if err := target.check(); err != nil {
 		return nil, err
@@ -37,13 +37,13 @@ func NewLooker(target Target) (*Looker, error) {
 	return &Looker{target: target, sessions: make([]*session, len(target.Nodes))}, nil
 }
 
-// Look asks all nodes at the same time.
+// Look queries all nodes concurrently.
 func (l *Looker) Look(ctx context.Context) []Look {
 	looks := make([]Look, len(l.sessions))
 	var asks sync.WaitGroup
 	for i := range l.sessions {
 		asks.Go(func() {
-			look, err := l.ask(ctx, i)
+			look, err := l.probe(ctx, i)
 			if err != nil {
 				look = Look{Err: err.Error()}
 			}
@@ -55,7 +55,7 @@ func (l *Looker) Look(ctx context.Context) []Look {
 	return looks
 }
 
-func (l *Looker) ask(ctx context.Context, i int) (Look, error) {
+func (l *Looker) probe(ctx context.Context, i int) (Look, error) {
 	s := l.sessions[i]
 	if s == nil {
 		var err error
@@ -64,8 +64,8 @@ func (l *Looker) ask(ctx context.Context, i int) (Look, error) {
 		}
 		l.sessions[i] = s
 	}
-	// A walreceiver proves what a walsender's row does not: a base backup shows
-	// there as a streaming standby too.
+	// Check the WAL receiver instead of relying on pg_stat_replication, where a base backup also
+	// appears as a streaming standby.
 	rows, err := s.query(ctx, `SELECT NOT pg_is_in_recovery(),
 		CASE WHEN pg_is_in_recovery() THEN 0 ELSE ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::bigint END,
 		(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END - '0/0')::bigint,
@@ -85,7 +85,7 @@ func readLook(row []string) (Look, error) {
 		return Look{}, err
 	}
 	var lsn uint64
-	if row[2] != "" { // a standby that has replayed nothing
+	if row[2] != "" { // NULL on a standby that has replayed nothing
 		if lsn, err = strconv.ParseUint(row[2], 10, 64); err != nil {
 			return Look{}, err
 		}
@@ -97,7 +97,7 @@ func readLook(row []string) (Look, error) {
 	return Look{Primary: row[0] == "t", Timeline: uint32(timeline), LSN: lsn, Receiving: row[3] == "t", Counted: counted}, nil
 }
 
-// Close ends the sessions.
+// Close closes the sessions.
 func (l *Looker) Close() {
 	for i, s := range l.sessions {
 		if s != nil {
@@ -107,9 +107,9 @@ func (l *Looker) Close() {
 	}
 }
 
-// Whole is the primary of a cluster of which all others stream. The error says what there is
-// instead.
-func Whole(looks []Look) (primary Look, err error) {
+// HealthyPrimary returns the primary if there is exactly one and all other nodes are streaming.
+// Otherwise the error describes all nodes.
+func HealthyPrimary(looks []Look) (primary Look, err error) {
 	primaries, receiving := 0, 0
 	for _, look := range looks {
 		switch {
@@ -121,7 +121,7 @@ func Whole(looks []Look) (primary Look, err error) {
 		}
 	}
 	if primaries != 1 || receiving != len(looks)-1 {
-		return Look{}, fmt.Errorf("the servers say: %+v", looks)
+		return Look{}, fmt.Errorf("want one primary and streaming standbys, got %+v", looks)
 	}
 	return primary, nil
 }

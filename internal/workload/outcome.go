@@ -11,17 +11,17 @@ import (
 type Outcome string
 
 const (
-	// Acknowledged: the server said that it is committed. It must never vanish.
+	// Acknowledged means that the server confirmed the commit. The row must never be lost.
 	Acknowledged Outcome = "acknowledged"
-	// Unknown: it may have been committed, now or later.
+	// Unknown means that the write may have been committed or may still commit.
 	Unknown Outcome = "unknown"
-	// Failed: it was surely not committed.
+	// Failed means that the write was definitely not committed.
 	Failed Outcome = "failed"
 )
 
-// refusals are the errors of PostgreSQL that an INSERT can only get before it
-// has changed anything. All others count as unknown: an error can also arrive
-// after the local commit (a terminated session that waits for its standbys).
+// refusals lists the SQLSTATEs that an INSERT can only get before it has changed anything. All
+// other errors count as unknown, because they can arrive after the local commit, for example when a
+// session is terminated while it waits for its standbys.
 var refusals = map[string]bool{
 	"25006": true, // read_only_sql_transaction: a standby
 	"42501": true, // insufficient_privilege
@@ -30,13 +30,13 @@ var refusals = map[string]bool{
 	"57P03": true, // cannot_connect_now
 }
 
-// classify turns the end of an INSERT into an outcome and, unless acknowledged,
-// a reason. Success with a warning is unknown: "canceling wait for synchronous
-// replication" is one, in whatever language the server speaks.
+// classify converts the result of an INSERT into an outcome and, unless it was acknowledged, a
+// reason. Success with any warning counts as unknown, because the warning may be "canceling wait
+// for synchronous replication" in any language.
 func classify(err error, warned bool) (Outcome, string) {
 	switch {
 	case err == nil && warned:
-		return Unknown, "the server warned: the commit may be on one node only"
+		return Unknown, "the server warned that the commit may not have been replicated"
 	case err == nil:
 		return Acknowledged, ""
 	case pgconn.SafeToRetry(err):

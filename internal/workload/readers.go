@@ -8,42 +8,42 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// ReadersConfig says where is read.
+// ReadersConfig configures Readers.
 type ReadersConfig struct {
 	Target Target
-	Run    string        // whose rows
-	Every  time.Duration // one read of each node in this time; 20 ms
+	Run    string        // the ledger run whose rows are read
+	Every  time.Duration // interval between reads on each node; default 20 ms
 }
 
-// Readers ask every node for the newest row of a run, whatever the node's role:
-// reads that go on while writes do not.
+// Readers query every node for the newest row of a run, regardless of the node's role. They show
+// that reads continue while writes are unavailable.
 type Readers struct {
-	crew
+	workerGroup
 	nodes []string
 	good  []atomic.Int64
 	bad   []atomic.Int64
 }
 
-// ReadCount is how many reads of one node succeeded and failed.
+// ReadCount holds the number of successful and failed reads on one node.
 type ReadCount struct {
 	Node       string
 	Read, Fail int64
 }
 
-// StartReaders starts one reader a node. Stop must be called.
+// StartReaders starts one reader per node. The caller must call Stop.
 func StartReaders(config ReadersConfig) (*Readers, error) {
 	if err := config.Target.check(); err != nil {
 		return nil, err
 	}
 	if config.Run == "" {
-		return nil, errors.New("workload: readers need the run of a ledger")
+		return nil, errors.New("workload: ReadersConfig.Run is required")
 	}
 	if config.Every <= 0 {
 		config.Every = 20 * time.Millisecond
 	}
 	target := config.Target.withDefaults()
 	r := &Readers{
-		crew: newCrew(nil), nodes: make([]string, len(target.Nodes)),
+		workerGroup: newWorkerGroup(nil), nodes: make([]string, len(target.Nodes)),
 		good: make([]atomic.Int64, len(target.Nodes)), bad: make([]atomic.Int64, len(target.Nodes)),
 	}
 	for i, node := range target.Nodes {
@@ -53,7 +53,7 @@ func StartReaders(config ReadersConfig) (*Readers, error) {
 	return r, nil
 }
 
-// Counts returns the reads so far, in the order of the target's nodes.
+// Counts returns the read counts so far, in the order of the target's nodes.
 func (r *Readers) Counts() []ReadCount {
 	counts := make([]ReadCount, len(r.nodes))
 	for i, name := range r.nodes {
@@ -62,8 +62,8 @@ func (r *Readers) Counts() []ReadCount {
 	return counts
 }
 
-// Stop ends reading and waits for it.
-func (r *Readers) Stop() { _ = r.stop() } // readers note no errors
+// Stop stops the readers and waits for them.
+func (r *Readers) Stop() { _ = r.stop() } // readers never record an error
 
 func (r *Readers) read(target Target, i int, run string, every time.Duration) {
 	ctx := r.stopping

@@ -11,69 +11,68 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// registersTable is where registers are.
+// registersTable is the table that stores the registers.
 const registersTable = "pghad_registers"
 
-// RegisterKind is what is done to a register.
+// RegisterKind is the type of an operation on a register.
 type RegisterKind string
 
-// What is done to a register. Each is a commit: a read that writes nothing needs no
-// quorum, and may be old where a former primary does not know yet that it is one.
+// Register operations. Each one is a commit, even a read: a plain read needs no quorum and could
+// return stale data from a primary that does not know that it has been replaced.
 const (
 	RegisterRead  RegisterKind = "read"
 	RegisterWrite RegisterKind = "write"
-	RegisterSwap  RegisterKind = "swap" // to Value if it is Expected
+	RegisterSwap  RegisterKind = "swap" // set to Value if the register equals Expected
 )
 
-// RegisterOp is one operation and what came of it. Times are those of RegistersConfig.Now.
+// RegisterOp is one operation and its result. Times come from RegistersConfig.Now.
 type RegisterOp struct {
 	Register string
 	Kind     RegisterKind
-	Value    int64 // written; no two operations write the same
-	Expected int64 // of a swap
-	Got      int64 // what the register held afterwards, by an acknowledged read or swap
+	Value    int64 // the value written; unique per operation
+	Expected int64 // swaps only
+	Got      int64 // the register's value after an acknowledged read or swap
 
 	Call, Return time.Duration
 	Outcome      Outcome
 }
 
-// RegistersConfig says how registers are used.
+// RegistersConfig configures Registers.
 type RegistersConfig struct {
 	Target Target
-	Run    string               // names the registers of this run
-	Now    func() time.Duration // never goes back
-	Count  int                  // clients; 4
-	Every  time.Duration        // one operation of each client in this time; 50 ms
-	// Ops and Unknown are after how many operations, and after how many of unknown outcome,
-	// clients go on to the next register: what it costs to check a history grows with both.
-	// 300 and 12.
+	Run    string               // identifies this run's registers
+	Now    func() time.Duration // must be monotonic
+	Count  int                  // number of clients; default 4
+	Every  time.Duration        // interval between a client's operations; default 50 ms
+	// Clients move to the next register after Ops operations or after Unknown operations with an
+	// unknown outcome, because the cost of checking a history grows with both. The defaults are 300
+	// and 12.
 	Ops, Unknown int
 }
 
-// Registers are clients that read, write and swap the same few values through whichever node
-// takes writes. Their history shows commits that come back, vanish, or are in another order
-// than they were acknowledged in.
+// Registers are clients that read, write and compare-and-swap shared values on whichever node
+// accepts writes. Their history reveals commits that reappear, vanish or are reordered.
 type Registers struct {
 	config RegistersConfig
-	crew
+	workerGroup
 
-	value atomic.Int64 // the last one that was written
+	value atomic.Int64 // last value used
 
 	mu       sync.Mutex
-	number   int // of the present register
-	ops      int // on it
-	unknown  int // of them
+	number   int // current register
+	ops      int // operations on it
+	unknown  int // those with an unknown outcome
 	lastSeen int64
 	history  []RegisterOp
 }
 
-// StartRegisters makes the table and starts the clients. Stop must be called.
+// StartRegisters creates the table and starts the clients. The caller must call Stop.
 func StartRegisters(ctx context.Context, config RegistersConfig) (*Registers, error) {
 	if err := config.Target.check(); err != nil {
 		return nil, err
 	}
 	if config.Run == "" || config.Now == nil {
-		return nil, errors.New("workload: registers need the run of a ledger and its time")
+		return nil, errors.New("workload: RegistersConfig.Run and Now are required")
 	}
 	config.Target = config.Target.withDefaults()
 	config.Count, config.Ops, config.Unknown = positive(config.Count, 4), positive(config.Ops, 300), positive(config.Unknown, 12)
@@ -89,7 +88,7 @@ func StartRegisters(ctx context.Context, config RegistersConfig) (*Registers, er
 		run text NOT NULL, name text NOT NULL, value bigint NOT NULL, PRIMARY KEY (run, name))`); err != nil {
 		return nil, err
 	}
-	r := &Registers{config: config, crew: newCrew(nil), number: 1}
+	r := &Registers{config: config, workerGroup: newWorkerGroup(nil), number: 1}
 	find := newLocator(config.Target)
 	var running sync.WaitGroup
 	for i := range config.Count {
@@ -113,17 +112,17 @@ func positive(n, otherwise int) int {
 	return n
 }
 
-// Count is how many operations there are so far, but for those that were surely not done.
+// Count returns the number of operations so far, excluding those that definitely had no effect.
 func (r *Registers) Count() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.history)
 }
 
-// Stop ends the clients, waits for them, and returns all that they did but what was surely
-// not done.
+// Stop stops the clients, waits for them, and returns their operations, excluding those that
+// definitely had no effect.
 func (r *Registers) Stop() []RegisterOp {
-	_ = r.stop() // registers note no errors
+	_ = r.stop() // the error is not reported
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.history
@@ -137,7 +136,7 @@ func (r *Registers) work(find *locator, client int) {
 		}
 		s, err := r.config.Target.open(r.stopping, node, "register-"+strconv.Itoa(client+1))
 		if err != nil {
-			_ = timectx.Pause(r.stopping, r.config.Target.PollEvery) // the loop looks at the context
+			_ = timectx.Pause(r.stopping, r.config.Target.PollEvery) // the loop checks the context
 			continue
 		}
 		good := s.writable()
@@ -148,7 +147,7 @@ func (r *Registers) work(find *locator, client int) {
 	}
 }
 
-// operate does the nth thing over a session, and reports whether that is good for another.
+// operate performs the nth operation on a session and reports whether the session is still usable.
 func (r *Registers) operate(s *session, n int) bool {
 	op := RegisterOp{Kind: [...]RegisterKind{RegisterWrite, RegisterRead, RegisterSwap}[n%3], Value: r.value.Add(1)}
 	r.mu.Lock()
@@ -158,7 +157,7 @@ func (r *Registers) operate(s *session, n int) bool {
 	r.ops++
 	op.Register, op.Expected = strconv.Itoa(r.number), r.lastSeen
 	r.mu.Unlock()
-	if op.Kind == RegisterSwap && op.Expected == 0 { // no value was seen yet
+	if op.Kind == RegisterSwap && op.Expected == 0 { // no value has been seen yet
 		op.Kind = RegisterWrite
 	}
 	set, params := "$3::bigint", []string{r.config.Run, op.Register, strconv.FormatInt(op.Value, 10)}
@@ -181,15 +180,15 @@ func (r *Registers) operate(s *session, n int) bool {
 			r.fail(err)
 		}
 	}
-	r.note(op)
+	r.record(op)
 	return op.Outcome == Acknowledged
 }
 
-func (r *Registers) note(op RegisterOp) {
+func (r *Registers) record(op RegisterOp) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if op.Outcome == Failed || op.Outcome == Unknown && op.Kind == RegisterRead {
-		return // neither has an effect that anybody could see
+		return // neither has a visible effect
 	}
 	r.history = append(r.history, op)
 	switch current := op.Register == strconv.Itoa(r.number); {

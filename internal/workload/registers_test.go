@@ -9,11 +9,11 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// Through a crash, registers hold what was written last, and an ordinary client with a
-// connection string comes back.
+// TestRegistersAndHeartbeatThroughACrash verifies that registers keep their last written value
+// across a crash, and that the heartbeat client reconnects.
 func TestRegistersAndHeartbeatThroughACrash(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, nil)
+	b := newFixture(t, nil)
 	registers, err := workload.StartRegisters(b.context(t), workload.RegistersConfig{
 		Target: b.target, Run: b.ledger.Run(), Now: b.ledger.Now, Count: 1, Every: time.Millisecond, Ops: 20,
 	})
@@ -26,12 +26,12 @@ func TestRegistersAndHeartbeatThroughACrash(t *testing.T) {
 			return beats && last > after
 		}
 	}
-	require.Eventually(t, answered(0), patience, time.Millisecond)
+	require.Eventually(t, answered(0), waitTimeout, time.Millisecond)
 	require.NoError(t, b.server.Kill())
 	require.NoError(t, b.server.Start(b.context(t)))
-	require.Eventually(t, answered(b.ledger.Now()), patience, time.Millisecond)
+	require.Eventually(t, answered(b.ledger.Now()), waitTimeout, time.Millisecond)
 	heartbeat.Stop()
-	require.Eventually(t, func() bool { return registers.Count() >= 50 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return registers.Count() >= 50 }, waitTimeout, time.Millisecond)
 
 	kinds, names := map[workload.RegisterKind]int{}, map[string]bool{}
 	holds := map[string]int64{}
@@ -45,7 +45,7 @@ func TestRegistersAndHeartbeatThroughACrash(t *testing.T) {
 			continue
 		}
 		if sure, known := certain[op.Register]; op.Kind == workload.RegisterRead && (sure || !known) {
-			require.Equal(t, holds[op.Register], op.Got, "one client reads what it has written")
+			require.Equal(t, holds[op.Register], op.Got, "a single client should read its own writes")
 		}
 		if op.Kind == workload.RegisterWrite {
 			require.Equal(t, op.Value, op.Got)
@@ -53,5 +53,5 @@ func TestRegistersAndHeartbeatThroughACrash(t *testing.T) {
 		holds[op.Register], certain[op.Register] = op.Got, true
 	}
 	require.Len(t, kinds, 3)
-	require.Greater(t, len(names), 1, "clients go on to the next register")
+	require.Greater(t, len(names), 1, "clients should move to the next register")
 }

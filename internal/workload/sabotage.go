@@ -7,9 +7,8 @@ import (
 	"strings"
 )
 
-// Lose deletes count acknowledged rows behind the checker's back: it proves that
-// Check would have seen a loss. The deletion is an ordinary commit on the primary
-// and reaches the standbys. It returns the ids.
+// Lose deletes count acknowledged rows and returns their IDs, to demonstrate that Check detects a
+// loss. The deletion is an ordinary commit on the primary and is replicated to the standbys.
 func Lose(ctx context.Context, target Target, ledger string, count int) ([]uint64, error) {
 	target = target.withDefaults()
 	run, entries, err := ReadLedger(ledger)
@@ -38,7 +37,7 @@ func Lose(ctx context.Context, target Target, ledger string, count int) ([]uint6
 		return nil, fmt.Errorf("lose %d rows on %s: %w", count, s.node.Name, err)
 	}
 	if len(rows) != count {
-		return nil, fmt.Errorf("lose %d rows on %s: %d were there", count, s.node.Name, len(rows))
+		return nil, fmt.Errorf("lose %d rows on %s: found only %d", count, s.node.Name, len(rows))
 	}
 	return ids, nil
 }

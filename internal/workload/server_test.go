@@ -14,53 +14,53 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// patience bounds the wait for events that come within milliseconds or seconds.
-const patience = 30 * time.Second
+// waitTimeout limits the wait for events that normally occur within seconds.
+const waitTimeout = 30 * time.Second
 
-// bench is one real server with a ledger.
-type bench struct {
+// fixture is a real server and a ledger.
+type fixture struct {
 	server *testbed.PostgresServer
 	target workload.Target
 	path   string
 	ledger *workload.Ledger
 }
 
-func newBench(t *testing.T, parameters map[string]string) *bench {
+func newFixture(t *testing.T, parameters map[string]string) *fixture {
 	t.Helper()
 	server := testbed.StartPostgres(t, parameters)
-	b := &bench{server: server, path: filepath.Join(t.TempDir(), "ledger")}
+	b := &fixture{server: server, path: filepath.Join(t.TempDir(), "ledger")}
 	b.target = workload.Target{
 		Nodes: []workload.Node{{Name: "a", Host: server.Host(), Port: server.Port()}},
 		User:  server.Superuser, Password: server.Password,
 	}
 	require.NoError(t, workload.CreateTable(b.context(t), b.target))
-	require.NoError(t, workload.CreateTable(b.context(t), b.target), "again is no error")
+	require.NoError(t, workload.CreateTable(b.context(t), b.target), "a second call should succeed")
 	b.ledger = openLedger(t, b.path)
 	return b
 }
 
-func (b *bench) context(t *testing.T) context.Context {
+func (b *fixture) context(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-func (b *bench) writers(t *testing.T) *workload.Writers {
+func (b *fixture) writers(t *testing.T) *workload.Writers {
 	t.Helper()
 	writers, err := workload.StartWriters(workload.WritersConfig{Target: b.target, Ledger: b.ledger})
 	require.NoError(t, err)
 	return writers
 }
 
-// acknowledged waits for more acknowledged writes.
-func (b *bench) acknowledged(t *testing.T, more int) {
+// acknowledged waits for the given number of additional acknowledged writes.
+func (b *fixture) acknowledged(t *testing.T, more int) {
 	t.Helper()
 	want := b.ledger.Counts().Acknowledged + more
-	require.Eventually(t, func() bool { return b.ledger.Counts().Acknowledged >= want }, patience, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return b.ledger.Counts().Acknowledged >= want }, waitTimeout, 5*time.Millisecond)
 }
 
-func (b *bench) check(t *testing.T) workload.Report {
+func (b *fixture) check(t *testing.T) workload.Report {
 	t.Helper()
 	report, err := workload.Check(b.context(t), workload.CheckConfig{Ledger: b.path, Target: b.target})
 	require.NoError(t, err)
@@ -69,7 +69,7 @@ func (b *bench) check(t *testing.T) workload.Report {
 
 func TestWritersThroughACrash(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, nil)
+	b := newFixture(t, nil)
 	writers := b.writers(t)
 	readers, err := workload.StartReaders(workload.ReadersConfig{Target: b.target, Run: b.ledger.Run()})
 	require.NoError(t, err)
@@ -80,7 +80,7 @@ func TestWritersThroughACrash(t *testing.T) {
 	require.NoError(t, b.server.Kill())
 	require.False(t, writers.Resumed(fault))
 	require.NoError(t, b.server.Start(b.context(t)))
-	require.Eventually(t, func() bool { return writers.Resumed(fault) }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return writers.Resumed(fault) }, waitTimeout, time.Millisecond)
 	b.acknowledged(t, 100)
 	require.NoError(t, writers.Stop())
 	require.NoError(t, pinned.Stop())
@@ -88,15 +88,15 @@ func TestWritersThroughACrash(t *testing.T) {
 	looker, err := workload.NewLooker(b.target)
 	require.NoError(t, err)
 	defer looker.Close()
-	primary, err := workload.Whole(looker.Look(b.context(t)))
-	require.NoError(t, err, "a primary alone is whole")
+	primary, err := workload.HealthyPrimary(looker.Look(b.context(t)))
+	require.NoError(t, err, "a single primary should count as healthy")
 	require.EqualValues(t, 1, primary.Timeline)
 	require.Positive(t, primary.LSN)
 
 	outage := writers.Gaps().Longest(fault)
 	require.Less(t, outage.From, outage.To)
 	require.Positive(t, readers.Counts()[0].Read)
-	require.Zero(t, b.ledger.Counts().Open, "a stopped writer has waited for its last outcome")
+	require.Zero(t, b.ledger.Counts().Open, "Stop should wait for the last outcome")
 
 	report := b.check(t)
 	require.Equal(t, workload.VerdictOK, report.Verdict())
@@ -105,9 +105,9 @@ func TestWritersThroughACrash(t *testing.T) {
 	require.Equal(t, b.ledger.Counts().Acknowledged, report.Acknowledged)
 }
 
-func TestCheckFindsWhatWasLost(t *testing.T) {
+func TestCheckFindsLostRows(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, nil)
+	b := newFixture(t, nil)
 	writers := b.writers(t)
 	b.acknowledged(t, 50)
 	require.NoError(t, writers.Stop())
@@ -121,11 +121,11 @@ func TestCheckFindsWhatWasLost(t *testing.T) {
 	require.ErrorContains(t, err, "are acknowledged")
 }
 
-// A twin of the server takes writes of its own: its pinned writer's real
-// acknowledgements convict it.
+// TestCheckFindsASecondWriter verifies that Check detects a writable copy of the server from the
+// acknowledgments of its pinned writer.
 func TestCheckFindsASecondWriter(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, nil)
+	b := newFixture(t, nil)
 	writers := b.writers(t)
 	b.acknowledged(t, 50)
 	twin, err := testbed.NewPostgres(testbed.PostgresConfig{Dir: testbed.Dir(t)})
@@ -142,8 +142,8 @@ func TestCheckFindsASecondWriter(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, entries, err := workload.ReadLedger(b.path)
 		return err == nil && slices.ContainsFunc(entries, func(e workload.Entry) bool { return e.Node == "twin" && e.Outcome == workload.Acknowledged })
-	}, patience, 10*time.Millisecond)
-	b.acknowledged(t, 50) // the primary goes on
+	}, waitTimeout, 10*time.Millisecond)
+	b.acknowledged(t, 50) // the primary keeps accepting writes
 	require.NoError(t, pinned.Stop())
 	require.NoError(t, writers.Stop())
 
@@ -155,67 +155,67 @@ func TestCheckFindsASecondWriter(t *testing.T) {
 	}
 }
 
-// A commit that waits for a standby that never comes is cut off by the client's
-// own time limit: nothing is acknowledged, and no cancel request is sent, which
-// would have acknowledged it. Terminating the session is not believed either.
+// TestAHungCommitIsUnknown covers a commit that waits for a missing standby until the client times
+// out. The client must not send a cancel request, which would make the commit succeed. A terminated
+// session must not count as an acknowledgment either.
 func TestAHungCommitIsUnknown(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, nil)
+	b := newFixture(t, nil)
 	admin := sqlSession(t, b.server)
 	exec(t, admin, `ALTER SYSTEM SET synchronous_standby_names = 'nobody'`)
 	exec(t, admin, `SELECT pg_reload_conf()`)
 	require.Eventually(t, func() bool {
 		return exec(t, admin, `SHOW synchronous_standby_names`) == "nobody"
-	}, patience, time.Millisecond)
+	}, waitTimeout, time.Millisecond)
 
 	b.target.StatementTimeout = 200 * time.Millisecond
 	writers := b.writers(t)
-	require.Eventually(t, func() bool { return b.ledger.Counts().Unknown >= 4 }, patience, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return b.ledger.Counts().Unknown >= 4 }, waitTimeout, 5*time.Millisecond)
 	require.Eventually(t, func() bool {
 		return exec(t, admin, `SELECT count(*) > 0 FROM (SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep') t`) == "t"
-	}, patience, 5*time.Millisecond)
+	}, waitTimeout, 5*time.Millisecond)
 	require.NoError(t, writers.Stop())
 	require.Zero(t, b.ledger.Counts().Acknowledged)
 	log, err := os.ReadFile(b.server.LogFile())
 	require.NoError(t, err)
 	require.Contains(t, string(log), "due to administrator command")
-	require.NotContains(t, string(log), "due to user request", "no cancel request was sent")
+	require.NotContains(t, string(log), "due to user request", "no cancel request should be sent")
 
 	exec(t, admin, `ALTER SYSTEM RESET synchronous_standby_names`)
 	exec(t, admin, `SELECT pg_reload_conf()`)
 	report := b.check(t)
-	require.Equal(t, workload.VerdictOK, report.Verdict(), "rows of unknown outcome may be there or not")
+	require.Equal(t, workload.VerdictOK, report.Verdict(), "rows with an unknown outcome may or may not exist")
 }
 
-// A cancel from elsewhere makes PostgreSQL acknowledge with a warning; the
-// ledger does not take that for an acknowledgement.
-func TestACancelledWaitIsUnknown(t *testing.T) {
+// TestCanceledWaitIsUnknown verifies that a commit is not recorded as acknowledged if another
+// session cancels its wait, which PostgreSQL reports as success with a warning.
+func TestCanceledWaitIsUnknown(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, nil)
+	b := newFixture(t, nil)
 	admin := sqlSession(t, b.server)
 	exec(t, admin, `ALTER SYSTEM SET synchronous_standby_names = 'nobody'`)
 	exec(t, admin, `SELECT pg_reload_conf()`)
 	require.Eventually(t, func() bool {
 		return exec(t, admin, `SHOW synchronous_standby_names`) == "nobody"
-	}, patience, time.Millisecond)
-	b.target.StatementTimeout = patience
+	}, waitTimeout, time.Millisecond)
+	b.target.StatementTimeout = waitTimeout
 	writers := b.writers(t)
 	stopped := make(chan error, 1)
 	require.Eventually(t, func() bool {
 		exec(t, admin, `SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`)
 		return b.ledger.Counts().Unknown >= 4
-	}, patience, 5*time.Millisecond)
+	}, waitTimeout, 5*time.Millisecond)
 	go func() { stopped <- writers.Stop() }()
 	require.Eventually(t, func() bool {
 		exec(t, admin, `SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`)
 		return len(stopped) > 0
-	}, patience, 5*time.Millisecond)
+	}, waitTimeout, 5*time.Millisecond)
 	require.NoError(t, <-stopped)
 	require.Zero(t, b.ledger.Counts().Acknowledged)
 	_, entries, err := workload.ReadLedger(b.path)
 	require.NoError(t, err)
 	for _, entry := range entries {
-		if entry.Outcome == workload.Unknown { // on a busy machine an insert may not even be sent
+		if entry.Outcome == workload.Unknown { // on a busy host, an insert may fail before it is sent
 			require.Contains(t, entry.Reason, "warned")
 		}
 	}
@@ -223,7 +223,7 @@ func TestACancelledWaitIsUnknown(t *testing.T) {
 
 func TestCheckWithoutAPrimary(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, nil)
+	b := newFixture(t, nil)
 	require.NoError(t, b.server.Stop())
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
@@ -233,7 +233,7 @@ func TestCheckWithoutAPrimary(t *testing.T) {
 	}
 }
 
-func TestWhatACallerForgot(t *testing.T) {
+func TestInvalidConfig(t *testing.T) {
 	t.Parallel()
 	ledger := openLedger(t, filepath.Join(t.TempDir(), "ledger"))
 	none := workload.Target{}
@@ -243,5 +243,5 @@ func TestWhatACallerForgot(t *testing.T) {
 	_, err = workload.StartPinnedWriters(workload.PinnedConfig{Target: twice, Ledger: ledger})
 	require.ErrorContains(t, err, "used twice")
 	_, err = workload.StartReaders(workload.ReadersConfig{Target: workload.Target{Nodes: twice.Nodes[:1]}})
-	require.ErrorContains(t, err, "need the run")
+	require.ErrorContains(t, err, "Run is required")
 }

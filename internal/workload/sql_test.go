@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// sqlSession is an administrator's session. Its commits wait for no standby.
+// sqlSession opens a superuser session whose commits do not wait for standbys.
 func sqlSession(t *testing.T, server *testbed.PostgresServer) *pgx.Conn {
 	t.Helper()
 	config, err := pgx.ParseConfig("sslmode=disable")

@@ -12,58 +12,55 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Node is one server as clients reach it.
+// Node is the name and client address of one server.
 type Node struct {
 	Name string
 	Host string
 	Port int
 }
 
-// Address returns host and port for people.
+// Address returns the node's host:port.
 func (n Node) Address() string { return net.JoinHostPort(n.Host, strconv.Itoa(n.Port)) }
 
-// Target is a cluster as its clients see it: the nodes, and one login for all of
-// them. Zero times mean the defaults.
+// Target describes how clients connect to a cluster: its nodes and one login for all of them. Zero
+// durations select the defaults.
 type Target struct {
 	Nodes    []Node
 	User     string
 	Password string
 	Database string
-	// Dial connects to the address of a node, which is called by its name. nil: from where
-	// this process is.
+	// Dial, if set, replaces the default dialer. It receives the node's name and address.
 	Dial func(ctx context.Context, node, address string) (net.Conn, error)
-	// Behind are the servers of the cluster where Nodes is one load balancer before them. A
-	// session then belongs to the server that it was led to, which its port tells.
+	// Behind lists the cluster's servers if Nodes is a single load balancer in front of them. Each
+	// session is then attributed to the server that it reached, identified by its port.
 	Behind []Node
 
-	// ConnectTimeout is 300 ms. After attempts that took longer a node is given up to four
-	// times as long, until it has answered: on a busy machine no client would ever be
-	// connected.
+	// ConnectTimeout defaults to 300 ms. After a timeout, a node's limit doubles, up to four times
+	// this value, until the node responds. Otherwise clients might never connect on a busy host.
 	ConnectTimeout   time.Duration
-	StatementTimeout time.Duration // 1 s, kept by closing the socket
-	// PollEvery is how often each node is asked while a client looks for the primary: 10 ms.
-	// Where clients and servers share a few cores, that alone can keep a server that has just
-	// been promoted from getting anywhere.
+	StatementTimeout time.Duration // default 1 s; enforced by closing the socket
+	// PollEvery is the interval at which each node is polled while a client searches for the
+	// primary. The default is 10 ms. If clients and servers share a few cores, this polling can
+	// starve a newly promoted server.
 	PollEvery time.Duration
 
-	patience *patience
+	connectTimeouts *connectTimeouts
 }
 
-// patience is how long each node is given to connect, by its name, where that is not the
-// target's ConnectTimeout.
-type patience struct {
+// connectTimeouts holds the increased connect timeouts of slow nodes, by node name.
+type connectTimeouts struct {
 	mu    sync.Mutex // guards nodes
 	nodes map[string]time.Duration
 }
 
-func (p *patience) with(node string, usual time.Duration) time.Duration {
+func (p *connectTimeouts) get(node string, usual time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return max(usual, p.nodes[node])
 }
 
-// learn is told how an attempt ended that was given so long.
-func (p *patience) learn(node string, usual, given time.Duration, late bool) {
+// update adjusts a node's timeout after a connection attempt that used the given timeout.
+func (p *connectTimeouts) update(node string, usual, given time.Duration, late bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if late {
@@ -73,7 +70,7 @@ func (p *patience) learn(node string, usual, given time.Duration, late bool) {
 	}
 }
 
-// Table is where all rows go. Rows of several ledgers live in it side by side.
+// Table is the table that writers insert into. It can hold the rows of several ledgers.
 const Table = "pghad_workload"
 
 const (
@@ -82,10 +79,10 @@ const (
 	defaultPollEvery        = 10 * time.Millisecond
 )
 
-// ErrNoPrimary says that no node took writes in the time given.
-var ErrNoPrimary = errors.New("no node takes writes")
+// ErrNoPrimary is returned if no node accepted writes in time.
+var ErrNoPrimary = errors.New("no node accepts writes")
 
-// withDefaults fills what is zero.
+// withDefaults returns t with defaults for its zero fields.
 func (t Target) withDefaults() Target {
 	if t.Database == "" {
 		t.Database = "postgres"
@@ -96,8 +93,8 @@ func (t Target) withDefaults() Target {
 	if t.PollEvery <= 0 {
 		t.PollEvery = defaultPollEvery
 	}
-	if t.patience == nil {
-		t.patience = &patience{nodes: map[string]time.Duration{}}
+	if t.connectTimeouts == nil {
+		t.connectTimeouts = &connectTimeouts{nodes: map[string]time.Duration{}}
 	}
 	if t.StatementTimeout <= 0 {
 		t.StatementTimeout = defaultStatementTimeout
@@ -105,7 +102,7 @@ func (t Target) withDefaults() Target {
 	return t
 }
 
-// check says what a caller forgot.
+// check validates the target.
 func (t Target) check() error {
 	if len(t.Nodes) == 0 {
 		return errors.New("workload: the target has no nodes")
@@ -120,8 +117,8 @@ func (t Target) check() error {
 	return nil
 }
 
-// CreateTable makes the table of rows on the primary, if it is absent. It waits
-// for a primary until ctx ends.
+// CreateTable creates Table on the primary if it does not exist. It waits for a primary until ctx
+// is done.
 func CreateTable(ctx context.Context, target Target) error {
 	target = target.withDefaults()
 	s, err := openPrimary(ctx, target, "setup")
@@ -144,7 +141,7 @@ func CreateTable(ctx context.Context, target Target) error {
 	return nil
 }
 
-// openPrimary opens a session to the node that takes writes now.
+// openPrimary opens a session to the node that currently accepts writes.
 func openPrimary(ctx context.Context, target Target, application string) (*session, error) {
 	find := newLocator(target)
 	defer find.stop()

@@ -13,27 +13,27 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// WritersConfig says how much is written, and where to.
+// WritersConfig configures Writers.
 type WritersConfig struct {
 	Target Target
 	Ledger *Ledger
-	Count  int           // how many writers; 4
-	Every  time.Duration // one insert of each writer in this time; 10 ms
-	Logger *slog.Logger  // nil: none
+	Count  int           // number of writers; default 4
+	Every  time.Duration // interval between a writer's inserts; default 10 ms
+	Logger *slog.Logger  // optional
 }
 
-// Writers insert rows through whichever node takes writes, each row in a
-// transaction of its own, over a session that is kept until it breaks.
+// Writers insert rows on whichever node accepts writes, one row per transaction. Each writer keeps
+// its session until it fails.
 type Writers struct {
 	ledger *Ledger
 	gaps   Gaps
-	newest atomic.Int64 // when the youngest session with an acknowledgement was opened, by the ledger
-	crew
+	newest atomic.Int64 // ledger time at which the newest session with an acknowledgment was opened
+	workerGroup
 }
 
-// crew is a set of writer goroutines: what stops them, and what ended them early.
-type crew struct {
-	cancel   context.CancelCauseFunc // ends waits, not statements
+// workerGroup is a set of client goroutines that stop together. It records the first error.
+type workerGroup struct {
+	cancel   context.CancelCauseFunc // interrupts waits, but not statements
 	stopping context.Context
 	workers  sync.WaitGroup
 	logger   *slog.Logger
@@ -42,16 +42,16 @@ type crew struct {
 	err error
 }
 
-func newCrew(logger *slog.Logger) crew {
+func newWorkerGroup(logger *slog.Logger) workerGroup {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
 	}
 	ctx, cancel := context.WithCancelCause(context.Background())
-	return crew{stopping: ctx, cancel: cancel, logger: logger}
+	return workerGroup{stopping: ctx, cancel: cancel, logger: logger}
 }
 
-// fail notes the first error and stops all.
-func (c *crew) fail(err error) {
+// fail records the first error and stops all workers.
+func (c *workerGroup) fail(err error) {
 	c.mu.Lock()
 	if c.err == nil {
 		c.err = err
@@ -60,9 +60,8 @@ func (c *crew) fail(err error) {
 	c.cancel(err)
 }
 
-// stop ends the workers and waits until each has seen the end of its statement,
-// at most the statement timeout later.
-func (c *crew) stop() error {
+// stop stops the workers and waits for their current statements, for at most the statement timeout.
+func (c *workerGroup) stop() error {
 	c.cancel(context.Canceled)
 	c.workers.Wait()
 	c.mu.Lock()
@@ -70,8 +69,8 @@ func (c *crew) stop() error {
 	return c.err
 }
 
-// StartWriters starts writing. The table must exist (CreateTable). Stop must be
-// called.
+// StartWriters starts the writers. The table must exist (see CreateTable), and the caller must call
+// Stop.
 func StartWriters(config WritersConfig) (*Writers, error) {
 	if err := config.Target.check(); err != nil {
 		return nil, err
@@ -87,15 +86,15 @@ func StartWriters(config WritersConfig) (*Writers, error) {
 	if every <= 0 {
 		every = 10 * time.Millisecond
 	}
-	w := &Writers{ledger: config.Ledger, crew: newCrew(config.Logger)}
+	w := &Writers{ledger: config.Ledger, workerGroup: newWorkerGroup(config.Logger)}
 	find := newLocator(target)
 	var running sync.WaitGroup
 	for i := range count {
-		writer := &writer{name: "writer-" + strconv.Itoa(i+1), target: target, ledger: w.ledger, crew: &w.crew, gaps: &w.gaps, newest: &w.newest}
+		writer := &writer{name: "writer-" + strconv.Itoa(i+1), target: target, ledger: w.ledger, workerGroup: &w.workerGroup, gaps: &w.gaps, newest: &w.newest}
 		running.Add(1)
 		w.workers.Go(func() {
 			defer running.Done()
-			// Spread over the interval, so that writers do not move in step.
+			// Stagger the writers across the interval.
 			if timectx.Pause(w.stopping, every*time.Duration(i)/time.Duration(count)) == nil {
 				writer.run(find, every)
 			}
@@ -108,56 +107,54 @@ func StartWriters(config WritersConfig) (*Writers, error) {
 	return w, nil
 }
 
-// Gaps are the gaps between the acknowledgements of all writers.
+// Gaps returns the gaps between the acknowledgments of all writers.
 func (w *Writers) Gaps() *Gaps { return &w.gaps }
 
-// Resumed reports whether a write was acknowledged over a session that was opened
-// after since: proof that clients have found a primary again, and not only that
-// the last answers of the old one came in.
+// Resumed reports whether a write was acknowledged on a session that was opened after since. This
+// shows that clients have found a primary again, as opposed to receiving the last responses of the
+// old one.
 func (w *Writers) Resumed(since time.Duration) bool { return w.newest.Load() > int64(since) }
 
-// Stop ends writing and measuring, and waits for both: at most the statement
-// timeout. The error says why writing ended early: the ledger could not be
-// written.
+// Stop stops writing and measuring, and waits for at most the statement timeout. It returns an
+// error if the writers stopped early because the ledger could not be written.
 func (w *Writers) Stop() error {
 	w.gaps.End(w.ledger.Now())
-	return w.crew.stop()
+	return w.workerGroup.stop()
 }
 
-// writer is one of Writers or PinnedWriters.
+// writer is one client of Writers or PinnedWriters.
 type writer struct {
-	name   string
-	target Target
-	ledger *Ledger
-	crew   *crew
-	gaps   *Gaps         // nil: pinned
-	newest *atomic.Int64 // of Writers
+	name        string
+	target      Target
+	ledger      *Ledger
+	workerGroup *workerGroup
+	gaps        *Gaps         // nil for a pinned writer
+	newest      *atomic.Int64 // points to Writers.newest
 }
 
-// run writes through whichever node is the primary until the crew stops.
+// run writes to the current primary until the group stops.
 func (w *writer) run(find *locator, every time.Duration) {
-	ctx := w.crew.stopping
+	ctx := w.workerGroup.stopping
 	for ctx.Err() == nil {
 		node, err := find.primary(ctx)
 		if err != nil {
 			return
 		}
-		opened := int64(w.ledger.Now()) // or later
+		opened := int64(w.ledger.Now()) // a lower bound
 		s, err := w.target.open(ctx, node, w.name)
 		if err != nil {
-			_ = timectx.Pause(ctx, w.target.PollEvery) // the loop looks at ctx
+			_ = timectx.Pause(ctx, w.target.PollEvery) // the loop checks ctx
 			continue
 		}
 		if s.writable() {
-			w.crew.logger.Debug("writer found the primary", "writer", w.name, "node", node.Name, "timeline", s.timeline)
+			w.workerGroup.logger.Debug("writer found the primary", "writer", w.name, "node", node.Name, "timeline", s.timeline)
 			w.insertAll(s, opened, every)
 		}
 		s.close()
 	}
 }
 
-// insertAll inserts over s, one row each interval, until one is not acknowledged
-// or the crew stops.
+// insertAll inserts one row per interval on s until a write is not acknowledged or the group stops.
 func (w *writer) insertAll(s *session, opened int64, every time.Duration) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -166,39 +163,38 @@ func (w *writer) insertAll(s *session, opened int64, every time.Duration) {
 			return
 		}
 		if newest := w.newest.Load(); newest < opened {
-			w.newest.CompareAndSwap(newest, opened) // if it fails, another session is as young, or this one's next write tries again
+			w.newest.CompareAndSwap(newest, opened) // on failure, a newer session has won or the next write retries
 		}
 		select {
 		case <-tick.C:
-		case <-w.crew.stopping.Done():
+		case <-w.workerGroup.stopping.Done():
 			return
 		}
 	}
 }
 
-// insert writes one row and notes its fate. It reports whether the session is
-// good for another.
+// insert writes one row and records its outcome. It reports whether the session is still usable.
 func (w *writer) insert(s *session) bool {
 	entry, err := w.ledger.Begin(Entry{
 		Writer: w.name, Node: s.node.Name, Timeline: s.timeline, Backend: s.backend, Pinned: w.gaps == nil,
 	})
 	if err != nil {
-		w.crew.fail(err)
+		w.workerGroup.fail(err)
 		return false
 	}
-	// A statement that was sent is not abandoned when the crew stops: its
-	// outcome is worth the wait, which the statement timeout bounds.
+	// A statement in flight is not interrupted when the group stops, so that its outcome is known.
+	// The statement timeout limits the wait.
 	_, err = s.query(context.Background(),
 		`INSERT INTO `+Table+` (run, id, writer, node, timeline) VALUES ($1, $2, $3, $4, $5)`,
 		w.ledger.Run(), strconv.FormatUint(entry.ID, 10), w.name, s.node.Name, strconv.FormatUint(uint64(s.timeline), 10))
 	seen := w.ledger.Now()
 	outcome, reason := classify(err, s.warned)
 	if err := w.ledger.End(entry, seen, outcome, reason); err != nil {
-		w.crew.fail(err)
+		w.workerGroup.fail(err)
 		return false
 	}
 	if outcome != Acknowledged {
-		w.crew.logger.Debug("write not acknowledged", "writer", w.name, "node", s.node.Name, "id", entry.ID,
+		w.workerGroup.logger.Debug("write not acknowledged", "writer", w.name, "node", s.node.Name, "id", entry.ID,
 			"outcome", string(outcome), "reason", reason)
 		return false
 	}
@@ -208,24 +204,23 @@ func (w *writer) insert(s *session) bool {
 	return true
 }
 
-// PinnedConfig says which nodes get a pinned writer.
+// PinnedConfig configures PinnedWriters.
 type PinnedConfig struct {
 	Target Target
 	Ledger *Ledger
-	Every  time.Duration // 100 ms
-	Logger *slog.Logger  // nil: none
+	Every  time.Duration // interval between attempts; default 100 ms
+	Logger *slog.Logger  // optional
 }
 
-// PinnedWriters are one writer a node. Each keeps to its node whatever that is,
-// and writes whenever the node lets it: two nodes that take writes at one time
-// both end up in the ledger.
+// PinnedWriters runs one writer per node. Each stays on its node regardless of the node's role and
+// writes whenever the node allows it, so the ledger shows if two nodes accept writes at the same
+// time.
 type PinnedWriters struct {
 	config PinnedConfig
-	crew
+	workerGroup
 }
 
-// StartPinnedWriters starts one writer for each node of the target. Stop must be
-// called.
+// StartPinnedWriters starts one writer for each node of the target. The caller must call Stop.
 func StartPinnedWriters(config PinnedConfig) (*PinnedWriters, error) {
 	if err := config.Target.check(); err != nil {
 		return nil, err
@@ -237,24 +232,24 @@ func StartPinnedWriters(config PinnedConfig) (*PinnedWriters, error) {
 	if config.Every <= 0 {
 		config.Every = 100 * time.Millisecond
 	}
-	p := &PinnedWriters{config: config, crew: newCrew(config.Logger)}
+	p := &PinnedWriters{config: config, workerGroup: newWorkerGroup(config.Logger)}
 	for _, node := range config.Target.Nodes {
 		p.Add(node)
 	}
 	return p, nil
 }
 
-// Add starts a writer for one more node. Not to be called after Stop.
+// Add starts a writer for an additional node. It must not be called after Stop.
 func (p *PinnedWriters) Add(node Node) {
-	w := &writer{name: "pinned-" + node.Name, target: p.config.Target, ledger: p.config.Ledger, crew: &p.crew}
+	w := &writer{name: "pinned-" + node.Name, target: p.config.Target, ledger: p.config.Ledger, workerGroup: &p.workerGroup}
 	p.workers.Go(func() { w.runPinned(node, p.config.Every) })
 }
 
-// Stop ends writing and waits for it: at most the statement timeout.
+// Stop stops the writers and waits for at most the statement timeout.
 func (p *PinnedWriters) Stop() error { return p.stop() }
 
-// runPinned writes to node, whenever it takes writes, until the crew stops. The
-// session is kept across the roles of the node for as long as the node keeps it.
+// runPinned writes to node whenever it is writable, until the group stops. It keeps its session
+// across role changes for as long as the connection lasts.
 func (w *writer) runPinned(node Node, every time.Duration) {
 	var s *session
 	defer func() {
@@ -262,11 +257,11 @@ func (w *writer) runPinned(node Node, every time.Duration) {
 			s.close()
 		}
 	}()
-	ctx := w.crew.stopping
+	ctx := w.workerGroup.stopping
 	for {
 		if s == nil {
-			s, _ = w.target.open(ctx, node, w.name) // a node may be down; the next round tries again
-		} else if !s.writable() && s.look(ctx) != nil {
+			s, _ = w.target.open(ctx, node, w.name) // the node may be down; retry in the next round
+		} else if !s.writable() && s.checkRole(ctx) != nil {
 			s.close()
 			s = nil
 		}
@@ -280,7 +275,7 @@ func (w *writer) runPinned(node Node, every time.Duration) {
 	}
 }
 
-// String describes counts for people.
+// String formats the counts for display.
 func (c Counts) String() string {
 	return fmt.Sprintf("%d acknowledged, %d unknown, %d failed", c.Acknowledged, c.Unknown, c.Failed)
 }

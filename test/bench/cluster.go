@@ -133,7 +133,7 @@ func (c *cluster) awaitReady(ctx context.Context) (string, error) {
 		if err := c.system.revive(ctx); err != nil {
 			return err
 		}
-		writes, err := workload.Whole(looker.Look(ctx)) // run the cheaper check first
+		writes, err := workload.HealthyPrimary(looker.Look(ctx)) // run the cheaper check first
 		if err != nil {
 			return err
 		}
@@ -154,7 +154,7 @@ func (c *cluster) awaitStreaming(ctx context.Context) error {
 	}
 	defer looker.Close()
 	return testbed.Until(ctx, 10*time.Millisecond, "all nodes to stream", func(ctx context.Context) error {
-		_, err := workload.Whole(looker.Look(ctx))
+		_, err := workload.HealthyPrimary(looker.Look(ctx))
 		return err
 	})
 }

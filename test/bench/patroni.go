@@ -115,7 +115,7 @@ func (p *patroni) settings(name string) map[string]any {
 	if p.timing.tuned {
 		maps.Copy(server, tunedParameters())
 	}
-	near := p.hosts[name].Neighbours()
+	near := p.hosts[name].Subnet()
 	login := func(user string) map[string]string {
 		return map[string]string{"username": user, "password": p.password}
 	}

@@ -54,7 +54,7 @@ func (p *pghad) target() workload.Target { return p.cluster.Target() }
 func (p *pghad) ready(ctx context.Context) (string, error) {
 	records, err := p.cluster.Records(ctx)
 	if err == nil {
-		err = testbed.Lacks(records, len(names), quorum.ModeQuorum)
+		err = testbed.CheckHealthy(records, len(names), quorum.ModeQuorum)
 	}
 	return records.Leader.Holder, err
 }

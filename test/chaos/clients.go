@@ -15,10 +15,10 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// clients are all that use the cluster during a run.
+// clients holds all clients that use the cluster during a run.
 type clients struct {
 	ledger    *workload.Ledger
-	path      string // of the ledger
+	path      string // ledger file
 	writers   *workload.Writers
 	pinned    *workload.PinnedWriters
 	heartbeat *workload.Heartbeat
@@ -36,8 +36,8 @@ func openClients(dir string) (*clients, error) {
 	return &clients{ledger: ledger, path: path}, nil
 }
 
-// start starts them where this process is, but for the pinned ones: each is where its node
-// is, and served also by one that is cut off from everybody else.
+// start starts the clients. Each pinned writer connects from its own node's host, so that it
+// reaches even a node that is isolated. The other clients connect from this process's network.
 func (c *clients) start(ctx context.Context, target workload.Target, cluster *testbed.Cluster, plan hatest.Plan) error {
 	if err := workload.CreateTable(ctx, target); err != nil {
 		return err
@@ -59,7 +59,7 @@ func (c *clients) start(ctx context.Context, target workload.Target, cluster *te
 	return err
 }
 
-// stop ends all clients, once.
+// stop stops all clients. Further calls do nothing.
 func (c *clients) stop() error {
 	if c.stopped {
 		return nil
@@ -81,30 +81,30 @@ func (c *clients) stop() error {
 	return errors.Join(append(errs, c.ledger.Close())...)
 }
 
-// checkTime bounds the search for an order that explains the history of the registers.
+// checkTime limits the linearizability check of the register history.
 const checkTime = time.Minute
 
-// Verdicts on the history of the registers, beside ok.
+// Verdicts of the linearizability check, in addition to verdictOK.
 const (
 	registersIllegal = "illegal"
-	registersUnknown = "unknown" // no answer in time, which is no proof
+	registersUnknown = "unknown" // the check timed out, so the result is inconclusive
 )
 
-// registerCheck is what became of the registers.
+// registerCheck is the result of the linearizability check.
 type registerCheck struct {
 	Operations int    `json:"operations"`
 	Unknown    int    `json:"unknown"`
 	Registers  int    `json:"registers"`
-	Verdict    string `json:"verdict"` // ok, illegal, unknown (no answer in time, which is no proof), or why they are not checked
+	Verdict    string `json:"verdict"` // ok, illegal, unknown (timed out), or the reason for skipping the check
 }
 
-// registerModel is one value that can be read, written and swapped.
+// registerModel models a register with read, write and compare-and-swap operations.
 var registerModel = porcupine.Model{
 	Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
 		byName := map[string]int{}
 		var parts [][]porcupine.Operation
 		for _, op := range history {
-			name := op.Input.(workload.RegisterOp).Register //nolint:errcheck,forcetypeassert // made below
+			name := op.Input.(workload.RegisterOp).Register //nolint:errcheck,forcetypeassert // set by checkRegisters
 			if _, known := byName[name]; !known {
 				byName[name] = len(parts)
 				parts = append(parts, nil)
@@ -115,7 +115,7 @@ var registerModel = porcupine.Model{
 	},
 	Init: func() any { return int64(0) },
 	Step: func(state, input, _ any) (bool, any) {
-		op, now := input.(workload.RegisterOp), state.(int64) //nolint:errcheck,forcetypeassert // made below
+		op, now := input.(workload.RegisterOp), state.(int64) //nolint:errcheck,forcetypeassert // set by checkRegisters
 		next := now
 		if op.Kind == workload.RegisterWrite || op.Kind == workload.RegisterSwap && now == op.Expected {
 			next = op.Value
@@ -124,8 +124,8 @@ var registerModel = porcupine.Model{
 	},
 }
 
-// checkRegisters looks for an order of all operations in which each saw what it did. One of
-// unknown outcome may have happened at any time since it was sent, or never.
+// checkRegisters checks that the register history is linearizable. An operation with an unknown
+// outcome may take effect at any time after it was sent, or never.
 func checkRegisters(history []workload.RegisterOp, mode quorum.Mode) registerCheck {
 	check := registerCheck{Operations: len(history)}
 	names := map[string]bool{}
@@ -140,7 +140,7 @@ func checkRegisters(history []workload.RegisterOp, mode quorum.Mode) registerChe
 	}
 	check.Registers = len(names)
 	if mode == quorum.ModeAsync {
-		check.Verdict = "not checked: mode async may lose commits"
+		check.Verdict = "not checked: async mode may lose commits"
 		return check
 	}
 	switch porcupine.CheckOperationsTimeout(registerModel, operations, checkTime) {

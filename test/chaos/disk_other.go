@@ -8,10 +8,10 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-var errNoDisks = errors.New("small disks need Linux")
+var errNoDisks = errors.New("size-limited disks require Linux")
 
 func mountDisk(*testbed.Cluster, string) (string, error) { return "", errNoDisks }
 
-func (f *field) fill(string) error { return errNoDisks }
+func (f *environment) fill(string) error { return errNoDisks }
 
-func (f *field) empty(string) error { return nil } // there is none
+func (f *environment) empty(string) error { return nil } // nothing to free

@@ -12,29 +12,29 @@ import (
 )
 
 const (
-	// begins is when the first fault comes: clients write undisturbed before.
-	begins = 4 * time.Second
-	// slot is the time from one fault to the next, if there are no more than fit.
-	slot = 9 * time.Second
-	// shortestSlot is when there are more of them.
-	shortestSlot = 5 * time.Second
-	// After so many faults there are none for a while, which is longer than the last of them
-	// lasts and the cluster may take: an outage that goes on by itself must be seen as such.
-	bout     = 12
-	calmTime = 28 * time.Second
-	// loadSize is more WAL than PostgreSQL has files for in advance.
+	// warmUp is the time before the first fault.
+	warmUp = 4 * time.Second
+	// faultInterval is the time between faults, if all fault families fit into the run.
+	faultInterval = 9 * time.Second
+	// minFaultInterval is the lower limit of that time if they do not fit.
+	minFaultInterval = 5 * time.Second
+	// Every faultsPerRound faults are followed by calmTime without any. That is longer than the
+	// last fault plus the allowed recovery time, which exposes an outage that persists on its own.
+	faultsPerRound = 12
+	calmTime       = 28 * time.Second
+	// loadSize is more WAL than PostgreSQL has preallocated.
 	loadSize = 128 << 20
 )
 
-// timing is short, so that a lost node is replaced in seconds, and long enough for a
-// machine that has other things to do.
+// timing is short enough to replace a failed node within seconds, and long enough for a busy host.
 var timing = ha.Timing{
 	TTL: 5 * time.Second, RenewEvery: time.Second, Margin: 1500 * time.Millisecond, Observe: 500 * time.Millisecond,
 	Request: time.Second, RemovalDelay: 2 * time.Second, ElectionTimeout: 5 * time.Second,
 }.Defaults()
 
-// timingOn is how long things take on a store. On S3 and DynamoDB the nodes write one after the other, and each write takes a
-// read and a replacement: with three renewals a second a store that needs 0.2 s for a request could not keep up.
+// timingOn returns the timing for a store. S3 and DynamoDB get the slower defaults, because their
+// writes are serialized and each needs a read and a put. A store with 0.2 s latency could not keep
+// up with three renewals per second.
 func timingOn(store string) ha.Timing {
 	if store == testbed.StoreS3 || store == testbed.StoreDynamoDB {
 		return ha.Timing{}.Defaults()
@@ -42,37 +42,38 @@ func timingOn(store string) ha.Timing {
 	return timing
 }
 
-// draw draws faults.
+// draw generates random faults.
 type draw struct {
 	*rand.Rand
 
 	plan  *hatest.Plan
-	kinds []string // of processes that have not had their turn
+	kinds []string // process kinds not yet used in this round
 }
 
-// newPlan draws a plan of the given families: each comes once before any comes again.
+// newPlan generates a random plan from the given fault families. Each family occurs once before any
+// is repeated.
 func newPlan(o options, families []string) hatest.Plan {
 	p := hatest.Plan{
 		Seed: o.seed, Nodes: o.nodes, Clients: 4, Every: 50 * time.Millisecond, Length: o.duration, SlowDown: 1,
 		Retry: 200 * time.Millisecond, Timing: timingOn(o.store), Mode: o.mode, Guard: true,
 		Network: hatest.Network{LatencyMin: 100 * time.Microsecond, LatencyMax: 2 * time.Millisecond, Tail: 50 * time.Millisecond},
 	}
-	d := &draw{Rand: rand.New(rand.NewPCG(o.seed, 0)), plan: &p} //nolint:gosec // a run must be drawn again from its seed
-	faulty := o.duration - begins - calmTime*time.Duration(len(families)/bout)
-	every := min(max(faulty/time.Duration(max(len(families), 1)), shortestSlot), slot)
+	d := &draw{Rand: rand.New(rand.NewPCG(o.seed, 0)), plan: &p} //nolint:gosec // the plan must be reproducible from its seed
+	faulty := o.duration - warmUp - calmTime*time.Duration(len(families)/faultsPerRound)
+	every := min(max(faulty/time.Duration(max(len(families), 1)), minFaultInterval), faultInterval)
 	var deck []string
-	for n, at := 1, begins; at < o.duration-every/2 && len(families) > 0; n, at = n+1, at+every {
+	for n, at := 1, warmUp; at < o.duration-every/2 && len(families) > 0; n, at = n+1, at+every {
 		if len(deck) == 0 {
 			deck = d.shuffled(families...)
 		}
-		// Not in step with anybody's timers.
+		// Add jitter so that faults are not synchronized with any timer.
 		begin := at + time.Duration(d.Int64N(int64(every/4)))
 		for _, i := range faults[deck[0]].draw(d) {
 			i.At = (begin + i.At).Round(time.Millisecond)
 			p.Incidents = append(p.Incidents, i)
 		}
 		deck = deck[1:]
-		if n%bout == 0 {
+		if n%faultsPerRound == 0 {
 			at += calmTime
 		}
 	}
@@ -100,22 +101,23 @@ func (d *draw) leaderMostly() string {
 	return d.standby()
 }
 
-// long is longer than a lease: another node has to lead.
+// long returns a duration longer than a lease, which forces a failover.
 func (d *draw) long() time.Duration { return d.leases(1.3, 2) }
 
-// span may be shorter or longer than a lease.
+// span returns a duration that may be shorter or longer than a lease.
 func (d *draw) span() time.Duration { return d.leases(0.2, 1.6) }
 
 func (d *draw) leases(from, to float64) time.Duration {
 	return time.Duration((from + (to-from)*d.Float64()) * float64(d.plan.Timing.TTL)).Round(time.Millisecond)
 }
 
-// delay is by how much a link is slow: noticeable, or more than a request may take.
+// delay returns a link delay between barely noticeable and longer than the request timeout.
 func (d *draw) delay() string {
 	return (time.Duration(20+d.IntN(1200)) * time.Millisecond).String()
 }
 
-// process is one process of a server that has it: each kind once before any comes again.
+// process targets one PostgreSQL process on a node that has it. Each kind is used once before any
+// is repeated.
 func (d *draw) process(verb string, lasts time.Duration) []hatest.Incident {
 	if len(d.kinds) == 0 {
 		d.kinds = d.shuffled("startup", "receiver", "checkpointer", "backend", "postmaster")
@@ -126,7 +128,7 @@ func (d *draw) process(verb string, lasts time.Duration) []hatest.Incident {
 	case "startup", "receiver":
 		return d.one(verb, lasts, d.standby(), kind)
 	case "backend":
-		if verb == "freeze" { // which has a verb of its own
+		if verb == "freeze" { // freeze-commit covers backends
 			kind = "checkpointer"
 		}
 		return d.one(verb, lasts, "leader", kind)
@@ -135,19 +137,20 @@ func (d *draw) process(verb string, lasts time.Duration) []hatest.Incident {
 	}
 }
 
-// oneWay cuts a link that matters in one direction.
+// oneWay cuts one direction of a link to or from the leader.
 func (d *draw) oneWay() []hatest.Incident {
 	ends := [][]string{{"leader", storePlace}, {storePlace, "leader"}, {"leader", d.standby()}, {d.standby(), "leader"}}[d.IntN(4)]
 	return d.one("cut", d.long(), ends...)
 }
 
-// peersCut keeps an agent from asking others just when it has to: without the store.
+// peersCut cuts an agent off from its peers and from the store together, because that is when it
+// needs its peers.
 func (d *draw) peersCut() []hatest.Incident {
 	whose, lasts := d.leaderMostly(), d.long()
 	return []hatest.Incident{{Verb: "peers-cut", Args: []string{whose}, For: lasts}, {At: time.Millisecond, Verb: "dcs-cut", Args: []string{whose}, For: lasts}}
 }
 
-// fullDisk is one that a primary notices when it needs a new file.
+// fullDisk fills a disk and generates WAL, because a primary notices only when it needs a new file.
 func (d *draw) fullDisk() []hatest.Incident {
 	whose := d.leaderMostly()
 	return []hatest.Incident{

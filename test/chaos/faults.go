@@ -18,46 +18,47 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// need is what a kind of fault cannot do without.
+// need is a prerequisite of a fault family.
 type need int
 
 const (
 	needNothing  need = iota
-	needServers       // a store with servers of its own
-	needThree         // which are several
+	needServers       // a store with separate servers
+	needThree         // a store with several servers
 	needNetwork       // links that can be cut
-	needSlow          // links that can be slow, too
+	needSlow          // links that can be delayed
 	needDisks         // disks that can be filled
 	needSeparate      // a store that is not embedded
-	needCopies        // a promise that a copy may be destroyed
+	needCopies        // a mode that tolerates the loss of a copy
 )
 
-// undo takes a fault back. nil: there is nothing to take back.
+// undo reverts a fault. It is nil if there is nothing to revert.
 type undo func(ctx context.Context) error
 
-// fault is a family: one verb of the plans' language, done to real processes.
+// fault is a fault family: one verb of the plan language, implemented for real processes.
 type fault struct {
 	needs need
-	begin func(f *field, ctx context.Context, args []string) (undo, error)
-	// draw is nil for what only a plan can ask for.
+	begin func(f *environment, ctx context.Context, args []string) (undo, error)
+	// draw generates incidents of this family. It is nil if the family is never generated on its
+	// own.
 	draw func(d *draw) []hatest.Incident
 }
 
-// faults are all families.
+// faults lists all families by verb.
 var faults = map[string]fault{
 	// Processes.
-	"kill-server":   {begin: (*field).killServer, draw: func(d *draw) []hatest.Incident { return d.one("kill-server", 0, d.leaderMostly()) }},
-	"kill-process":  {begin: (*field).killProcess, draw: func(d *draw) []hatest.Incident { return d.process("kill-process", 0) }},
-	"freeze":        {begin: (*field).freezeProcess, draw: func(d *draw) []hatest.Incident { return d.process("freeze", d.long()) }},
-	"freeze-commit": {begin: (*field).freezeCommit, draw: func(d *draw) []hatest.Incident { return d.one("freeze-commit", d.long(), "leader") }},
-	"kill-agent":    {begin: (*field).killAgent, draw: func(d *draw) []hatest.Incident { return d.one("kill-agent", d.span(), d.leaderMostly()) }},
-	"pause-agent":   {begin: (*field).pauseAgent, draw: func(d *draw) []hatest.Incident { return d.one("pause-agent", d.long(), d.leaderMostly()) }},
-	"hang-agent":    {begin: (*field).hangAgent, draw: func(d *draw) []hatest.Incident { return d.one("hang-agent", d.long(), d.leaderMostly()) }},
-	"stop-agent":    {begin: (*field).stopAgent, draw: func(d *draw) []hatest.Incident { return d.one("stop-agent", d.span(), d.leaderMostly(), "hand-over") }},
-	"kill-guard":    {begin: (*field).killGuard, draw: func(d *draw) []hatest.Incident { return d.one("kill-guard", 0, d.leaderMostly()) }},
-	"pause-guard":   {begin: (*field).pauseGuard, draw: func(d *draw) []hatest.Incident { return d.one("pause-guard", d.span(), d.leaderMostly()) }},
-	"crash":         {begin: (*field).crash, draw: func(d *draw) []hatest.Incident { return d.one("crash", d.long(), d.leaderMostly()) }},
-	"pause-host":    {begin: (*field).pauseHost, draw: func(d *draw) []hatest.Incident { return d.one("pause-host", d.long(), d.leaderMostly()) }},
+	"kill-server":   {begin: (*environment).killServer, draw: func(d *draw) []hatest.Incident { return d.one("kill-server", 0, d.leaderMostly()) }},
+	"kill-process":  {begin: (*environment).killProcess, draw: func(d *draw) []hatest.Incident { return d.process("kill-process", 0) }},
+	"freeze":        {begin: (*environment).freezeProcess, draw: func(d *draw) []hatest.Incident { return d.process("freeze", d.long()) }},
+	"freeze-commit": {begin: (*environment).freezeCommit, draw: func(d *draw) []hatest.Incident { return d.one("freeze-commit", d.long(), "leader") }},
+	"kill-agent":    {begin: (*environment).killAgent, draw: func(d *draw) []hatest.Incident { return d.one("kill-agent", d.span(), d.leaderMostly()) }},
+	"pause-agent":   {begin: (*environment).pauseAgent, draw: func(d *draw) []hatest.Incident { return d.one("pause-agent", d.long(), d.leaderMostly()) }},
+	"hang-agent":    {begin: (*environment).hangAgent, draw: func(d *draw) []hatest.Incident { return d.one("hang-agent", d.long(), d.leaderMostly()) }},
+	"stop-agent":    {begin: (*environment).stopAgent, draw: func(d *draw) []hatest.Incident { return d.one("stop-agent", d.span(), d.leaderMostly(), "hand-over") }},
+	"kill-guard":    {begin: (*environment).killGuard, draw: func(d *draw) []hatest.Incident { return d.one("kill-guard", 0, d.leaderMostly()) }},
+	"pause-guard":   {begin: (*environment).pauseGuard, draw: func(d *draw) []hatest.Incident { return d.one("pause-guard", d.span(), d.leaderMostly()) }},
+	"crash":         {begin: (*environment).crash, draw: func(d *draw) []hatest.Incident { return d.one("crash", d.long(), d.leaderMostly()) }},
+	"pause-host":    {begin: (*environment).pauseHost, draw: func(d *draw) []hatest.Incident { return d.one("pause-host", d.long(), d.leaderMostly()) }},
 	// The store.
 	"dcs-kill-member":   {needs: needThree, begin: storeMember((*testbed.Server).Kill, false), draw: func(d *draw) []hatest.Incident { return d.one("dcs-kill-member", d.span()) }},
 	"dcs-kill-leader":   {needs: needThree, begin: storeMember((*testbed.Server).Kill, true), draw: func(d *draw) []hatest.Incident { return d.one("dcs-kill-leader", d.span()) }},
@@ -66,77 +67,77 @@ var faults = map[string]fault{
 	"dcs-down":          {needs: needServers, begin: wholeStore((*testbed.Server).Kill), draw: func(d *draw) []hatest.Incident { return d.one("dcs-down", d.long()) }},
 	"dcs-stall":         {needs: needServers, begin: wholeStore((*testbed.Server).Pause), draw: func(d *draw) []hatest.Incident { return d.one("dcs-stall", d.long()) }},
 	// The network.
-	"isolate":     {needs: needNetwork, begin: (*field).isolate, draw: func(d *draw) []hatest.Incident { return d.one("isolate", d.long(), d.leaderMostly()) }},
-	"part":        {needs: needNetwork, begin: (*field).part, draw: func(d *draw) []hatest.Incident { return d.one("part", d.long(), "leader", d.standby()) }},
-	"cut":         {needs: needNetwork, begin: (*field).oneWay, draw: (*draw).oneWay},
-	"dcs-cut":     {needs: needNetwork, begin: (*field).storeCut, draw: func(d *draw) []hatest.Incident { return d.one("dcs-cut", d.long(), d.leaderMostly()) }},
-	"peers-cut":   {needs: needNetwork, begin: (*field).peersCut, draw: (*draw).peersCut},
-	"clients-cut": {needs: needNetwork, begin: (*field).clientsCut, draw: func(d *draw) []hatest.Incident { return d.one("clients-cut", d.span(), "leader") }},
-	"ring":        {needs: needNetwork, begin: (*field).ring, draw: func(d *draw) []hatest.Incident { return d.one("ring", d.long()) }},
-	"slow":        {needs: needSlow, begin: (*field).slow, draw: func(d *draw) []hatest.Incident { return d.one("slow", d.long(), d.leaderMostly(), d.delay()) }},
-	"dcs-slow":    {needs: needSlow, begin: (*field).storeSlow, draw: func(d *draw) []hatest.Incident { return d.one("dcs-slow", d.long(), d.delay()) }},
-	"dcs-reset":   {needs: needNetwork, begin: (*field).storeReset, draw: func(d *draw) []hatest.Incident { return d.one("dcs-reset", 0, d.leaderMostly()) }},
+	"isolate":     {needs: needNetwork, begin: (*environment).isolate, draw: func(d *draw) []hatest.Incident { return d.one("isolate", d.long(), d.leaderMostly()) }},
+	"part":        {needs: needNetwork, begin: (*environment).part, draw: func(d *draw) []hatest.Incident { return d.one("part", d.long(), "leader", d.standby()) }},
+	"cut":         {needs: needNetwork, begin: (*environment).oneWay, draw: (*draw).oneWay},
+	"dcs-cut":     {needs: needNetwork, begin: (*environment).storeCut, draw: func(d *draw) []hatest.Incident { return d.one("dcs-cut", d.long(), d.leaderMostly()) }},
+	"peers-cut":   {needs: needNetwork, begin: (*environment).peersCut, draw: (*draw).peersCut},
+	"clients-cut": {needs: needNetwork, begin: (*environment).clientsCut, draw: func(d *draw) []hatest.Incident { return d.one("clients-cut", d.span(), "leader") }},
+	"ring":        {needs: needNetwork, begin: (*environment).ring, draw: func(d *draw) []hatest.Incident { return d.one("ring", d.long()) }},
+	"slow":        {needs: needSlow, begin: (*environment).slow, draw: func(d *draw) []hatest.Incident { return d.one("slow", d.long(), d.leaderMostly(), d.delay()) }},
+	"dcs-slow":    {needs: needSlow, begin: (*environment).storeSlow, draw: func(d *draw) []hatest.Incident { return d.one("dcs-slow", d.long(), d.delay()) }},
+	"dcs-reset":   {needs: needNetwork, begin: (*environment).storeReset, draw: func(d *draw) []hatest.Incident { return d.one("dcs-reset", 0, d.leaderMostly()) }},
 	// Disks.
-	"fill-disk": {needs: needDisks, begin: (*field).fillDisk, draw: (*draw).fullDisk},
-	"load":      {begin: (*field).load},
+	"fill-disk": {needs: needDisks, begin: (*environment).fillDisk, draw: (*draw).fullDisk},
+	"load":      {begin: (*environment).load},
 	"lose-disk": {needs: needCopies, begin: loseDisk(true), draw: func(d *draw) []hatest.Incident { return d.one("lose-disk", d.span(), d.leaderMostly()) }},
-	// People.
-	"switchover":      {begin: (*field).switchover, draw: func(d *draw) []hatest.Incident { return d.one("switchover", 0, d.pick("best", d.standby())) }},
-	"maintenance-on":  {begin: (*field).maintenance, draw: func(d *draw) []hatest.Incident { return d.one("maintenance-on", d.long()) }},
-	"promote-by-hand": {needs: needCopies, begin: (*field).promote, draw: func(d *draw) []hatest.Incident { return d.one("promote-by-hand", 0, d.standby()) }},
-	"delete-lock":     {begin: (*field).deleteLock, draw: func(d *draw) []hatest.Incident { return d.one("delete-lock", 0, "leadership") }},
-	"cancel":          {begin: (*field).cancelCommits, draw: func(d *draw) []hatest.Incident { return d.one("cancel", 0, "leader") }},
-	"disconnect":      {begin: (*field).disconnect, draw: func(d *draw) []hatest.Incident { return d.one("disconnect", 0, "leader") }},
-	"namesake":        {needs: needSeparate, begin: (*field).namesake, draw: func(d *draw) []hatest.Incident { return d.one("namesake", d.long(), d.leaderMostly()) }},
+	// Operator actions.
+	"switchover":      {begin: (*environment).switchover, draw: func(d *draw) []hatest.Incident { return d.one("switchover", 0, d.pick("best", d.standby())) }},
+	"maintenance-on":  {begin: (*environment).maintenance, draw: func(d *draw) []hatest.Incident { return d.one("maintenance-on", d.long()) }},
+	"promote-by-hand": {needs: needCopies, begin: (*environment).promote, draw: func(d *draw) []hatest.Incident { return d.one("promote-by-hand", 0, d.standby()) }},
+	"delete-lock":     {begin: (*environment).deleteLock, draw: func(d *draw) []hatest.Incident { return d.one("delete-lock", 0, "leadership") }},
+	"cancel":          {begin: (*environment).cancelCommits, draw: func(d *draw) []hatest.Incident { return d.one("cancel", 0, "leader") }},
+	"disconnect":      {begin: (*environment).disconnect, draw: func(d *draw) []hatest.Incident { return d.one("disconnect", 0, "leader") }},
+	"namesake":        {needs: needSeparate, begin: (*environment).duplicateNode, draw: func(d *draw) []hatest.Incident { return d.one("namesake", d.long(), d.leaderMostly()) }},
 	"lose-state":      {needs: needCopies, begin: loseDisk(false), draw: func(d *draw) []hatest.Incident { return d.one("lose-state", d.span(), d.leaderMostly()) }},
 }
 
-// families are the names of those that can be drawn, sorted.
+// families returns the sorted names of the families that can be generated.
 func families() []string {
 	drawn := maps.Clone(faults)
 	maps.DeleteFunc(drawn, func(_ string, f fault) bool { return f.draw == nil })
 	return slices.Sorted(maps.Keys(drawn))
 }
 
-// lacks says why a field cannot have a fault, "" if it can.
-func (f *field) lacks(n need) string {
+// lacks returns the reason why a prerequisite is not met, or "" if it is.
+func (f *environment) lacks(n need) string {
 	several := len(f.store.Members()) > 1
 	if n == needSlow {
 		if _, err := os.Stat("/dev/net/tun"); err != nil {
-			return "slow links take a device: " + err.Error()
+			return "slow links require a TUN device: " + err.Error()
 		}
 		n = needNetwork
 	}
 	switch {
 	case n == needServers && len(f.store.Members()) == 0:
-		return "the embedded store has no servers of its own"
+		return "the embedded store has no separate servers"
 	case n == needSeparate && f.store.Kind == storeEmbedded:
-		return "a second agent would need a member of the embedded store"
+		return "a duplicate node is not supported with the embedded store"
 	case n == needThree && !several:
-		return "the store has no several servers of its own"
+		return "the store does not have several separate servers"
 	case n == needNetwork && f.links == nil:
-		return "all are on loopback, whose links cannot be cut: that takes root, iproute2 and nftables"
+		return "all nodes are on loopback; cutting links requires root, iproute2 and nftables"
 	case n == needCopies && f.mode == quorum.ModeAsync:
-		return "in mode async a copy that is destroyed may be the only one"
+		return "in async mode, a destroyed copy may be the only one"
 	case n == needDisks && f.disks == nil:
-		return "a small disk cannot be mounted: that takes root"
+		return "mounting a size-limited disk requires root"
 	}
 	return ""
 }
 
-func (f *field) killServer(_ context.Context, args []string) (undo, error) {
+func (f *environment) killServer(_ context.Context, args []string) (undo, error) {
 	return nil, f.signal(args[0], "postmaster", syscall.SIGKILL)
 }
 
-func (f *field) killProcess(_ context.Context, args []string) (undo, error) {
+func (f *environment) killProcess(_ context.Context, args []string) (undo, error) {
 	return nil, f.signal(args[0], args[1], syscall.SIGKILL)
 }
 
-func (f *field) killGuard(_ context.Context, args []string) (undo, error) {
+func (f *environment) killGuard(_ context.Context, args []string) (undo, error) {
 	return nil, f.signal(args[0], "guard", syscall.SIGKILL)
 }
 
-func (f *field) signal(name, kind string, sig syscall.Signal) error {
+func (f *environment) signal(name, kind string, sig syscall.Signal) error {
 	process, err := f.cluster.Process(name, kind)
 	if err != nil {
 		return err
@@ -144,7 +145,7 @@ func (f *field) signal(name, kind string, sig syscall.Signal) error {
 	return process.Signal(sig)
 }
 
-func (f *field) freezeProcess(_ context.Context, args []string) (undo, error) {
+func (f *environment) freezeProcess(_ context.Context, args []string) (undo, error) {
 	process, err := f.cluster.Process(args[0], args[1])
 	if err != nil {
 		return nil, err
@@ -152,30 +153,32 @@ func (f *field) freezeProcess(_ context.Context, args []string) (undo, error) {
 	return func(context.Context) error { return process.Signal(syscall.SIGCONT) }, process.Signal(syscall.SIGSTOP)
 }
 
-// committing are the sessions that have written a commit and wait for standbys.
+// committing is the SQL fragment that selects the sessions whose commit is waiting for standbys.
 const committing = `FROM pg_stat_activity WHERE backend_type = 'client backend' AND wait_event = 'SyncRep'`
 
-// amidCommit tries something until it meets a commit, which waits for a moment only.
-func amidCommit(try func() (met bool, err error)) error {
+// duringCommit repeats an action until it catches a waiting commit, because commits wait only
+// briefly.
+func duringCommit(try func() (met bool, err error)) error {
 	for range 200 {
 		if met, err := try(); met || err != nil {
 			return err
 		}
 	}
-	return errors.New("no commit waits for standbys")
+	return errors.New("no commit is waiting for standbys")
 }
 
-// freezeCommit stops a session between its commit and the answer: it stops one after the
-// other until one says so, for what a session says of itself stands still with it.
-func (f *field) freezeCommit(ctx context.Context, args []string) (undo, error) {
+// freezeCommit suspends a backend between its commit and its reply. It suspends random backends
+// until one turns out to be waiting for standbys. This is reliable because a suspended backend's
+// pg_stat_activity row does not change.
+func (f *environment) freezeCommit(ctx context.Context, args []string) (undo, error) {
 	var stopped testbed.Process
-	err := amidCommit(func() (bool, error) {
+	err := duringCommit(func() (bool, error) {
 		session, err := f.cluster.Query(ctx, args[0], `SELECT pid FROM pg_stat_activity WHERE query LIKE 'INSERT%' ORDER BY random() LIMIT 1`)
 		if err != nil || len(session) == 0 {
 			return false, err
 		}
 		if stopped, err = f.cluster.Backend(args[0], session[0]); err != nil {
-			return false, nil //nolint:nilerr // it has ended since
+			return false, nil //nolint:nilerr // the backend has exited
 		}
 		if err := stopped.Signal(syscall.SIGSTOP); err != nil {
 			return false, err
@@ -187,36 +190,36 @@ func (f *field) freezeCommit(ctx context.Context, args []string) (undo, error) {
 		return false, errors.Join(err, stopped.Signal(syscall.SIGCONT))
 	})
 	if err != nil {
-		return nil, err // and none stands still
+		return nil, err // no backend is left suspended
 	}
 	return func(context.Context) error { return stopped.Signal(syscall.SIGCONT) }, nil
 }
 
-func (f *field) pauseGuard(ctx context.Context, args []string) (undo, error) {
+func (f *environment) pauseGuard(ctx context.Context, args []string) (undo, error) {
 	return f.freezeProcess(ctx, []string{args[0], "guard"})
 }
 
-func (f *field) killAgent(_ context.Context, args []string) (undo, error) {
+func (f *environment) killAgent(_ context.Context, args []string) (undo, error) {
 	return f.down(args[0], f.cluster.KillAgent)
 }
 
-func (f *field) stopAgent(ctx context.Context, args []string) (undo, error) {
+func (f *environment) stopAgent(ctx context.Context, args []string) (undo, error) {
 	return f.down(args[0], func(name string) error {
-		ctx, cancel := context.WithTimeout(ctx, time.Minute) // it hands over first
+		ctx, cancel := context.WithTimeout(ctx, time.Minute) // allow time for the handover
 		defer cancel()
 		return f.cluster.StopAgent(ctx, name)
 	})
 }
 
-func (f *field) crash(_ context.Context, args []string) (undo, error) {
+func (f *environment) crash(_ context.Context, args []string) (undo, error) {
 	if _, err := f.cluster.Process(args[0], "postmaster"); err != nil && !f.cluster.AgentRuns(args[0]) {
-		return nil, err // it is down already
+		return nil, err // the node is already down
 	}
 	return f.down(args[0], f.cluster.KillNode)
 }
 
-// down ends the agent of a node, and more, until the fault is taken back.
-func (f *field) down(name string, how func(string) error) (undo, error) {
+// down stops a node with the given function and keeps its agent down until the fault is reverted.
+func (f *environment) down(name string, how func(string) error) (undo, error) {
 	f.hold(name)
 	if err := how(name); err != nil {
 		return nil, errors.Join(err, f.release(name))
@@ -224,33 +227,33 @@ func (f *field) down(name string, how func(string) error) (undo, error) {
 	return func(context.Context) error { return f.release(name) }, nil
 }
 
-func (f *field) pauseAgent(_ context.Context, args []string) (undo, error) {
-	return f.again(args[0], f.cluster.ThawAgent), f.cluster.FreezeAgent(args[0])
+func (f *environment) pauseAgent(_ context.Context, args []string) (undo, error) {
+	return f.resumeIfRunning(args[0], f.cluster.ThawAgent), f.cluster.FreezeAgent(args[0])
 }
 
-func (f *field) pauseHost(_ context.Context, args []string) (undo, error) {
+func (f *environment) pauseHost(_ context.Context, args []string) (undo, error) {
 	return func(context.Context) error { return f.cluster.ThawNode(args[0]) }, f.cluster.FreezeNode(args[0])
 }
 
-func (f *field) hangAgent(ctx context.Context, args []string) (undo, error) {
+func (f *environment) hangAgent(ctx context.Context, args []string) (undo, error) {
 	ctx, cancel := context.WithTimeout(ctx, f.timing)
 	defer cancel()
-	return f.again(args[0], f.cluster.WakeAgent), f.cluster.HangAgent(ctx, args[0])
+	return f.resumeIfRunning(args[0], f.cluster.WakeAgent), f.cluster.HangAgent(ctx, args[0])
 }
 
-// again lets a node go on that stands still, unless another fault has killed its agent.
-func (f *field) again(name string, goOn func(string) error) undo {
+// resumeIfRunning returns an undo that resumes a node, unless another fault has killed its agent.
+func (f *environment) resumeIfRunning(name string, resume func(string) error) undo {
 	return func(context.Context) error {
 		if !f.cluster.AgentRuns(name) {
 			return nil
 		}
-		return goOn(name)
+		return resume(name)
 	}
 }
 
-// storeMember does something to one server of the store, which leads or does not.
-func storeMember(do func(*testbed.Server) error, leads bool) func(*field, context.Context, []string) (undo, error) {
-	return func(f *field, ctx context.Context, _ []string) (undo, error) {
+// storeMember returns a fault that applies do to the store's leader or to one of its followers.
+func storeMember(do func(*testbed.Server) error, leads bool) func(*environment, context.Context, []string) (undo, error) {
+	return func(f *environment, ctx context.Context, _ []string) (undo, error) {
 		ctx, cancel := context.WithTimeout(ctx, f.timing)
 		defer cancel()
 		m, others, err := f.store.Leader(ctx)
@@ -258,27 +261,27 @@ func storeMember(do func(*testbed.Server) error, leads bool) func(*field, contex
 			return nil, err
 		}
 		if !leads {
-			m = others[0] // needThree
+			m = others[0] // needThree guarantees a follower
 		}
 		return func(ctx context.Context) error {
-			_ = m.Resume() // it need not run
+			_ = m.Resume() // fails for a killed server, which Start handles
 			return m.Start(ctx)
 		}, do(m)
 	}
 }
 
-func wholeStore(do func(*testbed.Server) error) func(*field, context.Context, []string) (undo, error) {
-	return func(f *field, _ context.Context, _ []string) (undo, error) {
-		return f.store.Mend, f.store.Each(do)
+func wholeStore(do func(*testbed.Server) error) func(*environment, context.Context, []string) (undo, error) {
+	return func(f *environment, _ context.Context, _ []string) (undo, error) {
+		return f.store.Revive, f.store.Each(do)
 	}
 }
 
-func (f *field) fillDisk(_ context.Context, args []string) (undo, error) {
+func (f *environment) fillDisk(_ context.Context, args []string) (undo, error) {
 	return func(context.Context) error { return f.empty(args[0]) }, f.fill(args[0])
 }
 
-// load has a server write that much WAL, which no client has asked for.
-func (f *field) load(ctx context.Context, args []string) (undo, error) {
+// load makes a server write the given number of bytes of WAL, independently of the clients.
+func (f *environment) load(ctx context.Context, args []string) (undo, error) {
 	const piece = 1 << 20
 	size, err := strconv.Atoi(args[1])
 	if err != nil {
@@ -290,21 +293,21 @@ func (f *field) load(ctx context.Context, args []string) (undo, error) {
 		_, err = f.cluster.Query(ctx, args[0], fmt.Sprintf(`SET synchronous_commit = local; SELECT pg_logical_emit_message(true, 'load', repeat('x', %d))`, min(size, piece)))
 	}
 	if len(f.disks) > 0 && err != nil {
-		return nil, nil //nolint:nilnil // a full disk is what it is for
+		return nil, nil //nolint:nilnil // running out of disk space is the intended effect
 	}
 	return nil, err
 }
 
-// replaced reports whether the node of a recorded life has begun another one, as after a
-// promotion by hand: what it held is gone, too.
+// replaced reports whether the node of a recorded member now has a different incarnation, for
+// example after a manual promotion. The recorded copy is then lost too.
 func replaced(records record.Cluster, m quorum.Member) bool {
-	said, ok := records.Member(m.Node)
-	return ok && said.Incarnation != "" && said.Incarnation != m.Incarnation
+	published, ok := records.Member(m.Node)
+	return ok && published.Incarnation != "" && published.Incarnation != m.Incarnation
 }
 
-// destroy notes that the life of a node's data ends. The promise holds for as many lives at a
-// time as commits wait for: more are not destroyed.
-func (f *field) destroy(ctx context.Context, name string) error {
+// destroy records that a node's copy of the data is about to be destroyed. The guarantee covers the
+// loss of at most k copies at a time, so destroy returns an error beyond that.
+func (f *environment) destroy(ctx context.Context, name string) error {
 	records, err := f.records(ctx)
 	if err != nil {
 		return err
@@ -314,7 +317,7 @@ func (f *field) destroy(ctx context.Context, name string) error {
 	defer f.mu.Unlock()
 	lost := slices.DeleteFunc(recorded.D(), func(m quorum.Member) bool { return !f.destroyed[m] && !replaced(records, m) })
 	if len(lost) >= recorded.K {
-		return fmt.Errorf("the record counts on %d copies and %v are destroyed: one more would be too many", recorded.K+1, lost)
+		return fmt.Errorf("commits have %d copies and %v are already destroyed; another loss would exceed the guarantee", recorded.K+1, lost)
 	}
 	for _, m := range recorded.D() {
 		if m.Node == name {
@@ -324,9 +327,10 @@ func (f *field) destroy(ctx context.Context, name string) error {
 	return nil
 }
 
-// loseDisk is the end of a node with what its agent remembers, and with its data or not.
-func loseDisk(data bool) func(*field, context.Context, []string) (undo, error) {
-	return func(f *field, ctx context.Context, args []string) (undo, error) {
+// loseDisk returns a fault that kills a node and deletes its agent state and, if data is true, its
+// data directory.
+func loseDisk(data bool) func(*environment, context.Context, []string) (undo, error) {
+	return func(f *environment, ctx context.Context, args []string) (undo, error) {
 		if err := f.destroy(ctx, args[0]); err != nil {
 			return nil, err
 		}
@@ -336,7 +340,7 @@ func loseDisk(data bool) func(*field, context.Context, []string) (undo, error) {
 	}
 }
 
-func (f *field) switchover(ctx context.Context, args []string) (undo, error) {
+func (f *environment) switchover(ctx context.Context, args []string) (undo, error) {
 	command := []string{"--yes"}
 	if args[0] != "best" {
 		command = append(command, "--to", args[0])
@@ -347,7 +351,7 @@ func (f *field) switchover(ctx context.Context, args []string) (undo, error) {
 	return nil, err
 }
 
-func (f *field) maintenance(ctx context.Context, _ []string) (undo, error) {
+func (f *environment) maintenance(ctx context.Context, _ []string) (undo, error) {
 	_, err := f.cluster.Command(ctx, "maintenance", "enable")
 	return func(ctx context.Context) error {
 		_, err := f.cluster.Command(ctx, "maintenance", "disable")
@@ -355,15 +359,15 @@ func (f *field) maintenance(ctx context.Context, _ []string) (undo, error) {
 	}, err
 }
 
-// promote has a standby promoted as pg_ctl does it, behind the back of its agent, which then
-// gives up the life of that data.
-func (f *field) promote(ctx context.Context, args []string) (undo, error) {
+// promote promotes a standby without telling its agent, as pg_ctl would. The agent then abandons
+// that incarnation.
+func (f *environment) promote(ctx context.Context, args []string) (undo, error) {
 	standby, err := f.cluster.Query(ctx, args[0], `SELECT pg_is_in_recovery()`)
 	if err != nil {
-		return nil, err // and nothing is destroyed
+		return nil, err // nothing was destroyed
 	}
 	if !slices.Equal(standby, []string{"t"}) {
-		return nil, fmt.Errorf("%s is no standby", args[0])
+		return nil, fmt.Errorf("%s is not a standby", args[0])
 	}
 	if err := f.destroy(ctx, args[0]); err != nil {
 		return nil, err
@@ -372,33 +376,34 @@ func (f *field) promote(ctx context.Context, args []string) (undo, error) {
 	return nil, err
 }
 
-// namesake starts a second agent with a node's configuration file.
-func (f *field) namesake(_ context.Context, args []string) (undo, error) {
-	stop, err := f.cluster.Namesake(args[0])
+// duplicateNode starts a second agent with a node's name.
+func (f *environment) duplicateNode(_ context.Context, args []string) (undo, error) {
+	stop, err := f.cluster.StartDuplicate(args[0])
 	if err != nil {
 		return nil, err
 	}
 	return func(context.Context) error { return stop() }, nil
 }
 
-// cancelCommits has PostgreSQL call commits a success that only one node has.
-func (f *field) cancelCommits(ctx context.Context, args []string) (undo, error) {
-	return nil, amidCommit(func() (bool, error) {
+// cancelCommits cancels waiting commits, so that PostgreSQL reports success for commits that may
+// exist on only one node.
+func (f *environment) cancelCommits(ctx context.Context, args []string) (undo, error) {
+	return nil, duringCommit(func() (bool, error) {
 		canceled, err := f.cluster.Query(ctx, args[0], `SELECT pg_cancel_backend(pid) `+committing)
 		return len(canceled) > 0, err
 	})
 }
 
-func (f *field) disconnect(ctx context.Context, args []string) (undo, error) {
+func (f *environment) disconnect(ctx context.Context, args []string) (undo, error) {
 	return nil, f.cluster.EndSessions(ctx, args[0])
 }
 
-// lockKeys are the locks whose keys an operator may delete, as plans call them.
+// lockKeys maps the lock names of the plan language to the store keys that an operator can delete.
 var lockKeys = map[string]func(record.Keys) string{
 	"leadership": record.Keys.Leader, "manager": record.Keys.EpochManager, "switchover": record.Keys.SwitchoverLock,
 }
 
-func (f *field) deleteLock(ctx context.Context, args []string) (undo, error) {
+func (f *environment) deleteLock(ctx context.Context, args []string) (undo, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	store, err := f.cluster.Client(ctx)
@@ -409,7 +414,7 @@ func (f *field) deleteLock(ctx context.Context, args []string) (undo, error) {
 	held, err := store.List(ctx, f.cluster.Keys().Prefix())
 	at := slices.IndexFunc(held, func(kv dcs.KV) bool { return kv.Key == key })
 	if err == nil && at < 0 {
-		err = errors.New("no process holds it")
+		err = errors.New("the lock is not held")
 	}
 	if err == nil {
 		_, err = store.Commit(ctx, dcs.Txn{If: []dcs.Guard{dcs.Held(key, held[at].Created)}, Then: []dcs.Op{{Key: key, Delete: true}}})
@@ -417,5 +422,5 @@ func (f *field) deleteLock(ctx context.Context, args []string) (undo, error) {
 	if err != nil {
 		return nil, fmt.Errorf("delete a lock: %w", err)
 	}
-	return nil, nil //nolint:nilnil // nothing is to be taken back
+	return nil, nil //nolint:nilnil // nothing to revert
 }

@@ -10,23 +10,23 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// storePlace is what plans call the store's end of a link.
+// storePlace is the name of the store as a link endpoint in plans.
 const storePlace = "dcs"
 
-// network is a testbed.Net on which the store is known by the name that plans have for it.
+// network is a testbed.Net that resolves storePlace to the store's hosts.
 type network struct {
 	*testbed.Net
 
-	store []string // hosts of its servers
-	ports []int    // of the store, where these hosts run something else too
+	store []string // hosts of the store's servers
+	ports []int    // the store's ports, if its hosts also run nodes
 }
 
-// Cut puts cuts in force until heal. storePlace stands for all servers of the store.
+// Cut applies cuts until heal is called. storePlace stands for all servers of the store.
 func (n *network) Cut(ctx context.Context, cuts ...testbed.Cut) (heal func() error, err error) {
 	return n.Net.Cut(ctx, n.onHosts(cuts)...)
 }
 
-// Slow delays what Cut would drop by a time, and up to jitter more.
+// Slow delays the packets that Cut would drop, by a fixed time plus a random jitter.
 func (n *network) Slow(ctx context.Context, by, jitter time.Duration, cuts ...testbed.Cut) (heal func() error, err error) {
 	return n.Net.Slow(ctx, by, jitter, n.onHosts(cuts)...)
 }
@@ -41,7 +41,7 @@ func (n *network) onHosts(cuts []testbed.Cut) []testbed.Cut {
 	return cuts
 }
 
-// hosts are those of places.
+// hosts replaces storePlace with the store's hosts.
 func (n *network) hosts(places []string) []string {
 	if at := slices.Index(places, storePlace); at >= 0 {
 		return slices.Replace(slices.Clone(places), at, at+1, n.store...)
@@ -49,11 +49,12 @@ func (n *network) hosts(places []string) []string {
 	return places
 }
 
-// newNetwork makes one, if this process is isolated and the programs for it are installed.
+// newNetwork creates a network. It returns nil if this process is not isolated or the required
+// programs are missing.
 func newNetwork(ctx context.Context) (*network, error) {
 	net, err := testbed.NewNet(ctx)
 	if errors.Is(err, testbed.ErrNotIsolated) || errors.Is(err, exec.ErrNotFound) {
-		return nil, nil //nolint:nilnil // everything is on loopback
+		return nil, nil //nolint:nilnil // fall back to loopback
 	}
 	if err != nil {
 		return nil, err

@@ -9,19 +9,19 @@ import (
 	"strings"
 )
 
-// keepLogs copies what all processes have written.
+// keepLogs copies all logs and the ledger to the output directory.
 func (r *runner) keepLogs() error {
-	if r.field == nil || r.field.store == nil {
+	if r.env == nil || r.env.store == nil {
 		return nil
 	}
 	var errs []error
-	for _, server := range r.field.store.Members() {
+	for _, server := range r.env.store.Members() {
 		log := server.LogFile()
 		errs = append(errs, keep(log, filepath.Join(r.o.out, "logs", filepath.Base(filepath.Dir(log))+"-"+filepath.Base(log))))
 	}
-	if r.field.cluster != nil {
-		for _, name := range r.field.cluster.Names() {
-			logs, err := r.field.cluster.Logs(name)
+	if r.env.cluster != nil {
+		for _, name := range r.env.cluster.Names() {
+			logs, err := r.env.cluster.Logs(name)
 			errs = append(errs, err)
 			for _, log := range logs {
 				errs = append(errs, keep(log, filepath.Join(r.o.out, "logs", name+"-"+filepath.Base(log))))
@@ -34,39 +34,39 @@ func (r *runner) keepLogs() error {
 	return errors.Join(errs...)
 }
 
-// keep copies a file, if it exists.
+// keep copies a file if it exists.
 func keep(from, to string) error {
-	source, err := os.Open(from) //nolint:gosec // a log of ours
+	source, err := os.Open(from) //nolint:gosec // our own log
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("keep a log: %w", err)
+		return fmt.Errorf("copy log: %w", err)
 	}
-	defer source.Close()                                         //nolint:errcheck // it was only read
-	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil { //nolint:gosec // for people to read
-		return fmt.Errorf("keep a log: %w", err)
+	defer source.Close()                                         //nolint:errcheck // read-only
+	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil { //nolint:gosec // not secret
+		return fmt.Errorf("copy log: %w", err)
 	}
-	target, err := os.Create(to) //nolint:gosec // where the user wants it
+	target, err := os.Create(to) //nolint:gosec // the user's output directory
 	if err != nil {
-		return fmt.Errorf("keep a log: %w", err)
+		return fmt.Errorf("copy log: %w", err)
 	}
 	_, err = io.Copy(target, source)
 	return errors.Join(err, target.Close())
 }
 
-// panics are the lines in which agents said that they ended by a defect.
+// panics returns the log lines that report a panic or a fatal runtime error.
 func (r *runner) panics() []string {
 	var found []string
-	for _, name := range r.field.cluster.Names() {
-		logs, err := r.field.cluster.Logs(name)
+	for _, name := range r.env.cluster.Names() {
+		logs, err := r.env.cluster.Logs(name)
 		if err != nil {
 			continue
 		}
 		for _, log := range logs {
-			text, err := os.ReadFile(log) //nolint:gosec // a log of ours
+			text, err := os.ReadFile(log) //nolint:gosec // our own log
 			if err != nil {
-				continue // a node that has lost its disk has none
+				continue // the log may have been lost with the disk
 			}
 			for line := range strings.Lines(string(text)) {
 				if strings.HasPrefix(line, "panic:") || strings.HasPrefix(line, "fatal error:") {

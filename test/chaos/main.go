@@ -1,11 +1,11 @@
-// Command chaos runs a cluster of real processes (PostgreSQL, a store, pghad) under fire,
-// and proves afterwards that clients were told the truth. What the simulator says must be
-// seen here too: both read the same plans.
+// Command chaos injects faults into a cluster of real processes (PostgreSQL, a store and pghad) and
+// then verifies that no acknowledged write was lost. It reads the same plans as the simulator, so
+// that simulated results can be checked against real processes.
 //
 //	go run ./test/chaos -dcs etcd -mode quorum -duration 5m -seed 1 -out /tmp/chaos
 //	go run ./test/chaos -plan /tmp/chaos/plan -out /tmp/again
 //
-// docs/chaos.md says what it injects, and how to read its report.
+// docs/chaos.md describes the faults and the report.
 package main
 
 import (
@@ -24,16 +24,16 @@ import (
 // Exit codes.
 const (
 	exitOK      = 0
-	exitVerdict = 1 // the run has come to its end, and its verdict is not ok
+	exitVerdict = 1 // the run completed with a verdict other than ok
 	exitUsage   = 2
-	exitError   = 3 // the run itself went wrong
+	exitError   = 3 // the test harness failed
 )
 
 func main() {
-	if sweeps(os.Args) {
+	if isSweeper(os.Args) {
 		os.Exit(sweep(os.Args[2], os.Stdin))
 	}
-	if err := testbed.IsolateBuilder(context.Background()); err != nil { // before anything else: it begins anew
+	if err := testbed.IsolateBuilder(context.Background()); err != nil { // must come first: it re-executes the program
 		_, _ = fmt.Fprintf(os.Stderr, "%v: links between nodes cannot be cut\n", err)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -42,22 +42,22 @@ func main() {
 	os.Exit(code)
 }
 
-// command is the whole program but its process.
-func command(ctx context.Context, args []string, say io.Writer) int {
-	o, err := parseOptions(args, say)
+// command runs the program with the given arguments and returns its exit code.
+func command(ctx context.Context, args []string, output io.Writer) int {
+	o, err := parseOptions(args, output)
 	if errors.Is(err, flag.ErrHelp) {
 		return exitOK
 	}
 	if err != nil {
-		_, _ = fmt.Fprintln(say, err) // nobody to tell
+		_, _ = fmt.Fprintln(output, err) // nowhere to report the error
 		return exitUsage
 	}
-	result, err := run(ctx, o, say)
+	result, err := run(ctx, o, output)
 	if result.Verdict != "" {
-		_, _ = io.WriteString(say, result.text()) // nobody to tell
+		_, _ = io.WriteString(output, result.text()) // nowhere to report the error
 	}
 	if err != nil {
-		_, _ = fmt.Fprintln(say, err) // nobody to tell
+		_, _ = fmt.Fprintln(output, err) // nowhere to report the error
 		return exitError
 	}
 	if result.ok() || o.untimed && result.safe() {

@@ -9,9 +9,9 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestMain lets this program be its own sweeper, as main does.
+// TestMain lets the test binary act as its own sweeper, as main does.
 func TestMain(m *testing.M) {
-	if sweeps(os.Args) {
+	if isSweeper(os.Args) {
 		os.Exit(sweep(os.Args[2], os.Stdin))
 	}
 	if err := testbed.IsolateBuilder(context.Background()); err != nil {

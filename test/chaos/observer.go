@@ -12,57 +12,57 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// What a node is seen to be, from outside.
+// Node states as seen by a client.
 const (
-	statePrimary   = "primary"
-	stateStreaming = "streaming" // a standby that receives
-	stateWaiting   = "waiting"   // a standby that does not
-	stateSilent    = "silent"    // no node answers clients
+	statePrimary      = "primary"
+	stateStreaming    = "streaming" // a standby that is receiving WAL
+	stateWaiting      = "waiting"   // a standby that is not receiving WAL
+	stateUnresponsive = "silent"    // the node does not respond
 )
 
-// span is a time in which a node was one thing.
+// span is an interval during which a node was in one state.
 type span struct {
 	From, To time.Duration
 	State    string
 }
 
-// office is the beginning of a term.
-type office struct {
-	At    time.Duration // when it was seen
+// termStart is the start of a term.
+type termStart struct {
+	At    time.Duration // when it was observed
 	Node  string
 	Term  uint64
 	Cause record.Cause
 }
 
-// observer looks at the cluster all the time, as a person who watches a run would.
+// observer polls the nodes and the store throughout a run, for the report's timeline.
 type observer struct {
-	field  *field
+	env    *environment
 	looker *workload.Looker
 	now    func() time.Duration
 
-	mu      sync.Mutex
-	nodes   map[string][]span
-	offices []office
+	mu         sync.Mutex
+	nodes      map[string][]span
+	termStarts []termStart
 }
 
-const lookEvery = 200 * time.Millisecond
+const pollInterval = 200 * time.Millisecond
 
-// watch looks until ctx ends.
+// watch polls until ctx is done.
 func (o *observer) watch(ctx context.Context) {
 	var both sync.WaitGroup
 	both.Go(func() {
 		for ctx.Err() == nil {
 			began := o.now()
 			o.see(began, o.looker.Look(ctx))
-			pause(ctx, lookEvery)
+			pause(ctx, pollInterval)
 		}
 	})
 	both.Go(func() {
 		for ctx.Err() == nil {
-			if records, err := o.field.records(ctx); err == nil {
+			if records, err := o.env.records(ctx); err == nil {
 				o.read(records)
 			}
-			pause(ctx, lookEvery)
+			pause(ctx, pollInterval)
 		}
 	})
 	both.Wait()
@@ -71,7 +71,7 @@ func (o *observer) watch(ctx context.Context) {
 func stateOf(look workload.Look) string {
 	switch {
 	case look.Err != "":
-		return stateSilent
+		return stateUnresponsive
 	case look.Primary:
 		return statePrimary
 	case look.Receiving:
@@ -100,20 +100,20 @@ func (o *observer) read(records record.Cluster) {
 	term, err := records.InOffice()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if err == nil && (len(o.offices) == 0 || o.offices[len(o.offices)-1].Term < term.ID) {
-		o.offices = append(o.offices, office{At: o.now(), Node: term.Primary, Term: term.ID, Cause: term.Cause})
-		if len(o.offices) > 1 {
-			o.field.sayf("%s leads: term %d, %s", term.Primary, term.ID, term.Cause)
+	if err == nil && (len(o.termStarts) == 0 || o.termStarts[len(o.termStarts)-1].Term < term.ID) {
+		o.termStarts = append(o.termStarts, termStart{At: o.now(), Node: term.Primary, Term: term.ID, Cause: term.Cause})
+		if len(o.termStarts) > 1 {
+			o.env.logf("%s is the leader: term %d, %s", term.Primary, term.ID, term.Cause)
 		}
 	}
 }
 
-// seen is all that was seen so far.
-func (o *observer) seen() (nodes map[string][]span, offices []office) {
+// seen returns the observations so far.
+func (o *observer) seen() (nodes map[string][]span, termStarts []termStart) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return maps.Clone(o.nodes), slices.Clone(o.offices)
+	return maps.Clone(o.nodes), slices.Clone(o.termStarts)
 }
 
-// pause waits for d, or until ctx ends, which callers look at.
+// pause waits for d or until ctx is done. Callers check ctx themselves.
 func pause(ctx context.Context, d time.Duration) { _ = timectx.Pause(ctx, d) }

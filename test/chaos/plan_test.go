@@ -12,8 +12,8 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 )
 
-// A plan has each family that was asked for, reads what it writes, and is drawn again from
-// its seed.
+// TestNewPlan verifies that a plan contains every requested family, survives a round trip through
+// its text form, and is reproducible from its seed.
 func TestNewPlan(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(50) {
@@ -33,7 +33,7 @@ func TestNewPlan(t *testing.T) {
 	}
 }
 
-// Nobody is to believe that a setting was tried which was not.
+// TestOnlySimulated verifies that settings without effect on real processes are reported.
 func TestOnlySimulated(t *testing.T) {
 	t.Parallel()
 	p := newPlan(options{seed: 1, nodes: 3, duration: time.Minute, mode: quorum.ModeQuorum}, families())
@@ -42,7 +42,7 @@ func TestOnlySimulated(t *testing.T) {
 	require.Equal(t, []string{"nofailover b", "budget"}, onlySimulated(p))
 }
 
-// The same text runs in the simulator, where nothing is lost either.
+// TestPlansRunInTheSimulator verifies that generated plans also pass in the simulator.
 func TestPlansRunInTheSimulator(t *testing.T) {
 	for seed := uint64(1); seed <= 3; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -18,31 +18,31 @@ var reportTemplate = template.Must(template.New("report").Funcs(template.FuncMap
 	"legend": func() [][2]string {
 		return [][2]string{
 			{statePrimary, "primary"},
-			{stateStreaming, "standby that streams"},
-			{stateWaiting, "standby that does not"},
-			{stateSilent, "does not answer"},
-			{"served", "clients are served"},
-			{"outage", "they are not"},
+			{stateStreaming, "standby, streaming"},
+			{stateWaiting, "standby, not streaming"},
+			{stateUnresponsive, "not responding"},
+			{"served", "available to clients"},
+			{"outage", "outage"},
 			{"fault", "fault"},
-			{"office", "a term begins"},
-			{"healed", "all is repaired"},
+			{"office", "start of a term"},
+			{"healed", "all faults repaired"},
 		}
 	},
 	"number": func(f float64) string { return fmt.Sprintf("%.1f", f) },
 }).Parse(reportText))
 
-// Sizes of the picture, in its own units.
+// Dimensions of the chart, in SVG units.
 const (
 	pageWidth   = 1240.0
-	gutter      = 64.0 // for the names of lanes
+	gutter      = 64.0 // width of the lane names
 	laneHeight  = 18.0
 	laneGap     = 5.0
 	labelHeight = 15.0
-	letterWidth = 6.1  // of a label, generously
-	stripTime   = 60.0 // seconds that a strip shows
+	letterWidth = 6.1  // upper estimate for one character of a label
+	stripTime   = 60.0 // seconds per strip
 )
 
-// shape is a rectangle with a story, or a text.
+// shape is a rectangle or a text element, with an optional tooltip.
 type shape struct {
 	X, Y, W, H float64
 	Class      string
@@ -50,7 +50,7 @@ type shape struct {
 	Title      string
 }
 
-// strip is a part of the run, drawn from left to right.
+// strip is a chart of one time range of the run.
 type strip struct {
 	Width, Height float64
 	Heading       string
@@ -58,16 +58,16 @@ type strip struct {
 	Texts         []shape
 
 	from, to float64
-	y        float64 // where the next lane goes
+	y        float64 // top of the next lane
 }
 
-// writeReport writes one file that needs no other.
+// writeReport writes the report as a self-contained HTML file.
 func (r result) writeReport(path string) error {
-	file, err := os.Create(path) //nolint:gosec // where the user wants it
+	file, err := os.Create(path) //nolint:gosec // the user's output directory
 	if err != nil {
 		return fmt.Errorf("write the report: %w", err)
 	}
-	defer file.Close() //nolint:errcheck // the template has failed, or all is written
+	defer file.Close() //nolint:errcheck // the data is already written
 	families := slices.SortedFunc(maps.Keys(r.Injections), func(a, b string) int {
 		if r.Outages[a].Max != r.Outages[b].Max {
 			return int(math.Copysign(1, r.Outages[b].Max-r.Outages[a].Max))
@@ -81,12 +81,13 @@ func (r result) writeReport(path string) error {
 	return nil
 }
 
-// strips are the whole run in one, and then a minute in each.
+// strips returns an overview of the whole run, followed by one strip per minute. A short run gets a
+// single strip.
 func (t timeline) strips() []*strip {
 	var all []*strip
 	if t.End > stripTime*5/4 {
 		whole := t.strip(0, t.End, false)
-		whole.Heading = "The whole run"
+		whole.Heading = "Overview"
 		all = append(all, whole)
 	}
 	length := min(t.End, stripTime)
@@ -103,12 +104,12 @@ func (t timeline) strips() []*strip {
 
 func clock(s float64) string { return fmt.Sprintf("%d:%02d", int(s)/60, int(s)%60) }
 
-// strip draws a part of the run. Without names there is no room for any.
+// strip draws a time range of the run. If names is false, terms and faults are not labeled.
 func (t timeline) strip(from, to float64, names bool) *strip {
 	s := &strip{Width: pageWidth, from: from, to: to}
 	s.axis()
 	if names {
-		s.labelled("terms", t.Offices, false)
+		s.labeled("terms", t.TermStarts, false)
 	}
 	top := s.y
 	for _, node := range t.Nodes {
@@ -118,18 +119,18 @@ func (t timeline) strip(from, to float64, names bool) *strip {
 	served := mark{To: t.End, Kind: "served"}
 	s.lane("writes", append([]mark{served}, t.Writes...), "silent-all")
 	s.lane("reads", append([]mark{served}, t.Reads...), "silent-all")
-	for _, o := range t.Offices {
+	for _, o := range t.TermStarts {
 		if s.shows(o) {
 			s.Shapes = append(s.Shapes, shape{X: s.x(o.From) - 1, Y: top, W: 2, H: bottom - top, Class: "office", Title: o.Title})
 		}
 	}
 	if names {
-		s.labelled("faults", t.Faults, true)
+		s.labeled("faults", t.Faults, true)
 	} else {
 		s.lane("faults", t.Faults, "")
 	}
 	if t.Healed > from && t.Healed < to {
-		s.Shapes = append(s.Shapes, shape{X: s.x(t.Healed), Y: labelHeight + 2, W: 1, H: s.y - labelHeight - 2, Class: "healed", Title: "everything is repaired"})
+		s.Shapes = append(s.Shapes, shape{X: s.x(t.Healed), Y: labelHeight + 2, W: 1, H: s.y - labelHeight - 2, Class: "healed", Title: "all faults repaired"})
 	}
 	s.Height = s.y + 2
 	return s
@@ -141,12 +142,12 @@ func (s *strip) x(at float64) float64 {
 
 func (s *strip) shows(m mark) bool { return m.To >= s.from && m.From < s.to }
 
-// axis marks a handful of times.
+// axis draws the time axis with at most about 14 ticks.
 func (s *strip) axis() {
 	step := 5.0
 	for (s.to-s.from)/step > 14 {
 		step *= 2
-		if step == 40 { // 20, 60, 120: times that people count in
+		if step == 40 { // use whole minutes: 20, 60, 120
 			step = 60
 		}
 	}
@@ -163,7 +164,7 @@ func (s *strip) name(name string) {
 	s.Texts = append(s.Texts, shape{X: 0, Y: s.y + laneHeight - 5, Class: "name", Text: name})
 }
 
-// lane draws marks on a bar of their own, with their labels where they fit inside.
+// lane draws marks on a single bar. Outage labels are shown where they fit inside the mark.
 func (s *strip) lane(name string, marks []mark, ground string) {
 	s.name(name)
 	if ground != "" {
@@ -183,16 +184,16 @@ func (s *strip) lane(name string, marks []mark, ground string) {
 	s.y += laneHeight + laneGap
 }
 
-// labelled draws marks with their labels beside them, in as many rows as that takes.
-func (s *strip) labelled(name string, marks []mark, bars bool) {
+// labeled draws marks with their labels, using as many rows as needed to avoid overlaps.
+func (s *strip) labeled(name string, marks []mark, bars bool) {
 	s.name(name)
-	var ends []float64 // of each row
+	var ends []float64 // right edge of each row
 	for _, m := range marks {
 		if !s.shows(m) {
 			continue
 		}
 		x, wide := s.x(m.From), float64(len([]rune(m.Label)))*letterWidth+8
-		left := min(x, s.Width-wide) // a label at the edge begins earlier
+		left := min(x, s.Width-wide) // shift a label left if it would cross the edge
 		row := slices.IndexFunc(ends, func(end float64) bool { return end <= left })
 		if row < 0 {
 			row, ends = len(ends), append(ends, 0)

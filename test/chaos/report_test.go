@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// However much happens at once, no label lies on another one or outside the picture, and the
-// report needs no other file.
+// TestReport verifies that labels neither overlap nor leave the chart on a crowded timeline, and
+// that the report is self-contained.
 func TestReport(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(1, 0))
@@ -22,7 +22,7 @@ func TestReport(t *testing.T) {
 		line.Faults = append(line.Faults, one)
 		line.Writes = append(line.Writes, mark{From: at, To: at + random.Float64(), Kind: "outage", Label: "1.0 s"})
 		if n%5 == 0 {
-			line.Offices = append(line.Offices, mark{From: at, To: at, Label: "b · failover"})
+			line.TermStarts = append(line.TermStarts, mark{From: at, To: at, Label: "b · failover"})
 		}
 	}
 	strips := line.strips()
@@ -31,13 +31,13 @@ func TestReport(t *testing.T) {
 		for i, text := range s.Texts {
 			require.GreaterOrEqual(t, text.X, 0.0)
 			require.Less(t, text.Y, s.Height)
-			if text.Class == "inside" { // it is within its bar, and outages do not overlap
+			if text.Class == "inside" { // it is inside its bar, and real outages do not overlap
 				continue
 			}
 			require.LessOrEqual(t, text.X+width(text), s.Width+1, "%s: %+v", s.Heading, text)
 			for _, other := range s.Texts[:i] {
 				apart := text.X+width(text) <= other.X || other.X+width(other) <= text.X || text.Y != other.Y
-				require.True(t, apart || other.Class == "inside", "%s: %+v lies on %+v", s.Heading, text, other)
+				require.True(t, apart || other.Class == "inside", "%s: %+v overlaps %+v", s.Heading, text, other)
 			}
 		}
 	}

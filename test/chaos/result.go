@@ -17,32 +17,33 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// Verdicts beside those of package workload: the worst that was found.
+// Verdicts, including those of package workload. A run's verdict is its most severe finding.
 const (
 	verdictOK         = string(workload.VerdictOK)
 	verdictStuck      = string(workload.VerdictStuck)
 	verdictBroken     = string(workload.VerdictBroken)
 	verdictOrder      = "not_linearizable"
-	verdictSlow       = "slow"       // nothing was lost, but clients waited longer than they should
-	verdictIncomplete = "incomplete" // nothing is wrong, but not all was injected that was asked for
+	verdictSlow       = "slow"       // nothing was lost, but recovery took too long
+	verdictIncomplete = "incomplete" // no violation, but some requested faults were not injected
 )
 
-// outageFloor is the shortest gap that counts as an outage: below it is what a loaded machine
-// does to clients that write or read every 50 to 100 ms.
+// outageFloor is the shortest gap that counts as an outage. Shorter gaps are normal on a busy host
+// for clients that write or read every 50 to 100 ms.
 const outageFloor = 300 * time.Millisecond
 
 const (
-	// longOutage is an outage that must have a reason. A loaded machine makes shorter ones.
+	// longOutage is the length from which an outage must be explained by a fault. Load alone can
+	// cause shorter ones.
 	longOutage = time.Second
-	// blink is how long before a fault an outage may begin that it explains: the last answer
-	// may be older, on a loaded machine.
-	blink = time.Second
+	// causeTolerance is how long before a fault an outage may start and still be attributed to it.
+	// On a busy host, the last acknowledgment can precede the fault by that much.
+	causeTolerance = time.Second
 )
 
-// result is result.json.
+// result is the content of result.json.
 type result struct {
 	Verdict string   `json:"verdict"` // ok, lost, two_writers, not_linearizable, stuck, broken, slow, incomplete
-	Why     []string `json:"why"`     // what led to it, if it is not ok
+	Why     []string `json:"why"`     // the findings, if the verdict is not ok
 
 	Seed     uint64  `json:"seed"`
 	Nodes    int     `json:"nodes"`
@@ -55,24 +56,24 @@ type result struct {
 	Unknown          int      `json:"unknown"`
 	Failed           int      `json:"failed"`
 	Lost             int      `json:"lost"`
-	Compared         bool     `json:"compared"` // with what was acknowledged; else it is not known what is lost
+	Compared         bool     `json:"compared"` // whether the rows were checked; if not, Lost is meaningless
 	TwoWriterWindows []window `json:"two_writer_windows"`
 
 	Registers registerCheck `json:"registers"`
 
-	WriteAvailability float64        `json:"write_availability"` // the share of time that no outage covers
-	ReadAvailability  float64        `json:"read_availability"`  // the same of reads over a connection string of several hosts
-	RecoveredS        float64        `json:"recovered_s"`        // from the last repair until the cluster was whole; -1: it was not
-	Terms             map[string]int `json:"terms"`              // how many began, by cause
+	WriteAvailability float64        `json:"write_availability"` // fraction of time without an outage
+	ReadAvailability  float64        `json:"read_availability"`  // the same for reads through a multi-host connection string
+	RecoveredS        float64        `json:"recovered_s"`        // time from the last repair until the cluster was healthy, or -1
+	Terms             map[string]int `json:"terms"`              // number of terms, by cause
 
-	Injections map[string]int     `json:"injections"` // how many, by family; each that was asked for is there
-	LeftOut    map[string]string  `json:"left_out"`   // families that this run cannot inject, and why
+	Injections map[string]int     `json:"injections"` // count by family, including requested families with none
+	LeftOut    map[string]string  `json:"left_out"`   // families that this run cannot inject, with the reason
 	Outages    map[string]outages `json:"outages"`    // by the family that caused them
 
 	timeline timeline
 }
 
-// window is a time in which a node acknowledged writes beside another one.
+// window is an interval in which a node acknowledged writes while another node was the primary.
 type window struct {
 	Node     string  `json:"node"`
 	Timeline uint32  `json:"timeline"`
@@ -82,7 +83,7 @@ type window struct {
 	First    string  `json:"first"`
 }
 
-// outages are how long clients could not write because of one family of faults.
+// outages summarizes the write outages caused by one fault family.
 type outages struct {
 	Count  int       `json:"count"`
 	Median float64   `json:"median_s"`
@@ -90,22 +91,23 @@ type outages struct {
 	All    []float64 `json:"all_s"` // sorted
 }
 
-// outage is one gap between acknowledgements, and the fault that explains it.
+// outage is a gap between acknowledgments and the fault that caused it.
 type outage struct {
 	workload.Gap
 
-	cause *injection    // nil: none
-	quiet time.Duration // the longest time in it during which nothing was wrong any more
+	cause *injection    // nil if no fault explains it
+	quiet time.Duration // longest part of the gap during which no fault was active
 }
 
 func (r result) ok() bool { return r.Verdict == verdictOK }
 
-// safe reports whether nothing is wrong that does not depend on how fast the machine is.
+// safe reports whether the run found no problem other than those that depend on the machine's
+// speed.
 func (r result) safe() bool {
 	return r.ok() || r.Verdict == verdictSlow || r.Verdict == verdictIncomplete
 }
 
-// judge stops the clients, and compares what they were promised with what is there.
+// judge stops the clients, compares the acknowledged writes with the data, and computes the result.
 func (r *runner) judge(ctx context.Context) (result, error) {
 	ctx, cancel := context.WithTimeout(ctx, judgeTime)
 	defer cancel()
@@ -118,15 +120,16 @@ func (r *runner) judge(ctx context.Context) (result, error) {
 		if err != nil {
 			return result{}, err
 		}
-		r.sayf("sabotage: the acknowledged rows %v are deleted", ids)
+		r.logf("sabotage: deleted the acknowledged rows %v", ids)
 	}
 	checking, stop := ctx, context.CancelFunc(func() {})
 	if r.recovered < 0 {
-		// There may be no leader, and the store may not say. The verdict is made all the same.
+		// The cluster did not recover, so there may be no leader and no store. Produce a verdict
+		// anyway.
 		checking, stop = context.WithTimeout(ctx, recoveryLimit)
 	}
 	defer stop()
-	records, err := r.field.records(checking)
+	records, err := r.env.records(checking)
 	if err != nil && r.recovered >= 0 {
 		return result{}, err
 	}
@@ -134,7 +137,7 @@ func (r *runner) judge(ctx context.Context) (result, error) {
 		Ledger: r.clients.path, Target: r.target(), Primary: records.Leader.Holder, CatchUp: recoveryLimit,
 	})
 	if checkErr != nil {
-		r.sayf("compare the rows with the ledger: %v", checkErr)
+		r.logf("could not compare the rows with the ledger: %v", checkErr)
 	}
 	found := result{
 		Verdict: verdictOK, Why: []string{}, Seed: r.plan.Seed, Nodes: r.o.nodes, DCS: r.o.store, Mode: string(r.o.mode), Duration: r.plan.Length.Seconds(),
@@ -148,12 +151,12 @@ func (r *runner) judge(ctx context.Context) (result, error) {
 	found.count(r)
 	seen := r.explain(outagesIn(r.clients.writers.Gaps(), r.start, end))
 	found.measure(seen)
-	found.blame(r, report, seen, r.panics())
+	found.evaluate(r, report, seen, r.panics())
 	found.timeline = r.timeline(end, seen)
 	return found, nil
 }
 
-// windows gathers convicted acknowledgements by the reign that gave them.
+// windows groups conflicting acknowledgments by node and timeline.
 func windows(conflicts []workload.Conflict, start time.Duration) []window {
 	found := []window{}
 	for _, c := range conflicts {
@@ -177,12 +180,12 @@ func terms(history record.History) map[string]int {
 	return count
 }
 
-// outagesIn are the gaps of a time that count.
+// outagesIn returns the gaps of at least outageFloor that overlap an interval.
 func outagesIn(gaps *workload.Gaps, from, to time.Duration) []workload.Gap {
 	return slices.DeleteFunc(gaps.Between(from, to), func(gap workload.Gap) bool { return gap.Length() < outageFloor })
 }
 
-// availability is the share of a time that no outage covers.
+// availability returns the fraction of an interval that is not covered by an outage.
 func availability(gaps *workload.Gaps, from, to time.Duration) float64 {
 	var gone time.Duration
 	for _, gap := range outagesIn(gaps, from, to) {
@@ -191,7 +194,7 @@ func availability(gaps *workload.Gaps, from, to time.Duration) float64 {
 	return 1 - gone.Seconds()/max(to-from, 1).Seconds()
 }
 
-// count counts what was injected, by family.
+// count counts the injected faults by family.
 func (r *result) count(run *runner) {
 	r.Injections = map[string]int{}
 	for _, family := range run.o.faults {
@@ -214,24 +217,24 @@ func (r *result) count(run *runner) {
 	}
 }
 
-// aftermath is how long after its end a fault still explains that an outage begins: a node
-// that comes back can have the cluster change once more.
+// aftermath returns how long after its end a fault can still explain the start of an outage. A
+// returning node can trigger another change in the cluster.
 func (r *runner) aftermath() time.Duration { return 2 * r.timing().TTL }
 
-// patience is how long an outage may go on when no fault is left: a lease runs out, a node
-// is elected, and a loaded machine takes its time.
-func (r *runner) patience() time.Duration { return 3 * r.timing().TTL }
+// outageLimit returns how long an outage may last while no fault is active. It allows for a lease
+// to expire, an election, and a busy host.
+func (r *runner) outageLimit() time.Duration { return 3 * r.timing().TTL }
 
-// explain names the fault behind each gap, the last one that had begun and was not over for
-// long, and finds out how much of the gap no fault explains.
+// explain attributes each gap to the latest fault that was active or had recently ended when the
+// gap started. It also computes the longest part of the gap without an active fault.
 func (r *runner) explain(gaps []workload.Gap) []outage {
-	// What only comes with a fault explains nothing by itself.
+	// Ignore incidents that only accompany another fault, such as load.
 	done := slices.DeleteFunc(r.injected(), func(i *injection) bool { return faults[i.Verb].draw == nil })
 	var all []outage
 	for _, gap := range gaps {
 		found, calm := outage{Gap: gap}, gap.From
 		for _, i := range done {
-			if i.begun <= gap.From+blink && i.begun < gap.To && i.ended+r.aftermath() >= gap.From {
+			if i.begun <= gap.From+causeTolerance && i.begun < gap.To && i.ended+r.aftermath() >= gap.From {
 				found.cause = i
 			}
 			if i.begun < gap.To {
@@ -245,7 +248,7 @@ func (r *runner) explain(gaps []workload.Gap) []outage {
 	return all
 }
 
-// measure gathers outages by family.
+// measure groups the outages by fault family.
 func (r *result) measure(seen []outage) {
 	r.Outages = map[string]outages{}
 	for _, o := range seen {
@@ -264,91 +267,91 @@ func (r *result) measure(seen []outage) {
 	}
 }
 
-// blame finds what was wrong, the worst first, which is the verdict.
-func (r *result) blame(run *runner, report workload.Report, seen []outage, panics []string) {
-	blame := func(verdict, format string, args ...any) {
+// evaluate lists the findings in order of severity. The first one determines the verdict.
+func (r *result) evaluate(run *runner, report workload.Report, seen []outage, panics []string) {
+	add := func(verdict, format string, args ...any) {
 		if r.Verdict == verdictOK {
 			r.Verdict = verdict
 		}
 		r.Why = append(r.Why, fmt.Sprintf(format, args...))
 	}
 	for _, w := range r.TwoWriterWindows {
-		blame(string(workload.VerdictTwoWriters), "%s acknowledged %d writes on timeline %d beside another node, from %.2f s to %.2f s: %s",
+		add(string(workload.VerdictTwoWriters), "%s acknowledged %d writes on timeline %d while another node was the primary, from %.2f s to %.2f s: %s",
 			w.Node, w.Writes, w.Timeline, w.FromS, w.ToS, w.First)
 	}
 	if r.Lost > 0 && run.o.mode != quorum.ModeAsync {
-		blame(string(workload.VerdictLost), "%d acknowledged rows are missing, the first is id %d on %s", r.Lost, report.Lost[0].ID, report.Lost[0].Node)
+		add(string(workload.VerdictLost), "%d acknowledged rows are missing; the first is id %d on %s", r.Lost, report.Lost[0].ID, report.Lost[0].Node)
 	}
 	if len(report.Resurrected) > 0 {
-		blame(string(workload.VerdictError), "rows that had surely failed are there: %v", report.Resurrected)
+		add(string(workload.VerdictError), "rows exist although their writes were classified as failed: %v", report.Resurrected)
 	}
 	if r.Registers.Verdict == registersIllegal && run.o.mode != quorum.ModeAsync {
-		blame(verdictOrder, "no order explains the history of the registers")
+		add(verdictOrder, "the register history is not linearizable")
 	}
 	if run.recovered < 0 {
-		blame(verdictStuck, "the cluster was not whole %s after the last repair", recoveryPatience)
+		add(verdictStuck, "the cluster did not recover within %s of the last repair", recoveryTimeout)
 	}
 	if !r.Compared {
-		blame(verdictStuck, "the rows were not compared with what was acknowledged: what is lost is not known")
+		add(verdictStuck, "could not compare the rows with the ledger, so data loss cannot be ruled out")
 	}
 	for _, name := range slices.Concat(report.Behind, report.Absent) {
-		blame(verdictStuck, "the rows of %s were not compared: it does not stream, or has not caught up", name)
+		add(verdictStuck, "could not check the rows on %s: it is not streaming or has not caught up", name)
 	}
 	for _, line := range panics {
-		blame(verdictBroken, "an agent has ended by a defect: %s", line)
+		add(verdictBroken, "an agent crashed: %s", line)
 	}
 	if r.Registers.Verdict == registersUnknown {
-		blame(verdictSlow, "no order that explains the history of the registers was found in time")
+		add(verdictSlow, "the linearizability check timed out")
 	}
 	if run.recovered > recoveryLimit {
-		blame(verdictSlow, "the cluster was whole only %.1f s after the last repair; %s are allowed", r.RecoveredS, recoveryLimit)
+		add(verdictSlow, "the cluster recovered %.1f s after the last repair; the limit is %s", r.RecoveredS, recoveryLimit)
 	}
 	for _, o := range seen {
 		from, to := (o.From - run.start).Seconds(), (o.To - run.start).Seconds()
 		switch {
 		case o.Length() < longOutage:
 		case o.cause == nil:
-			blame(verdictSlow, "nothing explains why no write was acknowledged from %.1f s to %.1f s", from, to)
-		case o.quiet > run.patience():
-			blame(verdictSlow, "no write was acknowledged from %.1f s to %.1f s, though for %.1f s of that nothing was wrong any more; %s are allowed",
-				from, to, o.quiet.Seconds(), run.patience())
+			add(verdictSlow, "write outage from %.1f s to %.1f s is not explained by any fault", from, to)
+		case o.quiet > run.outageLimit():
+			add(verdictSlow, "write outage from %.1f s to %.1f s lasted %.1f s without an active fault; the limit is %s",
+				from, to, o.quiet.Seconds(), run.outageLimit())
 		}
 	}
 	for _, family := range slices.Sorted(maps.Keys(r.Injections)) {
 		if r.Injections[family] == 0 {
-			blame(verdictIncomplete, "no %s was injected", family)
+			add(verdictIncomplete, "fault %s was not injected", family)
 		}
 	}
 	for _, family := range run.o.faults {
 		if why, left := run.leftOut[family]; left {
-			blame(verdictIncomplete, "no %s was injected: %s", family, why)
+			add(verdictIncomplete, "fault %s was not injected: %s", family, why)
 		}
 	}
 }
 
-// text tells the result in a few lines.
+// text returns a short summary of the result.
 func (r result) text() string {
 	var b strings.Builder
 	lost := strconv.Itoa(r.Lost)
 	if !r.Compared {
 		lost = "an unknown number"
 	}
-	fmt.Fprintf(&b, "%s: %d writes acknowledged, %s lost, %d windows with two writers; %d unknown, %d failed\n",
+	fmt.Fprintf(&b, "%s: %d writes acknowledged, %s lost, %d periods with two writers; %d unknown, %d failed\n",
 		r.Verdict, r.Acknowledged, lost, len(r.TwoWriterWindows), r.Unknown, r.Failed)
-	fmt.Fprintf(&b, "  writes available %.1f %% of the time, reads %.1f %%; whole %.1f s after the last repair; registers %s\n",
+	fmt.Fprintf(&b, "  availability: writes %.1f %%, reads %.1f %%; recovered %.1f s after the last repair; linearizability: %s\n",
 		100*r.WriteAvailability, 100*r.ReadAvailability, r.RecoveredS, r.Registers.Verdict)
 	for _, why := range r.Why {
 		fmt.Fprintf(&b, "  %s\n", why)
 	}
-	fmt.Fprintf(&b, "  again: %s\n", r.Replay)
+	fmt.Fprintf(&b, "  to repeat: %s\n", r.Replay)
 	return b.String()
 }
 
-// write puts result.json and report.html into a directory.
+// write writes result.json and report.html to a directory.
 func (r result) write(dir string) error {
 	text, err := json.MarshalIndent(r, "", "  ")
 	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, "result.json"), append(text, '\n'), 0o644) //nolint:gosec // for people to read
+		err = os.WriteFile(filepath.Join(dir, "result.json"), append(text, '\n'), 0o644) //nolint:gosec // not secret
 	}
 	if err != nil {
 		return fmt.Errorf("write the result: %w", err)

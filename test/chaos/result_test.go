@@ -24,19 +24,19 @@ func TestCheckRegisters(t *testing.T) {
 		history []workload.RegisterOp
 		want    string
 	}{
-		{"in order", []workload.RegisterOp{wrote, op(workload.RegisterRead, 2, 0, 1, done, 20, 30)}, verdictOK},
-		{"a write is lost", []workload.RegisterOp{wrote, op(workload.RegisterRead, 2, 0, 0, done, 20, 30)}, "illegal"},
-		{"an unknown write is seen late", []workload.RegisterOp{
+		{"read after write", []workload.RegisterOp{wrote, op(workload.RegisterRead, 2, 0, 1, done, 20, 30)}, verdictOK},
+		{"lost write", []workload.RegisterOp{wrote, op(workload.RegisterRead, 2, 0, 0, done, 20, 30)}, "illegal"},
+		{"an unknown write takes effect late", []workload.RegisterOp{
 			op(workload.RegisterWrite, 7, 0, 0, unknown, 0, 1), wrote,
 			op(workload.RegisterRead, 2, 0, 1, done, 20, 30), op(workload.RegisterRead, 3, 0, 7, done, 40, 50),
 		}, verdictOK},
-		{"an unknown write vanishes again", []workload.RegisterOp{
+		{"an unknown write is seen and then vanishes", []workload.RegisterOp{
 			op(workload.RegisterWrite, 7, 0, 0, unknown, 0, 1), wrote,
 			op(workload.RegisterRead, 2, 0, 7, done, 20, 30), op(workload.RegisterRead, 3, 0, 1, done, 40, 50),
 		}, "illegal"},
-		{"a swap finds what it expects", []workload.RegisterOp{wrote, op(workload.RegisterSwap, 5, 1, 5, done, 20, 30)}, verdictOK},
-		{"a swap finds another value", []workload.RegisterOp{wrote, op(workload.RegisterSwap, 5, 3, 1, done, 20, 30)}, verdictOK},
-		{"a swap that must not have been", []workload.RegisterOp{wrote, op(workload.RegisterSwap, 5, 3, 5, done, 20, 30)}, "illegal"},
+		{"swap with a matching value", []workload.RegisterOp{wrote, op(workload.RegisterSwap, 5, 1, 5, done, 20, 30)}, verdictOK},
+		{"swap with a different value", []workload.RegisterOp{wrote, op(workload.RegisterSwap, 5, 3, 1, done, 20, 30)}, verdictOK},
+		{"swap that should have failed", []workload.RegisterOp{wrote, op(workload.RegisterSwap, 5, 3, 5, done, 20, 30)}, "illegal"},
 	} {
 		require.Equal(t, test.want, checkRegisters(test.history, quorum.ModeQuorum).Verdict, test.name)
 	}
@@ -50,7 +50,7 @@ func TestExplain(t *testing.T) {
 	}
 	crash, kill := injected("crash", 10, 20), injected("kill-server", 50, 50)
 	r := &runner{injections: []*injection{
-		crash, kill, injected("load", 50.1, 50.2), {Incident: hatest.Incident{Verb: "freeze"}, begun: second(80), err: errors.New("nothing to strike")},
+		crash, kill, injected("load", 50.1, 50.2), {Incident: hatest.Incident{Verb: "freeze"}, begun: second(80), err: errors.New("no target")},
 	}}
 	for _, test := range []struct {
 		name     string
@@ -58,15 +58,15 @@ func TestExplain(t *testing.T) {
 		cause    *injection
 		quiet    float64
 	}{
-		{"the last answer before a fault", 9.9, 15, crash, 0.1},
-		{"an answer that came after it", 10.1, 15, crash, 0},
-		{"in its aftermath", 25, 27, crash, 2},
-		{"long after it", 35, 37, nil, 2},
-		{"it had begun when the fault came", 48, 52, nil, 2},
-		{"what only comes with another one explains nothing", 50.15, 52, kill, 1.85},
-		{"one that could not be done", 80, 82, nil, 2},
-		{"it goes on when nothing is wrong any more", 12, 45, crash, 25},
-		{"and until the next fault, which is not its reason", 12, 55, crash, 30},
+		{"starts just before a fault", 9.9, 15, crash, 0.1},
+		{"starts just after a fault", 10.1, 15, crash, 0},
+		{"starts shortly after a fault ends", 25, 27, crash, 2},
+		{"starts long after a fault ends", 35, 37, nil, 2},
+		{"starts long before a fault", 48, 52, nil, 2},
+		{"accompanying incidents are ignored", 50.15, 52, kill, 1.85},
+		{"failed injections are ignored", 80, 82, nil, 2},
+		{"continues after the fault ends", 12, 45, crash, 25},
+		{"continues into the next fault", 12, 55, crash, 30},
 	} {
 		found := r.explain([]workload.Gap{{From: second(test.from), To: second(test.to)}})
 		require.Same(t, test.cause, found[0].cause, test.name)
@@ -74,12 +74,13 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-// What was asked for and did not come makes a run incomplete; worse things come first.
-func TestConvict(t *testing.T) {
+// TestEvaluate verifies that a missing fault makes a run incomplete, and that more severe findings
+// take precedence.
+func TestEvaluate(t *testing.T) {
 	t.Parallel()
 	judge := func(r *runner, found result, report workload.Report, seen ...outage) result {
 		found.Verdict, found.Registers.Verdict, found.Compared = verdictOK, verdictOK, true
-		found.blame(r, report, seen, nil)
+		found.evaluate(r, report, seen, nil)
 		return found
 	}
 	r := &runner{o: options{mode: quorum.ModeQuorum, faults: []string{"cut"}}, leftOut: map[string]string{}, recovered: time.Second}
@@ -91,7 +92,7 @@ func TestConvict(t *testing.T) {
 	require.Equal(t, verdictSlow, judge(r, result{}, workload.Report{}, gap).Verdict)
 	gap.cause = &injection{}
 	require.Equal(t, verdictOK, judge(r, result{}, workload.Report{}, gap).Verdict)
-	gap.quiet = r.patience() + 1
+	gap.quiet = r.outageLimit() + 1
 	require.Equal(t, verdictSlow, judge(r, result{}, workload.Report{}, gap).Verdict)
 	r.leftOut["cut"] = "no root"
 	require.Equal(t, verdictIncomplete, judge(r, result{}, workload.Report{}).Verdict)
@@ -101,7 +102,7 @@ func TestConvict(t *testing.T) {
 	require.Equal(t, verdictStuck, judge(r, result{}, workload.Report{}).Verdict)
 
 	unread := result{Verdict: verdictOK}
-	unread.blame(&runner{}, workload.Report{}, nil, nil)
-	require.Equal(t, verdictStuck, unread.Verdict, "rows that nobody has compared may be lost")
+	unread.evaluate(&runner{}, workload.Report{}, nil, nil)
+	require.Equal(t, verdictStuck, unread.Verdict, "unchecked rows may have been lost")
 	require.Contains(t, unread.text(), "an unknown number lost")
 }

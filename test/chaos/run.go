@@ -20,45 +20,45 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// runPrefix begins the name of the directory in which everything runs.
+// runPrefix is the name prefix of a run's temporary directory.
 const runPrefix = "pghad-chaos-"
 
 const (
-	// setUpTime is how long a loaded machine may take to start everything.
+	// setUpTime limits the startup of the cluster on a busy host.
 	setUpTime = 4 * time.Minute
-	// calm is how long clients go on undisturbed in the end.
+	// calm is how long the clients continue without faults at the end.
 	calm = 5 * time.Second
-	// judgeTime bounds what is done after that.
+	// judgeTime limits the final verification.
 	judgeTime = 3 * time.Minute
 )
 
-// runner is one run.
+// runner holds the state of one run.
 type runner struct {
-	o       options
-	plan    hatest.Plan
-	leftOut map[string]string // families, and why this run cannot have them
-	dir     string            // of all that runs
-	began   time.Time
-	reaper  *reaper.Reaper
-	sweeper *testbed.Sweeper
-	network *network // nil: everything is on loopback
-	field   *field
-	clients *clients
-	eyes    *observer
-	twin    *testbed.PostgresServer
+	o        options
+	plan     hatest.Plan
+	leftOut  map[string]string // unsupported fault families, with the reason
+	dir      string            // temporary directory for all processes
+	began    time.Time
+	reaper   *reaper.Reaper
+	sweeper  *testbed.Sweeper
+	network  *network // nil on loopback
+	env      *environment
+	clients  *clients
+	observer *observer
+	twin     *testbed.PostgresServer
 
-	start      time.Duration // of the plan, by the ledger
+	start      time.Duration // ledger time at which the plan started
 	injections []*injection
-	repaired   time.Duration // by the ledger
-	recovered  time.Duration // since the last repair; negative: not in time
+	repaired   time.Duration // ledger time of the last repair
+	recovered  time.Duration // time from the last repair to recovery; negative if it did not recover
 
 	mu         sync.Mutex // guards transcript
 	transcript io.Writer
 }
 
-// run does everything, and leaves nothing but o.out. The error is about the run itself; what
-// the cluster did wrong is in the result.
-func run(ctx context.Context, o options, say io.Writer) (result, error) {
+// run performs a complete run and removes everything but o.out. The error reports failures of the
+// harness. Violations by the cluster are in the result.
+func run(ctx context.Context, o options, output io.Writer) (result, error) {
 	if err := makeOut(o.out); err != nil {
 		return result{}, err
 	}
@@ -66,9 +66,9 @@ func run(ctx context.Context, o options, say io.Writer) (result, error) {
 	if err != nil {
 		return result{}, fmt.Errorf("write the transcript: %w", err)
 	}
-	defer log.Close() //nolint:errcheck // for people
-	r := &runner{o: o, began: time.Now(), transcript: io.MultiWriter(say, log), recovered: -time.Second}
-	ctx, cancel := context.WithTimeoutCause(ctx, setUpTime+o.duration+missedTime+recoveryPatience+judgeTime, errors.New("the time of the whole run is up"))
+	defer log.Close() //nolint:errcheck // best effort
+	r := &runner{o: o, began: time.Now(), transcript: io.MultiWriter(output, log), recovered: -time.Second}
+	ctx, cancel := context.WithTimeoutCause(ctx, setUpTime+o.duration+missedTime+recoveryTimeout+judgeTime, errors.New("the run timed out"))
 	defer cancel()
 	err = r.setUp(ctx)
 	if err == nil {
@@ -79,47 +79,47 @@ func run(ctx context.Context, o options, say io.Writer) (result, error) {
 		found, err = r.judge(ctx)
 	}
 	if err == nil {
-		err = found.write(o.out) // whatever comes of cleaning up
+		err = found.write(o.out) // write it first, in case cleanup fails
 	}
-	if err != nil && r.field != nil {
-		r.sayf("%v", err)
+	if err != nil && r.env != nil {
+		r.logf("%v", err)
 	}
 	return found, errors.Join(err, r.keepLogs(), r.tearDown())
 }
 
-// makeOut makes the directory of the report.
+// makeOut creates the output directory and verifies that it is empty.
 func makeOut(dir string) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // for people to read
-		return fmt.Errorf("make the directory of the report: %w", err)
+	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // not secret
+		return fmt.Errorf("could not create the output directory: %w", err)
 	}
 	there, err := os.ReadDir(dir)
 	if err != nil {
-		return fmt.Errorf("directory of the report: %w", err)
+		return fmt.Errorf("could not read the output directory: %w", err)
 	}
 	if len(there) > 0 {
-		return fmt.Errorf("%s is not empty: a report would mix with what is there", dir)
+		return fmt.Errorf("output directory %s is not empty", dir)
 	}
 	return nil
 }
 
-// sayf tells a line of progress.
-func (r *runner) sayf(format string, args ...any) {
+// logf writes a progress line to the transcript.
+func (r *runner) logf(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	at := time.Since(r.began)
 	if r.start > 0 {
 		at = r.clients.ledger.Now() - r.start
 	}
-	_, _ = fmt.Fprintf(r.transcript, "%7.2fs  %s\n", at.Seconds(), fmt.Sprintf(format, args...)) // nobody to tell
+	_, _ = fmt.Fprintf(r.transcript, "%7.2fs  %s\n", at.Seconds(), fmt.Sprintf(format, args...)) // nowhere to report the error
 }
 
-// setUp starts everything and waits until the cluster is whole.
+// setUp starts the store and the nodes, waits until the cluster is healthy, and starts the clients.
 func (r *runner) setUp(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, setUpTime, errors.New("the cluster was not whole in time"))
+	ctx, cancel := context.WithTimeoutCause(ctx, setUpTime, errors.New("timed out waiting for a healthy cluster"))
 	defer cancel()
 	var err error
 	if r.reaper, err = reaper.Start(reaper.Config{}); err != nil {
-		r.sayf("%v: a killed node may be noticed late", err)
+		r.logf("%v: detection of killed nodes may be delayed", err)
 	}
 	if r.dir, err = testbed.MakeDir(runPrefix); err != nil {
 		return err
@@ -131,40 +131,40 @@ func (r *runner) setUp(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := r.makeField(ctx, program); err != nil {
+	if err := r.makeEnvironment(ctx, program); err != nil {
 		return err
 	}
 	if err := r.makePlan(); err != nil {
 		return err
 	}
-	if err := r.field.cluster.Start(); err != nil {
+	if err := r.env.cluster.Start(); err != nil {
 		return err
 	}
-	r.sayf("%d nodes and %s are started", r.o.nodes, r.o.store)
-	if _, err := r.field.cluster.Launch(ctx, r.o.mode); err != nil {
+	r.logf("started %d nodes and %s", r.o.nodes, r.o.store)
+	if _, err := r.env.cluster.Launch(ctx, r.o.mode); err != nil {
 		return err
 	}
 	if r.clients, err = openClients(r.dir); err != nil {
 		return err
 	}
-	return r.clients.start(ctx, r.target(), r.field.cluster, r.plan)
+	return r.clients.start(ctx, r.target(), r.env.cluster, r.plan)
 }
 
-// target is the cluster as clients reach it. On a loaded machine those of a restarted server
-// all come at once: with less time to connect, none of them would ever get so far.
+// target returns the connection details for clients. It uses longer timeouts, because all clients
+// reconnect to a restarted server at once, and on a busy host none would succeed with the defaults.
 func (r *runner) target() workload.Target {
-	target := r.field.cluster.Target()
+	target := r.env.cluster.Target()
 	target.ConnectTimeout, target.StatementTimeout, target.PollEvery = time.Second, 2*time.Second, 100*time.Millisecond
 	return target
 }
 
-// makeField prepares the nodes, and starts the store.
-func (r *runner) makeField(ctx context.Context, program string) error {
-	f := &field{
-		sayf: r.sayf, timing: r.timing().TTL, mode: r.o.mode, held: map[string]int{}, destroyed: map[quorum.Member]bool{},
+// makeEnvironment starts the store and prepares the nodes.
+func (r *runner) makeEnvironment(ctx context.Context, program string) error {
+	f := &environment{
+		logf: r.logf, timing: r.timing().TTL, mode: r.o.mode, held: map[string]int{}, destroyed: map[quorum.Member]bool{},
 	}
-	r.field = f
-	var net *testbed.Net // nil: everything is on loopback
+	r.env = f
+	var net *testbed.Net // nil on loopback
 	var err error
 	if r.network, err = newNetwork(ctx); err != nil {
 		return err
@@ -193,7 +193,7 @@ func (r *runner) makeField(ctx context.Context, program string) error {
 	if err != nil {
 		return err
 	}
-	if testbed.Isolated() { // then mounts are this process's own
+	if testbed.Isolated() { // mounts are then private to this process
 		f.disks = map[string]string{}
 		for _, name := range f.cluster.Names() {
 			if f.disks[name], err = mountDisk(f.cluster, name); err != nil {
@@ -204,7 +204,7 @@ func (r *runner) makeField(ctx context.Context, program string) error {
 	return nil
 }
 
-// names are a, b, c and so on, as plans call the nodes.
+// names returns the node names that plans use: a, b, c and so on.
 func names(n int) []string {
 	all := make([]string, n)
 	for i := range all {
@@ -213,7 +213,7 @@ func names(n int) []string {
 	return all
 }
 
-// makePlan draws one, unless there is one, and says what cannot be done.
+// makePlan generates a plan unless one was given, and logs the parts that cannot be run.
 func (r *runner) makePlan() error {
 	r.leftOut = map[string]string{}
 	asked := families()
@@ -222,7 +222,7 @@ func (r *runner) makePlan() error {
 	}
 	var can []string
 	for _, family := range asked {
-		if why := r.field.lacks(faults[family].needs); why != "" {
+		if why := r.env.lacks(faults[family].needs); why != "" {
 			r.leftOut[family] = why
 			continue
 		}
@@ -232,30 +232,30 @@ func (r *runner) makePlan() error {
 		r.plan = *r.o.plan
 		clear(r.leftOut)
 		for _, line := range onlySimulated(r.plan) {
-			r.sayf("only the simulator heeds: %s", line)
+			r.logf("ignoring simulator-only setting: %s", line)
 		}
 	} else {
 		r.plan = newPlan(r.o, can)
 	}
 	for family, why := range r.leftOut {
-		r.sayf("no %s: %s", family, why)
+		r.logf("skipping %s: %s", family, why)
 	}
-	if err := os.WriteFile(filepath.Join(r.o.out, "plan"), []byte(r.plan.String()), 0o644); err != nil { //nolint:gosec // for people to read
-		return fmt.Errorf("keep the plan: %w", err)
+	if err := os.WriteFile(filepath.Join(r.o.out, "plan"), []byte(r.plan.String()), 0o644); err != nil { //nolint:gosec // not secret
+		return fmt.Errorf("write the plan: %w", err)
 	}
 	return nil
 }
 
-// onlySimulated are the lines of a plan that real processes are not run by.
+// onlySimulated returns the lines of a plan that have no effect on real processes.
 func onlySimulated(p hatest.Plan) []string {
 	done := p
 	done.Rates, done.Core, done.Leaves, done.NoFailover, done.Interval, done.First = nil, nil, "", nil, 0, nil
 	done.Own, done.Next, done.Relaxed, done.Careless, done.Budget, done.Expect = nil, ha.Timing{}, nil, 0, false, nil
-	heeded := strings.Split(done.String(), "\n")
-	return slices.DeleteFunc(strings.Split(p.String(), "\n"), func(line string) bool { return slices.Contains(heeded, line) })
+	supported := strings.Split(done.String(), "\n")
+	return slices.DeleteFunc(strings.Split(p.String(), "\n"), func(line string) bool { return slices.Contains(supported, line) })
 }
 
-// play lets the plan loose, repairs everything, and waits for the cluster.
+// play runs the plan, repairs all faults, and waits for the cluster to recover.
 func (r *runner) play(ctx context.Context) error {
 	now := r.clients.ledger.Now
 	looker, err := workload.NewLooker(r.target())
@@ -263,38 +263,38 @@ func (r *runner) play(ctx context.Context) error {
 		return err
 	}
 	defer looker.Close()
-	r.eyes = &observer{field: r.field, looker: looker, now: now, nodes: map[string][]span{}}
-	watching, blind := context.WithCancel(ctx)
-	var eyes sync.WaitGroup
-	eyes.Go(func() { r.eyes.watch(watching) })
+	r.observer = &observer{env: r.env, looker: looker, now: now, nodes: map[string][]span{}}
+	watching, stopObserving := context.WithCancel(ctx)
+	var observing sync.WaitGroup
+	observing.Go(func() { r.observer.watch(watching) })
 	defer func() {
-		blind()
-		eyes.Wait()
+		stopObserving()
+		observing.Wait()
 	}()
 	if r.o.sabotage == sabotageTwoWriters {
-		if r.twin, err = r.field.cluster.PlantWriter(ctx, r.field.primary(ctx), r.clients.pinned, r.clients.path); err != nil {
+		if r.twin, err = r.env.cluster.PlantWriter(ctx, r.env.primary(ctx), r.clients.pinned, r.clients.path); err != nil {
 			return err
 		}
-		r.sayf("sabotage: a copy of the primary takes writes of its own")
+		r.logf("sabotage: started a writable copy of the primary")
 	}
 	r.start = now()
-	r.sayf("%s; %d faults in %s", r.clients.ledger.Counts(), len(r.plan.Incidents), r.plan.Length)
+	r.logf("%s; %d faults in %s", r.clients.ledger.Counts(), len(r.plan.Incidents), r.plan.Length)
 	managed, leave := context.WithCancel(ctx)
 	var manager sync.WaitGroup
-	manager.Go(func() { r.field.supervise(managed) })
-	r.strikeAll(ctx)
-	r.strikeMissed(ctx)
+	manager.Go(func() { r.env.supervise(managed) })
+	r.injectAll(ctx)
+	r.injectMissed(ctx)
 	leave()
 	manager.Wait()
 	if ctx.Err() != nil {
-		return fmt.Errorf("the run was ended: %w", context.Cause(ctx))
+		return fmt.Errorf("the run was interrupted: %w", context.Cause(ctx))
 	}
 	left := r.repair(ctx)
 	r.repaired = now()
 	if left != nil {
-		r.sayf("not everything is repaired: %v", left)
+		r.logf("could not repair all faults: %v", left)
 	} else {
-		r.sayf("everything is repaired; %s", r.clients.ledger.Counts())
+		r.logf("all faults repaired; %s", r.clients.ledger.Counts())
 	}
 	if err := r.recover(ctx); err != nil {
 		return err
@@ -303,19 +303,19 @@ func (r *runner) play(ctx context.Context) error {
 	return nil
 }
 
-// repair ends all faults. An error says what is left: it is no reason to end without a
-// verdict on what clients were promised.
+// repair reverts all faults. It returns an error if some remain, but the run must still continue to
+// its verdict.
 func (r *runner) repair(ctx context.Context) error {
 	for tried := time.Now(); ; pause(ctx, time.Second) {
-		err := r.field.mend(ctx)
+		err := r.env.repairAll(ctx)
 		if err == nil || ctx.Err() != nil || time.Since(tried) > recoveryLimit {
 			return err
 		}
-		r.sayf("repair everything: %v", err)
+		r.logf("could not repair all faults, retrying: %v", err)
 	}
 }
 
-// timing is that of the nodes.
+// timing returns the timing that the nodes use.
 func (r *runner) timing() ha.Timing {
 	if r.o.plan != nil {
 		return r.o.plan.Timing
@@ -323,7 +323,8 @@ func (r *runner) timing() ha.Timing {
 	return timingOn(r.o.store)
 }
 
-// tearDown ends every process and removes every file. It works on what is half built, too.
+// tearDown kills all processes and removes the temporary files. It also works after a partial
+// setup.
 func (r *runner) tearDown() error {
 	var errs []error
 	if r.clients != nil {
@@ -332,7 +333,7 @@ func (r *runner) tearDown() error {
 	if r.twin != nil {
 		errs = append(errs, r.twin.Kill())
 	}
-	if f := r.field; f != nil {
+	if f := r.env; f != nil {
 		if f.cluster != nil {
 			errs = append(errs, f.cluster.Kill())
 		}

@@ -17,8 +17,8 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// fire runs a short mix on a cluster with an etcd of its own.
-func fire(t *testing.T, o options) (result, string) {
+// runChaos performs a short run on a cluster with its own etcd.
+func runChaos(t *testing.T, o options) (result, string) {
 	t.Helper()
 	testbed.NeedPostgres(t)
 	testbed.NeedEtcd(t)
@@ -28,18 +28,19 @@ func fire(t *testing.T, o options) (result, string) {
 	return found, o.out
 }
 
-// A few faults, after which nothing is lost, and a report that says so.
+// TestShortMix injects a few faults and verifies that nothing is lost and that the report is
+// written.
 func TestShortMix(t *testing.T) {
 	prove.Only(t, "programs")
 	mix := []string{"kill-server", "crash", "kill-agent", "switchover"}
-	found, dir := fire(t, options{duration: 36 * time.Second, faults: mix})
+	found, dir := runChaos(t, options{duration: 36 * time.Second, faults: mix})
 	require.True(t, found.safe(), "%s: %v", found.Verdict, found.Why)
 	for _, family := range mix {
 		require.Positive(t, found.Injections[family], family)
 	}
 	require.Positive(t, found.Acknowledged)
 	require.Greater(t, found.Registers.Operations, 100)
-	require.Positive(t, found.Outages["crash"].Max+found.Outages["kill-server"].Max, "nobody has noticed anything")
+	require.Positive(t, found.Outages["crash"].Max+found.Outages["kill-server"].Max, "the faults should have caused an outage")
 
 	var kept result
 	text, err := os.ReadFile(filepath.Join(dir, "result.json"))
@@ -51,33 +52,33 @@ func TestShortMix(t *testing.T) {
 	}
 }
 
-// A checker that finds nothing must be one that would have found something.
+// TestSabotageIsFound verifies that the checker detects deliberate violations.
 func TestSabotageIsFound(t *testing.T) {
 	prove.Only(t, "programs")
 	calm := options{duration: 10 * time.Second, faults: []string{"disconnect"}}
 	t.Run(sabotageLose, func(t *testing.T) {
 		calm.sabotage = sabotageLose
-		found, _ := fire(t, calm)
+		found, _ := runChaos(t, calm)
 		require.Equal(t, string(workload.VerdictLost), found.Verdict)
 		require.Equal(t, 3, found.Lost)
 		require.Empty(t, found.TwoWriterWindows)
 	})
 	t.Run(sabotageTwoWriters, func(t *testing.T) {
 		calm.sabotage = sabotageTwoWriters
-		found, _ := fire(t, calm)
+		found, _ := runChaos(t, calm)
 		require.Equal(t, string(workload.VerdictTwoWriters), found.Verdict)
 		require.Len(t, found.TwoWriterWindows, 1)
 		require.Equal(t, "twin", found.TwoWriterWindows[0].Node)
 	})
 }
 
-// A run that is interrupted leaves nothing, and says that it was: while servers start, and
-// while a fault is in force.
+// TestInterrupted verifies that a run that is interrupted during startup or during a fault reports
+// the interruption and leaves nothing behind.
 func TestInterrupted(t *testing.T) {
 	prove.Only(t, "programs")
 	testbed.NeedPostgres(t)
 	testbed.NeedEtcd(t)
-	for name, after := range map[string]string{"at the start": "are started", "in a fault": "pause-host"} {
+	for name, after := range map[string]string{"during startup": "started 3 nodes", "during a fault": "pause-host"} {
 		t.Run(name, func(t *testing.T) {
 			out, temporary := t.TempDir(), testbed.Dir(t)
 			t.Setenv("TMPDIR", temporary)

@@ -15,15 +15,15 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// sweepWord is the first argument of the child that cleans up after a run which was killed.
+// sweepWord is the first argument of the child process that cleans up after a killed run.
 const sweepWord = "sweep-after-chaos"
 
-// orphanGrace is how long the nodes of such a run may take to stop by themselves.
+// orphanGrace is how long the nodes of a killed run get to exit by themselves.
 const orphanGrace = 5 * time.Second
 
-func sweeps(args []string) bool { return len(args) == 3 && args[1] == sweepWord }
+func isSweeper(args []string) bool { return len(args) == 3 && args[1] == sweepWord }
 
-// sweep waits until the run has died, however it did, and removes what it has left.
+// sweep waits until the parent process has died and removes what it left behind.
 func sweep(dir string, parent io.Reader) int {
 	testbed.Orphaned(context.Background(), parent)
 	ctx, cancel := context.WithTimeout(context.Background(), orphanGrace)
@@ -34,10 +34,10 @@ func sweep(dir string, parent io.Reader) int {
 	return exitOK
 }
 
-// cleanUp ends all processes that work in dir and removes it, with what is mounted there. It
-// gives them until patient ends.
-func cleanUp(patient context.Context, dir string) error {
-	err := testbed.Sweep(patient, dir)
+// cleanUp waits for the processes that use dir, kills them once grace is done, and then unmounts
+// and removes dir.
+func cleanUp(grace context.Context, dir string) error {
+	err := testbed.Sweep(grace, dir)
 	mounts, mountsErr := mountsIn(dir)
 	for _, mount := range mounts {
 		mountsErr = errors.Join(mountsErr, syscall.Unmount(mount, 0))
@@ -45,14 +45,14 @@ func cleanUp(patient context.Context, dir string) error {
 	if len(mounts) == 0 {
 		return errors.Join(err, mountsErr)
 	}
-	return errors.Join(mountsErr, testbed.RemoveAll(dir)) // what the sweep said was of the mounts
+	return errors.Join(mountsErr, testbed.RemoveAll(dir)) // Sweep's error was caused by the mounts
 }
 
-// mountsIn are the places below dir where something is mounted, the innermost first.
+// mountsIn returns the mount points below dir, innermost first.
 func mountsIn(dir string) ([]string, error) {
 	text, err := os.ReadFile("/proc/self/mounts")
 	if err != nil {
-		return nil, fmt.Errorf("look for mounts: %w", err)
+		return nil, fmt.Errorf("list mounts: %w", err)
 	}
 	var found []string
 	for line := range strings.Lines(string(text)) {

@@ -8,37 +8,37 @@ import (
 	"time"
 )
 
-// timeline is what the report draws. Its times are in seconds since the plan began.
+// timeline is the data for the report's chart. Times are in seconds since the start of the plan.
 type timeline struct {
-	End     float64
-	Healed  float64 // when all faults were taken back
-	Nodes   []lane
-	Writes  []mark // outages as writers saw them
-	Reads   []mark
-	Offices []mark
-	Faults  []mark
+	End        float64
+	Healed     float64 // when all faults were repaired
+	Nodes      []lane
+	Writes     []mark // write outages
+	Reads      []mark
+	TermStarts []mark
+	Faults     []mark
 }
 
-// lane is one node.
+// lane is the row of one node.
 type lane struct {
 	Name  string
 	Marks []mark
 }
 
-// mark is something that happened, and for how long.
+// mark is an event or an interval on the timeline.
 type mark struct {
 	From, To float64
-	Kind     string // a class of the picture
+	Kind     string // CSS class
 	Label    string
-	Title    string // the whole story
+	Title    string // tooltip
 }
 
-// timeline gathers what was seen.
+// timeline assembles the observations of the run.
 func (r *runner) timeline(end time.Duration, seen []outage) timeline {
 	at := func(t time.Duration) float64 { return max((t - r.start).Seconds(), 0) }
 	t := timeline{End: at(end), Healed: at(r.repaired)}
-	nodes, offices := r.eyes.seen()
-	for _, name := range r.field.cluster.Names() {
+	nodes, termStarts := r.observer.seen()
+	for _, name := range r.env.cluster.Names() {
 		l := lane{Name: name}
 		for _, s := range nodes[name] {
 			if s.To > r.start && s.From < end {
@@ -55,28 +55,28 @@ func (r *runner) timeline(end time.Duration, seen []outage) timeline {
 		})
 	}
 	for _, o := range seen {
-		why := "nothing explains it"
+		why := "not explained by any fault"
 		if o.cause != nil {
-			why = fmt.Sprintf("after %d: %s", numbers[o.cause], o.cause)
+			why = fmt.Sprintf("caused by fault %d: %s", numbers[o.cause], o.cause)
 		}
-		t.Writes = append(t.Writes, mark{From: at(o.From), To: at(o.To), Kind: "outage", Label: seconds(o.Length()), Title: "no write for " + seconds(o.Length()) + "; " + why})
+		t.Writes = append(t.Writes, mark{From: at(o.From), To: at(o.To), Kind: "outage", Label: seconds(o.Length()), Title: "no writes for " + seconds(o.Length()) + "; " + why})
 	}
 	for _, gap := range outagesIn(r.clients.heartbeat.Gaps(), r.start, end) {
-		t.Reads = append(t.Reads, mark{From: at(gap.From), To: at(gap.To), Kind: "outage", Label: seconds(gap.Length()), Title: "no answer for " + seconds(gap.Length())})
+		t.Reads = append(t.Reads, mark{From: at(gap.From), To: at(gap.To), Kind: "outage", Label: seconds(gap.Length()), Title: "no reads for " + seconds(gap.Length())})
 	}
-	for n, o := range offices {
+	for n, o := range termStarts {
 		if n > 0 && o.At > r.start {
 			label := fmt.Sprintf("%s · %s", o.Node, o.Cause)
-			t.Offices = append(t.Offices, mark{From: at(o.At), To: at(o.At), Kind: "office", Label: label, Title: fmt.Sprintf("term %d: %s leads, %s", o.Term, o.Node, o.Cause)})
+			t.TermStarts = append(t.TermStarts, mark{From: at(o.At), To: at(o.At), Kind: "office", Label: label, Title: fmt.Sprintf("term %d: %s is the leader, %s", o.Term, o.Node, o.Cause)})
 		}
 	}
 	return t
 }
 
-// faultName is short enough for the picture.
+// faultName returns a short label for the chart.
 func faultName(i *injection) string {
 	words := slices.DeleteFunc(slices.Clone(i.on), func(on string) bool {
-		_, err := strconv.Atoi(on) // sizes say nothing
+		_, err := strconv.Atoi(on) // omit sizes
 		return err == nil
 	})
 	return strings.Join(append([]string{i.Verb}, words...), " ")

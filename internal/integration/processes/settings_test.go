@@ -222,7 +222,7 @@ func (c *trial) whole(ctx context.Context, leader string, n int) error {
 	return testbed.Until(ctx, 100*time.Millisecond, fmt.Sprintf("%s to lead %d nodes", leader, n), func(ctx context.Context) error {
 		r, err := c.Records(ctx)
 		if err == nil {
-			err = testbed.Lacks(r, n, quorum.ModeQuorum)
+			err = testbed.CheckHealthy(r, n, quorum.ModeQuorum)
 		}
 		if err == nil && r.Leader.Holder != leader {
 			err = errors.New(r.Leader.Holder + " leads")

@@ -68,7 +68,7 @@ func TestPodsFollowTheCluster(t *testing.T) {
 // this test.
 func makePod(t *testing.T, store *testbed.Store, name string) {
 	t.Helper()
-	answer, err := store.AskKubernetes(t.Context(), http.MethodGet, "/apis/apps/v1/namespaces/default/statefulsets/orders", nil)
+	answer, err := store.KubernetesRequest(t.Context(), http.MethodGet, "/apis/apps/v1/namespaces/default/statefulsets/orders", nil)
 	require.NoError(t, err)
 	var set struct {
 		Spec struct {
@@ -90,7 +90,7 @@ func makePod(t *testing.T, store *testbed.Store, name string) {
 
 // podsOf returns the sorted names of the pods that a Service selects.
 func podsOf(ctx context.Context, store *testbed.Store, service string) ([]string, error) {
-	answer, err := store.AskKubernetes(ctx, http.MethodGet, "/api/v1/namespaces/default/services/"+service, nil)
+	answer, err := store.KubernetesRequest(ctx, http.MethodGet, "/api/v1/namespaces/default/services/"+service, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +106,7 @@ func podsOf(ctx context.Context, store *testbed.Store, service string) ([]string
 	for label, value := range found.Spec.Selector {
 		selector = append(selector, label+"="+value)
 	}
-	answer, err = store.AskKubernetes(ctx, http.MethodGet, "/api/v1/namespaces/default/pods?labelSelector="+url.QueryEscape(strings.Join(selector, ",")), nil)
+	answer, err = store.KubernetesRequest(ctx, http.MethodGet, "/api/v1/namespaces/default/pods?labelSelector="+url.QueryEscape(strings.Join(selector, ",")), nil)
 	if err != nil {
 		return nil, err
 	}

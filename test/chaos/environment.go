@@ -14,24 +14,24 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// field is the cluster as faults see it.
-type field struct {
+// environment is the cluster and its infrastructure, on which faults operate.
+type environment struct {
 	cluster *testbed.Cluster
 	store   *testbed.Store
-	disks   map[string]string // where a node's disk is mounted that can be filled
-	links   *network          // nil: all are on loopback, which cannot be cut
-	timing  time.Duration     // of a lease
+	disks   map[string]string // mount points of the size-limited disks, by node
+	links   *network          // nil on loopback, where links cannot be cut
+	timing  time.Duration     // lease TTL
 	mode    quorum.Mode
-	sayf    func(format string, args ...any)
+	logf    func(format string, args ...any)
 
 	mu        sync.Mutex
-	held      map[string]int         // how many faults keep a node's agent from being started
-	leader    string                 // last seen
-	destroyed map[quorum.Member]bool // lives whose disk is lost
+	held      map[string]int         // number of faults that keep each agent down
+	leader    string                 // last known leader
+	destroyed map[quorum.Member]bool // incarnations whose data was destroyed
 }
 
-// records are what the store says.
-func (f *field) records(ctx context.Context) (record.Cluster, error) {
+// records reads the cluster's records and remembers the leader.
+func (f *environment) records(ctx context.Context) (record.Cluster, error) {
 	records, err := f.cluster.Records(ctx)
 	if err != nil {
 		return records, err
@@ -44,17 +44,17 @@ func (f *field) records(ctx context.Context) (record.Cluster, error) {
 	return records, nil
 }
 
-// primary is who leads, or was seen to lead last.
-func (f *field) primary(ctx context.Context) string {
-	_, _ = f.records(ctx) // the store may be away
+// primary returns the current leader, or the last known one.
+func (f *environment) primary(ctx context.Context) string {
+	_, _ = f.records(ctx) // the store may be unavailable
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.leader
 }
 
-// resolve finds out whom the words of a plan mean now, as the simulator does: "leader" is
-// who leads, "replica1" the first of the others.
-func (f *field) resolve(ctx context.Context, args []string) []string {
+// resolve replaces the node aliases of a plan with node names, as the simulator does. "leader" is
+// the current leader, and "replica1" is the first of the other nodes.
+func (f *environment) resolve(ctx context.Context, args []string) []string {
 	resolved := slices.Clone(args)
 	for i, arg := range args {
 		number, isReplica := strings.CutPrefix(arg, "replica")
@@ -71,15 +71,15 @@ func (f *field) resolve(ctx context.Context, args []string) []string {
 	return resolved
 }
 
-// hold keeps the agent of a node from being started until release. Several faults may.
-func (f *field) hold(name string) {
+// hold prevents a node's agent from being restarted until release is called. Holds are counted.
+func (f *environment) hold(name string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.held[name]++
 }
 
-// release starts the agent again, unless another fault holds it.
-func (f *field) release(name string) error {
+// release restarts the agent unless another fault still holds it.
+func (f *environment) release(name string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.held[name]--; f.held[name] > 0 {
@@ -88,9 +88,8 @@ func (f *field) release(name string) error {
 	return f.cluster.StartNode(name)
 }
 
-// supervise is what a service manager does: it starts agents again that have ended by
-// themselves, until ctx ends.
-func (f *field) supervise(ctx context.Context) {
+// supervise restarts agents that exit unexpectedly, like a service manager, until ctx is done.
+func (f *environment) supervise(ctx context.Context) {
 	look := time.NewTicker(time.Second)
 	defer look.Stop()
 	for {
@@ -102,9 +101,9 @@ func (f *field) supervise(ctx context.Context) {
 		for _, name := range f.cluster.Names() {
 			f.mu.Lock()
 			if f.held[name] == 0 && !f.cluster.AgentRuns(name) {
-				f.sayf("the agent of %s has ended by itself, and is started again", name)
+				f.logf("the agent of %s exited unexpectedly; restarting it", name)
 				if err := f.cluster.StartNode(name); err != nil {
-					f.sayf("%v", err)
+					f.logf("%v", err)
 				}
 			}
 			f.mu.Unlock()
@@ -112,10 +111,10 @@ func (f *field) supervise(ctx context.Context) {
 	}
 }
 
-// mend ends whatever a fault may have left, so that nothing but the cluster itself can keep
-// it from being well.
-func (f *field) mend(ctx context.Context) error {
-	errs := []error{f.store.Mend(ctx)}
+// repairAll reverts whatever the faults may have left behind, so that any remaining problem is the
+// cluster's own.
+func (f *environment) repairAll(ctx context.Context) error {
+	errs := []error{f.store.Revive(ctx)}
 	f.mu.Lock()
 	clear(f.held)
 	f.mu.Unlock()
