@@ -74,7 +74,7 @@ func TestTwoWriters(t *testing.T) {
 	}
 	found := runOnce(t, "patroni-async", "kill-agent")
 	require.Positive(t, found.TwoWriters)
-	require.Contains(t, found.Conflict, "later than the newer timeline", "the conflict must follow a takeover")
+	require.Contains(t, found.Conflict, "sent after the newer timeline", "the conflict must follow a takeover")
 }
 
 // runOnce runs one scenario against one system through the command line. It checks the generated

@@ -124,7 +124,7 @@ func TestMissingServer(t *testing.T) {
 	program := buildProgram(t)
 	for dcs, want := range map[string]string{
 		demo.DCSEtcd:      "pghad: demo: etcd is not installed; on Debian it is in the package etcd-server: apt-get install etcd-server\n",
-		demo.DCSZooKeeper: "pghad: demo: java is not installed, without which ZooKeeper does not run; on Debian it comes with the package zookeeper: apt-get install zookeeper\n",
+		demo.DCSZooKeeper: "pghad: demo: java is not installed, but ZooKeeper requires it; on Debian it comes with the package zookeeper: apt-get install zookeeper\n",
 	} {
 		t.Run(dcs, func(t *testing.T) {
 			t.Parallel()
