@@ -200,7 +200,9 @@ func (c *cluster) await(what string, good func(record.Cluster) bool) record.Clus
 // healthy returns a condition that holds when the given node leads a fully healthy cluster of n
 // nodes in the given mode.
 func whole(leader string, n int, mode quorum.Mode) func(record.Cluster) bool {
-	return func(r record.Cluster) bool { return r.Leader.Holder == leader && testbed.CheckHealthy(r, n, mode) == nil }
+	return func(r record.Cluster) bool {
+		return r.Leader.Holder == leader && testbed.CheckHealthy(r, n, mode) == nil
+	}
 }
 
 // sql runs a statement on a node.
