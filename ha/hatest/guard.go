@@ -101,7 +101,7 @@ func (c *controller) guarded(ctx context.Context, what string, do func() error) 
 // mayRun returns an error unless the guard has a deadline in the future.
 func (g *guard) mayRun() error {
 	if !g.set || g.left() <= 0 {
-		return fmt.Errorf("%w: the guard has no future deadline", pg.ErrNoWarrant)
+		return fmt.Errorf("%w: the guard has no deadline that is ahead", pg.ErrNoWarrant)
 	}
 	return nil
 }
@@ -135,7 +135,7 @@ func (g *guard) server() pgtest.Server { return g.host.world.servers.cluster.Ser
 func (g *guard) setDeadline(left time.Duration) error {
 	boot, wall := g.now()
 	if g.passed && g.server().Generation == g.life {
-		return errors.New("the deadline has passed and the server is being stopped")
+		return errors.New("the deadline has passed, and the server is being stopped")
 	}
 	g.set, g.boot, g.wall = true, boot+left, wall+left
 	if server := g.server(); server.Writable {

@@ -233,12 +233,13 @@ func (h *host) hangs(effect string) time.Duration {
 	return longest
 }
 
-// failure returns an error if a "fail" incident matches the operation.
+// failure returns an error if a "fail" incident matches the operation. Agents publish such errors
+// in the store, so changing the text changes trace hashes.
 func (h *host) failure(effect string) error {
 	for _, prefix := range h.failing {
 		if strings.HasPrefix(effect, prefix) {
 			h.world.markStepFault(markStepFails, effect)
-			return fmt.Errorf("%s on %s: injected failure", effect, h.name)
+			return fmt.Errorf("%s on %s: it does not work today", effect, h.name)
 		}
 	}
 	return nil

@@ -36,7 +36,7 @@ func (p *peers) AskPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseRequ
 	}
 	to, err := url.Parse(peer.APIURL)
 	if err != nil || to.Hostname() == "" {
-		return ha.Promise{}, asked(fmt.Errorf("invalid address %q", peer.APIURL))
+		return ha.Promise{}, asked(fmt.Errorf("%q is no address", peer.APIURL))
 	}
 	q := &question{asker: p.agent, ask: ask}
 	gaveUp, err := p.agent.Ask(ctx, q.message(to.Hostname()))

@@ -121,7 +121,7 @@ func TestPeerRequestErrors(t *testing.T) {
 		w.KillAgent("a")
 		require.Len(t, errs, 4)
 	})
-	for n, want := range []string{"invalid address", "invalid address", "context canceled", "killed"} {
+	for n, want := range []string{"is no address", "is no address", "context canceled", "killed"} {
 		require.True(t, strings.HasPrefix(errs[n], "ask "), errs[n])
 		require.Contains(t, errs[n], want)
 	}
