@@ -25,10 +25,10 @@ type fixture struct {
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	s := &fixture{t: t, log: filepath.Join(t.TempDir(), "log")}
-	say := []string{"sh", "-c", `echo "$@" >> ` + s.log, "-", "said"}
+	echo := []string{"sh", "-c", `echo "$@" >> ` + s.log, "-", "ran"}
 	s.cfg = Config{
 		Cluster: "orders", Timeout: time.Minute,
-		OnStart: say, OnStop: say, OnRestart: say, OnReload: say, OnRoleChange: say,
+		OnStart: echo, OnStop: echo, OnRestart: echo, OnReload: echo, OnRoleChange: echo,
 	}
 	return s
 }
@@ -59,21 +59,21 @@ func TestCallbacks(t *testing.T) {
 	end := s.start(r)
 	r.SetState(Stopped) // The server has never run, so no callback is due.
 	r.SetState(Replica)
-	s.expect("said on_start replica orders")
+	s.expect("ran on_start replica orders")
 	r.SetState(Unknown) // An unresponsive server does not count as stopped.
 	r.SetState(Primary)
-	s.expect("said on_start replica orders", "said on_role_change primary orders")
+	s.expect("ran on_start replica orders", "ran on_role_change primary orders")
 	r.Reloaded()
-	s.expect("said on_start replica orders", "said on_role_change primary orders", "said on_reload primary orders")
+	s.expect("ran on_start replica orders", "ran on_role_change primary orders", "ran on_reload primary orders")
 	require.NoError(t, os.Remove(s.log))
 	r.SetState(Stopped)
-	s.expect("said on_stop primary orders")
+	s.expect("ran on_stop primary orders")
 	r.SetState(Primary)
-	s.expect("said on_stop primary orders", "said on_restart primary orders")
+	s.expect("ran on_stop primary orders", "ran on_restart primary orders")
 	require.NoError(t, os.Remove(s.log))
 	end()
 	r.Finish(t.Context(), Stopped)
-	s.expect("said on_stop primary orders")
+	s.expect("ran on_stop primary orders")
 }
 
 // TestOutdatedCommandIsKilled verifies that a state change kills the running callback and its
@@ -88,7 +88,7 @@ func TestOutdatedCommandIsKilled(t *testing.T) {
 	r.SetState(Replica)
 	s.expect("begun")
 	r.SetState(Primary)
-	s.expect("begun", "said on_role_change primary orders")
+	s.expect("begun", "ran on_role_change primary orders")
 	end()
 	require.Contains(t, log.String(), "killed: the server's state has changed")
 }

@@ -60,7 +60,7 @@ func openReplacer(ctx context.Context, cfg *config.Config, options Replacing) (*
 
 func (r *replacer) close() {
 	r.node.Close()
-	_ = r.store.Close() // nothing depends on it any more
+	_ = r.store.Close() // the store is no longer needed
 }
 
 func refused(what, why string) error { return fmt.Errorf("%s %w: %s", what, admin.ErrRefused, why) }

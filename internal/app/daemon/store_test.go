@@ -138,7 +138,7 @@ func TestStoreThatRefusesWrites(t *testing.T) {
 	}()
 	logged := func(text string) func() bool { return func() bool { return strings.Contains(log.String(), text) } }
 	require.Eventually(t, logged("store denied access to this node"), eventTimeout, 10*time.Millisecond)
-	tried := func() bool { return strings.Count(log.String(), "own record not published") > 3 }
+	tried := func() bool { return strings.Count(log.String(), "could not publish the member record") > 3 }
 	require.Eventually(t, tried, eventTimeout, 10*time.Millisecond, "the node can read and keeps retrying")
 	require.NotContains(t, log.String(), "store is available again")
 	admin, err := clientv3.New(clientv3.Config{Endpoints: etcd.Endpoints(), DialTimeout: time.Minute, Username: "root", Password: "secret"})
