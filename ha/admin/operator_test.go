@@ -164,8 +164,8 @@ func TestCheckSwitchover(t *testing.T) {
 		{"best candidate", "", nil, ""},
 		{"a member", "b", nil, ""},
 		{"a member that is behind", "c", nil, ""},
-		{"the primary", "a", nil, "switchover refused: a is the primary already"},
-		{"unknown node", "x", nil, "switchover refused: x is no recorded member of the quorum: only one that confirms commits can take over"},
+		{"the primary", "a", nil, "switchover refused: a is already the primary"},
+		{"unknown node", "x", nil, "switchover refused: x is not a quorum member; only a synchronous standby can take over"},
 		{"there is no leader", "", func(d *fakeCluster) map[string]any { return map[string]any{d.keys.Leader(): nil} }, "switchover refused: no node holds the leader lock"},
 		{
 			"records disagree", "",
@@ -221,7 +221,7 @@ func TestCheckSwitchover(t *testing.T) {
 			func(d *fakeCluster) map[string]any {
 				return map[string]any{d.keys.Member("b"): record.Member{Incarnation: "1", Floor: &pg.Position{Timeline: 4, LSN: 1}}}
 			},
-			"switchover refused: the copy of b is not complete yet",
+			"switchover refused: the clone on b is not consistent yet",
 		},
 		{
 			"new incarnation", "b",
@@ -256,7 +256,7 @@ func TestCheckSwitchover(t *testing.T) {
 			func(d *fakeCluster) map[string]any {
 				return map[string]any{d.keys.Quorum(): record.Quorum{Version: 1, Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0]}}}
 			},
-			"switchover refused: a is the only recorded member: there is no node to hand over to",
+			"switchover refused: a is the only recorded node, so there is no node to switch over to",
 		},
 	}
 	for _, tt := range tests {
@@ -348,7 +348,7 @@ func TestScheduleSwitchoverForATime(t *testing.T) {
 			{admin.SwitchoverRequest{At: time.Now()}, "switchover refused: 2000-01-01T00:00:00Z is in the past (the current time is 2000-01-01T00:00:00Z)"},
 			{admin.SwitchoverRequest{At: time.Now().Add(time.Hour), Tolerance: -1}, "switchover refused: invalid tolerance -1ns: must not be negative"},
 			{admin.SwitchoverRequest{Tolerance: 1}, "switchover refused: a tolerance requires a scheduled time"},
-			{admin.SwitchoverRequest{At: time.Now().Add(time.Hour), To: "a"}, "switchover refused: a is the primary already"},
+			{admin.SwitchoverRequest{At: time.Now().Add(time.Hour), To: "a"}, "switchover refused: a is already the primary"},
 		} {
 			_, err := o.ScheduleSwitchover(t.Context(), tt.req)
 			require.ErrorIs(t, err, admin.ErrRefused)

@@ -167,7 +167,7 @@ func TestSwitchover(t *testing.T) {
 			``:                                {status: 400, error: "leader is required; specify the current leader"},
 			`{"leader":"a","candidate":"a"}`:  {status: 400, error: "invalid candidate: a is also given as the leader"},
 			`{"leader":"b"}`:                  {status: 412, error: "switchover refused: the primary is a, not b"},
-			`{"leader":"a","candidate":"x"}`:  {status: 412, error: "switchover refused: x is no recorded member of the quorum: only one that confirms commits can take over"},
+			`{"leader":"a","candidate":"x"}`:  {status: 412, error: "switchover refused: x is not a quorum member; only a synchronous standby can take over"},
 			`{"leader":"a","to":"b"}`:         {status: 400, error: `invalid JSON: unknown field "to"`},
 			`{"leader":"a"} {}`:               {status: 400, error: "invalid JSON: unexpected data after the object"},
 			`[]`:                              {status: 400, error: "the request body must be a JSON object"},

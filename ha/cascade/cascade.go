@@ -1,14 +1,12 @@
-// Package cascade decides from whom a node streams that is to stream from another
-// standby (the tag replicatefrom) in place of the primary. It is pure; ha.Node
-// carries it out.
+// Package cascade chooses the upstream of a node that is configured to stream from another standby
+// (the replicatefrom tag). It performs no I/O; ha.Node executes the plan.
 //
-// The source is used while it streams from the primary of the present term, itself
-// or through others that do. A source in trouble is given a delay before the primary
-// takes its place, and one that has recovered the same delay before the node returns
-// to it, so that it does not swing between the two.
+// The configured source is used while it streams from the current primary, directly or through
+// other standbys. If the source fails, the node switches to the primary after a delay. If the
+// source recovers, the node switches back after the same delay, which prevents flapping.
 //
-// A node that cascades holds no commits that are counted: a node that must count
-// streams from the primary.
+// A cascading standby does not count toward the quorum, so a node that must count streams from the
+// primary.
 package cascade
 
 import (
@@ -18,48 +16,48 @@ import (
 	"time"
 )
 
-// Peer is another node, as it says itself and the records do.
+// Peer describes another node, according to its record.
 type Peer struct {
 	Name    string
-	Source  string // that it is to stream from; "" is the primary
-	Follows string // the node that its server is pointed at, "" is none
-	// Streams: from there, in the present term and on its timeline, with a copy that
-	// is complete.
+	Source  string // its configured source; "" for the primary
+	Follows string // the node that its server points at, or ""
+	// Streams is true if the node is streaming from Follows in the current term and timeline, with
+	// consistent data.
 	Streams bool
 }
 
-// View is what a node knows when it decides.
+// View is the input of the decision.
 type View struct {
 	Self    string
-	Source  string // that it is to stream from; "" is the primary
-	Primary string // of the present term
+	Source  string // the configured source; "" for the primary
+	Primary string // the primary of the current term
 	Peers   []Peer
-	// Current is the node that the server is pointed at in this term, "" if it is not
-	// yet; Dry says that no stream comes from there.
+	// Current is the node that the server points at in this term, or "". Dry is true if the server
+	// is not streaming from it.
 	Current string
 	Dry     bool
-	// Refused says why the source could not be used when that was last tried, which was
-	// not long ago.
+	// Refused is the reason why a recent attempt to use the source failed.
 	Refused string
-	// Recorded: this life is one of D. Incomplete: its copy is below its floor.
+	// Recorded is true if this incarnation is a recorded node. Incomplete is true if its data has
+	// not reached its minimum recovery point.
 	Recorded, Incomplete bool
 
-	// Usable is what Decide has said last of the source, and Stood how long ago it first
-	// said so without saying anything else since.
+	// Usable is the value from the previous Plan, and Stood is how long that value has been
+	// unchanged.
 	Usable bool
 	Stood  time.Duration
 	Delay  time.Duration
 }
 
-// Plan is the node to stream from, "" while it is better to wait, and why if that is
-// not the source. Usable is for the next view.
+// Plan names the node to stream from, or "" if the node should wait. Why explains any deviation
+// from the configured source. Pass Usable to the next View.
 type Plan struct {
 	Upstream string
 	Usable   bool
 	Why      string
 }
 
-// String is for people and tests.
+// String formats the plan for logs and tests.
 func (p Plan) String() string {
 	text := "wait"
 	if p.Upstream != "" {
@@ -74,18 +72,18 @@ func (p Plan) String() string {
 	return text
 }
 
-// Decide says from whom the node streams.
+// Decide chooses the node's upstream.
 func Decide(v View) Plan {
 	switch {
 	case v.Source == "" || v.Source == v.Primary:
 		return Plan{Upstream: v.Primary}
 	case v.Recorded:
-		return Plan{Upstream: v.Primary, Why: fmt.Sprintf("streams from %s until the quorum counts on it no longer, then from %s", v.Primary, v.Source)}
+		return Plan{Upstream: v.Primary, Why: fmt.Sprintf("streaming from %s until this node has left the quorum, then from %s", v.Primary, v.Source)}
 	case v.Incomplete:
-		return Plan{Upstream: v.Primary, Why: fmt.Sprintf("streams from %s until its copy is complete, then from %s", v.Primary, v.Source)}
+		return Plan{Upstream: v.Primary, Why: fmt.Sprintf("streaming from %s until the clone is consistent, then from %s", v.Primary, v.Source)}
 	}
-	if ring := v.ring(); ring != "" {
-		return Plan{Upstream: v.Primary, Why: "replicatefrom goes round in a circle (" + ring + "): streams from " + v.Primary}
+	if cycle := v.cycle(); cycle != "" {
+		return Plan{Upstream: v.Primary, Why: "the replicatefrom tags form a cycle (" + cycle + "); streaming from " + v.Primary}
 	}
 	trouble := v.trouble()
 	stood := v.Stood
@@ -97,33 +95,33 @@ func Decide(v View) Plan {
 	}
 	switch left := v.Delay - stood; {
 	case left > 0 && v.Current == v.Source:
-		return Plan{Upstream: v.Source, Why: fmt.Sprintf("%s: streams from %s if that lasts for %s", trouble, v.Primary, v.Delay)}
+		return Plan{Upstream: v.Source, Why: fmt.Sprintf("%s; will stream from %s if that lasts for %s", trouble, v.Primary, v.Delay)}
 	case left > 0 && v.Current == "" && v.Refused == "":
-		return Plan{Why: fmt.Sprintf("%s: streams from %s if that lasts for %s", trouble, v.Primary, v.Delay)}
+		return Plan{Why: fmt.Sprintf("%s; will stream from %s if that lasts for %s", trouble, v.Primary, v.Delay)}
 	default:
-		return Plan{Upstream: v.Primary, Why: fmt.Sprintf("%s: streams from %s", trouble, v.Primary)}
+		return Plan{Upstream: v.Primary, Why: fmt.Sprintf("%s; streaming from %s", trouble, v.Primary)}
 	}
 }
 
-// usable: the node is with its source, or comes to it.
+// usable returns the plan for a usable source: stay with it, or return to it after the delay.
 func (v View) usable(stood time.Duration) Plan {
 	if v.Current == "" || v.Current == v.Source || stood >= v.Delay {
 		return Plan{Upstream: v.Source, Usable: true}
 	}
-	return Plan{Upstream: v.Primary, Usable: true, Why: fmt.Sprintf("streams from %s, and from %s when that has streamed for %s", v.Primary, v.Source, v.Delay)}
+	return Plan{Upstream: v.Primary, Usable: true, Why: fmt.Sprintf("streaming from %s; will return to %s once it has been streaming for %s", v.Primary, v.Source, v.Delay)}
 }
 
-// ring is the circle in which the tags lead back to this node, "" if they do not.
-func (v View) ring() string {
-	way := []string{v.Self}
+// cycle returns the cycle of tags that leads back to this node, or "".
+func (v View) cycle() string {
+	path := []string{v.Self}
 	for name := v.Source; name != ""; {
-		if slices.Contains(way, name) {
+		if slices.Contains(path, name) {
 			if name != v.Self {
-				return "" // a circle of others: they stream from the primary
+				return "" // the cycle is among other nodes, which fall back to the primary
 			}
-			return strings.Join(append(way, name), ", ")
+			return strings.Join(append(path, name), ", ")
 		}
-		way = append(way, name)
+		path = append(path, name)
 		p, _ := v.peer(name)
 		name = p.Source
 	}
@@ -139,8 +137,8 @@ func (v View) peer(name string) (Peer, bool) {
 	return Peer{}, false
 }
 
-// trouble says why the source cannot be used, "" if it can: it streams from the
-// primary, by itself or through others.
+// trouble returns the reason why the source cannot be used, or "" if it streams from the primary
+// directly or indirectly.
 func (v View) trouble() string {
 	if v.Refused != "" {
 		return v.Refused
@@ -151,15 +149,15 @@ func (v View) trouble() string {
 	seen := map[string]bool{v.Self: true}
 	for name := v.Source; name != v.Primary; {
 		if seen[name] {
-			return fmt.Sprintf("%s streams from %s in a circle", v.Source, name)
+			return fmt.Sprintf("%s streams from %s in a cycle", v.Source, name)
 		}
 		seen[name] = true
 		p, known := v.peer(name)
 		switch {
 		case !known:
-			return name + " says nothing of itself"
+			return name + " has not published its status"
 		case !p.Streams || p.Follows == "":
-			return name + " does not stream from " + v.Primary
+			return name + " is not streaming from " + v.Primary
 		}
 		name = p.Follows
 	}

@@ -19,7 +19,7 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// view reads the lines of a case: node d of a cluster whose primary is a.
+// view parses the lines of a case for node d in a cluster whose primary is a.
 func view(t *testing.T, body string) cascade.View {
 	t.Helper()
 	v := cascade.View{Self: "d", Primary: "a", Delay: 5 * time.Second}

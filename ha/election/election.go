@@ -1,25 +1,23 @@
-// Package election decides what a node does while a cluster has no leader: open
-// an election, isolate the server and vote, name a winner, become the leader,
-// or wait and say for which nodes. It is pure: no clock, store or server;
-// leadership.Elector carries it out.
+// Package election decides what a node does while its cluster has no leader: open an election,
+// isolate its server and vote, name a winner, take the leadership, or wait for other nodes. It
+// performs no I/O; leadership.Elector executes the plan.
 //
-// The rules are those of a quorum of recorded copies. D is the recorded members
-// and the recorded primary; every acknowledged commit is on W = k+1 of them.
-// R = |D|-W+1 fenced votes of D share a node with every such set, so the most
-// advanced of R voters holds every acknowledged commit. So does the recorded
-// primary alone, once it is a fenced standby. A vote counts only for the very
-// life (node and incarnation) that is recorded, and only for the election (id
-// and nonce) that it was given in.
+// Let D be the recorded primary and members. Every acknowledged commit is on W = k+1 of them. Any R
+// = |D|-W+1 nodes overlap every such set, so the most advanced of R isolated voters has every
+// acknowledged commit. So does the recorded primary by itself, once it runs as an isolated standby,
+// unless its vote is doubtful. A vote counts only for the recorded incarnation of a node, and only
+// in the election (ID and nonce) in which it was cast.
 //
-// In mode async a commit is on the primary alone, and R would be all of D. There
-// the votes of those who can be expected to vote decide, and say what may be lost.
+// In async mode a commit may be only on the primary, so R would be all of D. The votes of the
+// available nodes decide instead, and the plan reports the possible loss.
 //
-// # The caller's duties
+// # Requirements for the caller
 //
-// Look, call Decide, carry out that one action, look again. A vote is written after the
-// promised term is durable and the server is isolated from WAL, and the position is read
-// only then. Votes in a View have the id and the nonce of the election. Each write is
-// guarded by what was read, and by the absence of `leader`; that which opens an election in spite of a leader by its very holding.
+// Observe, call Decide, perform that one action, and observe again. To vote, first save the
+// promised term, then isolate the server, and only then read its position. Include only votes with
+// the election's ID and nonce in a View. Make every write conditional on the records that were read
+// and on the absence of `leader`. A write that deposes a leader must instead be conditional on that
+// lock's token.
 package election
 
 import (
@@ -34,137 +32,140 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Phase is how far an election has come.
+// Phase is the state of an election.
 type Phase string
 
 const (
 	PhaseNone    Phase = ""        // no election was ever recorded
-	PhaseFencing Phase = "fencing" // open: nodes fence and vote
-	PhaseWon     Phase = "won"     // a winner is named and is not yet the leader
-	PhaseTaken   Phase = "taken"   // ended: the winner is the leader
+	PhaseFencing Phase = "fencing" // open: nodes isolate their servers and vote
+	PhaseWon     Phase = "won"     // a winner is named but is not the leader yet
+	PhaseTaken   Phase = "taken"   // finished: the winner is the leader
 )
 
-// Vote is what one fenced node holds.
+// Vote describes the data of one isolated node.
 type Vote struct {
 	Member      quorum.Member
 	Position    pg.Position
-	HasPosition bool // false: the vote counts, and the node cannot win
-	Priority    int  // higher wins among equals
+	HasPosition bool // if false, the vote counts but the node cannot win
+	Priority    int  // the higher priority wins among equal positions
 	MayWin      bool
-	// Delayed: it holds WAL that it replays later on purpose (recovery_min_apply_delay), and
-	// would have to replay before it can be promoted.
+	// Delayed is true if the node has WAL whose replay is delayed by recovery_min_apply_delay, and
+	// that it would have to replay before a promotion.
 	Delayed bool
-	// Failed is how many of the newest terms this node has won and was not promoted in,
-	// with no promotion of another node since.
+	// Failed is the number of recent terms that this node won without being promoted, since the
+	// last successful promotion.
 	Failed int
-	// Doubt says why its data may lack commits that it had acknowledged, "" if it does not: the machine
-	// was started anew, for example, and the disk may have lost its last seconds.
+	// Doubt is the reason why the data may lack commits that the node acknowledged, or "". For
+	// example, the host rebooted and the disk may have lost its last writes.
 	Doubt string
-	// Lineage is that of the timeline of Position, as far as it is recorded.
+	// Lineage is the recorded lineage of the timeline of Position.
 	Lineage pg.Lineage
 }
 
-// View is what a node knows when it looks at an election. Votes holds the valid
-// votes of the election ID only: the caller has compared id and nonce.
+// View is the input of the decision. Votes must contain only votes with the ID and nonce of the
+// current election.
 type View struct {
 	Self          quorum.Member
 	Recorded      quorum.Config
 	LeaderPresent bool
-	// Deposable: the leader has waived its lease, and Missed are the recorded members that say they miss it.
+	// Deposable is true if the leader has waived its lease. Missed lists the recorded members that
+	// suspect it.
 	Deposable bool
 	Missed    []quorum.Member
-	// LettingGo is the node that held the leader lock when its key was deleted by
-	// hand, and has not released the lock yet.
+	// LettingGo is the node whose leader lock key was deleted manually and that has not released
+	// the lock yet.
 	LettingGo string
 
-	ID         uint64 // of the running or last election
+	ID         uint64 // the current or last election
 	Phase      Phase
 	Electorate []quorum.Member
 	Winner     quorum.Member
 	Votes      []Vote
-	// Changed: Recorded is not what the open election froze. Only a leader writes it, and
-	// there is none: the store was restored, or a person has repaired it.
+	// Changed is true if the quorum record has changed since the election was opened. Only a leader
+	// writes it, so the store must have been restored or repaired.
 	Changed bool
-	// Handover: no node has voted. The primary of the term before has named its
-	// successor, when all that it had written was on it.
+	// Handover is true if the winner was named by a switchover, without votes, after it had
+	// received all of the former primary's WAL.
 	Handover bool
 
-	Pledge        uint64 // own
-	HighestPledge uint64 // of all nodes that say theirs
+	Pledge        uint64 // this node's promised term
+	HighestPledge uint64 // the highest promised term that any node has published
 
-	Manager     string // the node that holds the manager's lock, "" if none
-	ManagerIsMe bool   // under this very lease
+	Manager     string // the holder of the coordinator's lock, or ""
+	ManagerIsMe bool   // this node holds that lock with its current lease
 
-	// Promised is how long this node is still bound by a promise not to vote.
+	// Promised is the remaining time of this node's promise not to vote.
 	Promised time.Duration
 
-	Overdue  time.Duration // how long this node has seen the election at its phase
-	Deadline time.Duration // of the election
+	Overdue  time.Duration // how long this node has seen the election in its current phase
+	Deadline time.Duration // the election's timeout
 	TTL      time.Duration
 
-	// Held is for how long no automatic failover is begun, because the last one was
-	// so short a time ago; HeldUntil is when that ends, for people.
+	// Held is the remaining time of the minimum interval between automatic failovers. HeldUntil is
+	// its end, for messages.
 	Held      time.Duration
 	HeldUntil time.Time
-	// Refused is why the program does not want this node to begin a failover, "" if it does.
+	// Refused is the embedding program's reason for vetoing a failover by this node, or "".
 	Refused string
-	// Failed is how many winners in a row were not promoted. Pause is how long after that
-	// no election is opened, PauseUntil when that ends, for people.
+	// Failed is the number of consecutive winners that were not promoted. Pause is the remaining
+	// backoff before the next election, and PauseUntil is its end, for messages.
 	Failed     int
 	Pause      time.Duration
 	PauseUntil time.Time
-	// PrimaryEnded: the node of the recorded primary says that the server of that
-	// life has ended. Silence says nothing.
+	// PrimaryEnded is true if the recorded primary's agent reports that its server has exited. An
+	// agent that is down does not count.
 	PrimaryEnded bool
 
-	// Founding: the cluster has followed another one until now, and no node was promoted since. It is not
-	// known who holds what, so the votes of all that are present are waited for until the deadline.
+	// Founding is true for the first election after a standby cluster was promoted. The nodes'
+	// positions are unknown, so the election waits for all running nodes until the deadline.
 	Founding bool
 	// Required lists the members that may hold more WAL than all others while Founding is true. Only
 	// an operator can decide the election without their votes.
 	Required []quorum.Member
 
-	// Gone are recorded members whose data does not exist any more: their nodes have other data now.
+	// Gone lists the recorded members whose data no longer exists because their nodes have a new
+	// incarnation.
 	Gone []quorum.Member
-	// Quiet is for how long no further vote has come and no recorded node has appeared or gone, while others could have voted.
+	// Quiet is how long there has been no new vote and no recorded node has appeared or
+	// disappeared, counting only time in which nodes could vote.
 	Quiet time.Duration
 
-	// There are the recorded members whose agents run, whatever their servers do.
+	// There lists the recorded members whose agents are running, regardless of their servers.
 	There []quorum.Member
 
-	// What follows matters in mode async only, Present also while Founding.
+	// The remaining fields mainly apply to async mode.
 
-	// Present are the nodes whose agents are alive: their votes are waited for until
-	// the deadline.
+	// Present lists the running nodes. Their votes are awaited until the deadline in async mode,
+	// while Founding is true, and if the best candidate is delayed or has failed before.
 	Present []string
-	// Published is what the recorded primary last said that it holds.
+	// Published is the recorded primary's last published position.
 	Published pg.Position
-	// MaxLag is how much less than that the winner may hold. Bytes of WAL.
+	// MaxLag is how many bytes of WAL the winner may be behind Published.
 	MaxLag uint64
 }
 
-// Action is what to do next.
+// Action identifies what the node should do next.
 type Action string
 
 const (
 	Idle     Action = "idle"      // there is a leader
-	Open     Action = "open"      // freeze a new election ID with Electorate, and delete the lock of a leader that is missed
+	Open     Action = "open"      // open election ID with Electorate, deleting a suspected leader's lock
 	CastVote Action = "vote"      // promise term ID, isolate the server, read the position, vote
-	CatchUp  Action = "catch-up"  // this node, Winner, streams from the fenced Source, and votes again
+	CatchUp  Action = "catch-up"  // this node (Winner) streams from Source and votes again
 	Name     Action = "name"      // record Winner
-	TakeOver Action = "take-over" // this node is the winner: create `leader`
+	TakeOver Action = "take-over" // this node has won: acquire the leader lock
 	Wait     Action = "wait"
 )
 
-// Plan is the next action and why, as a code and in words. Missing names whose
-// votes are waited for.
+// Plan is the next action, with its reason as a code and as text. Missing lists the nodes whose
+// votes are missing.
 type Plan struct {
 	Action     Action
 	Code       Code
 	ID         uint64
 	Electorate []quorum.Member
 	Winner     quorum.Member
-	Source     quorum.Member // of a CatchUp
+	Source     quorum.Member // for CatchUp
 	Why        string
 	Missing    []quorum.Member
 	// Lossy reports that the winner may lack acknowledged commits, either in async mode or because
@@ -176,7 +177,7 @@ type Plan struct {
 	Doubtful []quorum.Member
 }
 
-// String is for people and for tests.
+// String formats the plan for logs and tests.
 func (p Plan) String() string {
 	var b strings.Builder
 	b.WriteString(string(p.Action))
@@ -198,7 +199,7 @@ func (p Plan) String() string {
 	return b.String()
 }
 
-// Decide says what the node does next.
+// Decide returns the node's next action.
 func Decide(v View) Plan {
 	switch {
 	case v.LeaderPresent && v.IsMissed() && v.Recorded.InD(v.Self):
@@ -206,43 +207,43 @@ func Decide(v View) Plan {
 	case v.LeaderPresent:
 		return Plan{Action: Idle}
 	case v.LettingGo != "":
-		return wait(CodeLettingGo, "the key of `leader` was deleted, and %s, which held it, has not released it yet", v.LettingGo)
+		return wait(CodeLettingGo, "the leader lock's key was deleted, but its holder %s has not released the lock yet", v.LettingGo)
 	case !v.Recorded.InD(v.Self):
-		return wait(CodeNotRecorded, "%s is not one of the recorded members of %s", v.Self, v.Recorded)
+		return wait(CodeNotRecorded, "%s is not a member of the recorded quorum %s", v.Self, v.Recorded)
 	case v.Changed && (v.Phase == PhaseFencing || v.Phase == PhaseWon):
-		return open(v, CodeChanged, fmt.Sprintf("the recorded quorum is not the one that election %d froze", v.ID))
+		return open(v, CodeChanged, fmt.Sprintf("the quorum record changed after election %d started", v.ID))
 	case v.Phase == PhaseFencing:
 		return decideFencing(v)
 	case v.Phase == PhaseWon:
 		return decideWon(v)
 	case v.Held > 0 && !v.PrimaryEnded && v.Self != v.Recorded.Primary:
-		return wait(CodeMinInterval, "there is no leader, and the last automatic failover was a short time ago: the next one is not begun before %s "+
-			"(minimum_failover_interval), unless %s comes back or says that its server has ended",
-			v.HeldUntil.UTC().Format(time.RFC3339), v.Recorded.Primary)
+		return wait(CodeMinInterval, "there is no leader, but the last automatic failover was too recent; the next one will not start before %s "+
+			"(minimum_failover_interval), unless %s returns or reports that its server has exited",
+			v.HeldUntil.UTC().Format(time.RFC3339), v.Recorded.Primary.Node)
 	case v.Refused != "" && v.Self != v.Recorded.Primary:
-		return wait(CodeRefused, "there is no leader, and this node begins no failover: %s", v.Refused)
+		return wait(CodeRefused, "there is no leader, but this node's policy refuses a failover: %s", v.Refused)
 	case v.Pause > 0:
-		return wait(CodeNotPromoted, "there is no leader, and the last %d winners could not be promoted, see why in their logs: the next election is opened at %s",
+		return wait(CodeNotPromoted, "there is no leader, and the last %d winners could not be promoted (see their logs); the next election starts at %s",
 			v.Failed, v.PauseUntil.UTC().Format(time.RFC3339))
 	default:
 		return open(v, CodeNoLeader, "there is no leader")
 	}
 }
 
-// IsMissed reports whether enough members miss a leader that may be deposed: they can elect without it, and it can
-// accept no write any more when their promises have run out.
+// IsMissed reports whether enough members suspect a leader that has waived its lease. They can
+// elect without it, and it stops accepting writes when their promises expire.
 func (v View) IsMissed() bool {
 	return v.Deposable && v.Phase == PhaseTaken && len(v.Missed) >= v.Recorded.R()
 }
 
 func depose(v View) Plan {
-	why := fmt.Sprintf("%s does not answer %s", v.Recorded.Primary, names(v.Missed))
+	why := fmt.Sprintf("%s is not responding to %s", v.Recorded.Primary.Node, names(v.Missed))
 	if v.Held > 0 {
-		return wait(CodeMinInterval, "%s, and the last automatic failover was a short time ago: the next one is not begun before %s "+
+		return wait(CodeMinInterval, "%s, but the last automatic failover was too recent; the next one will not start before %s "+
 			"(minimum_failover_interval)", why, v.HeldUntil.UTC().Format(time.RFC3339))
 	}
 	if v.Refused != "" {
-		return wait(CodeRefused, "%s, and this node begins no failover: %s", why, v.Refused)
+		return wait(CodeRefused, "%s, but this node's policy refuses a failover: %s", why, v.Refused)
 	}
 	return open(v, CodeMissed, why)
 }
@@ -258,11 +259,11 @@ func (p Plan) of(id uint64) Plan {
 
 func open(v View, code Code, why string) Plan {
 	if v.Promised > 0 {
-		// The primary may be well and only cut off from the store.
+		// The primary may be healthy and merely disconnected from the store.
 		return bound(v, why)
 	}
 	if v.Manager != "" && !v.ManagerIsMe {
-		return wait(CodeOtherManager, "%s, and %s coordinates the election", why, v.Manager)
+		return wait(CodeOtherManager, "%s, and %s is coordinating the election", why, v.Manager)
 	}
 	return Plan{
 		Action: Open, Code: code, ID: max(v.ID, v.Pledge, v.HighestPledge) + 1, Electorate: v.Recorded.D(), Why: why,
@@ -270,18 +271,18 @@ func open(v View, code Code, why string) Plan {
 }
 
 func bound(v View, why string) Plan {
-	return wait(CodePromised, "%s; this node has promised the primary not to vote, and waits until that has run out", why).of(v.ID)
+	return wait(CodePromised, "%s; waiting for this node's promise not to vote to expire", why).of(v.ID)
 }
 
 func decideFencing(v View) Plan {
 	switch {
 	case v.Pledge > v.ID:
-		return open(v, CodePledgedAbove, fmt.Sprintf("this node has promised term %d, above the open election %d", v.Pledge, v.ID))
+		return open(v, CodePledgedAbove, fmt.Sprintf("this node has promised term %d, which is newer than the open election %d", v.Pledge, v.ID))
 	case !slices.Contains(v.Electorate, v.Self):
 		return wait(CodeNotInElectorate, "%s is not in the electorate", v.Self).of(v.ID)
 	case !slices.ContainsFunc(v.Votes, func(vote Vote) bool { return vote.Member == v.Self }):
 		if choice := Choose(v); v.ManagerIsMe && v.Overdue > v.Deadline && choice.Action == Name {
-			return choice.of(v.ID) // the others are enough, and this node has not been able to fence itself
+			return choice.of(v.ID) // the other votes suffice, and this node could not isolate itself
 		}
 		if v.Promised > 0 {
 			return bound(v, fmt.Sprintf("election %d is open", v.ID))
@@ -295,11 +296,11 @@ func decideFencing(v View) Plan {
 	})
 	switch {
 	case choice.Action == CatchUp && v.Overdue > v.Deadline+v.TTL && !yielded:
-		return open(v, CodeNotCaughtUp, fmt.Sprintf("%s, and has not done so in %s", choice.Why, v.Deadline+v.TTL))
+		return open(v, CodeNotCaughtUp, fmt.Sprintf("%s, but did not finish within %s", choice.Why, v.Deadline+v.TTL))
 	case choice.Action == CatchUp && choice.Winner != v.Self:
 		return wait(choice.Code, "%s", choice.Why).of(v.ID)
 	case choice.Action == Name && v.Manager != "" && !v.ManagerIsMe:
-		return wait(CodeOtherManager, "%s is to name the winner", v.Manager).of(v.ID)
+		return wait(CodeOtherManager, "waiting for %s to name the winner", v.Manager).of(v.ID)
 	}
 	return choice
 }
@@ -309,18 +310,18 @@ func decideWon(v View) Plan {
 	case v.Winner == v.Self && (v.Pledge == v.ID || v.Handover && v.Pledge < v.ID):
 		return Plan{Action: TakeOver, ID: v.ID, Winner: v.Winner}
 	case v.Overdue > v.Deadline+v.TTL, v.Handover && v.Overdue > v.Deadline:
-		return open(v, CodeWinnerLate, fmt.Sprintf("%s won election %d and has not become leader in %s", v.Winner, v.ID, v.Overdue))
+		return open(v, CodeWinnerLate, fmt.Sprintf("%s won election %d but did not become the leader within %s", v.Winner.Node, v.ID, v.Overdue))
 	default:
-		return wait(CodeWinnerComes, "%s won and becomes leader", v.Winner).of(v.ID)
+		return wait(CodeWinnerComes, "%s won and is becoming the leader", v.Winner.Node).of(v.ID)
 	}
 }
 
-// maxTries is how many promotions of a node may fail in a row before others are preferred.
+// maxTries is the number of consecutive failed promotions after which other nodes are preferred.
 const maxTries = 2
 
-// PauseAfter is for how long no election is opened after so many winners in a row that were
-// not promoted. Two nodes have their tries at once. After that a person has to act: each
-// term takes the place of an older one in the history, and a number of a timeline.
+// PauseAfter returns the backoff before the next election after the given number of consecutive
+// failed promotions. Two nodes get their attempts without delay. Beyond that an operator is
+// probably needed, and every further term uses up a history entry and a timeline ID.
 func PauseAfter(failed int, observe time.Duration) time.Duration {
 	const longest = time.Minute
 	if failed <= 2*maxTries {
@@ -329,18 +330,18 @@ func PauseAfter(failed int, observe time.Duration) time.Duration {
 	return min(observe<<min(failed-2*maxTries-1, 16), longest)
 }
 
-// Choose names the winner among the valid votes of an election over the
-// recorded quorum, or says who is missing. Votes of members that are not in D
-// are not counted. One that may win and is behind streams the difference first.
+// Choose names the winner among the valid votes of an election, or reports which votes are missing.
+// Votes of nodes that are not recorded do not count. If the most advanced voter may not win, an
+// eligible node first streams the missing WAL from it.
 //
-// A candidate whose last promotions failed, for example because its disk is full, or that
-// replays later on purpose, ranks below every other eligible candidate until the deadline, also
-// if these have not voted yet, or have to stream the difference from it.
+// A candidate whose last promotions failed, for example because its disk is full, or whose replay
+// is delayed, ranks below every other eligible candidate until the deadline. That applies even if
+// those have not voted yet or must catch up from it.
 func Choose(v View) Plan {
 	if v.Overdue > v.Deadline {
 		return v.choose()
 	}
-	if votes, some := givingWay(v.Votes); some {
+	if votes, some := deprioritize(v.Votes); some {
 		others := v
 		others.Votes = votes
 		if plan := others.choose(); plan.Action == Name || plan.Action == CatchUp {
@@ -351,16 +352,16 @@ func Choose(v View) Plan {
 	reluctant := slices.IndexFunc(v.Votes, func(vote Vote) bool { return vote.Member == plan.Winner && (vote.Failed >= maxTries || vote.Delayed) })
 	if awaited := v.awaited(plan.Missing); plan.Action == Name && len(awaited) > 0 && reluctant >= 0 {
 		return wait(CodeVotesAwaited,
-			"%s, and %s: until %s after the election began the votes of those present are waited for, missing: %s",
+			"%s, but %s; waiting for the other running nodes until %s after the start of the election; missing: %s",
 			plan.Why, v.Votes[reluctant].barred(), v.Deadline, names(awaited)).without(awaited)
 	}
 	return plan
 }
 
-// givingWay are the votes without the right to win of those that have failed too often,
-// and more often than others that may win, and of those that replay later where another
-// may win.
-func givingWay(votes []Vote) (given []Vote, some bool) {
+// deprioritize returns the votes with MayWin cleared for two kinds of candidates: those that have
+// failed too often and more often than another eligible one, and delayed standbys if a candidate
+// without delay exists. It reports whether it changed any vote.
+func deprioritize(votes []Vote) (given []Vote, some bool) {
 	fewest, prompt := math.MaxInt, false
 	for _, v := range votes {
 		if v.MayWin && v.HasPosition {
@@ -377,13 +378,13 @@ func givingWay(votes []Vote) (given []Vote, some bool) {
 	return given, some
 }
 
-// barred says why one with a position may not win.
+// barred explains why a voter with a position may not win.
 func (v Vote) barred() string {
 	switch {
 	case v.Failed >= maxTries:
-		return fmt.Sprintf("was not promoted in its last %d terms", v.Failed)
+		return fmt.Sprintf("could not be promoted in its last %d terms", v.Failed)
 	case v.Delayed:
-		return "replays later on purpose (recovery_min_apply_delay)"
+		return "is a delayed standby (recovery_min_apply_delay)"
 	}
 	return "may not win (nofailover)"
 }
@@ -404,23 +405,23 @@ func (v View) choose() Plan {
 		return wait(CodeVotesMissing, "the promoted standby cluster is waiting for %s, which may hold more WAL than the other nodes; "+
 			"start pghad there, or run pghad promote-cluster --allow-data-loss", names(v.MissingRequired())).without(v.MissingRequired())
 	case v.Founding && len(awaited) > 0:
-		return wait(CodeVotesAwaited, "the first election of a cluster that has followed another one: until %s after it began the votes of those present are waited for, missing: %s",
+		return wait(CodeVotesAwaited, "first election after the promotion of a standby cluster: waiting up to %s for the votes of all running nodes; missing: %s",
 			v.Deadline, names(awaited)).without(awaited)
 	case lossy && len(awaited) > 0:
 		return wait(CodeVotesAwaited,
-			"mode async: until %s after the election began the votes of those present are waited for, missing: %s",
+			"async mode: waiting up to %s for the votes of all running nodes; missing: %s",
 			v.Deadline, names(awaited)).without(awaited)
 	case !lossy && len(counted) < recorded.R() && !primaryVoted:
 		return wait(CodeVotesMissing,
-			"%d of the %d votes needed (%d copies of every commit among %d nodes), missing: %s",
-			len(counted), recorded.R(), recorded.W(), len(recorded.D()), names(missing)).without(missing)
+			"%d of %d required votes (each commit is on %d of %d nodes); missing: %s",
+			len(counted), recorded.R(), recorded.W(), len(recorded.D()), v.missingNames(missing)).without(missing)
 	}
-	if plan, waits := v.doubted(counted, missing); waits {
+	if plan, waits := v.awaitDoubtful(counted, missing); waits {
 		return plan
 	}
 	held := ranked(counted)
 	if len(held) == 0 {
-		return wait(CodeNoPosition, "no voter has a position that counts, missing: %s", names(missing)).without(missing)
+		return wait(CodeNoPosition, "no voter has a valid WAL position; missing: %s", names(missing)).without(missing)
 	}
 	best := held[0]
 	if !best.MayWin {
@@ -433,12 +434,12 @@ func (v View) choose() Plan {
 			best = others[0]
 		} else if plan := behind(others, missing); plan.Action == CatchUp {
 			plan.Why = fmt.Sprintf("the former primary %s may have lost WAL that %s received, so %s catches up from it and takes over",
-				best.Member, names(missing), plan.Winner)
+				best.Member.Node, names(missing), plan.Winner.Node)
 			return plan
 		}
 	}
 	plan := Plan{Action: Name, Code: CodeMostAdvanced, Winner: best.Member, Missing: missing, Why: fmt.Sprintf(
-		"%s holds the most, %s, of %d votes", best.Member, best.Position, len(counted))}
+		"%s has the highest WAL position %s; votes: %d", best.Member.Node, best.Position, len(counted))}
 	if lossy {
 		return v.bounded(plan, best)
 	}
@@ -507,32 +508,33 @@ func (v View) unproven(plan Plan, best Vote, doubtful []Vote) Plan {
 	return plan
 }
 
-// doubted reports whether others are to vote first, because voters may have lost what they had
-// acknowledged. The missing ones and those in doubt may then be all that ever held a commit.
+// awaitDoubtful decides whether the election must wait for more votes because some voters may have
+// lost commits that they acknowledged. The missing and doubtful nodes together may be the only ones
+// that ever had a commit.
 //
-// A vote in doubt never decides alone. More of them do, where they are enough, when the others have
-// had the time of an election to boot. With k = 0 only the primary had each commit: there the others
-// get that time, too.
-func (v View) doubted(counted []Vote, missing []quorum.Member) (Plan, bool) {
+// A single doubtful vote never decides an election. Several do, if they reach the quorum and the
+// missing nodes have had one election timeout to start. With k = 0 only the primary had every
+// commit, and the missing nodes get the same time.
+func (v View) awaitDoubtful(counted []Vote, missing []quorum.Member) (Plan, bool) {
 	recorded := v.Recorded
 	awaited := slices.DeleteFunc(slices.Clone(missing), func(m quorum.Member) bool { return slices.Contains(v.Gone, m) })
 	var doubts []string
 	for _, vote := range v.withDoubt(counted) {
-		doubts = append(doubts, fmt.Sprintf("%s (%s)", vote.Member, vote.Doubt))
+		doubts = append(doubts, fmt.Sprintf("%s (%s)", vote.Member.Node, vote.Doubt))
 	}
 	enough := recorded.K == 0 || len(counted) >= recorded.R() && len(counted) > 1
-	patience := v.Deadline
+	timeout := v.Deadline
 	if slices.ContainsFunc(awaited, func(m quorum.Member) bool { return slices.Contains(v.There, m) }) {
-		patience += v.TTL // for so long a node that is back may be bound by a promise not to vote
+		timeout += v.TTL // a restarted node may be bound by a promise for this long
 	}
-	if len(awaited) == 0 || len(doubts) == 0 || len(missing)+len(doubts) < recorded.W() || enough && v.Quiet > patience {
+	if len(awaited) == 0 || len(doubts) == 0 || len(missing)+len(doubts) < recorded.W() || enough && v.Quiet > timeout {
 		return Plan{}, false
 	}
-	until := "until one of them has voted"
+	until := "until at least one more node has voted"
 	if enough {
-		until = fmt.Sprintf("for up to %s", patience)
+		until = fmt.Sprintf("for up to %s", timeout)
 	}
-	return wait(CodeInDoubt, "the last commits may be missing on %s: other votes are waited for, %s, missing: %s",
+	return wait(CodeInDoubt, "recent commits may be missing on %s; waiting for other votes %s; missing: %s",
 		strings.Join(doubts, ", "), until, names(awaited)).without(awaited), true
 }
 
@@ -541,36 +543,36 @@ func (p Plan) without(missing []quorum.Member) Plan {
 	return p
 }
 
-// ranked are the votes with a position, the best one first.
+// ranked returns the votes that have a position, best first.
 func ranked(votes []Vote) []Vote {
 	held := slices.DeleteFunc(slices.Clone(votes), func(v Vote) bool { return !v.HasPosition })
 	slices.SortFunc(held, better)
 	return held
 }
 
-// behind lets the best of those that may win stream what it lacks: the one that
-// holds the most may not win.
+// behind handles a most advanced voter that may not win. The best eligible voter streams the
+// missing WAL from it.
 func behind(held []Vote, missing []quorum.Member) Plan {
 	best := held[0]
 	next := slices.IndexFunc(held, func(v Vote) bool { return v.MayWin && best.Lineage.Contains(v.Position) })
 	diverged := slices.IndexFunc(held, func(v Vote) bool { return v.MayWin })
 	switch {
 	case diverged < 0:
-		return wait(CodeNoFailover, "%s holds the most, %s, and no voter may win (nofailover), missing: %s",
-			best.Member, best.Position, names(missing)).without(missing)
+		return wait(CodeNoFailover, "%s has the highest WAL position %s, but no voter may win (nofailover); missing: %s",
+			best.Member.Node, best.Position, names(missing)).without(missing)
 	case next < 0:
-		return wait(CodeDiverged, "%s holds the most, %s, and may not win (nofailover); %s may, and holds %s, which is not known to be part of that: "+
-			"it cannot stream the difference; missing: %s; let %s win (nofailover: false), or bring back who is missing",
-			best.Member, best.Position, held[diverged].Member, held[diverged].Position, names(missing), best.Member).without(missing)
+		return wait(CodeDiverged, "%s has the highest WAL position %s but may not win (nofailover); %s may win, but its position %s is not known to be part of that history, "+
+			"so it cannot catch up; missing: %s; allow %s to win (nofailover: false), or start the missing nodes",
+			best.Member.Node, best.Position, held[diverged].Member.Node, held[diverged].Position, names(missing), best.Member.Node).without(missing)
 	}
 	return Plan{
 		Action: CatchUp, Code: CodeCatchingUp, Winner: held[next].Member, Source: best.Member, Missing: missing, Why: fmt.Sprintf(
-			"%s holds the most, %s, and %s: %s, with %s, streams the difference from it",
-			best.Member, best.Position, best.barred(), held[next].Member, held[next].Position),
+			"%s has the highest WAL position %s but %s, so %s is catching up from %s",
+			best.Member.Node, best.Position, best.barred(), held[next].Member.Node, held[next].Position),
 	}
 }
 
-// awaited are those of the missing whose vote an asynchronous election waits for.
+// awaited returns the missing nodes that are running, or nil after the deadline.
 func (v View) awaited(missing []quorum.Member) []quorum.Member {
 	if v.Overdue > v.Deadline {
 		return nil
@@ -578,29 +580,28 @@ func (v View) awaited(missing []quorum.Member) []quorum.Member {
 	return slices.DeleteFunc(slices.Clone(missing), func(m quorum.Member) bool { return !slices.Contains(v.Present, m.Node) })
 }
 
-// bounded lets a winner take over without proof that it holds every acknowledged
-// commit, if it holds about as much as the primary last published.
+// bounded accepts a winner that is not proven to have every acknowledged commit, provided that it
+// is within MaxLag of the primary's last published position.
 func (v View) bounded(plan Plan, best Vote) Plan {
-	primary := v.Recorded.Primary
+	primary := v.Recorded.Primary.Node
 	plan.Lossy = true
 	switch {
 	case v.Published.Timeline > best.Position.Timeline:
-		return wait(CodeLagUnknown, "%s holds the most, %s, and %s has published %s: how much is between them is not known",
-			best.Member, best.Position, primary, v.Published).without(plan.Missing)
+		return wait(CodeLagUnknown, "%s has the highest WAL position %s, but %s published %s on a newer timeline, so the lag is unknown",
+			best.Member.Node, best.Position, primary, v.Published).without(plan.Missing)
 	case v.Published.Timeline == best.Position.Timeline && v.Published.LSN > best.Position.LSN:
 		plan.Lag = uint64(v.Published.LSN - best.Position.LSN)
 	}
 	if plan.Lag > v.MaxLag {
 		return wait(CodeLagTooLarge,
-			"%s holds the most, %s, %d bytes less than %s has published: more than the %d bytes that may be lost (maximum_lag_on_failover)",
-			best.Member, best.Position, plan.Lag, primary, v.MaxLag).without(plan.Missing)
+			"%s has the highest WAL position %s but is %d bytes behind the last published position of %s, which exceeds maximum_lag_on_failover (%d bytes)",
+			best.Member.Node, best.Position, plan.Lag, primary, v.MaxLag).without(plan.Missing)
 	}
-	plan.Why += fmt.Sprintf("; mode async: %d bytes that %s has published may be lost, and what it wrote after that", plan.Lag, primary)
+	plan.Why += fmt.Sprintf("; async mode: %d bytes of WAL that %s published may be lost, plus anything that it wrote later", plan.Lag, primary)
 	return plan
 }
 
-// better orders votes: newest timeline of the WAL held, then LSN, then who may
-// win, then priority, then name.
+// better orders votes by timeline, LSN, eligibility, priority and name.
 func better(a, b Vote) int {
 	return cmp.Or(
 		b.Position.Compare(a.Position),
@@ -610,7 +611,8 @@ func better(a, b Vote) int {
 	)
 }
 
-// count keeps one vote of each member of D and says who of D has not voted.
+// count returns one vote for each recorded node that has voted, and the recorded nodes that have
+// not.
 func count(recorded quorum.Config, votes []Vote) (counted []Vote, missing []quorum.Member) {
 	for _, m := range recorded.D() {
 		i := slices.IndexFunc(votes, func(v Vote) bool { return v.Member == m })
@@ -623,13 +625,26 @@ func count(recorded quorum.Config, votes []Vote) (counted []Vote, missing []quor
 	return counted, missing
 }
 
+// missingNames is like names, but includes the incarnation of members whose data has been replaced.
+// Their nodes may be running, and the name alone would be misleading.
+func (v View) missingNames(missing []quorum.Member) string {
+	out := make([]string, len(missing))
+	for i, m := range missing {
+		if out[i] = m.Node; slices.Contains(v.Gone, m) {
+			out[i] = m.String()
+		}
+	}
+	return strings.Join(out, ", ")
+}
+
+// names returns the node names of members, for messages.
 func names(members []quorum.Member) string {
 	if len(members) == 0 {
-		return "nobody"
+		return "none"
 	}
 	out := make([]string, len(members))
 	for i, m := range members {
-		out[i] = m.String()
+		out[i] = m.Node
 	}
 	return strings.Join(out, ", ")
 }

@@ -55,7 +55,7 @@ func TestOverrideScripts(t *testing.T) {
 	})
 }
 
-// view reads the lines of a case.
+// view parses the lines of a case.
 func view(t *testing.T, body string) election.View {
 	t.Helper()
 	v := election.View{Deadline: 10 * time.Second, TTL: 10 * time.Second}
@@ -134,7 +134,7 @@ func view(t *testing.T, body string) election.View {
 			parseElection(t, value, &v)
 		case "vote":
 			v.Votes = append(v.Votes, vote(t, value))
-		case "switch": // CHILD from PARENT LSN, behind the votes
+		case "switch": // CHILD from PARENT LSN; must follow the votes
 			words := strings.Fields(value)
 			at := position(t, words[2:])
 			for i, vote := range v.Votes {
@@ -199,7 +199,7 @@ func vote(t *testing.T, text string) election.Vote {
 	return result
 }
 
-// position reads a timeline and an LSN.
+// position parses a timeline and an LSN.
 func position(t *testing.T, words []string) pg.Position {
 	t.Helper()
 	timeline, err := pg.ParseTimeline(words[0])
@@ -209,7 +209,7 @@ func position(t *testing.T, words []string) pg.Position {
 	return pg.Position{Timeline: timeline, LSN: lsn}
 }
 
-// config reads "a.1 + ANY 1 (b.1, c.1)".
+// config parses "a.1 + ANY 1 (b.1, c.1)".
 func config(t *testing.T, text string) quorum.Config {
 	t.Helper()
 	c := quorum.Config{Mode: quorum.ModeQuorum}
@@ -234,9 +234,9 @@ func member(t *testing.T, text string) quorum.Member {
 	return m
 }
 
-// TestEveryElectorateMeetsEveryCommit enumerates small clusters: whoever votes,
-// a winner that is named holds every commit that w nodes of D hold.
-func TestEveryElectorateMeetsEveryCommit(t *testing.T) {
+// TestWinnerHasEveryCommit enumerates small clusters and all sets of voters, and verifies that the
+// winner has every commit that w recorded nodes have.
+func TestWinnerHasEveryCommit(t *testing.T) {
 	t.Parallel()
 	for n := range 5 {
 		for k := range n + 1 {
@@ -245,7 +245,7 @@ func TestEveryElectorateMeetsEveryCommit(t *testing.T) {
 				c.Members = append(c.Members, quorum.Member{Node: fmt.Sprintf("s%d", i), Incarnation: "1"})
 			}
 			eachSubset(n+1, func(copies uint) {
-				// The primary holds every commit of its own term.
+				// The primary has every commit of its own term.
 				if copies&1 == 0 || count(copies) != c.W() {
 					return
 				}
@@ -280,9 +280,9 @@ func checkWinner(t *testing.T, c quorum.Config, copies, voters, failing uint) {
 	switch plan.Action {
 	case election.Name:
 	case election.CatchUp:
-		plan.Winner = plan.Source // what that one holds it will hold
+		plan.Winner = plan.Source // the winner catches up to the source's position
 	default:
-		require.Less(t, len(votes), c.R(), "%s: %d votes named nobody", c, len(votes))
+		require.Less(t, len(votes), c.R(), "%s: no winner with %d votes", c, len(votes))
 		return
 	}
 	for i, m := range nodes {
@@ -292,9 +292,9 @@ func checkWinner(t *testing.T, c quorum.Config, copies, voters, failing uint) {
 	}
 }
 
-// TestDisksThatLostCommits destroys up to k of the copies of each commit, and has those disks vote with
-// older data: a winner that is named at once holds the commit all the same, also where other voters are in
-// doubt without a reason.
+// TestDisksThatLostCommits destroys up to k copies of each commit and lets those nodes vote with
+// older data. A winner that is named without waiting must still have the commit, even if other
+// voters are needlessly doubtful.
 func TestDisksThatLostCommits(t *testing.T) {
 	t.Parallel()
 	named := 0
@@ -326,7 +326,7 @@ func TestDisksThatLostCommits(t *testing.T) {
 	require.Positive(t, named)
 }
 
-// namesHolder reports whether a winner is named, and checks that it holds the commit.
+// namesHolder reports whether a winner is named, and checks that the winner has the commit.
 func namesHolder(t *testing.T, c quorum.Config, copies, lost, voters, doubted uint) bool {
 	t.Helper()
 	view := election.View{Recorded: c, Deadline: time.Second}

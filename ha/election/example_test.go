@@ -8,8 +8,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// The primary a is gone. Each commit was acknowledged by one of b and c, so that two fenced
-// votes of the three are needed: they include a holder of every acknowledged commit.
+// The primary a has failed. Each commit was acknowledged by b or c, so two of the three votes are
+// needed to include a node that has every acknowledged commit.
 func ExampleDecide() {
 	a, b, c := quorum.Member{Node: "a", Incarnation: "1"}, quorum.Member{Node: "b", Incarnation: "1"}, quorum.Member{Node: "c", Incarnation: "1"}
 	view := election.View{

@@ -9,19 +9,19 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Override is what an open election comes to if an operator decides it.
+// Override is the result of an operator deciding an open election.
 type Override struct {
 	Winner   quorum.Member
-	Position pg.Position // of the winner
-	Votes    int         // that count
+	Position pg.Position // the winner's position
+	Votes    int         // the number of valid votes
 	Needed   int
 	Ballots  []Ballot
-	// Missing are those without a vote where that matters: nothing fences them. The
-	// operator states that they are off.
+	// Missing lists the nodes that have not voted, if that matters. They are not isolated, so the
+	// operator must assert that they are down.
 	Missing []quorum.Member
-	// Lossy: commits that were acknowledged may be lost. Of is who is known to hold
-	// the most beside the winner, At what, Bytes how much of that the winner does not
-	// hold. Unknown: nothing is known of what it holds, or it is on another timeline.
+	// Lossy is true if acknowledged commits may be lost. Of is the most advanced other node known,
+	// At is its position, and Bytes is how far the winner is behind it. Unknown is true if that
+	// position is unknown or on a newer timeline.
 	Lossy   bool
 	Of      quorum.Member
 	At      pg.Position
@@ -29,21 +29,21 @@ type Override struct {
 	Unknown bool
 }
 
-// Overrule says what comes of it if an operator names candidate (a node's name;
-// "": the best) in an open election. known is what is known of those who have not
-// voted. An error says why that one cannot be named at all.
+// Overrule returns the result of an operator naming the winner of an open election. The candidate
+// is a node name, or "" for the best voter. The known map has the last known positions of nodes
+// that have not voted. Overrule returns an error if the candidate cannot be named at all.
 //
-// Without a loss an operator decides nothing that the nodes might not: R votes have
-// been given, and no voter holds more than the candidate, which may be one that
-// wins no election by itself.
+// The result is lossless only if the nodes could have decided the election themselves: there are
+// enough votes, and no voter is ahead of the candidate. The candidate may be one that would never
+// win automatically.
 func Overrule(v View, candidate string, known map[quorum.Member]pg.Position) (Override, error) {
 	switch {
 	case v.LeaderPresent:
 		return Override{}, errors.New("there is a leader")
 	case v.LettingGo != "":
-		return Override{}, fmt.Errorf("the key of `leader` was deleted, and %s, which held it, has not released it yet", v.LettingGo)
+		return Override{}, fmt.Errorf("the leader lock's key was deleted, but its holder %s has not released the lock yet", v.LettingGo)
 	case v.Phase == PhaseWon:
-		return Override{}, fmt.Errorf("%s has won election %d and is to become leader", v.Winner, v.ID)
+		return Override{}, fmt.Errorf("%s has won election %d and is becoming the leader", v.Winner.Node, v.ID)
 	case v.Phase != PhaseFencing:
 		return Override{}, errors.New("no election is open")
 	}
@@ -52,7 +52,7 @@ func Overrule(v View, candidate string, known map[quorum.Member]pg.Position) (Ov
 	if err != nil {
 		return Override{}, err
 	}
-	_, doubted := v.doubted(counted, missing)
+	_, doubted := v.awaitDoubtful(counted, missing)
 	byPrimary := slices.ContainsFunc(counted, func(vote Vote) bool { return vote.Member == v.Recorded.Primary && vote.HasPosition })
 	o := Override{
 		Winner: winner.Member, Position: winner.Position, Votes: len(counted), Needed: v.Recorded.R(),
@@ -77,9 +77,9 @@ func Overrule(v View, candidate string, known map[quorum.Member]pg.Position) (Ov
 	return o, nil
 }
 
-// Replace says what comes of it if an operator has a node lead with data that is not recorded, in place of
-// all recorded copies. known is what is known of these, and of other nodes. Nothing isolates the recorded
-// nodes that have not voted: the operator states that they are off.
+// Replace returns the result of an operator choosing a node with unrecorded data to replace all
+// recorded copies. The known map has the last known positions of the other nodes. Recorded nodes
+// that have not voted are not isolated, so the operator must assert that they are down.
 func Replace(v View, candidate quorum.Member, position pg.Position, known map[quorum.Member]pg.Position) Override {
 	counted, missing := count(v.Recorded, v.Votes)
 	o := Override{
@@ -91,11 +91,11 @@ func Replace(v View, candidate quorum.Member, position pg.Position, known map[qu
 	return o
 }
 
-// candidateOf is the vote of who is to be named.
+// candidateOf returns the vote of the requested candidate.
 func candidateOf(v View, held []Vote, candidate string) (Vote, error) {
 	if candidate == "" {
 		if len(held) == 0 {
-			return Vote{}, errors.New("there is no vote with a position that counts")
+			return Vote{}, errors.New("no voter has a valid WAL position")
 		}
 		if i := slices.IndexFunc(held, func(vote Vote) bool { return vote.MayWin }); i >= 0 {
 			return held[i], nil
@@ -107,15 +107,14 @@ func candidateOf(v View, held []Vote, candidate string) (Vote, error) {
 	}
 	switch {
 	case !slices.ContainsFunc(v.Recorded.D(), func(m quorum.Member) bool { return m.Node == candidate }):
-		return Vote{}, fmt.Errorf("%s is not one of the recorded members of %s", candidate, v.Recorded)
+		return Vote{}, fmt.Errorf("%s is not a member of the recorded quorum %s", candidate, v.Recorded)
 	case slices.ContainsFunc(v.Votes, func(vote Vote) bool { return vote.Member.Node == candidate }):
-		return Vote{}, fmt.Errorf("%s has voted without a position: its copy does not count", candidate)
+		return Vote{}, fmt.Errorf("%s voted without a WAL position because its data is not consistent", candidate)
 	}
 	return Vote{}, fmt.Errorf("%s has not voted in election %d", candidate, v.ID)
 }
 
-// name finds the one beside the winner that is known to hold the most: what is lost
-// is named after it. The recorded primary comes first among equals.
+// name sets Of, At and the loss from the most advanced node in holdings.
 func (o *Override) name(recorded quorum.Config, holdings map[quorum.Member]pg.Position) {
 	for _, m := range recorded.D() {
 		at, ok := holdings[m]

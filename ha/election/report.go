@@ -7,74 +7,72 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Code says in one word, for programs, why an election was opened, why its
-// winner was chosen, or why it waits. Codes are stable: there may be more of
-// them, and none changes its meaning.
+// Code is a machine-readable reason for opening an election, choosing a winner, or waiting. Codes
+// are stable: new ones may be added, but none changes its meaning.
 type Code string
 
-// Why an election was opened.
+// Reasons for opening an election.
 const (
-	CodeNoLeader     Code = "no-leader"     // `leader` is not held
-	CodeMissed       Code = "missed"        // enough members miss the holder of `leader`
-	CodePledgedAbove Code = "pledged-above" // a node is bound above the open election
-	CodeWinnerLate   Code = "winner-late"   // a winner has not become leader in time
-	CodeChanged      Code = "changed"       // the recorded quorum is not the one that the open election froze
-	CodeNotCaughtUp  Code = "not-caught-up" // one that was to catch up has not done so in time
-	CodeOperator     Code = "operator"      // an operator has asked for it, or has decided it
+	CodeNoLeader     Code = "no-leader"     // no node holds the leader lock
+	CodeMissed       Code = "missed"        // enough members suspect the leader
+	CodePledgedAbove Code = "pledged-above" // a node has promised a newer term than the open election
+	CodeWinnerLate   Code = "winner-late"   // the winner did not become the leader in time
+	CodeChanged      Code = "changed"       // the quorum record changed after the election started
+	CodeNotCaughtUp  Code = "not-caught-up" // a candidate did not catch up in time
+	CodeOperator     Code = "operator"      // an operator requested or decided the election
 )
 
-// Why a winner was chosen; CodeOperator is one, too.
+// Reasons for choosing a winner, in addition to CodeOperator.
 const (
-	CodeMostAdvanced Code = "most-advanced" // no node whose vote counts holds more
+	CodeMostAdvanced Code = "most-advanced" // no valid voter has more WAL
 )
 
-// Why a node waits.
+// Reasons for waiting.
 const (
-	CodeLettingGo       Code = "letting-go"        // the holder of `leader`, whose key was deleted, has not released it yet
-	CodeNotRecorded     Code = "not-recorded"      // this life is no recorded member: it has no vote
-	CodeNotInElectorate Code = "not-in-electorate" // it was not when the election was opened
-	CodeOtherManager    Code = "other-manager"     // another node coordinates
-	CodePromised        Code = "promised"          // bound by a promise not to vote
-	CodeMinInterval     Code = "min-interval"      // the last automatic failover was a short time ago
-	CodeRefused         Code = "refused"           // the program that embeds the node does not want a failover now
+	CodeLettingGo       Code = "letting-go"        // the leader's key was deleted, but it has not released the lock
+	CodeNotRecorded     Code = "not-recorded"      // this incarnation is not recorded and has no vote
+	CodeNotInElectorate Code = "not-in-electorate" // it was not recorded when the election was opened
+	CodeOtherManager    Code = "other-manager"     // another node is the coordinator
+	CodePromised        Code = "promised"          // this node has promised not to vote
+	CodeMinInterval     Code = "min-interval"      // the last automatic failover was too recent
+	CodeRefused         Code = "refused"           // the embedding program's policy refuses a failover
 	CodeNotPromoted     Code = "not-promoted"      // the last winners could not be promoted
-	CodeVotesAwaited    Code = "votes-awaited"     // mode async: those present are to vote
+	CodeVotesAwaited    Code = "votes-awaited"     // waiting for running nodes to vote
 	CodeVotesMissing    Code = "votes-missing"     // too few votes
-	CodeInDoubt         Code = "in-doubt"          // a voter may have lost commits that a missing node holds
-	CodeNoPosition      Code = "no-position"       // no voter has a position that counts
+	CodeInDoubt         Code = "in-doubt"          // a voter may have lost commits that a missing node has
+	CodeNoPosition      Code = "no-position"       // no voter has a valid position
 	CodeNoFailover      Code = "nofailover"        // no voter may win
-	CodeCatchingUp      Code = "catching-up"       // one that may win streams what it lacks
-	CodeDiverged        Code = "diverged"          // the WAL of those that may win is not known to be part of what the most advanced holds
-	CodeLagUnknown      Code = "lag-unknown"       // mode async: what would be lost is not known
-	CodeLagTooLarge     Code = "lag-too-large"     // mode async: too much would be lost
-	CodeWinnerComes     Code = "winner-comes"      // the winner is to become the leader
+	CodeCatchingUp      Code = "catching-up"       // an eligible node is streaming missing WAL
+	CodeDiverged        Code = "diverged"          // no eligible node is known to share the most advanced node's history
+	CodeLagUnknown      Code = "lag-unknown"       // async mode: the possible loss is unknown
+	CodeLagTooLarge     Code = "lag-too-large"     // async mode: the possible loss is too large
+	CodeWinnerComes     Code = "winner-comes"      // the winner is becoming the leader
 )
 
-// Verdict says why a node was chosen or not. Stable as Code is.
+// Verdict is the reason why a node was or was not chosen. Verdicts are stable, like codes.
 type Verdict string
 
 const (
 	VerdictChosen     Verdict = "chosen"
-	VerdictBehind     Verdict = "behind"       // it holds less than the winner
-	VerdictAhead      Verdict = "ahead"        // it holds more: only an operator names another one then
-	VerdictPriority   Verdict = "priority"     // it holds as much, and its priority is lower
-	VerdictName       Verdict = "name"         // nothing but its name comes later
-	VerdictFailed     Verdict = "not-promoted" // it holds as much, and was not promoted in its last terms
-	VerdictNoFailover Verdict = "nofailover"   // it may not win
-	VerdictNoPosition Verdict = "no-position"  // it is fenced, and its copy does not count
+	VerdictBehind     Verdict = "behind"       // less WAL than the winner
+	VerdictAhead      Verdict = "ahead"        // more WAL than the winner, but not eligible or overruled
+	VerdictPriority   Verdict = "priority"     // the same position, but a lower priority
+	VerdictName       Verdict = "name"         // equal except that its name sorts later
+	VerdictFailed     Verdict = "not-promoted" // the same position, but its last promotions failed
+	VerdictNoFailover Verdict = "nofailover"   // the same position, but it may not win
+	VerdictNoPosition Verdict = "no-position"  // isolated, but its data is not consistent
 	VerdictMissing    Verdict = "missing"      // it has not voted
 )
 
-// Ballot is what came of one node of D in an election.
+// Ballot is the result of an election for one recorded node.
 type Ballot struct {
 	Member   quorum.Member
-	Position pg.Position // zero without one
+	Position pg.Position // zero if the node has no valid position
 	Priority int
 	Verdict  Verdict
 }
 
-// Ballots says of each node of D, in the order of D, why winner was chosen and
-// not that one.
+// Ballots explains, for each recorded node in order, why it was or was not chosen over winner.
 func Ballots(recorded quorum.Config, votes []Vote, winner quorum.Member) []Ballot {
 	var ballots []Ballot
 	chosen, _ := find(votes, winner)

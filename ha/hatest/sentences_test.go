@@ -44,15 +44,15 @@ func (s *statusLog) agent(p hatest.Plan) hatest.Agent {
 func TestStatusMessages(t *testing.T) {
 	for _, c := range []struct{ state, incidents, node, want string }{
 		{"primary without members", "at 20s crash leader for 60s\nat 20s crash c for 20s", "b", "lead: not accepting connections until 1 of the quorum members have flushed WAL up to "},
-		{"a voter", "at 20s crash leader for 40s\nat 20s crash c for 30s", "b", "elect: 1 of the 2 votes needed (2 copies of every commit among 3 nodes), missing: a."},
-		{"member bound by a promise", "at 20s dcs-cut a for 20s", "b", "elect: there is no leader; this node has promised the primary not to vote, and waits until that has run out"},
-		{"replica without the store", "at 20s dcs-cut b for 20s", "b", "wait: the store does not answer (list of /service/sim/: "},
+		{"a voter", "at 20s crash leader for 40s\nat 20s crash c for 30s", "b", "elect: 1 of 2 required votes (each commit is on 2 of 3 nodes); missing: a, c"},
+		{"member bound by a promise", "at 20s dcs-cut a for 20s", "b", "elect: there is no leader; waiting for this node's promise not to vote to expire"},
+		{"replica without the store", "at 20s dcs-cut b for 20s", "b", "wait: the store is unavailable (list of /service/sim/: "},
 		{"primary without the store", "at 20s dcs-cut a for 20s", "a", "lead: the store is unavailable: "},
-		{"maintenance", "at 20s maintenance-on for 20s", "c", "keep: maintenance is on: no server is started, stopped or turned"},
+		{"maintenance", "at 20s maintenance-on for 20s", "c", "keep: maintenance mode is on: servers are not started, stopped or reconfigured"},
 		{"clone", "at 20s lose-disk c for 10s", "c", "follow: cloning the data from a"},
 		{"restored store", "at 15s dcs-copy\nat 20s crash a for 20s\nat 45s dcs-restore", "c", "it was restored or is another one; "},
-		{"wiped store", "at 20s dcs-wipe", "c", "it was emptied, or is another one, and then the node is to be pointed at its own; "},
-		{"wrong system identifier", "at 20s spoil initialize garbage for 10s", "c", "write 7"},
+		{"wiped store", "at 20s dcs-wipe", "c", "the store was emptied, or the node is configured with the wrong store; "},
+		{"wrong system identifier", "at 20s spoil initialize garbage for 10s", "c", "restore the record to 7"},
 	} {
 		t.Run(c.state, func(t *testing.T) {
 			p, err := hatest.ParsePlan(`seed 1

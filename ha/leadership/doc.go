@@ -1,12 +1,12 @@
-// Package leadership moves the leadership of a cluster from node to node: by an election when
-// the leader is gone, by a switchover on purpose.
+// Package leadership transfers the leadership of a cluster between nodes, by election when the
+// leader has failed or by a planned switchover.
 //
-// Elector takes part in elections for one node: it isolates the server from WAL, votes, and takes
-// the leader lock when the node has won. It also lets a recorded primary that never stopped resume
-// its leadership after a store outage. SwitchoverCoordinator hands the leadership over, on the node
-// that has it. An Office is what both come to: the leadership for one term.
+// [Elector] takes part in elections for one node. It isolates the server, votes, and acquires the
+// leader lock if the node wins. It also lets a primary that is still running resume its leadership
+// after a store outage. [SwitchoverCoordinator] runs on the leader and hands the leadership to
+// another node. An [Office] represents the leadership for one term.
 //
-// What should be done is decided by packages election and switchover; here it is carried out, by
-// guarded transactions of the store, after what the node must not forget is on its disk (package
-// localstate). ha.Node joins both with the loop that calls them.
+// Packages election and switchover make the decisions. This package executes them with conditional
+// store transactions, after saving the necessary state on disk (package localstate). ha.Node
+// provides the loop that calls both.
 package leadership

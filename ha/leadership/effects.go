@@ -1,15 +1,14 @@
 package leadership
 
-// Effects is called by name before and after each effect that leaves a trace
-// outside the process: a store transaction, a promised term, a start, a stop, a
-// promotion, a rewind. It exists so that a test can end the process exactly
-// there. Nil functions are not called.
+// Effects contains hooks that are called before and after each action with an external effect, such
+// as a store transaction, a promised term, a start, a stop, a promotion or a rewind. Tests use them
+// to crash the process at an exact point. Nil functions are skipped.
 type Effects struct {
 	Before func(name string)
 	After  func(name string)
 }
 
-// Run carries out one effect between its two marks.
+// Run calls effect between the Before and After hooks.
 func (e Effects) Run(name string, effect func() error) error {
 	e.Mark(name, false)
 	err := effect()
@@ -17,7 +16,7 @@ func (e Effects) Run(name string, effect func() error) error {
 	return err
 }
 
-// Mark is one of the two marks of an effect.
+// Mark calls the After hook if done is true, and the Before hook otherwise.
 func (e Effects) Mark(name string, done bool) {
 	switch {
 	case !done && e.Before != nil:

@@ -27,95 +27,91 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// DefaultMaxLag is the bound of ElectorConfig.MaxLag, 1 MiB, as Patroni has it for
+// DefaultMaxLag is the default of ElectorConfig.MaxLag. It equals the default of Patroni's
 // maximum_lag_on_failover.
 const DefaultMaxLag = clusterstate.DefaultMaxLag // 1 MiB
 
-// Voter is what an Elector needs of the local server.
+// Voter is the part of the local server's controller that an Elector needs.
 type Voter interface {
 	pg.Fencer
-	// Stop is the fence of a server that has no position: see pg.Starter.
+	// Stop isolates a server that has no valid position by stopping it. See pg.Starter.
 	Stop(ctx context.Context, mode pg.StopMode) error
 }
 
-// Streamer is an optional ability of a Voter: to stream what it lacks from another
-// fenced node while an election is open. See ElectorConfig.Upstream.
+// Streamer is an optional interface of a Voter. It lets the node stream missing WAL from another
+// voter during an election. See ElectorConfig.Upstream.
 type Streamer interface {
-	// Status as in pg.Observer, Follow as in pg.Follower.
+	// Status and Follow are as in pg.Observer and pg.Follower.
 	Status(ctx context.Context) (pg.Status, error)
 	Follow(ctx context.Context, up pg.Upstream) error
 }
 
-// ElectorConfig is what an Elector needs. Store, Locker, Keys, Postgres, Memory
-// and Name are required.
+// ElectorConfig configures an [Elector]. Store, Locker, Keys, Postgres, Memory and Name are
+// required.
 type ElectorConfig struct {
 	Store    dcs.Store
-	Locker   *lock.Locker // holds `epoch_manager` and, after a victory, `leader`
+	Locker   *lock.Locker // holds `epoch_manager` and, after a win, `leader`
 	Keys     record.Keys
 	Postgres Voter
-	Memory   *localstate.Memory // promised term and published position; owned by the caller's goroutine
-	Name     string             // of this node
+	Memory   *localstate.Memory // the node's durable state; not safe for concurrent use
+	Name     string             // this node's name
 
-	Priority   int  // higher wins among equally advanced nodes
-	NoFailover bool // this node votes and never wins
-	// MaxLag bounds the loss of an automatic failover in mode async: the winner
-	// holds at most so much less than the primary has last published. Bytes of WAL.
-	// Zero: DefaultMaxLag.
+	Priority   int  // the higher priority wins among equally advanced nodes
+	NoFailover bool // this node votes but never wins
+	// MaxLag limits the data loss of an automatic failover in async mode. The winner may be at most
+	// this many bytes of WAL behind the primary's last published position. Zero means
+	// DefaultMaxLag.
 	MaxLag uint64
 
-	// MinInterval is how long after an automatic failover the next one is begun at the
-	// earliest, unless the node of the primary says that its server has ended. Zero:
-	// at once.
+	// MinInterval is the minimum time between two automatic failovers. It does not apply if the
+	// primary's agent reports that its server has exited. Zero disables the limit.
 	MinInterval time.Duration
-	// Refuse, where not nil, is asked before this node begins a failover, and returns why it shall not, or "". It must not
-	// wait. An election that an operator has begun, or another node, is not refused.
+	// Refuse, if not nil, is called before this node starts a failover. It returns the reason for
+	// refusing, or "" to allow the failover, and must not block. It does not affect elections that
+	// an operator or another node has started.
 	Refuse func(now record.Cluster) string
-	// Upstream says where a node's server is, as this one would stream from it. With
-	// nil, or a Postgres that is no Streamer, a node that is behind one that may not
-	// win does not catch up: it does not win.
+	// Upstream returns the connection details for streaming from a node. If it is nil, or Postgres
+	// is not a Streamer, this node cannot catch up from a more advanced node that may not win, and
+	// therefore does not win in that case.
 	Upstream func(now record.Cluster, node string) (pg.Upstream, error)
 
-	// Promised, where not nil, says how long this node is still bound by a promise
-	// not to vote.
+	// Promised, if not nil, returns the remaining time of this node's promise not to vote.
 	Promised func() time.Duration
-	// Delayed, where not nil, says that the server holds WAL that it replays later on purpose
-	// (recovery_min_apply_delay). This node then wins only where no other can.
+	// Delayed, if not nil, reports whether the server has WAL whose replay is delayed by
+	// recovery_min_apply_delay. If so, this node wins only if no other node can.
 	Delayed func() bool
 
 	Timing  timing.Timing
-	Clock   clock.Clock      // nil: the real one
-	Wall    func() time.Time // nil: the real one; for people only
-	Rand    io.Reader        // nonces; nil: crypto/rand
-	Logger  *slog.Logger     // nil: discarded
+	Clock   clock.Clock      // defaults to the real clock
+	Wall    func() time.Time // for timestamps and MinInterval; defaults to time.Now
+	Rand    io.Reader        // for nonces; defaults to crypto/rand
+	Logger  *slog.Logger     // if nil, nothing is logged
 	Effects Effects
-	OnStep  func(ElectionInfo) // called, where not nil, at each step of an election by this node
+	OnStep  func(ElectionInfo) // optional; called for each election step of this node
 }
 
-// Elector takes part in the elections of a cluster on behalf of one node: after
-// the leader is gone it opens an election or joins it, fences the local server,
-// votes, names the most advanced node, and takes the lock if that is this one.
-// It never compares positions of different lineages, and never counts a vote
-// that was given before the voter was fenced.
+// Elector takes part in a cluster's elections on behalf of one node. When there is no leader, it
+// opens or joins an election, isolates the local server, votes, names the most advanced node as the
+// winner, and acquires the leader lock if this node has won. It never compares positions from
+// different lineages, and never counts a position that was read before the voter was isolated.
 //
-// It has no goroutine: the caller reads the records and calls Step until this
-// node or another one is the leader. It is not safe for use by several
-// goroutines at once.
+// An Elector has no goroutine of its own. The caller reads the records and calls Step until some
+// node is the leader. It is not safe for concurrent use.
 type Elector struct {
 	cfg     ElectorConfig
 	manager *lock.Lease
 
-	// since is when this node first saw the election seen at its phase.
+	// since is when this node first observed the election and phase in seen.
 	seen  electionMark
 	since time.Time
-	from  time.Time // the same by the wall clock
-	// news is how many recorded nodes have voted in that election, and how many are there, as this node has seen last, at
-	// looked; quiet is since when it has seen nothing else.
+	from  time.Time // since, by the wall clock
+	// news is the number of votes plus the number of recorded nodes present, as of the last step at
+	// looked. quiet is when that number last changed.
 	news          int
 	looked, quiet time.Time
-	// catching is the election in which the server was last pointed at one that is
-	// ahead.
-	catching electionMark
-	told     ElectionInfo // the last wait that OnStep was told of
+	// catching is the election in which the server was last pointed at a more advanced node.
+	catching     electionMark
+	reportedWait ElectionInfo // the last wait that was reported to OnStep
 }
 
 type electionMark struct {
@@ -124,36 +120,37 @@ type electionMark struct {
 	phase record.Phase
 }
 
-// Office is a term that this node leads: the leader lock, and what was recorded with it.
+// Office represents this node's leadership for one term: the leader lock and the records that were
+// written with it.
 type Office struct {
 	Term     uint64
 	Nonce    string
-	Lease    *lock.Lease   // of `leader`
+	Lease    *lock.Lease   // the leader lock
 	Timeline pg.Timeline   // reserved for this term
-	Recorded quorum.Config // as rewritten by the new leader
-	Former   quorum.Member // the primary that was recorded before; zero if the cluster is new
+	Recorded quorum.Config // the quorum as the new leader wrote it
+	Former   quorum.Member // the previously recorded primary; zero if there was no failover or switchover
 }
 
-// ElectionInfo is one step of an election.
+// ElectionInfo describes one step of an election.
 type ElectionInfo struct {
 	ID     uint64
 	Step   string // opened, voted, catching up, waits, named, taken, returned, taken up
 	Winner quorum.Member
 	Vote   pg.Position
-	Code   election.Code // why it was opened, why this winner, why it waits
+	Code   election.Code // the reason for opening, choosing the winner, or waiting
 	Why    string
-	Loss   *record.Loss   // what may be lost with the winner named
-	Report *record.Report // how it came to its winner: once one is named
+	Loss   *record.Loss   // the possible data loss with this winner
+	Report *record.Report // how the winner was chosen; set once there is one
 }
 
-// Outcome is what one Step came to.
+// Outcome is the result of [Elector.Step].
 type Outcome struct {
 	Plan   election.Plan
-	Office *Office // not nil: this node has become the leader
-	Again  bool    // something was written: look again at once
+	Office *Office // set if this node has become the leader
+	Again  bool    // something was written; reread the records and call Step immediately
 }
 
-// NewElector checks the configuration.
+// NewElector validates cfg and returns an Elector.
 func NewElector(cfg ElectorConfig) (*Elector, error) {
 	switch {
 	case cfg.Store == nil || cfg.Locker == nil || cfg.Postgres == nil || cfg.Memory == nil:
@@ -165,7 +162,7 @@ func NewElector(cfg ElectorConfig) (*Elector, error) {
 		return nil, fmt.Errorf("elector: %w", err)
 	}
 	if cfg.MinInterval < 0 {
-		return nil, fmt.Errorf("elector: MinInterval %s is below zero", cfg.MinInterval)
+		return nil, fmt.Errorf("elector: invalid MinInterval %s: must not be negative", cfg.MinInterval)
 	}
 	if cfg.MaxLag == 0 {
 		cfg.MaxLag = DefaultMaxLag
@@ -178,8 +175,8 @@ func NewElector(cfg ElectorConfig) (*Elector, error) {
 	return &Elector{cfg: cfg}, nil
 }
 
-// ElectorSettings are what an Elector can be told to do otherwise while it works: see
-// ElectorConfig.
+// ElectorSettings contains the options that can be changed on an existing Elector. See
+// [ElectorConfig].
 type ElectorSettings struct {
 	Priority    int
 	NoFailover  bool
@@ -187,14 +184,14 @@ type ElectorSettings struct {
 	MinInterval time.Duration
 }
 
-// Reconfigure replaces the settings, from the next Step on.
+// Reconfigure replaces the settings. They take effect at the next Step.
 func (e *Elector) Reconfigure(s ElectorSettings) {
 	e.cfg.Priority, e.cfg.NoFailover, e.cfg.MaxLag, e.cfg.MinInterval = s.Priority, s.NoFailover, cmp.Or(s.MaxLag, DefaultMaxLag), s.MinInterval
 }
 
-// Step decides and does one thing, from records just read. An error means that
-// the thing was not done, or that it is unknown whether it was: read the
-// records anew and call Step again.
+// Step decides on and performs one action, based on records that were just read. After an error,
+// the action was either not performed or its outcome is unknown. The caller should reread the
+// records and call Step again.
 func (e *Elector) Step(ctx context.Context, now record.Cluster) (Outcome, error) {
 	plan := election.Decide(e.view(now))
 	out := Outcome{Plan: plan}
@@ -214,7 +211,7 @@ func (e *Elector) Step(ctx context.Context, now record.Cluster) (Outcome, error)
 		out.Office, err = e.takeOver(ctx, now, plan)
 	case election.Wait:
 	}
-	e.tellWait(plan)
+	e.reportWait(plan)
 	if err != nil {
 		return Outcome{Plan: plan}, fmt.Errorf("election %d: %s: %w", plan.ID, plan.Action, err)
 	}
@@ -231,11 +228,11 @@ func (e *Elector) Leave(ctx context.Context) error {
 	return manager.Release(ctx)
 }
 
-// present is how many recorded nodes are there, with the data that is recorded.
+// present returns the number of recorded nodes that are running with their recorded incarnation.
 func present(now record.Cluster) int {
 	there := 0
 	for _, m := range now.Quorum.Value.D() {
-		if said, ok := now.Member(m.Node); ok && said.Incarnation == m.Incarnation {
+		if published, ok := now.Member(m.Node); ok && published.Incarnation == m.Incarnation {
 			there++
 		}
 	}
@@ -248,7 +245,8 @@ func (e *Elector) view(now record.Cluster) election.View {
 	mark := electionMark{state.ID, state.Nonce, state.Phase}
 	view := clusterstate.Election(now)
 	clk, news := e.cfg.Clock.Now(), len(view.Votes)+present(now)
-	// Time in which this node has not looked, as in maintenance or without the store, is not time in which others could vote.
+	// A long gap between steps, as in maintenance mode or a store outage, does not count as time in
+	// which others could have voted.
 	if mark != e.seen || news != e.news || clk.Sub(e.looked) > e.cfg.Timing.ElectionTimeout/2 {
 		e.news, e.quiet = news, clk
 	}
@@ -279,24 +277,24 @@ func (e *Elector) view(now record.Cluster) election.View {
 			view.ManagerIsMe = now.EpochManager.Created == e.manager.Token()
 		}
 	}
-	if e.manager == nil && e.forgotten(now.EpochManager, now) {
+	if e.manager == nil && e.isReleasedLock(now.EpochManager, now) {
 		view.Manager = ""
 	}
 	return view
 }
 
-// forgotten reports whether a lock is one of this node's that it has given back: a store that was set back shows it again,
-// under the session that the node goes on renewing. The Locker deletes it when the lock is next taken.
-func (e *Elector) forgotten(held record.Lock, now record.Cluster) bool {
+// isReleasedLock reports whether held is a lock that this node has already released. A restored
+// store can show it again in the session that the node keeps renewing. The Locker deletes it at the
+// next acquisition.
+func (e *Elector) isReleasedLock(held record.Lock, now record.Cluster) bool {
 	return held.Holder == e.cfg.Name && slices.ContainsFunc(now.Members, func(h record.Host) bool {
 		return h.Name == e.cfg.Name && h.Session == held.Session
 	})
 }
 
-// heldBack is for how much longer no automatic failover is begun, and until when.
-// The time of the last one is by the clock of who won it: where that is ahead of
-// this node's, or went back since, the time for which this node has seen that term
-// is enough.
+// heldBack returns how long, and until when, MinInterval still prevents an automatic failover. The
+// time of the last failover comes from the winner's wall clock, which may be wrong. The wait
+// therefore also ends once this node has observed the current term for MinInterval.
 func (e *Elector) heldBack(now record.Cluster) (time.Duration, time.Time) {
 	state := now.Failover.Value
 	if e.cfg.MinInterval <= 0 || state.Phase != record.PhaseTaken {
@@ -319,10 +317,9 @@ func (e *Elector) heldBack(now record.Cluster) (time.Duration, time.Time) {
 
 func (e *Elector) self() quorum.Member { return e.cfg.Memory.State().Member(e.cfg.Name) }
 
-// frozen are the guards under which an election may be changed: there is no
-// leader, and neither the quorum nor the election is another one than the one
-// read.
-func (e *Elector) frozen(now record.Cluster) []dcs.Guard {
+// electionGuards returns the conditions for changing an election: there is no leader, and neither
+// the quorum nor the election has changed since it was read.
+func (e *Elector) electionGuards(now record.Cluster) []dcs.Guard {
 	return []dcs.Guard{
 		{Key: e.cfg.Keys.Leader(), Absent: true},
 		now.Quorum.Guard(e.cfg.Keys.Quorum()),
@@ -330,9 +327,10 @@ func (e *Elector) frozen(now record.Cluster) []dcs.Guard {
 	}
 }
 
-// deposable are the guards under which an election may be opened that deletes the lock of a leader: it is the same
-// holding, and the leader has not relied on its lease again since, which it says in the record of the quorum.
-func (e *Elector) deposable(now record.Cluster) []dcs.Guard {
+// deposeGuards returns the conditions for opening an election that deletes the leader's lock: the
+// lock has the same token, and the leader has not revoked its waiver, which would change the quorum
+// record.
+func (e *Elector) deposeGuards(now record.Cluster) []dcs.Guard {
 	return []dcs.Guard{
 		dcs.Held(e.cfg.Keys.Leader(), now.Leader.Created),
 		now.Quorum.Guard(e.cfg.Keys.Quorum()),
@@ -341,8 +339,8 @@ func (e *Elector) deposable(now record.Cluster) []dcs.Guard {
 	}
 }
 
-// open takes the manager's lock and freezes the election, in one transaction
-// where the lock is not held yet.
+// open starts a new election. If this node does not hold the coordinator's lock yet, it acquires
+// the lock in the same transaction.
 func (e *Elector) open(ctx context.Context, now record.Cluster, plan election.Plan) error {
 	nonce, err := injected.Nonce(e.cfg.Rand)
 	if err != nil {
@@ -354,11 +352,11 @@ func (e *Elector) open(ctx context.Context, now record.Cluster, plan election.Pl
 		Deadline: record.Duration(e.cfg.Timing.ElectionTimeout), Reason: plan.Why, Cause: string(plan.Code), Opened: e.wallText(),
 	}
 	txn := dcs.Txn{
-		If:   e.frozen(now),
+		If:   e.electionGuards(now),
 		Then: []dcs.Op{{Key: e.cfg.Keys.FailoverState(), Value: record.Encode(state)}},
 	}
-	if now.Leader.Held() { // it is missed
-		txn.If = e.deposable(now)
+	if now.Leader.Held() { // fast failover: depose the suspected leader
+		txn.If = e.deposeGuards(now)
 		txn.Then = append(txn.Then, leasing.Deletions(e.cfg.Keys.Leader())...)
 	}
 	err = e.cfg.Effects.Run("election/open", func() error { return e.asManager(ctx, txn) })
@@ -366,12 +364,12 @@ func (e *Elector) open(ctx context.Context, now record.Cluster, plan election.Pl
 		return err
 	}
 	e.cfg.Logger.InfoContext(ctx, "election opened", "election", plan.ID, "electorate", plan.Electorate, "why", plan.Why)
-	e.tell(ElectionInfo{ID: plan.ID, Step: "opened", Code: plan.Code, Why: plan.Why})
+	e.report(ElectionInfo{ID: plan.ID, Step: "opened", Code: plan.Code, Why: plan.Why})
 	return nil
 }
 
-// asManager commits txn under the manager's lock, taking it in the same
-// transaction where this node does not hold it.
+// asManager commits txn conditional on the coordinator's lock, acquiring the lock in the same
+// transaction if necessary.
 func (e *Elector) asManager(ctx context.Context, txn dcs.Txn) error {
 	if e.manager != nil {
 		if err := e.manager.Check(); err != nil {
@@ -390,8 +388,7 @@ func (e *Elector) asManager(ctx context.Context, txn dcs.Txn) error {
 	return nil
 }
 
-// commit writes within the time of one request: a reply that never comes must
-// not keep the node from looking again.
+// commit commits txn with the request timeout, so that a lost response cannot block the node.
 func (e *Elector) commit(ctx context.Context, txn dcs.Txn) error {
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.Request, "writing the election")
 	defer cancel()
@@ -399,9 +396,9 @@ func (e *Elector) commit(ctx context.Context, txn dcs.Txn) error {
 	return err
 }
 
-// vote promises the term, isolates the server, reads the position and votes, in
-// this order: the promise is durable before the position is read, and a vote
-// given before the server is isolated would be worth nothing.
+// vote promises the term, isolates the server, reads its position and writes the vote. The order
+// matters: the promise must be durable before the position is read, and the position is meaningless
+// unless the server is isolated.
 func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Plan) error {
 	state := now.Failover.Value
 	if err := e.pledge(state.ID, state.Nonce); err != nil {
@@ -425,14 +422,14 @@ func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Pl
 	}
 	key := e.cfg.Keys.Vote(state.ID, e.cfg.Name)
 	unvoted := dcs.Guard{Key: key, Absent: true}
-	for _, before := range now.Votes { // of this election, and this life has caught up since
+	for _, before := range now.Votes { // replace this incarnation's earlier vote after a catch-up
 		if before.Key == key && before.Nonce == state.Nonce && before.Member == vote.Member {
 			unvoted = dcs.Guard{Key: key, Revision: before.Revision}
 		}
 	}
 	err = e.cfg.Effects.Run("election/vote", func() error {
 		return e.commit(ctx, dcs.Txn{
-			If:   append(e.frozen(now), unvoted),
+			If:   append(e.electionGuards(now), unvoted),
 			Then: []dcs.Op{{Key: key, Value: record.Encode(vote)}},
 		})
 	})
@@ -440,19 +437,18 @@ func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Pl
 		return err
 	}
 	e.cfg.Logger.InfoContext(ctx, "vote cast", "election", state.ID, "position", position.String(), "counts", counts, "plan", plan.String())
-	e.tell(ElectionInfo{ID: state.ID, Step: "voted", Vote: position})
+	e.report(ElectionInfo{ID: state.ID, Step: "voted", Vote: position})
 	return nil
 }
 
-// catchUp lets the server stream what it lacks from a node that is fenced for the
-// same election, and then votes anew. It never waits: the next Step looks again.
-// What comes in was written by the primary that is gone, or by one that has
-// become leader since, to which the source may turn; an acknowledgement of it
-// counts nowhere.
+// catchUp streams the missing WAL from another voter of the same election and then votes again. It
+// does not wait for the WAL; the next Step checks again. The WAL comes from the failed primary, or
+// from a newer leader if the source has since followed one. This node's acknowledgments of it do
+// not count toward any commit.
 func (e *Elector) catchUp(ctx context.Context, now record.Cluster, plan election.Plan) (again bool, err error) {
 	server, ok := e.cfg.Postgres.(Streamer)
 	if !ok || e.cfg.Upstream == nil {
-		return false, errors.New("this node is behind and cannot stream from another standby")
+		return false, errors.New("this node is behind, but its controller cannot stream from another standby")
 	}
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout, "catching up")
 	defer cancel()
@@ -460,62 +456,62 @@ func (e *Elector) catchUp(ctx context.Context, now record.Cluster, plan election
 		return v.ID == plan.ID && v.Nonce == now.Failover.Value.Nonce && v.Member == plan.Source
 	})
 	if i < 0 {
-		return true, nil // it was there a moment ago
+		return true, nil // the source's vote has disappeared; read again
 	}
 	status, err := server.Status(ctx)
 	if err != nil {
-		return false, fmt.Errorf("status: %w", err)
+		return false, fmt.Errorf("read the server status: %w", err)
 	}
 	if status.Held().Compare(now.Votes[i].Position) >= 0 {
 		return true, e.vote(ctx, now, plan)
 	}
 	if status.Upstream != "" && e.catching == e.seen {
-		return false, nil // it streams, or tries to
+		return false, nil // already streaming or connecting
 	}
 	up, err := e.cfg.Upstream(now, plan.Source.Node)
 	if err != nil {
 		return false, err
 	}
-	up.NoDelay = true // it asks for a stream when it has replayed what it holds
+	up.NoDelay = true // a standby streams only after it has replayed its local WAL
 	err = e.cfg.Effects.Run("election/catch-up", func() error { return server.Follow(ctx, up) })
 	if err != nil {
 		return false, fmt.Errorf("follow %s: %w", plan.Source, err)
 	}
 	e.catching = e.seen
-	e.cfg.Logger.InfoContext(ctx, "streaming missing WAL from a node that may not win", "election", plan.ID, "from", plan.Source.String())
-	e.tell(ElectionInfo{ID: plan.ID, Step: "catching up", Code: plan.Code, Why: plan.Why})
+	e.cfg.Logger.InfoContext(ctx, "streaming missing WAL from a node that cannot be promoted", "election", plan.ID, "from", plan.Source.String())
+	e.report(ElectionInfo{ID: plan.ID, Step: "catching up", Code: plan.Code, Why: plan.Why})
 	return false, nil
 }
 
-// fencedPosition fences the server and reads what it holds. A life below its
-// floor has no position that counts, and perhaps no data that can be opened:
-// its server is stopped, which is a fence too.
+// fencedPosition isolates the server and reads its WAL position. A copy that has not reached its
+// minimum recovery point has no valid position and may not accept connections, so its server is
+// isolated by stopping it.
 func (e *Elector) fencedPosition(ctx context.Context, now record.Cluster) (position pg.Position, counts bool, err error) {
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout, "fence")
 	defer cancel()
 	local := e.cfg.Memory.State()
 	if local.Aside == rejoin.AsideVote {
-		return pg.Position{}, false, errors.New("what this incarnation votes with is not what lies in the data directory: it is to be taken back first")
+		return pg.Position{}, false, errors.New("cannot vote until the old data directory has been restored in place of the unfinished clone")
 	}
 	if local.BelowFloor() {
 		err := e.cfg.Effects.Run("election/fence", func() error { return e.cfg.Postgres.Stop(ctx, pg.StopImmediate) })
 		if err != nil {
-			return pg.Position{}, false, fmt.Errorf("stop, for want of a position: %w", err)
+			return pg.Position{}, false, fmt.Errorf("stop the inconsistent standby: %w", err)
 		}
 		return pg.Position{}, false, nil
 	}
 	if err := e.cfg.Effects.Run("election/fence", func() error { return e.cfg.Postgres.Fence(ctx) }); err != nil {
-		return pg.Position{}, false, fmt.Errorf("fence: %w", err)
+		return pg.Position{}, false, fmt.Errorf("isolate the standby: %w", err)
 	}
 	position, err = e.cfg.Postgres.Position(ctx)
 	if err != nil {
-		return pg.Position{}, false, fmt.Errorf("position: %w", err)
+		return pg.Position{}, false, fmt.Errorf("read the WAL position: %w", err)
 	}
 	if position.Compare(local.Published) < 0 {
-		return pg.Position{}, false, fmt.Errorf("%w: it holds %s and has voted with %s", ErrRolledBack, position, local.Published)
+		return pg.Position{}, false, fmt.Errorf("%w: its WAL ends at %s, but the node has voted with %s", ErrRolledBack, position, local.Published)
 	}
 	if seen := now.Replics.Value.Seen[e.self().String()]; position.Compare(seen) < 0 {
-		return pg.Position{}, false, fmt.Errorf("%w: it holds %s, and the primary has seen it at %s", ErrRolledBack, position, seen)
+		return pg.Position{}, false, fmt.Errorf("%w: its WAL ends at %s, but the primary has seen it at %s", ErrRolledBack, position, seen)
 	}
 	if why := now.History.Value.Unrecorded(e.Lineage(ctx, position)); why != "" {
 		return pg.Position{}, false, fmt.Errorf("%w: %s", ErrUnrecordedTimeline, why)
@@ -523,8 +519,8 @@ func (e *Elector) fencedPosition(ctx context.Context, now record.Cluster) (posit
 	return position, true, nil
 }
 
-// Lineage is that of a position of the local server, as far as the server can tell. Timeline 1
-// has no history.
+// Lineage returns the timeline history for a position of the local server, as far as the server
+// reports it. Timeline 1 has no history.
 func (e *Elector) Lineage(ctx context.Context, position pg.Position) pg.Lineage {
 	if server, ok := e.cfg.Postgres.(Streamer); ok && position.Timeline > 1 {
 		if status, err := server.Status(ctx); err == nil && status.Timeline == position.Timeline {
@@ -534,8 +530,8 @@ func (e *Elector) Lineage(ctx context.Context, position pg.Position) pg.Lineage 
 	return pg.Lineage{Timeline: position.Timeline}
 }
 
-// pledge promises the term of an election. The same number for another election
-// (another nonce) is another promise.
+// pledge saves the election's ID as the promised term. An election with the same ID but a different
+// nonce counts as a different one.
 func (e *Elector) pledge(id uint64, nonce string) error {
 	local := e.cfg.Memory.State()
 	if local.Bars(id, nonce) {
@@ -557,7 +553,7 @@ func (e *Elector) name(ctx context.Context, now record.Cluster, plan election.Pl
 		}
 	}
 	txn := dcs.Txn{
-		If:   e.frozen(now),
+		If:   e.electionGuards(now),
 		Then: []dcs.Op{{Key: e.cfg.Keys.FailoverState(), Value: record.Encode(state)}},
 	}
 	if err := e.cfg.Effects.Run("election/name", func() error { return e.asManager(ctx, txn) }); err != nil {
@@ -568,15 +564,14 @@ func (e *Elector) name(ctx context.Context, now record.Cluster, plan election.Pl
 		level = slog.LevelWarn
 	}
 	e.cfg.Logger.Log(ctx, level, "election won", "election", plan.ID, "winner", plan.Winner.String(), "why", plan.Why)
-	e.tell(ElectionInfo{
+	e.report(ElectionInfo{
 		ID: plan.ID, Step: "named", Winner: plan.Winner, Code: plan.Code, Why: plan.Why, Loss: state.Loss, Report: state.Report,
 	})
 	return nil
 }
 
-// takeOver is the one transaction that ends the election: it creates `leader`,
-// rewrites `quorum` for the winner, reserves the timeline and says who promotes.
-// The timeline is above every number that was ever recorded or voted with.
+// takeOver ends the election with one transaction that creates `leader`, makes the winner the
+// primary in `quorum`, reserves a timeline, and records which node is promoting.
 func (e *Elector) takeOver(ctx context.Context, now record.Cluster, plan election.Plan) (*Office, error) {
 	state, recorded, keys := now.Failover.Value, now.Quorum.Value, e.cfg.Keys
 	position, former, err := e.mayTakeOver(ctx, now)
@@ -590,7 +585,7 @@ func (e *Elector) takeOver(ctx context.Context, now record.Cluster, plan electio
 	}
 	next := recorded.Next(nonce, recorded.After(plan.Winner))
 	state.Phase = record.PhaseTaken
-	txn := takingOffice(keys, now, state, next, history)
+	txn := newTermTxn(keys, now, state, next, history)
 	var lease *lock.Lease
 	err = e.cfg.Effects.Run("election/take-over", func() error {
 		lease, err = e.cfg.Locker.TryAcquireWith(ctx, keys.Leader(), []byte(e.cfg.Name), txn)
@@ -600,13 +595,13 @@ func (e *Elector) takeOver(ctx context.Context, now record.Cluster, plan electio
 		return nil, err
 	}
 	e.cfg.Logger.InfoContext(ctx, "became leader", "term", plan.ID, "timeline", term.Timeline, "quorum", next.String())
-	e.tell(ElectionInfo{ID: plan.ID, Step: "taken", Winner: plan.Winner, Loss: state.Loss, Report: state.Report})
+	e.report(ElectionInfo{ID: plan.ID, Step: "taken", Winner: plan.Winner, Loss: state.Loss, Report: state.Report})
 	return &Office{Term: plan.ID, Nonce: state.Nonce, Lease: lease, Timeline: term.Timeline, Recorded: next.Config, Former: former}, nil
 }
 
-// takingOffice makes the winner of state the primary of that term: all records that say
-// so change together, and only if each of them is still what was read.
-func takingOffice(keys record.Keys, now record.Cluster, state record.FailoverState, next record.Quorum, history record.History) dcs.Txn {
+// newTermTxn returns the transaction that makes the winner in state the primary of that term. All
+// affected records change together, and only if none has changed since it was read.
+func newTermTxn(keys record.Keys, now record.Cluster, state record.FailoverState, next record.Quorum, history record.History) dcs.Txn {
 	return dcs.Txn{
 		If: []dcs.Guard{
 			now.Failover.Guard(keys.FailoverState()),
@@ -623,18 +618,17 @@ func takingOffice(keys record.Keys, now record.Cluster, state record.FailoverSta
 	}
 }
 
-// mayTakeOver reads the position again: only an isolated standby becomes leader,
-// also when it was restarted since it voted. A node that a term was handed to
-// must hold what the primary had written. It also says who was the primary
-// before.
+// mayTakeOver isolates the server and reads its position again, because it may have been restarted
+// since it voted. The target of a switchover must have all of the former primary's WAL. mayTakeOver
+// also returns the former primary.
 func (e *Elector) mayTakeOver(ctx context.Context, now record.Cluster) (position pg.Position, former quorum.Member, err error) {
 	state, recorded := now.Failover.Value, now.Quorum.Value
 	handover := state.Handover
 	switch {
 	case handover == nil && state.QuorumRevision != uint64(now.Quorum.Revision):
-		return position, former, fmt.Errorf("%w: `quorum` is not the one that the election froze", dcs.ErrConflict)
+		return position, former, fmt.Errorf("%w: the quorum record changed after the election started", dcs.ErrConflict)
 	case handover != nil && recorded.Primary != e.self():
-		return position, former, fmt.Errorf("%w: the term was handed over to %s and the recorded primary is %s", dcs.ErrConflict, e.self(), recorded.Primary)
+		return position, former, fmt.Errorf("%w: the term was handed over to %s, but the recorded primary is %s", dcs.ErrConflict, e.self(), recorded.Primary)
 	case handover != nil:
 		if err := e.pledge(state.ID, state.Nonce); err != nil {
 			return position, former, err
@@ -645,19 +639,18 @@ func (e *Elector) mayTakeOver(ctx context.Context, now record.Cluster) (position
 	case err != nil:
 		return position, former, err
 	case !counts:
-		return position, former, errors.New("this node has won and is below its floor: it waits to be replaced")
+		return position, former, errors.New("this node won but has not reached its minimum recovery point; waiting for a new election")
 	case handover == nil:
 		return position, recorded.Primary, nil
 	case position.Compare(handover.Position) < 0:
-		return position, former, fmt.Errorf("%w: it holds %s, and %s has confirmed %s before it handed over",
+		return position, former, fmt.Errorf("%w: its WAL ends at %s, but %s confirmed %s during the switchover",
 			ErrRolledBack, position, e.self(), handover.Position)
 	}
 	return position, handover.From, nil
 }
 
-// reserve is the history with the winner's term: its timeline is above every
-// number that was ever recorded or voted with. A term that was handed over has it
-// already.
+// reserve returns the history with the winner's term added. The term's timeline is higher than any
+// that was ever recorded or voted with. After a switchover, the history already contains the term.
 func (e *Elector) reserve(now record.Cluster, position pg.Position) (record.History, record.Term) {
 	state := now.Failover.Value
 	if term, ok := now.History.Value.Find(state.ID); ok && state.Handover != nil {
@@ -677,25 +670,25 @@ func (e *Elector) reserve(now record.Cluster, position pg.Position) (record.Hist
 	return now.Began(term), term
 }
 
-// tellWait tells OnStep why an election waits, once.
-func (e *Elector) tellWait(plan election.Plan) {
+// reportWait calls OnStep when the election's reason for waiting changes.
+func (e *Elector) reportWait(plan election.Plan) {
 	wait := ElectionInfo{ID: plan.ID, Step: "waits", Code: plan.Code}
 	if plan.Action != election.Wait {
 		wait = ElectionInfo{}
 	}
-	if wait == e.told {
+	if wait == e.reportedWait {
 		return
 	}
-	if e.told = wait; wait.Step != "" {
+	if e.reportedWait = wait; wait.Step != "" {
 		wait.Why = plan.Why
-		e.tell(wait)
+		e.report(wait)
 	}
 }
 
-// wallText is the time of day as records have it.
+// wallText returns the current time in the format of the records.
 func (e *Elector) wallText() string { return e.cfg.Wall().UTC().Format(time.RFC3339) }
 
-func (e *Elector) tell(info ElectionInfo) {
+func (e *Elector) report(info ElectionInfo) {
 	if e.cfg.OnStep != nil {
 		e.cfg.OnStep(info)
 	}

@@ -12,18 +12,19 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestLeaderIsDeposedOnlyAsRead: an election deletes the lock of a leader that is missed, unless something has changed since
-// that was read: the leader may rely on its lease again, lead anew, or maintenance be on.
+// TestLeaderIsDeposedOnlyAsRead verifies that an election deletes a suspected leader's lock only if
+// nothing has changed since the records were read. The leader may have revoked its waiver or
+// reacquired the lock, or maintenance mode may be on.
 func TestLeaderIsDeposedOnlyAsRead(t *testing.T) {
 	t.Parallel()
 	member := func(node string) quorum.Member { return quorum.Member{Node: node, Incarnation: "1"} }
 	recorded := quorum.Config{Mode: quorum.ModeQuorum, Primary: member("a"), Members: []quorum.Member{member("b"), member("c")}, K: 1}
 	for name, change := range map[string]func(b *bench, now record.Cluster){
-		"as read": nil,
-		"the lease counts again": func(b *bench, now record.Cluster) {
+		"nothing changed": nil,
+		"waiver revoked": func(b *bench, now record.Cluster) {
 			b.put(b.keys.Quorum(), record.Encode(now.Quorum.Value.Next("back", recorded)))
 		},
-		"another holding": func(b *bench, _ record.Cluster) {
+		"lock reacquired": func(b *bench, _ record.Cluster) {
 			_, err := b.store.Commit(b.t.Context(), dcs.Txn{Then: []dcs.Op{{Key: b.keys.Leader(), Delete: true}}})
 			require.NoError(b.t, err)
 			b.put(b.keys.Leader(), []byte("a"))

@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// streamer is a voter that can stream from another one.
+// streamer is a voter that can stream from another voter.
 type streamer struct {
 	*voter
 	up pg.Upstream
@@ -34,7 +34,7 @@ func (s *streamer) Follow(_ context.Context, up pg.Upstream) error {
 	return nil
 }
 
-// withElector replaces a node's elector by one that is configured otherwise.
+// withElector replaces a node's Elector with one that has a modified configuration.
 func (b *bench) withElector(name string, change func(*leadership.ElectorConfig)) {
 	b.t.Helper()
 	cfg := leadership.ElectorConfig{
@@ -49,22 +49,23 @@ func (b *bench) withElector(name string, change func(*leadership.ElectorConfig))
 	require.NoError(b.t, err)
 }
 
-// TestOneThatIsBehindCatchesUp: b holds the most and may not win, so c streams what
-// it lacks from b, is fenced again, votes anew and wins; the report says it all.
-func TestOneThatIsBehindCatchesUp(t *testing.T) {
+// TestLaggingCandidateCatchesUp covers an election in which b is the most advanced node but may not
+// win. Node c streams the missing WAL from b, is isolated again, votes again and wins, and the
+// report records all of that.
+func TestLaggingCandidateCatchesUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, recordedABC(), map[string]pg.LSN{"b": 0x5000148, "c": 0x50000D8})
 		defer b.close()
 		c := &streamer{voter: b.voters["c"]}
-		var told []leadership.ElectionInfo
+		var reportedWait []leadership.ElectionInfo
 		b.withElector("b", func(cfg *leadership.ElectorConfig) { cfg.NoFailover = true })
 		b.withElector("c", func(cfg *leadership.ElectorConfig) {
 			cfg.Postgres = c
 			cfg.Upstream = func(_ record.Cluster, node string) (pg.Upstream, error) {
 				return pg.Upstream{Host: node, Port: 5432, Name: "c.1"}, nil
 			}
-			cfg.OnStep = func(info leadership.ElectionInfo) { told = append(told, info) }
+			cfg.OnStep = func(info leadership.ElectionInfo) { reportedWait = append(reportedWait, info) }
 		})
 		winner, _ := b.play("b", "c")
 		require.Empty(t, winner)
@@ -74,11 +75,11 @@ func TestOneThatIsBehindCatchesUp(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, election.CodeCatchingUp, out.Plan.Code)
 
-		c.position.LSN = 0x5000148 // it has come
+		c.position.LSN = 0x5000148 // the WAL has arrived
 		winner, office := b.play("c", "b")
 		require.Equal(t, "c", winner)
 		require.NotNil(t, office)
-		require.True(t, c.fenced, "it was fenced again before it voted anew")
+		require.True(t, c.fenced, "c must be isolated again before its second vote")
 		term, ok := b.records().History.Value.Find(8)
 		require.True(t, ok)
 		require.Equal(t, record.CauseFailover, term.Cause)
@@ -90,15 +91,15 @@ func TestOneThatIsBehindCatchesUp(t *testing.T) {
 		require.Equal(t, "no-leader", term.Report.Cause)
 		require.Equal(t, "most-advanced", term.Report.Choice)
 		require.Equal(t, 2, term.Report.Needed)
-		last := told[len(told)-1]
+		last := reportedWait[len(reportedWait)-1]
 		require.Equal(t, "taken", last.Step)
 		require.Equal(t, term.Report, last.Report)
 	})
 }
 
-// TestOneThatCannotCatchUpIsNotWaitedForForever: after the deadline and one TTL there
-// is another election, in which it may not be there any more.
-func TestOneThatCannotCatchUpIsNotWaitedForForever(t *testing.T) {
+// TestCatchUpTimesOut verifies that a new election starts after the deadline plus one TTL if the
+// candidate cannot catch up.
+func TestCatchUpTimesOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, recordedABC(), map[string]pg.LSN{"b": 0x5000148, "c": 0x50000D8})
@@ -119,7 +120,7 @@ func TestOneThatCannotCatchUpIsNotWaitedForForever(t *testing.T) {
 	})
 }
 
-// failedOver is a cluster whose last failover was just now.
+// failedOver returns a cluster whose last failover happened at the given time.
 func failedOver(t *testing.T, at string) *bench {
 	b := newBench(t, recordedABC(), map[string]pg.LSN{"a": 0x5000000, "b": 0x5000000, "c": 0x5000000})
 	b.write(b.keys.History(), record.History{{ID: 7, Primary: "a", Timeline: 3, Parent: 2, SwitchAt: 0x4000000, At: at, Cause: record.CauseFailover}})
@@ -150,10 +151,10 @@ func TestAutomaticFailoversKeepAnInterval(t *testing.T) {
 		at   func(time.Time) time.Time
 		wait time.Duration
 	}{
-		"just now":                           {func(now time.Time) time.Time { return now }, time.Minute},
-		"half of it is over":                 {func(now time.Time) time.Time { return now.Add(-30 * time.Second) }, 30 * time.Second},
-		"by a clock that is far ahead":       {func(now time.Time) time.Time { return now.AddDate(7, 0, 0) }, time.Minute},
-		"by one that is a little ahead only": {func(now time.Time) time.Time { return now.Add(10 * time.Second) }, time.Minute},
+		"just now":                      {func(now time.Time) time.Time { return now }, time.Minute},
+		"half the interval ago":         {func(now time.Time) time.Time { return now.Add(-30 * time.Second) }, 30 * time.Second},
+		"winner's clock far ahead":      {func(now time.Time) time.Time { return now.AddDate(7, 0, 0) }, time.Minute},
+		"winner's clock slightly ahead": {func(now time.Time) time.Time { return now.Add(10 * time.Second) }, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -162,7 +163,7 @@ func TestAutomaticFailoversKeepAnInterval(t *testing.T) {
 	}
 }
 
-// TestRefusedFailover: the program is asked each time, and says why.
+// TestRefusedFailover verifies that Refuse is called in every step and that its reason is reported.
 func TestRefusedFailover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -181,17 +182,18 @@ func TestRefusedFailover(t *testing.T) {
 	})
 }
 
-// TestADeadPrimaryIsNotWaitedFor: it says so itself, or its node votes.
+// TestADeadPrimaryIsNotWaitedFor verifies that MinInterval does not apply if the primary's agent
+// reports that its server has exited.
 func TestADeadPrimaryIsNotWaitedFor(t *testing.T) {
 	t.Parallel()
-	for name, said := range map[string]struct {
+	for name, published := range map[string]struct {
 		member record.Member
 		opens  bool
 	}{
-		"its server has stopped":                               {record.Member{Format: 1, Incarnation: "1", Role: "replica", State: "stopped"}, true},
-		"its server has crashed":                               {record.Member{Format: 1, Incarnation: "1", Role: "replica", State: "crashed"}, true},
-		"its data is gone":                                     {record.Member{Format: 1, Incarnation: "2", Role: "uninitialized", State: "stopped"}, true},
-		"it runs, and may be one that is cut off for a moment": {record.Member{Format: 1, Incarnation: "1", Role: "replica", State: "running"}, false},
+		"its server has stopped":                             {record.Member{Format: 1, Incarnation: "1", Role: "replica", State: "stopped"}, true},
+		"its server has crashed":                             {record.Member{Format: 1, Incarnation: "1", Role: "replica", State: "crashed"}, true},
+		"its data is gone":                                   {record.Member{Format: 1, Incarnation: "2", Role: "uninitialized", State: "stopped"}, true},
+		"its server is running and may only be disconnected": {record.Member{Format: 1, Incarnation: "1", Role: "replica", State: "running"}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -199,17 +201,18 @@ func TestADeadPrimaryIsNotWaitedFor(t *testing.T) {
 				b := failedOver(t, time.Now().UTC().Format(time.RFC3339))
 				defer b.close()
 				b.withElector("b", func(cfg *leadership.ElectorConfig) { cfg.MinInterval = time.Minute })
-				b.write(b.keys.Member("a"), said.member)
+				b.write(b.keys.Member("a"), published.member)
 				out, err := b.step("b")
 				require.NoError(t, err)
-				require.Equal(t, said.opens, out.Plan.Action == election.Open, out.Plan)
+				require.Equal(t, published.opens, out.Plan.Action == election.Open, out.Plan)
 			})
 		})
 	}
 }
 
-// TestAHistoryKeepsTheReportsOfItsNewestTerms: also one that no node may shorten yet must fit into the store.
-func TestAHistoryKeepsTheReportsOfItsNewestTerms(t *testing.T) {
+// TestHistoryKeepsOnlyRecentReports verifies that old reports are dropped, so that even a history
+// that cannot be shortened yet fits into the store.
+func TestHistoryKeepsOnlyRecentReports(t *testing.T) {
 	t.Parallel()
 	var history record.History
 	report := &record.Report{Ballots: []record.Ballot{{Member: quorum.Member{Node: "a", Incarnation: "1"}}}}

@@ -12,14 +12,15 @@ import (
 	"github.com/pghad/pghad/internal/injected"
 )
 
-// MayReturn says whether the recorded primary, whose server runs, may end the
-// absence of a leader by itself, without an election: whatever was acknowledged
-// in its term is on it. No other node may be about to become the leader.
+// MayReturn returns nil if this node may resume its leadership without an election. The node must
+// be the recorded primary, and no other node may hold the lock or have won an election. The caller
+// must ensure that the server is still running as the primary, so that it has every commit of its
+// term.
 func (e *Elector) MayReturn(now record.Cluster) error {
 	state := now.Failover.Value
 	switch {
 	case now.Leader.Held():
-		return fmt.Errorf("%s holds `leader`", now.Leader.Holder)
+		return fmt.Errorf("%s holds the leader lock", now.Leader.Holder)
 	case now.Quorum.Value.Primary != e.self():
 		return fmt.Errorf("the recorded primary is %s", now.Quorum.Value.Primary)
 	case state.Phase == record.PhaseWon:
@@ -31,11 +32,10 @@ func (e *Elector) MayReturn(now record.Cluster) error {
 	return nil
 }
 
-// Return lets a running primary reacquire the lock `leader` without an election
-// after a store outage. It fails if another node holds the lock or has won an
-// election: all that is one transaction. It is a new term on the same timeline:
-// the id of an open election, so that nodes which are fenced for that follow
-// again, or a new one.
+// Return lets a running primary reacquire the leader lock without an election, for example after a
+// store outage. It uses one transaction, which fails if another node holds the lock or has won an
+// election. The result is a new term on the same timeline. If an election is open, the term takes
+// its ID, so that nodes that are isolated for it can follow again.
 func (e *Elector) Return(ctx context.Context, now record.Cluster) (*Office, error) {
 	if err := e.MayReturn(now); err != nil {
 		return nil, fmt.Errorf("resume leadership: %w", err)
@@ -56,7 +56,7 @@ func (e *Elector) Return(ctx context.Context, now record.Cluster) (*Office, erro
 			Format: record.Format, ID: id, Nonce: nonce, Manager: e.cfg.Name, Electorate: now.Quorum.Value.D(),
 		}
 	}
-	state.Phase, state.Winner, state.Reason = record.PhaseTaken, e.self(), "the recorded primary had never stopped"
+	state.Phase, state.Winner, state.Reason = record.PhaseTaken, e.self(), "the recorded primary was still running"
 	err = e.cfg.Effects.Run("office/pledge", func() error {
 		return e.cfg.Memory.Update(func(s *localstate.LocalState) {
 			if open {
@@ -81,13 +81,12 @@ func (e *Elector) Return(ctx context.Context, now record.Cluster) (*Office, erro
 		return nil, fmt.Errorf("resume leadership in term %d: %w", state.ID, err)
 	}
 	e.cfg.Logger.InfoContext(ctx, "leadership resumed without an election", "term", state.ID, "timeline", last.Timeline)
-	e.tell(ElectionInfo{ID: state.ID, Step: "returned", Winner: state.Winner, Why: state.Reason})
+	e.report(ElectionInfo{ID: state.ID, Step: "returned", Winner: state.Winner, Why: state.Reason})
 	return office, nil
 }
 
-// ownNumber is a number for a term that needs no election, with its nonce: above
-// every election and every promised term seen. One that was made up for an
-// earlier attempt is used again.
+// ownNumber returns an ID and nonce for a term without an election. The ID is higher than every
+// known election and promised term. An ID from an earlier attempt is reused if possible.
 func (e *Elector) ownNumber(now record.Cluster) (id uint64, nonce string, err error) {
 	local, above := e.cfg.Memory.State(), max(now.Failover.Value.ID, now.HighestPledge())
 	if local.PledgeOwn && (local.Pledge > above || local.Pledge == above && local.Pledge > now.Failover.Value.ID) {
@@ -97,9 +96,9 @@ func (e *Elector) ownNumber(now record.Cluster) (id uint64, nonce string, err er
 	return max(above, local.Pledge) + 1, nonce, err
 }
 
-// sameTimeline is a term that goes on with the timeline of the last one, and the
-// transaction that records it. `quorum` is rewritten as it is, so that a write of
-// the leadership before can no longer land.
+// sameTimeline returns a term that continues the last term's timeline, and the transaction that
+// records it. The transaction rewrites `quorum` unchanged, so that a write from the previous term
+// can no longer be applied.
 func (e *Elector) sameTimeline(now record.Cluster, state record.FailoverState, last record.Term) (*Office, dcs.Txn, error) {
 	nonce, err := injected.Nonce(e.cfg.Rand)
 	if err != nil {
@@ -109,27 +108,26 @@ func (e *Elector) sameTimeline(now record.Cluster, state record.FailoverState, l
 	term := record.Term{
 		ID: state.ID, Primary: e.cfg.Name, Timeline: last.Timeline, At: e.wallText(), Cause: record.CauseReturned,
 	}
-	txn := takingOffice(e.cfg.Keys, now, state, next, now.Began(term))
+	txn := newTermTxn(e.cfg.Keys, now, state, next, now.Began(term))
 	return &Office{Term: state.ID, Nonce: state.Nonce, Timeline: last.Timeline, Recorded: next.Config}, txn, nil
 }
 
-// TakeUp goes on with a term whose `leader` key stands, by the token and nonce
-// that this node keeps on its disk: its agent was restarted, or its lease ended
-// while the store was away. Its server runs as the primary of that term. The key
-// moves to the Locker's session, and `quorum` is rewritten in the same
-// transaction.
+// TakeUp resumes a term whose `leader` key still exists, identified by the token and nonce that
+// this node saved on disk. It is used after the agent restarted or the lease expired locally during
+// a store outage. The server must be running as the primary of that term. One transaction moves the
+// key to the Locker's session and rewrites `quorum`.
 func (e *Elector) TakeUp(ctx context.Context, now record.Cluster, mark localstate.OfficeMark) (*Office, error) {
 	state, local := now.Failover.Value, e.cfg.Memory.State()
 	term, err := now.InOffice()
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("take up term %d: %w", mark.Term, err)
+		return nil, fmt.Errorf("resume term %d: %w", mark.Term, err)
 	case now.Leader.Created != mark.Token || state.ID != mark.Term || state.Nonce != mark.Nonce:
-		return nil, fmt.Errorf("take up term %d: %w: `leader` is another holding", mark.Term, lock.ErrLockLost)
+		return nil, fmt.Errorf("resume term %d: %w: the leader lock has a different token or term", mark.Term, lock.ErrLockLost)
 	case now.Quorum.Value.Primary != e.self():
-		return nil, fmt.Errorf("take up term %d: %w: the recorded primary is %s", mark.Term, lock.ErrLockLost, now.Quorum.Value.Primary)
+		return nil, fmt.Errorf("resume term %d: %w: the recorded primary is %s", mark.Term, lock.ErrLockLost, now.Quorum.Value.Primary)
 	case local.Pledge != mark.Term:
-		return nil, fmt.Errorf("take up term %d: %w: this node has promised term %d", mark.Term, localstate.ErrPledged, local.Pledge)
+		return nil, fmt.Errorf("resume term %d: %w: this node has promised term %d", mark.Term, localstate.ErrPledged, local.Pledge)
 	}
 	nonce, err := injected.Nonce(e.cfg.Rand)
 	if err != nil {
@@ -146,9 +144,9 @@ func (e *Elector) TakeUp(ctx context.Context, now record.Cluster, mark localstat
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("take up term %d: %w", mark.Term, err)
+		return nil, fmt.Errorf("resume term %d: %w", mark.Term, err)
 	}
-	e.cfg.Logger.InfoContext(ctx, "leadership resumed after a restart of the agent", "term", mark.Term, "timeline", term.Timeline)
-	e.tell(ElectionInfo{ID: mark.Term, Step: "taken up", Winner: state.Winner})
+	e.cfg.Logger.InfoContext(ctx, "leadership resumed with the existing leader lock", "term", mark.Term, "timeline", term.Timeline)
+	e.report(ElectionInfo{ID: mark.Term, Step: "taken up", Winner: state.Winner})
 	return office, nil
 }

@@ -24,7 +24,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// voter is a fenced standby that holds a position, as far as an Elector looks.
+// voter is a fake isolated standby with a fixed position.
 type voter struct {
 	position pg.Position
 	fenced   bool
@@ -62,8 +62,8 @@ func (d *ramDisk) Save(s localstate.LocalState) error {
 	return nil
 }
 
-// bench is a cluster of electors over one store: a has been the primary of term
-// 7 on timeline 3, and is gone.
+// bench is a set of electors that share one store. Node a was the primary of term 7 on timeline 3,
+// and has failed.
 type bench struct {
 	t        *testing.T
 	store    dcs.Store
@@ -133,7 +133,7 @@ func (b *bench) step(name string) (leadership.Outcome, error) {
 	return b.electors[name].Step(b.t.Context(), b.records())
 }
 
-// play lets the electors take turns until one of them is in office.
+// play steps the electors in turn until one of them is the leader.
 func (b *bench) play(names ...string) (string, *leadership.Office) {
 	b.t.Helper()
 	for range 10 {
@@ -162,9 +162,8 @@ func recordedABC() quorum.Config {
 	return quorum.Config{Mode: quorum.ModeQuorum, Primary: members("a")[0], Members: members("b", "c"), K: 1}
 }
 
-// TestElectionToldOnce is the failover of the protocol's example: a is dead, c
-// holds more than b.
-func TestElectionToldOnce(t *testing.T) {
+// TestBasicElection covers a failover in which a has failed and c is ahead of b.
+func TestBasicElection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, recordedABC(), map[string]pg.LSN{"b": 0x50000D8, "c": 0x5000148})
@@ -186,7 +185,7 @@ func TestElectionToldOnce(t *testing.T) {
 		require.Equal(t, pg.Timeline(3), term.Parent)
 		require.Zero(t, term.SwitchAt)
 		for _, name := range []string{"b", "c"} {
-			require.Equal(t, uint64(8), b.memories[name].State().Pledge, "%s is bound", name)
+			require.Equal(t, uint64(8), b.memories[name].State().Pledge, "%s must have promised the term", name)
 			require.True(t, b.voters[name].fenced)
 		}
 	})
@@ -198,16 +197,16 @@ func TestElectionNeedsVotesOfTheRecordedSet(t *testing.T) {
 		b := newBench(t, recordedABC(), map[string]pg.LSN{"b": 0x5000000, "d": 0x9000000})
 		defer b.close()
 		winner, _ := b.play("b", "d")
-		require.Empty(t, winner, "one vote of D and one of a stranger are not enough")
+		require.Empty(t, winner, "a vote from an unrecorded node must not count")
 		out, err := b.step("b")
 		require.NoError(t, err)
 		require.Equal(t, election.Wait, out.Plan.Action)
-		require.Contains(t, out.Plan.Why, "missing: a.1, c.1")
+		require.Contains(t, out.Plan.Why, "missing: a, c")
 	})
 }
 
-// TestVoteComesAfterPledgeAndFence: the pledge is durable before the fence is
-// asked for, and no vote is cast when the fence fails.
+// TestVoteComesAfterPledgeAndFence verifies that the promised term is saved before the server is
+// isolated, and that no vote is cast if the isolation fails.
 func TestVoteComesAfterPledgeAndFence(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -230,14 +229,14 @@ func TestVoteComesAfterPledgeAndFence(t *testing.T) {
 	})
 }
 
-// TestNoVoteForAnElectionThatHasChanged: records that have gone stale between
-// the look and the vote do not carry a vote.
+// TestNoVoteForAnElectionThatHasChanged verifies that a vote is rejected if the records changed
+// after they were read.
 func TestNoVoteForAnElectionThatHasChanged(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, recordedABC(), map[string]pg.LSN{"b": 0x5000000, "c": 0x5000000})
 		defer b.close()
-		_, err := b.step("b") // opens
+		_, err := b.step("b") // opens the election
 		require.NoError(t, err)
 		stale := b.records()
 		winner, _ := b.play("b", "c")
@@ -265,9 +264,9 @@ func TestRolledBackDataDoesNotVote(t *testing.T) {
 	})
 }
 
-// TestDataOfAPromotionByHandDoesNotVote: its timeline is newer than all others', and no term has
-// begun it.
-func TestDataOfAPromotionByHandDoesNotVote(t *testing.T) {
+// TestManuallyPromotedDataDoesNotVote verifies that a node cannot vote with a timeline that no term
+// started, although it is newer than all others.
+func TestManuallyPromotedDataDoesNotVote(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, recordedABC(), map[string]pg.LSN{"b": 0x5000000, "c": 0x5000000})
@@ -281,7 +280,7 @@ func TestDataOfAPromotionByHandDoesNotVote(t *testing.T) {
 	})
 }
 
-func TestVoterBelowItsFloorIsCountedAndCannotWin(t *testing.T) {
+func TestInconsistentVoterIsCountedButCannotWin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, recordedABC(), map[string]pg.LSN{"b": 0x9000000, "c": 0x5000000})
@@ -289,13 +288,13 @@ func TestVoterBelowItsFloorIsCountedAndCannotWin(t *testing.T) {
 		require.NoError(t, b.memories["b"].Update(func(s *localstate.LocalState) { s.Floor = pg.Position{Timeline: 3, LSN: 0xA000000} }))
 		winner, _ := b.play("b", "c")
 		require.Equal(t, "c", winner)
-		require.True(t, b.voters["b"].stopped, "its data may not be fit to be opened: it is silenced by a stop")
+		require.True(t, b.voters["b"].stopped, "an inconsistent standby must be isolated by stopping it")
 	})
 }
 
-// TestTakeOverNeedsTheFrozenQuorum: the former primary's
-// tracker wrote the record of the quorum between freeze and take-over.
-func TestTakeOverNeedsTheFrozenQuorum(t *testing.T) {
+// TestTakeOverNeedsUnchangedQuorum verifies that the winner cannot take over if the former primary
+// wrote the quorum record after the election started.
+func TestTakeOverNeedsUnchangedQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, recordedABC(), map[string]pg.LSN{"b": 0x5000000, "c": 0x5000000})
@@ -317,8 +316,8 @@ func TestTakeOverNeedsTheFrozenQuorum(t *testing.T) {
 	})
 }
 
-// TestManagerThatDiesIsReplaced: the election goes on under another manager,
-// with the votes that it has.
+// TestManagerThatDiesIsReplaced verifies that another coordinator continues the election with the
+// existing votes.
 func TestManagerThatDiesIsReplaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -326,7 +325,7 @@ func TestManagerThatDiesIsReplaced(t *testing.T) {
 		recorded.Members = members("b", "c", "d")
 		b := newBench(t, recorded, map[string]pg.LSN{"b": 0x5000000, "c": 0x6000000, "d": 0x5000000})
 		defer b.close()
-		_, err := b.step("b") // opens it, and is not heard of again
+		_, err := b.step("b") // opens the election and then fails
 		require.NoError(t, err)
 		_, err = b.step("c")
 		require.NoError(t, err)
@@ -335,17 +334,17 @@ func TestManagerThatDiesIsReplaced(t *testing.T) {
 		winner, office := b.play("c", "d")
 		require.Empty(t, winner, "R = 3")
 		require.Nil(t, office)
-		require.Equal(t, uint64(8), b.records().Failover.Value.ID, "it is the same election")
+		require.Equal(t, uint64(8), b.records().Failover.Value.ID, "the election ID must not change")
 	})
 }
 
-// TestWinnerThatDoesNotComeIsReplaced after the deadline and one TTL.
-func TestWinnerThatDoesNotComeIsReplaced(t *testing.T) {
+// TestMissingWinnerIsReplaced verifies that a new election starts after the deadline plus one TTL.
+func TestMissingWinnerIsReplaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, recordedABC(), map[string]pg.LSN{"a": 0x1000000, "b": 0x6000000, "c": 0x5000000})
 		defer b.close()
-		for _, name := range []string{"c", "b", "c", "b", "c"} { // open, held, vote, vote, name
+		for _, name := range []string{"c", "b", "c", "b", "c"} { // open, wait, vote, vote, name
 			if _, err := b.step(name); err != nil {
 				require.ErrorIs(t, err, lock.ErrHeld)
 			}
@@ -368,21 +367,22 @@ func TestWinnerThatDoesNotComeIsReplaced(t *testing.T) {
 	})
 }
 
-func TestNewElectorSaysWhatIsMissing(t *testing.T) {
+func TestNewElectorValidatesConfig(t *testing.T) {
 	t.Parallel()
 	_, err := leadership.NewElector(leadership.ElectorConfig{})
 	require.ErrorContains(t, err, "required")
 }
 
-// write replaces a record, whatever it is.
+// write replaces a record unconditionally.
 func (b *bench) write(key string, value any) {
 	b.t.Helper()
 	_, err := b.store.Commit(b.t.Context(), dcs.Txn{Then: []dcs.Op{{Key: key, Value: record.Encode(value)}}})
 	require.NoError(b.t, err)
 }
 
-// TestNoVoteFromTheWrongDirectory: while a copy lies in the data directory, the data beside it is
-// the vote. A node that a promise binds comes to the election without having taken it back.
+// TestNoVoteFromTheWrongDirectory verifies that a node does not vote with an unfinished clone while
+// its old data is set aside. A node that is bound by a promise can reach the election before it has
+// restored the old data.
 func TestNoVoteFromTheWrongDirectory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -393,13 +393,13 @@ func TestNoVoteFromTheWrongDirectory(t *testing.T) {
 		for range 10 {
 			for _, name := range []string{"b", "c"} {
 				out, err := b.step(name)
-				require.Nil(t, out.Office, "one vote is no quorum")
+				require.Nil(t, out.Office, "one vote is not a quorum")
 				if name == "c" && err != nil {
 					refused = err
 				}
 			}
 		}
-		require.ErrorContains(t, refused, "taken back first")
+		require.ErrorContains(t, refused, "old data directory has been restored")
 		require.False(t, b.voters["c"].fenced)
 		for _, vote := range b.records().Votes {
 			require.NotEqual(t, "c", vote.Member.Node)

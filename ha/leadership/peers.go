@@ -7,47 +7,48 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 )
 
-// Peers asks other nodes directly, without the store. Package ha/api has an
-// implementation over HTTP.
+// Peers sends requests directly to other nodes, without the store. Package ha/api implements it
+// over HTTP.
 type Peers interface {
-	// AskPromise asks one node for a promise. An error, silence included, is
-	// not an answer. It returns when ctx ends.
+	// AskPromise requests a promise from one node. An error, including a timeout, counts as neither
+	// a promise nor a refusal. It must return when ctx is done.
 	AskPromise(ctx context.Context, peer Peer, ask PromiseRequest) (Promise, error)
 }
 
-// PeerProber is what Peers may implement beyond what it has to: finding out whether a
-// node could be asked, while nothing depends on it. It is found by assertion. An ha.Node
-// probes the others all the time with it, and says in its log and in members/<host>
-// which of them it could not ask: see ha.NodeStatus.Warnings.
+// PeerProber is an optional interface of Peers that tests a connection before it is needed. An
+// ha.Node regularly probes the other nodes, and reports failures in its log and in members/<host>.
+// See ha.NodeStatus.Warnings.
 type PeerProber interface {
-	// ProbePeer returns nil if the node of that name and cluster (see PromiseRequest)
-	// answers, and takes this one for entitled to ask. It asks for no promise.
+	// ProbePeer returns nil if the named node of the given cluster (see PromiseRequest) responds
+	// and accepts this node's credentials. It does not request a promise.
 	ProbePeer(ctx context.Context, peer Peer, cluster string) error
 }
 
-// Peer is where a node can be asked.
+// Peer is the name and address of another node.
 type Peer struct {
 	Name   string
-	APIURL string // as the node has published it
+	APIURL string // as published by the node
 }
 
-// PromiseRequest is what a primary asks of a member of its quorum while the store does not
-// renew its lock: to follow it, and not to vote, for a while. So no other node is elected.
+// PromiseRequest is a primary's request that a quorum member not vote for an interval, so that no
+// other node can be elected. It is sent as a heartbeat, and whenever the leader lock cannot be
+// renewed.
 type PromiseRequest struct {
-	Cluster string        `json:"cluster"` // prefix of its keys, see record.Keys
+	Cluster string        `json:"cluster"` // the cluster's key prefix; see record.Keys
 	Term    uint64        `json:"term"`
-	Nonce   string        `json:"nonce"` // of the term's election
+	Nonce   string        `json:"nonce"` // the nonce of the term's election
 	Primary quorum.Member `json:"primary"`
-	Member  quorum.Member `json:"member"` // the incarnation that is asked; another one does not answer for it
-	For     time.Duration `json:"for"`    // nanoseconds, counted by the member from when it promises
-	// Ended says instead that no server of that term is left: the member is free of what it has promised to the term.
-	// Earlier versions refuse such a request, and wait until their promise has run out.
+	Member  quorum.Member `json:"member"` // the incarnation that must answer
+	For     time.Duration `json:"for"`    // in nanoseconds, measured from when the member promises
+	// Ended turns the request into a notification that no server of the term is running, which
+	// releases the member from its promises for that term. Older releases refuse it and wait for
+	// their promises to expire.
 	Ended bool `json:"ended,omitempty"`
 }
 
-// Promise is the answer of a member.
+// Promise is a member's response to a PromiseRequest.
 type Promise struct {
 	Given  bool          `json:"given"`
 	Member quorum.Member `json:"member"`
-	Why    string        `json:"why,omitempty"` // why not
+	Why    string        `json:"why,omitempty"` // the reason for a refusal
 }

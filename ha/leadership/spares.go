@@ -16,59 +16,62 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// NewQuestion is what a member publishes as record.Member.Rejoin when its data cannot follow the primary of a term:
-// is its copy needed? Its server is fenced by then, so what the primary reads afterwards was never streamed to it. The answer
-// is in record.Status.Spared, or Beside, under the same question.
+// NewQuestion returns an ID with which a member asks the primary of a term whether it may discard
+// its data. The member publishes the ID as record.Member.Rejoin when it cannot follow that primary.
+// Its server must already be isolated, so that it has not received any position that the primary
+// reads afterward. The primary answers with the same ID in record.Status.Spared or Beside.
 func NewQuestion(term uint64, random io.Reader) (string, error) {
 	nonce, err := injected.Nonce(random)
 	return questionPrefix(term) + nonce, err
 }
 
-// Asks reports whether a question is one to the primary of a term: what was asked of an earlier one may have been
-// answered by it.
+// Asks reports whether a question is addressed to the primary of the given term. A question to an
+// earlier primary may already have been answered.
 func Asks(question string, term uint64) bool {
 	return strings.HasPrefix(question, questionPrefix(term))
 }
 
 func questionPrefix(term uint64) string { return strconv.FormatUint(term, 10) + "-" }
 
-// Spares answers the members that ask whether their copy of the data is needed: see rejoin.Spared. One is for one term. The zero value
-// of its fields but Clock is the beginning of a term.
+// Spares decides, on the primary, whether members that ask may discard their data. See
+// rejoin.Spared. Use a new Spares for each term, and set only its exported fields.
 type Spares struct {
 	Clock clock.Clock
-	// Patience is how long members that do not stream are waited for, before one is told to copy beside its data.
+	// Patience is how long to wait for members that are not streaming before telling a member to
+	// clone alongside its data.
 	Patience time.Duration
 
-	rebuilding string           // the member that may rebuild its copy because others lie at rest
-	asked      map[string]spare // by host
+	rebuilding string                    // the member that was released because isolated members have the data
+	asked      map[string]discardRequest // by node name
 }
 
-// SparesSeen is what the caller of Spares has just read.
+// SparesSeen is the input of [Spares.Answer].
 type SparesSeen struct {
 	Office   Office
 	Records  record.Cluster
 	Server   pg.Status
-	Admitted bool // clients have been admitted in this term
+	Admitted bool // the server has accepted client connections in this term
 }
 
-// spare is a member's question whether its copy is needed, and the position that others must have flushed for the answer
-// "no".
-type spare struct {
+// discardRequest is a member's question, together with the position that other members must flush
+// before the member may discard its data.
+type discardRequest struct {
 	question string
 	lsn      pg.LSN
 	since    time.Time
-	beside   bool // it was told to copy beside its data
-	answered bool // it was told that its copy is not needed, and may be gone by now
+	beside   bool // the member was told to clone alongside its data
+	answered bool // the member was allowed to discard its data, which may now be gone
 }
 
-// Answer says which members may give up their data, and which are to copy beside it: by their names, the questions that are answered by that, as
-// record.Status has them. Open reports whether a question has no answer yet.
+// Answer returns the members that may discard their data and those that should clone alongside it.
+// Both maps go from node name to question, as in record.Status. The open result is true if any
+// member is still waiting for permission to discard.
 func (s *Spares) Answer(v SparesSeen) (spared, beside map[string]string, open bool) {
 	if v.Admitted {
 		s.rebuilding = ""
 	}
 	if s.asked == nil {
-		s.asked = map[string]spare{}
+		s.asked = map[string]discardRequest{}
 	}
 	spared, beside = map[string]string{}, map[string]string{}
 	for _, host := range v.Records.Members {
@@ -78,7 +81,7 @@ func (s *Spares) Answer(v SparesSeen) (spared, beside map[string]string, open bo
 			continue
 		}
 		if s.asked[host.Name].question != question {
-			s.asked[host.Name] = spare{question: question, lsn: v.Server.Flushed, since: s.Clock.Now()}
+			s.asked[host.Name] = discardRequest{question: question, lsn: v.Server.Flushed, since: s.Clock.Now()}
 		}
 		switch {
 		case s.isSpared(v, host.Name):
@@ -92,8 +95,8 @@ func (s *Spares) Answer(v SparesSeen) (spared, beside map[string]string, open bo
 	return spared, beside, open
 }
 
-// isSpared is the answer to a member's question. Once it is yes it stays yes, and is remembered; so is that it is to copy beside its
-// data.
+// isSpared reports whether a member may discard its data. A positive answer is final, and so is the
+// instruction to clone alongside the data.
 func (s *Spares) isSpared(v SparesSeen, host string) bool {
 	question := s.asked[host]
 	if question.answered {
@@ -121,7 +124,7 @@ func (s *Spares) isSpared(v SparesSeen, host string) bool {
 		if quorum.Streams(sync, m) {
 			view.Streaming++
 		}
-		if s.rests(v, m) {
+		if s.isIsolatedCopy(v, m) {
 			view.Resting++
 		}
 	}
@@ -138,21 +141,21 @@ func (s *Spares) isSpared(v SparesSeen, host string) bool {
 	return true
 }
 
-// isRebuilt reports whether a node other than host is at work whose copy is being made
-// anew, or is about to be.
+// isRebuilt reports whether a running node other than host is being rewound or re-cloned, or is
+// about to be.
 func (s *Spares) isRebuilt(v SparesSeen, host string) bool {
 	return slices.ContainsFunc(v.Records.Members, func(m record.Host) bool {
 		return m.Name != host && slices.Contains(v.Records.Alive, m.Name) && (m.Value.Floor != nil || s.asked[m.Name].answered)
 	})
 }
 
-// rests reports whether a recorded member lies still with everything on it that
-// was acknowledged before this term: it was the primary until then, or it holds
-// the WAL up to where this term's timeline begins. It was fenced when it asked in
-// this term, and nothing happens to its data before it has an answer.
-func (s *Spares) rests(v SparesSeen, m quorum.Member) bool {
-	said, ok := v.Records.Member(m.Node)
-	if !ok || said.Incarnation != m.Incarnation || said.Floor != nil || !Asks(said.Rejoin, v.Office.Term) || s.asked[m.Node].answered {
+// isIsolatedCopy reports whether a recorded member is isolated and has every commit from before
+// this term. That is the case if it was the former primary, or has the WAL up to this term's switch
+// point. The member isolated itself before it asked its question in this term, and does not change
+// its data until it gets an answer.
+func (s *Spares) isIsolatedCopy(v SparesSeen, m quorum.Member) bool {
+	published, ok := v.Records.Member(m.Node)
+	if !ok || published.Incarnation != m.Incarnation || published.Floor != nil || !Asks(published.Rejoin, v.Office.Term) || s.asked[m.Node].answered {
 		return false
 	}
 	if m == v.Office.Former {
@@ -162,6 +165,6 @@ func (s *Spares) rests(v SparesSeen, m quorum.Member) bool {
 	if !ok || term.Parent == 0 || term.SwitchAt == 0 {
 		return false
 	}
-	own := pg.Position{Timeline: said.Timeline, LSN: pg.LSN(said.XlogLSN)}
+	own := pg.Position{Timeline: published.Timeline, LSN: pg.LSN(published.XlogLSN)}
 	return rejoin.Holds(own, v.Records.History.Value.Lineage(own.Timeline), term.Parent, term.SwitchAt)
 }

@@ -24,7 +24,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Leaver is what a SwitchoverCoordinator needs of the local server.
+// Leaver is the part of the local server's controller that a SwitchoverCoordinator needs.
 type Leaver interface {
 	pg.Yielder
 	Stop(ctx context.Context, mode pg.StopMode) error                // as in pg.Starter
@@ -32,102 +32,100 @@ type Leaver interface {
 	Identify(ctx context.Context, up pg.Upstream) (pg.Remote, error) // as in pg.Follower
 }
 
-// SwitchoverConfig is what a SwitchoverCoordinator needs. Store, Keys, Postgres,
-// Memory and Name are required.
+// SwitchoverConfig configures a [SwitchoverCoordinator]. Store, Keys, Postgres, Memory and Name are
+// required.
 type SwitchoverConfig struct {
 	Store    dcs.Store
 	Keys     record.Keys
 	Postgres Leaver
-	Memory   *localstate.Memory // the pledge; owned by the caller's goroutine
-	Name     string             // of this node
+	Memory   *localstate.Memory // the node's durable state; not safe for concurrent use
+	Name     string             // this node's name
 
 	Timing  timing.Timing
-	Clock   clock.Clock      // nil: the real one
-	Wall    func() time.Time // nil: the real one; it says when a switchover is due, the rest is for people
-	Rand    io.Reader        // nonces; nil: crypto/rand
-	Logger  *slog.Logger     // nil: discarded
+	Clock   clock.Clock      // defaults to the real clock
+	Wall    func() time.Time // for scheduled switchovers and timestamps; defaults to time.Now
+	Rand    io.Reader        // for nonces; defaults to crypto/rand
+	Logger  *slog.Logger     // if nil, nothing is logged
 	Effects Effects
-	OnPhase func(SwitchoverInfo) // called, where not nil, when this node has advanced a switchover
+	OnPhase func(SwitchoverInfo) // optional; called when this node advances a switchover
 }
 
 const (
-	handOverTries = 3                    // how often the transaction that hands over is sent
-	confirmEvery  = 5 * time.Millisecond // between two questions to the target's server
-	// notice is for how long the server goes on when it could be stopped. Load balancers that ask the node in that time, and hear of
-	// SwitchoverOutcome.Leaving, lead new clients to its successor, and none to a server that is shutting down.
-	notice = 400 * time.Millisecond
+	handOverTries = 3                    // attempts to commit the handover
+	confirmEvery  = 5 * time.Millisecond // the interval for polling the target's position
+	// drainTime is how long the server keeps running after it is ready to stop. Load balancers that
+	// check the node in that time see SwitchoverOutcome.Leaving and stop sending new clients to it.
+	drainTime = 400 * time.Millisecond
 )
 
-// SwitchoverCoordinator moves the primary to another node on purpose, on behalf
-// of the node that holds `leader`: it accepts what was asked for in
-// `switchover/state`, waits until the target is close, stops the server, confirms
-// that the target has everything, and hands over the term in one transaction.
-// The target takes over by its Elector.
+// SwitchoverCoordinator performs a planned change of the primary on behalf of the leader. It
+// accepts the request in `switchover/state`, waits for the target to catch up, stops the server,
+// confirms that the target has all WAL, and hands over the term in one transaction. The target then
+// takes over through its Elector.
 //
-// Until the node has promised the target's term on its disk, any failure leaves
-// the server stopped at worst: the caller starts it again in its term, and the
-// record says that the switchover failed. After that promise the old term is
-// over: the coordinator finds out whether the transaction has landed, and if not
-// takes a new term for this node in a way that keeps it from landing. Each step
-// begins from the records, so that it can be resumed after any crash.
+// Until the node has saved the target's term as its promised term, a failure at worst leaves the
+// server stopped. The caller restarts it in the same term, and the switchover is recorded as
+// failed. After that promise, the old term is over. The coordinator determines whether the
+// transaction was applied. If not, it starts a new term for this node in a way that prevents the
+// transaction from being applied later. Every step starts from the records, so a switchover can be
+// resumed after any crash.
 //
-// A switchover that is scheduled for a time is nothing to it before that time has
-// come by SwitchoverConfig.Wall; then the node that leads takes it up as its own.
+// A scheduled switchover is ignored until it is due according to SwitchoverConfig.Wall. The node
+// that is the leader at that time performs it.
 //
-// Limits: preparing ends after Timing.ElectionTimeout, or the time that the record
-// gives it, stopping and confirming after half of the former, in done or failed.
+// Preparation times out after Timing.ElectionTimeout, or after the time given in the request.
+// Stopping and confirming time out after half of Timing.ElectionTimeout.
 //
-// It is not safe for use by several goroutines at once. Close must be called when
-// the term ends.
+// A SwitchoverCoordinator is not safe for concurrent use. Call Close when the term ends.
 type SwitchoverCoordinator struct {
 	cfg SwitchoverConfig
 
 	seen    switchoverMark
 	since   time.Time // when the phase was first seen
-	trouble string    // why handing over has not succeeded
+	trouble string    // why the handover failed
 	job     *checkpointJob
-	jobs    int // checkpoints that were written in this phase
-	pace    pace
-	leaving time.Time // since when the server could be stopped; zero: it cannot
+	jobs    int // checkpoints started in this phase
+	walRate walRate
+	leaving time.Time // since when the server has been ready to stop, or zero
 }
 
-// pace is how much WAL the primary writes.
-type pace struct {
+// walRate measures how fast the primary writes WAL.
+type walRate struct {
 	lsn   pg.LSN
 	at    time.Time
-	speed uint64 // bytes in a second
+	speed uint64 // bytes per second
 }
 
-// note takes a position of the primary. Positions that lie close together say nothing.
-func (p *pace) note(lsn pg.LSN, at time.Time) {
+// note records a position of the primary. Samples that are too close together in time are ignored.
+func (p *walRate) note(lsn pg.LSN, at time.Time) {
 	const least = time.Second / 2
 	switch took := at.Sub(p.at); {
 	case p.at.IsZero() || lsn < p.lsn || took > 10*least:
-		*p = pace{lsn: lsn, at: at}
+		*p = walRate{lsn: lsn, at: at}
 	case took >= least:
-		*p = pace{lsn: lsn, at: at, speed: uint64(float64(lsn-p.lsn) / took.Seconds())}
+		*p = walRate{lsn: lsn, at: at, speed: uint64(float64(lsn-p.lsn) / took.Seconds())}
 	}
 }
 
-// switchoverMark is one phase of one switchover.
+// switchoverMark identifies one phase of one switchover.
 type switchoverMark struct {
 	phase record.SwitchoverPhase
 	id    string
 	term  uint64
 }
 
-// SwitchoverSeen is what the caller has just read.
+// SwitchoverSeen is the input of a step. The caller must have just read it.
 type SwitchoverSeen struct {
-	Office      Office // this node's term, with its lease in force
+	Office      Office // this node's term, with a valid lease
 	Records     record.Cluster
 	Server      pg.Status
 	Maintenance bool
-	Busy        string // what has to end before the server may be stopped, "" if nothing
-	// Upstream says where a node's server is.
+	Busy        string // what must finish before the server may be stopped, or ""
+	// Upstream returns the connection details of a node's server.
 	Upstream func(host string) (pg.Upstream, error)
 }
 
-// SwitchoverInfo is a phase of a switchover.
+// SwitchoverInfo describes a phase of a switchover.
 type SwitchoverInfo struct {
 	ID     string
 	Phase  string // as in record.SwitchoverPhase
@@ -135,21 +133,22 @@ type SwitchoverInfo struct {
 	Why    string
 }
 
-// SwitchoverOutcome is what one Step came to.
+// SwitchoverOutcome is the result of Step or Resolve.
 type SwitchoverOutcome struct {
 	Plan  switchover.Plan
-	Again bool // something was written or done: look again at once
-	// Leaving: the server is about to be stopped. It still serves clients, and no new ones should be led to it.
+	Again bool // an action was performed; observe again and call Step immediately
+	// Leaving is true if the server is about to be stopped. It still serves clients, but new ones
+	// should not be routed to it.
 	Leaving bool
-	// HandedOver: the term is over, and no process of the server is left. The caller releases the lease of the old Office: others
-	// wait for that.
+	// HandedOver is true if the term is over and all server processes have exited. The caller must
+	// release the old Office's lease, because other nodes are waiting for that.
 	HandedOver bool
-	// Office, where not nil, is the term that this node has now instead of its
-	// old one; the server is to be started again in it.
+	// Office, if not nil, is a new term that replaces this node's old one. The caller must restart
+	// the server in it.
 	Office *Office
 }
 
-// NewSwitchoverCoordinator checks the configuration.
+// NewSwitchoverCoordinator validates cfg and returns a SwitchoverCoordinator.
 func NewSwitchoverCoordinator(cfg SwitchoverConfig) (*SwitchoverCoordinator, error) {
 	switch {
 	case cfg.Store == nil || cfg.Postgres == nil || cfg.Memory == nil:
@@ -168,7 +167,7 @@ func NewSwitchoverCoordinator(cfg SwitchoverConfig) (*SwitchoverCoordinator, err
 	return &SwitchoverCoordinator{cfg: cfg}, nil
 }
 
-// Close ends a CHECKPOINT that is under way and waits until it has returned.
+// Close cancels any running CHECKPOINT and waits for it to return.
 func (c *SwitchoverCoordinator) Close() {
 	if c.job != nil {
 		c.job.cancel()
@@ -177,8 +176,7 @@ func (c *SwitchoverCoordinator) Close() {
 	}
 }
 
-// Idle reports whether there is nothing to do for the holder of the term: no
-// switchover is open, or it is not due yet.
+// Idle reports whether the leader has nothing to do because no switchover is open or due.
 func (c *SwitchoverCoordinator) Idle(now record.Cluster) bool {
 	if now.SwitchoverErr != nil {
 		return false
@@ -187,23 +185,23 @@ func (c *SwitchoverCoordinator) Idle(now record.Cluster) bool {
 	return !phase.Open() || phase == record.SwitchoverScheduled && requested(now.Switchover.Value).Waits(c.cfg.Wall())
 }
 
-// requested is what a record asks for.
+// requested converts a switchover record to a request.
 func requested(s record.Switchover) switchover.Request {
 	return switchover.Request{
 		Hostname: s.Hostname, Timeline: s.Timeline, Destination: s.Destination, Due: s.Due, Tolerance: time.Duration(s.Tolerance),
 	}
 }
 
-// Step decides and does one thing, from what was just read. After an error it is
-// not known whether that was done: look again and call Step again.
+// Step decides on and performs one action. After an error, the outcome of the action is unknown.
+// The caller should observe again and call Step again.
 func (c *SwitchoverCoordinator) Step(ctx context.Context, seen SwitchoverSeen) (SwitchoverOutcome, error) {
 	if c.Idle(seen.Records) {
 		c.leaving = time.Time{}
 		return SwitchoverOutcome{Plan: switchover.Plan{Action: switchover.Idle}}, nil
 	}
 	plan := switchover.Decide(c.view(seen))
-	if plan.Action == switchover.Stop && !c.noticed() {
-		return SwitchoverOutcome{Leaving: true, Plan: switchover.Plan{Action: switchover.Wait, Target: plan.Target, Why: "load balancers lead new clients elsewhere first"}}, nil
+	if plan.Action == switchover.Stop && !c.drained() {
+		return SwitchoverOutcome{Leaving: true, Plan: switchover.Plan{Action: switchover.Wait, Target: plan.Target, Why: "waiting for load balancers to stop sending new clients"}}, nil
 	}
 	out := SwitchoverOutcome{Plan: plan, Leaving: plan.Action == switchover.Stop || plan.Action == switchover.HandOver}
 	if !out.Leaving {
@@ -212,7 +210,7 @@ func (c *SwitchoverCoordinator) Step(ctx context.Context, seen SwitchoverSeen) (
 	asked := seen.Records.Switchover.Value
 	asked.Format = record.Format
 	if asked.Hostname == "" && !asked.Due.IsZero() {
-		asked.Hostname = c.cfg.Name // it was for the leader, whichever node that is
+		asked.Hostname = c.cfg.Name // a scheduled switchover applies to whichever node is the leader
 	}
 	var err error
 	switch plan.Action {
@@ -239,12 +237,12 @@ func (c *SwitchoverCoordinator) Step(ctx context.Context, seen SwitchoverSeen) (
 	return out, nil
 }
 
-// noticed reports whether load balancers have had time to hear that the server will stop.
-func (c *SwitchoverCoordinator) noticed() bool {
+// drained reports whether load balancers have had time to notice that the server will stop.
+func (c *SwitchoverCoordinator) drained() bool {
 	if c.leaving.IsZero() {
 		c.leaving = c.cfg.Clock.Now()
 	}
-	return c.cfg.Clock.Since(c.leaving) >= notice
+	return c.cfg.Clock.Since(c.leaving) >= drainTime
 }
 
 func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
@@ -261,7 +259,7 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 		c.seen, c.since = mark, c.cfg.Clock.Now()
 	}
 	if seen.Server.Flushed > 0 {
-		c.pace.note(seen.Server.Flushed, c.cfg.Clock.Now())
+		c.walRate.note(seen.Server.Flushed, c.cfg.Clock.Now())
 	}
 	elapsed, prepare := c.cfg.Clock.Since(c.since), cmp.Or(time.Duration(asked.Prepare), c.cfg.Timing.ElectionTimeout)
 	view := switchover.View{
@@ -270,7 +268,7 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 		Request: requested(asked), Now: c.cfg.Wall(),
 		Accepted: asked.Term, Target: asked.Target, Next: asked.Next,
 		Candidates: clusterstate.Candidates(now, seen.Server), Maintenance: seen.Maintenance, Busy: cmp.Or(seen.Busy, tooLong(now)),
-		Prepared: c.prepared(elapsed < prepare/2), Trouble: c.trouble, Speed: c.pace.speed,
+		Prepared: c.prepared(elapsed < prepare/2), Trouble: c.trouble, Speed: c.walRate.speed,
 		Elapsed: elapsed, Prepare: prepare,
 	}
 	if now.SwitchoverErr != nil {
@@ -279,20 +277,20 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 	return view
 }
 
-// mostHistory is how large the record of the terms may be for a switchover to begin. The store
-// takes it when the primary has stopped: ZooKeeper accepts 1 MiB in a request.
-const mostHistory = 512 << 10
+// maxHistorySize is the largest `history` record with which a switchover may start. The record is
+// written after the primary has stopped, and ZooKeeper limits a request to 1 MiB.
+const maxHistorySize = 512 << 10
 
-// tooLong says why the store may refuse the next term, "" if it will not.
+// tooLong returns a reason if the store might reject the history of the next term, or "".
 func tooLong(now record.Cluster) string {
 	size := len(record.Encode(now.History.Value))
-	if size <= mostHistory {
+	if size <= maxHistorySize {
 		return ""
 	}
-	return fmt.Sprintf("the record %s has %d KiB, and a store may refuse a longer one: upgrade pghad on all nodes, and it gets shorter", now.Keys.History(), size>>10)
+	return fmt.Sprintf("the record %s is %d KiB, and the store may reject a larger one; upgrade pghad on all nodes to shrink it", now.Keys.History(), size>>10)
 }
 
-// write advances the two records together, as the holder of the term.
+// write advances both switchover records, conditional on the leader lock.
 func (c *SwitchoverCoordinator) write(ctx context.Context, seen SwitchoverSeen, effect string, phase record.SwitchoverPhase, next record.Switchover) error {
 	err := c.cfg.Effects.Run(effect, func() error {
 		return c.commit(ctx, seen, c.records(seen.Records, phase, next))
@@ -300,11 +298,11 @@ func (c *SwitchoverCoordinator) write(ctx context.Context, seen SwitchoverSeen, 
 	if err != nil {
 		return err
 	}
-	c.tell(ctx, phase, next)
+	c.report(ctx, phase, next)
 	return nil
 }
 
-// records is the transaction that advances the two records together.
+// records returns the transaction that advances both switchover records.
 func (c *SwitchoverCoordinator) records(now record.Cluster, phase record.SwitchoverPhase, next record.Switchover) dcs.Txn {
 	state, master := c.cfg.Keys.SwitchoverState(), c.cfg.Keys.SwitchoverMaster()
 	return dcs.Txn{
@@ -316,7 +314,7 @@ func (c *SwitchoverCoordinator) records(now record.Cluster, phase record.Switcho
 	}
 }
 
-// commit writes under the token of the term, within the time of one request.
+// commit commits txn conditional on the leader lock, with the request timeout.
 func (c *SwitchoverCoordinator) commit(ctx context.Context, seen SwitchoverSeen, txn dcs.Txn) error {
 	if err := seen.Office.Lease.Check(); err != nil {
 		return err
@@ -328,7 +326,7 @@ func (c *SwitchoverCoordinator) commit(ctx context.Context, seen SwitchoverSeen,
 	return err
 }
 
-func (c *SwitchoverCoordinator) tell(ctx context.Context, phase record.SwitchoverPhase, s record.Switchover) {
+func (c *SwitchoverCoordinator) report(ctx context.Context, phase record.SwitchoverPhase, s record.Switchover) {
 	facts := []any{"phase", string(phase), "target", s.Target.String()}
 	if s.Reason != "" {
 		facts = append(facts, "why", s.Reason)
@@ -339,16 +337,16 @@ func (c *SwitchoverCoordinator) tell(ctx context.Context, phase record.Switchove
 	}
 }
 
-// checkpointJob is a CHECKPOINT in the background.
+// checkpointJob is a CHECKPOINT that runs in the background.
 type checkpointJob struct {
 	cancel context.CancelFunc
-	done   chan struct{} // closed when the goroutine ends; err and took are valid then
+	done   chan struct{} // closed when the job ends; err and took are then valid
 	err    error
 	took   time.Duration
 }
 
-// checkpoint starts a CHECKPOINT, so that the one of the shutdown has little to
-// write. It takes as long as it takes, and the primary has other duties.
+// checkpoint starts a CHECKPOINT so that the shutdown checkpoint has little to write. It runs in
+// the background because it can take a long time.
 func (c *SwitchoverCoordinator) checkpoint(ctx context.Context) {
 	if c.job != nil {
 		return
@@ -364,17 +362,17 @@ func (c *SwitchoverCoordinator) checkpoint(ctx context.Context) {
 		job.err = c.cfg.Postgres.Checkpoint(ctx)
 		job.took = c.cfg.Clock.Since(began)
 		if job.err != nil {
-			c.cfg.Logger.WarnContext(ctx, "no checkpoint before the switchover: the stop may take longer", "error", job.err)
+			c.cfg.Logger.WarnContext(ctx, "checkpoint before switchover failed; the shutdown may take longer", "error", job.err)
 		}
 	}()
 }
 
-// maxCheckpoints is how many checkpoints are written before a switchover. While one is written that takes long, much
-// is changed that the one of the shutdown would have to write; the next one has less to do.
+// maxCheckpoints is the maximum number of checkpoints before a switchover. Many buffers become
+// dirty during a slow checkpoint, so repeating it shortens the shutdown.
 const maxCheckpoints = 3
 
-// prepared reports whether the checkpoint has been tried to its end. With time left one that took long is followed by
-// another one.
+// prepared reports whether the checkpoint has finished, successfully or not. If there is time left,
+// a slow checkpoint is followed by another one.
 func (c *SwitchoverCoordinator) prepared(timeLeft bool) bool {
 	if c.job == nil {
 		return false
@@ -391,28 +389,27 @@ func (c *SwitchoverCoordinator) prepared(timeLeft bool) bool {
 	return true
 }
 
-// handOver stops the server, confirms that the target has flushed the end of its
-// WAL, and commits. It reports whether the term is over. Whatever goes wrong
-// before the promise is trouble, which the records tell when the server serves
-// again.
+// handOver stops the server, confirms that the target has flushed all WAL, and commits the
+// handover. It reports whether the term is over. A failure before the promise is saved in
+// c.trouble, and is recorded once the server is running again.
 func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSeen, asked record.Switchover) (bool, error) {
 	limit := c.cfg.Timing.ElectionTimeout / 2
 	bounded, cancel := timectx.With(ctx, c.cfg.Clock, limit, "stopping the primary for a switchover")
 	defer cancel()
 	end, err := c.yield(bounded, seen, asked.Target)
 	if err == nil {
-		// The store may have gone meanwhile. After the promise the server does not
-		// run before the store has answered.
+		// Check that the store is still available. After the promise, the server cannot be
+		// restarted until the store responds.
 		err = c.commit(bounded, seen, dcs.Txn{})
 	}
 	if err != nil {
 		c.trouble = err.Error()
 		c.cfg.Logger.WarnContext(ctx, "switchover aborted", "target", asked.Target.String(), "error", err)
 		if errors.Is(err, pg.ErrNotStopped) {
-			return false, nil // clients have not noticed
+			return false, nil // clients were not affected
 		}
 		if err := c.cfg.Postgres.Stop(ctx, pg.StopImmediate); err != nil {
-			return false, fmt.Errorf("stop what is left of the server: %w", err)
+			return false, fmt.Errorf("stop the remaining server processes: %w", err)
 		}
 		return false, nil
 	}
@@ -431,28 +428,28 @@ func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSee
 		if err == nil || errors.Is(err, dcs.ErrConflict) || try == handOverTries || bounded.Err() != nil {
 			break
 		}
-		c.cfg.Logger.WarnContext(ctx, "retrying the hand-over", "error", err)
+		c.cfg.Logger.WarnContext(ctx, "retrying the handover", "error", err)
 		_ = timectx.Sleep(bounded, c.cfg.Clock, c.cfg.Timing.Request/8)
 		if lost := c.confirm(bounded, seen, asked.Target, end); lost != nil {
-			err = errors.Join(err, lost) // it has gone meanwhile: Resolve goes back
+			err = errors.Join(err, lost) // the target has failed in the meantime; Resolve rolls back
 			break
 		}
 	}
 	if err != nil {
-		return false, err // Resolve finds out
+		return false, err // Resolve determines the outcome
 	}
-	c.tell(ctx, record.SwitchoverCommitted, next.asked)
+	c.report(ctx, record.SwitchoverCommitted, next.asked)
 	return true, nil
 }
 
-// yield stops the server when everything that it has written is on the target. An
-// error that wraps pg.ErrNotStopped says that it has not been stopped.
+// yield stops the server and confirms that the target has all of its WAL. If the error wraps
+// pg.ErrNotStopped, the server is still running.
 func (c *SwitchoverCoordinator) yield(ctx context.Context, seen SwitchoverSeen, target quorum.Member) (end pg.Position, err error) {
 	up, err := seen.Upstream(target.Node)
 	if err != nil {
 		return end, fmt.Errorf("%w: %w", pg.ErrNotStopped, err)
 	}
-	// Whether the target can be asked shows before the stop, and not after it.
+	// Check that the target can be queried before stopping the server.
 	if _, err := c.cfg.Postgres.Identify(ctx, up); err != nil {
 		return end, fmt.Errorf("%w: %w", pg.ErrNotStopped, err)
 	}
@@ -466,7 +463,7 @@ func (c *SwitchoverCoordinator) yield(ctx context.Context, seen SwitchoverSeen, 
 	return end, c.confirm(ctx, seen, target, end)
 }
 
-// confirm asks the target's server until it says that it has flushed the end.
+// confirm polls the target's server until it has flushed WAL up to end.
 func (c *SwitchoverCoordinator) confirm(ctx context.Context, seen SwitchoverSeen, target quorum.Member, end pg.Position) error {
 	up, err := seen.Upstream(target.Node)
 	if err != nil {
@@ -477,32 +474,32 @@ func (c *SwitchoverCoordinator) confirm(ctx context.Context, seen SwitchoverSeen
 		switch {
 		case err != nil:
 		case remote.SystemID != seen.Records.Initialize.Value || !remote.Standby:
-			return fmt.Errorf("the server at %s, which should be %s, is no standby of this cluster", up.Address(), target.Node)
+			return fmt.Errorf("the server at %s, which should be %s, is not a standby of this cluster", up.Address(), target.Node)
 		case remote.Lineage.Timeline == end.Timeline && remote.Flushed >= end.LSN:
 			return nil
 		default:
-			err = fmt.Errorf("it holds %d/%s", remote.Lineage.Timeline, remote.Flushed)
+			err = fmt.Errorf("its position is %d/%s", remote.Lineage.Timeline, remote.Flushed)
 		}
 		if timectx.Sleep(ctx, c.cfg.Clock, confirmEvery) != nil {
-			return fmt.Errorf("%s has not confirmed in time that it holds everything, up to %s: %w", target.Node, end, err)
+			return fmt.Errorf("%s did not confirm in time that it has all WAL up to %s: %w", target.Node, end, err)
 		}
 	}
 }
 
-// succession is the transaction of the commit point.
-type succession struct {
+// handoverTxn is the transaction of the commit point, with the records that it writes.
+type handoverTxn struct {
 	state record.FailoverState
 	asked record.Switchover
 	txn   dcs.Txn
 }
 
-// successor makes the target the winner of the next term and the recorded
-// primary, reserves its timeline and deletes `leader`.
-func (c *SwitchoverCoordinator) successor(seen SwitchoverSeen, asked record.Switchover, end pg.Position) (succession, error) {
+// successor builds the transaction that makes the target the winner of the next term and the
+// recorded primary, reserves its timeline, and deletes `leader`.
+func (c *SwitchoverCoordinator) successor(seen SwitchoverSeen, asked record.Switchover, end pg.Position) (handoverTxn, error) {
 	now, keys, local := seen.Records, c.cfg.Keys, c.cfg.Memory.State()
 	nonce, err := injected.Nonce(c.cfg.Rand)
 	if err != nil {
-		return succession{}, err
+		return handoverTxn{}, err
 	}
 	recorded := now.Quorum.Value
 	state := record.FailoverState{
@@ -526,20 +523,18 @@ func (c *SwitchoverCoordinator) successor(seen SwitchoverSeen, asked record.Swit
 		dcs.Op{Key: keys.History(), Value: record.Encode(now.Began(term))},
 	)
 	txn.Then = append(txn.Then, leasing.Deletions(keys.Leader())...)
-	return succession{state: state, asked: asked, txn: txn}, nil
+	return handoverTxn{state: state, asked: asked, txn: txn}, nil
 }
 
-// Pledged reports whether this node has promised a term above its own, by
-// handing over: its term is over, whatever comes, and Resolve finds out what
-// came.
+// Pledged reports whether this node has promised a term after its own in order to hand over. If so,
+// its term is over, and the caller must call Resolve.
 func (c *SwitchoverCoordinator) Pledged(office Office) bool {
 	return c.cfg.Memory.State().Pledge > office.Term
 }
 
-// Resolve continues after the promise of the new term, with the server stopped,
-// when the outcome of the commit point is not known. If it has landed the term
-// is handed over. If not, this node takes a new term, by a transaction that
-// keeps it from landing.
+// Resolve continues a switchover whose commit point has an unknown outcome. The server must be
+// stopped. If the transaction was applied, the term has been handed over. Otherwise this node
+// starts a new term, with a transaction that prevents the handover from being applied later.
 func (c *SwitchoverCoordinator) Resolve(ctx context.Context, seen SwitchoverSeen) (SwitchoverOutcome, error) {
 	now, local := seen.Records, c.cfg.Memory.State()
 	state := now.Failover.Value
@@ -552,17 +547,17 @@ func (c *SwitchoverCoordinator) Resolve(ctx context.Context, seen SwitchoverSeen
 		}}, nil
 	}
 	if state.ID != seen.Office.Term || state.Nonce != seen.Office.Nonce {
-		return SwitchoverOutcome{HandedOver: true, Again: true}, nil // a newer election: the term is over in any case
+		return SwitchoverOutcome{HandedOver: true, Again: true}, nil // a newer election has ended the term anyway
 	}
 	office, err := c.rollBack(ctx, seen)
 	if err != nil {
-		return SwitchoverOutcome{}, fmt.Errorf("switchover: roll back after the promise: %w", err)
+		return SwitchoverOutcome{}, fmt.Errorf("switchover: roll back: %w", err)
 	}
 	return SwitchoverOutcome{Office: office, Again: true}, nil
 }
 
-// rollBack gives this node a new term, above its promised term, on the timeline
-// that it has. Both records that the commit point is guarded by are rewritten.
+// rollBack starts a new term for this node, above its promised term and on its current timeline. It
+// rewrites the records on which the commit point is conditional.
 func (c *SwitchoverCoordinator) rollBack(ctx context.Context, seen SwitchoverSeen) (*Office, error) {
 	now := seen.Records
 	nonce, err := injected.Nonce(c.cfg.Rand)
@@ -586,13 +581,13 @@ func (c *SwitchoverCoordinator) rollBack(ctx context.Context, seen SwitchoverSee
 	}
 	recorded = recorded.Next(nonce, recorded.Config)
 	asked := now.Switchover.Value
-	asked.Reason = "rolled back after the promise: the commit point could not be written"
+	asked.Reason = "rolled back because the handover could not be written to the store"
 	txn := c.records(now, record.SwitchoverFailed, asked)
-	back := takingOffice(c.cfg.Keys, now, state, recorded, now.Began(term))
+	back := newTermTxn(c.cfg.Keys, now, state, recorded, now.Began(term))
 	txn.If, txn.Then = append(txn.If, back.If...), append(txn.Then, back.Then...)
 	if err := c.cfg.Effects.Run("switchover/roll-back", func() error { return c.commit(ctx, seen, txn) }); err != nil {
 		return nil, err
 	}
-	c.tell(ctx, record.SwitchoverFailed, asked)
+	c.report(ctx, record.SwitchoverFailed, asked)
 	return &Office{Term: state.ID, Nonce: state.Nonce, Lease: seen.Office.Lease, Timeline: seen.Office.Timeline, Recorded: recorded.Config}, nil
 }

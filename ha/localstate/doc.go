@@ -1,4 +1,4 @@
-// Package localstate keeps what a node must not forget, above all the highest term that it has
-// promised, in a file beside its data directory. What a node does after a restart rests on it: a
-// change is on the disk before the node acts on it.
+// Package localstate stores a node's durable state, most importantly its promised term, in a file
+// outside the data directory. The node's behavior after a restart depends on this state, so every
+// change is saved before the node acts on it.
 package localstate

@@ -8,21 +8,22 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Doubts keeps, during one run of an agent, whether the data of its node is in doubt: it may lack what it had
-// flushed.
+// Doubts determines, during one run of an agent, whether the node's data may have lost flushed WAL.
+// The vote of such a node is doubtful.
 type Doubts struct {
-	found bool // the server was seen by this agent
-	// stale is the revision of `status` when this agent read it first: what stands there may be older than
-	// this node's server.
+	found bool // this agent has observed the server before
+	// stale is the revision of `status` when this agent first read it, or at the last crash. That
+	// version may predate the loss, so it cannot clear a doubt.
 	stale dcs.Revision
 }
 
-// Look takes in how the server was found, and the revision of `status`, 0 if the store does not answer. It
-// returns why the data is in doubt from now on, "" if this look gives no reason.
+// Look processes an observation of the server. The status argument is the revision of `status`, or
+// 0 if the store is unavailable. Look returns the reason if this observation makes the data
+// doubtful, and "" otherwise.
 func (d *Doubts) Look(m *Memory, server pg.Status, disk pg.OnDisk, status dcs.Revision) (why string, err error) {
 	d.stale = cmp.Or(d.stale, status)
 	if server.Ended() && disk.State == "" || server.Boot == "" && server.Files == "" {
-		return "", nil // there is no data, or it could not be looked at
+		return "", nil // there is no data, or it could not be inspected
 	}
 	// Recovery stops at the first invalid record, so a standby that crashed may have lost WAL that it
 	// had confirmed, even without a reboot. Only a status written after the crash can clear the doubt.
@@ -34,7 +35,7 @@ func (d *Doubts) Look(m *Memory, server pg.Status, disk pg.OnDisk, status dcs.Re
 	err = m.Update(func(s *LocalState) {
 		why = s.find(server, disk.Clean, !d.found)
 		if crashed && s.Doubt == "" {
-			why = "it crashed as a standby and has not caught up since"
+			why = "the node crashed as a standby and has not caught up since"
 			s.Doubt = why
 		}
 	})
@@ -42,8 +43,8 @@ func (d *Doubts) Look(m *Memory, server pg.Status, disk pg.OnDisk, status dcs.Re
 	return why, err
 }
 
-// Dispel notices that a standby of this term has caught up with what the primary has flushed since this node is
-// back. Whatever its disk had lost is there again.
+// Dispel clears the doubt once the standby has caught up with a position that the primary of this
+// term published after the doubt arose. Any WAL that the disk had lost has then been replaced.
 func (d *Doubts) Dispel(m *Memory, held pg.Position, term record.Term, status record.Rec[record.Status]) error {
 	if m.State().Doubt == "" || status.Revision == d.stale || status.Value.Term != term.ID ||
 		held.Timeline != term.Timeline || held.LSN < status.Value.Flushed {
@@ -52,20 +53,22 @@ func (d *Doubts) Dispel(m *Memory, held pg.Position, term record.Term, status re
 	return m.Update(func(s *LocalState) { s.Doubt = "" })
 }
 
-// find keeps on which boot of the machine, and on which files, the server was found. What a process
-// has written outlives that process, but not always the boot: a disk may lose what it has confirmed, and
-// a machine may come back with a backup. Such data is in doubt until the server has led, or has caught
-// up with a primary. Systems that do not tell give no reason for it. Data that is replaced while an agent works, after
-// its first look, was replaced by that agent.
+// find records the host's boot ID and the identity of the data files, and returns a reason for
+// doubt if either changed unexpectedly. Flushed data survives the process, but not always a reboot:
+// a disk may lose confirmed writes, and a host may be restored from a backup. Such data is doubtful
+// until the node has been the leader or has caught up with a primary.
+//
+// A system that does not report these identities causes no doubt. Files that change after the
+// agent's first observation were replaced by the agent itself.
 func (s *LocalState) find(server pg.Status, clean, first bool) (why string) {
 	boot, files, ended := server.Boot, server.Files, server.Ended()
-	replaced := s.Copying || s.Aside != "" // by this node, and it may not have ended
+	replaced := s.Copying || s.Aside != "" // by this node, possibly without finishing
 	switch {
 	case first && !replaced && files != "" && s.Files != "" && files != s.Files:
-		why = "its files were restored from a copy"
+		why = "the data files were restored from a copy"
 	case boot == "" || boot == s.Boot || ended && clean || !ended && s.Boot == "":
 	default:
-		why = "its machine was started anew, and the server had not been shut down"
+		why = "the host rebooted without a clean shutdown of PostgreSQL"
 	}
 	s.Boot, s.Files, s.Doubt = cmp.Or(boot, s.Boot), cmp.Or(files, s.Files), cmp.Or(why, s.Doubt)
 	return why

@@ -27,16 +27,16 @@ func TestDataInDoubt(t *testing.T) {
 		"a process was killed":                   {localstate.LocalState{Boot: "1", Files: "x"}, found{pg.ProcessCrashed, "1", "x", false, false}, false},
 		"a reset":                                {localstate.LocalState{Boot: "1", Files: "x"}, found{pg.ProcessStopped, "2", "x", false, false}, true},
 		"a planned reboot":                       {localstate.LocalState{Boot: "1", Files: "x"}, found{pg.ProcessStopped, "2", "x", true, false}, false},
-		"a planned reboot, in doubt before":      {localstate.LocalState{Boot: "1", Files: "x", Doubt: "?"}, found{pg.ProcessStopped, "2", "x", true, false}, true},
+		"a planned reboot with an earlier doubt": {localstate.LocalState{Boot: "1", Files: "x", Doubt: "?"}, found{pg.ProcessStopped, "2", "x", true, false}, true},
 		"restored from a copy, on this boot":     {localstate.LocalState{Boot: "1", Files: "x"}, found{pg.ProcessStopped, "1", "y", false, false}, true},
 		"restored from a copy of a stopped node": {localstate.LocalState{Boot: "1", Files: "x"}, found{pg.ProcessStopped, "2", "y", true, false}, true},
-		"copied anew by this agent":              {localstate.LocalState{Boot: "1", Files: "x"}, found{pg.ProcessStopped, "1", "y", false, true}, false},
+		"re-cloned by this agent":                {localstate.LocalState{Boot: "1", Files: "x"}, found{pg.ProcessStopped, "1", "y", false, true}, false},
 		"a copy was interrupted":                 {localstate.LocalState{Boot: "1", Files: "x", Copying: true}, found{pg.ProcessStopped, "1", "y", false, false}, false},
-		"another copy lies beside it":            {localstate.LocalState{Boot: "1", Files: "x", Aside: rejoin.AsideVote}, found{pg.ProcessStopped, "1", "y", false, false}, false},
+		"old data kept alongside a clone":        {localstate.LocalState{Boot: "1", Files: "x", Aside: rejoin.AsideVote}, found{pg.ProcessStopped, "1", "y", false, false}, false},
 		"state of an earlier version, running":   {localstate.LocalState{}, found{pg.ProcessRunning, "1", "x", false, false}, false},
 		"state of an earlier version, shut down": {localstate.LocalState{}, found{pg.ProcessStopped, "1", "x", true, false}, false},
 		"state of an earlier version, killed":    {localstate.LocalState{}, found{pg.ProcessStopped, "1", "x", false, false}, true},
-		"a system that does not tell":            {localstate.LocalState{}, found{pg.ProcessStopped, "", "", false, false}, false},
+		"a system without a boot ID":             {localstate.LocalState{}, found{pg.ProcessStopped, "", "", false, false}, false},
 		"the server does not answer":             {localstate.LocalState{Boot: "1", Files: "x"}, found{pg.ProcessRunning, "", "", false, false}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -53,18 +53,19 @@ func TestDataInDoubt(t *testing.T) {
 			require.NoError(t, err)
 			s := memory.State()
 			require.Equal(t, c.doubt, s.Doubt != "", s.Doubt)
-			require.Equal(t, s.Doubt != c.was.Doubt, why != "", "a new reason is told")
+			require.Equal(t, s.Doubt != c.was.Doubt, why != "", "only a new reason is returned")
 			if c.found.boot != "" {
 				require.Equal(t, []string{c.found.boot, c.found.files}, []string{s.Boot, s.Files})
 			} else {
-				require.Equal(t, []string{c.was.Boot, c.was.Files}, []string{s.Boot, s.Files}, "what is known is kept")
+				require.Equal(t, []string{c.was.Boot, c.was.Files}, []string{s.Boot, s.Files}, "the known identities are kept")
 			}
 		})
 	}
 }
 
-// TestDoubtEndsWithTheStream: what the primary had flushed before this node was back proves nothing.
-func TestDoubtEndsWithTheStream(t *testing.T) {
+// TestDoubtEndsAfterCatchingUp verifies that only a position that the primary published after this
+// node returned can clear the doubt.
+func TestDoubtEndsAfterCatchingUp(t *testing.T) {
 	t.Parallel()
 	memory, err := localstate.OpenMemory(&failingDisk{saved: localstate.LocalState{Boot: "1"}})
 	require.NoError(t, err)
@@ -79,8 +80,8 @@ func TestDoubtEndsWithTheStream(t *testing.T) {
 		term     uint64
 		doubt    bool
 	}{
-		{200, 5, 3, true}, // published before
-		{200, 6, 2, true}, // by another primary
+		{200, 5, 3, true}, // published before the node returned
+		{200, 6, 2, true}, // published by another primary
 		{199, 6, 3, true},
 		{200, 6, 3, false},
 	} {

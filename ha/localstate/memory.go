@@ -17,50 +17,49 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// LocalState is what a node must not forget. It is kept outside the data
-// directory, so that no rewind or copy touches it, and is durable before the
-// node acts on it.
+// LocalState is a node's durable state. It is stored outside the data directory so that a rewind or
+// clone does not affect it, and is saved before the node acts on it.
 type LocalState struct {
 	Format   int    `json:"format"`
 	SystemID string `json:"system_id,omitempty"` // the cluster that the node belongs to
 
-	// Incarnation names this life of the data. A node without a state file, or
-	// freshly cloned, begins a new one.
+	// Incarnation identifies this copy of the data. A node that has no state file or was re-cloned
+	// starts a new incarnation.
 	Incarnation string `json:"incarnation,omitempty"`
-	// Origin is the first incarnation that was kept here. It stays, and tells this
-	// agent from another one that was started under its name.
+	// Origin is the first incarnation that was saved in this state. It never changes, and
+	// distinguishes this agent from a duplicate with the same name.
 	Origin string `json:"origin,omitempty"`
 
-	// Pledge is the highest term that the node has promised: it streams from no
-	// primary of an older term.
+	// Pledge is the promised term: the highest term that the node has voted in or followed. The
+	// node never streams from the primary of an older term.
 	Pledge      uint64 `json:"pledge"`
 	PledgeNonce string `json:"pledge_nonce,omitempty"`
-	// PledgeOwn: the node has chosen the number for a transaction of its own, and
-	// no other node knows it until that has taken effect. It could land only until
-	// the store shows an election above PledgeAfter, which the node is bound to in
-	// any case.
+	// PledgeOwn is true if the node chose the promised term for a transaction of its own, so that
+	// no other node knows it until that transaction is applied. The transaction can be applied only
+	// until the store shows an election above PledgeAfter. The node is bound to PledgeAfter in any
+	// case.
 	PledgeOwn   bool   `json:"pledge_own,omitempty"`
 	PledgeAfter uint64 `json:"pledge_after,omitempty"`
 
-	// SeenTerm and SeenQuorum are the highest that the node has read. A store
-	// that shows less, or the same number with another nonce, is not obeyed.
+	// SeenTerm and SeenQuorum are the highest term and quorum version that the node has read. A
+	// store that shows a lower number, or the same number with another nonce, is stale.
 	SeenTerm        uint64 `json:"seen_term,omitempty"`
 	SeenTermNonce   string `json:"seen_term_nonce,omitempty"`
 	SeenQuorum      uint64 `json:"seen_quorum,omitempty"`
 	SeenQuorumNonce string `json:"seen_quorum_nonce,omitempty"`
 
-	// Remembered are the records as the node has read them last, as JSON of
-	// record.Remembered: what they can be rebuilt from, see admin.Operator.ProposeRecords.
+	// Remembered is the JSON encoding of the record.Remembered that the node last read. The store
+	// can be rebuilt from it; see admin.Operator.ProposeRecords.
 	Remembered string `json:"remembered,omitempty"`
 
-	// Published is the highest position that the node has voted with, or the first that
-	// it was seen to hold as a member on a newer timeline. Data that is found behind it
-	// has been rolled back: a new incarnation.
+	// Published is the highest position that the node has voted with, or the first position that it
+	// had as a member on a newer timeline. Data that is behind it has been rolled back and becomes
+	// a new incarnation.
 	Published pg.Position `json:"published"`
 
-	// Boot and Files say where the server was found last. Doubt says why its data may lack
-	// what it had flushed, "" if it does not: its vote does not decide an election alone. All are ""
-	// in the state of earlier versions.
+	// Boot and Files identify the host's boot and the data files when the server was last observed.
+	// Doubt is the reason why the data may have lost flushed WAL, or "". A doubtful vote cannot
+	// decide an election by itself. Older releases leave all three empty.
 	Boot  string `json:"boot,omitempty"`
 	Files string `json:"files,omitempty"`
 	Doubt string `json:"doubt,omitempty"`
@@ -74,60 +73,59 @@ type LocalState struct {
 	// timeline. The data is kept as it is until an operator reinitializes or promotes the node.
 	Ahead bool `json:"ahead,omitempty"`
 
-	// Copying is set while a rewind or clone may have changed the data: its end
-	// is not known yet. Floor is the position below which the node does not
-	// count, zero once it is passed. FloorTerm is the term of the primary that
-	// was copied: what the copy holds beyond the floor was streamed in it.
+	// Copying is set while a rewind or clone that may have changed the data is unfinished. Floor is
+	// the minimum recovery point, below which the node does not count toward the quorum. It is zero
+	// once the node has passed it. FloorTerm is the term of the primary that was copied, in which
+	// any WAL beyond Floor was streamed.
 	Copying   bool        `json:"copying,omitempty"`
 	Floor     pg.Position `json:"floor"`
 	FloorTerm uint64      `json:"floor_term,omitempty"`
 
-	// Strayed is a timeline that the data may be on and the cluster is not: the server was
-	// promoted by hand, or by a node that obeyed a stale store. Another node's promotion may
-	// have taken the same number, or take it yet, and nothing in the data tells the two
-	// apart. Zero once the data is replaced.
+	// Strayed is a timeline that the data may be on although the cluster is not, because the server
+	// was promoted manually or on the basis of a stale store. Another promotion may use the same
+	// timeline ID, and nothing in the data distinguishes the two. It is zero once the data has been
+	// replaced.
 	Strayed pg.Timeline `json:"strayed,omitempty"`
 
-	// Aside says which data this incarnation votes with while two lie beside each
-	// other: a copy in the data directory and, kept, what was there before it. As long
-	// as it is "vote" it is the kept one, if there is one; Floor and FloorTerm are then
-	// those of the copy, zero while it is not complete.
+	// Aside specifies which data this incarnation votes with while it has both a new clone and its
+	// old data directory. As long as it is "vote", the old data counts if it exists. Floor and
+	// FloorTerm then describe the clone, and are zero until the clone is complete.
 	Aside rejoin.Aside `json:"aside,omitempty"`
 
-	// Office is the holding of `leader` under which this node's server serves, or
-	// served last. By it an agent that was restarted knows its own.
+	// Office identifies the leader lock under which this node's server runs or last ran as the
+	// primary. A restarted agent uses it to recognize its own lock.
 	Office OfficeMark `json:"office,omitzero"`
 
-	// Promising is the longest follower lease that this node may have granted,
-	// zero if there can be none: a restart waits it out. Nanoseconds.
+	// Promising is the longest promise not to vote that this node may have given, in nanoseconds,
+	// or zero. A restarted agent waits that long before voting.
 	Promising time.Duration `json:"promising,omitempty"`
 
-	// Maintenance is what the store said last.
+	// Maintenance is the state of maintenance mode as last read from the store.
 	Maintenance bool `json:"maintenance,omitempty"`
 
-	// Restart is the scheduled restart of the server, zero for none.
+	// Restart is the scheduled restart of the server, or zero.
 	Restart record.ScheduledRestart `json:"restart,omitzero"`
 
-	// Creating is set from before initdb until the cluster's records exist: the
-	// data holds nothing that anybody has been told about.
+	// Creating is set from before initdb until the cluster's records exist. During that time, no
+	// client has seen the data and it may be discarded.
 	Creating bool `json:"creating,omitempty"`
 }
 
-// OfficeMark names one holding of `leader`: no other one has the same token and
-// nonce.
+// OfficeMark identifies one acquisition of the leader lock. No other acquisition has the same token
+// and nonce.
 type OfficeMark struct {
 	Term  uint64       `json:"term"`
 	Nonce string       `json:"nonce"`
 	Token dcs.Revision `json:"token"`
 }
 
-// Member is the life that the state describes, of node name.
+// Member returns the current incarnation of the named node.
 func (s LocalState) Member(name string) quorum.Member {
 	return quorum.Member{Node: name, Incarnation: s.Incarnation}
 }
 
-// Begin makes the data another incarnation, which has promised the newest election that the
-// store shows. It may be on a timeline that the cluster has not begun (0: it is not).
+// Begin starts a new incarnation, which promises the newest election in the store. The strayed
+// argument is a local timeline that the cluster did not start, or 0.
 func (s *LocalState) Begin(incarnation string, strayed pg.Timeline, newest record.FailoverState) {
 	s.Incarnation, s.Published, s.Strayed = incarnation, pg.Position{}, max(s.Strayed, strayed)
 	if newest.ID > s.Pledge {
@@ -135,8 +133,8 @@ func (s *LocalState) Begin(incarnation string, strayed pg.Timeline, newest recor
 	}
 }
 
-// Learn keeps the highest term and quorum version that the store shows, and text of its records
-// if they have changed.
+// Learn records the highest term and quorum version in the store. If text is not empty, it also
+// replaces Remembered.
 func (s *LocalState) Learn(name string, now record.Cluster, text string) {
 	state, recorded := now.Failover.Value, now.Quorum.Value
 	if text != "" {
@@ -148,20 +146,20 @@ func (s *LocalState) Learn(name string, now record.Cluster, text string) {
 	if recorded.Version > s.SeenQuorum {
 		s.SeenQuorum, s.SeenQuorumNonce = recorded.Version, recorded.Nonce
 	}
-	// An incarnation that is recorded has created the cluster, also if the reply to
-	// that never came: its data is no longer a draft.
+	// If this incarnation is recorded, it has created the cluster even if the response was lost, so
+	// its data may no longer be discarded.
 	if s.Creating && recorded.InD(s.Member(name)) {
 		s.Creating, s.SystemID = false, now.Initialize.Value
 	}
 }
 
-// Bind raises the promised term to an election that the store shows.
+// Bind raises the promised term to an election in the store.
 func (s *LocalState) Bind(id uint64, nonce string) {
 	s.Pledge, s.PledgeNonce, s.PledgeOwn, s.PledgeAfter = id, nonce, false, 0
 }
 
-// BindOwn raises the promised term to a number for a transaction of this node's
-// own, which is guarded by the election after.
+// BindOwn raises the promised term to an ID that this node chose for a transaction of its own. That
+// transaction is conditional on the election with the ID after.
 func (s *LocalState) BindOwn(id uint64, nonce string, after uint64) {
 	if !s.PledgeOwn {
 		after = max(after, s.Pledge)
@@ -169,10 +167,9 @@ func (s *LocalState) BindOwn(id uint64, nonce string, after uint64) {
 	s.Pledge, s.PledgeNonce, s.PledgeOwn, s.PledgeAfter = id, nonce, true, max(after, s.PledgeAfter)
 }
 
-// Bars reports whether the promised term keeps the node from an election that the
-// store shows. A number of its own does not when there is a newer election than
-// the one that it was made up after: its transaction is guarded by that one, and
-// can no longer land.
+// Bars reports whether the promised term excludes the node from an election in the store. An ID
+// that the node chose itself does not exclude elections above PledgeAfter, because such an election
+// prevents the node's own transaction from being applied.
 func (s LocalState) Bars(id uint64, nonce string) bool {
 	if s.Pledge == id && s.PledgeNonce == nonce {
 		return false
@@ -183,31 +180,31 @@ func (s LocalState) Bars(id uint64, nonce string) bool {
 	return id <= s.Pledge
 }
 
-// Misses reports whether a recorded quorum is older than one that the node has read, or
-// another one of that number.
+// Misses reports whether a quorum record is older than one that the node has read, or has the same
+// version with another nonce.
 func (s LocalState) Misses(q record.Quorum) bool {
 	return q.Version < s.SeenQuorum || q.Version == s.SeenQuorum && q.Nonce != s.SeenQuorumNonce
 }
 
-// BelowFloor reports whether the node does not count yet.
+// BelowFloor reports whether the data is being copied or has not reached its minimum recovery
+// point.
 func (s LocalState) BelowFloor() bool { return s.Copying || s.Floor != (pg.Position{}) }
 
-// Disk keeps a LocalState. Save returns when the state is durable; a crash in
-// the middle leaves the old one.
+// Disk stores a LocalState. Save returns when the state is durable, and a crash during Save leaves
+// the old state intact.
 type Disk interface {
-	Load() (LocalState, error) // the zero state if none was ever saved
+	Load() (LocalState, error) // returns the zero state if none was ever saved
 	Save(state LocalState) error
 }
 
-// Memory is a LocalState with its Disk. It is not safe for use by several
-// goroutines at once.
+// Memory caches a LocalState and saves every change to its Disk. It is not safe for concurrent use.
 type Memory struct {
 	disk   Disk
 	state  LocalState
-	unsure bool // a write has failed: the disk may hold another state
+	unsure bool // a save failed, so the disk may have a different state
 }
 
-// OpenMemory loads the state.
+// OpenMemory loads the state from disk.
 func OpenMemory(disk Disk) (*Memory, error) {
 	state, err := disk.Load()
 	if err != nil {
@@ -216,11 +213,11 @@ func OpenMemory(disk Disk) (*Memory, error) {
 	return &Memory{disk: disk, state: state}, nil
 }
 
-// State returns a copy.
+// State returns a copy of the current state.
 func (m *Memory) State() LocalState { return m.state }
 
-// Update changes the state and makes it durable. On an error the state in
-// memory is the old one: the caller must not act on the new one.
+// Update changes the state and saves it. After an error, the cached state is unchanged, and the
+// caller must not act on the new one.
 func (m *Memory) Update(change func(*LocalState)) error {
 	next := m.state
 	change(&next)
@@ -232,7 +229,7 @@ func (m *Memory) Update(change func(*LocalState)) error {
 	}
 	lowered := next.Pledge < m.state.Pledge && (!m.state.PledgeOwn || next.Pledge <= m.state.PledgeAfter)
 	if lowered || next.SeenTerm < m.state.SeenTerm {
-		return fmt.Errorf("local state: a promised term or a term seen cannot be lowered: %d to %d, %d to %d",
+		return fmt.Errorf("local state: cannot lower the promised term (%d to %d) or the highest term seen (%d to %d)",
 			m.state.Pledge, next.Pledge, m.state.SeenTerm, next.SeenTerm)
 	}
 	if err := m.disk.Save(next); err != nil {
@@ -243,11 +240,10 @@ func (m *Memory) Update(change func(*LocalState)) error {
 	return nil
 }
 
-// Pledge binds the node to a term or an election that the store shows, durably: a
-// node promises a primary's term before it follows that primary, and from then on
-// votes in no older election and follows no older primary. ErrPledged if the node
-// is bound to a newer one, or to another one of that number; nothing is changed
-// then.
+// Pledge durably sets the promised term to a term or election in the store. A node must promise a
+// primary's term before following that primary. Afterward it neither votes in an older election nor
+// follows an older primary. Pledge returns [ErrPledged] without changing anything if the node has
+// promised a newer term, or the same ID with another nonce.
 func (m *Memory) Pledge(id uint64, nonce string) error {
 	if m.state.Bars(id, nonce) {
 		return fmt.Errorf("%w: this node has promised term %d", ErrPledged, m.state.Pledge)
@@ -255,18 +251,18 @@ func (m *Memory) Pledge(id uint64, nonce string) error {
 	return m.Update(func(s *LocalState) { s.Bind(id, nonce) })
 }
 
-// ErrNotSaved says that the disk does not take the state. Nothing has changed in memory.
-var ErrNotSaved = errors.New("the state of this node cannot be saved")
+// ErrNotSaved indicates that the state could not be written to disk. The cached state is unchanged.
+var ErrNotSaved = errors.New("could not save the node's state")
 
-// ErrPledged says that the node is bound to a newer election.
-var ErrPledged = errors.New("bound to another election")
+// ErrPledged indicates that the node has promised a newer election.
+var ErrPledged = errors.New("already promised to another election")
 
 // stateFormat is the format that this code writes and the newest that it reads.
 const stateFormat = 1
 
-// FileDisk keeps the state in dir/state.json. The directory is created.
+// FileDisk returns a Disk that stores the state in dir/state.json. It creates dir if necessary.
 func FileDisk(dir string) (Disk, error) {
-	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // the server's user must be able to pass through
+	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // the server's user must be able to traverse it
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
 	return fileDisk{dir: dir}, nil
@@ -286,10 +282,10 @@ func (d fileDisk) Load() (LocalState, error) {
 	}
 	var state LocalState
 	if err := json.Unmarshal(data, &state); err != nil {
-		return LocalState{}, fmt.Errorf("%s: %w; it holds this node's promised term: restore it, or remove it to begin a new incarnation of the node", d.path(), err)
+		return LocalState{}, fmt.Errorf("%s: %w; this file contains the node's promised term: restore it, or remove it to start a new incarnation of the node", d.path(), err)
 	}
 	if state.Format > stateFormat {
-		return LocalState{}, fmt.Errorf("%s has format %d, this version reads up to %d: upgrade this node", d.path(), state.Format, stateFormat)
+		return LocalState{}, fmt.Errorf("%s has format %d, but this version of pghad supports only up to %d; upgrade this node", d.path(), state.Format, stateFormat)
 	}
 	return state, nil
 }
@@ -303,11 +299,10 @@ func (d fileDisk) Save(state LocalState) error {
 	return replaceFile(d.dir, d.path(), data)
 }
 
-// replaceFile writes a file so that after a crash it is the old one or the new
-// one, and durable when the call returns.
+// replaceFile atomically replaces a file. The new content is durable when it returns.
 func replaceFile(dir, path string, data []byte) (err error) {
 	defer func() {
-		if at, is := errors.AsType[*fs.PathError](err); is { // not the name that is another one each time
+		if at, is := errors.AsType[*fs.PathError](err); is { // report the target path, not the random temporary name
 			err = &fs.PathError{Op: at.Op, Path: path, Err: at.Err}
 		}
 	}()
@@ -315,7 +310,7 @@ func replaceFile(dir, path string, data []byte) (err error) {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(file.Name()) //nolint:errcheck // gone already if all went well
+	defer os.Remove(file.Name()) //nolint:errcheck // already renamed on success
 	if _, err = file.Write(append(data, '\n')); err == nil {
 		err = file.Sync()
 	}

@@ -41,7 +41,7 @@ func TestFileDiskKeepsState(t *testing.T) {
 func TestFileDiskRefusesWhatItCannotRead(t *testing.T) {
 	t.Parallel()
 	for name, content := range map[string]string{
-		"cut off":      `{"format": 1, "pledge`,
+		"truncated":    `{"format": 1, "pledge`,
 		"newer format": `{"format": 99, "pledge": 8}`,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -56,8 +56,9 @@ func TestFileDiskRefusesWhatItCannotRead(t *testing.T) {
 	}
 }
 
-// TestFileDiskSaysTheSameEachTime: the log has an error once, and knows it by its text.
-func TestFileDiskSaysTheSameEachTime(t *testing.T) {
+// TestFileDiskErrorIsStable verifies that a repeated failure has the same message, because the log
+// deduplicates errors by their text.
+func TestFileDiskErrorIsStable(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "state")
 	disk, err := localstate.FileDisk(dir)
@@ -78,12 +79,12 @@ func TestMemoryIsDurableBeforeItChanges(t *testing.T) {
 
 	disk.err = errors.New("disk full")
 	require.ErrorIs(t, memory.Update(func(s *localstate.LocalState) { s.Pledge = 9 }), disk.err)
-	require.Equal(t, uint64(8), memory.State().Pledge, "a pledge that is not durable was not given")
+	require.Equal(t, uint64(8), memory.State().Pledge, "a promised term must not take effect unless it was saved")
 
 	require.ErrorIs(t, memory.Update(func(s *localstate.LocalState) { s.Pledge = 9 }), localstate.ErrNotSaved)
 
 	disk.err = nil
-	require.Error(t, memory.Update(func(s *localstate.LocalState) { s.Pledge = 7 }), "a pledge is never lowered")
+	require.Error(t, memory.Update(func(s *localstate.LocalState) { s.Pledge = 7 }), "the promised term must never decrease")
 	require.Equal(t, uint64(8), disk.saved.Pledge)
 }
 
@@ -108,8 +109,8 @@ func TestPledgeOnlyGoesForward(t *testing.T) {
 	memory, err := localstate.OpenMemory(disk)
 	require.NoError(t, err)
 	require.NoError(t, memory.Pledge(7, "x"))
-	require.NoError(t, memory.Pledge(7, "x"), "the same once more")
-	require.ErrorIs(t, memory.Pledge(7, "y"), localstate.ErrPledged, "another election of that number")
+	require.NoError(t, memory.Pledge(7, "x"), "repeating a promise is allowed")
+	require.ErrorIs(t, memory.Pledge(7, "y"), localstate.ErrPledged, "the same ID with another nonce is a different election")
 	require.ErrorIs(t, memory.Pledge(6, "z"), localstate.ErrPledged)
 	require.NoError(t, memory.Pledge(8, "z"))
 

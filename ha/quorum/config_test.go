@@ -27,7 +27,7 @@ func TestMemberText(t *testing.T) {
 
 func TestMemberCompare(t *testing.T) {
 	t.Parallel()
-	all := lives("a.1", "a.2", "a-b.1", "a.b.1", "ab.1", "b.1")
+	all := testMembers("a.1", "a.2", "a-b.1", "a.b.1", "ab.1", "b.1")
 	all = append(all, Member{})
 	for _, m := range all {
 		for _, n := range all {
@@ -38,7 +38,7 @@ func TestMemberCompare(t *testing.T) {
 
 func TestConfigArithmetic(t *testing.T) {
 	t.Parallel()
-	all := lives("a.1", "b.1", "c.1", "d.1")
+	all := testMembers("a.1", "b.1", "c.1", "d.1")
 	c := config(2, all[0], all[1:]...)
 	require.Equal(t, 3, c.W())
 	require.Equal(t, 2, c.R())
@@ -54,26 +54,26 @@ func TestConfigArithmetic(t *testing.T) {
 
 func TestConfigValidate(t *testing.T) {
 	t.Parallel()
-	all := lives("a.1", "b.1", "c.1")
+	all := testMembers("a.1", "b.1", "c.1")
 	require.NoError(t, config(1, all[0], all[1:]...).Validate())
 	for want, c := range map[string]Config{
-		"unknown mode":       {Mode: "telepathy", Primary: all[0]},
-		"no primary":         {Mode: ModeQuorum},
-		"k = 2 of 1 members": config(2, all[0], all[1]),
-		"k = -1":             config(-1, all[0]),
-		"not sorted":         config(1, all[0], all[2], all[1]),
-		"is a member too":    config(1, all[0], all[0]),
-		"twice":              config(1, all[0], all[1], all[1]),
+		"unknown mode":        {Mode: "telepathy", Primary: all[0]},
+		"no primary":          {Mode: ModeQuorum},
+		"k = 2 for 1 members": config(2, all[0], all[1]),
+		"k = -1":              config(-1, all[0]),
+		"not sorted":          config(1, all[0], all[2], all[1]),
+		"is also a member":    config(1, all[0], all[0]),
+		"duplicate member":    config(1, all[0], all[1], all[1]),
 	} {
 		require.ErrorContains(t, c.Validate(), want)
-		require.Equal(t, None, Next(View{Recorded: c, Sync: pg.SyncView{Flush: 1}}).Kind, "nothing is done on a record that makes no sense")
+		require.Equal(t, None, Next(View{Recorded: c, Sync: pg.SyncView{Flush: 1}}).Kind, "an invalid record must not cause a step")
 	}
 	require.Equal(t, None, Next(View{Recorded: config(1, all[0], all[1])}).Kind, "a standby has no flush position")
 }
 
 func TestPassed(t *testing.T) {
 	t.Parallel()
-	all := lives("a.1", "b.1", "c.1", "d.1")
+	all := testMembers("a.1", "b.1", "c.1", "d.1")
 	view := pg.SyncView{Senders: []pg.Walsender{
 		{Name: "b.1", State: "streaming", Flush: 10},
 		{Name: "c.1", State: "catchup", Flush: 9},
@@ -86,16 +86,16 @@ func TestPassed(t *testing.T) {
 	require.Empty(t, missing)
 	passed, missing = Passed(view, config(2, all[0], all[1:]...), 10)
 	require.False(t, passed)
-	require.Equal(t, []string{"c.1 has flushed 0/9 of 0/A", "d.1 has 2 walsenders, none counts"}, missing)
+	require.Equal(t, []string{"c.1 has flushed 0/9 of 0/A", "d.1 has 2 walsenders, so none counts"}, missing)
 	passed, _ = Passed(view, config(2, all[0], all[1:]...), 9)
-	require.True(t, passed, "who catches up has flushed what it has flushed")
+	require.True(t, passed, "a member that is catching up still counts for the barrier")
 	passed, _ = Passed(pg.SyncView{}, config(0, all[0], all[1:]...), 10)
 	require.True(t, passed)
 }
 
 func TestAdopted(t *testing.T) {
 	t.Parallel()
-	all := lives("a.1", "b.1", "c.1")
+	all := testMembers("a.1", "b.1", "c.1")
 	one, two := config(1, all[0], all[1:]...).Setting(), config(2, all[0], all[1:]...).Setting()
 	only := config(1, all[0], all[1]).Setting()
 	sender := func(name string, priority int, flush pg.LSN) pg.Walsender {
@@ -108,17 +108,17 @@ func TestAdopted(t *testing.T) {
 		senders  []pg.Walsender
 		want     bool
 	}{
-		"from empty":                      {pg.SyncSetting{}, one, one, []pg.Walsender{sender("b.1", 1, 9), sender("c.1", 1, 9)}, true},
-		"one has not re-read":             {pg.SyncSetting{}, one, one, []pg.Walsender{sender("b.1", 1, 9), sender("c.1", 0, 9)}, false},
-		"not in a new session":            {pg.SyncSetting{}, one, pg.SyncSetting{}, []pg.Walsender{sender("b.1", 1, 9)}, false},
-		"k alone does not show":           {one, two, two, []pg.Walsender{sender("b.1", 1, 9)}, false},
-		"a lower k needs no proof":        {two, one, one, []pg.Walsender{sender("b.1", 1, 9)}, true},
-		"removed":                         {one, only, only, []pg.Walsender{sender("b.1", 1, 9), sender("c.1", 0, 9)}, true},
-		"removed one still counts":        {one, only, only, []pg.Walsender{sender("b.1", 1, 9), sender("c.1", 1, 9)}, false},
-		"removed one shows nothing":       {one, only, only, []pg.Walsender{sender("c.1", 0, 0)}, false},
-		"a backup under the removed name": {one, only, only, []pg.Walsender{backup}, true},
-		"a stranger without a position":   {one, only, only, []pg.Walsender{sender("pg_receivewal", 0, 0)}, true},
-		"nobody is connected":             {one, two, two, nil, true},
+		"from empty":                         {pg.SyncSetting{}, one, one, []pg.Walsender{sender("b.1", 1, 9), sender("c.1", 1, 9)}, true},
+		"one walsender has not reloaded":     {pg.SyncSetting{}, one, one, []pg.Walsender{sender("b.1", 1, 9), sender("c.1", 0, 9)}, false},
+		"not in a new session":               {pg.SyncSetting{}, one, pg.SyncSetting{}, []pg.Walsender{sender("b.1", 1, 9)}, false},
+		"a change of k alone is not visible": {one, two, two, []pg.Walsender{sender("b.1", 1, 9)}, false},
+		"a lower k needs no proof":           {two, one, one, []pg.Walsender{sender("b.1", 1, 9)}, true},
+		"removed":                            {one, only, only, []pg.Walsender{sender("b.1", 1, 9), sender("c.1", 0, 9)}, true},
+		"removed one still counts":           {one, only, only, []pg.Walsender{sender("b.1", 1, 9), sender("c.1", 1, 9)}, false},
+		"removed member reports no position": {one, only, only, []pg.Walsender{sender("c.1", 0, 0)}, false},
+		"a backup under the removed name":    {one, only, only, []pg.Walsender{backup}, true},
+		"another client without a position":  {one, only, only, []pg.Walsender{sender("pg_receivewal", 0, 0)}, true},
+		"no walsenders":                      {one, two, two, nil, true},
 	} {
 		got, missing := Adopted(pg.SyncView{Setting: c.shows, Senders: c.senders}, c.from, c.to)
 		require.Equal(t, c.want, got, name)
@@ -128,7 +128,7 @@ func TestAdopted(t *testing.T) {
 
 func TestSafe(t *testing.T) {
 	t.Parallel()
-	all := lives("a.1", "b.1", "c.1")
+	all := testMembers("a.1", "b.1", "c.1")
 	c := config(1, all[0], all[1:]...)
 	for text, want := range map[string]bool{
 		"":                           false,

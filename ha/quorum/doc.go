@@ -1,45 +1,42 @@
-// Package quorum is the bookkeeping of synchronous replication as a pure
-// function: Next takes what is recorded, what is in force on the primary and
-// what the walsenders show, and says the one next step. There is no clock,
-// store, SQL, goroutine or randomness in it; syncrep.QuorumTracker runs it.
+// Package quorum decides how to change synchronous replication safely. [Next] takes the recorded
+// quorum, the primary's current setting and the state of its walsenders, and returns the next step.
+// The package uses no clock, store, SQL, goroutines or randomness; syncrep.QuorumTracker executes
+// the steps.
 //
-// # What is kept true
+// # Invariant
 //
-// D is the recorded members and the primary, k the recorded number of
-// acknowledgements, w = k + 1. Each setting that any walsender still runs by waits
-// for K of some names V, and at every instant
+// Let D be the recorded members and the primary, k the recorded number of acknowledgments, and w =
+// k + 1. Every setting that any walsender is still using waits for K of some names V, and at all
+// times
 //
 //	1 + max(0, K - |V \ D|) >= w
 //
-// so that every acknowledged commit has w copies inside D and any |D| - w + 1
-// nodes of D hold one of them. Safe is this inequality.
+// Every acknowledged commit therefore has w copies in D, and any |D| - w + 1 nodes of D include one
+// of them. [Safe] checks this inequality.
 //
-// # Orders
+// # Order of changes
 //
-// A change that asks less of the record (add a member, lower k) is recorded
-// first and then set. A change that claims more of it (remove a member, raise
-// k) is set first; then it must be proven that every walsender runs by it, and
-// that what was acknowledged before has reached k members of the new set (the
-// barrier); only then is it recorded. Members and k never change in one step.
+// A change that weakens the record's claim (adding a member or lowering k) is recorded first and
+// then applied to the setting. A change that strengthens it (removing a member or raising k) is
+// applied to the setting first. It is recorded only after it is proven that every walsender uses
+// the new setting, and that k members of the new set have flushed all earlier commits (the
+// barrier). The members and k never change in the same step.
 //
-// PostgreSQL does not show by which K a walsender runs: ANY 1 and ANY 2 look
-// the same. It does show each walsender's priority, by the walsender's own copy
-// of the setting. So a claim is proven by a setting under which every listed
-// walsender must show another priority than before: FIRST K with names in
-// front that no node can have (see Probe), or plain ANY where the walsenders
-// showed nothing before.
+// PostgreSQL does not show which K a walsender is using, so ANY 1 and ANY 2 look the same. It does
+// show each walsender's priority, which comes from that walsender's own copy of the setting. The
+// proof therefore uses a setting that changes the priority of every listed walsender: FIRST K with
+// leading dummy names (see [Probe]), or plain ANY if the walsenders had no priority before.
 //
 // # Crashes
 //
-// Whatever is remembered (Progress) may be lost between any two steps. Next
-// then goes on from record and setting; it proves again what it cannot know.
+// The caller's [Progress] may be lost between any two steps. Next then continues from the record
+// and the setting, and repeats any proof that it needs.
 //
-// # The caller's duties
+// # Requirements for the caller
 //
-// Ask again before every step: read record and server anew, call Next, carry out that
-// one step, and keep the Progress that View.After returns, or Progress.Read after a
-// ReadBarrier. Write the record only under a guard that an older
-// writer cannot pass, and nothing on a read while a write of unknown outcome
-// may still land. Use the setting only on the server that the record names as
-// the primary, and forget Progress when that server was restarted.
+// Before every step, read the record and the server again and call Next. Perform that one step, and
+// keep the Progress that View.After returns, or that Progress.Read returns after a ReadBarrier.
+// Make every write of the record conditional, so that a former writer cannot succeed. Do not act on
+// a read of the record while a write with an unknown outcome may still be applied. Change the
+// setting only on the recorded primary, and discard the Progress when that server restarts.
 package quorum

@@ -7,8 +7,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// A standby streams that is not recorded yet. It is recorded first and set then: a record
-// never claims a copy that is not there.
+// A new standby is streaming. It is added to the record first and to the setting second, so that
+// the record never claims more copies than exist.
 func ExampleNext() {
 	a, b, c := quorum.Member{Node: "a", Incarnation: "1"}, quorum.Member{Node: "b", Incarnation: "1"}, quorum.Member{Node: "c", Incarnation: "1"}
 	view := quorum.View{
@@ -26,14 +26,14 @@ func ExampleNext() {
 	step := quorum.Next(view)
 	fmt.Println(step)
 
-	view.Recorded = step.Record // it was written
+	view.Recorded = step.Record // the caller has written the record
 	step = quorum.Next(view)
 	fmt.Println(step)
 
-	view.Sync.Setting = step.Setting // it is in force
+	view.Sync.Setting = step.Setting // the caller has applied the setting
 	fmt.Println(quorum.Next(view))
 	// Output:
-	// write record quorum a.1 + ANY 1 (b.1, c.1): c.1 streams and is added
-	// write setting 'ANY 1 ("b.1", "c.1")': the setting in force is not the recorded one
-	// none: as wanted
+	// write record quorum a.1 + ANY 1 (b.1, c.1): adding c.1, which is streaming
+	// write setting 'ANY 1 ("b.1", "c.1")': the current setting differs from the record
+	// none: up to date
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-func lives(names ...string) []Member {
+func testMembers(names ...string) []Member {
 	all := make([]Member, len(names))
 	for i, name := range names {
 		m, err := ParseMember(name)
@@ -28,14 +28,14 @@ func config(k int, primary Member, members ...Member) Config {
 	return Config{Mode: ModeQuorum, Primary: primary, Members: members, K: k}
 }
 
-func requireNone(t *testing.T, way []string) {
+func requireNone(t *testing.T, path []string) {
 	t.Helper()
-	require.Empty(t, way, "\n"+strings.Join(way, "\n"))
+	require.Empty(t, path, "\n"+strings.Join(path, "\n"))
 }
 
-// ends reports where a world without further faults ends, "" if where it must:
-// in the mode that is wanted. The members are those that are up, and k is half of them
-// rounded up; in sync it is one of them, and in async k is zero.
+// ends checks that a state converges without further faults, and returns "" if it does. The result
+// must have the requested mode, the running standbys as members, and k equal to half of them,
+// rounded up. In sync mode there is one member, and in async mode k is zero.
 func (u *universe) ends(s state) string {
 	s = u.calm(s)
 	wrong, known := u.ended[s]
@@ -51,13 +51,13 @@ func (u *universe) end(s state) string {
 	c := u.records.values[end.rec]
 	nobody := len(u.view(end).Candidates) == 0 && u.strict && !s.lax && c.K > 0
 	if nobody && c.K == 1 && len(c.Members) > 0 {
-		return "" // nobody to replace the last ones by: commits wait
+		return "" // no standby can replace the last members, so commits wait
 	}
 	if step.Kind != None {
 		return fmt.Sprintf("without faults it stays at: %s", step)
 	}
 	var up []Member
-	for i, m := range u.lives {
+	for i, m := range u.members {
 		if i != int(s.primary) && s.gone&bit(i) == 0 {
 			up = append(up, m)
 		}
@@ -76,38 +76,37 @@ func (u *universe) end(s state) string {
 		}
 	}
 	if !c.Equal(want) || u.settings.values[end.conf].String() != c.Setting().String() {
-		return fmt.Sprintf("without faults it ends at %s in force '%s', not at %s: %s", c, u.settings.values[end.conf], want, step)
+		return fmt.Sprintf("without faults it ends at %s with the setting '%s', not at %s: %s", c, u.settings.values[end.conf], want, step)
 	}
 	return ""
 }
 
-// exhaustive walks the worlds with all faults combined and further on: two minutes and
-// some gigabytes, against seconds for a few faults at a time.
-var exhaustive = flag.Bool("exhaustive", false, "walk small worlds with all faults combined")
+// exhaustive explores all faults in combination and to a greater depth. That takes two minutes and
+// several gigabytes, compared with seconds for a few faults at a time.
+var exhaustive = flag.Bool("exhaustive", false, "explore small clusters with all faults combined")
 
-// Everything that can happen to one and two standbys: commits, flushes, lagging
-// walsenders and checkpointer, crashes of the tracker also inside a write,
-// members that come and go, failovers. Then, from every state, the way to what
-// is wanted.
+// TestEveryStateOfSmallClusters explores all events for one and two standbys: commits, flushes,
+// lagging walsenders and checkpointer, tracker crashes (also during a write), members that come and
+// go, and failovers. It also checks that every state converges.
 func TestEveryStateOfSmallClusters(t *testing.T) {
 	t.Parallel()
 	for _, strict := range []bool{false, true} {
 		for n := 1; n <= 2; n++ {
 			t.Run(fmt.Sprintf("standbys %d strict %t", n, strict), func(t *testing.T) {
 				t.Parallel()
-				u := newUniverse(lives("a.1", "b.1", "c.1")[:n+1]...)
+				u := newUniverse(testMembers("a.1", "b.1", "c.1")[:n+1]...)
 				u.strict, u.acks = strict, true
-				count, way := u.walk(u.rest(state{crashes: 1, toggles: 2, failovers: 1, writes: unlimited}), u.ends)
-				requireNone(t, way)
+				count, path := u.walk(u.stableStates(state{crashes: 1, toggles: 2, failovers: 1, writes: unlimited}), u.ends)
+				requireNone(t, path)
 				t.Logf("%d states", count)
 			})
 		}
 	}
 }
 
-// The three modes and every change between them, strict or not, with commits,
-// flushes, lagging walsenders, and the tracker that crashes at any time, also inside a
-// write; members come and go, and in async a failover loses commits.
+// TestEveryChangeOfMode explores every change between the three modes, with and without strict. It
+// includes commits, flushes, lagging walsenders, tracker crashes at any point, members that come
+// and go, and lossy failovers in async mode.
 func TestEveryChangeOfMode(t *testing.T) {
 	t.Parallel()
 	modes := []Mode{ModeQuorum, ModeSync, ModeAsync}
@@ -123,11 +122,11 @@ func TestEveryChangeOfMode(t *testing.T) {
 					budgets = []state{{changes: 2, crashes: 1, toggles: 1, failovers: 1, writes: unlimited}}
 				}
 				for _, budget := range budgets {
-					u := newUniverse(lives("a.1", "b.1", "c.1")[:n+1]...)
+					u := newUniverse(testMembers("a.1", "b.1", "c.1")[:n+1]...)
 					u.strict, u.acks, u.modes = true, true, modes
 					budget.want = uint8(slices.Index(modes, mode))
-					count, way := u.walk(u.rest(budget), u.ends)
-					requireNone(t, way)
+					count, path := u.walk(u.stableStates(budget), u.ends)
+					requireNone(t, path)
 					t.Logf("%d states", count)
 				}
 			})
@@ -135,8 +134,8 @@ func TestEveryChangeOfMode(t *testing.T) {
 	}
 }
 
-// Five standbys, every record of each mode, and every change to another one, or of
-// strict: as in TestEveryRecordOfFiveStandbys, with those who are lost.
+// TestEveryChangeOfModeOfFiveStandbys is like TestEveryRecordOfFiveStandbys, but explores every
+// change of the mode or of strict.
 func TestEveryChangeOfModeOfFiveStandbys(t *testing.T) {
 	t.Parallel()
 	modes := []Mode{ModeQuorum, ModeSync, ModeAsync}
@@ -149,21 +148,21 @@ func TestEveryChangeOfModeOfFiveStandbys(t *testing.T) {
 					if mode == ModeAsync && k > 0 {
 						continue
 					}
-					u := newUniverse(lives("a.1", "b.1", "c.1", "d.1", "e.1", "f.1")...)
+					u := newUniverse(testMembers("a.1", "b.1", "c.1", "d.1", "e.1", "f.1")...)
 					u.strict, u.modes = true, modes
-					c := config(k, u.lives[0], u.lives[1:recorded+1]...)
+					c := config(k, u.members[0], u.members[1:recorded+1]...)
 					c.Mode = mode
 					s := u.start(c)
-					s.gone = bit(1) // b.1 is lost, and goes on streaming
+					s.gone = bit(1) // b.1 has lost its lock but keeps streaming
 					s.crashes, s.changes, s.writes, s.want = 1, 1, 3, uint8(want)
 					if mode == ModeAsync {
-						s.writes = 6 // there are few ways on
+						s.writes = 6 // affordable because the search has few branches
 					}
 					if *exhaustive {
 						s.writes = 7
 					}
-					count, way := u.walk([]state{s}, nil)
-					requireNone(t, way)
+					count, path := u.walk([]state{s}, nil)
+					requireNone(t, path)
 					total += count
 				}
 			}
@@ -172,10 +171,9 @@ func TestEveryChangeOfModeOfFiveStandbys(t *testing.T) {
 	}
 }
 
-// Five standbys, every record, every number of them away, mixed walsenders, a
-// crash between any two writes: the inequality holds for every setting that is
-// in force anywhere. Positions are left out, and the walk ends after one change
-// of the record and what leads to it.
+// TestEveryRecordOfFiveStandbys checks the invariant for every setting in use, with five standbys,
+// every record, any number of them down, mixed walsender states, and a crash between any two
+// writes. It ignores WAL positions and stops after one change of the record.
 func TestEveryRecordOfFiveStandbys(t *testing.T) {
 	t.Parallel()
 	for _, strict := range []bool{false, true} {
@@ -185,18 +183,18 @@ func TestEveryRecordOfFiveStandbys(t *testing.T) {
 			for recorded := range 6 {
 				for k := range recorded + 1 {
 					for away := range 1 << 2 {
-						u := newUniverse(lives("a.1", "b.1", "c.1", "d.1", "e.1", "f.1")...)
+						u := newUniverse(testMembers("a.1", "b.1", "c.1", "d.1", "e.1", "f.1")...)
 						u.strict = strict
-						s := u.start(config(k, u.lives[0], u.lives[1:recorded+1]...))
-						// The first one or two members, and the last candidate.
+						s := u.start(config(k, u.members[0], u.members[1:recorded+1]...))
+						// The first one or two members and the last candidate are down.
 						s.gone = uint8(away&1)<<1 | uint8(away>>1)<<2 | uint8(away&1)<<5
-						s.up &^= uint8(away>>1) << 2 // b.1 goes on streaming without its lock
+						s.up &^= uint8(away>>1) << 2 // b.1 keeps streaming without its lock
 						s.crashes, s.writes = 1, 5
 						if *exhaustive {
 							s.writes = unlimited
 						}
-						count, way := u.walk([]state{s}, nil)
-						requireNone(t, way)
+						count, path := u.walk([]state{s}, nil)
+						requireNone(t, path)
 						total += count
 					}
 				}
@@ -206,20 +204,20 @@ func TestEveryRecordOfFiveStandbys(t *testing.T) {
 	}
 }
 
-// Whatever an operator or an earlier office has put in force, with any mix of
-// walsenders, and a crash at any time: no record is written that claims more
-// than is true, and in the end all is well.
-func TestForeignSettingsAreMended(t *testing.T) {
+// TestForeignSettingsAreRepaired starts from any setting that an operator or an earlier leader may
+// have left, with any mix of walsenders and a crash at any time. No record may claim more than is
+// true, and the state must converge.
+func TestForeignSettingsAreRepaired(t *testing.T) {
 	t.Parallel()
 	for _, foreign := range []string{"", "ANY 1 (*)", `ANY 1 ("b.1")`, `ANY 1 ("x.1", "b.1")`, `FIRST 1 ("b.1", "c.1")`, `2 ("b.1", "x.9", "c.1")`, `ANY 2 ("b.1", "c.1")`} {
 		t.Run(foreign, func(t *testing.T) {
 			t.Parallel()
 			setting, err := pg.ParseSyncSetting(foreign)
 			require.NoError(t, err)
-			u := newUniverse(lives("a.1", "b.1", "c.1")...)
+			u := newUniverse(testMembers("a.1", "b.1", "c.1")...)
 			u.acks, u.strict = true, true
 			var starts []state
-			for _, s := range u.rest(state{crashes: 1, writes: unlimited}) {
+			for _, s := range u.stableStates(state{crashes: 1, writes: unlimited}) {
 				for _, backends := range []bool{false, true} {
 					s.conf = u.settings.id(setting)
 					s.file, s.dirty = s.conf, true
@@ -228,20 +226,20 @@ func TestForeignSettingsAreMended(t *testing.T) {
 					starts = append(starts, s)
 				}
 			}
-			count, way := u.walk(starts, u.ends)
-			requireNone(t, way)
+			count, path := u.walk(starts, u.ends)
+			requireNone(t, path)
 			t.Logf("%d states", count)
 		})
 	}
 }
 
-// A new life of a recorded node is another member.
-func newLife(strict bool) (*universe, []state) {
-	u := newUniverse(lives("a.1", "b.1", "c.1", "b.2")...)
+// newIncarnation returns a model in which a recorded node has returned as a new incarnation.
+func newIncarnation(strict bool) (*universe, []state) {
+	u := newUniverse(testMembers("a.1", "b.1", "c.1", "b.2")...)
 	u.acks, u.strict, u.dead = true, strict, bit(1)
 	var starts []state
 	for k := range 3 {
-		s := u.start(config(k, u.lives[0], u.lives[1], u.lives[2]))
+		s := u.start(config(k, u.members[0], u.members[1], u.members[2]))
 		s.crashes, s.writes = 1, unlimited
 		starts = append(starts, s)
 		s.gone |= bit(2)
@@ -251,22 +249,22 @@ func newLife(strict bool) (*universe, []state) {
 	return u, starts
 }
 
-func TestNewLifeIsAnotherMember(t *testing.T) {
+func TestNewIncarnationIsAnotherMember(t *testing.T) {
 	t.Parallel()
 	for _, strict := range []bool{false, true} {
-		u, starts := newLife(strict)
-		_, way := u.walk(starts, u.ends)
-		requireNone(t, way)
+		u, starts := newIncarnation(strict)
+		_, path := u.walk(starts, u.ends)
+		requireNone(t, path)
 	}
 }
 
-// rest is every record of a prefix of the standbys, at rest, with the
-// budgets of faults given.
-func (u *universe) rest(budget state) []state {
+// stableStates returns a stable state for every record of a prefix of the standbys, with the given
+// fault budgets.
+func (u *universe) stableStates(budget state) []state {
 	var starts []state
-	for n := range len(u.lives) {
+	for n := range len(u.members) {
 		for k := range n + 1 {
-			c := config(k, u.lives[0], u.lives[1:n+1]...)
+			c := config(k, u.members[0], u.members[1:n+1]...)
 			if len(u.modes) > 0 {
 				c.Mode = u.modes[budget.want]
 			}
@@ -284,7 +282,7 @@ func (u *universe) rest(budget state) []state {
 
 func TestProbeNeverMeetsShownPriority(t *testing.T) {
 	t.Parallel()
-	all := lives("a.1", "b.1", "c.1", "d.1")
+	all := testMembers("a.1", "b.1", "c.1", "d.1")
 	c := config(2, all[0], all[1:]...)
 	first := Probe(c, pg.SyncView{})
 	require.Equal(t, `FIRST 2 ("pghad!adoption", "b.1", "c.1", "d.1")`, first.String())

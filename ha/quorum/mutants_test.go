@@ -9,17 +9,17 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// mutant is Next with one wrong order planted in it.
+// mutant is a variant of Next with one planted ordering bug.
 type mutant func(v View) Step
 
-// adds reports whether a step records members that are not recorded yet.
+// adds reports whether a step adds members to the record.
 func (v View) adds(s Step) bool {
 	return s.Kind == WriteRecord && len(s.Record.Members) > len(v.Recorded.Members)
 }
 
 func (v View) lowers(s Step) bool { return s.Kind == WriteRecord && s.Record.K < v.Recorded.K }
 
-// instead replaces the kind of some steps.
+// instead returns a mutant that replaces the given kinds of steps with kind.
 func instead(kind Kind, of ...Kind) mutant {
 	return func(v View) Step {
 		s := Next(v)
@@ -30,7 +30,7 @@ func instead(kind Kind, of ...Kind) mutant {
 	}
 }
 
-// settingFirst puts what would be recorded in force at once.
+// settingFirst applies the setting before the record is written.
 func settingFirst(which func(View, Step) bool) mutant {
 	return func(v View) Step {
 		s := Next(v)
@@ -41,7 +41,7 @@ func settingFirst(which func(View, Step) bool) mutant {
 	}
 }
 
-// recordFirst records what would be proven first.
+// recordFirst writes the record before the proof.
 func recordFirst(v View) Step {
 	s := Next(v)
 	if s.Kind == WriteSetting && s.Proves && !s.Record.Equal(v.Recorded) {
@@ -58,7 +58,7 @@ func membersAndK(v View) Step {
 	return s
 }
 
-func swapLives(v View) Step {
+func swapIncarnations(v View) Step {
 	s := Next(v)
 	if v.adds(s) {
 		s.Record.Members = slices.DeleteFunc(slices.Clone(s.Record.Members), func(m Member) bool {
@@ -68,7 +68,7 @@ func swapLives(v View) Step {
 	return s
 }
 
-// plainRaise believes that ANY shows its K.
+// plainRaise assumes that the K of an ANY setting is visible.
 func plainRaise(v View) Step {
 	s := Next(v)
 	if s.Kind == WriteSetting && s.Proves {
@@ -77,7 +77,7 @@ func plainRaise(v View) Step {
 	return s
 }
 
-// oneDummy ignores what the walsenders show already.
+// oneDummy ignores the priorities that the walsenders already show.
 func oneDummy(v View) Step {
 	s := Next(v)
 	if s.Kind == WriteSetting && IsProbe(s.Setting) {
@@ -87,7 +87,7 @@ func oneDummy(v View) Step {
 	return s
 }
 
-// earlyBarrier reads the barrier before adoption, and then waits for adoption.
+// earlyBarrier reads the barrier before adoption.
 func earlyBarrier(v View) Step {
 	waiting := v
 	waiting.Progress.Barrier = 0
@@ -103,7 +103,7 @@ func earlyBarrier(v View) Step {
 	}
 }
 
-// trustsFile takes what is in force for what the configuration file says.
+// trustsFile assumes that the configuration file has no pending value.
 func trustsFile(v View) Step {
 	if !v.ours() {
 		v.Progress = Progress{Wrote: true, Setting: v.Sync.Setting, Sound: v.sound()}
@@ -111,7 +111,7 @@ func trustsFile(v View) Step {
 	return Next(v)
 }
 
-// unmarked mends without leaving a mark for whoever comes after a crash.
+// unmarked repairs a setting without leaving a probe for a tracker that resumes after a crash.
 func unmarked(v View) Step {
 	s := Next(v)
 	if s.Kind == WriteSetting && s.Proves && s.Record.Equal(v.Recorded) {
@@ -120,7 +120,7 @@ func unmarked(v View) Step {
 	return s
 }
 
-func believesUnreported(v View) Step {
+func trustsUnreported(v View) Step {
 	v.Sync.Senders = slices.Clone(v.Sync.Senders)
 	v.Sync.Senders = slices.DeleteFunc(v.Sync.Senders, func(w pg.Walsender) bool { return w.Flush == 0 })
 	return Next(v)
@@ -130,7 +130,7 @@ func (v View) toAsync(s Step) bool {
 	return s.Kind == WriteRecord && s.Record.Mode == ModeAsync && v.Recorded.Mode != ModeAsync
 }
 
-// modeWithK records the acknowledgements of a mode together with it.
+// modeWithK changes the mode and k in one write.
 func modeWithK(v View) Step {
 	s := Next(v)
 	if s.Kind == WriteRecord && s.Record.Mode != v.Recorded.Mode && s.Record.Mode != ModeAsync {
@@ -139,7 +139,7 @@ func modeWithK(v View) Step {
 	return s
 }
 
-// swapMember puts another member in the place of the one of mode sync in one write.
+// swapMember replaces the member of sync mode in one write.
 func swapMember(v View) Step {
 	s := Next(v)
 	if v.Recorded.Mode == ModeSync && v.adds(s) {
@@ -148,13 +148,13 @@ func swapMember(v View) Step {
 	return s
 }
 
-// laxUnderStrict lets commits through that wait for members that are lost.
+// laxUnderStrict releases commits that are waiting for lost members.
 func laxUnderStrict(v View) Step {
 	v.Strict = false
 	return Next(v)
 }
 
-// keepsK leaves k what it was when mode async is recorded.
+// keepsK keeps k when it records async mode.
 func keepsK(v View) Step {
 	s := Next(v)
 	if v.toAsync(s) {
@@ -163,65 +163,66 @@ func keepsK(v View) Step {
 	return s
 }
 
-// Every wrong order is caught by the walks that find nothing wrong with Next.
+// TestWrongOrdersAreCaught verifies that the search, which finds no fault in Next, catches every
+// mutant.
 func TestWrongOrdersAreCaught(t *testing.T) {
 	t.Parallel()
 	once := state{toggles: 1, crashes: 1, writes: 255}
 	two := func() (*universe, []state) {
-		u := newUniverse(lives("a.1", "b.1", "c.1")...)
+		u := newUniverse(testMembers("a.1", "b.1", "c.1")...)
 		u.acks = true
-		return u, u.rest(once)
+		return u, u.stableStates(once)
 	}
 	raised := func() (*universe, []state) { // k is raised to 2, then a member is lost
-		u := newUniverse(lives("a.1", "b.1", "c.1", "d.1")...)
+		u := newUniverse(testMembers("a.1", "b.1", "c.1", "d.1")...)
 		u.acks = true
-		s := u.start(config(1, u.lives[0], u.lives[1:]...))
+		s := u.start(config(1, u.members[0], u.members[1:]...))
 		s.toggles, s.writes = 1, 255
 		connecting := s
 		connecting.null = bit(1)
 		return u, []state{s, connecting}
 	}
 	pending := func() (*universe, []state) { // a setting was written and never reloaded
-		u := newUniverse(lives("a.1", "b.1", "c.1")...)
+		u := newUniverse(testMembers("a.1", "b.1", "c.1")...)
 		u.acks = true
-		s := u.start(config(0, u.lives[0], u.lives[1]))
-		s.file = u.settings.id(config(1, u.lives[0], u.lives[1]).Setting())
+		s := u.start(config(0, u.members[0], u.members[1]))
+		s.file = u.settings.id(config(1, u.members[0], u.members[1]).Setting())
 		s.gone |= bit(1)
 		s.toggles, s.writes = 2, 255
 		return u, []state{s}
 	}
 	foreign := func() (*universe, []state) {
-		u := newUniverse(lives("a.1", "b.1", "c.1")...)
+		u := newUniverse(testMembers("a.1", "b.1", "c.1")...)
 		u.acks = true
-		s := u.start(config(1, u.lives[0], u.lives[1:]...))
+		s := u.start(config(1, u.members[0], u.members[1:]...))
 		s.conf = u.settings.id(pg.SyncSetting{})
 		s.file, s.dirty, s.defined = s.conf, true, false
 		s.crashes, s.toggles, s.writes = 1, 1, 255
 		return u, []state{s}
 	}
 	modal := func() (*universe, []state) { // the mode changes, and a member goes or comes
-		u := newUniverse(lives("a.1", "b.1", "c.1")...)
+		u := newUniverse(testMembers("a.1", "b.1", "c.1")...)
 		u.acks, u.strict, u.modes = true, true, []Mode{ModeQuorum, ModeSync, ModeAsync}
-		return u, u.rest(state{changes: 1, toggles: 1, writes: 255})
+		return u, u.stableStates(state{changes: 1, toggles: 1, writes: 255})
 	}
-	returning := func() (*universe, []state) { // from async
+	returning := func() (*universe, []state) { // leaving async mode
 		u, _ := modal()
-		return u, u.rest(state{changes: 1, want: 2, writes: 255})
+		return u, u.stableStates(state{changes: 1, want: 2, writes: 255})
 	}
 	sync := func() (*universe, []state) { // the one member is lost
 		u, _ := modal()
-		return u, u.rest(state{want: 1, toggles: 1, writes: 255})
+		return u, u.stableStates(state{want: 1, toggles: 1, writes: 255})
 	}
-	lonely := func() (*universe, []state) { // the only standby is lost
-		u := newUniverse(lives("a.1", "b.1")...)
+	onlyStandby := func() (*universe, []state) { // the only standby is lost
+		u := newUniverse(testMembers("a.1", "b.1")...)
 		u.acks, u.strict = true, true
-		return u, u.rest(state{toggles: 1, writes: 255})
+		return u, u.stableStates(state{toggles: 1, writes: 255})
 	}
-	lives := func() (*universe, []state) { return newLife(true) }
-	for _, world := range []func() (*universe, []state){two, raised, pending, foreign, modal, returning, sync, lonely, lives} {
+	reincarnated := func() (*universe, []state) { return newIncarnation(true) }
+	for _, world := range []func() (*universe, []state){two, raised, pending, foreign, modal, returning, sync, onlyStandby, reincarnated} {
 		u, starts := world()
-		_, way := u.walk(starts, nil)
-		requireNone(t, way)
+		_, path := u.walk(starts, nil)
+		requireNone(t, path)
 	}
 	for name, m := range map[string]struct {
 		step  mutant
@@ -239,22 +240,22 @@ func TestWrongOrdersAreCaught(t *testing.T) {
 		"k raised by a setting without marks": {plainRaise, two},
 		"probe like the one before":           {oneDummy, raised},
 		"pending setting ignored":             {trustsFile, pending},
-		"walsender without position believed": {believesUnreported, raised},
-		"lives swapped in one write":          {swapLives, lives},
-		"mending without a mark":              {unmarked, foreign},
+		"walsender without position trusted":  {trustsUnreported, raised},
+		"incarnations swapped in one write":   {swapIncarnations, reincarnated},
+		"repair without a probe":              {unmarked, foreign},
 		"setting before record, to async":     {settingFirst(View.toAsync), modal},
 		"k kept in async":                     {keepsK, modal},
 		"k claimed with the mode":             {modeWithK, returning},
 		"sync member swapped in one write":    {swapMember, sync},
-		"let through under strict":            {laxUnderStrict, lonely},
+		"commits released in strict mode":     {laxUnderStrict, onlyStandby},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			u, starts := m.world()
 			u.next = m.step
-			_, way := u.walk(starts, nil)
-			require.NotEmpty(t, way, "not caught")
-			for _, line := range way {
+			_, path := u.walk(starts, nil)
+			require.NotEmpty(t, path, "not caught")
+			for _, line := range path {
 				t.Log(line)
 			}
 		})

@@ -9,9 +9,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Next says the one next step from what is recorded and in force towards what
-// is wanted. After it has been carried out, look again: no step relies on the
-// ones before it having been made by the same caller.
+// Next returns the next step from the recorded quorum and the current setting toward the desired
+// state. After performing it, observe again. No step depends on the same caller having performed
+// the earlier ones.
 func Next(v View) Step {
 	step := v.next()
 	if step.Alarms = alarms(v.Sync); len(step.Alarms) > 0 {
@@ -22,26 +22,26 @@ func Next(v View) Step {
 
 func (v View) next() Step {
 	if err := v.Recorded.Validate(); err != nil {
-		return Step{Kind: None, Why: "the record cannot be used: " + err.Error()}
+		return Step{Kind: None, Why: "invalid quorum record: " + err.Error()}
 	}
 	if v.Sync.Flush == 0 {
-		return Step{Kind: None, Why: "the server is not a primary: it shows no flush position"}
+		return Step{Kind: None, Why: "the server is not a primary: it reports no flush position"}
 	}
 	if !Safe(v.Recorded, v.Sync.Setting) {
-		return v.set(Probe(v.Recorded, v.Sync), true, "the setting in force acknowledges commits without the copies that the record claims")
+		return v.set(Probe(v.Recorded, v.Sync), true, "the current setting acknowledges commits with fewer copies than the record claims")
 	}
 	if step, change := v.changeMode(); change {
 		return step
 	}
 	goal := v.goal()
-	mending := v.Recorded.K > 0 && IsProbe(v.Sync.Setting) && !v.sound()
+	repairing := v.Recorded.K > 0 && IsProbe(v.Sync.Setting) && !v.sound()
 	switch {
 	case goal.narrows && covers(v.Sync.Setting, goal.record):
-		return v.claim(goal) // under way
-	case goal.widens() && (mending || goal.record.K < v.Recorded.K):
-		return goal.write() // commits may wait for it
-	case mending && !v.settled(v.Recorded):
-		return v.claim(aim{record: v.Recorded, narrows: true, why: "an unsafe setting has been in force, or a change was interrupted"})
+		return v.claim(goal) // already in progress
+	case goal.widens() && (repairing || goal.record.K < v.Recorded.K):
+		return goal.write() // commits may be waiting for this change
+	case repairing && !v.settled(v.Recorded):
+		return v.claim(target{record: v.Recorded, narrows: true, why: "an unsafe setting was in effect, or a change was interrupted"})
 	case !v.Sync.Setting.Equal(v.Recorded.Setting()):
 		return v.follow()
 	case goal.narrows:
@@ -53,21 +53,21 @@ func (v View) next() Step {
 	}
 }
 
-// set is a WriteSetting.
+// set returns a WriteSetting step.
 func (v View) set(s pg.SyncSetting, proves bool, why string) Step {
 	return Step{Kind: WriteSetting, Record: v.Recorded, Setting: s, Proves: proves, Why: why}
 }
 
-// follow puts the recorded setting in force, which is always safe.
+// follow applies the setting of the record, which is always safe.
 func (v View) follow() Step {
 	to := v.Recorded.Setting()
 	if v.HoldWidening != "" && widens(v.Sync.Setting, to) {
-		return Step{Kind: None, Why: "synchronous_standby_names is changed when enough nodes have stored the recorded quorum", Waits: []string{v.HoldWidening}}
+		return Step{Kind: None, Why: "synchronous_standby_names will change once enough nodes have saved the quorum record", Waits: []string{v.HoldWidening}}
 	}
-	return v.set(to, false, "the setting in force is not the recorded one")
+	return v.set(to, false, "the current setting differs from the record")
 }
 
-// widens reports whether to lets commits through that from holds.
+// widens reports whether the setting to releases commits that the setting from would block.
 func widens(from, to pg.SyncSetting) bool {
 	if from.Empty() || to.Empty() {
 		return !from.Empty()
@@ -75,8 +75,8 @@ func widens(from, to pg.SyncSetting) bool {
 	return to.K < from.K || slices.ContainsFunc(to.Names, func(n string) bool { return !from.Has(n) })
 }
 
-// changeMode records another mode. Towards async the record gives up its claim
-// first; any other change keeps k and, with it, every claim.
+// changeMode records a new mode. A change to async also sets k to 0 in the record, before the
+// setting changes. Any other change keeps k and therefore the record's claim.
 func (v View) changeMode() (Step, bool) {
 	if v.Mode == "" || v.Mode == v.Recorded.Mode {
 		return Step{}, false
@@ -87,15 +87,15 @@ func (v View) changeMode() (Step, bool) {
 		to.K = 0
 	}
 	if err := to.Validate(); err != nil {
-		return Step{Kind: None, Why: "the mode that is wanted cannot be recorded: " + err.Error()}, true
+		return Step{Kind: None, Why: "cannot record the requested mode: " + err.Error()}, true
 	}
-	return Step{Kind: WriteRecord, Record: to, Why: fmt.Sprintf("mode %s is wanted", v.Mode)}, true
+	return Step{Kind: WriteRecord, Record: to, Why: fmt.Sprintf("changing to %s mode", v.Mode)}, true
 }
 
-// claim goes the way of a change that claims more of the record: setting,
-// adoption, checkpoints, barrier, record. Where the record claims it already, an
-// unsafe setting is being repaired; Next ends that with the recorded setting.
-func (v View) claim(goal aim) Step {
+// claim returns the next step of a change that strengthens the record. The order is setting,
+// adoption, checkpoints, barrier, record. If the record already makes the claim, an unsafe setting
+// is being repaired, and Next finishes by applying the recorded setting.
+func (v View) claim(goal target) Step {
 	to, p := goal.record, v.Progress
 	on := func(kind Kind, waits ...string) Step {
 		return Step{Kind: kind, Record: to, Why: goal.why, Waits: waits}
@@ -103,7 +103,7 @@ func (v View) claim(goal aim) Step {
 	if !v.ours() {
 		step := on(WriteSetting)
 		step.Setting = v.Sync.Setting
-		step.Why += ": first what is in force is written again, so that nothing else is pending"
+		step.Why += "; first rewriting the current setting to override any pending value"
 		return step
 	}
 	if to.K > 0 && (!p.Proves || !covers(v.Sync.Setting, to)) {
@@ -116,7 +116,7 @@ func (v View) claim(goal aim) Step {
 			return on(AwaitAdoption, missing...)
 		}
 		if to.K == 0 {
-			return on(WriteRecord) // no position is claimed of anybody
+			return on(WriteRecord) // the record claims no copies, so no barrier is needed
 		}
 		if !p.Armed && !v.sound() {
 			return on(Checkpoint)
@@ -129,8 +129,8 @@ func (v View) claim(goal aim) Step {
 	return on(WriteRecord)
 }
 
-// listed is a setting of all names that a walsender may still believe to be
-// listed, without a claim on K.
+// listed returns a setting with every name that a walsender may still consider listed. Its K is not
+// meaningful.
 func (v View) listed() pg.SyncSetting {
 	all := pg.SyncSetting{Method: pg.SyncAny, K: max(1, v.Sync.Setting.K), Names: slices.Clone(v.Progress.Before)}
 	for _, m := range v.Recorded.Members {
@@ -139,20 +139,20 @@ func (v View) listed() pg.SyncSetting {
 	return all
 }
 
-// proof is a setting for c whose adoption shows: plain ANY where it does (from
-// empty), else a probe. Where an unsafe setting is being repaired it is a
-// probe, which a later tracker recognises.
+// proof returns a setting for c whose adoption by the walsenders is visible. That is plain ANY if
+// possible, as after an empty setting, and a probe otherwise. A repair always uses a probe, which a
+// later tracker recognizes as unfinished work.
 func (v View) proof(c Config) pg.SyncSetting {
-	mending := v.Recorded.K > 0 && !v.sound()
-	if plain := c.Setting(); !mending && visible(v.Sync, plain) {
+	repairing := v.Recorded.K > 0 && !v.sound()
+	if plain := c.Setting(); !repairing && visible(v.Sync, plain) {
 		return plain
 	}
 	return Probe(c, v.Sync)
 }
 
-// aim is the next record that is wanted: the same as now (it does not change),
-// one that claims less (it widens), or one that claims more (it narrows).
-type aim struct {
+// target is the next desired record. It is either unchanged, weaker (it widens), or stronger (it
+// narrows).
+type target struct {
 	record  Config
 	changes bool
 	narrows bool
@@ -160,89 +160,89 @@ type aim struct {
 	waits   []string
 }
 
-func (a aim) widens() bool { return a.changes && !a.narrows }
+func (a target) widens() bool { return a.changes && !a.narrows }
 
-func (a aim) write() Step { return Step{Kind: WriteRecord, Record: a.record, Why: a.why} }
+func (a target) write() Step { return Step{Kind: WriteRecord, Record: a.record, Why: a.why} }
 
-func (v View) stay(why string, waits ...string) aim {
-	return aim{record: v.Recorded, why: why, waits: waits}
+func (v View) stay(why string, waits ...string) target {
+	return target{record: v.Recorded, why: why, waits: waits}
 }
 
-func (v View) toK(k int, why string) aim {
+func (v View) toK(k int, why string) target {
 	to := v.Recorded
 	to.K = k
-	return aim{record: to, changes: true, narrows: k > v.Recorded.K, why: why}
+	return target{record: to, changes: true, narrows: k > v.Recorded.K, why: why}
 }
 
-func (v View) without(m Member, why string) aim {
+func (v View) without(m Member, why string) target {
 	to := v.Recorded
 	to.Members = slices.DeleteFunc(slices.Clone(to.Members), func(o Member) bool { return o == m })
-	return aim{record: to, changes: true, narrows: true, why: why}
+	return target{record: to, changes: true, narrows: true, why: why}
 }
 
-func (v View) with(m Member) aim {
+func (v View) with(m Member) target {
 	to := v.Recorded
 	to.Members = append(slices.Clone(to.Members), m)
 	slices.SortFunc(to.Members, Member.Compare)
-	return aim{record: to, changes: true, why: fmt.Sprintf("%s streams and is added", m)}
+	return target{record: to, changes: true, why: fmt.Sprintf("adding %s, which is streaming", m)}
 }
 
-// goal chooses what changes next. Fewer than k members left: lower k first; to zero
-// only where no standby can be added, and not where it must not fall. Else remove,
-// then add, then adjust k.
-func (v View) goal() aim {
+// goal chooses the next change. If fewer than k members remain, it first lowers k, but to zero only
+// if no standby can be added and Strict is off. Otherwise it removes members, then adds members,
+// then adjusts k.
+func (v View) goal() target {
 	now := v.Recorded
 	leaving, admissible := v.leaving(), v.admissible()
 	left := len(now.Members) - len(leaving)
 	if left < now.K {
-		floor := v.floor()
+		minK := v.minK()
 		if len(admissible) > 0 {
-			floor = 1
+			minK = 1
 		}
-		if k := max(left, floor); k < now.K {
+		if k := max(left, minK); k < now.K {
 			return v.toK(k, fmt.Sprintf("only %d of %d members are left", left, len(now.Members)))
 		}
 		if len(admissible) > 0 {
 			return v.with(admissible[0])
 		}
-		return v.stay("commits wait: no other standby streams, and strict keeps the primary from going on alone", v.absent()...)
+		return v.stay("commits are blocked: no other standby is streaming, and strict mode does not allow the primary to commit alone", v.absent()...)
 	}
 	if len(leaving) > 0 {
 		return v.removal(leaving[0].member, leaving[0].why)
 	}
 	if m, surplus := v.surplus(); surplus && now.K > 1 {
-		return v.toK(1, "mode sync wants k = 1")
+		return v.toK(1, "sync mode requires k = 1")
 	} else if surplus {
-		return v.removal(m, fmt.Sprintf("%s is more than mode %s needs and is removed", m, now.Mode))
+		return v.removal(m, fmt.Sprintf("removing %s, which %s mode does not need", m, now.Mode))
 	}
-	if len(admissible) > 0 && (now.Mode != ModeSync || v.forsaken()) {
+	if len(admissible) > 0 && (now.Mode != ModeSync || v.allMembersDown()) {
 		return v.with(admissible[0])
 	}
 	return v.adjustK()
 }
 
-// removal waits until the others can reach k by themselves: until then the one
-// that leaves may still be needed for commits to go on.
-func (v View) removal(m Member, why string) aim {
+// removal removes a member once the others can provide k acknowledgments. Until then, commits may
+// still need it.
+func (v View) removal(m Member, why string) target {
 	to := v.without(m, why)
 	if streaming(v.Sync, to.record.Members) < v.Recorded.K {
-		return v.stay(why+", as soon as the others suffice", v.absent()...)
+		return v.stay(why+", once enough other members are streaming", v.absent()...)
 	}
 	return to
 }
 
-// adjustK brings k to where the mode and the number of members want it.
-func (v View) adjustK() aim {
+// adjustK moves k toward the value for the mode and the number of members.
+func (v View) adjustK() target {
 	now, want := v.Recorded, v.wantK()
 	switch {
 	case now.K > want:
-		return v.toK(want, fmt.Sprintf("k = %d is wanted for %s", want, inWords(len(now.Members))))
+		return v.toK(want, fmt.Sprintf("setting k = %d for %s", want, inWords(len(now.Members))))
 	case now.K == want:
-		return v.stay("as wanted", v.absent()...)
+		return v.stay("up to date", v.absent()...)
 	case streaming(v.Sync, now.Members) <= now.K:
-		return v.stay(fmt.Sprintf("k = %d is wanted, as soon as enough members stream", want), v.absent()...)
+		return v.stay(fmt.Sprintf("will set k = %d once enough members are streaming", want), v.absent()...)
 	default:
-		return v.toK(now.K+1, fmt.Sprintf("k = %d is wanted for %s", want, inWords(len(now.Members))))
+		return v.toK(now.K+1, fmt.Sprintf("setting k = %d for %s", want, inWords(len(now.Members))))
 	}
 }
 
@@ -270,8 +270,8 @@ func (v View) wantK() int {
 	return k
 }
 
-// floor is what k must not be lowered below.
-func (v View) floor() int {
+// minK returns the lower limit of k.
+func (v View) minK() int {
 	if v.Strict && v.Recorded.Mode != ModeAsync {
 		return min(v.Recorded.K, 1)
 	}
@@ -283,7 +283,7 @@ type leaver struct {
 	why    string
 }
 
-// leaving are the recorded members that must go, in the record's order.
+// leaving returns the recorded members that must be removed, in the record's order.
 func (v View) leaving() []leaver {
 	var leavers []leaver
 	for _, m := range v.Recorded.Members {
@@ -294,37 +294,36 @@ func (v View) leaving() []leaver {
 	return leavers
 }
 
-// leaves says why a recorded member must go, "" if it need not.
+// leaves returns the reason why a recorded member must be removed, or "".
 func (v View) leaves(m Member) string {
 	if m.Node == v.Recorded.Primary.Node {
-		return fmt.Sprintf("%s is a former life of the primary's node and is removed", m)
+		return fmt.Sprintf("removing %s, a former incarnation of the primary", m)
 	}
 	for _, c := range v.Candidates {
 		switch {
 		case c.Member == m && c.NoSync:
-			return fmt.Sprintf("%s must not be waited for and is removed", m)
+			return fmt.Sprintf("removing %s, which has nosync set", m)
 		case c.Member != m && c.Member.Node == m.Node:
-			return fmt.Sprintf("%s has been replaced by %s and is removed", m, c.Member)
+			return fmt.Sprintf("removing %s, which was replaced by %s", m, c.Member)
 		}
 	}
 	if slices.Contains(v.Lost, m) {
-		return fmt.Sprintf("%s is gone and is removed", m)
+		return fmt.Sprintf("removing %s, which is down", m)
 	}
 	return ""
 }
 
-// forsaken reports whether no member streams, nor holds its lock: in sync mode
-// another one is then added at once, so that commits need not wait until the one
-// that is missed has been away for the removal delay.
-func (v View) forsaken() bool {
+// allMembersDown reports whether no member is streaming or holds its lock. In sync mode, another
+// standby is then added immediately, so that commits do not have to wait for the removal delay.
+func (v View) allMembersDown() bool {
 	return !slices.ContainsFunc(v.Recorded.Members, func(m Member) bool {
 		holds := slices.ContainsFunc(v.Candidates, func(c Candidate) bool { return c.Member == m })
 		return holds || Streams(v.Sync, m)
 	})
 }
 
-// surplus is the member that sync mode has beyond its one: not the best of those
-// that stream. One that does not stream is not it: it comes back, or is lost.
+// surplus returns the least preferred streaming member if sync mode has more than one. A member
+// that is not streaming is never surplus: it either returns or is removed as lost.
 func (v View) surplus() (Member, bool) {
 	members := slices.DeleteFunc(slices.Clone(v.Recorded.Members), func(m Member) bool { return !Streams(v.Sync, m) })
 	if v.Recorded.Mode != ModeSync || len(members) < 2 {
@@ -345,8 +344,8 @@ func (v View) priorityOf(m Member) int {
 	return 0
 }
 
-// admissible are the candidates that can be added now, the best first: they
-// stream under exactly their name and are close behind.
+// admissible returns the candidates that can be added now, best first. They must be streaming with
+// their exact name and have little lag.
 func (v View) admissible() []Member {
 	fit := slices.DeleteFunc(slices.Clone(v.Candidates), func(c Candidate) bool {
 		w, ok := sender(v.Sync, c.Member)
@@ -363,18 +362,18 @@ func (v View) admissible() []Member {
 	return members
 }
 
-// absent says of each recorded member that does not stream why it is missed.
+// absent returns a message for each recorded member that is not streaming.
 func (v View) absent() []string {
 	var missed []string
 	for _, m := range v.Recorded.Members {
 		if !Streams(v.Sync, m) {
-			missed = append(missed, fmt.Sprintf("%s does not stream", m))
+			missed = append(missed, fmt.Sprintf("%s is not streaming", m))
 		}
 	}
 	return missed
 }
 
-// alarms finds walsenders that share a name that looks like a member's.
+// alarms reports walsenders that share a name in the form of a member's.
 func alarms(view pg.SyncView) []string {
 	count := map[string]int{}
 	var found []string
@@ -383,7 +382,7 @@ func alarms(view pg.SyncView) []string {
 			continue
 		}
 		if count[w.Name]++; count[w.Name] == 2 {
-			found = append(found, fmt.Sprintf("more than one walsender is called %s, none of them counts", w.Name))
+			found = append(found, fmt.Sprintf("multiple walsenders are named %s, so none of them counts", w.Name))
 		}
 	}
 	return found

@@ -6,43 +6,42 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Checkpoints is how many CHECKPOINTs must return until backends surely wait: one may
-// have been under way when the setting changed, the next one begins with a
-// checkpointer that has re-read it.
+// Checkpoints is the number of CHECKPOINTs that must finish before backends are certain to wait for
+// standbys. The first may have been running when the setting changed. The second starts after the
+// checkpointer has reloaded it.
 const Checkpoints = 2
 
-// Progress is what the caller remembers between looks. Its zero value is right
-// after a start, a restart of the server, or when nothing is certain; the
-// methods keep it. It is a value.
+// Progress is the caller's state between steps. Use the zero value at startup, after a restart of
+// the server, or whenever the state is uncertain. View.After and Progress.Read return updated
+// copies.
 type Progress struct {
-	// Setting is what this caller put in force last and a new session showed;
-	// meaningless unless Wrote.
+	// Setting is the last setting that this caller applied and that a new session showed. It is
+	// valid only if Wrote is true.
 	Setting pg.SyncSetting
 	Wrote   bool
-	// Proves says that Setting was chosen so that adoption shows.
+	// Proves is true if Setting was chosen so that its adoption is visible.
 	Proves bool
-	// Before are names that a walsender may still believe to be listed.
+	// Before lists the names that a walsender may still consider listed.
 	Before []string
-	// Sound says that what was acknowledged has the copies that the record
-	// claims. It is not while an unsafe setting is being repaired.
+	// Sound is true if all acknowledged commits have the copies that the record claims. It is false
+	// while an unsafe setting is being repaired.
 	Sound bool
-	// Armed says that the CHECKPOINTs have returned while a setting was in force
-	// that is not empty: backends wait.
+	// Armed is true if the CHECKPOINTs finished while a non-empty setting was in effect, so that
+	// backends wait for standbys.
 	Armed bool
-	// Barrier is the flush position read after adoption of Setting; 0 before.
+	// Barrier is the flush position that was read after the adoption of Setting, or 0.
 	Barrier pg.LSN
 }
 
-// ours reports whether what is in force is what this caller put in force. Then
-// no other value is pending in the server's configuration files: an earlier
-// tracker may have written one without having it reloaded.
+// ours reports whether this caller applied the current setting. If so, no other value is pending in
+// the configuration files. An earlier tracker may have written one without reloading.
 func (v View) ours() bool {
 	return v.Progress.Wrote && v.Progress.Setting.Equal(v.Sync.Setting)
 }
 
-// sound is Progress.Sound, or what a new caller may conclude: every unfinished
-// mending is marked by a probe, and the record never claims acknowledgements
-// that were not waited for.
+// sound returns Progress.Sound, or infers it for a new caller. That is possible because an
+// unfinished repair always leaves a probe, and the record never claims acknowledgments that commits
+// did not wait for.
 func (v View) sound() bool {
 	if v.ours() {
 		return v.Progress.Sound
@@ -50,8 +49,8 @@ func (v View) sound() bool {
 	return v.Recorded.K > 0 && Safe(v.Recorded, v.Sync.Setting) && !IsProbe(v.Sync.Setting)
 }
 
-// settled reports whether it is proven that everything acknowledged until now,
-// and from now on, has the copies that c claims.
+// settled reports whether it is proven that all past and future commits have the copies that c
+// claims.
 func (v View) settled(c Config) bool {
 	p := v.Progress
 	if !v.ours() || !p.Proves || p.Barrier == 0 || !covers(v.Sync.Setting, c) {
@@ -61,8 +60,8 @@ func (v View) settled(c Config) bool {
 	return passed
 }
 
-// After is the progress after step, which Next returned for v, has been carried
-// out. For ReadBarrier it is Progress.Read that counts.
+// After returns the progress after performing step, which Next returned for v. For ReadBarrier, use
+// Progress.Read instead.
 func (v View) After(step Step) Progress {
 	p := v.Progress
 	switch step.Kind {
@@ -95,8 +94,8 @@ func (v View) afterSetting(step Step) Progress {
 	return next
 }
 
-// Read is the progress after ReadBarrier: view must have been taken after Next
-// had asked for it. A view that shows another setting changes nothing.
+// Read returns the progress after a ReadBarrier step. The view must have been read after Next
+// returned that step. A view with a different setting is ignored.
 func (p Progress) Read(view pg.SyncView) Progress {
 	if p.Wrote && p.Setting.Equal(view.Setting) {
 		p.Barrier = view.Flush

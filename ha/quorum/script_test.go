@@ -13,14 +13,14 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// story is a primary with standbys, told line by line; see testdata.
+// story simulates a primary with standbys. See testdata.
 type story struct {
 	view    View
-	defined map[string]string // frozen walsenders: name to the setting they run by
+	defined map[string]string // the setting that each frozen walsender still uses
 }
 
-// TestScripts runs testdata/*.txt. A script is lines of orders; after each
-// "run" stand the steps that Next asks for until it has nothing to do, indented.
+// TestScripts runs testdata/*.txt. The command "run" is followed by indented lines with the steps
+// that Next returns until it is idle.
 func TestScripts(t *testing.T) {
 	t.Parallel()
 	script.Stories(t, "testdata/*.txt", func(t *testing.T) func([]string) string {
@@ -30,14 +30,14 @@ func TestScripts(t *testing.T) {
 			if words[0] == "run" {
 				return strings.Join(s.run(), "\n")
 			}
-			require.NoError(t, s.order(words[0], words[1:], strings.Join(words[1:], " ")), words)
+			require.NoError(t, s.execute(words[0], words[1:], strings.Join(words[1:], " ")), words)
 			return ""
 		}
 	})
 }
 
-// order carries out one line.
-func (s *story) order(verb string, args []string, rest string) error {
+// execute runs one command.
+func (s *story) execute(verb string, args []string, rest string) error {
 	v := &s.view
 	switch verb {
 	case "record": // mode k primary members...
@@ -45,7 +45,7 @@ func (s *story) order(verb string, args []string, rest string) error {
 		if err != nil {
 			return err
 		}
-		all := lives(args[2:]...)
+		all := testMembers(args[2:]...)
 		v.Recorded = Config{Mode: Mode(args[0]), K: k, Primary: all[0], Members: all[1:]}
 		v.Sync.Setting = v.Recorded.Setting()
 		v.Sync.Flush = 0x5000
@@ -69,9 +69,9 @@ func (s *story) order(verb string, args []string, rest string) error {
 		s.defined[args[0]+" behind"] = ""
 	case "catches": // up: name
 		delete(s.defined, args[0]+" behind")
-	case "holds": // locks: names, with ! for those that must not be waited for
+	case "holds": // names of lock holders; "!" marks nosync
 		for _, name := range args {
-			m := lives(strings.TrimSuffix(name, "!"))[0]
+			m := testMembers(strings.TrimSuffix(name, "!"))[0]
 			v.Candidates = append(v.Candidates, Candidate{Member: m, NoSync: strings.HasSuffix(name, "!")})
 		}
 	case "prefers": // name priority
@@ -82,18 +82,18 @@ func (s *story) order(verb string, args []string, rest string) error {
 			}
 		}
 		return err
-	case "gone", "away": // away: not yet for the removal delay
+	case "gone", "away": // "away" is shorter than the removal delay
 		for _, name := range args {
 			if verb == "gone" {
-				v.Lost = append(v.Lost, lives(name)...)
+				v.Lost = append(v.Lost, testMembers(name)...)
 			}
 			v.Sync.Senders = slices.DeleteFunc(v.Sync.Senders, func(w pg.Walsender) bool { return w.Name == name })
 			v.Candidates = slices.DeleteFunc(v.Candidates, func(c Candidate) bool { return c.Member.String() == name })
 		}
 	case "back":
 		v.Lost = nil
-		return s.order("holds", args, "")
-	case "frozen": // a walsender does not re-read
+		return s.execute("holds", args, "")
+	case "frozen": // the walsender does not reload the setting
 		s.defined[args[0]] = v.Sync.Setting.String()
 	case "thawed":
 		delete(s.defined, args[0])
@@ -106,7 +106,7 @@ func (s *story) order(verb string, args []string, rest string) error {
 	case "crash":
 		v.Progress = Progress{}
 	default:
-		return fmt.Errorf("unknown order %q", verb)
+		return fmt.Errorf("unknown command %q", verb)
 	}
 	return nil
 }
@@ -119,8 +119,8 @@ func (s *story) each(name string, change func(*pg.Walsender)) {
 	}
 }
 
-// look lets the walsenders re-read and the standbys flush.
-func (s *story) look() {
+// advance lets the walsenders reload the setting and the standbys flush.
+func (s *story) advance() {
 	v := &s.view
 	v.Sync.Flush += 0x100
 	for i := range v.Sync.Senders {
@@ -130,7 +130,7 @@ func (s *story) look() {
 		}
 		setting := v.Sync.Setting
 		if own, frozen := s.defined[w.Name]; frozen {
-			setting, _ = pg.ParseSyncSetting(own) // it comes from a SyncSetting
+			setting, _ = pg.ParseSyncSetting(own) // always valid, because it was formatted from a SyncSetting
 		}
 		if w.Priority = priority(setting, w.Name); w.Flush == 0 {
 			w.Priority = 0
@@ -141,7 +141,7 @@ func (s *story) look() {
 func (s *story) run() []string {
 	var steps []string
 	for len(steps) < 40 {
-		s.look()
+		s.advance()
 		step := Next(s.view)
 		steps = append(steps, step.String())
 		progress := s.view.After(step)
@@ -151,7 +151,7 @@ func (s *story) run() []string {
 		case WriteSetting:
 			s.view.Sync.Setting = step.Setting
 		case ReadBarrier:
-			s.look()
+			s.advance()
 			progress = s.view.Progress.Read(s.view.Sync)
 		case Checkpoint:
 		default:

@@ -9,14 +9,14 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// dummy is the name that stands in front of a Probe. "!" occurs in no node's
-// name and there is no incarnation, so that no member can be called so.
+// dummy is the leading name in a Probe. It cannot match a member, because node names contain no "!"
+// and it has no incarnation.
 const dummy = "pghad!adoption"
 
 func isDummy(name string) bool { return strings.HasPrefix(strings.ToLower(name), dummy) }
 
-// Safe reports whether every commit that a primary recorded in c acknowledges
-// under setting s has c.W() copies inside c.D().
+// Safe reports whether every commit that the primary of c acknowledges with the setting s has c.W()
+// copies in c.D().
 func Safe(c Config, s pg.SyncSetting) bool {
 	if c.K == 0 {
 		return true
@@ -28,7 +28,7 @@ func Safe(c Config, s pg.SyncSetting) bool {
 	for _, name := range s.Names {
 		switch {
 		case name == "*":
-			return false // anybody may be counted
+			return false // any standby could count
 		case isDummy(name):
 		case !hasMember(c.Members, name):
 			outside++
@@ -41,8 +41,8 @@ func hasMember(members []Member, name string) bool {
 	return slices.ContainsFunc(members, func(m Member) bool { return strings.EqualFold(m.String(), name) })
 }
 
-// covers reports whether s lists exactly the members of c, beside dummies, and
-// waits for exactly c.K of them.
+// covers reports whether s lists exactly the members of c, apart from dummies, and waits for
+// exactly c.K of them.
 func covers(s pg.SyncSetting, c Config) bool {
 	if s.Empty() || c.K == 0 {
 		return s.Empty() && c.K == 0
@@ -52,19 +52,18 @@ func covers(s pg.SyncSetting, c Config) bool {
 		!slices.ContainsFunc(listed, func(name string) bool { return !hasMember(c.Members, name) })
 }
 
-// IsProbe reports whether s was made by Probe: the server waits by it for the
-// time of a change, and it is a mark of one that is not finished.
+// IsProbe reports whether s was created by Probe. Such a setting is used only during a change, so
+// it marks an unfinished one.
 func IsProbe(s pg.SyncSetting) bool {
 	return s.Method == pg.SyncFirst && !s.Empty() && isDummy(s.Names[0])
 }
 
-// Probe is a setting that waits for c.K of c's members and that walsenders show
-// when they have re-read: FIRST K, the members behind so many names that no
-// node has that each walsender in view must show another priority than it shows
-// now and than the setting in force gives it. c.K must be at least 1.
+// Probe returns a setting that waits for c.K of c's members and whose adoption by walsenders is
+// visible. It is FIRST K with enough leading dummy names that every walsender in view gets a
+// priority that differs from both its current one and the one under the current setting. c.K must
+// be at least 1.
 //
-// FIRST waits for the foremost connected ones, hence those that have flushed
-// most come first.
+// FIRST waits for the first connected standbys, so the most advanced members are listed first.
 func Probe(c Config, view pg.SyncView) pg.SyncSetting {
 	members := slices.Clone(c.Members)
 	slices.SortStableFunc(members, func(a, b Member) int {
@@ -95,9 +94,8 @@ func flushed(view pg.SyncView, m Member) pg.LSN {
 	return 0
 }
 
-// visible reports whether each walsender that s lists will show another
-// priority when it has re-read s, whichever setting up to the one in force it
-// has read so far.
+// visible reports whether every walsender that s lists will show a different priority after
+// reloading s, whether or not it has loaded the current setting yet.
 func visible(view pg.SyncView, s pg.SyncSetting) bool {
 	return !slices.ContainsFunc(view.Senders, func(w pg.Walsender) bool {
 		next := priority(s, w.Name)
@@ -105,8 +103,8 @@ func visible(view pg.SyncView, s pg.SyncSetting) bool {
 	})
 }
 
-// priority is the sync_priority that PostgreSQL gives a walsender under s: 0 if
-// it is not listed, 1 under ANY, its place under FIRST.
+// priority returns the sync_priority that PostgreSQL assigns to a walsender under s: 0 if it is not
+// listed, 1 under ANY, and its position in the list under FIRST.
 func priority(s pg.SyncSetting, name string) int {
 	if s.Empty() {
 		return 0
@@ -122,13 +120,12 @@ func priority(s pg.SyncSetting, name string) int {
 	}
 }
 
-// Adopted reports whether the view proves that every walsender runs by setting
-// to, or by one that makes no difference, after from had been in force; and if
-// not, what is missing. It can be proven only where to is visible: ANY 2 after
-// ANY 1 of the same names never is.
+// Adopted reports whether view proves that every walsender has switched from the setting from to
+// the setting to, or to an equivalent one. If not, it returns what is missing. The proof requires
+// that the change is visible, which ANY 2 after ANY 1 with the same names never is.
 //
-// Adoption by backends is another matter: where from was empty they wait only
-// when two CHECKPOINTs have returned since.
+// Backends are a separate matter. If from was empty, they wait only after two CHECKPOINTs have
+// finished.
 func Adopted(view pg.SyncView, from, to pg.SyncSetting) (bool, []string) {
 	if !view.Setting.Equal(to) {
 		return false, []string{fmt.Sprintf("a new session shows '%s'", view.Setting)}
@@ -138,33 +135,32 @@ func Adopted(view pg.SyncView, from, to pg.SyncSetting) (bool, []string) {
 		was, want := priority(from, w.Name), priority(to, w.Name)
 		switch {
 		case was == 0 && want == 0 && w.Priority == 0:
-			// Never listed: it can neither count nor release anybody.
+			// It was never listed, so it cannot release any commit.
 		case w.State == "backup":
 			// A backup acknowledges nothing.
 		case w.Flush == 0:
 			missing = append(missing, fmt.Sprintf("walsender %d of %s has not yet reported a position", w.PID, w.Name))
 		case w.Priority != want:
-			missing = append(missing, fmt.Sprintf("walsender %d of %s shows priority %d, not %d", w.PID, w.Name, w.Priority, want))
+			missing = append(missing, fmt.Sprintf("walsender %d of %s has priority %d instead of %d", w.PID, w.Name, w.Priority, want))
 		case want != 0 && want == was && from.K < to.K:
-			missing = append(missing, fmt.Sprintf("walsender %d of %s shows priority %d under the setting before, too", w.PID, w.Name, want))
+			missing = append(missing, fmt.Sprintf("walsender %d of %s had priority %d under the previous setting too", w.PID, w.Name, want))
 		}
 	}
 	return len(missing) == 0, missing
 }
 
-// Passed reports whether c.K members of c have flushed lsn, as the walsenders
-// of the primary report it, and otherwise which members have not. With the
-// primary's own copy these are the c.W() copies that the record claims. The
-// position is to be read on the primary, after what it shall cover.
+// Passed reports whether c.K members of c have flushed lsn, according to the primary's walsenders.
+// If not, it lists the members that have not. Together with the primary's, these are the c.W()
+// copies that the record claims. Read lsn on the primary after the commits that it must cover.
 func Passed(view pg.SyncView, c Config, lsn pg.LSN) (bool, []string) {
 	var missing []string
 	for _, m := range c.Members {
 		found := senders(view, m)
 		switch {
 		case len(found) == 0:
-			missing = append(missing, fmt.Sprintf("%s does not stream", m))
+			missing = append(missing, fmt.Sprintf("%s is not streaming", m))
 		case len(found) > 1:
-			missing = append(missing, fmt.Sprintf("%s has %d walsenders, none counts", m, len(found)))
+			missing = append(missing, fmt.Sprintf("%s has %d walsenders, so none counts", m, len(found)))
 		case found[0].Flush == 0 || found[0].Flush < lsn:
 			missing = append(missing, fmt.Sprintf("%s has flushed %s of %s", m, found[0].Flush, lsn))
 		}

@@ -7,77 +7,78 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Candidate is a replica that may be recorded as a member. In a cluster of ha.Node it holds the
-// lock quorum/members/<host>, which names its incarnation.
+// Candidate is a replica that may be added as a member. In a cluster of ha.Node, it holds the lock
+// quorum/members/<host>, which names its incarnation.
 type Candidate struct {
 	Member   Member
-	Priority int  // higher is admitted earlier, and kept longer in sync mode
-	NoSync   bool // it must not be waited for: never admitted, removed if recorded
+	Priority int  // a higher priority is added first, and preferred in sync mode
+	NoSync   bool // commits must not wait for it: never added, and removed if recorded
 }
 
-// View is what Next looks at. It is a value; Next neither changes nor keeps it.
+// View is the input of Next, which neither modifies nor retains it.
 type View struct {
-	// Recorded is the record as read. Its primary is the server of Sync.
+	// Recorded is the quorum record. Sync must describe its primary.
 	Recorded Config
-	// Sync is a look at the primary through a new session.
+	// Sync is the primary's state as seen by a new session.
 	Sync pg.SyncView
-	// Candidates are the replicas that may be counted, in any order.
+	// Candidates lists the replicas that may count, in any order.
 	Candidates []Candidate
-	// Lost are recorded members that have been away for longer than the removal
-	// delay. An incarnation that a newer one of the same node has replaced need not
-	// be listed: Next sees that itself.
+	// Lost lists the recorded members that have been down for longer than the removal delay. An
+	// incarnation that a newer one has replaced need not be listed, because Next detects that
+	// itself.
 	Lost []Member
-	// Progress is what the caller remembers of its own steps; zero after a start.
+	// Progress is the caller's state from earlier steps, or zero at startup.
 	Progress Progress
 
-	// Mode is the mode that is wanted; "" is the recorded one.
+	// Mode is the desired mode; "" keeps the recorded one.
 	Mode Mode
-	// Strict forbids to lower k below 1 once it is 1: without members commits
-	// wait. A wish for ModeAsync overrides it.
+	// Strict prevents lowering k from 1 to 0, so that commits wait if there are no members.
+	// Requesting ModeAsync overrides it.
 	Strict bool
-	// MaxK bounds k from above; 0 means only by half of the members, rounded up.
+	// MaxK is an upper limit for k, or 0 for none. In any case, k is at most half of the members,
+	// rounded up.
 	MaxK int
-	// MaxLag is how many bytes a replica may be behind the primary's flush
-	// position to be admitted.
+	// MaxLag is the maximum distance, in bytes, from the primary's flush position at which a
+	// replica is added.
 	MaxLag uint64
-	// HoldWidening, where not empty, is why the setting must not yet follow a
-	// record that asks less of it (for example: too few nodes have the record's
-	// version on disk). The record itself is not held up.
+	// HoldWidening, if not empty, is the reason to delay weakening the setting to match the record,
+	// for example because too few nodes have saved the record. It does not delay writing the
+	// record.
 	HoldWidening string
 }
 
-// Kind is what a Step asks the caller to do.
+// Kind identifies what a Step requires the caller to do.
 type Kind string
 
 const (
-	None          Kind = "none"           // nothing to do, or nothing that can be done: see Why and Waits
+	None          Kind = "none"           // nothing is needed or possible; see Why and Waits
 	WriteRecord   Kind = "write record"   // write Step.Record
-	WriteSetting  Kind = "write setting"  // put Step.Setting in force
-	Checkpoint    Kind = "checkpoint"     // run two CHECKPOINTs, one after the other
-	AwaitAdoption Kind = "await adoption" // look again when the walsenders have re-read the setting
-	ReadBarrier   Kind = "read barrier"   // take a new look; its flush position is the barrier
-	AwaitBarrier  Kind = "await barrier"  // look again when members have flushed the barrier
+	WriteSetting  Kind = "write setting"  // apply Step.Setting
+	Checkpoint    Kind = "checkpoint"     // run two consecutive CHECKPOINTs
+	AwaitAdoption Kind = "await adoption" // wait for the walsenders to reload the setting
+	ReadBarrier   Kind = "read barrier"   // query the server again; its flush position is the barrier
+	AwaitBarrier  Kind = "await barrier"  // wait for the members to flush the barrier
 )
 
-// Step is the one next thing to do.
+// Step is the next action.
 type Step struct {
 	Kind Kind
-	// Record is what to write; of the steps on the way to it, what will be written.
+	// Record is the record to write. In the steps that lead up to a write, it is the future record.
 	Record Config
-	// Setting is what to put in force.
+	// Setting is the setting to apply.
 	Setting pg.SyncSetting
-	// Proves says of a WriteSetting that every walsender which re-reads will show it.
+	// Proves is true for a WriteSetting whose adoption will be visible in every walsender.
 	Proves bool
-	// Why says what the step is good for, for people.
+	// Why is the human-readable purpose of the step.
 	Why string
-	// Waits are the walsenders and members that are waited for, for people.
+	// Waits describes the walsenders and members that the step is waiting for.
 	Waits []string
-	// Alarms are findings that a person must look at, such as two walsenders
-	// under one name. They are part of Why too.
+	// Alarms lists findings that need an operator's attention, such as two walsenders with the same
+	// name. They are also included in Why.
 	Alarms []string
 }
 
-// String is for people and test scripts.
+// String formats the step for logs and test scripts.
 func (s Step) String() string {
 	var b strings.Builder
 	b.WriteString(string(s.Kind))
@@ -95,11 +96,10 @@ func (s Step) String() string {
 	return b.String()
 }
 
-// Idle reports whether the step leaves the caller nothing to carry out now: it
-// looks again later.
+// Idle reports whether the caller has nothing to do now and should check again later.
 func (s Step) Idle() bool { return s.Kind == None || s.Kind == AwaitAdoption || s.Kind == AwaitBarrier }
 
-// senders are all walsenders under exactly m's application_name.
+// senders returns all walsenders with exactly m's application_name.
 func senders(view pg.SyncView, m Member) []pg.Walsender {
 	var found []pg.Walsender
 	for _, s := range view.Senders {
@@ -110,7 +110,7 @@ func senders(view pg.SyncView, m Member) []pg.Walsender {
 	return found
 }
 
-// sender is m's walsender. One name is one walsender: of two none counts.
+// sender returns m's walsender. If several have its name, none counts.
 func sender(view pg.SyncView, m Member) (pg.Walsender, bool) {
 	found := senders(view, m)
 	if len(found) != 1 || found[0].Flush == 0 {
@@ -119,15 +119,15 @@ func sender(view pg.SyncView, m Member) (pg.Walsender, bool) {
 	return found[0], true
 }
 
-// Streams reports whether m can acknowledge commits now: exactly one walsender
-// runs under its name, it streams (one that catches up releases no commit), and
-// its flush position is known.
+// Streams reports whether m can acknowledge commits now. That requires exactly one walsender with
+// its name, in the state "streaming" and with a known flush position. A walsender that is catching
+// up does not release commits.
 func Streams(view pg.SyncView, m Member) bool {
 	s, ok := sender(view, m)
 	return ok && s.State == "streaming"
 }
 
-// streaming counts the members that stream.
+// streaming returns the number of members that are streaming.
 func streaming(view pg.SyncView, members []Member) int {
 	n := 0
 	for _, m := range members {

@@ -2,74 +2,72 @@ package rejoin
 
 import "fmt"
 
-// Aside says which data a life votes with when there may be two: the copy in the
-// data directory and, kept beside it, what was there before.
+// Aside specifies which data an incarnation votes with when it may have two data directories: a new
+// clone, and the old data that is kept alongside it.
 type Aside string
 
-// What a node remembers of its data. Each is durable before anything is done on its
-// strength.
+// The states of a node's data. Each is saved before the node acts on it.
 const (
 	AsideNone    Aside = ""         // there is one data directory
-	AsideVote    Aside = "vote"     // what a copy has taken the place of, or is to, is the vote
-	AsideGivenUp Aside = "given up" // the copy is the vote; what is still kept is to be removed
+	AsideVote    Aside = "vote"     // the old data is kept and is used for voting
+	AsideGivenUp Aside = "given up" // the clone is used for voting, and the old data must be deleted
 )
 
-// AsideView is what a node knows of the two.
+// AsideView is the input of [Settle].
 type AsideView struct {
 	Aside Aside
-	// Kept says that data is known to be kept; it is looked for only where Aside
-	// says nothing of it.
+	// Kept is true if an old data directory was found. It matters only if Aside is AsideNone.
 	Kept bool
-	// Source is the term of the primary that was copied, zero while the copy is not
-	// known to be complete; Term the present one, zero if there is none.
+	// Source is the term of the primary that was cloned, or zero until the clone is known to be
+	// complete. Term is the current term, or zero if there is no leader.
 	Source, Term uint64
-	// Next is what Decide has come to for the copy, "" if it was not asked.
+	// Next is the result of Decide for the clone, or "" if Decide was not called.
 	Next Action
-	// Past says that the copy is past its floor.
+	// Past is true if the clone has passed its minimum recovery point.
 	Past bool
 }
 
-// Step is what to do with the two.
+// Step is an action on the two data directories.
 type Step string
 
-// The steps. Each may be repeated after a crash: the next look finds the same, or
-// what comes after it.
+// The steps. Each can be repeated after a crash, because the next observation leads to the same
+// step or to the one after it.
 const (
-	Leave    Step = "leave"     // as it is
-	TakeBack Step = "take back" // put the kept data back in place of the copy
-	Pass     Step = "pass"      // the vote passes to the copy
-	GiveUp   Step = "give up"   // remove what is kept
+	Leave    Step = "leave"     // change nothing
+	TakeBack Step = "take back" // replace the clone with the old data
+	Pass     Step = "pass"      // start voting with the clone
+	GiveUp   Step = "give up"   // delete the old data
 )
 
-// Turn is the step and why.
+// Turn is a step and its reason.
 type Turn struct {
 	Step Step
 	Why  string
 }
 
-// String is for people and tests.
+// String formats the step for logs and tests.
 func (t Turn) String() string { return string(t.Step) + ": " + t.Why }
 
-// Settle says what becomes of the two.
+// Settle decides what to do with the clone and the old data.
 func Settle(v AsideView) Turn {
 	switch {
 	case v.Aside == AsideGivenUp:
-		return Turn{GiveUp, "the copy has passed its floor and is what this incarnation votes with"}
+		return Turn{GiveUp, "the clone has passed its minimum recovery point and has replaced the old data"}
 	case v.Aside == AsideNone && v.Kept:
-		return Turn{TakeBack, "data is kept, and nothing is known of how far its copy has come"}
+		return Turn{TakeBack, "an old data directory exists, and the state of the clone is unknown"}
 	case v.Aside == AsideNone:
 		return Turn{Leave, "there is one data directory"}
 	case v.Source == 0:
-		return Turn{TakeBack, "the copy is not known to be complete"}
+		return Turn{TakeBack, "the clone is not known to be complete"}
 	case v.Term == 0:
-		return Turn{TakeBack, "there is no leader: this incarnation votes with what it held before the copy"}
+		return Turn{TakeBack, "there is no leader, so this node votes with its old data"}
 	case v.Source != v.Term:
-		return Turn{TakeBack, fmt.Sprintf("the copy is one of term %d, and the current term is %d", v.Source, v.Term)}
+		return Turn{TakeBack, fmt.Sprintf("the clone was made in term %d, but the current term is %d", v.Source, v.Term)}
 	case v.Next != "" && v.Next != Follow && v.Next != Wait:
-		return Turn{TakeBack, "the copy cannot follow its source: " + string(v.Next)}
+		return Turn{TakeBack, "the clone cannot follow its source: " + string(v.Next)}
 	case v.Past:
-		return Turn{Pass, "the copy has passed its floor"}
+		return Turn{Pass, "the clone has passed its minimum recovery point"}
 	default:
-		return Turn{Leave, "the copy is below its floor"}
+		return Turn{Leave, "the clone has not reached its minimum recovery point"}
 	}
 }

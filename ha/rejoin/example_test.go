@@ -7,7 +7,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// A former primary wrote up to 0/5060 on timeline 1. Its successor went on from 0/5000.
+// A former primary wrote up to 0/5060 on timeline 1. The new primary branched off at 0/5000.
 func ExampleDecide() {
 	view := rejoin.View{
 		HasData: true, Own: pg.Position{Timeline: 1, LSN: 0x5060}, Recorded: true,
@@ -20,7 +20,7 @@ func ExampleDecide() {
 	view.Own.LSN = 0x5000
 	fmt.Println(rejoin.Decide(view))
 	// Output:
-	// ask: (1, 0/5060) cannot follow timeline 2, and the data of this node may be needed: it is kept until enough other members hold what the primary holds
+	// ask: (1, 0/5060) cannot follow timeline 2; keeping this node's data until enough other members have caught up with the primary
 	// rewind: (1, 0/5060) has diverged from timeline 2
 	// follow: (1, 0/5000) is part of timeline 2
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// former is a former primary on timeline 3; the new one left it at 0/5000148
-// for timeline 4.
+// former returns the view of a former primary on timeline 3. The new primary switched to timeline 4
+// at 0/5000148.
 func former(at pg.LSN) rejoin.View {
 	return rejoin.View{
 		HasData: true, Own: pg.Position{Timeline: 3, LSN: at},
@@ -30,9 +30,9 @@ func TestDecide(t *testing.T) {
 		"contained up to the switch":              {within, func(*rejoin.View) {}, rejoin.Follow},
 		"on the primary's timeline":               {0x9000000, func(v *rejoin.View) { v.Own.Timeline = 4 }, rejoin.Follow},
 		"one byte past the switch":                {past, func(v *rejoin.View) { v.Spared = true }, rejoin.Rewind},
-		"on a timeline that never was":            {within, func(v *rejoin.View) { v.Own.Timeline, v.Spared = 2, true }, rejoin.Rewind},
+		"on an unknown timeline":                  {within, func(v *rejoin.View) { v.Own.Timeline, v.Spared = 2, true }, rejoin.Rewind},
 		"diverged, the copy may be needed":        {past, func(*rejoin.View) {}, rejoin.Ask},
-		"diverged, this life is not recorded":     {past, func(v *rejoin.View) { v.Recorded = false }, rejoin.Rewind},
+		"diverged, not a recorded member":         {past, func(v *rejoin.View) { v.Recorded = false }, rejoin.Rewind},
 		"diverged while an election is open":      {past, func(v *rejoin.View) { v.Spared, v.ElectionOpen = true, true }, rejoin.Wait},
 		"rewind is impossible":                    {past, func(v *rejoin.View) { v.Spared, v.NoRewind = true, "no common ancestor" }, rejoin.Clone},
 		"rewind is impossible and copy needed":    {past, func(v *rejoin.View) { v.NoRewind = "no common ancestor" }, rejoin.Ask},
@@ -41,10 +41,10 @@ func TestDecide(t *testing.T) {
 		"primary on a timeline of another term":   {within, func(v *rejoin.View) { v.Expected = 5 }, rejoin.Wait},
 		"contained, and the WAL it needs is gone": {within, func(v *rejoin.View) { v.NoStream, v.Spared = "removed", true }, rejoin.Clone},
 		"WAL is gone, the copy may be needed":     {within, func(v *rejoin.View) { v.NoStream = "removed" }, rejoin.Ask},
-		"the same number, begun elsewhere": {0x9000000, func(v *rejoin.View) {
+		"same timeline ID, different start": {0x9000000, func(v *rejoin.View) {
 			v.Own.Timeline, v.Recorded, v.Lineage = 4, false, pg.Lineage{Timeline: 4, History: pg.History{{Timeline: 3, At: 0x5000100}}}
 		}, rejoin.Clone},
-		"the same number, begun at the same place": {0x9000000, func(v *rejoin.View) {
+		"same timeline ID, same start": {0x9000000, func(v *rejoin.View) {
 			v.Own.Timeline, v.Lineage = 4, pg.Lineage{Timeline: 4, History: pg.History{{Timeline: 3, At: 0x5000148}}}
 		}, rejoin.Follow},
 		"no data":                        {0, func(v *rejoin.View) { v.HasData = false }, rejoin.Clone},
@@ -61,7 +61,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// TestForeseen: the lineage of the primary that is to come is the one that it will show.
+// TestForeseen verifies that the predicted lineage matches the one after the promotion.
 func TestForeseen(t *testing.T) {
 	t.Parallel()
 	standby := pg.Lineage{Timeline: 3, History: pg.History{{Timeline: 1, At: 0x1000}}}

@@ -14,16 +14,16 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// story is one node that comes back to a primary, told line by line; see testdata.
+// story simulates a node that rejoins a primary. See testdata.
 type story struct {
 	view  rejoin.View
 	spare rejoin.SpareView
 	aside rejoin.AsideView
 }
 
-// TestScripts runs testdata/*.txt. A script is lines of what has happened; after each
-// "node", "primary" and "settle" stands, indented, what the node does, what the primary
-// answers, and what becomes of two data directories.
+// TestScripts runs testdata/*.txt. The commands "node", "primary" and "settle" are followed by
+// indented lines with the node's plan, the primary's answer, and the step for the two data
+// directories.
 func TestScripts(t *testing.T) {
 	t.Parallel()
 	script.Stories(t, "testdata/*.txt", func(t *testing.T) func([]string) string {
@@ -36,15 +36,15 @@ func TestScripts(t *testing.T) {
 			spare: rejoin.SpareView{Patience: 15 * time.Second},
 		}
 		return func(words []string) string {
-			said, err := s.order(words)
+			output, err := s.execute(words)
 			require.NoError(t, err, words)
-			return said
+			return output
 		}
 	})
 }
 
-// order carries out one line. It returns what is to be shown.
-func (s *story) order(words []string) (said string, err error) {
+// execute runs one command and returns its output.
+func (s *story) execute(words []string) (output string, err error) {
 	rest := strings.Join(words[1:], " ")
 	on := rest != "no"
 	switch words[0] {
@@ -80,7 +80,7 @@ func (s *story) order(words []string) (said string, err error) {
 		s.aside.Aside = rejoin.Aside(strings.TrimPrefix(rest, "none"))
 	case "kept":
 		s.aside.Kept = on
-	case "copy": // of the term
+	case "copy": // the term in which the clone was made
 		s.aside.Source, err = strconv.ParseUint(rest, 10, 64)
 	case "term":
 		s.aside.Term, err = strconv.ParseUint(rest, 10, 64)
@@ -101,7 +101,7 @@ func (s *story) order(words []string) (said string, err error) {
 	case "settle":
 		return rejoin.Settle(s.aside).String(), nil
 	default:
-		return "", fmt.Errorf("unknown order %q", words[0])
+		return "", fmt.Errorf("unknown command %q", words[0])
 	}
 	return "", err
 }

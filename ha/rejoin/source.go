@@ -2,21 +2,21 @@ package rejoin
 
 import "github.com/pghad/pghad/pg"
 
-// Source is a node from which others may copy their data, to spare the primary.
+// Source is a node that others may clone from instead of the primary.
 type Source struct {
 	Name    string
-	Streams bool        // in the present term, on its timeline, with a complete copy
-	Holds   pg.Position // as it has last published
-	Shunned bool        // a copy of it has failed in this term
+	Streams bool        // it streams in the current term and timeline, with consistent data
+	Holds   pg.Position // its last published position
+	Shunned bool        // a clone from it has failed in this term
 }
 
-// MaxBehind is how far a source of copies may be behind what the primary has
-// published last: both publish seconds apart.
+// MaxBehind is how many bytes a clone source may be behind the primary's last published position.
+// It allows for the two positions being published seconds apart.
 const MaxBehind = 16 << 20
 
-// CloneFrom is the source for a copy of the data of a primary that has published the
-// position at: of those that stream and are not behind the one that holds the most,
-// the first by its name of several; "" is the primary itself.
+// CloneFrom chooses the node to clone from, given that the primary has published the position at.
+// It returns the most advanced source that is streaming and not too far behind, or the first in
+// sources if several are equal. It returns "" if the primary itself should be used.
 func CloneFrom(sources []Source, at pg.Position) string {
 	best := Source{}
 	for _, s := range sources {

@@ -6,42 +6,40 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// SpareView is what a primary knows when a recorded member asks whether its
-// copy is needed. The member is not counted in it.
+// SpareView is what a primary knows when a recorded member asks whether it may discard its data.
+// The counts exclude that member.
 type SpareView struct {
-	K int // acknowledgements that a commit waits for
-	// Flushed is how many other recorded members have flushed a position that
-	// was read after the question had been seen.
+	K int // the number of acknowledgments that a commit waits for
+	// Flushed is the number of other recorded members that have flushed a position that the primary
+	// read after it saw the question.
 	Flushed int
-	// Resting is how many other recorded members lie still, with everything that
-	// was acknowledged before this term on them: fenced for this term, asking
-	// too, and not below a floor.
+	// Resting is the number of other recorded members that are isolated and have every commit from
+	// before this term. They are also asking in this term, and have consistent data.
 	Resting int
-	// Admitted says that clients have been admitted in this term: something may
-	// have been acknowledged in it that a member at rest does not hold.
+	// Admitted is true if the server has accepted client connections in this term. There may then
+	// be commits that isolated members do not have.
 	Admitted bool
-	// Rebuilding says that another member has discarded its data for the sake of
-	// members at rest and does not stream yet: its copy is gone. If commits wait for
-	// no standby, it says so of each member at work that makes its copy anew.
+	// Rebuilding is true if another member has discarded its data in reliance on isolated members
+	// and is not streaming yet. If K is 0, it is true if any running member is being rewound or
+	// re-cloned.
 	Rebuilding bool
-	// Streaming is how many other recorded members stream now, or have flushed what
-	// they are asked for.
+	// Streaming is the number of other recorded members that are streaming or have flushed the
+	// required position.
 	Streaming int
-	// Waited is for how long the question has been open, and Patience how long it
-	// may be before members that do not stream are not waited for.
+	// Waited is how long the question has been open. Patience is how long to wait for members that
+	// are not streaming.
 	Waited, Patience time.Duration
 }
 
-// Spared reports whether the member that asks may discard its data: the primary
-// and k other members hold every acknowledged commit.
+// Spared reports whether the asking member may discard its data because the primary and k other
+// members have every acknowledged commit.
 //
-// Members at rest count only until clients have been admitted in this term, and
-// for one member at a time. Without them two members that have both diverged
-// would wait for each other for ever.
+// Isolated members count only until the server accepts client connections in this term, and only
+// for one member at a time. Without that rule, two diverged members would wait for each other
+// forever.
 //
-// Where commits wait for no standby, no copy is needed for the sake of a commit.
-// But if all members made theirs anew at once, the primary would hold the only one
-// for as long as that takes, and no node could be named in its place.
+// If commits wait for no standby, no commit depends on any member's copy. Members are still rebuilt
+// one at a time, because otherwise the primary would have the only copy and could not be replaced.
 func Spared(v SpareView) bool {
 	switch {
 	case v.Flushed >= max(v.K, 1):
@@ -53,22 +51,23 @@ func Spared(v SpareView) bool {
 	}
 }
 
-// MustAcknowledge reports whether to tell the member to make a copy beside its
-// data: it may not discard its data, and without its acknowledgements k cannot be
-// reached. All who are in this state are told so, also if fewer would do: one of
-// them may never get to the end, and the primary has little else to do.
+// MustAcknowledge reports whether the member should clone alongside its data, because it may not
+// discard the data and k cannot be reached without its acknowledgments. All members in this state
+// are told to do so, even if fewer would suffice. One of them may never finish, and the primary has
+// little other work.
 //
-// It costs time and room, and no copy: that it is told so too early does no harm.
+// Such a clone costs time and disk space but destroys no copy, so starting it too early is
+// harmless.
 func MustAcknowledge(v SpareView) bool {
 	patience := v.Patience
 	if v.Rebuilding {
-		patience *= 3 // another one is on its way
+		patience *= 3 // another member should be streaming soon
 	}
 	return !Spared(v) && v.Streaming < max(v.K, 1) && v.Waited >= patience
 }
 
-// Holds reports whether a server that holds WAL up to own, on a timeline with
-// this lineage, holds all of timeline's WAL up to at.
+// Holds reports whether a server with WAL up to own and the given lineage has all WAL of timeline
+// up to at.
 func Holds(own pg.Position, lineage pg.Lineage, timeline pg.Timeline, at pg.LSN) bool {
 	if own.Timeline == timeline {
 		return own.LSN >= at

@@ -15,17 +15,17 @@ func TestSpared(t *testing.T) {
 		view rejoin.SpareView
 		want bool
 	}{
-		"nobody else holds it":                 {rejoin.SpareView{K: 1}, false},
-		"k others have flushed":                {rejoin.SpareView{K: 1, Flushed: 1, Admitted: true}, true},
-		"one of two":                           {rejoin.SpareView{K: 2, Flushed: 1, Admitted: true}, false},
-		"the other lies still":                 {rejoin.SpareView{K: 1, Resting: 1}, true},
-		"one streams and one lies still":       {rejoin.SpareView{K: 2, Flushed: 1, Resting: 1}, true},
-		"the other lies still, clients came":   {rejoin.SpareView{K: 1, Resting: 1, Admitted: true}, false},
-		"another one's copy is gone already":   {rejoin.SpareView{K: 1, Resting: 1, Rebuilding: true}, false},
-		"another's is gone, but k have it all": {rejoin.SpareView{K: 1, Flushed: 1, Rebuilding: true}, true},
-		"nothing is waited for":                {rejoin.SpareView{}, true},
-		"nor then are all copies given up":     {rejoin.SpareView{Rebuilding: true, Resting: 1}, false},
-		"until another one is there again":     {rejoin.SpareView{Rebuilding: true, Flushed: 1}, true},
+		"no other copy":                          {rejoin.SpareView{K: 1}, false},
+		"k others have flushed":                  {rejoin.SpareView{K: 1, Flushed: 1, Admitted: true}, true},
+		"one of two":                             {rejoin.SpareView{K: 2, Flushed: 1, Admitted: true}, false},
+		"the other member is isolated":           {rejoin.SpareView{K: 1, Resting: 1}, true},
+		"one member streams and one is isolated": {rejoin.SpareView{K: 2, Flushed: 1, Resting: 1}, true},
+		"the other member is isolated, but clients have connected": {rejoin.SpareView{K: 1, Resting: 1, Admitted: true}, false},
+		"another member is being rebuilt":                          {rejoin.SpareView{K: 1, Resting: 1, Rebuilding: true}, false},
+		"another member is being rebuilt, but k have flushed":      {rejoin.SpareView{K: 1, Flushed: 1, Rebuilding: true}, true},
+		"k = 0":                                  {rejoin.SpareView{}, true},
+		"k = 0, another member is being rebuilt": {rejoin.SpareView{Rebuilding: true, Resting: 1}, false},
+		"k = 0, another member has caught up":    {rejoin.SpareView{Rebuilding: true, Flushed: 1}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -43,12 +43,12 @@ func TestHolds(t *testing.T) {
 		at   pg.LSN
 		want bool
 	}{
-		"same timeline, as far":               {pg.Position{Timeline: 3, LSN: 500}, 3, 500, true},
-		"same timeline, one byte short":       {pg.Position{Timeline: 3, LSN: 499}, 3, 500, false},
-		"a later timeline, left further on":   {pg.Position{Timeline: 4, LSN: 900}, 3, 500, true},
-		"a later timeline, left too early":    {pg.Position{Timeline: 4, LSN: 900}, 3, 501, false},
-		"a timeline that is no descendant":    {pg.Position{Timeline: 4, LSN: 900}, 2, 1, false},
-		"a timeline whose lineage is unknown": {pg.Position{Timeline: 5, LSN: 900}, 3, 1, false},
+		"same timeline, same position":                   {pg.Position{Timeline: 3, LSN: 500}, 3, 500, true},
+		"same timeline, one byte short":                  {pg.Position{Timeline: 3, LSN: 499}, 3, 500, false},
+		"later timeline that forked after the position":  {pg.Position{Timeline: 4, LSN: 900}, 3, 500, true},
+		"later timeline that forked before the position": {pg.Position{Timeline: 4, LSN: 900}, 3, 501, false},
+		"unrelated timeline":                             {pg.Position{Timeline: 4, LSN: 900}, 2, 1, false},
+		"a timeline whose lineage is unknown":            {pg.Position{Timeline: 5, LSN: 900}, 3, 1, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -2,28 +2,29 @@ package rejoin
 
 import "fmt"
 
-// StreamView is what a node knows of its server if that follows a primary and gets no WAL.
+// StreamView describes a server that follows a primary but receives no WAL.
 type StreamView struct {
-	// Restarts is how often the server was restarted for it, and Enough how often one is.
+	// Restarts is the number of restarts for that reason, and Enough is the limit.
 	Restarts, Enough int
-	// Checked says that it can be looked for what keeps the stream away. Found is what was
-	// found, if only another copy of the data helps against that.
+	// Checked is true if the cause can be diagnosed. Found is the diagnosed cause, if only a new
+	// copy of the data can fix it.
 	Checked bool
 	Found   string
-	// Incomplete says that the data is a copy which cannot be opened without the WAL that it
-	// waits for. No commit counts on it.
+	// Incomplete is true if the data is a copy that cannot become consistent without the missing
+	// WAL. No commit depends on it.
 	Incomplete bool
 }
 
-// NoStream says why no stream can come, which View takes, and "" as long as one may. A refused
-// connection, a wrong password, or a slot that is in use are no such reasons, however long they
-// last: restarts prove something only where nothing can be looked for, or nothing can be lost.
+// NoStream returns the reason why streaming is impossible, for use as View.NoStream, or "" if it
+// may still be possible. A refused connection, a wrong password or a slot in use never count,
+// however long they last. Unsuccessful restarts count only if the cause cannot be diagnosed or no
+// commit can be lost.
 func NoStream(v StreamView) string {
 	switch {
 	case v.Found != "":
 		return v.Found
 	case v.Restarts >= v.Enough && (!v.Checked || v.Incomplete):
-		return fmt.Sprintf("no stream after %d restarts: the WAL that is needed may be gone", v.Restarts)
+		return fmt.Sprintf("not streaming after %d restarts; the required WAL may have been removed", v.Restarts)
 	}
 	return ""
 }

@@ -14,12 +14,12 @@ func TestNoStream(t *testing.T) {
 		view rejoin.StreamView
 		want string
 	}{
-		"it may come":                              {rejoin.StreamView{Restarts: 2, Enough: 3}, ""},
-		"nothing was found, however often":         {rejoin.StreamView{Restarts: 30, Enough: 3, Checked: true}, ""},
-		"the WAL is shown to be gone":              {rejoin.StreamView{Enough: 3, Checked: true, Found: "removed"}, "removed"},
-		"nothing can be looked for":                {rejoin.StreamView{Restarts: 3, Enough: 3}, "no stream after 3 restarts: the WAL that is needed may be gone"},
-		"nothing can be lost":                      {rejoin.StreamView{Restarts: 4, Enough: 3, Checked: true, Incomplete: true}, "no stream after 4 restarts: the WAL that is needed may be gone"},
-		"nothing can be lost, and it may come yet": {rejoin.StreamView{Restarts: 1, Enough: 3, Checked: true, Incomplete: true}, ""},
+		"too few restarts":                     {rejoin.StreamView{Restarts: 2, Enough: 3}, ""},
+		"no cause found after many restarts":   {rejoin.StreamView{Restarts: 30, Enough: 3, Checked: true}, ""},
+		"WAL was removed":                      {rejoin.StreamView{Enough: 3, Checked: true, Found: "removed"}, "removed"},
+		"no diagnosis available":               {rejoin.StreamView{Restarts: 3, Enough: 3}, "not streaming after 3 restarts; the required WAL may have been removed"},
+		"inconsistent clone":                   {rejoin.StreamView{Restarts: 4, Enough: 3, Checked: true, Incomplete: true}, "not streaming after 4 restarts; the required WAL may have been removed"},
+		"inconsistent clone, too few restarts": {rejoin.StreamView{Restarts: 1, Enough: 3, Checked: true, Incomplete: true}, ""},
 	} {
 		require.Equal(t, test.want, rejoin.NoStream(test.view), name)
 	}

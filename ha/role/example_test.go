@@ -7,7 +7,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// A member of a cluster whose primary comes, goes, and takes writes without a warrant.
+// A member follows the leader, loses it, loses the store, and finally runs a primary without a
+// write lease.
 func ExampleDecide() {
 	view := role.View{
 		Name: "b", Initialized: "7201", Records: true, Memory: "7201", SystemID: "7201", InD: true, Deposed: true,
@@ -23,6 +24,6 @@ func ExampleDecide() {
 	// Output:
 	// follow: a is the leader
 	// elect: there is no leader
-	// wait: the store does not answer (connection refused): nothing is changed here until that is over
-	// stop: the server accepts writes and this node has no write lease
+	// wait: the store is unavailable (connection refused); making no changes until that is resolved
+	// stop: the server accepts writes, but this node has no write lease
 }

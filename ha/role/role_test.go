@@ -9,7 +9,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// replica is a healthy member of a healthy cluster that b leads.
+// replica returns the view of a healthy member of a cluster whose leader is b.
 func replica() role.View {
 	return role.View{
 		Name: "a", Initialized: "77", Records: true, Leader: "b", InD: true,
@@ -17,11 +17,11 @@ func replica() role.View {
 	}
 }
 
-// own is a server that serves while `leader` is its own holding, without a warrant
+// own makes the server a running primary whose node holds the leader lock, but has no write lease
 // in this process.
 func own(v *role.View) { v.Role, v.Leader, v.Mine, v.Serving = pg.RolePrimary, "a", true, true }
 
-// standbyCluster has no leader, and no recorded primary.
+// standbyCluster makes the view that of a standby cluster, which has no leader or recorded primary.
 func standbyCluster(v *role.View) { v.Standby, v.Deposed, v.Leader, v.InD = true, true, "", false }
 
 func TestDecide(t *testing.T) {
@@ -36,16 +36,16 @@ func TestDecide(t *testing.T) {
 		"writable, leader by name only":            {func(v *role.View) { v.Role, v.Leader = pg.RolePrimary, "a" }, role.Stop},
 		"writable with a lease":                    {func(v *role.View) { v.Role, v.Leader, v.Office = pg.RolePrimary, "a", true }, role.Lead},
 		"a lease and a store that does not answer": {func(v *role.View) { v.Role, v.Office, v.StoreErr = pg.RolePrimary, true, "timeout" }, role.Lead},
-		"own holding, server serves":               {own, role.TakeUp},
-		"own holding, on another timeline":         {func(v *role.View) { own(v); v.Serving = false }, role.Stop},
-		"own holding, server silent":               {func(v *role.View) { own(v); v.Serving, v.Silent = false, true }, role.Wait},
-		"nobody's holding, server silent":          {func(v *role.View) { own(v); v.Mine, v.Serving, v.Silent = false, false, true }, role.Stop},
-		"own holding, records that disagree":       {func(v *role.View) { own(v); v.RecordsErr = "bad" }, role.Stop},
-		"own holding, store forgot":                {func(v *role.View) { own(v); v.Forgotten = "restored" }, role.Stop},
-		"own holding, other system":                {func(v *role.View) { own(v); v.SystemID = "88" }, role.Stop},
-		"own holding, server stopped":              {func(v *role.View) { v.Leader, v.Mine, v.Process, v.Role = "a", true, pg.ProcessStopped, pg.RoleUnknown }, role.Vacate},
-		"own holding, server is a standby":         {func(v *role.View) { v.Leader, v.Mine = "a", true }, role.Vacate},
-		"own holding, server does not say":         {func(v *role.View) { v.Leader, v.Mine, v.Role = "a", true, pg.RoleUnknown }, role.Wait},
+		"own lock, server serves":                  {own, role.TakeUp},
+		"own lock, on another timeline":            {func(v *role.View) { own(v); v.Serving = false }, role.Stop},
+		"own lock, server silent":                  {func(v *role.View) { own(v); v.Serving, v.Silent = false, true }, role.Wait},
+		"lock not ours, server silent":             {func(v *role.View) { own(v); v.Mine, v.Serving, v.Silent = false, false, true }, role.Stop},
+		"own lock, records that disagree":          {func(v *role.View) { own(v); v.RecordsErr = "bad" }, role.Stop},
+		"own lock, stale store":                    {func(v *role.View) { own(v); v.Forgotten = "restored" }, role.Stop},
+		"own lock, other system":                   {func(v *role.View) { own(v); v.SystemID = "88" }, role.Stop},
+		"own lock, server stopped":                 {func(v *role.View) { v.Leader, v.Mine, v.Process, v.Role = "a", true, pg.ProcessStopped, pg.RoleUnknown }, role.Vacate},
+		"own lock, server is a standby":            {func(v *role.View) { v.Leader, v.Mine = "a", true }, role.Vacate},
+		"own lock, server role unknown":            {func(v *role.View) { v.Leader, v.Mine, v.Role = "a", true, pg.RoleUnknown }, role.Wait},
 		"recorded primary, nobody leads":           {func(v *role.View) { own(v); v.Leader, v.Mine, v.MayReturn = "", false, true }, role.TakeUp},
 		"somebody has won":                         {func(v *role.View) { own(v); v.Leader, v.Mine = "", false }, role.Stop},
 		"maintenance, replica":                     {func(v *role.View) { v.Maintenance = true }, role.Keep},
@@ -56,11 +56,11 @@ func TestDecide(t *testing.T) {
 		"maintenance, writable, nobody leads":      {func(v *role.View) { own(v); v.Maintenance, v.Leader, v.Mine = true, "", false }, role.Keep},
 		"maintenance, own term":                    {func(v *role.View) { v.Maintenance, v.Office, v.Role = true, true, pg.RolePrimary }, role.Lead},
 		"store error is not an absent leader":      {func(v *role.View) { v.Leader, v.StoreErr = "", "timeout" }, role.Wait},
-		"no store and a server that has ended":     {func(v *role.View) { v.StoreErr, v.Process, v.Role = "timeout", pg.ProcessCrashed, pg.RoleUnknown }, role.Stand},
+		"no store and a stopped server":            {func(v *role.View) { v.StoreErr, v.Process, v.Role = "timeout", pg.ProcessCrashed, pg.RoleUnknown }, role.Stand},
 		"no store, never a member":                 {func(v *role.View) { v.StoreErr, v.Process, v.Memory = "timeout", pg.ProcessStopped, "" }, role.Wait},
-		"leader that is missed":                    {func(v *role.View) { v.Missed = true }, role.Elect},
-		"leader that is missed, not recorded":      {func(v *role.View) { v.Missed, v.InD = true, false }, role.Follow},
-		"leader that is missed, in maintenance":    {func(v *role.View) { v.Missed, v.Maintenance = true, true }, role.Keep},
+		"suspected leader":                         {func(v *role.View) { v.Missed = true }, role.Elect},
+		"suspected leader, not recorded":           {func(v *role.View) { v.Missed, v.InD = true, false }, role.Follow},
+		"suspected leader, in maintenance":         {func(v *role.View) { v.Missed, v.Maintenance = true, true }, role.Keep},
 		"no leader, recorded member":               {func(v *role.View) { v.Leader = "" }, role.Elect},
 		"no leader, not recorded":                  {func(v *role.View) { v.Leader, v.InD = "", false }, role.Stand},
 		"no leader, not recorded, nothing to run":  {func(v *role.View) { v.Leader, v.InD, v.Data = "", false, role.DataNone }, role.Wait},
@@ -71,30 +71,30 @@ func TestDecide(t *testing.T) {
 		"standby cluster, writable":                {func(v *role.View) { standbyCluster(v); v.Role = pg.RolePrimary }, role.Stop},
 		"standby cluster, writable in maintenance": {func(v *role.View) { standbyCluster(v); v.Role, v.Maintenance = pg.RolePrimary, true }, role.Stop},
 		"standby cluster, in maintenance":          {func(v *role.View) { standbyCluster(v); v.Maintenance = true }, role.Keep},
-		"standby cluster, in office":               {func(v *role.View) { standbyCluster(v); v.Role, v.Office = pg.RolePrimary, true }, role.FollowCluster},
+		"standby cluster, with a term":             {func(v *role.View) { standbyCluster(v); v.Role, v.Office = pg.RolePrimary, true }, role.FollowCluster},
 		"standby cluster, no store":                {func(v *role.View) { standbyCluster(v); v.StoreErr = "timeout" }, role.Wait},
 		"no data":                                  {func(v *role.View) { v.Data, v.SystemID, v.Role = role.DataNone, "", pg.RoleUnknown }, role.Follow},
 		"data of another cluster":                  {func(v *role.View) { v.SystemID = "88" }, role.Foreign},
 		"store of another cluster":                 {func(v *role.View) { v.Initialized = "99" }, role.Wait},
-		"identity overwritten, in office":          {func(v *role.View) { v.Initialized, v.Role, v.Office = "rubbish", pg.RolePrimary, true }, role.Wait},
-		"identity overwritten, no warrant":         {func(v *role.View) { v.Initialized, v.Role = "rubbish", pg.RolePrimary }, role.Stop},
+		"identity overwritten, with a term":        {func(v *role.View) { v.Initialized, v.Role, v.Office = "rubbish", pg.RolePrimary, true }, role.Wait},
+		"identity overwritten, no write lease":     {func(v *role.View) { v.Initialized, v.Role = "rubbish", pg.RolePrimary }, role.Stop},
 		"own data of an interrupted bootstrap":     {func(v *role.View) { v.SystemID, v.Creating, v.Memory = "88", true, "" }, role.Follow},
 		"corrupt record":                           {func(v *role.View) { v.RecordsErr = "record /x: bad" }, role.Wait},
-		"another agent of its name":                {func(v *role.View) { v.Namesake = "b runs there" }, role.StepAside},
-		"another agent of its name, new cluster":   {func(v *role.View) { *v = role.View{Name: "a", Bootstrap: true, Data: role.DataNone, Namesake: "x"} }, role.StepAside},
-		"another agent of its name, in office":     {func(v *role.View) { v.Namesake, v.Role, v.Office = "x", pg.RolePrimary, true }, role.Lead},
-		"another agent of its name, writable":      {func(v *role.View) { v.Namesake, v.Role = "x", pg.RolePrimary }, role.Stop},
-		"another agent of its name, no store":      {func(v *role.View) { v.Namesake, v.StoreErr = "x", "timeout" }, role.Wait},
+		"duplicate node":                           {func(v *role.View) { v.Namesake = "b runs there" }, role.StepAside},
+		"duplicate node, new cluster":              {func(v *role.View) { *v = role.View{Name: "a", Bootstrap: true, Data: role.DataNone, Namesake: "x"} }, role.StepAside},
+		"duplicate node, with a term":              {func(v *role.View) { v.Namesake, v.Role, v.Office = "x", pg.RolePrimary, true }, role.Lead},
+		"duplicate node, writable":                 {func(v *role.View) { v.Namesake, v.Role = "x", pg.RolePrimary }, role.Stop},
+		"duplicate node, no store":                 {func(v *role.View) { v.Namesake, v.StoreErr = "x", "timeout" }, role.Wait},
 		"store shows less than remembered":         {func(v *role.View) { v.Forgotten = "restored" }, role.Wait},
 		"store lost records, others remember too":  {func(v *role.View) { v.Forgotten, v.MayRebuild = "restored", true }, role.Rebuild},
 		"emptied store, others remember too":       {func(v *role.View) { v.Initialized, v.MayRebuild = "", true }, role.Rebuild},
 		"writable, emptied store, others remember": {func(v *role.View) { v.Initialized, v.MayRebuild, v.Role = "", true, pg.RolePrimary }, role.Stop},
-		"a record is spoilt, this node leads":      {func(v *role.View) { v.RecordsErr, v.Mends, v.Office, v.Role = "bad", true, true, pg.RolePrimary }, role.Mend},
-		"older copy, own name in leader":           {func(v *role.View) { v.Forgotten, v.Leader = "restored", "a" }, role.Vacate},
-		"older copy, in office":                    {func(v *role.View) { own(v); v.Forgotten, v.Office = "restored", true }, role.Wait},
-		"older copy, clients admitted by it":       {func(v *role.View) { own(v); v.Forgotten, v.Office, v.Misled, v.Served = "restored", true, true, true }, role.Wait},
-		"older copy, in office by it":              {func(v *role.View) { own(v); v.Forgotten, v.Office, v.Misled = "restored", true, true }, role.Resign},
-		"older copy, in office by it, maintenance": {func(v *role.View) {
+		"a record is corrupt, this node leads":     {func(v *role.View) { v.RecordsErr, v.Mends, v.Office, v.Role = "bad", true, true, pg.RolePrimary }, role.Mend},
+		"stale store, own name in leader":          {func(v *role.View) { v.Forgotten, v.Leader = "restored", "a" }, role.Vacate},
+		"stale store, with a term":                 {func(v *role.View) { own(v); v.Forgotten, v.Office = "restored", true }, role.Wait},
+		"stale store, clients admitted by it":      {func(v *role.View) { own(v); v.Forgotten, v.Office, v.Misled, v.Served = "restored", true, true, true }, role.Wait},
+		"stale store, leader because of it":        {func(v *role.View) { own(v); v.Forgotten, v.Office, v.Misled = "restored", true, true }, role.Resign},
+		"stale store, leader because of it, maintenance": {func(v *role.View) {
 			own(v)
 			v.Forgotten, v.Office, v.Misled, v.Maintenance = "restored", true, true, true
 		}, role.Wait},
@@ -110,7 +110,7 @@ func TestDecide(t *testing.T) {
 		"existing data, of an emptied store": {func(v *role.View) {
 			*v = role.View{Name: "a", Bootstrap: true, Existing: true, Memory: "9", Data: role.DataPresent, SystemID: "9"}
 		}, role.Wait},
-		"interrupted bootstrap goes on":             {func(v *role.View) { *v = role.View{Name: "a", Creating: true, Data: role.DataPresent, SystemID: "9"} }, role.Bootstrap},
+		"interrupted bootstrap continues":           {func(v *role.View) { *v = role.View{Name: "a", Creating: true, Data: role.DataPresent, SystemID: "9"} }, role.Bootstrap},
 		"interrupted copy, leader there":            {func(v *role.View) { v.Data = role.DataIncomplete }, role.Follow},
 		"interrupted copy, not recorded, no leader": {func(v *role.View) { v.Data, v.Leader, v.InD = role.DataIncomplete, "", false }, role.Wait},
 	} {
@@ -125,20 +125,19 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// TestUnsavedIsNoOutage: a full disk is not reported as a store that does not answer.
+// TestUnsavedIsNoOutage verifies that a full disk is not reported as an unavailable store.
 func TestUnsavedIsNoOutage(t *testing.T) {
 	t.Parallel()
 	v := replica()
 	v.StoreErr = "disk full"
-	require.Equal(t, "the store does not answer (disk full): nothing is changed here until that is over", role.Decide(v).Why)
+	require.Equal(t, "the store is unavailable (disk full); making no changes until that is resolved", role.Decide(v).Why)
 	v.Unsaved = true
-	require.Equal(t, "disk full: nothing is changed here until that is over", role.Decide(v).Why)
+	require.Equal(t, "disk full; making no changes until that is resolved", role.Decide(v).Why)
 }
 
-// TestNeverWritableWithoutOffice enumerates every combination of what a node
-// may see: without an office a server that can be written to is always stopped,
-// and nobody leads.
-func TestNeverWritableWithoutOffice(t *testing.T) {
+// TestNeverWritableWithoutWriteLease enumerates all views and verifies that a node without a write
+// lease never leads, and stops a writable server unless it may resume its term.
+func TestNeverWritableWithoutWriteLease(t *testing.T) {
 	t.Parallel()
 	flags := []func(*role.View){
 		func(v *role.View) { v.StoreErr = "x" },

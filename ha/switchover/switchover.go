@@ -1,25 +1,22 @@
-// Package switchover decides how a primary hands over to another node on
-// purpose: accept what was asked for, wait until the target is close, stop, hand
-// over, or give up and go on as before. It is pure; leadership.SwitchoverCoordinator
-// carries it out.
+// Package switchover decides the steps of a planned change of the primary: accept the request, wait
+// for the target to catch up, stop, and hand over, or fail and continue as before. It performs no
+// I/O; leadership.SwitchoverCoordinator executes the plan.
 //
-// The phases are records: each is written before what it announces is done, so
-// that the next primary goes on from there. Up to the commit point everything
-// can be taken back, and the cluster has the primary that it had; after it there
-// is only the way forward, and if the target fails an election decides.
+// Each phase is recorded before its work is done, so that the next leader can continue from it.
+// Before the commit point, a switchover can be rolled back and the cluster keeps its primary. After
+// it, either the target takes over or an election decides.
 //
-// A switchover may be asked for that is to begin at a time. Until then there is
-// nothing to do for anybody, and it names no primary: the primary of that time begins
-// it like any other, if its target still fits. Where no primary was there to begin it
-// within the tolerance, it fails instead of coming late. The wall clock of the
-// primary decides, be it wrong.
+// A switchover can be scheduled for a later time. It then names no primary, and whichever node is
+// the primary at that time starts it, if the target is still eligible. If no primary starts it
+// within the tolerance, it fails instead of running late. The primary's wall clock decides, even if
+// it is wrong.
 //
-// # The caller's duties
+// # Requirements for the caller
 //
-// Only the holder of `leader` calls Decide, with a lease in force, and writes each phase
-// under the lock's token. Elapsed counts from when it first saw the phase, so that a new
-// holder gives it the whole time again. After a HandOver that did not succeed Trouble says
-// why, also when the server had to be started again in between.
+// Only the leader calls Decide, with a valid lease, and it writes each phase conditional on the
+// lock's token. Elapsed is measured from when that node first saw the phase, so a new leader allows
+// the full time again. After a failed HandOver, set Trouble to the reason, even if the server was
+// restarted in between.
 package switchover
 
 import (
@@ -33,88 +30,87 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Phase is how far a switchover has come.
+// Phase is the state of a switchover.
 type Phase string
 
 const (
 	None      Phase = ""
-	Scheduled Phase = "scheduled" // asked for
-	Preparing Phase = "preparing" // accepted; the target catches up while writes go on
-	Stopping  Phase = "stopping"  // the primary stops; it can still go back
-	Committed Phase = "committed" // only the target may take over, or an election decides
+	Scheduled Phase = "scheduled" // requested
+	Preparing Phase = "preparing" // accepted; the target catches up while writes continue
+	Stopping  Phase = "stopping"  // the primary is stopping; a rollback is still possible
+	Committed Phase = "committed" // only the target or a new election can proceed
 	Done      Phase = "done"
 	Failed    Phase = "failed" // refused or rolled back
 )
 
-// Open reports whether a switchover is asked for or under way.
+// Open reports whether a switchover is requested or in progress.
 func (p Phase) Open() bool {
 	return p == Scheduled || p == Preparing || p == Stopping || p == Committed
 }
 
-// MaxLag is how many bytes of WAL the target may be behind, received and
-// replayed, when the primary is stopped: what is missing is sent, and replayed,
-// while clients cannot write. Where the primary writes more than that in a second,
-// the target may lack as much as is written in a second.
+// MaxLag is the maximum receive and replay lag of the target, in bytes, at which the primary is
+// stopped. The remaining WAL is sent and replayed while clients cannot write. If the primary writes
+// more than MaxLag per second, the limit is one second of WAL instead.
 const MaxLag = 1 << 20
 
-// DefaultTolerance is for how long after its time a switchover may begin, where
-// nothing else was asked for.
+// DefaultTolerance is how late a scheduled switchover may start by default.
 const DefaultTolerance = 5 * time.Minute
 
 // Candidate is a recorded member that could take over.
 type Candidate struct {
 	Member     quorum.Member
-	Streams    bool   // from this primary, under this very life's name
-	Lag        uint64 // bytes of WAL not flushed there yet
-	ReplayLag  uint64 // bytes of WAL not replayed there yet
+	Streams    bool   // this incarnation is streaming from the primary
+	Lag        uint64 // bytes of WAL that it has not flushed
+	ReplayLag  uint64 // bytes of WAL that it has not replayed
 	Priority   int    // higher is preferred
-	NoFailover bool   // it must not lead
-	BelowFloor bool   // its copy is not complete yet
-	Unknown    bool   // what it says of itself cannot be read, or is another life's
+	NoFailover bool   // it may not become the leader
+	BelowFloor bool   // it has not reached its minimum recovery point
+	Unknown    bool   // its record is unreadable or belongs to another incarnation
 }
 
-// fault says why a node can never be the target, "" if it can.
+// fault returns the reason why a node cannot be the target regardless of its lag, or "".
 func (c Candidate) fault() string {
 	switch {
 	case c.NoFailover:
-		return fmt.Sprintf("%s may not lead (nofailover)", c.Member.Node)
+		return fmt.Sprintf("%s may not become the leader (nofailover)", c.Member.Node)
 	case c.Unknown:
-		return fmt.Sprintf("the agent of %s does not publish itself", c.Member)
+		return fmt.Sprintf("the agent of %s has not published its status", c.Member.Node)
 	case c.BelowFloor:
-		return fmt.Sprintf("the copy of %s is not complete yet", c.Member.Node)
+		return fmt.Sprintf("the clone on %s is not consistent yet", c.Member.Node)
 	default:
 		return ""
 	}
 }
 
-// behind says what the target still lacks, "" if it is close enough to a primary that writes speed bytes a second.
+// behind describes how the target lags, or returns "" if it is close enough to a primary that
+// writes speed bytes per second.
 func (c Candidate) behind(speed uint64) string {
 	most := max(MaxLag, speed)
 	switch {
 	case !c.Streams:
-		return fmt.Sprintf("%s does not stream", c.Member.Node)
+		return fmt.Sprintf("%s is not streaming", c.Member.Node)
 	case c.Lag > most:
-		return fmt.Sprintf("%s is %d bytes of WAL behind, at most %d are handed over", c.Member.Node, c.Lag, most)
+		return fmt.Sprintf("%s is %d bytes of WAL behind; the limit is %d", c.Member.Node, c.Lag, most)
 	case c.ReplayLag > most:
-		return fmt.Sprintf("%s has %d bytes of WAL to replay, at most %d are handed over", c.Member.Node, c.ReplayLag, most)
+		return fmt.Sprintf("%s has %d bytes of WAL to replay; the limit is %d", c.Member.Node, c.ReplayLag, most)
 	default:
 		return ""
 	}
 }
 
-// Request is what was asked for.
+// Request describes a requested switchover.
 type Request struct {
-	Hostname    string        // the primary that is to hand over; "", if it has a time: the primary of that time
-	Timeline    pg.Timeline   // its timeline; 0: any
-	Destination string        // "": the best
-	Due         time.Time     // when it is to begin; zero: at once
-	Tolerance   time.Duration // for how long after Due it may begin; 0: DefaultTolerance
+	Hostname    string        // the current primary; may be "" if Due is set
+	Timeline    pg.Timeline   // the primary's timeline; 0 matches any
+	Destination string        // the target; "" selects the best candidate
+	Due         time.Time     // the scheduled time; zero means immediately
+	Tolerance   time.Duration // how long after Due it may start; 0 means DefaultTolerance
 }
 
-// Waits reports whether its time has not come at now, which is a wall clock's.
+// Waits reports whether the request is not due yet at the wall-clock time now.
 func (r Request) Waits(now time.Time) bool { return now.Before(r.Due) }
 
-// tolerance is the one that was asked for, or the default.
+// tolerance returns the requested or default tolerance.
 func (r Request) tolerance() time.Duration {
 	if r.Tolerance <= 0 {
 		return DefaultTolerance
@@ -122,16 +118,16 @@ func (r Request) tolerance() time.Duration {
 	return r.Tolerance
 }
 
-// missed says that its time has gone by, "" if it has not.
+// missed returns a reason if the request is too late to start, or "".
 func (r Request) missed(now time.Time) string {
 	if r.Due.IsZero() || !now.After(r.Due.Add(r.tolerance())) {
 		return ""
 	}
-	return fmt.Sprintf("it was to begin at %s and could not within %s, so it is not carried out any more",
+	return fmt.Sprintf("the switchover was scheduled for %s but could not start within %s, so it was dropped",
 		r.Due.UTC().Format(time.RFC3339), r.tolerance())
 }
 
-// View is what the holder of the leader lock knows.
+// View is the input of the leader's decision.
 type View struct {
 	Self     quorum.Member
 	Term     uint64
@@ -139,46 +135,46 @@ type View struct {
 	Recorded quorum.Config
 
 	Phase    Phase
-	Garbled  string // why the records of the switchover cannot be read, "" if they can
+	Garbled  string // why the switchover records are unreadable, or ""
 	Request  Request
-	Accepted uint64        // the term in which it was accepted
-	Target   quorum.Member // chosen then
+	Accepted uint64        // the term in which the request was accepted
+	Target   quorum.Member // the target chosen at that time
 	Next     uint64        // the target's term, once committed
 
 	Candidates  []Candidate // all other recorded members
-	Speed       uint64      // bytes of WAL that the primary writes in a second, 0 if that is not known
+	Speed       uint64      // the primary's WAL rate in bytes per second; 0 if unknown
 	Maintenance bool
-	Busy        string // what must end first: a change of the quorum, a gate that is closed; "" if nothing
-	Prepared    bool   // a checkpoint was written since it was accepted
-	Trouble     string // why handing over did not succeed, "" if it was not tried
+	Busy        string // what must finish first, such as a quorum change, or ""
+	Prepared    bool   // a checkpoint has finished since the request was accepted
+	Trouble     string // why the handover failed; "" if it has not been tried
 
-	Now     time.Time     // the wall clock of Self
-	Elapsed time.Duration // since this node saw the phase; of one that was scheduled for a time, since then
-	Prepare time.Duration // limit of preparing
+	Now     time.Time     // the leader's wall clock
+	Elapsed time.Duration // time since this node first saw the phase, or since it became due
+	Prepare time.Duration // the timeout for preparing
 }
 
-// Action is what to do next.
+// Action identifies what the leader should do next.
 type Action string
 
 const (
 	Idle       Action = "idle"
-	Accept     Action = "accept" // write preparing with Target
-	Fail       Action = "fail"   // write failed with Why; everything stays as it was
+	Accept     Action = "accept" // record the phase Preparing with Target
+	Fail       Action = "fail"   // record the phase Failed with Why; nothing else changes
 	Checkpoint Action = "checkpoint"
 	Wait       Action = "wait"
-	Stop       Action = "stop" // write stopping
+	Stop       Action = "stop" // record the phase Stopping
 	HandOver   Action = "hand-over"
-	Finish     Action = "finish" // write done
+	Finish     Action = "finish" // record the phase Done
 )
 
-// Plan is the action and why.
+// Plan is an action and its reason.
 type Plan struct {
 	Action Action
 	Target quorum.Member
 	Why    string
 }
 
-// String is for people and tests.
+// String formats the plan for logs and tests.
 func (p Plan) String() string {
 	s := string(p.Action)
 	if p.Target != (quorum.Member{}) {
@@ -190,7 +186,7 @@ func (p Plan) String() string {
 	return s
 }
 
-// Decide says what the holder of the leader lock does next.
+// Decide returns the leader's next action.
 func Decide(v View) Plan {
 	switch {
 	case v.Garbled != "":
@@ -202,33 +198,33 @@ func Decide(v View) Plan {
 	case !v.Phase.Open():
 		return Plan{Action: Idle}
 	case v.Phase == Committed:
-		return Plan{Action: Fail, Why: fmt.Sprintf("%s did not take over in term %d; %s leads in term %d", v.Target.Node, v.Next, v.Self.Node, v.Term)}
+		return Plan{Action: Fail, Why: fmt.Sprintf("%s did not take over in term %d; %s is the leader in term %d", v.Target.Node, v.Next, v.Self.Node, v.Term)}
 	case v.Accepted != v.Term:
-		return Plan{Action: Fail, Why: fmt.Sprintf("the primary of term %d did not come to its end; %s leads in term %d", v.Accepted, v.Self.Node, v.Term)}
+		return Plan{Action: Fail, Why: fmt.Sprintf("the primary of term %d did not complete the switchover; %s is the leader in term %d", v.Accepted, v.Self.Node, v.Term)}
 	case v.Phase == Preparing:
 		return decidePreparing(v)
 	case v.Trouble != "":
 		return Plan{Action: Fail, Why: v.Trouble}
 	case v.Maintenance:
-		return Plan{Action: Fail, Why: "maintenance was enabled"}
+		return Plan{Action: Fail, Why: "maintenance mode was enabled"}
 	}
-	// A primary that was killed here may come back when the target has gone.
+	// A primary that was killed in this phase may return after the target has failed.
 	if c, ok := v.target(); !ok || c.fault() != "" || !c.Streams {
 		return Plan{Action: Fail, Why: notNow(v)}
 	}
 	return Plan{Action: HandOver, Target: v.Target}
 }
 
-// notNow says why the target cannot take over at this moment, "" if it can.
+// notNow returns the reason why the target cannot take over right now, or "".
 func notNow(v View) string {
 	c, ok := v.target()
 	if !ok {
-		return fmt.Sprintf("%s is no recorded member any more", v.Target)
+		return fmt.Sprintf("%s is no longer a quorum member", v.Target)
 	}
 	return cmp.Or(c.fault(), c.behind(v.Speed), v.Busy)
 }
 
-// target is the candidate that was chosen.
+// target returns the chosen candidate.
 func (v View) target() (Candidate, bool) {
 	for _, c := range v.Candidates {
 		if c.Member == v.Target {
@@ -248,11 +244,11 @@ func decideScheduled(v View) Plan {
 	case missed != "":
 		return Plan{Action: Fail, Why: missed}
 	case r.Hostname != v.Self.Node && (r.Hostname != "" || r.Due.IsZero()):
-		return Plan{Action: Fail, Why: fmt.Sprintf("it asks %q to hand over, and the primary is %s", r.Hostname, v.Self.Node)}
+		return Plan{Action: Fail, Why: fmt.Sprintf("the request names %q as the primary, but the primary is %s", r.Hostname, v.Self.Node)}
 	case r.Timeline != 0 && r.Timeline != v.Timeline:
-		return Plan{Action: Fail, Why: fmt.Sprintf("it was asked for on timeline %d, and the primary is on %d", r.Timeline, v.Timeline)}
+		return Plan{Action: Fail, Why: fmt.Sprintf("the request is for timeline %d, but the primary is on timeline %d", r.Timeline, v.Timeline)}
 	case v.Maintenance:
-		return Plan{Action: Fail, Why: "maintenance is enabled: no node changes its role"}
+		return Plan{Action: Fail, Why: "cannot switch over in maintenance mode"}
 	}
 	if why := Impossible(v.Self, v.Candidates, r.Destination); why != "" {
 		return Plan{Action: Fail, Why: why}
@@ -261,9 +257,9 @@ func decideScheduled(v View) Plan {
 		return Plan{Action: Accept, Target: target}
 	}
 	if v.Elapsed > v.Prepare {
-		return Plan{Action: Fail, Why: fmt.Sprintf("no possible target has streamed for %s", v.Prepare)}
+		return Plan{Action: Fail, Why: fmt.Sprintf("no eligible target was streaming within %s", v.Prepare)}
 	}
-	return Plan{Action: Wait, Why: "no possible target streams"}
+	return Plan{Action: Wait, Why: "no eligible target is streaming"}
 }
 
 func decidePreparing(v View) Plan {
@@ -272,15 +268,15 @@ func decidePreparing(v View) Plan {
 		return Plan{Action: Fail, Why: why}
 	}
 	if why == "" && !v.Prepared && v.Elapsed > v.Prepare {
-		why = "the checkpoint has not come to its end"
+		why = "the checkpoint has not finished"
 	}
 	switch {
 	case v.Maintenance:
-		return Plan{Action: Fail, Why: "maintenance was enabled"}
+		return Plan{Action: Fail, Why: "maintenance mode was enabled"}
 	case v.Elapsed > v.Prepare && why != "":
-		return Plan{Action: Fail, Why: fmt.Sprintf("not ready in %s: %s", v.Prepare, why)}
+		return Plan{Action: Fail, Why: fmt.Sprintf("not ready within %s: %s", v.Prepare, why)}
 	case v.Elapsed > v.Prepare:
-		return Plan{Action: Fail, Why: fmt.Sprintf("not ready in %s", v.Prepare)}
+		return Plan{Action: Fail, Why: fmt.Sprintf("not ready within %s", v.Prepare)}
 	case why != "":
 		return Plan{Action: Wait, Target: v.Target, Why: why}
 	case !v.Prepared:
@@ -290,9 +286,9 @@ func decidePreparing(v View) Plan {
 	}
 }
 
-// Impossible says why the primary can hand over to no node, or not to the
-// destination, however much they catch up; "" if it can. Candidates are all
-// recorded members but the primary.
+// Impossible returns the reason why the primary cannot hand over to destination, or to any node if
+// destination is "", regardless of lag. It returns "" if a switchover is possible. The candidates
+// are all recorded members except the primary.
 func Impossible(primary quorum.Member, candidates []Candidate, destination string) string {
 	if destination == "" {
 		var faults []string
@@ -304,24 +300,24 @@ func Impossible(primary quorum.Member, candidates []Candidate, destination strin
 			faults = append(faults, fault)
 		}
 		if len(faults) == 0 {
-			return fmt.Sprintf("%s is the only recorded member: there is no node to hand over to", primary.Node)
+			return fmt.Sprintf("%s is the only recorded node, so there is no node to switch over to", primary.Node)
 		}
 		return "no node can take over: " + strings.Join(faults, "; ")
 	}
 	if destination == primary.Node {
-		return destination + " is the primary already"
+		return destination + " is already the primary"
 	}
 	for _, c := range candidates {
 		if c.Member.Node == destination {
 			return c.fault()
 		}
 	}
-	return destination + " is no recorded member of the quorum: only one that confirms commits can take over"
+	return destination + " is not a quorum member; only a synchronous standby can take over"
 }
 
-// Choose picks the target: the destination, or of those that stream the one
-// that is close, then has the highest priority, then lacks least. It reports false
-// while none of them streams.
+// Choose returns the target, which is destination if that is not "". Otherwise it prefers streaming
+// candidates that have caught up, then the highest priority, then the lowest lag. It returns false
+// if no eligible candidate is streaming.
 func Choose(candidates []Candidate, destination string) (quorum.Member, bool) {
 	possible := slices.DeleteFunc(slices.Clone(candidates), func(c Candidate) bool {
 		return c.fault() != "" || !c.Streams || destination != "" && c.Member.Node != destination

@@ -1,10 +1,11 @@
-// Package syncrep keeps the synchronous replication of a primary and the record of it in the
-// store in step, so that the record never claims copies of a commit that are not there.
+// Package syncrep keeps a primary's synchronous replication consistent with the quorum record in
+// the store, so that the record never claims more copies of a commit than exist. An election can
+// then determine how many votes it needs to find every acknowledged commit.
 //
-// [Keeper] does that beside servers that another program manages, such as repmgr, and says which standby may be promoted:
-// examples/quorum is such a program.
+// [Keeper] does this for servers that another program, such as repmgr, manages. It also checks
+// whether a standby may be promoted. See examples/quorum.
 //
-// [QuorumTracker] is one step of it, for a loop of your own, as ha.Node is one: it looks at the server, asks package quorum for the next
-// step, and writes synchronous_standby_names or the record `quorum`. An election later asks as many
-// recorded nodes as it takes to find every acknowledged commit.
+// [QuorumTracker] provides the individual step, for use in a loop such as that of ha.Node. It
+// inspects the server, gets the next change from package quorum, and writes either
+// synchronous_standby_names or the `quorum` record.
 package syncrep

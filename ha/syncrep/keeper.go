@@ -21,50 +21,53 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Server is what a Keeper needs of the local server. pg/pgremote.Server is one.
+// Server is the part of the local server that a Keeper needs. pg/pgremote.Server implements it.
 type Server interface {
 	pg.SyncSetter
-	// Started is when the postmaster was started.
+	// Started returns the postmaster's start time.
 	Started(ctx context.Context) (time.Time, error)
 }
 
 // KeeperConfig configures a Keeper. Store, Keys, Postgres, Self and Standbys are required.
 type KeeperConfig struct {
 	Store    dcs.Store
-	Keys     record.Keys // under which the record is
+	Keys     record.Keys // the location of the record
 	Postgres Server      // the local server
-	// Self is the name of the local server, and Standbys are those of all others that may be counted: each streams with its name as
-	// application_name. A name is "node.incarnation", and data that is copied anew gets another incarnation: what it had acknowledged is gone.
+	// Self is the name of the local server, and Standbys lists all other servers that may count
+	// toward the quorum. Each must stream with its name as application_name. A name has the form
+	// "node.incarnation". A re-cloned server needs a new incarnation, because it no longer has the
+	// commits that it acknowledged.
 	Self     string
 	Standbys []string
-	// PlainNames: the names are as repmgr and Patroni have them, like node2 or db2.example.com. Before a standby is copied
-	// anew, stop it for longer than RemovalDelay: nothing else says that it does not hold any more what it had acknowledged.
+	// PlainNames allows names without an incarnation, such as node2 or db2.example.com, as repmgr
+	// and Patroni use them. Before re-cloning a standby, stop it for longer than RemovalDelay.
+	// Nothing else would reveal that it no longer has the commits that it acknowledged.
 	PlainNames bool
 
-	RemovalDelay time.Duration // how long a standby is away until it is not counted any more; 0: timing.DefaultRemovalDelay
-	Clock        clock.Clock   // nil: the real one
-	Logger       *slog.Logger  // nil: none
-	// OnReport, where not nil, is told of each look at the server, from the goroutine of Run.
+	RemovalDelay time.Duration // how long a standby may be down before it is removed; defaults to timing.DefaultRemovalDelay
+	Clock        clock.Clock   // defaults to the real clock
+	Logger       *slog.Logger  // if nil, nothing is logged
+	// OnReport, if not nil, is called from Run's goroutine after each check of the server.
 	OnReport func(QuorumReport, error)
 }
 
-// Keeper keeps the synchronous replication of a cluster and its record in step where another program decides which server is the primary. One
-// works beside each server:
+// Keeper maintains synchronous replication and its record for a cluster in which another program
+// chooses the primary. Run one Keeper for each server, and call:
 //
-//   - Run, while the server is the primary. The first one makes the record.
-//   - Prepare, before the server may be promoted: it refuses where another one has to be, and else sees to it that the new primary
-//     acknowledges nothing alone.
-//   - Promoted, after that: it records the new primary.
+//   - Run while the server is the primary. The first call creates the record.
+//   - Prepare before the server is promoted. It refuses if another server must be promoted instead,
+//     and otherwise ensures that the new primary does not acknowledge commits by itself.
+//   - Promoted after the promotion, to record the new primary.
 type Keeper struct {
 	cfg  KeeperConfig
 	self quorum.Member
 	all  []quorum.Member
 }
 
-// NewKeeper checks the configuration, and does nothing else.
+// NewKeeper validates cfg and returns a Keeper. It performs no I/O.
 func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 	if cfg.Store == nil || cfg.Postgres == nil || cfg.Keys == (record.Keys{}) || cfg.Self == "" {
-		return nil, fmt.Errorf("keeper of a quorum: Store, Keys, Postgres and Self are required: %w", dcs.ErrInvalid)
+		return nil, fmt.Errorf("quorum keeper: Store, Keys, Postgres and Self are required: %w", dcs.ErrInvalid)
 	}
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New()
@@ -79,7 +82,7 @@ func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 			m, err = plain(name), nil
 		}
 		if err != nil {
-			return nil, fmt.Errorf("keeper of a quorum: %w; or set PlainNames: %w", err, dcs.ErrInvalid)
+			return nil, fmt.Errorf("quorum keeper: %w; or set PlainNames: %w", err, dcs.ErrInvalid)
 		}
 		if !slices.Contains(k.all, m) {
 			k.all = append(k.all, m)
@@ -92,11 +95,11 @@ func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 	return k, nil
 }
 
-// way is a method of lock.Locker that works under a lock.
-type way func(l *lock.Locker, ctx context.Context, key string, value []byte, work func(context.Context, *lock.Lease) error) error
+// lockMethod is a method of lock.Locker that runs a function while holding a lock.
+type lockMethod func(l *lock.Locker, ctx context.Context, key string, value []byte, work func(context.Context, *lock.Lease) error) error
 
-// under works under the lock by which only one Keeper writes the record.
-func (k *Keeper) under(ctx context.Context, hold way, work func(context.Context, *lock.Lease) error) error {
+// withLock runs work while holding the lock that ensures that only one Keeper writes the record.
+func (k *Keeper) withLock(ctx context.Context, hold lockMethod, work func(context.Context, *lock.Lease) error) error {
 	locker, err := lock.New(lock.Config{Store: k.cfg.Store, Clock: k.cfg.Clock, Logger: k.cfg.Logger})
 	if err != nil {
 		return err
@@ -105,10 +108,11 @@ func (k *Keeper) under(ctx context.Context, hold way, work func(context.Context,
 	return errors.Join(err, locker.Close(context.WithoutCancel(ctx)))
 }
 
-// Run keeps the quorum until ctx ends, and returns its cause. While another Keeper does, it waits. Without the lock, or without the
-// store, the setting in force goes on to demand what it demanded. ErrNotRecordedPrimary says that another server is recorded as the
-// primary: see Promoted. Where there is no record yet, the server is recorded, and must be the primary.
-func (k *Keeper) Run(ctx context.Context) error { return k.under(ctx, (*lock.Locker).Run, k.keep) }
+// Run maintains the quorum until ctx is done, and then returns its cause. It waits while another
+// Keeper is running. Without the lock or the store, the current setting remains in effect. Run
+// returns [ErrNotRecordedPrimary] if another server is the recorded primary; see Promoted. If there
+// is no record yet, it records the local server, which must be a primary.
+func (k *Keeper) Run(ctx context.Context) error { return k.withLock(ctx, (*lock.Locker).Run, k.keep) }
 
 func (k *Keeper) keep(ctx context.Context, lease *lock.Lease) error {
 	tracker, err := NewQuorumTracker(QuorumTrackerConfig{
@@ -140,16 +144,17 @@ func (k *Keeper) keep(ctx context.Context, lease *lock.Lease) error {
 	return context.Cause(ctx)
 }
 
-// shortPause is from one look to the next while something is under way.
+// shortPause is the interval between steps while a change is in progress.
 const shortPause = 50 * time.Millisecond
 
-// step reads what the tracker needs and lets it do what is ready.
+// step reads the tracker's input and runs the tracker.
 func (k *Keeper) step(ctx context.Context, lease *lock.Lease, tracker *QuorumTracker, started *time.Time) (QuorumReport, error) {
 	seen, err := tracker.Observe(ctx)
 	if err != nil {
 		return QuorumReport{}, err
 	}
-	// No agent runs beside the standbys that could hold quorum/members/<name> for them: each may be counted while it streams.
+	// The standbys have no agents that could hold quorum/members/<name>, so each may count while it
+	// streams.
 	seen.Replicas = nil
 	for _, m := range k.all[1:] {
 		seen.Replicas = append(seen.Replicas, Replica{Member: m})
@@ -158,16 +163,17 @@ func (k *Keeper) step(ctx context.Context, lease *lock.Lease, tracker *QuorumTra
 	if err != nil {
 		return QuorumReport{}, err
 	}
-	if !now.Equal(*started) { // what walsenders have adopted went with them
+	if !now.Equal(*started) { // a restart invalidates what was proven about the walsenders
 		*started = now
 		tracker.Forget()
 	}
 	return tracker.Step(ctx, lease, seen)
 }
 
-var errStandby = errors.New("is a standby: promote it first")
+var errStandby = errors.New("is a standby; promote it first")
 
-// write makes this server the recorded primary. The record claims no copy but its own, and so is true whatever is in force.
+// write makes this server the recorded primary. The record claims no other copies, so it is true
+// for any setting.
 func (k *Keeper) write(ctx context.Context, lease *lock.Lease, before record.Rec[record.Quorum]) error {
 	view, err := k.cfg.Postgres.SyncView(ctx)
 	if err != nil {
@@ -188,7 +194,7 @@ func (k *Keeper) write(ctx context.Context, lease *lock.Lease, before record.Rec
 	return nil
 }
 
-// recorded reads the record.
+// recorded reads the quorum record.
 func (k *Keeper) recorded(ctx context.Context) (rec record.Rec[record.Quorum], err error) {
 	kv, err := k.cfg.Store.Get(ctx, k.cfg.Keys.Quorum())
 	if errors.Is(err, dcs.ErrNotFound) {
@@ -202,12 +208,14 @@ func (k *Keeper) recorded(ctx context.Context) (rec record.Rec[record.Quorum], e
 	return rec, err
 }
 
-// ErrNotCounted says that a server may lack what was acknowledged.
+// ErrNotCounted indicates that a server may lack acknowledged commits.
 var ErrNotCounted = errors.New("this server may lack acknowledged commits")
 
-// Prepare is called on a standby before another program promotes it. It returns ErrNotCounted if the standby may lack acknowledged commits by
-// the record: promote one of those that the error names, and of these the one that has received most after all of them were cut off from the
-// old primary. After nil the server acknowledges nothing alone when it is promoted.
+// Prepare must be called on a standby before another program promotes it. It returns
+// [ErrNotCounted] if the record does not guarantee that the standby has the acknowledged commits.
+// In that case, disconnect all servers that the error names from the old primary, and promote the
+// one that has received the most WAL. If Prepare returns nil, the server will not acknowledge
+// commits by itself after its promotion.
 func (k *Keeper) Prepare(ctx context.Context) error {
 	rec, err := k.recorded(ctx)
 	if err != nil {
@@ -223,10 +231,11 @@ func (k *Keeper) Prepare(ctx context.Context) error {
 	return k.cfg.Postgres.SetSync(ctx, next.Setting())
 }
 
-// Promoted is called when another program has made this server the primary, and the former one cannot write any more. It records that, with no copy but
-// this one, until Run has proven others. It waits until the Keeper of the former primary has let go, or its lock has expired.
+// Promoted must be called after another program has promoted this server and the former primary can
+// no longer write. It records this server as the primary without members, which Run then adds. It
+// waits until the former primary's Keeper has released its lock or the lock has expired.
 func (k *Keeper) Promoted(ctx context.Context) error {
-	return k.under(ctx, (*lock.Locker).Hold, func(ctx context.Context, lease *lock.Lease) error {
+	return k.withLock(ctx, (*lock.Locker).Hold, func(ctx context.Context, lease *lock.Lease) error {
 		rec, err := k.recorded(ctx)
 		switch {
 		case err != nil && !errors.Is(err, ErrNoQuorumRecord):

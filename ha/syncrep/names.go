@@ -8,14 +8,14 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// plainIncarnation is that of all members whose names have none.
+// plainIncarnation is the incarnation of all members whose names do not include one.
 const plainIncarnation = "0"
 
-// plainNames is a server whose standbys stream under names without an incarnation, as those of repmgr and Patroni do: "node2" there is
-// the member "node2.0" here, whatever dots the name has.
+// plainNames adapts a server whose standbys use names without an incarnation, as with repmgr and
+// Patroni. The server's name "node2" becomes the member "node2.0", even if the name contains dots.
 type plainNames struct {
 	Server
-	members []quorum.Member // others are not touched: a setting may have names that no server has
+	members []quorum.Member // only these are translated, because a setting may contain dummy names
 }
 
 func (s plainNames) SetSync(ctx context.Context, setting pg.SyncSetting) error {
@@ -40,7 +40,7 @@ func (s plainNames) SyncView(ctx context.Context) (pg.SyncView, error) {
 	return view, err
 }
 
-// member is the name here of one that the server knows by a plain name.
+// member converts a plain name from the server to the name of its member.
 func (s plainNames) member(name string) string {
 	if m := plain(name); slices.Contains(s.members, m) {
 		return m.String()

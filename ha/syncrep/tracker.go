@@ -21,135 +21,131 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// DefaultAdmissionLag is how many bytes behind a replica may be to be added to
-// the quorum, by default: one WAL segment.
+// DefaultAdmissionLag is the default maximum lag, in bytes, at which a replica is added to the
+// quorum. It equals one WAL segment.
 const DefaultAdmissionLag = 16 << 20
 
-// maxConsecutiveSteps bounds one call of Step: the primary has other duties.
+// maxConsecutiveSteps limits the work in one call of Step, because the primary has other duties.
 const maxConsecutiveSteps = 8
 
-// ErrNoQuorumRecord says that there is no record of the quorum to keep. It is
-// created when the cluster is, never by a QuorumTracker.
-var ErrNoQuorumRecord = errors.New("no record of the quorum")
+// ErrNoQuorumRecord indicates that the quorum record does not exist. It is created with the
+// cluster, never by a QuorumTracker.
+var ErrNoQuorumRecord = errors.New("no quorum record")
 
-// ErrNotRecordedPrimary says that the record names another primary: this server
-// is not the one whose setting the record describes.
+// ErrNotRecordedPrimary indicates that the record names another primary, so it does not describe
+// this server's setting.
 var ErrNotRecordedPrimary = errors.New("not the recorded primary")
 
-// LeaderLock is the right to write what only the primary writes: the lock on the leader
-// key, of which a Lease is a holding.
+// LeaderLock is the permission to write the primary's records. A lock.Lease on the leader key
+// implements it.
 type LeaderLock interface {
-	// Guard holds as long as the right does: the leader key under its token.
+	// Guard returns a transaction condition that holds as long as the lock is held.
 	Guard() dcs.Guard
-	// Check returns nil while the right is held, and why not otherwise.
+	// Check returns nil while the lock is held, and the reason otherwise.
 	Check() error
 }
 
 var _ LeaderLock = (*lock.Lease)(nil)
 
-// Replica is a replica that holds quorum/members/<host>; the value of that key
-// is the text of Member.
+// Replica is a replica that holds the lock quorum/members/<host>. The lock's value is the text form
+// of Member.
 type Replica struct {
 	Member   quorum.Member
-	Priority int  // higher is added earlier
-	NoSync   bool // never waited for
+	Priority int  // a higher priority is added first
+	NoSync   bool // commits must never wait for it
 }
 
-// QuorumSeen is what the DCS says of the quorum, read in this iteration.
+// QuorumSeen is the state of the quorum in the store, as read for the current step.
 type QuorumSeen struct {
 	Record   record.Quorum
-	Revision dcs.Revision // of the record
+	Revision dcs.Revision // the revision of Record
 	Replicas []Replica
-	// Removed are nodes that are not to come back: a member of one of them is not
-	// waited for until RemovalDelay has passed.
+	// Removed lists nodes that will not return. Their members are removed without waiting for
+	// RemovalDelay.
 	Removed []string
 }
 
-// QuorumTrackerConfig configures a QuorumTracker. Store, Keys, Postgres and
-// Self are required, everything else has a default.
+// QuorumTrackerConfig configures a [QuorumTracker]. Store, Keys, Postgres and Self are required.
 //
-// Set Strict. Without it, which is the zero value, commits wait for no standby any
-// more once the last one has been away for RemovalDelay: what they acknowledge from
-// then on is lost with the primary. ha.Node sets it unless ha.NodeConfig.Relaxed says
-// otherwise.
+// You should normally set Strict. Without it, commits stop waiting for standbys once the last one
+// has been down for RemovalDelay, and are then lost if the primary fails. ha.Node sets it unless
+// ha.NodeConfig.Relaxed is set.
 type QuorumTrackerConfig struct {
 	Store    dcs.Store
 	Keys     record.Keys
 	Postgres pg.SyncSetter
-	Self     quorum.Member // the life of the local server, as the record names it
+	Self     quorum.Member // the local server's incarnation, as named in the record
 
-	Mode quorum.Mode // that is wanted; "" keeps the recorded one
-	// Strict never lowers k from 1 to 0 outside of mode async: without a standby
-	// commits wait until one is back. A tracker that is not strict warns in the log
-	// when it is made and whenever it lets commits wait for no standby.
+	Mode quorum.Mode // the desired mode; "" keeps the recorded one
+	// Strict prevents k from being lowered from 1 to 0, except in async mode. Without a standby,
+	// commits then wait until one returns. A tracker that is not strict logs a warning when it is
+	// created and whenever it lets commits proceed without a standby.
 	Strict bool
-	MaxK   int // upper bound of k; 0 means half of the members, rounded up
+	MaxK   int // upper limit of k; k never exceeds half of the members, rounded up
 
-	RemovalDelay time.Duration // how long a member is away until it is removed; 0 means timing.DefaultRemovalDelay
-	MaxLag       uint64        // bytes behind that a replica may be to be added; 0 means DefaultAdmissionLag
-	Request      time.Duration // for one request to the DCS or the server; 0 means timing.DefaultRequest
+	RemovalDelay time.Duration // how long a member may be down before it is removed; defaults to timing.DefaultRemovalDelay
+	MaxLag       uint64        // maximum lag in bytes for adding a replica; defaults to DefaultAdmissionLag
+	Request      time.Duration // timeout of one request to the store or server; defaults to timing.DefaultRequest
 
-	Clock  clock.Clock  // nil means the real one
-	Rand   io.Reader    // for nonces; nil means crypto/rand
-	Logger *slog.Logger // nil means none, also for the warnings of a tracker that is not strict
+	Clock  clock.Clock  // defaults to the real clock
+	Rand   io.Reader    // for nonces; defaults to crypto/rand
+	Logger *slog.Logger // if nil, nothing is logged, including the warnings about Strict
 
-	// HoldWidening, where not nil, says why the setting must not yet follow a
-	// record that claims less than inForce, and "" if it may.
+	// HoldWidening, if not nil, can delay weakening the setting inForce to match rec. It returns
+	// the reason for the delay, or "" to proceed.
 	HoldWidening func(rec record.Quorum, inForce pg.SyncSetting) string
-	// OnStep, where not nil, is called before and after each step is carried
-	// out, from the goroutine of Step.
+	// OnStep, if not nil, is called from Step's goroutine before and after each change.
 	OnStep func(QuorumStepInfo)
 }
 
-// QuorumStepInfo tells of a step of a QuorumTracker.
+// QuorumStepInfo describes one step of a QuorumTracker.
 type QuorumStepInfo struct {
 	Step quorum.Step
-	Done bool  // false: it is about to be carried out
-	Err  error // after it: why it was not, or not surely
+	Done bool  // false before the step, true after it
+	Err  error // after the step: why it failed or has an unknown outcome
 }
 
-// QuorumReport is what a QuorumTracker saw and did.
+// QuorumReport describes what a QuorumTracker observed and did.
 type QuorumReport struct {
 	Recorded record.Quorum  // as of the last write
-	Revision dcs.Revision   // of Recorded
-	InForce  pg.SyncSetting // as a new session showed it last
-	Done     []quorum.Step  // what was carried out, in order
-	Step     quorum.Step    // what comes next: why, and what is waited for
+	Revision dcs.Revision   // the revision of Recorded
+	InForce  pg.SyncSetting // the setting as last seen by a new session
+	Done     []quorum.Step  // the completed steps, in order
+	Step     quorum.Step    // the next step, with its reason and what it waits for
 }
 
-// QuorumTracker keeps synchronous_standby_names of the local primary and the
-// recorded quorum in step, in the only safe order: a record never claims copies
-// that are not there. It decides by quorum.Next, and carries out what that says.
+// QuorumTracker keeps the local primary's synchronous_standby_names consistent with the recorded
+// quorum. It orders the changes so that the record never claims more copies of a commit than exist.
+// The decisions are made by quorum.Next.
 //
-// It keeps commits waiting for a standby only with QuorumTrackerConfig.Strict, which
-// is not the zero value.
+// Commits keep waiting when the last standby is gone only if QuorumTrackerConfig.Strict is set,
+// which is not the default.
 //
-// It needs a DCS, a server and a LeaderLock, and can work beside a primary that another
-// program manages. It does nothing by itself: Step is called
-// while the lock is held, about once a second, and never by two goroutines at
-// once. Close ends a CHECKPOINT that it may have under way.
+// A tracker needs only a store, a server and a LeaderLock, so it also works with a primary that
+// another program manages. Call Step about once per second while holding the lock, and Close when
+// done. It is not safe for concurrent use.
 //
-// When the DCS is away nothing shrinks: without the lock there is no write,
-// and the setting in force goes on to demand what it demanded.
+// While the store is unavailable, the tracker writes nothing and the current setting remains in
+// effect.
 type QuorumTracker struct {
 	cfg QuorumTrackerConfig
 
-	guard     dcs.Guard // of the term that progress belongs to
-	unsettled bool      // a write of the record may still land
+	guard     dcs.Guard // identifies the term that progress belongs to
+	unsettled bool      // a write of the record may still be applied
 	seen      QuorumSeen
 	progress  quorum.Progress
-	away      map[quorum.Member]time.Time // since when, by Clock; read by key only
-	writes    uint64                      // settings written, by which a job knows its own
+	away      map[quorum.Member]time.Time // since when each member has been down; never iterated
+	writes    uint64                      // counts setting changes, to detect an outdated job
 	job       *checkpointJob              // nil if none has been started
 }
 
-// NewQuorumTracker checks the configuration.
+// NewQuorumTracker validates cfg and returns a QuorumTracker.
 func NewQuorumTracker(cfg QuorumTrackerConfig) (*QuorumTracker, error) {
 	switch {
 	case cfg.Store == nil || cfg.Postgres == nil:
 		return nil, errors.New("quorum tracker: Store and Postgres are required")
 	case cfg.Keys == (record.Keys{}):
-		return nil, errors.New("quorum tracker: Keys are required; make them with record.NewKeys")
+		return nil, errors.New("quorum tracker: Keys is required; see record.NewKeys")
 	case cfg.Self == (quorum.Member{}):
 		return nil, errors.New("quorum tracker: Self is required")
 	case cfg.RemovalDelay < 0 || cfg.Request < 0 || cfg.MaxK < 0:
@@ -171,22 +167,21 @@ func NewQuorumTracker(cfg QuorumTrackerConfig) (*QuorumTracker, error) {
 	return t, nil
 }
 
-// warnIfRelaxed warns of a tracker that may let commits wait for no standby.
+// warnIfRelaxed logs a warning if the tracker may let commits proceed without a standby.
 func (t *QuorumTracker) warnIfRelaxed() {
 	if t.cfg.Strict || t.cfg.Mode == quorum.ModeAsync {
 		return
 	}
-	t.cfg.Logger.Warn("strict is off: when the last standby is gone, commits wait for none, and are lost with the primary",
+	t.cfg.Logger.Warn("strict is off: without a standby, commits will not wait and can be lost if the primary fails",
 		"removal_delay", t.cfg.RemovalDelay)
 }
 
-// Forget drops what the tracker remembers of its own steps. It is called when
-// the server was restarted, and may be called at any time: what is forgotten is
-// proven again.
+// Forget discards the tracker's progress. It must be called when the server restarts, and is safe
+// at any time, because the tracker proves everything again.
 func (t *QuorumTracker) Forget() { t.progress = quorum.Progress{} }
 
-// Want replaces what is wanted of Mode ("" keeps the recorded one) and Strict, from
-// the next Step on. Like Step it is never called by two goroutines at once.
+// Want changes Mode and Strict, starting with the next Step. An empty mode keeps the recorded one.
+// It must not be called concurrently with Step.
 func (t *QuorumTracker) Want(mode quorum.Mode, strict bool) {
 	changed := mode != t.cfg.Mode || strict != t.cfg.Strict
 	t.cfg.Mode, t.cfg.Strict = mode, strict
@@ -195,11 +190,11 @@ func (t *QuorumTracker) Want(mode quorum.Mode, strict bool) {
 	}
 }
 
-// Settled reports whether no write of the record, by Step, may still land: the
-// record in force is the one that the last report of Step shows.
+// Settled reports whether no write by Step can still be applied. If so, the record in the last
+// report is the one in effect.
 func (t *QuorumTracker) Settled() bool { return !t.unsettled }
 
-// Close ends a CHECKPOINT that is under way and waits until it has returned.
+// Close cancels any running CHECKPOINT and waits for it to return.
 func (t *QuorumTracker) Close() {
 	if t.job != nil {
 		t.job.cancel()
@@ -207,9 +202,8 @@ func (t *QuorumTracker) Close() {
 	}
 }
 
-// Observe reads what Step needs from the DCS, for callers that have not read it
-// anyway; priorities and NoSync are the caller's to add. ErrNoQuorumRecord if
-// there is no record.
+// Observe reads the input of Step from the store, for callers that do not read it themselves. The
+// caller must add priorities and NoSync. Observe returns [ErrNoQuorumRecord] if there is no record.
 func (t *QuorumTracker) Observe(ctx context.Context) (QuorumSeen, error) {
 	ctx, cancel := timectx.With(ctx, t.cfg.Clock, t.cfg.Request, "reading the quorum")
 	defer cancel()
@@ -219,7 +213,7 @@ func (t *QuorumTracker) Observe(ctx context.Context) (QuorumSeen, error) {
 		return QuorumSeen{}, fmt.Errorf("%s: %w", key, ErrNoQuorumRecord)
 	}
 	if err != nil {
-		return QuorumSeen{}, fmt.Errorf("read the record of the quorum: %w", err)
+		return QuorumSeen{}, fmt.Errorf("read the quorum record: %w", err)
 	}
 	rec, err := record.Decode[record.Quorum](key, kv.Value)
 	if err != nil {
@@ -227,13 +221,13 @@ func (t *QuorumTracker) Observe(ctx context.Context) (QuorumSeen, error) {
 	}
 	members, err := t.cfg.Store.List(ctx, t.cfg.Keys.QuorumMember(""))
 	if err != nil {
-		return QuorumSeen{}, fmt.Errorf("list the members of the quorum: %w", err)
+		return QuorumSeen{}, fmt.Errorf("list the quorum members: %w", err)
 	}
 	seen := QuorumSeen{Record: rec, Revision: kv.Revision}
 	for _, kv := range members {
 		var replica Replica
 		if err := replica.Member.UnmarshalText(kv.Value); err != nil {
-			t.cfg.Logger.WarnContext(ctx, "member of the quorum cannot be read and is not counted", "key", kv.Key, "error", err)
+			t.cfg.Logger.WarnContext(ctx, "ignoring unreadable quorum member", "key", kv.Key, "error", err)
 			continue
 		}
 		seen.Replicas = append(seen.Replicas, replica)
@@ -241,14 +235,13 @@ func (t *QuorumTracker) Observe(ctx context.Context) (QuorumSeen, error) {
 	return seen, nil
 }
 
-// Step looks at the server, carries out the next step, and goes on as long as
-// steps are ready, a few at most. It asks lock before each effect.
+// Step inspects the server and performs the steps that are ready, up to a small limit. It checks
+// lock before each change.
 //
-// A returned error says which step could not be carried out; the report is
-// valid as far as it goes. After an error the next call looks again and goes on
-// from record and setting. ErrNoQuorumRecord and ErrNotRecordedPrimary: nothing
-// was done. The errors of Commit are wrapped: after dcs.ErrConflict another
-// node has written the record, read it again.
+// An error identifies the step that failed, and the report describes the work up to that point. The
+// next call continues from the record and the setting. After [ErrNoQuorumRecord] or
+// [ErrNotRecordedPrimary], nothing was changed. Store errors are wrapped; after dcs.ErrConflict,
+// reread the record.
 func (t *QuorumTracker) Step(ctx context.Context, lock LeaderLock, seen QuorumSeen) (QuorumReport, error) {
 	t.seen = seen
 	report := QuorumReport{Recorded: seen.Record, Revision: seen.Revision}
@@ -256,15 +249,15 @@ func (t *QuorumTracker) Step(ctx context.Context, lock LeaderLock, seen QuorumSe
 	case seen.Revision == 0:
 		return report, fmt.Errorf("%s: %w", t.cfg.Keys.Quorum(), ErrNoQuorumRecord)
 	case seen.Record.Primary != t.cfg.Self:
-		return report, fmt.Errorf("quorum names %s, this is %s: %w", seen.Record.Primary, t.cfg.Self, ErrNotRecordedPrimary)
+		return report, fmt.Errorf("the recorded primary is %s, but this is %s: %w", seen.Record.Primary, t.cfg.Self, ErrNotRecordedPrimary)
 	}
 	if guard := lock.Guard(); guard != t.guard {
 		t.guard, t.unsettled = guard, true
 		t.Forget()
 	}
 	if t.unsettled {
-		step := quorum.Step{Kind: quorum.WriteRecord, Record: seen.Record.Config, Why: "an earlier write must no longer land"}
-		if err := t.carryOut(ctx, lock, quorum.View{Recorded: seen.Record.Config}, step); err != nil {
+		step := quorum.Step{Kind: quorum.WriteRecord, Record: seen.Record.Config, Why: "invalidating earlier writes with an unknown outcome"}
+		if err := t.execute(ctx, lock, quorum.View{Recorded: seen.Record.Config}, step); err != nil {
 			return report, err
 		}
 		report.Done = append(report.Done, step)
@@ -272,11 +265,11 @@ func (t *QuorumTracker) Step(ctx context.Context, lock LeaderLock, seen QuorumSe
 	return t.advance(ctx, lock, report)
 }
 
-// advance carries out ready steps.
+// advance performs the steps that are ready.
 func (t *QuorumTracker) advance(ctx context.Context, lock LeaderLock, report QuorumReport) (QuorumReport, error) {
 	for {
-		view, err := t.look(ctx)
-		report.Recorded, report.Revision = t.seen.Record, t.seen.Revision // a record that was just written is in force, whatever the look says
+		view, err := t.observe(ctx)
+		report.Recorded, report.Revision = t.seen.Record, t.seen.Revision // report a completed write even if the query failed
 		if err != nil {
 			return report, err
 		}
@@ -291,15 +284,15 @@ func (t *QuorumTracker) advance(ctx context.Context, lock LeaderLock, report Quo
 				return report, err
 			}
 		}
-		if err := t.carryOut(ctx, lock, view, report.Step); err != nil {
+		if err := t.execute(ctx, lock, view, report.Step); err != nil {
 			return report, err
 		}
 		report.Done = append(report.Done, report.Step)
 	}
 }
 
-// look is the view of this moment.
-func (t *QuorumTracker) look(ctx context.Context) (quorum.View, error) {
+// observe queries the server and builds the current view.
+func (t *QuorumTracker) observe(ctx context.Context) (quorum.View, error) {
 	sync, err := t.syncView(ctx)
 	if err != nil {
 		return quorum.View{}, err
@@ -322,17 +315,17 @@ func (t *QuorumTracker) look(ctx context.Context) (quorum.View, error) {
 }
 
 func (t *QuorumTracker) syncView(ctx context.Context) (pg.SyncView, error) {
-	ctx, cancel := timectx.With(ctx, t.cfg.Clock, t.cfg.Request, "looking at synchronous replication")
+	ctx, cancel := timectx.With(ctx, t.cfg.Clock, t.cfg.Request, "querying synchronous replication")
 	defer cancel()
 	view, err := t.cfg.Postgres.SyncView(ctx)
 	if err != nil {
-		return pg.SyncView{}, fmt.Errorf("look at synchronous replication: %w", err)
+		return pg.SyncView{}, fmt.Errorf("query synchronous replication: %w", err)
 	}
 	return view, nil
 }
 
-// lost keeps the book of who is away since when, and returns those who have
-// been away for the removal delay, or whose node is removed.
+// lost tracks since when each member has been down. It returns the members that have been down for
+// RemovalDelay or whose nodes were removed.
 func (t *QuorumTracker) lost(members []quorum.Member, present func(quorum.Member) bool) []quorum.Member {
 	now := t.cfg.Clock.Now()
 	away := make(map[quorum.Member]time.Time, len(members))
@@ -354,21 +347,20 @@ func (t *QuorumTracker) lost(members []quorum.Member, present func(quorum.Member
 	return lost
 }
 
-// carryOut carries out one step and keeps the progress. Before it, it asks for
-// the lock once more.
-func (t *QuorumTracker) carryOut(ctx context.Context, lock LeaderLock, view quorum.View, step quorum.Step) error {
-	t.tell(QuorumStepInfo{Step: step})
+// execute checks the lock again, performs one step, and updates the progress.
+func (t *QuorumTracker) execute(ctx context.Context, lock LeaderLock, view quorum.View, step quorum.Step) error {
+	t.report(QuorumStepInfo{Step: step})
 	err := lock.Check()
 	if err != nil {
-		err = fmt.Errorf("quorum step %q without the right to write: %w", step.Kind, err)
+		err = fmt.Errorf("quorum step %q requires the leader lock: %w", step.Kind, err)
 	} else {
 		err = t.effect(ctx, lock, view, step)
 	}
-	t.tell(QuorumStepInfo{Step: step, Done: true, Err: err})
+	t.report(QuorumStepInfo{Step: step, Done: true, Err: err})
 	return err
 }
 
-func (t *QuorumTracker) tell(info QuorumStepInfo) {
+func (t *QuorumTracker) report(info QuorumStepInfo) {
 	if info.Done && info.Err == nil {
 		t.cfg.Logger.Debug("quorum step", "step", info.Step.String())
 	}
@@ -385,12 +377,12 @@ func (t *QuorumTracker) effect(ctx context.Context, lock LeaderLock, view quorum
 		}
 		t.noteChange(ctx, view.Recorded, step)
 	case quorum.WriteSetting:
-		ctx, cancel := timectx.With(ctx, t.cfg.Clock, t.cfg.Request, "writing the synchronous setting")
+		ctx, cancel := timectx.With(ctx, t.cfg.Clock, t.cfg.Request, "setting synchronous_standby_names")
 		defer cancel()
 		t.writes++
 		if err := t.cfg.Postgres.SetSync(ctx, step.Setting); err != nil {
-			t.Forget() // it may be in force, or come into force later
-			return fmt.Errorf("put setting '%s' in force: %w", step.Setting, err)
+			t.Forget() // the setting may be in effect now or later
+			return fmt.Errorf("set synchronous_standby_names to '%s': %w", step.Setting, err)
 		}
 	case quorum.ReadBarrier:
 		sync, err := t.syncView(ctx)
@@ -408,19 +400,19 @@ func (t *QuorumTracker) effect(ctx context.Context, lock LeaderLock, view quorum
 	return nil
 }
 
-// noteChange logs a record that says something else than the one before.
+// noteChange logs a record that differs from the previous one.
 func (t *QuorumTracker) noteChange(ctx context.Context, before quorum.Config, step quorum.Step) {
 	next := step.Record
 	if !next.Equal(before) {
 		t.cfg.Logger.InfoContext(ctx, "quorum changed", "quorum", next.String(), "why", step.Why)
 	}
 	if next.K == 0 && before.K > 0 && next.Mode != quorum.ModeAsync {
-		t.cfg.Logger.WarnContext(ctx, "commits wait for no standby from now on, and are lost with the primary", "mode", next.Mode, "why", step.Why)
+		t.cfg.Logger.WarnContext(ctx, "commits no longer wait for any standby and can be lost if the primary fails", "mode", next.Mode, "why", step.Why)
 	}
 }
 
-// write writes the record: a new version under the lock and under the
-// revision last read or written. Once it is written no earlier write can land.
+// write writes a new version of the record, conditional on the lock and on the last known revision.
+// Once it succeeds, no earlier write can be applied.
 func (t *QuorumTracker) write(ctx context.Context, lock LeaderLock, next quorum.Config) error {
 	nonce, err := injected.Nonce(t.cfg.Rand)
 	if err != nil {
@@ -442,36 +434,34 @@ func (t *QuorumTracker) write(ctx context.Context, lock LeaderLock, next quorum.
 	return nil
 }
 
-// checkpointJob runs CHECKPOINTs in the background: they take as long as they
-// take, and the primary has other duties.
+// checkpointJob runs CHECKPOINTs in the background, because they can take a long time.
 type checkpointJob struct {
 	cancel context.CancelFunc
-	done   chan struct{} // closed when the goroutine ends; err is valid then
+	done   chan struct{} // closed when the job ends; err is then valid
 	err    error
-	write  uint64 // the setting that it is run for
+	write  uint64 // the value of writes when the job started
 }
 
-// checkpoint reports whether the CHECKPOINTs that the setting in force needs
-// have returned, and starts them if they have not been. Otherwise it says in
-// waits what is waited for.
+// checkpoint reports whether the CHECKPOINTs for the current setting have finished, and starts them
+// if necessary. Until then, waits describes what is pending.
 func (t *QuorumTracker) checkpoint(ctx context.Context, lock LeaderLock) (returned bool, waits string, err error) {
 	if t.job != nil {
 		select {
 		case <-t.job.done:
 		default:
-			return false, "a CHECKPOINT is under way", nil
+			return false, "a CHECKPOINT is in progress", nil
 		}
 		job := t.job
 		t.job = nil
 		if job.write == t.writes {
 			if job.err != nil {
-				return false, "", fmt.Errorf("CHECKPOINT, without which commits might not wait: %w", job.err)
+				return false, "", fmt.Errorf("run the CHECKPOINT that makes commits wait for standbys: %w", job.err)
 			}
 			return true, "", nil
 		}
 	}
 	if err := lock.Check(); err != nil {
-		return false, "", fmt.Errorf("quorum step %q without the right to write: %w", quorum.Checkpoint, err)
+		return false, "", fmt.Errorf("quorum step %q requires the leader lock: %w", quorum.Checkpoint, err)
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	job := &checkpointJob{cancel: cancel, done: make(chan struct{}), write: t.writes}

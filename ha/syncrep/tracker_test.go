@@ -25,8 +25,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// syncServer is a primary as a tracker sees it: walsenders re-read the setting
-// when they are looked at the next time, unless they are frozen.
+// syncServer is a fake primary. Its walsenders reload the setting at the next query, unless they
+// are frozen.
 type syncServer struct {
 	mu          sync.Mutex
 	setting     pg.SyncSetting
@@ -35,9 +35,9 @@ type syncServer struct {
 	frozen      map[string]bool
 	behind      map[string]bool
 	checkpoints int
-	block       chan struct{} // CHECKPOINT returns when it is closed
-	refuse      error         // of SetSync
-	ended       error         // of SyncView
+	block       chan struct{} // CHECKPOINT blocks until this is closed
+	refuse      error         // returned by SetSync
+	ended       error         // returned by SyncView
 }
 
 func newSyncServer(names ...string) *syncServer {
@@ -118,7 +118,7 @@ func (s *syncServer) Checkpoint(ctx context.Context) error {
 	}
 }
 
-// testFence is the leader key under a token.
+// testFence is a LeaderLock with a fixed key and token.
 type testFence struct {
 	key   string
 	token dcs.Revision
@@ -128,8 +128,8 @@ type testFence struct {
 func (f *testFence) Guard() dcs.Guard { return dcs.Held(f.key, f.token) }
 func (f *testFence) Check() error     { return f.err }
 
-// losing answers "unknown" to writes while it is told to, and carries them out
-// when land is called.
+// losing is a store that can fail writes with an unknown outcome, and applies them when land is
+// called.
 type losing struct {
 	dcs.Store
 	lose bool
@@ -144,7 +144,7 @@ func (l *losing) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) 
 	return 0, dcs.ErrAmbiguous
 }
 
-// land lets the lost writes arrive, late.
+// land applies the delayed writes.
 func (l *losing) land(t *testing.T) (errs []error) {
 	t.Helper()
 	for _, txn := range l.lost {
@@ -200,7 +200,7 @@ func newTrackerRig(t *testing.T, server *syncServer, first quorum.Config) *track
 	return r
 }
 
-// restart is another tracker over the same world.
+// restart replaces the tracker with a new one for the same server and store.
 func (r *trackerRig) restart() {
 	r.t.Helper()
 	if r.tracker != nil {
@@ -232,8 +232,8 @@ func (r *trackerRig) step() (syncrep.QuorumReport, error) {
 	return r.tracker.Step(r.t.Context(), r.fence, seen)
 }
 
-// rest steps once a second until nothing is left to do.
-func (r *trackerRig) rest() syncrep.QuorumReport {
+// runUntilIdle steps the tracker once per second until it has nothing to do.
+func (r *trackerRig) runUntilIdle() syncrep.QuorumReport {
 	r.t.Helper()
 	for range 30 {
 		report, err := r.step()
@@ -243,7 +243,7 @@ func (r *trackerRig) rest() syncrep.QuorumReport {
 		}
 		time.Sleep(time.Second)
 	}
-	require.Fail(r.t, "the tracker does not come to rest")
+	require.Fail(r.t, "the tracker never became idle")
 	return syncrep.QuorumReport{}
 }
 
@@ -258,9 +258,9 @@ func with(k int, names ...string) quorum.Config {
 	return c
 }
 
-func (r *trackerRig) requireRest(want quorum.Config) syncrep.QuorumReport {
+func (r *trackerRig) requireIdle(want quorum.Config) syncrep.QuorumReport {
 	r.t.Helper()
-	report := r.rest()
+	report := r.runUntilIdle()
 	require.Equal(r.t, want.String(), report.Recorded.Config.String())
 	require.Equal(r.t, want.Setting().String(), report.InForce.String())
 	return report
@@ -271,15 +271,15 @@ func TestQuorumTrackerGrowsAndShrinks(t *testing.T) {
 		server := newSyncServer("b.1", "c.1", "d.1")
 		r := newTrackerRig(t, server, alone())
 		r.join("b.1", "c.1", "d.1")
-		report := r.requireRest(with(2, "b.1", "c.1", "d.1"))
-		require.Equal(t, 2, server.checkpoints, "for the first of them")
+		report := r.requireIdle(with(2, "b.1", "c.1", "d.1"))
+		require.Equal(t, 2, server.checkpoints, "only the first member needs checkpoints")
 		require.NotEqual(t, "n", report.Recorded.Nonce)
 
 		server.disconnect("d.1")
 		began := time.Now()
 		report, err := r.step()
 		require.NoError(t, err)
-		require.Equal(t, []string{"d.1 does not stream"}, report.Step.Waits)
+		require.Equal(t, []string{"d.1 is not streaming"}, report.Step.Waits)
 		for len(report.Recorded.Members) == 3 {
 			time.Sleep(100 * time.Millisecond)
 			report, err = r.step()
@@ -287,7 +287,7 @@ func TestQuorumTrackerGrowsAndShrinks(t *testing.T) {
 		}
 		require.Equal(t, timing.DefaultRemovalDelay, time.Since(began))
 		r.leave("d.1")
-		r.requireRest(with(1, "b.1", "c.1"))
+		r.requireIdle(with(1, "b.1", "c.1"))
 		require.Equal(t, 2, server.checkpoints)
 	})
 }
@@ -300,10 +300,10 @@ func TestQuorumTrackerForgivesShortAbsence(t *testing.T) {
 		r.join("b.1", "c.1")
 		for range 5 {
 			r.leave("c.1")
-			r.rest()
+			r.runUntilIdle()
 			time.Sleep(timing.DefaultRemovalDelay - time.Second)
 			r.join("c.1")
-			r.requireRest(with(1, "b.1", "c.1"))
+			r.requireIdle(with(1, "b.1", "c.1"))
 		}
 	})
 }
@@ -331,18 +331,18 @@ func TestQuorumTrackerWaitsForAdoptionAndBarrier(t *testing.T) {
 		require.Equal(t, 1, report.Recorded.K)
 
 		server.change(func() { delete(server.behind, "d.1") })
-		r.requireRest(with(2, "b.1", "c.1", "d.1"))
+		r.requireIdle(with(2, "b.1", "c.1", "d.1"))
 	})
 }
 
 func TestQuorumTrackerUnknownOutcome(t *testing.T) {
-	for name, landsAtOnce := range map[string]bool{"the write lands late": false, "the write has landed": true} {
+	for name, landsAtOnce := range map[string]bool{"the write is applied late": false, "the write was applied": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				server := newSyncServer("b.1")
 				r := newTrackerRig(t, server, alone())
-				r.rest()
-				before := r.rest().Recorded
+				r.runUntilIdle()
+				before := r.runUntilIdle().Recorded
 				r.join("b.1")
 				r.store.lose = true
 				_, err := r.step()
@@ -351,27 +351,27 @@ func TestQuorumTrackerUnknownOutcome(t *testing.T) {
 				if landsAtOnce {
 					require.Equal(t, []error{nil}, r.store.land(t))
 				}
-				// The lost write is made impossible before anything is built on a read.
+				// The tracker must invalidate the delayed write before it acts on a read.
 				r.steps = nil
 				report, err := r.step()
 				require.NoError(t, err)
 				require.Equal(t, string(quorum.WriteRecord), r.steps[0])
-				require.Equal(t, "an earlier write must no longer land", report.Done[0].Why)
+				require.Equal(t, "invalidating earlier writes with an unknown outcome", report.Done[0].Why)
 				require.Greater(t, report.Recorded.Version, before.Version+1)
 				for _, err := range r.store.land(t) {
 					require.ErrorIs(t, err, dcs.ErrConflict)
 				}
-				r.requireRest(with(1, "b.1"))
+				r.requireIdle(with(1, "b.1"))
 			})
 		})
 	}
 }
 
-func TestQuorumTrackerWithoutTheRight(t *testing.T) {
+func TestQuorumTrackerWithoutTheLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newSyncServer("b.1")
 		r := newTrackerRig(t, server, alone())
-		r.rest()
+		r.runUntilIdle()
 		r.join("b.1")
 		expired := errors.New("lease expired")
 		r.fence.err = expired
@@ -380,7 +380,8 @@ func TestQuorumTrackerWithoutTheRight(t *testing.T) {
 		require.ErrorIs(t, err, expired)
 		require.Empty(t, r.steps)
 
-		// The lease seems to hold, but the key is another's: the store refuses.
+		// The lease looks valid, but the key belongs to another holder, so the store rejects the
+		// write.
 		r.fence.err = nil
 		_, err = r.store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: r.keys.Leader(), Delete: true}}})
 		require.NoError(t, err)
@@ -390,12 +391,12 @@ func TestQuorumTrackerWithoutTheRight(t *testing.T) {
 		require.ErrorIs(t, err, dcs.ErrConflict)
 		require.Empty(t, r.steps)
 
-		// In another term the record is rewritten before anything else.
+		// In a new term, the record is rewritten first.
 		r.fence.token = token
 		report, err := r.step()
 		require.NoError(t, err)
-		require.Equal(t, "an earlier write must no longer land", report.Done[0].Why)
-		r.requireRest(with(1, "b.1"))
+		require.Equal(t, "invalidating earlier writes with an unknown outcome", report.Done[0].Why)
+		r.requireIdle(with(1, "b.1"))
 	})
 }
 
@@ -426,7 +427,7 @@ func TestQuorumTrackerCrashAtEveryStep(t *testing.T) {
 				}()
 				time.Sleep(time.Second)
 			}
-			r.requireRest(with(2, "b.1", "c.1", "d.1"))
+			r.requireIdle(with(2, "b.1", "c.1", "d.1"))
 		})
 	}
 }
@@ -443,14 +444,14 @@ func TestQuorumTrackerCheckpointDoesNotHoldUp(t *testing.T) {
 		require.Equal(t, []string{"a CHECKPOINT has been started"}, report.Step.Waits)
 		report, err = r.step()
 		require.NoError(t, err)
-		require.Equal(t, []string{"a CHECKPOINT is under way"}, report.Step.Waits)
+		require.Equal(t, []string{"a CHECKPOINT is in progress"}, report.Step.Waits)
 		require.Zero(t, time.Since(began))
-		r.restart() // Close ends it
+		r.restart() // Close cancels the checkpoint
 		_, err = r.step()
 		require.NoError(t, err)
 		close(server.block)
 		synctest.Wait()
-		r.requireRest(with(1, "b.1"))
+		r.requireIdle(with(1, "b.1"))
 	})
 }
 
@@ -465,13 +466,13 @@ func TestQuorumTrackerServerRefuses(t *testing.T) {
 		require.ErrorIs(t, err, broken)
 		require.Equal(t, 0, report.Recorded.K)
 		server.change(func() { server.refuse = nil })
-		r.requireRest(with(1, "b.1"))
+		r.requireIdle(with(1, "b.1"))
 	})
 }
 
-// TestQuorumTrackerServerEndsAfterTheRecord: a record that was written is in force also if
-// the look after it fails. A primary that is started again while the store is away goes by
-// what Step has reported.
+// TestQuorumTrackerServerEndsAfterTheRecord verifies that Step reports a written record even if the
+// next query of the server fails. A primary that restarts during a store outage relies on that
+// report.
 func TestQuorumTrackerServerEndsAfterTheRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newSyncServer("b.1")
@@ -507,11 +508,11 @@ func TestQuorumTrackerHoldsWideningBack(t *testing.T) {
 		r.cfg.HoldWidening = func(record.Quorum, pg.SyncSetting) string { return held }
 		r.restart()
 		r.join("b.1", "c.1")
-		report := r.rest()
+		report := r.runUntilIdle()
 		require.Equal(t, []string{held}, report.Step.Waits)
 		require.Equal(t, with(1, "b.1").Setting(), report.InForce)
 		held = ""
-		r.requireRest(with(1, "b.1", "c.1"))
+		r.requireIdle(with(1, "b.1", "c.1"))
 	})
 }
 
@@ -550,8 +551,8 @@ func TestQuorumTrackerConfig(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestQuorumTrackerWarnsWhenRelaxed: without Strict, which is the zero value, the quorum falls to
-// nothing when the last standby is gone. The log says so when the tracker is made and when it happens.
+// TestQuorumTrackerWarnsWhenRelaxed verifies that without Strict, k drops to zero when the last
+// standby is gone, and that the tracker warns both when it is created and when that happens.
 func TestQuorumTrackerWarnsWhenRelaxed(t *testing.T) {
 	for _, strict := range []bool{false, true} {
 		t.Run(fmt.Sprintf("Strict=%t", strict), func(t *testing.T) {
@@ -565,27 +566,27 @@ func TestQuorumTrackerWarnsWhenRelaxed(t *testing.T) {
 				r.restart()
 				require.Equal(t, !strict, strings.Contains(log.String(), "strict is off"), log.String())
 				r.join("b.1")
-				r.requireRest(with(1, "b.1"))
-				require.NotContains(t, log.String(), "commits wait for no standby")
+				r.requireIdle(with(1, "b.1"))
+				require.NotContains(t, log.String(), "commits no longer wait for any standby")
 
 				r.leave("b.1")
 				server.disconnect("b.1")
-				r.rest()
+				r.runUntilIdle()
 				time.Sleep(timing.DefaultRemovalDelay)
-				report := r.rest()
+				report := r.runUntilIdle()
 				require.Equal(t, strict, report.Recorded.K == 1)
 				require.Equal(t, strict, !report.InForce.Empty())
 				want := 0
 				if !strict {
 					want = 1
 				}
-				require.Equal(t, want, strings.Count(log.String(), "commits wait for no standby"), log.String())
+				require.Equal(t, want, strings.Count(log.String(), "commits no longer wait for any standby"), log.String())
 
 				log.Reset()
 				r.tracker.Want("", strict)
 				require.Empty(t, log.String(), "nothing has changed")
 				r.tracker.Want(quorum.ModeAsync, false)
-				require.Empty(t, log.String(), "no commit is meant to wait")
+				require.Empty(t, log.String(), "async mode needs no warning")
 				r.tracker.Want("", false)
 				require.Contains(t, log.String(), "strict is off")
 			})

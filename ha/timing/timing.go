@@ -1,4 +1,4 @@
-// Package timing says how long things take in a cluster.
+// Package timing defines the intervals and timeouts of a cluster.
 package timing
 
 import (
@@ -10,45 +10,43 @@ import (
 	"github.com/pghad/pghad/internal/leasing"
 )
 
-// Timing is how long things take, and how long others wait for them. All nodes
-// of a cluster should have the same one.
+// Timing contains the intervals and timeouts of a node. All nodes of a cluster should use the same
+// values.
 //
-// A lease is in force until
+// A lease is valid until
 //
 //	sent + TTL·(1−MaxDrift)/(1+MaxDrift) − Margin
 //
-// where sent is the moment before its last renewal was sent. What has not
-// happened by then must be given up, and Margin later everything that the
-// lease protected must be gone.
+// where sent is the time just before the last renewal was sent. Work that the lease protects must
+// be canceled at that time, and must have stopped within Margin.
 type Timing struct {
-	// TTL is how long the store keeps a session that is not renewed: the
-	// longest time for which a dead holder's lock blocks everybody else.
+	// TTL is how long the store keeps a session that is not renewed. It is the longest time for
+	// which a dead holder's lock blocks other nodes.
 	TTL time.Duration
-	// RenewEvery is the time from one renewal to the next. Two of them fit into
-	// a lease, so that one lost renewal ends nothing.
+	// RenewEvery is the interval between renewals. Two intervals must fit into a lease, so that one
+	// lost renewal does not end it.
 	RenewEvery time.Duration
-	// Margin is the part of the TTL that is kept back for stopping what the
-	// lease protects. It is not slack: it must be as long as a forced stop takes.
+	// Margin is the part of the TTL that is reserved for stopping the work that the lease protects.
+	// It must be at least as long as an immediate shutdown takes.
 	Margin time.Duration
-	// Observe is the time from one look at the local server to the next.
+	// Observe is the interval between checks of the local server.
 	Observe time.Duration
-	// Request is the deadline of one call to the store.
+	// Request is the timeout of one request to the store.
 	Request time.Duration
-	// RemovalDelay is how long a member that has gone is still counted before
-	// the quorum is changed.
+	// RemovalDelay is how long an unavailable member remains in the quorum before it is removed.
 	RemovalDelay time.Duration
 	// ElectionTimeout is how long an election waits for votes.
 	ElectionTimeout time.Duration
-	// Silence is how long a primary may be cut off from everything before the members of its quorum
-	// miss it, and elect another one without waiting for the end of its lease. Below zero: they never
-	// do. Zero is the default: DefaultSilence, or a quarter of the TTL if that is less.
+	// Silence is how long a primary may be unreachable before its quorum members suspect it and
+	// elect another node, without waiting for its lease to expire. A negative value disables fast
+	// failover. Zero selects DefaultSilence, or a quarter of the TTL if that is less.
 	Silence time.Duration
-	// MaxDrift is the tolerated error of a clock's rate, as a fraction: 0.01
-	// lets every clock be up to 1 % too fast or too slow.
+	// MaxDrift is the tolerated error in the rate of a clock, as a fraction. With 0.01, every clock
+	// may run up to 1% too fast or too slow.
 	MaxDrift float64
 }
 
-// The values of Timing.Defaults.
+// Default values that Timing.Defaults applies.
 const (
 	DefaultTTL             = leasing.DefaultTTL        // 10 s
 	DefaultRenewEvery      = leasing.DefaultRenewEvery // 3 s
@@ -61,8 +59,8 @@ const (
 	DefaultMaxDrift        = leasing.DefaultMaxDrift // 1 %
 )
 
-// Defaults returns t with each zero field set to its default. Request becomes
-// shorter than its default where RenewEvery is.
+// Defaults returns t with each zero field set to its default. The default of Request is reduced if
+// RenewEvery is short.
 func (t Timing) Defaults() Timing {
 	l := t.lease().Defaults()
 	t.TTL, t.RenewEvery, t.Margin, t.Request, t.MaxDrift = l.TTL, l.RenewEvery, l.Margin, l.Request, l.MaxDrift
@@ -73,9 +71,9 @@ func (t Timing) Defaults() Timing {
 	return t
 }
 
-// Promise is how long a member promises a primary not to vote that asks it all the time, 1.3 times
-// Silence: the last question may be a quarter of Silence old when the primary is cut off. Zero: it
-// is asked only when the store does not renew the primary's lease.
+// Promise returns the length of the promise that a member gives in response to a heartbeat. It is
+// 1.3 times Silence, because the last heartbeat may be a quarter of Silence old when the primary is
+// cut off. It returns zero if fast failover is disabled.
 func (t Timing) Promise() time.Duration {
 	if t.Silence <= 0 {
 		return 0
@@ -83,16 +81,16 @@ func (t Timing) Promise() time.Duration {
 	return t.Silence + 3*t.Silence/10
 }
 
-// AskEvery is the time from one such question to the next.
+// AskEvery returns the interval between heartbeats.
 func (t Timing) AskEvery() time.Duration { return max(t.Silence/4, 0) }
 
-// lease is the part of t that locks go by.
+// lease returns the fields of t that apply to locks.
 func (t Timing) lease() leasing.Timing {
 	return leasing.Timing{TTL: t.TTL, RenewEvery: t.RenewEvery, Margin: t.Margin, Request: t.Request, MaxDrift: t.MaxDrift}
 }
 
-// Validate reports everything that is wrong with t, or nil. The errors name the
-// fields and show the arithmetic. A zero field is wrong: see Defaults.
+// Validate returns all problems with t, or nil. The errors name the fields and show the arithmetic.
+// A zero field is invalid; call Defaults first.
 func (t Timing) Validate() error {
 	err := errors.Join(
 		t.lease().ValidateFields(),
@@ -106,15 +104,15 @@ func (t Timing) Validate() error {
 	return errors.Join(t.lease().Validate(), t.validateElection())
 }
 
-// validateElection checks that what waits for other nodes outlasts their work.
+// validateElection checks that the timeouts for other nodes are longer than their work takes.
 func (t Timing) validateElection() error {
 	var errs []error
 	if t.Observe >= t.TTL {
-		errs = append(errs, fmt.Errorf("observe %s ≥ ttl %s: a dead server would be noticed later than a dead machine; lower observe",
+		errs = append(errs, fmt.Errorf("observe %s ≥ ttl %s: a failed server would be detected later than a failed host; lower observe",
 			t.Observe, t.TTL))
 	}
 	if t.Promise() >= t.TTL {
-		errs = append(errs, fmt.Errorf("1.3 × silence %s = %s ≥ ttl %s: the lease of a lost primary would end before the members miss it; lower silence, or set it to 0",
+		errs = append(errs, fmt.Errorf("1.3 × silence %s = %s ≥ ttl %s: the lease of a failed primary would expire before the members suspect it; lower silence, or set it to 0",
 			t.Silence, t.Promise(), t.TTL))
 	}
 	if need := t.Observe + 2*t.Request; need >= t.ElectionTimeout {

@@ -18,7 +18,7 @@ func TestTimingDefaults(t *testing.T) {
 	}, timing.Timing{}.Defaults())
 	require.NoError(t, timing.Timing{}.Defaults().Validate())
 	given := timing.Timing{TTL: 3 * time.Second, RenewEvery: time.Second, Margin: time.Second / 2}
-	require.Equal(t, time.Second, given.Defaults().Request, "a request is not longer than a renewal")
+	require.Equal(t, time.Second, given.Defaults().Request, "the request timeout must not exceed the renewal interval")
 	require.NoError(t, given.Defaults().Validate())
 }
 
@@ -43,5 +43,5 @@ func TestTimingValidate(t *testing.T) {
 			require.ErrorContains(t, tc.timing.Defaults().Validate(), tc.want)
 		})
 	}
-	require.Error(t, timing.Timing{}.Validate(), "Defaults come first")
+	require.Error(t, timing.Timing{}.Validate(), "zero fields are invalid without Defaults")
 }

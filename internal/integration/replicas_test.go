@@ -116,7 +116,7 @@ func TestReplicasOfOtherKinds(t *testing.T) {
 	c.awaitUpstream("d", "a")
 	c.await("d to report the fallback", func(r record.Cluster) bool {
 		d, _ := r.Member("d")
-		return d.Follows == "a" && d.Why == "b says nothing of itself: streams from a"
+		return d.Follows == "a" && d.Why == "b has not published its status; streaming from a"
 	})
 
 	t.Log("stop the primary too: the cascading replica neither votes nor becomes the leader")

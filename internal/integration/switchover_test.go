@@ -106,6 +106,6 @@ func TestSwitchoversInARow(t *testing.T) {
 	c.schedule("x")
 	r := c.await("the switchover to be rejected", func(r record.Cluster) bool { return !r.SwitchoverState.Value.Open() })
 	require.Equal(t, record.SwitchoverFailed, r.SwitchoverState.Value)
-	require.Contains(t, r.Switchover.Value.Reason, "x is no recorded member")
+	require.Contains(t, r.Switchover.Value.Reason, "x is not a quorum member")
 	require.NoError(t, c.sql(from, "INSERT INTO t VALUES (2)"))
 }

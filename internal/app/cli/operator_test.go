@@ -300,7 +300,7 @@ func TestSwitchover(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "refused")
 		got := s.run(t.Context(), "switchover", "--to", "a", "--yes")
-		require.Equal(t, result{1, "", "pghad: switchover refused: a is the primary already\n"}, got)
+		require.Equal(t, result{1, "", "pghad: switchover refused: a is already the primary\n"}, got)
 		require.False(t, s.records().SwitchoverState.Exists(), "nothing was written")
 	})
 

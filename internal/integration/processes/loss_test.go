@@ -35,7 +35,7 @@ func TestFailoverWithALoss(t *testing.T) {
 	})
 	why, err := c.Command(c.patient(), "why")
 	require.NoError(t, err)
-	require.Contains(t, why, "1 of the 2 votes needed")
+	require.Contains(t, why, "1 of 2 required votes")
 	require.Contains(t, why, "a is offline")
 
 	t.Log("without --allow-data-loss, the command reports the risk and changes nothing")
