@@ -28,6 +28,13 @@ const waitTimeout = 60 * time.Second
 // maxMemory is the maximum resident memory of a guard, in kB.
 const maxMemory = 6 << 10
 
+// The documented exit codes.
+const (
+	exitRefused = 1
+	exitUsage   = 2
+	exitFailed  = 3
+)
+
 var built string // directory created by build
 
 var build = sync.OnceValues(func() (string, error) {

@@ -1,6 +1,7 @@
 package pgctl
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -9,17 +10,31 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/pghad/pghad/internal/guard/guardcmd"
 	"github.com/pghad/pghad/pg/pgctl/internal/conf"
 	"github.com/pghad/pghad/pg/pgctl/internal/process"
 )
 
-const guardName = "pghad-guard"
+const guardName = process.GuardName
+
+// init turns this process into a guard if it was started under the guard's name. Doing that before
+// main runs lets every program that links this package, including a test binary, be its own guard.
+func init() { //nolint:gochecknoinits // a program that had to call a function could forget to
+	if len(os.Args) == 0 || filepath.Base(os.Args[0]) != guardName {
+		return
+	}
+	// The kernel names the process after the executed file, which is "exe" for process.Self.
+	_ = os.WriteFile("/proc/self/comm", []byte(guardName), 0) // the name is only informational
+	guardcmd.Main()
+}
 
 // Guard configures pghad-guard, which runs as the server's parent and enforces the deadline from
 // Controller.SetDeadline. The guard runs as long as the server does, even without a controller. It
 // is available only on Linux.
 type Guard struct {
-	// Program is the path of pghad-guard. Default: the result of FindGuard.
+	// Program is the path of pghad-guard. Default: the result of FindGuard. If that finds nothing,
+	// the current executable is started again as the guard. Its main function does not run, but
+	// package initializers may, with an empty environment.
 	Program string
 	// Watchdog is a watchdog device, such as /dev/watchdog, that resets the host if it hangs while
 	// the server is writable. Default: none.
@@ -45,12 +60,10 @@ func (cfg *Config) completeGuard() error {
 	}
 	found := *cfg.Guard
 	if found.Program == "" {
-		found.Program = FindGuard()
+		found.Program = cmp.Or(FindGuard(), process.Self)
 	}
 	info, err := os.Stat(found.Program)
 	switch {
-	case found.Program == "":
-		return errors.New("Guard.Program: could not find " + guardName + " next to this executable or in PATH; install it, or set its path")
 	case err != nil:
 		return fmt.Errorf("invalid Guard.Program: %w; set it to the path of %s", err, guardName)
 	case !filepath.IsAbs(found.Program) || info.IsDir() || info.Mode()&0o111 == 0:

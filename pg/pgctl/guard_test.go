@@ -141,6 +141,26 @@ func leadGuarded(ctx context.Context, c *pgctl.Controller, _ agentJob) error {
 	return c.StartPrimary(ctx, warrant{}, pg.SyncSetting{})
 }
 
+// TestProgramIsItsOwnGuard verifies that the test binary guards the server if pghad-guard is not
+// installed.
+func TestProgramIsItsOwnGuard(t *testing.T) {
+	t.Parallel()
+	if runtime.GOOS != "linux" || pgctl.FindGuard() != "" {
+		testbed.Skipf(t, "requires Linux without an installed pghad-guard")
+	}
+	a := newNode(t, "a", func(cfg *pgctl.Config) { cfg.Guard = &pgctl.Guard{} })
+	require.NoError(t, a.Init(a.ctx()))
+	require.NoError(t, leadGuarded(a.ctx(), a.Controller, agentJob{}))
+	guardPID := a.guardOf()
+	name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", guardPID))
+	require.NoError(t, err)
+	require.Equal(t, "pghad-guard\n", string(name))
+
+	require.NoError(t, a.SetDeadline(a.ctx(), lasting(shortDeadline)))
+	a.awaitDead()
+	a.await("the guard exits", func() bool { return !alive(guardPID) })
+}
+
 func TestGuardedPrimary(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", underGuard(t))

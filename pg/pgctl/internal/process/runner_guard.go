@@ -18,6 +18,14 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
+// GuardName is the name of the guard's executable, and the first argument of a program that is
+// started as its own guard.
+const GuardName = "pghad-guard"
+
+// Self is the path of the running executable. It remains valid after an upgrade has replaced or
+// removed the file.
+const Self = "/proc/self/exe"
+
 const (
 	guardDir     = "guard"     // socket directory, in the state directory
 	guardLogName = "guard.log" // the guard's log, in the state directory
@@ -155,6 +163,9 @@ func (r *guardRunner) launch(ctx context.Context) (*exec.Cmd, error) {
 		return nil, fmt.Errorf("open log: %w", err)
 	}
 	cmd := exec.Command(r.cfg.Guard.Program, r.arguments()...) //nolint:gosec // runs the configured guard, which must outlive any context
+	if r.cfg.Guard.Program == Self {
+		cmd.Args[0] = GuardName
+	}
 	// The guard does not inherit this process's environment; the server's environment is sent with
 	// the start request. A higher GOMAXPROCS would only cost memory.
 	cmd.Env = []string{"GOMAXPROCS=2"}
@@ -170,8 +181,12 @@ func (r *guardRunner) launch(ctx context.Context) (*exec.Cmd, error) {
 	}
 	ready := make(chan bool, 1)
 	go func() { // exits when the guard does
-		lines := bufio.NewScanner(out)
-		ready <- lines.Scan() && lines.Text() == "ready"
+		// In a program that is its own guard, a package initializer may print something first.
+		found := false
+		for lines := bufio.NewScanner(out); !found && lines.Scan(); {
+			found = lines.Text() == "ready"
+		}
+		ready <- found
 		_ = cmd.Wait() // closes the pipe; the guard logs why it exited
 	}()
 	select {
