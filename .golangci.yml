@@ -200,11 +200,11 @@ linters:
         linters: [forbidigo]
         text: "(clock rule|test rule)"
       # Programs may print, using the writers that they get from main.
-      - path: ^(cmd|examples|internal/app)/
+      - path: ^(agent|cmd|examples|internal/app|internal/guard/guardcmd)/
         linters: [forbidigo]
         text: "output rule"
       # Write errors on a terminal or a closed pipe cannot be reported usefully.
-      - path: ^(cmd|examples|internal/app)/
+      - path: ^(agent|cmd|examples|internal/app|internal/guard/guardcmd)/
         linters: [errcheck]
         text: "fmt\\.Fprint"
       # Table tests and scenarios are long, repeat themselves and use numbers freely.

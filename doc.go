@@ -14,7 +14,8 @@
 //   - [github.com/pghad/pghad/ha.PostgresController] controls the local server. Package
 //     [github.com/pghad/pghad/pg/pgctl] implements it.
 //
-// [github.com/pghad/pghad/ha.Node] is the control loop that combines them.
+// [github.com/pghad/pghad/ha.Node] is the control loop that combines them. Package
+// [github.com/pghad/pghad/agent] runs the complete daemon inside your own program.
 //
 // The pieces keep their state in a [github.com/pghad/pghad/dcs.Store]. Choose one of dcs/etcd, dcs/zk,
 // dcs/consul, dcs/kubernetes, dcs/s3 and dcs/dynamodb. A service that only needs locks can use

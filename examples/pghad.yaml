@@ -148,7 +148,7 @@ api:
 # The guard is PostgreSQL's parent process. It stops the primary if the lease expires while pghad is
 # dead or frozen.
 #guard:
-  #use: auto                  # auto, always or never; auto uses the guard if it is installed
+  #use: auto                  # auto, always or never; auto uses the guard wherever it is supported
   #program: /usr/local/bin/pghad-guard
   #watchdog: /dev/watchdog    # resets the host if it freezes
   #watchdog_timeout: 5s

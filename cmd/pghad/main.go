@@ -3,21 +3,14 @@
 package main
 
 import (
-	"context"
 	"os"
-	"os/signal"
-	"syscall"
 
 	"github.com/pghad/pghad/internal/app/cli"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/daemon"
 )
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // a second signal terminates the process immediately
-	env := os.Environ()
-	for _, name := range config.SecretVariables() { // keep secrets out of child processes
-		_ = os.Unsetenv(name) // fails only for invalid names
-	}
-	os.Exit(cli.Run(ctx, os.Args[1:], cli.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: env}))
+	streams := cli.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: config.TakeEnvironment()}
+	os.Exit(cli.Run(daemon.Interrupted(), os.Args[1:], streams))
 }

@@ -73,6 +73,9 @@ type HandlerConfig struct {
 	// Metrics serves GET /metrics, protected by Credentials; see package ha/metrics. If it is nil,
 	// the endpoint does not exist.
 	Metrics http.Handler
+	// Routes adds endpoints, protected by Credentials. A key is a method and an exact path, such as
+	// "GET /app/status". The path must not be one of the API's own.
+	Routes map[string]http.Handler
 	// Credentials authenticate clients. If it is nil, any client on the loopback interface is
 	// allowed.
 	Credentials *Credentials
@@ -183,6 +186,10 @@ func NewHandler(cfg HandlerConfig) (*Handler, error) {
 	}
 	if cfg.Reload != nil {
 		h.add(http.MethodPost, "/reload", h.commandRoute(maxCommandBody, http.StatusServiceUnavailable, h.reload))
+	}
+	if err := h.addCustomRoutes(); err != nil {
+		h.Close()
+		return nil, err
 	}
 	return h, nil
 }

@@ -30,8 +30,7 @@ var testPrograms = []string{"./test/...", "./internal/testbed/...", "./internal/
 // instead, and update the table in docs/safeguards.md.
 var unchecked = map[string]struct{ calls, reason string }{
 	"internal/app/succession": {"Rename:2 SetAside:1 TakeBack:1", "Proceed requires the work file that Start writes after the check; the renames move single files"},
-	"internal/app/daemon":     {"RemoveAll:2 Rename:2", "the scratch directory of pg_upgrade --check; a cached file and a log file"},
-	"internal/app/cli":        {"RemoveAll:1", "grow cleans up a directory that was empty when it started"},
+	"internal/app/daemon":     {"RemoveAll:3 Rename:2", "the scratch directory of pg_upgrade --check; a directory that was empty when Grow started; a cached file and a log file"},
 	"internal/app/member":     {"RemoveAll:7 Rename:4", "the files of the embedded etcd"},
 	"internal/app/setup":      {"Rename:1", "configuration files"},
 	"ha/localstate":           {"Rename:1", "state.json"},

@@ -84,6 +84,7 @@ func TestRulesFindViolations(t *testing.T) {
 		"a program that uses t": indirect("examples/quorum", ours+"dcs/zk"),
 		"an example links":      indirect("examples/agent/run", "github.com/spf13/cobra"),
 		"internal/app is":       direct("internal/testbed", ours+"internal/app/config"),
+		"an embedded agent":     indirect("agent", ours+"internal/app/cli"),
 		"cmd/pghad-guard links": indirect("cmd/pghad-guard", "golang.org/x/sys/unix"),
 	}
 	allowed := []listed{

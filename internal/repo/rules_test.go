@@ -143,7 +143,7 @@ var rules = []rule{
 	{
 		says:  "the library knows no program and no test server",
 		from:  []string{"./dcs/...", "./pg/...", "./ha/..."},
-		never: []string{"./cmd/...", "./examples/...", "./internal/app/...", "./internal/testbed/...", "./internal/workload/..."},
+		never: []string{"./agent", "./cmd/...", "./examples/...", "./internal/app/...", "./internal/testbed/...", "./internal/workload/..."},
 	},
 	{
 		says:          "an example is what a user could write: it imports nothing internal",
@@ -172,14 +172,20 @@ var rules = []rule{
 		),
 	},
 	{
-		says:  "an example links no tools of the daemon and no test suite",
-		from:  []string{"./examples/..."},
-		never: slices.Concat(tools, metrics, testSuite, []string{"./cmd/..."}),
+		says:   "an example links no tools of the daemon and no test suite",
+		from:   []string{"./examples/..."},
+		except: []string{"./examples/policy"},
+		never:  slices.Concat(tools, metrics, testSuite, []string{"./cmd/..."}),
 	},
 	{
-		says:          "internal/app is imported by cmd/pghad only, and by what writes its man pages",
+		says:  "an embedded agent links neither the pghad commands nor test code",
+		from:  []string{"./agent", "./examples/policy"},
+		never: slices.Concat(testSuite, []string{"./cmd/...", "./internal/app/cli", "./internal/app/demo", "./internal/testbed/..."}),
+	},
+	{
+		says:          "internal/app is imported only by package agent, cmd/pghad and the man page generator",
 		from:          []string{"./..."},
-		except:        []string{"./cmd/pghad/...", "./internal/app/...", "./packaging/manual"},
+		except:        []string{"./agent", "./cmd/pghad/...", "./internal/app/...", "./packaging/manual"},
 		neverDirectly: []string{"./internal/app/..."},
 	},
 	{

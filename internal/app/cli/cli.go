@@ -5,14 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/daemon"
 )
 
 // Streams holds the standard streams and the environment of one invocation.
@@ -90,7 +89,7 @@ Exit codes: 0 success, 1 refused (nothing was changed), 2 usage or configuration
 error, 3 failed or unreachable, 4 outcome unknown.`,
 		SilenceErrors:     true,
 		SilenceUsage:      true,
-		Version:           programVersion(),
+		Version:           daemon.Version(),
 		CompletionOptions: cobra.CompletionOptions{HiddenDefaultCmd: true},
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error { return refuseEmpty(cmd.Flags()) },
 	}
@@ -125,38 +124,4 @@ func (a *app) command(work func(cmd *cobra.Command) error) func(*cobra.Command, 
 		a.begun = true
 		return work(cmd)
 	}
-}
-
-// newLogger returns a logger that writes to w in the configured format, and the variable that
-// controls its level.
-func newLogger(w io.Writer, cfg config.Log) (*slog.Logger, *slog.LevelVar) {
-	level := &slog.LevelVar{}
-	level.Set(logLevel(cfg.Level))
-	options := &slog.HandlerOptions{Level: level, ReplaceAttr: useConfigKeys}
-	if cfg.Format == "json" {
-		return slog.New(slog.NewJSONHandler(w, options)), level
-	}
-	return slog.New(slog.NewTextHandler(w, options)), level
-}
-
-// useConfigKeys replaces library field names in logged errors with the corresponding configuration
-// keys.
-func useConfigKeys(_ []string, attr slog.Attr) slog.Attr {
-	if !slices.Contains([]string{"error", "reason", "waits", "why", "because", "cause", "problem"}, attr.Key) {
-		return attr
-	}
-	switch value := attr.Value.Any().(type) {
-	case string:
-		attr.Value = slog.StringValue(config.InKeys(value))
-	case error:
-		attr.Value = slog.StringValue(config.InKeys(value.Error()))
-	}
-	return attr
-}
-
-// logLevel converts a value of log.level to a slog level.
-func logLevel(text string) slog.Level {
-	return map[string]slog.Level{
-		"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError,
-	}[text]
 }

@@ -120,7 +120,7 @@ func (a *app) openFor(ctx context.Context, flags clientFlags, useAPI bool) (*cli
 	a.yaml = flags.output == "yaml"
 	options := a.clientOptions(flags)
 	options.Client, options.Asks = true, useAPI
-	cfg, err := load(ctx, options)
+	cfg, err := config.LoadContext(ctx, options)
 	if err != nil {
 		return nil, err
 	}
@@ -129,24 +129,6 @@ func (a *app) openFor(ctx context.Context, flags clientFlags, useAPI bool) (*cli
 		return nil, err
 	}
 	return &client{cfg: cfg, store: store, json: flags.output != "table"}, nil
-}
-
-// load is like config.Load, but returns when ctx is done. The file may be a pipe that never gets
-// any input.
-func load(ctx context.Context, opts config.Options) (*config.Config, error) {
-	var cfg *config.Config
-	var err error
-	read := make(chan struct{})
-	go func() {
-		defer close(read)
-		cfg, err = config.Load(opts)
-	}()
-	select {
-	case <-read:
-		return cfg, err
-	case <-ctx.Done():
-		return nil, &outcomeError{code: ExitFailed, err: fmt.Errorf("could not finish reading %s: %w", opts.File, context.Cause(ctx))}
-	}
 }
 
 // openOperator is like open, and also returns an Operator for commands that change the cluster.

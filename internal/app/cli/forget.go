@@ -83,7 +83,7 @@ func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) error 
 
 // forgetEmbedded discards this node's copy of an embedded store that is stopped.
 func (a *app) forgetEmbedded(ctx context.Context, c *client, flags clientFlags, yes bool) error {
-	cfg, err := load(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env})
+	cfg, err := config.LoadContext(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env})
 	if err != nil {
 		return err
 	}

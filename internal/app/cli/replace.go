@@ -40,7 +40,7 @@ func replacing(ctx context.Context, a *app, flags replaceFlags) daemon.Replacing
 
 // loadNode reads the configuration of the node on this host, and switches to the agent's user.
 func loadNode(ctx context.Context, a *app, flags clientFlags) (*config.Config, error) {
-	cfg, err := load(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env, Flags: flags.overrides()})
+	cfg, err := config.LoadContext(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env, Flags: flags.overrides()})
 	if err != nil {
 		return nil, err
 	}

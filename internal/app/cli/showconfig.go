@@ -34,11 +34,11 @@ error is an unreachable store, the exit code is 3.`,
 		Example: "  pghad check",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
-			cfg, err := load(cmd.Context(), config.Options{File: a.configFile(file), Env: a.Env})
+			cfg, err := config.LoadContext(cmd.Context(), config.Options{File: a.configFile(file), Env: a.Env})
 			if err != nil {
 				return err
 			}
-			logger, _ := newLogger(a.Err, config.Log{Level: "error"})
+			logger, _ := daemon.NewLogger(a.Err, config.Log{Level: "error"})
 			warnings, err := daemon.Check(cmd.Context(), cfg, logger)
 			for _, warning := range warnings {
 				fmt.Fprintln(a.Out, "warning: "+warning.String())
@@ -101,7 +101,7 @@ it, and the version that each node has applied.`,
 }
 
 func (a *app) showNodeConfig(ctx context.Context, flags showConfigFlags) error {
-	cfg, err := load(ctx, a.clientOptions(flags.clientFlags))
+	cfg, err := config.LoadContext(ctx, a.clientOptions(flags.clientFlags))
 	if err != nil {
 		return err
 	}

@@ -3,25 +3,15 @@ package cli
 import (
 	"fmt"
 	"runtime"
-	"runtime/debug"
 
 	"github.com/spf13/cobra"
 
+	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// programVersion returns the module version that this binary was built from, such as "v0.1.0", or
-// "devel" for a working tree.
-func programVersion() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok || info.Main.Version == "" || info.Main.Version == "(devel)" {
-		return "devel"
-	}
-	return info.Main.Version
-}
-
 func versionText() string {
-	return fmt.Sprintf("pghad %s (%s, %s/%s)\n", programVersion(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
+	return fmt.Sprintf("pghad %s (%s, %s/%s)\n", daemon.Version(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
 
 func (a *app) version() *cobra.Command {

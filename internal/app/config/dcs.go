@@ -151,7 +151,7 @@ func (l *loader) checkEndpoints() {
 		l.at("dcs.endpoints", "must not be set for kubernetes; the API server is taken from the pod's environment or from dcs.kubeconfig")
 		return
 	}
-	if len(c.Endpoints) == 0 && !c.endpointsOptional() {
+	if len(c.Endpoints) == 0 && !c.endpointsOptional() && !l.opts.CustomStore {
 		l.at("dcs.endpoints", "must list at least one server, for example ["+example+"]")
 	}
 	for _, endpoint := range c.Endpoints {

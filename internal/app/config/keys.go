@@ -522,10 +522,10 @@ func guardKeys() []Key {
 	return []Key{
 		{
 			Name: "guard.use", Default: GuardAuto, OneOf: []string{GuardAuto, GuardAlways, GuardNever}, field: func(c *Config) any { return &c.Guard.Use },
-			Doc: "whether to run PostgreSQL under pghad-guard, which stops the primary if its lease expires while the agent is dead or hung; auto uses the guard if it is installed",
+			Doc: "whether to run PostgreSQL under the guard, which stops the primary if its lease expires while the agent is dead or hung; auto uses the guard on Linux unless postgres.commands.start is set",
 		},
 		{
-			Name: "guard.program", Note: "pghad-guard in the same directory as pghad, or in PATH", field: func(c *Config) any { return &c.Guard.Program },
+			Name: "guard.program", Note: "pghad-guard in the same directory as pghad or in PATH, else pghad itself", field: func(c *Config) any { return &c.Guard.Program },
 			Doc: "path of the pghad-guard binary",
 		},
 		{

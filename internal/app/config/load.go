@@ -21,6 +21,8 @@ type Options struct {
 	Record *Record  // cluster-wide configuration; overrides all other sources
 	Asks   bool     // with Client, also read the API password in order to query the nodes
 	Client bool     // load for a client command: node settings are optional and node secrets are not read
+
+	CustomStore bool // the program supplies the store, so dcs.endpoints is optional
 }
 
 // Flag is a configuration value from the command line.
@@ -50,7 +52,7 @@ func Load(opts Options) (*Config, error) {
 // finish applies the cluster-wide configuration and validates the result.
 func (l *loader) finish(r *Record) (*Config, error) {
 	// Do not keep the environment and flags, which may contain secrets.
-	l.config.base = &base{opts: Options{File: l.opts.File, Client: l.opts.Client}, config: l.config.clone()}
+	l.config.base = &base{opts: Options{File: l.opts.File, Client: l.opts.Client, CustomStore: l.opts.CustomStore}, config: l.config.clone()}
 	l.config.record = r
 	l.fromRecord(r)
 	if len(l.problems) == 0 {
@@ -310,7 +312,7 @@ func (l *loader) required() {
 		return
 	}
 	for _, key := range l.keys {
-		if key.Name == "dcs.endpoints" && l.config.DCS.endpointsOptional() {
+		if key.Name == "dcs.endpoints" && (l.opts.CustomStore || l.config.DCS.endpointsOptional()) {
 			continue
 		}
 		if key.need == optional || (l.opts.Client && key.need != forClient) || l.isSet(key.Name) || l.hasProblem(key.Name) {

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,6 +41,8 @@ type Options struct {
 	Hangups <-chan struct{}
 	// SetLevel changes the minimum level of Logger. It may be nil.
 	SetLevel func(level string)
+
+	Extensions Extensions
 }
 
 // Run runs a node with the local configuration base and the cluster-wide configuration. When ctx is
@@ -52,11 +55,11 @@ type Options struct {
 // are detected before anything is written to disk.
 func Run(ctx context.Context, base *config.Config, opts Options) error {
 	logger := opts.Logger
-	store, err := OpenStore(ctx, base, logger)
+	store, release, err := opts.Extensions.openStore(ctx, base, logger)
 	if err != nil {
 		return err
 	}
-	defer store.Close() //nolint:errcheck // the store is no longer needed
+	defer release()
 	if err := checkHost(base); err != nil {
 		return err
 	}
@@ -130,6 +133,9 @@ func runOnce(ctx context.Context, base *config.Config, at address, warnings []co
 		return unlessCanceled(ctx, err)
 	}
 	defer peerAPI.close()
+	if peerAPI == nil && len(opts.Extensions.Routes) > 0 {
+		return cfg.Problem("api", "is required because this program adds HTTP routes; set api.username and api.password_file, or api.tls")
+	}
 	watch := &storeWatch{logger: logger}
 	watch.check(ctx, time.Now(), seen.err)
 	orphans, err := reaper.Start(reaper.Config{})
@@ -201,9 +207,9 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 		Tags:    cfg.Tags.Published(),
 		Version: opts.Version, Warnings: func() []string { return slices.Concat(certificates.current(), upkeep.current()) },
 		Logger:  logger,
-		Events:  ha.Events{Config: changes.notifyRecord, Status: peerAPI.publishStatus},
+		Events:  opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus),
 		Effects: systemd.effects(),
-		Policy:  replacements.policy(ctx),
+		Policy:  opts.Extensions.policy(replacements.policy(ctx)),
 	})
 	if err != nil {
 		return fmt.Errorf("node %s: %w", cfg.Node, err)
@@ -214,11 +220,13 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	}
 	changes.cacheInitial(ctx, start.loaded)
 	changes.publish(start.problem)
-	if err := peerAPI.serve(ctx, node, changes.withAdmin(node), withMetrics(logger, collector, certificates.ends), withExplain(cfg.Namespace, node)); err != nil {
+	err = peerAPI.serve(ctx, node,
+		changes.withAdmin(node), withMetrics(logger, collector, certificates.ends), withExplain(cfg.Namespace, node), opts.Extensions.addRoutes)
+	if err != nil {
 		return err
 	}
 	logger.InfoContext(ctx, "starting node", "cluster", cfg.Cluster, "node", cfg.Node, "version", opts.Version,
-		"postgres", net.JoinHostPort(at.host, strconv.Itoa(at.port)), "listen", strings.Join(at.listen, ","), "store", cfg.DCS.Type+" at "+strings.Join(storeAddresses(cfg), ","),
+		"postgres", net.JoinHostPort(at.host, strconv.Itoa(at.port)), "listen", strings.Join(at.listen, ","), "store", opts.Extensions.describeStore(cfg),
 		"api", cmp.Or(peerAPI.address(), "none"))
 	hooks := newHooks(cfg, announcer(cfg, at, peerAPI.address(), logger), logger)
 	changes.hooks = hooks
@@ -360,7 +368,7 @@ func controllerConfig(cfg *config.Config, at address, binDir string, logger *slo
 // guardOf returns the configuration of the guard, or nil if PostgreSQL runs without one.
 func guardOf(cfg *config.Config) *pgctl.Guard {
 	g := cfg.Guard
-	if cfg.Postgres.Commands.Used() || g.Use == config.GuardNever || g.Use == config.GuardAuto && g.Program == "" && pgctl.FindGuard() == "" {
+	if cfg.Postgres.Commands.Used() || g.Use == config.GuardNever || g.Use == config.GuardAuto && runtime.GOOS != "linux" {
 		return nil
 	}
 	return &pgctl.Guard{Program: g.Program, Watchdog: g.Watchdog, WatchdogTimeout: g.WatchdogTimeout}
@@ -371,7 +379,7 @@ func guardWarnings(cfg *config.Config) []config.Problem {
 	if guardOf(cfg) != nil {
 		return nil
 	}
-	without := "PostgreSQL runs without a guard process (pghad-guard is neither next to pghad nor in PATH, or guard.use is never): "
+	without := "PostgreSQL runs without a guard process (guard.use is never, or the system is not Linux): "
 	if cfg.Postgres.Commands.Used() {
 		without = "PostgreSQL runs without a guard process (postgres.commands.start is set): "
 	}

@@ -232,7 +232,7 @@ func TestAPIPortInUse(t *testing.T) {
 
 func TestCheck(t *testing.T) {
 	t.Parallel()
-	cfg, dir := nodeConfig(t, "http://127.0.0.1:1", "PGHAD_TIMING_REQUEST=200ms")
+	cfg, dir := nodeConfig(t, "http://127.0.0.1:1", "PGHAD_TIMING_REQUEST=200ms", "PGHAD_GUARD_USE=never")
 	before := tree(t, dir)
 	warnings, err := Check(t.Context(), cfg, quiet)
 	require.ErrorIs(t, err, ErrStoreUnavailable)

@@ -142,7 +142,7 @@ func checkSession(ctx context.Context, cfg *config.Config, store dcs.Store, writ
 // checkGuard rejects on_exit: keep if there is no guard.
 func checkGuard(cfg *config.Config) error {
 	if cfg.OnExit == string(ha.ExitKeep) && guardOf(cfg) == nil {
-		return cfg.Problem("on_exit", "keep requires a guard process, but pghad-guard is neither next to pghad nor in PATH; install it, or set guard.program")
+		return cfg.Problem("on_exit", "keep requires a guard process, which is available only on Linux and without postgres.commands.start; set on_exit: stop")
 	}
 	return nil
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/rejoin"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/member"
 	"github.com/pghad/pghad/internal/app/succession"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/timectx"
@@ -161,7 +162,7 @@ func upgradeCloneCommand(ctx context.Context, cfg *config.Config, at address, st
 		return nil
 	}
 	return []string{
-		program, "grow", "--old", from.Dir, "--link=" + strconv.FormatBool(from.Link), "--database", cfg.Postgres.Database,
+		program, member.HelperArgument, "grow", "--old", from.Dir, "--link=" + strconv.FormatBool(from.Link), "--database", cfg.Postgres.Database,
 		"--bin-dir", binDir, "--conninfo", "{conninfo}", "--dir", "{dir}",
 	}
 }

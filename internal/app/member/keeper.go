@@ -15,6 +15,10 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
+// HelperArgument is the first argument with which an agent starts its own executable as a helper
+// process. The name of the helper follows. Package daemon runs the helpers.
+const HelperArgument = "pghad-helper"
+
 const (
 	// againAfter is the pause before a member that has ended is started again.
 	againAfter = time.Second
@@ -50,7 +54,7 @@ func Start(ctx context.Context, cfg *config.Config, logger *slog.Logger) (*Membe
 	if err != nil {
 		return nil, fmt.Errorf("path of this program: %w", err)
 	}
-	args := []string{"member"}
+	args := []string{HelperArgument, "member"}
 	if cfg.File() != "" {
 		args = append(args, "-c", cfg.File())
 	}

@@ -1,6 +1,7 @@
 package processes_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -23,6 +24,7 @@ import (
 // as the user of the test, which is root under sudo, and the agents run as PostgreSQL's user.
 type initCluster struct {
 	site
+	agent  string // the executable of the agents
 	agents map[string]*exec.Cmd
 	backup string
 	env    []string // for the agents that are started next
@@ -32,12 +34,19 @@ var initNodes = []string{"n1", "n2", "n3"}
 
 func newInitCluster(t *testing.T, subnet string) *initCluster {
 	t.Helper()
+	return newInitClusterOf(t, subnet, "")
+}
+
+// newInitClusterOf is like newInitCluster, but runs another executable as the agent if agent is set.
+func newInitClusterOf(t *testing.T, subnet, agent string) *initCluster {
+	t.Helper()
 	binDir := testbed.NeedPostgres(t)
 	binary, err := program()
 	require.NoError(t, err)
 	account, err := testbed.ServerAccount()
 	require.NoError(t, err)
 	c := &initCluster{site: site{t: t, dir: testbed.Dir(t), binary: binary, account: account}, agents: map[string]*exec.Cmd{}}
+	c.agent = cmp.Or(agent, binary)
 	c.backup = filepath.Join(c.dir, "backup")
 	for _, dir := range append([]string{"backup", "backup/wal"}, initNodes...) {
 		require.NoError(t, account.MakeDir(filepath.Join(c.dir, dir)))
@@ -98,7 +107,7 @@ func (c *initCluster) launch(node string) {
 	c.t.Helper()
 	log, err := os.OpenFile(c.log(node), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	require.NoError(c.t, err)
-	cmd := c.account.Command(c.binary, "run", "-c", c.file(node))
+	cmd := c.account.Command(c.agent, "run", "-c", c.file(node))
 	cmd.Env, cmd.Stderr = append(testbed.AgentEnv(), c.env...), log
 	require.NoError(c.t, cmd.Start())
 	require.NoError(c.t, log.Close())

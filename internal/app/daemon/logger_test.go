@@ -1,4 +1,4 @@
-package cli
+package daemon
 
 import (
 	"bytes"
@@ -15,7 +15,7 @@ import (
 func TestLogUsesConfigKeys(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
-	logger, _ := newLogger(&log, config.Log{Level: "info"})
+	logger, _ := NewLogger(&log, config.Log{Level: "info"})
 	logger.Warn("Port", "error", errors.New("set ReplicationPassword to one line"), "reason", "correct HBA", "path", "HBA")
 	require.Contains(t, log.String(), `msg=Port error="set postgres.replication.password to one line" reason="correct postgres.hba" path=HBA`)
 }

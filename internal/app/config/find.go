@@ -1,0 +1,70 @@
+package config
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+)
+
+// DefaultFile is the configuration file on a host that runs a node.
+const DefaultFile = "/etc/pghad.yaml"
+
+// FindFile returns the configuration file to read: opts.File, else PGHAD_CONFIG, else fallback if
+// it exists. It skips fallback if flags or the environment specify both the cluster and its store,
+// because that file is not needed and may belong to another cluster.
+func FindFile(opts Options, fallback string) string {
+	variable := func(name string) string {
+		for _, entry := range opts.Env {
+			if value, is := strings.CutPrefix(entry, name+"="); is {
+				return value
+			}
+		}
+		return ""
+	}
+	named := func(keys ...string) bool {
+		return slices.ContainsFunc(keys, func(key string) bool {
+			return variable(Key{Name: key}.Env()) != "" || slices.ContainsFunc(opts.Flags, func(f Flag) bool { return f.Key == key })
+		})
+	}
+	given := opts.File
+	if given == "" {
+		given = variable(FileVariable)
+	}
+	if given != "" || named("cluster") && (opts.CustomStore || named("dcs.endpoints", "dcs.type")) {
+		return given
+	}
+	if _, err := os.Stat(fallback); err != nil {
+		return ""
+	}
+	return fallback
+}
+
+// LoadContext is like Load, but returns when ctx is done. Reading can block indefinitely, for
+// example on a named pipe.
+func LoadContext(ctx context.Context, opts Options) (*Config, error) {
+	var cfg *Config
+	var err error
+	read := make(chan struct{})
+	go func() {
+		defer close(read)
+		cfg, err = Load(opts)
+	}()
+	select {
+	case <-read:
+		return cfg, err
+	case <-ctx.Done():
+		return nil, fmt.Errorf("could not finish reading %s: %w", opts.File, context.Cause(ctx))
+	}
+}
+
+// TakeEnvironment returns the environment of this process and then removes the secret variables
+// from it, so that child processes do not inherit them.
+func TakeEnvironment() []string {
+	env := os.Environ()
+	for _, name := range SecretVariables() {
+		_ = os.Unsetenv(name) // fails only for invalid names
+	}
+	return env
+}

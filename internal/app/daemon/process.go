@@ -1,0 +1,59 @@
+package daemon
+
+import (
+	"context"
+	"os"
+	"os/signal"
+	"runtime/debug"
+	"syscall"
+)
+
+const modulePath = "github.com/pghad/pghad"
+
+// Version returns the version of the pghad module in this binary, such as "v0.1.0", or "devel" for
+// a working tree.
+func Version() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return "devel"
+	}
+	for _, module := range append(info.Deps, &info.Main) {
+		if module.Path == modulePath && module.Replace == nil && module.Version != "" && module.Version != "(devel)" {
+			return module.Version
+		}
+	}
+	return "devel"
+}
+
+// Interrupted returns a context that SIGINT or SIGTERM cancels. A second signal terminates the
+// process immediately.
+func Interrupted() context.Context {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	context.AfterFunc(ctx, stop)
+	return ctx
+}
+
+// Hangups returns a channel that receives a value after each SIGHUP, until stop is called. Signals
+// that arrive in quick succession are coalesced.
+func Hangups() (_ <-chan struct{}, stop func()) {
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGHUP)
+	received, end := make(chan struct{}, 1), make(chan struct{})
+	go func() {
+		for {
+			select {
+			case <-signals:
+			case <-end:
+				return
+			}
+			select {
+			case received <- struct{}{}:
+			default:
+			}
+		}
+	}()
+	return received, func() {
+		signal.Stop(signals)
+		close(end)
+	}
+}
