@@ -12,7 +12,8 @@ import (
 	"github.com/pghad/pghad/ha/rejoin"
 )
 
-// TestPolicy: a node leaves its data as it is while the program refuses a copy, and says why.
+// TestPolicy verifies that a node leaves its data directory alone while the policy forbids a clone,
+// and reports the policy's reason.
 func TestPolicy(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "a", "b")
@@ -31,5 +32,5 @@ func TestPolicy(t *testing.T) {
 		return c.nodes["b"].node.Status().Why == "the node has no data; the policy does not allow changing the data: no copies before midnight"
 	}, time.Minute, 10*time.Millisecond)
 	permitted.Store(true)
-	c.await("the copy", whole("a", 2, quorum.ModeQuorum))
+	c.await("the clone", whole("a", 2, quorum.ModeQuorum))
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/pghad/pghad/internal/prove"
 )
 
-// occupy streams from a node by the replication slot of a standby, in its place, until
-// it is told to leave: the standby gets no stream from a primary that is there.
+// occupySlot takes over a standby's replication slot until leave is called, so that the standby
+// cannot stream although the primary is up.
 func (c *cluster) occupy(primary, standby string) (leave func()) {
 	c.t.Helper()
 	slot := record.SlotName(standby)
@@ -33,16 +33,16 @@ func (c *cluster) occupy(primary, standby string) (leave func()) {
 		require.NoError(c.t, conn.Frontend().Flush())
 		answer, err := conn.ReceiveMessage(ctx)
 		if _, streams := answer.(*pgproto3.CopyBothResponse); err == nil && streams {
-			return func() { _ = conn.Conn().Close() } // as a standby that is lost
+			return func() { _ = conn.Conn().Close() } // disconnect abruptly, like a failed standby
 		}
 		_ = conn.Close(ctx)
 	}
-	c.t.Fatalf("slot %s is not to be had", slot)
+	c.t.Fatalf("could not acquire slot %s", slot)
 	return nil
 }
 
-// TestRestartsOneAtATime: two standbys get no stream from a primary that answers. Each
-// is restarted for that, and the second one not before the first one is back.
+// TestRestartsOneAtATime covers two standbys that cannot stream from a responsive primary. Each
+// must be restarted, but the second only after the first is back.
 func TestRestartsOneAtATime(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -55,11 +55,11 @@ func TestRestartsOneAtATime(t *testing.T) {
 
 	var mu sync.Mutex
 	var stopped []string
-	both := false // they have streamed: one may be restarted before that, too
+	both := false // ignore restarts until both standbys have streamed
 	down, stopping, goOn := 0, make(chan string, 2), make(chan struct{})
 	for _, name := range []string{"b", "c"} {
 		c.configure[name] = func(cfg *ha.NodeConfig) {
-			cfg.Postgres = struct{ ha.PostgresController }{cfg.Postgres} // it cannot find out why
+			cfg.Postgres = struct{ ha.PostgresController }{cfg.Postgres} // hide the optional interface that diagnoses the cause
 			cfg.Effects = ha.Effects{
 				Before: func(effect string) {
 					mu.Lock()
@@ -94,7 +94,7 @@ func TestRestartsOneAtATime(t *testing.T) {
 
 	first := receive(t, "the first restart", stopping)
 	other := map[string]string{"b": "c", "c": "b"}[first]
-	c.await("the other one to wait", func(r record.Cluster) bool {
+	c.await("the other standby to wait", func(r record.Cluster) bool {
 		said, _ := r.Member(other)
 		return strings.Contains(said.Why, "waiting for another node to finish its restart")
 	})
@@ -104,7 +104,7 @@ func TestRestartsOneAtATime(t *testing.T) {
 		leave()
 	}
 	c.await("both stream again", whole("a", 3, quorum.ModeAsync))
-	require.Empty(t, rebuilt.list(), "nobody has copied anything")
+	require.Empty(t, rebuilt.list(), "no node should be rewound or re-cloned")
 	mu.Lock()
 	defer mu.Unlock()
 	require.Equal(t, []string{first + " as number 1", other + " as number 1"}, stopped)

@@ -64,13 +64,18 @@ func TestProcessesAreRestartedAlone(t *testing.T) {
 		require.NoError(t, c.KillNode(name))
 	}
 	require.NoError(t, c.StartNode("a"))
-	c.awaitRecords("a to lead alone", func(r record.Cluster) bool {
-		term, err := r.InOffice()
-		return err == nil && term.Cause == record.CauseFailover && term.Primary == "a"
+	c.awaitRecords("the vote of a", func(r record.Cluster) bool {
+		return !r.Leader.Held() && r.Failover.Value.Open() && len(r.ValidVotes()) == 1
 	})
+	ctx := c.patient()
+	require.Never(t, func() bool {
+		r, err := c.Records(ctx)
+		return err == nil && r.Leader.Held()
+	}, 4*ttl, ttl/10, "a was elected by its own doubtful vote")
 	require.NoError(t, c.StartNode("b"))
+	c.awaitLeader()
 	require.NoError(t, c.StartNode("c"))
-	c.check(c.awaitWhole("a"))
+	c.check(c.awaitWhole(""))
 }
 
 // TestAllDisksRolledBack rolls all hosts back to earlier snapshots while the store keeps its
@@ -139,12 +144,11 @@ func (c *cluster) decideFor(name string) {
 	}, patience, ttl/10)
 	require.Contains(c.t, why, "pghad failover --allow-data-loss --to ")
 	_, err := c.Command(c.patient(), "failover", "--yes", "--to", name)
-	require.ErrorContains(c.t, err, "use --allow-data-loss")
-	require.ErrorContains(c.t, err, "candidate  "+name+" with ")
+	requireRefused(c.t, err)
+	require.ErrorContains(c.t, err, "--allow-data-loss")
+	require.Regexp(c.t, `candidate +`+name+` `, err.Error())
 	_, err = c.Command(c.patient(), "failover", "--yes", "--allow-data-loss", "--to", name)
 	require.NoError(c.t, err)
 	c.awaitWhole(name)
-	past, err := c.Command(c.patient(), "history")
-	require.NoError(c.t, err)
-	require.Contains(c.t, past, "operator  possible")
+	c.requireForcedTerm(name)
 }

@@ -3,11 +3,13 @@ package processes_test
 import (
 	"encoding/json"
 	"os/exec"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/prove"
 )
 
@@ -40,11 +42,9 @@ func TestFailoverWithALoss(t *testing.T) {
 
 	t.Log("without --allow-data-loss, the command reports the risk and changes nothing")
 	_, err = c.Command(c.patient(), "failover", "--yes", "--timeout", "2s")
-	var refused *exec.ExitError
-	require.ErrorAs(t, err, &refused)
-	require.Equal(t, 1, refused.ExitCode(), err)
-	require.ErrorContains(t, err, "you confirm that these nodes are down and will stay down: a, c")
-	require.ErrorContains(t, err, "use --allow-data-loss")
+	requireRefused(t, err)
+	require.ErrorContains(t, err, "stay down: a, c")
+	require.ErrorContains(t, err, "--allow-data-loss")
 
 	out, err := c.Command(c.patient(), "failover", "--yes", "--timeout", "10s", "--candidate", "b", "--allow-data-loss", "-o", "json")
 	require.NoError(t, err)
@@ -59,9 +59,9 @@ func TestFailoverWithALoss(t *testing.T) {
 	require.Equal(t, "b", outcome.Leader)
 	require.True(t, outcome.Lossy)
 	require.ElementsMatch(t, []string{"a", "c"}, outcome.Missing)
-	past, err := c.Command(c.patient(), "history")
-	require.NoError(t, err)
-	require.Contains(t, past, "operator  possible: a was ")
+	loss := c.requireForcedTerm("b")
+	require.Equal(t, "a", loss.Of)
+	require.ElementsMatch(t, []string{"a", "c"}, loss.Missing)
 
 	t.Log("commits on b wait until a replacement node acknowledges them")
 	c.startWriters()
@@ -72,4 +72,28 @@ func TestFailoverWithALoss(t *testing.T) {
 	}
 	c.awaitWhole("b")
 	c.check("b")
+}
+
+// requireRefused asserts that a pghad command exited with status 1, which means that it was refused.
+func requireRefused(t *testing.T, err error) {
+	t.Helper()
+	var exit *exec.ExitError
+	require.ErrorAs(t, err, &exit)
+	require.Equal(t, 1, exit.ExitCode(), err)
+}
+
+// requireForcedTerm asserts that pghad history has a term in which an operator promoted the given
+// node with a possible data loss, and returns that loss.
+func (c *cluster) requireForcedTerm(primary string) *clusterview.HistoryLoss {
+	c.t.Helper()
+	out, err := c.Command(c.patient(), "history", "-o", "json")
+	require.NoError(c.t, err)
+	var history clusterview.History
+	require.NoError(c.t, json.Unmarshal([]byte(out), &history))
+	at := slices.IndexFunc(history.Terms, func(term clusterview.HistoryTerm) bool {
+		return term.Cause == string(record.CauseOperator) && term.Primary == primary
+	})
+	require.GreaterOrEqual(c.t, at, 0, out)
+	require.NotNil(c.t, history.Terms[at].Loss, out)
+	return history.Terms[at].Loss
 }

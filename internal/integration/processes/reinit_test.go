@@ -12,8 +12,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestReinitFails: a copy that an operator has asked for and that fails is not said to be done. The replica goes on with the
-// data that it had, says so, and tries again until the copy is there.
+// TestReinitFails verifies that a failed re-clone is not reported as a success. The replica keeps
+// its old data, reports the failure, and retries until the clone succeeds.
 func TestReinitFails(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
@@ -34,7 +34,7 @@ func TestReinitFails(t *testing.T) {
 	require.Contains(t, why, "the requested re-clone failed")
 
 	require.NoError(t, os.Remove(broken))
-	c.awaitRecords("the copy", func(now record.Cluster) bool {
+	c.awaitRecords("the re-clone", func(now record.Cluster) bool {
 		said, _ := now.Member("c")
 		return said.State == "streaming" && said.CopyFailed == "" && said.Incarnation != before
 	})

@@ -10,7 +10,7 @@ import (
 )
 
 // kinds lists the stores for the scenarios that depend on the store. The scenario numbers in this
-// file refer to the table of pgconsul scenarios.
+// file refer to the table in ha/hatest/testdata/plans/README.md.
 var kinds = []string{"etcd", "zookeeper"}
 
 // TestStoreAndPrimaryLost (scenario 18) verifies that no node takes over while the store is down,
@@ -66,7 +66,8 @@ func TestStoreAndReplicasLost(t *testing.T) {
 	require.NoError(t, c.KillNode("b"))
 	require.NoError(t, c.KillNode("c"))
 	c.silentFor(2 * ttl)
-	require.NotEqual(t, c.servers["a"], c.postmaster("a"), "the server of a was not stopped")
+	// The primary is suspended first, and stopped only after another TTL without confirmation.
+	require.Eventually(t, func() bool { return c.postmaster("a") != c.servers["a"] }, patience, ttl/50, "the server of a was not stopped")
 	require.NoError(t, c.store.Start(c.patient()))
 	require.NoError(t, c.StartNode("b"))
 	require.NoError(t, c.StartNode("c"))
