@@ -150,11 +150,11 @@ func (c *cluster) stop(name string) { c.end(name, ha.ExitHandOver) }
 func (c *cluster) end(name string, how ha.Exit) {
 	c.t.Helper()
 	c.nodes[name].stop(how.Cause())
-	c.ended(name)
+	c.awaitExit(name)
 }
 
 // awaitExit waits for a node that was told to stop.
-func (c *cluster) ended(name string) {
+func (c *cluster) awaitExit(name string) {
 	c.t.Helper()
 	n := c.nodes[name]
 	require.NoError(c.t, receive(c.t, "the exit of "+name, n.done))

@@ -16,7 +16,7 @@ func TestThreeNodesFormAQuorumAndSurviveTheirPrimary(t *testing.T) {
 	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	c.start("b", false)
 	c.start("c", false)
-	c.await("two members", whole("a", 3, quorum.ModeQuorum))
+	c.await("two quorum members", whole("a", 3, quorum.ModeQuorum))
 	require.NoError(t, c.sql("a", "CREATE TABLE t (i int)"))
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (1)"))
 
@@ -39,6 +39,6 @@ func TestThreeNodesFormAQuorumAndSurviveTheirPrimary(t *testing.T) {
 
 	t.Log("the old primary rejoins as a replica")
 	c.start("a", true)
-	c.await("a whole cluster", whole(successor, 3, quorum.ModeQuorum))
+	c.await("a healthy cluster", whole(successor, 3, quorum.ModeQuorum))
 	require.NoError(t, c.sql("a", "SELECT count(*) FROM t", &rows))
 }

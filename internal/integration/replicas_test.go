@@ -83,7 +83,7 @@ func TestReplicasOfOtherKinds(t *testing.T) {
 	start("a")
 	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	start("b")
-	c.await("one member", whole("a", 2, quorum.ModeQuorum))
+	c.await("one quorum member", whole("a", 2, quorum.ModeQuorum))
 
 	t.Log("new nodes clone from the clonefrom replica, and one of them streams from it")
 	start("c")
@@ -137,7 +137,7 @@ func TestReplicasOfOtherKinds(t *testing.T) {
 	require.LessOrEqual(t, from, wanted, "a WAL receiver at this position should be able to resume")
 
 	start("a")
-	c.await("a whole cluster again", func(r record.Cluster) bool { return r.Leader.Holder == leader && counted(r) })
+	c.await("a healthy cluster", func(r record.Cluster) bool { return r.Leader.Holder == leader && counted(r) })
 	c.awaitSlot("a", "changes", false)
 	require.Len(t, copied.of("d"), 1, "d should be cloned only once")
 	var rows int

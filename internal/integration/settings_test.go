@@ -22,7 +22,7 @@ func TestModeOfARunningCluster(t *testing.T) {
 	told := make(chan ha.ConfigInfo, 100)
 	c.events["b"] = ha.Events{Config: func(info ha.ConfigInfo) { told <- info }}
 	c.start("a", true)
-	c.await("a leads", whole("a", 1, quorum.ModeQuorum))
+	c.await("a to become the leader", whole("a", 1, quorum.ModeQuorum))
 	c.start("b", false)
 	c.start("c", false)
 	before := c.await("a quorum of three", whole("a", 3, quorum.ModeQuorum))

@@ -15,12 +15,12 @@ import (
 )
 
 // delayedCluster is a cluster in which node c is a delayed replica.
-type late struct{ *cluster }
+type delayedCluster struct{ *cluster }
 
 // startDelayed starts a delayedCluster. If nosync is true, c is kept out of the quorum.
-func startLate(t *testing.T, nosync bool) late {
+func startLate(t *testing.T, nosync bool) delayedCluster {
 	t.Helper()
-	c := late{start(t, "etcd", 3)}
+	c := delayedCluster{start(t, "etcd", 3)}
 	if nosync {
 		c.configure("\napi:", "\ntags:\n  nosync: true\napi:")
 		c.awaitRecords("a quorum without c", func(r record.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
@@ -31,7 +31,7 @@ func startLate(t *testing.T, nosync bool) late {
 }
 
 // configure edits the configuration file of c and makes its agent reload it.
-func (c late) configure(from, to string) {
+func (c delayedCluster) configure(from, to string) {
 	c.t.Helper()
 	path, err := c.ConfigFile("c")
 	require.NoError(c.t, err)
@@ -44,15 +44,15 @@ func (c late) configure(from, to string) {
 	require.NoError(c.t, syscall.Kill(agent, syscall.SIGHUP))
 }
 
-func (c late) isDelayed() bool { return c.replayWaitsFor("RecoveryApplyDelay") }
+func (c delayedCluster) isDelayed() bool { return c.replayWaitsFor("RecoveryApplyDelay") }
 
-func (c late) replayWaitsFor(event string) bool {
+func (c delayedCluster) replayWaitsFor(event string) bool {
 	rows, err := c.Query(c.patient(), "c", "SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup'")
 	return err == nil && len(rows) == 1 && rows[0] == event
 }
 
 // lastReplayed returns the commit time of the last transaction that c has replayed.
-func (c late) shown() string {
+func (c delayedCluster) lastReplayed() string {
 	c.t.Helper()
 	rows, err := c.Query(c.patient(), "c", "SELECT pg_last_xact_replay_timestamp()")
 	require.NoError(c.t, err)
@@ -65,7 +65,7 @@ func TestDelayOutlastsAnElection(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := startLate(t, true)
-	before := c.shown()
+	before := c.lastReplayed()
 	c.awaitWrites()
 	require.NoError(t, c.KillNode("a"))
 	c.awaitRecords("another primary", func(r record.Cluster) bool { return r.Leader.Holder == "b" })
@@ -73,7 +73,7 @@ func TestDelayOutlastsAnElection(t *testing.T) {
 	c.awaitWrites()
 	c.awaitUpstream("a", "b")
 	require.True(t, c.isDelayed())
-	require.Equal(t, before, c.shown())
+	require.Equal(t, before, c.lastReplayed())
 	why, err := c.Command(c.patient(), "why")
 	require.NoError(t, err, why)
 	require.Contains(t, why, "recovery_min_apply_delay")
@@ -108,7 +108,7 @@ func TestDelayEndsWhereCommitsWait(t *testing.T) {
 func TestReportOutlastsABrokenStream(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
-	c := late{start(t, "etcd", 3)}
+	c := delayedCluster{start(t, "etcd", 3)}
 	c.configure("shared_buffers: ", "max_standby_streaming_delay: -1\n    max_standby_archive_delay: -1\n    shared_buffers: ")
 	c.superuser("a", "CREATE TABLE report AS SELECT generate_series(1, 1000); GRANT SELECT ON report TO PUBLIC")
 	require.Eventually(t, func() bool {
@@ -146,7 +146,7 @@ func TestReportOutlastsABrokenStream(t *testing.T) {
 }
 
 // report starts a repeatable read transaction on c. The returned function queries its snapshot.
-func (c late) report() (look func() error) {
+func (c delayedCluster) report() (query func() error) {
 	c.t.Helper()
 	target := c.Target()
 	port := 0

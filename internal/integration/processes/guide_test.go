@@ -57,20 +57,20 @@ func (c *cluster) follow(page, heading string) *guide {
 }
 
 // next runs the next block on each of the nodes in turn and returns the output of the last command.
-func (g *guide) next(nodes ...string) (said string) {
+func (g *guide) next(nodes ...string) (out string) {
 	g.c.t.Helper()
 	require.NotEmpty(g.c.t, g.blocks, "%s has fewer command blocks than this test expects", g.page)
 	for _, node := range nodes {
 		for _, command := range g.blocks[0] {
 			var err error
 			began := time.Now()
-			said, err = g.run(node, g.vary.Replace(command))
-			g.c.t.Logf("%s: %s (%s)\n%s", node, command, time.Since(began).Round(100*time.Millisecond), said)
+			out, err = g.run(node, g.vary.Replace(command))
+			g.c.t.Logf("%s: %s (%s)\n%s", node, command, time.Since(began).Round(100*time.Millisecond), out)
 			require.NoError(g.c.t, err, "%s: %s", node, command)
 		}
 	}
 	g.blocks = g.blocks[1:]
-	return said
+	return out
 }
 
 // end asserts that all blocks have been run.

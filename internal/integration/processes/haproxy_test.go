@@ -31,7 +31,7 @@ func (p proxy) connect(port int) (*pgconn.PgConn, error) {
 }
 
 // backend returns the node that a session is connected to, and whether that node is a standby.
-func (p proxy) ask(conn *pgconn.PgConn) (node string, standby bool, err error) {
+func (p proxy) backend(conn *pgconn.PgConn) (node string, standby bool, err error) {
 	result := conn.ExecParams(p.c.patient(), "SELECT inet_server_port(), pg_is_in_recovery()", nil, nil, nil, nil).Read()
 	if result.Err != nil {
 		return "", false, result.Err
@@ -53,7 +53,7 @@ func (p proxy) await(leader string) *pgconn.PgConn {
 		if err != nil {
 			return false
 		}
-		if node, standby, err := p.ask(conn); err == nil && node == leader && !standby {
+		if node, standby, err := p.backend(conn); err == nil && node == leader && !standby {
 			session = conn
 			return true
 		}
@@ -72,7 +72,7 @@ func (p proxy) awaitReplica() {
 			return false
 		}
 		defer conn.Close(p.c.patient()) //nolint:errcheck // read-only
-		_, standby, err := p.ask(conn)
+		_, standby, err := p.backend(conn)
 		return err == nil && standby
 	}, patience, ttl/50, "the read-only port does not route to a replica")
 }
@@ -89,7 +89,7 @@ func TestHAProxy(t *testing.T) {
 
 	c.command("switchover", "--to", "b", "--yes")()
 	second := p.await("b")
-	_, _, err := p.ask(first)
+	_, _, err := p.backend(first)
 	require.Error(t, err, "sessions on the old primary should be terminated")
 	p.awaitReplica()
 
@@ -99,7 +99,7 @@ func TestHAProxy(t *testing.T) {
 	require.NoError(t, err, "a client should wait until the new primary accepts connections")
 	require.NoError(t, early.Close(c.patient()))
 	third := p.await(leader)
-	_, _, err = p.ask(second)
+	_, _, err = p.backend(second)
 	require.Error(t, err)
 	result := third.ExecParams(c.patient(), "CREATE TEMPORARY TABLE written ()", nil, nil, nil, nil).Read()
 	require.NoError(t, result.Err)

@@ -35,8 +35,8 @@ func TestReinitFails(t *testing.T) {
 
 	require.NoError(t, os.Remove(broken))
 	c.awaitRecords("the re-clone", func(now record.Cluster) bool {
-		said, _ := now.Member("c")
-		return said.State == "streaming" && said.CopyFailed == "" && said.Incarnation != before
+		published, _ := now.Member("c")
+		return published.State == "streaming" && published.CopyFailed == "" && published.Incarnation != before
 	})
 	c.check("a")
 }
@@ -45,6 +45,6 @@ func (c *cluster) incarnation(node string) string {
 	c.t.Helper()
 	records, err := c.Records(c.patient())
 	require.NoError(c.t, err)
-	said, _ := records.Member(node)
-	return said.Incarnation
+	published, _ := records.Member(node)
+	return published.Incarnation
 }

@@ -126,7 +126,7 @@ func try(t *testing.T, from source, chosen map[string]string) (err error) {
 	for name, value := range chosen {
 		c.chosen[name] = strings.ReplaceAll(value, "{dir}", dir)
 	}
-	require.NoError(t, c.files())
+	require.NoError(t, c.createFiles())
 	store := testbed.StartStore(t, testbed.StoreConfig{Kind: testbed.StoreEtcd})
 	parameters := map[string]string{"shared_buffers": "16MB"}
 	if from.apply == nil {
@@ -144,7 +144,7 @@ func try(t *testing.T, from source, chosen map[string]string) (err error) {
 		}
 		require.NoError(t, c.Kill())
 	}()
-	err = c.work(t.Context(), from)
+	err = c.runScenario(t.Context(), from)
 	t.Logf("%d settings: %v", len(chosen), err)
 	for _, refused := range c.refused {
 		t.Log(refused)
@@ -153,7 +153,7 @@ func try(t *testing.T, from source, chosen map[string]string) (err error) {
 }
 
 // createFiles creates the files that the settings refer to.
-func (c *trial) files() error {
+func (c *trial) createFiles() error {
 	certificate, err := testbed.NewCertificate(c.dir, netip.MustParseAddr("127.0.0.1"))
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func (c *trial) files() error {
 
 // runScenario creates the cluster, adds a node, kills the primary while it has unreplicated WAL,
 // and switches over.
-func (c *trial) work(ctx context.Context, from source) error {
+func (c *trial) runScenario(ctx context.Context, from source) error {
 	for _, step := range []struct {
 		what string
 		do   func(ctx context.Context) error
@@ -177,7 +177,7 @@ func (c *trial) work(ctx context.Context, from source) error {
 			if err := errors.Join(c.StartNode("a"), c.StartNode("b")); err != nil {
 				return err
 			}
-			if err := c.whole(ctx, "a", 2); err != nil {
+			if err := c.awaitHealthy(ctx, "a", 2); err != nil {
 				return err
 			}
 			_, err := c.Query(ctx, "a", testbed.ClientRoleSQL(c.Target().User, c.Target().Password))
@@ -189,7 +189,7 @@ func (c *trial) work(ctx context.Context, from source) error {
 			}
 			return from.apply(c, ctx)
 		}},
-		{"a new node", func(ctx context.Context) error { return errors.Join(c.StartNode("c"), c.whole(ctx, "a", 3)) }},
+		{"a new node", func(ctx context.Context) error { return errors.Join(c.StartNode("c"), c.awaitHealthy(ctx, "a", 3)) }},
 		{"a commit", func(ctx context.Context) error { return c.mark(ctx, "a", "on") }},
 		{"a failover and a rewind", c.failOver},
 		{"a switchover", func(ctx context.Context) error {
@@ -204,7 +204,7 @@ func (c *trial) work(ctx context.Context, from source) error {
 			}); err != nil {
 				return err
 			}
-			return errors.Join(c.whole(ctx, "a", 3), c.mark(ctx, "a", "on"), c.marked(ctx, leader))
+			return errors.Join(c.awaitHealthy(ctx, "a", 3), c.mark(ctx, "a", "on"), c.marked(ctx, leader))
 		}},
 	} {
 		limited, cancel := context.WithTimeoutCause(ctx, 2*patience, errors.New("timed out"))
@@ -218,7 +218,7 @@ func (c *trial) work(ctx context.Context, from source) error {
 }
 
 // awaitHealthy waits until the given node leads a healthy cluster of n nodes.
-func (c *trial) whole(ctx context.Context, leader string, n int) error {
+func (c *trial) awaitHealthy(ctx context.Context, leader string, n int) error {
 	return testbed.Until(ctx, 100*time.Millisecond, fmt.Sprintf("%s to lead %d nodes", leader, n), func(ctx context.Context) error {
 		r, err := c.Records(ctx)
 		if err == nil {
@@ -253,7 +253,7 @@ func (c *trial) failOver(ctx context.Context) error {
 	if err := c.mark(ctx, leader, "on"); err != nil {
 		return err
 	}
-	if err := errors.Join(c.StartNode("a"), c.whole(ctx, leader, 3)); err != nil {
+	if err := errors.Join(c.StartNode("a"), c.awaitHealthy(ctx, leader, 3)); err != nil {
 		return err
 	}
 	if back, err := traces.Comeback(); err != nil || !slices.Contains(back.Steps, "rewind") || slices.Contains(back.Steps, "clone") {

@@ -30,7 +30,7 @@ func (c *cluster) useWAL(primary string) {
 }
 
 // resetTraces records the current state of every node's data as the baseline for requireNotCopied.
-func (c *cluster) look() {
+func (c *cluster) resetTraces() {
 	c.t.Helper()
 	for _, name := range c.Names() {
 		var err error
@@ -59,7 +59,7 @@ func TestStandbyClusterSlot(t *testing.T) {
 	}
 	c.configure("postgres.slots={site_b: physical}")
 	site.awaitFollowing(2)
-	site.look()
+	site.resetTraces()
 	site.requireNotCopied("d", "e")
 
 	require.NoError(t, site.Stop(site.patient()))

@@ -20,7 +20,7 @@ func TestStandbySwitchover(t *testing.T) {
 	site := startStandby(c, "d", "e", "f")
 	site.configure("standby_cluster.slot=site_b")
 	leader := site.awaitFollowing(3)
-	site.look()
+	site.resetTraces()
 	for _, name := range site.Names() {
 		site.servers[name] = site.postmaster(name)
 	}
@@ -35,8 +35,8 @@ func TestStandbySwitchover(t *testing.T) {
 
 	url := ""
 	site.awaitRecords("the address of an agent", func(r record.Cluster) bool {
-		said, there := r.Member(leader)
-		url = said.APIURL
+		published, there := r.Member(leader)
+		url = published.APIURL
 		return there
 	})
 	next := site.other(leader, to)

@@ -42,7 +42,7 @@ func TestOldNodeInStandbyCluster(t *testing.T) {
 	c := start(t, "etcd", 2)
 	site := startStandby(c, "d", "e")
 	site.configure("standby_cluster.hosts=" + strings.Join(c.Addresses(), ","))
-	site.look()
+	site.resetTraces()
 
 	require.NoError(t, site.StopAgent(site.patient(), "e"))
 	require.NoError(t, site.Install("e", before))
@@ -57,8 +57,8 @@ func TestOldNodeInStandbyCluster(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, site.StartNode("e"))
 	site.awaitRecords("the old node to report why it is waiting", func(r record.Cluster) bool {
-		said, _ := r.Member("e")
-		return strings.Contains(said.Why, "record of a newer format")
+		published, _ := r.Member("e")
+		return strings.Contains(published.Why, "record of a newer format")
 	})
 	require.NoError(t, site.StartNode("d"))
 	require.Equal(t, "d", site.awaitFollowing(1))

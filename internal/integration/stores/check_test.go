@@ -13,10 +13,10 @@ import (
 
 // TestCheckDiagnosesStoreErrors verifies that `pghad check` distinguishes an unreachable store from
 // one that rejects the node, and reports the cause.
-func TestCheckSaysWhatIsWrong(t *testing.T) {
+func TestCheckDiagnosesStoreErrors(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")
-	answering := func(status int, body string) func(http.Handler) http.Handler {
+	respondWith := func(status int, body string) func(http.Handler) http.Handler {
 		return func(http.Handler) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				w.WriteHeader(status)
@@ -46,7 +46,7 @@ func TestCheckSaysWhatIsWrong(t *testing.T) {
 		"S3: expired credentials": {
 			kind: testbed.StoreS3, change: func(t *testing.T, store *testbed.Store) {
 				t.Helper()
-				store.Front(t, answering(http.StatusBadRequest, `<?xml version="1.0" encoding="UTF-8"?><Error><Code>ExpiredToken</Code><Message>The provided token has expired.</Message></Error>`))
+				store.Front(t, respondWith(http.StatusBadRequest, `<?xml version="1.0" encoding="UTF-8"?><Error><Code>ExpiredToken</Code><Message>The provided token has expired.</Message></Error>`))
 			},
 			want: []string{"denied access", "ExpiredToken: The provided token has expired."},
 		},
@@ -54,7 +54,7 @@ func TestCheckSaysWhatIsWrong(t *testing.T) {
 		"DynamoDB: expired credentials": {
 			kind: testbed.StoreDynamoDB, change: func(t *testing.T, store *testbed.Store) {
 				t.Helper()
-				store.Front(t, answering(http.StatusBadRequest, `{"__type":"com.amazon.coral.service#ExpiredTokenException","message":"The security token included in the request is expired"}`))
+				store.Front(t, respondWith(http.StatusBadRequest, `{"__type":"com.amazon.coral.service#ExpiredTokenException","message":"The security token included in the request is expired"}`))
 			},
 			want: []string{"denied access", "ExpiredTokenException: The security token included in the request is expired"},
 		},
@@ -69,10 +69,10 @@ func TestCheckSaysWhatIsWrong(t *testing.T) {
 			require.NoError(t, err)
 			c, err := testbed.NewCluster(testbed.ClusterConfig{Binary: binary, Dir: testbed.Dir(t), Store: store, BinDir: testbed.NeedPostgres(t), Env: []string{tt.env}})
 			require.NoError(t, err)
-			said, err := c.Command(t.Context(), "check")
+			output, err := c.Command(t.Context(), "check")
 			require.ErrorContains(t, err, "exit status 3")
 			for _, want := range tt.want {
-				require.Contains(t, said+err.Error(), want)
+				require.Contains(t, output+err.Error(), want)
 			}
 		})
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 // waitTimeout limits the wait for events that normally occur within seconds.
-const patience = 2 * time.Minute
+const waitTimeout = 2 * time.Minute
 
 // TestMain reaps the orphaned processes of killed nodes.
 func TestMain(m *testing.M) {
@@ -58,9 +58,9 @@ func start(tb testing.TB, store *testbed.Store, cfg testbed.ClusterConfig) (c *t
 }
 
 // await polls until check returns nil.
-func await(tb testing.TB, what string, look func(ctx context.Context) error) {
+func await(tb testing.TB, what string, check func(ctx context.Context) error) {
 	tb.Helper()
-	ctx, cancel := context.WithTimeoutCause(tb.Context(), patience, errors.New("timed out"))
+	ctx, cancel := context.WithTimeoutCause(tb.Context(), waitTimeout, errors.New("timed out"))
 	defer cancel()
-	require.NoError(tb, testbed.Until(ctx, 100*time.Millisecond, what, look))
+	require.NoError(tb, testbed.Until(ctx, 100*time.Millisecond, what, check))
 }

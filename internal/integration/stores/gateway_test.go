@@ -18,7 +18,7 @@ import (
 
 // flakyGateway returns 503 for every twelfth write after the server has applied it, like a gateway
 // that has lost its upstream connection.
-func forgetful(server http.Handler) http.Handler {
+func flakyGateway(server http.Handler) http.Handler {
 	var writes atomic.Int64
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet || strings.HasSuffix(r.Header.Get("X-Amz-Target"), ".GetItem") {
@@ -47,7 +47,7 @@ func TestFailoversBehindAGateway(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			store := testbed.StartStore(t, testbed.StoreConfig{Kind: kind})
-			store.Front(t, forgetful)
+			store.Front(t, flakyGateway)
 			c, leader := start(t, store, testbed.ClusterConfig{})
 			for range 3 {
 				former := leader

@@ -39,7 +39,7 @@ func BenchmarkKillBesideOthers(b *testing.B) {
 	for n := range *others {
 		for range 3 {
 			nodes.Go(func() {
-				if err := restingNode(ctx, store, fmt.Sprintf("other/%d", n), func(took time.Duration) { renewals.Add(1); sum.Add(int64(took)) }); err != nil && ctx.Err() == nil {
+				if err := idleNode(ctx, store, fmt.Sprintf("other/%d", n), func(took time.Duration) { renewals.Add(1); sum.Add(int64(took)) }); err != nil && ctx.Err() == nil {
 					b.Error(err)
 				}
 			})
@@ -69,7 +69,7 @@ func BenchmarkKillBesideOthers(b *testing.B) {
 }
 
 // idleNode generates the store traffic of an idle node until ctx is canceled.
-func restingNode(ctx context.Context, store *testbed.Store, object string, renewed func(time.Duration)) error {
+func idleNode(ctx context.Context, store *testbed.Store, object string, renewed func(time.Duration)) error {
 	s, err := store.OpenObject(store.Endpoints[0], object)
 	if err != nil {
 		return err

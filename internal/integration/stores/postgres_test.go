@@ -101,7 +101,7 @@ func (b *onCluster) Restore(ctx context.Context) error {
 
 // TestLocksSurviveFailover runs the store conformance suite against dcs/postgres on a cluster whose
 // primary is killed repeatedly.
-func TestLocksOutliveTheirServer(t *testing.T) {
+func TestLocksSurviveFailover(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c, primary := start(t, nil, testbed.ClusterConfig{})

@@ -25,7 +25,7 @@ import (
 
 const (
 	// waitTimeout limits the wait for events that normally occur within seconds.
-	patience = 2 * time.Minute
+	waitTimeout = 2 * time.Minute
 	// patroniProgram is Debian's Patroni. The path is absolute because another Python earlier in
 	// PATH may lack Patroni's modules.
 	patroniProgram = "/usr/bin/patroni"
@@ -70,7 +70,7 @@ func newSite(t *testing.T) *site {
 	s.etcd = testbed.StartEtcd(t).Endpoints()[0]
 	ports, err := testbed.FreePorts(6)
 	require.NoError(t, err)
-	t.Cleanup(s.end)
+	t.Cleanup(s.cleanup)
 	for i, name := range []string{"a", "b", "c"} {
 		m := &machine{name: name, dir: filepath.Join(s.dir, name), port: ports[2*i], api: ports[2*i+1]}
 		s.nodes = append(s.nodes, m)
@@ -179,13 +179,13 @@ func (s *site) stop(m *machine) {
 	require.NoError(s.t, m.agent.Process.Signal(syscall.SIGTERM))
 	select {
 	case <-m.done:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		s.t.Fatalf("the agent of %s did not exit", m.name)
 	}
 }
 
 // cleanup kills all remaining processes.
-func (s *site) end() {
+func (s *site) cleanup() {
 	if s.t.Failed() {
 		for _, m := range s.nodes {
 			s.t.Logf("end of the log of %s:\n%s", m.name, testbed.Tail(m.path("agent.log")))
@@ -197,7 +197,7 @@ func (s *site) end() {
 			<-m.done
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	if err := testbed.Sweep(ctx, s.dir); err != nil {
 		s.t.Error(err)
@@ -216,7 +216,7 @@ func (s *site) run(program string, args ...string) (string, error) {
 	select {
 	case <-child.Done():
 		err = child.Err()
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		err = errors.Join(errors.New("timed out"), child.Kill())
 	}
 	if err != nil {
@@ -254,7 +254,7 @@ func (s *site) query(m *machine, sql string) ([]string, error) {
 }
 
 // queryValue runs a query for a single value. It returns "" if there are no rows.
-func (s *site) ask(m *machine, sql string) string {
+func (s *site) queryValue(m *machine, sql string) string {
 	s.t.Helper()
 	rows, err := s.query(m, sql)
 	require.NoError(s.t, err)
@@ -263,7 +263,7 @@ func (s *site) ask(m *machine, sql string) string {
 
 func (s *site) await(what string, try func() error) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), waitTimeout)
 	defer cancel()
 	require.NoError(s.t, testbed.Until(ctx, 200*time.Millisecond, what, func(context.Context) error { return try() }))
 }

@@ -74,9 +74,9 @@ func TestTakeOver(t *testing.T) {
 	require.ErrorContains(t, err, "make sure that pghad is stopped on this node")
 	for _, m := range []*machine{a, b} {
 		s.stop(m)
-		said, err := s.pghad(m, "migrate", "--undo")
+		output, err := s.pghad(m, "migrate", "--undo")
 		require.NoError(t, err)
-		require.Contains(t, said, "PostgreSQL runs on")
+		require.Contains(t, output, "PostgreSQL runs on")
 		s.startPatroni(m)
 	}
 	s.awaitPatroni("a")
@@ -110,7 +110,7 @@ func TestTakeOver(t *testing.T) {
 		}
 	}
 	s.await("Patroni's slots to be dropped", func() error {
-		if left := s.ask(leader, `SELECT slot_name FROM pg_replication_slots WHERE slot_name NOT LIKE 'pghad%'`); left != "" {
+		if left := s.queryValue(leader, `SELECT slot_name FROM pg_replication_slots WHERE slot_name NOT LIKE 'pghad%'`); left != "" {
 			return errors.New(left)
 		}
 		return nil
@@ -135,9 +135,9 @@ func (s *site) refused(m *machine, why string) {
 func (s *site) takeOver(m, leader *machine) {
 	s.t.Helper()
 	s.stop(m)
-	said, err := s.pghad(m, "check")
+	output, err := s.pghad(m, "check")
 	require.NoError(s.t, err)
-	require.Contains(s.t, said, "can run")
+	require.Contains(s.t, output, "can run")
 	s.startPghad(m)
 	s.await(m.name+" to be taken over", func() error {
 		if m == leader {
@@ -158,7 +158,7 @@ func (s *site) takeOver(m, leader *machine) {
 // syncStandby returns the standby that Patroni may promote.
 func (s *site) syncStandby() string {
 	s.t.Helper()
-	return s.ask(s.node("a"), "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'")
+	return s.queryValue(s.node("a"), "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'")
 }
 
 // inode returns the inode of PG_VERSION, which changes whenever the node is re-cloned.
@@ -219,7 +219,7 @@ func (c *clients) check(primary string) {
 			t.Logf("no commit for %s", gap.Length())
 		}
 	}
-	report, err := workload.Check(t.Context(), workload.CheckConfig{Ledger: c.path, Target: c.s.target(), Primary: primary, CatchUp: patience})
+	report, err := workload.Check(t.Context(), workload.CheckConfig{Ledger: c.path, Target: c.s.target(), Primary: primary, CatchUp: waitTimeout})
 	require.NoError(t, err)
 	require.Equal(t, workload.VerdictOK, report.Verdict(), "%+v", report)
 	require.Empty(t, report.Absent)

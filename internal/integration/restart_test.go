@@ -85,7 +85,7 @@ func TestRestartsOneAtATime(t *testing.T) {
 		}
 		c.start(name, false)
 	}
-	c.await("two that stream", whole("a", 3, quorum.ModeAsync))
+	c.await("two streaming standbys", whole("a", 3, quorum.ModeAsync))
 	rebuilt.forget()
 	mu.Lock()
 	both = true
@@ -103,7 +103,7 @@ func TestRestartsOneAtATime(t *testing.T) {
 	for _, leave := range leaves {
 		leave()
 	}
-	c.await("both stream again", whole("a", 3, quorum.ModeAsync))
+	c.await("both standbys to stream again", whole("a", 3, quorum.ModeAsync))
 	require.Empty(t, rebuilt.list(), "no node should be rewound or re-cloned")
 	mu.Lock()
 	defer mu.Unlock()

@@ -20,15 +20,15 @@ import (
 // exitingVoter makes a node exit right after it votes, once armed. The node's vote counts, but it
 // never follows the winner.
 type leaver struct {
-	c    *cluster
-	name string
-	told atomic.Bool
+	c     *cluster
+	name  string
+	armed atomic.Bool
 }
 
 func newLeaver(c *cluster, name string) *leaver {
 	l := &leaver{c: c, name: name}
 	c.events[name] = ha.Events{Election: func(info ha.ElectionInfo) {
-		if info.Step == "voted" && l.told.Load() {
+		if info.Step == "voted" && l.armed.Load() {
 			c.nodes[name].stop(ha.ExitStop.Cause())
 		}
 	}}
@@ -36,10 +36,10 @@ func newLeaver(c *cluster, name string) *leaver {
 }
 
 // awaitExit waits for the node to exit and disarms the trigger.
-func (l *leaver) gone() {
+func (l *leaver) awaitExit() {
 	l.c.t.Helper()
-	l.c.ended(l.name)
-	l.told.Store(false)
+	l.c.awaitExit(l.name)
+	l.armed.Store(false)
 }
 
 // freezeSender suspends the primary's walsender for the given standby.
@@ -94,7 +94,7 @@ func TestCopyBesideTheData(t *testing.T) {
 	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	c.start("b", false)
 	c.start("c", false)
-	lives := c.await("two members", whole("a", 3, quorum.ModeQuorum)).Quorum.Value.D()
+	lives := c.await("two quorum members", whole("a", 3, quorum.ModeQuorum)).Quorum.Value.D()
 	require.NoError(t, c.sql("a", "CREATE TABLE t (i int)"))
 
 	t.Log("write one row that c misses and one that b and c miss; then stop a, and stop c after it votes")
@@ -102,9 +102,9 @@ func TestCopyBesideTheData(t *testing.T) {
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (1)"))
 	c.freeze("a", "b")
 	require.NoError(t, c.sql("a", "BEGIN; SET LOCAL synchronous_commit = local; INSERT INTO t VALUES (2); COMMIT"))
-	third.told.Store(true)
+	third.armed.Store(true)
 	c.end("a", ha.ExitStop)
-	third.gone()
+	third.awaitExit()
 	c.await("b to become the leader", func(r record.Cluster) bool { return r.Leader.Holder == "b" })
 
 	t.Log("a returns with diverged data, and no other node can acknowledge commits")
@@ -112,25 +112,25 @@ func TestCopyBesideTheData(t *testing.T) {
 	receive(t, "a to clone alongside its old data", copied)
 	require.True(t, c.kept("a"))
 	c.end("b", ha.ExitStop)
-	third.told.Store(true)
+	third.armed.Store(true)
 	c.start("c", false)
-	c.await("a leader's absence", func(r record.Cluster) bool { return !r.Leader.Held() })
+	c.await("the leader lock to be released", func(r record.Cluster) bool { return !r.Leader.Held() })
 	close(goOn)
-	third.gone()
+	third.awaitExit()
 	r := c.await("a to become the leader", func(r record.Cluster) bool { return r.Leader.Holder == "a" })
 	require.False(t, c.kept("a"), "the old data should be back in place")
 	require.ElementsMatch(t, lives, r.Quorum.Value.D(), "no incarnation should change")
 
 	t.Log("b returns with diverged data")
 	c.start("b", false)
-	c.await("clients are admitted", func(r record.Cluster) bool {
+	c.await("the primary to accept connections", func(r record.Cluster) bool {
 		return r.Leader.Holder == "a" && r.Status.Value.Leader == "a" && r.Status.Value.Gate == "open"
 	})
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (4)"))
 	require.Equal(t, string(rejoin.Beside), rebuilt.Load().Action)
 	require.Eventually(t, func() bool { return !c.kept("b") }, time.Minute, timing.Request/50, "the old data should be discarded")
 	c.start("c", false)
-	r = c.await("a whole cluster", whole("a", 3, quorum.ModeQuorum))
+	r = c.await("a healthy cluster", whole("a", 3, quorum.ModeQuorum))
 	require.ElementsMatch(t, lives, r.Quorum.Value.D(), "no incarnation should change")
 	for _, name := range []string{"a", "b", "c"} {
 		var sum int

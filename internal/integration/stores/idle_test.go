@@ -53,7 +53,7 @@ func (r *requests) begin() {
 
 // idleTiming is three times the default timing, so that a busy host does not disturb the cluster.
 // The number of requests per renewal is the same.
-var restTiming = ha.Timing{
+var idleTiming = ha.Timing{
 	TTL: 30 * time.Second, RenewEvery: 9 * time.Second, Margin: 6 * time.Second, Observe: 3 * time.Second, Request: 6 * time.Second,
 	ElectionTimeout: 30 * time.Second,
 }
@@ -82,16 +82,16 @@ func receivedBy(t *testing.T, endpoint string) map[string]int {
 
 // TestIdleRequestsToEtcd verifies that idle nodes only renew their sessions and verify their locks,
 // and do not poll the records.
-func TestRequestsToEtcdAtRest(t *testing.T) {
+func TestIdleRequestsToEtcd(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "stores")
 	const renewals = 10 // per node
 	store := testbed.StartStore(t, testbed.StoreConfig{})
-	c, _ := start(t, store, testbed.ClusterConfig{Timing: restTiming})
+	c, _ := start(t, store, testbed.ClusterConfig{Timing: idleTiming})
 	require.NoError(t, c.CloseClient())
 	<-time.After(time.Minute)
 	before := receivedBy(t, store.Endpoints[0])
-	<-time.After(renewals * restTiming.RenewEvery)
+	<-time.After(renewals * idleTiming.RenewEvery)
 	after := receivedBy(t, store.Endpoints[0])
 	sent := func(kind string) int { return after[kind] - before[kind] }
 	all := renewals * len(c.Names())
@@ -102,7 +102,7 @@ func TestRequestsToEtcdAtRest(t *testing.T) {
 }
 
 // TestIdleRequests verifies the request rates that docs/store.md gives for an idle cluster.
-func TestRequestsAtRest(t *testing.T) {
+func TestIdleRequests(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")
 	const (
@@ -117,11 +117,11 @@ func TestRequestsAtRest(t *testing.T) {
 			store := testbed.StartStore(t, testbed.StoreConfig{Kind: kind})
 			var sent requests
 			store.Front(t, sent.count)
-			c, _ := start(t, store, testbed.ClusterConfig{Timing: restTiming})
+			c, _ := start(t, store, testbed.ClusterConfig{Timing: idleTiming})
 			require.NoError(t, c.CloseClient())
 			<-time.After(settle)
 			sent.begin()
-			<-time.After(renewals * restTiming.RenewEvery)
+			<-time.After(renewals * idleTiming.RenewEvery)
 			sent.mu.Lock()
 			defer sent.mu.Unlock()
 			all := renewals * len(c.Names())

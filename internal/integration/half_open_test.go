@@ -20,25 +20,25 @@ type relay struct {
 	listener net.Listener
 	wait     sync.WaitGroup
 
-	mu    sync.Mutex // guards the following fields
-	near  []net.Conn // connections from clients
-	far   []net.Conn
-	deaf  map[net.Conn]bool // server connections left half-open
-	ended bool
+	mu       sync.Mutex // guards the following fields
+	client   []net.Conn // connections from clients
+	server   []net.Conn
+	halfOpen map[net.Conn]bool // server connections left half-open
+	closed   bool
 }
 
 func newRelay(t *testing.T, port int) *relay {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	r := &relay{listener: listener, deaf: map[net.Conn]bool{}}
+	r := &relay{listener: listener, halfOpen: map[net.Conn]bool{}}
 	r.wait.Go(func() {
 		for {
-			near, err := listener.Accept()
+			client, err := listener.Accept()
 			if err != nil {
 				return
 			}
-			r.pass(near, port)
+			r.pass(client, port)
 		}
 	})
 	t.Cleanup(r.close)
@@ -52,25 +52,25 @@ func (r *relay) port(t *testing.T) int {
 	return address.Port
 }
 
-func (r *relay) pass(near net.Conn, port int) {
-	far, err := net.Dial("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
+func (r *relay) pass(client net.Conn, port int) {
+	server, err := net.Dial("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err != nil || r.ended {
-		_ = near.Close()
+	if err != nil || r.closed {
+		_ = client.Close()
 		if err == nil {
-			_ = far.Close()
+			_ = server.Close()
 		}
 		return
 	}
-	r.near, r.far = append(r.near, near), append(r.far, far)
-	for _, way := range [][2]net.Conn{{near, far}, {far, near}} {
+	r.client, r.server = append(r.client, client), append(r.server, server)
+	for _, way := range [][2]net.Conn{{client, server}, {server, client}} {
 		r.wait.Go(func() {
 			_, _ = io.Copy(way[0], way[1])
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			if !r.deaf[far] {
-				_, _ = near.Close(), far.Close()
+			if !r.halfOpen[server] {
+				_, _ = client.Close(), server.Close()
 			}
 		})
 	}
@@ -79,18 +79,18 @@ func (r *relay) pass(near net.Conn, port int) {
 func (r *relay) forget() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for n, near := range r.near {
-		r.deaf[r.far[n]] = true
-		_ = near.Close()
+	for n, client := range r.client {
+		r.halfOpen[r.server[n]] = true
+		_ = client.Close()
 	}
-	r.near = nil
+	r.client = nil
 }
 
 func (r *relay) close() {
 	r.mu.Lock()
-	r.ended = true
+	r.closed = true
 	_ = r.listener.Close()
-	for _, conn := range append(r.near, r.far...) {
+	for _, conn := range append(r.client, r.server...) {
 		_ = conn.Close()
 	}
 	r.mu.Unlock()
@@ -125,7 +125,7 @@ func TestForgottenConnections(t *testing.T) {
 	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	c.start("b", false)
 	c.start("c", false)
-	c.await("two that stream", whole("a", 3, quorum.ModeQuorum))
+	c.await("two streaming standbys", whole("a", 3, quorum.ModeQuorum))
 	require.NoError(t, c.sql("a", "CREATE TABLE forgotten (i int)"))
 	rebuilt.forget()
 	mu.Lock()
@@ -134,7 +134,7 @@ func TestForgottenConnections(t *testing.T) {
 
 	between.forget()
 	require.NoError(t, c.sql("a", "INSERT INTO forgotten VALUES (1)"), "the commit should wait until a standby streams again")
-	c.await("both stream again", whole("a", 3, quorum.ModeQuorum))
+	c.await("both standbys to stream again", whole("a", 3, quorum.ModeQuorum))
 	require.Empty(t, rebuilt.list())
 	mu.Lock()
 	defer mu.Unlock()
