@@ -19,14 +19,14 @@ import (
 
 // exitingVoter makes a node exit right after it votes, once armed. The node's vote counts, but it
 // never follows the winner.
-type leaver struct {
+type exitingVoter struct {
 	c     *cluster
 	name  string
 	armed atomic.Bool
 }
 
-func newLeaver(c *cluster, name string) *leaver {
-	l := &leaver{c: c, name: name}
+func newExitingVoter(c *cluster, name string) *exitingVoter {
+	l := &exitingVoter{c: c, name: name}
 	c.events[name] = ha.Events{Election: func(info ha.ElectionInfo) {
 		if info.Step == "voted" && l.armed.Load() {
 			c.nodes[name].stop(ha.ExitStop.Cause())
@@ -36,14 +36,14 @@ func newLeaver(c *cluster, name string) *leaver {
 }
 
 // awaitExit waits for the node to exit and disarms the trigger.
-func (l *leaver) awaitExit() {
+func (l *exitingVoter) awaitExit() {
 	l.c.t.Helper()
 	l.c.awaitExit(l.name)
 	l.armed.Store(false)
 }
 
 // freezeSender suspends the primary's walsender for the given standby.
-func (c *cluster) freeze(primary, standby string) {
+func (c *cluster) freezeSender(primary, standby string) {
 	c.t.Helper()
 	status, err := c.nodes[primary].controller.Status(c.t.Context())
 	require.NoError(c.t, err)
@@ -58,7 +58,7 @@ func (c *cluster) freeze(primary, standby string) {
 }
 
 // hasRetainedData reports whether a node has a second data directory alongside its current one.
-func (c *cluster) kept(name string) bool {
+func (c *cluster) hasRetainedData(name string) bool {
 	c.t.Helper()
 	found, err := filepath.Glob(filepath.Join(c.dir, name, "data?*"))
 	require.NoError(c.t, err)
@@ -70,14 +70,14 @@ func (c *cluster) kept(name string) bool {
 // first time, the primary fails before the clone reaches its minimum recovery point. The node votes
 // with its old data and is elected, because it has a row that no other surviving node has. The
 // second time, the clone reaches its minimum recovery point and the old data is discarded.
-func TestCopyBesideTheData(t *testing.T) {
+func TestCloneAlongsideOldData(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := newCluster(t, "a", "b", "c")
-	third := newLeaver(c, "c")
+	third := newExitingVoter(c, "c")
 	var rebuilt atomic.Pointer[ha.RejoinInfo] // b's last rejoin action other than Follow
-	copied, goOn := make(chan struct{}), make(chan struct{})
-	hold := sync.OnceFunc(func() { close(copied); <-goOn })
+	copied, resume := make(chan struct{}), make(chan struct{})
+	hold := sync.OnceFunc(func() { close(copied); <-resume })
 	c.configure["a"] = func(cfg *ha.NodeConfig) {
 		cfg.Effects.After = func(name string) {
 			if name == "rejoin/beside" {
@@ -94,32 +94,32 @@ func TestCopyBesideTheData(t *testing.T) {
 	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	c.start("b", false)
 	c.start("c", false)
-	lives := c.await("two quorum members", whole("a", 3, quorum.ModeQuorum)).Quorum.Value.D()
+	incarnations := c.await("two quorum members", healthy("a", 3, quorum.ModeQuorum)).Quorum.Value.D()
 	require.NoError(t, c.sql("a", "CREATE TABLE t (i int)"))
 
 	t.Log("write one row that c misses and one that b and c miss; then stop a, and stop c after it votes")
-	c.freeze("a", "c")
+	c.freezeSender("a", "c")
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (1)"))
-	c.freeze("a", "b")
+	c.freezeSender("a", "b")
 	require.NoError(t, c.sql("a", "BEGIN; SET LOCAL synchronous_commit = local; INSERT INTO t VALUES (2); COMMIT"))
 	third.armed.Store(true)
-	c.end("a", ha.ExitStop)
+	c.shutDown("a", ha.ExitStop)
 	third.awaitExit()
 	c.await("b to become the leader", func(r record.Cluster) bool { return r.Leader.Holder == "b" })
 
 	t.Log("a returns with diverged data, and no other node can acknowledge commits")
 	c.start("a", false)
 	receive(t, "a to clone alongside its old data", copied)
-	require.True(t, c.kept("a"))
-	c.end("b", ha.ExitStop)
+	require.True(t, c.hasRetainedData("a"))
+	c.shutDown("b", ha.ExitStop)
 	third.armed.Store(true)
 	c.start("c", false)
 	c.await("the leader lock to be released", func(r record.Cluster) bool { return !r.Leader.Held() })
-	close(goOn)
+	close(resume)
 	third.awaitExit()
 	r := c.await("a to become the leader", func(r record.Cluster) bool { return r.Leader.Holder == "a" })
-	require.False(t, c.kept("a"), "the old data should be back in place")
-	require.ElementsMatch(t, lives, r.Quorum.Value.D(), "no incarnation should change")
+	require.False(t, c.hasRetainedData("a"), "the old data should be back in place")
+	require.ElementsMatch(t, incarnations, r.Quorum.Value.D(), "no incarnation should change")
 
 	t.Log("b returns with diverged data")
 	c.start("b", false)
@@ -128,10 +128,10 @@ func TestCopyBesideTheData(t *testing.T) {
 	})
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (4)"))
 	require.Equal(t, string(rejoin.Beside), rebuilt.Load().Action)
-	require.Eventually(t, func() bool { return !c.kept("b") }, time.Minute, timing.Request/50, "the old data should be discarded")
+	require.Eventually(t, func() bool { return !c.hasRetainedData("b") }, time.Minute, timing.Request/50, "the old data should be discarded")
 	c.start("c", false)
-	r = c.await("a healthy cluster", whole("a", 3, quorum.ModeQuorum))
-	require.ElementsMatch(t, lives, r.Quorum.Value.D(), "no incarnation should change")
+	r = c.await("a healthy cluster", healthy("a", 3, quorum.ModeQuorum))
+	require.ElementsMatch(t, incarnations, r.Quorum.Value.D(), "no incarnation should change")
 	for _, name := range []string{"a", "b", "c"} {
 		var sum int
 		require.Eventually(t, func() bool { return c.sql(name, "SELECT sum(i) FROM t", &sum) == nil && sum == 7 }, time.Minute, timing.Request/50)

@@ -88,7 +88,7 @@ func newCluster(t *testing.T, names ...string) *cluster {
 		c.nodes[name] = n
 		t.Cleanup(func() {
 			if n.stop != nil {
-				c.end(name, ha.ExitStop)
+				c.shutDown(name, ha.ExitStop)
 			}
 			require.NoError(t, n.controller.Close())
 		})
@@ -144,10 +144,10 @@ func (c *cluster) start(name string, bootstrap bool) {
 }
 
 // stop shuts a node down gracefully. A primary hands over first.
-func (c *cluster) stop(name string) { c.end(name, ha.ExitHandOver) }
+func (c *cluster) stop(name string) { c.shutDown(name, ha.ExitHandOver) }
 
 // shutDown stops a node's agent. The exit mode determines what happens to its server.
-func (c *cluster) end(name string, how ha.Exit) {
+func (c *cluster) shutDown(name string, how ha.Exit) {
 	c.t.Helper()
 	c.nodes[name].stop(how.Cause())
 	c.awaitExit(name)
@@ -199,7 +199,7 @@ func (c *cluster) await(what string, good func(record.Cluster) bool) record.Clus
 
 // healthy returns a condition that holds when the given node leads a fully healthy cluster of n
 // nodes in the given mode.
-func whole(leader string, n int, mode quorum.Mode) func(record.Cluster) bool {
+func healthy(leader string, n int, mode quorum.Mode) func(record.Cluster) bool {
 	return func(r record.Cluster) bool {
 		return r.Leader.Holder == leader && testbed.CheckHealthy(r, n, mode) == nil
 	}

@@ -9,21 +9,21 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-func TestThreeNodesFormAQuorumAndSurviveTheirPrimary(t *testing.T) {
+func TestThreeNodeFailover(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "a", "b", "c")
 	c.start("a", true)
 	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	c.start("b", false)
 	c.start("c", false)
-	c.await("two quorum members", whole("a", 3, quorum.ModeQuorum))
+	c.await("two quorum members", healthy("a", 3, quorum.ModeQuorum))
 	require.NoError(t, c.sql("a", "CREATE TABLE t (i int)"))
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (1)"))
 
 	t.Log("kill the postmaster: it should be restarted on the same node")
 	c.killServer("a")
 	require.Eventually(t, func() bool { return c.sql("a", "INSERT INTO t VALUES (2)") == nil }, timing.TTL*5, timing.Request/50)
-	r := c.await("the same primary", whole("a", 3, quorum.ModeQuorum))
+	r := c.await("the same primary", healthy("a", 3, quorum.ModeQuorum))
 	require.Equal(t, uint64(1), r.Failover.Value.ID, "no election should be needed")
 
 	t.Log("stop the primary's node: another node should be elected immediately")
@@ -39,6 +39,6 @@ func TestThreeNodesFormAQuorumAndSurviveTheirPrimary(t *testing.T) {
 
 	t.Log("the old primary rejoins as a replica")
 	c.start("a", true)
-	c.await("a healthy cluster", whole(successor, 3, quorum.ModeQuorum))
+	c.await("a healthy cluster", healthy(successor, 3, quorum.ModeQuorum))
 	require.NoError(t, c.sql("a", "SELECT count(*) FROM t", &rows))
 }

@@ -100,7 +100,7 @@ func (r *relay) close() {
 // TestHalfOpenConnections breaks the replication connections of both standbys without the primary
 // noticing. Their slots remain active until the primary detects the loss. The standbys must wait
 // for that, without a restart or a re-clone.
-func TestForgottenConnections(t *testing.T) {
+func TestHalfOpenConnections(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "a", "b", "c")
 	between := newRelay(t, c.nodes["a"].port)
@@ -125,7 +125,7 @@ func TestForgottenConnections(t *testing.T) {
 	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	c.start("b", false)
 	c.start("c", false)
-	c.await("two streaming standbys", whole("a", 3, quorum.ModeQuorum))
+	c.await("two streaming standbys", healthy("a", 3, quorum.ModeQuorum))
 	require.NoError(t, c.sql("a", "CREATE TABLE forgotten (i int)"))
 	rebuilt.forget()
 	mu.Lock()
@@ -134,7 +134,7 @@ func TestForgottenConnections(t *testing.T) {
 
 	between.forget()
 	require.NoError(t, c.sql("a", "INSERT INTO forgotten VALUES (1)"), "the commit should wait until a standby streams again")
-	c.await("both standbys to stream again", whole("a", 3, quorum.ModeQuorum))
+	c.await("both standbys to stream again", healthy("a", 3, quorum.ModeQuorum))
 	require.Empty(t, rebuilt.list())
 	mu.Lock()
 	defer mu.Unlock()

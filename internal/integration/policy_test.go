@@ -32,5 +32,5 @@ func TestPolicy(t *testing.T) {
 		return c.nodes["b"].node.Status().Why == "the node has no data; the policy does not allow changing the data: no copies before midnight"
 	}, time.Minute, 10*time.Millisecond)
 	permitted.Store(true)
-	c.await("the clone", whole("a", 2, quorum.ModeQuorum))
+	c.await("the clone", healthy("a", 2, quorum.ModeQuorum))
 }

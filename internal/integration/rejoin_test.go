@@ -30,7 +30,7 @@ func TestDivergedPrimaryIsRewound(t *testing.T) {
 	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	c.start("b", false)
 	c.start("c", false)
-	before := c.await("two quorum members", whole("a", 3, quorum.ModeQuorum))
+	before := c.await("two quorum members", healthy("a", 3, quorum.ModeQuorum))
 	require.NoError(t, c.sql("a", "CREATE TABLE t (i int)"))
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (1)"))
 
@@ -49,7 +49,7 @@ func TestDivergedPrimaryIsRewound(t *testing.T) {
 	require.NoError(t, c.sql(successor, "INSERT INTO t VALUES (3)"))
 
 	c.start("a", true)
-	after := c.await("a healthy cluster", whole(successor, 3, quorum.ModeQuorum))
+	after := c.await("a healthy cluster", healthy(successor, 3, quorum.ModeQuorum))
 	mu.Lock()
 	var actions []string
 	for _, info := range rejoined {

@@ -24,12 +24,12 @@ func (c *cluster) awaitUpstream(name, from string) {
 }
 
 // cloneSources records the nodes that each node has cloned from.
-type copies struct {
+type cloneSources struct {
 	mu   sync.Mutex
 	from map[string][]string
 }
 
-func (s *copies) watch(c *cluster, names ...string) {
+func (s *cloneSources) watch(c *cluster, names ...string) {
 	s.from = map[string][]string{}
 	for _, name := range names {
 		c.events[name] = ha.Events{Rejoin: func(info ha.RejoinInfo) {
@@ -42,7 +42,7 @@ func (s *copies) watch(c *cluster, names ...string) {
 	}
 }
 
-func (s *copies) of(name string) []string {
+func (s *cloneSources) of(name string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.from[name]
@@ -66,14 +66,14 @@ func (c *cluster) awaitSlot(node, name string, there bool) {
 // TestCascadingReplicaAndPermanentSlots verifies that new nodes clone from a replica tagged
 // clonefrom. A node tagged replicatefrom streams from that replica, stays out of the quorum, and
 // switches to a surviving node when its source fails. Permanent slots survive a failover.
-func TestReplicasOfOtherKinds(t *testing.T) {
+func TestCascadingReplicaAndPermanentSlots(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := newCluster(t, "a", "b", "c", "d")
 	slots, err := ha.ParseSlots(map[string]string{"receiver": "physical", "changes": "logical postgres test_decoding"})
 	require.NoError(t, err)
 	tags := map[string]record.Tags{"b": {CloneFrom: true}, "d": {ReplicateFrom: "b"}}
-	var copied copies
+	var copied cloneSources
 	copied.watch(c, "c", "d")
 	start := func(name string) {
 		c.configure[name] = func(cfg *ha.NodeConfig) { cfg.Tags = tags[name] }
@@ -83,7 +83,7 @@ func TestReplicasOfOtherKinds(t *testing.T) {
 	start("a")
 	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	start("b")
-	c.await("one quorum member", whole("a", 2, quorum.ModeQuorum))
+	c.await("one quorum member", healthy("a", 2, quorum.ModeQuorum))
 
 	t.Log("new nodes clone from the clonefrom replica, and one of them streams from it")
 	start("c")
@@ -112,7 +112,7 @@ func TestReplicasOfOtherKinds(t *testing.T) {
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (1)"))
 
 	t.Log("stop the source: the cascading replica switches to the primary without a re-clone")
-	c.end("b", ha.ExitStop)
+	c.shutDown("b", ha.ExitStop)
 	c.awaitUpstream("d", "a")
 	c.await("d to report the fallback", func(r record.Cluster) bool {
 		d, _ := r.Member("d")
@@ -120,7 +120,7 @@ func TestReplicasOfOtherKinds(t *testing.T) {
 	})
 
 	t.Log("stop the primary too: the cascading replica neither votes nor becomes the leader")
-	c.end("a", ha.ExitStop)
+	c.shutDown("a", ha.ExitStop)
 	start("b")
 	r = c.await("another primary", func(r record.Cluster) bool {
 		return r.Leader.Held() && r.Leader.Holder != "a" && r.Status.Value.Leader == r.Leader.Holder && r.Status.Value.Gate == "open"

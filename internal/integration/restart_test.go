@@ -20,7 +20,7 @@ import (
 
 // occupySlot takes over a standby's replication slot until leave is called, so that the standby
 // cannot stream although the primary is up.
-func (c *cluster) occupy(primary, standby string) (leave func()) {
+func (c *cluster) occupySlot(primary, standby string) (leave func()) {
 	c.t.Helper()
 	slot := record.SlotName(standby)
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
@@ -56,7 +56,7 @@ func TestRestartsOneAtATime(t *testing.T) {
 	var mu sync.Mutex
 	var stopped []string
 	both := false // ignore restarts until both standbys have streamed
-	down, stopping, goOn := 0, make(chan string, 2), make(chan struct{})
+	down, stopping, resume := 0, make(chan string, 2), make(chan struct{})
 	for _, name := range []string{"b", "c"} {
 		c.configure[name] = func(cfg *ha.NodeConfig) {
 			cfg.Postgres = struct{ ha.PostgresController }{cfg.Postgres} // hide the optional interface that diagnoses the cause
@@ -71,7 +71,7 @@ func TestRestartsOneAtATime(t *testing.T) {
 					mu.Unlock()
 					if counts {
 						stopping <- name
-						<-goOn
+						<-resume
 					}
 				},
 				After: func(effect string) {
@@ -85,25 +85,25 @@ func TestRestartsOneAtATime(t *testing.T) {
 		}
 		c.start(name, false)
 	}
-	c.await("two streaming standbys", whole("a", 3, quorum.ModeAsync))
+	c.await("two streaming standbys", healthy("a", 3, quorum.ModeAsync))
 	rebuilt.forget()
 	mu.Lock()
 	both = true
 	mu.Unlock()
-	leaves := []func(){c.occupy("a", "b"), c.occupy("a", "c")}
+	leaves := []func(){c.occupySlot("a", "b"), c.occupySlot("a", "c")}
 
 	first := receive(t, "the first restart", stopping)
 	other := map[string]string{"b": "c", "c": "b"}[first]
 	c.await("the other standby to wait", func(r record.Cluster) bool {
-		said, _ := r.Member(other)
-		return strings.Contains(said.Why, "waiting for another node to finish its restart")
+		published, _ := r.Member(other)
+		return strings.Contains(published.Why, "waiting for another node to finish its restart")
 	})
-	close(goOn)
+	close(resume)
 	require.Equal(t, other, receive(t, "the second restart", stopping))
 	for _, leave := range leaves {
 		leave()
 	}
-	c.await("both standbys to stream again", whole("a", 3, quorum.ModeAsync))
+	c.await("both standbys to stream again", healthy("a", 3, quorum.ModeAsync))
 	require.Empty(t, rebuilt.list(), "no node should be rewound or re-cloned")
 	mu.Lock()
 	defer mu.Unlock()

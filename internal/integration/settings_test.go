@@ -15,17 +15,17 @@ import (
 
 // TestChangeModeAtRuntime verifies that the primary, and only the primary, records and applies a
 // new replication mode in either direction, and that commits continue.
-func TestModeOfARunningCluster(t *testing.T) {
+func TestChangeModeAtRuntime(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := newCluster(t, "a", "b", "c")
-	told := make(chan ha.ConfigInfo, 100)
-	c.events["b"] = ha.Events{Config: func(info ha.ConfigInfo) { told <- info }}
+	updates := make(chan ha.ConfigInfo, 100)
+	c.events["b"] = ha.Events{Config: func(info ha.ConfigInfo) { updates <- info }}
 	c.start("a", true)
-	c.await("a to become the leader", whole("a", 1, quorum.ModeQuorum))
+	c.await("a to become the leader", healthy("a", 1, quorum.ModeQuorum))
 	c.start("b", false)
 	c.start("c", false)
-	before := c.await("a quorum of three", whole("a", 3, quorum.ModeQuorum))
+	before := c.await("a quorum of three", healthy("a", 3, quorum.ModeQuorum))
 	require.Equal(t, quorum.ModeQuorum, before.Quorum.Value.Mode)
 	require.NoError(t, c.sql("a", "CREATE TABLE t (n int)"))
 
@@ -36,7 +36,7 @@ func TestModeOfARunningCluster(t *testing.T) {
 	}
 	c.await("mode async", func(r record.Cluster) bool {
 		a, _ := r.Member("a")
-		return whole("a", 3, quorum.ModeAsync)(r) && a.Priority == 2 && a.Config != nil && a.Config.Version == 1
+		return healthy("a", 3, quorum.ModeAsync)(r) && a.Priority == 2 && a.Config != nil && a.Config.Version == 1
 	})
 	var names string
 	require.Eventually(t, func() bool {
@@ -47,7 +47,7 @@ func TestModeOfARunningCluster(t *testing.T) {
 	for _, name := range []string{"a", "b", "c"} {
 		require.NoError(t, c.nodes[name].node.Reconfigure(ha.Settings{Mode: quorum.ModeQuorum}))
 	}
-	c.await("mode quorum", whole("a", 3, quorum.ModeQuorum))
+	c.await("mode quorum", healthy("a", 3, quorum.ModeQuorum))
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (2)"))
 
 	for _, name := range []string{"a", "b", "c"} {
@@ -65,22 +65,22 @@ func TestModeOfARunningCluster(t *testing.T) {
 	for _, name := range []string{"a", "b", "c"} {
 		require.NoError(t, c.nodes[name].node.Reconfigure(ha.Settings{Mode: quorum.ModeQuorum}))
 	}
-	c.await("mode quorum again", whole("a", 3, quorum.ModeQuorum))
+	c.await("mode quorum again", healthy("a", 3, quorum.ModeQuorum))
 	require.Error(t, c.nodes["a"].node.Reconfigure(ha.Settings{Mode: "some"}))
 	require.Error(t, c.nodes["a"].node.Reconfigure(ha.Settings{Exit: "soon"}))
 
-	require.Zero(t, receive(t, "the first settings", told).Record.Value.Version, "the initial record has no settings, with or without a maintenance flag")
+	require.Zero(t, receive(t, "the first settings", updates).Record.Value.Version, "the initial record has no settings, with or without a maintenance flag")
 	_, err := dcs.Put(t.Context(), c.nodes["a"].store, c.keys.Config(), []byte(`{"format":1,"version":1,"values":{"mode":"async"}}`))
 	require.NoError(t, err)
-	info := receive(t, "the new settings", told)
+	info := receive(t, "the new settings", updates)
 	for info.Err == nil && info.Record.Value.Version == 0 { // a record without settings, written for Patroni's tools
-		info = receive(t, "the new settings", told)
+		info = receive(t, "the new settings", updates)
 	}
 	require.NoError(t, info.Err)
 	require.EqualValues(t, 1, info.Record.Value.Version)
 	_, err = dcs.Put(t.Context(), c.nodes["a"].store, c.keys.Config(), []byte(`{"format":2}`))
 	require.NoError(t, err)
-	info = receive(t, "the next settings", told)
+	info = receive(t, "the next settings", updates)
 	require.ErrorIs(t, info.Err, record.ErrNewer)
-	c.await("the cluster to stay healthy despite an unreadable record", whole("a", 3, quorum.ModeQuorum))
+	c.await("the cluster to stay healthy despite an unreadable record", healthy("a", 3, quorum.ModeQuorum))
 }

@@ -74,7 +74,7 @@ func TestSwitchoversInARow(t *testing.T) {
 	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	c.start("b", false)
 	c.start("c", false)
-	c.await("two quorum members", whole("a", 3, quorum.ModeQuorum))
+	c.await("two quorum members", healthy("a", 3, quorum.ModeQuorum))
 	require.NoError(t, c.sql("a", "CREATE TABLE t (i int)"))
 	rebuilt.forget()
 
@@ -94,7 +94,7 @@ func TestSwitchoversInARow(t *testing.T) {
 			return r.Status.Value.Leader == leader && r.Status.Value.Gate == "open"
 		})
 		require.NoError(t, c.sql(leader, "INSERT INTO t VALUES (1)"))
-		c.await("a healthy cluster", whole(leader, 3, quorum.ModeQuorum))
+		c.await("a healthy cluster", healthy(leader, 3, quorum.ModeQuorum))
 		require.Empty(t, rebuilt.list(), "the old primary should follow without a rewind or re-clone")
 		from = leader
 	}

@@ -37,7 +37,7 @@ const (
 	// ttl is the lease TTL in timing.
 	ttl = 5 * time.Second
 	// waitTimeout limits the wait for events that normally occur within seconds.
-	patience = 90 * time.Second
+	waitTimeout = 90 * time.Second
 	// writers is the number of writing clients. Each has one commit in flight at a time.
 	writers = 2
 )
@@ -135,7 +135,7 @@ func startAs(t *testing.T, cfg testbed.ClusterConfig, kind string, nodes int) *c
 	var leader string
 	c.Cluster, leader = testbed.StartCluster(t, cfg)
 	require.Equal(t, "a", leader)
-	c.write(c.patient())
+	c.write(c.waitCtx())
 	var err error
 	for _, name := range c.Names() {
 		c.traces[name], err = c.Traces(name)
@@ -171,17 +171,17 @@ func (c *cluster) startWriters() {
 }
 
 // waitCtx returns a context that expires after waitTimeout.
-func (c *cluster) patient() context.Context {
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+func (c *cluster) waitCtx() context.Context {
+	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
 	c.t.Cleanup(cancel)
 	return ctx
 }
 
 // awaitHealthy waits until the cluster is fully healthy with the given leader, or with any leader
 // if it is "". It returns the leader.
-func (c *cluster) awaitWhole(leader string) string {
+func (c *cluster) awaitHealthy(leader string) string {
 	c.t.Helper()
-	ctx := c.patient()
+	ctx := c.waitCtx()
 	for {
 		records, err := c.AwaitReady(ctx, quorum.ModeQuorum)
 		require.NoError(c.t, err, "expected leader: %q", leader)
@@ -194,7 +194,7 @@ func (c *cluster) awaitWhole(leader string) string {
 // awaitLeader waits until a node other than the given ones is the leader and accepts connections.
 func (c *cluster) awaitLeader(not ...string) string {
 	c.t.Helper()
-	leader, err := c.AwaitLeader(c.patient(), not...)
+	leader, err := c.AwaitLeader(c.waitCtx(), not...)
 	require.NoError(c.t, err)
 	return leader
 }
@@ -202,7 +202,7 @@ func (c *cluster) awaitLeader(not ...string) string {
 // awaitRecords waits until the records satisfy a condition.
 func (c *cluster) awaitRecords(what string, good func(record.Cluster) bool) {
 	c.t.Helper()
-	ctx := c.patient()
+	ctx := c.waitCtx()
 	store, err := c.Client(ctx)
 	require.NoError(c.t, err)
 	for update := range store.Watch(ctx, c.Keys().Prefix()) {
@@ -217,12 +217,12 @@ func (c *cluster) awaitRecords(what string, good func(record.Cluster) bool) {
 func (c *cluster) awaitWrites() {
 	c.t.Helper()
 	before := c.ledger.Counts().Acknowledged
-	require.Eventually(c.t, func() bool { return c.ledger.Counts().Acknowledged > before+writers }, patience, 20*time.Millisecond,
+	require.Eventually(c.t, func() bool { return c.ledger.Counts().Acknowledged > before+writers }, waitTimeout, 20*time.Millisecond,
 		"no commits were acknowledged")
 }
 
 // requireNoCommitsFor asserts that no commit that starts after this call is acknowledged within d.
-func (c *cluster) silentFor(d time.Duration) {
+func (c *cluster) requireNoCommitsFor(d time.Duration) {
 	c.t.Helper()
 	before := c.ledger.Counts().Acknowledged
 	require.Never(c.t, func() bool { return c.ledger.Counts().Acknowledged > before+writers }, d, 50*time.Millisecond, "a commit was acknowledged")
@@ -236,7 +236,7 @@ func (c *cluster) check(primary string) {
 	require.NoError(c.t, c.writers.Stop())
 	c.writers = nil
 	require.NoError(c.t, c.ledger.Close())
-	report, err := workload.Check(c.patient(), workload.CheckConfig{Ledger: c.path, Target: c.Target(), Primary: primary, CatchUp: patience})
+	report, err := workload.Check(c.waitCtx(), workload.CheckConfig{Ledger: c.path, Target: c.Target(), Primary: primary, CatchUp: waitTimeout})
 	require.NoError(c.t, err)
 	require.Equal(c.t, workload.VerdictOK, report.Verdict(), "%+v", report)
 	require.Empty(c.t, report.Absent)
@@ -277,7 +277,7 @@ func (c *cluster) other(than ...string) string {
 func (c *cluster) command(args ...string) (wait func()) {
 	c.t.Helper()
 	done := make(chan struct{})
-	ctx := c.patient()
+	ctx := c.waitCtx()
 	go func() {
 		defer close(done)
 		if out, err := c.Command(ctx, args[0], args[1:]...); err != nil {
@@ -299,7 +299,7 @@ func (c *cluster) postmaster(name string) int {
 // superuser runs a statement as the superuser over a node's Unix socket.
 func (c *cluster) superuser(name, statement string) {
 	c.t.Helper()
-	_, err := c.Query(c.patient(), name, statement)
+	_, err := c.Query(c.waitCtx(), name, statement)
 	require.NoError(c.t, err)
 }
 
@@ -325,9 +325,9 @@ func (c *cluster) awaitUpstream(name, from string) {
 			port = node.Port
 		}
 	}
-	ctx := c.patient()
+	ctx := c.waitCtx()
 	require.Eventually(c.t, func() bool {
 		rows, err := c.Query(ctx, name, "SELECT sender_port FROM pg_stat_wal_receiver WHERE status = 'streaming'")
 		return err == nil && len(rows) == 1 && rows[0] == strconv.Itoa(port)
-	}, patience, 100*time.Millisecond, "%s is not streaming from %s", name, from)
+	}, waitTimeout, 100*time.Millisecond, "%s is not streaming from %s", name, from)
 }

@@ -18,7 +18,7 @@ import (
 type delayedCluster struct{ *cluster }
 
 // startDelayed starts a delayedCluster. If nosync is true, c is kept out of the quorum.
-func startLate(t *testing.T, nosync bool) delayedCluster {
+func startDelayed(t *testing.T, nosync bool) delayedCluster {
 	t.Helper()
 	c := delayedCluster{start(t, "etcd", 3)}
 	if nosync {
@@ -26,7 +26,7 @@ func startLate(t *testing.T, nosync bool) delayedCluster {
 		c.awaitRecords("a quorum without c", func(r record.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
 	}
 	c.configure("shared_buffers: ", "recovery_min_apply_delay: 1h\n    shared_buffers: ")
-	require.Eventually(t, c.isDelayed, patience, ttl/50)
+	require.Eventually(t, c.isDelayed, waitTimeout, ttl/50)
 	return c
 }
 
@@ -47,24 +47,24 @@ func (c delayedCluster) configure(from, to string) {
 func (c delayedCluster) isDelayed() bool { return c.replayWaitsFor("RecoveryApplyDelay") }
 
 func (c delayedCluster) replayWaitsFor(event string) bool {
-	rows, err := c.Query(c.patient(), "c", "SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup'")
+	rows, err := c.Query(c.waitCtx(), "c", "SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup'")
 	return err == nil && len(rows) == 1 && rows[0] == event
 }
 
 // lastReplayed returns the commit time of the last transaction that c has replayed.
 func (c delayedCluster) lastReplayed() string {
 	c.t.Helper()
-	rows, err := c.Query(c.patient(), "c", "SELECT pg_last_xact_replay_timestamp()")
+	rows, err := c.Query(c.waitCtx(), "c", "SELECT pg_last_xact_replay_timestamp()")
 	require.NoError(c.t, err)
 	return rows[0]
 }
 
 // TestDelaySurvivesElection verifies that an election does not make a delayed replica replay
 // further. Replay resumes only when the delay is removed.
-func TestDelayOutlastsAnElection(t *testing.T) {
+func TestDelaySurvivesElection(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
-	c := startLate(t, true)
+	c := startDelayed(t, true)
 	before := c.lastReplayed()
 	c.awaitWrites()
 	require.NoError(t, c.KillNode("a"))
@@ -74,51 +74,51 @@ func TestDelayOutlastsAnElection(t *testing.T) {
 	c.awaitUpstream("a", "b")
 	require.True(t, c.isDelayed())
 	require.Equal(t, before, c.lastReplayed())
-	why, err := c.Command(c.patient(), "why")
+	why, err := c.Command(c.waitCtx(), "why")
 	require.NoError(t, err, why)
 	require.Contains(t, why, "recovery_min_apply_delay")
 
 	c.configure("recovery_min_apply_delay: 1h", "recovery_min_apply_delay: 0")
 	c.configure("nosync: true", "nosync: false")
-	c.check(c.awaitWhole("b"))
+	c.check(c.awaitHealthy("b"))
 	c.requireNotCopied("c")
 	c.requireNotRestarted("c")
 }
 
 // TestDelayYieldsToWaitingCommits verifies that a delayed replica does not block writes when it is
 // the only replica left.
-func TestDelayEndsWhereCommitsWait(t *testing.T) {
+func TestDelayYieldsToWaitingCommits(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
-	c := startLate(t, false)
+	c := startDelayed(t, false)
 	require.NoError(t, c.KillNode("a"))
 	require.Equal(t, "b", c.awaitLeader("a"))
 	c.awaitUpstream("c", "b")
 	c.awaitWrites()
-	require.Eventually(t, c.isDelayed, patience, ttl/50, "the delay should take effect again")
+	require.Eventually(t, c.isDelayed, waitTimeout, ttl/50, "the delay should take effect again")
 	c.awaitWrites()
 	c.configure("recovery_min_apply_delay: 1h", "recovery_min_apply_delay: 0")
 	require.NoError(t, c.StartNode("a"))
-	c.check(c.awaitWhole("b"))
+	c.check(c.awaitHealthy("b"))
 }
 
 // TestLongQuerySurvivesBrokenStream covers a long reporting query that blocks replay on a replica,
 // which also keeps the replica from reconnecting after its stream breaks. The query continues until
 // commits depend on this replica. It is then canceled, without a restart.
-func TestReportOutlastsABrokenStream(t *testing.T) {
+func TestLongQuerySurvivesBrokenStream(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := delayedCluster{start(t, "etcd", 3)}
 	c.configure("shared_buffers: ", "max_standby_streaming_delay: -1\n    max_standby_archive_delay: -1\n    shared_buffers: ")
 	c.superuser("a", "CREATE TABLE report AS SELECT generate_series(1, 1000); GRANT SELECT ON report TO PUBLIC")
 	require.Eventually(t, func() bool {
-		rows, err := c.Query(c.patient(), "c", "SELECT count(*) FROM report")
+		rows, err := c.Query(c.waitCtx(), "c", "SELECT count(*) FROM report")
 		return err == nil && rows[0] == "1000"
-	}, patience, ttl/50)
+	}, waitTimeout, ttl/50)
 	require.Eventually(t, func() bool {
-		rows, err := c.Query(c.patient(), "c", "SHOW max_standby_streaming_delay")
+		rows, err := c.Query(c.waitCtx(), "c", "SHOW max_standby_streaming_delay")
 		return err == nil && rows[0] == "-1"
-	}, patience, ttl/50)
+	}, waitTimeout, ttl/50)
 	report := c.report()
 	require.NoError(t, report())
 
@@ -126,12 +126,12 @@ func TestReportOutlastsABrokenStream(t *testing.T) {
 	require.Eventually(t, func() bool {
 		c.superuser("a", "VACUUM report")
 		return c.replayWaitsFor("RecoveryConflictSnapshot")
-	}, patience, ttl/5)
+	}, waitTimeout, ttl/5)
 	c.superuser("a", "SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE application_name LIKE 'c.%'")
 	c.awaitRecords("a quorum without c", func(r record.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
 	require.Never(t, func() bool { return report() != nil }, 3*timing.ElectionTimeout, ttl/5, "the query was canceled")
 	c.awaitWrites()
-	why, err := c.Command(c.patient(), "why")
+	why, err := c.Command(c.waitCtx(), "why")
 	require.NoError(t, err, why)
 	require.Contains(t, why, "max_standby_streaming_delay")
 
@@ -140,7 +140,7 @@ func TestReportOutlastsABrokenStream(t *testing.T) {
 	require.Error(t, report())
 	c.awaitWrites()
 	require.NoError(t, c.StartNode("b"))
-	c.check(c.awaitWhole("a"))
+	c.check(c.awaitHealthy("a"))
 	c.requireNotCopied("c")
 	c.requireNotRestarted("c")
 }

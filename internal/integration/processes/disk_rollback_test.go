@@ -16,7 +16,7 @@ import (
 // TestDiskRolledBack restarts a replica from an earlier disk snapshot, including its agent's state,
 // while the primary is down. The commits that it acknowledged after the snapshot exist only on the
 // primary, so the replica must not be elected.
-func TestDiskSetBack(t *testing.T) {
+func TestDiskRolledBack(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := start(t, "etcd", 3)
@@ -26,7 +26,7 @@ func TestDiskSetBack(t *testing.T) {
 	require.NoError(t, c.KillNode("c"))
 	require.NoError(t, copyAll(disk, snapshot))
 	require.NoError(t, c.StartNode("c"))
-	c.awaitWhole("a")
+	c.awaitHealthy("a")
 
 	require.NoError(t, c.KillNode("b"))
 	c.awaitWrites()
@@ -40,9 +40,9 @@ func TestDiskSetBack(t *testing.T) {
 	require.NoError(t, copyAll(snapshot, disk))
 	require.NoError(t, c.StartNode("c"))
 	require.NoError(t, c.StartNode("b"))
-	c.silentFor(4 * ttl)
+	c.requireNoCommitsFor(4 * ttl)
 	require.NoError(t, c.StartNode("a"))
-	c.check(c.awaitWhole(""))
+	c.check(c.awaitHealthy(""))
 }
 
 // copyAll copies a directory, preserving owners, modes and links.

@@ -18,7 +18,7 @@ import (
 // TestPowerFailureLosesRecentWAL simulates a power failure on all nodes in which the primary's disk
 // loses its most recently flushed data. The primary boots first and must wait for the other nodes,
 // whose disks are intact.
-func TestPowerFailureTakesLastSeconds(t *testing.T) {
+func TestPowerFailureLosesRecentWAL(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := start(t, "etcd", 3)
@@ -30,10 +30,10 @@ func TestPowerFailureTakesLastSeconds(t *testing.T) {
 	}
 	restore()
 	require.NoError(t, c.StartNode("a"))
-	c.silentFor(4 * ttl) // long enough to be elected if its own vote sufficed
+	c.requireNoCommitsFor(4 * ttl) // long enough to be elected if its own vote sufficed
 	require.NoError(t, c.StartNode("b"))
 	require.NoError(t, c.StartNode("c"))
-	c.check(c.awaitWhole(""))
+	c.check(c.awaitHealthy(""))
 }
 
 // snapshot copies the disk of a running node. Call restore while the node is stopped to roll its
@@ -56,7 +56,7 @@ func (c *cluster) snapshot(name string) (restore func()) {
 // TestKilledPrimaryWaitsForSecondNode verifies that a primary whose processes were killed is not
 // elected by its own vote alone, even if its host has not rebooted. Its vote is doubtful, so the
 // election needs a second node.
-func TestProcessesAreRestartedAlone(t *testing.T) {
+func TestKilledPrimaryWaitsForSecondNode(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := start(t, "etcd", 3)
@@ -67,7 +67,7 @@ func TestProcessesAreRestartedAlone(t *testing.T) {
 	c.awaitRecords("the vote of a", func(r record.Cluster) bool {
 		return !r.Leader.Held() && r.Failover.Value.Open() && len(r.ValidVotes()) == 1
 	})
-	ctx := c.patient()
+	ctx := c.waitCtx()
 	require.Never(t, func() bool {
 		r, err := c.Records(ctx)
 		return err == nil && r.Leader.Held()
@@ -75,13 +75,13 @@ func TestProcessesAreRestartedAlone(t *testing.T) {
 	require.NoError(t, c.StartNode("b"))
 	c.awaitLeader()
 	require.NoError(t, c.StartNode("c"))
-	c.check(c.awaitWhole(""))
+	c.check(c.awaitHealthy(""))
 }
 
 // TestAllDisksRolledBack rolls all hosts back to earlier snapshots while the store keeps its
 // current records, so that no node has the recorded data. An operator forces a failover, and the
 // command reports the possible data loss.
-func TestSetBackTogether(t *testing.T) {
+func TestAllDisksRolledBack(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := start(t, "etcd", 3)
@@ -97,8 +97,8 @@ func TestSetBackTogether(t *testing.T) {
 		require.NoError(t, copyAll(disks[name], filepath.Join(copies, name)))
 	}
 	require.NoError(t, c.Start())
-	leader := c.awaitWhole("")
-	before, err := c.Query(c.patient(), leader, "SELECT pg_current_wal_flush_lsn()")
+	leader := c.awaitHealthy("")
+	before, err := c.Query(c.waitCtx(), leader, "SELECT pg_current_wal_flush_lsn()")
 	require.NoError(t, err)
 	end, err := pg.ParseLSN(before[0])
 	require.NoError(t, err)
@@ -112,8 +112,8 @@ func TestSetBackTogether(t *testing.T) {
 		require.NoError(t, copyAll(filepath.Join(copies, name), disks[name]))
 	}
 	require.NoError(t, c.Start())
-	c.decideFor("b")
-	rows, err := c.Query(c.patient(), "b", "SELECT (to_regclass('mistake') IS NULL AND EXISTS (SELECT FROM kept))::text")
+	c.forceFailoverTo("b")
+	rows, err := c.Query(c.waitCtx(), "b", "SELECT (to_regclass('mistake') IS NULL AND EXISTS (SELECT FROM kept))::text")
 	require.NoError(t, err)
 	require.Equal(t, []string{"true"}, rows)
 }
@@ -128,27 +128,27 @@ func TestStateOfTheOnlyNodeIsLost(t *testing.T) {
 	require.NoError(t, c.KillNode("a"))
 	require.NoError(t, c.LoseDisk("a", false))
 	require.NoError(t, c.StartNode("a"))
-	c.decideFor("a")
+	c.forceFailoverTo("a")
 	c.check("a")
 }
 
 // forceFailoverTo follows the advice of `pghad why` to promote a node when no node has the recorded
 // data.
-func (c *cluster) decideFor(name string) {
+func (c *cluster) forceFailoverTo(name string) {
 	c.t.Helper()
 	var why string
 	require.Eventually(c.t, func() bool {
 		var err error
-		why, err = c.Command(c.patient(), "why")
+		why, err = c.Command(c.waitCtx(), "why")
 		return err == nil && strings.Contains(why, "No node has the recorded data") && strings.Contains(why, name+" up to")
-	}, patience, ttl/10)
+	}, waitTimeout, ttl/10)
 	require.Contains(c.t, why, "pghad failover --allow-data-loss --to ")
-	_, err := c.Command(c.patient(), "failover", "--yes", "--to", name)
+	_, err := c.Command(c.waitCtx(), "failover", "--yes", "--to", name)
 	requireRefused(c.t, err)
 	require.ErrorContains(c.t, err, "--allow-data-loss")
 	require.Regexp(c.t, `candidate +`+name+` `, err.Error())
-	_, err = c.Command(c.patient(), "failover", "--yes", "--allow-data-loss", "--to", name)
+	_, err = c.Command(c.waitCtx(), "failover", "--yes", "--allow-data-loss", "--to", name)
 	require.NoError(c.t, err)
-	c.awaitWhole(name)
+	c.awaitHealthy(name)
 	c.requireForcedTerm(name)
 }

@@ -80,7 +80,7 @@ func (g *guide) end() {
 }
 
 func (g *guide) run(node, command string) (string, error) {
-	ctx, cancel := context.WithTimeout(g.c.t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(g.c.t.Context(), 2*waitTimeout)
 	defer cancel()
 	switch command {
 	case "systemctl stop pghad":

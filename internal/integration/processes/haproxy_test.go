@@ -27,12 +27,12 @@ func (p proxy) connect(port int) (*pgconn.PgConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return pgconn.ConnectConfig(p.c.patient(), cfg)
+	return pgconn.ConnectConfig(p.c.waitCtx(), cfg)
 }
 
 // backend returns the node that a session is connected to, and whether that node is a standby.
 func (p proxy) backend(conn *pgconn.PgConn) (node string, standby bool, err error) {
-	result := conn.ExecParams(p.c.patient(), "SELECT inet_server_port(), pg_is_in_recovery()", nil, nil, nil, nil).Read()
+	result := conn.ExecParams(p.c.waitCtx(), "SELECT inet_server_port(), pg_is_in_recovery()", nil, nil, nil, nil).Read()
 	if result.Err != nil {
 		return "", false, result.Err
 	}
@@ -57,9 +57,9 @@ func (p proxy) await(leader string) *pgconn.PgConn {
 			session = conn
 			return true
 		}
-		_ = conn.Close(p.c.patient())
+		_ = conn.Close(p.c.waitCtx())
 		return false
-	}, patience, ttl/50, "the read-write port does not route to %s", leader)
+	}, waitTimeout, ttl/50, "the read-write port does not route to %s", leader)
 	return session
 }
 
@@ -71,10 +71,10 @@ func (p proxy) awaitReplica() {
 		if err != nil {
 			return false
 		}
-		defer conn.Close(p.c.patient()) //nolint:errcheck // read-only
+		defer conn.Close(p.c.waitCtx()) //nolint:errcheck // read-only
 		_, standby, err := p.backend(conn)
 		return err == nil && standby
-	}, patience, ttl/50, "the read-only port does not route to a replica")
+	}, waitTimeout, ttl/50, "the read-only port does not route to a replica")
 }
 
 // TestHAProxy verifies that a load balancer that uses only the health checks finds the primary
@@ -97,15 +97,15 @@ func TestHAProxy(t *testing.T) {
 	leader := c.awaitLeader("b")
 	early, err := p.connect(p.Primary)
 	require.NoError(t, err, "a client should wait until the new primary accepts connections")
-	require.NoError(t, early.Close(c.patient()))
+	require.NoError(t, early.Close(c.waitCtx()))
 	third := p.await(leader)
 	_, _, err = p.backend(second)
 	require.Error(t, err)
-	result := third.ExecParams(c.patient(), "CREATE TEMPORARY TABLE written ()", nil, nil, nil, nil).Read()
+	result := third.ExecParams(c.waitCtx(), "CREATE TEMPORARY TABLE written ()", nil, nil, nil, nil).Read()
 	require.NoError(t, result.Err)
 	p.awaitReplica()
 
 	require.NoError(t, c.StartNode("b"))
-	c.awaitWhole(leader)
+	c.awaitHealthy(leader)
 	c.check(leader)
 }

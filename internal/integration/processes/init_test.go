@@ -77,7 +77,7 @@ func (s site) connect(ctx context.Context, node string, args ...string) (*pgconn
 // TestInitAndJoin creates a three-node cluster with init and join, and writes to it using the
 // output of dsn. It also verifies superuser access from every node, certificate renewal without a
 // restart, and that a fourth node can join.
-func TestFromNothing(t *testing.T) {
+func TestInitAndJoin(t *testing.T) {
 	t.Parallel()
 	testbed.NeedPostgres(t)
 	binary, err := program()
@@ -101,17 +101,17 @@ func TestFromNothing(t *testing.T) {
 		agents[node] = s.start(node)
 	}
 
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	var app *pgconn.PgConn
-	require.NoError(t, testbed.Until(ctx, look, "the application to connect", func(ctx context.Context) (err error) {
+	require.NoError(t, testbed.Until(ctx, pollInterval, "the application to connect", func(ctx context.Context) (err error) {
 		app, err = s.connect(ctx, "n1")
 		return err
 	}))
 	defer func() { _ = app.Close(context.WithoutCancel(ctx)) }()
 	_, err = app.Exec(ctx, "CREATE TABLE orders (id int); INSERT INTO orders VALUES (7)").ReadAll()
 	require.NoError(t, err)
-	require.NoError(t, testbed.Until(ctx, look, "a replica to have the new table", func(ctx context.Context) error {
+	require.NoError(t, testbed.Until(ctx, pollInterval, "a replica to have the new table", func(ctx context.Context) error {
 		replica, err := s.connect(ctx, "n1", "--role", "replica")
 		if err != nil {
 			return err
@@ -133,7 +133,7 @@ func TestFromNothing(t *testing.T) {
 	renewed, err := x509.ParseCertificate(block.Bytes)
 	require.NoError(t, err)
 	require.NoError(t, agents["n2"].Process.Signal(syscall.SIGHUP))
-	require.NoError(t, testbed.Until(ctx, look, "n2 to present its new certificate", func(ctx context.Context) error {
+	require.NoError(t, testbed.Until(ctx, pollInterval, "n2 to present its new certificate", func(ctx context.Context) error {
 		conn, err := s.connect(ctx, "n1", "--node", "n2")
 		if err != nil {
 			return err
@@ -151,4 +151,4 @@ func TestFromNothing(t *testing.T) {
 }
 
 // pollInterval is the interval for polling conditions that cannot be watched.
-const look = 200 * time.Millisecond
+const pollInterval = 200 * time.Millisecond

@@ -16,7 +16,7 @@ import (
 // TestFailoverWithDataLoss permanently removes the primary and one replica of a three-node cluster.
 // The last node becomes the leader once an operator accepts the possible data loss, and writes
 // resume when a replacement node has joined.
-func TestFailoverWithALoss(t *testing.T) {
+func TestFailoverWithDataLoss(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := start(t, "etcd", 3)
@@ -24,29 +24,29 @@ func TestFailoverWithALoss(t *testing.T) {
 	c.writers = nil
 	var lsn []string
 	var err error
-	lsn, err = c.Query(c.patient(), "a", "SELECT pg_current_wal_flush_lsn()")
+	lsn, err = c.Query(c.waitCtx(), "a", "SELECT pg_current_wal_flush_lsn()")
 	require.NoError(t, err)
 	require.Eventually(t, func() bool {
-		there, err := c.Query(c.patient(), "b", "SELECT pg_last_wal_receive_lsn() >= '"+lsn[0]+"'")
+		there, err := c.Query(c.waitCtx(), "b", "SELECT pg_last_wal_receive_lsn() >= '"+lsn[0]+"'")
 		return err == nil && there[0] == "t"
-	}, patience, ttl/50)
+	}, waitTimeout, ttl/50)
 	require.NoError(t, c.KillNode("a"))
 	require.NoError(t, c.KillNode("c"))
 	c.awaitRecords("the vote of b", func(r record.Cluster) bool {
 		return !r.Leader.Held() && r.Failover.Value.Open() && len(r.ValidVotes()) == 1
 	})
-	why, err := c.Command(c.patient(), "why")
+	why, err := c.Command(c.waitCtx(), "why")
 	require.NoError(t, err)
 	require.Contains(t, why, "1 of 2 required votes")
 	require.Contains(t, why, "a is offline")
 
 	t.Log("without --allow-data-loss, the command reports the risk and changes nothing")
-	_, err = c.Command(c.patient(), "failover", "--yes", "--timeout", "2s")
+	_, err = c.Command(c.waitCtx(), "failover", "--yes", "--timeout", "2s")
 	requireRefused(t, err)
 	require.ErrorContains(t, err, "stay down: a, c")
 	require.ErrorContains(t, err, "--allow-data-loss")
 
-	out, err := c.Command(c.patient(), "failover", "--yes", "--timeout", "10s", "--candidate", "b", "--allow-data-loss", "-o", "json")
+	out, err := c.Command(c.waitCtx(), "failover", "--yes", "--timeout", "10s", "--candidate", "b", "--allow-data-loss", "-o", "json")
 	require.NoError(t, err)
 	var outcome struct {
 		Outcome string   `json:"outcome"`
@@ -65,12 +65,12 @@ func TestFailoverWithALoss(t *testing.T) {
 
 	t.Log("commits on b wait until a replacement node acknowledges them")
 	c.startWriters()
-	c.silentFor(ttl / 2)
+	c.requireNoCommitsFor(ttl / 2)
 	for _, name := range []string{"a", "c"} {
 		require.NoError(t, c.ReplaceNode(name))
 		require.NoError(t, c.StartNode(name))
 	}
-	c.awaitWhole("b")
+	c.awaitHealthy("b")
 	c.check("b")
 }
 
@@ -86,7 +86,7 @@ func requireRefused(t *testing.T, err error) {
 // node with a possible data loss, and returns that loss.
 func (c *cluster) requireForcedTerm(primary string) *clusterview.HistoryLoss {
 	c.t.Helper()
-	out, err := c.Command(c.patient(), "history", "-o", "json")
+	out, err := c.Command(c.waitCtx(), "history", "-o", "json")
 	require.NoError(c.t, err)
 	var history clusterview.History
 	require.NoError(c.t, json.Unmarshal([]byte(out), &history))

@@ -17,7 +17,7 @@ import (
 )
 
 // binDirOf returns the binary directory of a major version installed by scripts/postgres-versions.
-func programsOf(t *testing.T, major string) string {
+func binDirOf(t *testing.T, major string) string {
 	t.Helper()
 	dir, err := filepath.Abs(filepath.Join("../../../.cache/postgres", major, "bin"))
 	require.NoError(t, err)
@@ -28,7 +28,7 @@ func programsOf(t *testing.T, major string) string {
 }
 
 // setBinDir changes postgres.bin_dir in a node's configuration file.
-func (c *cluster) setPrograms(name, from, to string) {
+func (c *cluster) setBinDir(name, from, to string) {
 	c.t.Helper()
 	path := c.configFile(name)
 	text, err := os.ReadFile(path)
@@ -46,7 +46,7 @@ func (c *cluster) configFile(name string) string {
 
 func (c *cluster) version(name string) string {
 	c.t.Helper()
-	rows, err := c.Query(c.patient(), name, "SELECT current_setting('server_version_num')::int / 10000")
+	rows, err := c.Query(c.waitCtx(), name, "SELECT current_setting('server_version_num')::int / 10000")
 	require.NoError(c.t, err)
 	return strings.Join(rows, "")
 }
@@ -83,9 +83,9 @@ func TestCollations(t *testing.T) {
 	require.Empty(t, strings.TrimSpace(g.next("a")))
 	do("UPDATE pg_database SET datcollversion = '1' WHERE datname = 'orders'")
 	require.Eventually(t, func() bool {
-		why, err := c.Command(c.patient(), "why")
+		why, err := c.Command(c.waitCtx(), "why")
 		return err == nil && strings.Contains(why, "collation version mismatch in database orders")
-	}, patience, patience/100, "no collation warning")
+	}, waitTimeout, waitTimeout/100, "no collation warning")
 	g.blocks = [][]string{again}
 	const commands = "REINDEX INDEX CONCURRENTLY by_name;\nALTER DATABASE orders REFRESH COLLATION VERSION;\n"
 	require.True(t, strings.HasSuffix(g.next("a"), "\n"+commands)) // PostgreSQL's own warning comes first
@@ -103,15 +103,15 @@ func TestCollations(t *testing.T) {
 func TestMajorUpgrade(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "guides")
-	before, after := programsOf(t, "15"), programsOf(t, "17")
+	before, after := binDirOf(t, "15"), binDirOf(t, "17")
 	c := startAs(t, testbed.ClusterConfig{BinDir: before}, "etcd", 3)
 	minor := c.follow("upgrade.md", "## Minor version upgrades")
 	minor.next("a")
 	minor.end()
-	c.awaitWhole("a")
+	c.awaitHealthy("a")
 
 	for _, name := range c.Names() {
-		c.setPrograms(name, before, after)
+		c.setBinDir(name, before, after)
 	}
 	g := c.follow("upgrade.md", "## Major version upgrades")
 	g.env = c.socketOf("a")
@@ -129,12 +129,12 @@ func TestMajorUpgrade(t *testing.T) {
 	g.next("a")
 	c.awaitWrites()
 	require.NoError(t, c.StartNode("c"))
-	c.awaitWhole("a")
+	c.awaitHealthy("a")
 	for _, name := range c.Names() {
 		require.Equal(t, "17", c.version(name))
 	}
 	g.next("a")
-	list, err := c.Command(c.patient(), "list")
+	list, err := c.Command(c.waitCtx(), "list")
 	require.NoError(t, err)
 	require.Contains(t, list, "PostgreSQL 15 becomes 17")
 	c.check("a")
@@ -143,15 +143,15 @@ func TestMajorUpgrade(t *testing.T) {
 	back := c.follow("upgrade.md", "## Rolling back a major upgrade")
 	back.next("c", "b", "a")
 	for _, name := range c.Names() {
-		c.setPrograms(name, after, before)
+		c.setBinDir(name, after, before)
 	}
 	back.next("b")
 	back.next("b", "a", "c")
 	back.end()
-	c.awaitWhole("b")
+	c.awaitHealthy("b")
 	for _, name := range c.Names() {
 		require.Equal(t, "15", c.version(name))
-		rows, err := c.Query(c.patient(), name, "SELECT to_regclass('before_upgrade') IS NOT NULL AND to_regclass('since_upgrade') IS NULL")
+		rows, err := c.Query(c.waitCtx(), name, "SELECT to_regclass('before_upgrade') IS NOT NULL AND to_regclass('since_upgrade') IS NULL")
 		require.NoError(t, err)
 		require.Equal(t, []string{"t"}, rows)
 	}
@@ -161,8 +161,8 @@ func TestMajorUpgrade(t *testing.T) {
 	require.Eventually(t, func() bool {
 		left, err := filepath.Glob(filepath.Join(filepath.Dir(filepath.Dir(c.configFile("a"))), "*", "data.former-*"))
 		return err == nil && len(left) == 0
-	}, patience, patience/100, "the old data was not deleted")
-	c.awaitWhole("b")
+	}, waitTimeout, waitTimeout/100, "the old data was not deleted")
+	c.awaitHealthy("b")
 }
 
 // TestMajorUpgradeOfAll upgrades a cluster whose replicas are all caught up. One replica keeps its
@@ -172,7 +172,7 @@ func TestMajorUpgrade(t *testing.T) {
 func TestMajorUpgradeOfAll(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "guides")
-	before, after := programsOf(t, "17"), programsOf(t, "18")
+	before, after := binDirOf(t, "17"), binDirOf(t, "18")
 	c := startAs(t, testbed.ClusterConfig{BinDir: before}, "etcd", 3)
 	c.superuser("a", "CREATE TABLE big AS SELECT i, repeat('x', 500) AS text FROM generate_series(1, 40000) i")
 	c.superuser("a", "CREATE UNLOGGED TABLE cache AS SELECT i, text FROM big")
@@ -182,17 +182,17 @@ func TestMajorUpgradeOfAll(t *testing.T) {
 	c.superuser("a", "COPY loaded FROM PROGRAM 'seq 100000'")
 	c.superuser("a", "CREATE INDEX by_i ON big (i)")
 	for _, name := range c.Names() {
-		c.setPrograms(name, before, after)
+		c.setBinDir(name, before, after)
 	}
 	g := c.follow("upgrade.md", "## Major version upgrades")
 	g.env = c.socketOf("a")
 	g.next("a")
 	g.next("a")
-	c.awaitWhole("a")
-	unlogged, err := c.Query(c.patient(), "a", "SELECT count(*) FROM cache")
+	c.awaitHealthy("a")
+	unlogged, err := c.Query(c.waitCtx(), "a", "SELECT count(*) FROM cache")
 	require.NoError(t, err)
 	require.Equal(t, []string{"40000"}, unlogged, "the upgrade keeps unlogged tables")
-	now, err := c.Records(c.patient())
+	now, err := c.Records(c.waitCtx())
 	require.NoError(t, err)
 	keeper := now.Generation.Value.Keeper
 	grown := c.other("a", keeper)
@@ -200,10 +200,10 @@ func TestMajorUpgradeOfAll(t *testing.T) {
 	require.Positive(t, c.linkedFiles(grown), "%s was fully re-cloned", grown)
 	c.superuser("a", "DELETE FROM big WHERE i % 2 = 0")
 	c.moveTo(grown)
-	rows, err := c.Query(c.patient(), grown, "SET enable_seqscan = off; SELECT count(*) FROM big WHERE i > 0")
+	rows, err := c.Query(c.waitCtx(), grown, "SET enable_seqscan = off; SELECT count(*) FROM big WHERE i > 0")
 	require.NoError(t, err)
 	require.Equal(t, []string{"20000"}, rows)
-	rows, err = c.Query(c.patient(), grown, "SELECT count(*) FROM cache")
+	rows, err = c.Query(c.waitCtx(), grown, "SELECT count(*) FROM cache")
 	require.NoError(t, err)
 	require.Equal(t, []string{"0"}, rows, "unlogged tables are empty after any change of primary")
 	c.check(grown)
@@ -214,10 +214,10 @@ func TestMajorUpgradeOfAll(t *testing.T) {
 func TestMajorUpgradeWithLogicalSlots(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "guides")
-	before, after := programsOf(t, "15"), programsOf(t, "17")
+	before, after := binDirOf(t, "15"), binDirOf(t, "17")
 	c := startAs(t, testbed.ClusterConfig{BinDir: before}, "etcd", 3)
 	c.configureAll("postgres: {parameters: {wal_level: logical}}")
-	leader := c.awaitWhole("")
+	leader := c.awaitHealthy("")
 	c.superuser(leader, "CREATE UNLOGGED TABLE cache AS SELECT 1 AS i")
 	c.superuser(leader, "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
 	c.superuser(leader, "CREATE TABLE orders AS SELECT 1 AS i")
@@ -230,13 +230,13 @@ func TestMajorUpgradeWithLogicalSlots(t *testing.T) {
 	}
 	requireUnlogged := func() {
 		t.Helper()
-		c.awaitWhole(leader)
-		rows, err := c.Query(c.patient(), leader, "SELECT count(*) FROM cache")
+		c.awaitHealthy(leader)
+		rows, err := c.Query(c.waitCtx(), leader, "SELECT count(*) FROM cache")
 		require.NoError(t, err)
 		require.Equal(t, []string{"1"}, rows)
 	}
 
-	c.setPrograms(leader, before, after)
+	c.setBinDir(leader, before, after)
 	require.Contains(t, g.next(leader), "logical slot cdc")
 	run("pghad maintenance enable --wait", "systemctl stop pghad")
 	_, err := g.run(leader, "pghad upgrade --yes")
@@ -254,19 +254,19 @@ func TestMajorUpgradeWithLogicalSlots(t *testing.T) {
 	require.NoError(t, err)
 	_, err = g.run(leader, "pghad upgrade --yes")
 	require.ErrorContains(t, err, "unread changes, which would be lost: cdc")
-	c.setPrograms(leader, after, before)
+	c.setBinDir(leader, after, before)
 	run("systemctl start pghad", "pghad maintenance disable --wait")
 	requireUnlogged()
 
 	for _, name := range c.Names() {
-		c.setPrograms(name, before, after)
+		c.setBinDir(name, before, after)
 	}
 	run("pghad maintenance enable --wait", "systemctl stop pghad", "pghad upgrade --yes --allow-data-loss", "systemctl start pghad")
 	requireUnlogged()
 	require.Equal(t, "17", c.version(leader))
 	c.moveTo(c.other(leader)) // pg_upgrade returned to timeline 1, so this promotion skips numbers
 	c.awaitWrites()
-	c.awaitWhole("")
+	c.awaitHealthy("")
 }
 
 // linkedFiles returns the number of a node's relation files that are hard-linked into another data

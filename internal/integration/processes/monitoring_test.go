@@ -49,7 +49,7 @@ func startPrometheus(c *cluster) prometheus {
 	c.t.Helper()
 	t := c.t
 	program := testbed.Need(t, "prometheus", installPrometheus)
-	records, err := c.Records(c.patient())
+	records, err := c.Records(c.waitCtx())
 	require.NoError(t, err)
 	var targets []string
 	for _, m := range records.Members {
@@ -94,7 +94,7 @@ func startPrometheus(c *cluster) prometheus {
 
 // get calls the Prometheus API and decodes the data field of the response.
 func (p prometheus) get(path string, query url.Values, data any) error {
-	request, err := http.NewRequestWithContext(p.c.patient(), http.MethodGet, p.url+path+"?"+query.Encode(), nil)
+	request, err := http.NewRequestWithContext(p.c.waitCtx(), http.MethodGet, p.url+path+"?"+query.Encode(), nil)
 	if err != nil {
 		return err
 	}
@@ -126,11 +126,11 @@ func (p prometheus) await(query, what string) {
 		}
 		require.NoError(now, p.get("/api/v1/query", url.Values{"query": {query}}, &found))
 		require.NotEmpty(now, found.Result)
-	}, patience, ttl/20, "%s: %s", what, query)
+	}, waitTimeout, ttl/20, "%s: %s", what, query)
 }
 
 // inactiveAlerts lists the alerts that do not trigger in TestPrometheus, with the reason.
-var silent = map[string]string{
+var inactiveAlerts = map[string]string{
 	"PghadTwoPrimaries": "no two nodes accept writes",
 	"PghadCommitsWait":  "one of two replicas is enough",
 	"PghadDiskFull":     "the disk has free space",
@@ -153,13 +153,13 @@ func TestPrometheus(t *testing.T) {
 	p.await("count(patroni_version) == 3", "all nodes are scraped")
 
 	c.command("switchover", "--to", "b", "--yes")()
-	c.awaitWhole("b")
+	c.awaitHealthy("b")
 	p.await(`patroni_primary{name="b"} == 1`, "the new primary")
 	require.NoError(t, c.KillNode("b"))
 	leader := c.awaitLeader("b")
 	p.await(`increase(pghad_outage_duration_seconds_count{cause="failover"}[1h]) > 0`, "the failover")
 	require.NoError(t, c.StartNode("b"))
-	c.awaitWhole(leader)
+	c.awaitHealthy(leader)
 	c.command("maintenance", "enable")()
 	p.await("patroni_is_paused == 1", "maintenance")
 	p.await(`ALERTS{alertname="PghadMaintenance"}`, "the alert")
@@ -169,9 +169,9 @@ func TestPrometheus(t *testing.T) {
 	require.NoError(t, c.store.Kill())
 	p.await("patroni_failsafe_mode_is_active == 1 and pghad_write_lease_remaining_seconds > 0", "the primary keeps serving without the store")
 	p.await(`last_over_time(pghad_store_errors_total{operation="list"}[1m]) > 0`, "store errors")
-	require.NoError(t, c.store.Start(c.patient()))
+	require.NoError(t, c.store.Start(c.waitCtx()))
 	p.await("max(patroni_failsafe_mode_is_active) == 0", "the store is available again")
-	c.awaitWhole(leader)
+	c.awaitHealthy(leader)
 
 	text, err := os.ReadFile(filepath.Join(monitoring, "dashboard.json"))
 	require.NoError(t, err)
@@ -206,10 +206,10 @@ func TestPrometheus(t *testing.T) {
 	require.NoError(t, p.get("/api/v1/rules", nil, &found))
 	require.Len(t, found.Groups, 1)
 	metric := regexp.MustCompile(`\b(up|patroni_\w+|pghad_\w+)\b`)
-	left := len(silent)
+	left := len(inactiveAlerts)
 	for _, rule := range found.Groups[0].Rules {
 		require.Equal(t, "ok", rule.Health, "%s: %s", rule.Name, rule.LastError)
-		if _, is := silent[rule.Name]; !is {
+		if _, is := inactiveAlerts[rule.Name]; !is {
 			p.await(fmt.Sprintf("last_over_time(ALERTS{alertname=%q}[1h])", rule.Name), "the alert triggered")
 			continue
 		}

@@ -18,12 +18,12 @@ func TestMoveToAnotherStore(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "clusters")
 	c := startAs(t, testbed.ClusterConfig{}, testbed.StoreEtcd, 3)
-	_, err := c.Command(c.patient(), "edit-config", "--set", "postgres.parameters.work_mem=8MB", "--yes", "--wait")
+	_, err := c.Command(c.waitCtx(), "edit-config", "--set", "postgres.parameters.work_mem=8MB", "--yes", "--wait")
 	require.NoError(t, err)
-	c.awaitWhole("a")
+	c.awaitHealthy("a")
 	next := testbed.StartStore(t, testbed.StoreConfig{Kind: testbed.StoreEtcd, Servers: 1})
 
-	_, err = c.Command(c.patient(), "maintenance", "enable", "--wait")
+	_, err = c.Command(c.waitCtx(), "maintenance", "enable", "--wait")
 	require.NoError(t, err)
 	edited := 0
 	require.NoError(t, filepath.WalkDir(filepath.Dir(c.path), func(path string, entry fs.DirEntry, err error) error {
@@ -39,21 +39,21 @@ func TestMoveToAnotherStore(t *testing.T) {
 	}))
 	require.Equal(t, 3, edited)
 	for _, name := range []string{"b", "c", "a"} {
-		require.NoError(t, c.StopAgent(c.patient(), name))
+		require.NoError(t, c.StopAgent(c.waitCtx(), name))
 		require.NoError(t, c.StartNode(name))
 	}
 	require.NoError(t, c.CloseClient())
 	c.store.Endpoints = next.Endpoints
-	for ctx := c.patient(); ; { // retry until each node has published its state to the new store
+	for ctx := c.waitCtx(); ; { // retry until each node has published its state to the new store
 		if _, err = c.Command(ctx, "rebuild-records", "--yes"); err == nil {
 			break
 		}
 		require.NoError(t, ctx.Err(), "%v", err)
 	}
-	_, err = c.Command(c.patient(), "maintenance", "disable", "--wait")
+	_, err = c.Command(c.waitCtx(), "maintenance", "disable", "--wait")
 	require.NoError(t, err)
-	c.awaitWhole("a")
-	record, err := c.Command(c.patient(), "show-config", "--record")
+	c.awaitHealthy("a")
+	record, err := c.Command(c.waitCtx(), "show-config", "--record")
 	require.NoError(t, err)
 	require.Contains(t, record, `work_mem: "8MB"`)
 	for _, name := range c.Names() {

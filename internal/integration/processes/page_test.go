@@ -51,7 +51,7 @@ func startBrowser(c *cluster) *browser {
 				"--disable-background-networking", "--disable-component-update", "--no-first-run", "--no-proxy-server",
 			}},
 		}}}, &created) == nil
-	}, patience, ttl/10, "Chromium did not start")
+	}, waitTimeout, ttl/10, "Chromium did not start")
 	b.session += "/session/" + created.SessionID
 	t.Cleanup(func() { // killing the driver would leave Chromium running
 		b.ending = true
@@ -69,10 +69,10 @@ func (b *browser) call(method, path string, input, output any) error {
 			return err
 		}
 	}
-	ctx := b.c.patient()
+	ctx := b.c.waitCtx()
 	if b.ending {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.Background(), patience)
+		ctx, cancel = context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 	}
 	request, err := http.NewRequestWithContext(ctx, method, b.session+path, bytes.NewReader(body))
@@ -110,7 +110,7 @@ func (b *browser) await(text string) {
 	shown := ""
 	require.Eventually(b.c.t, func() bool {
 		return b.run("return document.body.innerText", &shown) == nil && strings.Contains(shown, text)
-	}, patience, ttl/20, "the page does not show %q", text)
+	}, waitTimeout, ttl/20, "the page does not show %q", text)
 }
 
 // TestPage verifies that the web UI shows a failover without a reload, and that its actions ask for
@@ -120,7 +120,7 @@ func TestPage(t *testing.T) {
 	prove.Only(t, "page")
 	c := start(t, "etcd", 3)
 	b := startBrowser(c)
-	records, err := c.Records(c.patient())
+	records, err := c.Records(c.waitCtx())
 	require.NoError(t, err)
 	for _, m := range records.Members {
 		if m.Name == "c" {
@@ -156,7 +156,7 @@ func TestPage(t *testing.T) {
 	require.Eventually(t, func() bool {
 		var open bool
 		return b.run("return document.querySelector('dialog').open", &open) == nil && !open
-	}, patience, ttl/20)
+	}, waitTimeout, ttl/20)
 	press := func(label string) {
 		require.NoError(t, b.run("[...document.querySelectorAll('button')].find((b) => b.textContent === '"+label+"' && b.offsetParent).click()", nil), label)
 	}

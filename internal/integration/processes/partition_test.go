@@ -46,7 +46,7 @@ func TestPrimaryCutOffFromStore(t *testing.T) {
 			require.Never(t, func() bool { return c.postmaster("a") != c.servers["a"] }, 3*ttl, ttl/50, "the server of a was stopped")
 			c.awaitWrites()
 			heal()
-			c.awaitWhole("a")
+			c.awaitHealthy("a")
 			c.requireNotRestarted("a", "b", "c")
 			c.requireNotCopied("a", "b", "c")
 			c.check("a")
@@ -64,7 +64,7 @@ func TestPrimaryCutOffFromPeers(t *testing.T) {
 	leader := c.awaitLeader("a")
 	c.awaitWrites()
 	heal()
-	c.awaitWhole(leader)
+	c.awaitHealthy(leader)
 	c.check(leader)
 }
 
@@ -82,7 +82,7 @@ func TestPrimaryCutOff(t *testing.T) {
 			leader := c.awaitLeader("a")
 			c.awaitWrites()
 			heal()
-			c.awaitWhole(leader)
+			c.awaitHealthy(leader)
 			c.check(leader)
 		})
 	}

@@ -27,7 +27,7 @@ type patronictl struct {
 
 // run runs a command and returns its combined output.
 func (p patronictl) run(command string, args ...string) (string, error) {
-	cmd := exec.CommandContext(p.patient(), p.program, append([]string{"-c", p.config, command, p.Name()}, args...)...)
+	cmd := exec.CommandContext(p.waitCtx(), p.program, append([]string{"-c", p.config, command, p.Name()}, args...)...)
 	cmd.Env = []string{"PATH=/usr/bin:/bin", "LC_ALL=C.UTF-8", "HOME=" + filepath.Dir(p.config)}
 	output, err := cmd.CombinedOutput()
 	p.t.Logf("patronictl %s: %v\n%s", command, err, output)
@@ -69,14 +69,14 @@ func TestPatronictl(t *testing.T) {
 	require.Equal(t, map[string]string{"a": "Leader", "b": "Replica", "c": "Replica"}, p.roles())
 	require.Regexp(t, `(?s)\| a .*\| \+ b .*\| \+ c `, p.must("topology"))
 
-	p.pauses()
+	p.checkPause()
 
-	said := ""
-	for ctx := p.patient(); p.awaitWhole("") != "b"; { // a switchover can time out on a busy host; see moveTo
+	reply := ""
+	for ctx := p.waitCtx(); p.awaitHealthy("") != "b"; { // a switchover can time out on a busy host; see moveTo
 		require.NoError(t, ctx.Err(), "b did not become the primary")
-		said = p.must("switchover", "--leader", "a", "--candidate", "b", "--force")
+		reply = p.must("switchover", "--leader", "a", "--candidate", "b", "--force")
 	}
-	require.Contains(t, said, "Successfully switched over to")
+	require.Contains(t, reply, "Successfully switched over to")
 	require.Equal(t, "Leader", p.roles()["b"])
 
 	at := time.Now().Add(time.Hour).UTC().Truncate(time.Second)
@@ -90,18 +90,18 @@ func TestPatronictl(t *testing.T) {
 	before := p.postmaster("c")
 	require.Contains(t, p.must("restart", "c", "--force"), "Success: restart on member c")
 	require.NotEqual(t, before, p.postmaster("c"))
-	p.awaitWhole("b")
+	p.awaitHealthy("b")
 
 	require.Contains(t, p.must("reinit", "c", "--force"), "Success: reinitialize for member c")
-	p.awaitWhole("b")
+	p.awaitHealthy("b")
 
-	_, err := p.Command(p.patient(), "edit-config", "--set", "postgres.parameters.work_mem=8MB", "--yes", "--wait")
+	_, err := p.Command(p.waitCtx(), "edit-config", "--set", "postgres.parameters.work_mem=8MB", "--yes", "--wait")
 	require.NoError(t, err)
 	require.Contains(t, p.must("show-config"), "work_mem: 8MB")
-	p.pauses() // the record now also contains settings
+	p.checkPause() // the record now also contains settings
 	require.Contains(t, p.must("show-config"), "work_mem: 8MB")
 
-	p.edits()
+	p.checkEditConfig()
 
 	var history [][]string
 	for line := range strings.Lines(p.must("history", "-f", "tsv")) {
@@ -118,7 +118,7 @@ func TestPatronictl(t *testing.T) {
 
 // checkEditConfig changes the configuration with patronictl and verifies that settings from pghad
 // edit-config are preserved.
-func (p patronictl) edits() {
+func (p patronictl) checkEditConfig() {
 	p.t.Helper()
 	p.must("edit-config", "--force", "--set", "ttl=20", "--pg", "random_page_cost=1.5")
 	var now record.Cluster
@@ -143,7 +143,7 @@ func (p patronictl) edits() {
 }
 
 // checkPause enables and disables maintenance mode.
-func (p patronictl) pauses() {
+func (p patronictl) checkPause() {
 	p.t.Helper()
 	const footer = "Maintenance mode: on"
 	require.NotContains(p.t, p.must("list"), footer)
@@ -155,7 +155,7 @@ func (p patronictl) pauses() {
 	require.Contains(p.t, p.must("resume", "--wait"), "Success: cluster management is resumed")
 	require.NotContains(p.t, p.must("list"), footer)
 
-	_, err = p.Command(p.patient(), "pause", "--wait")
+	_, err = p.Command(p.waitCtx(), "pause", "--wait")
 	require.NoError(p.t, err)
 	p.awaitRecords("config to show maintenance", func(now record.Cluster) bool { return now.Config.Value.Pause })
 	require.Contains(p.t, p.must("resume"), "Success: cluster management is resumed")

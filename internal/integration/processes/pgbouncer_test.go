@@ -95,7 +95,7 @@ func TestPgBouncer(t *testing.T) {
 	testbed.NeedHAProxy(t)
 	c := start(t, "etcd", 3)
 	sql := regexp.MustCompile(`\\(.)`).ReplaceAllString(inReadme(t, `psql -Atc "`, "\"\n"), "$1")
-	users, err := c.Query(c.patient(), "a", strings.ReplaceAll(sql, "'app'", "'"+c.Target().User+"'"))
+	users, err := c.Query(c.waitCtx(), "a", strings.ReplaceAll(sql, "'app'", "'"+c.Target().User+"'"))
 	require.NoError(t, err)
 	require.Len(t, users, 1)
 	ports := map[string]int{}
@@ -103,21 +103,21 @@ func TestPgBouncer(t *testing.T) {
 		ports[node.Name] = startPgBouncer(c, program, node, users[0]+"\n")
 	}
 	// awaitPooler waits until only the leader's PgBouncer accepts connections.
-	admits := func(leader string) {
+	awaitPooler := func(leader string) {
 		t.Helper()
 		for name, port := range ports {
 			require.Eventually(t, func() bool {
 				target := c.Target()
-				conn, err := pgconn.Connect(c.patient(), fmt.Sprintf("host=127.0.0.1 port=%d user=%s password=%s dbname=%s sslmode=disable",
+				conn, err := pgconn.Connect(c.waitCtx(), fmt.Sprintf("host=127.0.0.1 port=%d user=%s password=%s dbname=%s sslmode=disable",
 					port, target.User, target.Password, target.Database))
 				if err == nil {
-					_ = conn.Close(c.patient())
+					_ = conn.Close(c.waitCtx())
 				}
 				return (err == nil) == (name == leader)
-			}, patience, ttl/50, "the leader is %s, but the PgBouncer of %s is in the wrong state", leader, name)
+			}, waitTimeout, ttl/50, "the leader is %s, but the PgBouncer of %s is in the wrong state", leader, name)
 		}
 	}
-	admits("a")
+	awaitPooler("a")
 
 	p := testbed.StartHAProxy(t, c.Cluster, ports)
 	require.NoError(t, c.writers.Stop())
@@ -126,8 +126,8 @@ func TestPgBouncer(t *testing.T) {
 	c.awaitWrites()
 
 	c.command("switchover", "--to", "b", "--yes")()
-	c.awaitWhole("b")
+	c.awaitHealthy("b")
 	c.awaitWrites()
-	admits("b")
+	awaitPooler("b")
 	c.check("b")
 }

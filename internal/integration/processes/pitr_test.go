@@ -19,7 +19,7 @@ import (
 // TestPointInTimeRecovery follows docs/backup.md with a backup taken from a replica. The cluster is
 // restored to a time that is too early, then to a later time, then back to its original data with
 // --undo, and finally to the later time again.
-func TestBackToAMoment(t *testing.T) {
+func TestPointInTimeRecovery(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "guides")
 	t.Run("pgBackRest", func(t *testing.T) {
@@ -27,7 +27,7 @@ func TestBackToAMoment(t *testing.T) {
 		if _, err := exec.LookPath("pgbackrest"); err != nil {
 			testbed.Skipf(t, "pgBackRest: apt-get install pgbackrest")
 		}
-		backToAMoment(t, "## Backups with pgBackRest", func(c *cluster, dir string) (vary []string, env []string) {
+		runPointInTimeRecovery(t, "## Backups with pgBackRest", func(c *cluster, dir string) (vary []string, env []string) {
 			// A restore empties the spool directory, so it must be separate from the repository.
 			global := "[global]\nrepo1-path=" + dir + "/repo\nlog-path=" + dir + "\nlock-path=" + dir + "\nspool-path=" + dir + "/spool\nbackup-standby=y\nstart-fast=y\nlog-level-console=warn\nrepo1-retention-full=4\n"
 			var text strings.Builder
@@ -49,7 +49,7 @@ func TestBackToAMoment(t *testing.T) {
 	})
 	t.Run("a plain copy", func(t *testing.T) {
 		t.Parallel()
-		backToAMoment(t, "## Backups with pg_basebackup", func(c *cluster, dir string) (vary []string, env []string) {
+		runPointInTimeRecovery(t, "## Backups with pg_basebackup", func(c *cluster, dir string) (vary []string, env []string) {
 			require.NoError(t, c.makeDir(filepath.Join(dir, "wal")))
 			require.NoError(t, c.makeDir(filepath.Join(dir, "monday")))
 			replica := c.Target().Nodes[1]
@@ -110,13 +110,13 @@ func (c *cluster) configureAll(added string) {
 		text, err := yaml.Marshal(settings)
 		require.NoError(c.t, err)
 		require.NoError(c.t, os.WriteFile(c.configFile(name), text, 0o600))
-		require.NoError(c.t, c.StopAgent(c.patient(), name))
+		require.NoError(c.t, c.StopAgent(c.waitCtx(), name))
 		require.NoError(c.t, c.StartNode(name))
-		c.awaitWhole("")
+		c.awaitHealthy("")
 	}
 }
 
-func backToAMoment(t *testing.T, section string, prepare func(c *cluster, dir string) (vary, env []string)) {
+func runPointInTimeRecovery(t *testing.T, section string, prepare func(c *cluster, dir string) (vary, env []string)) {
 	t.Helper()
 	c := startAs(t, testbed.ClusterConfig{}, "etcd", 3)
 	dir := filepath.Join(testbed.Dir(t), "backup")
@@ -128,14 +128,14 @@ func backToAMoment(t *testing.T, section string, prepare func(c *cluster, dir st
 		taking.next("b")
 	}
 	c.configureAll(taking.vary.Replace(taking.yaml))
-	leader := c.awaitWhole("")
+	leader := c.awaitHealthy("")
 	c.superuser(leader, "CREATE TABLE paid AS SELECT 1 AS i")
 	taking.next("b")
 	taking.end()
 
 	now := func() string {
 		// pgBackRest records the end of a backup in seconds, and the target must be later.
-		rows, err := c.Query(c.patient(), leader, "SELECT clock_timestamp() FROM pg_sleep(2.1)")
+		rows, err := c.Query(c.waitCtx(), leader, "SELECT clock_timestamp() FROM pg_sleep(2.1)")
 		require.NoError(t, err)
 		return rows[0]
 	}
@@ -156,9 +156,9 @@ func backToAMoment(t *testing.T, section string, prepare func(c *cluster, dir st
 		g.next(append(others, leader)...)
 		g.next(leader)
 		g.next(append([]string{leader}, others...)...)
-		require.Equal(t, leader, c.awaitWhole(leader))
+		require.Equal(t, leader, c.awaitHealthy(leader))
 		for _, name := range c.Names() {
-			rows, err := c.Query(c.patient(), name, "SELECT sum(i) FROM paid")
+			rows, err := c.Query(c.waitCtx(), name, "SELECT sum(i) FROM paid")
 			require.NoError(t, err)
 			require.Equal(t, []string{sum}, rows, "%s after restore %s", name, arguments)
 		}

@@ -46,7 +46,7 @@ func TestPowerFailureOfAll(t *testing.T) {
 	for _, name := range slices.Backward(c.Names()) {
 		require.NoError(t, c.StartNode(name))
 	}
-	c.check(c.awaitWhole(""))
+	c.check(c.awaitHealthy(""))
 }
 
 // otherProgram starts an unrelated process as the owner of the given file and returns its PID.

@@ -28,10 +28,10 @@ func TestPromotedByHand(t *testing.T) {
 		return ok && !r.Quorum.Value.InD(quorum.Member{Node: "b", Incarnation: b.Incarnation})
 	})
 	require.NoError(t, c.StartNode("a"))
-	leader := c.awaitWhole("")
+	leader := c.awaitHealthy("")
 	require.NotEqual(t, "b", leader)
 	c.check(leader)
-	rows, err := c.Query(c.patient(), "b", "SELECT count(*) FROM pg_class WHERE relname = 'by_hand'")
+	rows, err := c.Query(c.waitCtx(), "b", "SELECT count(*) FROM pg_class WHERE relname = 'by_hand'")
 	require.NoError(t, err)
 	require.Equal(t, []string{"0"}, rows)
 }

@@ -16,7 +16,7 @@ import (
 // host.
 func (c *cluster) moveTo(name string) {
 	c.t.Helper()
-	for ctx := c.patient(); c.awaitWhole("") != name; {
+	for ctx := c.waitCtx(); c.awaitHealthy("") != name; {
 		require.NoError(c.t, ctx.Err(), "%s did not become the primary", name)
 		c.command("switchover", "--to", name, "--yes")()
 	}
@@ -26,9 +26,9 @@ func (c *cluster) moveTo(name string) {
 func (c *cluster) awaitRebuilt(nth int) {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
-		out, err := c.Command(c.patient(), "history", "-o", "json")
+		out, err := c.Command(c.waitCtx(), "history", "-o", "json")
 		return err == nil && strings.Count(out, string(record.CauseRebuilt)) >= nth
-	}, patience, 100*time.Millisecond, "the records were not rebuilt")
+	}, waitTimeout, 100*time.Millisecond, "the records were not rebuilt")
 }
 
 // TestStoreRestoredAndEmptied restores the store, within one lease period, to its state before a
@@ -43,25 +43,25 @@ func TestStoreRestoredAndEmptied(t *testing.T) {
 	backup := filepath.Join(t.TempDir(), "backup")
 	require.NoError(t, store.Stop())
 	require.NoError(t, store.CopyData(backup))
-	require.NoError(t, store.Start(c.patient()))
-	c.awaitWhole("a")
+	require.NoError(t, store.Start(c.waitCtx()))
+	c.awaitHealthy("a")
 	c.moveTo("b")
 
 	t.Log("restored")
 	require.NoError(t, store.Stop())
 	require.NoError(t, store.ReplaceData(backup))
-	require.NoError(t, store.Start(c.patient()))
+	require.NoError(t, store.Start(c.waitCtx()))
 	c.awaitRebuilt(1)
-	leader := c.awaitWhole("")
+	leader := c.awaitHealthy("")
 
 	t.Log("empty the store after an outage during which the primary relies on promises")
 	postmaster := c.postmaster(leader)
 	require.NoError(t, store.Kill())
 	require.Never(t, func() bool { return c.postmaster(leader) != postmaster }, ttl+ttl/5, ttl/50, "the primary was stopped")
 	require.NoError(t, store.ReplaceData(""))
-	require.NoError(t, store.Start(c.patient()))
+	require.NoError(t, store.Start(c.waitCtx()))
 	c.awaitRebuilt(2)
-	leader = c.awaitWhole("")
+	leader = c.awaitHealthy("")
 	c.requireNotCopied("a", "c") // b may have lost leadership in the restore and have unreplicated WAL
 	c.check(leader)
 }

@@ -22,14 +22,14 @@ func TestReinitFails(t *testing.T) {
 	require.NoError(t, err)
 	command := `[/bin/sh, -c, 'test ! -e ` + broken + ` && exec ` + programs + `/pg_basebackup --pgdata="$0" --dbname="$1" --wal-method=stream --checkpoint=fast', '{dir}', '{conninfo}']`
 	c := startAs(t, testbed.ClusterConfig{Env: []string{"PGHAD_POSTGRES_CLONE_COMMAND=" + command}}, testbed.StoreEtcd, 3)
-	c.awaitWhole("a")
+	c.awaitHealthy("a")
 	before := c.incarnation("c")
 	require.NoError(t, os.WriteFile(broken, nil, 0o600))
-	_, err = c.Command(c.patient(), "reinit", "c", "--yes")
+	_, err = c.Command(c.waitCtx(), "reinit", "c", "--yes")
 	require.ErrorContains(t, err, "c: re-clone failed")
 	require.ErrorContains(t, err, "exit status 3")
-	c.awaitWhole("a")
-	why, err := c.Command(c.patient(), "why")
+	c.awaitHealthy("a")
+	why, err := c.Command(c.waitCtx(), "why")
 	require.NoError(t, err)
 	require.Contains(t, why, "the requested re-clone failed")
 
@@ -43,7 +43,7 @@ func TestReinitFails(t *testing.T) {
 
 func (c *cluster) incarnation(node string) string {
 	c.t.Helper()
-	records, err := c.Records(c.patient())
+	records, err := c.Records(c.waitCtx())
 	require.NoError(c.t, err)
 	published, _ := records.Member(node)
 	return published.Incarnation

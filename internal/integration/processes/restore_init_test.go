@@ -98,9 +98,9 @@ func (c *initCluster) log(node string) string  { return filepath.Join(c.dir, nod
 
 func (c *initCluster) until(what string, check func() error) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), 2*waitTimeout)
 	defer cancel()
-	require.NoError(c.t, testbed.Until(ctx, look, what, func(context.Context) error { return check() }))
+	require.NoError(c.t, testbed.Until(ctx, pollInterval, what, func(context.Context) error { return check() }))
 }
 
 func (c *initCluster) launch(node string) {

@@ -34,7 +34,7 @@ func TestSettings(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "settings")
 	bin := testbed.NeedPostgres(t)
-	list, err := catalogue(t.Context(), testbed.Dir(t), bin)
+	list, err := listParameters(t.Context(), testbed.Dir(t), bin)
 	require.NoError(t, err)
 	for _, p := range list {
 		require.NotEmpty(t, p.values(), "chosenValues has no value for %s: add one", p.Name)
@@ -204,10 +204,10 @@ func (c *trial) runScenario(ctx context.Context, from source) error {
 			}); err != nil {
 				return err
 			}
-			return errors.Join(c.awaitHealthy(ctx, "a", 3), c.mark(ctx, "a", "on"), c.marked(ctx, leader))
+			return errors.Join(c.awaitHealthy(ctx, "a", 3), c.mark(ctx, "a", "on"), c.awaitMarks(ctx, leader))
 		}},
 	} {
-		limited, cancel := context.WithTimeoutCause(ctx, 2*patience, errors.New("timed out"))
+		limited, cancel := context.WithTimeoutCause(ctx, 2*waitTimeout, errors.New("timed out"))
 		err := step.do(limited)
 		cancel()
 		if err != nil {
@@ -259,7 +259,7 @@ func (c *trial) failOver(ctx context.Context) error {
 	if back, err := traces.Comeback(); err != nil || !slices.Contains(back.Steps, "rewind") || slices.Contains(back.Steps, "clone") {
 		return errors.Join(err, fmt.Errorf("a rejoined by %s, want a rewind", back))
 	}
-	return c.marked(ctx, "a")
+	return c.awaitMarks(ctx, "a")
 }
 
 // freezeSenders suspends a node's walsenders. It loops because pghad's own probes start short-lived
@@ -293,7 +293,7 @@ func (c *trial) mark(ctx context.Context, name, synchronous string) error {
 }
 
 // awaitMarks waits until a node has all marker tables.
-func (c *trial) marked(ctx context.Context, name string) error {
+func (c *trial) awaitMarks(ctx context.Context, name string) error {
 	for {
 		rows, err := c.Query(ctx, name, "SELECT count(*) FROM pg_class WHERE relname ~ '^mark_'")
 		if err == nil && rows[0] == strconv.Itoa(c.marks) {
@@ -372,11 +372,11 @@ func (c *trial) alterSystem(ctx context.Context) error {
 
 // alter applies the settings with statements that start with the given prefixes. Statements that
 // PostgreSQL rejects are only recorded, because a user could not apply them either.
-func (c *trial) alter(ctx context.Context, nodes []string, beginnings ...string) error {
+func (c *trial) alter(ctx context.Context, nodes []string, prefixes ...string) error {
 	var statements []string
-	for _, beginning := range beginnings {
+	for _, prefix := range prefixes {
 		for _, name := range slices.Sorted(maps.Keys(c.chosen)) {
-			statements = append(statements, fmt.Sprintf(`%s SET %q TO %s`, beginning, name, literal(name, c.chosen[name])))
+			statements = append(statements, fmt.Sprintf(`%s SET %q TO %s`, prefix, name, literal(name, c.chosen[name])))
 		}
 	}
 	for _, node := range nodes {

@@ -21,10 +21,10 @@ func TestDivergedSite(t *testing.T) {
 	prove.Only(t, "clusters")
 	c := start(t, "etcd", 3)
 	site := startStandby(c, "d", "e")
-	out, err := site.Command(site.patient(), "promote-cluster", "--yes")
+	out, err := site.Command(site.waitCtx(), "promote-cluster", "--yes")
 	require.NoError(t, err, out)
-	promoted := site.awaitWhole("")
-	_, err = site.Query(site.patient(), promoted, "CREATE TABLE own AS SELECT generate_series(1, 1000) AS id")
+	promoted := site.awaitHealthy("")
+	_, err = site.Query(site.waitCtx(), promoted, "CREATE TABLE own AS SELECT generate_series(1, 1000) AS id")
 	require.NoError(t, err)
 
 	c.awaitWrites()
@@ -39,27 +39,27 @@ func TestDivergedSite(t *testing.T) {
 	})
 
 	demote := []string{"--hosts", strings.Join(site.Addresses(), ","), "--yes"}
-	out, err = c.Command(c.patient(), "demote-cluster", demote...)
+	out, err = c.Command(c.waitCtx(), "demote-cluster", demote...)
 	require.NoError(t, err, out)
 	c.awaitFollowing(2)
 	require.NoError(t, c.StartNode("a"))
 	c.awaitFollowing(3)
-	_, err = site.Query(site.patient(), promoted, "INSERT INTO own VALUES (0)")
+	_, err = site.Query(site.waitCtx(), promoted, "INSERT INTO own VALUES (0)")
 	require.NoError(t, err)
 
 	const content = "SELECT md5(string_agg(t::text, ',' ORDER BY t::text)) FROM "
 	for _, table := range []string{"own", workload.Table} {
-		want, err := site.Query(site.patient(), promoted, content+table+" t")
+		want, err := site.Query(site.waitCtx(), promoted, content+table+" t")
 		require.NoError(t, err)
 		for _, name := range c.Names() {
 			c.awaitCaughtUp(name, site, promoted)
-			have, err := c.Query(c.patient(), name, content+table+" t")
+			have, err := c.Query(c.waitCtx(), name, content+table+" t")
 			require.NoError(t, err)
 			require.Equal(t, want, have, "%s on %s", table, name)
 		}
 	}
 	for _, name := range c.Names() {
-		_, err := c.Query(c.patient(), name, "SELECT FROM lost")
+		_, err := c.Query(c.waitCtx(), name, "SELECT FROM lost")
 		require.ErrorContains(t, err, "does not exist", name)
 		back, err := c.traces[name].Comeback()
 		require.NoError(t, err)

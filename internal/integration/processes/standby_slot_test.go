@@ -13,7 +13,7 @@ import (
 // configure changes the cluster-wide configuration, and waits until all nodes have applied it.
 func (c *cluster) configure(setting string) {
 	c.t.Helper()
-	out, err := c.Command(c.patient(), "edit-config", "--set", setting, "--yes", "--wait")
+	out, err := c.Command(c.waitCtx(), "edit-config", "--set", setting, "--yes", "--wait")
 	require.NoError(c.t, err, out)
 }
 
@@ -53,7 +53,7 @@ func TestStandbyClusterSlot(t *testing.T) {
 		return source != nil && !source.Streams && source.Trouble != ""
 	})
 	for _, command := range []string{"list", "why"} {
-		out, err := site.Command(site.patient(), command)
+		out, err := site.Command(site.waitCtx(), command)
 		require.NoError(t, err)
 		require.Contains(t, strings.Join(strings.Fields(out), " "), " is not receiving WAL: stream from "+c.Addresses()[0]+": replication slot site_b does not exist yet")
 	}
@@ -62,14 +62,14 @@ func TestStandbyClusterSlot(t *testing.T) {
 	site.resetTraces()
 	site.requireNotCopied("d", "e")
 
-	require.NoError(t, site.Stop(site.patient()))
+	require.NoError(t, site.Stop(site.waitCtx()))
 	c.useWAL("a")
 	require.NoError(t, c.KillNode("a"))
 	c.awaitRecords("a failover", func(r record.Cluster) bool { return r.Leader.Holder == "b" })
 	require.NoError(t, c.StartNode("a"))
-	c.awaitWhole("b")
+	c.awaitHealthy("b")
 	c.useWAL("b")
-	held, err := c.Query(c.patient(), "b", `SELECT (pg_wal_lsn_diff(redo_lsn, restart_lsn) > 5 * 16 * 1024 * 1024)::text
+	held, err := c.Query(c.waitCtx(), "b", `SELECT (pg_wal_lsn_diff(redo_lsn, restart_lsn) > 5 * 16 * 1024 * 1024)::text
  FROM pg_control_checkpoint(), pg_replication_slots WHERE slot_name = 'site_b'`)
 	require.NoError(t, err)
 	require.Equal(t, []string{"true"}, held, "the slot should retain WAL that a checkpoint would have removed")
@@ -80,11 +80,11 @@ func TestStandbyClusterSlot(t *testing.T) {
 	}
 	site.requireNotCopied("d", "e")
 
-	require.NoError(t, site.Stop(site.patient()))
+	require.NoError(t, site.Stop(site.waitCtx()))
 	c.configure("postgres.parameters.max_slot_wal_keep_size=16MB")
-	needed, err := c.Query(c.patient(), "b", "SELECT right(pg_walfile_name(restart_lsn), 16) FROM pg_replication_slots WHERE slot_name = 'site_b'")
+	needed, err := c.Query(c.waitCtx(), "b", "SELECT right(pg_walfile_name(restart_lsn), 16) FROM pg_replication_slots WHERE slot_name = 'site_b'")
 	require.NoError(t, err)
-	for left, ctx := needed, c.patient(); len(left) > 0; {
+	for left, ctx := needed, c.waitCtx(); len(left) > 0; {
 		c.useWAL("b")
 		left, err = c.Query(ctx, "b", "SELECT name FROM pg_ls_waldir() WHERE name LIKE '%"+needed[0]+"'")
 		require.NoError(t, err, "the WAL was not removed")

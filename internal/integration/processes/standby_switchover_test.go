@@ -25,10 +25,10 @@ func TestStandbySwitchover(t *testing.T) {
 		site.servers[name] = site.postmaster(name)
 	}
 
-	_, err := site.Command(site.patient(), "switchover", "--to", leader, "--yes")
+	_, err := site.Command(site.waitCtx(), "switchover", "--to", leader, "--yes")
 	require.ErrorContains(t, err, leader+" is already the standby leader")
 	to := site.other(leader)
-	out, err := site.Command(site.patient(), "switchover", "--to", to, "--yes")
+	out, err := site.Command(site.waitCtx(), "switchover", "--to", to, "--yes")
 	require.NoError(t, err)
 	require.Contains(t, out, "done: "+to+" is the standby leader")
 	require.Equal(t, to, site.awaitFollowing(3))
@@ -40,7 +40,7 @@ func TestStandbySwitchover(t *testing.T) {
 		return there
 	})
 	next := site.other(leader, to)
-	request, err := http.NewRequestWithContext(site.patient(), http.MethodPost, url+"/switchover",
+	request, err := http.NewRequestWithContext(site.waitCtx(), http.MethodPost, url+"/switchover",
 		strings.NewReader(`{"leader": "`+to+`", "candidate": "`+next+`"}`))
 	require.NoError(t, err)
 	answer, err := http.DefaultClient.Do(request)

@@ -58,13 +58,13 @@ func (c *cluster) awaitFollowing(nodes int, not ...string) (leader string) {
 // of the source cluster's primary.
 func (c *cluster) awaitCaughtUp(node string, of *cluster, primary string) {
 	c.t.Helper()
-	ctx := c.patient()
+	ctx := c.waitCtx()
 	end, err := of.Query(ctx, primary, "SELECT pg_current_wal_flush_lsn()::text")
 	require.NoError(c.t, err)
 	require.Eventually(c.t, func() bool {
 		rows, err := c.Query(ctx, node, "SELECT (pg_last_wal_replay_lsn() >= '"+end[0]+"')::text")
 		return err == nil && rows[0] == "true"
-	}, patience, ttl/50, "%s did not reach %s", node, end[0])
+	}, waitTimeout, ttl/50, "%s did not reach %s", node, end[0])
 }
 
 // TestStandbyCluster verifies that a standby cluster survives the failure of its own leader and
@@ -75,7 +75,7 @@ func TestStandbyCluster(t *testing.T) {
 	c := start(t, "etcd", 3)
 	site := startStandby(c, "d", "e", "f")
 	leader := site.awaitFollowing(3)
-	_, err := site.Query(site.patient(), leader, "CREATE TABLE nonsense ()")
+	_, err := site.Query(site.waitCtx(), leader, "CREATE TABLE nonsense ()")
 	require.ErrorContains(t, err, "read-only", "the standby cluster accepted a write")
 
 	require.NoError(t, site.KillNode(leader))
@@ -84,38 +84,38 @@ func TestStandbyCluster(t *testing.T) {
 	require.Equal(t, next, site.awaitFollowing(3))
 
 	c.command("switchover", "--to", "b", "--yes")()
-	c.awaitWhole("b")
+	c.awaitHealthy("b")
 	site.awaitFollowing(3)
 	require.NoError(t, c.KillNode("b"))
 	primary := c.awaitLeader("b")
 	c.awaitWrites()
 	next = site.awaitFollowing(3)
-	out, err := site.Command(site.patient(), "list")
+	out, err := site.Command(site.waitCtx(), "list")
 	require.NoError(t, err)
 	require.Contains(t, out, "standby cluster")
 
 	require.NoError(t, c.writers.Stop())
 	c.writers = nil
 	site.awaitCaughtUp(next, c, primary)
-	out, err = site.Command(site.patient(), "promote-cluster", "--yes")
+	out, err = site.Command(site.waitCtx(), "promote-cluster", "--yes")
 	require.NoError(t, err, out)
 	require.Contains(t, out, "done: ")
-	promoted := site.awaitWhole("")
+	promoted := site.awaitHealthy("")
 	require.NoError(t, c.ledger.Close())
-	report, err := workload.Check(site.patient(), workload.CheckConfig{Ledger: c.path, Target: site.Target(), Primary: promoted, CatchUp: patience})
+	report, err := workload.Check(site.waitCtx(), workload.CheckConfig{Ledger: c.path, Target: site.Target(), Primary: promoted, CatchUp: waitTimeout})
 	require.NoError(t, err)
 	require.Equal(t, workload.VerdictOK, report.Verdict(), "%+v", report)
 	require.Positive(t, report.Acknowledged)
-	_, err = site.Query(site.patient(), promoted, "CREATE TABLE own (id int)")
+	_, err = site.Query(site.waitCtx(), promoted, "CREATE TABLE own (id int)")
 	require.NoError(t, err)
-	out, err = site.Command(site.patient(), "promote-cluster", "--yes")
+	out, err = site.Command(site.waitCtx(), "promote-cluster", "--yes")
 	require.Error(t, err)
 	require.Contains(t, strings.ToLower(out+err.Error()), "is not a standby cluster")
 }
 
 // TestSitesSwapRoles demotes a cluster and promotes its standby cluster. The demotion is refused
 // while the standby cluster is not receiving WAL. No row is lost and no node is re-cloned.
-func TestSitesChangePlaces(t *testing.T) {
+func TestSitesSwapRoles(t *testing.T) {
 	t.Parallel()
 	c := start(t, "etcd", 2)
 	site := startStandby(c, "d", "e")
@@ -126,31 +126,31 @@ func TestSitesChangePlaces(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, receiver.Signal(syscall.SIGSTOP))
 	c.awaitWrites()
-	out, err := c.Command(c.patient(), "demote-cluster", "--hosts", hosts, "--yes")
+	out, err := c.Command(c.waitCtx(), "demote-cluster", "--hosts", hosts, "--yes")
 	require.NoError(t, receiver.Signal(syscall.SIGCONT))
 	require.Error(t, err, out)
 	require.Contains(t, err.Error(), "the other cluster")
 	c.awaitWrites()
 	site.awaitFollowing(2)
 
-	out, err = c.Command(c.patient(), "demote-cluster", "--hosts", hosts, "--yes")
+	out, err = c.Command(c.waitCtx(), "demote-cluster", "--hosts", hosts, "--yes")
 	require.NoError(t, err, out)
-	out, err = site.Command(site.patient(), "promote-cluster", "--yes")
+	out, err = site.Command(site.waitCtx(), "promote-cluster", "--yes")
 	require.NoError(t, err, out)
-	promoted := site.awaitWhole("")
+	promoted := site.awaitHealthy("")
 	c.awaitFollowing(2)
 	c.requireNotCopied("a", "b")
 
 	require.NoError(t, c.writers.Stop())
 	c.writers = nil
 	require.NoError(t, c.ledger.Close())
-	report, err := workload.Check(site.patient(), workload.CheckConfig{Ledger: c.path, Target: site.Target(), Primary: promoted, CatchUp: patience})
+	report, err := workload.Check(site.waitCtx(), workload.CheckConfig{Ledger: c.path, Target: site.Target(), Primary: promoted, CatchUp: waitTimeout})
 	require.NoError(t, err)
 	require.Equal(t, workload.VerdictOK, report.Verdict(), "%+v", report)
-	_, err = site.Query(site.patient(), promoted, "CREATE TABLE own AS SELECT 7 AS id")
+	_, err = site.Query(site.waitCtx(), promoted, "CREATE TABLE own AS SELECT 7 AS id")
 	require.NoError(t, err)
 	require.Eventually(t, func() bool {
-		rows, err := c.Query(c.patient(), "a", "SELECT id::text FROM own")
+		rows, err := c.Query(c.waitCtx(), "a", "SELECT id::text FROM own")
 		return err == nil && len(rows) == 1 && rows[0] == "7"
-	}, patience, ttl/50, "the old primary is not replicating")
+	}, waitTimeout, ttl/50, "the old primary is not replicating")
 }

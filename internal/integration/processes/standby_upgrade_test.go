@@ -44,7 +44,7 @@ func TestOldNodeInStandbyCluster(t *testing.T) {
 	site.configure("standby_cluster.hosts=" + strings.Join(c.Addresses(), ","))
 	site.resetTraces()
 
-	require.NoError(t, site.StopAgent(site.patient(), "e"))
+	require.NoError(t, site.StopAgent(site.waitCtx(), "e"))
 	require.NoError(t, site.Install("e", before))
 	require.NoError(t, site.StartNode("e"))
 	<-site.AgentDone("e")
@@ -53,7 +53,7 @@ func TestOldNodeInStandbyCluster(t *testing.T) {
 
 	require.NoError(t, site.KillNode("d"))
 	site.awaitRecords("the standby leader's lease to expire", func(r record.Cluster) bool { return !r.StandbyLeader.Held() && len(r.Members) == 0 })
-	quorum, err := site.Records(site.patient())
+	quorum, err := site.Records(site.waitCtx())
 	require.NoError(t, err)
 	require.NoError(t, site.StartNode("e"))
 	site.awaitRecords("the old node to report why it is waiting", func(r record.Cluster) bool {
@@ -62,12 +62,12 @@ func TestOldNodeInStandbyCluster(t *testing.T) {
 	})
 	require.NoError(t, site.StartNode("d"))
 	require.Equal(t, "d", site.awaitFollowing(1))
-	now, err := site.Records(site.patient())
+	now, err := site.Records(site.waitCtx())
 	require.NoError(t, err)
 	require.Equal(t, quorum.Quorum, now.Quorum)
 	require.Zero(t, site.postmaster("e"), "the old node started its server")
 
-	require.NoError(t, site.StopAgent(site.patient(), "e"))
+	require.NoError(t, site.StopAgent(site.waitCtx(), "e"))
 	require.NoError(t, site.Install("e", after))
 	require.NoError(t, site.StartNode("e"))
 	site.awaitFollowing(2)

@@ -38,12 +38,12 @@ func TestSubscriberWasAhead(t *testing.T) {
 	c.superuser("a", "CREATE PUBLICATION p FOR TABLE big")
 	subscriber := testbed.StartPostgres(t, map[string]string{"wal_level": "logical"})
 	ask := func(statement string) []string {
-		rows, err := subscriber.Query(c.patient(), statement)
+		rows, err := subscriber.Query(c.waitCtx(), statement)
 		require.NoError(t, err, statement)
 		return rows
 	}
 	awaitRows := func(n string) {
-		require.Eventually(t, func() bool { return ask("SELECT count(*)::text FROM big")[0] == n }, patience, ttl/50)
+		require.Eventually(t, func() bool { return ask("SELECT count(*)::text FROM big")[0] == n }, waitTimeout, ttl/50)
 	}
 	ask("CREATE TABLE big (id bigint, t text)")
 	ask("CREATE SUBSCRIPTION s CONNECTION " + from("a") + " PUBLICATION p WITH (copy_data = false)")
@@ -71,9 +71,9 @@ func TestSubscriberWasAhead(t *testing.T) {
 	c.superuser(leader, "SELECT pg_create_logical_replication_slot('s', 'pgoutput')")
 	ask("ALTER SUBSCRIPTION s CONNECTION " + from(leader))
 	require.Eventually(t, func() bool {
-		rows, err := c.Query(c.patient(), leader, "SELECT (replay_lsn > pg_current_wal_flush_lsn())::text FROM pg_stat_replication WHERE application_name = 's' AND replay_lsn IS NOT NULL")
+		rows, err := c.Query(c.waitCtx(), leader, "SELECT (replay_lsn > pg_current_wal_flush_lsn())::text FROM pg_stat_replication WHERE application_name = 's' AND replay_lsn IS NOT NULL")
 		return err == nil && len(rows) == 1 && rows[0] == "true"
-	}, patience, ttl/50, "the subscriber did not report a position ahead of the primary")
+	}, waitTimeout, ttl/50, "the subscriber did not report a position ahead of the primary")
 	later := time.Now()
 	c.superuser(leader, "CREATE TABLE later AS SELECT generate_series(1, 10000)")
 	led := uint64(0)

@@ -17,18 +17,18 @@ func TestReplicationTLS(t *testing.T) {
 	prove.Only(t, "clusters")
 	t.Parallel()
 	c := startAs(t, testbed.ClusterConfig{TLS: true}, testbed.StoreEtcd, 3)
-	streams, err := c.Query(c.patient(), "a", "SELECT count(*) FILTER (WHERE ssl) FROM pg_stat_replication JOIN pg_stat_ssl USING (pid) WHERE state = 'streaming'")
+	streams, err := c.Query(c.waitCtx(), "a", "SELECT count(*) FILTER (WHERE ssl) FROM pg_stat_replication JOIN pg_stat_ssl USING (pid) WHERE state = 'streaming'")
 	require.NoError(t, err)
 	require.Equal(t, []string{"2"}, streams)
-	require.ErrorContains(t, c.DialReplication(c.patient(), "a", false), "no encryption")
-	require.ErrorContains(t, c.DialReplication(c.patient(), "a", true), "certificate")
+	require.ErrorContains(t, c.DialReplication(c.waitCtx(), "a", false), "no encryption")
+	require.ErrorContains(t, c.DialReplication(c.waitCtx(), "a", true), "certificate")
 
 	c.command("switchover", "--to", "b", "--yes")()
-	require.Equal(t, "b", c.awaitWhole("b"))
+	require.Equal(t, "b", c.awaitHealthy("b"))
 	c.awaitWrites()
 
 	// Kill b while it has a commit that no other node has.
-	senders, err := c.Query(c.patient(), "b", "SELECT pid FROM pg_stat_replication")
+	senders, err := c.Query(c.waitCtx(), "b", "SELECT pid FROM pg_stat_replication")
 	require.NoError(t, err)
 	for _, pid := range senders {
 		sender, err := c.Backend("b", pid)
@@ -42,7 +42,7 @@ func TestReplicationTLS(t *testing.T) {
 	leader := c.awaitLeader("b")
 	c.awaitWrites()
 	require.NoError(t, c.StartNode("b"))
-	require.Equal(t, leader, c.awaitWhole(leader))
+	require.Equal(t, leader, c.awaitHealthy(leader))
 	back, err := traces.Comeback()
 	require.NoError(t, err)
 	require.Contains(t, back.Steps, "rewind")

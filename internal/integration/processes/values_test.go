@@ -21,7 +21,7 @@ type parameter struct {
 }
 
 // listParameters returns all settable parameters of the installed server.
-func catalogue(ctx context.Context, dir, bin string) ([]parameter, error) {
+func listParameters(ctx context.Context, dir, bin string) ([]parameter, error) {
 	server, err := testbed.NewPostgres(testbed.PostgresConfig{BinDir: bin, Dir: dir})
 	if err != nil {
 		return nil, err

@@ -76,7 +76,7 @@ func TestTakeOver(t *testing.T) {
 		s.stop(m)
 		output, err := s.pghad(m, "migrate", "--undo")
 		require.NoError(t, err)
-		require.Contains(t, output, "PostgreSQL runs on")
+		require.Contains(t, output, "PostgreSQL is still running")
 		s.startPatroni(m)
 	}
 	s.awaitPatroni("a")
