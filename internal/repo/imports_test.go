@@ -9,8 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestImports holds the module against the layers of ARCHITECTURE.md, as it is
-// built for each platform that we support.
+// TestImports verifies the layering in ARCHITECTURE.md for every supported platform.
 func TestImports(t *testing.T) {
 	t.Parallel()
 	for _, goos := range []string{"linux", "darwin"} {
@@ -26,8 +25,9 @@ func TestImports(t *testing.T) {
 	}
 }
 
-// TestPurePackagesAskNoClock looks into the files of the pure packages.
-func TestPurePackagesAskNoClock(t *testing.T) {
+// TestPurePackagesDoNotUseTheClock verifies that pure packages do not read the time or start
+// timers.
+func TestPurePackagesDoNotUseTheClock(t *testing.T) {
 	t.Parallel()
 	for _, p := range list(t, "linux") {
 		if !matches(pure, p.ImportPath) {
@@ -46,8 +46,8 @@ func TestPurePackagesAskNoClock(t *testing.T) {
 	}
 }
 
-// TestRulesFindViolations checks the checker: for every rule, a package that
-// breaks it is found, by that rule's sentence, and an allowed one is not.
+// TestRulesFindViolations verifies that every rule detects a violating package and accepts the
+// allowed ones. Each rule is identified by the start of its description.
 func TestRulesFindViolations(t *testing.T) {
 	t.Parallel()
 	const ours = module + "/"
@@ -59,33 +59,33 @@ func TestRulesFindViolations(t *testing.T) {
 	}
 
 	broken := map[string]listed{
-		"dcs knows neither":     indirect("dcs/memory", ours+"pg"),
-		"pg knows neither":      direct("pg/pgctl", ours+"ha"),
-		"the vocabulary dcs":    direct("dcs", "golang.org/x/sys/unix"),
-		"dcs/lock links":        direct("dcs/lock", ours+"dcs/memory"),
-		"the vocabulary pg":     direct("pg", ours+"internal/timectx"),
-		"ha takes its store":    direct("ha", ours+"dcs/memory"),
-		"whoever uses ha":       indirect("ha/api", "golang.org/x/sys/unix"),
+		"dcs must not":          indirect("dcs/memory", ours+"pg"),
+		"pg must not":           direct("pg/pgctl", ours+"ha"),
+		"package dcs may":       direct("dcs", "golang.org/x/sys/unix"),
+		"dcs/lock must not":     direct("dcs/lock", ours+"dcs/memory"),
+		"package pg may":        direct("pg", ours+"internal/timectx"),
+		"ha must use":           direct("ha", ours+"dcs/memory"),
+		"ha may depend":         indirect("ha/api", "golang.org/x/sys/unix"),
 		"ha/hatest and":         indirect("ha/hatest", "github.com/jackc/pgx/v5"),
-		"a metrics library":     indirect("ha", "github.com/prometheus/client_golang/prometheus"),
-		"a pure leaf imports":   direct("ha/election", ours+"ha/record"),
-		"a pure package that":   direct("ha/internal/follow", ours+"ha/record"),
-		"a pure package does":   direct("ha/quorum", "math/rand/v2"),
-		"what is published":     direct("ha/internal/publish", ours+"dcs/lock"),
-		"the check that":        direct("internal/safeguard", "os"),
+		"only ha/metrics":       indirect("ha", "github.com/prometheus/client_golang/prometheus"),
+		"a pure leaf may":       direct("ha/election", ours+"ha/record"),
+		"other pure packages":   direct("ha/internal/follow", ours+"ha/record"),
+		"a pure package must":   direct("ha/quorum", "math/rand/v2"),
+		"publish and slots":     direct("ha/internal/publish", ours+"dcs/lock"),
+		"safeguard must":        direct("internal/safeguard", "os"),
 		"etcd's client":         indirect("dcs/zk", "go.etcd.io/etcd/client/v3"),
 		"ZooKeeper's client":    direct("dcs/etcd", "github.com/go-zookeeper/zk"),
-		"pgx stays":             direct("pg/pgtest", "github.com/jackc/pgx/v5/pgconn"),
+		"pgx may":               direct("pg/pgtest", "github.com/jackc/pgx/v5/pgconn"),
 		"only test suites":      direct("ha/role", "testing/synctest"),
-		"the library knows":     direct("dcs/dcstest", ours+"internal/testbed"),
-		"an example is":         direct("examples/agent", ours+"internal/timectx"),
-		"an agent of":           indirect("examples/agent", "github.com/jackc/pgx/v5"),
-		"a program that uses l": indirect("examples/lock", ours+"pg/pgctl"),
-		"a program that uses t": indirect("examples/quorum", ours+"dcs/zk"),
-		"an example links":      indirect("examples/agent/run", "github.com/spf13/cobra"),
-		"internal/app is":       direct("internal/testbed", ours+"internal/app/config"),
+		"the library must":      direct("dcs/dcstest", ours+"internal/testbed"),
+		"an example must not i": direct("examples/agent", ours+"internal/timectx"),
+		"the custom agent":      indirect("examples/agent", "github.com/jackc/pgx/v5"),
+		"the lock and store":    indirect("examples/lock", ours+"pg/pgctl"),
+		"the quorum example":    indirect("examples/quorum", ours+"dcs/zk"),
+		"an example must not d": indirect("examples/agent/run", "github.com/spf13/cobra"),
+		"internal/app may":      direct("internal/testbed", ours+"internal/app/config"),
 		"an embedded agent":     indirect("agent", ours+"internal/app/cli"),
-		"cmd/pghad-guard links": indirect("cmd/pghad-guard", "golang.org/x/sys/unix"),
+		"cmd/pghad-guard may":   indirect("cmd/pghad-guard", "golang.org/x/sys/unix"),
 	}
 	allowed := []listed{
 		direct("dcs", "context", ours+"dcs/internal/outcome"),
@@ -107,16 +107,16 @@ func TestRulesFindViolations(t *testing.T) {
 	for begin, p := range broken {
 		found := false
 		for _, r := range rules {
-			if strings.HasPrefix(r.says, begin) {
+			if strings.HasPrefix(r.description, begin) {
 				found = true
-				require.NotEmpty(t, r.violations([]listed{p}), r.says)
+				require.NotEmpty(t, r.violations([]listed{p}), r.description)
 			}
 		}
 		require.True(t, found, "no rule begins with %q", begin)
 	}
-	require.Len(t, broken, len(rules), "every rule is broken once above")
+	require.Len(t, broken, len(rules), "every rule needs one violating package above")
 	for _, r := range rules {
-		require.Empty(t, r.violations(allowed), r.says)
+		require.Empty(t, r.violations(allowed), r.description)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestClockUsesFindsThem(t *testing.T) {
 		{"renamed import", `package p; import clock "time"; var t = clock.NewTimer(0)`, 1},
 		{"types and units", `package p; import "time"; var d time.Duration = time.Second`, 0},
 		{"methods of a time", `package p; import "time"; var b = time.Time{}.After(time.Time{})`, 0},
-		{"something else called time", `package p; import "x/time"; var now = time.Now()`, 0},
+		{"another package named time", `package p; import "x/time"; var now = time.Now()`, 0},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {

@@ -9,22 +9,21 @@ import (
 	"strings"
 )
 
-// rule restricts what some packages import. Patterns are import paths as go
-// list takes them: "." is the module, a trailing "/..." includes everything
-// below, and "std" is the standard library.
+// rule restricts the imports of some packages. Patterns use the syntax of go list: "." is the
+// module, a trailing "/..." includes all subpackages, and "std" is the standard library.
 type rule struct {
-	says   string   // the rule in one sentence, for whoever breaks it
-	from   []string // the packages that it binds
-	except []string // those of them that it does not
+	description string   // shown when the rule is violated
+	from        []string // the packages that the rule applies to
+	except      []string // exceptions to from
 
-	never []string // not imported, not even indirectly
-	only  []string // all that is imported, even indirectly (nil: no such limit)
+	never []string // forbidden dependencies, direct or indirect
+	only  []string // the only allowed dependencies; nil allows all
 
-	neverDirectly []string // not imported in a file of the package
-	onlyDirectly  []string // all that is imported in a file of the package (nil: no such limit)
+	neverDirectly []string // forbidden direct imports
+	onlyDirectly  []string // the only allowed direct imports; nil allows all
 }
 
-// The clients and tools that a user of package ha must not have to compile.
+// Users of package ha must not have to compile these dependencies.
 var (
 	backends  = []string{"go.etcd.io/...", "google.golang.org/grpc/...", "github.com/go-zookeeper/...", "github.com/jackc/..."}
 	tools     = []string{"github.com/spf13/...", "github.com/goccy/go-yaml/...", "golang.org/x/term/..."}
@@ -32,127 +31,128 @@ var (
 	testSuite = []string{"./dcs/dcstest/...", "./dcs/sim/...", "./pg/pgtest/...", "./ha/hatest/..."}
 )
 
-// Pure packages decide; they neither wait nor act. Some join what the leaves among them decide.
+// Pure packages only make decisions; they neither block nor have side effects. Some of them combine
+// the decisions of the leaf packages.
 var (
 	pureLeaves = []string{"./ha/quorum", "./ha/election", "./ha/switchover", "./ha/rejoin", "./ha/role", "./ha/internal/retry"}
 	onRecords  = []string{"./ha/internal/publish", "./ha/internal/slots"}
 	pure       = slices.Concat(pureLeaves, onRecords, []string{"./ha/internal/lead", "./ha/internal/follow", "./ha/internal/orders", "./ha/internal/standby"})
 )
 
-// rules are the layers of ARCHITECTURE.md. A package that does not exist yet is
-// bound as soon as it does.
+// rules enforces the layers in ARCHITECTURE.md. The patterns also cover packages that are added
+// later.
 var rules = []rule{
 	{
-		says:  "dcs knows neither pg nor ha",
-		from:  []string{"./dcs/..."},
-		never: []string{"./pg/...", "./ha/..."},
+		description: "dcs must not depend on pg or ha",
+		from:        []string{"./dcs/..."},
+		never:       []string{"./pg/...", "./ha/..."},
 	},
 	{
-		says:  "pg knows neither dcs nor ha",
-		from:  []string{"./pg/..."},
-		never: []string{"./dcs/...", "./ha/..."},
+		description: "pg must not depend on dcs or ha",
+		from:        []string{"./pg/..."},
+		never:       []string{"./dcs/...", "./ha/..."},
 	},
 	{
-		says: "the vocabulary dcs links nothing but the standard library and the injected clock",
-		from: []string{"./dcs"},
-		only: []string{"std", "./dcs/internal/...", "./internal/timectx", "github.com/benbjohnson/clock"},
+		description: "package dcs may depend only on the standard library and the clock package",
+		from:        []string{"./dcs"},
+		only:        []string{"std", "./dcs/internal/...", "./internal/timectx", "github.com/benbjohnson/clock"},
 	},
 	{
-		says: "dcs/lock links no implementation of a store",
-		from: []string{"./dcs/lock"},
-		only: []string{"std", "./dcs", "./dcs/internal/...", "./internal/leasing", "./internal/timectx", "github.com/benbjohnson/clock"},
+		description: "dcs/lock must not depend on a store implementation",
+		from:        []string{"./dcs/lock"},
+		only:        []string{"std", "./dcs", "./dcs/internal/...", "./internal/leasing", "./internal/timectx", "github.com/benbjohnson/clock"},
 	},
 	{
-		says: "the vocabulary pg links nothing but the standard library",
-		from: []string{"./pg"},
-		only: []string{"std"},
+		description: "package pg may depend only on the standard library",
+		from:        []string{"./pg"},
+		only:        []string{"std"},
 	},
 	{
-		says:          "ha takes its store and its server as interfaces and imports no implementation of them",
+		description:   "ha must use the store and PostgreSQL through interfaces, and not import their implementations",
 		from:          []string{"./ha/..."},
 		except:        []string{"./ha/hatest/..."},
 		neverDirectly: []string{"./dcs/memory/...", "./dcs/etcd/...", "./dcs/zk/...", "./dcs/dcstest/...", "./pg/pgctl/...", "./pg/pgtest/..."},
 	},
 	{
-		says:   "whoever uses ha links this module's vocabularies, the standard library and the injected clock, nothing else",
-		from:   []string{"./ha/..."},
-		except: []string{"./ha/hatest/...", "./ha/metrics/..."},
-		only:   []string{"std", "./dcs", "./dcs/lock", "./dcs/internal/...", "./pg", "./ha/...", "./internal/...", "github.com/benbjohnson/clock"},
+		description: "ha may depend only on this module's interface and internal packages, the standard library and the clock package",
+		from:        []string{"./ha/..."},
+		except:      []string{"./ha/hatest/...", "./ha/metrics/..."},
+		only:        []string{"std", "./dcs", "./dcs/lock", "./dcs/internal/...", "./pg", "./ha/...", "./internal/...", "github.com/benbjohnson/clock"},
 	},
 	{
-		says:  "ha/hatest and ha/metrics link no database client and no command-line tools",
-		from:  []string{"./ha/hatest/...", "./ha/metrics/..."},
-		never: slices.Concat(backends, tools, []string{"./dcs/etcd/...", "./dcs/zk/...", "./pg/pgctl/..."}),
+		description: "ha/hatest and ha/metrics must not depend on database clients or CLI libraries",
+		from:        []string{"./ha/hatest/...", "./ha/metrics/..."},
+		never:       slices.Concat(backends, tools, []string{"./dcs/etcd/...", "./dcs/zk/...", "./pg/pgctl/..."}),
 	},
 	{
-		says:   "a metrics library is linked by ha/metrics only, not by ha",
-		from:   []string{"./dcs", "./pg/...", "./ha/..."},
-		except: []string{"./ha/metrics/..."},
-		never:  metrics,
+		description: "only ha/metrics may depend on a metrics library",
+		from:        []string{"./dcs", "./pg/...", "./ha/..."},
+		except:      []string{"./ha/metrics/..."},
+		never:       metrics,
 	},
 	{
-		says:         "a pure leaf imports pg, the recorded quorum and the standard library only",
+		description:  "a pure leaf may import only pg, ha/quorum and the standard library",
 		from:         pureLeaves,
 		onlyDirectly: []string{"std", "./pg", "./ha/quorum"},
 	},
 	{
-		says:         "a pure package that is no leaf imports other pure ones, pg and durations as well",
+		description:  "other pure packages may also import pure packages and ha/timing",
 		from:         pure,
 		except:       onRecords,
 		onlyDirectly: append(slices.Clone(pure), "std", "./pg", "./ha/timing"),
 	},
 	{
-		says:         "what is published, and which slots there are, is decided by the records, and may result in transactions",
+		description:  "publish and slots may also import the packages for records and transactions",
 		from:         onRecords,
 		onlyDirectly: append(slices.Clone(pure), "std", "./pg", "./ha/timing", "./ha/record", "./dcs", "./internal/leasing"),
 	},
 	{
-		says:          "a pure package does not lock, wait, draw lots, or look at the world",
+		description:   "a pure package must not use locks, contexts, randomness or I/O",
 		from:          pure,
 		neverDirectly: []string{"context", "sync/...", "math/rand/...", "crypto/rand", "os/...", "net/...", "syscall", "runtime/..."},
 	},
 	{
-		says:          "the check that precedes the destruction of data is a pure decision",
+		description:   "safeguard must be a pure package",
 		from:          []string{"./internal/safeguard"},
 		neverDirectly: []string{"context", "sync/...", "math/rand/...", "crypto/rand", "os/...", "net/...", "syscall", "time", "./dcs/..."},
 	},
 	{
-		says:   "etcd's client stays in dcs/etcd",
-		from:   []string{"./dcs/...", "./pg/...", "./ha/..."},
-		except: []string{"./dcs/etcd/..."},
-		never:  []string{"go.etcd.io/...", "google.golang.org/grpc/..."},
+		description: "etcd's client may be used only in dcs/etcd",
+		from:        []string{"./dcs/...", "./pg/...", "./ha/..."},
+		except:      []string{"./dcs/etcd/..."},
+		never:       []string{"go.etcd.io/...", "google.golang.org/grpc/..."},
 	},
 	{
-		says:   "ZooKeeper's client stays in dcs/zk",
-		from:   []string{"./dcs/...", "./pg/...", "./ha/..."},
-		except: []string{"./dcs/zk/..."},
-		never:  []string{"github.com/go-zookeeper/..."},
+		description: "ZooKeeper's client may be used only in dcs/zk",
+		from:        []string{"./dcs/...", "./pg/...", "./ha/..."},
+		except:      []string{"./dcs/zk/..."},
+		never:       []string{"github.com/go-zookeeper/..."},
 	},
 	{
-		says:   "pgx stays in pg/pgctl, pg/pgremote and dcs/postgres",
-		from:   []string{"./dcs/...", "./pg/...", "./ha/..."},
-		except: []string{"./pg/pgctl/...", "./pg/pgremote", "./dcs/postgres"},
-		never:  []string{"github.com/jackc/..."},
+		description: "pgx may be used only in pg/pgctl, pg/pgremote and dcs/postgres",
+		from:        []string{"./dcs/...", "./pg/...", "./ha/..."},
+		except:      []string{"./pg/pgctl/...", "./pg/pgremote", "./dcs/postgres"},
+		never:       []string{"github.com/jackc/..."},
 	},
 	{
-		says:          "only test suites import a testing library",
+		description:   "only test suites may import a testing library",
 		from:          []string{"./dcs/...", "./pg/...", "./ha/..."},
 		except:        testSuite,
 		neverDirectly: []string{"testing/...", "github.com/stretchr/testify/..."},
 	},
 	{
-		says:  "the library knows no program and no test server",
-		from:  []string{"./dcs/...", "./pg/...", "./ha/..."},
-		never: []string{"./agent", "./cmd/...", "./examples/...", "./internal/app/...", "./internal/testbed/...", "./internal/workload/..."},
+		description: "the library must not depend on commands, examples or test servers",
+		from:        []string{"./dcs/...", "./pg/...", "./ha/..."},
+		never:       []string{"./agent", "./cmd/...", "./examples/...", "./internal/app/...", "./internal/testbed/...", "./internal/workload/..."},
 	},
 	{
-		says:          "an example is what a user could write: it imports nothing internal",
+		description:   "an example must not import internal packages, because users cannot",
 		from:          []string{"./examples/..."},
 		neverDirectly: []string{"./internal/..."},
 	},
 	{
-		says: "an agent of one's own out of the pieces of ha links no store and no database client",
-		from: []string{"./examples/agent", "./examples/simulation"},
+		description: "the custom agent and simulation examples must not depend on a store or a database client",
+		from:        []string{"./examples/agent", "./examples/simulation"},
 		only: []string{
 			"std", "./dcs", "./dcs/lock", "./dcs/internal/...", "./pg", "./ha/...",
 			"./internal/clusterstate", "./internal/injected", "./internal/leasing", "./internal/safeguard", "./internal/timectx",
@@ -160,43 +160,42 @@ var rules = []rule{
 		},
 	},
 	{
-		says:  "a program that uses locks only links no database client",
-		from:  []string{"./examples/lock/...", "./examples/store/..."},
-		never: slices.Concat([]string{"github.com/jackc/...", "./pg/pgctl/..."}, tools, metrics, testSuite),
+		description: "the lock and store examples must not depend on a database client",
+		from:        []string{"./examples/lock/...", "./examples/store/..."},
+		never:       slices.Concat([]string{"github.com/jackc/...", "./pg/pgctl/..."}, tools, metrics, testSuite),
 	},
 	{
-		says: "a program that uses the quorum tracker only links, beside its SQL, the store that it opens",
-		from: []string{"./examples/quorum/..."},
+		description: "the quorum example may depend only on its SQL driver and the store that it opens",
+		from:        []string{"./examples/quorum/..."},
 		never: slices.Concat(
 			[]string{"github.com/go-zookeeper/...", "./dcs/zk/...", "./dcs/memory/...", "./pg/pgctl/...", "./ha", "./ha/api/..."}, tools, metrics, testSuite,
 		),
 	},
 	{
-		says:   "an example links no tools of the daemon and no test suite",
-		from:   []string{"./examples/..."},
-		except: []string{"./examples/policy"},
-		never:  slices.Concat(tools, metrics, testSuite, []string{"./cmd/..."}),
+		description: "an example must not depend on CLI libraries, metrics or test suites",
+		from:        []string{"./examples/..."},
+		except:      []string{"./examples/policy"},
+		never:       slices.Concat(tools, metrics, testSuite, []string{"./cmd/..."}),
 	},
 	{
-		says:  "an embedded agent links neither the pghad commands nor test code",
-		from:  []string{"./agent", "./examples/policy"},
-		never: slices.Concat(testSuite, []string{"./cmd/...", "./internal/app/cli", "./internal/app/demo", "./internal/testbed/..."}),
+		description: "an embedded agent must not depend on the pghad commands or test code",
+		from:        []string{"./agent", "./examples/policy"},
+		never:       slices.Concat(testSuite, []string{"./cmd/...", "./internal/app/cli", "./internal/app/demo", "./internal/testbed/..."}),
 	},
 	{
-		says:          "internal/app is imported only by package agent, cmd/pghad and the man page generator",
+		description:   "internal/app may be imported only by package agent, cmd/pghad and the man page generator",
 		from:          []string{"./..."},
 		except:        []string{"./agent", "./cmd/pghad/...", "./internal/app/...", "./packaging/manual"},
 		neverDirectly: []string{"./internal/app/..."},
 	},
 	{
-		says: "cmd/pghad-guard links the standard library only, and at most internal packages that do the same",
-		from: []string{"./cmd/pghad-guard/..."},
-		only: []string{"std", "./cmd/pghad-guard/...", "./internal/..."},
+		description: "cmd/pghad-guard may depend only on the standard library and on internal packages that do the same",
+		from:        []string{"./cmd/pghad-guard/..."},
+		only:        []string{"std", "./cmd/pghad-guard/...", "./internal/..."},
 	},
 }
 
-// violations returns one sentence for each import by which a package breaks the
-// rule.
+// violations returns a message for each dependency that violates the rule.
 func (r rule) violations(packages []listed) []string {
 	var found []string
 	for _, p := range packages {
@@ -204,17 +203,16 @@ func (r rule) violations(packages []listed) []string {
 			continue
 		}
 		for _, imported := range bad(p.Imports, r.neverDirectly, r.onlyDirectly) {
-			found = append(found, fmt.Sprintf("%s imports %s: %s", p.ImportPath, imported, r.says))
+			found = append(found, fmt.Sprintf("%s imports %s: %s", p.ImportPath, imported, r.description))
 		}
 		for _, linked := range bad(p.Deps, r.never, r.only) {
-			found = append(found, fmt.Sprintf("%s links %s (go mod why says through what): %s", p.ImportPath, linked, r.says))
+			found = append(found, fmt.Sprintf("%s depends on %s (see go mod why): %s", p.ImportPath, linked, r.description))
 		}
 	}
 	return found
 }
 
-// bad returns the paths that match a forbidden pattern, or none of the allowed
-// ones if there are any.
+// bad returns the paths that match never, or that do not match only if it is set.
 func bad(paths, never, only []string) []string {
 	return slices.DeleteFunc(slices.Clone(paths), func(path string) bool {
 		return !matches(never, path) && (only == nil || matches(only, path))
@@ -226,7 +224,7 @@ func matches(patterns []string, path string) bool {
 	return slices.ContainsFunc(patterns, func(pattern string) bool {
 		if pattern == "std" {
 			first, _, _ := strings.Cut(path, "/")
-			return !strings.Contains(first, ".") // only a domain has a dot
+			return !strings.Contains(first, ".") // Only a domain name contains a dot.
 		}
 		if rest, ours := strings.CutPrefix(pattern, "."); ours {
 			pattern = module + rest
@@ -236,11 +234,11 @@ func matches(patterns []string, path string) bool {
 	})
 }
 
-// asksTheClock are the names of package time that a pure package must not use: its
-// times come with what was observed. The linter binds the rest of the library.
-var asksTheClock = []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick"}
+// clockFunctions lists the functions of package time that a pure package must not use, because it
+// receives the time as an input. The linter covers the rest of the library.
+var clockFunctions = []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick"}
 
-// clockUses returns where a file asks the clock. src is as for parser.ParseFile.
+// clockUses returns the positions at which a file uses the clock. src is as for parser.ParseFile.
 func clockUses(name string, src any) ([]string, error) {
 	files := token.NewFileSet()
 	file, err := parser.ParseFile(files, name, src, parser.SkipObjectResolution)
@@ -254,16 +252,15 @@ func clockUses(name string, src any) ([]string, error) {
 		if !ok {
 			return true
 		}
-		if x, ok := selector.X.(*ast.Ident); ok && x.Name == called && slices.Contains(asksTheClock, selector.Sel.Name) {
-			found = append(found, fmt.Sprintf("%s: time.%s: a pure package is told the time", files.Position(node.Pos()), selector.Sel.Name))
+		if x, ok := selector.X.(*ast.Ident); ok && x.Name == called && slices.Contains(clockFunctions, selector.Sel.Name) {
+			found = append(found, fmt.Sprintf("%s: time.%s: a pure package must receive the time as an input", files.Position(node.Pos()), selector.Sel.Name))
 		}
 		return true
 	})
 	return found, nil
 }
 
-// importedAs returns the name under which a file knows a package of the
-// standard library, or "".
+// importedAs returns the name under which a file imports a package, or an empty string.
 func importedAs(file *ast.File, path string) string {
 	for _, spec := range file.Imports {
 		if spec.Path.Value != `"`+path+`"` {

@@ -1,4 +1,4 @@
 package member
 
 // PortTimeout is how long an agent waits for its member's ports to become free.
-const PortTimeout = portPatience
+const PortTimeout = portTimeout

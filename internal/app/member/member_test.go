@@ -172,7 +172,7 @@ func TestStartRefusesAPortThatIsTaken(t *testing.T) {
 	defer cancel()
 	_, err = member.Start(ctx, cfg, slog.New(slog.DiscardHandler))
 	require.EqualError(t, err, "PGHAD_DCS_EMBEDDED_LISTEN: dcs.embedded.listen: "+cfg.DCS.Addresses()[0]+
-		" is used by another program; stop that one, or write another port")
+		" is already in use; stop the program that uses it, or choose another port")
 }
 
 func TestOtherStoresHaveNoMember(t *testing.T) {

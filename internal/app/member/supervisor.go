@@ -1,0 +1,151 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/url"
+	"os"
+	"os/exec"
+	"syscall"
+	"time"
+
+	"github.com/pghad/pghad/internal/app/config"
+)
+
+// HelperArgument is the first argument with which an agent starts its own executable as a helper
+// process. The name of the helper follows. Package daemon runs the helpers.
+const HelperArgument = "pghad-helper"
+
+const (
+	// restartDelay is the delay before an exited member is restarted.
+	restartDelay = time.Second
+	// portTimeout is how long to wait for the member of a killed agent to release its ports.
+	portTimeout = 5 * time.Second
+	// stopTimeout limits the graceful shutdown of a member.
+	stopTimeout = 5 * time.Second
+)
+
+// Member supervises the node's embedded etcd process and restarts it whenever it exits.
+type Member struct {
+	program string
+	args    []string
+	env     []string
+	logger  *slog.Logger
+	cancel  context.CancelFunc
+	done    chan struct{}
+}
+
+// Start starts the member as a child process of this executable. It does not wait for the member to
+// become ready, because that requires a majority of the members. It returns nil if the store is not
+// embedded, and a *config.Error if the configured addresses are not usable on this host.
+func Start(ctx context.Context, cfg *config.Config, logger *slog.Logger) (*Member, error) {
+	if cfg.DCS.Type != config.StoreEmbedded {
+		return nil, nil //nolint:nilnil // a nil *Member is valid
+	}
+	if err := checkPorts(ctx, cfg); err != nil {
+		return nil, err
+	}
+	program, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("could not find the pghad executable: %w", err)
+	}
+	args := []string{HelperArgument, "member"}
+	if cfg.File() != "" {
+		args = append(args, "-c", cfg.File())
+	}
+	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	m := &Member{program: program, args: args, env: cfg.Environment(), logger: logger, cancel: cancel, done: make(chan struct{})}
+	go m.supervise(running)
+	return m, nil
+}
+
+// checkPorts verifies that the member's ports are free. It waits briefly for a previous member that
+// is still exiting.
+func checkPorts(ctx context.Context, cfg *config.Config) error {
+	c := cfg.DCS.Embedded
+	ctx, cancel := context.WithTimeout(ctx, portTimeout)
+	defer cancel()
+	for _, address := range []struct{ key, url string }{
+		{"dcs.embedded.listen", c.Listen},
+		{"dcs.embedded.members", c.Members[cfg.Node]},
+	} {
+		u, err := url.Parse(address.url)
+		if err != nil {
+			return cfg.Problem(address.key, err.Error()) // already validated
+		}
+		if err := awaitPort(ctx, u.Host); err != nil {
+			sentence := fmt.Sprintf("embedded etcd could not listen on %s (%v); use an address of this host and a free port", u.Host, err)
+			if errors.Is(err, syscall.EADDRINUSE) {
+				sentence = u.Host + " is already in use; stop the program that uses it, or choose another port"
+			}
+			return cfg.Problem(address.key, sentence)
+		}
+	}
+	return nil
+}
+
+// awaitPort retries while address is in use. It returns nil once the address can be bound.
+func awaitPort(ctx context.Context, address string) error {
+	ticker := time.NewTicker(50 * time.Millisecond)
+	defer ticker.Stop()
+	for {
+		listener, err := (&net.ListenConfig{}).Listen(context.WithoutCancel(ctx), "tcp", address)
+		if err == nil {
+			return listener.Close()
+		}
+		if !errors.Is(err, syscall.EADDRINUSE) {
+			return err
+		}
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
+// supervise restarts the member process until ctx is canceled.
+func (m *Member) supervise(ctx context.Context) {
+	defer close(m.done)
+	for {
+		err := m.runProcess(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		m.logger.ErrorContext(ctx, "embedded etcd member exited; restarting it", "error", err)
+		timer := time.NewTimer(restartDelay)
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+			timer.Stop()
+			return
+		}
+	}
+}
+
+// runProcess runs the member process until it exits. Canceling ctx stops it.
+func (m *Member) runProcess(ctx context.Context) error {
+	cmd := exec.CommandContext(ctx, m.program, m.args...) //nolint:gosec // the pghad executable
+	cmd.Env, cmd.Stdout, cmd.Stderr = m.env, os.Stderr, os.Stderr
+	stdin, err := cmd.StdinPipe() // closed when the agent exits
+	if err != nil {
+		return fmt.Errorf("create pipe: %w", err)
+	}
+	cmd.Cancel, cmd.WaitDelay = stdin.Close, stopTimeout
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("member process: %w", err)
+	}
+	return errors.New("member process exited unexpectedly")
+}
+
+// Close stops the member and waits for it to exit. It does nothing if m is nil.
+func (m *Member) Close() {
+	if m == nil {
+		return
+	}
+	m.cancel()
+	<-m.done
+}
