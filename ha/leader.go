@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -39,8 +40,9 @@ type leader struct {
 	storeStale atomic.Bool   // the store is behind the records that this node has read
 	// unguarded is true if the server should have a guard but is running without one.
 	unguarded atomic.Bool
-	why       string // the reason for waiting in this reconcile step
-	idle      bool   // this step had nothing to do or wait for
+	noGuard   sync.Once // logs the warning that no guard is configured
+	why       string    // the reason for waiting in this reconcile step
+	idle      bool      // this step had nothing to do or wait for
 }
 
 // lead executes the plan of package lead. Every action except stepping down is canceled when the

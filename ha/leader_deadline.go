@@ -15,6 +15,7 @@ import (
 func (l *leader) setDeadline(ctx context.Context, o *activeTerm) error {
 	server, ok := l.cfg.Postgres.(DeadlineSetter)
 	if !ok {
+		l.warnNoGuard(ctx)
 		return nil
 	}
 	ctx, cancel := l.request(ctx, "setting the guard's deadline")
@@ -28,11 +29,22 @@ func (l *leader) setDeadline(ctx context.Context, o *activeTerm) error {
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):
 		sent = writelease.Unlimited
+		if !errors.Is(err, pg.ErrUnguarded) { // reported by warnings
+			l.warnNoGuard(ctx)
+		}
 	case err != nil:
 		return fmt.Errorf("set the guard's deadline: %w", err)
 	}
 	o.writeLease.SetGuardUnlimited(sent == writelease.Unlimited)
 	return nil
+}
+
+// warnNoGuard logs, once per node, that the controller has no guard.
+func (l *leader) warnNoGuard(ctx context.Context) {
+	l.noGuard.Do(func() {
+		l.cfg.Logger.WarnContext(ctx, "no guard is configured; if this process is killed or hangs, the primary keeps running after a failover",
+			"hint", "set guard.use, or pgctl.Config.Guard in a Go program")
+	})
 }
 
 // warnings returns the warnings about the primary's server.

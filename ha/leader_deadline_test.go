@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -81,6 +82,26 @@ func TestUnguarded(t *testing.T) {
 	server.fails = nil
 	require.NoError(t, l.setDeadline(t.Context(), l.activeTerm))
 	require.Empty(t, l.warnings())
+}
+
+func TestMissingGuardIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		server   PostgresController
+		warnings int
+	}{
+		{struct{ PostgresController }{}, 1},
+		{&guardedServer{fails: errors.ErrUnsupported}, 1},
+		{&guardedServer{}, 0},
+	} {
+		var log strings.Builder
+		cfg := NodeConfig{Postgres: tt.server, Timing: Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		l, term := &leader{env: &env{cfg: cfg}}, &activeTerm{writeLease: newTestLease(t, 1).Lease}
+		for range 2 {
+			require.NoError(t, l.setDeadline(t.Context(), term))
+		}
+		require.Equal(t, tt.warnings, strings.Count(log.String(), "level=WARN"))
+	}
 }
 
 func TestDeadlineMovesWithEachRenewal(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/internal/reach"
 	"github.com/pghad/pghad/ha/internal/writelease"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/pg"
 )
@@ -52,6 +53,8 @@ type Node struct {
 
 	configReported bool // Events.Config has been called
 	configRevision dcs.Revision
+	// ignoredConfig is the state that is published if the program reports none; see AppliesConfig.
+	ignoredConfig *record.ConfigState
 
 	mu         sync.Mutex // protects the fields below; never held while blocking
 	status     NodeStatus

@@ -21,7 +21,7 @@ func (n *Node) publishView(v observation) publish.View {
 		Pledge: local.Pledge, Incarnation: local.Incarnation, Origin: local.Origin,
 		SeenQuorum: local.SeenQuorum, SeenQuorumNonce: local.SeenQuorumNonce, Remembers: n.observer.remembers(v),
 
-		Priority: n.settings.Priority, NoFailover: n.settings.barredFromLeading(), NoSync: n.settings.NoSync, Tags: n.settings.Tags, Config: n.settings.Config,
+		Priority: n.settings.Priority, NoFailover: n.settings.barredFromLeading(), NoSync: n.settings.NoSync, Tags: n.settings.Tags, Config: n.configState(),
 		Maintenance: maintenance, Pause: &maintenance,
 
 		Why: n.status.Why, Warnings: n.warnings(), Rejoin: n.follower.replica.Question, CopyFailed: n.follower.replica.Copies.Renewal.Failed,

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/leadership"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
@@ -113,10 +114,32 @@ type ConfigInfo struct {
 	Err error
 }
 
+// AppliesConfig reports whether the program around the node applies the cluster-wide configuration,
+// which it indicates by setting Events.Config or Settings.Config. The node does not apply that
+// configuration itself. If the program does not either, the node publishes every version as
+// rejected, and ha/api refuses changes.
+func (n *Node) AppliesConfig() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.cfg.Events.Config != nil || n.wanted.Config != nil
+}
+
+// configState returns the node's state with respect to the cluster-wide configuration, or nil.
+func (n *Node) configState() *record.ConfigState { return cmp.Or(n.settings.Config, n.ignoredConfig) }
+
 // reportConfig calls Events.Config after the first read from a store that is not stale, and
-// whenever the `config` record changes.
+// whenever the `config` record changes. Without that handler, it updates ignoredConfig instead.
 func (n *Node) reportConfig(v observation) {
-	if n.cfg.Events.Config == nil || v.storeErr != nil || v.staleReason != "" {
+	if v.storeErr != nil || v.staleReason != "" {
+		return
+	}
+	if n.cfg.Events.Config == nil {
+		n.ignoredConfig = nil
+		if config := v.records.Config.Value; len(config.Values) > 0 {
+			n.ignoredConfig = &record.ConfigState{Problem: admin.ConfigProblem(config.Version, "this agent does not support cluster-wide settings")}
+		} else if config.Version > 0 { // there is nothing to apply
+			n.ignoredConfig = &record.ConfigState{Version: config.Version, Nonce: config.Nonce}
+		}
 		return
 	}
 	if n.configReported && v.records.Config.Revision == n.configRevision {

@@ -159,7 +159,7 @@ func (n *Node) warnings() []string {
 	if failed := n.follower.replica.Copies.Renewal.Failed; failed != "" {
 		own = append(own, "the requested re-clone failed and will be retried: "+failed)
 	}
-	if state := n.settings.Config; state != nil && state.Problem != "" {
+	if state := n.configState(); state != nil && state.Problem != "" {
 		own = append(own, "could not apply the cluster configuration on this node: "+state.Problem)
 	}
 	if n.cfg.Warnings != nil {

@@ -53,8 +53,12 @@ func simulate(t *testing.T, drive func(*simulated)) {
 
 func (s *simulated) agent(ctx context.Context, env hatest.Env) error {
 	feed := api.NewFeed()
+	events := ha.Events{Status: feed.Note}
+	if env.Name != "c" { // c is a bare node, which does not apply the cluster-wide configuration
+		events.Config = func(ha.ConfigInfo) {}
+	}
 	node, err := ha.NewNode(ha.NodeConfig{
-		Events:  ha.Events{Status: feed.Note},
+		Events:  events,
 		Cluster: "sim", Name: env.Name, Store: env.Store, Postgres: env.Postgres, Disk: env.Disk, Host: env.Address, Port: env.Port, Place: env.Address,
 		Bootstrap: env.Name == "a", Version: "simulated", Peers: env.Peers, APIURL: env.APIURL,
 		Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger, Effects: env.Effects,
@@ -80,6 +84,23 @@ func (s *simulated) agent(ctx context.Context, env hatest.Env) error {
 	s.handlers[env.Name], s.nodes[env.Name] = handler, node
 	s.mu.Unlock()
 	return node.Run(ctx)
+}
+
+// TestBareNodeDoesNotAcceptConfig verifies that a node that cannot apply a configuration change
+// refuses it, and reports a change that another node has accepted as rejected.
+func TestBareNodeDoesNotAcceptConfig(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(s *simulated) {
+		require.Equal(t, http.StatusConflict, s.ask("c", http.MethodPatch, "/config", `{"mode":"sync"}`).status)
+		require.Zero(t, s.records().Config.Value.Version)
+
+		require.Equal(t, http.StatusOK, s.ask("b", http.MethodPatch, "/config", `{"mode":"sync"}`).status)
+		s.await("c to reject version 1", func() bool { return !slices.Contains(admin.ConfigOf(s.records()).Waiting(1), "c") })
+		require.Zero(t, admin.ConfigOf(s.records()).Nodes[2].Version)
+
+		require.Equal(t, http.StatusOK, s.ask("b", http.MethodPut, "/config", `{}`).status)
+		s.await("c to accept an empty configuration", func() bool { return admin.ConfigOf(s.records()).Nodes[2].Version == 2 })
+	})
 }
 
 // records returns the current records in the store.
