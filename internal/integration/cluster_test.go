@@ -153,7 +153,7 @@ func (c *cluster) shutDown(name string, how ha.Exit) {
 	c.awaitExit(name)
 }
 
-// awaitExit waits for a node that was told to stop.
+// awaitExit waits for a stopping node to exit.
 func (c *cluster) awaitExit(name string) {
 	c.t.Helper()
 	n := c.nodes[name]

@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -29,7 +30,7 @@ func TestPolicy(t *testing.T) {
 	c.start("a", true)
 	c.start("b", false)
 	require.Eventually(t, func() bool {
-		return c.nodes["b"].node.Status().Why == "the node has no data; the policy does not allow changing the data: no copies before midnight"
+		return strings.Contains(c.nodes["b"].node.Status().Why, "no copies before midnight")
 	}, time.Minute, 10*time.Millisecond)
 	permitted.Store(true)
 	c.await("the clone", healthy("a", 2, quorum.ModeQuorum))

@@ -272,12 +272,12 @@ func TestNetDiesWithItsOwner(t *testing.T) {
 	StartNet(t) // skips the test if networks are unavailable
 	cmd := exec.Command("/proc/self/exe")
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), ownerVariable + "=yes"}
-	said, err := cmd.StdoutPipe()
+	stdout, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	p, err := launch(cmd)
 	require.NoError(t, err)
 	defer func() { _ = p.kill() }()
-	text, err := bufio.NewReader(said).ReadString('\n')
+	text, err := bufio.NewReader(stdout).ReadString('\n')
 	require.NoError(t, err)
 	var child int
 	_, err = fmt.Sscan(text, &child)

@@ -11,13 +11,13 @@ import (
 // skipped is a fake TB that records the format of its last message.
 type skipped struct {
 	TB
-	said string
+	format string
 }
 
 func (s *skipped) Helper()                   {}
 func (s *skipped) Name() string              { return "TestOfADisk" }
-func (s *skipped) Skipf(f string, _ ...any)  { s.said = f }
-func (s *skipped) Errorf(f string, _ ...any) { s.said = f }
+func (s *skipped) Skipf(f string, _ ...any)  { s.format = f }
+func (s *skipped) Errorf(f string, _ ...any) { s.format = f }
 
 // TestSkipf verifies that a skipped test is recorded for the summary.
 func TestSkipf(t *testing.T) {
@@ -26,7 +26,7 @@ func TestSkipf(t *testing.T) {
 	for range 2 {
 		s := &skipped{}
 		Skipf(s, "no disk of %d MB", 12)
-		require.Equal(t, "NOT TESTED: %s", s.said)
+		require.Equal(t, "NOT TESTED: %s", s.format)
 	}
 	text, err := os.ReadFile(list)
 	require.NoError(t, err)
