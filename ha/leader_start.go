@@ -53,8 +53,8 @@ func (l *leader) inBackground(ctx context.Context, stage func() error) error {
 	}
 }
 
-// checkRecovery collects the WAL positions for a lead.RecoveryCheck. The result is in office.check
-// once office.start has finished.
+// checkRecovery collects the WAL positions for a lead.RecoveryCheck. The result is in
+// activeTerm.check once activeTerm.start has finished.
 func (l *leader) checkRecovery(ctx context.Context, checker pg.RecoveryChecker, recorded quorum.Config) error {
 	o := l.activeTerm
 	check := &lead.RecoveryCheck{Primary: lead.WALEnd{Node: l.cfg.Name}}

@@ -46,7 +46,7 @@ type Lease struct {
 	waiver      waiver
 	suspended   bool // Enforce has suspended the server
 	suspendedAt leasing.Instant
-	unlimited   bool  // the guard has been told that there is no deadline
+	unlimited   bool  // the guard has received an unlimited deadline
 	ended       error // why the write lease ended; never reset
 	left        bool  // the term is over and no longer controls the server
 	// kept is the remaining write lease at the time when the term ended with the server still
@@ -432,7 +432,7 @@ func (w *Lease) QuorumChangeContext(ctx context.Context) (context.Context, conte
 // Moved returns a channel that is signaled when the expiry of the write lease may have changed.
 func (w *Lease) Moved() <-chan struct{} { return w.moved }
 
-// SetGuardUnlimited records whether the guard has been told that there is no deadline.
+// SetGuardUnlimited records whether the guard has received an unlimited deadline.
 func (w *Lease) SetGuardUnlimited(unlimited bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -126,7 +126,7 @@ func (silent fakePeers) AskPromise(ctx context.Context, peer leadership.Peer, as
 	return leadership.Promise{Given: true, Member: ask.Member}, nil
 }
 
-// newTestLease gives a warrant on a fresh lease, with b and c as members and k.
+// newTestLease returns a write lease for a quorum with the members b and c and the given k.
 func newTestLease(t *testing.T, k int) (*Lease, *memory.Cluster) {
 	t.Helper()
 	store := memory.New(memory.Config{Clock: clock.New()})
