@@ -77,7 +77,7 @@ func TestReinitialize(t *testing.T) {
 	simulate(t, func(s *simulated) {
 		answer := s.ask("a", http.MethodPost, "/reinitialize", "")
 		require.Equal(t, 503, answer.status)
-		require.Contains(t, answer.error, "this node leads")
+		require.Contains(t, answer.error, "cannot re-clone the leader")
 
 		before := s.nodes["b"].Status().Local.Incarnation
 		answer = s.ask("b", http.MethodPost, "/reinitialize", `{"from_leader":true,"force":true}`)
@@ -92,7 +92,7 @@ func TestReinitialize(t *testing.T) {
 		answer = s.ask("b", http.MethodPost, "/reinitialize", "")
 		require.Equal(t, 503, answer.status, answer.body)
 		require.Equal(t, "refused", answer.outcome)
-		require.Contains(t, answer.error, "the data of this node is needed")
+		require.Contains(t, answer.error, "this node's data is needed")
 		s.RunFor(30 * time.Second)
 		require.Equal(t, "streaming", s.records().Status.Value.Nodes["b"].Stream, "b must keep streaming")
 	})
