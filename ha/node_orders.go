@@ -47,8 +47,8 @@ var ErrUnfinished = errors.New("operation started but its completion was not con
 // Only one server in a cluster restarts this way at a time; the others wait.
 //
 // Restart returns admin.ErrRefused, without having done anything, if the conditions are not met or
-// the node cannot restart now. It returns [ErrUnfinished] if ctx is canceled or the node exits
-// after the server was stopped.
+// the node cannot restart now. Once the restart has begun, it returns [ErrUnfinished] if ctx is
+// done, the node exits, or the server is not running again within four election timeouts.
 //
 // If req.At is set, Restart returns once the restart is scheduled, or returns [ErrRestartScheduled]
 // if one is already scheduled.

@@ -607,8 +607,8 @@ func (s *lockerSession) adopting(key string, token dcs.Revision) bool {
 	return slices.ContainsFunc(s.leaks, func(o leak) bool { return o.adoption(key, token) })
 }
 
-// forgetAdoptions drops the matching adoptions, once their outcome is known and none can be applied
-// anymore. The caller must hold mu.
+// forgetAdoptions drops the matching adoptions. Unless the caller records one again, their outcome
+// must be known and none of them may still be applied. The caller must hold mu.
 func (s *lockerSession) forgetAdoptions(key string, token dcs.Revision) {
 	s.leaks = slices.DeleteFunc(s.leaks, func(o leak) bool { return o.adoption(key, token) })
 }

@@ -80,7 +80,7 @@ func (s *Store) do(c *call) error {
 	return s.abandon(c)
 }
 
-// unsent returns the error for a call whose context was canceled before the call was sent.
+// unsent returns the error for a call that has not been sent, or nil if its context is not done.
 func (c *call) unsent() error {
 	if c.writes {
 		return outcome.NotSent(c.ctx, c.op, c.on)

@@ -39,8 +39,9 @@ var ErrNotHeld = errors.New("lock is no longer held")
 //		return err
 //	})
 //
-// A stalled holder cannot keep the lock. The server terminates the transaction if it stays idle for
-// the session's TTL, and a waiting client terminates it when the session has expired.
+// A stalled holder does not keep the lock. The server terminates the transaction if it stays idle
+// for the session's TTL. A waiting client terminates it when the session has expired, provided that
+// the client's role may signal the holder's backend; see the package documentation.
 func (s *Store) Fence(ctx context.Context, tx pgx.Tx, lease Lease) error {
 	return s.fence(lease, func(args ...any) (bool, error) {
 		tag, err := tx.Exec(ctx, s.sql.fence, args...)

@@ -66,9 +66,10 @@ type ElectorConfig struct {
 	// MinInterval is the minimum time between two automatic failovers. It does not apply if the
 	// primary's agent reports that its server has exited. Zero disables the limit.
 	MinInterval time.Duration
-	// Refuse, if not nil, is called before this node starts a failover. It returns the reason for
-	// refusing, or "" to allow the failover, and must not block. It does not affect elections that
-	// an operator or another node has started.
+	// Refuse, if not nil, returns the reason why this node must not start a failover, or "" to
+	// allow it. Every Step calls it, whether or not a failover is due, and it must not block. The
+	// result is ignored if there is no leader and this node is the recorded primary. It does not
+	// affect an election that is already in progress, including one that an operator has started.
 	Refuse func(now record.Cluster) string
 	// Upstream returns the connection details for streaming from a node. If it is nil, or Postgres
 	// is not a Streamer, this node cannot catch up from a more advanced node that may not win, and

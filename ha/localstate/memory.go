@@ -30,8 +30,9 @@ type LocalState struct {
 	// distinguishes this agent from a duplicate with the same name.
 	Origin string `json:"origin,omitempty"`
 
-	// Pledge is the promised term: the highest term that the node has voted in or followed. The
-	// node never streams from the primary of an older term.
+	// Pledge is the promised term: the highest term that the node has voted in, followed, or chosen
+	// for a transaction of its own (see PledgeOwn). The node never streams from the primary of a
+	// term that the promise excludes; see Bars.
 	Pledge      uint64 `json:"pledge"`
 	PledgeNonce string `json:"pledge_nonce,omitempty"`
 	// PledgeOwn is true if the node chose the promised term for a transaction of its own, so that
@@ -153,7 +154,7 @@ func (s *LocalState) Learn(name string, now record.Cluster, text string) {
 	}
 }
 
-// Bind raises the promised term to an election in the store.
+// Bind sets the promised term to an election in the store.
 func (s *LocalState) Bind(id uint64, nonce string) {
 	s.Pledge, s.PledgeNonce, s.PledgeOwn, s.PledgeAfter = id, nonce, false, 0
 }
@@ -243,7 +244,8 @@ func (m *Memory) Update(change func(*LocalState)) error {
 // Pledge durably sets the promised term to a term or election in the store. A node must promise a
 // primary's term before following that primary. Afterward it neither votes in an older election nor
 // follows an older primary. Pledge returns [ErrPledged] without changing anything if the node has
-// promised a newer term, or the same ID with another nonce.
+// promised a newer term, or the same ID with another nonce. [LocalState.Bars] describes the
+// exception for a term that the node chose itself.
 func (m *Memory) Pledge(id uint64, nonce string) error {
 	if m.state.Bars(id, nonce) {
 		return fmt.Errorf("%w: this node has promised term %d", ErrPledged, m.state.Pledge)

@@ -4,7 +4,9 @@
 //
 // The rules are evaluated in order of priority. The first is the agent's main safety rule: a server
 // that accepts writes without a write lease is stopped immediately, unless the node can get the
-// lease back from the store right away.
+// lease back from the store right away. There are two exceptions: the server is not responding
+// while this node still holds the leader lock, or maintenance mode is on and no other primary of
+// this cluster is recorded.
 //
 // # Requirements for the caller
 //

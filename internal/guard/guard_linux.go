@@ -35,7 +35,7 @@ type Guard struct {
 	deadline      Instant // valid if writable
 	passed        bool    // the deadline has passed; never reset
 	stopping      bool
-	killAt        Instant // valid if dying: time of the next round of SIGKILL
+	killAt        Instant // valid if killScheduled: time of the next round of SIGKILL
 	killScheduled bool
 	killed        int     // number of processes in the last round
 	idleDeadline  Instant // when to exit if there is no server and no agent

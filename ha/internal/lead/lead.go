@@ -74,8 +74,9 @@ type View struct {
 	Begun       bool        // the history records where this term's data begins
 	Switched    bool        // the history records the switch point of the server's timeline, if any
 	Recovery    Recovery    // for a server that is stopped or restarting in place
-	// Unverified means that the server crashed as a primary and that a RecoveryCheck is possible.
-	// Check is the result of that check, or nil before it has run.
+	// Unverified means that the data directory shows no clean shutdown and that a RecoveryCheck is
+	// possible. It is meaningful only for a stopped primary. Check is the result of that check, or
+	// nil before it has run.
 	Unverified       bool
 	Check            *RecoveryCheck
 	SwitchoverTarget string // a member to switch over to when the disk is full, or ""

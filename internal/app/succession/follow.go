@@ -109,8 +109,9 @@ type Growth struct {
 }
 
 // Growth returns the retired data that the node can reuse after an upgrade. It returns false if the
-// node already has data, if the retired data is not the data that was upgraded, or if the cluster
-// depends on it for --undo. Data that will be linked is marked as unusable before Growth returns.
+// node already has data, or if the retired data has tablespaces or is not the data that was
+// upgraded. Without reflinks, reuse needs hard links, which ruin the retired data. Growth then
+// returns false if the cluster depends on that data for --undo, and otherwise marks it as unusable.
 func (n *Node) Growth(now record.Cluster) (Growth, bool, error) {
 	g := now.Generation.Value
 	f, err := n.facts(now)
