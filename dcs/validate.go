@@ -49,7 +49,7 @@ func validatePath(kind, path string) error {
 	case !strings.HasPrefix(path, "/"):
 		return fmt.Errorf("%s %q does not start with a slash: %w", kind, path, ErrInvalid)
 	case len(path) > MaxKeyLen:
-		return fmt.Errorf("%s of %d bytes is longer than %d: %w", kind, len(path), MaxKeyLen, ErrInvalid)
+		return fmt.Errorf("%s of %d bytes is longer than %d bytes: %w", kind, len(path), MaxKeyLen, ErrInvalid)
 	case !utf8.ValidString(path):
 		return fmt.Errorf("%s %q is not valid UTF-8: %w", kind, path, ErrInvalid)
 	}

@@ -102,8 +102,8 @@ func (f *follower) checkTerm(ctx context.Context, term followed) error {
 	return nil
 }
 
-// restoreOldData discards the clone and restores the old data directory. It first saves that the
-// clone is invalid, so that the restore is completed after a crash.
+// restoreOldData discards the clone and restores the old data directory. It first marks the clone
+// as invalid in the local state, so that the restore is completed after a crash.
 func (f *follower) restoreOldData(ctx context.Context, why string) error {
 	if err := safeguard.Check(safeguard.DeleteClone, safeguard.Facts{State: f.memory.State()}); err != nil {
 		return err

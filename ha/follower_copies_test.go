@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/ha/internal/follow"
 )
 
-// TestCopiesThatFail verifies that consecutive copy failures are logged once when they start and
-// once when they end.
+// TestCopiesThatFail verifies that a series of failed copies produces only two log messages: one
+// for the first failure and one when copying works again.
 func TestCopiesThatFail(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer

@@ -195,8 +195,9 @@ func checkTermIsCurrent(records record.Cluster, term followed) error {
 	return err
 }
 
-// beginCopy saves that the data is about to change. A clone starts a new incarnation, which
-// promises the current term before it connects to any primary. A rewind keeps the incarnation.
+// beginCopy records in the local state that a clone or rewind is about to change the data. A clone
+// starts a new incarnation, which promises the current term before it connects to any primary. A
+// rewind keeps the incarnation.
 func (f *follower) beginCopy(term followed, how rejoin.Action) error {
 	incarnation := f.memory.State().Incarnation
 	if how == rejoin.Clone {

@@ -28,7 +28,7 @@ func (l *leader) knownRecords() clusterstate.LeaderState {
 	return clusterstate.LeaderState{Self: l.self(), Term: o.Term, Nonce: o.Nonce, Timeline: o.Timeline, Quorum: recorded, Local: l.memory.State()}
 }
 
-// repairRecords rewrites the lost records.
+// repairRecords rewrites the leader's records that were deleted, corrupted or reverted.
 func (l *leader) repairRecords(ctx context.Context, v observation) error {
 	nonce, err := injected.Nonce(l.cfg.Rand)
 	if err != nil {

@@ -24,7 +24,7 @@ var faultCases = []suiteCase{
 	},
 	{
 		name:    "PartitionedWriteOutcome",
-		meaning: "a node is told that a write definitely failed and acts on that, but the write is applied later.",
+		meaning: "a node acts on a report that a write definitely failed, but the write is applied later.",
 		needs:   []capability{canPartition},
 		run: func(t *testing.T, e *env) {
 			unansweredWriteOutcomes(t, e, func(t *testing.T) func() { return e.partition(t, "a") })
@@ -102,7 +102,7 @@ var faultCases = []suiteCase{
 	},
 	{
 		name:    "PausedStoreWriteOutcome",
-		meaning: "a node is told that a write definitely failed and acts on that, but the write is applied when the store resumes.",
+		meaning: "a node acts on a report that a write definitely failed, but the write is applied when the store resumes.",
 		needs:   []capability{canPause},
 		run: func(t *testing.T, e *env) {
 			unansweredWriteOutcomes(t, e, e.pause)

@@ -100,8 +100,8 @@ var lockCases = []suiteCase{
 	},
 }
 
-// contest runs several contenders for one lock.
-type contest struct {
+// lockContest runs several contenders for one lock.
+type lockContest struct {
 	e     *env
 	admin dcs.Store
 	terms *Terms
@@ -117,9 +117,9 @@ type contest struct {
 const lockName = "the lock"
 
 // compete starts a contest between the named contenders.
-func (e *env) compete(t *testing.T, names ...string) *contest {
+func (e *env) compete(t *testing.T, names ...string) *lockContest {
 	t.Helper()
-	c := &contest{e: e, admin: e.client(t, "admin"), terms: NewTerms(e.clk)}
+	c := &lockContest{e: e, admin: e.client(t, "admin"), terms: NewTerms(e.clk)}
 	ctx, cancel := context.WithCancel(e.ctx)
 	c.end = cancel
 	for _, name := range names {
@@ -145,7 +145,7 @@ func (e *env) compete(t *testing.T, names ...string) *contest {
 }
 
 // hold is the work under the lock. It runs until ctx is done or the contest calls yield.
-func (c *contest) hold(ctx context.Context, name string, token dcs.Revision) error {
+func (c *lockContest) hold(ctx context.Context, name string, token dcs.Revision) error {
 	ctx, yield := context.WithCancel(ctx)
 	defer yield()
 	c.mu.Lock()
@@ -158,7 +158,7 @@ func (c *contest) hold(ctx context.Context, name string, token dcs.Revision) err
 }
 
 // await waits for a holder whose token is greater than after.
-func (c *contest) await(t *testing.T, after dcs.Revision) Term {
+func (c *lockContest) await(t *testing.T, after dcs.Revision) Term {
 	t.Helper()
 	var found Term
 	c.e.until(t, "wait for the next lock holder", func(context.Context) error {
@@ -178,7 +178,7 @@ func (c *contest) await(t *testing.T, after dcs.Revision) Term {
 }
 
 // awaitEnd waits until the term with the given token has ended.
-func (c *contest) awaitEnd(t *testing.T, token dcs.Revision) {
+func (c *lockContest) awaitEnd(t *testing.T, token dcs.Revision) {
 	t.Helper()
 	c.e.until(t, "wait for the holder to stop", func(context.Context) error {
 		for _, term := range c.terms.All(lockName) {
@@ -191,7 +191,7 @@ func (c *contest) awaitEnd(t *testing.T, token dcs.Revision) {
 }
 
 // stop stops all contenders.
-func (c *contest) stop(t *testing.T) {
+func (c *lockContest) stop(t *testing.T) {
 	t.Helper()
 	c.end()
 	c.e.returns(t, "the contest", c.ended.Wait)
@@ -201,7 +201,7 @@ func (c *contest) stop(t *testing.T) {
 }
 
 // fenced asserts that a former holder's writes are rejected.
-func (c *contest) fenced(t *testing.T, former dcs.Revision) {
+func (c *lockContest) fenced(t *testing.T, former dcs.Revision) {
 	t.Helper()
 	_, err := c.admin.Commit(c.e.ctx, dcs.Txn{
 		If:   []dcs.Guard{dcs.Held(c.e.key("lock"), former)},

@@ -114,7 +114,8 @@ func (s *Store) proofOf(guards []dcs.Guard) (*pb.TxnRequest, error) {
 	return request, s.checkLimits(outcome.Keys(txn), txn, request)
 }
 
-// prove performs the linearizable read. Without guards, any key will do.
+// prove performs the linearizable read by running request, the transaction that checks the guards.
+// If request is nil, there are no guards, and prove reads an arbitrary key instead.
 func (s *session) prove(ctx context.Context, c call, request *pb.TxnRequest) (p proof, err error) {
 	if request == nil {
 		return s.readAnything(ctx, c)

@@ -62,11 +62,12 @@ func fileRoots(path string) func() (*x509.CertPool, error) {
 		if err != nil {
 			return nil, err
 		}
-		return pool(path, data)
+		return parseCertPool(path, data)
 	}
 }
 
-func pool(name string, data []byte) (*x509.CertPool, error) {
+// parseCertPool parses PEM certificates. The name identifies their source in errors.
+func parseCertPool(name string, data []byte) (*x509.CertPool, error) {
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(data) {
 		return nil, fmt.Errorf("%s contains no PEM certificate", name)
@@ -156,7 +157,7 @@ func (k *kubeconfig) access(context string, at func(string) string) (Access, err
 		if data, err := base64.StdEncoding.DecodeString(c.Cluster.CAData); err != nil {
 			return a, fmt.Errorf("certificate-authority-data: %w", err)
 		} else if len(data) > 0 {
-			if a.TLS.RootCAs, err = pool("certificate-authority-data", data); err != nil {
+			if a.TLS.RootCAs, err = parseCertPool("certificate-authority-data", data); err != nil {
 				return a, err
 			}
 		}

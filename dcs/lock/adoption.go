@@ -165,7 +165,7 @@ func (a *adoption) readKey(ctx context.Context) (kv dcs.KV, again bool, err erro
 	case a.moved(kv):
 		return kv, false, nil
 	case a.written != 0:
-		return kv, false, fmt.Errorf("the key was moved out of session %s: %w", a.session.id, ErrLockLost)
+		return kv, false, fmt.Errorf("the key no longer belongs to session %s: %w", a.session.id, ErrLockLost)
 	case !a.isTarget(kv):
 		return kv, false, fmt.Errorf("the key was recreated at revision %d: %w", kv.Created, ErrLockLost)
 	case a.refused != nil && kv.Revision == a.from:

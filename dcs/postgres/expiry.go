@@ -171,8 +171,8 @@ func (s *Store) terminate(ctx context.Context, conn *pgx.Conn, query, reason str
 	err := conn.QueryRow(ctx, "SELECT ARRAY(SELECT pid FROM ("+query+" OFFSET 0) AS stalled WHERE pg_terminate_backend(pid))").Scan(&terminated)
 	switch {
 	case err != nil && ctx.Err() == nil:
-		s.cfg.Logger.WarnContext(ctx, "could not terminate a transaction that blocks a lock", "reason", reason, "error", err)
+		s.cfg.Logger.WarnContext(ctx, "could not terminate a transaction that is blocking a lock operation", "reason", reason, "error", err)
 	case len(terminated) > 0:
-		s.cfg.Logger.WarnContext(ctx, "terminated a transaction that blocked a lock", "reason", reason, "pids", terminated)
+		s.cfg.Logger.WarnContext(ctx, "terminated a transaction that was blocking a lock operation", "reason", reason, "pids", terminated)
 	}
 }

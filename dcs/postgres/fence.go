@@ -73,7 +73,7 @@ type Querier interface {
 // has Commit and Rollback methods.
 func (s *Store) FenceTx(ctx context.Context, tx Querier, lease Lease) error {
 	if _, ok := tx.(driver.Tx); !ok {
-		return fmt.Errorf("could not fence with lock %s: %T is not a transaction: %w", lease.Key(), tx, dcs.ErrInvalid)
+		return fmt.Errorf("could not fence a transaction with lock %s: %T is not a transaction: %w", lease.Key(), tx, dcs.ErrInvalid)
 	}
 	return s.fence(lease, func(args ...any) (found bool, err error) {
 		rows, err := tx.QueryContext(ctx, s.sql.fence, args...)
@@ -103,10 +103,10 @@ func (s *Store) fence(lease Lease, query func(args ...any) (bool, error)) error 
 	}
 	switch held, err := query(key, bigint(token), string(session)); {
 	case sqlState(err) == codeReadOnly:
-		return fmt.Errorf("could not fence with lock %s: the transaction is read-only; use a read-write transaction on the primary: %w",
+		return fmt.Errorf("could not fence the transaction with lock %s: it is read-only; use a read-write transaction on the primary: %w",
 			key, dcs.ErrUnavailable)
 	case err != nil:
-		return fmt.Errorf("could not fence with lock %s: %w", key, s.classify(err))
+		return fmt.Errorf("could not fence the transaction with lock %s: %w", key, s.classify(err))
 	case !held:
 		return fmt.Errorf("%w: %s with token %d", ErrNotHeld, key, token)
 	}

@@ -71,7 +71,7 @@ func list(ctx context.Context, r reader, t tree, prefix string) ([]dcs.KV, error
 	for folders := []folder{t.above(prefix)}; len(folders) > 0; {
 		contents := make([]content, len(folders))
 		err := each(len(folders), func(i int) (err error) {
-			contents[i], err = contentOf(ctx, r, folders[i], prefix)
+			contents[i], err = listFolder(ctx, r, folders[i], prefix)
 			return err
 		})
 		if err != nil {
@@ -93,7 +93,7 @@ type content struct {
 	folders []folder
 }
 
-func contentOf(ctx context.Context, r reader, f folder, prefix string) (content, error) {
+func listFolder(ctx context.Context, r reader, f folder, prefix string) (content, error) {
 	names, err := r.children(ctx, f.path())
 	if err != nil {
 		return content{}, err

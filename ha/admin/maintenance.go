@@ -144,8 +144,8 @@ func (o *Operator) writeMaintenance(m record.Maintenance, mode record.Maintenanc
 	}
 }
 
-// DisableMaintenance requests the end of maintenance mode. It ends when the node that was the
-// primary at its start has checked its data against the records and confirmed; see
+// DisableMaintenance requests the end of maintenance mode. The mode ends once the node that was the
+// primary when maintenance began has confirmed that its data matches the records; see
 // AwaitMaintenance. The call has no effect if maintenance mode is off or already ending.
 func (o *Operator) DisableMaintenance(ctx context.Context) error {
 	err := o.commit(ctx, write{what: "disable maintenance", plan: func(now record.Cluster) (dcs.Txn, error) {

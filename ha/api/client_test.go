@@ -64,8 +64,9 @@ func fakePeer(t *testing.T, answer http.HandlerFunc) ha.Peer {
 	return ha.Peer{Name: "b", APIURL: server.URL}
 }
 
-// reply returns a handler that sends a valid response with some fields changed.
-func reply(change map[string]any) http.HandlerFunc {
+// promiseHandler returns a handler that sends a valid promise response, with the fields in change
+// overridden.
+func promiseHandler(change map[string]any) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var q map[string]any
 		if err := json.NewDecoder(r.Body).Decode(&q); err != nil {
@@ -105,18 +106,18 @@ func TestClientRejectsInvalidResponses(t *testing.T) {
 		answer http.HandlerFunc
 		want   string
 	}{
-		{"another member", reply(map[string]any{"member": "c.9"}), `response is from member "c.9", not "b.2": ""`},
-		{"another incarnation", reply(map[string]any{"member": "b.3"}), `response is from member "b.3", not "b.2": ""`},
-		{"no member", reply(map[string]any{"member": nil}), `response is from member "", not "b.2": ""`},
-		{"another term", reply(map[string]any{"term": 8}), "response is for term 8, not 7"},
-		{"no term", reply(map[string]any{"term": nil}), "response is for term 0, not 7"},
-		{"another cluster", reply(map[string]any{"cluster": "/service/x/"}), `response is from cluster "/service/x/"`},
-		{"another request", reply(map[string]any{"id": "old"}), "response belongs to another request"},
-		{"given is missing", reply(map[string]any{"given": nil}), "unexpected response: \"given\" is missing"},
-		{"null", reply(map[string]any{"given": json.RawMessage("null")}), "unexpected response: \"given\" is missing"},
-		{"given is not a boolean", reply(map[string]any{"given": "yes"}), "unexpected response: invalid JSON: json: cannot unmarshal string into Go struct field wireResponse.given of type bool"},
-		{"unknown field", reply(map[string]any{"unless": "it rains"}), `unexpected response: invalid JSON: json: unknown field "unless"`},
-		{"later format", reply(map[string]any{"format": 2}), "unexpected response: unsupported format 2; this node supports format 1"},
+		{"another member", promiseHandler(map[string]any{"member": "c.9"}), `response is from member "c.9", not "b.2": ""`},
+		{"another incarnation", promiseHandler(map[string]any{"member": "b.3"}), `response is from member "b.3", not "b.2": ""`},
+		{"no member", promiseHandler(map[string]any{"member": nil}), `response is from member "", not "b.2": ""`},
+		{"another term", promiseHandler(map[string]any{"term": 8}), "response is for term 8, not 7"},
+		{"no term", promiseHandler(map[string]any{"term": nil}), "response is for term 0, not 7"},
+		{"another cluster", promiseHandler(map[string]any{"cluster": "/service/x/"}), `response is from cluster "/service/x/"`},
+		{"another request", promiseHandler(map[string]any{"id": "old"}), "response belongs to another request"},
+		{"given is missing", promiseHandler(map[string]any{"given": nil}), "unexpected response: \"given\" is missing"},
+		{"null", promiseHandler(map[string]any{"given": json.RawMessage("null")}), "unexpected response: \"given\" is missing"},
+		{"given is not a boolean", promiseHandler(map[string]any{"given": "yes"}), "unexpected response: invalid JSON: json: cannot unmarshal string into Go struct field wireResponse.given of type bool"},
+		{"unknown field", promiseHandler(map[string]any{"unless": "it rains"}), `unexpected response: invalid JSON: json: unknown field "unless"`},
+		{"later format", promiseHandler(map[string]any{"format": 2}), "unexpected response: unsupported format 2; this node supports format 1"},
 		{"empty", text(200, kind, ""), "unexpected response: invalid JSON: unexpected end of JSON input"},
 		{"empty object", text(200, kind, "{}"), "unexpected response: unsupported format 0; this node supports format 1"},
 		{"page", text(200, "text/html", "<html>welcome"), `unexpected response: Content-Type is "text/html"`},
@@ -159,7 +160,7 @@ func TestClientRejectsInvalidResponses(t *testing.T) {
 	}
 	t.Run("valid response", func(t *testing.T) {
 		t.Parallel()
-		promise, err := newClient(t, nil).AskPromise(within(t, testTimeout), fakePeer(t, reply(nil)), promiseRequest())
+		promise, err := newClient(t, nil).AskPromise(within(t, testTimeout), fakePeer(t, promiseHandler(nil)), promiseRequest())
 		require.NoError(t, err)
 		require.True(t, promise.Given)
 	})
@@ -268,7 +269,7 @@ func TestClientKeepsConnections(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
 	connections := 0
-	server := httptest.NewUnstartedServer(reply(nil))
+	server := httptest.NewUnstartedServer(promiseHandler(nil))
 	server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
 		if state == http.StateNew {
 			mu.Lock()

@@ -140,7 +140,7 @@ type View struct {
 	Present []string
 	// Published is the recorded primary's last published position.
 	Published pg.Position
-	// MaxLag is how many bytes of WAL the winner may be behind Published.
+	// MaxLag is the maximum number of WAL bytes by which the winner may lag behind Published.
 	MaxLag uint64
 }
 

@@ -91,7 +91,7 @@ func (o *oracle) checkDuplicateWrite(txn dcs.Txn) {
 		early := !free || left > seen && s.world.Now()-left < s.plan.shortestTTL()/2
 		tookName := o.tookName[name] // an earlier duplicate on this host held the name, so this one may resume it
 		if !tookName && (early || op.Key != s.keys.Member(name)) {
-			s.violatef(ruleDuplicate, "duplicate of node %s wrote %s (name unused: %t, since %s)", name, op.Key, free, left)
+			s.violatef(ruleDuplicate, "duplicate of node %s wrote %s without owning the name (write required an absent member record: %t; original node left at %s)", name, op.Key, free, left)
 			return
 		}
 		o.tookName[name] = true

@@ -120,7 +120,7 @@ func init() { //nolint:gochecknoinits // avoids an initialization cycle
 		"postgres-cut": {args: 1, impact: unimpaired, begin: func(s *simulation, _ Incident, h *host) func() { return s.servers.cut(h.name) }},
 		"disconnect":   {args: 1, lasts: untracked, impact: unimpaired, begin: onHost((*simulation).disconnect)},
 
-		// The store and the agents' connections to it.
+		// Faults in the store and in the agents' connections to it.
 		"expire":       {args: 1, lasts: untracked, impact: brieflyImpaired, begin: genericFault},
 		"dcs-cut":      {args: 1, impact: unimpaired, begin: genericFault},
 		"dcs-down":     {impact: unimpaired, begin: genericFault},

@@ -225,7 +225,7 @@ func (o *oracle) checkHandover(host string, state record.FailoverState) {
 		return // the transaction was sent before the disk was lost
 	}
 	if h.From != s.member(host) || h.From != recorded.Primary || s.records.Leader.Holder != host {
-		s.violatef(ruleHandover, "%s handed over as %s, but the recorded primary is %s and the leader is %q", host, h.From, recorded.Primary, s.records.Leader.Holder)
+		s.violatef(ruleHandover, "%s handed over leadership as member %s, but the recorded primary is %s and the leader is %q", host, h.From, recorded.Primary, s.records.Leader.Holder)
 	}
 	if !slices.Contains(recorded.Members, state.Winner) {
 		s.violatef(ruleHandover, "%s handed over to %s, which is not among the quorum members %v", host, state.Winner, recorded.Members)

@@ -32,7 +32,7 @@ func (o *oracle) checkSideBySide(h *host, effect string) {
 		s.world.Reach("clone swapped in, old data retained")
 	case "beside/give-up":
 		if kept && (h.disk.Aside != rejoin.AsideGivenUp || h.disk.BelowFloor()) {
-			s.violatef(ruleOnlyCopy, "%s deleted the data that it votes with", h.name)
+			s.violatef(ruleOnlyCopy, "%s deleted the retained data that its vote depends on", h.name)
 		}
 		for _, row := range o.acked {
 			if cluster.Keeps(h.name, row) && !cluster.Contains(h.name, row) {
@@ -45,7 +45,7 @@ func (o *oracle) checkSideBySide(h *host, effect string) {
 		}
 	case "beside/back":
 		if h.disk.Aside == rejoin.AsideGivenUp {
-			s.violatef(ruleOnlyCopy, "%s deleted the clone that it votes with", h.name)
+			s.violatef(ruleOnlyCopy, "%s deleted the clone that its vote depends on", h.name)
 		}
 		s.world.Reach("old data restored after an incomplete re-clone")
 	}

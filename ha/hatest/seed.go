@@ -11,48 +11,49 @@ type digest = hash.Digest
 
 func newDigest() digest { return hash.New() }
 
-// stream names an independent random number stream. Drawing from one stream never affects another.
-type stream string
+// randStream names an independent random number stream. Drawing from one stream never affects
+// another.
+type randStream string
 
 const (
-	streamTopology   stream = "topology"
-	streamFaults     stream = "faults"
-	streamPlanned    stream = "planned"
-	streamGuard      stream = "guard"
-	streamExits      stream = "exits"
-	streamHangs      stream = "hangs"
-	streamModes      stream = "modes"
-	streamSwarm      stream = "swarm"
-	streamGroup      stream = "group"
-	streamTiming     stream = "timing"
-	streamBudget     stream = "budget"
-	streamLosses     stream = "losses"
-	streamTails      stream = "tails"
-	streamWALDamage  stream = "wal-damage"
-	streamForeign    stream = "foreign"
-	streamSchedules  stream = "schedules"
-	streamCascades   stream = "cascades"
-	streamNamesakes  stream = "namesakes"
-	streamSkew       stream = "skew"
-	streamCareless   stream = "careless"
-	streamOrders     stream = "orders"
-	streamOverrides  stream = "overrides"
-	streamRestores   stream = "restores"
-	streamNoFailover stream = "nofailover"
-	streamMeddling   stream = "meddling"
-	streamRelapses   stream = "relapses"
-	streamOutages    stream = "outages"
-	streamSilence    stream = "silence"
-	streamPartitions stream = "partitions"
-	streamTorn       stream = "torn"
-	streamDated      stream = "dated"
-	streamUntrue     stream = "untrue"
-	streamObject     stream = "object"
-	streamWorkload   stream = "workload"
+	streamTopology   randStream = "topology"
+	streamFaults     randStream = "faults"
+	streamPlanned    randStream = "planned"
+	streamGuard      randStream = "guard"
+	streamExits      randStream = "exits"
+	streamHangs      randStream = "hangs"
+	streamModes      randStream = "modes"
+	streamSwarm      randStream = "swarm"
+	streamGroup      randStream = "group"
+	streamTiming     randStream = "timing"
+	streamBudget     randStream = "budget"
+	streamLosses     randStream = "losses"
+	streamTails      randStream = "tails"
+	streamWALDamage  randStream = "wal-damage"
+	streamForeign    randStream = "foreign"
+	streamSchedules  randStream = "schedules"
+	streamCascades   randStream = "cascades"
+	streamNamesakes  randStream = "namesakes"
+	streamSkew       randStream = "skew"
+	streamCareless   randStream = "careless"
+	streamOrders     randStream = "orders"
+	streamOverrides  randStream = "overrides"
+	streamRestores   randStream = "restores"
+	streamNoFailover randStream = "nofailover"
+	streamMeddling   randStream = "meddling"
+	streamRelapses   randStream = "relapses"
+	streamOutages    randStream = "outages"
+	streamSilence    randStream = "silence"
+	streamPartitions randStream = "partitions"
+	streamTorn       randStream = "torn"
+	streamDated      randStream = "dated"
+	streamUntrue     randStream = "untrue"
+	streamObject     randStream = "object"
+	streamWorkload   randStream = "workload"
 )
 
 // newRand returns a generator for values that are drawn in a fixed order, such as the parts of a
 // plan.
-func newRand(seed uint64, s stream) *rand.Rand { return noise.Rand(seed, string(s)) }
+func newRand(seed uint64, s randStream) *rand.Rand { return noise.Rand(seed, string(s)) }
 
-func newNoise(seed uint64, s stream) noise.Noise { return noise.Stream(seed, string(s)) }
+func newNoise(seed uint64, s randStream) noise.Noise { return noise.Stream(seed, string(s)) }

@@ -125,8 +125,9 @@ func (s LocalState) Member(name string) quorum.Member {
 	return quorum.Member{Node: name, Incarnation: s.Incarnation}
 }
 
-// Begin starts a new incarnation, which promises the newest election in the store. The strayed
-// argument is a local timeline that the cluster did not start, or 0.
+// Begin starts a new incarnation and raises the promised term to that of newest, the latest
+// election in the store. If the local data is on a timeline that the cluster did not start, strayed
+// is that timeline; otherwise it is 0.
 func (s *LocalState) Begin(incarnation string, strayed pg.Timeline, newest record.FailoverState) {
 	s.Incarnation, s.Published, s.Strayed = incarnation, pg.Position{}, max(s.Strayed, strayed)
 	if newest.ID > s.Pledge {

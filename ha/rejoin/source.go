@@ -10,8 +10,8 @@ type Source struct {
 	Shunned bool        // a clone from it has failed in this term
 }
 
-// MaxBehind is how many bytes a clone source may be behind the primary's last published position.
-// It allows for the two positions being published seconds apart.
+// MaxBehind is the maximum number of bytes by which a clone source may lag behind the primary's
+// last published position. It allows for the two positions being published seconds apart.
 const MaxBehind = 16 << 20
 
 // CloneFrom chooses the node to clone from, given that the primary has published the position at.

@@ -156,7 +156,7 @@ func without(lines, others []string) []string {
 	})
 }
 
-func TestPublic(t *testing.T) {
+func TestPublicPackageDetection(t *testing.T) {
 	t.Parallel()
 	for path, want := range map[string]bool{
 		"dcs": true, "ha/quorum": true, "pg/pgctl": true, "dcs/dcstest": true,

@@ -157,7 +157,7 @@ func (a *archiver) resendArchive(timeline pg.Timeline, history pg.History) error
 	if a.cfg.Archive.Command == "" {
 		return nil
 	}
-	unsent, err := datadir.FindUnsent(a.dataPath("pg_wal"), pg.Lineage{Timeline: timeline, History: history}, a.upstreamUnarchived, a.cfg.Archive.Resend)
+	unsent, err := datadir.FindArchiveBacklog(a.dataPath("pg_wal"), pg.Lineage{Timeline: timeline, History: history}, a.upstreamUnarchived, a.cfg.Archive.Resend)
 	if err != nil {
 		return fmt.Errorf("queue pre-promotion WAL for archiving: %w", err)
 	}

@@ -33,7 +33,7 @@ func FindBinDir() (string, error) { return FindBinDirOf(0) }
 // FindBinDirOf is like FindBinDir for one major version, such as 15. It selects the newest minor
 // version.
 func FindBinDirOf(major int) (string, error) {
-	dirs, err := installed()
+	dirs, err := candidateBinDirs()
 	if err != nil {
 		return "", err
 	}
@@ -50,8 +50,8 @@ func FindBinDirOf(major int) (string, error) {
 	}
 }
 
-// installed returns the directories that may contain PostgreSQL binaries.
-func installed() ([]string, error) {
+// candidateBinDirs returns the directories that may contain PostgreSQL binaries.
+func candidateBinDirs() ([]string, error) {
 	var dirs []string
 	for _, pattern := range []string{"/usr/lib/postgresql/*/bin", "/usr/pgsql-*/bin"} {
 		found, err := filepath.Glob(pattern)

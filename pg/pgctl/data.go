@@ -154,9 +154,9 @@ func (d *data) checkAdoptable() (pg.OnDisk, error) {
 	return disk, nil
 }
 
-// fillWAL pads WAL files that a power failure truncated back to their full size. PostgreSQL treats
-// the zeros as the end of the WAL and streams the missing part.
-func (d *data) fillWAL() error {
+// padTruncatedWAL pads WAL files that a power failure truncated back to their full size. PostgreSQL
+// treats the zeros as the end of the WAL and streams the missing part.
+func (d *data) padTruncatedWAL() error {
 	short, size, err := datadir.ShortSegments(d.cfg.DataDir)
 	if err != nil {
 		return err

@@ -136,7 +136,7 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant p
 	if _, err := l.data.removePlaceholders(); err != nil {
 		return err
 	}
-	if err := l.data.fillWAL(); err != nil {
+	if err := l.data.padTruncatedWAL(); err != nil {
 		return err
 	}
 	if err := l.archiver.forbidArchiving(); err != nil {
@@ -287,7 +287,7 @@ func (l *launcher) checkReady(ctx context.Context, primary bool) error {
 // pointed at an upstream. Its first segment on a new timeline is always a new file, and the first
 // commits on that timeline wait for this standby. Writing and syncing 16 MiB would take longer than
 // everything else it does. Later files are zero-filled again, so that a full disk terminates only
-// the walreceiver and not the server (C21).
+// the walreceiver and not the server (rule C21 in package pgtest).
 const skipZeroFillFor = 10 * time.Second
 
 // scheduleZeroFill re-enables wal_init_zero in the background after skipZeroFillFor, if it is

@@ -82,8 +82,8 @@ func TestCloneBackoff(t *testing.T) {
 	require.NotErrorIs(t, failed(nine...), pg.ErrTooManyAttempts, "the last attempt of the hour must be allowed after its backoff")
 }
 
-// TestFailedClonesExpire verifies that failures stop counting after Within, unless attempts are on
-// hold.
+// TestFailedClonesExpire verifies that a failed clone stops counting toward the attempt limit after
+// RejoinPolicy.Within, unless RejoinHold has suspended further attempts.
 func TestFailedClonesExpire(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)

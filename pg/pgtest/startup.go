@@ -9,11 +9,13 @@ import (
 type startupState int
 
 const (
-	// startupReading means replaying the WAL in pg_wal.
+	// startupReading means that the process is replaying the WAL in pg_wal.
 	startupReading startupState = iota
-	// startupStreaming means waiting for WAL from the walreceiver (RecoveryWalStream).
+	// startupStreaming means that the process is waiting for WAL from the walreceiver
+	// (RecoveryWalStream).
 	startupStreaming
-	// startupStopping means waiting for the walreceiver to exit after signaling it.
+	// startupStopping means that the process is waiting for the walreceiver to exit after signaling
+	// it.
 	startupStopping
 	// startupSleeping means that no source has more WAL (RecoveryRetrieveRetryInterval).
 	startupSleeping

@@ -277,7 +277,7 @@ func TestCatchupDoesNotCount(t *testing.T) {
 }
 
 // TestLevels verifies which synchronous_commit levels block while the standby's startup process is
-// frozen (C6, C7).
+// frozen (rules C6 and C7 in the package documentation).
 func TestLevels(t *testing.T) {
 	t.Parallel()
 	for level, want := range map[pgtest.Level]pgtest.Outcome{

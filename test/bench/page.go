@@ -185,7 +185,7 @@ func ratio(own, peer time.Duration, compared bool) string {
 }
 
 func (r *results) writeScenarios(text *strings.Builder) {
-	text.WriteString("## Results by scenario\n\nValues are seconds without an acknowledged write. Lost rows and two writers are totals over all runs.\n")
+	text.WriteString("## Results by scenario\n\nValues are seconds without an acknowledged write. The last two columns are totals over all runs.\n")
 	for _, b := range bars() {
 		var rows strings.Builder
 		for _, s := range r.Systems {

@@ -24,8 +24,9 @@ import (
 
 const (
 	dialTimeout = 3 * time.Second
-	// maxAnswer exceeds the object size limit of every store.
-	maxAnswer = 16 << 20
+	// maxResponseSize is the maximum number of bytes read from a response body. It is larger than
+	// the object size limit of every supported store.
+	maxResponseSize = 16 << 20
 )
 
 // Config specifies the servers to connect to.
@@ -126,7 +127,7 @@ func (c *Client) Do(ctx context.Context, r Request) (Answer, error) {
 		return Answer{}, err
 	}
 	defer done()
-	body, err := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponseSize))
 	if err != nil {
 		return Answer{}, fmt.Errorf("%w: %w", r.unknown(), cause(ctx, err))
 	}

@@ -10,8 +10,8 @@ import (
 )
 
 // barrier is the WAL position that k members must flush before client access opens after a
-// promotion or crash. It ensures that the next failover cannot lose anything that clients see. It
-// is read after the server of this generation has become writable.
+// promotion or crash. Waiting for it ensures that the next failover cannot lose data that clients
+// have seen. The position is read once per server generation, after the server has become writable.
 type barrier struct {
 	generation uint64
 	lsn        pg.LSN

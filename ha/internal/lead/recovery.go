@@ -49,8 +49,9 @@ func (r Recovery) String() string {
 //
 // The other nodes must be able to complete an election without this node, which can vote only after
 // it has replayed all its WAL. Their votes then cover every acknowledged commit. There must also be
-// enough of them to acknowledge commits, unless alone allows the new primary to run without
-// standbys. Each must have much less WAL left to replay than the replay bytes of this node.
+// enough of them to acknowledge commits, unless the new primary may run without standbys (alone is
+// true). Each of them must have much less WAL left to replay than this node, whose backlog in bytes
+// is given by replay.
 func Successor(recorded quorum.Config, alone bool, members []switchover.Candidate, replay uint64) string {
 	needed := recorded.R()
 	if !alone {

@@ -72,10 +72,10 @@ type Replica struct {
 	Reaches []string
 }
 
-// Replacement returns a node that would do better than a primary whose commits are stalled, or "".
-// The other nodes must be able to elect without the primary, and k of them must reach the replacement,
-// so that it can commit. Only nodes that cannot reach the primary count: the others are able to resume
-// replication by themselves.
+// Replacement returns a node that could take over from a stalled primary and resume commits, or "".
+// The other nodes must be able to elect without the primary, and k of them must reach the
+// replacement, so that it can commit. Only nodes that cannot reach the primary count: the others
+// are able to resume replication by themselves.
 func Replacement(recorded quorum.Config, replicas []Replica) string {
 	voters := 0
 	for _, r := range replicas {

@@ -12,7 +12,7 @@ import (
 )
 
 // TestStalledPrimaryHandsOver verifies that a primary resigns only if its commits make no progress
-// and another node would do better.
+// and another node could commit.
 func TestStalledPrimaryHandsOver(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {

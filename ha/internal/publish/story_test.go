@@ -102,7 +102,7 @@ func (s *story) execute(content []string) (string, error) {
 		return s.observe(), nil
 	case "after":
 		passed, err := time.ParseDuration(rest)
-		s.pass(passed)
+		s.advanceClock(passed)
 		return "", err
 	case "minute": // observe every second for a minute, writing BYTES of WAL each time
 		return s.minute(content[1])
@@ -173,7 +173,7 @@ func (s *story) write(key string, value []byte) {
 	require.NoError(s.t, err)
 }
 
-func (s *story) pass(d time.Duration) {
+func (s *story) advanceClock(d time.Duration) {
 	s.view.Now, s.view.Wall = s.view.Now.Add(d), s.view.Wall.Add(d)
 }
 
@@ -196,7 +196,7 @@ func (s *story) wal(text string) error {
 func (s *story) minute(wal string) (string, error) {
 	before := s.writes
 	for range 60 {
-		s.pass(time.Second)
+		s.advanceClock(time.Second)
 		if err := s.wal(wal); err != nil {
 			return "", err
 		}

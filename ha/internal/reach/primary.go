@@ -41,7 +41,8 @@ type Watched struct {
 	Heartbeats bool
 	// Doubted means that the primary reports stalled commits or that this node is not streaming.
 	Doubted bool
-	// Peers are the other replicas, and Voters is how many of them an election needs.
+	// Peers lists the other replicas. Voters is the number of votes that an election needs from
+	// them, in addition to this node's vote.
 	Peers  []Target
 	Voters int
 }

@@ -42,7 +42,7 @@ type Plan struct {
 // Step decides whether the slots need an update. If none is missing, they are advanced only
 // periodically, because they retain little WAL in between and each update costs a query.
 func (s *State) Step(v View) Plan {
-	plan := Plan{Slots: append(v.nodes(), v.permanent()...)}
+	plan := Plan{Slots: append(v.nodeSlots(), v.permanentSlots()...)}
 	for _, slot := range plan.Slots {
 		switch there := slices.Contains(v.Server.Slots, slot.Name); {
 		case slot.Logical(): // the server's status does not list logical slots
@@ -77,11 +77,11 @@ func (v View) lost(name string) bool {
 	return there && from == 0
 }
 
-// nodes returns a slot for every other node that is recorded or has a member record. Each slot is
-// advanced to the node's flush position only if the node is on this server's timeline. A position
-// on another timeline may be past the switch point, and a rewind needs the WAL before that point.
-// The slots of nodes that an operator removed are dropped.
-func (v View) nodes() []pg.Slot {
+// nodeSlots returns a slot for every other node that is recorded or has a member record. Each slot
+// is advanced to the node's flush position only if the node is on this server's timeline. A
+// position on another timeline may be past the switch point, and a rewind needs the WAL before that
+// point. The slots of nodes that an operator removed are dropped.
+func (v View) nodeSlots() []pg.Slot {
 	var nodes []string
 	for _, m := range v.Records.Quorum.Value.D() {
 		nodes = append(nodes, m.Node)
@@ -113,10 +113,10 @@ func (v View) nodes() []pg.Slot {
 	return all
 }
 
-// permanent returns the configured slots and the archive slot. On a primary, their consumers
+// permanentSlots returns the configured slots and the archive slot. On a primary, their consumers
 // advance them. On a standby, physical slots follow the primary's positions and logical slots are
 // dropped.
-func (v View) permanent() []pg.Slot {
+func (v View) permanentSlots() []pg.Slot {
 	primary, leader := v.Server.IsPrimary(), v.Records.Status.Value
 	all := slices.Clone(v.Wanted)
 	for i := range all {

@@ -148,7 +148,7 @@ func (a *app) bundle() *cobra.Command {
 For a node that is new to the cluster, also specify its address. Run the command on
 the host where you ran pghad init, because it needs the CA key in /etc/pghad/authority.
 
-With embedded etcd, a node that is not one of the etcd members uses it as a client.`,
+With embedded etcd, a node that is not an etcd member connects to etcd as a client.`,
 		Example: "  sudo pghad bundle n4=10.0.0.14     # add a node\n  sudo pghad bundle n2               # renew the certificate of n2, or move n2 to a new host",
 		Args:    oneArgument("the node, such as n2, or n4=10.0.0.14 for a new node"),
 	}

@@ -70,7 +70,7 @@ func (a *app) maintenanceDisable() *cobra.Command {
 		Aliases: []string{"off"},
 		Short:   "Turn off maintenance mode",
 		Long: `disable requests the end of maintenance mode. Maintenance mode ends when the node that
-was the primary at its start has checked its data against the store and confirmed.
+was the primary when maintenance began has confirmed that its data matches the store.
 Until then no node takes any action, because that server may still accept writes.
 
 --force ends maintenance mode without that confirmation. Use it only if PostgreSQL on

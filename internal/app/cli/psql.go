@@ -24,7 +24,7 @@ func (a *app) psql() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "psql [-- ARGUMENTS]",
 		Short: "Run psql on the primary or another node",
-		Long: `psql connects PostgreSQL's psql to the primary, or to the node selected by --node or
+		Long: `psql opens a psql session on the primary, or on the node selected by --node or
 --role. Arguments after -- are passed to psql. The user, database and password follow
 psql's usual rules. On a node, the postgres user needs no password:
 sudo -u postgres pghad psql.`,

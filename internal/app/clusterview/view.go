@@ -181,8 +181,8 @@ type Node struct {
 	// LagSeconds is the age of the oldest WAL that the node has not replayed.
 	LagSeconds int `json:"lag_seconds"`
 	// HeldWAL is the amount of WAL, in bytes, that the leader retains for a node that is not
-	// streaming. SlotLost is the time (RFC 3339) at which that WAL reached its limit and was
-	// removed, or "". Such a node is re-cloned when it returns.
+	// streaming. SlotLost is the time (RFC 3339) at which the retained WAL reached the size limit
+	// and was removed, or "". A node whose WAL was removed is re-cloned when it returns.
 	HeldWAL  uint64 `json:"held_wal_bytes"`
 	SlotLost string `json:"slot_lost"`
 	// Sync is the node's sync_state in the leader's pg_stat_replication, such as quorum or async,

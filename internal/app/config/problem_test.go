@@ -9,8 +9,8 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// openAPI is the end of the error message for an unauthenticated API on a public address.
-const openAPI = "but the API has no authentication; set api.username and api.password_file, " +
+// noAuthMessage is the end of the error message for an unauthenticated API on a public address.
+const noAuthMessage = "but the API has no authentication; set api.username and api.password_file, " +
 	"enable api.tls.client_certificates, or listen on a loopback address"
 
 // TestProblems verifies that each error message contains the position, the key and a hint. FILE
@@ -159,15 +159,15 @@ func TestProblems(t *testing.T) {
 		{"reserved owner name", minimal + "initdb: {database: replicator}\n", nil, `FILE:9:20: initdb.database: "replicator" is a reserved role name or is longer than 63 bytes; choose another name`},
 		{"initdb locale with existing data", minimal + "bootstrap_from: existing\ninitdb: {locale: C.UTF-8}\n", nil, "FILE:10:18: initdb.locale: applies only to bootstrap_from initdb, but the value is existing; remove the key or set bootstrap_from: initdb"},
 		{"replication as superuser", minimal + "    user: postgres\n", nil, `FILE:9:11: postgres.replication.user: "postgres" is already used by postgres.superuser; choose another name`},
-		{"open API", minimal + "api:\n  listen: 10.0.0.11:8008\n", nil, "FILE:10:11: api.listen: 10.0.0.11:8008 is reachable from other hosts, " + openAPI},
-		{"API open on all addresses", minimal + "api:\n  listen: 0.0.0.0:8008\n", nil, "FILE:10:11: api.listen: 0.0.0.0:8008 is reachable from other hosts, " + openAPI},
+		{"open API", minimal + "api:\n  listen: 10.0.0.11:8008\n", nil, "FILE:10:11: api.listen: 10.0.0.11:8008 is reachable from other hosts, " + noAuthMessage},
+		{"API open on all addresses", minimal + "api:\n  listen: 0.0.0.0:8008\n", nil, "FILE:10:11: api.listen: 0.0.0.0:8008 is reachable from other hosts, " + noAuthMessage},
 		{
 			"API open by default", replace("/data", "/data\n  listen: 10.0.0.11") + "api:\n  advertise: db1:8008\n", nil,
-			"FILE: api.listen: 10.0.0.11:8008 is reachable from other hosts, " + openAPI,
+			"FILE: api.listen: 10.0.0.11:8008 is reachable from other hosts, " + noAuthMessage,
 		},
 		{
 			"API open but encrypted", minimal + "api:\n  listen: 10.0.0.11:8008\n  tls: {cert_file: /c, key_file: /k, ca_file: /ca}\n", nil,
-			"FILE:10:11: api.listen: 10.0.0.11:8008 is reachable from other hosts, " + openAPI,
+			"FILE:10:11: api.listen: 10.0.0.11:8008 is reachable from other hosts, " + noAuthMessage,
 		},
 		{
 			"API without a port", minimal,

@@ -351,8 +351,8 @@ func (s *settings) saveCache(ctx context.Context, cached cachedConfig) {
 	}
 }
 
-// publish passes the current settings to the node, which publishes their version and problem in its
-// record.
+// publish passes the current settings to the node, which publishes their version in its member
+// record, along with the given problem, if any.
 func (s *settings) publish(problem string) {
 	s.state.Problem = problem
 	state := s.state

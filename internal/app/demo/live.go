@@ -196,7 +196,8 @@ func (l *live) handleKey(ctx context.Context, key byte) {
 	}
 }
 
-// killLeader kills processes of the leader and remembers the node for the r key.
+// killLeader calls kill on the leader and remembers the node, so that the user can press r to
+// restart it.
 func (l *live) killLeader(what string, kill func(string) error) error {
 	if l.killed != "" {
 		l.sayf("%s is already down; press r to restart it", l.killed)

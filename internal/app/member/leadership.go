@@ -15,8 +15,9 @@ import (
 )
 
 const (
-	// colocationChecks is how many checks in a row, one second apart, must find both leaders on this
-	// host. A transfer drops the writes in flight, so it must not coincide with a promotion.
+	// colocationChecks is the number of consecutive checks, one second apart, that must find both
+	// leaders on this host. A transfer drops the writes in flight, so it must not coincide with a
+	// promotion.
 	colocationChecks = 3
 	// transferPause is the minimum time between two transfers.
 	transferPause = 30 * time.Second

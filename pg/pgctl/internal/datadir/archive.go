@@ -76,8 +76,8 @@ func waiting(dataDir string) (files []string, err error) {
 	return files, err
 }
 
-// Unsent lists the WAL that a new primary must archive on behalf of the former primary.
-type Unsent struct {
+// ArchiveBacklog lists the WAL that a new primary must archive on behalf of the former primary.
+type ArchiveBacklog struct {
 	Files []string // complete segments and history files of the ancestor timelines
 	Gap   Gap
 }
@@ -94,11 +94,11 @@ func (g Gap) String() string {
 		"Take a new base backup now; older backups cannot be restored to any time after %s", g.From, g.To, g.Found.UTC().Format(time.RFC3339))
 }
 
-// FindUnsent searches a WAL directory for complete segments of the lineage's ancestor timelines
-// that need archiving. It selects every segment from unarchivedFrom onward, which the former
-// primary had not archived, and adds older segments until at least the newest resend bytes are
-// covered. unarchivedFrom is zero if the position is unknown.
-func FindUnsent(directory string, lineage pg.Lineage, unarchivedFrom pg.LSN, resend uint64) (found Unsent, _ error) {
+// FindArchiveBacklog searches a WAL directory for complete segments of the lineage's ancestor
+// timelines that need archiving. It selects every segment from unarchivedFrom onward, which the
+// former primary had not archived, and adds older segments until at least the newest resend bytes
+// are covered. unarchivedFrom is zero if the position is unknown.
+func FindArchiveBacklog(directory string, lineage pg.Lineage, unarchivedFrom pg.LSN, resend uint64) (found ArchiveBacklog, _ error) {
 	entries, err := os.ReadDir(directory)
 	if err != nil {
 		return found, err

@@ -30,8 +30,8 @@ func TestFindUnsent(t *testing.T) {
 	// Timeline 2 begins in the sixth segment, so the fifth is the last complete one.
 	lineage := pg.Lineage{Timeline: 2, History: pg.History{{Timeline: 1, At: 5*size + 100}}}
 	dir := walFiles(t, one("01"), one("02"), one("04"), one("05"), "000000020000000000000005", "00000002.history")
-	find := func(unarchivedFrom pg.LSN, resend uint64) datadir.Unsent {
-		found, err := datadir.FindUnsent(filepath.Join(dir, "pg_wal"), lineage, unarchivedFrom, resend)
+	find := func(unarchivedFrom pg.LSN, resend uint64) datadir.ArchiveBacklog {
+		found, err := datadir.FindArchiveBacklog(filepath.Join(dir, "pg_wal"), lineage, unarchivedFrom, resend)
 		require.NoError(t, err)
 		return found
 	}
