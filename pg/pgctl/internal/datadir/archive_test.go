@@ -23,7 +23,7 @@ func walFiles(t *testing.T, names ...string) (dataDir string) {
 	return dataDir
 }
 
-func TestFindUnsent(t *testing.T) {
+func TestFindArchiveBacklog(t *testing.T) {
 	t.Parallel()
 	const size = 1024
 	one := func(n string) string { return "0000000100000000000000" + n }
