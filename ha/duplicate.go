@@ -38,7 +38,7 @@ type duplicateDetector struct {
 	barred   bool        // this node may not take the name even if it is unused
 	lostRace bool        // another agent claimed the name first but has not been observed yet
 	notice   *lock.Lease // namesakes/<host>, held while this node steps aside
-	idle     string      // the last logged duplicate that steps aside for this node
+	idle     string      // the last duplicate agent logged as stepping aside for this node
 }
 
 // detect checks an observation for other agents that use this node's name.

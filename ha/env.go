@@ -137,10 +137,10 @@ func (e *env) release(ctx context.Context, lease *lock.Lease) {
 	}
 }
 
-// beginIncarnation starts a new incarnation of this node's data, because the data is behind a
-// position that the node has published, or is on a timeline that the cluster did not start. The
-// diverged argument is that timeline, or 0. The new incarnation is not a recorded member, and its
-// promised term is the highest term in the store.
+// beginIncarnation starts a new incarnation of this node's data. This is necessary if the data is
+// behind a position that the node has published, or is on a timeline that the cluster did not
+// start. The diverged argument is that timeline, or 0. The new incarnation is not a recorded
+// member, and its promised term is the highest term in the store.
 func (e *env) beginIncarnation(ctx context.Context, v observation, diverged pg.Timeline, cause error) error {
 	incarnation, err := e.newIncarnation(ctx, cause)
 	if err != nil {

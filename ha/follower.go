@@ -93,7 +93,7 @@ func (f *follower) follow(ctx context.Context, v observation, urgent bool) (time
 }
 
 // step executes the plan of package follow. If the plan is a request for information, step adds the
-// result to the view and decides again. The term is zero in a standby cluster.
+// result to the view and decides again. The term argument is zero in a standby cluster.
 func (f *follower) step(ctx context.Context, v observation, term followed, view follow.View, decide func(follow.View) follow.Plan) (time.Duration, error) {
 	for {
 		plan := decide(view)
@@ -177,7 +177,8 @@ func (f *follower) step(ctx context.Context, v observation, term followed, view 
 	}
 }
 
-// continueFollowing promises the term and records the upstream, without affecting the server.
+// continueFollowing saves the term as the node's promised term and records the upstream, without
+// affecting the server.
 func (f *follower) continueFollowing(ctx context.Context, term followed, to follow.Pointed) error {
 	if err := f.promiseTerm(term); err != nil {
 		return err
@@ -187,7 +188,8 @@ func (f *follower) continueFollowing(ctx context.Context, term followed, to foll
 	return nil
 }
 
-// setFollowing records the server's upstream and resets the state of the search for it.
+// setFollowing records the server's upstream and clears the state that was kept while deciding how
+// to rejoin.
 func (f *follower) setFollowing(to follow.Pointed) {
 	f.server.following = to
 	f.replica.UpstreamSet()
@@ -218,9 +220,9 @@ func (f *follower) keepFollowing(ctx context.Context, v observation, term follow
 	return f.cfg.Timing.Observe, nil
 }
 
-// keepGate opens client access on a streaming standby. If k > 1, it closes client access while the
-// primary is being stopped for a switchover to this node, because the promotion would otherwise
-// have to close it first. See keptByFormer.
+// keepGate opens client access on a streaming standby. If k > 1 and the primary is being stopped
+// for a switchover to this node, keepGate closes client access instead, because the promotion would
+// otherwise have to close it first. See keptByFormer.
 func (f *follower) keepGate(ctx context.Context, v observation) error {
 	target := v.recorded().K > 1 && f.isSwitchoverTarget(v)
 	switch {
@@ -248,9 +250,10 @@ func (f *follower) keepStandbySync(ctx context.Context, v observation) {
 	}
 }
 
-// rememberTimeline saves the first position that this member is seen to have on each timeline. This
-// detects the loss of the timeline's history file, after which the server would restart at the end
-// of the previous timeline, without the WAL that it has acknowledged since.
+// rememberTimeline saves the first WAL position that is observed on this member on each timeline.
+// The saved position lets the node detect the loss of the timeline's history file. Without that
+// file, the server would restart at the end of the previous timeline and lack the WAL that it has
+// acknowledged since.
 func (f *follower) rememberTimeline(v observation) error {
 	held := v.server.Held()
 	if held.Timeline <= f.memory.State().Published.Timeline {
@@ -273,8 +276,8 @@ func (f *follower) markConsistent() error {
 	})
 }
 
-// startFollowing promises the term and points the server at its upstream. The promise is saved
-// first, so that the node can never return to an older term.
+// startFollowing saves the term as the node's promised term and then points the server at its
+// upstream. The term is saved first so that the node can never return to an older term.
 func (f *follower) startFollowing(ctx context.Context, term followed, to follow.Pointed) error {
 	if err := f.promiseTerm(term); err != nil {
 		return err
@@ -288,7 +291,8 @@ func (f *follower) startFollowing(ctx context.Context, term followed, to follow.
 	return nil
 }
 
-// startAndFollow promises the term and starts the stopped server as a standby of its upstream.
+// startAndFollow saves the term as the node's promised term and starts the stopped server as a
+// standby of its upstream.
 func (f *follower) startAndFollow(ctx context.Context, term followed, to follow.Pointed) error {
 	if err := f.promiseTerm(term); err != nil {
 		return err

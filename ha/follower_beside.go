@@ -14,10 +14,10 @@ import (
 )
 
 // copyBeside clones the primary alongside the existing data, swaps the clone into place, and starts
-// streaming with it. It saves the marker for two data directories before it changes anything, and
-// saves the clone's minimum recovery point only after the clone is complete. After a crash in
-// between, the node votes with the old data, wherever that is located, and the clone is rolled
-// back.
+// streaming with the clone. Before it changes anything, it records in the local state that there
+// are two data directories. It saves the clone's minimum recovery point only after the clone is
+// complete. After a crash between these two writes, the node votes with the old data, wherever that
+// is located, and the clone is rolled back.
 func (f *follower) copyBeside(ctx context.Context, v observation, term followed, to follow.Pointed, why string) error {
 	now, err := f.recheck(ctx, term)
 	if err != nil {
@@ -66,8 +66,8 @@ func (f *follower) copyBeside(ctx context.Context, v observation, term followed,
 
 // whileTermLasts returns a context that is canceled when the store shows that the term has ended or
 // that maintenance mode is on. A clone can take hours, and must not delay the node's vote or
-// maintenance mode. An unavailable store does not cancel the context. The caller must call end,
-// which reports whether the clone was canceled for one of these reasons.
+// maintenance mode. An unavailable store does not cancel the context. The caller must call the
+// returned end function, which reports whether the clone was canceled for one of these reasons.
 func (f *follower) whileTermLasts(ctx context.Context, term followed) (_ context.Context, end func() (canceled bool)) {
 	watching, cancel := context.WithCancelCause(ctx)
 	over := make(chan error, 1)

@@ -13,8 +13,9 @@ import (
 )
 
 // elect prepares the server for an election, as decided by package follow, and runs one step of the
-// Elector. A voter does not stream, so the node releases quorum/members/<host>, either first or, if
-// clients are waiting, after the election. It remains a recorded member.
+// Elector. A voter does not stream, so the node releases the lock quorum/members/<host>. It
+// normally does so before it votes, but postpones the release until after the election if clients
+// are waiting. The node remains a recorded member.
 func (f *follower) elect(ctx context.Context, v observation, urgent bool) (won *Office, pause time.Duration, err error) {
 	view := f.leaderlessView(v, urgent)
 	plan := follow.Elect(view)
@@ -55,8 +56,8 @@ func (f *follower) elect(ctx context.Context, v observation, urgent bool) (won *
 	return won, pause, err
 }
 
-// vote runs one step of the Elector. It returns the given pause, or zero if the next step can run
-// immediately.
+// vote runs one step of the Elector. It returns the pause argument, or zero if the next step can
+// run immediately.
 func (f *follower) vote(ctx context.Context, v observation, pause time.Duration) (*Office, time.Duration, error) {
 	out, err := f.elector.Step(ctx, v.records)
 	if out.Plan.Action == election.CastVote || out.Plan.Action == election.CatchUp {
@@ -69,8 +70,8 @@ func (f *follower) vote(ctx context.Context, v observation, pause time.Duration)
 	return out.Office, pause, err
 }
 
-// leaveElection gives up coordinating the election, if this node does. The node has no server to
-// vote with and may never get as far as naming a winner.
+// leaveElection gives up the coordinator role if this node holds it. The node has no server to vote
+// with, so it might never reach the step that names a winner.
 func (f *follower) leaveElection(ctx context.Context) error {
 	ctx, cancel := f.request(ctx, "leaving the election")
 	defer cancel()

@@ -15,9 +15,10 @@ const (
 	logProgress     = 60
 )
 
-// reportProgress publishes and logs the progress of a copy until end is called. The loop is blocked
-// by the copy in the meantime, so the goroutine has exclusive use of the loop's state. The
-// observation v is the one that reportCopying published.
+// reportProgress publishes and logs the progress of a copy in a goroutine, until the returned end
+// function is called. The copy blocks the reconcile loop in the meantime, so the goroutine has
+// exclusive use of the loop's state. The argument v must be the observation that reportCopying
+// published.
 func (f *follower) reportProgress(ctx context.Context, v observation) (end func()) {
 	reporter, ok := f.cfg.Postgres.(pg.CopyReporter)
 	if !ok {

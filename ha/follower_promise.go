@@ -9,8 +9,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// preparePromises decides whether this node may promise its primary not to vote, and saves on disk
-// that it may have given promises.
+// preparePromises decides whether this node may promise its primary not to vote. If so, it records
+// on disk that such promises may be outstanding.
 func (f *follower) preparePromises(v observation) {
 	p, local := f.promiser, f.memory.State()
 	state := v.records.Failover.Value
@@ -91,9 +91,10 @@ func (f *follower) followsPromisedTerm(v observation, local LocalState) bool {
 	return v.storeErr != nil && local.Pledge > 0 && !local.PledgeOwn && v.server.Streams() && follow.StreamsAs(v.server, f.streamName())
 }
 
-// armPromises enables promises if there is trouble or a primary is waiting for one, and reports
-// whether it had to save the state for that. Every reconcile step calls it before reading the
-// store, which may hang while the waiting primary's lease runs out.
+// armPromises enables promises not to vote if the trouble argument is true or a primary is waiting
+// for a promise. It reports whether it had to save the local state to do so. Every reconcile step
+// calls armPromises before reading the store, because the read may hang while the waiting primary's
+// lease runs out.
 func (f *follower) armPromises(trouble bool) bool {
 	p, known := f.promiser, f.memory.State().Promising
 	waiting, armed := p.Waiting()

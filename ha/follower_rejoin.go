@@ -68,7 +68,8 @@ func (f *follower) isolated(ctx context.Context, v observation) *follow.Isolated
 	return &follow.Isolated{Own: own, Lineage: f.elector.Lineage(ctx, own)}
 }
 
-// ask adds a question to the node's published record: may this node discard its data?
+// ask adds a request to the node's published record, which asks the primary whether this node may
+// discard its data.
 func (f *follower) ask(term followed) (err error) {
 	if !f.hasAsked(term) {
 		f.replica.Question, err = leadership.NewQuestion(term.ID, f.cfg.Rand)
@@ -76,7 +77,8 @@ func (f *follower) ask(term followed) (err error) {
 	return err
 }
 
-// hasAsked reports whether the pending question is addressed to the primary of this term.
+// hasAsked reports whether the pending request to discard the data (see ask) is addressed to the
+// primary of this term.
 func (f *follower) hasAsked(term followed) bool {
 	return leadership.Asks(f.replica.Question, term.ID)
 }
@@ -196,8 +198,8 @@ func checkTermIsCurrent(records record.Cluster, term followed) error {
 }
 
 // beginCopy records in the local state that a clone or rewind is about to change the data. A clone
-// starts a new incarnation, which promises the current term before it connects to any primary. A
-// rewind keeps the incarnation.
+// starts a new incarnation, whose promised term is set to the current term before it connects to
+// any primary. A rewind keeps the incarnation.
 func (f *follower) beginCopy(term followed, how rejoin.Action) error {
 	incarnation := f.memory.State().Incarnation
 	if how == rejoin.Clone {

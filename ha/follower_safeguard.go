@@ -8,8 +8,8 @@ import (
 	"github.com/pghad/pghad/internal/safeguard"
 )
 
-// facts collects the inputs for the check that precedes a rewind or clone. The records in now were
-// read after the observation, immediately before the check.
+// facts collects the inputs for the safety check that precedes a rewind or clone. The now argument
+// holds records that were read after the observation, immediately before the check.
 func (f *follower) facts(v observation, now record.Cluster, term followed) safeguard.Facts {
 	name, question, status := f.cfg.Name, f.replica.Question, v.records.Status.Value
 	return safeguard.Facts{

@@ -17,8 +17,9 @@ func (s Settings) cascades() bool { return s.Tags.ReplicateFrom != "" }
 // may no longer be able to fetch the WAL that only it has.
 func (s Settings) barredFromLeading() bool { return s.NoFailover || s.cascades() }
 
-// chooseUpstream returns the node and server to stream from in a term. The why result explains the
-// choice if it differs from the configured source. If the server is zero, the node must wait.
+// chooseUpstream returns the node and server to stream from in a term. If the choice differs from
+// the configured source, the result named why gives the reason. If the returned server is the zero
+// value, the node must wait.
 func (f *follower) chooseUpstream(v observation, term followed) (to follow.Pointed, why string, err error) {
 	view := f.cascade(v, term)
 	plan := cascade.Decide(view)

@@ -109,8 +109,8 @@ func (f *follower) aside(v observation, term uint64) rejoin.AsideView {
 	return rejoin.AsideView{Aside: local.Aside, Kept: v.server.Ended() && v.disk.Kept, Source: local.FloorTerm, Term: term}
 }
 
-// dataUnchanged reports whether a failed copy left the old data intact. Intact data shows a clean
-// shutdown, which a copy never does before its server has run.
+// dataUnchanged reports whether a failed copy left the old data intact. The old data is recognized
+// by its clean shutdown state, which a copy never has before its server has run.
 func (f *follower) dataUnchanged(v observation) bool {
 	return f.memory.State().Copying && v.data == role.DataIncomplete && v.server.Ended() && v.disk.Clean
 }
@@ -138,9 +138,9 @@ func streamsInTerm(published record.Member, term followed) bool {
 // leaderlessView builds the decision input for a cluster with no leader.
 func (f *follower) leaderlessView(v observation, urgent bool) follow.Leaderless {
 	state := v.records.Failover.Value
-	// A primary that resigned because it was cut off abstains for longer than an election waits for a
-	// missing vote. Otherwise it would win with its unreplicated WAL, and stall again. This ends
-	// when it follows a later term.
+	// A primary that resigned because it was cut off from its members abstains for longer than an
+	// election waits for a missing vote. Otherwise it would win with its unreplicated WAL and stall
+	// again. The node stops abstaining when it follows a later term.
 	local := f.memory.State()
 	abstains := f.cfg.Clock.Since(f.isolatedAt) < 2*f.cfg.Timing.ElectionTimeout+f.cfg.Timing.TTL && local.Pledge <= local.Office.Term
 	leaderlessView := follow.Leaderless{

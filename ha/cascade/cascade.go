@@ -38,8 +38,8 @@ type View struct {
 	Dry     bool
 	// Refused is the reason why a recent attempt to use the source failed.
 	Refused string
-	// Recorded is true if this incarnation is a recorded node. Incomplete is true if its data has
-	// not reached its minimum recovery point.
+	// Recorded is true if the quorum record lists this incarnation of the node. Incomplete is true
+	// if the node's data has not reached its minimum recovery point.
 	Recorded, Incomplete bool
 
 	// Usable is the value from the previous Plan, and Stood is how long that value has been
@@ -111,7 +111,8 @@ func (v View) usable(stood time.Duration) Plan {
 	return Plan{Upstream: v.Primary, Usable: true, Why: fmt.Sprintf("streaming from %s; will return to %s once it has been streaming for %s", v.Primary, v.Source, v.Delay)}
 }
 
-// cycle returns the cycle of tags that leads back to this node, or "".
+// cycle returns the chain of replicatefrom tags that leads back to this node, or "" if there is no
+// such cycle.
 func (v View) cycle() string {
 	path := []string{v.Self}
 	for name := v.Source; name != ""; {

@@ -68,8 +68,8 @@ type View struct {
 	Self          quorum.Member
 	Recorded      quorum.Config
 	LeaderPresent bool
-	// Deposable is true if the leader has waived its lease. Missed lists the recorded members that
-	// suspect it.
+	// Deposable is true if the leader has agreed that its members may depose it before its lock
+	// expires. Missed lists the recorded members that suspect that the leader has failed.
 	Deposable bool
 	Missed    []quorum.Member
 	// LettingGo is the node whose leader lock key was deleted manually and that has not released
@@ -119,15 +119,16 @@ type View struct {
 	// Founding is true for the first election after a standby cluster was promoted. The nodes'
 	// positions are unknown, so the election waits for all running nodes until the deadline.
 	Founding bool
-	// Required lists the members that may hold more WAL than all others while Founding is true. Only
-	// an operator can decide the election without their votes.
+	// Required lists the members that may have more WAL than all other nodes. It applies while
+	// Founding is true. Only an operator can decide the election without the votes of these
+	// members.
 	Required []quorum.Member
 
 	// Gone lists the recorded members whose data no longer exists because their nodes have a new
 	// incarnation.
 	Gone []quorum.Member
-	// Quiet is how long there has been no new vote and no recorded node has appeared or
-	// disappeared, counting only time in which nodes could vote.
+	// Quiet is the time since a vote last arrived or a recorded node last appeared or disappeared.
+	// Only time during which nodes could vote is counted.
 	Quiet time.Duration
 
 	// There lists the recorded members whose agents are running, regardless of their servers.
@@ -135,8 +136,9 @@ type View struct {
 
 	// The remaining fields mainly apply to async mode.
 
-	// Present lists the running nodes. Their votes are awaited until the deadline in async mode,
-	// while Founding is true, and if the best candidate is delayed or has failed before.
+	// Present lists the running nodes. The election waits for their votes until the deadline in
+	// three cases: in async mode, while Founding is true, and if the best candidate is a delayed
+	// standby or has failed to be promoted before.
 	Present []string
 	// Published is the recorded primary's last published position.
 	Published pg.Position
@@ -169,8 +171,9 @@ type Plan struct {
 	Why        string
 	Missing    []quorum.Member
 	// Lossy reports that the winner may lack acknowledged commits, either in async mode or because
-	// of doubtful votes. Lag is the known part of the loss: the number of WAL bytes between the
-	// winner's position and the position that the recorded primary published.
+	// some voters may have lost WAL (see Vote.Doubt). Lag is the known part of the loss: the number
+	// of WAL bytes between the winner's position and the position that the recorded primary
+	// published.
 	Lossy bool
 	Lag   uint64
 	// Doubtful lists the voters whose disks may have lost WAL, if they make the election lossy.
@@ -230,8 +233,9 @@ func Decide(v View) Plan {
 	}
 }
 
-// IsMissed reports whether enough members suspect a leader that has waived its lease. They can
-// elect without it, and it stops accepting writes when their promises expire.
+// IsMissed reports whether the leader allows itself to be deposed before its lock expires, and
+// enough members suspect that it has failed. Those members can hold an election without the leader,
+// which stops accepting writes when their promises not to vote expire.
 func (v View) IsMissed() bool {
 	return v.Deposable && v.Phase == PhaseTaken && len(v.Missed) >= v.Recorded.R()
 }
@@ -290,7 +294,8 @@ func decideFencing(v View) Plan {
 		return Plan{Action: CastVote, ID: v.ID}
 	}
 	choice := Choose(v).of(v.ID)
-	// A catch-up from a primary that yields has its own time limit, which a new election would reset.
+	// If the former primary lets another node win (see yields), that node's catch-up has its own
+	// time limit. Opening a new election would reset the limit.
 	yielded := slices.ContainsFunc(v.Votes, func(vote Vote) bool {
 		return vote.Member == choice.Source && vote.Member == v.Recorded.Primary && vote.MayWin && vote.Doubt != ""
 	})
@@ -331,12 +336,13 @@ func PauseAfter(failed int, observe time.Duration) time.Duration {
 }
 
 // Choose names the winner among the valid votes of an election, or reports which votes are missing.
-// Votes of nodes that are not recorded do not count. If the most advanced voter may not win, an
-// eligible node first streams the missing WAL from it.
+// Votes of nodes that are not recorded do not count. If the most advanced voter is not eligible to
+// win, an eligible node first streams the missing WAL from it.
 //
-// A candidate whose last promotions failed, for example because its disk is full, or whose replay
-// is delayed, ranks below every other eligible candidate until the deadline. That applies even if
-// those have not voted yet or must catch up from it.
+// Until the deadline, two kinds of candidates rank below every other eligible candidate: those
+// whose last promotions failed, for example because of a full disk, and those whose replay is
+// delayed. This applies even if the other candidates have not voted yet or must first catch up from
+// the lower-ranked one.
 func Choose(v View) Plan {
 	if v.Overdue > v.Deadline {
 		return v.choose()
@@ -443,7 +449,8 @@ func (v View) choose() Plan {
 	if lossy {
 		return v.bounded(plan, best)
 	}
-	// With k = 0 and no missing vote, no other choice could have preserved more.
+	// Doubtful votes make the result lossy, except if k = 0 and all nodes have voted: no other
+	// winner could then have preserved more commits.
 	if doubtful := v.doubtful(counted, missing); len(doubtful) > 0 && (recorded.K > 0 || len(missing) > 0) {
 		return v.unproven(plan, best, doubtful)
 	}
@@ -468,9 +475,9 @@ func (v View) yields(best Vote, counted []Vote, missing []quorum.Member) bool {
 	return v.Quiet <= limit
 }
 
-// doubtful returns the doubtful votes if those voters and the missing members may be the only
-// nodes that ever held some acknowledged commit. It returns nil if the other votes prove that the
-// most advanced voter holds every commit.
+// doubtful returns the votes of nodes that may have lost WAL (see Vote.Doubt), if those nodes and
+// the missing members may be the only ones that ever held some acknowledged commit. It returns nil
+// if the other votes prove that the most advanced voter holds every commit.
 func (v View) doubtful(counted []Vote, missing []quorum.Member) []Vote {
 	if votes := v.withDoubt(counted); len(missing)+len(votes) >= v.Recorded.W() {
 		return votes
@@ -478,8 +485,8 @@ func (v View) doubtful(counted []Vote, missing []quorum.Member) []Vote {
 	return nil
 }
 
-// withDoubt returns the doubtful votes of nodes that commits waited for, or nil if the recorded
-// primary has voted without doubt.
+// withDoubt returns the votes that have Doubt set and come from nodes that commits waited for. It
+// returns nil if the recorded primary has cast a vote without Doubt.
 func (v View) withDoubt(counted []Vote) []Vote {
 	var votes []Vote
 	for _, vote := range counted {
@@ -509,12 +516,12 @@ func (v View) unproven(plan Plan, best Vote, doubtful []Vote) Plan {
 }
 
 // awaitDoubtful decides whether the election must wait for more votes because some voters may have
-// lost commits that they acknowledged. The missing and doubtful nodes together may be the only ones
-// that ever had a commit.
+// lost commits that they acknowledged (see Vote.Doubt). These doubtful voters and the missing nodes
+// may together be the only nodes that ever had a commit.
 //
-// A single doubtful vote never decides an election. Several do, if they reach the quorum and the
-// missing nodes have had one election timeout to start. With k = 0 only the primary had every
-// commit, and the missing nodes get the same time.
+// A single doubtful vote never decides an election. Several doubtful votes can, if they reach the
+// quorum and the missing nodes have had one election timeout to start. With k = 0, only the primary
+// had every commit, and the election waits just as long for the missing nodes.
 func (v View) awaitDoubtful(counted []Vote, missing []quorum.Member) (Plan, bool) {
 	recorded := v.Recorded
 	awaited := slices.DeleteFunc(slices.Clone(missing), func(m quorum.Member) bool { return slices.Contains(v.Gone, m) })
@@ -550,8 +557,8 @@ func ranked(votes []Vote) []Vote {
 	return held
 }
 
-// behind handles a most advanced voter that may not win. The best eligible voter streams the
-// missing WAL from it.
+// behind returns the plan for an election whose most advanced voter is not eligible to win. The
+// best eligible voter streams the missing WAL from that voter.
 func behind(held []Vote, missing []quorum.Member) Plan {
 	best := held[0]
 	next := slices.IndexFunc(held, func(v Vote) bool { return v.MayWin && best.Lineage.Contains(v.Position) })

@@ -235,7 +235,7 @@ func member(t *testing.T, text string) quorum.Member {
 }
 
 // TestWinnerHasEveryCommit enumerates small clusters and all sets of voters, and verifies that the
-// winner has every commit that w recorded nodes have.
+// winner has every commit that reached a write quorum (k+1 recorded nodes).
 func TestWinnerHasEveryCommit(t *testing.T) {
 	t.Parallel()
 	for n := range 5 {
@@ -294,7 +294,7 @@ func checkWinner(t *testing.T, c quorum.Config, copies, voters, failing uint) {
 
 // TestDisksThatLostCommits destroys up to k copies of each commit and lets those nodes vote with
 // older data. A winner that is named without waiting must still have the commit, even if other
-// voters are needlessly doubtful.
+// voters report a possible loss of WAL that did not occur.
 func TestDisksThatLostCommits(t *testing.T) {
 	t.Parallel()
 	named := 0

@@ -16,12 +16,12 @@ type Override struct {
 	Votes    int         // the number of valid votes
 	Needed   int
 	Ballots  []Ballot
-	// Missing lists the nodes that have not voted, if that matters. They are not isolated, so the
-	// operator must assert that they are down.
+	// Missing lists the nodes that have not voted, if their absence affects the result. They are
+	// not isolated, so the operator must assert that they are down.
 	Missing []quorum.Member
-	// Lossy is true if acknowledged commits may be lost. Of is the most advanced other node known,
-	// At is its position, and Bytes is how far the winner is behind it. Unknown is true if that
-	// position is unknown or on a newer timeline.
+	// Lossy is true if acknowledged commits may be lost. The field Of names the most advanced known
+	// node other than the winner, the field At is that node's position, and Bytes is the winner's
+	// lag behind that position. Unknown is true if the position is unknown or on a newer timeline.
 	Lossy   bool
 	Of      quorum.Member
 	At      pg.Position
@@ -30,12 +30,13 @@ type Override struct {
 }
 
 // Overrule returns the result of an operator naming the winner of an open election. The candidate
-// is a node name, or "" for the best voter. The known map has the last known positions of nodes
-// that have not voted. Overrule returns an error if the candidate cannot be named at all.
+// argument is a node name, or "" for the best voter. The known argument holds the last known
+// positions of nodes that have not voted. Overrule returns an error if the candidate cannot be
+// named at all.
 //
 // The result is lossless only if the nodes could have decided the election themselves: there are
-// enough votes, and no voter is ahead of the candidate. The candidate may be one that would never
-// win automatically.
+// enough votes, and no voter is ahead of the candidate. The operator may choose a candidate that
+// would never win automatically.
 func Overrule(v View, candidate string, known map[quorum.Member]pg.Position) (Override, error) {
 	switch {
 	case v.LeaderPresent:
@@ -77,9 +78,10 @@ func Overrule(v View, candidate string, known map[quorum.Member]pg.Position) (Ov
 	return o, nil
 }
 
-// Replace returns the result of an operator choosing a node with unrecorded data to replace all
-// recorded copies. The known map has the last known positions of the other nodes. Recorded nodes
-// that have not voted are not isolated, so the operator must assert that they are down.
+// Replace returns the result of an operator choosing a node that is not in the quorum record, so
+// that its data replaces the data of all recorded nodes. The known argument holds the last known
+// positions of the other nodes. Recorded nodes that have not voted are not isolated, so the
+// operator must assert that they are down.
 func Replace(v View, candidate quorum.Member, position pg.Position, known map[quorum.Member]pg.Position) Override {
 	counted, missing := count(v.Recorded, v.Votes)
 	o := Override{
@@ -114,7 +116,8 @@ func candidateOf(v View, held []Vote, candidate string) (Vote, error) {
 	return Vote{}, fmt.Errorf("%s has not voted in election %d", candidate, v.ID)
 }
 
-// name sets Of, At and the loss from the most advanced node in holdings.
+// name finds the most advanced node in the holdings argument, and sets the fields Of and At and the
+// size of the loss accordingly.
 func (o *Override) name(recorded quorum.Config, holdings map[quorum.Member]pg.Position) {
 	for _, m := range recorded.D() {
 		at, ok := holdings[m]

@@ -20,12 +20,12 @@ type Copies struct {
 
 	pause      retry.Pause // backoff for rewinds and ordinary clones
 	lastFailed source      // the source of the last failed copy
-	// fresh is true if the data is a copy whose server has not run yet. If that server does not
-	// start, another copy may not start either.
+	// fresh is true if the data is a copy whose server has not run yet. If that server fails to
+	// start, the server of another copy is likely to fail too.
 	fresh bool
 }
 
-// source identifies the node that was copied and the term in which it was.
+// source identifies the node that a copy was taken from, and the term at that time.
 type source struct {
 	term uint64
 	node string
@@ -48,9 +48,9 @@ const (
 	LongestPause = 32
 )
 
-// Renews reports whether a requested re-clone should proceed even though the data is usable. If
-// needed is true, commits are waiting for this node, and the retry of a failed re-clone is
-// postponed. New requests are refused in that case by package orders.
+// Renews reports whether a requested re-clone should proceed even though the data is usable. If the
+// needed argument is true, commits are waiting for this node, and the retry of a failed re-clone is
+// postponed. Package orders refuses new requests in that case.
 func (c *Copies) Renews(now time.Time, needed bool) bool {
 	return c.Renewal.Ordered || c.Renewal.Failed != "" && c.pause.Reason(now) == "" && !needed
 }
@@ -83,9 +83,10 @@ type Failure struct {
 	Err      error
 }
 
-// Fail applies a backoff to the next copy. If the node has data, each attempt stops a server that
-// could serve reads, and is published, which wakes all nodes. If it has none, the first retries are
-// immediate, unless the failure needs an operator, as a full disk does.
+// Fail applies a backoff to the next copy. A node with data needs the backoff, because each attempt
+// stops a server that could serve reads and updates the node's record, which wakes all nodes. A
+// node without data retries immediately at first, unless the failure needs an operator, as a full
+// disk does.
 func (c *Copies) Fail(f Failure, t timing.Timing) {
 	c.Failed++
 	c.lastFailed = source{f.Term, f.From}

@@ -29,9 +29,10 @@ func (d *ReplayDelay) holds(server pg.Status) bool {
 // heldBack reports whether a setting is delaying the replay of local WAL.
 func heldBack(server pg.Status) bool { return server.Delayed() || server.Conflicts() }
 
-// late leaves the replay delay and the conflicting queries alone unless commits are waiting for
-// this node. In that case it disables the delay after one TTL. That time allows other members to
-// return, such as the former primary after a switchover.
+// late returns the plan for a server whose replay is held back. It leaves the replay delay and
+// conflicting queries alone unless commits are waiting for this node, in which case it disables the
+// delay after one TTL. The wait allows other members to return, such as the former primary after a
+// switchover.
 func (s *State) late(v View) Plan {
 	d := &s.Delay
 	needed := v.Counts && v.CommitsWait

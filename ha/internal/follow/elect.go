@@ -32,7 +32,7 @@ func Elect(v Leaderless) Plan {
 		return Plan{Action: Depose}
 	case v.WasIsolated:
 		return Plan{Action: Abstain, Why: "abstaining from the election because the other members could not reach this node while it was the primary"}
-	case v.Promised > 0 && (!handed || !v.Own): // unless the promise's recipient hands over to this node
+	case v.Promised > 0 && (!handed || !v.Own): // unless the primary is handing over to this node
 		return Plan{Action: Promised}
 	case aside.Step == rejoin.TakeBack: // deleting superseded data can wait
 		return Plan{Action: RestoreOldData, Why: aside.Why}
@@ -61,7 +61,7 @@ type Alone struct {
 
 	Stateless bool // as in View
 	NoStore   bool // the store is unavailable
-	OldData   bool // the node votes with the data from before a clone; see rejoin.AsideVote
+	OldData   bool // the node votes with its pre-clone data; see rejoin.AsideVote
 }
 
 // Stand keeps a standby running so that clients can read. A clone that has not reached its minimum

@@ -30,8 +30,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Uncounted is appended to the application name of a clone that is not consistent yet, so that no
-// synchronous setting matches it.
+// Uncounted is appended to the application name of a clone that is not consistent yet, so that the
+// name never matches synchronous_standby_names.
 const Uncounted = "~"
 
 // Replica describes the local server and the node's knowledge of it.
@@ -75,7 +75,7 @@ type View struct {
 	Ahead            bool             // see localstate.LocalState.Ahead
 	DivergedTimeline pg.Timeline      // a local timeline that the cluster did not start, or 0
 
-	// The leader's term.
+	// These fields describe the leader's term.
 	Term         uint64
 	Leader       string
 	Timeline     pg.Timeline
@@ -88,7 +88,7 @@ type View struct {
 	Why          string      // why the node must wait or cannot use its configured source
 	Unknown      error       // why the address of that node's server is unknown
 
-	// The quorum.
+	// These fields describe the node's role in the quorum.
 	Recorded     bool // this incarnation is a member, so its copy may be needed
 	Counts       bool // the node's settings allow commits to wait for it
 	Async        bool // the cluster is in async mode
@@ -219,7 +219,7 @@ type State struct {
 	Delay    ReplayDelay
 	Source   Source
 	Copies   Copies
-	Question string // ID of the pending question whether this copy is needed, or ""
+	Question string // ID of the pending request to discard the data, or ""
 	Unusable string // why the server cannot start on the local data, or ""
 	NoRewind string // why the data cannot be rewound, or ""
 }
@@ -305,9 +305,9 @@ func (v View) reachedConsistency() bool {
 	return v.MinRecoveryPoint != (pg.Position{}) && held.Timeline == v.Timeline && held.Compare(v.MinRecoveryPoint) >= 0 && (step == rejoin.Pass || step == rejoin.Leave)
 }
 
-// CanRepoint reports whether the server can simply be pointed at the target of a switchover. That
-// requires that it streamed from the former primary and has no WAL beyond that primary's final
-// position. A timeline has only one writer, so all of that WAL is also on the target, whether or
+// CanRepoint reports whether the server can simply be pointed at the target of a switchover. The
+// server must have streamed from the former primary and must have no WAL beyond that primary's
+// final position. A timeline has only one writer, so the target has all of that WAL too, whether or
 // not it has been promoted yet.
 func (r Replica) CanRepoint() bool {
 	held := r.Server.Held()
@@ -317,9 +317,10 @@ func (r Replica) CanRepoint() bool {
 }
 
 // HandedOverCleanly reports whether the server is still as this node left it after a switchover: a
-// primary that was shut down cleanly where the new timeline begins. It can be started as a standby
-// of the new primary without comparing histories. This applies only once. Afterward the server is a
-// standby, and is compared if it cannot stream.
+// primary that was shut down cleanly at the position where the new timeline begins. Such a server
+// can be started as a standby of the new primary without comparing timeline histories. This applies
+// only to the first start. Afterward the server is a standby, and the histories are compared if it
+// cannot stream.
 func (r Replica) HandedOverCleanly() bool {
 	return r.End != nil && r.End.Own && r.Server.Ended() && r.Disk.Clean && !r.Disk.Standby &&
 		r.Disk.Timeline == r.End.Position.Timeline && !r.Inconsistent
@@ -346,8 +347,8 @@ func rename(up pg.Upstream, name string) pg.Upstream {
 	return up
 }
 
-// UpstreamSet records that the server has an upstream, and clears the pending question and any
-// rewind failure.
+// UpstreamSet records that the server has an upstream. It clears the pending request to discard the
+// data, and any rewind failure.
 func (s *State) UpstreamSet() { s.Question, s.NoRewind = "", "" }
 
 // DataReplaced clears everything that was known about the previous data directory. The fresh
