@@ -188,8 +188,8 @@ func (f *follower) continueFollowing(ctx context.Context, term followed, to foll
 	return nil
 }
 
-// setFollowing records the server's upstream and clears the state that was kept while deciding how
-// to rejoin.
+// setFollowing records the upstream of the server. It clears the pending request to discard the
+// data, and any rewind failure.
 func (f *follower) setFollowing(to follow.Pointed) {
 	f.server.following = to
 	f.replica.UpstreamSet()

@@ -152,7 +152,7 @@ func endCause(plan lead.Plan) error {
 
 // rewriteQuorum rewrites the quorum record unchanged, conditional on the revision that was just
 // read. This prevents an earlier write with an unknown outcome from being applied later. Such a
-// write could disagree with the recorded setting with which the server is about to start.
+// write could disagree with the synchronous setting that the server is about to start with.
 func (l *leader) rewriteQuorum(ctx context.Context, recorded record.Rec[record.Quorum]) error {
 	nonce, err := injected.Nonce(l.cfg.Rand)
 	if err != nil {
@@ -300,7 +300,7 @@ func (l *leader) serve(ctx context.Context, v observation) (time.Duration, error
 }
 
 // keepRecords updates the quorum, the slots and the published records to match the members. It
-// returns pause, or a shorter time if work is pending.
+// returns the pause argument, or a shorter time if work is pending.
 func (l *leader) keepRecords(ctx context.Context, v observation, pause time.Duration) (time.Duration, error) {
 	l.slots.keepSlots(ctx, v)
 	busy, err := l.track(ctx, v)
@@ -319,7 +319,7 @@ func (l *leader) keepRecords(ctx context.Context, v observation, pause time.Dura
 	return pause, nil
 }
 
-// status builds the leader's part of the `status` record; the publisher adds the rest. The open
+// status builds the leader's part of the `status` record; the publisher adds the rest. The second
 // result is true if a member's request to discard its data cannot be answered yet.
 func (l *leader) status(v observation) (status record.Status, open bool) {
 	o, gate := l.activeTerm, "open"
@@ -344,7 +344,8 @@ func (l *leader) newSpares() leadership.Spares {
 	return leadership.Spares{Clock: l.cfg.Clock, Patience: t.RemovalDelay + t.ElectionTimeout}
 }
 
-// admit opens client access. The caller has verified that enough members have flushed the barrier.
+// admit opens client access. The caller has verified that enough members have flushed all WAL that
+// clients could see.
 func (l *leader) admit(ctx context.Context) error {
 	if err := l.activeTerm.writeLease.Check(); err != nil || l.activeTerm.writeLease.Suspended() {
 		return err

@@ -49,9 +49,9 @@ func (l *leader) enforcement(ctx context.Context, o *activeTerm) writelease.Serv
 	}
 }
 
-// disableServer stops the server immediately. A process that is blocked on a dead disk does not exit
-// even when it is killed. It cannot serve a client again once it is suspended, so that is enough to
-// release the leader lock.
+// disableServer stops the server immediately. A process that is blocked on a failed disk does not
+// exit even when it is killed. Once such a process is suspended, however, it can never serve a
+// client again, so suspension is enough to release the leader lock.
 func (l *leader) disableServer(ctx context.Context) error {
 	suspender, can := l.cfg.Postgres.(pg.Suspender)
 	if !can {

@@ -93,9 +93,9 @@ type widening struct {
 	waits   bool
 }
 
-// hold describes the nodes that must still save rec before its setting may be applied, or returns
-// "" if the setting may be applied. The wait ends after limit, so that a node that cannot write to
-// its disk does not block commits.
+// hold describes the nodes that must still save the quorum record rec on disk before its
+// synchronous setting may be applied, or returns "" if the setting may be applied. The limit
+// argument bounds the wait, so that a node that cannot write to its disk does not block commits.
 func (w *widening) hold(rec record.Quorum, missing []string, now time.Time, limit time.Duration) string {
 	if w.version != rec.Version {
 		w.version, w.since = rec.Version, now

@@ -12,8 +12,8 @@ import (
 	"github.com/pghad/pghad/internal/leasing"
 )
 
-// lost returns the names of the leader's records that were deleted, corrupted or reverted while
-// this node is the leader.
+// lost returns the names of the store records that only the leader writes and that were deleted,
+// corrupted or reverted while this node has been the leader.
 func (l *leader) lost(v observation) []string {
 	if v.storeErr != nil || v.records.Follows() || !l.leads(v) {
 		return nil
@@ -21,7 +21,8 @@ func (l *leader) lost(v observation) []string {
 	return l.knownRecords().DamagedRecords(v.records)
 }
 
-// knownRecords returns the leader's own knowledge of the records.
+// knownRecords returns the content that the store records should have, according to the leader's
+// own state.
 func (l *leader) knownRecords() clusterstate.LeaderState {
 	o := l.activeTerm
 	recorded, _ := o.writeLease.Settled()
@@ -46,13 +47,14 @@ func (l *leader) repairRecords(ctx context.Context, v observation) error {
 	return nil
 }
 
-// rebuildable returns the records that this node may rebuild without an operator. That requires
-// that the store was emptied or restored, and that this incarnation is the recorded primary
-// according to the nodes' saved records. See clusterstate.ProposeRebuild for why those include the
-// newest quorum. No other node can be elected as long as all nodes ignore the stale store.
+// rebuildable returns the records that this node may rebuild without an operator. The store must
+// have been emptied or restored, and this incarnation must be the recorded primary according to the
+// records that the nodes have saved on disk. See clusterstate.ProposeRebuild for why the saved
+// records include the newest quorum. No other node can be elected as long as all nodes ignore the
+// stale store.
 //
-// Otherwise rebuildable returns an error with the reason. An operator can do more: declare nodes
-// lost, and rebuild the records for a primary that is down.
+// If these conditions are not met, rebuildable returns an error with the reason. An operator has
+// more options: declaring nodes lost, and rebuilding the records for a primary that is down.
 func (l *leader) rebuildable(v observation) (clusterstate.Rebuild, error) {
 	leader := v.records.Leader
 	switch {

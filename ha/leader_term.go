@@ -233,8 +233,8 @@ func (l *leader) deleteOwnLock(ctx context.Context, v observation) error {
 	return nil
 }
 
-// saveTerm stores the current term and lock token on disk. It also clears any doubt about the local
-// data, which is now authoritative for the cluster.
+// saveTerm stores the current term and lock token on disk. It also clears LocalState.Doubt, because
+// the local data is now authoritative for the cluster.
 func (l *leader) saveTerm() error {
 	o := l.activeTerm
 	saveTerm := OfficeMark{Term: o.Term, Nonce: o.Nonce, Token: o.Lease.Token()}

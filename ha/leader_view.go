@@ -49,11 +49,11 @@ func (l *leader) view(v observation) lead.View {
 	return view
 }
 
-// keptByFormer applies to the promotion after a switchover. If the former primary's copy is enough
-// to open client access before any member streams, it returns the position at which the former
-// primary's WAL ends and the new timeline begins. This requires k <= 1. The former primary then
-// discards its data only after k other members have flushed that WAL (rejoin.Spared). Otherwise
-// keptByFormer returns zero.
+// keptByFormer decides whether, after a switchover, the former primary's copy of the data is enough
+// to open client access before any member streams. This requires k <= 1. If so, it returns the
+// position at which the former primary's WAL ends and the new timeline begins. Otherwise it returns
+// zero. The former primary discards its data only after k other members have flushed that WAL (see
+// rejoin.Spared).
 func keptByFormer(now record.Cluster) pg.Position {
 	recorded, handover := now.Quorum.Value.Config, now.Failover.Value.Handover
 	if handover == nil || recorded.K > 1 || !slices.Contains(recorded.Members, handover.From) {

@@ -31,11 +31,11 @@ func (l *leader) leads(v observation) bool {
 	return l.activeTerm != nil && l.activeTerm.Lease.Check() == nil && v.records.Leader.Created == l.activeTerm.Lease.Token()
 }
 
-// leaveMaintenance confirms the end of maintenance mode. This is the job of the node that was the
-// primary when maintenance mode began, or of the current leader if that is another node. The node
-// must already have left maintenance mode locally, and its server must either be running within a
-// term or not be a primary. No other node acts before the confirmation, because a primary in
-// maintenance mode has no deadline.
+// leaveMaintenance confirms the end of maintenance mode. The node that was the primary when
+// maintenance mode began is responsible for this, unless another node has become the leader since.
+// The confirming node must already have left maintenance mode locally, and its server must either
+// be running within a term or not be a primary. No other node acts before the confirmation, because
+// a primary in maintenance mode has no deadline at which it would be stopped.
 func (n *Node) leaveMaintenance(ctx context.Context, v observation) error {
 	m := v.records.Maintenance
 	_, there := v.records.Member(n.cfg.Name)

@@ -71,9 +71,9 @@ type ElectorConfig struct {
 	// result is ignored if there is no leader and this node is the recorded primary. It does not
 	// affect an election that is already in progress, including one that an operator has started.
 	Refuse func(now record.Cluster) string
-	// Upstream returns the connection details for streaming from a node. If it is nil, or Postgres
-	// is not a Streamer, this node cannot catch up from a more advanced node that may not win, and
-	// therefore does not win in that case.
+	// Upstream returns the connection details for streaming from a node. This node needs them to
+	// catch up from a more advanced node that is not eligible to win. If Upstream is nil, or
+	// Postgres is not a Streamer, this node cannot catch up and does not win such an election.
 	Upstream func(now record.Cluster, node string) (pg.Upstream, error)
 
 	// Promised, if not nil, returns the remaining time of this node's promise not to vote.
@@ -102,12 +102,14 @@ type Elector struct {
 	cfg     ElectorConfig
 	manager *lock.Lease
 
-	// since is when this node first observed the election and phase in seen.
+	// The seen field identifies the current election and phase. The since field is the time when
+	// this node first observed them.
 	seen  electionMark
 	since time.Time
-	from  time.Time // since, by the wall clock
-	// news is the number of votes plus the number of recorded nodes present, as of the last step at
-	// looked. quiet is when that number last changed.
+	from  time.Time // the since field as wall-clock time
+	// The news field is the number of votes plus the number of running recorded nodes, as of the
+	// last step. The looked field is the time of that step, and the quiet field is the time when
+	// the number last changed.
 	news          int
 	looked, quiet time.Time
 	// catching is the election in which the server was last pointed at a more advanced node.
@@ -284,9 +286,9 @@ func (e *Elector) view(now record.Cluster) election.View {
 	return view
 }
 
-// isReleasedLock reports whether held is a lock that this node has already released. A restored
-// store can show it again in the session that the node keeps renewing. The Locker deletes it at the
-// next acquisition.
+// isReleasedLock reports whether the given lock is one that this node has already released. After
+// the store is restored from a backup, such a lock can reappear in the session that the node keeps
+// renewing. The Locker deletes it at the next acquisition.
 func (e *Elector) isReleasedLock(held record.Lock, now record.Cluster) bool {
 	return held.Holder == e.cfg.Name && slices.ContainsFunc(now.Members, func(h record.Host) bool {
 		return h.Name == e.cfg.Name && h.Session == held.Session
@@ -397,9 +399,9 @@ func (e *Elector) commit(ctx context.Context, txn dcs.Txn) error {
 	return err
 }
 
-// vote promises the term, isolates the server, reads its position and writes the vote. The order
-// matters: the promise must be durable before the position is read, and the position is meaningless
-// unless the server is isolated.
+// vote saves the election's ID as the promised term, isolates the server, reads its position and
+// writes the vote. The order matters: the promised term must be durable before the position is
+// read, and the position is meaningless unless the server is isolated.
 func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Plan) error {
 	state := now.Failover.Value
 	if err := e.pledge(state.ID, state.Nonce); err != nil {
@@ -600,8 +602,8 @@ func (e *Elector) takeOver(ctx context.Context, now record.Cluster, plan electio
 	return &Office{Term: plan.ID, Nonce: state.Nonce, Lease: lease, Timeline: term.Timeline, Recorded: next.Config, Former: former}, nil
 }
 
-// newTermTxn returns the transaction that makes the winner in state the primary of that term. All
-// affected records change together, and only if none has changed since it was read.
+// newTermTxn returns the transaction that makes the winner of the given election the primary of its
+// term. All affected records change together, and only if none has changed since it was read.
 func newTermTxn(keys record.Keys, now record.Cluster, state record.FailoverState, next record.Quorum, history record.History) dcs.Txn {
 	return dcs.Txn{
 		If: []dcs.Guard{

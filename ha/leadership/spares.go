@@ -16,25 +16,26 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// NewQuestion returns an ID with which a member asks the primary of a term whether it may discard
-// its data. The member publishes the ID as record.Member.Rejoin when it cannot follow that primary.
-// Its server must already be isolated, so that it has not received any position that the primary
-// reads afterward. The primary answers with the same ID in record.Status.Spared or Beside.
+// NewQuestion returns the ID for a question: a member's request to the primary of a term for
+// permission to discard its data. The member publishes the ID as record.Member.Rejoin when it
+// cannot follow that primary. The member's server must already be isolated, so that it cannot have
+// received any WAL position that the primary reads afterward. The primary responds with the same ID
+// in record.Status.Spared or Beside.
 func NewQuestion(term uint64, random io.Reader) (string, error) {
 	nonce, err := injected.Nonce(random)
 	return questionPrefix(term) + nonce, err
 }
 
-// Asks reports whether a question is addressed to the primary of the given term. A question to an
-// earlier primary may already have been answered.
+// Asks reports whether a question (see [NewQuestion]) is addressed to the primary of the given
+// term. A question to an earlier primary may already have been answered.
 func Asks(question string, term uint64) bool {
 	return strings.HasPrefix(question, questionPrefix(term))
 }
 
 func questionPrefix(term uint64) string { return strconv.FormatUint(term, 10) + "-" }
 
-// Spares decides, on the primary, whether members that ask may discard their data. See
-// rejoin.Spared. Use a new Spares for each term, and set only its exported fields.
+// Spares runs on the primary and decides whether members may discard their data when they request
+// it. See rejoin.Spared. Use a new Spares for each term, and set only its exported fields.
 type Spares struct {
 	Clock clock.Clock
 	// Patience is how long to wait for members that are not streaming before telling a member to
@@ -64,8 +65,8 @@ type discardRequest struct {
 }
 
 // Answer returns the members that may discard their data and those that should clone alongside it.
-// Both maps go from node name to question, as in record.Status. The open result is true if any
-// member is still waiting for permission to discard.
+// Both maps go from node name to question ID, as in record.Status. The third result is true if any
+// member is still waiting for permission to discard its data.
 func (s *Spares) Answer(v SparesSeen) (spared, beside map[string]string, open bool) {
 	if v.Admitted {
 		s.rebuilding = ""
@@ -150,9 +151,9 @@ func (s *Spares) isRebuilt(v SparesSeen, host string) bool {
 }
 
 // isIsolatedCopy reports whether a recorded member is isolated and has every commit from before
-// this term. That is the case if it was the former primary, or has the WAL up to this term's switch
-// point. The member isolated itself before it asked its question in this term, and does not change
-// its data until it gets an answer.
+// this term. The member has those commits if it was the former primary, or has the WAL up to this
+// term's switch point. It isolated itself before it asked in this term to discard its data, and it
+// does not change the data until it gets a response.
 func (s *Spares) isIsolatedCopy(v SparesSeen, m quorum.Member) bool {
 	published, ok := v.Records.Member(m.Node)
 	if !ok || published.Incarnation != m.Incarnation || published.Floor != nil || !Asks(published.Rejoin, v.Office.Term) || s.asked[m.Node].answered {

@@ -390,16 +390,17 @@ func (c *SwitchoverCoordinator) prepared(timeLeft bool) bool {
 }
 
 // handOver stops the server, confirms that the target has flushed all WAL, and commits the
-// handover. It reports whether the term is over. A failure before the promise is saved in
-// c.trouble, and is recorded once the server is running again.
+// handover. It reports whether the term is over. A failure that occurs before this node has
+// promised the next term is saved in c.trouble, and is written to the store once the server is
+// running again.
 func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSeen, asked record.Switchover) (bool, error) {
 	limit := c.cfg.Timing.ElectionTimeout / 2
 	bounded, cancel := timectx.With(ctx, c.cfg.Clock, limit, "stopping the primary for a switchover")
 	defer cancel()
 	end, err := c.yield(bounded, seen, asked.Target)
 	if err == nil {
-		// Check that the store is still available. After the promise, the server cannot be
-		// restarted until the store responds.
+		// Check that the store is still available. Once this node has promised the next term, the
+		// server cannot be restarted until the store responds.
 		err = c.commit(bounded, seen, dcs.Txn{})
 	}
 	if err != nil {
@@ -486,7 +487,7 @@ func (c *SwitchoverCoordinator) confirm(ctx context.Context, seen SwitchoverSeen
 	}
 }
 
-// handoverTxn is the transaction of the commit point, with the records that it writes.
+// handoverTxn is the transaction that commits a switchover, with the records that it writes.
 type handoverTxn struct {
 	state record.FailoverState
 	asked record.Switchover
@@ -526,14 +527,14 @@ func (c *SwitchoverCoordinator) successor(seen SwitchoverSeen, asked record.Swit
 	return handoverTxn{state: state, asked: asked, txn: txn}, nil
 }
 
-// Pledged reports whether this node has promised a term after its own in order to hand over. If so,
-// its term is over, and the caller must call Resolve.
+// Pledged reports whether this node has saved a newer term than its own as its promised term, in
+// order to hand over. If so, its own term is over, and the caller must call Resolve.
 func (c *SwitchoverCoordinator) Pledged(office Office) bool {
 	return c.cfg.Memory.State().Pledge > office.Term
 }
 
-// Resolve continues a switchover whose commit point has an unknown outcome. The server must be
-// stopped. If the transaction was applied, the term has been handed over. Otherwise this node
+// Resolve continues a switchover whose handover transaction has an unknown outcome. The server must
+// be stopped. If the transaction was applied, the term has been handed over. Otherwise this node
 // starts a new term, with a transaction that prevents the handover from being applied later.
 func (c *SwitchoverCoordinator) Resolve(ctx context.Context, seen SwitchoverSeen) (SwitchoverOutcome, error) {
 	now, local := seen.Records, c.cfg.Memory.State()
@@ -557,7 +558,8 @@ func (c *SwitchoverCoordinator) Resolve(ctx context.Context, seen SwitchoverSeen
 }
 
 // rollBack starts a new term for this node, above its promised term and on its current timeline. It
-// rewrites the records on which the commit point is conditional.
+// rewrites the records on which the handover transaction is conditional, so that the handover can
+// no longer be applied.
 func (c *SwitchoverCoordinator) rollBack(ctx context.Context, seen SwitchoverSeen) (*Office, error) {
 	now := seen.Records
 	nonce, err := injected.Nonce(c.cfg.Rand)

@@ -9,11 +9,11 @@ import (
 )
 
 // Doubts determines, during one run of an agent, whether the node's data may have lost flushed WAL.
-// The vote of such a node is doubtful.
+// Such data is called doubtful, and its vote cannot decide an election by itself.
 type Doubts struct {
 	found bool // this agent has observed the server before
 	// stale is the revision of `status` when this agent first read it, or at the last crash. That
-	// version may predate the loss, so it cannot clear a doubt.
+	// revision may predate the loss of WAL, so it cannot prove that the data is complete.
 	stale dcs.Revision
 }
 
@@ -25,9 +25,10 @@ func (d *Doubts) Look(m *Memory, server pg.Status, disk pg.OnDisk, status dcs.Re
 	if server.Ended() && disk.State == "" || server.Boot == "" && server.Files == "" {
 		return "", nil // there is no data, or it could not be inspected
 	}
-	// Recovery stops at the first invalid record, so a standby that crashed may have lost WAL that it
-	// had confirmed, even without a reboot. Only a status written after the crash can clear the doubt.
-	// An immediate shutdown by this agent is not a crash; at startup the two cannot be told apart.
+	// Recovery stops at the first invalid record, so a standby that crashed may have lost WAL that
+	// it had confirmed, even without a reboot. Only a status written after the crash can clear the
+	// doubt. An immediate shutdown by this agent does not count as a crash, except when the agent
+	// starts, because it cannot tell the two apart then.
 	crashed := server.Ended() && (server.Process == pg.ProcessCrashed || !d.found) && disk.Standby && !disk.Clean && !m.State().BelowFloor()
 	if crashed {
 		d.stale = status
@@ -43,8 +44,9 @@ func (d *Doubts) Look(m *Memory, server pg.Status, disk pg.OnDisk, status dcs.Re
 	return why, err
 }
 
-// Dispel clears the doubt once the standby has caught up with a position that the primary of this
-// term published after the doubt arose. Any WAL that the disk had lost has then been replaced.
+// Dispel clears LocalState.Doubt once the standby has caught up with a position that the primary of
+// this term published after the data became doubtful. Any WAL that the disk had lost has then been
+// replaced.
 func (d *Doubts) Dispel(m *Memory, held pg.Position, term record.Term, status record.Rec[record.Status]) error {
 	if m.State().Doubt == "" || status.Revision == d.stale || status.Value.Term != term.ID ||
 		held.Timeline != term.Timeline || held.LSN < status.Value.Flushed {

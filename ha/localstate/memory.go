@@ -32,13 +32,13 @@ type LocalState struct {
 
 	// Pledge is the promised term: the highest term that the node has voted in, followed, or chosen
 	// for a transaction of its own (see PledgeOwn). The node never streams from the primary of a
-	// term that the promise excludes; see Bars.
+	// term that its promised term excludes, such as an older one; see Bars.
 	Pledge      uint64 `json:"pledge"`
 	PledgeNonce string `json:"pledge_nonce,omitempty"`
-	// PledgeOwn is true if the node chose the promised term for a transaction of its own, so that
-	// no other node knows it until that transaction is applied. The transaction can be applied only
-	// until the store shows an election above PledgeAfter. The node is bound to PledgeAfter in any
-	// case.
+	// PledgeOwn is true if the node itself chose the promised term for a store transaction. No
+	// other node knows that term until the transaction is applied. The transaction can no longer be
+	// applied once the store shows an election with an ID above PledgeAfter. In any case, the node
+	// is bound as if it had promised the term PledgeAfter.
 	PledgeOwn   bool   `json:"pledge_own,omitempty"`
 	PledgeAfter uint64 `json:"pledge_after,omitempty"`
 
@@ -54,8 +54,8 @@ type LocalState struct {
 	Remembered string `json:"remembered,omitempty"`
 
 	// Published is the highest position that the node has voted with, or the first position that it
-	// had as a member on a newer timeline. Data that is behind it has been rolled back and becomes
-	// a new incarnation.
+	// had as a member on a newer timeline. Data that is behind this position has been rolled back
+	// and becomes a new incarnation.
 	Published pg.Position `json:"published"`
 
 	// Boot and Files identify the host's boot and the data files when the server was last observed.
@@ -75,22 +75,23 @@ type LocalState struct {
 	Ahead bool `json:"ahead,omitempty"`
 
 	// Copying is set while a rewind or clone that may have changed the data is unfinished. Floor is
-	// the minimum recovery point, below which the node does not count toward the quorum. It is zero
-	// once the node has passed it. FloorTerm is the term of the primary that was copied, in which
-	// any WAL beyond Floor was streamed.
+	// the minimum recovery point, below which the node does not count toward the quorum. Floor is
+	// zero once the node has passed that point. FloorTerm is the term of the primary that was
+	// copied. Any WAL beyond Floor was streamed in that term.
 	Copying   bool        `json:"copying,omitempty"`
 	Floor     pg.Position `json:"floor"`
 	FloorTerm uint64      `json:"floor_term,omitempty"`
 
-	// Strayed is a timeline that the data may be on although the cluster is not, because the server
-	// was promoted manually or on the basis of a stale store. Another promotion may use the same
-	// timeline ID, and nothing in the data distinguishes the two. It is zero once the data has been
-	// replaced.
+	// Strayed is the ID of a timeline that the local data may be on, but that is not part of the
+	// cluster's history. Such a timeline is created if the server is promoted manually or on the
+	// basis of a stale store. Another promotion may use the same timeline ID, and nothing in the
+	// data distinguishes the two. Strayed is zero once the data has been replaced.
 	Strayed pg.Timeline `json:"strayed,omitempty"`
 
 	// Aside specifies which data this incarnation votes with while it has both a new clone and its
-	// old data directory. As long as it is "vote", the old data counts if it exists. Floor and
-	// FloorTerm then describe the clone, and are zero until the clone is complete.
+	// old data directory. While the value is "vote", the node votes with the old data if that still
+	// exists. Floor and FloorTerm then describe the clone, and are zero until the clone is
+	// complete.
 	Aside rejoin.Aside `json:"aside,omitempty"`
 
 	// Office identifies the leader lock under which this node's server runs or last ran as the
@@ -125,9 +126,9 @@ func (s LocalState) Member(name string) quorum.Member {
 	return quorum.Member{Node: name, Incarnation: s.Incarnation}
 }
 
-// Begin starts a new incarnation and raises the promised term to that of newest, the latest
-// election in the store. If the local data is on a timeline that the cluster did not start, strayed
-// is that timeline; otherwise it is 0.
+// Begin starts a new incarnation and raises the promised term to the ID of the latest election in
+// the store, which is given by the newest argument. If the local data is on a timeline that the
+// cluster did not start, the strayed argument is that timeline; otherwise it is 0.
 func (s *LocalState) Begin(incarnation string, strayed pg.Timeline, newest record.FailoverState) {
 	s.Incarnation, s.Published, s.Strayed = incarnation, pg.Position{}, max(s.Strayed, strayed)
 	if newest.ID > s.Pledge {
@@ -160,8 +161,8 @@ func (s *LocalState) Bind(id uint64, nonce string) {
 	s.Pledge, s.PledgeNonce, s.PledgeOwn, s.PledgeAfter = id, nonce, false, 0
 }
 
-// BindOwn raises the promised term to an ID that this node chose for a transaction of its own. That
-// transaction is conditional on the election with the ID after.
+// BindOwn raises the promised term to an ID that this node chose for a transaction of its own. The
+// after argument is the ID of the election on which that transaction is conditional.
 func (s *LocalState) BindOwn(id uint64, nonce string, after uint64) {
 	if !s.PledgeOwn {
 		after = max(after, s.Pledge)

@@ -145,7 +145,7 @@ func (s *State) NoStream(v View) string {
 		return ""
 	}
 	if !v.Checkable && s.Question != "" && s.Stream.downFor(v.Now) >= 3*v.Timing.ElectionTimeout {
-		s.Stream.resetTimer() // the leader has not released the data for a long time, so try once more
+		s.Stream.resetTimer() // the leader has long refused to let the data be discarded, so retry
 		s.Stream.Restarts = MaxRestarts - 1
 		return ""
 	}
@@ -158,9 +158,9 @@ func (s *State) NoStream(v View) string {
 	return rejoin.NoStream(view)
 }
 
-// IsDataError reports whether err shows that the data is damaged, has diverged, or cannot be
-// continued. No other error justifies discarding the data, because it is either transient or would
-// affect a new copy too.
+// IsDataError reports whether err shows that the data is damaged, has diverged, or cannot catch up
+// by streaming. No other error justifies discarding the data, because any other error is either
+// transient or would affect a new copy too.
 func IsDataError(err error) bool {
 	return errors.Is(err, pg.ErrCorrupt) || errors.Is(err, pg.ErrDiverged) || errors.Is(err, pg.ErrNoHistory) || errors.Is(err, pg.ErrWALRemoved)
 }
@@ -187,8 +187,9 @@ func (s *Stream) timeout(t timing.Timing) time.Duration {
 
 func (s *Stream) reset() { *s = Stream{from: s.from} }
 
-// noteStreaming records an observation of a stream. The state is reset only after the stream has
-// lasted, because streaming also starts briefly when the required WAL has been removed.
+// noteStreaming records that the server was observed streaming. The state is reset only after the
+// stream has been up for the duration given by the lasting argument, because streaming also starts
+// briefly when the required WAL has been removed.
 func (s *Stream) noteStreaming(now time.Time, lasting time.Duration) {
 	if s.upSince.IsZero() {
 		s.upSince = now

@@ -10,8 +10,9 @@ import (
 )
 
 // barrier is the WAL position that k members must flush before client access opens after a
-// promotion or crash. Waiting for it ensures that the next failover cannot lose data that clients
-// have seen. The position is read once per server generation, after the server has become writable.
+// promotion or crash. Waiting for this position ensures that the next failover cannot lose data
+// that clients have seen. The position is read once after each start of the server, as soon as the
+// server is writable.
 type barrier struct {
 	generation uint64
 	lsn        pg.LSN
@@ -32,8 +33,8 @@ func (s *State) admit(v View, why string) Plan {
 	case closed == "":
 		s.Admitted = true
 		return Plan{Action: OpenToClients, Why: why}
-	// After a while, also maintain the records, so that missing members can be replaced and
-	// returning nodes get their answers.
+	// If the wait drags on, also maintain the records, so that missing members can be replaced and
+	// returning nodes learn whether they may discard their data.
 	case v.StoreErr == "" && v.Now.Sub(s.barrier.since) >= v.Timing.Observe:
 		return s.tryWrite(v, Plan{Action: Serve, Why: closed})
 	default:

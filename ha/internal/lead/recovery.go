@@ -49,9 +49,9 @@ func (r Recovery) String() string {
 //
 // The other nodes must be able to complete an election without this node, which can vote only after
 // it has replayed all its WAL. Their votes then cover every acknowledged commit. There must also be
-// enough of them to acknowledge commits, unless the new primary may run without standbys (alone is
-// true). Each of them must have much less WAL left to replay than this node, whose backlog in bytes
-// is given by replay.
+// enough of them to acknowledge commits, unless the alone argument is true, which means that the
+// new primary may run without standbys. The replay argument is the number of WAL bytes that this
+// node has left to replay. Each of the other nodes must have a much smaller backlog.
 func Successor(recorded quorum.Config, alone bool, members []switchover.Candidate, replay uint64) string {
 	needed := recorded.R()
 	if !alone {

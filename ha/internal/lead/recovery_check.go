@@ -10,9 +10,10 @@ import (
 // stops at the first invalid record. If WAL is damaged, a restart in place would drop the commits
 // after that record, and the standbys would then overwrite their copies with the primary's new WAL.
 //
-// Every standby that may have received WAL must answer: the recorded members, and any other replica
-// that was streaming. Fewer would cover every acknowledged commit, but a standby that is ahead by
-// unacknowledged WAL would still diverge without a timeline switch that reveals it.
+// Every standby that may have received WAL must report its position: the recorded members, and any
+// other replica that was streaming. A subset would be enough to cover every acknowledged commit.
+// However, an unchecked standby that is ahead by unacknowledged WAL would diverge from the primary,
+// and no timeline switch would reveal the divergence.
 type RecoveryCheck struct {
 	Primary  WALEnd
 	Standbys []WALEnd
@@ -36,8 +37,9 @@ func (c *RecoveryCheck) ahead(timeline pg.Timeline) (best WALEnd, found bool) {
 	return best, found
 }
 
-// decide returns start if the primary has all the WAL that it wrote on timeline. Otherwise the leader
-// resigns, and an election finds the most advanced copy and begins a new timeline.
+// decide returns the plan in the start argument if the primary still has all the WAL that it wrote
+// on the given timeline. Otherwise the leader resigns, and an election finds the most advanced copy
+// and begins a new timeline.
 func (c *RecoveryCheck) decide(timeline pg.Timeline, start Plan) Plan {
 	resign := func(format string, args ...any) Plan {
 		return Plan{Action: Resign, Why: "cannot restart the crashed primary in place: " + fmt.Sprintf(format, args...)}
@@ -58,8 +60,9 @@ func (c *RecoveryCheck) decide(timeline pg.Timeline, start Plan) Plan {
 	return start
 }
 
-// startPrimary restarts the primary in place, after a RecoveryCheck if it crashed while commits
-// waited for standbys. why is the reason to report for the start.
+// startPrimary restarts the primary in place. If the primary crashed while synchronous replication
+// was in effect, a RecoveryCheck runs first. The why argument is the reason to report for the
+// start.
 func (s *State) startPrimary(v View, why string) Plan {
 	plan := Plan{Action: StartPrimary, Why: why}
 	if v.Unverified && v.Quorum.K > 0 {

@@ -41,7 +41,7 @@ func (a *acks) note(v View) {
 	a.highest = max(a.highest, acked)
 }
 
-// Stalled returns for how long no commit could be acknowledged because too few members flush WAL.
+// Stalled returns how long commits have been blocked because too few members are flushing WAL.
 func (s *State) Stalled(now time.Time) time.Duration {
 	if s.acks.since.IsZero() {
 		return 0
@@ -67,15 +67,16 @@ type Replica struct {
 	Votes  bool // it is a recorded member with a running server
 	MayWin bool
 	MayAck bool // it may become a synchronous standby
-	// CutOff means that it cannot reach the primary's server, while it does reach the nodes in Reaches.
+	// CutOff is true if the node cannot reach the primary's server. Reaches lists the nodes that it
+	// can reach.
 	CutOff  bool
 	Reaches []string
 }
 
-// Replacement returns a node that could take over from a stalled primary and resume commits, or "".
-// The other nodes must be able to elect without the primary, and k of them must reach the
-// replacement, so that it can commit. Only nodes that cannot reach the primary count: the others
-// are able to resume replication by themselves.
+// Replacement returns a node that could take over from a stalled primary and resume commits, or ""
+// if there is none. The other nodes must be able to hold an election without the primary, and k of
+// them must be able to reach the replacement, so that it can commit. Only nodes that cannot reach
+// the primary are counted, because any other node can resume replication by itself.
 func Replacement(recorded quorum.Config, replicas []Replica) string {
 	voters := 0
 	for _, r := range replicas {

@@ -14,9 +14,10 @@ type Member struct {
 	Streams      bool
 }
 
-// MayWaive returns "" if the leader may waive its lease, or the reason why it may not. Enough
-// members must be able to detect its failure and elect without it, and one of them must then be
-// able to lead and commit.
+// MayWaive returns "" if the leader may waive its lease, which allows the members to depose it
+// before its lock expires. Otherwise it returns the reason why not. Enough members must be able to
+// detect the leader's failure and hold an election without it, and one of them must then be able to
+// become the primary and commit.
 func MayWaive(recorded quorum.Config, members []Member) string {
 	if recorded.Mode == quorum.ModeAsync || recorded.K < 1 {
 		return "commits do not wait for any standby"

@@ -79,7 +79,7 @@ func (p Plan) String() string {
 	return string(p.Action) + ": " + p.Why
 }
 
-// Due decides what to do now about a restart that is scheduled for at.
+// Due decides what to do now about a restart that is scheduled for the given time.
 func Due(at, now time.Time) Action {
 	switch late := now.Sub(at); {
 	case late < 0:

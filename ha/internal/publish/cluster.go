@@ -16,8 +16,8 @@ import (
 const maxOps = 32
 
 // Lead decides whether the leader writes `status` and `replics_info`, together with its own member
-// record. The status argument contains the fields that only the leader knows, and timeline is that
-// of its server.
+// record. The status argument contains the fields that only the leader knows, and the timeline
+// argument is the timeline of the leader's server.
 func (s *State) Lead(v View, status record.Status, timeline pg.Timeline) Plan {
 	own, awaited := s.own(v, v.Timing.Observe), v.awaitedStatus(status)
 	if own.Why == "" && awaited == "" && v.Now.Sub(s.cluster.at) < v.Timing.Observe {
@@ -98,8 +98,8 @@ func (v View) slots() map[string]pg.LSN {
 }
 
 // nodeStatuses returns the leader's view of every node that has a record, is a quorum member, or
-// has a replication slot here. A node that is down remains listed until an operator removes it. The
-// lost result lists the nodes whose slots were just found to have lost WAL.
+// has a replication slot on this server. A node that is down remains listed until an operator
+// removes it. The second result lists the nodes whose slots were just found to have lost WAL.
 func (s *State) nodeStatuses(v View) (nodes map[string]record.NodeStatus, lost []string) {
 	nodes = map[string]record.NodeStatus{v.Name: {Health: "alive", Stream: "none"}}
 	for _, node := range v.others() {

@@ -28,7 +28,8 @@ func (s *State) Step(v View) Plan {
 	return s.own(v, every)
 }
 
-// own returns the plan for members/<host>. Non-urgent changes are written at most once per every.
+// own returns the plan for members/<host>. The every argument is the minimum interval between
+// writes of non-urgent changes.
 func (s *State) own(v View, every time.Duration) Plan {
 	member := v.member()
 	before, _ := v.Records.Member(v.Name)
@@ -75,7 +76,8 @@ func (v View) member() record.Member {
 	return m
 }
 
-// awaited names a change in the next record that other nodes are waiting for, or returns "".
+// awaited compares the next record with the published one. It describes a change that other nodes
+// are waiting for, or returns "" if there is none.
 func (v View) awaited(next record.Member) string {
 	before, there := v.Records.Member(v.Name)
 	counts := v.Records.Quorum.Value.InD(quorum.Member{Node: v.Name, Incarnation: next.Incarnation})

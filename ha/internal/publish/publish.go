@@ -90,8 +90,8 @@ type content interface {
 // smallMove is the distance, in bytes, that WAL positions may move on an idle server.
 const smallMove = 64 << 10
 
-// outdated returns the reason to replace w with next, or "" if that is not due yet. Writes are at
-// least every apart.
+// outdated returns the reason to replace w with next, or "" if no write is due yet. The every
+// argument is the minimum interval between writes.
 func (w written) outdated(next written, every time.Duration, t timing.Timing) string {
 	passed := next.at.Sub(w.at)
 	switch {

@@ -64,7 +64,7 @@ func TestStories(t *testing.T) {
 	})
 }
 
-// follows makes a stream from b.
+// follows makes node a stream from node b.
 func (s *story) follows() {
 	s.view.Leads, s.view.Own.Follows = false, "b"
 	s.view.Server = pg.Status{
@@ -73,7 +73,7 @@ func (s *story) follows() {
 	}
 }
 
-// leads makes a the leader, with b and c streaming and caught up.
+// leads makes node a the leader, with nodes b and c streaming and caught up.
 func (s *story) leads() {
 	s.view.Leads, s.view.Own.Follows = true, ""
 	s.status = record.Status{Term: 2, Gate: "open", Spared: map[string]string{}}

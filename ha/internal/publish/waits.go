@@ -8,7 +8,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// waits records since when this node has had the same state and reason for waiting.
+// waits records when this node entered its current state and reason for waiting.
 type waits struct {
 	state, why string
 	at         time.Time

@@ -83,8 +83,8 @@ func (a *Access) Keep(ctx context.Context, server pg.Status) {
 	a.report(ctx, &a.trials, nil)
 }
 
-// report replaces the warnings in noted. It logs when problems first appear and when they are
-// resolved.
+// report replaces the list of warnings that the noted argument points to. It logs a message when
+// problems first appear, and another when they are resolved.
 func (a *Access) report(ctx context.Context, noted *[]string, warnings []string) {
 	a.mu.Lock()
 	before := *noted

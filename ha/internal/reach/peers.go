@@ -19,8 +19,8 @@ import (
 // probeEvery is how often a node probes its connection to each other node.
 const probeEvery = 30 * time.Second
 
-// Peers probes the connections to the other agents. A store outage depends on these connections,
-// and is too late a time to discover a wrong password.
+// Peers probes the connections to the other agents. The primary needs these connections to survive
+// a store outage, so problems such as a wrong password must be found before an outage.
 type Peers struct {
 	Prober leadership.PeerProber // nil disables probing
 	Prefix string                // the prefix of the cluster's keys

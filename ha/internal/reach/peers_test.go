@@ -48,8 +48,9 @@ func (p *probed) count() int {
 	return p.probes
 }
 
-// TestBrokenPeerConnectionIsReported verifies that a broken connection is logged when it starts and
-// ends, and is a warning in between. A node that is down does not count as a broken connection.
+// TestBrokenPeerConnectionIsReported verifies that one message is logged when a connection breaks
+// and one when it recovers, and that the node reports a warning in between. A node that is down
+// does not count as a broken connection.
 func TestBrokenPeerConnectionIsReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -13,17 +13,18 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Primary is a replica's failure detector for the primary. It needs no store.
+// Primary is a replica's failure detector for the primary. It does not use the store.
 //
-// When the primary's heartbeats are late, or replication is in doubt, it probes the primary's server.
-// If that does not respond, it also probes the other replicas. A replica that cannot reach them
-// either draws no conclusion, because the fault may be in its own link or in the whole network.
+// When the primary's heartbeats are late, or replication appears to have stalled, the detector
+// probes the primary's server. If the server does not respond, the detector also probes the other
+// replicas. If they are unreachable too, it draws no conclusion, because the fault may be in this
+// node's own link or in the whole network.
 type Primary struct {
 	Pinger   pg.Pinger            // nil disables the detector
 	Bound    func() time.Duration // remaining time of this node's promise not to vote
 	OnChange func()               // called when the result of Suspicion has changed
-	// Promised wakes the detector after a heartbeat, while the process is awake anyway. That costs
-	// less than a timer of its own. It may be nil.
+	// Promised is a channel that wakes the detector after each heartbeat. The process is awake then
+	// anyway, so this is cheaper than a separate timer. The channel may be nil.
 	Promised chan struct{}
 	Timing   timing.Timing
 	Clock    clock.Clock
@@ -49,10 +50,12 @@ type Watched struct {
 
 // Suspicion is what a replica has concluded about the primary.
 type Suspicion struct {
-	// Missing is the term whose primary sends no heartbeats and whose server does not respond, or zero.
+	// Missing is the current term if its primary sends no heartbeats and the primary's server does
+	// not respond. Otherwise it is zero.
 	Missing uint64
-	// Unreachable is the term whose primary's server has not responded for a whole detection window,
-	// or zero. Reaches are the replicas that responded throughout that time.
+	// Unreachable is the current term if the primary's server has not responded for a whole
+	// detection window, and zero otherwise. Reaches lists the replicas that responded throughout
+	// that window.
 	Unreachable uint64
 	Reaches     []string
 }
@@ -78,7 +81,8 @@ func (p *Primary) Suspicion() Suspicion {
 	return p.suspicion
 }
 
-// Heard records a heartbeat. It withdraws Missing at once, without waiting for a running probe.
+// Heard records a heartbeat. It clears Suspicion.Missing immediately, without waiting for a running
+// probe.
 func (p *Primary) Heard() {
 	p.mu.Lock()
 	missed := p.suspicion.Missing != 0
@@ -170,8 +174,8 @@ func (p *Primary) Watch(ctx context.Context) {
 	}
 }
 
-// probe reports whether the primary's server responds. If it fails or takes longer than headStart,
-// the peers are probed too, and probe returns those that responded.
+// probe reports whether the primary's server responds. If that check fails or takes longer than
+// headStart, the peers are probed too, and probe returns the peers that responded.
 func (p *Primary) probe(ctx context.Context, w Watched, timeout, headStart time.Duration) (reached []string, ok bool) {
 	ctx, cancel := timectx.With(ctx, p.Clock, timeout, "probe of the primary's server")
 	defer cancel()
@@ -204,7 +208,7 @@ type outage struct {
 	since   time.Time            // start of the first probe
 	reached map[string]time.Time // for each peer that responds, the start of its first successful probe
 	contact time.Time            // end of the first probe that reached enough peers for an election
-	alone   bool                 // an earlier probe did not
+	alone   bool                 // an earlier probe reached too few peers
 }
 
 func (o *outage) add(began, ended time.Time, reached []string, voters int) {
@@ -227,12 +231,13 @@ func (o *outage) add(began, ended time.Time, reached []string, voters int) {
 	}
 }
 
-// recoveryGrace is how long a primary has to make contact again, in units of Timing.Silence, after a
-// replica that could reach no other node has regained contact with its peers. TCP connections resume
-// only with their next retransmission.
+// recoveryGrace applies when a replica that could reach no other node regains contact with its
+// peers. It is the additional time, in units of Timing.Silence, that the primary gets to make
+// contact too, because TCP connections resume only with their next retransmission.
 const recoveryGrace = 3
 
-// suspicion evaluates the outage. silent means that heartbeats were expected and have stopped.
+// suspicion evaluates the outage. The silent argument is true if heartbeats were expected and have
+// stopped.
 func (o *outage) suspicion(now time.Time, t timing.Timing, silent bool) Suspicion {
 	var s Suspicion
 	if silent && !o.contact.IsZero() && (!o.alone || now.Sub(o.contact) >= recoveryGrace*t.Silence) {

@@ -16,7 +16,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// network is the surroundings of replica c: the primary a and the replica b.
+// network simulates the nodes that replica c can probe: primary a and replica b.
 type network struct {
 	*Primary
 	mu         sync.Mutex // guards the fields below

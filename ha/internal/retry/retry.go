@@ -20,7 +20,8 @@ func (p Pause) Reason(now time.Time) string {
 	return p.Why
 }
 
-// Grow starts a new pause that is twice as long as the previous one, within first and longest.
+// Grow starts a new pause that is twice as long as the previous one. The arguments first and
+// longest are its minimum and maximum length.
 func (p *Pause) Grow(why string, now time.Time, first, longest time.Duration) {
 	p.last = min(max(first, 2*p.last), longest)
 	p.Why, p.Until = why, now.Add(p.last)

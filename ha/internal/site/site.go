@@ -155,7 +155,8 @@ func (s *Site) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, error) 
 	return remote, nil
 }
 
-// Confirm polls the servers until a standby among them has flushed this cluster's WAL up to end.
+// Confirm polls the servers of the source cluster until one of its standbys has flushed this
+// cluster's WAL up to the given end position.
 func (s *Site) Confirm(ctx context.Context, limit time.Duration, end pg.Position) error {
 	ctx, cancel := timectx.With(ctx, s.Clock, limit, "confirmation from the other cluster")
 	defer cancel()

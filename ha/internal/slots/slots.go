@@ -39,7 +39,7 @@ type Plan struct {
 	Slots []pg.Slot
 }
 
-// Step decides whether the slots need an update. If none is missing, they are advanced only
+// Step decides whether the slots need an update. If no slot is missing, the slots are advanced only
 // periodically, because they retain little WAL in between and each update costs a query.
 func (s *State) Step(v View) Plan {
 	plan := Plan{Slots: append(v.nodeSlots(), v.permanentSlots()...)}

@@ -20,7 +20,8 @@ type Demoting struct {
 	Configured    bool // servers of the other cluster are configured
 	Server        pg.Status
 
-	// The results that plans have requested in this step. They are zero until then.
+	// These fields hold the results that plans have requested in this step. They are zero until
+	// then.
 	Other    *Server // from Search: the server that can be followed
 	OtherErr error   // from Search: why there is none
 	Shipped  bool    // from Ship: the server has stopped, and the other cluster has all WAL

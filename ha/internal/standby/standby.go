@@ -33,7 +33,8 @@ type View struct {
 	Mine       bool   // this node holds the lock with a valid lease
 	Switchover Switchover
 
-	// The results that plans have requested in this step. They are zero until then.
+	// These fields hold the results that plans have requested in this step. They are zero until
+	// then.
 	Refused bool         // Take failed; if it succeeds, Mine is set
 	Looked  bool         // Position has run
 	End     *pg.Position // the end of the local WAL; nil if the server is not isolated

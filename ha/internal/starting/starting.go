@@ -20,7 +20,8 @@ type Start struct {
 	moved time.Time // when recovery reached that file
 }
 
-// Begin calls start in a goroutine that run creates, and calls ended when start has returned.
+// Begin calls the start function in a goroutine, which it creates with the run function. It calls
+// the ended function when start has returned.
 func Begin(now time.Time, run func(func()), start func() error, ended func()) *Start {
 	s := &Start{done: make(chan struct{}), began: now, moved: now}
 	run(func() {

@@ -17,12 +17,13 @@ type Server struct {
 }
 
 // Enforce keeps the server from serving without a valid write lease, independently of the node's
-// loop. It returns after it has stopped the server, or as soon as the term has been left.
+// loop. It returns after it has stopped the server, or as soon as Leave is called.
 //
-// If the promises expire while the lease is waived, the other nodes may elect a new primary, but
-// they may just as well be unable to reach each other. The server is then suspended instead of
-// stopped. It resumes when new promises or a confirmed write to the store prove that it has not been
-// replaced, and is stopped if no such proof arrives within one TTL.
+// While the lock's lease is waived (see Waive), the write lease depends on the members' promises
+// not to vote. If those promises expire, the other nodes may elect a new primary, but they may just
+// as well be unable to reach each other. The server is therefore suspended instead of stopped. It
+// resumes when new promises or a confirmed write to the store prove that it has not been replaced,
+// and is stopped if no such proof arrives within one TTL.
 func (w *Lease) Enforce(ctx context.Context, server Server) error {
 	look := max(w.timing.Margin/2, 1)
 	for {
@@ -43,7 +44,8 @@ func (w *Lease) Enforce(ctx context.Context, server Server) error {
 			w.resume(ctx, server, valid)
 			continue
 		}
-		// Promises are measured by both clocks, and a timer follows only one of them.
+		// Promises are measured by both the monotonic clock and the wall clock, but a timer follows
+		// only one of them.
 		if w.Waived() {
 			left = min(left, w.brief/2)
 		} else if w.LeaseLeft() <= 0 {
@@ -55,7 +57,8 @@ func (w *Lease) Enforce(ctx context.Context, server Server) error {
 	}
 }
 
-// suspend pauses the server, or ends the write lease if that is not possible within limit.
+// suspend pauses the server. If that does not succeed within the given time limit, it ends the
+// write lease.
 func (w *Lease) suspend(ctx context.Context, server Server, limit time.Duration) {
 	ctx, cancel := timectx.With(ctx, w.clocks.Clock, min(limit, w.brief/4), "suspending the server")
 	defer cancel()
@@ -70,8 +73,9 @@ func (w *Lease) suspend(ctx context.Context, server Server, limit time.Duration)
 	w.Notify()
 }
 
-// resume lets the server continue while the write lease is known to last for valid. After a failure
-// the state of the server is unknown, so it is suspended again.
+// resume lets the suspended server continue. The valid argument is the time for which the write
+// lease is known to last. After a failure the state of the server is unknown, so it is suspended
+// again.
 func (w *Lease) resume(ctx context.Context, server Server, valid time.Duration) {
 	w.mu.Lock()
 	since := w.suspendedAt

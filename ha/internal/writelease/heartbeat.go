@@ -13,9 +13,9 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Heartbeat maintains a write lease during fast failover. It continuously requests short promises
-// from the members, and revokes the waiver of the lock's lease when those promises run low. It is
-// safe for concurrent use.
+// Heartbeat maintains a write lease while fast failover is enabled. It continuously asks the
+// members for short promises not to vote. When those promises are about to expire, it revokes the
+// waiver (see Lease.Waive), so that the lock's lease counts again. It is safe for concurrent use.
 type Heartbeat struct {
 	Lease  *Lease
 	Peers  leadership.Peers // if nil, no heartbeats are sent and the lease is never waived
@@ -29,13 +29,13 @@ type Heartbeat struct {
 // Enabled reports whether heartbeats are sent at all.
 func (k *Heartbeat) Enabled() bool { return k.Peers != nil && k.Timing.Promise() > 0 }
 
-// Ask sends heartbeats, which are requests for short promises, until ctx is done. They are how the
-// members know that the primary is alive. It does not wait for a response before sending the next
-// heartbeat. When the promises run low it sends them more often, because little time remains once a
-// network interruption ends.
+// Ask sends heartbeats, which are requests for short promises, until ctx is done. The heartbeats
+// tell the members that the primary is alive. Ask does not wait for a response before sending the
+// next heartbeat. When the promises are about to expire, it sends heartbeats more often, because
+// little time remains once a network interruption ends.
 //
-// Ask also wakes Watch shortly before the promises run low. That saves Watch its own timer, since
-// wakeups are the main cost of an idle process.
+// Ask also wakes Watch shortly before the promises run low, so that Watch does not need a timer of
+// its own. Wakeups are the main cost of an idle process.
 func (k *Heartbeat) Ask(ctx context.Context, run func(func())) {
 	for k.Enabled() && ctx.Err() == nil {
 		pause, timeout := k.Timing.AskEvery(), k.Timing.Silence
@@ -58,7 +58,8 @@ func (k *Heartbeat) Ask(ctx context.Context, run func(func())) {
 	}
 }
 
-// Watch revokes the waiver as soon as the promises run low.
+// Watch revokes the waiver of the lock's lease as soon as the members' promises are about to
+// expire.
 func (k *Heartbeat) Watch(ctx context.Context) {
 	for k.Enabled() && ctx.Err() == nil {
 		pause, now := k.Lease.ReclaimDue()
@@ -79,15 +80,16 @@ func (k *Heartbeat) Watch(ctx context.Context) {
 	}
 }
 
-// Reclaim revokes the waiver, so that the lock's lease counts again. It rewrites the quorum record.
-// Reading it would prove nothing, because the write of the waiver may still be in flight.
+// Reclaim revokes the waiver by rewriting the quorum record, so that the lock's lease counts again.
+// Merely reading the record would prove nothing, because the write of the waiver may still be in
+// flight.
 func (k *Heartbeat) Reclaim(ctx context.Context) error {
 	nonce, waived := k.Lease.RequestReclaim()
 	if !waived {
 		return nil
 	}
-	// A request that gets no response must leave time for a retry before the promises expire. Once
-	// they have, the two requests get their full timeouts, which a slow network needs.
+	// A request that gets no response must leave time for a retry before the promises expire. After
+	// the promises have expired, both requests get their full timeouts, which a slow network needs.
 	timeout := min(k.Timing.Request, k.Timing.Silence/2)
 	if k.Lease.Suspended() {
 		timeout = 2 * k.Timing.Request

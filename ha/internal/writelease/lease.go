@@ -49,8 +49,8 @@ type Lease struct {
 	unlimited   bool  // the guard has received an unlimited deadline
 	ended       error // why the write lease ended; never reset
 	left        bool  // the term is over and no longer controls the server
-	// kept is the remaining write lease at the time when the term ended with the server still
-	// running. The guard enforces it, and may receive it only after that.
+	// kept is the write lease that remained when the term ended with the server still running. The
+	// guard enforces this deadline, and may receive it only after the term has ended.
 	kept promised
 }
 
@@ -66,8 +66,8 @@ var (
 )
 
 // New returns the write lease of a term that starts with the given lease of the leader lock. The
-// request is the template for promise requests. The brief argument is the length of a heartbeat
-// promise, or zero if there are no heartbeats.
+// request argument is the template for promise requests. The brief argument is the length of a
+// heartbeat promise, or zero if there are no heartbeats.
 func New(locker *lock.Locker, lease *lock.Lease, recorded quorum.Config, request leadership.PromiseRequest, brief time.Duration) *Lease {
 	l := leasing.LockerOf(locker)
 	w := &Lease{
@@ -122,7 +122,8 @@ func (w *Lease) Until() time.Time {
 }
 
 // Lasts returns the time until the term ends and its server is stopped, unless something renews the
-// write lease, and the reason for that limit. Zero is final. The server may be suspended meanwhile.
+// write lease. The error gives the reason for that limit. Once Lasts has returned zero, the write
+// lease cannot be renewed. The server may be suspended before the time is up.
 func (w *Lease) Lasts() (time.Duration, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -163,10 +164,10 @@ func (w *Lease) end(cause error) {
 	}
 }
 
-// byPromises returns how long no other node can win an election. That is as long as k members of
-// every possible quorum record are bound by promises. In async mode one vote can decide an
-// election, so all members must be bound. If no election can succeed without this node, it returns
-// Unlimited and alone == true. The caller holds mu.
+// byPromises returns the time for which no other node can win an election. No node can win while k
+// members of every possible quorum record are bound by their promises not to vote. In async mode
+// one vote can decide an election, so all members must be bound. If no election can succeed without
+// this node, byPromises returns Unlimited and true. The caller holds mu.
 func (w *Lease) byPromises() (left time.Duration, alone bool) {
 	least := Unlimited
 	alone = true
@@ -264,7 +265,8 @@ func (w *Lease) Settled() (quorum.Config, bool) {
 	return w.claims[0], len(w.claims) == 1
 }
 
-// Seen updates the write lease from the latest observation. A nil peers keeps the previous list.
+// Seen updates the write lease from the latest observation. If the peers argument is nil, the
+// previous list is kept.
 func (w *Lease) Seen(healthy, maintenance bool, peers []leadership.Peer) {
 	w.mu.Lock()
 	changed := w.maintenance != maintenance
@@ -292,10 +294,11 @@ func (w *Lease) Ask(ctx context.Context, peers leadership.Peers) {
 	wait.Wait()
 }
 
-// AskBriefly sends one heartbeat, a request for a short promise, to each member. It does not wait:
-// run starts a goroutine for each request, which waits for at most timeout. These promises are
-// passed on to the guard only when the renewal of the lock is overdue, because the members may need
-// until the lease expires to become ready for longer promises.
+// AskBriefly sends one heartbeat, which is a request for a short promise, to each member. It does
+// not block: it uses the run function to start a goroutine for each request, which is limited by
+// the given timeout. The resulting promises extend the guard's deadline only when the renewal of
+// the lock is overdue. They are needed then because the members may not be ready to give longer
+// promises until the lock's lease expires.
 func (w *Lease) AskBriefly(ctx context.Context, peers leadership.Peers, timeout time.Duration, run func(func())) {
 	for _, q := range w.requests(true) {
 		q.ask.For = w.brief
@@ -310,8 +313,8 @@ func (w *Lease) AskBriefly(ctx context.Context, peers leadership.Peers, timeout 
 	}
 }
 
-// ask requests a promise from one member and reports whether that extended the member's promise.
-// The promise is valid for window, measured from before the request.
+// ask requests a promise from one member and reports whether the member's promise was extended. The
+// window argument is the validity of the promise, measured from before the request was sent.
 func (w *Lease) ask(ctx context.Context, peers leadership.Peers, q peerRequest, window time.Duration) bool {
 	m, sent := q.ask.Member, w.clocks.Now()
 	promise, err := peers.AskPromise(ctx, q.peer, q.ask)
@@ -342,9 +345,9 @@ type peerRequest struct {
 	ask  leadership.PromiseRequest
 }
 
-// questions returns the promise requests to send. A primary that does not serve sends none, so that
-// it cannot delay an election. The exception is heartbeats while the lease is waived: they only stand
-// in for that lease, and they are how a suspended server can resume.
+// requests returns the promise requests to send. A primary that is not serving clients sends none,
+// so that it cannot delay an election. The exception is heartbeats while the lock's lease is
+// waived, because they merely replace that lease, and a suspended server needs them to resume.
 func (w *Lease) requests(heartbeats bool) []peerRequest {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -374,13 +377,13 @@ func (w *Lease) toMembers() []peerRequest {
 	return requests
 }
 
-// Deadline returns how long the guard may let the server accept writes. Normally that is the
+// Deadline returns how long the guard may let the server accept writes. Normally this is the
 // remaining write lease.
 //
-// If no election can succeed without this node, the write lease is unlimited, but the deadline is
-// still that of the lock's lease, because members that are added later rely on it. Once that lease
-// is overdue, no members can be added (see QuorumChangeContext), and the deadline is extended
-// repeatedly.
+// If no election can succeed without this node, the write lease is unlimited. The deadline is
+// nevertheless the expiry of the lock's lease, because members that are added later rely on it.
+// Once the renewal of that lease is overdue, no members can be added (see QuorumChangeContext), and
+// the deadline is extended repeatedly.
 func (w *Lease) Deadline() time.Duration {
 	left, _ := w.Lasts()
 	w.mu.Lock()

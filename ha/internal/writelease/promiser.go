@@ -42,9 +42,10 @@ type given struct {
 	until time.Time
 }
 
-// NewPromiser returns a Promiser that gives promises of at most longest. Promises of at most brief
-// are requested continuously, so a restarted agent always waits that long. The ask function is
-// called when a request is waiting for Arm or has released the node from its promises.
+// NewPromiser returns a Promiser. The longest argument is the maximum length of a promise. The
+// brief argument is the length of a heartbeat promise. Such promises are requested continuously, so
+// a restarted agent always waits that long before it votes. The ask function is called when a
+// request is waiting for Arm or has released the node from its promises.
 func NewPromiser(clk clock.Clock, longest, brief time.Duration, ask func()) *Promiser {
 	return &Promiser{clock: clk, longest: longest, brief: brief, ask: ask, why: "this node is still starting"}
 }
@@ -52,7 +53,8 @@ func NewPromiser(clk clock.Clock, longest, brief time.Duration, ask func()) *Pro
 // Longest returns the maximum length of a promise.
 func (p *Promiser) Longest() time.Duration { return p.longest }
 
-// Brief returns the length of promise that a restarted agent always waits out.
+// Brief returns the length of a heartbeat promise. A restarted agent always waits at least this
+// long before it votes.
 func (p *Promiser) Brief() time.Duration { return p.brief }
 
 // Allow allows promises to the primary of a term.
@@ -83,7 +85,8 @@ func (p *Promiser) bound() time.Duration {
 }
 
 // Bind makes the node wait as if it had just given a promise of the specified length. A restarted
-// node may have done so, possibly with a different configuration.
+// agent calls it because its predecessor may have given such a promise, possibly with a different
+// configuration.
 func (p *Promiser) Bind(longest time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,8 +94,8 @@ func (p *Promiser) Bind(longest time.Duration) {
 	p.durable = longest
 }
 
-// Arm sets the longest promise that a restarted agent would wait out. The caller has saved it on
-// disk.
+// Arm allows promises of up to the given length. The caller must have saved that length on disk, so
+// that a restarted agent waits as long before it votes.
 func (p *Promiser) Arm(durable time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -102,8 +105,8 @@ func (p *Promiser) Arm(durable time.Duration) {
 	}
 }
 
-// Disarm lowers the limit set by Arm to Brief, if no longer promise is in effect or was recently
-// requested. It reports whether it did so.
+// Disarm lowers the limit that Arm set back to Brief, unless a longer promise is in effect or was
+// recently requested. It reports whether it lowered the limit.
 func (p *Promiser) Disarm() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

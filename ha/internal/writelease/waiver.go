@@ -29,9 +29,10 @@ type waiver struct {
 
 func (r *waiver) end() { *r = waiver{ended: r.ended} }
 
-// Waive stops counting the lock's lease if enough promises are in effect, and reports whether it
-// did. It must be called before the waiver is written, because that write can take effect at any
-// time afterward. The waiver ends with Reclaimed, and nonce is for the record that revokes it.
+// Waive stops counting the lock's lease toward the write lease if enough promises are in effect,
+// and reports whether it did. It must be called before the waiver is written to the store, because
+// that write can take effect at any time afterward. The waiver ends when Reclaimed is called. The
+// nonce argument is used for the quorum record that revokes the waiver.
 func (w *Lease) Waive(nonce string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
