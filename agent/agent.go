@@ -49,8 +49,8 @@ type Config struct {
 // Running the agent again will not help until the configuration is corrected.
 var ErrConfig = errors.New("invalid configuration")
 
-// configError matches ErrConfig and keeps the message of its cause, which starts with the position
-// of the problem.
+// configError wraps a configuration error so that errors.Is matches ErrConfig. It keeps the message
+// of the wrapped error, which starts with the position of the problem.
 type configError struct{ error }
 
 func (e configError) Unwrap() []error { return []error{e.error, ErrConfig} }

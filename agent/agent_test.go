@@ -122,7 +122,8 @@ func TestCommandLine(t *testing.T) {
 	}
 }
 
-// TestHelpersReplaceMain verifies that a program that only imports this package runs the helpers.
+// TestHelpersReplaceMain verifies that importing this package is enough for a program to act as the
+// agent's helper processes instead of running its main function.
 func TestHelpersReplaceMain(t *testing.T) {
 	t.Parallel()
 	self, err := os.Executable()

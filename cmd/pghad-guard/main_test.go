@@ -93,8 +93,8 @@ func command(tb testing.TB, args ...string) (code int, stdout, stderr string) {
 	return cmd.ProcessState.ExitCode(), out.String(), errs.String()
 }
 
-// background runs pghad-guard until the test ends, and waits for an output line that contains
-// until.
+// background runs pghad-guard until the test ends. It returns once the guard has printed a line
+// that contains the text in the until argument.
 func background(tb testing.TB, until string, args ...string) *exec.Cmd {
 	tb.Helper()
 	cmd := exec.Command(guardBinary(tb), args...)

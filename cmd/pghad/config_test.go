@@ -25,8 +25,8 @@ const waitTimeout = 2 * time.Minute
 // pollInterval is the interval for polling conditions that produce no event.
 const pollInterval = 50 * time.Millisecond
 
-// localCluster is a two-node cluster that is driven like an operator would: through processes,
-// files and commands.
+// localCluster is a two-node cluster that the test operates as an administrator would: through
+// processes, files and commands.
 type localCluster struct {
 	*testbed.Cluster
 	t *testing.T

@@ -290,10 +290,12 @@ func (a *Agent) stop(ctx context.Context, mode pg.StopMode) error {
 	return nil
 }
 
-// startStandby starts the server as a standby of up, or isolated if up is the zero value.
+// startStandby starts the server as a standby of the upstream server up. If up is the zero value,
+// the standby starts without a WAL source.
 //
-// It sets synchronous_standby_names even though a standby does not use it. If the server is
-// promoted later, it then acknowledges no commit before the setting for its term is in effect.
+// startStandby sets synchronous_standby_names even though a standby does not use that setting. If
+// the server is promoted later, it then acknowledges no commit before the setting for its term is
+// in effect.
 func (a *Agent) startStandby(ctx context.Context, v observation, up pg.Upstream) error {
 	setting := pg.SyncSetting{Method: pg.SyncAny, K: 1, Names: []string{"nobody"}}
 	if names := v.records.Quorum.Value.After(a.self()).Setting().Names; len(names) > 0 {
@@ -314,8 +316,9 @@ func (a *Agent) startStandby(ctx context.Context, v observation, up pg.Upstream)
 	return nil
 }
 
-// elect runs one step of the election. A voter is isolated from its WAL source, so it first
-// releases quorum/members/<name>. It remains a recorded member.
+// elect runs one step of the election. A voter is disconnected from its WAL source, so it first
+// releases the lock quorum/members/<name>, which announces that it is streaming. The node remains
+// listed in the quorum record.
 func (a *Agent) elect(ctx context.Context, v observation) (time.Duration, error) {
 	a.releaseMemberLock(ctx)
 	below := a.memory.State().BelowFloor()
@@ -339,8 +342,9 @@ func (a *Agent) elect(ctx context.Context, v observation) (time.Duration, error)
 	return short, err
 }
 
-// newIncarnation gives the data a new incarnation, which is not in the quorum record, and stores
-// the latest election as the promised term.
+// newIncarnation gives the data a new incarnation ID, which is not in the quorum record. It also
+// stores the term of the latest election as the node's promised term, so that the node never
+// follows an older primary.
 func (a *Agent) newIncarnation(v observation, copying bool) error {
 	name, err := a.nonce()
 	if err != nil {

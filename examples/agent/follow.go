@@ -49,7 +49,8 @@ func (a *Agent) follow(ctx context.Context, v observation) (time.Duration, error
 	}
 	switch plan.Action {
 	case rejoin.Follow:
-		// Store the promised term first, so that this node can never follow an older primary again.
+		// Store the primary's term on disk first, so that this node can never follow an older
+		// primary again.
 		if err := a.memory.Pledge(term.ID, v.records.Failover.Value.Nonce); err != nil {
 			return short, err
 		}

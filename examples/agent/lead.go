@@ -22,7 +22,7 @@ type office struct {
 	leadership.Office
 	tracker           *syncrep.QuorumTracker
 	generation        uint64            // the server start that tracker and barrier refer to
-	barrier           pg.LSN            // position that the members must flush before client access opens
+	barrier           pg.LSN            // WAL position that the quorum members must flush before client access opens
 	fresh             bool              // the cluster was just created, and its server has never been started
 	unresponsiveSince time.Time         // when the server stopped confirming that it is the primary; zero while it does
 	statusAt          time.Time         // time at which the status was last published
@@ -78,7 +78,7 @@ func (a *Agent) resign(ctx context.Context, cause error) error {
 	return cause
 }
 
-// lead performs the leader's next action. All of its operations are canceled when the lease
+// lead performs the leader's next action. Any operation in progress is canceled when the lease
 // expires.
 func (a *Agent) lead(ctx context.Context, v observation) (time.Duration, error) {
 	o := a.office
@@ -111,8 +111,8 @@ func (a *Agent) lead(ctx context.Context, v observation) (time.Duration, error) 
 		o.unresponsiveSince = time.Time{}
 		return a.serve(ctx, v)
 	}
-	// An unresponsive server may still be accepting writes. Give it one TTL, as the store would
-	// give a failed node.
+	// An unresponsive server may still be accepting writes. Wait one TTL for it to respond, which
+	// is as long as the store waits for a failed node.
 	now := a.cfg.Clock.Now()
 	if o.unresponsiveSince.IsZero() {
 		o.unresponsiveSince = now
@@ -125,7 +125,7 @@ func (a *Agent) lead(ctx context.Context, v observation) (time.Duration, error) 
 
 // promote promotes the isolated standby to the timeline that is reserved for the term. It first
 // applies the term's synchronous_standby_names and terminates the walsenders of cascading standbys,
-// which may still use an older value.
+// because those walsenders may still use an older value of the setting.
 func (a *Agent) promote(ctx context.Context, v observation) error {
 	recorded := v.records.Quorum.Value
 	setting := recorded.Setting()
@@ -216,7 +216,8 @@ func (a *Agent) publishStatus(ctx context.Context, v observation) error {
 }
 
 // begin initializes the state for a newly started or promoted primary. It replaces the quorum
-// tracker, whose view of the walsenders is out of date, and sets a new barrier.
+// tracker, whose view of the walsenders is out of date. It also sets a new barrier, the WAL
+// position that the quorum must flush before client access opens.
 func (a *Agent) begin(v observation) (err error) {
 	o := a.office
 	if o.tracker != nil {
@@ -231,7 +232,8 @@ func (a *Agent) begin(v observation) (err error) {
 	return err
 }
 
-// openGate opens client access once k members have flushed everything that clients could see.
+// openGate opens client access once the required number of synchronous standbys have flushed all
+// WAL that clients could see.
 func (a *Agent) openGate(ctx context.Context, v observation) (bool, error) {
 	sync := pg.SyncView{Setting: v.server.Sync, Flush: v.server.Flushed, Senders: v.server.Senders}
 	if passed, missing := quorum.Passed(sync, v.records.Quorum.Value.Config, a.office.barrier); !passed && !a.cfg.Hurry {
@@ -324,7 +326,7 @@ func (a *Agent) create(ctx context.Context, v observation) error {
 		return a.stop(ctx, pg.StopFast)
 	}
 	if v.disk.SystemID == "" {
-		// Record that the new data directory holds no user data before creating it.
+		// Before creating the data directory, record in the local state that it holds no user data.
 		err := a.memory.Update(func(s *localstate.LocalState) { s.Creating, s.Incarnation = true, nonce[:8] })
 		if err != nil {
 			return err

@@ -50,8 +50,8 @@ func (a *Agent) observe(ctx context.Context) observation {
 	return v
 }
 
-// view builds the input for role.Decide. Mine, MayReturn and Serving stay false, because this agent
-// never resumes an earlier term.
+// view builds the input for role.Decide. The fields Mine, MayReturn and Serving stay false, because
+// this agent never resumes an earlier term.
 func (a *Agent) view(v observation) role.View {
 	local := a.memory.State()
 	view := role.View{

@@ -21,7 +21,8 @@ import (
 	"github.com/pghad/pghad/pg/pgremote"
 )
 
-// servers is a cluster with one keeper per server. The test performs its failovers.
+// servers is a test cluster with one syncrep.Keeper per PostgreSQL server. The test itself performs
+// the failovers.
 type servers struct {
 	t     *testing.T
 	store *memory.Cluster
@@ -66,7 +67,7 @@ func (s *servers) run(k *syncrep.Keeper) (stop func()) {
 	}
 }
 
-// await waits until the record has the given value and no step is pending.
+// await waits until the quorum record has the given value and no step is pending.
 func (s *servers) await(recorded string) {
 	s.t.Helper()
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {

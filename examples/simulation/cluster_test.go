@@ -50,8 +50,8 @@ var faults = []string{
 func plan(seed uint64) hatest.Plan {
 	p := hatest.NewPlan(seed)
 	p.Mode, p.Guard, p.Expect = quorum.ModeQuorum, false, nil
-	// With two recorded nodes, a diverged replica must copy alongside its old data, which this
-	// agent does not support.
+	// If the quorum record lists only two nodes, a diverged replica must keep its old data while it
+	// re-clones, which this agent does not support.
 	p.Nodes, p.Core = max(p.Nodes, 3), nil
 	p.Incidents = slices.DeleteFunc(p.Incidents, func(i hatest.Incident) bool { return !slices.Contains(faults, i.Verb) })
 	return p

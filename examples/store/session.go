@@ -15,7 +15,8 @@ type renewalSeen struct {
 }
 
 // expire records the renewal count of each session and ends the sessions whose count has not
-// changed for a full TTL. It reports whether it ended any. The caller must hold the file lock.
+// changed for a full TTL. It reports whether it ended any session. The caller must hold the file
+// lock.
 func (s *Store) expire(st *state) (some bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -53,7 +53,8 @@ func TestStore(t *testing.T) {
 		},
 		Leaf: dcstest.Bubble,
 		Lock: contend,
-		// A client that has not read the file recently sees a dead session for one more TTL.
+		// A client that has not read the file recently needs one more TTL to notice that a session
+		// has expired.
 		Traits: dcstest.Traits{Linger: 10 * time.Second},
 	})
 }

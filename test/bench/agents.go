@@ -33,7 +33,8 @@ type agents struct {
 	command  func(name string) *exec.Cmd // returns the command that starts a node's agent
 }
 
-// newAgents prepares the nodes. It also allocates a host for each name in extra, such as a monitor.
+// newAgents prepares the nodes. It also allocates a network host for each of the extra names, such
+// as a monitor.
 func newAgents(dir string, network *testbed.Net, extra ...string) (*agents, error) {
 	places, err := hosts(network, append(extra, names...)...)
 	if err != nil {

@@ -214,7 +214,7 @@ func (f *autoFailover) machine() testbed.Machine {
 	return testbed.Machine{Dir: dir, Data: filepath.Join(dir, "data")}
 }
 
-// lose and restore implement store.
+// lose kills the monitor. Together with restore, it implements the store interface.
 func (f *autoFailover) lose(ctx context.Context) error { return f.machine().Kill(ctx) }
 
 func (f *autoFailover) restore(ctx context.Context) error {

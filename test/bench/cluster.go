@@ -109,15 +109,15 @@ func (c *cluster) keepLogs() error {
 }
 
 // target returns the connection settings for clients. The connect timeout is generous, because
-// clients that retry too quickly can overload a slow server so that none of them gets in.
+// clients that retry too quickly can overload a slow server so that no connection succeeds.
 func (c *cluster) target() workload.Target {
 	target := c.system.target()
 	target.ConnectTimeout = connectTimeout
 	return target
 }
 
-// connectTimeout does not delay the search for a primary, because clients try each node
-// independently.
+// connectTimeout is the clients' connect timeout. It does not delay the search for a primary,
+// because clients try each node independently.
 const connectTimeout = 2 * time.Second
 
 // awaitReady waits until both the system's own records and its servers show a healthy cluster. It

@@ -28,8 +28,8 @@ type contender struct {
 	loop time.Duration
 	// needs lists the required programs. The contender is skipped if one is missing.
 	needs []string
-	// beyond marks a contender that is shown but excluded from comparisons, because its timeouts
-	// are below the documented minimum or its commits do not wait for a standby.
+	// beyond marks a contender that the report shows but excludes from comparisons, because its
+	// timeouts are below the documented minimum or its commits do not wait for a standby.
 	beyond bool
 	// onRequest marks a contender that runs only if -systems names it.
 	onRequest bool
@@ -86,10 +86,11 @@ func contenders() []contender {
 			},
 		},
 		{
-			// This configuration has two writers when its agent is killed, which tests the
-			// benchmark's check. With the default timing, a standby may never take over while the
-			// agent is down: as long as the orphaned primary accepts writes, each standby sees the
-			// other one ahead and retries after loop_wait.
+			// In this configuration, two nodes accept writes after the agent is killed, which
+			// verifies that the benchmark detects a split brain. With the default timing, a standby
+			// may never take over while the agent is down: as long as the orphaned primary accepts
+			// writes, each standby sees the other standby ahead of itself and retries after
+			// loop_wait.
 			name: "patroni-async", product: "Patroni, asynchronous", profile: profileFastest, loop: time.Second, needs: []string{patroniProgram, etcdProgram},
 			beyond: true, onRequest: true,
 			about: "without synchronous_mode, which is Patroni's default; ttl 20, loop_wait 1, retry_timeout 9",

@@ -162,8 +162,8 @@ func startSweeper(dir string) (*testbed.Sweeper, error) {
 	return testbed.StartSweeper(program, "-sweep", dir)
 }
 
-// sweep waits until the benchmark process that holds the other end of alive has exited, and then
-// removes its processes and files.
+// sweep removes the benchmark's processes and files after the benchmark has exited. It detects the
+// exit by reading from the alive pipe, whose other end the benchmark process holds.
 func sweep(ctx context.Context, dir string, alive io.Reader) error {
 	ctx = context.WithoutCancel(ctx)
 	testbed.Orphaned(ctx, alive)

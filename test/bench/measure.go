@@ -20,8 +20,8 @@ import (
 
 const (
 	// Each writer inserts one row per interval. The interval is longer when several clusters run
-	// scenarios concurrently, because they share the host. Both intervals are below the threshold
-	// for downtime, even if all writers become synchronized.
+	// scenarios concurrently, because they share the host. Both intervals are too short to count as
+	// downtime, even if all writers write at the same moment.
 	everyAlone      = 10 * time.Millisecond
 	everySideBySide = 60 * time.Millisecond
 	// floorRounds is the number of rounds for the baseline, which has no timeouts to wait for.
@@ -49,7 +49,8 @@ type bench struct {
 // measure starts the clusters, runs all scenarios, and cleans up.
 func measure(ctx context.Context, o options, stderr io.Writer) (_ *results, err error) {
 	b := &bench{options: o, began: time.Now(), stderr: stderr}
-	// Reap orphans immediately, because a zombie postmaster keeps its lock file valid.
+	// Reap orphaned processes immediately, because PostgreSQL treats the lock file of a zombie
+	// postmaster as still in use.
 	reaping, err := reaper.Start(reaper.Config{})
 	if err != nil {
 		return nil, err

@@ -81,7 +81,7 @@ func seconds(d time.Duration) string {
 func outage(m measured) time.Duration { return m.Outage }
 func rejoin(m measured) time.Duration { return m.Rejoin }
 
-// bar is a reported figure together with pghad's target for it.
+// bar is a measurement that the report shows, together with pghad's target value for it.
 type bar struct {
 	scenario, title string
 	figure          func(measured) time.Duration
@@ -133,8 +133,8 @@ func (p ranked) text(found bool) string {
 	return seconds(p.median) + " " + p.product
 }
 
-// best returns the system with the lowest median, among the pghad configurations if own is true and
-// among the other products otherwise.
+// best returns the system with the lowest median. It compares the pghad configurations if the own
+// argument is true, and the other products otherwise.
 func (r *results) best(b bar, profile string, own bool) (ranked, bool) {
 	var all []ranked
 	for _, s := range r.Systems {
@@ -253,8 +253,8 @@ func (r *results) writeFailures(text *strings.Builder) {
 	text.WriteString("\n")
 }
 
-// unplayed returns the scenarios that ran for some systems, together with each system that skipped
-// them.
+// unplayed lists each combination of a system and a scenario that was not run, although other
+// systems ran that scenario.
 func (r *results) unplayed() []string {
 	var all []string
 	for _, s := range scenarios() {

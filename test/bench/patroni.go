@@ -229,7 +229,8 @@ func (p *patroni) components() components {
 	return components{nodes: p.machines, store: patroniStore{p.store, p}}
 }
 
-// patroniStore is an etcd store that records an outage in its cluster.
+// patroniStore is an etcd store that marks its Patroni cluster as stale after an outage; see
+// revive.
 type patroniStore struct {
 	*etcd
 
@@ -241,8 +242,9 @@ func (s patroniStore) lose(ctx context.Context) error {
 	return s.etcd.lose(ctx)
 }
 
-// revive also restarts all agents after a store outage. Otherwise Patroni 3.0 may keep an old
-// revision of the sync key and never select a synchronous standby again.
+// revive restarts the agents that have exited or, after a store outage, all agents. Otherwise
+// Patroni 3.0 may keep an old revision of the sync key and never select a synchronous standby
+// again.
 func (p *patroni) revive(ctx context.Context) error {
 	if p.stale {
 		for _, name := range names {

@@ -54,9 +54,9 @@ const (
 	sideBySide turns = iota
 	// alone runs the scenario on one cluster at a time, because the measured times are short.
 	alone
-	// aloneLong is like alone, but uses the -waits count. It is for long scenarios that should
-	// cause no downtime, where the disk load from another cluster's recovery would distort the
-	// result.
+	// aloneLong also runs the scenario on one cluster at a time, but takes the number of runs from
+	// the -waits flag. It is for long scenarios that should cause no downtime, where the disk load
+	// from another cluster's recovery would distort the result.
 	aloneLong
 )
 
@@ -133,8 +133,8 @@ func (p *play) killNode(ctx context.Context) error {
 	})
 }
 
-// undisturbed runs comeBack while no other cluster is recovering a node, because a recovery loads
-// the shared disk and CPUs.
+// undisturbed calls the comeBack function while no other cluster is recovering a node, because a
+// recovery loads the shared disk and CPUs.
 func (p *play) undisturbed(ctx context.Context, comeBack func() error) error {
 	select {
 	case p.recovery <- struct{}{}:
@@ -165,8 +165,8 @@ func (p *play) freezeNode(ctx context.Context) error {
 	})
 }
 
-// awaitRejoin waits briefly for a returning node to stream. The final check waits longer and
-// reports a node that never does.
+// awaitRejoin waits briefly for a returning node to start streaming. The final check waits longer
+// and reports a node that never streams.
 func (p *play) awaitRejoin(ctx context.Context) {
 	soon, cancel := context.WithTimeout(ctx, rejoinWait)
 	defer cancel()

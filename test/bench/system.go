@@ -57,8 +57,8 @@ type store interface {
 // names lists the node names. The first node bootstraps the cluster.
 var names = []string{"a", "b", "c"}
 
-// machines maps node names to the targets of process-level faults, which are the same for all
-// systems.
+// machines maps each node name to the testbed.Machine through which its processes are killed or
+// frozen. These faults are the same for all systems.
 type machines map[string]testbed.Machine
 
 // newMachines returns one machine for each node, with its own directory under dir.

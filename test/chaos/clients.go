@@ -36,8 +36,9 @@ func openClients(dir string) (*clients, error) {
 	return &clients{ledger: ledger, path: path}, nil
 }
 
-// start starts the clients. Each pinned writer connects from its own node's host, so that it
-// reaches even a node that is isolated. The other clients connect from this process's network.
+// start starts the clients. Each pinned writer writes to one fixed node and connects from that
+// node's host, so that it reaches the node even during a network partition. The other clients
+// connect from this process's network.
 func (c *clients) start(ctx context.Context, target workload.Target, cluster *testbed.Cluster, plan hatest.Plan) error {
 	if err := workload.CreateTable(ctx, target); err != nil {
 		return err

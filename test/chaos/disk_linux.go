@@ -10,8 +10,9 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// diskSize is enough for a small database, its WAL and a second copy of the data. Each promotion
-// adds a 16 MiB segment, which remains until it falls out of the WAL that the server retains.
+// diskSize is the size of a node's disk. It is enough for a small database, its WAL and a second
+// copy of the data. Each promotion adds a 16 MiB WAL segment, which remains until it is older than
+// the WAL that the server retains.
 const diskSize = 1 << 30
 
 // ballast is the name of the file that fills a disk.

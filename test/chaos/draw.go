@@ -16,13 +16,16 @@ const (
 	warmUp = 4 * time.Second
 	// faultInterval is the time between faults, if all fault families fit into the run.
 	faultInterval = 9 * time.Second
-	// minFaultInterval is the lower limit of that time if they do not fit.
+	// minFaultInterval is the minimum time between faults if not all fault families fit into the
+	// run.
 	minFaultInterval = 5 * time.Second
-	// Every faultsPerRound faults are followed by calmTime without any. That is longer than the
-	// last fault plus the allowed recovery time, which exposes an outage that persists on its own.
+	// After every faultsPerRound faults, there is a period of calmTime without faults. That period
+	// is longer than the last fault plus the allowed recovery time, so it exposes an outage that
+	// continues without a cause.
 	faultsPerRound = 12
 	calmTime       = 28 * time.Second
-	// loadSize is more WAL than PostgreSQL has preallocated.
+	// loadSize is the amount of WAL that a load incident writes. It is more than PostgreSQL has
+	// preallocated.
 	loadSize = 128 << 20
 )
 
@@ -116,8 +119,8 @@ func (d *draw) delay() string {
 	return (time.Duration(20+d.IntN(1200)) * time.Millisecond).String()
 }
 
-// process targets one PostgreSQL process on a node that has it. Each kind is used once before any
-// is repeated.
+// process generates a fault for one kind of PostgreSQL process, such as the checkpointer, on a node
+// that runs such a process. Each kind is used once before any kind is repeated.
 func (d *draw) process(verb string, lasts time.Duration) []hatest.Incident {
 	if len(d.kinds) == 0 {
 		d.kinds = d.shuffled("startup", "receiver", "checkpointer", "backend", "postmaster")
@@ -143,14 +146,15 @@ func (d *draw) oneWay() []hatest.Incident {
 	return d.one("cut", d.long(), ends...)
 }
 
-// peersCut cuts an agent off from its peers and from the store together, because that is when it
-// needs its peers.
+// peersCut cuts an agent off from the other agents and from the store at the same time, because an
+// agent needs the other agents when it cannot reach the store.
 func (d *draw) peersCut() []hatest.Incident {
 	whose, lasts := d.leaderMostly(), d.long()
 	return []hatest.Incident{{Verb: "peers-cut", Args: []string{whose}, For: lasts}, {At: time.Millisecond, Verb: "dcs-cut", Args: []string{whose}, For: lasts}}
 }
 
-// fullDisk fills a disk and generates WAL, because a primary notices only when it needs a new file.
+// fullDisk fills a disk and generates WAL, because a primary notices a full disk only when it needs
+// a new file.
 func (d *draw) fullDisk() []hatest.Incident {
 	whose := d.leaderMostly()
 	return []hatest.Incident{

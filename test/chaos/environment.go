@@ -111,8 +111,8 @@ func (f *environment) supervise(ctx context.Context) {
 	}
 }
 
-// repairAll reverts whatever the faults may have left behind, so that any remaining problem is the
-// cluster's own.
+// repairAll reverts whatever the faults may have left behind, so that any remaining problem is
+// caused by the cluster itself.
 func (f *environment) repairAll(ctx context.Context) error {
 	errs := []error{f.store.Revive(ctx)}
 	f.mu.Lock()

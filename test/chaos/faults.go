@@ -156,8 +156,8 @@ func (f *environment) freezeProcess(_ context.Context, args []string) (undo, err
 // committing is the SQL fragment that selects the sessions whose commit is waiting for standbys.
 const committing = `FROM pg_stat_activity WHERE backend_type = 'client backend' AND wait_event = 'SyncRep'`
 
-// duringCommit repeats an action until it catches a waiting commit, because commits wait only
-// briefly.
+// duringCommit repeats an action until the action hits a commit that is waiting for standbys.
+// Retries are needed because commits wait only briefly.
 func duringCommit(try func() (met bool, err error)) error {
 	for range 200 {
 		if met, err := try(); met || err != nil {
@@ -251,7 +251,8 @@ func (f *environment) resumeIfRunning(name string, resume func(string) error) un
 	}
 }
 
-// storeMember returns a fault that applies do to the store's leader or to one of its followers.
+// storeMember returns a fault that applies the do function to the store's leader if leads is true,
+// and otherwise to one of its followers.
 func storeMember(do func(*testbed.Server) error, leads bool) func(*environment, context.Context, []string) (undo, error) {
 	return func(f *environment, ctx context.Context, _ []string) (undo, error) {
 		ctx, cancel := context.WithTimeout(ctx, f.timing)
@@ -298,15 +299,17 @@ func (f *environment) load(ctx context.Context, args []string) (undo, error) {
 	return nil, err
 }
 
-// replaced reports whether the node of a recorded member now has a different incarnation, for
-// example after a manual promotion. The recorded copy is then lost too.
+// replaced reports whether the node of a recorded quorum member now has a different incarnation,
+// for example after a manual promotion. The copy of the data that the quorum record refers to is
+// then lost too.
 func replaced(records record.Cluster, m quorum.Member) bool {
 	published, ok := records.Member(m.Node)
 	return ok && published.Incarnation != "" && published.Incarnation != m.Incarnation
 }
 
-// destroy records that a node's copy of the data is about to be destroyed. The guarantee covers the
-// loss of at most k copies at a time, so destroy returns an error beyond that.
+// destroy records that a node's copy of the data is about to be destroyed. It returns an error if
+// more copies would be lost at a time than pghad guarantees to tolerate, which is the number of
+// standbys that acknowledge each commit.
 func (f *environment) destroy(ctx context.Context, name string) error {
 	records, err := f.records(ctx)
 	if err != nil {
@@ -327,8 +330,8 @@ func (f *environment) destroy(ctx context.Context, name string) error {
 	return nil
 }
 
-// loseDisk returns a fault that kills a node and deletes its agent state and, if data is true, its
-// data directory.
+// loseDisk returns a fault that kills a node and deletes its agent's state. If the data argument is
+// true, the fault also deletes the data directory.
 func loseDisk(data bool) func(*environment, context.Context, []string) (undo, error) {
 	return func(f *environment, ctx context.Context, args []string) (undo, error) {
 		if err := f.destroy(ctx, args[0]); err != nil {

@@ -19,8 +19,8 @@ const (
 	injectTimeout = time.Minute
 	// missedTime limits the second attempt at faults that could not be injected.
 	missedTime = 2 * time.Minute
-	// companionWindow is the maximum delay between a fault and the incidents that were generated
-	// with it and that it needs to be effective. Unrelated faults are seconds apart.
+	// companionWindow is the maximum delay between a fault and its companion incidents, which were
+	// generated together with the fault to make it effective. Unrelated faults are seconds apart.
 	companionWindow = 100 * time.Millisecond
 )
 
@@ -107,8 +107,8 @@ func (r *runner) revert(ctx context.Context, in *injection, back undo) {
 	r.logf("reverted %s", in)
 }
 
-// injectMissed retries each family that was never injected, typically because another fault had
-// just hit its target.
+// injectMissed retries each fault family that was never injected, typically because another fault
+// had just hit the same target.
 func (r *runner) injectMissed(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, missedTime)
 	defer cancel()

@@ -21,7 +21,8 @@ type network struct {
 	ports []int    // the store's ports, if its hosts also run nodes
 }
 
-// Cut applies cuts until heal is called. storePlace stands for all servers of the store.
+// Cut applies the given cuts until the returned function is called. The name storePlace stands for
+// all servers of the store.
 func (n *network) Cut(ctx context.Context, cuts ...testbed.Cut) (heal func() error, err error) {
 	return n.Net.Cut(ctx, n.onHosts(cuts)...)
 }

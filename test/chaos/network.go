@@ -8,8 +8,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// resetTime is how long a node's connections to the store are reset. It is long enough for each
-// connection to notice.
+// resetTime is how long a node's connections to the store keep being reset. It is long enough to
+// affect every connection.
 const resetTime = time.Second
 
 func (f *environment) cut(ctx context.Context, cuts ...testbed.Cut) (undo, error) {

@@ -32,8 +32,8 @@ const (
 const outageFloor = 300 * time.Millisecond
 
 const (
-	// longOutage is the length from which an outage must be explained by a fault. Load alone can
-	// cause shorter ones.
+	// longOutage is the minimum length of an outage that must be explained by a fault. Load alone
+	// can cause shorter outages.
 	longOutage = time.Second
 	// causeTolerance is how long before a fault an outage may start and still be attributed to it.
 	// On a busy host, the last acknowledgment can precede the fault by that much.
@@ -217,8 +217,8 @@ func (r *result) count(run *runner) {
 	}
 }
 
-// aftermath returns how long after its end a fault can still explain the start of an outage. A
-// returning node can trigger another change in the cluster.
+// aftermath returns how long after the end of a fault a new outage can still be attributed to that
+// fault. A returning node can trigger another change in the cluster.
 func (r *runner) aftermath() time.Duration { return 2 * r.timing().TTL }
 
 // outageLimit returns how long an outage may last while no fault is active. It allows for a lease

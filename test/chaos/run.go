@@ -56,8 +56,9 @@ type runner struct {
 	transcript io.Writer
 }
 
-// run performs a complete run and removes everything but o.out. The error reports failures of the
-// harness. Violations by the cluster are in the result.
+// run performs a complete run and removes all files except the output directory. The error reports
+// failures of the test harness, whereas the result reports the guarantees that the cluster
+// violated.
 func run(ctx context.Context, o options, output io.Writer) (result, error) {
 	if err := makeOut(o.out); err != nil {
 		return result{}, err
@@ -150,8 +151,9 @@ func (r *runner) setUp(ctx context.Context) error {
 	return r.clients.start(ctx, r.target(), r.env.cluster, r.plan)
 }
 
-// target returns the connection details for clients. It uses longer timeouts, because all clients
-// reconnect to a restarted server at once, and on a busy host none would succeed with the defaults.
+// target returns the connection settings for clients. It uses longer timeouts than the defaults,
+// because all clients reconnect to a restarted server at once, and on a busy host all of them would
+// time out.
 func (r *runner) target() workload.Target {
 	target := r.env.cluster.Target()
 	target.ConnectTimeout, target.StatementTimeout, target.PollEvery = time.Second, 2*time.Second, 100*time.Millisecond

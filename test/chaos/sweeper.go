@@ -34,8 +34,8 @@ func sweep(dir string, parent io.Reader) int {
 	return exitOK
 }
 
-// cleanUp waits for the processes that use dir, kills them once grace is done, and then unmounts
-// and removes dir.
+// cleanUp waits for the processes that use dir to exit, and kills them when the grace context is
+// done. It then unmounts and removes dir.
 func cleanUp(grace context.Context, dir string) error {
 	err := testbed.Sweep(grace, dir)
 	mounts, mountsErr := mountsIn(dir)

@@ -129,7 +129,7 @@ func (r *Runner) Finish(ctx context.Context, state State) {
 	wait.Wait()
 }
 
-// announce publishes the latest state and returns the delay until its next call.
+// announce publishes the latest state. It returns how long to wait before calling it again.
 func (r *Runner) announce(ctx context.Context) time.Duration {
 	cfg, state, _, _ := r.snapshot()
 	if cfg.Announce == nil || state == Unknown {
@@ -146,7 +146,8 @@ func (r *Runner) announce(ctx context.Context) time.Duration {
 	return announceInterval
 }
 
-// runCallback runs the callback that is due, if any, and returns the delay until its next call.
+// runCallback runs the callback that is due, if any. It returns how long to wait before calling it
+// again.
 func (r *Runner) runCallback(ctx context.Context) time.Duration {
 	cfg, state, reloads, _ := r.snapshot()
 	action, command := r.reported.next(cfg, state, reloads)
@@ -195,8 +196,8 @@ type pooler struct {
 	pause       time.Duration
 }
 
-// syncPooler opens the pooler on a primary and closes it otherwise. It returns the delay until its
-// next call.
+// syncPooler opens the connection pooler on a primary and closes it on any other node. It returns
+// how long to wait before calling it again.
 func (r *Runner) syncPooler(ctx context.Context) time.Duration {
 	cfg, state, _, _ := r.snapshot()
 	open := state == Primary

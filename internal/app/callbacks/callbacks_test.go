@@ -42,7 +42,7 @@ func (s *fixture) expect(lines ...string) {
 	}, time.Minute, 10*time.Millisecond)
 }
 
-// start runs r until the test ends or end is called.
+// start runs r until the test finishes or the returned function is called.
 func (s *fixture) start(r *Runner) (end func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var wait sync.WaitGroup

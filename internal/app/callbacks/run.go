@@ -17,7 +17,7 @@ const maxOutput = 1000
 var errOutdated = errors.New("the server's state has changed")
 
 // run runs a command and logs the result. It kills the command's process group on timeout, or when
-// obsolete returns true for the latest state.
+// the obsolete function returns true for the latest server state.
 func (r *Runner) run(ctx context.Context, timeout time.Duration, action string, command []string, obsolete func(newest State) bool) error {
 	ctx, stop := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %s", timeout))
 	defer stop()

@@ -42,8 +42,8 @@ func Run(ctx context.Context, args []string, streams Streams) int {
 	return exitCode(err)
 }
 
-// failure is the output of a command with -o json or yaml that failed before producing a result.
-// The JSON format is stable.
+// failure is the document that a command prints with -o json or -o yaml if it fails before
+// producing a result. The JSON format is stable.
 type failure struct {
 	Error string `json:"error"`
 	Exit  int    `json:"exit"` // the exit code
@@ -105,8 +105,8 @@ error, 3 failed or unreachable, 4 outcome unknown.`,
 // variable.
 var errEmpty = errors.New("must not be empty; provide a value or omit the flag")
 
-// refuseEmpty returns an error if a string flag has an empty value. Otherwise a command that was
-// meant to be restricted to one time or node would run without that restriction.
+// refuseEmpty returns an error if a string flag has an empty value. Without this check, a command
+// that was meant to apply only at one time or to one node would run without that restriction.
 func refuseEmpty(flags *pflag.FlagSet) error {
 	var err error
 	flags.Visit(func(f *pflag.Flag) {

@@ -147,9 +147,9 @@ func (a *app) openOperator(ctx context.Context, flags clientFlags) (*client, *ad
 
 func (c *client) close() { _ = c.store.Close() } // the result no longer depends on the store
 
-// records reads the cluster's records. It makes up to one attempt per store endpoint, each with the
-// request timeout, because the store client moves to the next endpoint after one times out or is
-// unavailable.
+// records reads the cluster's records. It makes up to one attempt per store endpoint, because the
+// store client moves to the next endpoint after a timeout or a connection failure. The request
+// timeout applies to each attempt.
 func (c *client) records(ctx context.Context) (record.Cluster, error) {
 	keys, err := record.NewKeys(c.cfg.Namespace, c.cfg.Cluster)
 	if err != nil {
@@ -169,7 +169,8 @@ func (c *client) records(ctx context.Context) (record.Cluster, error) {
 	}
 }
 
-// reading combines the records with the current time and the settings that the verdict depends on.
+// reading combines the records with the current time and the settings that are needed to determine
+// whether the cluster accepts writes.
 func (c *client) reading(records record.Cluster) clusterstate.Reading {
 	cfg := c.cfg
 	if set, err := config.DecodeRecord(records.Config.Value); err == nil {
@@ -193,7 +194,7 @@ func (c *client) storeError(err error) error {
 	return &rewordedError{text: text, error: err}
 }
 
-// rewordedError replaces the message of an error but keeps it available to errors.Is.
+// rewordedError replaces the message of an error. errors.Is still matches the original error.
 type rewordedError struct {
 	error
 	text string

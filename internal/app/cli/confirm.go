@@ -14,7 +14,8 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// sayf writes a progress line to Err. Out is reserved for the result.
+// sayf writes a progress line to standard error. Standard output is reserved for the command's
+// result.
 func (a *app) sayf(format string, args ...any) {
 	fmt.Fprintln(a.Err, clusterstate.Printable(fmt.Sprintf(format, args...)))
 }

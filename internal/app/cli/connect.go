@@ -114,8 +114,8 @@ func (a *app) findServers(ctx context.Context, flags connectFlags) (*client, ser
 	return c, found, nil
 }
 
-// chooseServers returns the server of the given node, or else all servers, with the likely match
-// for the session type first.
+// chooseServers returns the server of the given node, or all servers if node is empty. The leader
+// is listed first for a read-write session and last for any other session type.
 func chooseServers(records record.Cluster, node, session string) (servers, error) {
 	found := servers{Session: session}
 	var names []string
@@ -150,8 +150,8 @@ func (s servers) portText() string {
 	return strings.Join(ports, ",")
 }
 
-// verify makes the client verify servers as the nodes do, provided that the CA file is
-// world-readable.
+// verify copies the TLS verification settings that the nodes use among themselves to the client's
+// settings, provided that the CA file is world-readable.
 func (s *servers) verify(nodes config.Replication) {
 	info, err := os.Stat(nodes.SSLRootCert)
 	if err != nil || info.Mode().Perm()&0o004 == 0 || !strings.HasPrefix(nodes.SSLMode, "verify-") {

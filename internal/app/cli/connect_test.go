@@ -53,8 +53,9 @@ func TestPsql(t *testing.T) {
 	require.Equal(t, "a,b 1,2 any app -c select 1\n", out.String())
 }
 
-// TestConnectionStrings verifies that clients verify servers as the nodes do if the CA file is
-// world-readable, and that the URL includes the initial database, its owner and the password.
+// TestConnectionStrings verifies that clients get the nodes' TLS verification settings if the CA
+// file is world-readable, and that the URL includes the initial database, its owner and the
+// password.
 func TestConnectionStrings(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -29,7 +29,7 @@ type editConfigFlags struct {
 	set, unset []string
 	replace    string
 	yes, wait  bool
-	timeout    time.Duration // 0 means long enough for any healthy node
+	timeout    time.Duration // 0 selects a timeout that suits any healthy node
 }
 
 func (a *app) editConfig() *cobra.Command {

@@ -156,7 +156,8 @@ func (f *failoverRun) run(ctx context.Context) error {
 	return f.decide(ctx)
 }
 
-// refresh rereads the election. A later decision applies to exactly this state.
+// refresh rereads the state of the election. A decision that the operator makes afterward applies
+// only to the state that was read.
 func (f *failoverRun) refresh(ctx context.Context) error {
 	var err error
 	if f.shown, err = f.operator.PreviewFailover(ctx, f.request); err != nil {

@@ -81,7 +81,8 @@ func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) error 
 	return a.print(fmt.Sprintf("cluster %s is forgotten\n", c.cfg.Cluster))
 }
 
-// forgetEmbedded discards this node's copy of an embedded store that is stopped.
+// forgetEmbedded discards this node's copy of the embedded etcd data while the embedded etcd is
+// stopped.
 func (a *app) forgetEmbedded(ctx context.Context, c *client, flags clientFlags, yes bool) error {
 	cfg, err := config.LoadContext(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env})
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/pghad/pghad/internal/app/daemon"
 )
 
-// grow returns the hidden command that runs daemon.Grow. A running agent of an earlier version
-// still calls it after its executable has been upgraded.
+// grow returns the hidden command that runs daemon.Grow. The command exists for agents of an
+// earlier version, which still call it if their executable is upgraded while they run.
 func grow(a *app) *cobra.Command {
 	var clone daemon.Grow
 	cmd := &cobra.Command{

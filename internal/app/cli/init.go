@@ -110,7 +110,7 @@ func (a *app) prompt(ctx context.Context, in *bufio.Reader, value *string, flag,
 	return nil
 }
 
-// plan returns the cluster that the flags and prompts describe.
+// plan builds the description of the new cluster from the flags and the user's answers to prompts.
 func (a *app) plan(ctx context.Context, flags initFlags) (cluster setup.Cluster, err error) {
 	in := bufio.NewReader(a.In)
 	if err := a.prompt(ctx, in, &flags.cluster, "cluster", "Cluster name", ""); err != nil {
@@ -202,8 +202,8 @@ func nextSteps(place setup.Place, others []setup.Node, bundles []string) string 
 	return text.String()
 }
 
-// setupError assigns an exit code to an error from package setup. An existing file is a refusal;
-// anything else is a usage error.
+// setupError assigns an exit code to an error from package setup: ExitRefused if a file already
+// exists, and ExitUsage for any other error.
 func setupError(err error) error {
 	if _, told := errors.AsType[*config.Error](err); told {
 		return err
@@ -218,8 +218,9 @@ func setupError(err error) error {
 	return &outcomeError{code: code, err: err}
 }
 
-// prepareNode checks that a node can run while its files can still be removed. The member argument
-// is true if the node runs an embedded etcd member.
+// prepareNode checks that a newly configured node can run. It is called while the node's new files
+// can still be removed after a failure. The member argument is true if the node runs an embedded
+// etcd member.
 func (a *app) prepareNode(ctx context.Context, place setup.Place, member bool) error {
 	stopped, err := place.StopDefaultServer(ctx)
 	if err != nil {

@@ -125,7 +125,8 @@ func (a *app) awaitCluster(ctx context.Context, timeout time.Duration, place set
 	return &outcomeError{code: ExitFailed, err: fmt.Errorf("%w; the node keeps running (see pghad list and journalctl -u pghad); last status: %w", stopReason(ctx), last)}
 }
 
-// verdict returns the current verdict for a node's cluster.
+// verdict reads the records of a node's cluster and returns whether the cluster currently accepts
+// writes.
 func (a *app) verdict(ctx context.Context, place setup.Place) (clusterstate.Verdict, error) {
 	c, err := a.open(ctx, clientFlags{file: place.File, output: "table"})
 	if err != nil {
@@ -187,7 +188,8 @@ func (a *app) writeBundles(place setup.Place, dir string, nodes []setup.Node) (p
 	return paths, nil
 }
 
-// oneArgument returns a validator that requires exactly one argument, described by what.
+// oneArgument returns a validator that requires exactly one command-line argument. The what
+// parameter describes that argument in the error message.
 func oneArgument(what string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) != 1 {

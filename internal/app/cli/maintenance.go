@@ -23,7 +23,7 @@ type maintenanceFlags struct {
 	wait    bool
 	force   bool
 	yes     bool
-	timeout time.Duration // 0 means long enough for any healthy node
+	timeout time.Duration // 0 selects a timeout that suits any healthy node
 }
 
 func (a *app) maintenance() *cobra.Command {

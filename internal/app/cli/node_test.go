@@ -148,7 +148,7 @@ func TestRunRefusesInvalidSetup(t *testing.T) {
 		got := pghad(t.Context(), "check", "-c", n.file)
 		require.Equal(t, result{2, "", n.file + sentence + "\n"}, got)
 
-		// The address may be assigned later, so run waits until it is stopped.
+		// The host may get the address later, so pghad run keeps waiting until the test stops it.
 		running, stop := context.WithCancel(t.Context())
 		defer stop()
 		log := &lineWriter{wanted: sentence, seen: make(chan struct{})}
@@ -352,7 +352,8 @@ func (w *lineWriter) text() string {
 	return w.buf.String()
 }
 
-// awaitView waits until good accepts the cluster's view. It fails if the node exits first.
+// awaitView waits until the good function returns true for the cluster's view. The test fails if
+// the node exits first.
 func awaitView(t *testing.T, store dcs.Store, ended <-chan result, good func(clusterview.View) bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)

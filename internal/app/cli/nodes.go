@@ -91,7 +91,8 @@ type nodeRun struct {
 	begun  time.Time
 }
 
-// onNodes returns a command function that selects the nodes, asks for confirmation, and calls work.
+// onNodes returns a command function that selects the nodes, asks for confirmation, and calls the
+// work function.
 func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, names []string) error {
 		a.begun = true
@@ -197,8 +198,9 @@ func (r *nodeRun) request(ctx context.Context, node record.Host, method, path st
 	return r.send(ctx, ha.Peer{Name: node.Name, APIURL: node.Value.APIURL}, method, path, body, nil)
 }
 
-// each calls do for one node at a time, and waits for the node to return to service before it
-// continues. If copies is true, it also waits for the node to have a new incarnation.
+// each calls the do function for one node at a time, and waits for that node to return to service
+// before it continues. If the copies argument is true, the operation is a re-clone, and the node
+// must also have a new incarnation.
 func (r *nodeRun) each(ctx context.Context, what string, copies bool, do func(record.Host) error) error {
 	for i, node := range r.nodes {
 		r.app.sayf("%6.1fs  %s %s (%d of %d)", time.Since(r.begun).Seconds(), what, node.Name, i+1, len(r.nodes))
@@ -223,8 +225,8 @@ func (r *nodeRun) each(ctx context.Context, what string, copies bool, do func(re
 // errCopyFailed is the error for a re-clone that started but failed.
 var errCopyFailed = errors.New("re-clone failed")
 
-// await waits until a node is a primary that accepts clients, or streams with an incarnation other
-// than old. It prints the node's progress in the meantime.
+// await waits until the named node is a primary that accepts clients, or a streaming replica whose
+// incarnation differs from the old argument. It prints the node's progress in the meantime.
 func (r *nodeRun) await(ctx context.Context, name, old string) error {
 	said := ""
 	for {

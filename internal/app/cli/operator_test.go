@@ -26,8 +26,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// fakeCluster is a cluster that consists only of records: a is the leader in term 8, and b and c
-// are streaming. The test acts for the nodes.
+// fakeCluster is a cluster that consists only of records in the store. Node a is the leader in term
+// 8, and nodes b and c are streaming. The test writes the records that the agents would write.
 type fakeCluster struct {
 	t       *testing.T
 	store   dcs.Store
@@ -95,7 +95,8 @@ func (s *fakeCluster) records() record.Cluster {
 	return now
 }
 
-// when calls play in the background once the records satisfy wanted.
+// when calls the play function in the background once the wanted function returns true for the
+// records.
 func (s *fakeCluster) when(wanted func(record.Cluster) bool, play func()) (wait func()) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), testTimeout)
 	done := make(chan struct{})
@@ -123,7 +124,7 @@ func (s *fakeCluster) advance(phase record.SwitchoverPhase, reason string) {
 	s.put(map[string]any{s.keys.SwitchoverState(): string(phase), s.keys.SwitchoverMaster(): now})
 }
 
-// lead makes b the primary of term 9.
+// lead makes node b the primary of term 9.
 func (s *fakeCluster) lead() {
 	s.put(map[string]any{s.keys.Leader(): nil})
 	b := quorum.Member{Node: "b", Incarnation: "1"}
@@ -415,7 +416,8 @@ func TestSwitchoverCancel(t *testing.T) {
 		s.run(t.Context(), "switchover", "--cancel"))
 }
 
-// openTerminal opens a pseudo-terminal. Input written to keyboard can be read from terminal.
+// openTerminal opens a pseudo-terminal. Input that is written to the first file can be read from
+// the second.
 func openTerminal(t *testing.T) (keyboard, terminal *os.File) {
 	t.Helper()
 	keyboard, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)

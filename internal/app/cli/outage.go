@@ -24,8 +24,8 @@ type clusterResponse struct {
 }
 
 // withoutStore prints the state of the cluster when the store is unavailable. It queries the local
-// node and then the primary, which alone knows whether it still accepts writes. It prints nothing
-// if the local node does not respond.
+// node and then the primary, because only the primary knows whether it still accepts writes. It
+// prints nothing if the local node does not respond.
 func (a *app) withoutStore(ctx context.Context, flags clientFlags) {
 	options := a.clientOptions(flags)
 	options.Client, options.Asks = true, true

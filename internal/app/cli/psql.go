@@ -51,9 +51,9 @@ sudo -u postgres pghad psql.`,
 	return cmd
 }
 
-// runPsql runs psql and waits for it to exit. It adds the variables in more unless they are already
-// set. It does not use a context, because signals from the terminal cancel the context but are
-// meant for psql.
+// runPsql runs psql and waits for it to exit. The more argument holds additional environment
+// variables, which are added unless they are already set. runPsql takes no context, because a
+// signal from the terminal would cancel the context although the signal is meant for psql.
 func (a *app) runPsql(binDir string, s servers, args []string, more ...string) error {
 	program := "psql"
 	if binDir != "" {

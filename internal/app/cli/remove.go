@@ -18,7 +18,7 @@ import (
 type removeFlags struct {
 	clientFlags
 	yes     bool
-	timeout time.Duration // 0 means long enough for a healthy primary
+	timeout time.Duration // 0 selects a timeout that suits a healthy primary
 }
 
 // removed is the output of remove -o json. The JSON format is stable.

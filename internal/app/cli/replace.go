@@ -25,7 +25,8 @@ func (f *replaceFlags) add(cmd *cobra.Command, what string) {
 	cmd.MarkFlagsMutuallyExclusive("undo", "finish")
 }
 
-// replacing connects a data replacement to the terminal.
+// replacing returns the options that make an upgrade, restore or undo print its progress and ask
+// for confirmation on the terminal.
 func replacing(ctx context.Context, a *app, flags replaceFlags) daemon.Replacing {
 	return daemon.Replacing{
 		By: a.by(), Say: func(line string) { a.sayf("%s", line) }, Logger: slog.New(slog.DiscardHandler),

@@ -46,16 +46,18 @@ without a restart and logs the others. An invalid configuration is ignored.`,
 
 func (a *app) runNode(ctx context.Context, file string, keep bool) error {
 	if os.Getenv("GOMAXPROCS") == "" {
-		// The agent mostly waits. Waking a second thread for each small task accounts for a quarter
-		// of its idle CPU usage, and does not make a switchover any faster.
+		// The agent is idle most of the time, so one thread is enough. Waking a second thread for
+		// each small task would account for a quarter of its idle CPU usage, and would not make a
+		// switchover any faster.
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	}
 	env := append([]string{}, a.Env...) // nil would select the environment of the process
 	return agent.Run(ctx, agent.Config{File: file, Env: env, KeepPostgres: keep, LogOutput: a.Err})
 }
 
-// member returns the hidden command that runs this node's embedded etcd member. A running agent of
-// an earlier version still calls it after its executable has been upgraded.
+// member returns the hidden command that runs this node's embedded etcd member. The command exists
+// for agents of an earlier version, which still call it if their executable is upgraded while they
+// run.
 func (a *app) member() *cobra.Command {
 	var file string
 	cmd := &cobra.Command{

@@ -79,7 +79,8 @@ func (a *app) runPromoteCluster(ctx context.Context, flags standbyFlags) error {
 		return err
 	}
 	now, err := clusterstate.Read(ctx, c.store, keys)
-	// An earlier call may have left the first election waiting for a node.
+	// An earlier promote-cluster may have started the cluster's first election, which may still be
+	// waiting for a node.
 	pending := clusterstate.Election(now).Founding && !now.Leader.Held()
 	switch {
 	case err != nil:

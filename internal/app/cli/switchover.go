@@ -170,8 +170,9 @@ func (a *app) runSwitchover(ctx context.Context, flags switchoverFlags) error {
 // --timeout.
 const defaultCatchUpTimeout = time.Minute
 
-// previewSwitchover returns the preview, retrying for up to limit while the target is not
-// streaming. Replicas take a moment to reconnect after a previous switchover.
+// previewSwitchover returns a preview of the switchover. While the target is not streaming, it
+// retries for at most the given time limit, because replicas take a moment to reconnect after a
+// previous switchover.
 func (a *app) previewSwitchover(ctx context.Context, o *admin.Operator, req admin.SwitchoverRequest, limit time.Duration) (admin.SwitchoverPreview, error) {
 	for begun := time.Now(); ; {
 		preview, err := o.PreviewSwitchover(ctx, req)
@@ -232,7 +233,8 @@ func (a *app) announce(c *client, p admin.SwitchoverPreview, req admin.Switchove
 		cmp.Or(req.Tolerance, switchover.DefaultTolerance))
 }
 
-// leaderText returns the role of the node that hands over.
+// leaderText returns the name of the leader's role for messages: "standby leader" in a standby
+// cluster, and "primary" otherwise.
 func leaderText(standby bool) string {
 	if standby {
 		return "standby leader"

@@ -15,9 +15,9 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// becomeAgentUser executes the command again as the user that the agent runs as, if root started
-// it. The agent could not read the files that root would create. It returns only if no change is
-// needed or the change failed.
+// becomeAgentUser re-executes the command as the agent's operating system user if root started the
+// command. Otherwise root would create files that the agent cannot read. The function returns only
+// if the user does not have to change or the change failed.
 func (a *app) becomeAgentUser(cfg *config.Config) error {
 	if os.Geteuid() != 0 || a.Out != os.Stdout { // A caller that embeds Run keeps its process.
 		return nil
@@ -53,8 +53,9 @@ func (a *app) becomeAgentUser(cfg *config.Config) error {
 	return fmt.Errorf("could not run %s as user %s: %w", program, account.Username, err)
 }
 
-// agentRunsAs reports whether the agent runs as a user rather than as root. On a host where the agent
-// has never run, that is assumed if the user can read the configuration file.
+// agentRunsAs reports whether the agent runs as the user with the given IDs, judging by the owner
+// of its state file. If the agent has never run on this host, the result is true if that user can
+// read the configuration file.
 func agentRunsAs(cfg *config.Config, uid int, groups []int) bool {
 	var stat syscall.Stat_t
 	if syscall.Stat(filepath.Join(cfg.Postgres.StateDir, "state.json"), &stat) == nil {

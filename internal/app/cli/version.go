@@ -25,7 +25,7 @@ func (a *app) version() *cobra.Command {
 	}
 }
 
-// print writes a result to Out and returns any write error.
+// print writes a result to standard output and returns any write error.
 func (a *app) print(text string) error {
 	a.printed = true
 	if _, err := fmt.Fprint(a.Out, clusterstate.Printable(text)); err != nil {

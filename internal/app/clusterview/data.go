@@ -15,7 +15,8 @@ type Data struct {
 	What       string `json:"what"`
 	At         string `json:"at"`   // RFC 3339
 	Kept       bool   `json:"kept"` // the nodes still retain the previous data
-	// Keeper is the node whose previous data is guaranteed to be usable, or "" if unknown.
+	// Keeper is the node whose data from before the replacement is guaranteed to remain usable, or
+	// "" if that node is unknown.
 	Keeper string `json:"keeper"`
 	// Pending describes the replacement that has been running on PendingNode since PendingSince. It
 	// is "" if none is running.

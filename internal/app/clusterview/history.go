@@ -37,7 +37,7 @@ type HistoryTerm struct {
 	Replacement string `json:"replacement,omitempty"`
 }
 
-// HistoryLoss describes the data that may have been lost at the start of a term.
+// HistoryLoss describes the commits that may have been lost when a term started.
 type HistoryLoss struct {
 	Of       string      `json:"of"`       // the node that had the data
 	Timeline pg.Timeline `json:"timeline"` // with LSN, that node's last published position
@@ -45,8 +45,8 @@ type HistoryLoss struct {
 	Bytes    uint64      `json:"bytes"`   // WAL up to that position that the winner lacked
 	Unknown  bool        `json:"unknown"` // the amount is unknown
 	Missing  []string    `json:"missing"` // the nodes that did not vote
-	// Doubtful lists the voters whose disks may have lost WAL. If it is set, commits were lost only
-	// if one of those disks really lost WAL.
+	// Doubtful lists the voters whose disks may have lost WAL. If the list is not empty, commits
+	// were lost only if one of those disks really lost WAL.
 	Doubtful []string `json:"doubtful,omitempty"`
 	// Discarded is true if an operator discarded the data by a restore or an undo.
 	Discarded bool `json:"discarded,omitempty"`
@@ -89,7 +89,8 @@ func BuildHistory(namespace, cluster string, records record.Cluster) History {
 		if t.Cause == record.CauseReplaced {
 			cause := replacements[t.ID]
 			term.Replacement = string(cause)
-			// Upgraded data is always on timeline 1.
+			// An upgrade discards no data. If the cause is no longer recorded, a timeline above 1
+			// rules out an upgrade, because upgraded data is always on timeline 1.
 			if cause != record.GenerationUpgraded && (cause != "" || t.Timeline > 1) {
 				term.Loss = &HistoryLoss{Of: records.History.Value[max(i-1, 0)].Primary, Unknown: true, Missing: []string{}, Discarded: true}
 			}

@@ -19,7 +19,8 @@ import (
 type column struct {
 	title string
 	cells []string // one per node; "" if empty
-	// noteLabel, if set, lets the column move into the notes below a table that is too wide.
+	// noteLabel, if set, allows the column's values to be shown as notes below the table when the
+	// table is too wide.
 	noteLabel string
 }
 

@@ -74,7 +74,8 @@ func (v View) shorten(message string) string {
 	return v.shortNames.Replace(message)
 }
 
-// writesLine returns the verdict in short form. It includes the reason if clients cannot write.
+// writesLine returns a short statement of whether the cluster accepts writes. It includes the
+// reason if clients cannot write.
 func writesLine(v clusterstate.Verdict, unverified bool) string {
 	text := strings.TrimRight(v.Text, ".")
 	if v.Code == clusterstate.Accepting {
@@ -144,7 +145,7 @@ func switchoverLine(s *Switchover) string {
 	return text
 }
 
-// from describes the node that hands over.
+// from describes the node that gives up the leadership in the switchover.
 func (s *Switchover) from() string { return clusterstate.SwitchoverFrom(s.From, s.Due != "") }
 
 func maintenanceLine(m *Maintenance) string {

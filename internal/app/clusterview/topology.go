@@ -41,8 +41,8 @@ func WriteTopology(w io.Writer, v View) error {
 	return nil
 }
 
-// source returns a node's upstream: the one that it reports, or else the leader if the node is
-// streaming.
+// source returns the upstream node of a replica. If the replica reports no upstream but is
+// streaming, source returns the leader.
 func (v View) source(node *Node) string {
 	if node.Upstream != "" || node.State != "streaming" {
 		return node.Upstream

@@ -20,7 +20,7 @@ type View struct {
 	// Leader is the holder of the leader lock, or "" if the lock is free.
 	Leader string `json:"leader"`
 	// Term and Timeline are the leader's term and timeline. Without a leader, Term is 0, Timeline
-	// is the last recorded timeline, and Why gives the reason.
+	// is the last recorded timeline, and the Why field explains why there is no leader.
 	Term     uint64      `json:"term"`
 	Timeline pg.Timeline `json:"timeline"`
 	// Gate is "open" if the leader accepts client connections, and otherwise the reason why it does
@@ -61,11 +61,12 @@ type Quorum struct {
 	// K is the number of members that must acknowledge each commit. Including the primary, a commit
 	// has K + 1 copies.
 	K int `json:"k"`
-	// Votes is the number of votes required to elect a primary, unless the recorded primary votes.
+	// Votes is the number of votes required to elect a primary. That number does not apply if the
+	// primary in the quorum record is among the voters.
 	Votes int `json:"votes_needed"`
-	// Silence is the primary's timing.silence, such as "1s", if the members start an election once
-	// the primary has been unresponsive for that long. It is "" if they wait for its lease to
-	// expire.
+	// Silence is the primary's timing.silence setting, such as "1s". The members start an election
+	// once the primary has been unresponsive for that long. Silence is "" if they wait for the
+	// primary's lease to expire instead.
 	Silence string `json:"silence,omitempty"`
 	// Tracker describes the quorum change that the leader is making or waiting for.
 	Tracker string `json:"tracker"`
@@ -101,7 +102,7 @@ type Handover struct {
 	LSN      pg.LSN      `json:"lsn"`
 }
 
-// Vote is the WAL position of a node that has fenced itself for an election.
+// Vote is the WAL position that a node reports in an election, after it has stopped receiving WAL.
 type Vote struct {
 	Node        string      `json:"node"`
 	Timeline    pg.Timeline `json:"timeline"`
@@ -124,8 +125,8 @@ type Switchover struct {
 	By     string `json:"by"` // the user who requested it
 	At     string `json:"at"` // time of the request, RFC 3339
 	// Due is the scheduled start time (RFC 3339), and Tolerance is the maximum delay after that
-	// time, such as 5m0s. Both are "" for an immediate switchover. For a scheduled one, From is ""
-	// until the leader at that time starts it.
+	// time, such as 5m0s. Both are "" for an immediate switchover. For a scheduled switchover, the
+	// From field is "" until the switchover starts.
 	Due       string `json:"due"`
 	Tolerance string `json:"tolerance"`
 	// Term is the term in which the primary started the switchover. Next is the target's term; it
@@ -162,8 +163,8 @@ const (
 // Node describes one node, as reported by the node itself and by the leader.
 type Node struct {
 	Name string `json:"name"`
-	// Present is true if the node is publishing its status. Otherwise the fields below contain only
-	// what other nodes know about it.
+	// Present is true if the node's agent is publishing its status. Otherwise the fields below
+	// contain only what other nodes know about the node.
 	Present bool   `json:"present"`
 	Leader  bool   `json:"leader"` // holds the leader lock
 	Role    string `json:"role"`   // primary, replica, standby_leader, uninitialized, unknown
@@ -181,8 +182,9 @@ type Node struct {
 	// LagSeconds is the age of the oldest WAL that the node has not replayed.
 	LagSeconds int `json:"lag_seconds"`
 	// HeldWAL is the amount of WAL, in bytes, that the leader retains for a node that is not
-	// streaming. SlotLost is the time (RFC 3339) at which the retained WAL reached the size limit
-	// and was removed, or "". A node whose WAL was removed is re-cloned when it returns.
+	// streaming. SlotLost is the time (RFC 3339) at which the leader removed that WAL because it
+	// exceeded the size limit, or "" if that has not happened. If its WAL was removed, the node is
+	// re-cloned when it returns.
 	HeldWAL  uint64 `json:"held_wal_bytes"`
 	SlotLost string `json:"slot_lost"`
 	// Sync is the node's sync_state in the leader's pg_stat_replication, such as quorum or async,
@@ -191,14 +193,15 @@ type Node struct {
 	// Quorum is the node's quorum membership: "primary", "member", "former life" or "".
 	Quorum      string `json:"quorum"`
 	Incarnation string `json:"incarnation"`
-	// Pledge is the highest term that the node has promised.
+	// Pledge is the node's promised term. The node does not follow a primary of an earlier term.
 	Pledge uint64 `json:"pledge"`
 	// Why describes what the node is doing or waiting for.
 	Why string `json:"why"`
-	// Since is when the current State and Why began (RFC 3339), or "" if unknown.
+	// Since is the time (RFC 3339) from which the State and Why fields have had their current
+	// values, or "" if unknown.
 	Since string `json:"since"`
-	// LastSeen is when a node that is not Present was last seen (RFC 3339). Away describes its
-	// absence.
+	// LastSeen is the time (RFC 3339) at which an absent node was last seen. Away describes the
+	// absence in words. Both apply only if Present is false.
 	LastSeen string `json:"last_seen"`
 	Away     string `json:"away"`
 	// Maintenance is true if the node has confirmed maintenance mode.

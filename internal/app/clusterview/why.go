@@ -15,7 +15,8 @@ type Explanation struct {
 	Namespace string               `json:"namespace"`
 	Cluster   string               `json:"cluster"`
 	Verdict   clusterstate.Verdict `json:"verdict"`
-	// Locks lists leader, epoch_manager and switchover/lock, whether or not they are held.
+	// Locks lists the locks leader, epoch_manager and switchover/lock, whether or not they are
+	// held.
 	Locks []Lock `json:"locks"`
 	// Term is the leader's term, or null if there is no leader.
 	Term *Term `json:"term"`
@@ -60,7 +61,7 @@ type QuorumDetail struct {
 // ElectionDetail extends Election with the status of the nodes that have not voted.
 type ElectionDetail struct {
 	Election
-	Needed  int          `json:"votes_needed"` // unless the recorded primary votes
+	Needed  int          `json:"votes_needed"` // does not apply if the recorded primary votes
 	Why     string       `json:"why"`          // the result of the votes so far
 	Waiting []NodeStatus `json:"waiting"`      // nodes that have yet to vote
 	Report  *Report      `json:"report"`       // how the winner was chosen; null without a winner

@@ -9,7 +9,8 @@ import (
 )
 
 // TestWhyDuringCatchUp verifies that no operator action is suggested while an election is making
-// progress: b has the most WAL but is not eligible, and c is streaming the difference from b.
+// progress. Node b has the most WAL but is not eligible for promotion, and node c is streaming its
+// missing WAL from b.
 func TestWhyDuringCatchUp(t *testing.T) {
 	t.Parallel()
 	why := clusterview.Explain("service", "orders", reading(t, "testdata/election-catching-up.records.json"))

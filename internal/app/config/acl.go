@@ -19,7 +19,7 @@ const (
 )
 
 // ParseACL parses an entry in the scheme:id:permissions syntax of the ZooKeeper shell. The ID may
-// contain colons. The error is worded to follow the name of the key.
+// contain colons. The error message is meant to be appended to the name of the configuration key.
 func ParseACL(text string) (ACL, error) {
 	scheme, rest, _ := strings.Cut(text, ":")
 	at := strings.LastIndexByte(rest, ':')
@@ -60,8 +60,8 @@ func (a ACL) check(text string) error {
 	return nil
 }
 
-// appliesTo reports whether the entry applies to a client that logs in as user. known is false for
-// schemes that only the server can evaluate.
+// appliesTo reports whether the entry applies to a client that logs in as the given user. The
+// second result is false for schemes that only the ZooKeeper server can evaluate.
 func (a ACL) appliesTo(user string) (ours, known bool) {
 	switch a.Scheme {
 	case "world":

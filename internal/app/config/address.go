@@ -12,7 +12,7 @@ import (
 const everywhere = "*"
 
 // Reached returns the address that other nodes and clients use to connect to this node's server.
-// host is empty if the configuration does not determine it, in which case the caller uses the local
+// The host is empty if the configuration does not determine it. The caller then uses the local
 // address of its connection to the store.
 func (p Postgres) Reached() (host string, port int) {
 	if p.ConnectAddress != "" {

@@ -12,8 +12,8 @@ import (
 // APIPort is the default port of the REST API.
 const APIPort = 8008
 
-// Addresses returns the API's listen and advertised addresses, both as host:port, for a node whose
-// PostgreSQL connect address is host. In both results, port 0 stands for any free port.
+// Addresses returns the API's listen and advertised addresses, both as host:port. The host argument
+// is the node's PostgreSQL connect address. In both results, port 0 stands for any free port.
 func (a API) Addresses(host string) (listen, advertise string) {
 	listen = cmp.Or(a.Listen, net.JoinHostPort(host, strconv.Itoa(APIPort)))
 	if a.Advertise != "" {
@@ -111,8 +111,8 @@ func (l *loader) checkAPIAddresses() {
 	}
 }
 
-// OpenAPISentence returns the error message for an API that listens on a non-loopback address
-// without authentication.
+// OpenAPISentence returns the error message for an unprotected API, that is, one that listens on a
+// non-loopback address without authentication. It has nothing to do with the OpenAPI specification.
 func OpenAPISentence(listen string) string {
 	return fmt.Sprintf("%s is reachable from other hosts, but the API has no authentication; "+
 		"set api.username and api.password_file, enable api.tls.client_certificates, or listen on a loopback address", listen)

@@ -289,8 +289,9 @@ func (l *loader) checkBootstrap() {
 // bootstrap_from.
 var forRestore = []string{"backup.command", "backup.restore_command"}
 
-// rejectUnusedSection checks the section of a bootstrap method that is not selected. If one of its
-// keys differs from the default, it records a problem for the first such key and returns true.
+// rejectUnusedSection checks the configuration section of a bootstrap method that is not selected.
+// If any key in the section differs from its default, rejectUnusedSection records a problem for the
+// first such key and returns true.
 func (l *loader) rejectUnusedSection(origin string) bool {
 	for _, key := range l.keys {
 		if shown, isSet := l.config.show(key); isSet && shown != key.Default && strings.HasPrefix(key.Name, origin+".") && !slices.Contains(forRestore, key.Name) {
@@ -301,8 +302,8 @@ func (l *loader) rejectUnusedSection(origin string) bool {
 	return false
 }
 
-// reservedInitdbOptions lists the initdb options that pghad sets itself or that would make the new
-// data directory unsafe in a crash.
+// reservedInitdbOptions lists the initdb options that users may not pass, because pghad sets them
+// itself or because the new data directory would not be crash-safe.
 var reservedInitdbOptions = []string{
 	"-D", "--pgdata", "-U", "--username", "-A", "--auth", "--auth-host", "--auth-local", "-W", "--pwprompt", "--pwfile", "-N", "--no-sync", "-S", "--sync-only", "-s", "--show",
 }

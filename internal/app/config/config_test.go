@@ -375,8 +375,9 @@ func TestReferenceNamesEveryKey(t *testing.T) {
 	}
 }
 
-// TestExamples verifies that the example files are valid once their password files exist. With all
-// commented-out keys enabled, the examples must cover every key and show the correct defaults.
+// TestExamples verifies that the example files are valid once their password files exist. When all
+// commented-out keys are uncommented, the examples must cover every key and show the correct
+// defaults.
 func TestExamples(t *testing.T) {
 	t.Parallel()
 	password := filepath.Join(t.TempDir(), "password")

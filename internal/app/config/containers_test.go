@@ -73,6 +73,7 @@ func decode(t *testing.T, name string, into any) {
 	file, err := os.Open("../../../examples/" + name)
 	require.NoError(t, err)
 	defer file.Close() //nolint:errcheck // the file is only read
-	// The decoder would treat an override of a merged key as a duplicate.
+	// Allow duplicate keys, because the decoder reports a key that overrides one from a YAML merge
+	// (<<) as a duplicate.
 	require.NoError(t, yaml.NewDecoder(file, yaml.AllowDuplicateMapKey()).Decode(into))
 }

@@ -50,8 +50,8 @@ func (l *loader) fromRecord(r *Record) {
 	}
 }
 
-// mergeFold merges two maps. Entries in over replace entries in under whose names match
-// case-insensitively.
+// mergeFold merges two maps. An entry of the second map replaces any entry of the first map that
+// has the same name, ignoring case.
 func mergeFold(under, over map[string]string) map[string]string {
 	merged := maps.Clone(over)
 	for name, text := range under {
@@ -62,10 +62,10 @@ func mergeFold(under, over map[string]string) map[string]string {
 	return merged
 }
 
-// Effective returns the configuration that results when an agent running with c applies wanted
-// without a restart. keys lists the keys that changed, and pending lists the keys that keep their
-// old value until a restart. fixed contains prefixes of keys that this agent cannot change even
-// though they are normally live.
+// Effective returns the configuration that results when an agent that is running with c applies the
+// wanted configuration without a restart. The keys result lists the keys that changed, and the
+// pending result lists the keys that keep their old value until a restart. The fixed argument holds
+// the prefixes of keys that normally change without a restart, but that this agent cannot change.
 //
 // If the combination of old and new values is invalid, the error is an [*Error] and the caller must
 // not apply any change.

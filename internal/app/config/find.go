@@ -11,9 +11,10 @@ import (
 // DefaultFile is the configuration file on a host that runs a node.
 const DefaultFile = "/etc/pghad.yaml"
 
-// FindFile returns the configuration file to read: opts.File, else PGHAD_CONFIG, else fallback if
-// it exists. It skips fallback if flags or the environment specify both the cluster and its store,
-// because that file is not needed and may belong to another cluster.
+// FindFile returns the configuration file to read. In order of precedence, that is opts.File, the
+// value of PGHAD_CONFIG, or the fallback file if it exists. The fallback file is skipped if flags
+// or the environment specify both the cluster and its store, because the file is then not needed
+// and may belong to another cluster.
 func FindFile(opts Options, fallback string) string {
 	variable := func(name string) string {
 		for _, entry := range opts.Env {

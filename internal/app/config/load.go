@@ -84,7 +84,7 @@ func (l *loader) withCauses() []Problem {
 	return problems
 }
 
-// base is a configuration without the cluster-wide values.
+// base is the local configuration, before the cluster-wide values are applied.
 type base struct {
 	opts   Options
 	config *Config
@@ -168,7 +168,8 @@ func fileProblem(err error) string {
 	return err.Error()
 }
 
-// walk applies the fields of a mapping. prefix is the path of the enclosing section.
+// walk applies the fields of a YAML mapping to the configuration. The prefix is the dotted path of
+// the enclosing section.
 func (l *loader) walk(prefix string, v value) {
 	for _, f := range v.fields {
 		name := prefix + f.name
@@ -258,8 +259,9 @@ func (l *loader) secrets() {
 	}
 }
 
-// secret reads a secret from its file. If both the secret and its file are set, the one from the
-// environment wins. Setting both in the same source is an error.
+// secret reads a secret from its file. If both the secret's key and the corresponding _file key are
+// set, the key that comes from the environment takes precedence. Setting both keys in the same
+// source is an error.
 func (l *loader) secret(key string, secret *Secret, file *string) {
 	if *file == "" {
 		return

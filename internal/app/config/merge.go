@@ -8,8 +8,8 @@ import (
 )
 
 // Merge returns the record with a JSON merge patch applied. A null value removes a key, a map entry
-// or a whole section, and maps are merged by entry. name identifies the patch in error messages.
-// The error is an [*Error].
+// or a whole section, and maps are merged by entry. The name argument identifies the patch in error
+// messages. The error is an [*Error].
 func (r *Record) Merge(name string, change []byte) (*Record, error) {
 	root, err := objectOf(name, change)
 	if err != nil {
@@ -56,7 +56,8 @@ func cleared(prefix string, fields []field) []string {
 }
 
 // RecordOf parses a record from a JSON object. The keys can be dotted, as in the store, or nested,
-// as in a file. name identifies the object in error messages. The error is an [*Error].
+// as in a file. The name argument identifies the object in error messages. The error is an
+// [*Error].
 func RecordOf(name string, object []byte) (*Record, error) {
 	root, err := objectOf(name, object)
 	if err != nil {

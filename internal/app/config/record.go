@@ -84,8 +84,8 @@ func DecodeRecord(stored record.Config) (*Record, error) {
 	return r, nil
 }
 
-// ParseRecord parses a record in the YAML syntax of the configuration file. name identifies the
-// input in error messages. The error is an [*Error].
+// ParseRecord parses a record in the YAML syntax of the configuration file. The name argument
+// identifies the input in error messages. The error is an [*Error].
 func ParseRecord(name string, data []byte) (*Record, error) {
 	root, problem := parse(name, data)
 	if problem != nil {
@@ -174,7 +174,8 @@ func notClusterWide(name string) string {
 	return "unknown key; the cluster-wide keys are " + strings.Join(names, ", ")
 }
 
-// fromJSON decodes one JSON value. The error is worded to follow the name of the key.
+// fromJSON decodes one JSON value. The error message is meant to be appended to the name of the
+// configuration key.
 func fromJSON(at origin, raw json.RawMessage) (value, error) {
 	decoder := json.NewDecoder(bytes.NewReader(raw))
 	decoder.UseNumber()

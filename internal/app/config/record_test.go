@@ -192,8 +192,8 @@ func TestEdits(t *testing.T) {
 	}
 }
 
-// TestEffective verifies that live keys are applied, and that other keys keep their value and are
-// reported as pending.
+// TestEffective verifies that keys that need no restart are applied, and that other keys keep their
+// value and are reported as pending.
 func TestEffective(t *testing.T) {
 	t.Parallel()
 	running := load(t, minimal+"  port: 5433\nlog: {level: warn}\n", "PGHAD_API_PASSWORD=one", "PGHAD_API_USERNAME=u")
@@ -214,7 +214,8 @@ func TestEffective(t *testing.T) {
 	require.Equal(t, []string{"postgres.port", "timing.ttl"}, pending)
 	require.Equal(t, mixed.Postgres, again.Postgres)
 
-	// The new configuration is valid at startup, but not in combination with the running guard.use.
+	// The new configuration would be valid at startup, but it conflicts with the value of guard.use
+	// that the agent is running with.
 	guarded := load(t, minimal+"guard: {use: never}\n")
 	mixed, _, _, err = guarded.Effective(load(t, minimal+"guard: {use: always}\non_exit: keep\n"))
 	require.Nil(t, mixed)

@@ -12,9 +12,9 @@ import (
 )
 
 // Write writes the effective configuration as an equivalent YAML file, omitting secrets and unset
-// keys. With explain, it includes every key along with its description and source.
+// keys. If explain is true, it includes every key along with its description and source.
 //
-// The keys in pending are marked as requiring a restart.
+// The keys in the pending argument are marked as requiring a restart.
 func (c *Config) Write(w io.Writer, explain bool, pending ...string) error {
 	var text yamlWriter
 	for _, key := range Keys() {

@@ -33,8 +33,8 @@ type field struct {
 	value
 }
 
-// store converts v and assigns it to the field that target points to. The error is worded to follow
-// the name of the key.
+// store converts v and assigns it to the field that target points to. The error message is meant to
+// be appended to the name of the configuration key.
 func store(target any, v value) error {
 	switch t := target.(type) {
 	case *[]string:
@@ -160,7 +160,8 @@ func colonHint(k kind) string {
 	return ""
 }
 
-// nearest returns the name that is most similar to name, or "" if none is similar enough.
+// nearest returns the element of names that is most similar to the given name, or "" if no element
+// is similar enough.
 func nearest(name string, names []string) string {
 	best, bestDistance := "", 3
 	for _, candidate := range names {

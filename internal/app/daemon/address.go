@@ -40,8 +40,9 @@ func isNetworkPending(err error) bool {
 // networkRetryInterval is the delay between attempts while the network is not available.
 const networkRetryInterval = 500 * time.Millisecond
 
-// awaitNetwork retries attempt for as long as it returns a networkPendingError, and logs the error
-// whenever it changes. It returns the context's error if ctx is canceled.
+// awaitNetwork calls the attempt function repeatedly for as long as it returns a
+// networkPendingError, and logs the error whenever it changes. It returns the context's error if
+// ctx is canceled.
 func awaitNetwork(ctx context.Context, logger *slog.Logger, attempt func() error) error {
 	logged, since := "", time.Now()
 	for {
@@ -149,9 +150,9 @@ func udpNetwork(listen []string) string {
 	return "udp"
 }
 
-// tryToListen verifies that PostgreSQL could listen on its addresses. An address that this host
-// does not have causes only a warning, unless it is the advertised address or no other address
-// remains.
+// tryToListen verifies that PostgreSQL could listen on its addresses. An address that is not
+// assigned to this host is an error if it is the advertised address or if no other address remains.
+// Otherwise it causes only a warning.
 func tryToListen(ctx context.Context, cfg *config.Config, at address) (warnings []config.Problem, err error) {
 	key := "postgres.listen"
 	if len(cfg.Postgres.Listen) == 0 && cfg.Postgres.ConnectAddress != "" {

@@ -34,9 +34,9 @@ func (f bootstrapController) Init(ctx context.Context) error {
 	return f.Controller.Init(ctx)
 }
 
-// fillTarget substitutes the recovery target into the restore command, so that the command can
-// choose a suitable base backup. If the target has no value, arguments that contain {value} are
-// omitted.
+// fillTarget substitutes the recovery target into the command that restores the base backup, so
+// that the command can choose a suitable backup. If the target has no value, arguments that contain
+// {value} are omitted.
 func fillTarget(command []string, target, value string) []string {
 	var filled []string
 	for _, argument := range command {

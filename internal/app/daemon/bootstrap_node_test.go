@@ -15,7 +15,8 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// runNodeOf runs a node until the test ends. It returns once the cluster's records satisfy good.
+// runNodeOf runs a node until the test ends. It returns once the good function returns true for the
+// cluster's records.
 func runNodeOf(t *testing.T, cfg *config.Config, store dcs.Store, good func(clusterview.View) bool) {
 	t.Helper()
 	running, stop := context.WithCancel(context.WithoutCancel(t.Context()))

@@ -20,9 +20,9 @@ import (
 const (
 	// certificateCheckInterval is the interval between checks of the certificate files.
 	certificateCheckInterval = time.Minute
-	// certificateNotice is how long before its expiry a certificate causes a warning. Short-lived
-	// certificates are renewed late, so the period is limited to a fifth of the certificate's
-	// lifetime.
+	// certificateNotice is how long before a certificate expires the agent starts to warn.
+	// Short-lived certificates are renewed late, so the period is limited to a fifth of the
+	// certificate's lifetime.
 	certificateNotice = 14 * 24 * time.Hour
 )
 
@@ -33,8 +33,8 @@ type certificateFile struct {
 	all  bool // a CA bundle, in which one valid certificate is enough
 }
 
-// certificatesOf returns the certificate files whose expiry would disconnect this node. server is
-// the path of PostgreSQL's server certificate, or empty.
+// certificatesOf returns the certificate files whose expiry would disconnect this node. The server
+// argument is the path of PostgreSQL's server certificate, or empty.
 func certificatesOf(cfg *config.Config, server string) []certificateFile {
 	named := []certificateFile{
 		{key: "dcs.tls.cert_file", path: cfg.DCS.TLS.CertFile},
@@ -104,8 +104,8 @@ func certificateWarnings(cfg *config.Config, server string) (warnings []config.P
 }
 
 // certificateWatch monitors certificate expiry and exports the expiry times as a metric. Each
-// warning is logged once. While it applies, it is also published in the node's record, so that
-// pghad list and pghad why show it.
+// warning is logged once. Until the problem is resolved, the warning is also published in the
+// node's record, so that pghad list and pghad why show it.
 type certificateWatch struct {
 	files  func() []certificateFile // returns the files currently in use
 	logger *slog.Logger

@@ -21,8 +21,8 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// certificateUntil returns a PEM certificate that is valid from before days ago until after days
-// from now.
+// certificateUntil returns a PEM certificate. The before and after arguments give the start and the
+// end of its validity, in days before and after now.
 func certificateUntil(t *testing.T, now time.Time, before, after float64) []byte {
 	t.Helper()
 	const day = float64(24 * time.Hour)
@@ -34,8 +34,9 @@ func certificateUntil(t *testing.T, now time.Time, before, after float64) []byte
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }
 
-// TestCertificates verifies that an upcoming expiry is reported by Check, logged once and published
-// while it applies. A short-lived certificate causes no warning unless its renewal is overdue.
+// TestCertificates verifies that an upcoming expiry is reported by Check, logged once, and
+// published until it is resolved. A short-lived certificate causes no warning unless its renewal is
+// overdue.
 func TestCertificates(t *testing.T) {
 	t.Parallel()
 	now := time.Now().Truncate(time.Second)

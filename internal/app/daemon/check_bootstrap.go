@@ -15,8 +15,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// checkExisting rejects bootstrap_from: existing while the server is still running. This node holds
-// no write lease for that server and would stop it immediately.
+// checkExisting rejects the setting "bootstrap_from: existing" while the server to adopt is still
+// running. This node holds no write lease for that server and would stop it immediately.
 func checkExisting(cfg *config.Config) error {
 	if !cfg.Bootstrap || cfg.BootstrapFrom != config.FromExisting {
 		return nil

@@ -40,8 +40,9 @@ func checkViability(ctx context.Context, cfg *config.Config, at address, seen st
 		return warnings, err
 	}
 	err = pgctl.CheckUpstream(ctx, controllerConfig(cfg, at, seen.binDir, logger), seen.primary)
-	// pghad list and pghad why report the problems of a running node. A wrong password is the
-	// exception, because a running node keeps using the previous one.
+	// Ignore the error if the node is running, because pghad list and pghad why report its
+	// problems. A wrong password is the exception: a running node keeps using the previous
+	// password, so the mistake would go unnoticed.
 	if err != nil && (!runs || errors.Is(err, pg.ErrPassword)) {
 		key := "postgres"
 		switch {
@@ -78,8 +79,9 @@ func checkFreeSpace(cfg *config.Config, seen storeView) error {
 	return nil
 }
 
-// checkOrphan rejects a primary's data if no cluster exists and this node may not bootstrap one. A
-// standby's data is accepted, because the node may be waiting for its primary to be adopted.
+// checkOrphan returns an error if the data directory belongs to a primary, no cluster exists, and
+// this node is not allowed to bootstrap one. A standby's data directory is accepted, because the
+// node may be waiting for pghad to adopt its primary.
 func checkOrphan(cfg *config.Config, seen storeView) (warnings []config.Problem, err error) {
 	if seen.err != "" || seen.created || cfg.Bootstrap {
 		return nil, nil

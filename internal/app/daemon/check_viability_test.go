@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestCheckOrphan verifies that a node that would wait indefinitely is rejected, but one that waits
-// for the bootstrap node or for its primary to be adopted is not.
+// TestCheckOrphan verifies that the check rejects a node that would wait indefinitely. It must
+// accept a node that is waiting for the bootstrap node, or for pghad to adopt its primary.
 func TestCheckOrphan(t *testing.T) {
 	t.Parallel()
 	with := func(files ...string) string {

@@ -20,10 +20,12 @@ import (
 // nodes and keep their store members running until the claim is released. The claim expires if the
 // restored node dies.
 
-// claimKey is under the generation key, so that the watch on that key also reports the claim.
+// claimKey returns the key of the claim lock. It is located under the generation key, so that a
+// watch on the generation key also reports changes to the lock.
 func claimKey(keys record.Keys) string { return keys.Generation() + "/claim" }
 
-// recentTerm is the age up to which a term counts as part of the same cluster start.
+// recentTerm is the maximum age of a term that is assumed to have begun during the current startup
+// of the cluster.
 const recentTerm = time.Minute
 
 // claimPolicy decides whether a restored node may stop the other nodes. It must not stop a cluster
@@ -33,9 +35,10 @@ type claimPolicy struct {
 	ttl  time.Duration
 	// seenTerm is the last term that the node saw before it was restored.
 	seenTerm uint64
-	// oldLeaderSince is when the node first saw the lock of a leader from an earlier start.
+	// oldLeaderSince is when the node first saw a leader lock whose term began before the current
+	// startup of the cluster.
 	oldLeaderSince time.Time
-	// established is true once the cluster is known to run without this node.
+	// established is true once the cluster is known to be running without this node.
 	established bool
 }
 
@@ -55,8 +58,9 @@ func (p *claimPolicy) allows(records record.Cluster, now time.Time) bool {
 	case generation.Number > 0 && generation.Node != p.node && recent(generation.At) && generation.Term > p.seenTerm:
 		p.established = true // Another node was restored at the same time.
 	case leads && (len(history) == 0 || !recent(history[len(history)-1].At)):
-		// The last agent to stop could not release its lock, because the embedded store had lost its
-		// majority. Such a lock expires, whereas that of a running leader stays.
+		// The leader lock may be stale: the last agent to stop cannot release it, because the
+		// embedded store has lost its majority by then. A stale lock expires, whereas a running
+		// leader keeps renewing its lock.
 		if p.oldLeaderSince.IsZero() {
 			p.oldLeaderSince = now
 		}
@@ -66,7 +70,8 @@ func (p *claimPolicy) allows(records record.Cluster, now time.Time) bool {
 	return !p.established
 }
 
-// awaitRecord retries until the replacement has taken effect in the store or ctx is canceled.
+// awaitRecord tries to record the data replacement in the store, which makes it take effect. It
+// retries until it succeeds or ctx is canceled.
 func awaitRecord(ctx context.Context, cfg *config.Config, store dcs.Store, node *succession.Node, work succession.Work, logger *slog.Logger) error {
 	o, err := operatorOf(cfg, store, logger)
 	if err != nil {
@@ -124,7 +129,8 @@ func awaitRecord(ctx context.Context, cfg *config.Config, store dcs.Store, node 
 
 const recordPollInterval = 500 * time.Millisecond
 
-// claimant returns the other node that holds the claim, or an empty string.
+// claimant returns the name of the node that holds the claim lock, or an empty string if no other
+// node holds it.
 func claimant(ctx context.Context, cfg *config.Config, store dcs.Store) string {
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	if err != nil {
@@ -138,7 +144,7 @@ func claimant(ctx context.Context, cfg *config.Config, store dcs.Store) string {
 	return ""
 }
 
-// awaitClaimRelease blocks while another node holds the claim.
+// awaitClaimRelease blocks while another node holds the claim lock.
 func awaitClaimRelease(ctx context.Context, cfg *config.Config, store dcs.Store, logger *slog.Logger) {
 	node := claimant(ctx, cfg, store)
 	if node == "" {

@@ -20,7 +20,7 @@ type cachedConfig struct {
 	Refused record.ConfigState `json:"refused"`
 }
 
-// refuses reports whether stored is the rejected version.
+// refuses reports whether the stored record is the version that this node rejected.
 func (k cachedConfig) refuses(stored record.Config) bool {
 	return stored.Version == k.Refused.Version && stored.Nonce == k.Refused.Nonce && stored.Version > 0
 }

@@ -45,9 +45,10 @@ type Options struct {
 	Extensions Extensions
 }
 
-// Run runs a node with the local configuration base and the cluster-wide configuration. When ctx is
-// canceled, it stops PostgreSQL, releases the locks and returns nil. Changes to the cluster-wide
-// configuration are applied automatically, and changes to the local file on reload.
+// Run runs a node. The base argument is the local configuration, which Run merges with the
+// cluster-wide configuration. When ctx is canceled, Run stops PostgreSQL, releases the locks and
+// returns nil. Changes to the cluster-wide configuration are applied automatically, and changes to
+// the local file on reload.
 //
 // An unreachable store is not an error: Run retries, and logs the problem immediately and then once
 // a minute. A *config.Error or ha.ErrForeignData means that the configuration does not match this
@@ -265,7 +266,8 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 }
 
 // runWithTasks runs the node together with its background tasks, which stop after the node does. It
-// returns the node's error, or the reason why one of the two watches stopped the node.
+// returns the node's error, or the reason why the loopbackWatch or the replacementWatch stopped the
+// node.
 func runWithTasks(ctx context.Context, node *ha.Node, systemd *service, loopbacks *loopbackWatch, replaced replacementWatch, tasks ...func(context.Context)) error {
 	watching, stop := context.WithCancel(context.WithoutCancel(ctx))
 	running, end := context.WithCancelCause(ctx)
@@ -277,7 +279,8 @@ func runWithTasks(ctx context.Context, node *ha.Node, systemd *service, loopback
 	wait.Go(func() { loopbacks.run(watching, node, end) })
 	wait.Go(func() { replaced.run(watching, end) })
 	defer context.AfterFunc(running, func() {
-		// After a data replacement the process keeps running. systemd would kill it if it announced its exit.
+		// After a data replacement the process keeps running, so it must not notify systemd that it
+		// is stopping. systemd would kill it.
 		if !errors.Is(context.Cause(running), errReplaced) {
 			systemd.stopping()
 		}
@@ -359,7 +362,7 @@ func controllerConfig(cfg *config.Config, at address, binDir string, logger *slo
 		Commands:            commandsOf(cfg),
 		Guard:               guardOf(cfg),
 		Logger:              logger,
-		// Isolating a standby escalates to its last resort after ten times this value, which must
+		// Fence restarts the standby after ten times this duration without progress. That time must
 		// fit into one election attempt (ElectionTimeout).
 		FencePatience: min(200*time.Millisecond, cfg.Timing.ElectionTimeout/30),
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 )
 
-// Extensions holds the additions of a program that embeds the agent; see agent.Config.
+// Extensions holds the customizations of a program that embeds the agent; see agent.Config.
 type Extensions struct {
 	Policy ha.Policy
 	Events ha.Events
@@ -22,8 +22,8 @@ type Extensions struct {
 	Store  dcs.Store
 }
 
-// openStore returns the program's store, or else the configured one, and a function that releases
-// it.
+// openStore returns the store that the embedding program supplied, or else opens the configured
+// store. It also returns a function that releases the store.
 func (e Extensions) openStore(ctx context.Context, cfg *config.Config, logger *slog.Logger) (_ dcs.Store, release func(), _ error) {
 	if e.Store != nil {
 		return e.Store, func() {}, nil
@@ -40,8 +40,8 @@ func (e Extensions) describeStore(cfg *config.Config) string {
 	return cfg.DCS.Type + " at " + strings.Join(storeAddresses(cfg), ",")
 }
 
-// policy returns the program's policy, in which a rebuild also needs the approval of the agent's
-// own check.
+// policy combines the embedding program's policy with the agent's own policy. A re-clone needs the
+// approval of both.
 func (e Extensions) policy(own ha.Policy) ha.Policy {
 	policy := e.Policy
 	policy.Rebuild = func(plan rejoin.Plan) string {
@@ -53,14 +53,16 @@ func (e Extensions) policy(own ha.Policy) ha.Policy {
 	return policy
 }
 
-// events returns the program's event handlers, preceded by the agent's own.
+// events returns event handlers that call the agent's own handlers first and then those of the
+// embedding program.
 func (e Extensions) events(onConfig func(ha.ConfigInfo), onStatus func(ha.NodeStatus)) ha.Events {
 	events := e.Events
 	events.Config, events.Status = chain(onConfig, events.Config), chain(onStatus, events.Status)
 	return events
 }
 
-// chain returns a handler that calls first and then second, which may be nil.
+// chain returns a handler that calls the two given handlers in order. The second handler may be
+// nil.
 func chain[T any](first, second func(T)) func(T) {
 	if second == nil {
 		return first

@@ -7,8 +7,9 @@ import (
 	"github.com/pghad/pghad/internal/app/member"
 )
 
-// ForgetEmbedded discards this node's copy of the embedded store, after confirm has succeeded. The
-// store is unavailable while the agents are stopped, so its records cannot be deleted through it.
+// ForgetEmbedded discards this node's copy of the embedded store if the confirm function returns
+// nil. The records cannot be deleted with store requests, because the embedded store is unavailable
+// while the agents are stopped.
 func ForgetEmbedded(ctx context.Context, cfg *config.Config, confirm func() error) error {
 	if agentRunning(cfg) {
 		return refused("forget", "pghad is running on this node; stop it on every node first")

@@ -15,9 +15,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
-// init runs a helper instead of the program if the agent has started its own executable as one.
-// Doing that before main runs makes helpers work in every program that embeds the agent, whatever
-// its command line is. Package pgctl does the same for the guard.
+// init checks whether the agent has started this executable as a helper process, and if so runs the
+// helper instead of main. Because that happens before main, helpers work in every program that
+// embeds the agent, whatever its command line is. Package pgctl does the same for the guard.
 func init() { //nolint:gochecknoinits // a program that had to call a function could forget to
 	if len(os.Args) < 3 || os.Args[1] != member.HelperArgument {
 		return
@@ -49,8 +49,8 @@ func runHelper(ctx context.Context, name string, args []string) error {
 	return errors.New("unknown helper; restart the agent if its executable has been replaced")
 }
 
-// RunMember runs the node's embedded etcd member until parent reaches end of file. It ignores the
-// cancellation of ctx, because the agent needs the store while it shuts down.
+// RunMember runs the node's embedded etcd member until the parent reader reaches end of file. It
+// ignores the cancellation of ctx, because the agent needs the store while it shuts down.
 func RunMember(ctx context.Context, opts config.Options, parent io.Reader, log io.Writer) error {
 	cfg, err := config.Load(opts)
 	if err != nil {
@@ -60,7 +60,8 @@ func RunMember(ctx context.Context, opts config.Options, parent io.Reader, log i
 	return member.Run(context.WithoutCancel(ctx), cfg, parent, logger)
 }
 
-// Grow is the clone command of a replica that retains its data from before a major version upgrade.
+// Grow is the command that clones the primary after a major version upgrade. It reuses the data
+// that the replica has retained from before the upgrade.
 type Grow struct {
 	conninfo, old, dir, binDir, database string
 	link                                 bool
@@ -81,7 +82,8 @@ var ErrNotEmpty = errors.New("not an empty directory")
 
 // Run clones the primary. It falls back to pg_basebackup if the old data cannot be reused.
 func (g *Grow) Run(ctx context.Context, stdout, stderr io.Writer) error {
-	// A failed attempt is cleaned up by emptying the directory, so it must hold nothing else.
+	// The directory must be empty, because the cleanup after a failed attempt deletes everything in
+	// it.
 	if entries, err := os.ReadDir(g.dir); err != nil || len(entries) > 0 {
 		return fmt.Errorf("invalid value for --dir: %q is %w", g.dir, ErrNotEmpty)
 	}

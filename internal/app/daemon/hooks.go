@@ -40,8 +40,8 @@ func (h *hooks) commandsOf(cfg *config.Config) callbacks.Config {
 	}
 }
 
-// configure switches to the callbacks in cfg. It reports a reload to them if any of the changed
-// keys affects PostgreSQL.
+// configure switches to the callbacks in cfg. If any changed key is in the postgres section, it
+// also triggers the reload callback.
 func (h *hooks) configure(cfg *config.Config, changed []string) {
 	if h == nil {
 		return

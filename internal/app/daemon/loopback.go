@@ -20,11 +20,11 @@ import (
 
 // checkLoopback detects loopback addresses in a cluster that spans several hosts.
 //
-// It is an error if this node advertises a loopback address: if it became the primary, the replicas
-// could not connect to it and all writes would block. A node that is already the primary gets only
-// a warning and keeps running. To make sure that the operator notices such a primary, it is also an
-// error for a node without data, which would have to clone it. Any other node with a loopback
-// address causes a warning.
+// It is an error if this node advertises a loopback address: if the node became the primary, the
+// replicas could not connect to it and all writes would block. A node that is already the primary
+// gets only a warning and keeps running. So that the operator notices such a primary, a node
+// without data, which would have to clone that primary, gets an error. A loopback address of any
+// other node causes a warning.
 func checkLoopback(ctx context.Context, cfg *config.Config, at address, now record.Cluster) (warnings []config.Problem, err error) {
 	const key = "postgres.connect_address"
 	inside, primary := loopback(ctx, at.host), now.Quorum.Value.Primary.Node == cfg.Node
@@ -58,8 +58,8 @@ func holdsData(cfg *config.Config) bool {
 	return !errors.Is(err, os.ErrNotExist)
 }
 
-// isRemote reports whether node h, which advertises host, runs on another host. It returns false if
-// the name cannot be resolved.
+// isRemote reports whether the node with record h runs on another host. The host argument is the
+// name or address that the node advertises. isRemote returns false if that name cannot be resolved.
 func isRemote(ctx context.Context, h record.Host, host string) bool {
 	if loopback(ctx, host) {
 		machine, mine := nodeHostName(h, ""), hostName()
@@ -79,7 +79,8 @@ func isRemote(ctx context.Context, h record.Host, host string) bool {
 	})
 }
 
-// nodeHostName returns the host name in the node's record, or host if the record has none.
+// nodeHostName returns the host name in the node's record, or the host argument if the record has
+// none.
 func nodeHostName(h record.Host, host string) string {
 	if machine, _, ok := strings.Cut(h.Value.Place, ":"); ok {
 		return machine
@@ -100,7 +101,8 @@ type loopbackWatch struct {
 	seen   string // the membership at the last successful check
 }
 
-// run stops the node by calling end if checkLoopback returns an error.
+// run repeats the check periodically. If checkLoopback returns an error, run stops the node by
+// calling the end function.
 func (w *loopbackWatch) run(ctx context.Context, node interface{ Status() ha.NodeStatus }, end func(error)) {
 	if !loopback(ctx, w.at.host) {
 		return

@@ -38,11 +38,11 @@ type peerAPI struct {
 }
 
 // openPeerAPI loads the credentials and binds the listen address, so that errors are detected
-// before anything is changed. host is PostgreSQL's advertised host. Errors are of type
+// before anything is changed. The host argument is PostgreSQL's advertised host. Errors are of type
 // *config.Error.
 //
-// If the api section is not configured and host is a loopback address, the API listens on a free
-// port, which the other nodes learn from the store. For any other host the API stays disabled,
+// If the api section is not configured and the host is a loopback address, the API listens on a
+// free port, which the other nodes learn from the store. For any other host the API stays disabled,
 // because without authentication anyone could keep this node from voting.
 func openPeerAPI(ctx context.Context, cfg *config.Config, host string, logger *slog.Logger) (*peerAPI, error) {
 	listen, advertise := cfg.API.Addresses(host)
@@ -89,7 +89,8 @@ func openCredentials(cfg *config.Config, advertise string, logger *slog.Logger) 
 	return opened, nil
 }
 
-// credentialsConfig returns the credentials that the API at host presents and requires.
+// credentialsConfig returns the credentials that this node's API presents to other nodes and
+// requires from its clients.
 func credentialsConfig(cfg *config.Config, host string, logger *slog.Logger) api.CredentialsConfig {
 	a := cfg.API
 	credentials := api.CredentialsConfig{
@@ -187,8 +188,8 @@ type apiNode interface {
 	Status() ha.NodeStatus
 }
 
-// serve serves the node's API in the background until close is called. The functions in more add
-// optional endpoints.
+// serve serves the node's API in the background until close is called. Each function in the more
+// argument adds optional endpoints.
 func (l *peerAPI) serve(ctx context.Context, node apiNode, more ...func(*api.HandlerConfig) error) error {
 	if l == nil {
 		return nil

@@ -38,7 +38,7 @@ func openTestAPI(t *testing.T, host string, env ...string) *peerAPI {
 	return l
 }
 
-// follower is a fake node that grants every promise request.
+// follower is a fake node that grants every request to promise not to vote.
 type follower struct{}
 
 func (follower) Promise(_ context.Context, ask ha.PromiseRequest) (ha.Promise, error) {

@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// TestCheckPeers verifies that a wrong API password is detected before a store outage makes it
-// matter.
+// TestCheckPeers verifies that a wrong API password is detected early, and not only when the nodes
+// need the API during a store outage.
 func TestCheckPeers(t *testing.T) {
 	t.Parallel()
 	secret := func(password string) []string {

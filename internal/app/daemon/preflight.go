@@ -46,9 +46,10 @@ type storeView struct {
 	agent    bool             // an agent for this node is running on this host
 }
 
-// checkStore runs the startup checks that involve the store. If try is true, it also tests the
-// operations that locks need, which takes several writes. An agent that finds its server running
-// skips these tests, because it must start before the lease expires.
+// checkStore runs the startup checks that involve the store. If the try argument is true, it also
+// tests the store operations that locks need, which takes several writes. An agent that finds its
+// server already running skips these tests, because the agent must finish starting before the lease
+// expires.
 func checkStore(ctx context.Context, cfg *config.Config, at address, store dcs.Store, try bool) (seen storeView, err error) {
 	if seen.err, err = checkCluster(ctx, cfg, store); err != nil || seen.err != "" {
 		return seen, err
@@ -111,9 +112,9 @@ func checkBucket(ctx context.Context, cfg *config.Config, store dcs.Store, creat
 }
 
 // checkSession briefly opens a store session, as a lock would. This is the only way to learn
-// whether the store grants the configured TTL. If written is not empty, checkSession also writes
-// that key to test write permission, because etcd grants sessions to any user. No node reads the
-// key, and it is deleted with the session.
+// whether the store grants the configured TTL. If the written argument names a key, checkSession
+// also writes that key to test write permission, because etcd grants sessions to any user. No node
+// reads the key, and it is deleted with the session.
 func checkSession(ctx context.Context, cfg *config.Config, store dcs.Store, written string) (warnings []config.Problem, storeErr string, err error) {
 	const key = "timing.ttl"
 	requestCtx, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
@@ -139,7 +140,7 @@ func checkSession(ctx context.Context, cfg *config.Config, store dcs.Store, writ
 	return warnings, "", nil
 }
 
-// checkGuard rejects on_exit: keep if there is no guard.
+// checkGuard rejects the setting "on_exit: keep" if PostgreSQL runs without a guard.
 func checkGuard(cfg *config.Config) error {
 	if cfg.OnExit == string(ha.ExitKeep) && guardOf(cfg) == nil {
 		return cfg.Problem("on_exit", "keep requires a guard process, which is available only on Linux and without postgres.commands.start; set on_exit: stop")
@@ -214,8 +215,8 @@ func checkDirectory(cfg *config.Config, key, dir string) (exists bool, err error
 	return false, nil
 }
 
-// permissionHint tells the operator how to give the user uid access to an unreadable directory. It
-// never suggests running as root, because PostgreSQL refuses to.
+// permissionHint tells the operator how to make an unreadable directory accessible to the user with
+// the given ID. It never suggests running as root, because PostgreSQL refuses to run as root.
 func permissionHint(dir string, uid int) string {
 	name := func(uid int) string {
 		if account, err := user.LookupId(strconv.Itoa(uid)); err == nil {

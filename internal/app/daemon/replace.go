@@ -65,7 +65,8 @@ func (r *replacer) close() {
 
 func refused(what, why string) error { return fmt.Errorf("%s %w: %s", what, admin.ErrRefused, why) }
 
-// newWork returns a replacement of this node's data, without the details of the new data.
+// newWork returns the description of a replacement of this node's data. The details of the new data
+// are filled in later.
 func newWork(cfg *config.Config, node *succession.Node, cause record.GenerationCause, what, by string) (work succession.Work, err error) {
 	disk, err := ha.FileDisk(cfg.Postgres.StateDir)
 	if err != nil {
@@ -89,9 +90,9 @@ func newWork(cfg *config.Config, node *succession.Node, cause record.GenerationC
 	return work, nil
 }
 
-// UndoReplacement returns this node to the data from before an upgrade or the first restore. A
-// replacement that has not taken effect is simply canceled. Otherwise the old data takes effect when
-// the agent starts, and the current data is retired.
+// UndoReplacement returns this node to the data from before an upgrade, or from before the first of
+// a series of restores. A replacement that has not taken effect is simply canceled. Otherwise the
+// old data takes effect when the agent starts, and the current data is renamed and retained.
 func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, options Replacing) error {
 	r, err := openReplacer(ctx, cfg, options)
 	if err != nil {
@@ -113,7 +114,8 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 		if err := r.node.Abandon(ctx, work); err != nil {
 			return err
 		}
-		// A canceled restore may have followed one that took effect.
+		// If an earlier restore took effect before the one that was just canceled, continue and
+		// undo that restore too.
 		if _, err := r.node.UndoTarget(false); work.Backup == nil || !r.node.Restored() || err != nil {
 			return nil //nolint:nilerr // the node has the data from before the first restore
 		}
@@ -136,10 +138,11 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 	return r.replace(ctx, work)
 }
 
-// requireStopped refuses to replace the data while an agent is known to be running, or if the
-// records are foreign or stale. It returns nil records if there are none to check: the embedded store
-// stops with the agents, and a disaster may have destroyed the store. The agent checks the records
-// before the new data takes effect, and until then the old data is only renamed.
+// requireStopped returns an error if an agent is known to be running, or if the records belong to
+// another cluster or are stale. It returns nil records if there are none to check: the embedded
+// store stops with the agents, and a disaster may have destroyed the store. That is safe because
+// the agent checks the records before the new data takes effect, and until then the old data is
+// only renamed.
 func (r *replacer) requireStopped(ctx context.Context, work succession.Work) (*record.Cluster, error) {
 	const what, remedy = "data replacement", "stop pghad on every node, the primary last"
 	if agentRunning(r.cfg) {
@@ -180,14 +183,15 @@ func agentRunning(cfg *config.Config) bool {
 	if syscall.Flock(int(file.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) == nil {
 		return false
 	}
-	// The children of a killed command can still hold the lock. The next controller kills them.
+	// The lock may be held only by the children of a killed command, so check whether the process
+	// in the lock file still exists. The next controller kills such children.
 	text, _ := os.ReadFile(path) //nolint:gosec // as above
 	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	return err != nil || !errors.Is(syscall.Kill(pid, 0), syscall.ESRCH)
 }
 
-// replace checks again that the cluster is stopped, since the prompt may have taken long, and then
-// performs a restore or an undo.
+// replace performs a restore or an undo. It first checks again that the cluster is stopped, because
+// the operator may have taken a long time to answer the prompt.
 func (r *replacer) replace(ctx context.Context, work succession.Work) error {
 	now, err := r.requireStopped(ctx, work)
 	if err != nil {

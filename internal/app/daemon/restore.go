@@ -16,14 +16,17 @@ import (
 // RestoreRequest holds the options of a point-in-time recovery.
 type RestoreRequest struct {
 	Replacing
-	// Backup has the recovery target. Restore takes the commands from the configuration.
+	// Backup specifies the recovery target. The backup and restore commands come from the
+	// configuration.
 	Backup pgctl.Backup
 }
 
 // Restore replaces the data of this node with a recovered backup and retains the old data. The
-// agents must be stopped on every node. The new data takes effect when the agent starts here.
+// agents must be stopped on every node. The new data takes effect when the agent on this node
+// starts.
 //
-// If an earlier restore has not taken effect, Restore resumes it or, for another target, cancels it.
+// If an earlier restore has not taken effect, Restore resumes it if it has the same recovery
+// target, and cancels it otherwise.
 func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) error {
 	if len(cfg.Backup.Command) == 0 {
 		return cfg.Problem("backup.command", "is missing; set it to the program and arguments that restore a base backup into {dir}")
@@ -33,7 +36,9 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 		return err
 	}
 	defer r.close()
-	// An empty data directory would get the newest installed binaries, which may not be the cluster's.
+	// Select the binaries by the version of the current data. The controller would choose the
+	// newest installed binaries for an empty data directory, and they may not have the cluster's
+	// version.
 	if version, err := major.Version(cfg.Postgres.DataDir); err == nil && r.cfg.Postgres.BinDir == "" {
 		r.cfg.Postgres.BinDir, _ = pgctl.FindBinDirOf(version) // the controller reports missing binaries
 	}

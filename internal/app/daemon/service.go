@@ -30,11 +30,11 @@ func newService(logger *slog.Logger, timing ha.Timing) *service {
 	return &service{logger: logger, loopTimeout: 3 * (timing.TTL + timing.ElectionTimeout)}
 }
 
-// unboundedEffects lists the effects whose duration depends on the size of the data or that have
-// their own timeout.
+// unboundedEffects lists the node's operations (see ha.Effects) that are exempt from the loop
+// timeout, because their duration depends on the size of the data or they have their own timeout.
 var unboundedEffects = []string{"rejoin/", "bootstrap/", "server/promote"}
 
-// effects returns the hooks that track the node's current effect.
+// effects returns the hooks that track which operation the node is currently performing.
 func (s *service) effects() ha.Effects {
 	set := func(name string) {
 		s.mu.Lock()
@@ -100,8 +100,9 @@ func (s *service) isReady() bool {
 	return s.ready
 }
 
-// reloading notifies systemd that a reload has started. The returned function notifies it that the
-// reload has finished, successfully or not. Neither is sent before the service is ready.
+// reloading notifies systemd that a reload has started. The returned function notifies systemd that
+// the reload has finished, successfully or not. Neither notification is sent before the service is
+// ready.
 func (s *service) reloading(ctx context.Context) (reloaded func()) {
 	if !s.isReady() {
 		return func() {}

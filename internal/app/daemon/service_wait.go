@@ -11,8 +11,9 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// notifyWaiting tells systemd that the agent has started although it runs no node yet. Otherwise
-// "systemctl start" would block while the agent waits for the operator to start the other nodes.
+// notifyWaiting tells systemd that the agent has started, even though the node is not running yet.
+// Otherwise "systemctl start" would block while the agent waits for the operator to start the other
+// nodes.
 func notifyWaiting(ctx context.Context, logger *slog.Logger, status string) {
 	(&service{logger: logger}).notify(ctx, sd.SdNotifyReady, "STATUS="+strings.Join(strings.Fields(status), " "))
 }

@@ -49,7 +49,7 @@ type settings struct {
 	hooks         *hooks // may be nil
 	retryInterval time.Duration
 
-	// The following fields are owned by run.
+	// The following fields are owned by the goroutine that calls run.
 	base    *config.Config // the last accepted file, environment and flags
 	running *config.Config // the configuration in effect
 	cached  cachedConfig
@@ -57,8 +57,8 @@ type settings struct {
 	waiting *attempt // a change that must be retried
 
 	timing  ha.Timing                     // the timing that the node started with
-	checked atomic.Pointer[config.Config] // base, for other goroutines to validate records against
-	current atomic.Pointer[config.Config] // running, for other goroutines
+	checked atomic.Pointer[config.Config] // the base field, for validating records in other goroutines
+	current atomic.Pointer[config.Config] // the running field, for other goroutines
 
 	recordChanged chan struct{} // signals a changed record; capacity 1
 	reloads       chan struct{} // signals a reload requested through the API; capacity 1
@@ -99,7 +99,8 @@ func (s *settings) notifyRecord(info ha.ConfigInfo) {
 	}
 }
 
-// run applies changes until ctx is canceled. Each value from hangups triggers a reload of the file.
+// run applies configuration changes until ctx is canceled. Each value received from the hangups
+// channel triggers a reload of the file.
 func (s *settings) run(ctx context.Context, hangups <-chan struct{}) {
 	for {
 		retry, stop := s.retryTimer()
@@ -204,9 +205,9 @@ func (s *settings) reportFailure(ctx context.Context, next attempt, err error) {
 	}
 }
 
-// chooseRecord decides between the accepted record and one that was just read. If the new record is
-// unreadable, missing or not newer, it returns the accepted record, with an error unless the two
-// are the same version.
+// chooseRecord returns the record that was just read if it is newer than the accepted record. If
+// that record is unreadable, missing or not newer, chooseRecord returns the accepted record
+// instead. It then also returns an error, unless the two records are the same version.
 func chooseRecord(accepted record.Config, read record.Rec[record.Config], readErr error) (record.Config, error) {
 	got := read.Value
 	switch {
@@ -397,8 +398,9 @@ func (l *peerAPI) restartOnlyKeys(wanted config.API) []string {
 	return nil
 }
 
-// replace switches to the credentials in cfg if they differ from before. Otherwise, if refresh is
-// true, it reloads the credential files.
+// replace switches to the API credentials in cfg if they differ from those in the previous
+// configuration. If they are the same and the refresh argument is true, it reloads the credential
+// files.
 func (l *peerAPI) replace(cfg, before *config.Config, refresh bool) error {
 	var err error
 	switch {

@@ -24,7 +24,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// recorder backs the fake server and node. It records or rejects settings.
+// recorder holds the state of the fake server and the fake node. It records the settings that they
+// receive, or rejects them.
 type recorder struct {
 	mu     sync.Mutex
 	server []pgctl.Settings

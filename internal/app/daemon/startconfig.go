@@ -27,7 +27,8 @@ type startConfig struct {
 
 	grow []string // the clone command after a major upgrade; see upgradeCloneCommand
 
-	// older holds the fallbacks, best first, in case PostgreSQL rejects config.
+	// older holds the configurations to fall back to, in order of preference, if PostgreSQL rejects
+	// the chosen configuration.
 	older []candidate
 }
 
@@ -37,8 +38,8 @@ type candidate struct {
 	stored record.Config
 }
 
-// newStart chooses the cluster-wide record to start with: the one in the store, else the cached
-// one, else none. An invalid record never prevents startup.
+// newStart chooses the cluster-wide record to start with. It prefers the record in the store, then
+// the cached record, and otherwise uses none. An invalid record never prevents startup.
 func newStart(ctx context.Context, base *config.Config, store dcs.Store, logger *slog.Logger) startConfig {
 	start := startConfig{base: base, configCache: newConfigCache(base.Postgres.StateDir)}
 	var err error

@@ -16,7 +16,8 @@ const (
 	storeLogInterval  = time.Minute
 )
 
-// storeWatch logs store outages: when one begins, once a minute while it lasts, and when it ends.
+// storeWatch logs a message when a store outage begins, once a minute during the outage, and when
+// the outage ends.
 type storeWatch struct {
 	logger   *slog.Logger
 	since    time.Time // zero while the store is available
@@ -33,7 +34,7 @@ var (
 	stateUnsaved     = outageMessages{"could not save the node's state; retrying", "still cannot save the node's state; retrying", "saving the node's state works again"}
 )
 
-// messagesFor selects the messages by the text of an error.
+// messagesFor returns the outage messages that fit the text of a store error.
 func messagesFor(problem string) outageMessages {
 	switch {
 	case denied(problem):

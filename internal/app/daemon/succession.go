@@ -24,11 +24,13 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// errReplaced stops a node whose data must be retired, or is about to be replaced by another node.
+// errReplaced is the reason for stopping a node when another node has replaced the cluster's data
+// or is about to replace it.
 var errReplaced = errors.New("the data of the cluster was replaced")
 
-// resumeReplacement resumes a data replacement that was started on this node, or follows one that another node
-// has made: see package succession. It blocks until a pending replacement has taken effect.
+// resumeReplacement resumes a data replacement that was started on this node, or applies a
+// replacement that another node has made; see package succession. It blocks until a pending
+// replacement has taken effect.
 func resumeReplacement(ctx context.Context, cfg *config.Config, at address, store dcs.Store, logger *slog.Logger) error {
 	// Nothing is written for a new node until its configuration has been checked.
 	if !hasNodeState(cfg) && !succession.InProgress(cfg) {
@@ -84,7 +86,8 @@ func resumeReplacement(ctx context.Context, cfg *config.Config, at address, stor
 	return err
 }
 
-// announce publishes a pending replacement for operators to see. An empty what removes the notice.
+// announce publishes a pending replacement for operators to see. The what argument describes the
+// replacement; if it is empty, the notice is removed.
 func announce(ctx context.Context, cfg *config.Config, store dcs.Store, what, by string, logger *slog.Logger) error {
 	o, err := operatorOf(cfg, store, logger)
 	if err != nil {
@@ -175,7 +178,8 @@ func operatorOf(cfg *config.Config, store dcs.Store, logger *slog.Logger) (*admi
 	return admin.NewOperator(admin.OperatorConfig{Store: store, Keys: keys, Timing: cfg.Timing.HA(), Logger: logger})
 }
 
-// isBehind reports whether the node has outdated data that the next start would retire.
+// isBehind reports whether the node's data predates the last data replacement, so that the next
+// start would retire it.
 func isBehind(ctx context.Context, cfg *config.Config, store dcs.Store, logger *slog.Logger) bool {
 	if !hasNodeState(cfg) {
 		return false
@@ -184,8 +188,9 @@ func isBehind(ctx context.Context, cfg *config.Config, store dcs.Store, logger *
 	return err == nil && step.Outdated && step.Wait == nil
 }
 
-// replacementWatch follows data replacements while the node runs. It stops the node when its data
-// must be retired, which the next start does, and it deletes retired data after --finish.
+// replacementWatch watches for data replacements while the node runs. If the node's data is
+// outdated, the watch stops the node, and the next start retires the data. The watch also deletes
+// retired data after the operator has run --finish.
 type replacementWatch struct {
 	cfg    *config.Config
 	store  dcs.Store
@@ -260,8 +265,9 @@ func (w replacementWatch) peek(ctx context.Context) (safeguard.Step, error) {
 	return succession.Peek(w.cfg, now, w.logger)
 }
 
-// policy keeps the node from overwriting data that should be retired instead. The node can see a
-// replacement before the watch does, and the watch can be refused permission to retire the data.
+// policy returns a policy that blocks a re-clone of data that predates an upgrade or restore,
+// because that data must be retired (renamed and retained) and not overwritten. The node can notice
+// a replacement before the watch does, and the watch may not be allowed to retire the data yet.
 func (w replacementWatch) policy(ctx context.Context) ha.Policy {
 	return ha.Policy{Rebuild: func(rejoin.Plan) string {
 		step, err := w.peek(ctx)

@@ -9,8 +9,8 @@ import (
 const (
 	// trimDelay is the delay before the first trim, by which time startup has finished.
 	trimDelay = 30 * time.Second
-	// trimInterval is the interval between later trims. They are needed because a failover touches
-	// more code than normal operation does.
+	// trimInterval is the interval between later trims. Repeated trims are needed because a
+	// failover pages in more code than normal operation does.
 	trimInterval = 10 * time.Minute
 )
 

@@ -35,8 +35,9 @@ func trimExecutable() error {
 // mapping is a range of the address space.
 type mapping struct{ begin, end uintptr }
 
-// cleanMappings returns the unmodified read-only mappings of program in smaps. Their pages are safe
-// to discard, because they can be read from the file again.
+// cleanMappings parses the content of /proc/PID/smaps and returns the unmodified read-only mappings
+// of the given executable. Their pages are safe to discard, because they can be read from the file
+// again.
 func cleanMappings(smaps io.Reader, program string) []mapping {
 	var found []mapping
 	at, clean := mapping{}, false

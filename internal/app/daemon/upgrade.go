@@ -27,7 +27,8 @@ import (
 // UpgradeRequest holds the options of a major version upgrade.
 type UpgradeRequest struct {
 	Replacing
-	// BinDir has the new binaries. The default is postgres.bin_dir, or else the newest installed.
+	// BinDir is the directory of the new binaries. The default is postgres.bin_dir, or else the
+	// newest installed version.
 	BinDir string
 	Check  bool // only check, and change nothing
 	Copy   bool // copy the data files instead of linking them
@@ -107,8 +108,9 @@ func Upgrade(ctx context.Context, cfg *config.Config, request UpgradeRequest) (r
 // storeTimeout limits the wait for the embedded store to regain its majority.
 const storeTimeout = 30 * time.Second
 
-// readRecords reads the cluster's records. If the embedded store has no majority without this node's
-// stopped agent, readRecords starts the node's member, which the caller must close.
+// readRecords reads the cluster's records. This node's agent is stopped, so the embedded store may
+// lack a majority. In that case readRecords starts the node's etcd member, which the caller must
+// close.
 func (u *upgrader) readRecords(ctx context.Context) (own *member.Member, err error) {
 	u.records, err = readRecords(ctx, u.cfg, u.store)
 	if err == nil || u.cfg.DCS.Type != config.StoreEmbedded || agentRunning(u.cfg) {
@@ -272,7 +274,8 @@ func (u *upgrader) check(ctx context.Context) (warnings []string, err error) {
 	return warnings, u.Confirm("Upgrade the cluster " + u.cfg.Cluster + "?")
 }
 
-// checkUnread refuses to lose the unread changes of logical slots without an override.
+// checkUnread returns an error if logical slots have unread changes that the upgrade would lose,
+// unless the operator has allowed data loss.
 func (u *upgrader) checkUnread(slots []string) error {
 	if len(slots) == 0 || u.request.AllowDataLoss {
 		return nil

@@ -18,8 +18,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// stoppedFile exists in the state directory from the moment an upgrade stops PostgreSQL until the
-// agent next starts.
+// stoppedFile is the name of a marker file in the state directory. The file exists from the moment
+// an upgrade stops PostgreSQL until the agent next starts.
 const stoppedFile = "stopped-for-upgrade"
 
 func markStoppedForUpgrade(cfg *config.Config) error {
@@ -71,8 +71,8 @@ func resumePrimary(ctx context.Context, cfg *config.Config, store dcs.Store, dis
 	}
 }
 
-// mayResumePrimary reports whether the records guarantee that no other node has led since this
-// node's server was shut down, and that none can be elected.
+// mayResumePrimary reports whether the records guarantee that no other node has been the leader
+// since this node's server was shut down, and that no other node can be elected.
 func mayResumePrimary(now record.Cluster, self quorum.Member, data pg.OnDisk, stoppedForUpgrade bool) bool {
 	if len(now.Errs) > 0 || now.Follows() || now.Quorum.Value.Primary != self || now.Initialize.Value != data.SystemID {
 		return false

@@ -12,8 +12,8 @@ import (
 const upkeepInterval = 20 * time.Second
 
 // upkeepWatch collects the controller's warnings about PostgreSQL, such as needlessly retained WAL.
-// Each warning is logged once. While it applies, it is also published in the node's record, so that
-// pghad list and pghad why show it.
+// Each warning is logged once. Until the problem is resolved, the warning is also published in the
+// node's record, so that pghad list and pghad why show it.
 type upkeepWatch struct {
 	fetch  func(context.Context) ([]string, error) // pgctl.Controller.Warnings
 	logger *slog.Logger

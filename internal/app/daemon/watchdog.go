@@ -13,8 +13,8 @@ import (
 const watchdogClass = "/sys/class/watchdog"
 
 // watchdogWarnings warns about a watchdog device that cannot be disarmed. Such a device resets the
-// host whenever the guard closes it, even in a planned shutdown. class is watchdogClass except in
-// tests.
+// host whenever the guard closes it, even in a planned shutdown. The class argument is
+// watchdogClass, except in tests.
 func watchdogWarnings(cfg *config.Config, class string) []config.Problem {
 	if cfg.Guard.Watchdog == "" || guardOf(cfg) == nil {
 		return nil

@@ -26,7 +26,7 @@ type live struct {
 	*stage
 	out         io.Writer
 	terminal    bool
-	killed      string // the node that the r key restarts
+	killed      string // the node that is restarted when the user presses r
 	first       string // the initial leader
 	leader      string // the last leader seen
 	storeDown   bool   // the store has been killed
@@ -196,8 +196,8 @@ func (l *live) handleKey(ctx context.Context, key byte) {
 	}
 }
 
-// killLeader calls kill on the leader and remembers the node, so that the user can press r to
-// restart it.
+// killLeader applies the kill function to the leader's node. It remembers the node, so that the
+// user can restart it by pressing the "r" key.
 func (l *live) killLeader(what string, kill func(string) error) error {
 	if l.killed != "" {
 		l.sayf("%s is already down; press r to restart it", l.killed)

@@ -10,10 +10,10 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// verifyLockKept watches the leader lock after a fault has ended. before is the state before the
-// fault. It returns once the same node has held the lock continuously for longer than a lease,
-// which proves a renewal. The script's expectation is broken if another node takes the lock, or if
-// reacquiring it takes longer than a lease.
+// verifyLockKept watches the leader lock after a fault has ended. The before argument is the state
+// of the cluster before the fault. verifyLockKept returns once the same node has held the lock
+// continuously for longer than a lease TTL, which proves that the lease was renewed. The script
+// fails if another node takes the lock, or if reacquiring the lock takes longer than a lease TTL.
 func (p *play) verifyLockKept(ctx context.Context, before clusterview.View) error {
 	hold := lockTracker{leader: before.Leader, need: p.timing.TTL + p.servers.expiryDelay}
 	back := time.Now()
@@ -43,8 +43,8 @@ func (p *play) verifyLockKept(ctx context.Context, before clusterview.View) erro
 // errLeaderChanged indicates that another node holds the lock.
 var errLeaderChanged = errors.New("another node is the leader")
 
-// lockTracker determines since when a node has held the lock continuously. All times are relative
-// to the same starting point.
+// lockTracker measures how long a node has held the leader lock without interruption. All times are
+// relative to the same starting point.
 type lockTracker struct {
 	leader string
 	need   time.Duration // the required holding time
@@ -53,8 +53,8 @@ type lockTracker struct {
 }
 
 // observe processes one read of the records. It returns nil once the node has held the lock long
-// enough, a final errLeaderChanged if another node holds it, and otherwise an error that describes
-// the current state.
+// enough. If another node holds the lock, it returns errLeaderChanged as a final error. Otherwise
+// it returns an error that describes the current state.
 func (h *lockTracker) observe(view clusterview.View, err error, at time.Duration) error {
 	switch {
 	case err != nil:

@@ -60,15 +60,15 @@ func (p *play) serverState() string {
 // freezeLeases is the duration of a freeze, in lease TTLs.
 const freezeLeases = 3
 
-// freezeAgent suspends the primary's agent for three leases. Meanwhile, the guard stops its
-// PostgreSQL and another node takes over.
+// freezeAgent suspends the primary's agent for three lease TTLs. Meanwhile, the guard stops the
+// node's PostgreSQL server and another node takes over.
 func (p *play) freezeAgent(ctx context.Context) error {
 	return p.freeze(ctx, "the agent", p.cluster.FreezeAgent, p.cluster.ThawAgent)
 }
 
-// freezeNode suspends every process of the primary's node for three leases. When they resume,
-// PostgreSQL believes that it is still the primary until the guard acts. Sessions that were opened
-// in advance measure that window.
+// freezeNode suspends every process of the primary's node for three lease TTLs. When the processes
+// resume, PostgreSQL still acts as the primary until the guard stops it. Sessions that were opened
+// in advance measure how long that takes.
 func (p *play) freezeNode(ctx context.Context) error {
 	burst, err := workload.OpenBurst(ctx, p.cluster.Target(), p.victim, burstSessions)
 	if err != nil {
@@ -113,7 +113,7 @@ func (p *play) thaw(ctx context.Context, burst *workload.Burst, name string) err
 	return nil
 }
 
-// thawed records, in ledger time, when a frozen node resumed.
+// thawed records when a frozen node resumed. Times are on the clock of the workload's ledger.
 type thawed struct {
 	at, gone time.Duration // gone is when its postmaster had exited
 }
@@ -121,9 +121,9 @@ type thawed struct {
 // never is later than any time in a ledger.
 const never = time.Duration(1<<63 - 1)
 
-// excuses reports whether a conflict is a write that a resumed server acknowledged in async mode
-// before its guard acted. Only a watchdog device can prevent such writes. Later writes are not
-// excused.
+// excuses reports whether a conflicting write is expected: in async mode, a resumed server can
+// acknowledge writes before its guard stops it. Only a watchdog device can prevent such writes. A
+// later write is a violation.
 func (t *thawed) excuses(victim, mode string, c workload.Conflict) bool {
 	return t != nil && mode == ModeAsync && c.Entry.Node == victim && c.Entry.Done >= t.at && c.Entry.Done <= t.gone && t.gone != never
 }

@@ -36,8 +36,9 @@ type Options struct {
 	// Quick shortens the nodes' timing (a TTL of 3 s). By default the demo uses the agent's
 	// defaults, so that the measurements match what users get.
 	Quick bool
-	// Limit is the time after which a script counts as stuck. It excludes setup, verification and
-	// cleanup. The default is 50 s, or a multiple of that for scripts that include long waits.
+	// Limit is the time after which a script counts as stuck. Setup, verification and cleanup do
+	// not count toward the limit. The default is 50 s, or a multiple of that for scripts that
+	// include long waits.
 	Limit time.Duration
 	// Keep retains the directory, and prints its path, if the verdict is not ok.
 	Keep bool

@@ -43,8 +43,8 @@ func BenchmarkOutage(b *testing.B) {
 	}
 }
 
-// BenchmarkThaw measures how long a former primary acknowledges writes in async mode when it and
-// its guard resume after being frozen through a failover.
+// BenchmarkThaw freezes a primary and its guard until another node has taken over. It measures how
+// long the former primary acknowledges writes in async mode after it resumes.
 //
 //	go test ./internal/app/demo -run '^$' -bench Thaw -benchtime 10x -timeout 0
 //
@@ -87,7 +87,8 @@ func figures(result demo.Result) []figure {
 	return all
 }
 
-// report calls run once per iteration and reports the minimum, median and maximum of each figure.
+// report calls the run function once per iteration and reports the minimum, median and maximum of
+// each measurement.
 func report(b *testing.B, run func() []figure) {
 	b.Helper()
 	var units []string

@@ -59,9 +59,9 @@ type Hang struct {
 	LimitMS   int64 `json:"limit_ms"`   // the maximum that the timing allows
 }
 
-// Thaw describes what a former primary did when it resumed after being frozen, with its agent and
-// guard, through a failover. In async mode, only a watchdog device can stop it from acknowledging
-// writes before the guard acts.
+// Thaw describes the behavior of a former primary that was frozen, together with its agent and
+// guard, and that resumed after a failover. In async mode, only a watchdog device can keep such a
+// server from acknowledging writes before the guard stops it.
 type Thaw struct {
 	Acknowledged int     `json:"acknowledged"` // writes acknowledged to the waiting sessions
 	WindowMS     float64 `json:"window_ms"`    // from just before resuming to the last such write, or 0

@@ -58,7 +58,7 @@ var scripts = map[string]script{
 	"stop-each":       {play: (*play).stopEach, limit: 4 * scriptTime, haproxy: true},
 }
 
-// planted maps each sabotage to the verdict that it must produce.
+// planted maps each deliberate failure (see Options.Sabotage) to the verdict that it must produce.
 var planted = map[string]workload.Verdict{
 	SabotageLose:       workload.VerdictLost,
 	SabotageTwoWriters: workload.VerdictTwoWriters,
@@ -135,7 +135,8 @@ func playScript(ctx context.Context, o Options) (Result, error) {
 	return result, err
 }
 
-// sabotage applies the sabotages that must precede the fault.
+// sabotage injects the deliberate failures (see Options.Sabotage) that must precede the script's
+// fault.
 func (p *play) sabotage(ctx context.Context, o Options) error {
 	switch o.Sabotage {
 	case SabotageTwoWriters:
@@ -227,7 +228,8 @@ func (p *play) bringBack(ctx context.Context) error {
 	return p.comeBack(ctx, p.cluster.StartNode)
 }
 
-// comeBack revives the victim by calling resume, and waits until it has rejoined.
+// comeBack calls the resume function for the node that the fault targeted, and waits until that
+// node has rejoined.
 func (p *play) comeBack(ctx context.Context, resume func(string) error) error {
 	traces, err := p.cluster.Traces(p.victim)
 	if err != nil {
@@ -294,8 +296,8 @@ func (p *play) steady() time.Duration {
 	return 2 * time.Second
 }
 
-// evaluate verifies the data and the script's expectations, as far as possible if the script is
-// stuck. The clients must have stopped.
+// evaluate verifies the data and the script's expectations. If the script timed out, it verifies as
+// much as it can. The clients must have stopped.
 func (p *play) evaluate(ctx context.Context, scenario string) (Result, error) {
 	result := Result{Scenario: scenario, Rejoined: p.rejoined, Switchovers: p.switchovers, Lock: p.lock, Hang: p.hang, Thaw: p.thaws, Verdict: workload.VerdictError}
 	if p.writers == nil {
@@ -349,8 +351,8 @@ func verdict(rows workload.Verdict, stuck bool, broken []string) workload.Verdic
 	}
 }
 
-// check compares the ledger with the rows on every node. If there is no primary, leaderless is
-// true.
+// check compares the acknowledged writes in the ledger with the rows on every node. The leaderless
+// result is true if there is no primary.
 func (p *play) check(ctx context.Context) (report workload.Report, leaderless bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTime)
 	defer cancel()
@@ -368,7 +370,7 @@ func (p *play) check(ctx context.Context) (report workload.Report, leaderless bo
 	return report, false, err
 }
 
-// breakUnacknowledged records a broken expectation if any write was not acknowledged.
+// breakUnacknowledged records an unmet expectation if any write was not acknowledged.
 func (p *play) breakUnacknowledged(counts workload.Counts) error {
 	if counts.Failed+counts.Unknown == 0 {
 		return nil

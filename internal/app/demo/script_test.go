@@ -20,7 +20,8 @@ import (
 	"github.com/pghad/pghad/internal/workload"
 )
 
-// limit is far longer than any script needs, so that a busy host causes no failure.
+// limit is the time limit for a script. It is far longer than any script needs, so that a busy host
+// causes no failure.
 const limit = 5 * time.Minute
 
 // buildProgram builds pghad and pghad-guard into one directory.

@@ -22,8 +22,9 @@ import (
 // namespace is the default store namespace.
 const namespace = "service"
 
-// quickTiming is shorter than the defaults, which are meant for separate hosts. A dead node is
-// detected within the TTL plus the store's delay in expiring sessions (servers.expiryDelay).
+// quickTiming is the timing for Options.Quick. It is shorter than the defaults, which are meant for
+// separate hosts. A dead node is detected within the TTL plus the store's delay in expiring
+// sessions (servers.expiryDelay).
 var quickTiming = ha.Timing{
 	TTL: 3 * time.Second, RenewEvery: 700 * time.Millisecond, Margin: time.Second, Observe: 500 * time.Millisecond,
 	Request: 700 * time.Millisecond, RemovalDelay: 2 * time.Second, ElectionTimeout: 5 * time.Second,
@@ -133,8 +134,8 @@ func (s *stage) awaitHealthy(ctx context.Context) (clusterview.View, error) {
 	return s.show(s.cluster.AwaitReady(ctx, quorum.Mode(s.mode)))
 }
 
-// startClients creates the test table and starts the writers. The pinned writers, which detect a
-// second primary, bypass HAProxy.
+// startClients creates the test table and starts the writers. The pinned writers each write to one
+// fixed node in order to detect a second primary, so they bypass HAProxy.
 func (s *stage) startClients(ctx context.Context) error {
 	target := s.cluster.Target()
 	if s.haproxy != nil {

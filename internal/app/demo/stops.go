@@ -34,7 +34,8 @@ func (n Notice) String() string {
 	return fmt.Sprintf("stopping %s caused %s; %d acknowledged rows were lost", n.Stopped, notices, n.Lost)
 }
 
-// stopped is a component that was stopped, and the period attributed to that stop.
+// stopped identifies a component that was stopped, and the period in which client errors are
+// attributed to that stop.
 type stopped struct {
 	part     string
 	from, to time.Duration // in ledger time
@@ -96,8 +97,8 @@ func (p *play) stopEach(ctx context.Context) error {
 	return nil
 }
 
-// stop stops a component, calls wait, and restarts the component. It returns when the cluster is
-// healthy and the clients can write.
+// stop stops a component, calls the wait function, and restarts the component. It returns when the
+// cluster is healthy and the clients can write.
 func (p *play) stop(ctx context.Context, part string, stop, wait, start func() error) error {
 	from := p.ledger.Now()
 	if len(p.stops) == 0 {
@@ -134,8 +135,8 @@ func (p *play) stop(ctx context.Context, part string, stop, wait, start func() e
 	return nil
 }
 
-// notices returns the impact of each stop. lost holds the IDs of the lost rows. The clients must
-// have stopped.
+// notices returns the impact of each stop on the clients. The lost argument holds the IDs of the
+// lost rows. The clients must have stopped.
 func (p *play) notices(lost []uint64) ([]Notice, error) {
 	if len(p.stops) == 0 {
 		return nil, nil

@@ -67,7 +67,7 @@ func (r *route) next(view clusterview.View, names []string) string {
 }
 
 // move performs one switchover and waits until the cluster is healthy again. Any problem is
-// recorded as a broken expectation.
+// recorded as an unmet expectation of the script.
 func (p *play) move(ctx context.Context, before clusterview.View, to string) (Switchover, error) {
 	result := Switchover{From: before.Leader, To: to}
 	traces, err := p.cluster.Traces(before.Leader)

@@ -109,8 +109,8 @@ func Remove(ctx context.Context, cfg *config.Config, node string) error {
 const repairMark = "repair"
 
 // Repair restarts this node's member, which must have data, as a single-member cluster, and waits
-// until it is ready. The other members rejoin once they have no data. Repair returns ErrMajority if
-// the store is still available.
+// until it is ready. The other members can rejoin after their data has been removed. Repair returns
+// ErrMajority if the store is still available.
 func Repair(ctx context.Context, cfg *config.Config) error {
 	dir := cfg.DCS.Embedded.DataDir
 	exists, err := hasData(dir)
@@ -151,8 +151,8 @@ func wantsRepair(cfg *config.Config) bool {
 	return err == nil
 }
 
-// awaitRepair closes requested when an operator requests a repair or a restore. It ignores the
-// request that this member was started to fulfill.
+// awaitRepair closes the requested channel when an operator requests a repair or a restore. If the
+// member was started to perform a repair, that repair request is ignored.
 func awaitRepair(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, requested chan<- struct{}) {
 	for begins := server.Cfg.ForceNewCluster; !wantsRestore(cfg) && (begins || !wantsRepair(cfg)); begins = begins && wantsRepair(cfg) {
 		if timectx.Pause(ctx, pollInterval) != nil {

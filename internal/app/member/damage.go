@@ -23,8 +23,9 @@ const (
 	stableAfter = 10 * time.Second
 )
 
-// countCrashes records a start, after replacing the member's data if the previous starts crashed. The
-// caller must call the returned function when the member stops without crashing.
+// countCrashes records a start of the member in crashFile. If the previous starts crashed, it first
+// replaces the member's data. The caller must call the returned function when the member stops
+// without crashing.
 func countCrashes(ctx context.Context, cfg *config.Config, logger *slog.Logger) (stopped func(), err error) {
 	path := filepath.Join(cfg.DCS.Embedded.DataDir, crashFile)
 	crashes, err := os.ReadFile(path) //nolint:gosec // in the configured directory
@@ -47,8 +48,9 @@ func countCrashes(ctx context.Context, cfg *config.Config, logger *slog.Logger) 
 	return func() { cancel(); <-removed }, nil
 }
 
-// replaceDamagedData renames the member's data, so that it rejoins as an empty member, and reports
-// whether it did. It requires that the other members form a majority, which has every committed write.
+// replaceDamagedData renames the member's data directory, so that the member rejoins without data.
+// It does so only if the other members form a majority, because a majority has every committed
+// write. It reports whether it renamed the data.
 func replaceDamagedData(ctx context.Context, cfg *config.Config, logger *slog.Logger) bool {
 	dir := cfg.DCS.Embedded.DataDir
 	client, err := connect(cfg, others(cfg))

@@ -81,8 +81,8 @@ func bootstrapOrJoin(ctx context.Context, cfg *config.Config, settings *embed.Co
 // errRestored interrupts bootstrapOrJoin when a snapshot has been restored.
 var errRestored = errors.New("a snapshot was restored")
 
-// tryBootstrapOrJoin makes one attempt. It returns what the member is waiting for, or an empty
-// string if it can start.
+// tryBootstrapOrJoin makes one attempt to bootstrap or join the etcd cluster. It returns a
+// description of what the member is waiting for, or an empty string if the member can start.
 func tryBootstrapOrJoin(ctx context.Context, cfg *config.Config, settings *embed.Config, identity *identity) (why string, err error) {
 	peerStates, err := probePeers(ctx, cfg, settings)
 	if err != nil {
@@ -141,7 +141,7 @@ func initialMembers(cfg *config.Config) string {
 	return strings.Join(all, ",")
 }
 
-// storeID returns the etcd cluster ID that results from identity.
+// storeID returns the cluster ID that etcd derives from the given identity.
 func storeID(cfg *config.Config, identity string) string {
 	urls, err := types.NewURLsMap(initialMembers(cfg))
 	if err != nil {

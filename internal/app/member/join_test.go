@@ -63,8 +63,9 @@ func (s store) has(value string) {
 	require.Equal(s.t, value, string(kv.Value))
 }
 
-// awaitVoters waits until etcd reports exactly the given number of members, all of them voting and
-// none with an ID in gone. It returns their IDs by name.
+// awaitVoters waits until etcd reports exactly the given number of members. All of them must be
+// voting members, and none may have an ID that is listed in the gone argument. It returns the
+// member IDs by name.
 func awaitVoters(t *testing.T, cfg *config.Config, members int, gone ...uint64) map[string]uint64 {
 	t.Helper()
 	client, err := clientv3.New(clientv3.Config{Endpoints: cfg.DCS.Endpoints, Logger: zap.NewNop()})

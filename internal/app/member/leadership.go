@@ -16,7 +16,8 @@ import (
 
 const (
 	// colocationChecks is the number of consecutive checks, one second apart, that must find both
-	// leaders on this host. A transfer drops the writes in flight, so it must not coincide with a
+	// the etcd leader and the PostgreSQL primary on this host before the etcd leadership is
+	// transferred. A transfer drops the etcd writes in flight, so it must not coincide with a
 	// promotion.
 	colocationChecks = 3
 	// transferPause is the minimum time between two transfers.

@@ -22,8 +22,9 @@ const retention = "1h"
 // errParent is the cancellation cause when the agent has exited.
 var errParent = errors.New("the agent has exited")
 
-// Run implements the hidden member command. It runs the member until parent, its standard input, is
-// closed. A member without data first bootstraps or joins a cluster; see bootstrapOrJoin.
+// Run implements the hidden member command. It runs the member until the parent reader, which is
+// the standard input of the process, is closed. A member without data first bootstraps or joins a
+// cluster; see bootstrapOrJoin.
 func Run(ctx context.Context, cfg *config.Config, parent io.Reader, logger *slog.Logger) error {
 	if cfg.DCS.Type != config.StoreEmbedded {
 		return errors.New("the member command is internal to pghad and requires dcs.type embedded")
@@ -125,9 +126,9 @@ func serve(ctx context.Context, cfg *config.Config, server *embed.Etcd, logger *
 	return nil
 }
 
-// closeTimeout limits the wait for clients with open watches. They switch to another member only
-// when the connection closes, which etcd delays for 7 s. That is too long for a killed agent, whose
-// replacement needs the ports before the lease expires.
+// closeTimeout limits how long a shutdown waits for clients with open watches. Such clients switch
+// to another member only when the connection closes, which etcd delays for 7 s. That is too long
+// after an agent was killed, because the next agent needs the ports before the lease expires.
 const closeTimeout = time.Second
 
 // shutdown stops the member, which first transfers its etcd leadership. Connections that are still
@@ -145,8 +146,8 @@ func shutdown(server *embed.Etcd) {
 	}
 }
 
-// etcdConfig returns the member's etcd configuration. A member with data reads the membership from
-// that data; otherwise bootstrapOrJoin fills it in.
+// etcdConfig returns the member's etcd configuration. A member with data reads the list of members
+// from its data. For a member without data, bootstrapOrJoin adds that list to the configuration.
 func etcdConfig(cfg *config.Config) (*embed.Config, error) {
 	c := cfg.DCS.Embedded
 	client, err := url.Parse(c.Listen)

@@ -86,9 +86,9 @@ const restoredDir = "restored"
 const revisionBump = 1_000_000_000
 
 // Restore restarts this node's member as a single-member cluster with the contents of a snapshot.
-// The cluster has a new ID, so members of the old cluster cannot take part in it; they join once
-// they have no data. Restore waits until the member has installed the data. It returns ErrMajority
-// if the store is still available.
+// The cluster has a new ID, so members of the old cluster can join it only after their data has
+// been removed. Restore waits until the member has installed the data. It returns ErrMajority if
+// the store is still available.
 func Restore(ctx context.Context, cfg *config.Config, path string) error {
 	if _, err := Read(path); err != nil {
 		return err

@@ -288,8 +288,8 @@ func (p *patroni) server() {
 	if dir := p.text("postgresql.config_dir"); dir != "" && dir != p.text("postgresql.data_dir") {
 		p.set("existing.config_file", strings.TrimRight(dir, "/")+"/postgresql.conf")
 	}
-	// Keep Patroni's defaults for these parameters. pghad's are higher, and a standby cannot replay
-	// WAL if its values are lower than the primary's.
+	// Keep Patroni's defaults for these parameters. pghad's defaults are higher, and a standby
+	// cannot replay WAL if its values are lower than the primary's.
 	parameters := map[string]string{"max_wal_senders": "10", "max_replication_slots": "10"}
 	for _, section := range []string{"bootstrap.dcs.postgresql.parameters", "postgresql.parameters"} {
 		for _, name := range p.names(section) {

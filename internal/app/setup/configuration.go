@@ -129,8 +129,8 @@ func (p templateData) SocketDir() string { return p.place.socketDir() }
 // node's address is a host name, which may resolve to a loopback address locally.
 func (p templateData) ListenOnAll() bool { return net.ParseIP(p.Node.Address) == nil }
 
-// StoreType returns the value of dcs.type. Nodes that run no member use the embedded etcd like an
-// external one.
+// StoreType returns the value of dcs.type. A node that runs no embedded etcd member connects to the
+// embedded etcd as it would to an external etcd.
 func (p templateData) StoreType() string {
 	if p.Cluster.Store.Type == config.StoreEmbedded && p.Listen() == "" {
 		return config.StoreEtcd

@@ -14,9 +14,9 @@ import (
 	"time"
 )
 
-// Run runs a program and waits for it, as the PostgreSQL user if asOwner is true. The program
-// inherits only PATH from the environment. The error's text is the program's standard error, and it
-// wraps the exit status.
+// Run runs a program and waits for it to exit. If asOwner is true, the program runs as the
+// PostgreSQL user. The program inherits only PATH from the environment. The returned error has the
+// program's standard error as its message, and wraps the exit status.
 func (p Place) Run(ctx context.Context, asOwner bool, out io.Writer, name string, args ...string) error {
 	var errs bytes.Buffer
 	cmd := exec.CommandContext(ctx, name, args...) //nolint:gosec // a system program or pghad itself
@@ -64,8 +64,8 @@ func (p Place) Start(ctx context.Context) error {
 const userObjects = "SELECT (SELECT count(*) FROM pg_database WHERE oid >= 16384) + (SELECT count(*) FROM pg_authid WHERE oid >= 16384) + (SELECT count(*) FROM pg_class WHERE oid >= 16384)"
 
 // StopDefaultServer ensures that no other server uses the node's socket. Debian starts a server
-// when PostgreSQL is installed. If that server contains no user objects, it is stopped and
-// disabled, and stopped is true. Its data is retained.
+// when PostgreSQL is installed. If that server contains no user objects, StopDefaultServer stops
+// and disables it and returns true. The server's data is retained.
 func (p Place) StopDefaultServer(ctx context.Context) (stopped bool, err error) {
 	dir := p.socketDir()
 	if dir == "" {

@@ -79,7 +79,8 @@ func (p Place) Dir() string {
 func (p Place) path(name string) string { return filepath.Join(p.Dir(), name) }
 
 // socketDir returns psql's default socket directory if this node may use it, and otherwise an empty
-// string. Only one node per host may: the one with the default configuration file.
+// string. Only the node with the default configuration file may use that directory, so that the
+// nodes on one host do not conflict.
 func (p Place) socketDir() string {
 	const usual = "/var/run/postgresql"
 	info, err := os.Stat(usual)
@@ -112,7 +113,7 @@ func (f fileSpec) mode() fs.FileMode {
 var ErrExists = errors.New("already exists")
 
 // create writes new files and creates their directories. After an error, it leaves none of them
-// behind. undo removes them.
+// behind. The returned function removes them.
 func (p Place) create(files []fileSpec) (undo func(), err error) {
 	for _, file := range slices.Backward(files) { // Check the configuration file first; its name is the most helpful.
 		if _, err := os.Lstat(file.path); err == nil {

@@ -39,7 +39,7 @@ type Options struct {
 }
 
 // New writes the files for the first node of a new cluster, which is the node whose address belongs
-// to this host. undo removes the files.
+// to this host. The returned undo function removes the files.
 func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 	if self, err = cluster.self(); err != nil {
 		return self, nil, err
@@ -114,7 +114,8 @@ type Bundle struct {
 	Files   map[string]string `json:"files"` // keyed by the names in nodeFiles
 }
 
-// ReadBundle parses and validates a join bundle. Its errors are meant to follow the file name.
+// ReadBundle parses and validates a join bundle. Its error messages are meant to be appended to the
+// file name.
 func ReadBundle(data []byte) (Bundle, error) {
 	var b Bundle
 	if err := json.Unmarshal(data, &b); err != nil || b.Format == 0 {
@@ -209,7 +210,8 @@ const (
 )
 
 // Join writes a node's files from its bundle. If the node is already set up, Join only installs the
-// certificate, provided that it is newer. undo removes the files of a new node.
+// bundle's certificate, provided that it is newer than the current certificate. The returned undo
+// function removes the files of a new node.
 func Join(b Bundle, place Place) (done Joined, undo func(), err error) {
 	node, err := b.Cluster.Find(b.Node)
 	if err != nil {

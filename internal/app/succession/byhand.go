@@ -16,7 +16,8 @@ import (
 const endFile = "ended.json"
 
 // NoteEnd saves the counters from the control file of a primary that was shut down cleanly, so that
-// the result of a manual pg_upgrade can be recognized later. Otherwise, it does nothing.
+// the result of a manual pg_upgrade can be recognized later. It does nothing if the shutdown was
+// not clean.
 func NoteEnd(ctx context.Context, cfg *config.Config) error {
 	c, err := counters(ctx, cfg)
 	if err != nil || !c.Clean {
@@ -39,8 +40,9 @@ func (n *Node) UpgradedByHand(ctx context.Context, now record.Cluster, system st
 	return from, to, err == nil
 }
 
-// ForgetEnd deletes the counters that NoteEnd saved, because the server is about to start. Counters
-// that belong to other data than the current data are kept.
+// ForgetEnd deletes the counters that NoteEnd saved. It is called when the server is about to
+// start. The counters are kept if they belong to a different system identifier than the current
+// data.
 func (n *Node) ForgetEnd() error {
 	old, _, err := read[major.Counters](n.path(endFile))
 	disk, unread := n.keeper.Inspect()

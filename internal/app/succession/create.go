@@ -20,8 +20,8 @@ func (n *Node) MayCreate(now record.Cluster, w Work) bool {
 		len(now.Errs) == 0 && !now.Initialize.Exists() && !now.Quorum.Exists() && !now.History.Exists()
 }
 
-// Create writes the records of a new cluster that has no leader. Record then replaces its data as it
-// does for a cluster whose store survived.
+// Create writes the records of a new cluster that has no leader. [Node.Record] then records the
+// data replacement, as it does for a cluster whose store survived.
 func (n *Node) Create(ctx context.Context, store dcs.Store, keys record.Keys, w Work) error {
 	r, nonce := w.Replacement, rand.Text()
 	recorded := record.Quorum{Format: record.Format, Version: 1, Nonce: nonce, Config: quorum.Config{Mode: quorum.Mode(n.cfg.Mode), Primary: r.Member}}

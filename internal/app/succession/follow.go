@@ -15,7 +15,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/major"
 )
 
-// Peek returns the next step of the node without performing it or locking the node.
+// Peek returns the next step that the node must take to apply a data replacement. It neither
+// performs the step nor locks the node.
 func Peek(cfg *config.Config, now record.Cluster, logger *slog.Logger) (safeguard.Step, error) {
 	n, err := unlocked(cfg, logger)
 	if err != nil {
@@ -25,9 +26,10 @@ func Peek(cfg *config.Config, now record.Cluster, logger *slog.Logger) (safeguar
 	return safeguard.Next(f), err
 }
 
-// Join follows the replacements that other nodes have made. It retires outdated data, so that the
-// node clones the primary when it starts, and deletes retired data after --finish. The agent must
-// not be running. Join returns the first step that it could not perform, if any.
+// Join applies the data replacements that other nodes have made. It retires (renames and retains)
+// outdated data, so that the node clones the primary when it starts. It also deletes retired data
+// after the operator has run --finish. The agent must not be running. Join returns the first step
+// that it could not perform, if any.
 func (n *Node) Join(ctx context.Context, now record.Cluster) (safeguard.Step, error) {
 	return n.follow(ctx, now, true)
 }
@@ -110,8 +112,11 @@ type Growth struct {
 
 // Growth returns the retired data that the node can reuse after an upgrade. It returns false if the
 // node already has data, or if the retired data has tablespaces or is not the data that was
-// upgraded. Without reflinks, reuse needs hard links, which ruin the retired data. Growth then
-// returns false if the cluster depends on that data for --undo, and otherwise marks it as unusable.
+// upgraded.
+//
+// If the file system does not support reflinks, reuse needs hard links, which make the retired data
+// unusable. In that case Growth returns false if the cluster depends on that data for --undo, and
+// otherwise marks the data as unusable.
 func (n *Node) Growth(now record.Cluster) (Growth, bool, error) {
 	g := now.Generation.Value
 	f, err := n.facts(now)
@@ -123,7 +128,7 @@ func (n *Node) Growth(now record.Cluster) (Growth, bool, error) {
 		return Growth{}, false, err
 	}
 	last := kept[len(kept)-1]
-	tablespaces, _ := os.ReadDir(filepath.Join(last.Dir, "pg_tblspc")) // Only a regular clone handles them.
+	tablespaces, _ := os.ReadDir(filepath.Join(last.Dir, "pg_tblspc")) // Only a regular clone supports tablespaces.
 	switch {
 	case len(tablespaces) > 0 || last.Shared || last.System != g.Former || last.Number+1 != g.Number:
 		return Growth{}, false, nil

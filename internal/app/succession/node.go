@@ -31,7 +31,7 @@ const (
 	lockFile       = "succession.lock"
 )
 
-// ErrBusy means that another process has opened the node.
+// ErrBusy indicates that another process holds the lock that Open acquires.
 var ErrBusy = errors.New("another pghad process is replacing the data of this node")
 
 // Node gives access to the data directory and the retired data of the local node.
@@ -63,7 +63,7 @@ func Open(cfg *config.Config, logger *slog.Logger, open func() (*pgctl.Controlle
 	return n, nil
 }
 
-// unlocked returns a node that may only be used for reading.
+// unlocked returns a Node without acquiring its lock. The result may only be used for reading.
 func unlocked(cfg *config.Config, logger *slog.Logger) (*Node, error) {
 	p := cfg.Postgres
 	keeper, err := former.New(former.Config{DataDir: p.DataDir, StateDir: p.StateDir, User: p.OSUser, Logger: logger})
@@ -112,7 +112,7 @@ func (n *Node) facts(now record.Cluster) (safeguard.Facts, error) {
 	}
 	work, _, err := n.Work()
 	f.Replacing = work.Replacement.Member.Incarnation
-	// Data that cannot be read is still data.
+	// Unreadable data counts as present.
 	found, unreadable := n.keeper.Inspect()
 	f.Data = safeguard.Data{Present: !errors.Is(unreadable, pg.ErrNoData) && !errors.Is(unreadable, pg.ErrIncompleteCopy), SystemID: found.SystemID}
 	return f, err

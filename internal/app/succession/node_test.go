@@ -32,7 +32,8 @@ type member struct {
 	data string
 }
 
-// newMember returns a replica of the cluster "ours" as an earlier release leaves it.
+// newMember returns a replica of the cluster "ours", with the files that an earlier pghad release
+// would have left.
 func newMember(t *testing.T) member {
 	t.Helper()
 	dir := testbed.Dir(t)
@@ -53,7 +54,7 @@ func (m member) disk() ha.Disk {
 	return disk
 }
 
-// fill creates data with system identifier 7 and a label that holds returns.
+// fill creates a fake data directory with system identifier 7 and the given label.
 func (m member) fill(label string) {
 	m.t.Helper()
 	control := make([]byte, 288)
@@ -79,7 +80,7 @@ func (m member) open() *succession.Node {
 	return n
 }
 
-// join returns the reason why the node has to wait, if any.
+// join calls Node.Join and returns the reason why the node has to wait, if any.
 func (m member) join(now record.Cluster) error {
 	m.t.Helper()
 	n := m.open()

@@ -38,7 +38,7 @@ type Work struct {
 	Here bool `json:"here,omitempty"`
 	// Empty is true if the node had no data to retire.
 	Empty bool `json:"empty,omitempty"`
-	// Back is the generation of the retired data that an undo takes back.
+	// Back is the generation of the retired data that an undo returns to.
 	Back uint64 `json:"back,omitempty"`
 }
 
@@ -78,8 +78,9 @@ type refusal struct{ error }
 
 func (r refusal) Unwrap() []error { return []error{r.error, admin.ErrRefused} }
 
-// Start records the start of a replacement, or of its next phase. It fails with admin.ErrRefused if
-// the records, which the caller has just read, are foreign or stale.
+// Start records the start of a replacement, or of its next phase. The caller passes the records
+// that it has just read. Start fails with admin.ErrRefused if they belong to another cluster or are
+// stale.
 func (n *Node) Start(now record.Cluster, w Work) error {
 	if err := n.Authorize(now); err != nil {
 		return err
@@ -91,8 +92,8 @@ func (n *Node) Start(now record.Cluster, w Work) error {
 // only renames the old data, and Record checks the records before anything takes effect.
 func (n *Node) StartWithoutStore(w Work) error { return write(n.path(workFile), w) }
 
-// Prepare notes in w whether a restore starts on a host without data. It must precede Start, because
-// afterward a partial restore would look like the node's own data.
+// Prepare sets w.Empty if a restore starts on a host without data. It must be called before Start,
+// because afterward a partial restore would look like the node's own data.
 func (n *Node) Prepare(w Work) (Work, error) {
 	if _, err := n.keeper.Inspect(); w.Backup == nil || !errors.Is(err, pg.ErrNoData) || !isEmpty(n.cfg.Postgres.DataDir) {
 		return w, nil //nolint:nilerr // there is data to retire
@@ -186,7 +187,8 @@ func restoreControlFile(dataDir string) error {
 // errNotBegun means that a caller tried to skip Start, and with it the safety check.
 var errNotBegun = errors.New("the data replacement was not started on this node")
 
-// Proceed continues a replacement that Start has recorded until the new data is in place.
+// Proceed continues a replacement until the new data is in place. Start must have recorded the
+// replacement.
 func (n *Node) Proceed(ctx context.Context, w Work) (Work, error) {
 	begun, found, err := n.Work()
 	switch {
@@ -319,7 +321,8 @@ func (n *Node) describe(r admin.Replacement) (admin.Replacement, error) {
 	return r, err
 }
 
-// MayRecord returns the error with which Record would refuse foreign or stale records.
+// MayRecord returns the error that [Node.Record] would return if the records belong to another
+// cluster or are stale.
 func (n *Node) MayRecord(now record.Cluster) error {
 	f, err := n.facts(now)
 	if err != nil {
@@ -338,9 +341,10 @@ func (n *Node) SeenTerm() (uint64, error) {
 	return f.State.SeenTerm, err
 }
 
-// Record makes a replacement take effect in the store and completes it on this node. The agent may
-// have been started with other settings than the command, so Record checks the records again. It
-// fails with admin.ErrRefused if they are foreign or stale, or if ReplaceData refuses.
+// Record makes a replacement take effect in the store and completes it on this node. It checks the
+// records again, because the agent may have been started with different settings than the command
+// that began the replacement. It fails with admin.ErrRefused if the records belong to another
+// cluster or are stale, or if ReplaceData refuses.
 func (n *Node) Record(ctx context.Context, o *admin.Operator, records func() (record.Cluster, error), w Work) error {
 	now, err := records()
 	if err != nil {

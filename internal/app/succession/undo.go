@@ -22,9 +22,10 @@ type undoPoint struct {
 	Restored bool `json:"restored,omitempty"`
 }
 
-// nextUndoPoint returns the undo point of a node that replaces its data, described by old, with that
-// of generation g. Consecutive restores without --finish are attempts at one recovery, and --undo
-// skips all of them. last is the previous undo point and kept is the retired data.
+// nextUndoPoint determines which data --undo returns to after the node has replaced its data with
+// that of generation g. The last argument is the previous undo point, kept lists the retired data,
+// and old describes the data that is being replaced. Consecutive restores without --finish count as
+// attempts at one recovery, and --undo skips all of them.
 func nextUndoPoint(last undoPoint, kept []Former, old safeguard.Marker, g record.Generation) undoPoint {
 	first := g
 	for first.Cause == record.GenerationRestored && first.Previous != nil && first.Previous.Cause == record.GenerationRestored && first.Previous.Keeps() {
@@ -44,7 +45,8 @@ func nextUndoPoint(last undoPoint, kept []Former, old safeguard.Marker, g record
 	return undoPoint{Back: &old.Number}
 }
 
-// saveUndoPoint must be called before the marker changes from old to next.
+// saveUndoPoint updates undoFile. It must be called before the node's generation marker changes
+// from the old value to the next one.
 func (n *Node) saveUndoPoint(old, next safeguard.Marker, g record.Generation) error {
 	last, _, err := read[undoPoint](n.path(undoFile))
 	if err != nil || last.Number == next.Number {
@@ -65,8 +67,8 @@ func (n *Node) Restored() bool {
 	return err == nil && point.Restored
 }
 
-// UndoTarget returns the retired data that --undo takes back: the data from before the first
-// restore or, if upgrade is true, the newest data of an older major version.
+// UndoTarget returns the retired data that --undo returns to. That is the data from before the
+// first restore or, if the upgrade argument is true, the newest data of an older major version.
 func (n *Node) UndoTarget(upgrade bool) (Former, error) {
 	kept, errKept := n.keeper.List()
 	number, errNumber := n.Number()

@@ -11,9 +11,10 @@ import (
 
 func TestUndoPoint(t *testing.T) {
 	t.Parallel()
-	// Each letter is a replacement: restore, upgrade or undo (b). An uppercase letter was finished, and
-	// the node missed a replacement that follows a minus sign. The result is the local number of the
-	// data that --undo returns to, or -1 if there is none.
+	// Each key is a sequence of replacements: r is a restore, u an upgrade and b an undo. An
+	// uppercase letter marks a replacement that was completed with --finish, and a minus sign marks
+	// the next replacement as one that the node missed. The value is the local generation number of
+	// the data that --undo returns to, or -1 if there is none.
 	for story, want := range map[string]int{
 		"r": 0, "rr": 0, "rrr": 0, "rrb": -1, "rrbr": 3, "rrbrr": 3, "rRr": 2, "rRrr": 2, "ur": 1, "urr": 1, "Ru": 1,
 		"-rr": 0, "r-rr": 0, "r-br": -1, "-Rr": -1,
