@@ -10,8 +10,9 @@ import (
 	"github.com/pghad/pghad/examples/simulation"
 )
 
-// clerks returns a simulation of three agents that must never issue the same number twice.
-func clerks(unguarded bool) sim.Simulation {
+// ticketSimulation returns a simulation of three agents that must never issue the same number
+// twice.
+func ticketSimulation(unguarded bool) sim.Simulation {
 	return sim.Simulation{
 		Program: func(ctx context.Context, env *sim.Env) error {
 			agent := simulation.Agent{
@@ -39,11 +40,11 @@ func clerks(unguarded bool) sim.Simulation {
 	}
 }
 
-func TestTickets(t *testing.T) { sim.Check(t, clerks(false)) }
+func TestTickets(t *testing.T) { sim.Check(t, ticketSimulation(false)) }
 
 // TestPlantedBugIsFound verifies that the simulator detects the deliberate bug.
 func TestPlantedBugIsFound(t *testing.T) {
-	failure := sim.Find(t, clerks(true))
+	failure := sim.Find(t, ticketSimulation(true))
 	if failure == nil {
 		t.Fatal("the deliberate bug was not detected")
 	}

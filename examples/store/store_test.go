@@ -16,15 +16,15 @@ import (
 	"github.com/pghad/pghad/examples/store"
 )
 
-// users holds the clients of one file. Each client has a link that the suite can cut to simulate a
-// partition.
-type users struct {
+// fileClients holds the clients of one file. Each client has a link that the suite can cut to
+// simulate a partition.
+type fileClients struct {
 	path  string
 	mu    sync.Mutex
 	links map[string]*dcstest.Link
 }
 
-func (u *users) link(name string) *dcstest.Link {
+func (u *fileClients) link(name string) *dcstest.Link {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.links[name] == nil {
@@ -33,23 +33,23 @@ func (u *users) link(name string) *dcstest.Link {
 	return u.links[name]
 }
 
-func (u *users) Client(_ testing.TB, name string) (dcs.Store, clock.Clock) {
+func (u *fileClients) Client(_ testing.TB, name string) (dcs.Store, clock.Clock) {
 	return dcstest.Faulty(store.Open(u.path), u.link(name)), clock.New()
 }
 
-func (u *users) True() clock.Clock                         { return clock.New() }
-func (u *users) Partition(client string)                   { u.link(client).Cut() }
-func (u *users) DropReplies(client string) <-chan struct{} { return u.link(client).DropReplies() }
-func (u *users) Heal(client string)                        { u.link(client).Heal() }
+func (u *fileClients) True() clock.Clock                         { return clock.New() }
+func (u *fileClients) Partition(client string)                   { u.link(client).Cut() }
+func (u *fileClients) DropReplies(client string) <-chan struct{} { return u.link(client).DropReplies() }
+func (u *fileClients) Heal(client string)                        { u.link(client).Heal() }
 
 // TestStore runs the conformance suite, including the lock tests with lock.Locker. It uses a
 // synctest bubble, so simulated hours pass instantly.
 func TestStore(t *testing.T) {
 	t.Parallel()
-	dcstest.Run(t, dcstest.Harness[*users]{
-		New: func(t *testing.T) *users {
+	dcstest.Run(t, dcstest.Harness[*fileClients]{
+		New: func(t *testing.T) *fileClients {
 			t.Helper()
-			return &users{path: filepath.Join(t.TempDir(), "state.json"), links: map[string]*dcstest.Link{}}
+			return &fileClients{path: filepath.Join(t.TempDir(), "state.json"), links: map[string]*dcstest.Link{}}
 		},
 		Leaf: dcstest.Bubble,
 		Lock: contend,

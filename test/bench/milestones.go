@@ -52,10 +52,10 @@ type logLine struct {
 	text string
 }
 
-// passed returns the time of each milestone relative to the from argument. It uses the first
-// occurrence of each milestone after the previous milestone. It returns nil if any milestone is
-// missing.
-func passed(lines []logLine, on []milestone, from, to time.Time) []time.Duration {
+// milestoneTimes returns the time of each milestone relative to the from argument. It uses the
+// first occurrence of each milestone after the previous milestone. It returns nil if any milestone
+// is missing.
+func milestoneTimes(lines []logLine, on []milestone, from, to time.Time) []time.Duration {
 	slices.SortStableFunc(lines, func(a, b logLine) int { return a.at.Compare(b.at) })
 	var times []time.Duration
 	since := from.Add(-time.Millisecond) // log timestamps are truncated to milliseconds

@@ -120,13 +120,13 @@ func (r *results) writeSummary(text *strings.Builder) {
 	text.WriteString("\n")
 }
 
-// ranked is a product and its median for one figure.
-type ranked struct {
+// productMedian is a product and its median for one figure.
+type productMedian struct {
 	product string
 	median  time.Duration
 }
 
-func (p ranked) text(found bool) string {
+func (p productMedian) text(found bool) string {
 	if !found {
 		return "–"
 	}
@@ -135,20 +135,20 @@ func (p ranked) text(found bool) string {
 
 // best returns the system with the lowest median. It compares the pghad configurations if the own
 // argument is true, and the other products otherwise.
-func (r *results) best(b bar, profile string, own bool) (ranked, bool) {
-	var all []ranked
+func (r *results) best(b bar, profile string, own bool) (productMedian, bool) {
+	var all []productMedian
 	for _, s := range r.Systems {
 		if s.Profile != profile || s.Beyond || (s.Product == ours) != own {
 			continue
 		}
 		if values := r.series(s.Name, b.scenario, b.figure); len(values) > 0 {
-			all = append(all, ranked{s.Product, values.median()})
+			all = append(all, productMedian{s.Product, values.median()})
 		}
 	}
 	if len(all) == 0 {
-		return ranked{}, false
+		return productMedian{}, false
 	}
-	return slices.MinFunc(all, func(a, b ranked) int { return int(a.median - b.median) }), true
+	return slices.MinFunc(all, func(a, b productMedian) int { return int(a.median - b.median) }), true
 }
 
 // aim formats the target and whether it was met.

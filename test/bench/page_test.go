@@ -111,7 +111,7 @@ func TestMilestones(t *testing.T) {
 	log("b", `time=2030-01-02T03:04:05.020Z level=INFO msg="restarting the primary in place"`, `time=2030-01-02T03:04:05.050Z level=INFO msg="restarting the primary in place"`,
 		`time=2030-01-02T03:04:05.070Z level=INFO msg="started PostgreSQL"`, `time=2030-01-02T03:04:05.110Z level=INFO msg="accepting client connections"`)
 	on := milestones("kill-postmaster")
-	times := passed(agentLogs(dir), on, began, began.Add(time.Second))
+	times := milestoneTimes(agentLogs(dir), on, began, began.Add(time.Second))
 	require.Equal(t, []time.Duration{30 * time.Millisecond, 50 * time.Millisecond, 70 * time.Millisecond, 110 * time.Millisecond}, times)
-	require.Empty(t, passed(agentLogs(dir), on, began, began.Add(100*time.Millisecond)), "the last milestone is after the end of the outage")
+	require.Empty(t, milestoneTimes(agentLogs(dir), on, began, began.Add(100*time.Millisecond)), "the last milestone is after the end of the outage")
 }

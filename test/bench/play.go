@@ -108,7 +108,7 @@ func (p *play) recordOutage() {
 	p.result.Outage = max(longest.Length(), p.writers.Gaps().Open(p.ledger.Now()))
 	if p.product == ours {
 		began := time.Now().Add(-p.ledger.Now())
-		p.result.Milestones = passed(agentLogs(p.dir), milestones(p.result.Scenario), began.Add(longest.From), began.Add(longest.To))
+		p.result.Milestones = milestoneTimes(agentLogs(p.dir), milestones(p.result.Scenario), began.Add(longest.From), began.Add(longest.To))
 	}
 }
 

@@ -17,25 +17,25 @@ func (r *runner) keepLogs() error {
 	var errs []error
 	for _, server := range r.env.store.Members() {
 		log := server.LogFile()
-		errs = append(errs, keep(log, filepath.Join(r.o.out, "logs", filepath.Base(filepath.Dir(log))+"-"+filepath.Base(log))))
+		errs = append(errs, copyIfExists(log, filepath.Join(r.o.out, "logs", filepath.Base(filepath.Dir(log))+"-"+filepath.Base(log))))
 	}
 	if r.env.cluster != nil {
 		for _, name := range r.env.cluster.Names() {
 			logs, err := r.env.cluster.Logs(name)
 			errs = append(errs, err)
 			for _, log := range logs {
-				errs = append(errs, keep(log, filepath.Join(r.o.out, "logs", name+"-"+filepath.Base(log))))
+				errs = append(errs, copyIfExists(log, filepath.Join(r.o.out, "logs", name+"-"+filepath.Base(log))))
 			}
 		}
 	}
 	if r.clients != nil {
-		errs = append(errs, keep(r.clients.path, filepath.Join(r.o.out, filepath.Base(r.clients.path))))
+		errs = append(errs, copyIfExists(r.clients.path, filepath.Join(r.o.out, filepath.Base(r.clients.path))))
 	}
 	return errors.Join(errs...)
 }
 
-// keep copies a file if it exists.
-func keep(from, to string) error {
+// copyIfExists copies a file if it exists.
+func copyIfExists(from, to string) error {
 	source, err := os.Open(from) //nolint:gosec // our own log
 	if errors.Is(err, os.ErrNotExist) {
 		return nil

@@ -60,7 +60,7 @@ type runner struct {
 // failures of the test harness, whereas the result reports the guarantees that the cluster
 // violated.
 func run(ctx context.Context, o options, output io.Writer) (result, error) {
-	if err := makeOut(o.out); err != nil {
+	if err := makeOutputDir(o.out); err != nil {
 		return result{}, err
 	}
 	log, err := os.Create(filepath.Join(o.out, "transcript.log"))
@@ -88,8 +88,8 @@ func run(ctx context.Context, o options, output io.Writer) (result, error) {
 	return found, errors.Join(err, r.keepLogs(), r.tearDown())
 }
 
-// makeOut creates the output directory and verifies that it is empty.
-func makeOut(dir string) error {
+// makeOutputDir creates the output directory and verifies that it is empty.
+func makeOutputDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // not secret
 		return fmt.Errorf("could not create the output directory: %w", err)
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
-// forgotten is the output of forget. The JSON format is stable.
-type forgotten struct {
+// forgetResult is the output of forget. The JSON format is stable.
+type forgetResult struct {
 	Cluster string `json:"cluster"`
 	Keys    int    `json:"keys"` // the number of deleted keys
 	// Members lists the nodes of an embedded store, each of which must run forget.
@@ -76,7 +76,7 @@ func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) error 
 		return c.words(ctx, err)
 	}
 	if c.json {
-		return a.printJSON(forgotten{Cluster: c.cfg.Cluster, Keys: deleted})
+		return a.printJSON(forgetResult{Cluster: c.cfg.Cluster, Keys: deleted})
 	}
 	return a.print(fmt.Sprintf("cluster %s is forgotten\n", c.cfg.Cluster))
 }
@@ -103,7 +103,7 @@ func (a *app) forgetEmbedded(ctx context.Context, c *client, flags clientFlags, 
 	}
 	members := slices.Sorted(maps.Keys(cfg.DCS.Embedded.Members))
 	if c.json {
-		return a.printJSON(forgotten{Cluster: cfg.Cluster, Members: members})
+		return a.printJSON(forgetResult{Cluster: cfg.Cluster, Members: members})
 	}
 	return a.print(fmt.Sprintf("cluster %s is forgotten on this node; the records are gone once you have done this on each of %s\n", cfg.Cluster, strings.Join(members, ", ")))
 }

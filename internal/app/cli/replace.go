@@ -25,9 +25,9 @@ func (f *replaceFlags) add(cmd *cobra.Command, what string) {
 	cmd.MarkFlagsMutuallyExclusive("undo", "finish")
 }
 
-// replacing returns the options that make an upgrade, restore or undo print its progress and ask
-// for confirmation on the terminal.
-func replacing(ctx context.Context, a *app, flags replaceFlags) daemon.Replacing {
+// replacementOptions returns the options that make an upgrade, restore or undo print its progress
+// and ask for confirmation on the terminal.
+func replacementOptions(ctx context.Context, a *app, flags replaceFlags) daemon.Replacing {
 	return daemon.Replacing{
 		By: a.by(), Say: func(line string) { a.sayf("%s", line) }, Logger: slog.New(slog.DiscardHandler),
 		Confirm: func(question string) error {
@@ -58,7 +58,7 @@ func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade boo
 		if err != nil {
 			return err
 		}
-		if err := daemon.UndoReplacement(ctx, cfg, upgrade, replacing(ctx, a, flags)); err != nil {
+		if err := daemon.UndoReplacement(ctx, cfg, upgrade, replacementOptions(ctx, a, flags)); err != nil {
 			return err
 		}
 		return a.print("done; start pghad on this node first, then on the others\n")

@@ -101,7 +101,7 @@ func runRestore(ctx context.Context, a *app, flags replaceFlags, backup pgctl.Ba
 	if err != nil {
 		return err
 	}
-	if err := daemon.Restore(ctx, cfg, daemon.RestoreRequest{Replacing: replacing(ctx, a, flags), Backup: backup}); err != nil {
+	if err := daemon.Restore(ctx, cfg, daemon.RestoreRequest{Replacing: replacementOptions(ctx, a, flags), Backup: backup}); err != nil {
 		return err
 	}
 	return a.print("restored; start pghad on this node first, then on the others\n")

@@ -62,7 +62,7 @@ func runUpgrade(ctx context.Context, a *app, flags replaceFlags, r daemon.Upgrad
 	if err != nil {
 		return err
 	}
-	r.Replacing = replacing(ctx, a, flags)
+	r.Replacing = replacementOptions(ctx, a, flags)
 	report, err := daemon.Upgrade(ctx, cfg, r)
 	var text strings.Builder
 	if r.Check {

@@ -55,7 +55,7 @@ func (l *loader) fromEnv(env []string) {
 		i := slices.Index(names, name)
 		if i < 0 {
 			sentence := "unknown environment variable; remove it, or run pghad help config to list the valid ones"
-			if suggestion := nearest(name, lower(names)); suggestion != "" {
+			if suggestion := nearestName(name, lower(names)); suggestion != "" {
 				sentence = "unknown environment variable; did you mean " + strings.ToUpper(suggestion) + "?"
 			}
 			l.problem(at, "", sentence)

@@ -193,7 +193,7 @@ func (l *loader) walk(prefix string, v value) {
 // suggest returns a hint for an unknown key.
 func (l *loader) suggest(prefix, name string) string {
 	names := l.names(prefix)
-	if suggestion := nearest(name, names); suggestion != "" {
+	if suggestion := nearestName(name, names); suggestion != "" {
 		return "did you mean " + suggestion + "?"
 	}
 	if i := slices.IndexFunc(names, func(n string) bool { return len(name) > 2 && strings.HasPrefix(n, name) }); i >= 0 && prefix != "" {

@@ -19,7 +19,7 @@ func (r *Record) Merge(name string, change []byte) (*Record, error) {
 	for _, v := range r.all() {
 		fields[v.key.Name] = field{name: v.key.Name, at: v.value.at, value: v.value}
 	}
-	for _, section := range cleared("", root.fields) {
+	for _, section := range nullSections("", root.fields) {
 		maps.DeleteFunc(fields, func(key string, _ field) bool { return strings.HasPrefix(key, section) })
 	}
 	for _, f := range flatten("", root.fields) {
@@ -43,14 +43,14 @@ func (r *Record) Merge(name string, change []byte) (*Record, error) {
 	return newRecord(all)
 }
 
-// cleared returns the names of the sections that are set to null, each with a trailing dot.
-func cleared(prefix string, fields []field) []string {
+// nullSections returns the names of the sections that are set to null, each with a trailing dot.
+func nullSections(prefix string, fields []field) []string {
 	var sections []string
 	for _, f := range fields {
 		if f.kind == null {
 			sections = append(sections, prefix+f.name+".")
 		}
-		sections = append(sections, cleared(prefix+f.name+".", f.fields)...)
+		sections = append(sections, nullSections(prefix+f.name+".", f.fields)...)
 	}
 	return sections
 }

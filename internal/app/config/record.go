@@ -163,7 +163,7 @@ func notClusterWide(name string) string {
 	for _, key := range clusterKeys() {
 		names = append(names, key.Name)
 	}
-	if suggestion := nearest(name, names); suggestion != "" {
+	if suggestion := nearestName(name, names); suggestion != "" {
 		return "unknown key; did you mean " + suggestion + "?"
 	}
 	for _, wide := range names {

@@ -160,20 +160,20 @@ func colonHint(k kind) string {
 	return ""
 }
 
-// nearest returns the element of names that is most similar to the given name, or "" if no element
-// is similar enough.
-func nearest(name string, names []string) string {
+// nearestName returns the element of names that is most similar to the given name, or "" if no
+// element is similar enough.
+func nearestName(name string, names []string) string {
 	best, bestDistance := "", 3
 	for _, candidate := range names {
-		if d := distance(strings.ToLower(name), candidate); d < bestDistance && d < len(candidate) {
+		if d := editDistance(strings.ToLower(name), candidate); d < bestDistance && d < len(candidate) {
 			best, bestDistance = candidate, d
 		}
 	}
 	return best
 }
 
-// distance returns the Levenshtein distance between a and b.
-func distance(a, b string) int {
+// editDistance returns the Levenshtein distance between a and b.
+func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j

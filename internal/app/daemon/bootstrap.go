@@ -29,7 +29,7 @@ func (f bootstrapController) Init(ctx context.Context) error {
 		backup.Command, backup.RestoreCommand = fillTarget(b.Command, backup.Target, backup.Value), b.RestoreCommand
 		return f.Restore(ctx, backup)
 	case config.FromExisting:
-		return f.Adopt(ctx, existingOf(f.cfg))
+		return f.Adopt(ctx, adoptionConfig(f.cfg))
 	}
 	return f.Controller.Init(ctx)
 }
@@ -48,13 +48,13 @@ func fillTarget(command []string, target, value string) []string {
 	return filled
 }
 
-func existingOf(cfg *config.Config) pgctl.Existing {
+func adoptionConfig(cfg *config.Config) pgctl.Existing {
 	return pgctl.Existing{ConfigFile: cfg.Existing.ConfigFile}
 }
 
-// firstDatabase returns a function that builds the SQL to create the application database and its
-// owner. It returns nil if initdb.database is not set.
-func firstDatabase(i config.Initdb) func() ([]string, error) {
+// initialDatabaseSQL returns a function that builds the SQL to create the application database and
+// its owner. It returns nil if initdb.database is not set.
+func initialDatabaseSQL(i config.Initdb) func() ([]string, error) {
 	if i.Database == "" {
 		return nil
 	}

@@ -55,7 +55,7 @@ func checkBootstrap(cfg *config.Config, at address, seen storeView, logger *slog
 		return cfg.Problem(key, fmt.Sprintf("existing requires PostgreSQL data, but there is none in %s; "+
 			"set postgres.data_dir to the server's data directory, or set bootstrap_from: initdb", dir))
 	case hasData && cfg.BootstrapFrom == config.FromExisting && cfg.Existing.Patroni == "":
-		if err := pgctl.CheckExisting(controllerConfig(cfg, at, "", logger), existingOf(cfg)); err != nil {
+		if err := pgctl.CheckExisting(controllerConfig(cfg, at, "", logger), adoptionConfig(cfg)); err != nil {
 			return cfg.Problem(key, config.InKeys(err.Error()))
 		}
 	case !hasData && cfg.BootstrapFrom == config.FromInitdb && cfg.Postgres.Replication.Encrypted() && cfg.Postgres.Parameters["ssl"] == "":
@@ -91,7 +91,7 @@ const debianConfigurations = "/etc/postgresql/*/*/postgresql.conf"
 
 // checkInitdb runs initdb to validate its arguments.
 func checkInitdb(cfg *config.Config, at address, logger *slog.Logger) error {
-	if sql := firstDatabase(cfg.Initdb); sql != nil {
+	if sql := initialDatabaseSQL(cfg.Initdb); sql != nil {
 		if _, err := sql(); err != nil {
 			return cfg.Problem("initdb.password_file", strings.TrimPrefix(err.Error(), "initdb.password_file: "))
 		}

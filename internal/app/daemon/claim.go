@@ -129,9 +129,9 @@ func awaitRecord(ctx context.Context, cfg *config.Config, store dcs.Store, node 
 
 const recordPollInterval = 500 * time.Millisecond
 
-// claimant returns the name of the node that holds the claim lock, or an empty string if no other
-// node holds it.
-func claimant(ctx context.Context, cfg *config.Config, store dcs.Store) string {
+// claimHolder returns the name of the node that holds the claim lock, or an empty string if no
+// other node holds it.
+func claimHolder(ctx context.Context, cfg *config.Config, store dcs.Store) string {
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	if err != nil {
 		return ""
@@ -146,7 +146,7 @@ func claimant(ctx context.Context, cfg *config.Config, store dcs.Store) string {
 
 // awaitClaimRelease blocks while another node holds the claim lock.
 func awaitClaimRelease(ctx context.Context, cfg *config.Config, store dcs.Store, logger *slog.Logger) {
-	node := claimant(ctx, cfg, store)
+	node := claimHolder(ctx, cfg, store)
 	if node == "" {
 		return
 	}
@@ -154,6 +154,6 @@ func awaitClaimRelease(ctx context.Context, cfg *config.Config, store dcs.Store,
 	notifyWaiting(ctx, logger, "waiting for the restored data of "+node+" to take effect")
 	defer feedWatchdog(ctx, logger)()
 	for node != "" && timectx.Pause(ctx, recordPollInterval) == nil {
-		node = claimant(ctx, cfg, store)
+		node = claimHolder(ctx, cfg, store)
 	}
 }

@@ -234,7 +234,7 @@ func runNode(ctx context.Context, start startConfig, at address, store dcs.Store
 	loopbacks := &loopbackWatch{cfg: cfg, at: at, store: store, logger: logger}
 	if start.takesOver { // This comes last, because clients cannot write from here until the node becomes the leader.
 		logger.InfoContext(ctx, "restarting PostgreSQL to take it over from Patroni", "patroni", cfg.Existing.Patroni)
-		if err := controller.TakeOver(ctx, existingOf(cfg)); err != nil {
+		if err := controller.TakeOver(ctx, adoptionConfig(cfg)); err != nil {
 			return fmt.Errorf("node %s: %w", cfg.Node, err)
 		}
 		found = false
@@ -358,7 +358,7 @@ func controllerConfig(cfg *config.Config, at address, binDir string, logger *slo
 		CloneCommand:        p.CloneCommand,
 		Rejoin:              pgctl.RejoinPolicy{Attempts: p.Rejoin.Attempts, Within: p.Rejoin.Within, Then: pgctl.RejoinThen(p.Rejoin.Then)},
 		InitArgs:            initArgs(cfg.Initdb),
-		InitSQL:             firstDatabase(cfg.Initdb),
+		InitSQL:             initialDatabaseSQL(cfg.Initdb),
 		Commands:            commandsOf(cfg),
 		Guard:               guardOf(cfg),
 		Logger:              logger,

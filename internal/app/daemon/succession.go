@@ -114,14 +114,14 @@ func upgradedByHand(ctx context.Context, cfg *config.Config, store dcs.Store, no
 	if !is {
 		return work, false, nil
 	}
-	if work, err = newWork(cfg, node, record.GenerationUpgraded, becomes(from, to), "pg_upgrade"); err != nil {
+	if work, err = newWork(cfg, node, record.GenerationUpgraded, describeUpgrade(from, to), "pg_upgrade"); err != nil {
 		return work, false, err
 	}
 	work.Here = true
 	return work, true, node.Start(now, work)
 }
 
-func becomes(from, to int) string { return fmt.Sprintf("PostgreSQL %d becomes %d", from, to) }
+func describeUpgrade(from, to int) string { return fmt.Sprintf("PostgreSQL %d becomes %d", from, to) }
 
 func commandOf(work succession.Work) string {
 	if work.Backup != nil {
@@ -217,7 +217,7 @@ func (w replacementWatch) run(ctx context.Context, end func(error)) {
 		}
 		for {
 			step, err := w.update(ctx)
-			if err == nil && step.Action == safeguard.Retire || claimant(ctx, w.cfg, w.store) != "" {
+			if err == nil && step.Action == safeguard.Retire || claimHolder(ctx, w.cfg, w.store) != "" {
 				end(errReplaced)
 				return
 			}

@@ -29,7 +29,7 @@ func checkTakeOver(ctx context.Context, cfg *config.Config, at address, seen sto
 	if seen.err != "" {
 		return false, cfg.Problem(key, "cannot take over the server while the store is unavailable: "+seen.err)
 	}
-	if err := pgctl.CheckTakeOver(controllerConfig(cfg, at, "", logger), existingOf(cfg)); err != nil {
+	if err := pgctl.CheckTakeOver(controllerConfig(cfg, at, "", logger), adoptionConfig(cfg)); err != nil {
 		return false, cfg.Problem(key, config.InKeys(err.Error()))
 	}
 	view, err := migrate.Inspect(ctx, file)
@@ -76,7 +76,7 @@ func GiveBack(ctx context.Context, cfg *config.Config, logger *slog.Logger) (run
 		return false, cfg.Problem(key, "maintenance mode is off, so stopping pghad would stop PostgreSQL and cause a failover; "+
 			"with pghad running, run pghad maintenance enable --wait, and then stop pghad on this node (PostgreSQL keeps running)")
 	}
-	if err := pgctl.GiveBack(controllerConfig(cfg, at, "", logger), existingOf(cfg)); err != nil {
+	if err := pgctl.GiveBack(controllerConfig(cfg, at, "", logger), adoptionConfig(cfg)); err != nil {
 		return false, fmt.Errorf("%w; make sure that pghad is stopped on this node: systemctl disable --now pghad", err)
 	}
 	if err := deleteRecordsIfLast(ctx, cfg, store, now); err != nil {

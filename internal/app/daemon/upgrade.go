@@ -222,7 +222,7 @@ func (u *upgrader) prepare(ctx context.Context) error {
 	if err := pgctl.Check(upgraded); err != nil {
 		return cfg.Problem("postgres", "PostgreSQL "+strconv.Itoa(v.to)+": "+config.InKeys(err.Error()))
 	}
-	if u.work, err = newWork(cfg, u.node, record.GenerationUpgraded, becomes(v.from, v.to), u.By); err != nil {
+	if u.work, err = newWork(cfg, u.node, record.GenerationUpgraded, describeUpgrade(v.from, v.to), u.By); err != nil {
 		return err
 	}
 	u.work.Phase, u.work.Made, u.work.Shared = succession.Making, made, !u.request.Copy

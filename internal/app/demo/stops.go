@@ -145,11 +145,11 @@ func (p *play) notices(lost []uint64) ([]Notice, error) {
 	if err != nil {
 		return nil, err
 	}
-	return blame(p.stops, entries, lost, p.writers.Gaps()), nil
+	return attributeFailures(p.stops, entries, lost, p.writers.Gaps()), nil
 }
 
-// blame attributes each failure to the most recent stop.
-func blame(stops []stopped, entries []workload.Entry, lost []uint64, gaps *workload.Gaps) []Notice {
+// attributeFailures attributes each failure to the most recent stop.
+func attributeFailures(stops []stopped, entries []workload.Entry, lost []uint64, gaps *workload.Gaps) []Notice {
 	notices := make([]Notice, len(stops))
 	for i, s := range stops {
 		notices[i].Stopped = s.part

@@ -20,7 +20,7 @@ func TestBlame(t *testing.T) {
 	entry := func(id uint64, at int, outcome workload.Outcome, pinned bool) workload.Entry {
 		return workload.Entry{ID: id, Done: ms(at), Outcome: outcome, Pinned: pinned}
 	}
-	notices := blame(stops, []workload.Entry{
+	notices := attributeFailures(stops, []workload.Entry{
 		entry(1, 900, workload.Failed, false), // before all stops
 		entry(2, 990, workload.Acknowledged, false),
 		entry(3, 1990, workload.Acknowledged, false),

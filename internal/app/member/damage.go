@@ -61,7 +61,7 @@ func replaceDamagedData(ctx context.Context, cfg *config.Config, logger *slog.Lo
 		_ = client.Close() // only used for reading
 	}
 	if err == nil {
-		err = setAside(dir, "damaged")
+		err = renameData(dir, "damaged")
 	}
 	if err != nil {
 		logger.ErrorContext(ctx, "the embedded etcd member keeps crashing, and its data is probably damaged; "+

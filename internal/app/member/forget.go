@@ -13,5 +13,5 @@ func Forget(ctx context.Context, cfg *config.Config) error {
 	if err := checkPorts(ctx, cfg); err != nil {
 		return fmt.Errorf("the store member may still be running: %w", err)
 	}
-	return setAside(cfg.DCS.Embedded.DataDir, "forgotten")
+	return renameData(cfg.DCS.Embedded.DataDir, "forgotten")
 }

@@ -45,14 +45,14 @@ const (
 // members. Any entry under its name is removed, and it is added with a new ID for its new data. It
 // starts as a non-voting learner, so joining never makes a majority harder to reach.
 func bootstrapOrJoin(ctx context.Context, cfg *config.Config, settings *embed.Config, logger *slog.Logger) error {
-	if err := setAside(cfg.DCS.Embedded.DataDir, "unusable"); err != nil {
+	if err := renameData(cfg.DCS.Embedded.DataDir, "unusable"); err != nil {
 		return err
 	}
 	identity, err := openIdentity(cfg)
 	if err != nil {
 		return err
 	}
-	listener, err := announce(cfg, settings, identity)
+	listener, err := serveEmptyMember(cfg, settings, identity)
 	if err != nil {
 		return err
 	}
@@ -276,7 +276,7 @@ func handleUnexpectedStop(ctx context.Context, cfg *config.Config, id uint64, ca
 	if slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return m.ID == id }) {
 		return stopped
 	}
-	if err := setAside(cfg.DCS.Embedded.DataDir, "removed"); err != nil {
+	if err := renameData(cfg.DCS.Embedded.DataDir, "removed"); err != nil {
 		return err
 	}
 	return errors.New("embedded etcd member was removed from the cluster; its data was renamed to member.removed, and it will rejoin")
@@ -294,9 +294,9 @@ func hasData(dir string) (bool, error) {
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), ".wal") }), nil
 }
 
-// setAside renames the member's data to member.REASON, replacing an earlier directory of that name.
-// It does nothing if there is no data.
-func setAside(dir, reason string) error {
+// renameData renames the member's data to member.REASON, replacing an earlier directory of that
+// name. It does nothing if there is no data.
+func renameData(dir, reason string) error {
 	data := filepath.Join(dir, "member")
 	if _, err := os.Lstat(data); errors.Is(err, fs.ErrNotExist) {
 		return nil

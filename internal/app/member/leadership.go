@@ -24,10 +24,10 @@ const (
 	transferPause = 30 * time.Second
 )
 
-// avoidPrimary moves the etcd leadership to another member whenever this node is also the PostgreSQL
-// primary. If the primary's host then fails, the failover does not have to wait for an etcd election.
-// It returns when ctx is done.
-func avoidPrimary(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, logger *slog.Logger) {
+// moveLeaderOffPrimary moves the etcd leadership to another member whenever this node is also the
+// PostgreSQL primary. If the primary's host then fails, the failover does not have to wait for an
+// etcd election. It returns when ctx is done.
+func moveLeaderOffPrimary(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, logger *slog.Logger) {
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	if err != nil {
 		return // the configuration has been validated

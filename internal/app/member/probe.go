@@ -42,7 +42,7 @@ type emptyMemberServer struct {
 	served chan struct{}
 }
 
-func announce(cfg *config.Config, settings *embed.Config, identity *identity) (*emptyMemberServer, error) {
+func serveEmptyMember(cfg *config.Config, settings *embed.Config, identity *identity) (*emptyMemberServer, error) {
 	at := settings.ListenPeerUrls[0]
 	listener, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", at.Host)
 	if err != nil {

@@ -107,7 +107,7 @@ func serve(ctx context.Context, cfg *config.Config, server *embed.Etcd, logger *
 	background, stop := context.WithCancel(ctx)
 	defer stop()
 	go promote(background, server.Server, logger)
-	go avoidPrimary(background, cfg, server.Server, logger)
+	go moveLeaderOffPrimary(background, cfg, server.Server, logger)
 	repair := make(chan struct{})
 	go awaitRepair(background, cfg, server.Server, repair)
 	select {

@@ -135,7 +135,7 @@ func installRestored(cfg *config.Config) error {
 	dir := cfg.DCS.Embedded.DataDir
 	from := filepath.Join(dir, restoredDir, "member")
 	if _, err := os.Stat(from); err == nil {
-		if err := setAside(dir, "replaced"); err != nil {
+		if err := renameData(dir, "replaced"); err != nil {
 			return err
 		}
 		if err := errors.Join(os.Rename(from, filepath.Join(dir, "member")), syncDirectory(dir)); err != nil {
