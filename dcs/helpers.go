@@ -15,8 +15,8 @@ func At(key string, rev Revision) Guard {
 	return Guard{Key: key, Revision: rev}
 }
 
-// Held returns a fencing guard. It holds if the key was created at revision token and has not been
-// deleted since, regardless of later writes.
+// Held returns a fencing guard. The guard holds if the key's creation revision equals the given
+// token and the key has not been deleted since, regardless of later writes.
 func Held(key string, token Revision) Guard { return Guard{Key: key, Created: token} }
 
 // Create writes a key that must not exist. It returns ErrConflict if the key exists, and otherwise

@@ -70,8 +70,9 @@ func (r Record[T]) Decode(kv KV) (Versioned[T], error) {
 	return Versioned[T]{Key: kv.Key, Value: value, Format: format, Revision: kv.Revision}, nil
 }
 
-// Write writes value if the record is unchanged since seen and all additional guards hold. If
-// seen.Revision is zero, the record must not exist. The key is detached from any session.
+// Write writes the value if the record is still at the revision in the seen argument and all
+// additional guards hold. If seen.Revision is zero, the record must not exist. The key is detached
+// from any session.
 //
 // Write returns the errors of Store.Commit, or ErrInvalid if the value cannot be encoded. After
 // ErrConflict, read the record and decide again. After ErrAmbiguous, the write may have been
@@ -163,8 +164,8 @@ func withFormat(object []byte, format int) []byte {
 }
 
 // DecodeJSON decodes a record without a Store. Empty data yields the zero T. If data is an object
-// whose "format" field is greater than newest, the error wraps ErrNewer. where names the record in
-// error messages.
+// whose "format" field is greater than the newest argument, the error wraps ErrNewer. The where
+// argument names the record in error messages.
 func DecodeJSON[T any](where string, data []byte, newest int) (T, error) {
 	value, _, err := decodeJSON[T](where, data, newest)
 	return value, err

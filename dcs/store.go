@@ -29,8 +29,9 @@ type KV struct {
 type Update struct {
 	KVs []KV // sorted by key
 	Err error
-	// AsOf, if set, is a time on the store's configured clock such that KVs reflects every Commit
-	// that returned before it. If it is zero, the age of KVs is unknown.
+	// AsOf, if set, indicates how recent KVs is: KVs reflects every Commit that returned before
+	// this time, measured on the store's configured clock. If AsOf is zero, the age of KVs is
+	// unknown.
 	AsOf time.Time
 }
 

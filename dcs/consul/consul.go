@@ -130,7 +130,7 @@ func (k *key) Read(ctx context.Context) (object.Version, []byte, error) {
 	return now, content, err
 }
 
-// get reads the key. index is the value to pass to the next blocking query.
+// get reads the key. The returned index is the value to pass to the next blocking query.
 func (k *key) get(ctx context.Context, query url.Values) (now object.Version, content []byte, index string, err error) {
 	query.Set("consistent", "")
 	answer, err := k.request(ctx, http.MethodGet, k.path, query, nil)

@@ -20,7 +20,8 @@ type DaySetter interface {
 
 var canSetDay = newCapability[DaySetter]("DaySetter", false)
 
-// Ahead returns a clock that runs at the same rate as of, but is offset by the given duration.
+// Ahead returns a clock that runs at the same rate as the given clock, but is offset by the given
+// duration.
 func Ahead(of clock.Clock, by time.Duration) clock.Clock { return aheadClock{of, by} }
 
 type aheadClock struct {

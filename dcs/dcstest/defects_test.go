@@ -108,7 +108,7 @@ func (b fakeProver) RenewIf(ctx context.Context, _ []dcs.Guard) error { return b
 // planter wraps a client's connection with a defect.
 type planter = func(c *cluster, client string, s dcs.Store) dcs.Store
 
-// in returns a planter that overrides Store methods.
+// in returns a function that injects a defect by overriding Store methods.
 func in(replace func(f *flawed)) planter {
 	return func(_ *cluster, _ string, s dcs.Store) dcs.Store {
 		f := &flawed{Store: s}
@@ -117,7 +117,7 @@ func in(replace func(f *flawed)) planter {
 	}
 }
 
-// inSession returns a planter that overrides the methods of each session.
+// inSession returns a function that injects a defect by overriding the methods of each session.
 func inSession(replace func(s *flawedSession)) planter {
 	return in(func(f *flawed) {
 		f.newSession = func(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
@@ -132,7 +132,7 @@ func inSession(replace func(s *flawedSession)) planter {
 	})
 }
 
-// inTxn returns a planter that modifies each transaction.
+// inTxn returns a function that injects a defect by modifying each transaction.
 func inTxn(change func(ctx context.Context, s dcs.Store, txn dcs.Txn) dcs.Txn) planter {
 	return in(func(f *flawed) {
 		f.commit = func(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
@@ -145,7 +145,8 @@ func inTxn(change func(ctx context.Context, s dcs.Store, txn dcs.Txn) dcs.Txn) p
 	})
 }
 
-// inErrors returns a planter that rewrites the errors of commits and session calls.
+// inErrors returns a function that injects a defect by rewriting the errors of commits and session
+// calls.
 func inErrors(reword func(error) error) planter {
 	return in(func(f *flawed) {
 		say := func(err error) error {
@@ -171,7 +172,7 @@ func inErrors(reword func(error) error) planter {
 	})
 }
 
-// inReads returns a planter that modifies each key that is read.
+// inReads returns a function that injects a defect by modifying each key that is read.
 func inReads(change func(dcs.KV) dcs.KV) planter {
 	return in(func(f *flawed) {
 		f.get = func(ctx context.Context, key string) (dcs.KV, error) {
@@ -191,8 +192,8 @@ func inReads(change func(dcs.KV) dcs.KV) planter {
 	})
 }
 
-// inWatch returns a planter that replaces each update with zero or more updates. relay is called
-// once per watch.
+// inWatch returns a function that injects a defect by replacing each watch update with zero or more
+// updates. The relay function is called once per watch.
 func inWatch(relay func(c *cluster) func(dcs.Update) []dcs.Update) planter {
 	return func(c *cluster, _ string, s dcs.Store) dcs.Store {
 		f := &flawed{Store: s}
@@ -504,8 +505,9 @@ var storeDefects = []defect{
 	},
 }
 
-// guardByVersion simulates a store that compares per-key write counts. The nth write of a key then
-// matches the nth write after it is recreated, and token guards always hold.
+// guardByVersion simulates a defective store whose guards compare per-key write counts instead of
+// revisions. A guard on the nth write of a key then also matches the nth write after the key is
+// recreated, and fencing token guards always hold.
 func guardByVersion(c *cluster, _ string, s dcs.Store) dcs.Store {
 	type history struct {
 		sync.Mutex
@@ -1154,7 +1156,7 @@ var lockDefects = []defect{
 	},
 }
 
-// naiveLock is a lock implementation that ignores time unless counts is set.
+// naiveLock is a lock implementation that has no local deadline unless its counts field is true.
 type naiveLock struct {
 	counts        bool         // track a local deadline and stop in time
 	ignoresErrors bool         // ignore the results of renewals
@@ -1213,7 +1215,8 @@ func (b naiveLock) hold(ctx context.Context, c dcstest.Contender) error {
 	return nil
 }
 
-// thief deletes the lock key periodically, regardless of who holds it.
+// thief is a defective lock implementation that periodically deletes the lock key, regardless of
+// who holds it.
 func thief(ctx context.Context, c dcstest.Contender) error {
 	go func() {
 		for timectx.Sleep(ctx, c.Clock, c.TTL/2) == nil {
@@ -1223,7 +1226,8 @@ func thief(ctx context.Context, c dcstest.Contender) error {
 	return naiveLock{counts: true}.contend(ctx, c)
 }
 
-// timid holds the lock only while it sees heartbeats from all contenders.
+// timid is a defective lock implementation that holds the lock only while it sees heartbeats from
+// all contenders.
 func timid(ctx context.Context, c dcstest.Contender) error {
 	beats := c.Key + "-beats/"
 	beating, stop := context.WithCancel(ctx)

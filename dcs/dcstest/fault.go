@@ -30,7 +30,7 @@ type Call struct {
 	Key     string
 	Txn     dcs.Txn       // set for a commit; must not be modified
 	Session dcs.SessionID // set for renewing or closing a session
-	N       int           // number of this call among those of its kind on this store, from 1
+	N       int           // 1-based number of this call among this store's calls of the same kind
 }
 
 // Writes reports whether the call can modify the store, and can therefore have an unknown outcome.
@@ -101,10 +101,11 @@ type Fault struct {
 	Twice bool
 	// Done is called after the request has been applied, before any fault affects the reply.
 	Done func()
-	// Answer replaces the reply. For a write it should wrap dcs.ErrAmbiguous, so that it does not
-	// falsely claim that nothing was written.
+	// Answer is an error that replaces the store's reply. For a write it should wrap
+	// dcs.ErrAmbiguous, so that it does not falsely claim that nothing was written.
 	Answer error
-	// Early returns Answer immediately, while the request is still in flight.
+	// Early makes the call return the Answer error immediately, while the request is still in
+	// flight.
 	Early bool
 	// Swallow drops the reply.
 	Swallow bool

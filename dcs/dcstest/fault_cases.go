@@ -237,7 +237,8 @@ func unansweredWriteOutcomes(t *testing.T, e *env, startOutage func(t *testing.T
 	require.Error(t, swapErr)
 	end()
 
-	// Writes in flight arrive before this client's later writes, or shortly after, if at all.
+	// If a write that is still in flight arrives at all, it arrives before this client's next write
+	// or shortly afterward.
 	e.until(t, "write after the outage", func(ctx context.Context) error {
 		_, err := dcs.Put(ctx, a, e.key("last"), nil)
 		return err
@@ -479,8 +480,8 @@ func watchSurvivesPartition(t *testing.T, e *env) {
 	caughtUp()
 }
 
-// lostReply makes a call, drops its reply, and returns the caller's error. If the call succeeds
-// anyway, it must have been resent.
+// lostReply makes a call, drops its reply, and returns the error that the call reports. If the call
+// succeeds without that reply, the store must have resent the request.
 func (e *env) lostReply(t *testing.T, call func(context.Context) error) error {
 	t.Helper()
 	dropped, heal := e.dropReplies(t, "a")
@@ -674,7 +675,7 @@ func watchSurvivesCrash(t *testing.T, e *env, leader bool) {
 	writer := e.client(t, "writer")
 	e.count(t, writer, 0, 1)
 	var caughtUp []func()
-	for i := range 3 { // so that some are likely connected to the killed server
+	for i := range 3 { // several clients, so that some are likely connected to the killed server
 		updates := e.client(t, fmt.Sprintf("reader%d", i)).Watch(e.ctx, e.base)
 		e.next(t, updates)
 		caughtUp = append(caughtUp, e.follow(t, updates))

@@ -17,13 +17,15 @@ import (
 const (
 	// brief is the timeout for a call that is not expected to get a reply.
 	brief = 300 * time.Millisecond
-	// grace is how long to wait for a silent retry of an unanswered call.
+	// grace is how long a test waits to see whether the store silently retries a call that got no
+	// reply.
 	grace = 2 * time.Second
 	// request is the timeout for a call that may get a reply.
 	request = 2 * time.Second
 )
 
-// as returns the cluster as the optional interface T, which the suite has already checked for.
+// as converts the cluster to the optional interface T. The suite has already checked that the
+// cluster implements T.
 func as[T any](e *env) T {
 	able, _ := e.cluster.(T)
 	return able
@@ -128,7 +130,7 @@ func (e *env) awaitGet(t *testing.T, s dcs.Store, name string) (kv dcs.KV, exist
 	return kv, exists
 }
 
-// returns runs do and fails the test if it hangs.
+// returns calls the given function and fails the test if that function hangs.
 func (e *env) returns(t *testing.T, what string, do func()) {
 	t.Helper()
 	done := make(chan struct{})

@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Faulty wraps s and injects the faults that in chooses for each call. It works with any
+// Faulty wraps s and injects the fault that the Injector chooses for each call. It works with any
 // implementation, and inside a testing/synctest bubble. Delays use the real clock, which is the
 // fake clock inside a bubble.
 //
@@ -83,7 +83,8 @@ func (f *faulty) start(run func()) bool {
 	return true
 }
 
-// travel waits until the request arrives, or returns an error if it never will.
+// travel waits until the simulated request reaches the store, or returns an error if the request
+// never will.
 func (f *faulty) travel(fl *flight) error {
 	if fl.fault.Lose {
 		return errLost
@@ -287,7 +288,7 @@ func (w *faultyWatch) run(ctx context.Context) {
 	}
 }
 
-// reach waits for fl to arrive and reports whether it did.
+// reach waits until the delayed call fl arrives, and reports whether it did.
 func (w *faultyWatch) reach(ctx context.Context, fl *flight) bool {
 	arrived := make(chan error, 1)
 	travel := func() {

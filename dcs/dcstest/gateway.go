@@ -28,8 +28,8 @@ const (
 
 // Gateway is implemented by a Cluster that can inject a Mishap for a named client.
 type Gateway interface {
-	// Misdirect applies mishap to the client's next write. The channel is closed when the servers
-	// have applied that write.
+	// Misdirect injects the gateway fault into the client's next write. The channel is closed when
+	// the servers have applied that write.
 	Misdirect(client string, mishap Mishap) (done <-chan struct{})
 }
 
@@ -79,16 +79,17 @@ func misdirectedWriteOutcomes(t *testing.T, e *env, mishap Mishap) {
 	}
 }
 
-// misdirected is a pending mishap on a Link.
+// misdirected is a gateway fault that a Link will inject into its next write.
 type misdirected struct {
 	mishap Mishap
 	done   chan struct{}
 }
 
-// errGateway is how a correct store reports a write that a gateway rejected.
+// errGateway is the error that a correct store returns for a write that a gateway rejected.
 var errGateway = fmt.Errorf("%w: the gateway lost its connection to the store", dcs.ErrAmbiguous)
 
-// Misdirect applies mishap to the next Commit on this link that writes. See Gateway.
+// Misdirect injects the gateway fault into the next Commit on this link that writes a key. See
+// Gateway.
 func (l *Link) Misdirect(mishap Mishap) (done <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -96,7 +97,8 @@ func (l *Link) Misdirect(mishap Mishap) (done <-chan struct{}) {
 	return l.next.done
 }
 
-// misdirect returns the fault for the pending mishap, if it applies to c. The caller must hold mu.
+// misdirect returns the Fault that simulates the pending gateway fault, if it applies to the call
+// c. The caller must hold mu.
 func (l *Link) misdirect(c Call) (Fault, bool) {
 	if l.next == nil || c.Kind != KindCommit || len(c.Txn.Then) == 0 {
 		return Fault{}, false

@@ -21,11 +21,11 @@ type Traits struct {
 	// Linger is the maximum time that an unrenewed session's keys outlive its TTL, including the
 	// delay until a watch reports their deletion.
 	Linger time.Duration
-	// MaxValue is a value size in bytes that is always accepted. Ten times that size must be
-	// rejected. The default is 256 KiB.
+	// MaxValue is a value size in bytes that the store always accepts. The store must reject values
+	// of ten times that size. The default is 256 KiB.
 	MaxValue int
 	// MaxTxnKeys is a number of keys that one transaction can always write. The default is 64. If
-	// it is set, ten times that number must be rejected.
+	// the field is set, the store must reject transactions with ten times as many keys.
 	MaxTxnKeys int
 
 	limitsKeys bool // MaxTxnKeys was set
@@ -34,7 +34,7 @@ type Traits struct {
 // minLockTTL is long enough to renew a lock on a busy host.
 const minLockTTL = 6 * time.Second
 
-// longTTL does not expire during a case.
+// longTTL is a session TTL that is long enough not to expire during a test case.
 const longTTL = time.Hour
 
 func (tr Traits) withDefaults() Traits {
@@ -124,11 +124,11 @@ type Harness[C Cluster] struct {
 	// once per case, inside Leaf, and may return the same backend each time. It is required.
 	New    func(t *testing.T) C
 	Traits Traits
-	// Leaf, if set, wraps the body of each case. It exists because subtests cannot be started
-	// inside a synctest bubble; see Bubble.
+	// Leaf, if set, wraps the body of each test case (the leaves of the subtest tree). It exists
+	// because subtests cannot be started inside a synctest bubble; see Bubble.
 	Leaf func(t *testing.T, body func(t *testing.T))
-	// Lock competes for a lock built on the store; see Contender. If it is nil, locks are not
-	// tested.
+	// Lock runs one contender for a lock that is built on the store; see Contender. If Lock is nil,
+	// locks are not tested.
 	Lock func(ctx context.Context, c Contender) error
 
 	// These fields are used by the suite's own tests.

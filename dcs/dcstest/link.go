@@ -27,8 +27,8 @@ func (l *Link) Cut() {
 	l.begin()
 }
 
-// DropReplies delivers requests but nothing else. The channel is closed when the first reply is
-// dropped, which guarantees that its request was applied.
+// DropReplies makes the link deliver requests but drop all replies and watch updates. The channel
+// is closed when the first reply is dropped, which guarantees that its request was applied.
 func (l *Link) DropReplies() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -157,7 +157,7 @@ func (c *lockContest) hold(ctx context.Context, name string, token dcs.Revision)
 	return nil
 }
 
-// await waits for a holder whose token is greater than after.
+// await waits for a lock holder whose fencing token is greater than the given one.
 func (c *lockContest) await(t *testing.T, after dcs.Revision) Term {
 	t.Helper()
 	var found Term
@@ -269,8 +269,8 @@ func contenderPartitioned(t *testing.T, e *env) {
 	c.terms.Verify(t)
 }
 
-// nobodyCanRenew keeps a fault in place until the holder has stopped and its session has most
-// likely expired.
+// nobodyCanRenew keeps a fault that blocks all renewals in place until the lock holder has stopped
+// and its session has most likely expired.
 func nobodyCanRenew(t *testing.T, e *env, begin func(t *testing.T) (end func())) {
 	c := e.compete(t, "a", "b")
 	former := c.await(t, 0)
@@ -289,8 +289,8 @@ func nobodyCanRenew(t *testing.T, e *env, begin func(t *testing.T) (end func()))
 	c.terms.Verify(t)
 }
 
-// serverKilled verifies that there is exactly one holder after a server crash, whether or not it is
-// the same one.
+// serverKilled verifies that there is exactly one lock holder after a server crash. The holder may
+// or may not have changed.
 func serverKilled(t *testing.T, e *env, leader bool) {
 	c := e.compete(t, "a", "b")
 	former := c.await(t, 0)
@@ -305,9 +305,9 @@ func serverKilled(t *testing.T, e *env, leader bool) {
 	c.terms.Verify(t)
 }
 
-// lockIsRevoked takes the lock from its holder in a way that no timing can protect against. Two
-// holders may then overlap until the first one notices, so the case verifies only that it stops and
-// is fenced.
+// lockIsRevoked forcibly takes the lock from its holder, which lease deadlines cannot protect
+// against. Two holders may then overlap until the former holder notices, so the case verifies only
+// that the former holder stops and that its writes are rejected.
 func lockIsRevoked(t *testing.T, e *env, take func(s dcs.Store, kv dcs.KV) error) {
 	c := e.compete(t, "a", "b")
 	former := c.await(t, 0)

@@ -140,7 +140,8 @@ func (h Harness[C]) runCase(t *testing.T, c suiteCase) {
 	})
 }
 
-// runs makes the keys and client names of each case run unique.
+// runs counts the executed test cases. The count makes the keys and client names of each execution
+// unique.
 var runs atomic.Uint64
 
 // env is the fixture of a case.
@@ -257,7 +258,7 @@ func (e *env) createAll(s dcs.Store, session dcs.SessionID, names []string) erro
 // ttl returns a short TTL that the backend supports.
 func (e *env) ttl() time.Duration { return e.traits.clamp(time.Second) }
 
-// longTTL returns a TTL that does not expire during a case.
+// longTTL returns a TTL that is long enough not to expire during a test case.
 func (e *env) longTTL() time.Duration { return e.traits.clamp(longTTL) }
 
 // put writes a key unconditionally.

@@ -40,8 +40,8 @@ type Term struct {
 	terms *Terms
 }
 
-// NewTerms returns an empty record. trueTime must be common to all holders. Nil means the real
-// clock, which is the fake clock inside a testing/synctest bubble.
+// NewTerms returns an empty Terms. The trueTime clock must be shared by all holders. If it is nil,
+// the real clock is used, which is the fake clock inside a testing/synctest bubble.
 func NewTerms(trueTime clock.Clock) *Terms {
 	if trueTime == nil {
 		trueTime = clock.New()
@@ -49,7 +49,7 @@ func NewTerms(trueTime clock.Clock) *Terms {
 	return &Terms{clock: trueTime, begun: trueTime.Now()}
 }
 
-// Begin records that holder starts relying on lock.
+// Begin records that the given holder starts relying on the named lock.
 func (t *Terms) Begin(lock, holder string, token dcs.Revision) *Term {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -80,9 +80,10 @@ func (t *Terms) All(lock string) []Term {
 	return all
 }
 
-// Violations describes each violation found so far. A term includes its start but not its end, and
-// one that has not ended lasts forever. A new holder must have a greater token. The same holder may
-// keep its token, because it may have moved the lock to a new session.
+// Violations describes each violation found so far. A term includes its start time but not its end
+// time, and a term that has not ended is treated as lasting forever. A new holder must have a
+// greater token than the previous holder. The same holder may keep its token, because it may have
+// moved the lock to a new session.
 func (t *Terms) Violations() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -21,7 +21,7 @@ func TestTerms(t *testing.T) {
 	t.Parallel()
 	type step struct {
 		wait   time.Duration
-		holder string // starts a term; if empty, the step ends term number ends
+		holder string // starts a term; if empty, the step ends the term selected by the ends field
 		token  dcs.Revision
 		ends   int
 	}

@@ -34,7 +34,7 @@ type Config struct {
 	TLS          *tls.Config
 	CurrentRoots func() (*x509.CertPool, error)
 
-	// Calm is the idle polling interval; see object.Config.
+	// Calm is the polling interval of watches while the cluster is idle; see object.Config.
 	Calm  time.Duration
 	Clock clock.Clock // defaults to the real clock
 }

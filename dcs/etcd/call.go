@@ -96,8 +96,8 @@ func (c call) translate(ctx, store context.Context, sent bool, err error) error 
 	return fmt.Errorf("%s %s: %w: %s", c.name, c.object, sentinel, detail)
 }
 
-// sentMark is set once a request has been written to a connection. From then on it may reach a
-// server, whatever happens afterwards.
+// sentMark is a flag that is set once a request has been written to a connection. From then on, the
+// request may reach a server even if the call fails.
 type sentMark struct{ atomic.Bool }
 
 type sentKey struct{}

@@ -26,7 +26,8 @@ import (
 	"github.com/pghad/pghad/dcs/etcd"
 )
 
-// fakeServer is an etcd gRPC server that gives the same answer to every call and counts the calls.
+// fakeServer is an etcd gRPC server that returns the same response to every call and counts the
+// calls.
 type fakeServer struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedLeaseServer

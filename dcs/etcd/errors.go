@@ -54,13 +54,15 @@ var errorClasses = table([]classRule{
 	{errorClass{dcs.ErrDenied, "etcd authentication is enabled, so configure a user name and password"}, []error{rpctypes.ErrGRPCUserEmpty}},
 	{errorClass{dcs.ErrDenied, "the user was deleted; recreate it"}, []error{rpctypes.ErrGRPCUserNotFound}},
 	{errorClass{dcs.ErrDenied, "grant the user read and write access to the cluster's key prefix"}, []error{rpctypes.ErrGRPCPermissionDenied}},
-	// These are retried once after a new login; see login.refused.
+	// A call that fails with one of these errors is retried once after a new login; see
+	// login.refused.
 	{errorClass{dcs.ErrUnavailable, ""}, []error{rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision}},
 	{errorClass{dcs.ErrUnavailable, ""}, []error{rpctypes.ErrGRPCAuthNotEnabled}}, // returned only by Authenticate, which handles it
 
-	// Unknown: this is also returned for the write that filled the database, which was applied.
+	// Unknown outcome: etcd also returns this error for the write that filled the database,
+	// although that write was applied.
 	{errorClass{dcs.ErrAmbiguous, "the etcd database is full; compact and defragment it, then disarm the alarm"}, []error{rpctypes.ErrGRPCNoSpace}},
-	// Unknown: the write may have been proposed and may still be committed.
+	// Unknown outcome: the write may have been proposed and may still be committed.
 	{errorClass{dcs.ErrAmbiguous, ""}, []error{
 		rpctypes.ErrGRPCStopped,
 		rpctypes.ErrGRPCLeaderChanged,
@@ -74,7 +76,8 @@ var errorClasses = table([]classRule{
 		rpctypes.ErrGRPCUnhealthy,
 	}},
 	{errorClass{dcs.ErrAmbiguous, "a member has detected that its data differs from the other members; replace it"}, []error{rpctypes.ErrGRPCCorrupt}},
-	// Unknown: an earlier attempt was granted this lease ID. This package never chooses lease IDs.
+	// Unknown outcome: an earlier attempt was granted this lease ID. This package never chooses
+	// lease IDs.
 	{errorClass{dcs.ErrAmbiguous, ""}, []error{rpctypes.ErrGRPCLeaseExist}},
 
 	// Errors of calls that this package does not make. If one occurs anyway, the outcome is

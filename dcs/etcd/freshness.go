@@ -8,8 +8,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// snapshot summarizes the state that a watch has delivered. If no key is newer than revision and
-// the number of keys is the same, that state is still current.
+// snapshot summarizes the state that a watch has delivered, as a revision and a key count. That
+// state is still current if etcd has no key with a newer revision and has the same number of keys.
 type snapshot struct {
 	watch    *watch
 	revision int64
@@ -37,8 +37,8 @@ func (s *Store) compareWatches(request *pb.TxnRequest) []snapshot {
 	return all
 }
 
-// confirm notifies the watches that the response shows to be up to date. asOf is when the
-// transaction was sent.
+// confirm notifies each watch whose delivered state is still current according to the response. The
+// asOf argument is the time at which the transaction was sent.
 func confirm(all []snapshot, response *pb.TxnResponse, asOf time.Time) {
 	if !response.GetSucceeded() {
 		return

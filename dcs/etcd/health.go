@@ -24,8 +24,8 @@ const (
 	defaultQuota = 2 << 30
 	// nearQuota is the fraction of the quota that triggers a warning.
 	nearQuota = 0.7
-	// neverCompacted is the revision count above which a missing compaction is reported. It is more
-	// than a normal cluster writes between two compactions.
+	// neverCompacted is the revision above which Health warns if etcd has never been compacted. It
+	// exceeds the number of writes that a normal cluster makes between two compactions.
 	neverCompacted = 20_000
 	// statusTimeout limits the wait for each member, which may be down.
 	statusTimeout = time.Second
@@ -83,7 +83,7 @@ func (s *Store) Health(ctx context.Context, prefix string) ([]dcs.Warning, error
 	return append(warnings, unresponsive...), nil
 }
 
-// status queries a specific member, bypassing the route.
+// status queries a specific member, bypassing the usual member selection.
 func (s *Store) status(ctx context.Context, endpoint string) (*pb.StatusResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()

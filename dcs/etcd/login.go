@@ -77,7 +77,8 @@ func (l *login) lastAccepted() string {
 	return l.accepted
 }
 
-// refused reports whether err means that the server no longer accepts t, and discards t if so.
+// refused reports whether err means that the server no longer accepts the token t. If so, it
+// discards the token.
 func (l *login) refused(t token, err error) bool {
 	if err == nil || l.username == "" {
 		return false

@@ -21,7 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// protect enables authentication with two users: root, and node, which can access only /ours/.
+// protect enables authentication with two users: "root", and "node", which can access only /ours/.
 func protect(t *testing.T, server *testbed.EtcdServer) {
 	t.Helper()
 	client, ctx := admin(t, server, clientv3.Config{}), t.Context()

@@ -16,9 +16,10 @@ const (
 	returnInterval = 30 * time.Second
 )
 
-// reroute runs before each call. After a switch, it replaces the next member in order with one that
-// is known to respond. A call can fail on a healthy member because the leader has died, and the next
-// member may be that very leader, whose connection still appears to be open.
+// reroute runs before each call. After the store has switched away from a member, reroute probes
+// the other members and selects one that responds, instead of simply using the next endpoint. A
+// call can fail on a healthy member because the etcd leader has died, and the next endpoint may be
+// that dead leader, whose connection still appears to be open.
 func (s *Store) reroute(ctx context.Context) {
 	candidates := s.route.candidates(s.clock.Now())
 	if len(candidates) == 0 {
@@ -32,7 +33,7 @@ func (s *Store) reroute(ctx context.Context) {
 		probes.Go(func() {
 			pinned := &route{preferred: address, onSwitch: func() {}}
 			status, err := pb.NewMaintenanceClient(s.client.ActiveConnection()).Status(pinned.with(ctx), &pb.StatusRequest{})
-			// If the member is not connected, the call went to another one.
+			// If the probed member is not connected, the balancer sent the probe to another member.
 			if err == nil && status.Leader != 0 && !status.IsLearner && pinned.current() == address {
 				first.Do(func() { s.route.prefer(address) })
 				cancel()
@@ -42,7 +43,7 @@ func (s *Store) reroute(ctx context.Context) {
 	probes.Wait()
 }
 
-// candidates returns the members to probe before the next call, or nil if the current one is fine.
+// candidates returns the members to probe before the next call, or nil if no probe is needed.
 func (r *route) candidates(now time.Time) []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -38,8 +38,8 @@ func (r *route) with(ctx context.Context) context.Context {
 	return context.WithValue(ctx, routeKey{}, r)
 }
 
-// choose returns the index in connected of the preferred member, or else of the next one in
-// endpoint order.
+// choose selects one of the connected addresses and returns its index. It selects the preferred
+// member if that is connected, and otherwise the next connected member in endpoint order.
 func (r *route) choose(connected []string) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -61,7 +61,7 @@ func (r *route) setMembers(known []string) {
 	r.known = known
 }
 
-// leave switches to the next member if address is the preferred one.
+// leave switches to the next member if the member at the given address is the one in use.
 func (r *route) leave(address string) {
 	r.mu.Lock()
 	i := slices.Index(r.known, address)

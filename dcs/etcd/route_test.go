@@ -195,7 +195,8 @@ func TestSwitchSkipsUnresponsiveMember(t *testing.T) {
 	serveFake(t, healthy, listeners[1])
 	require.Eventually(t, func() bool { return dead.connected.Load() > 0 && healthy.connected.Load() > 0 }, testTimeout, time.Millisecond)
 
-	// The calls on the dead member have no deadline, so only the probe can lead to the healthy one.
+	// The calls to the dead member have no deadline, so only the probe can move them to the healthy
+	// member.
 	failing.Store(true)
 	require.Eventually(t, func() bool {
 		etcd.ReturnToFirst(s)

@@ -114,8 +114,9 @@ func (s *Store) proofOf(guards []dcs.Guard) (*pb.TxnRequest, error) {
 	return request, s.checkLimits(outcome.Keys(txn), txn, request)
 }
 
-// prove performs the linearizable read by running request, the transaction that checks the guards.
-// If request is nil, there are no guards, and prove reads an arbitrary key instead.
+// prove performs the linearizable read that follows a keep-alive. The request argument is the
+// transaction that checks the guards. If it is nil, there are no guards, and prove reads an
+// arbitrary key instead.
 func (s *session) prove(ctx context.Context, c call, request *pb.TxnRequest) (p proof, err error) {
 	if request == nil {
 		return s.readAnything(ctx, c)
@@ -140,9 +141,9 @@ func isDenied(err error) bool {
 	return err != nil && rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(rpctypes.ErrGRPCPermissionDenied)
 }
 
-// readAnything performs a linearizable read of "/". It also works for users who may not read that
-// key: etcd denies the read only after the linearizability check, and since the error has no term,
-// a second keep-alive supplies it.
+// readAnything performs a linearizable read of the key "/". This works even if the user may not
+// read that key, because etcd denies the read only after the linearizability check. The error
+// carries no Raft term, so in that case a second keep-alive supplies the term.
 func (s *session) readAnything(ctx context.Context, c call) (proof, error) {
 	var term uint64
 	denied := false

@@ -205,7 +205,7 @@ const window = 1 << 20
 func (c Config) dialOptions(maxBytes int) []grpc.DialOption {
 	options := []grpc.DialOption{
 		grpc.WithDisableRetry(),
-		// Otherwise the balancer of etcd's client would be used.
+		// Ignore the service config from etcd's client, which would select that client's balancer.
 		grpc.WithDisableServiceConfig(),
 		grpc.WithDefaultServiceConfig(serviceConfig),
 		grpc.WithStatsHandler(sentObserver{}),

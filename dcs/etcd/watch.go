@@ -41,7 +41,8 @@ func (s *Store) restartWatches() {
 	}
 }
 
-// registerStream records the function that cancels a watch's stream, until forget is called.
+// registerStream records the function that cancels a watch's stream. The caller removes the record
+// by calling the returned function.
 func (s *Store) registerStream(w *watch, end context.CancelCauseFunc) (forget func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -154,8 +155,9 @@ func (w *watch) follow(ctx context.Context) (opened bool, err error) {
 	return opened, fmt.Errorf("watch %s: %w: %s", w.prefix, dcs.ErrUnavailable, rpctypes.ErrorDesc(err))
 }
 
-// open requests the changes starting at revision. The stream requires the member to keep having a
-// leader, because an isolated member would otherwise stay silent forever.
+// open requests the changes starting at the given revision. It asks etcd to close the stream if the
+// member loses its leader, because an isolated member would otherwise keep the stream open without
+// ever sending events.
 func (w *watch) open(ctx context.Context, revision int64) (pb.Watch_WatchClient, error) {
 	token, err := w.store.login.get(ctx)
 	if err != nil {
@@ -231,7 +233,8 @@ func (w *watch) end() {
 	close(w.out)
 }
 
-// deliverState delivers the state; see dcs.Update for asOf. The caller must hold mu.
+// deliverState delivers the current state, with asOf as its dcs.Update.AsOf. The caller must hold
+// mu.
 func (w *watch) deliverState(asOf time.Time) {
 	var kvs []dcs.KV
 	for _, kv := range w.state {

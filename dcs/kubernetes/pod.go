@@ -68,8 +68,8 @@ func LabelOtherPods(ctx context.Context, access Access, pod string, selector, la
 	return failed
 }
 
-// label sets labels on a pod. If pod has a resource version, the pod must be unchanged since that
-// version.
+// label sets labels on a pod. If the pod's metadata includes a resource version, the update
+// succeeds only if the pod is unchanged since that version.
 func (a Access) label(ctx context.Context, client *web.Client, pod metadata) error {
 	path := a.pods(pod.Name)
 	body, err := json.Marshal(resource{Metadata: metadata{ResourceVersion: pod.ResourceVersion, Labels: pod.Labels}})

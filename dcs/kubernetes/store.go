@@ -195,7 +195,7 @@ func (m *configMap) Wait(ctx context.Context, known object.Version) (object.Vers
 				return "", nil, ctx.Err()
 			case errors.Is(err, io.EOF): // the server closed the watch
 				continue
-			case event.Object.Code == http.StatusGone: // the history since known has been compacted
+			case event.Object.Code == http.StatusGone: // the history since the known version has been compacted
 				return m.Read(ctx)
 			}
 			return "", nil, fmt.Errorf("%w: watch: %w", dcs.ErrUnavailable, errors.Join(err, errorOf(event.Object.Message)))
@@ -216,8 +216,8 @@ func errorOf(text string) error {
 	return errors.New(text)
 }
 
-// newer reports whether version is newer than known. It filters out events that this client has
-// already seen, such as its own writes.
+// newer reports whether the given version is newer than the known version. It filters out events
+// that this client has already seen, such as its own writes.
 func newer(version, known object.Version) bool {
 	a, errA := strconv.ParseUint(string(version), 10, 64)
 	b, errB := strconv.ParseUint(string(known), 10, 64)

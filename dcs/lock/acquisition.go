@@ -33,7 +33,8 @@ type acquisition struct {
 	unknown   int  // number of our transactions that may have been or may still be applied
 	sent      bool // at least one transaction was sent
 	// companion is the revision of an unused companion key in our session, left over from a lease
-	// whose lock key was deleted manually. Zero requires the companion key to be absent.
+	// whose lock key was deleted manually. If it is zero, the transaction requires the companion
+	// key to be absent.
 	companion dcs.Revision
 }
 
@@ -76,7 +77,8 @@ func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 	return a.succeed(ctx, token)
 }
 
-// join claims the key in the current session, opening a session if necessary.
+// join reserves the key for this acquisition in the current session, opening a session if
+// necessary.
 func (a *acquisition) join(ctx context.Context) error {
 	return a.locker.inSession(ctx, func(s *lockerSession) error {
 		if held := a.locker.blockedByWork(a.key); held != nil {
@@ -92,7 +94,8 @@ func (a *acquisition) pause(ctx context.Context, try int) error {
 	return timectx.Sleep(ctx, l.cfg.Clock, l.jittered(l.timing.Request/4, a.key, try))
 }
 
-// claim excludes other acquisitions of the key in s. The caller must hold mu.
+// claim reserves the key in session s, so that no other acquisition of the key can run
+// concurrently. The caller must hold mu.
 func (a *acquisition) claim(s *lockerSession) error {
 	if held := s.user(a.key); held != nil {
 		return held
@@ -108,8 +111,8 @@ func (a *acquisition) unclaim() {
 	a.session.claims.remove(a)
 }
 
-// attempt sends the transaction once and returns the fencing token. On error, again reports whether
-// a retry may resolve it.
+// attempt sends the transaction once and returns the fencing token. On error, the again result
+// reports whether a retry may succeed.
 func (a *acquisition) attempt(ctx context.Context) (token dcs.Revision, again bool, err error) {
 	err = a.session.call(ctx, "taking "+a.key, func(ctx context.Context) (err error) {
 		a.sent = true
@@ -166,7 +169,7 @@ func (a *acquisition) afterConflict(ctx context.Context, conflict error) (token 
 }
 
 // afterCompanion handles a conflict when the lock key is absent, by determining who owns the
-// companion key. It returns conflict if a retry may succeed.
+// companion key. If a retry may succeed, it returns the original conflict error.
 func (a *acquisition) afterCompanion(ctx context.Context, conflict error) (token dcs.Revision, again bool, err error) {
 	kv, err := a.session.get(ctx, a.key+TwinSuffix)
 	switch {
@@ -176,14 +179,14 @@ func (a *acquisition) afterCompanion(ctx context.Context, conflict error) (token
 		return 0, a.unknown > 0, fmt.Errorf("read companion key after conflict: %w", err)
 	case kv.Session != a.session.id:
 		return 0, false, &HeldError{Key: a.key, Holder: kv}
-	default: // no lease in our session uses it, or claim would have failed
+	default: // no lease in our session uses the companion key, or claim would have failed
 		a.companion = kv.Revision
 	}
 	return 0, true, conflict
 }
 
 // ours reports whether this acquisition wrote kv, a key in our session. That is the case if one of
-// its writes may have been applied and no other write can explain the key.
+// this acquisition's writes may have been applied and no other write could have created the key.
 func (a *acquisition) ours(kv dcs.KV) bool {
 	a.locker.mu.Lock()
 	defer a.locker.unlock()
@@ -224,8 +227,8 @@ func (a *acquisition) succeed(ctx context.Context, token dcs.Revision) (*Lease, 
 	return a.lease(ctx, token, token), nil
 }
 
-// lease creates the lease, replacing an earlier lease on the key that has yielded. The caller must
-// hold mu, and the session must be valid.
+// lease creates the lease. It replaces an earlier lease on the key whose yields field is set. The
+// caller must hold mu, and the session must be valid.
 func (a *acquisition) lease(ctx context.Context, token, revision dcs.Revision) *Lease {
 	for _, old := range a.session.leases.find(a.key) {
 		old.gone = true

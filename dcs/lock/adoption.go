@@ -14,9 +14,9 @@ import (
 // Adopt takes over a lock that the same holder acquired in an earlier session, for example before a
 // restart or before its lease expired during a store outage. The lock is identified by its fencing
 // token, never by its value. A single transaction binds the key to the Locker's current session,
-// sets its value and applies the operations in with. The transaction requires that the key still
-// has that token and that all guards in with hold. Afterwards, the key no longer expires with the
-// earlier session.
+// sets its value and applies the operations in with.Then. The transaction requires that the key
+// still has that token and that all guards in with.If hold. Afterward, the key no longer expires
+// with the earlier session.
 //
 // The caller must ensure that no work is still running under the earlier session. It must also
 // guard its own writes to the lock key by the key's revision. A delayed write that is guarded only
@@ -36,14 +36,14 @@ import (
 //   - ErrLockLost if the key was deleted or has a different token
 //   - ErrReleased if this Locker released the lock in its current session but has not yet deleted
 //     the key
-//   - dcs.ErrConflict if a guard in with failed
+//   - dcs.ErrConflict if a guard in with.If failed
 //   - ErrUnhealthy or ErrClosed
 //
 // dcs.ErrAmbiguous means that the transaction may have been applied, or may still be. If the error
-// also wraps ErrLockLost, the lock is lost and only the outcome of the operations in with is
+// also wraps ErrLockLost, the lock is lost and only the outcome of the operations in with.Then is
 // unknown. Otherwise Adopt can be retried with the same token; without a retry, the Locker deletes
 // the key within a few renewals, or the key expires. After any other error nothing was applied,
-// with one exception: if with is empty, the key may have been moved before it was lost with
+// with one exception: if with.Then is empty, the key may have been moved before it was lost with
 // ErrLockLost or dcs.ErrSessionLost.
 func (l *Locker) Adopt(ctx context.Context, key string, token dcs.Revision, value []byte, with dcs.Txn) (*Lease, error) {
 	a := &adoption{
@@ -67,11 +67,12 @@ type adoption struct {
 
 	from    dcs.Revision // the key's revision when the last transaction was sent
 	written dcs.Revision // revision of a transaction that was definitely applied
-	refused error        // conflict returned for the transaction sent at revision from
+	refused error        // conflict error of the transaction that was guarded by the revision in from
 }
 
-// txn returns the transaction that moves the key and its companion key to a session, provided that
-// g holds. While the key exists, the companion key cannot belong to another holder.
+// txn returns the transaction that moves the lock key and its companion key to a session, provided
+// that the guard g holds. While the lock key exists, the companion key cannot belong to another
+// holder.
 func (a *adoption) txn(g dcs.Guard, id dcs.SessionID) dcs.Txn {
 	return dcs.Txn{
 		If:   append([]dcs.Guard{g}, a.with.If...),
@@ -110,8 +111,9 @@ func (a *adoption) claim(s *lockerSession) error {
 	return nil
 }
 
-// markUncertain records the adoption as having an unknown outcome before it is sent, so that the
-// session is not closed if it ends in the meantime.
+// markUncertain records the adoption as having an unknown outcome before its transaction is sent.
+// This keeps the Locker from closing the session in the store if the session ends locally in the
+// meantime.
 func (a *adoption) markUncertain() {
 	a.locker.mu.Lock()
 	defer a.locker.unlock()
@@ -121,7 +123,7 @@ func (a *adoption) markUncertain() {
 }
 
 // attempt reads the key and moves it, unless an earlier attempt already did. It returns the key as
-// bound to our session. On error, again reports whether a retry may resolve it.
+// bound to our session. On error, the again result reports whether a retry may succeed.
 func (a *adoption) attempt(ctx context.Context) (kv dcs.KV, again bool, err error) {
 	kv, again, err = a.readKey(ctx)
 	if err != nil || a.moved(kv) {
@@ -153,8 +155,8 @@ func (a *adoption) attempt(ctx context.Context) (kv dcs.KV, again bool, err erro
 	return kv, a.unknown > 0, err
 }
 
-// readKey reads the lock key. A nil error means that it is the lock to be adopted, whether or not
-// it has been moved yet.
+// readKey reads the lock key. A nil error means that the key is the lock to be adopted, whether or
+// not it has been moved to our session yet.
 func (a *adoption) readKey(ctx context.Context) (kv dcs.KV, again bool, err error) {
 	kv, err = a.session.get(ctx, a.key)
 	switch {
@@ -194,8 +196,8 @@ func (a *adoption) moved(kv dcs.KV) bool {
 	return kv.Revision > a.from && !a.uncertain
 }
 
-// isTarget reports whether kv is the lock to be adopted. Either its token matches, or an earlier
-// adoption with an unknown outcome moved it and gave it a greater token.
+// isTarget reports whether kv is the lock to be adopted. That is the case if its token matches, or
+// if an earlier adoption with an unknown outcome moved the key and gave it a greater token.
 func (a *adoption) isTarget(kv dcs.KV) bool {
 	l := a.locker
 	l.mu.Lock()

@@ -323,7 +323,8 @@ func TestAdoptAmbiguous(t *testing.T) {
 }
 
 // adoptAmbiguous calls Adopt under a fault rule and then removes the rule. If the outcome is
-// unknown, it retries after the delay again, unless that is negative.
+// unknown, it retries after the delay given by the again argument. A negative delay disables the
+// retry.
 func adoptAmbiguous(t *testing.T, w *lockWorld, rule func(storefault.Call) storefault.Fault, resolved bool, again time.Duration) {
 	t.Helper()
 	l, f := w.node("a")
@@ -485,7 +486,7 @@ func TestAdoptRacesWithRelease(t *testing.T) {
 }
 
 // TestAdoptLeakedKey verifies that a key leaked by an acquisition with an unknown outcome can be
-// adopted, and survives the deletion that the sweep had already sent.
+// adopted, and survives a deletion that the background cleanup had already sent.
 func TestAdoptLeakedKey(t *testing.T) {
 	t.Parallel()
 	adoptionTest(t, func(t *testing.T, w *lockWorld) {

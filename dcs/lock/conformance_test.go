@@ -27,8 +27,8 @@ type lockConnect func(ctx context.Context) (dcs.Store, error)
 // lockBackend is a dcs implementation to test the Locker against.
 type lockBackend struct {
 	name string
-	// start starts the backend. The returned function is called once per case, inside leaf. Cases
-	// may share a store, because each uses its own key.
+	// start starts the backend. The returned function is called once per case, from the body that
+	// the leaf field runs. Cases may share a store, because each uses its own key.
 	start func(t *testing.T) func(t *testing.T) lockConnect
 	// leaf runs the body of one case.
 	leaf func(t *testing.T, body func(*testing.T))
@@ -65,7 +65,8 @@ var lockBackends = []lockBackend{
 	},
 }
 
-// memoryBackend returns an in-memory backend. If proves is set, its sessions implement dcs.Prover.
+// memoryBackend returns an in-memory backend. If the proves argument is true, its sessions
+// implement dcs.Prover.
 func memoryBackend(name string, cfg memory.Config, proves bool) lockBackend {
 	return lockBackend{
 		name: name,

@@ -22,9 +22,9 @@ var (
 	ErrUnhealthy = errors.New("holder is not healthy")
 	// ErrReleased indicates that the lease was released deliberately.
 	ErrReleased = errors.New("lease released")
-	// ErrOverrun indicates that work was still running after its lease ended and the margin
-	// elapsed. It may overlap with the next holder's work and must be stopped forcibly. The Locker
-	// does not acquire the lock again until the work returns.
+	// ErrOverrun indicates that work was still running after its lease ended and
+	// LockerConfig.Margin elapsed. The work may overlap with the next holder's work and must be
+	// stopped forcibly. The Locker does not acquire the lock again until the work returns.
 	ErrOverrun = errors.New("work outlived its lease")
 	// ErrClosed indicates that the component has been closed.
 	ErrClosed = errors.New("closed")
@@ -37,8 +37,8 @@ type HeldError struct {
 	// may be outdated. Its Revision is zero if the lock changed hands too quickly for a holder to
 	// be seen, or if this Locker is itself acquiring the lock.
 	Holder dcs.KV
-	// Returned is non-nil if a function that this Locker's Hold started under an earlier, ended
-	// lease is still running. The channel is closed when that function returns.
+	// Returned is non-nil if this Locker is still running a function that Hold started under an
+	// earlier lease, which has ended. The channel is closed when that function returns.
 	Returned <-chan struct{}
 }
 

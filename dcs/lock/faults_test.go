@@ -112,8 +112,8 @@ func (b *ledger) requireOrder(t *testing.T) {
 	}
 }
 
-// compete holds the lock repeatedly until ctx is done. After losing a lease, the work takes stop to
-// shut down, measured on the node's clock.
+// compete holds the lock repeatedly until ctx is done. The stop argument is how long the work takes
+// to shut down after losing a lease, measured on the node's clock.
 func (b *ledger) compete(ctx context.Context, l *lock.Locker, name, key string, clk clock.Clock, stop time.Duration) {
 	for ctx.Err() == nil {
 		_ = l.Hold(ctx, key, []byte(name), func(ctx context.Context, ls *lock.Lease) error {

@@ -118,7 +118,7 @@ func (ls *Lease) discard() {
 	defer l.unlock()
 	ls.stopped()
 	if !s.ended {
-		ls.yields = ls.ended // the sweep deletes its key
+		ls.yields = ls.ended // the next cleanup pass deletes the lease's key
 		return
 	}
 	s.drop(ls)
@@ -154,15 +154,16 @@ func (ls *Lease) end(cause error) {
 }
 
 // stopped records that everything the lease protects has stopped. It does nothing while Hold is
-// running work, which calls stopped again when it returns. The caller must hold locker.mu.
+// running work under the lease; it is called again when that work returns. The caller must hold
+// locker.mu.
 func (ls *Lease) stopped() {
 	if ls.working == nil {
 		ls.locker.stopping.remove(ls)
 	}
 }
 
-// over reports whether the lease has ended and its work must have stopped. The caller must hold
-// locker.mu.
+// over reports whether the lease has ended and the deadline for stopping its work has passed. The
+// caller must hold locker.mu.
 func (ls *Lease) over() bool {
 	return ls.ended && ls.working == nil && ls.left()+ls.locker.timing.Margin <= 0
 }
@@ -181,8 +182,8 @@ func (ls *Lease) lastSent() leasing.Instant {
 	return ls.session.sent
 }
 
-// left returns the time remaining to Until, which is negative once that has passed. The caller must
-// hold locker.mu.
+// left returns the time remaining until the lease expires, which is negative after that. The caller
+// must hold locker.mu.
 func (ls *Lease) left() time.Duration {
 	return ls.session.window - ls.locker.clocks.Since(ls.lastSent())
 }

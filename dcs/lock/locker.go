@@ -122,8 +122,8 @@ type Locker struct {
 	closing context.Context // canceled with ErrClosed by Close
 	close   context.CancelCauseFunc
 
-	// authorized is set once the store has accepted an attempt to acquire a lock. Privileges that go
-	// missing later, for example during a restore, are retried like any other outage.
+	// authorized is set once the store has accepted an attempt to acquire a lock. From then on, a
+	// permission error, for example during a restore, is treated as a temporary outage and retried.
 	authorized atomic.Bool
 
 	acquiring    atomic.Int64  // Acquire calls in progress
@@ -189,18 +189,20 @@ func (l *Locker) TryAcquire(ctx context.Context, key string, value []byte) (*Lea
 	return l.TryAcquireWith(ctx, key, value, dcs.Txn{})
 }
 
-// TryAcquireWith is like TryAcquire, but atomically applies the operations in with. The transaction
-// succeeds only if the lock is free and all guards in with hold.
+// TryAcquireWith is like TryAcquire, but also commits the transaction given as the with argument,
+// atomically with the acquisition. It succeeds only if the lock is free and all guards in with.If
+// hold.
 //
-// In addition to the errors of TryAcquire, it returns dcs.ErrConflict if a guard in with failed.
-// After dcs.ErrAmbiguous, the operations in with may have been applied, or may still be.
+// In addition to the errors of TryAcquire, it returns dcs.ErrConflict if a guard in with.If failed.
+// After dcs.ErrAmbiguous, the operations in with.Then may have been applied, or may still be.
 func (l *Locker) TryAcquireWith(ctx context.Context, key string, value []byte, with dcs.Txn) (*Lease, error) {
 	a := &acquisition{locker: l, key: key, value: slices.Clone(value), with: with}
 	return l.take(ctx, "acquire "+key, a.txn(""), a.run)
 }
 
-// take checks that the Locker may acquire or adopt a lock, and then calls run. It prefixes errors
-// with what, except for a *HeldError, which already names the lock.
+// take checks that the Locker may acquire or adopt a lock, and then calls the run function. It
+// prefixes errors with the description in the what argument, except for a *HeldError, which already
+// names the lock.
 func (l *Locker) take(ctx context.Context, what string, txn dcs.Txn, run func(context.Context) (*Lease, error)) (*Lease, error) {
 	err := txn.Validate()
 	if err == nil && l.closing.Err() != nil {
@@ -357,8 +359,8 @@ func (l *Locker) Hold(ctx context.Context, key string, value []byte, work func(c
 // errGoexit is the result of work that exited its goroutine without returning.
 var errGoexit = errors.New("the work called runtime.Goexit instead of returning")
 
-// hold implements Hold with the given acquire function. release is the release timeout; zero means
-// a few request timeouts.
+// hold implements Hold with the given acquire function. The release argument is the timeout for
+// releasing the lock; zero means a few request timeouts.
 func (l *Locker) hold(
 	ctx context.Context, key string, value []byte, work func(context.Context, *Lease) error,
 	acquire func(context.Context, string, []byte) (*Lease, error), release time.Duration,
@@ -423,7 +425,8 @@ func (l *Locker) startWork(lease *Lease, work func()) (<-chan struct{}, error) {
 	return done, nil
 }
 
-// discardAfter discards the lease once overrunning work, which Hold no longer waits for, returns.
+// discardAfter discards the lease when its work finally returns. It is used for work that outlived
+// its lease, which Hold no longer waits for.
 func (l *Locker) discardAfter(done <-chan struct{}, lease *Lease) {
 	if !l.workers.join() {
 		return
@@ -449,7 +452,8 @@ func (l *Locker) blockedByWork(key string) *HeldError {
 // minStopTime is the minimum time that work gets to return after the end of its lease is noticed.
 const minStopTime = 10 * time.Millisecond
 
-// awaitWork waits for done. It returns false if the lease ends and the margin elapses first.
+// awaitWork waits until the done channel is closed. It returns false if the lease ends and the
+// margin elapses first.
 func (l *Locker) awaitWork(lease *Lease, done <-chan struct{}) bool {
 	select {
 	case <-done:

@@ -226,8 +226,9 @@ func TestLockerCountsFromSending(t *testing.T) {
 	})
 }
 
-// TestLockerSurvivesOneLostRenewal verifies that a lease survives losing the reply to every other
-// renewal, even with the shortest lease that Timing allows, which fits two renewals.
+// TestLockerSurvivesOneLostRenewal verifies that a lease survives when the reply to every second
+// renewal is lost. It uses the shortest lease that Timing allows, which leaves time for two renewal
+// attempts.
 func TestLockerSurvivesOneLostRenewal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -592,8 +593,9 @@ func TestLockerDelayedWrite(t *testing.T) {
 	})
 }
 
-// TestLockerDelayedWriteAfterRelease verifies the cleanup when the first of two identical writes is
-// applied after the lock acquired by the second was released.
+// TestLockerDelayedWriteAfterRelease sends the same acquisition twice and delays the first write
+// until the lock acquired by the second write has been released. It verifies that the key from the
+// delayed write is cleaned up.
 func TestLockerDelayedWriteAfterRelease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -61,9 +61,9 @@ type competitor struct {
 	seen  *termLog
 }
 
-// observedTerm is a term in real time. last is the latest time at which the lease was known to be
-// valid. Scheduling delays can only shorten an observed term, so a busy host causes no false
-// alarms.
+// observedTerm is a period, in real time, during which a node held the lock. Its last field is the
+// latest time at which the lease was known to be valid. Scheduling delays can only shorten an
+// observed term, so a busy host causes no false alarms.
 type observedTerm struct {
 	by          *competitor
 	token       dcs.Revision

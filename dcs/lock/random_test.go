@@ -173,7 +173,8 @@ func (p *lockPlan) String() string {
 	return text.String()
 }
 
-// shrunk removes incidents as long as the same rule is still violated.
+// shrunk returns a smaller plan, removing incidents for as long as the same invariant is still
+// violated.
 func (p *lockPlan) shrunk(t *testing.T, broken string) *lockPlan {
 	t.Helper()
 	rule := func(text string) string {
@@ -227,7 +228,7 @@ func (p *lockPlan) run(t *testing.T, transcript *strings.Builder) string {
 	return o.broken
 }
 
-// drive injects the incidents and reports whether a rule was violated.
+// drive injects the incidents and reports whether an invariant was violated.
 func (p *lockPlan) drive(w *hatest.World, o *lockOracle) bool {
 	type event struct {
 		at time.Duration

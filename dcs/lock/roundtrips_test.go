@@ -206,8 +206,8 @@ func lockWithConcurrency(ctx context.Context, c *clientv3.Client, key string) er
 	return nil
 }
 
-// lockWithLocker runs a full lock lifecycle with a Locker. Unless release is set, Close releases
-// the lock together with the session.
+// lockWithLocker runs a full lock lifecycle with a Locker. Unless the release argument is true,
+// Close releases the lock together with the session.
 func lockWithLocker(ctx context.Context, store dcs.Store, key string, release bool) error {
 	l, err := lock.NewLocker(lock.LockerConfig{Store: store})
 	if err != nil {

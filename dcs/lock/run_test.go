@@ -113,7 +113,7 @@ func TestTryHold(t *testing.T) {
 	})
 }
 
-// TestObserve verifies that each holder, and each period without one, is reported once.
+// TestObserve verifies that each holder, and each period without a holder, is reported once.
 func TestObserve(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

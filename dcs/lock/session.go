@@ -55,17 +55,18 @@ type leak struct {
 	// outcome may create the key at any time while the session is alive.
 	token dcs.Revision
 	// adopted is the token of a lock that an adoption with an unknown outcome may have moved, or
-	// may still move, to this session. To allow a retry of the adoption, the next sweep skips the
-	// key, and the session is not closed when it ends.
+	// may still move, to this session. To allow a retry of the adoption, the next cleanup pass (see
+	// sweep) skips the key, and the session is not closed in the store when it ends locally.
 	adopted dcs.Revision
-	skipped bool // one sweep has skipped it
-	// refused is the number of remaining sweeps that check for a key whose write was rejected. The
-	// rejection is reported to the caller but verified later, because a gateway may have generated
-	// it after the write was applied.
+	skipped bool // one cleanup pass has already skipped the key
+	// refused is the number of remaining cleanup passes that check whether the key exists although
+	// its write was rejected. The rejection is reported to the caller but verified later, because a
+	// gateway may have generated it after the write was applied.
 	refused int
 }
 
-// refusalSweeps is the number of sweeps that check for a key whose write was rejected.
+// refusalSweeps is the number of cleanup passes that check whether a key exists although its write
+// was rejected.
 const refusalSweeps = 3
 
 // logLater defers a log call until mu is released. The caller must hold mu.
@@ -81,8 +82,8 @@ func (l *Locker) unlock() {
 	}
 }
 
-// inSession calls use with the current session, opening one if necessary. It holds mu while use
-// runs.
+// inSession calls the given function with the current session, opening a session if necessary. It
+// holds mu while the function runs.
 func (l *Locker) inSession(ctx context.Context, use func(*lockerSession) error) error {
 	for {
 		if cause := context.Cause(ctx); cause != nil {
@@ -145,7 +146,7 @@ func (l *Locker) newSession(ctx context.Context) (dcs.Session, error) {
 	defer cancel()
 	remote, err := l.cfg.Store.NewSession(ctx, l.timing.TTL)
 	if errors.Is(err, dcs.ErrAmbiguous) {
-		// If the session was created, it holds nothing and will expire.
+		// If the store did create the session, that session has no keys and will expire.
 		return nil, fmt.Errorf("%w: %v", dcs.ErrUnavailable, err) //nolint:errorlint // the outcome is not ambiguous for the caller
 	}
 	if err != nil {
@@ -154,7 +155,8 @@ func (l *Locker) newSession(ctx context.Context) (dcs.Session, error) {
 	return remote, nil
 }
 
-// install makes remote the current session and starts its goroutines. The caller must hold mu.
+// install makes the given store session the Locker's current session and starts its goroutines. The
+// caller must hold mu.
 func (l *Locker) install(remote dcs.Session, sent leasing.Instant) error {
 	// Close may have ended the other sessions without having closed l.workers yet.
 	if l.closing.Err() != nil || !l.workers.join() {
@@ -184,8 +186,8 @@ func (l *Locker) install(remote dcs.Session, sent leasing.Instant) error {
 	return nil
 }
 
-// expireLoop ends the session at its deadline. It also wakes periodically before then, to notice an
-// expiry that only the wall clock shows.
+// expireLoop ends the session at its deadline. It also wakes periodically before then, to detect an
+// expiry that shows only on the wall clock, as happens after the host was suspended.
 func (s *lockerSession) expireLoop() {
 	l := s.locker
 	defer l.workers.leave()
@@ -322,7 +324,7 @@ func (s *lockerSession) validLeases() (held []*Lease, guards []dcs.Guard) {
 	return guardsFor(s.leases)
 }
 
-// guardsFor is validLeases for the given leases. The caller must hold mu.
+// guardsFor is like validLeases, but considers only the given leases. The caller must hold mu.
 func guardsFor(leases []*Lease) (held []*Lease, guards []dcs.Guard) {
 	var companions []dcs.Guard
 	for _, ls := range leases {
@@ -335,8 +337,9 @@ func guardsFor(leases []*Lease) (held []*Lease, guards []dcs.Guard) {
 	return held, append(guards, companions...)
 }
 
-// check verifies the first needed guards and returns dcs.ErrConflict if one fails. It uses as few
-// transactions as the store allows, and includes further guards if there is room.
+// check verifies a prefix of the guards, whose length is given by the needed argument, and returns
+// dcs.ErrConflict if a guard fails. It uses as few transactions as the store allows, and includes
+// further guards if there is room.
 func (s *lockerSession) check(guards []dcs.Guard, needed int) error {
 	for needed > 0 {
 		some := guards[:min(s.guardLimit, len(guards))]
@@ -434,9 +437,9 @@ func (s *lockerSession) restoreCompanion(kv dcs.KV) (dcs.Revision, error) {
 // inOtherSession reports whether kv is bound to a session other than id.
 func inOtherSession(kv dcs.KV, id dcs.SessionID) bool { return kv.Session != "" && kv.Session != id }
 
-// sweep deletes keys that exist in this session without a lease. Failures are retried after the
-// next renewal. It stops in time for that renewal, given when the last one was sent, and the next
-// sweep resumes where it stopped.
+// sweep is the cleanup pass that deletes keys that exist in this session without a lease. Failures
+// are retried after the next renewal. The renewed argument is the send time of the last renewal.
+// The pass stops in time for the next renewal, and the next pass resumes where this one stopped.
 func (s *lockerSession) sweep(renewed leasing.Instant) {
 	l := s.locker
 	l.mu.Lock()
@@ -480,8 +483,8 @@ func (s *lockerSession) sweep(renewed leasing.Instant) {
 	s.abandonIfLeaky()
 }
 
-// over returns the lost, unreleased leases whose work must have stopped by now. The caller must
-// hold mu.
+// over returns the lost, unreleased leases whose deadline for stopping their work has passed. The
+// caller must hold mu.
 func (s *lockerSession) over() (over []*Lease) {
 	for _, ls := range s.leases {
 		if ls.over() {
@@ -491,8 +494,8 @@ func (s *lockerSession) over() (over []*Lease) {
 	return over
 }
 
-// skip exempts a key whose adoption may be retried from one sweep. After that it becomes an
-// ordinary leak, unless it is in use.
+// skip exempts a key from one cleanup pass because its adoption may be retried. After that pass,
+// the key is treated as an ordinary leaked key, unless it is in use.
 func (s *lockerSession) skip(o leak) {
 	s.locker.mu.Lock()
 	defer s.locker.unlock()
@@ -586,7 +589,8 @@ func (s *lockerSession) addLeak(o leak) {
 	}
 }
 
-// suspect makes the next sweeps check for a key whose write was rejected. The caller must hold mu.
+// suspect makes the given number of cleanup passes check whether the key exists although its write
+// was rejected. The caller must hold mu.
 func (s *lockerSession) suspect(key string, sweeps int) {
 	for _, o := range s.leaks.find(key) {
 		if o.refused > 0 {
@@ -607,8 +611,9 @@ func (s *lockerSession) adopting(key string, token dcs.Revision) bool {
 	return slices.ContainsFunc(s.leaks, func(o leak) bool { return o.adoption(key, token) })
 }
 
-// forgetAdoptions drops the matching adoptions. Unless the caller records one again, their outcome
-// must be known and none of them may still be applied. The caller must hold mu.
+// forgetAdoptions drops the records of the matching adoptions. Unless the caller records an
+// adoption again, the outcome of each must be known, and none of their writes may still be in
+// flight. The caller must hold mu.
 func (s *lockerSession) forgetAdoptions(key string, token dcs.Revision) {
 	s.leaks = slices.DeleteFunc(s.leaks, func(o leak) bool { return o.adoption(key, token) })
 }
@@ -619,8 +624,9 @@ func (o leak) adoption(key string, token dcs.Revision) bool {
 	return o.adopted != 0 && (key == "" || o.key == key) && (token == 0 || o.adopted == token)
 }
 
-// abandonIfLeaky ends the session if it has leaks but no leases, acquisitions or adoptions that may
-// be retried. Rejected writes do not count as leaks here. The caller must hold mu.
+// abandonIfLeaky ends the session if it may have leaked keys but has no leases, no acquisitions and
+// no adoptions that may be retried. Rejected writes do not count as leaks here. The caller must
+// hold mu.
 func (s *lockerSession) abandonIfLeaky() {
 	if len(s.leases) > 0 || len(s.claims) > 0 {
 		return
@@ -682,9 +688,10 @@ func (s *lockerSession) expireIfDue() time.Duration {
 	return 0
 }
 
-// endIfLost ends the session if err indicates that the store has ended it and deleted its keys.
-// others are the caller's operations in the failed transaction. If they name another session, the
-// error may refer to that one, so the decision is left to the next renewal.
+// endIfLost ends the session if err indicates that the store has ended it and deleted its keys. The
+// others argument holds the caller's operations in the failed transaction. If those operations name
+// another session, the error may refer to that session, so the decision is left to the next
+// renewal.
 func (s *lockerSession) endIfLost(err error, others ...dcs.Op) {
 	foreign := func(op dcs.Op) bool { return op.Session != "" && op.Session != s.id }
 	if !errors.Is(err, dcs.ErrSessionLost) || slices.ContainsFunc(others, foreign) {
@@ -752,11 +759,13 @@ func (s *lockerSession) get(ctx context.Context, key string) (kv dcs.KV, err err
 	return kv, err
 }
 
-// call makes one store call, which is canceled when the request times out or the session ends. It
-// is not started if the session has expired. Both limits are needed: a session with less time left
-// than the request timeout may be renewed in the meantime, and must not keep an unanswered call
-// alive. The timeout is adjusted so that it never fires at the same instant as the session's
-// expiry, because their order would be nondeterministic.
+// call makes one store call, which is canceled when the request times out or the session ends. The
+// call is not started if the session has expired.
+//
+// Both limits are needed. Even if the session has less time left than the request timeout, it may
+// be renewed during the call, and a call without a response must not then keep waiting. The timeout
+// is adjusted so that it never fires at the same instant as the session's expiry, because their
+// order would be nondeterministic.
 func (s *lockerSession) call(ctx context.Context, what string, do func(context.Context) error) error {
 	l := s.locker
 	l.mu.Lock()
@@ -823,9 +832,9 @@ func (s *lockerSession) deleteKey(ctx context.Context, kv dcs.KV, ls *Lease) err
 	})
 }
 
-// deleteCompanion deletes the companion key of a lock key that no longer belongs to ls, if it is
-// bound to this session and nothing but ls uses it. An acquisition that starts after that check
-// rewrites the companion key.
+// deleteCompanion deletes the companion key of a lock key that no longer belongs to the lease ls.
+// It does so only if the companion key is bound to this session and no other lease or acquisition
+// uses it. An acquisition that starts after that check rewrites the companion key.
 func (s *lockerSession) deleteCompanion(ctx context.Context, key string, ls *Lease) error {
 	companion, err := s.locker.cfg.Store.Get(ctx, key+TwinSuffix)
 	switch {

@@ -38,7 +38,8 @@ func (c *Cluster) Advance(d time.Duration) {
 }
 
 // nextStep returns how far Advance may move the clock at once. It also reports whether a session is
-// overdue: a Locker should have renewed it by now, but has not yet given it up.
+// overdue, meaning that a Locker should have renewed the session by now but does not yet consider
+// it expired.
 func (c *Cluster) nextStep() (step time.Duration, overdue bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -28,8 +28,8 @@ type Config struct {
 	// Changed, if set, receives the sorted keys that were written or deleted. It is called with the
 	// cluster's lock held and must not call the cluster.
 	Changed func(keys []string)
-	// MoveCreates recreates a key when it moves to another session, like stores in which a key
-	// cannot change sessions. Otherwise Created is preserved.
+	// MoveCreates makes the cluster recreate a key that moves to another session, as stores do in
+	// which a key cannot change sessions. Otherwise the key's Created revision is preserved.
 	MoveCreates bool
 	// MaxValue is the maximum value size in bytes. The default is DefaultMaxValue.
 	MaxValue int

@@ -39,8 +39,8 @@ const (
 // immediateRetries is the number of times a conflicting write is retried without backoff.
 const immediateRetries = 3
 
-// result executes c and returns the value computed by find. The caller may stop waiting while find
-// is still running.
+// result executes the call c and returns the value that the find function computes from the state.
+// The caller may stop waiting while that function is still running.
 func result[T any](s *Store, c call, find func(*state) (T, error)) (T, error) {
 	var found, none T
 	c.apply = func(st *state) (err error) {
@@ -80,7 +80,8 @@ func (s *Store) do(c *call) error {
 	return s.abandon(c)
 }
 
-// unsent returns the error for a call that has not been sent, or nil if its context is not done.
+// unsent returns the error for a call whose context ended before the call was sent. It returns nil
+// if the context is not done.
 func (c *call) unsent() error {
 	if c.writes {
 		return outcome.NotSent(c.ctx, c.op, c.on)
@@ -183,7 +184,7 @@ func (s *Store) write(ctx context.Context, batch []*call, join bool) {
 		base.state = nil // almost certainly outdated by now
 	}
 	var took time.Duration // duration of the last Replace
-	var uncertain []*call  // calls of a rejected attempt that the marks cannot prove was not applied
+	var uncertain []*call  // calls whose earlier attempt was reported as rejected but may have been applied
 	for attempt := 0; ; attempt++ {
 		if join && s.join(&batch) {
 			fresh = false // the state predates the newly added calls
@@ -255,10 +256,11 @@ func (s *Store) write(ctx context.Context, batch []*call, join bool) {
 	}
 }
 
-// resolveOutcome determines whether a failed Replace of base was applied. A conflict may have been
-// caused by the write itself, if a proxy sent it twice. After an unknown outcome, the write may
-// have been applied, or another write may have made it impossible. An error means that the write
-// was rejected or may still be applied.
+// resolveOutcome determines whether a Replace of the base state was applied although it returned an
+// error. A conflict may have been caused by the write itself, if a proxy sent it twice. After an
+// unknown outcome, the write may have been applied, or another client's write may have changed the
+// version so that it no longer can be. If resolveOutcome returns an error, the write was either
+// rejected or may still be applied.
 func (s *Store) resolveOutcome(ctx context.Context, base snapshot, mark string, failure error) (now snapshot, status writeOutcome, err error) {
 	conflict := errors.Is(failure, dcs.ErrConflict)
 	if !conflict && (dcs.SurelyNotDone(failure) || ctx.Err() != nil) {
@@ -320,8 +322,8 @@ func (s *Store) stillWaiting(batch []*call) []*call {
 }
 
 // join moves queued writes into the current batch and reports whether there were any. If all
-// callers of the batch have stopped waiting, its request is about to be canceled, so the queued
-// writes are left for the next one.
+// callers of the batch have stopped waiting, the batch's request is about to be canceled, so the
+// queued writes are left for the next batch.
 func (s *Store) join(batch *[]*call) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -369,7 +371,8 @@ func (s *Store) failUnconfirmed(batch []*call, results []error, err error) {
 			s.answer(c, unknown)
 			continue
 		}
-		// This call wrote nothing, but the state that it failed against is unconfirmed.
+		// This call wrote nothing, but its error was based on a state that the store has not
+		// confirmed.
 		s.answer(c, fmt.Errorf("%w: the store did not confirm the result (%s)", dcs.ErrUnavailable, results[i].Error()))
 	}
 }

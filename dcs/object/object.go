@@ -25,9 +25,9 @@ type Object interface {
 	// Read was called. It returns ("", nil, nil) if the object does not exist.
 	Read(ctx context.Context) (Version, []byte, error)
 
-	// Replace writes content if the object's version is still old, and returns dcs.ErrConflict
-	// otherwise. It returns the new version, or "" if the backend does not report it; a Waiter must
-	// report it.
+	// Replace writes the content if the object's version still equals the old argument, and returns
+	// dcs.ErrConflict otherwise. It returns the new version, or "" if the backend does not report
+	// it; a Waiter must report it.
 	//
 	// ErrConflict, ErrUnavailable, ErrDenied and ErrInvalid guarantee that nothing was written.
 	// After any other error the outcome is unknown. Do not use a client library that retries
@@ -40,8 +40,8 @@ const unknownVersion Version = "untold"
 
 // Waiter is an optional interface for an Object that supports change notifications.
 type Waiter interface {
-	// Wait blocks until the object's version differs from known or ctx is done. It returns the new
-	// version and content.
+	// Wait blocks until the object's version differs from the known version or ctx is done. It
+	// returns the new version and content.
 	Wait(ctx context.Context, known Version) (Version, []byte, error)
 }
 
@@ -61,8 +61,9 @@ type Config struct {
 	// s.
 	Timeout time.Duration
 	Clock   clock.Clock // defaults to the real clock
-	// Random generates session IDs and write marks. Different clients must not generate the same
-	// values. The default is a system-seeded generator.
+	// Random generates session IDs and the IDs by which a client recognizes its own writes.
+	// Different clients must not generate the same values. The default is a system-seeded
+	// generator.
 	Random func() uint64
 }
 

@@ -48,7 +48,8 @@ func (q *outage) over(now time.Time) {
 	}
 }
 
-// expiry returns the expiration time of a session whose last renewal was observed at renewed.
+// expiry returns the expiration time of a session, given the time at which its last renewal was
+// observed.
 func (q *outage) expiry(renewed time.Time, ttl time.Duration) time.Time {
 	end := renewed.Add(ttl)
 	if grace := q.ended.Add(ttl / graceDivisor); q.duration >= ttl/outageDivisor && renewed.Before(q.ended) && grace.After(end) {
@@ -71,7 +72,7 @@ func (s *Store) recordRenewals(now snapshot) {
 	}
 }
 
-// expire removes the sessions that were not renewed within their TTL from st, and reports whether
+// expire removes from st the sessions that were not renewed within their TTL, and reports whether
 // there were any.
 func (s *Store) expire(st *state) (found bool) {
 	s.mu.Lock()

@@ -37,7 +37,8 @@ type state struct {
 }
 
 const (
-	// maxMarks is the length of the write history in which a client can look for its own write.
+	// maxMarks is the number of recent write IDs that the state retains, so that a client can check
+	// whether its own write was applied.
 	maxMarks = 32
 	// tokenBits is the number of random bits in a revision. If a faulty backend accepts two writes
 	// based on the same version, they get different revisions, so the client whose write was lost
@@ -49,13 +50,13 @@ const (
 type writeOutcome int
 
 const (
-	outcomeUnknown writeOutcome = iota // the write is older than the recorded marks
+	outcomeUnknown writeOutcome = iota // the write is older than the recorded write IDs
 	outcomeApplied
 	outcomeNotApplied
 )
 
-// findWrite looks up the write with the given mark. writes is the write count of the state that it
-// was based on.
+// findWrite determines whether the write with the given ID (mark) was applied. The writes argument
+// is the write count of the state that the write was based on.
 func (st *state) findWrite(mark string, writes uint64) writeOutcome {
 	switch {
 	case slices.Contains(st.Marks, mark):

@@ -74,9 +74,9 @@ func (w *watch) deliver(u dcs.Update) {
 	w.out <- u
 }
 
-// updateCache stores a newly observed state. It ignores an older state from a delayed response and
-// returns false. An older state from a request that started later is accepted, because it means
-// that the object was rolled back.
+// updateCache stores a newly observed state. If the state is older than the cached state and comes
+// from a delayed response, updateCache ignores it and returns false. If an older state comes from a
+// request that started later, it is accepted, because the object must have been rolled back.
 func (s *Store) updateCache(now snapshot) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -171,9 +171,9 @@ func (s *Store) backoff(pause time.Duration) time.Duration {
 	return min(max(2*pause, s.cfg.Busy), s.cfg.Calm)
 }
 
-// deliverUpdates sends the cached state to each watch for which it is different or provably more
-// recent. It reports whether keys were created or deleted, and whether a watch needs a fresh read.
-// The caller must hold mu.
+// deliverUpdates sends the cached state to each watch whose last update had different keys or an
+// earlier AsOf time. It reports whether keys were created or deleted, and whether a watch needs a
+// fresh read. The caller must hold mu.
 func (s *Store) deliverUpdates() (keysChanged, due bool) {
 	for _, w := range s.watches {
 		switch {
@@ -231,8 +231,8 @@ func (s *Store) poll() error {
 	return err
 }
 
-// errNothing is returned by the empty write that poll uses to remove expired sessions, which every
-// write does as a side effect.
+// errNothing is the result of the no-op write that poll issues. Every write removes expired
+// sessions as a side effect, and poll needs only that side effect.
 var errNothing = errors.New("nothing to write")
 
 // waitLoop updates the cache from change notifications until ctx is done.

@@ -28,10 +28,11 @@ type batcher[T any] struct {
 	store *Store
 	// writes indicates that an interrupted request has an unknown outcome.
 	writes bool
-	// send runs a batch and stores each result in its request. See request for sent.
+	// send runs a batch and stores each result in its request. The request type documents the sent
+	// callback.
 	send func(ctx context.Context, conn *pgx.Conn, requests []T, sent func()) error
-	// newFilter, if set, returns a function that reports whether a request can join the requests
-	// that it has accepted so far. The function must accept the first request.
+	// newFilter, if set, returns a filter for one batch. The filter reports whether a request is
+	// compatible with the requests that it has accepted so far, and must accept the first request.
 	newFilter func() func(T) bool
 
 	mu    sync.Mutex
@@ -92,7 +93,8 @@ func (b *batcher[T]) do(ctx context.Context, c call, request T) error {
 	return s.callError(ctx, c, err)
 }
 
-// startQueued starts the requests that arrived during a single request, or marks the batcher idle.
+// startQueued starts the requests that were queued while an unbatched request was running. If there
+// are none, it marks the batcher idle.
 func (b *batcher[T]) startQueued() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -171,8 +173,8 @@ func (b *batcher[T]) sendWithTimeout(ctx context.Context, conn *pgx.Conn, reques
 	return b.send(ctx, conn, requests, sent)
 }
 
-// start marks the jobs whose callers are still waiting as started, and returns their requests. The
-// other callers have already reported that nothing was sent.
+// start marks a job as started if its caller is still waiting, and returns the requests of those
+// jobs. The callers of the other jobs have already reported that nothing was sent.
 func (b *batcher[T]) start(jobs []*job[T]) (requests []T) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -20,7 +20,7 @@ import (
 type contender interface {
 	// lock waits for a lock and returns a function that releases it.
 	lock(ctx context.Context, key string) (release func() error, err error)
-	// shutDown releases all locks. It fails if a lease was lost before.
+	// shutDown releases all locks. It fails if any lease was lost before the call.
 	shutDown(ctx context.Context) error
 }
 
@@ -115,7 +115,7 @@ func BenchmarkLeaseTable(b *testing.B) {
 	for _, n := range []int{1, 10} {
 		b.Run(fmt.Sprintf("rate/clients=%d", n), func(b *testing.B) {
 			ours, theirs := open(b, n)
-			const rounds = 20 // short alternating rounds expose both to the same background load
+			const rounds = 20 // short alternating rounds expose both implementations to the same background load
 			var ourRate, theirRate float64
 			for range rounds {
 				ourRate += acquireRate(b, ours) / rounds
@@ -135,7 +135,8 @@ func BenchmarkLeaseTable(b *testing.B) {
 	})
 }
 
-// acquireRate returns how often per second the clients together acquire and release their own keys.
+// acquireRate returns the total number of acquire-and-release cycles per second, with each client
+// using its own keys.
 func acquireRate(b *testing.B, clients []contender) float64 {
 	b.Helper()
 	var (

@@ -96,8 +96,9 @@ func (c call) interrupted(ctx context.Context) error {
 	return outcome.Read(ctx, c.op, c.object)
 }
 
-// request runs statements on a connection. It calls sent before it sends anything that could
-// commit. From then on, losing the connection makes the outcome unknown.
+// request is a function that runs statements on a connection. It must call the sent callback before
+// it sends anything that could commit. From then on, losing the connection makes the outcome
+// unknown.
 type request func(ctx context.Context, conn *pgx.Conn, sent func()) error
 
 // do runs a request that is not batched.
@@ -128,8 +129,8 @@ func (s *Store) callError(ctx context.Context, c call, err error) error {
 	return fmt.Errorf("%s %s: %w", c.op, c.object, err)
 }
 
-// exec runs a request, and reconnects with backoff until ctx ends if the request has not been sent.
-// Every error wraps a sentinel of package dcs.
+// exec runs a request. As long as the request has not been sent, exec reconnects with backoff until
+// ctx ends. Every error wraps a sentinel of package dcs.
 func (s *Store) exec(ctx context.Context, pool *pgxpool.Pool, run request) error {
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		sent := false
@@ -159,7 +160,8 @@ func (s *Store) attempt(ctx context.Context, pool *pgxpool.Pool, run func(*pgx.C
 	err = run(conn)
 	switch {
 	case conn.IsClosed():
-		// The pool would keep the slot occupied for up to 15 s while pgx tries to reach the server.
+		// Remove the connection from the pool. Otherwise it would occupy its slot for up to 15 s
+		// while pgx tries to reach the server.
 		pooled.Hijack()
 		return err != nil && !rejected(err), err
 	case errors.Is(err, errStandby) || sqlState(err) == codeReadOnly:

@@ -12,8 +12,9 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// clockJumpThreshold is the change in clock offset, in seconds, beyond which the server's clock is
-// considered to have been set. The duration of the queries that measured the offset is added to it.
+// clockJumpThreshold is the change in the offset between the server's clock and the client's, in
+// seconds, beyond which the server's clock is considered to have jumped. The duration of the
+// queries that measured the offset is added to this threshold.
 const clockJumpThreshold = 0.25
 
 // expiryState tracks when sessions expire by this client's clock. The server has no background
@@ -30,14 +31,14 @@ type expiryState struct {
 	latency   float64 // duration of the query that measured offset, in seconds
 	connected bool    // the last poll succeeded
 
-	// While fenced transactions keep an expired session in place, attempts back off.
+	// Attempts to delete an expired session back off while fenced transactions still use its keys.
 	backoff time.Duration
 	retryAt time.Time
 }
 
 type observedSession struct {
 	renewals int64
-	expires  time.Time // by the client's clock, unless renewals changes
+	expires  time.Time // expiry time on the client's clock, unless the session is renewed
 }
 
 // sessionRow is a row of the sessions table. All times are in seconds.
@@ -48,7 +49,8 @@ type sessionRow struct {
 	now            float64 // the server's wall clock
 }
 
-// observe records the result of a query that was sent and answered at the given times.
+// observe records the session rows from a query, given the times at which the query was sent and
+// its response arrived.
 func (e *expiryState) observe(rows []sessionRow, sent, answered time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -164,8 +166,8 @@ func (s *Store) sendExpiry(ctx context.Context, conn *pgx.Conn, _ []struct{}, se
 	return err
 }
 
-// terminate terminates the backends that query returns. That requires membership in their role or
-// in pg_signal_backend.
+// terminate terminates the backends that the given query selects. That requires membership in their
+// role or in pg_signal_backend.
 func (s *Store) terminate(ctx context.Context, conn *pgx.Conn, query, reason string) {
 	var terminated []int
 	err := conn.QueryRow(ctx, "SELECT ARRAY(SELECT pid FROM ("+query+" OFFSET 0) AS stalled WHERE pg_terminate_backend(pid))").Scan(&terminated)

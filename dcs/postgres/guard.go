@@ -27,12 +27,13 @@ func (c *guardColumns) add(request int, guards []dcs.Guard, owned *ownedKeys) {
 	}
 }
 
-// args returns the parameters $1 to $4, followed by more.
+// args returns the query parameters $1 to $4, followed by the given additional parameters.
 func (c *guardColumns) args(more ...any) []any {
 	return append([]any{c.keys, c.revisions, c.created, c.sessions}, more...)
 }
 
-// conflict returns the request and the error for the nth guard, counting from 1.
+// conflict returns the index of the request that the nth guard (counting from 1) belongs to, and
+// the error to report for that guard.
 func (c *guardColumns) conflict(n int) (request int, err error) {
 	i, problem := n-1, "was modified or deleted"
 	if c.revisions[i] == 0 && c.created[i] == 0 {

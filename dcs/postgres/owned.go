@@ -80,7 +80,7 @@ func (o *ownedKeys) unconfirmed(kvs []dcs.KV) (found []dcs.KV) {
 	return found
 }
 
-// confirm records keys from unconfirmed that are now known to be replicated.
+// confirm records that keys returned by the unconfirmed method are now known to be replicated.
 func (o *ownedKeys) confirm(kvs []dcs.KV) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -116,7 +116,8 @@ func (o *ownedKeys) replaced(id dcs.SessionID) (keys []string, revisions []int64
 	return keys, revisions
 }
 
-// forgetReplaced drops the writes that a renewal has verified, given their revisions from replaced.
+// forgetReplaced drops the records of the writes that a renewal has verified. The revisions
+// argument comes from the replaced method.
 func (o *ownedKeys) forgetReplaced(id dcs.SessionID, revisions []int64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -97,8 +97,9 @@ func (s *session) RenewIf(ctx context.Context, guards []dcs.Guard) error {
 	if renewals == 0 {
 		return fmt.Errorf("renew session %s: %w", s.id, dcs.ErrSessionLost)
 	}
-	// The database has lost acknowledged writes if a replaced key is back or the counter has not
-	// advanced. If the repair fails, the impossible counter makes the next renewal try again.
+	// The database has lost acknowledged writes if a replaced or deleted key has reappeared, or if
+	// the renewal counter has not advanced. If the repair fails, store the maximum counter value,
+	// so that the next renewal detects the loss again and retries the repair.
 	if lostWrites := resurrected || renewals <= previous; !lostWrites || s.deleteResurrected(ctx) == nil {
 		s.renewals.Store(renewals)
 		s.store.owned.forgetReplaced(s.id, revisions)
@@ -142,8 +143,8 @@ func (s *session) deleteResurrected(ctx context.Context) error {
 	return err
 }
 
-// Close implements [dcs.Session]. It deletes the keys that are not fenced at once, and waits for the
-// fenced transactions that use the others.
+// Close implements [dcs.Session]. It immediately deletes the keys that no fenced transaction uses,
+// and waits for the fenced transactions that use the other keys.
 func (s *session) Close(ctx context.Context) error {
 	store, c := s.store, call{op: "close session", object: string(s.id), writes: true}
 	err := store.retryWhileLocked(ctx, c, func() error {
@@ -161,7 +162,8 @@ func (s *session) Close(ctx context.Context) error {
 	return err
 }
 
-// lockHead returns a pipeline that starts a transaction and locks the head row.
+// lockHead returns a pipeline that starts a transaction and locks the single row of the head table,
+// which serializes all writes.
 func (s *Store) lockHead() *pgx.Batch {
 	pipeline := newTransaction()
 	pipeline.Queue(s.sql.lockHead)
@@ -169,7 +171,8 @@ func (s *Store) lockHead() *pgx.Batch {
 }
 
 // deleteSessions completes a pipeline from lockHead. It deletes the session with the given ID, or
-// all expired sessions if the ID is empty. It reports whether fenced keys keep a session in place.
+// all expired sessions if the ID is empty. It reports whether a session remains because fenced
+// transactions still use its keys.
 func (s *Store) deleteSessions(ctx context.Context, conn *pgx.Conn, pipeline *pgx.Batch, id string, sent func()) (remaining bool, err error) {
 	var format int
 	pipeline.Queue(s.sql.deleteSessionKeys, id)

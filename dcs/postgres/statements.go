@@ -99,8 +99,9 @@ SELECT (SELECT format FROM {head}), coalesce(fenced.revision, 0), guards, lost, 
 )
 SELECT revision, ` + expiryDueSQL + `, pg_notify('{channel}', '') FROM locked`
 
-	// releaseSQL deletes the keys $1 if all of them exist, none is fenced, and key $2 has the revision
-	// $3, the token $4 and the session $5. Referring to locked makes it lock the head row first.
+	// releaseSQL deletes the keys $1 if all of them exist, no fenced transaction uses any of them,
+	// and key $2 has the revision $3, the token $4 and the session $5. The reference to the CTE
+	// "locked" makes the statement lock the head row first.
 	releaseSQL = `WITH locked AS (
  ` + nextRevisionSQL + ` AND revision = (SELECT revision FROM {head})
  AND (SELECT k.revision = $3::bigint AND created = $4::bigint AND session = $5::text FROM {keys} k WHERE key = $2::text)

@@ -61,8 +61,8 @@ type Store struct {
 	checks   batcher[*checkRequest]
 	writes   batcher[*writeRequest]
 	expiries batcher[struct{}]
-	// lockFirst counts the write batches that will lock the head row in advance. Only sendWrites
-	// uses it.
+	// lockFirst is the number of upcoming write batches that will lock the head row before they
+	// take their snapshot; see contendedBatches. Only sendWrites uses it.
 	lockFirst int
 
 	owned   ownedKeys

@@ -81,7 +81,7 @@ func (set *watchSet) remove(prefix string, w *watch) {
 	defer set.mu.Unlock()
 	i := slices.Index(set.byPrefix[prefix], w)
 	if i < 0 {
-		return // closeAll came first
+		return // closeAll has already closed the watch
 	}
 	w.close()
 	if set.byPrefix[prefix] = slices.Delete(set.byPrefix[prefix], i, i+1); len(set.byPrefix[prefix]) == 0 {
@@ -111,8 +111,8 @@ func (set *watchSet) wake() {
 	}
 }
 
-// predictConflict reports whether a guard requires the absence of a key that a watch last saw
-// present.
+// predictConflict reports whether a guard requires a key to be absent although a watch last saw
+// that key present.
 func (set *watchSet) predictConflict(guards []dcs.Guard) bool {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -123,7 +123,8 @@ func (set *watchSet) predictConflict(guards []dcs.Guard) bool {
 	})
 }
 
-// startPoll returns a read request for each watched prefix. If there is none, pollLoop must exit.
+// startPoll returns a read request for each watched prefix. If it returns no requests, pollLoop
+// must exit.
 func (s *Store) startPoll() (requests []*readRequest) {
 	set := &s.watches
 	set.mu.Lock()

@@ -18,8 +18,9 @@ const (
 	// maxSize limits the bytes of keys and values in a transaction, and in a batch.
 	maxSize = 1 << 20
 
-	// contendedBatches is the number of batches after errOvertaken that lock the head row before
-	// they take their snapshot. That costs one more statement, but they cannot be overtaken.
+	// contendedBatches is the number of batches that, after an errOvertaken, lock the head row
+	// before they take their snapshot. That costs one more statement, but no other client can then
+	// write between the snapshot and the update.
 	contendedBatches = 32
 
 	// A write that finds a row locked is retried with this backoff.
@@ -233,7 +234,7 @@ func (s *Store) sendWrites(ctx context.Context, conn *pgx.Conn, requests []*writ
 	if slices.ContainsFunc(requests, func(r *writeRequest) bool { return errors.Is(r.err, errOvertaken) }) {
 		s.lockFirst = contendedBatches
 	} else if !slices.ContainsFunc(requests, func(r *writeRequest) bool { return r.err == nil }) {
-		s.lockFirst = 0 // the callers are only waiting, which must not write
+		s.lockFirst = 0 // the callers are only waiting for a lock, and waiting must stay read-only
 	}
 	for _, r := range requests {
 		if r.err == nil {

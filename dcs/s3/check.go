@@ -33,11 +33,11 @@ const (
 	rounds = 8
 )
 
-// Check verifies that the store honors conditional writes, including concurrent ones on several
+// Check verifies that the store honors conditional writes, including concurrent writes on several
 // connections, and that the bucket does not have versioning enabled. It uses a temporary object
-// next to the cluster's, and deletes it afterwards. Errors other than the ones above mean only that
-// the check could not be completed. ErrVersions is checked last, so it implies that the other
-// checks passed.
+// next to the cluster's object, and deletes it afterward. Errors other than ErrUnconditional,
+// ErrNotAtomic, ErrTooFew and ErrVersions mean only that the check could not be completed.
+// Versioning is checked last, so ErrVersions implies that the other checks passed.
 func (s *Store) Check(ctx context.Context) error {
 	probe := *s.file
 	probe.path += ".check-" + rand.Text() // other nodes may run the check concurrently

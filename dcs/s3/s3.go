@@ -35,7 +35,7 @@ type Config struct {
 	TLS          *tls.Config
 	CurrentRoots func() (*x509.CertPool, error)
 
-	// Calm is the idle polling interval; see object.Config.
+	// Calm is the polling interval of watches while the cluster is idle; see object.Config.
 	Calm  time.Duration
 	Clock clock.Clock // defaults to the real clock
 }
@@ -87,7 +87,7 @@ func (s *Store) Close() error {
 // content includes a write counter, so versions never repeat.
 type file struct {
 	client  *web.Client
-	servers web.Config // configuration of client
+	servers web.Config // the configuration that the client field was created from
 	signer  *aws.Signer
 	bucket  string // path of the bucket
 	path    string

@@ -39,7 +39,7 @@ type Env struct {
 	agent *simworld.Agent
 }
 
-// programState holds the state that one start of a program has registered.
+// programState holds the state that a program has registered since it was last started.
 type programState struct {
 	receive func(ctx context.Context, from string, request []byte) ([]byte, error) // written only while the simulator is waiting
 }

@@ -6,10 +6,11 @@ import (
 	"testing"
 )
 
-// Every repeatEvery-th seed is run twice to check for determinism.
+// repeatEvery is the interval, in seeds, at which a seed is run twice to check for determinism.
 const repeatEvery = 20
 
-// brokenRule returns an error if a run shows that the program violates the rules for programs.
+// brokenRule returns an error if a run shows that the program violates the "Rules for programs" in
+// the package documentation.
 func (s *Simulation) brokenRule(t *testing.T, out outcome, repeat bool) error {
 	t.Helper()
 	if out.realTimerUse != "" {

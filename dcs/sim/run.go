@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Run is the read-only view of a run that checks receive.
+// Run is the read-only view of a simulation run that is passed to the Always and Eventually checks.
 type Run struct {
 	Now     time.Duration // time since the start of the run
 	Effects []Effect      // recorded effects, in order
@@ -39,7 +39,7 @@ func (e Effect) String() string {
 }
 
 // ErrInconclusive is returned by a check that cannot decide, wrapped with the reason. A run that
-// ends with it counts as not judged.
+// ends with this error counts as neither passed nor failed.
 var ErrInconclusive = errors.New("inconclusive")
 
 // errIdle marks a run in which the program did nothing as inconclusive.

@@ -75,8 +75,8 @@ const active = "active"
 // warmUp is the time before the first fault.
 const warmUp = 5 * time.Second
 
-// plan generates the plan for a seed. Each run uses only a few kinds of faults, so that faults that
-// dominate one run are absent from others.
+// plan generates the plan for a seed. Each run uses only a few kinds of faults, so that a frequent
+// or severe kind does not mask the others in every run.
 func (s *Simulation) plan(seed uint64) Plan {
 	r := noise.Rand(seed, "trouble")
 	p := Plan{seed: seed, nodes: s.Nodes, length: s.Length}

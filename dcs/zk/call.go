@@ -85,8 +85,8 @@ var errorClasses = []struct{ cause, class error }{
 	{zk.ErrNoNode, dcs.ErrConflict},
 	{zk.ErrNodeExists, dcs.ErrConflict},
 	{zk.ErrBadVersion, dcs.ErrConflict},
-	// This group and the following ones are rejected by the leader before they are proposed.
-	// Another program has created znodes below ours:
+	// The leader returns the errors in this and the following groups before it proposes the write.
+	// This error means that another program has created znodes below ours:
 	{zk.ErrNotEmpty, dcs.ErrUnavailable},
 	{zk.ErrNoChildrenForEphemerals, dcs.ErrUnavailable},
 	// Session errors:

@@ -46,15 +46,15 @@ func (s *Store) commit(ctx context.Context, l *link, c call, txn dcs.Txn) (dcs.R
 		case !errors.Is(classify(err), dcs.ErrConflict):
 			return 0, c.translate(ctx, s.ctx, true, err)
 		}
-		// The rejected multi was ordered by the ensemble, so the next read sees at least the write
-		// that it conflicted with.
+		// The ensemble has ordered the rejected multi after the write that it conflicted with, so
+		// the next read sees at least that write.
 	}
 	return 0, fmt.Errorf("%s %s: conflicted with concurrent writes %d times: %w", c.name, c.object, maxAttempts, dcs.ErrUnavailable)
 }
 
 // view is the state that readKeys observed.
 type view struct {
-	folders map[string]int32    // version of each folder, read before its znodes
+	folders map[string]int32    // version of each parent znode (folder), read before its children
 	nodes   map[string]*zk.Stat // by key; nil if absent
 }
 
@@ -150,7 +150,8 @@ func exists(ctx context.Context, l *link, path string) (*zk.Stat, error) {
 	})
 }
 
-// each runs do concurrently for 0 to n-1 and returns the error with the lowest index.
+// each calls the given function concurrently for the indexes 0 to n-1, and returns the error with
+// the lowest index.
 func each(n int, do func(i int) error) error {
 	var wg sync.WaitGroup
 	errs := make([]error, n)

@@ -42,8 +42,8 @@ type fakeServer struct {
 	// answer returns the result code for a request; zero means success. If it is nil, the default
 	// applies.
 	answer func(op int32, body []byte) int32
-	// greet returns the session ID and timeout for a connect request, whose session is 0 if it is
-	// new. If greet is nil, the request is granted as is.
+	// greet returns the session ID and timeout for a connect request. The session argument is 0 for
+	// a new session. If greet is nil, the request is granted as is.
 	greet func(session int64, timeout int32) (int64, int32)
 
 	ended func() // called when the client closes a connection; may be nil
@@ -173,7 +173,8 @@ func (f *fakeServer) handle(conn net.Conn, xid, op int32, body []byte) error {
 	}
 }
 
-// only answers one opcode with the given code, and all other requests as usual.
+// only returns a handler that responds to one opcode with the given result code, and to all other
+// requests as usual.
 func only(op, code int32) func(int32, []byte) int32 {
 	return func(asked int32, body []byte) int32 {
 		switch {

@@ -8,8 +8,9 @@ import (
 	"github.com/benbjohnson/clock"
 )
 
-// gate admits either many calls on a session's connection, or one exclusive operation that replaces
-// the connection. Replacing it during a call would leave that call's outcome unknown.
+// gate is similar to a read-write lock on a session's connection. It allows either many concurrent
+// calls, or one exclusive operation that replaces the connection. Replacing the connection during a
+// call would leave that call's outcome unknown.
 type gate struct {
 	mu        sync.Mutex
 	calls     int           // calls in progress
@@ -45,8 +46,9 @@ func (g *gate) leave() {
 	}
 }
 
-// enterExclusive blocks new calls and waits for the current ones, but at most for grace, because a
-// hanging call must not prevent a renewal. If it returns nil, the caller must call leaveExclusive.
+// enterExclusive blocks new calls and waits for the calls in progress. It waits no longer than the
+// grace period, because a hanging call must not prevent a renewal. If it returns nil, the caller
+// must call leaveExclusive.
 func (g *gate) enterExclusive(ctx context.Context, clk clock.Clock, grace time.Duration) error {
 	var empty chan struct{}
 	for {

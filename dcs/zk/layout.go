@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// maxFolders is the number of leading key segments that become folders: the namespace and the
-	// cluster in the layout of package ha. Deeper folders would be left behind by short-lived keys,
-	// and each would cost a request when listing.
+	// maxFolders is the number of leading key segments that become parent znodes (folders). In the
+	// layout of package ha, these are the namespace and the cluster name. Deeper folders would
+	// remain after short-lived keys are deleted, and each would cost a request when listing.
 	maxFolders = 2
 	// sessionsFolder holds one ephemeral znode per session. No escaped key segment can have this
 	// name.
@@ -90,7 +90,8 @@ func (f folder) path() string { return f.tree.path(f.below) }
 // child returns the path of a znode in the folder.
 func (f folder) child(name string) string { return f.tree.path(f.below + "/" + name) }
 
-// keyOf returns the key stored in the named znode, if it is one of ours.
+// keyOf returns the key stored in the named znode, if the name is one that this package could have
+// created.
 func (f folder) keyOf(name string) (string, bool) {
 	if !strings.HasPrefix(name, ":") {
 		return "", false
@@ -111,7 +112,7 @@ func (f folder) keyOf(name string) (string, bool) {
 	return key, true
 }
 
-// folderOf returns the named subfolder, if the name is valid for one.
+// folderOf returns the named subfolder, if the name is a valid folder name.
 func (f folder) folderOf(name string) (folder, bool) {
 	segment, err := url.PathUnescape(name)
 	if err != nil || f.depth == maxFolders || dcs.ValidateKey("/"+segment) != nil || strings.Contains(segment, "/") {

@@ -19,9 +19,9 @@ import (
 // abandoned.
 const gracefulCloseTimeout = time.Second
 
-// link wraps one go-zookeeper client. It lasts for one connection or, if keep is set, for one
-// session across several connections. It ends on its own when that connection or session does;
-// otherwise end must be called.
+// link wraps one go-zookeeper client. It lasts for one connection or, if its keep field is true,
+// for one session across several connections. It shuts down by itself when that connection or
+// session ends. To shut it down earlier, call the end method.
 type link struct {
 	cfg   *Config
 	keep  bool // keep the session across connections
@@ -89,8 +89,8 @@ func (hostProvider) Init([]string) error { return nil }
 func (hostProvider) Len() int            { return 1 }
 func (r hostProvider) Connected()        { r.link.hosts.connected() }
 
-// Next reports the end of a round once the link has ended, which makes the client check whether it
-// was closed.
+// Next reports that all servers have been tried once the link has ended, which makes the client
+// check whether it was closed.
 func (r hostProvider) Next() (server string, retryStart bool) { return "", r.link.ctx.Err() != nil }
 
 // clientLog forwards the client's log output.
@@ -282,8 +282,9 @@ func (l *link) broadcast() {
 	l.changed = make(chan struct{})
 }
 
-// end ends the link if it has not ended yet. If graceful is set, the session is closed on the
-// server; otherwise it is left to expire. end does not wait; see done.
+// end ends the link if it has not ended yet. If the graceful argument is true, the session is
+// closed on the server; otherwise it is left to expire. The method does not wait for the shutdown;
+// the done channel signals its completion.
 func (l *link) end(reason error, graceful bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -303,8 +304,8 @@ func (l *link) reason() error {
 }
 
 // reap shuts down the client once the link has ended. The client must not be closed during a call,
-// because it may then answer the call twice and block forever on the second answer. Calls return
-// when their connection ends, or when the client next tries to reconnect.
+// because it may then deliver two results for the call and block forever on the second. Calls
+// return when their connection ends, or when the client next tries to reconnect.
 func (l *link) reap(events <-chan zk.Event) {
 	defer close(l.done)
 	<-l.ctx.Done()
@@ -368,8 +369,8 @@ func (l *link) awaitCalls(timeout time.Duration) {
 	}
 }
 
-// await waits until a connection numbered higher than after accepts calls. It returns an error if
-// the link ends or ctx is done first.
+// await waits until a connection whose number is greater than the given number accepts calls. It
+// returns an error if the link ends or ctx is done first.
 func (l *link) await(ctx context.Context, after int) error {
 	for {
 		l.mu.Lock()

@@ -30,7 +30,7 @@ type cacheEntry[T any] struct {
 	value T
 }
 
-// follow arranges a non-blocking send on signal after every invalidation.
+// follow registers a channel that receives a non-blocking send after every cache invalidation.
 func (m *mirror) follow(signal chan<- struct{}) (stop func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -39,7 +39,7 @@ type path struct {
 	mute   *mute         // nil unless dropping replies
 }
 
-// mute is a period during which final replies are dropped.
+// mute is a period during which the proxy drops the replies that would complete a Store call.
 type mute struct {
 	once    sync.Once
 	dropped chan struct{} // closed when the first reply is dropped
@@ -202,7 +202,8 @@ func (c *connection) request(data []byte) (drop bool) {
 	return false
 }
 
-// answer drops final replies during a mute period.
+// answer inspects a response. During a mute period, it drops the responses that would complete a
+// Store call.
 func (c *connection) answer(data []byte) (drop bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 // plan is the ZooKeeper multi that implements a transaction, given a view of its keys. Its checks
 // succeed only if the relevant parts of the view are still current.
 type plan struct {
-	refused string // key whose guard fails; the plan then has only checks, which confirm that
+	refused string // key whose guard fails; the plan then has only the checks that confirm the failure
 	checks  []any
 	writes  []any
 	bumps   []any // version increments for the folders of created keys
@@ -80,7 +80,7 @@ func (p *planner) refuse(key string) {
 	}
 }
 
-// check requires that no key has been created in the folder since it was read.
+// check adds a check that no key has been created in the folder since the folder was read.
 func (p *planner) check(folder string) {
 	if !p.checked[folder] {
 		p.checked[folder] = true

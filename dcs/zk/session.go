@@ -177,7 +177,7 @@ func (s *session) lostBecause() string {
 	return s.lost
 }
 
-// grace returns how long replacing the connection waits for calls in progress.
+// grace returns how long to wait for calls in progress before replacing the connection.
 func (s *session) grace() time.Duration { return max(s.ttl/10, time.Millisecond) }
 
 // extend advances the deadline, unless the session has ended in the meantime.
@@ -245,7 +245,7 @@ func (s *session) expire() (left time.Duration) {
 	return left
 }
 
-// noteEnd marks the session as lost if that is why the link ended.
+// noteEnd marks the session as lost if the link ended because the session was lost.
 func (s *session) noteEnd() {
 	reason := s.link.reason()
 	if !errors.Is(classify(reason), dcs.ErrSessionLost) {

@@ -14,8 +14,9 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// storeTimeout is the session timeout of the connection used for calls without a session. No keys
-// depend on it, but an unresponsive member is detected after two thirds of it.
+// storeTimeout is the ZooKeeper session timeout of the connection that serves calls outside of any
+// dcs session. No keys depend on this timeout, but the client detects an unresponsive member after
+// two thirds of it.
 const storeTimeout = 4 * time.Second
 
 // Store is a connection to a ZooKeeper ensemble.

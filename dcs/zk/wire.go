@@ -36,8 +36,8 @@ const (
 	cut  // detached from the client, which sees it as failed
 )
 
-// newWire sets a handshake deadline, because the client would wait several times the session
-// timeout. Socket deadlines always use the real clock.
+// newWire wraps a connection and sets a deadline for the handshake, because the client would
+// otherwise wait several times the session timeout. Socket deadlines always use the real clock.
 func newWire(raw, conn net.Conn, handshake time.Duration, opened func(*wire)) (*wire, error) {
 	w := &wire{Conn: conn, raw: raw, opened: opened}
 	return w, conn.SetDeadline(time.Now().Add(handshake))
@@ -129,8 +129,9 @@ func (w *wire) Close() error {
 	return w.raw.Close()
 }
 
-// cut detaches an open wire from the client without the server noticing, and returns true. The
-// caller must end it later. A wire in any other state is closed immediately.
+// cut detaches an open connection from the client without the server noticing, and returns true.
+// The caller must close it later by calling the end method. A connection in any other state is
+// closed immediately.
 func (w *wire) cut() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -29,7 +29,7 @@ type Signer struct {
 
 	mu          sync.Mutex
 	credentials aws.CredentialsProvider
-	files       string // fingerprint of the shared files when credentials was loaded
+	files       string // fingerprint of the shared files at the time the credentials were loaded
 }
 
 // NewSigner loads the region and credentials. A non-empty region overrides the environment.
@@ -80,7 +80,8 @@ func (s *Signer) provider(ctx context.Context) aws.CredentialsProvider {
 	return s.credentials
 }
 
-// Sign returns a function for web.Request.Sign that signs a request to service with the given body.
+// Sign returns a function for web.Request.Sign that signs a request with the given body for the
+// named AWS service.
 func (s *Signer) Sign(service string, body []byte) func(*http.Request) error {
 	return func(r *http.Request) error {
 		credentials, err := s.provider(r.Context()).Retrieve(r.Context())

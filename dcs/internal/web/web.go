@@ -31,8 +31,8 @@ const (
 
 // Config specifies the servers to connect to.
 type Config struct {
-	// Endpoints lists the http or https URLs of equivalent servers. After one is unreachable, the
-	// next request uses the next one.
+	// Endpoints lists the http or https URLs of equivalent servers. If a server is unreachable, the
+	// next request goes to the next server in the list.
 	Endpoints []string
 	TLS       *tls.Config // nil means the system defaults
 	// CurrentRoots, if set, supplies the CA certificates for each new connection.
@@ -91,8 +91,9 @@ type Answer struct {
 	Status int
 	Header http.Header
 	Body   []byte
-	// NothingDone indicates that the store documents this response as being sent before it does
-	// anything. The caller sets it based on the body, because gateways use the same status codes.
+	// NothingDone indicates that, according to the store's documentation, this response is sent
+	// only for requests that were not processed. The caller sets the field based on the response
+	// body, because gateways use the same status codes.
 	NothingDone bool
 
 	writes bool // the request was a write
@@ -161,7 +162,7 @@ func (c *Client) Open(ctx context.Context, r Request) (response *http.Response, 
 	return response, func() { _ = response.Body.Close() }, nil
 }
 
-// cause adds the cause of ctx to an error that was caused by its cancellation.
+// cause adds the cause of ctx to err if err resulted from the cancellation of ctx.
 func cause(ctx context.Context, err error) error {
 	if errors.Is(err, ctx.Err()) && ctx.Err() != nil {
 		return errors.Join(ctx.Err(), context.Cause(ctx))
