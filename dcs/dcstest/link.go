@@ -27,8 +27,9 @@ func (l *Link) Cut() {
 	l.begin()
 }
 
-// DropReplies makes the link deliver requests but drop all replies and watch updates. The channel
-// is closed when the first reply is dropped, which guarantees that its request was applied.
+// DropReplies makes the link deliver requests but drop their replies. Watch updates are held back
+// until Heal. The channel is closed when the first reply is dropped, which guarantees that its
+// request was applied.
 func (l *Link) DropReplies() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()

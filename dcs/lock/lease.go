@@ -162,8 +162,8 @@ func (ls *Lease) stopped() {
 	}
 }
 
-// over reports whether the lease has ended and the deadline for stopping its work has passed. The
-// caller must hold locker.mu.
+// over reports whether the lease has ended, Hold is not running work under it, and the deadline for
+// stopping any other work has passed. The caller must hold locker.mu.
 func (ls *Lease) over() bool {
 	return ls.ended && ls.working == nil && ls.left()+ls.locker.timing.Margin <= 0
 }

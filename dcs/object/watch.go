@@ -171,9 +171,9 @@ func (s *Store) backoff(pause time.Duration) time.Duration {
 	return min(max(2*pause, s.cfg.Busy), s.cfg.Calm)
 }
 
-// deliverUpdates sends the cached state to each watch whose last update had different keys or an
-// earlier AsOf time. It reports whether keys were created or deleted, and whether a watch needs a
-// fresh read. The caller must hold mu.
+// deliverUpdates sends the cached state to each watch, unless the watch's last update had the same
+// state and an AsOf time at least as recent. It reports whether keys were created or deleted, and
+// whether a watch needs a fresh read. The caller must hold mu.
 func (s *Store) deliverUpdates() (keysChanged, due bool) {
 	for _, w := range s.watches {
 		switch {
