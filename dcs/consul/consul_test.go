@@ -21,8 +21,9 @@ func TestConformance(t *testing.T) {
 	storetest.Run(t, testbed.StartStore(t, testbed.StoreConfig{Kind: testbed.StoreConsul}))
 }
 
-// TestRefused verifies the errors for a missing token and an invalid configuration.
-func TestRefused(t *testing.T) {
+// TestMissingTokenAndInvalidConfig verifies the errors for a missing token and an invalid
+// configuration.
+func TestMissingTokenAndInvalidConfig(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")
 	server := testbed.StartStore(t, testbed.StoreConfig{Kind: testbed.StoreConsul})
@@ -38,8 +39,8 @@ func TestRefused(t *testing.T) {
 	require.ErrorIs(t, err, dcs.ErrInvalid)
 }
 
-// TestRefusals verifies that permanent rejections are distinguished from transient ones.
-func TestRefusals(t *testing.T) {
+// TestErrorClassification verifies that permanent rejections are distinguished from transient ones.
+func TestErrorClassification(t *testing.T) {
 	t.Parallel()
 	const mayNotWrite = `rpc error making call: Permission denied: token with AccessorID '1' lacks permission 'key:write' on \"service/orders\"`
 	storetest.Refused(t, func(t *testing.T, endpoint string) dcs.Store {

@@ -105,11 +105,11 @@ type fakeProver struct{ dcs.Session }
 
 func (b fakeProver) RenewIf(ctx context.Context, _ []dcs.Guard) error { return b.Renew(ctx) }
 
-// planter wraps a client's connection with a defect.
-type planter = func(c *cluster, client string, s dcs.Store) dcs.Store
+// defectInjector wraps a client's connection with a defect.
+type defectInjector = func(c *cluster, client string, s dcs.Store) dcs.Store
 
 // in returns a function that injects a defect by overriding Store methods.
-func in(replace func(f *flawed)) planter {
+func in(replace func(f *flawed)) defectInjector {
 	return func(_ *cluster, _ string, s dcs.Store) dcs.Store {
 		f := &flawed{Store: s}
 		replace(f)
@@ -118,7 +118,7 @@ func in(replace func(f *flawed)) planter {
 }
 
 // inSession returns a function that injects a defect by overriding the methods of each session.
-func inSession(replace func(s *flawedSession)) planter {
+func inSession(replace func(s *flawedSession)) defectInjector {
 	return in(func(f *flawed) {
 		f.newSession = func(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 			session, err := f.Store.NewSession(ctx, ttl)
@@ -133,7 +133,7 @@ func inSession(replace func(s *flawedSession)) planter {
 }
 
 // inTxn returns a function that injects a defect by modifying each transaction.
-func inTxn(change func(ctx context.Context, s dcs.Store, txn dcs.Txn) dcs.Txn) planter {
+func inTxn(change func(ctx context.Context, s dcs.Store, txn dcs.Txn) dcs.Txn) defectInjector {
 	return in(func(f *flawed) {
 		f.commit = func(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 			if txn.Validate() != nil || ctx.Err() != nil {
@@ -147,7 +147,7 @@ func inTxn(change func(ctx context.Context, s dcs.Store, txn dcs.Txn) dcs.Txn) p
 
 // inErrors returns a function that injects a defect by rewriting the errors of commits and session
 // calls.
-func inErrors(reword func(error) error) planter {
+func inErrors(reword func(error) error) defectInjector {
 	return in(func(f *flawed) {
 		say := func(err error) error {
 			if err != nil {
@@ -173,7 +173,7 @@ func inErrors(reword func(error) error) planter {
 }
 
 // inReads returns a function that injects a defect by modifying each key that is read.
-func inReads(change func(dcs.KV) dcs.KV) planter {
+func inReads(change func(dcs.KV) dcs.KV) defectInjector {
 	return in(func(f *flawed) {
 		f.get = func(ctx context.Context, key string) (dcs.KV, error) {
 			kv, err := f.Store.Get(ctx, key)
@@ -194,7 +194,7 @@ func inReads(change func(dcs.KV) dcs.KV) planter {
 
 // inWatch returns a function that injects a defect by replacing each watch update with zero or more
 // updates. The relay function is called once per watch.
-func inWatch(relay func(c *cluster) func(dcs.Update) []dcs.Update) planter {
+func inWatch(relay func(c *cluster) func(dcs.Update) []dcs.Update) defectInjector {
 	return func(c *cluster, _ string, s dcs.Store) dcs.Store {
 		f := &flawed{Store: s}
 		f.watch = func(ctx context.Context, prefix string) <-chan dcs.Update {
@@ -1146,12 +1146,12 @@ var lockDefects = []defect{
 	},
 	{
 		name:  "contenders delete a held lock",
-		lock:  thief,
+		lock:  keyDeletingLock,
 		found: []string{"Lock/LeaderOfTheStoreKilled", "Lock/FollowerOfTheStoreKilled"},
 	},
 	{
 		name:  "a lock is released when a contender is unreachable",
-		lock:  timid,
+		lock:  heartbeatDependentLock,
 		found: []string{"Lock/ContenderPartitioned"},
 	},
 }
@@ -1215,9 +1215,9 @@ func (b naiveLock) hold(ctx context.Context, c dcstest.Contender) error {
 	return nil
 }
 
-// thief is a defective lock implementation that periodically deletes the lock key, regardless of
-// who holds it.
-func thief(ctx context.Context, c dcstest.Contender) error {
+// keyDeletingLock is a defective lock implementation that periodically deletes the lock key,
+// regardless of who holds it.
+func keyDeletingLock(ctx context.Context, c dcstest.Contender) error {
 	go func() {
 		for timectx.Sleep(ctx, c.Clock, c.TTL/2) == nil {
 			_, _ = c.Store.Commit(ctx, dcs.Txn{Then: []dcs.Op{{Key: c.Key, Delete: true}}})
@@ -1226,9 +1226,9 @@ func thief(ctx context.Context, c dcstest.Contender) error {
 	return naiveLock{counts: true}.contend(ctx, c)
 }
 
-// timid is a defective lock implementation that holds the lock only while it sees heartbeats from
-// all contenders.
-func timid(ctx context.Context, c dcstest.Contender) error {
+// heartbeatDependentLock is a defective lock implementation that holds the lock only while it sees
+// heartbeats from all contenders.
+func heartbeatDependentLock(ctx context.Context, c dcstest.Contender) error {
 	beats := c.Key + "-beats/"
 	beating, stop := context.WithCancel(ctx)
 	defer stop()

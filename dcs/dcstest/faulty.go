@@ -124,7 +124,7 @@ func do[T any](ctx context.Context, f *faulty, call Call, send func(context.Cont
 		return none, fmt.Errorf("%s: %w", fl.call, fl.fault.Fail)
 	}
 	replies := make(chan reply[T], 1)
-	if !f.start(func() { carry(ctx, f, fl, send, replies) }) {
+	if !f.start(func() { deliverAndReply(ctx, f, fl, send, replies) }) {
 		fl.landed()
 		return send(ctx)
 	}
@@ -141,8 +141,8 @@ func do[T any](ctx context.Context, f *faulty, call Call, send func(context.Cont
 	}
 }
 
-// carry delivers the request to the store and returns its reply.
-func carry[T any](ctx context.Context, f *faulty, fl *flight, send func(context.Context) (T, error), replies chan<- reply[T]) {
+// deliverAndReply delivers the request to the store and returns its reply.
+func deliverAndReply[T any](ctx context.Context, f *faulty, fl *flight, send func(context.Context) (T, error), replies chan<- reply[T]) {
 	r, arrived := arrive(ctx, f, fl, send)
 	if !arrived {
 		return

@@ -79,8 +79,8 @@ func misdirectedWriteOutcomes(t *testing.T, e *env, mishap Mishap) {
 	}
 }
 
-// misdirected is a gateway fault that a Link will inject into its next write.
-type misdirected struct {
+// pendingGatewayFault is a gateway fault that a Link will inject into its next write.
+type pendingGatewayFault struct {
 	mishap Mishap
 	done   chan struct{}
 }
@@ -93,7 +93,7 @@ var errGateway = fmt.Errorf("%w: the gateway lost its connection to the store", 
 func (l *Link) Misdirect(mishap Mishap) (done <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.next = &misdirected{mishap, make(chan struct{})}
+	l.next = &pendingGatewayFault{mishap, make(chan struct{})}
 	return l.next.done
 }
 

@@ -12,11 +12,11 @@ import (
 // concurrent use.
 type Link struct {
 	mu      sync.Mutex
-	healed  chan struct{} // closed by Heal; nil while the link works
-	mute    bool          // requests arrive, replies do not
-	refused bool          // calls fail immediately
-	dropped chan struct{} // closed when the first reply has been dropped
-	next    *misdirected  // mishap for the next write, or nil
+	healed  chan struct{}        // closed by Heal; nil while the link works
+	mute    bool                 // requests arrive, replies do not
+	refused bool                 // calls fail immediately
+	dropped chan struct{}        // closed when the first reply has been dropped
+	next    *pendingGatewayFault // mishap for the next write, or nil
 }
 
 // Cut blocks all traffic. Requests are held and arrive in order when the link is healed, like

@@ -688,7 +688,7 @@ func noGoroutinesLeft(t *testing.T, e *env) {
 	})
 	var left string
 	for wait := time.Millisecond; ; wait *= 2 {
-		if left = labelled(t, e.base); left == "" {
+		if left = goroutinesWithLabel(t, e.base); left == "" {
 			return
 		}
 		if e.clk.Now().Add(wait).After(e.ends) {
@@ -698,8 +698,8 @@ func noGoroutinesLeft(t *testing.T, e *env) {
 	}
 }
 
-// labelled returns the stacks of all goroutines with the given label.
-func labelled(t *testing.T, label string) string {
+// goroutinesWithLabel returns the stacks of all goroutines with the given label.
+func goroutinesWithLabel(t *testing.T, label string) string {
 	t.Helper()
 	var all strings.Builder
 	require.NoError(t, pprof.Lookup("goroutine").WriteTo(&all, 1))

@@ -103,7 +103,7 @@ func TestTermsOfLockersUnderNoise(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			var nodes sync.WaitGroup
 			for _, name := range []string{"a", "b", "c"} {
-				store := dcstest.Faulty(c.Client(name), noise{seed: seed, node: name})
+				store := dcstest.Faulty(c.Client(name), randomFaults{seed: seed, node: name})
 				nodes.Go(func() {
 					defer func() { _ = store.Close() }()
 					_ = lockertest.Contend(ctx, dcstest.Contender{
@@ -128,14 +128,14 @@ func TestTermsOfLockersUnderNoise(t *testing.T) {
 	}
 }
 
-// noise injects faults in alternating good and bad periods. Each fault depends only on the seed,
-// the node and the call's number.
-type noise struct {
+// randomFaults injects faults in alternating good and bad periods. Each fault depends only on the
+// seed, the node and the call's number.
+type randomFaults struct {
 	seed int
 	node string
 }
 
-func (n noise) Inject(c dcstest.Call) dcstest.Fault {
+func (n randomFaults) Inject(c dcstest.Call) dcstest.Fault {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte{byte(n.seed), byte(c.N), byte(c.N >> 8)})
 	_, _ = h.Write([]byte(n.node + string(c.Kind)))

@@ -21,8 +21,8 @@ func TestConformance(t *testing.T) {
 	storetest.Run(t, testbed.StartStore(t, testbed.StoreConfig{Kind: testbed.StoreDynamoDB}))
 }
 
-// TestNoTable verifies that a missing table is reported, and that CreateTable creates it.
-func TestNoTable(t *testing.T) {
+// TestMissingTable verifies that a missing table is reported, and that CreateTable creates it.
+func TestMissingTable(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")
 	server := testbed.StartStore(t, testbed.StoreConfig{Kind: testbed.StoreDynamoDB})
@@ -37,8 +37,8 @@ func TestNoTable(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestRefusals verifies that permanent rejections are distinguished from transient ones.
-func TestRefusals(t *testing.T) {
+// TestErrorClassification verifies that permanent rejections are distinguished from transient ones.
+func TestErrorClassification(t *testing.T) {
 	t.Parallel()
 	require.NoError(t, testbed.UseTestCredentials())
 	errorBody := func(kind, message string) string {

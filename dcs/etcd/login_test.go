@@ -21,8 +21,9 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// protect enables authentication with two users: "root", and "node", which can access only /ours/.
-func protect(t *testing.T, server *testbed.EtcdServer) {
+// enableAuth enables authentication with two users: "root", and "node", which can access only
+// /ours/.
+func enableAuth(t *testing.T, server *testbed.EtcdServer) {
 	t.Helper()
 	client, ctx := admin(t, server, clientv3.Config{}), t.Context()
 	_, err := client.UserAdd(ctx, "root", "secret")
@@ -49,7 +50,7 @@ func TestLogin(t *testing.T) {
 	_, err := dcs.Put(t.Context(), s, "/k", nil)
 	require.NoError(t, err)
 
-	protect(t, server)
+	enableAuth(t, server)
 	_, err = dcs.Put(t.Context(), s, "/k", nil)
 	require.NoError(t, err, "the store must log in once authentication is enabled")
 	session, err := s.NewSession(t.Context(), time.Minute)
@@ -80,7 +81,7 @@ func TestLogin(t *testing.T) {
 func TestLimitedUser(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
-	protect(t, server)
+	enableAuth(t, server)
 	root := open(t, etcd.Config{Endpoints: server.Endpoints(), Username: "root", Password: "secret"})
 	s := open(t, etcd.Config{Endpoints: server.Endpoints(), Username: "node", Password: "word"})
 	ctx := within(t, testTimeout)
@@ -130,7 +131,7 @@ func TestTokensExpire(t *testing.T) {
 				require.NoError(t, err)
 				t.Cleanup(func() { require.NoError(t, server.Kill()) })
 				require.NoError(t, server.Start(t.Context()))
-				protect(t, server)
+				enableAuth(t, server)
 				tokensExpire(t, server)
 			})
 		}

@@ -62,7 +62,7 @@ func (h *held) requireIntact(value string) {
 func TestPasswordChanges(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartEtcd(t)
-	protect(t, server)
+	enableAuth(t, server)
 	change := func(password string) {
 		root := admin(t, server, clientv3.Config{Username: "root", Password: "secret"})
 		_, err := root.UserChangePassword(within(t, testTimeout), "node", password)
@@ -105,9 +105,9 @@ func TestPasswordChanges(t *testing.T) {
 	require.NoError(t, h.session.Close(ctx))
 }
 
-// TestAuthorityChanges replaces the CA and the server and client certificates while a session is
+// TestCARotation replaces the CA and the server and client certificates while a session is
 // open.
-func TestAuthorityChanges(t *testing.T) {
+func TestCARotation(t *testing.T) {
 	t.Parallel()
 	before, after := newAuthority(t), newAuthority(t)
 	_, cert, key := before.sign(t, "server")

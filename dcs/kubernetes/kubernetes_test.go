@@ -121,8 +121,8 @@ func TestExternalInterference(t *testing.T) {
 	require.ErrorContains(t, err, `configmaps "service.orders" is forbidden: User "stranger" cannot get resource`)
 }
 
-// TestRefusals verifies that permanent rejections are distinguished from transient ones.
-func TestRefusals(t *testing.T) {
+// TestErrorClassification verifies that permanent rejections are distinguished from transient ones.
+func TestErrorClassification(t *testing.T) {
 	t.Parallel()
 	errorBody := func(message, reason string) string {
 		return `{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","message":"` + message + `","reason":"` + reason + `"}`

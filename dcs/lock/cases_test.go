@@ -44,7 +44,7 @@ var lockCases = append([]lockCase{
 	{"CloseReleasesAll", "a clean shutdown blocks other nodes as long as a crash does.", lockCloseReleasesAll},
 	{"BadInput", "a programming error is reported as an outage, or is retried indefinitely.", lockBadInput},
 	{"StoreClosed", "a program keeps waiting for a store that it has closed.", lockStoreClosed},
-}, slices.Concat(unknownOutcomes(), refusals(), overlaps())...)
+}, slices.Concat(unknownOutcomes(), falseRejectionCases(), overlaps())...)
 
 func lockOneHolder(b *lockBench) {
 	t := b.t

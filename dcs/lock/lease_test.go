@@ -146,7 +146,7 @@ func TestLeaseContextOutlivesAcquireContext(t *testing.T) {
 	})
 }
 
-func TestNewLockerRefuses(t *testing.T) {
+func TestNewLockerRejectsInvalidConfig(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{}).Client("a")
 	_, err := lock.NewLocker(lock.LockerConfig{})

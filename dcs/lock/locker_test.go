@@ -873,7 +873,7 @@ func TestLockerReplyTooLate(t *testing.T) {
 	}
 }
 
-func TestLockerWith(t *testing.T) {
+func TestLockerTryAcquireWith(t *testing.T) {
 	t.Parallel()
 	const record = "/service/test/quorum"
 	synctest.Test(t, func(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"github.com/pghad/pghad/internal/storefault"
 )
 
-// refusals returns the cases in which a write is reported as rejected but is applied anyway,
-// because a gateway lost its connection to the store or sent the request twice.
-func refusals() []lockCase {
+// falseRejectionCases returns the cases in which a write is reported as rejected but is applied
+// anyway, because a gateway lost its connection to the store or sent the request twice.
+func falseRejectionCases() []lockCase {
 	const meaning = "a session can hold a lock forever without its owner knowing."
 	var cases []lockCase
 	for _, tc := range []struct {

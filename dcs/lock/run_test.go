@@ -186,8 +186,8 @@ func TestEvents(t *testing.T) {
 	})
 }
 
-// TestTTLAlone verifies that setting only TTL yields a valid configuration.
-func TestTTLAlone(t *testing.T) {
+// TestConfigWithOnlyTTL verifies that setting only TTL yields a valid configuration.
+func TestConfigWithOnlyTTL(t *testing.T) {
 	t.Parallel()
 	store := newLockWorld(t).cluster.Client("a")
 	for _, ttl := range []time.Duration{time.Second, 8 * time.Second, 10 * time.Second, time.Minute} {

@@ -31,7 +31,7 @@ func TestNoSessionEndsEarly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const ttl = 10 * time.Second
-		shared := newCell()
+		shared := newMemoryObject()
 		holder, other := open(t, object.Config{Object: shared}), open(t, object.Config{Object: &delayed{Object: shared}})
 		session, err := holder.NewSession(t.Context(), ttl)
 		require.NoError(t, err)
@@ -79,7 +79,7 @@ func TestOutageEndsNoSession(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const ttl = 10 * time.Second
-		shared := &outage{Object: newCell()}
+		shared := &outage{Object: newMemoryObject()}
 		holder, other := open(t, object.Config{Object: shared}), open(t, object.Config{Object: shared})
 		session, err := holder.NewSession(t.Context(), ttl)
 		require.NoError(t, err)

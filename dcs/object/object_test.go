@@ -16,31 +16,31 @@ import (
 	"github.com/pghad/pghad/dcs/object"
 )
 
-// cell is an in-memory object.
-type cell struct {
+// memoryObject is an in-memory object.
+type memoryObject struct {
 	mu      sync.Mutex
 	version int
 	content []byte
 	changed chan struct{}
 }
 
-func newCell() *cell { return &cell{changed: make(chan struct{})} }
+func newMemoryObject() *memoryObject { return &memoryObject{changed: make(chan struct{})} }
 
-func (c *cell) read() (object.Version, []byte) {
+func (c *memoryObject) read() (object.Version, []byte) {
 	if c.version == 0 {
 		return "", nil
 	}
 	return object.Version(strconv.Itoa(c.version)), c.content
 }
 
-func (c *cell) Read(context.Context) (object.Version, []byte, error) {
+func (c *memoryObject) Read(context.Context) (object.Version, []byte, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	version, content := c.read()
 	return version, content, nil
 }
 
-func (c *cell) Replace(_ context.Context, old object.Version, content []byte) (object.Version, error) {
+func (c *memoryObject) Replace(_ context.Context, old object.Version, content []byte) (object.Version, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if version, _ := c.read(); version != old {
@@ -54,8 +54,8 @@ func (c *cell) Replace(_ context.Context, old object.Version, content []byte) (o
 	return version, nil
 }
 
-// waiting is a cell that implements object.Waiter.
-type waiting struct{ *cell }
+// waiting is a memoryObject that implements object.Waiter.
+type waiting struct{ *memoryObject }
 
 func (w waiting) Wait(ctx context.Context, known object.Version) (object.Version, []byte, error) {
 	for {
@@ -249,8 +249,8 @@ func (b *backend) DropReplies(name string) <-chan struct{} {
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	for name, of := range map[string]func() object.Object{
-		"polled": func() object.Object { return newCell() },
-		"waited": func() object.Object { return waiting{newCell()} },
+		"polled": func() object.Object { return newMemoryObject() },
+		"waited": func() object.Object { return waiting{newMemoryObject()} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

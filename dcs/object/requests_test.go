@@ -62,7 +62,7 @@ func TestIdleRequestCount(t *testing.T) {
 	}{
 		"polled": {func(c *counted) object.Object { return c }, 700 * time.Millisecond, nodes * renewals},
 		"waited": {func(c *counted) object.Object {
-			shared, _ := c.Object.(*cell) // always a cell; see below
+			shared, _ := c.Object.(*memoryObject) // always a memoryObject; see below
 			return countedWaiter{c, waiting{shared}}
 		}, 700 * time.Millisecond, nodes * renewals / 5},
 		"together": {func(c *counted) object.Object { return slow{c} }, 0, nodes * renewals},
@@ -70,7 +70,7 @@ func TestIdleRequestCount(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				requests := &counted{Object: newCell()}
+				requests := &counted{Object: newMemoryObject()}
 				ctx, cancel := context.WithCancel(t.Context())
 				var wait sync.WaitGroup
 				for range nodes {
@@ -116,7 +116,7 @@ func TestIdleRequestCount(t *testing.T) {
 func TestConcurrentWritesAreBatched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		requests := &counted{Object: slow{newCell()}}
+		requests := &counted{Object: slow{newMemoryObject()}}
 		s := open(t, object.Config{Object: requests})
 		var wait sync.WaitGroup
 		for i := range 100 {
@@ -147,7 +147,7 @@ func (s slow) Replace(ctx context.Context, old object.Version, content []byte) (
 func TestManyClients(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		shared := slow{newCell()}
+		shared := slow{newMemoryObject()}
 		var wait sync.WaitGroup
 		for i := range 10 {
 			s := open(t, object.Config{Object: shared})
@@ -171,7 +171,7 @@ func TestInvalidContent(t *testing.T) {
 		`{"format": 2}`:         "upgrade this node",
 		"\x1f\x8b not a packed": "decompress: ",
 	} {
-		c := newCell()
+		c := newMemoryObject()
 		_, err := c.Replace(t.Context(), "", []byte(content))
 		require.NoError(t, err)
 		s := open(t, object.Config{Object: c, Name: "s3://bucket/orders"})
@@ -185,11 +185,11 @@ func TestInvalidContent(t *testing.T) {
 	}
 }
 
-// TestFull verifies that the store warns before it is full, and that a full store rejects only
+// TestSizeLimit verifies that the store warns before it is full, and that a full store rejects only
 // writes that would exceed the limit.
-func TestFull(t *testing.T) {
+func TestSizeLimit(t *testing.T) {
 	t.Parallel()
-	s := open(t, object.Config{Object: newCell(), Name: "item orders", MaxSize: 10 << 10})
+	s := open(t, object.Config{Object: newMemoryObject(), Name: "item orders", MaxSize: 10 << 10})
 	put := func(key string, size int) error {
 		_, err := dcs.Put(t.Context(), s, key, []byte(strings.Repeat("x", size)))
 		return err
@@ -210,10 +210,10 @@ func TestFull(t *testing.T) {
 	require.NoError(t, put("/c", 3<<10))
 }
 
-// forbidding is an object that the client may read but not watch.
-type forbidding struct{ *counted }
+// unwatchableObject is an object that the client may read but not watch.
+type unwatchableObject struct{ *counted }
 
-func (forbidding) Wait(context.Context, object.Version) (object.Version, []byte, error) {
+func (unwatchableObject) Wait(context.Context, object.Version) (object.Version, []byte, error) {
 	return "", nil, fmt.Errorf("%w: watch forbidden", dcs.ErrDenied)
 }
 
@@ -222,9 +222,9 @@ func (forbidding) Wait(context.Context, object.Version) (object.Version, []byte,
 func TestWatchForbidden(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		shared := newCell()
+		shared := newMemoryObject()
 		requests := &counted{Object: shared}
-		s, other := open(t, object.Config{Object: forbidding{requests}, Name: "ConfigMap orders"}), open(t, object.Config{Object: shared})
+		s, other := open(t, object.Config{Object: unwatchableObject{requests}, Name: "ConfigMap orders"}), open(t, object.Config{Object: shared})
 		updates := s.Watch(t.Context(), "/")
 		require.Empty(t, (<-updates).KVs)
 		time.Sleep(time.Minute)
@@ -250,8 +250,9 @@ func TestWatchForbidden(t *testing.T) {
 	})
 }
 
-// TestThrottled verifies that a watch backs off while the store rejects all requests.
-func TestThrottled(t *testing.T) {
+// TestWatchBacksOffWhenThrottled verifies that a watch backs off while the store rejects all
+// requests.
+func TestWatchBacksOffWhenThrottled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		requests := &counted{Object: throttled{}}
@@ -294,7 +295,7 @@ func (o *conflicting) Replace(ctx context.Context, old object.Version, content [
 func TestRenewalJoinsRetry(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		o := &conflicting{counted: &counted{Object: newCell()}}
+		o := &conflicting{counted: &counted{Object: newMemoryObject()}}
 		s := open(t, object.Config{Object: o})
 		session, err := s.NewSession(t.Context(), 10*time.Second)
 		require.NoError(t, err)

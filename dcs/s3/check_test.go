@@ -144,8 +144,8 @@ func TestNonAtomicWriteIsDetected(t *testing.T) {
 	t.Fatal("the race never occurred")
 }
 
-// TestKeys uses a key with characters that are escaped differently in signatures and URLs.
-func TestKeys(t *testing.T) {
+// TestKeyEscaping uses a key with characters that are escaped differently in signatures and URLs.
+func TestKeyEscaping(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "object-stores")
 	server := testbed.StartStore(t, testbed.StoreConfig{Kind: testbed.StoreS3})

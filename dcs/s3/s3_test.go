@@ -46,17 +46,17 @@ func TestConformance(t *testing.T) {
 	storetest.Run(t, server)
 }
 
-// TestUnconditional verifies that Check detects a store that accepts every write.
-func TestUnconditional(t *testing.T) {
+// TestCheckDetectsUnconditionalWrites verifies that Check detects a store that accepts every write.
+func TestCheckDetectsUnconditionalWrites(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("ETag", `"1"`) }))
 	defer server.Close()
 	require.ErrorIs(t, open(t, server.URL, "pghad").Check(t.Context()), s3.ErrUnconditional)
 }
 
-// TestCheckUnanswered verifies that a store that rejects requests is not reported as ignoring
-// conditions.
-func TestCheckUnanswered(t *testing.T) {
+// TestCheckWithRejectedRequests verifies that a store that rejects requests is not reported as
+// ignoring conditions.
+func TestCheckWithRejectedRequests(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
 	defer server.Close()
@@ -65,8 +65,8 @@ func TestCheckUnanswered(t *testing.T) {
 	require.NotErrorIs(t, err, s3.ErrUnconditional)
 }
 
-// TestRefusals verifies that permanent rejections are distinguished from transient ones.
-func TestRefusals(t *testing.T) {
+// TestErrorClassification verifies that permanent rejections are distinguished from transient ones.
+func TestErrorClassification(t *testing.T) {
 	t.Parallel()
 	errorBody := func(code, message string) string {
 		return `<?xml version="1.0" encoding="UTF-8"?>` + "\n<Error><Code>" + code + "</Code><Message>" + message + "</Message><RequestId>1</RequestId></Error>"

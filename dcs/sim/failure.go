@@ -154,7 +154,7 @@ func (s *Simulation) shrink(t *testing.T, r outcome) outcome {
 	}
 	for n := range r.plan.incidents { // name a specific node, and shorten the incident
 		for _, name := range nodes(r.plan.nodes) {
-			try(func(p *Plan) { p.incidents[n] = targeting(p.incidents[n], name) })
+			try(func(p *Plan) { p.incidents[n] = withTarget(p.incidents[n], name) })
 		}
 		for r.plan.incidents[n].For > 2*time.Second {
 			before := r.plan.incidents[n].For
@@ -181,8 +181,8 @@ func (s *Simulation) shrink(t *testing.T, r outcome) outcome {
 	return r
 }
 
-// targeting returns a copy of i that targets the named node instead of the active one.
-func targeting(i simworld.Incident, name string) simworld.Incident {
+// withTarget returns a copy of i that targets the named node instead of the active one.
+func withTarget(i simworld.Incident, name string) simworld.Incident {
 	i.Args = slices.Clone(i.Args)
 	if n := slices.Index(i.Args, active); n >= 0 && !slices.Contains(i.Args, name) {
 		i.Args[n] = name

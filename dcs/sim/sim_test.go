@@ -58,8 +58,8 @@ func alwaysIncreases(r *Run) error {
 	return nil
 }
 
-// prepared returns s with its defaults filled in.
-func prepared(t *testing.T, s Simulation) *Simulation {
+// withDefaults returns s with its defaults filled in.
+func withDefaults(t *testing.T, s Simulation) *Simulation {
 	t.Helper()
 	all, err := s.defaults()
 	require.NoError(t, err)
@@ -67,7 +67,7 @@ func prepared(t *testing.T, s Simulation) *Simulation {
 }
 
 func TestSeedsAreDeterministic(t *testing.T) {
-	s := prepared(t, Simulation{Program: counter, Always: alwaysIncreases, Trouble: append(Usual(), Expire, Step, Drift)})
+	s := withDefaults(t, Simulation{Program: counter, Always: alwaysIncreases, Trouble: append(Usual(), Expire, Step, Drift)})
 	for seed := range uint64(15) {
 		require.NoError(t, s.brokenRule(t, s.run(t, s.plan(seed), nil), true))
 	}
@@ -97,7 +97,7 @@ func TestNondeterminismIsReported(t *testing.T) {
 		}, []string{"does not run deterministically", "Then one continues with"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := prepared(t, Simulation{Program: tc.program, Always: func(*Run) error { return nil }}).check(t)
+			_, err := withDefaults(t, Simulation{Program: tc.program, Always: func(*Run) error { return nil }}).check(t)
 			for _, text := range tc.want {
 				require.ErrorContains(t, err, text)
 			}
@@ -183,7 +183,7 @@ func TestInconclusiveRunsAreCounted(t *testing.T) {
 		}
 		return nil
 	}
-	sum, err := prepared(t, Simulation{Program: program, Always: reasons, Seeds: 40}).check(t)
+	sum, err := withDefaults(t, Simulation{Program: program, Always: reasons, Seeds: 40}).check(t)
 	require.NoError(t, err)
 	require.Positive(t, sum.judged)
 	require.Less(t, sum.judged, 40)
@@ -192,12 +192,12 @@ func TestInconclusiveRunsAreCounted(t *testing.T) {
 	never := func(*Run) error { return fmt.Errorf("%w: cannot decide", ErrInconclusive) }
 	for _, s := range []Simulation{{Program: program, Always: never}, {Program: program, Eventually: never}} {
 		s.Seeds = 3
-		_, err = prepared(t, s).check(t)
+		_, err = withDefaults(t, s).check(t)
 		require.ErrorContains(t, err, "all runs were inconclusive")
 		require.ErrorContains(t, err, "3 not judged: inconclusive: cannot decide")
 	}
 	idle := func(ctx context.Context, _ *Env) error { <-ctx.Done(); return nil }
-	_, err = prepared(t, Simulation{Program: idle, Always: func(*Run) error { return nil }, Seeds: 2}).check(t)
+	_, err = withDefaults(t, Simulation{Program: idle, Always: func(*Run) error { return nil }, Seeds: 2}).check(t)
 	require.ErrorContains(t, err, "recorded no effect and wrote nothing")
 }
 
@@ -219,7 +219,7 @@ func TestStartsAndDisks(t *testing.T) {
 	plan, err := ParsePlan("nodes 1\nlength 1m\nat 10s crash a for 5s\nat 20s kill-agent a for 5s\nat 30s lose-disk a for 5s\nat 40s stop-agent a for 1s")
 	require.NoError(t, err)
 	var found []start
-	for _, e := range prepared(t, s).run(t, plan, nil).effects {
+	for _, e := range withDefaults(t, s).run(t, plan, nil).effects {
 		s, _ := e.Value.(start)
 		found = append(found, s)
 	}
@@ -239,7 +239,7 @@ func TestPausedProgramsDoNothing(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			out := prepared(t, Simulation{Always: func(*Run) error { return nil }, Program: func(ctx context.Context, env *Env) error {
+			out := withDefaults(t, Simulation{Always: func(*Run) error { return nil }, Program: func(ctx context.Context, env *Env) error {
 				for wait := wait(env); ctx.Err() == nil; wait() {
 					env.Record("works")
 				}
@@ -293,7 +293,7 @@ func TestFailuresAreKept(t *testing.T) {
 		}
 		return nil
 	}
-	_, err := prepared(t, Simulation{Program: counter, Always: late}).check(t)
+	_, err := withDefaults(t, Simulation{Program: counter, Always: late}).check(t)
 	require.ErrorContains(t, err, "it is late\nat 10.")
 	require.ErrorContains(t, err, "Save these lines as testdata/sim/TestFailuresAreKept/NAME.plan")
 	text, err := os.ReadFile(filepath.Join(t.ArtifactDir(), "seed-1.plan"))
@@ -308,7 +308,7 @@ func TestFailuresAreKept(t *testing.T) {
 }
 
 func TestPlans(t *testing.T) {
-	s := prepared(t, Simulation{Program: counter, Always: alwaysIncreases, Trouble: append(Usual(), Expire, Step, Drift), Nodes: 5})
+	s := withDefaults(t, Simulation{Program: counter, Always: alwaysIncreases, Trouble: append(Usual(), Expire, Step, Drift), Nodes: 5})
 	kinds := map[string]int{}
 	for seed := range uint64(300) {
 		p := s.plan(seed)

@@ -70,14 +70,14 @@ func (s single) KillLeader(ctx context.Context) error {
 	return s.members[0].Start(ctx)
 }
 
-// triple is a cluster with three members.
-type triple struct {
+// threeMemberCluster is a cluster with three members.
+type threeMemberCluster struct {
 	*cluster
 
 	ensemble *testbed.ZooKeeperEnsemble
 }
 
-func (c triple) KillLeader(ctx context.Context) error {
+func (c threeMemberCluster) KillLeader(ctx context.Context) error {
 	leader, _, err := c.ensemble.Leader(ctx)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func (c triple) KillLeader(ctx context.Context) error {
 	return leader.Kill()
 }
 
-func (c triple) KillFollower(ctx context.Context) error {
+func (c threeMemberCluster) KillFollower(ctx context.Context) error {
 	_, others, err := c.ensemble.Leader(ctx)
 	if err != nil {
 		return err
@@ -117,11 +117,11 @@ func TestConformance(t *testing.T) {
 	}}))
 }
 
-func TestConformanceOfThree(t *testing.T) {
+func TestConformanceOfThreeMembers(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "stores")
 	e := testbed.StartZooKeeperEnsemble(t, 3, minTimeout)
-	dcstest.Run(t, harness(triple{
+	dcstest.Run(t, harness(threeMemberCluster{
 		&cluster{t: t, network: newNetwork(e.Addresses()...), members: e.Members()}, e,
 	}))
 }

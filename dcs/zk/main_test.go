@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 	}
 	code := m.Run()
 	if common.dir != "" {
-		if err := endCommon(); err != nil {
+		if err := stopSharedServer(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			code = 1
 		}
@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-func endCommon() error {
+func stopSharedServer() error {
 	if common.server != nil {
 		if err := common.server.Kill(); err != nil {
 			return err
@@ -49,8 +49,9 @@ func endCommon() error {
 	return os.RemoveAll(common.dir)
 }
 
-// onCommon returns a configuration for the shared server, with a separate chroot for the test.
-func onCommon(t *testing.T) zk.Config {
+// sharedServerConfig returns a configuration for the shared server, with a separate chroot for the
+// test.
+func sharedServerConfig(t *testing.T) zk.Config {
 	t.Helper()
 	testbed.Need(t, "java", "apt-get install zookeeper")
 	common.once.Do(func() {

@@ -88,7 +88,7 @@ func (h *delayProxy) pass(client, up net.Conn) {
 // znode versions alone would not reveal.
 func TestRaceBetweenReadAndCommit(t *testing.T) { //nolint:tparallel // the cases share one key
 	t.Parallel()
-	cfg := onCommon(t)
+	cfg := sharedServerConfig(t)
 	other := open(t, cfg)
 	session, err := other.NewSession(t.Context(), time.Hour)
 	require.NoError(t, err)

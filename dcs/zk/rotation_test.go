@@ -17,9 +17,9 @@ import (
 	"github.com/pghad/pghad/internal/testbed"
 )
 
-// TestDigestChanges rotates the password while a session is open. The znodes have ACLs for both
+// TestPasswordRotation rotates the password while a session is open. The znodes have ACLs for both
 // passwords, the client switches to the new one, and the old ACLs are removed.
-func TestDigestChanges(t *testing.T) {
+func TestPasswordRotation(t *testing.T) {
 	t.Parallel()
 	server := testbed.StartZooKeeper(t)
 	first, second := client.DigestACL(client.PermAll, "ha", "first"), client.DigestACL(client.PermAll, "ha", "second")
@@ -79,8 +79,8 @@ func TestDigestChanges(t *testing.T) {
 	require.NoError(t, session.Close(within(t, testTimeout)))
 }
 
-// TestAuthorityChanges replaces the server's CA while a session is open.
-func TestAuthorityChanges(t *testing.T) {
+// TestCARotation replaces the server's CA while a session is open.
+func TestCARotation(t *testing.T) {
 	t.Parallel()
 	before, after := newAuthority(t), newAuthority(t)
 	keys, trust := before.stores(t, before.leaf(t, "zk.test"))

@@ -182,7 +182,7 @@ func TestChroots(t *testing.T) {
 // data version as before, which is all that ZooKeeper can check.
 func TestGuardsDetectRecreation(t *testing.T) {
 	t.Parallel()
-	cfg := onCommon(t)
+	cfg := sharedServerConfig(t)
 	s, conn := open(t, cfg), admin(t, cfg.Servers[0])
 	write := func() (token, last dcs.Revision) {
 		token, err := dcs.Create(t.Context(), s, "/a/b/k", nil, "")
@@ -217,7 +217,7 @@ func TestGuardsDetectRecreation(t *testing.T) {
 // not make a valid guard fail.
 func TestGuardsAndCreationsInOneFolder(t *testing.T) {
 	t.Parallel()
-	cfg := onCommon(t)
+	cfg := sharedServerConfig(t)
 	holder := open(t, cfg)
 	token, err := dcs.Create(t.Context(), holder, "/a/b/lock", nil, "")
 	require.NoError(t, err)
@@ -294,7 +294,7 @@ func TestDigest(t *testing.T) {
 func TestConfiguredACL(t *testing.T) {
 	t.Parallel()
 	acl := append(client.DigestACL(client.PermAll, "ha", "secret"), client.WorldACL(client.PermRead)...)
-	cfg := onCommon(t)
+	cfg := sharedServerConfig(t)
 	cfg.Username, cfg.Password, cfg.ACL = "ha", "secret", acl
 	_, err := dcs.Put(t.Context(), open(t, cfg), "/a/k", []byte("1"))
 	require.NoError(t, err)
@@ -417,7 +417,7 @@ func TestServerLimits(t *testing.T) {
 // verifies that all writes and renewals succeed.
 func TestRenewalsDoNotDisturbWrites(t *testing.T) {
 	t.Parallel()
-	s := open(t, onCommon(t))
+	s := open(t, sharedServerConfig(t))
 	session, err := s.NewSession(t.Context(), time.Hour)
 	require.NoError(t, err)
 	const writers, each = 4, 30
@@ -443,7 +443,7 @@ func TestRenewalsDoNotDisturbWrites(t *testing.T) {
 // TestCloseUnderLoad closes stores while calls are in progress at every stage.
 func TestCloseUnderLoad(t *testing.T) {
 	t.Parallel()
-	cfg := onCommon(t)
+	cfg := sharedServerConfig(t)
 	for range 20 {
 		s := open(t, cfg)
 		session, err := s.NewSession(t.Context(), time.Hour)
