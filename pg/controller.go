@@ -36,8 +36,9 @@ type Observer interface {
 	// not be inspected.
 	Status(ctx context.Context) (Status, error)
 
-	// WaitChange blocks until Status.Generation differs from seen, which means that the postmaster
-	// has started or exited, and returns the new generation. It is event-driven and does not poll.
+	// WaitChange blocks until Status.Generation differs from the seen argument, which means that
+	// the postmaster has started or exited, and returns the new generation. It is event-driven and
+	// does not poll.
 	WaitChange(ctx context.Context, seen uint64) (uint64, error)
 
 	// OnDisk inspects the data directory of a stopped server. It returns ErrNoData if the directory
@@ -45,10 +46,10 @@ type Observer interface {
 	OnDisk(ctx context.Context) (OnDisk, error)
 
 	// SelfCheck performs a write with synchronous_commit = local to verify that a primary can still
-	// write (X12).
+	// write (rule X12 in package pgtest).
 	//
 	// The write is never canceled. If ctx expires first, the write continues in the background.
-	// Once it has succeeded, the next call succeeds too, provided that the server accepts
+	// Once that write has succeeded, the next call succeeds too, provided that the server accepts
 	// connections. A disk that stalls repeatedly but completes writes in between is therefore not
 	// mistaken for a disk that has been stuck the whole time.
 	SelfCheck(ctx context.Context) error
@@ -60,15 +61,16 @@ type Starter interface {
 	// replication role. It fails if the directory is not empty.
 	Init(ctx context.Context) error
 
-	// StartStandby starts the server as a standby of up, or as a fenced standby if up is the zero
-	// Upstream. It first removes any placeholder history files. It returns once the server accepts
-	// the controller's connection, which takes as long as recovery does. It returns an error if the
-	// server exits.
+	// StartStandby starts the server as a standby of the given upstream. With the zero Upstream,
+	// the standby is fenced, which means that it receives no WAL. StartStandby first removes the
+	// placeholder history files (see Promoter) of any interrupted promotion. It returns once the
+	// server accepts the controller's connection, which takes as long as recovery does. It returns
+	// an error if the server exits.
 	StartStandby(ctx context.Context, up Upstream) error
 
-	// StartPrimary starts the server as a primary on its current timeline, with setting in effect
-	// from the start and client access closed. It checks the write lease (warrant) immediately
-	// before the server begins to accept writes.
+	// StartPrimary starts the server as a primary on its current timeline. The given synchronous
+	// replication setting is in effect from the start, and client access is closed. StartPrimary
+	// checks the write lease (warrant) immediately before the server begins to accept writes.
 	StartPrimary(ctx context.Context, warrant Warrant, setting SyncSetting) error
 
 	// Stop stops the server and returns nil once all of its processes have exited. If ctx expires
@@ -81,15 +83,15 @@ type Starter interface {
 // WAL.
 type Yielder interface {
 	// Yield performs a fast shutdown of a primary (see StopFast) and sends all WAL, including the
-	// shutdown checkpoint, to the standby whose application_name is to. It terminates the
-	// walsenders of other standbys that would delay the shutdown. A nil error means that the server
-	// shut down cleanly and that all of its processes have exited. The returned position is the end
-	// of the shutdown checkpoint. The caller must confirm with Identify that the standby has
-	// flushed up to that position.
+	// shutdown checkpoint, to the target standby. The "to" argument is the target's
+	// application_name. Yield terminates the walsenders of other standbys that would delay the
+	// shutdown. A nil error means that the server shut down cleanly and that all of its processes
+	// have exited. The returned position is the end of the shutdown checkpoint. The caller must
+	// confirm with Identify that the target has flushed up to that position.
 	//
-	// ErrNotStopped means that the standby was found to be unsuitable before the shutdown began,
-	// and that the primary is still serving. If ctx expires after the shutdown has begun, the
-	// shutdown continues; see Stop.
+	// ErrNotStopped means that the target was found to be unsuitable before the shutdown began, and
+	// that the primary is still serving. If ctx expires after the shutdown has begun, the shutdown
+	// continues; see Stop.
 	Yield(ctx context.Context, to string) (Position, error)
 }
 
@@ -98,9 +100,9 @@ type Yielder interface {
 type Fencer interface {
 	// Fence clears the upstream and returns nil once it has verified that no more WAL can arrive: a
 	// new session shows no upstream and no restore command, there is no walreceiver process, and
-	// the startup process has replayed all local WAL and is in its retry sleep (X1, X2). If
-	// necessary, Fence terminates the walreceiver or restarts the server. A stopped server is
-	// started as a fenced standby.
+	// the startup process has replayed all local WAL and is waiting to retry (rules X1 and X2 in
+	// package pgtest). If necessary, Fence terminates the walreceiver or restarts the server. A
+	// stopped server is started as a fenced standby.
 	Fence(ctx context.Context) error
 
 	// Position returns the end of the last complete WAL record on a fenced standby. It verifies the
@@ -115,32 +117,33 @@ type Promoter interface {
 	// the synchronous setting for the new term.
 	DropSenders(ctx context.Context) error
 
-	// Promote promotes the standby to primary on timeline next.
+	// Promote promotes the standby to primary. The next argument is the ID of the new timeline.
 	//
-	// Normally it closes client access and terminates all client sessions. The exception is when
-	// all of the standby's WAL is known to be durable. The kept argument is a position up to which
-	// as many other servers as a commit waits for have all WAL, or zero if that is unknown. If kept
-	// covers the standby's WAL, clients cannot read anything that might later be lost, so open
-	// client access stays open and existing sessions continue.
+	// Promote normally closes client access and terminates all client sessions, unless all of the
+	// standby's WAL is known to be durable. The kept argument is the position up to which the WAL
+	// is stored on enough other servers to satisfy a synchronous commit, or zero if that position
+	// is unknown. If it covers all of the standby's WAL, clients cannot read anything that might
+	// later be lost. In that case client access stays open if it was open, and existing sessions
+	// continue.
 	//
-	// Promote writes a placeholder history file if PostgreSQL needs one to select the requested
-	// timeline, and checks the write lease (warrant) immediately before promoting. It then queries
-	// the resulting timeline. If that is not next, it stops the server and returns
-	// ErrWrongTimeline.
+	// If PostgreSQL would otherwise select a lower timeline ID, Promote writes placeholder history
+	// files, which only mark the IDs in between as used. It checks the write lease (warrant)
+	// immediately before promoting, and queries the resulting timeline afterward. If that is not
+	// the requested timeline, Promote stops the server and returns ErrWrongTimeline.
 	//
 	// Once the promotion has begun, canceling ctx no longer interrupts it. Only the controller's
-	// own timeout does, by stopping the server. Calling Promote on a server that is already the
-	// primary on timeline next succeeds.
+	// own timeout does, by stopping the server. Promote also succeeds if the server is already the
+	// primary on the requested timeline.
 	Promote(ctx context.Context, warrant Warrant, next Timeline, kept Position) (Promotion, error)
 }
 
 // Follower points a standby at its upstream.
 type Follower interface {
-	// Follow points a running standby at up by reloading its configuration. It returns once a new
-	// session shows the setting and does not wait for streaming to start.
+	// Follow points a running standby at the given upstream by reloading its configuration. It
+	// returns once a new session shows the setting and does not wait for streaming to start.
 	Follow(ctx context.Context, up Upstream) error
 
-	// Identify queries the identity and WAL position of the server at up over the replication
+	// Identify queries the identity and WAL position of the given server over the replication
 	// protocol. If that server is a standby, it has flushed its WAL at least up to the reported
 	// Flushed position.
 	Identify(ctx context.Context, up Upstream) (Remote, error)
@@ -195,29 +198,30 @@ type CopyReporter interface {
 // is shown to be impossible. Otherwise ha.Node assumes that the required WAL has been removed if
 // the standby is still not streaming after several restarts.
 type StreamChecker interface {
-	// CheckStream diagnoses why this server, whose WAL ends at own, cannot stream from up. The
-	// following errors mean that the node needs a new copy of the data:
+	// CheckStream diagnoses why this server cannot stream from the given upstream. The own argument
+	// is the end of this server's WAL. The following errors mean that the node needs a new copy of
+	// the data:
 	//
-	//   - ErrWALRemoved: up no longer has all WAL from own onward.
-	//   - ErrDiverged: the WAL before own is different on up.
-	//   - ErrNoHistory: up lacks a timeline history file that the standby will request.
+	//   - ErrWALRemoved: the upstream no longer has all WAL from that position onward.
+	//   - ErrDiverged: the upstream has different WAL before that position.
+	//   - ErrNoHistory: the upstream lacks a timeline history file that the standby will request.
 	//
 	// Any other error is either temporary or can be fixed by an operator. A nil error means that no
 	// problem was found.
 	CheckStream(ctx context.Context, up Upstream, own Position) error
 }
 
-// AccessKeeper is an optional interface of a Controller that ensures that the servers of a cluster
-// can connect to each other before a failover depends on it. ha.Node uses it when its server
-// becomes the primary, and about twice a minute.
+// AccessKeeper is an optional interface of a Controller. It ensures that the servers of a cluster
+// can connect to each other, so that connection problems are found before a failover. ha.Node uses
+// it when its server becomes the primary, and about twice a minute.
 type AccessKeeper interface {
 	// KeepAccess checks the replication role on a primary and repairs anything that would prevent
 	// other servers from connecting with it. The error describes any problem that remains.
 	KeepAccess(ctx context.Context) error
 
-	// TryAccess opens and closes a replication connection from this node to up. If rewind is true,
-	// it also tests the kind of connection that pg_rewind uses. It may be called while another
-	// method is running.
+	// TryAccess opens and closes a replication connection from this node to the given server. If
+	// rewind is true, it also tests the kind of connection that pg_rewind uses. It may be called
+	// while another method is running.
 	TryAccess(ctx context.Context, up Upstream, rewind bool) error
 }
 
@@ -225,9 +229,9 @@ type AccessKeeper interface {
 // the controller implements it, ha.Node can replace a failed primary before the primary's lease
 // expires; see timing.Timing.Silence.
 type Pinger interface {
-	// Ping opens a replication connection to up. It returns nil if the server responds, even if the
-	// response is to reject the connection. A server that is starting up or shutting down counts as
-	// not responding. Ping may be called while another method is running.
+	// Ping opens a replication connection to the given server. It returns nil if the server
+	// responds, even if the response is to reject the connection. A server that is starting up or
+	// shutting down counts as not responding. Ping may be called while another method is running.
 	Ping(ctx context.Context, up Upstream) error
 }
 
@@ -245,7 +249,7 @@ type SyncSetter interface {
 	SyncView(ctx context.Context) (SyncView, error)
 
 	// Checkpoint runs one CHECKPOINT to completion. After two consecutive calls, the checkpointer
-	// is guaranteed to have reloaded its configuration (X4, X8).
+	// is guaranteed to have reloaded its configuration (rules X4 and X8 in package pgtest).
 	Checkpoint(ctx context.Context) error
 }
 
@@ -266,12 +270,13 @@ type SlotKeeper interface {
 // guard is a separate process that outlives the agent and stops the server when a deadline passes.
 // ha.Node keeps that deadline at the expiration of its write lease.
 type DeadlineSetter interface {
-	// SetDeadline allows the server to accept writes for the duration that left returns. A duration
-	// of zero or less revokes that permission, and a writable server is stopped immediately.
+	// SetDeadline allows the server to accept writes for a limited time. The function argument,
+	// left, returns the remaining time. A duration of zero or less revokes the permission, and a
+	// writable server is stopped immediately.
 	//
-	// The left function must not block. It is called once, after the start of the duration has been
-	// recorded, so that a delay in delivering the request cannot extend the deadline. Concurrent
-	// calls invoke their left functions in the order in which the calls take effect.
+	// The function must not block. SetDeadline reads the clock and then calls the function once, so
+	// that a delay in delivering the request cannot extend the deadline. Concurrent calls invoke
+	// their functions in the order in which the calls take effect.
 	//
 	// On such a controller, StartPrimary and Promote return ErrNoWarrant unless the deadline is in
 	// the future. SetDeadline may be called while another method is running. After an error, either
@@ -283,11 +288,12 @@ type DeadlineSetter interface {
 // DeadlineShortener is an optional interface of a DeadlineSetter. Without it, the lease TTL must
 // not be reduced while a primary keeps running.
 type DeadlineShortener interface {
-	// ShortenDeadline moves the deadline of a writable server forward to the duration that left
-	// returns. It does nothing if the deadline is already earlier. When an ha.Node takes over a
-	// running server, it calls ShortenDeadline before it transfers the lock to its own lease, which
-	// may be shorter than the lease that the deadline was based on. Errors have the same meaning as
-	// for SetDeadline.
+	// ShortenDeadline moves the deadline of a writable server to an earlier time. The function
+	// argument returns the remaining time, as for SetDeadline. ShortenDeadline does nothing if the
+	// current deadline is earlier than the new one. When an ha.Node takes over a running server, it
+	// calls ShortenDeadline before it transfers the leader lock to its own lease, which may be
+	// shorter than the lease that the deadline was based on. Errors have the same meaning as for
+	// SetDeadline.
 	ShortenDeadline(ctx context.Context, left func() time.Duration) error
 }
 

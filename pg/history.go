@@ -73,8 +73,8 @@ type Lineage struct {
 }
 
 // Contains reports whether WAL that ends at p is part of this lineage. That is the case if p is on
-// the timeline itself, or on an ancestor at or before the point where the lineage branched off.
-// Contains assumes that timeline IDs are never reused.
+// the lineage's own timeline, or on an ancestor at or before the point where the lineage branched
+// off. Contains assumes that timeline IDs are never reused.
 func (l Lineage) Contains(p Position) bool {
 	if p.Timeline == l.Timeline {
 		return true
@@ -98,9 +98,9 @@ func (l Lineage) Begin(timeline Timeline) LSN {
 	return 0
 }
 
-// Owner returns the timeline of this lineage that wrote the last byte before end. That is the
-// oldest ancestor whose switch point is at or after end, or the lineage's own timeline if there is
-// no such ancestor.
+// Owner returns the timeline of this lineage that wrote the last byte before the given LSN. That is
+// the oldest ancestor whose switch point is at or after the LSN, or the lineage's own timeline if
+// there is no such ancestor.
 func (l Lineage) Owner(end LSN) Timeline {
 	for i, s := range l.History {
 		if end <= l.History.endOf(i) {

@@ -86,6 +86,6 @@ func (p Position) Compare(q Position) int {
 	return cmp.Compare(p.LSN, q.LSN)
 }
 
-// Covers reports whether WAL that ends at p is known to include all WAL up to q without consulting
-// a timeline history. That is the case if both are on the same timeline and q is not past p.
+// Covers reports whether p and q are on the same timeline and q is not past p. In that case, WAL
+// that ends at p includes all WAL up to q, and no timeline history is needed to prove it.
 func (p Position) Covers(q Position) bool { return p.Timeline == q.Timeline && q.LSN <= p.LSN }

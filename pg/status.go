@@ -70,7 +70,7 @@ type Status struct {
 	// process, or "" if that is unavailable. It shows progress during a long startup.
 	Recovering string
 	// Recovery is the progress of the WAL replay that a starting server must finish before it
-	// accepts clients. Its How field is "recovery" and its From field is empty. Recovery is zero if
+	// accepts clients. Recovery.How is "recovery" and Recovery.From is empty. Recovery is zero if
 	// the progress is unknown.
 	Recovery Copying
 
@@ -79,7 +79,7 @@ type Status struct {
 	Role     Role
 
 	// Timeline is the timeline of the last durable byte of WAL. It is read from the WAL itself,
-	// because on a standby the SQL functions either fail or lag behind (X12).
+	// because on a standby the SQL functions either fail or lag behind.
 	Timeline Timeline
 	// Lineage is Timeline together with its history file, if one exists. Two promotions that used
 	// the same timeline ID can be told apart by their switch points.
@@ -88,7 +88,7 @@ type Status struct {
 	Flushed LSN
 	// Received is the position up to which a standby's walreceiver has received and flushed WAL
 	// since the server started. It is valid only if ReceivedValid is true: after a restart, the
-	// position is unknown until streaming begins (X6).
+	// position is unknown until streaming begins (rule X6 in package pgtest).
 	Received      LSN
 	ReceivedValid bool
 	// Replayed is the replay position of a standby.
@@ -128,8 +128,8 @@ func (s Status) IsPrimary() bool { return s.Health == HealthAlive && s.Role == R
 func (s Status) IsStandby() bool { return s.Health == HealthAlive && s.Role == RoleStandby }
 
 // Held returns the end of the server's durable WAL. On a primary, that is the flush position. On a
-// standby, it is the greater of the received position (if valid) and the replay position. Use
-// [Fencer.Position] for a vote instead, because the position is final only after fencing.
+// standby, it is the greater of the received position (if valid) and the replay position. To vote
+// in an election, use [Fencer.Position] instead, because the position is final only after fencing.
 func (s Status) Held() Position {
 	lsn := s.Flushed
 	if s.Role != RolePrimary {
@@ -158,8 +158,8 @@ func (s Status) Standing() Status {
 func (s Status) Delayed() bool { return s.Role == RoleStandby && s.Startup == StartupDelays }
 
 // Conflicts reports whether queries on a standby are blocking the replay of the next record, as
-// max_standby_streaming_delay allows. Like a delayed standby, it does not start streaming in the
-// meantime.
+// max_standby_streaming_delay allows. Like a delayed standby, such a standby does not start
+// streaming while replay is blocked.
 func (s Status) Conflicts() bool {
 	switch s.Startup {
 	case "RecoveryConflictSnapshot", "RecoveryConflictTablespace",
@@ -183,7 +183,7 @@ func (s Status) Backlog() LSN {
 // Streams reports whether the walreceiver is streaming.
 func (s Status) Streams() bool { return s.Receiver != nil && s.Receiver.State == "streaming" }
 
-// StreamsFrom reports whether the walreceiver is streaming from the server at up. After a standby
+// StreamsFrom reports whether the walreceiver is streaming from the given server. After a standby
 // is pointed at a new server, it briefly keeps streaming from the previous one.
 func (s Status) StreamsFrom(up Upstream) bool {
 	return s.Streams() && s.Receiver.Host == up.Host && s.Receiver.Port == up.Port

@@ -6,9 +6,9 @@ import (
 )
 
 // Warrant is a write lease: permission for a server to accept writes until a deadline. It is backed
-// by a lease in the store, by the promises of k quorum members, or by maintenance mode.
-// StartPrimary and Promote call Check immediately before they begin, and again before each
-// irreversible step.
+// by a lease in the store, by enough synchronous standbys that have promised not to elect another
+// primary, or by maintenance mode. StartPrimary and Promote call Check immediately before they
+// begin, and again before each irreversible step.
 type Warrant interface {
 	// Check returns nil while the write lease is valid. Otherwise it returns the reason why the
 	// lease is not valid.

@@ -85,7 +85,8 @@ const roleQuery = `SELECT quote_ident(current_database()), rolcanlogin, rolrepli
  rolconnlimit BETWEEN 0 AND current_setting('max_wal_senders')::int, has_database_privilege(r.oid, current_database(), 'CONNECT'),
  coalesce(rolpassword, '') FROM pg_authid r WHERE rolname =`
 
-// roleSettingsQuery returns the role's own settings by database, where "" stands for all databases.
+// roleSettingsQuery returns the settings from ALTER ROLE ... SET for each database. An empty
+// database name stands for all databases.
 const roleSettingsQuery = `SELECT coalesce((SELECT quote_ident(datname) FROM pg_database d WHERE d.oid = setdatabase), ''),
  (SELECT string_agg(split_part(s, '=', 1), ', ') FROM unnest(setconfig) s) FROM pg_db_role_setting
  WHERE setrole = (SELECT oid FROM pg_authid WHERE rolname =`
@@ -201,9 +202,9 @@ func (r *replicationRole) changePassword(ctx context.Context, password string) e
 }
 
 // createRole creates the replication role in single-user mode, which needs no socket or postmaster
-// and shuts down cleanly at the end of its input. Function privileges are per database. If a new
-// cluster needs its own database, they are granted in template1, from which that database is then
-// copied.
+// and shuts down cleanly at the end of its input. Function privileges are per database. If the
+// configured database of a new cluster must still be created, the privileges are granted in
+// template1, so that the new database inherits them.
 func (r *replicationRole) createRole(ctx context.Context, fresh bool) error {
 	statements, database := r.roleStatements(), r.cfg.Database
 	if fresh && database != "postgres" {

@@ -14,8 +14,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// TestReplicationRoleIsRepaired verifies that a primary restores whatever other servers need from
-// the replication role.
+// TestReplicationRoleIsRepaired verifies that a primary repairs the replication role after a change
+// that would prevent other servers from using it.
 func TestReplicationRoleIsRepaired(t *testing.T) {
 	t.Parallel()
 	var log testlog.Buffer

@@ -57,8 +57,8 @@ func (a *archiver) noteUnarchived(segment uint64, flushed pg.LSN) pg.LSN {
 	return from
 }
 
-// archivePermit returns the path of the file that permits archiving. The file contains either
-// archiveOpen or the Unix time at which the permission expires.
+// archivePermit returns the path of the permit file, without which the archive command refuses to
+// run. The file contains either archiveOpen or the Unix time at which the permission expires.
 func (a *archiver) archivePermit() string { return a.statePath("archive.permit") }
 
 // archiveCommand returns the archive_command, which checks the permit and then runs the user's
@@ -73,8 +73,9 @@ func (a *archiver) archiveCommand() string {
 		permit, archiveOpen, notPermitted, a.cfg.Archive.Command)
 }
 
-// permitPrimary allows a primary with client access open to archive, unless it is being stopped.
-// The caller's subsequent reload wakes the archiver.
+// permitPrimary writes the permit file that enables archiving, unless the server is a standby or is
+// being stopped. It is called when client access is open. The caller then reloads the
+// configuration, which wakes the archiver.
 func (a *archiver) permitPrimary(serving func() bool) error {
 	if a.cfg.Archive.Command == "" {
 		return nil
@@ -126,7 +127,7 @@ func (a *archiver) forbidArchivingQuickly() {
 	}
 }
 
-// archiveDeadline updates the permit's expiration to match the guard's deadline.
+// archiveDeadline updates the expiration time in the permit file to match the guard's deadline.
 func (a *archiver) archiveDeadline(left time.Duration) error {
 	if a.cfg.Archive.Command == "" {
 		return nil
@@ -150,9 +151,9 @@ func (a *archiver) archiveDeadline(left time.Duration) error {
 	return nil
 }
 
-// resendArchive queues the remaining WAL from before a promotion for archiving: the complete
-// segments of the server's lineage and the history files of its ancestors. PostgreSQL itself
-// archives the partial last segment and the new history file.
+// resendArchive queues WAL from before a promotion for archiving: the complete segments of the
+// ancestor timelines that are still on disk, and the history files of those timelines. PostgreSQL
+// itself archives the partial last segment and the new history file.
 func (a *archiver) resendArchive(timeline pg.Timeline, history pg.History) error {
 	if a.cfg.Archive.Command == "" {
 		return nil

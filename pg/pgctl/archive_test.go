@@ -44,7 +44,7 @@ func (a archive) files(t *testing.T) []string {
 	return names
 }
 
-// awaitArchived waits until, for each of parts, the archive has a file whose name contains it. It
+// awaitArchived waits until each of the given strings occurs in the name of an archived file. It
 // calls SelfCheck to wake the postmaster, which then restarts an archiver that has exited.
 func (a archive) awaitArchived(n *node, parts ...string) {
 	n.tb.Helper()
@@ -75,8 +75,8 @@ func TestArchive(t *testing.T) {
 	first := a.switchSegment()
 	place.awaitArchived(a, first)
 
-	// Restart with client access closed. From now on, a must not archive anything, even during its
-	// shutdown.
+	// Restart with client access closed. From now on, node a must not archive anything, even during
+	// its shutdown.
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	before := place.files(t)
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
@@ -123,7 +123,8 @@ func TestArchiveAfterAPromotionWithClients(t *testing.T) {
 	require.NoError(t, client.Close(b.ctx()))
 }
 
-// TestArchivePermitExpires verifies that archiving stops when the time in the permit has passed.
+// TestArchivePermitExpires verifies that archiving stops when the expiration time in the permit
+// file has passed.
 func TestArchivePermitExpires(t *testing.T) {
 	t.Parallel()
 	place := newArchive(t)

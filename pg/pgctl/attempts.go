@@ -14,13 +14,15 @@ import (
 // RejoinPolicy limits consecutive failed rewinds and clones, because every attempt puts the same
 // load on the source.
 //
-// After the second failed clone, attempts back off exponentially, up to a quarter of Within. That
-// leaves attempts available when a temporary problem ends or an administrator frees disk space.
-// Rewinds have no backoff, because they can fall back to a clone.
+// After the second failed clone, attempts back off exponentially, up to a quarter of
+// RejoinPolicy.Within. The backoff ensures that some attempts remain when a temporary problem ends
+// or an administrator frees disk space. Rewinds have no backoff, because they can fall back to a
+// clone.
 type RejoinPolicy struct {
-	// Attempts is the number of failures allowed during the period Within. Default: 10.
+	// Attempts is the maximum number of failures in the time window that the Within field sets.
+	// Default: 10.
 	Attempts int
-	// Within is how long a failure counts toward the limit. Default: 1 h.
+	// Within is the time window in which failures count toward the limit. Default: 1 h.
 	Within time.Duration
 	// Then is the action to take when the limit is reached. Default: RejoinClone.
 	Then RejoinThen
@@ -30,11 +32,11 @@ type RejoinPolicy struct {
 type RejoinThen string
 
 const (
-	// RejoinClone falls back to a clone after too many failed rewinds. Clones continue at a rate of
-	// at most Attempts per Within.
+	// RejoinClone falls back to a clone after too many failed rewinds. Clones continue, limited to
+	// RejoinPolicy.Attempts per time window.
 	RejoinClone RejoinThen = "clone"
-	// RejoinAlert logs an error when the limit is reached, and continues at a rate of at most
-	// Attempts per Within.
+	// RejoinAlert logs an error when the limit is reached. Retries continue, limited to
+	// RejoinPolicy.Attempts per time window.
 	RejoinAlert RejoinThen = "alert"
 	// RejoinHold makes no further attempts until ReleaseRejoin is called.
 	RejoinHold RejoinThen = "hold"

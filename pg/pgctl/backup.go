@@ -57,7 +57,8 @@ func (b Backup) Normalize() (Backup, error) {
 
 const timeLayout = "2006-01-02 15:04:05.999999-07:00"
 
-// check validates everything except Value, for which PostgreSQL accepts more forms than target does.
+// check validates every field except Value, because PostgreSQL accepts more formats for that field
+// than the target method can parse.
 func (b Backup) check() error {
 	switch b.Target {
 	case "", "immediate":

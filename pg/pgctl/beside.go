@@ -41,8 +41,8 @@ func (c *besideCloner) cloneBeside(ctx context.Context, source pg.Upstream) (flo
 	if err != nil {
 		return floor, err
 	}
-	// A running server implies that the data directory is in place, so Repair has only the
-	// temporary directories of an earlier clone to remove.
+	// If a server is running, the data directory is in place, so Repair only has to remove the
+	// temporary directories of an earlier clone.
 	if err := c.swap.Repair(); err != nil {
 		return floor, err
 	}

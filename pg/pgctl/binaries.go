@@ -85,9 +85,9 @@ func newest(dirs []string, major int) string {
 	return best
 }
 
-// findBinaries returns the binary directory for the version of the existing data, which may be in
-// the directories of an interrupted clone. If there is no data or no matching installation, it
-// returns the newest.
+// findBinaries returns the binary directory for the version of the existing data. It also looks for
+// the data in the temporary directories of an interrupted clone. If there is no data or no matching
+// installation, it returns the directory of the newest installation.
 func (cfg *Config) findBinaries() (string, error) {
 	dirs := []string{cfg.DataDir}
 	if data, err := swap.FollowLinks(cfg.DataDir); err == nil {

@@ -150,7 +150,7 @@ func (f *bootstrapper) adoptData(ctx context.Context, existing Existing) error {
 	return f.data.recordSystemID(disk.SystemID)
 }
 
-// keepFormer preserves the configuration that the server was previously run with.
+// keepFormer preserves the configuration that the server used before pghad managed it.
 func (f *bootstrapper) keepFormer(existing Existing) error {
 	var others []string
 	if f.cfg.Commands != nil { // each host's service has its own PID file

@@ -104,8 +104,9 @@ func (c *copier) plan(ctx context.Context, source pg.Upstream) (copyPlan, error)
 	return plan, err
 }
 
-// replace calls fill to create a complete copy of the source alongside the data, and then swapIn to
-// put it in place. After an error, the original data is unchanged.
+// replace calls the fill function to create a complete copy of the source alongside the data, and
+// then calls the swapIn function to put the copy in place. After an error, the original data is
+// unchanged.
 func (c *copier) replace(ctx context.Context, plan copyPlan, fill func(context.Context, copyPlan) error, swapIn func(swap.Journal) error) (floor pg.Position, err error) {
 	finish, err := c.attempts.attempt(copyClone)
 	if err != nil {
@@ -303,9 +304,10 @@ func (c *copier) putInPlace(journal swap.Journal, end string) error {
 	return c.swap.JournalFile().Write(journal)
 }
 
-// configureCopy turns the copy in the data directory into this node's data. It restores the node's
-// own files, writes the managed settings, removes the source's placeholder history files, and marks
-// the data as a standby. It must run before the marker that prevents a start is removed.
+// configureCopy adapts the copy in the data directory to this node. It restores the node's own
+// configuration and user files, writes the managed settings, removes the source's placeholder
+// history files, and marks the data as a standby. It must run while the marker file of the
+// unfinished copy still prevents the server from starting.
 func (c *copier) configureCopy() error {
 	if err := c.swap.RestoreOwnFiles(); err != nil {
 		return err

@@ -170,7 +170,8 @@ func (n *node) status() pg.Status {
 	return status
 }
 
-// await polls until ok returns true. It is for conditions that have no event.
+// await polls until the ok function returns true. Use it for conditions that provide no
+// notification.
 func (n *node) await(what string, ok func() bool) {
 	n.tb.Helper()
 	require.Eventually(n.tb, ok, testTimeout, 5*time.Millisecond, what)

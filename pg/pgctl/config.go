@@ -137,10 +137,10 @@ type Config struct {
 	// FencePatience is how long Fence waits for the walreceiver to exit before terminating it.
 	// Fence restarts the server after ten times this duration without progress. Default: 200 ms.
 	FencePatience time.Duration
-	// YieldPatience is how long Yield waits for standbys other than the target. It waits once
-	// before the shutdown, to find out which of them are keeping up, and once more during the
-	// shutdown before it terminates their walsenders. The target has five times as long to catch
-	// up. Default: 300 ms.
+	// YieldPatience is how long Yield waits for standbys other than the switchover target. Yield
+	// waits once before the shutdown, to find out which standbys are keeping up, and once more
+	// during the shutdown before it terminates their walsenders. The target has five times as long
+	// to catch up. Default: 300 ms.
 	//
 	// Deprecated: The default is suitable for all servers. The field is still honored.
 	YieldPatience time.Duration
@@ -155,7 +155,7 @@ type Config struct {
 	//
 	// Deprecated: The default is suitable for all servers. The field is still honored.
 	SourceTimeout time.Duration
-	// Poll is the polling interval for conditions that have no event. Default: 5 ms.
+	// Poll is the polling interval for conditions that provide no notification. Default: 5 ms.
 	//
 	// Deprecated: The default is suitable for all servers. The field is still honored.
 	Poll time.Duration
@@ -371,7 +371,7 @@ func (cfg *Config) runner() process.Config {
 	}
 }
 
-// files returns the inputs of the server's configuration files.
+// files returns the settings from which the server's configuration files are generated.
 func (cfg *Config) files(archiveCommand string) conf.Config {
 	return conf.Config{
 		DataDir: cfg.DataDir, SocketDir: cfg.SocketDir, ListenHost: cfg.ListenHost, Port: cfg.Port, Name: cfg.Name, Version: cfg.version,
@@ -386,8 +386,8 @@ func (cfg *Config) tls() client.TLS {
 	return client.TLS{Mode: cfg.SSLMode, RootCert: cfg.SSLRootCert, Cert: cfg.SSLCert, Key: cfg.SSLKey}
 }
 
-// programs returns the runner for tools that operate on the data directory. lock is the
-// controller's lock, or nil.
+// programs returns the runner for tools that operate on the data directory. The lock argument is
+// the controller's lock file, or nil.
 func (cfg *Config) programs(lock *os.File) process.Programs {
 	return process.Programs{BinDir: cfg.BinDir, User: cfg.account, Lock: lock, Effects: cfg.effects}
 }
@@ -434,7 +434,7 @@ func (cfg *Config) checkData() error {
 	err = cfg.checkVersion(cfg.DataDir)
 	if errors.Is(err, pg.ErrNoData) || errors.Is(err, pg.ErrNotData) {
 		// The directory holds unrelated files or the remains of an interrupted initdb or copy. The
-		// operation that needs the data reports that.
+		// error is reported later, by the first operation that needs the data.
 		return nil
 	}
 	return err

@@ -11,9 +11,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// TestRevisionIsWrittenLast verifies that pghad.conf is written after pg_hba.conf, so that its
-// revision also covers the HBA rules. In the opposite order, client access could be reported as
-// closed while clients can still connect.
+// TestRevisionIsWrittenLast verifies that pghad.conf is written after pg_hba.conf, so that the
+// revision number in pghad.conf also covers the HBA rules. In the opposite order, client access
+// could be reported as closed while clients can still connect.
 func TestRevisionIsWrittenLast(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex

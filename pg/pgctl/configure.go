@@ -34,9 +34,10 @@ type configuration struct {
 	overridden string // the managed settings that Status last found overridden; protected by mu
 }
 
-// change applies a change to the settings. It writes them and, if the server is running, reloads
-// and waits until a new session shows them. If change is interrupted or the controller is killed,
-// the effective settings are unknown until the next change completes; see finishChange.
+// change edits the settings and writes them. If the server is running, it also reloads the
+// configuration and waits until a new session shows the new settings. If the call is interrupted or
+// the controller is killed, the effective settings are unknown until the next change completes; see
+// finishChange.
 func (c *configuration) change(ctx context.Context, edit func(*conf.State)) error {
 	s, err := c.prepare(edit)
 	if err != nil {
@@ -71,9 +72,9 @@ func (c *configuration) prepare(edit func(*conf.State)) (conf.State, error) {
 	return s, c.archiver.permitPrimary(c.server.serving)
 }
 
-// finishChange completes an interrupted change. Until then, the new settings exist only in the
-// state file or the configuration files, and any reload or restart would apply them without the
-// knowledge of a caller that has just seen the old values.
+// finishChange completes an interrupted settings change. Until then, the new settings exist only in
+// the state file or the configuration files. A caller could see the old values, and a later reload
+// or restart would apply the new ones unexpectedly.
 func (c *configuration) finishChange(ctx context.Context) error {
 	ctx, done, err := c.opLock.begin(ctx, "complete pending settings change")
 	if err != nil {
@@ -87,8 +88,8 @@ func (c *configuration) finishChange(ctx context.Context) error {
 	return c.change(ctx, func(*conf.State) {})
 }
 
-// awaitRevision waits until the postmaster has loaded the given configuration. A new session
-// inherits the postmaster's configuration, so it shows when that has happened.
+// awaitRevision waits until the postmaster has loaded the given configuration. It checks in a new
+// session, which inherits the postmaster's configuration.
 func (c *configuration) awaitRevision(ctx context.Context, server *postmaster, want conf.State) error {
 	ctx, cancel := timectx.With(ctx, c.clock, c.cfg.ReloadTimeout, "configuration reload")
 	defer cancel()
@@ -260,9 +261,9 @@ func (c *configuration) readParameters(dir string, parameters map[string]string)
 	return errors.Join(err, os.RemoveAll(dir))
 }
 
-// restoreOverridden reapplies overridden managed settings in the background. It acts once for each
-// distinct set of names, so it does not fight an override that returns immediately. After a
-// failure, it retries after a delay.
+// restoreOverridden reapplies overridden managed settings in the background. It acts only once for
+// each distinct set of names, so that it does not loop if a setting is immediately overridden
+// again. After a failure, it retries after a delay.
 func (c *configuration) restoreOverridden(names []string) {
 	found := strings.Join(names, ", ")
 	c.mu.Lock()
@@ -344,8 +345,8 @@ func (c *configuration) syncView(ctx context.Context) (view pg.SyncView, settled
 		row, err = p.Row(ctx, `SELECT current_setting('synchronous_standby_names'),
  CASE WHEN pg_is_in_recovery() THEN '0/0' ELSE pg_current_wal_flush_lsn() END,
  `+sendersQuery+`, current_setting('`+conf.RevisionParameter+`', true)`)
-		// If the revisions differ, the session has since loaded a later one, possibly before the
-		// postmaster has.
+		// If the session now shows a different revision than when it was opened, it has reloaded
+		// the configuration, possibly before the postmaster did.
 		settled = err == nil && row[3] == p.shown && c.settings.confirm(p.shown)
 		return err
 	})

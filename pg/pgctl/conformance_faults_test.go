@@ -215,8 +215,8 @@ func awaitExit(n *node, seen uint64) error {
 	return err
 }
 
-// crashWhileHeld blocks a promotion while it copies its parent's history file. It then kills the
-// server or, if fail is true, makes the promotion's next write fail.
+// crashWhileHeld blocks a promotion while it copies the history file of the parent timeline. It
+// then kills the server or, if the fail argument is true, makes the promotion's next write fail.
 func (s *realServers) crashWhileHeld(n *node, fail bool) error {
 	seen := n.status().Generation
 	startup, err := s.pid(n.name, "startup")

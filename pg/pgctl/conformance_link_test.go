@@ -134,8 +134,8 @@ func (l *link) carry(to, from net.Conn, f *flow) {
 
 func isEnd(err error) bool { return err == io.EOF } //nolint:errorlint // Read returns io.EOF unwrapped
 
-// await waits until the flow is open and returns how many of n bytes may pass. It returns 0 if the
-// connection was closed.
+// await waits until traffic in the given direction is unblocked, and returns the number of bytes,
+// at most n, that may be forwarded. It returns 0 if the connection was closed.
 func (l *link) await(f *flow, conn net.Conn, n int) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -154,7 +154,7 @@ func (l *link) await(f *flow, conn net.Conn, n int) int {
 	return n
 }
 
-// set cuts or heals flows.
+// set applies an edit that blocks or unblocks traffic.
 func (l *link) set(edit func(l *link)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -31,8 +31,9 @@ var (
 	first    = flag.Uint64("first", 1, "seed of the first random script")
 )
 
-// TestConformance verifies that real servers behave as the recipes expect and do nothing that the
-// model does not allow. See the pgtest documentation for how to run it.
+// TestConformance runs the pgtest recipes (test scenarios) against real servers. It verifies that
+// the servers behave as expected and do nothing that the simulated model does not allow. See the
+// pgtest documentation for how to run it.
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	template := newTemplate(t)
@@ -77,7 +78,7 @@ func conforming(cfg *pgctl.Config) {
 	cfg.SourceTimeout = 2 * time.Second
 }
 
-// servers is the pgtest.Factory for real servers.
+// servers implements pgtest.Factory for real servers.
 func (source template) servers(t *testing.T, names []string) pgtest.Servers {
 	t.Helper()
 	if !prove.Enabled() && !slices.Contains(quickRecipes, filepath.Base(t.Name())) {

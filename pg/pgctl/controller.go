@@ -63,8 +63,8 @@ type Controller struct {
 	selfChecks   *selfChecks
 }
 
-// assemble creates the components of a controller without starting anything. lock is the lock on
-// the state directory, or nil for a controller that only runs checks.
+// assemble creates the components of a controller without starting anything. The lock argument is
+// the lock on the state directory, or nil for a controller that only runs checks.
 func assemble(cfg Config, lock *os.File) *Controller {
 	b := &base{cfg: cfg, clock: cfg.Clock, log: cfg.Logger, programs: cfg.programs(lock)}
 	b.lifetime, b.end = context.WithCancel(context.Background())
@@ -195,9 +195,9 @@ func Check(config Config) error {
 	})
 }
 
-// CheckTLS checks that the other servers in the cluster can connect to this server at address when
-// Config.RequireSSL is set. It returns an error if ssl is off or if they would reject the
-// certificate.
+// CheckTLS checks that the other servers in the cluster can connect to this server at the given
+// address when Config.RequireSSL is set. It returns an error if ssl is off or if the other servers
+// would reject the certificate.
 func CheckTLS(config Config, address string) error {
 	config.Effects = Effects{}
 	cfg, err := config.complete()
@@ -223,7 +223,7 @@ func CertificateFile(config Config) (string, error) {
 	return path, err
 }
 
-// CheckUpstream checks that this server could follow the running server at up. It tests the
+// CheckUpstream checks that this server could replicate from the given running server. It tests the
 // connection, the replication role and the major version. If there is no local data yet, it also
 // checks the disk space for a clone.
 func CheckUpstream(ctx context.Context, config Config, up pg.Upstream) error {
@@ -248,8 +248,8 @@ func CheckUpstream(ctx context.Context, config Config, up pg.Upstream) error {
 	return nil
 }
 
-// withTempDir calls try with a temporary directory that the server's user can access, and then
-// removes the directory.
+// withTempDir calls the given function with a temporary directory that the server's user can
+// access, and then removes the directory.
 func withTempDir(what string, try func(dir string) error) error {
 	dir, err := os.MkdirTemp("", "pghad-check-")
 	if err != nil {

@@ -82,8 +82,8 @@ func (d *data) recordSystemID(systemID string) error {
 	return d.identityFile().Write(identity{SystemID: systemID})
 }
 
-// checkNotInterrupted returns an error if an interrupted operation left the data incomplete, in
-// which case it is not worth retaining.
+// checkNotInterrupted returns an error if an interrupted operation left the data incomplete.
+// Incomplete data is not worth retaining.
 func (d *data) checkNotInterrupted() error {
 	left, found, err := d.unfinished()
 	if err == nil && found {
@@ -154,8 +154,8 @@ func (d *data) checkAdoptable() (pg.OnDisk, error) {
 	return disk, nil
 }
 
-// padTruncatedWAL pads WAL files that a power failure truncated back to their full size. PostgreSQL
-// treats the zeros as the end of the WAL and streams the missing part.
+// padTruncatedWAL restores the full size of WAL files that a power failure truncated, by appending
+// zeros. PostgreSQL treats the zeros as the end of the WAL and streams the missing part.
 func (d *data) padTruncatedWAL() error {
 	short, size, err := datadir.ShortSegments(d.cfg.DataDir)
 	if err != nil {

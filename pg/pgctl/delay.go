@@ -10,7 +10,7 @@ import (
 )
 
 // replayAll makes a fenced standby replay all of its local WAL, overriding recovery_min_apply_delay
-// if necessary. It has no timeout of its own. warrant may be nil.
+// if necessary. It has no timeout of its own. The write lease (warrant) may be nil.
 func (f *fencer) replayAll(ctx context.Context, warrant pg.Warrant) error {
 	work := &fenceRun{c: f, since: f.clock.Now()}
 	for {

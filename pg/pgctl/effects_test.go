@@ -21,8 +21,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// everyBoundary enables the exhaustive run, which takes an hour. By default, only a sample of the
-// boundaries is tested.
+// everyBoundary enables the exhaustive run, which kills an agent before every side effect and takes
+// an hour. By default, only a sample of these kill points is tested.
 var everyBoundary = flag.Bool("boundaries", false, "kill agents at every effect boundary of every runner instead of a sample")
 
 // runnerKind is one way to run the server in the tests that kill agents.
@@ -32,8 +32,8 @@ type runnerKind struct {
 	first, step int // the first sampled boundary, and the distance between samples
 }
 
-// runners returns the kinds of runner to test. If the runner does not matter because no server is
-// running, a sampled run uses only the first kind.
+// runners returns the kinds of runner to test. Tests that run no server pass false for the matters
+// argument. They get only the first kind, except in the exhaustive run.
 func runners(matters bool) []runnerKind {
 	all := []runnerKind{
 		{"child", func(testing.TB) func(*pgctl.Config) { return func(*pgctl.Config) {} }, 1, 7},
@@ -81,8 +81,9 @@ func (n *node) lead(setting pg.SyncSetting) {
 	require.NoError(n.tb, n.StartPrimary(n.ctx(), warrant{}, setting))
 }
 
-// killingEffects returns hooks that kill this process just before side effect number at. If pause
-// is positive, they instead kill it that long after the first tool is started.
+// killingEffects returns hooks that kill this process just before the side effect with the given
+// number. If the pause argument is positive, the hooks instead kill the process that long after the
+// first tool is started.
 func killingEffects(at int, pause time.Duration) (effects pgctl.Effects, armed *atomic.Bool) {
 	armed = new(atomic.Bool)
 	var count atomic.Int64
@@ -140,7 +141,7 @@ func (i image) restore() {
 	i.n.open()
 }
 
-// killTest kills an agent at the side effect boundaries of one operation.
+// killTest tests one operation by killing the agent between its side effects.
 type killTest struct {
 	n        *node
 	by       runnerKind
@@ -149,8 +150,8 @@ type killTest struct {
 	finish   func() // how the next agent reaches the same final state
 }
 
-// run kills an agent at one boundary after another, and calls finish after each kill. Every round
-// starts from the node's current state.
+// run kills an agent before each selected side effect in turn, and calls k.finish after each kill.
+// Every round starts from the node's current state.
 func (k killTest) run(t *testing.T) {
 	t.Helper()
 	start := k.n.image()
@@ -374,8 +375,8 @@ func TestAgentKilledInClone(t *testing.T) {
 	forEachRunner(t, false, func(t *testing.T, by runnerKind) { killedInCopy(t, by, "clone") })
 }
 
-// TestAgentKilledInCloneBeside verifies that the old data stays recoverable until the caller gives
-// it up. After a crash, the next agent restores the old data and starts over.
+// TestAgentKilledInCloneBeside verifies that the old data stays recoverable until the caller
+// discards it. After a crash, the next agent restores the old data and starts over.
 func TestAgentKilledInCloneBeside(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
@@ -419,7 +420,7 @@ func TestAgentKilledInTakeBack(t *testing.T) {
 	})
 }
 
-// commitCopy follows source with the new copy and then discards the retained data.
+// commitCopy makes the new copy replicate from the source, and then discards the retained old data.
 func (n *node) commitCopy(source *node) {
 	n.tb.Helper()
 	require.NoError(n.tb, n.StartStandby(n.ctx(), source.up(n.name)))
@@ -475,7 +476,8 @@ func TestAgentKilledWhileToolRuns(t *testing.T) {
 }
 
 // TestOrphanedToolChildrenAreKilled covers a tool's child that outlives both the tool and the agent
-// and still holds the lock. The next controller must kill it, but not while its agent is alive.
+// and still holds the lock. The next controller must kill the child, but not while the agent that
+// started the tool is alive.
 func TestOrphanedToolChildrenAreKilled(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick)

@@ -77,9 +77,9 @@ func (f *fencer) clearUpstream(ctx context.Context, server *postmaster) error {
 	return f.config.reload(server)
 }
 
-// position verifies the fence and returns the standby's position. It samples again if the startup
-// process may be in its first sleep since streaming stopped. The caller must hold the operation
-// lock.
+// position verifies the fence and returns the standby's position. It takes another sample if the
+// startup process may still be in its first sleep since streaming stopped, because unread WAL can
+// remain then. The caller must hold the operation lock.
 func (f *fencer) position(ctx context.Context) (pg.Position, error) {
 	if _, err := f.server.requireRunning(); err != nil {
 		return pg.Position{}, fmt.Errorf("%w: %w", pg.ErrNotFenced, err)
@@ -112,14 +112,15 @@ func (f *fencer) position(ctx context.Context) (pg.Position, error) {
 	}
 }
 
-// sampleFence samples the state of the fence with a probe session. before is the previous sample.
+// sampleFence queries the fencing state in a probe session (see probe). The before argument is the
+// previous sample.
 func (f *fencer) sampleFence(ctx context.Context, before fenceSample) (fenceSample, error) {
 	ctx, cancel := f.withStatementTimeout(ctx, "fence query")
 	defer cancel()
 	sample := fenceSample{at: f.clock.Now()}
 	if before.startup != 0 {
-		// Count the sleeps before running the query, so that any sleep that the query observes is
-		// no earlier than the last one counted.
+		// Read the startup process's sleep count before running the query. Any sleep that the query
+		// observes is then the last one counted, or a later one.
 		sample.slept, _, _ = process.SleepCount(before.startup) // if the process has exited, the sample is not fenced
 	}
 	err := f.sessions.withProbe(ctx, "check fence", func(p *probe) error { return f.sampleFenceOn(ctx, p, &sample) })
@@ -178,9 +179,10 @@ type fenceSample struct {
 }
 
 // fenced reports whether the fence is complete, based on this sample and the previous one, which
-// may be zero. An exiting walreceiver can leave WAL that the startup process reads only after its
-// sleep, or a partial record that it will never read. If more was received than replayed, the
-// startup process must therefore be observed in two different sleeps; see wake.
+// may be zero. An exiting walreceiver can leave WAL that the startup process reads only after it
+// next wakes up, or a partial record that it will never read. If more WAL was received than
+// replayed, the startup process must therefore be observed in two different sleeps with no replay
+// in between; see wake.
 func (l fenceSample) fenced(before fenceSample) bool {
 	if l.delayed() {
 		return true
@@ -194,12 +196,13 @@ func (l fenceSample) fenced(before fenceSample) bool {
 	return before.asleep() && before.startup == l.startup && before.replayed == l.replayed && l.slept > before.counted
 }
 
-// wake records the sleep count of a startup process that was observed asleep, and wakes it so that
-// it looks for WAL once more. The signal also makes it reload its configuration, which is harmless.
+// wake records the sleep count of a startup process that was observed asleep, and signals the
+// process so that it looks for WAL once more. The signal also makes it reload its configuration,
+// which is harmless.
 //
-// A process sets its wait event before it actually sleeps. If it is not asleep yet, the count is
-// discarded, because the observed sleep would later be mistaken for a new one. The next sample then
-// starts over.
+// A process sets its wait event before it actually sleeps. If the process is not asleep yet, the
+// count is discarded, because the sleep that is about to begin would later be mistaken for a second
+// sleep. The next sample then starts over.
 func (l *fenceSample) wake() error {
 	count, asleep, err := process.SleepCount(l.startup)
 	if err != nil {
@@ -330,8 +333,8 @@ func (f *fenceRun) endReceivers(pids []int) {
 	}
 }
 
-// escalate removes whatever may be blocking the startup process when there has been no progress for
-// a while. It first terminates client sessions and later restarts the server, each at most once.
+// escalate tries to unblock the startup process when fencing has made no progress for a while. It
+// first terminates client sessions and later restarts the server, each at most once.
 func (f *fenceRun) escalate(ctx context.Context, why string) error {
 	now := f.c.clock.Now()
 	still := min(now.Sub(f.since), now.Sub(f.moved))
@@ -374,13 +377,13 @@ func (f *fenceRun) blocker() string {
 // therefore not request another walreceiver.
 const fenceWait = "RecoveryRetrieveRetryInterval"
 
-// The other relevant sleep is pg.StartupDelays, in which the startup process delays a commit
-// because of recovery_min_apply_delay. It also handles signals first after that sleep, but it does
-// not stop the walreceiver in the meantime.
+// The startup process can also sleep with the wait event pg.StartupDelays, when it delays a commit
+// because of recovery_min_apply_delay. As with fenceWait, it handles pending signals first when it
+// wakes, but it does not stop the walreceiver during the delay.
 
-// fenceQuery reads the state of the fence. It avoids pg_stat_wal_receiver, which hides a
-// walreceiver that is still connecting. It also avoids the pg_stat_activity view, because planning
-// that view in a new session costs more than everything else here, and a switchover is waiting.
+// fenceQuery reads the fencing state. It avoids pg_stat_wal_receiver, which hides a walreceiver
+// that is still connecting. It also avoids the pg_stat_activity view, because planning that view in
+// a new session takes longer than the rest of the query and would delay a switchover.
 const fenceQuery = `SELECT pg_is_in_recovery(), current_setting('primary_conninfo'), current_setting('restore_command'),
  string_agg(pid::text, ' ') FILTER (WHERE backend_type = 'walreceiver'),
  min(wait_event) FILTER (WHERE backend_type = 'startup'), min(pid) FILTER (WHERE backend_type = 'startup'),

@@ -60,8 +60,9 @@ func TestFenceWhileStreaming(t *testing.T) {
 	require.ErrorIs(t, err, pg.ErrNotFenced)
 }
 
-// TestFenceWithReplayPaused covers rule X1: a standby with paused replay keeps acknowledging WAL
-// after its upstream is cleared, because only the startup process stops the walreceiver.
+// TestFenceWithReplayPaused covers rule X1 in package pgtest: a standby with paused replay keeps
+// acknowledging WAL after its upstream is cleared, because only the startup process stops the
+// walreceiver.
 func TestFenceWithReplayPaused(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -80,8 +81,8 @@ func TestFenceWithReplayPaused(t *testing.T) {
 	require.NoError(t, a.SetSync(a.ctx(), pg.SyncSetting{}))
 }
 
-// TestFenceWhileReceiverConnects covers rule X2: a walreceiver that is still connecting does not
-// appear in pg_stat_wal_receiver, but its connection can still succeed.
+// TestFenceWhileReceiverConnects covers rule X2 in package pgtest: a walreceiver that is still
+// connecting does not appear in pg_stat_wal_receiver, but its connection can still succeed.
 func TestFenceWhileReceiverConnects(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -137,8 +138,9 @@ func TestFenceDuringSmartShutdown(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestPositionAfterRestart covers rule X6: after a restart, the received position is unknown. The
-// position is then the end of local replay, and must not be below anything that was acknowledged.
+// TestPositionAfterRestart covers rule X6 in package pgtest: after a restart, the received position
+// is unknown. The standby then reports the end of local replay, which must include all WAL that it
+// has acknowledged.
 func TestPositionAfterRestart(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")

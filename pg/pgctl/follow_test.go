@@ -43,7 +43,7 @@ func TestFollowRepeatedly(t *testing.T) {
 	}
 }
 
-// TestZeroFillLeavesAnEmptyDirectoryAlone covers a standby whose data was retired while
+// TestZeroFillLeavesAnEmptyDirectoryAlone covers a standby whose data directory was emptied while
 // wal_init_zero was still disabled.
 func TestZeroFillLeavesAnEmptyDirectoryAlone(t *testing.T) {
 	t.Parallel()

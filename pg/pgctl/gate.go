@@ -42,8 +42,8 @@ func (g *gate) openGate(ctx context.Context) error {
 }
 
 // closeGate closes client access and terminates client sessions, which may exist even if access is
-// already closed. It has a timeout, so that a session that is stuck in an uninterruptible call
-// cannot block a promotion forever. The caller must hold the operation lock.
+// already closed. It has a timeout, so that a session that is stuck in an uninterruptible system
+// call cannot block a promotion forever. The caller must hold the operation lock.
 func (g *gate) closeGate(ctx context.Context) error {
 	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.PromoteTimeout, "wait for client sessions to exit")
 	defer cancel()

@@ -17,8 +17,9 @@ import (
 
 const guardName = process.GuardName
 
-// init turns this process into a guard if it was started under the guard's name. Doing that before
-// main runs lets every program that links this package, including a test binary, be its own guard.
+// init runs the guard instead of the normal program if this process was started under the name
+// pghad-guard. Because this happens before main runs, every program that links this package,
+// including a test binary, can start itself as the guard.
 func init() { //nolint:gochecknoinits // a program that had to call a function could forget to
 	if len(os.Args) == 0 || filepath.Base(os.Args[0]) != guardName {
 		return
@@ -40,7 +41,7 @@ type Guard struct {
 	// the server is writable. Default: none.
 	Watchdog string
 	// WatchdogTimeout is the device's timeout, in whole seconds. It must be well below the shortest
-	// remaining time that SetDeadline normally leaves. Default: 5 s.
+	// time that normally remains until the deadline from SetDeadline. Default: 5 s.
 	WatchdogTimeout time.Duration
 	// WatchdogMargin is the maximum time between the deadline and the reset. Default: KillAfter + 1
 	// s.

@@ -25,8 +25,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// shortDeadline is the deadline that the test agents set. It is long enough for a busy host to
-// extend it in time, and short enough to wait for.
+// shortDeadline is the deadline that the test agents set. It is long enough that an agent on a busy
+// host can extend it in time, and short enough that a test can wait for it to pass.
 const shortDeadline = 3 * time.Second
 
 // builtGuard is the directory that buildGuard created, if any.
@@ -209,8 +209,8 @@ func TestGuardedPrimary(t *testing.T) {
 	require.Equal(t, pg.HealthDead, a.status().Health)
 }
 
-// TestShortenDeadline verifies that ShortenDeadline can move a deadline forward but never extends
-// it.
+// TestShortenDeadline verifies that ShortenDeadline can move a deadline to an earlier time but
+// never extends it.
 func TestShortenDeadline(t *testing.T) {
 	t.Parallel()
 	for name, known := range map[string]time.Duration{"later": time.Hour, "sooner": 2 * time.Second} {
@@ -235,8 +235,9 @@ func TestShortenDeadline(t *testing.T) {
 	}
 }
 
-// TestExitingGuard covers a guard whose controller was killed before it requested a server. That
-// guard drops connections while it exits, and the next controller must wait for it.
+// TestExitingGuard covers a guard whose controller was killed before it asked the guard to start a
+// server. That guard drops connections while it exits, and the next controller must wait for the
+// exit.
 func TestExitingGuard(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", quick, underGuard(t))

@@ -36,8 +36,8 @@ type launcher struct {
 	zeroFill  task.Background // see scheduleZeroFill
 }
 
-// startStandby starts a standby, or points a running one at up. The caller must hold the operation
-// lock.
+// startStandby starts a standby, or points a running standby at the given upstream. The caller must
+// hold the operation lock.
 func (l *launcher) startStandby(ctx context.Context, up pg.Upstream) error {
 	edit := func(s *conf.State) {
 		s.Upstream, s.GateOpen, s.SkipZeroFill = up, true, !up.IsZero()
@@ -111,8 +111,8 @@ func (l *launcher) requireStandby(ctx context.Context) error {
 	})
 }
 
-// launch starts the server, as a primary if warrant is not nil, and returns once it accepts the
-// controller's connection. It refuses to start incomplete data.
+// launch starts the server and returns once it accepts the controller's connection. The server
+// starts as a primary if a write lease (warrant) is given. launch refuses to start incomplete data.
 func (l *launcher) launch(ctx context.Context, edit func(*conf.State), warrant pg.Warrant) error {
 	if err := l.swap.Repair(); err != nil {
 		return err
@@ -283,11 +283,11 @@ func (l *launcher) checkReady(ctx context.Context, primary bool) error {
 	})
 }
 
-// skipZeroFillFor is how long a standby creates WAL files without zero-filling them after it is
-// pointed at an upstream. Its first segment on a new timeline is always a new file, and the first
-// commits on that timeline wait for this standby. Writing and syncing 16 MiB would take longer than
-// everything else it does. Later files are zero-filled again, so that a full disk terminates only
-// the walreceiver and not the server (rule C21 in package pgtest).
+// skipZeroFillFor is how long wal_init_zero stays off after a standby is pointed at an upstream.
+// The standby's first segment on a new timeline is always a new file, and the first commits on that
+// timeline wait for this standby. Zero-filling and syncing 16 MiB would be the largest part of that
+// wait. Later files are zero-filled again, so that a full disk terminates only the walreceiver and
+// not the server (rule C21 in package pgtest).
 const skipZeroFillFor = 10 * time.Second
 
 // scheduleZeroFill re-enables wal_init_zero in the background after skipZeroFillFor, if it is
@@ -309,8 +309,8 @@ func (l *launcher) scheduleZeroFill() {
 			return // the server or controller is stopping; the next start reschedules this
 		}
 		defer done()
-		// The data may have been retired or lost. Configuration files in the empty directory would
-		// prevent a clone.
+		// The data may have been moved aside or lost. Writing configuration files to the empty
+		// directory would prevent a clone.
 		if l.data.checkComplete() != nil {
 			return
 		}
@@ -326,9 +326,10 @@ const minVersionPostmasterLatch = 160000
 
 // wakePostmaster prevents a standby from waiting 10 s before it streams from a new upstream. The
 // startup process stops the walreceiver and requests a new one, often before the postmaster has
-// seen the old one exit. If the exit occurs after the postmaster has checked for processes to start
-// but before it sleeps, it misses the request. That affects about 2% of upstream changes. Any
-// connection wakes the postmaster, and one that sends nothing is not logged.
+// seen the old one exit. The postmaster misses the request if the old walreceiver exits after the
+// postmaster has checked for processes to start but before the postmaster sleeps. This race affects
+// about 2% of upstream changes. Any connection wakes the postmaster, and a connection that sends
+// nothing is not logged.
 func (l *launcher) wakePostmaster(ctx context.Context) {
 	const first, last = 10 * time.Millisecond, 2 * time.Second
 	network, address := pgconn.NetworkAddress(l.cfg.SocketDir, uint16(l.cfg.Port)) //nolint:gosec // the port has been validated

@@ -134,14 +134,13 @@ func (c *Controller) Stop(ctx context.Context, mode pg.StopMode) error {
 	return c.server.stop(ctx, mode)
 }
 
-// SetDeadline allows the server to accept writes for the duration that left returns. If that time
-// passes without a later deadline, the guard stops the server in immediate mode, even if the
-// controller has died or hangs. A duration of zero or less revokes the permission and stops a
-// writable server at once.
+// SetDeadline allows the server to accept writes for a limited time. The function argument, left,
+// returns the remaining time. If that time passes without a later deadline, the guard stops the
+// server in immediate mode, even if the controller has died or hangs. A duration of zero or less
+// revokes the permission and stops a writable server at once.
 //
-// The left function must not block. It is called once, and its result is measured from just before
-// the call. Concurrent calls invoke their left functions in the order in which the calls take
-// effect.
+// The function must not block. It is called once, and its result is measured from just before the
+// call. Concurrent calls invoke their functions in the order in which the calls take effect.
 //
 // Call SetDeadline before StartPrimary and Promote, which return pg.ErrNoWarrant unless the
 // deadline is in the future. Then call it repeatedly, a few seconds before each deadline passes.
@@ -156,16 +155,16 @@ func (c *Controller) SetDeadline(ctx context.Context, left func() time.Duration)
 	return c.moveDeadline(ctx, left, process.Deadliner.SetDeadline)
 }
 
-// ShortenDeadline moves the deadline of a writable server forward to the duration that left
-// returns. It does nothing if the guard's deadline is already earlier. An agent needs this when it
-// takes over a server from a previous agent, whose deadline it does not know. The left function and
-// the errors are the same as for SetDeadline.
+// ShortenDeadline moves the deadline of a writable server to an earlier time. It does nothing if
+// the guard's deadline is earlier than the new one. An agent needs this when it takes over a server
+// from a previous agent, whose deadline it does not know. The function argument and the errors are
+// the same as for SetDeadline.
 func (c *Controller) ShortenDeadline(ctx context.Context, left func() time.Duration) error {
 	return c.moveDeadline(ctx, left, process.Deadliner.ShortenDeadline)
 }
 
-// moveDeadline changes the deadline with the given runner method, and updates the expiration of the
-// archive permit to match.
+// moveDeadline changes the deadline with the given runner method. It also updates the time at which
+// the permission to archive WAL expires.
 func (c *Controller) moveDeadline(ctx context.Context, left func() time.Duration,
 	move func(process.Deadliner, context.Context, func() time.Duration) (set bool, err error),
 ) error {

@@ -22,7 +22,7 @@ type opLock struct {
 }
 
 // begin acquires the operation lock. The returned context is canceled with ctx, and also by Stop
-// and Close. The caller must call done.
+// and Close. The caller must call the returned function to release the lock.
 func (t *opLock) begin(ctx context.Context, what string) (_ context.Context, done func(), err error) {
 	select {
 	case t.sem <- struct{}{}:
@@ -52,8 +52,8 @@ func (t *opLock) begin(ctx context.Context, what string) (_ context.Context, don
 	return nil, nil, fmt.Errorf("%s: %w", what, err)
 }
 
-// beginStop cancels the running operation and acquires the operation lock. Until done is called,
-// only another Stop can begin.
+// beginStop cancels the running operation and acquires the operation lock. Until the returned
+// function is called, no operation other than another Stop can begin.
 func (t *opLock) beginStop(ctx context.Context) (_ context.Context, done func(), err error) {
 	t.mu.Lock()
 	t.stops++

@@ -355,7 +355,7 @@ func TestAgentsKilledInChanges(t *testing.T) {
 }
 
 // requireSettled checks that the server, its configuration files and the state file all have the
-// view's setting, so that neither a reload nor a restart would change it.
+// synchronous setting in view, so that neither a reload nor a restart would change the setting.
 func (n *node) requireSettled(view pg.SyncView) {
 	n.tb.Helper()
 	require.Equal(n.tb, view.Setting.String(), n.sql("SHOW synchronous_standby_names"))

@@ -28,10 +28,10 @@ type peers struct {
 	remote      client.Cache // cached connection for Identify
 }
 
-// dialServer connects to another server as the replication role. kind is the value of the
-// replication connection parameter: "true" for physical replication, "database" for a replication
-// connection that also accepts SQL, or "" for a regular session. The password that the server
-// accepts is written to the passfile for the local server to use.
+// dialServer connects to another server as the replication role. The kind argument is the value of
+// the replication connection parameter: "true" for physical replication, "database" for a
+// replication connection that also accepts SQL, or "" for a regular session. The password that the
+// server accepts is written to the passfile for the local server to use.
 func (p *peers) dialServer(ctx context.Context, up pg.Upstream, kind string) (*pgconn.PgConn, error) {
 	if up.IsZero() {
 		return nil, errors.New("no server address specified")
@@ -128,8 +128,9 @@ func (p *peers) identify(ctx context.Context, up pg.Upstream) (remote pg.Remote,
 		return remote, err
 	}
 	if remote.Standby = row[0] == "t"; !remote.Standby {
-		// The server may have been promoted since it reported its timeline, so ask again. A primary
-		// stays a primary, and a server that is a standby now was also one for the first query.
+		// The server may have been promoted since it reported its timeline, so query the timeline
+		// again. The result is consistent with the role, because a primary stays a primary, and a
+		// server that is a standby now was also a standby during the first query.
 		if err := identifySystem(ctx, s, &remote); err != nil {
 			return remote, err
 		}
@@ -295,8 +296,8 @@ func (p *peers) checkStream(ctx context.Context, up pg.Upstream, own pg.Position
 	return diagnose.SlotIsFree(ctx, s, up.Slot)
 }
 
-// checkHistories checks that the upstream has the history files that a standby requests before it
-// streams, which are all those that it does not have locally.
+// checkHistories checks that the upstream has every history file that this standby will request
+// before it streams. A standby requests all the history files that it does not have locally.
 func (p *peers) checkHistories(ctx context.Context, s *client.Session, up pg.Upstream, from, to pg.Timeline) error {
 	for timeline := from; timeline <= to; timeline++ {
 		there, err := host.Exists(p.dataPath("pg_wal", datadir.HistoryName(timeline)))

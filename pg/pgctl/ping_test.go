@@ -11,7 +11,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// TestPing includes the case of a hung postmaster, whose connections the kernel still accepts.
+// TestPing verifies that Ping detects whether a server responds. It includes the case of a hung
+// postmaster, whose connections the kernel still accepts.
 func TestPing(t *testing.T) {
 	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

@@ -93,8 +93,8 @@ func (p *promoter) promote(ctx context.Context, warrant pg.Warrant, next pg.Time
 		err = context.Cause(ctx)
 	}
 	if err == nil {
-		// Declare last, because a server that has been declared writable must either become
-		// writable or be stopped.
+		// Notify the guard last, because once the guard considers the server writable, the server
+		// must either become writable or be stopped.
 		err = p.server.declare(ctx)
 		reserved = reserved || err != nil && !errors.Is(err, pg.ErrNoWarrant)
 	}
@@ -156,10 +156,10 @@ func (p *promoter) removeUnreachedHistories(ctx context.Context, held pg.Positio
 // can mean "none".
 const placeholderLSN pg.LSN = 1
 
-// reserve creates the placeholder history files that make PostgreSQL choose timeline next, and
-// reports whether it created any. PostgreSQL chooses the ID after the last of the consecutive
-// history files above its own timeline. Each placeholder claims to have branched off at the very
-// beginning of the WAL, so no server tries to follow it.
+// reserve creates the placeholder history files that make PostgreSQL choose the requested timeline
+// ID (next), and reports whether it created any. PostgreSQL probes for history files with
+// consecutive IDs above its own timeline and chooses the first unused ID. Each placeholder claims
+// to have branched off at the very beginning of the WAL, so no server tries to follow it.
 func (p *promoter) reserve(held pg.Position, next pg.Timeline) (bool, error) {
 	directory := p.dataPath("pg_wal")
 	var missing []string
@@ -307,9 +307,10 @@ func roleOf(ctx context.Context, s *client.Session) (sample roleSample, err erro
 	return sample, err
 }
 
-// finishPromotion completes a successful promotion. It reads the switch point and removes the
-// record of pending placeholders; the files themselves stay (see datadir.FindPlaceholders). It also
-// starts a checkpoint, because no other server can rewind from this one until that completes.
+// finishPromotion completes a successful promotion. It reads the switch point and removes the state
+// file that lists the placeholder history files; the placeholders themselves stay (see
+// datadir.FindPlaceholders). It also starts a checkpoint, because no other server can rewind from
+// this one until that checkpoint completes.
 func (p *promoter) finishPromotion(next pg.Timeline) (pg.Promotion, error) {
 	history, err := datadir.ReadHistory(p.dataPath("pg_wal"), next)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

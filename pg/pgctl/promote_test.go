@@ -27,8 +27,8 @@ func (n *node) place(path, content string) {
 	require.NoError(n.tb, chownLike(path, data))
 }
 
-// TestPromoteToReservedTimeline covers rule X5: a promotion uses the reserved timeline ID, and
-// placeholders fill the gap for the standbys that follow.
+// TestPromoteToReservedTimeline covers rule X5 in package pgtest: a promotion uses the reserved
+// timeline ID, and placeholder history files fill the gap in the IDs so that standbys can follow.
 func TestPromoteToReservedTimeline(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
@@ -138,9 +138,9 @@ func TestPromotionWithAStuckSession(t *testing.T) {
 	require.Equal(t, pg.RoleStandby, b.status().Role)
 }
 
-// TestLeftOverPlaceholderIsRemoved covers rules X13 and X14: a placeholder left by an interrupted
-// promotion either prevents a standby from starting or makes it follow a timeline that does not
-// exist.
+// TestLeftOverPlaceholderIsRemoved covers rules X13 and X14 in package pgtest: a placeholder
+// history file left by an interrupted promotion either prevents a standby from starting or makes it
+// follow a timeline that does not exist.
 func TestLeftOverPlaceholderIsRemoved(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")

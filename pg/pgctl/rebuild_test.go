@@ -161,7 +161,7 @@ func TestCloneKeepsLocalConfiguration(t *testing.T) {
 }
 
 // TestInterruptedCloneIsUndone verifies that an interrupted clone is rolled back, because the node
-// needs its old data to vote.
+// needs its old data to vote in an election.
 func TestInterruptedCloneIsUndone(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")

@@ -46,7 +46,8 @@ func (c *Controller) StandbyEnd(ctx context.Context, up pg.Upstream) (pg.Positio
 	case row[2] == "t":
 		return pg.Position{}, errors.New("the standby is still connected to an upstream")
 	}
-	// The position in the greeting was read before it was known to be final.
+	// Query the position again, because the first value was read at connection time, before it was
+	// known to be final.
 	if err := identifySystem(ctx, session, &remote); err != nil {
 		return pg.Position{}, err
 	}

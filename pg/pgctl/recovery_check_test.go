@@ -11,8 +11,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestRecoveryEnd verifies that the predicted end of crash recovery covers a standby's WAL as long
-// as the primary's WAL is intact, and falls short of it after each kind of damage.
+// TestRecoveryEnd verifies that the predicted end of crash recovery is at or past the standby's
+// position while the primary's WAL is intact, and is before that position after each kind of
+// damage.
 func TestRecoveryEnd(t *testing.T) {
 	t.Parallel()
 	const sector, page, segment = 512, 8192, 16 << 20
@@ -59,7 +60,7 @@ func TestRecoveryEnd(t *testing.T) {
 	require.Equal(t, cut, endWith(lastFile, cut, 4*page).LSN, "an incomplete record counts up to its first missing page")
 	require.Less(t, endWith(lastFile, cut+sector, sector).LSN, cut, "a record with a wrong checksum does not count")
 
-	// PostgreSQL agrees: it writes its end-of-recovery checkpoint at that position.
+	// Verify the prediction: PostgreSQL writes its end-of-recovery checkpoint at that position.
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 	require.Equal(t, intact.LSN.String(), a.sql("SELECT checkpoint_lsn FROM pg_control_checkpoint()"))
 }

@@ -141,8 +141,9 @@ func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
 	if err != nil {
 		return err
 	}
-	// PostgreSQL gives the new timeline the first number above the target that has no history file.
-	// Placeholders make it pass the skipped numbers, so that it does not reuse one beyond them.
+	// PostgreSQL gives the new timeline the first ID above the target timeline that has no history
+	// file. Write placeholder history files for the skipped IDs, so that the new ID is higher than
+	// every ID already in use.
 	placeholder := pg.History{{Timeline: timeline, At: placeholderLSN, Reason: datadir.PlaceholderReason}}.String()
 	for _, skipped := range archive.Skipped(timeline) {
 		if err := f.cfg.account.WriteFile(f.dataPath("pg_wal", datadir.HistoryName(skipped)), []byte(placeholder)); err != nil {
@@ -213,7 +214,7 @@ func chooseTimeline(archive *wal.Archive, base wal.Backup, backup Backup) (pg.Ti
 func (f *bootstrapper) fetch(ctx context.Context, command, name string) ([]byte, error) {
 	path := f.dataPath("pg_wal", name)
 	if command != "" {
-		// Archive tools recognize the names that PostgreSQL uses.
+		// Use the same destination name as PostgreSQL, because archive tools recognize it.
 		destination := "pg_wal/RECOVERYXLOG"
 		if strings.HasSuffix(name, ".history") {
 			destination = "pg_wal/RECOVERYHISTORY"

@@ -84,7 +84,7 @@ func (f *restoreFixture) promote(n *node, timeline pg.Timeline) {
 	f.primary = n
 }
 
-// branch replaces the retired primary by a point-in-time recovery.
+// branch replaces the stopped primary with a node that is created by point-in-time recovery.
 func (f *restoreFixture) branch(backup pgctl.Backup) {
 	f.t.Helper()
 	n := newNode(f.t, "b", twoPhase, f.archive.command)
@@ -94,7 +94,7 @@ func (f *restoreFixture) branch(backup pgctl.Backup) {
 	f.promote(n, disk.Timeline+1)
 }
 
-// mark is a point in the WAL, expressed as each kind of target.
+// mark is a point in the WAL, expressed as each kind of recovery target.
 type mark struct{ time, lsn, name, xid string }
 
 func (f *restoreFixture) insert(value string) mark {

@@ -127,7 +127,8 @@ func (r *rewinder) dryRun(ctx context.Context, source pg.Upstream) (diagnose.Dry
 	return seen, r.runRewind(ctx, source, seen.Line, "--dry-run", "--debug")
 }
 
-// finishRewind reads the minimum recovery point and removes the marker that prevents a start.
+// finishRewind reads the minimum recovery point and removes the marker file that prevents the
+// server from starting.
 func (r *rewinder) finishRewind(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	floor, err := r.copier.floor(ctx, source)
 	if err != nil {
@@ -170,9 +171,9 @@ func (r *rewinder) awaitSource(ctx context.Context, source pg.Upstream) (pg.Remo
 	}
 }
 
-// runRewind runs pg_rewind and calls line with each line of output. The session settings disable
-// JIT. The planner overestimates the cost of pg_rewind's file list query, and compiling it takes
-// about twenty times as long as running it.
+// runRewind runs pg_rewind and passes each line of output to the callback. The session settings
+// disable JIT, because the planner overestimates the cost of pg_rewind's file list query, and
+// compiling that query takes about twenty times as long as running it.
 func (r *rewinder) runRewind(ctx context.Context, source pg.Upstream, line func(string), more ...string) error {
 	conninfo := r.peers.sourceConninfo(source, r.cfg.Database) + " options=" + client.QuoteConninfo(client.Options(client.SettingsOf(r.cfg.version, false)))
 	args := append([]string{

@@ -20,7 +20,7 @@ type selfChecks struct {
 	writing  *selfWrite // the write of the current or a timed-out check; protected by mu
 }
 
-// selfWrite is the write of a self-check.
+// selfWrite tracks the test write that a self-check performs.
 type selfWrite struct {
 	since time.Time
 	late  bool          // a check timed out waiting for it; protected by Controller.mu
@@ -63,8 +63,8 @@ func (s *selfChecks) selfCheck(ctx context.Context) error {
 	return client.Probe(ctx, s.cfg.socketPath())
 }
 
-// selfWrite returns the write to wait for: the one in progress, one that succeeded after its check
-// timed out, or a new one.
+// selfWrite returns the test write that a self-check should wait for. That is the write in
+// progress, a write that succeeded after its check timed out, or else a new write.
 func (s *selfChecks) selfWrite() (*selfWrite, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -53,7 +53,7 @@ func (p *server) serving() bool {
 	return p.postmaster != nil && !p.postmaster.stopRequested
 }
 
-// spawn starts the postmaster. writable is true if it starts as a primary.
+// spawn starts the postmaster. The writable argument is true if the server starts as a primary.
 func (p *server) spawn(ctx context.Context, writable bool) (*postmaster, error) {
 	return p.spawnWith(ctx, p.runner, writable)
 }
@@ -129,7 +129,7 @@ func (p *server) requireRunning() (*postmaster, error) {
 	return server, err
 }
 
-// requireUnused returns an error that includes remedy if PostgreSQL is running on the data
+// requireUnused returns an error with the given remedy if PostgreSQL is running on the data
 // directory. Like drain, it waits for the backends of a dead postmaster to exit.
 func (p *server) requireUnused(ctx context.Context, remedy string) error {
 	server, err := p.adopt()
@@ -152,7 +152,8 @@ func (p *server) requireUnused(ctx context.Context, remedy string) error {
 	})
 }
 
-// register makes server the current postmaster and watches for its exit. The caller must hold mu.
+// register records the given postmaster as the current one and watches for its exit. The caller
+// must hold mu.
 func (p *server) register(server *postmaster) {
 	p.postmaster = server
 	p.bumpGeneration()
@@ -204,7 +205,7 @@ func (p *server) exitState(stopRequested bool) pg.Process {
 	return pg.ProcessCrashed
 }
 
-// waitChange waits until the generation differs from seen.
+// waitChange waits until the generation differs from the given value.
 func (p *server) waitChange(ctx context.Context, seen uint64) (uint64, error) {
 	for {
 		p.mu.Lock()
@@ -250,8 +251,8 @@ func (p *server) drain(ctx context.Context) error {
 	})
 }
 
-// awaitExit waits until all server processes have exited. After KillAfter, it calls late with the
-// remaining processes on every poll.
+// awaitExit waits until all server processes have exited. Once Config.KillAfter has elapsed, it
+// passes the remaining processes to the callback on every poll.
 func (p *server) awaitExit(ctx context.Context, late func(left []int) error) error {
 	deadline := p.clock.Now().Add(p.cfg.KillAfter)
 	for {
@@ -424,8 +425,9 @@ func (p *server) stopBackgroundTasks() {
 	}
 }
 
-// stopWithin performs a fast shutdown and falls back to an immediate shutdown after limit, because
-// a session may be stuck in an uninterruptible call. The caller must hold the operation lock.
+// stopWithin performs a fast shutdown and falls back to an immediate shutdown after the given
+// timeout, because a session may be stuck in an uninterruptible system call. The caller must hold
+// the operation lock.
 func (p *server) stopWithin(ctx context.Context, limit time.Duration) error {
 	quick, cancel := timectx.With(ctx, p.clock, limit, "fast shutdown")
 	err := p.stop(quick, pg.StopFast)
@@ -477,8 +479,8 @@ func (p *server) awaitKilled(ctx context.Context, server *postmaster) error {
 	}
 }
 
-// awaitGone waits until the controller has registered the exit of a server whose processes are all
-// gone. Only the parent's wait is still outstanding at that point.
+// awaitGone waits until the controller has registered the exit of a server whose processes have all
+// exited. At that point, the parent process only has to reap the postmaster.
 func (p *server) awaitGone(ctx context.Context, server *postmaster) error {
 	if server == nil {
 		return nil

@@ -90,8 +90,9 @@ func (s *sessions) checkpoint(ctx context.Context) error {
 	return nil
 }
 
-// withProbe runs work on a cached probe that showed the current settings, or else on a new one. A
-// new probe may show any revision, so work must check it if that matters. withProbe returns
+// withProbe calls the work function with a probe session. It reuses the cached session if that
+// showed the current settings, and opens a new one otherwise. A new session may show any
+// configuration revision, so the function must check the revision if it matters. withProbe returns
 // pg.ErrNotRunning if no server is running.
 func (s *sessions) withProbe(ctx context.Context, what string, work func(*probe) error) error {
 	if _, err := s.server.requireRunning(); err != nil {
@@ -123,8 +124,8 @@ func (s *sessions) withProbe(ctx context.Context, what string, work func(*probe)
 	return nil
 }
 
-// reusable reports whether a probe is still open, shows the current settings, and is younger than
-// limit.
+// reusable reports whether a probe session is still open, shows the current settings, and is
+// younger than the given limit.
 func (s *sessions) reusable(p *probe, limit time.Duration) bool {
 	return p.server == s.server.running() && p.shown == s.settings.current().Shown() &&
 		s.clock.Now().Sub(p.opened) < limit && !p.Conn.IsClosed()
@@ -145,14 +146,14 @@ func (s *sessions) newProbe(ctx context.Context) (*probe, error) {
 	return p, nil
 }
 
-// withSuperuser runs work on the superuser's persistent session.
+// withSuperuser calls the work function with the superuser's persistent session.
 func (s *sessions) withSuperuser(ctx context.Context, work func(*client.Session) error) error {
 	return s.with(ctx, &s.superuser, work)
 }
 
-// withMonitor runs work on the persistent session of Config.MonitorUser. If the server rejects that
-// role or the role lacks the privileges that Status needs, it falls back to the superuser, so that
-// a healthy server does not appear to be unhealthy.
+// withMonitor calls the work function with the persistent session of Config.MonitorUser. If the
+// server rejects that role or the role lacks the privileges that Status needs, withMonitor falls
+// back to the superuser, so that a healthy server does not appear to be unhealthy.
 func (s *sessions) withMonitor(ctx context.Context, work func(*client.Session) error) error {
 	if s.monitor.user == "" {
 		return s.withSuperuser(ctx, work)
@@ -186,7 +187,7 @@ func (s *sessions) monitorRejected(server *postmaster) bool {
 	return server != nil && s.rejectsMonitor == server
 }
 
-// with runs work on a persistent session.
+// with calls the work function with the given persistent session.
 func (s *sessions) with(ctx context.Context, kept *persistentSession, work func(*client.Session) error) error {
 	select {
 	case kept.sem <- struct{}{}:

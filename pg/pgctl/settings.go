@@ -49,8 +49,8 @@ func (r *settingsRecord) current() conf.State {
 	return r.wanted
 }
 
-// confirm records that the server has shown a settings revision, and reports whether that is the
-// current revision.
+// confirm records that a session on the server has reported the given settings revision, and
+// reports whether that is the current revision.
 func (r *settingsRecord) confirm(revision string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -30,8 +30,8 @@ type observer struct {
 	server       *server
 	sessions     *sessions
 	unresponsive unresponsive // protected by mu
-	// recovering records when the postmaster of a generation was first seen replaying WAL during
-	// startup. It is protected by mu.
+	// recovering records when the postmaster of a given generation was first seen replaying WAL
+	// during startup. It is protected by mu.
 	recovering struct {
 		generation uint64
 		since      time.Time

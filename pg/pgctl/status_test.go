@@ -165,8 +165,8 @@ func TestSessionsAreClosedNeverCanceled(t *testing.T) {
 	require.NotContains(t, a.log(), "canceling statement")
 }
 
-// TestStatusUnknownSince verifies that an unresponsive server is reported as unknown since the
-// first unanswered query.
+// TestStatusUnknownSince verifies that an unresponsive server has HealthUnknown, and that
+// UnknownSince is the time of the first unanswered query.
 func TestStatusUnknownSince(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) { cfg.StatementTimeout = 200 * time.Millisecond })

@@ -35,8 +35,8 @@ func (c *Controller) Resume(ctx context.Context) error {
 	return nil
 }
 
-// signalAll signals every process of the server. The postmaster comes first, so that after SIGSTOP it
-// cannot fork a backend that the listing would miss.
+// signalAll signals every process of the server. It signals the postmaster first, so that after
+// SIGSTOP the postmaster cannot fork a backend that the process listing would miss.
 func (p *server) signalAll(signal syscall.Signal) error {
 	gone := func(err error) bool { return errors.Is(err, syscall.ESRCH) || errors.Is(err, os.ErrProcessDone) }
 	if server := p.running(); server != nil {

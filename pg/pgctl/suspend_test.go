@@ -40,7 +40,8 @@ func TestSuspend(t *testing.T) {
 	require.True(t, a.status().Ended())
 }
 
-// TestSelfCheckCoversTheDataDirectory verifies that the self-check fails if only WAL can be written.
+// TestSelfCheckCoversTheDataDirectory verifies that the self-check fails if the WAL is writable but
+// the data directory is not.
 func TestSelfCheckCoversTheDataDirectory(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")

@@ -19,9 +19,9 @@ import (
 const trialVersion = 150000
 
 // tryStart returns pg.ErrParameter if parameters that are individually valid would still prevent
-// the server from starting. It copies the control file from the data directory named by like, and
-// works in dir, which it creates and does not remove. It ignores failures that the trial itself may
-// have caused.
+// the server from starting. It creates the scratch directory dir, copies the control file into it
+// from the data directory in the second argument, and does not remove it afterward. It ignores
+// failures that the trial itself may have caused.
 func (c *configuration) tryStart(dir, like string, parameters map[string]string) error {
 	control, err := os.ReadFile(filepath.Join(like, "global", "pg_control")) //nolint:gosec // the path is in a configured directory
 	if c.cfg.version < trialVersion || errors.Is(err, os.ErrNotExist) {

@@ -148,7 +148,7 @@ func (y *yieldRun) follows() bool {
 	return false
 }
 
-// targetCaughtUp reports whether the target has flushed the mark.
+// targetCaughtUp reports whether the target standby has flushed the WAL up to y.mark.
 func (y *yieldRun) targetCaughtUp() bool { return y.target() != nil }
 
 // target returns a caught-up walsender of the target standby, or nil if there is none. Several
@@ -162,8 +162,8 @@ func (y *yieldRun) target() *sender {
 	return nil
 }
 
-// missing returns the number of other standbys that have not flushed the mark or whose process
-// handle is not verified yet.
+// missing returns the number of other standbys that have not flushed the WAL up to y.mark or whose
+// process handle is not verified yet.
 func (y *yieldRun) missing() int {
 	n, target := 0, y.target()
 	for _, s := range y.senders {
@@ -237,7 +237,8 @@ func (y *yieldRun) watch(ctx context.Context, s *sender) (served <-chan struct{}
 	}
 }
 
-// end terminates the selected walsenders, except the target's, and returns how many it signaled.
+// end terminates the selected walsenders, except the target's, and returns the number that it
+// signaled.
 func (y *yieldRun) end(which func(*sender) bool, why string) int {
 	target, found := y.target(), 0
 	for _, s := range y.senders {

@@ -115,10 +115,10 @@ func retainedPath(s swap.Site, number uint64) string {
 	return s.Dir + "." + suffix
 }
 
-// SetAside retains the current data as generation d.Number and leaves an empty data directory. It
-// saves the server's configuration files for the data that replaces it. If d.Shared is set,
-// tablespaces stay in place, because the new data uses the same directories. If there is no data,
-// nothing is retained.
+// SetAside moves the current data aside, retains it as generation d.Number, and leaves an empty
+// data directory. It saves the server's configuration files, so that the replacement data can use
+// them. If d.Shared is set, tablespaces stay in place, because the new data uses the same
+// directories. If there is no data, nothing is retained.
 func (k *Keeper) SetAside(d Data) error {
 	n, begun, err := k.moveState(d.Number).Read()
 	if err != nil {
@@ -237,7 +237,7 @@ func (k *Keeper) Place(from string) error {
 	return k.Configure()
 }
 
-// Configure restores the configuration files that SetAside saved into the new data directory.
+// Configure copies the configuration files that SetAside saved to the new data directory.
 func (k *Keeper) Configure() error {
 	own, err := k.swap.HasOwnFiles()
 	if err != nil || !own {

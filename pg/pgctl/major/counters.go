@@ -87,13 +87,13 @@ func parseCounters(output string) (c Counters, err error) {
 	return c, err
 }
 
-// maxAdvance is how far an upgrade may advance each counter. It consumes IDs because it re-creates
-// every object in the schema.
+// maxAdvance is the maximum amount by which an upgrade may advance each counter. An upgrade
+// consumes IDs because it re-creates every object in the schema.
 const maxAdvance = 1 << 24
 
-// Continues checks whether c could be the result of running pg_upgrade on old after its last
-// shutdown. Upgraded data continues the old server's counters, which unrelated data does not. It
-// returns "" if so, and the reason otherwise.
+// Continues checks whether the counters in c could result from running pg_upgrade on the old server
+// after its last shutdown. It returns "" if they could, and the reason otherwise. Upgraded data
+// continues the old server's counters, whereas unrelated data does not.
 func (c Counters) Continues(old Counters) string {
 	follows := func(now, before uint64) bool { return now >= before && now-before <= maxAdvance }
 	switch {

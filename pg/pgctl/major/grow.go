@@ -22,10 +22,11 @@ import (
 // CopyLabel is the label of the base backups with which nodes clone each other.
 const CopyLabel = datadir.CopyLabel
 
-// Grow builds a copy of an upgraded primary in the empty directory dir, from this node's old data and
-// the primary's SeedDir. The result is the data before its first start, so the replica streams all
-// later WAL. If link is true, the copy uses hard links, and the old data cannot be started afterward.
-// Otherwise it uses reflinks, which not every file system supports.
+// Grow builds a copy of an upgraded primary in the empty directory dir, from this node's old data
+// and the primary's SeedDir. The copy matches the upgraded data before its first start, so the
+// replica streams all later WAL. If the link argument is true, the copy uses hard links, and the
+// old data cannot be started afterward. Otherwise it uses reflinks, which not every file system
+// supports.
 func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 	conn, err := pgconn.Connect(ctx, conninfo)
 	if err != nil {
@@ -76,7 +77,8 @@ func Grow(ctx context.Context, conninfo, oldDir, dir string, link bool) error {
 	return nil
 }
 
-// check verifies that the old data has the same files as the primary had.
+// check verifies that this node's old data has the same files as the primary had before the
+// upgrade.
 func (s seed) check(oldDir string) error {
 	control, err := datadir.ReadControl(oldDir)
 	if err != nil {
@@ -115,8 +117,8 @@ func (s seed) check(oldDir string) error {
 	return nil
 }
 
-// optional reports whether a replica may lack the file or have other content in it. Free space maps
-// are not replicated, and of an unlogged table only the initialization fork is.
+// optional reports whether the file may be missing or different on a replica. Free space maps are
+// not replicated, and for an unlogged table only the initialization fork is replicated.
 func (l link) optional(oldDir string) bool {
 	name := filepath.Base(l.Old)
 	relation, _, _ := strings.Cut(name, "_")

@@ -17,7 +17,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/wal"
 )
 
-// carriesSlots is the first version from which pg_upgrade carries over logical replication slots
+// carriesSlots is the oldest source version for which pg_upgrade migrates logical replication slots
 // and the state of subscriptions.
 const carriesSlots = 170000
 
@@ -58,7 +58,7 @@ func querySlots(ctx context.Context, s *client.Session) ([]slot, error) {
 	return slots, nil
 }
 
-// Replication is the effect of an upgrade on replication slots and subscriptions.
+// Replication describes how an upgrade affects replication slots and subscriptions.
 type Replication struct {
 	// Warnings has one sentence for each slot or subscription that the upgrade cannot carry over.
 	Warnings []string
@@ -107,7 +107,7 @@ func (u *Upgrade) CheckReplication(ctx context.Context) (found Replication, err 
 	return found, nil
 }
 
-// ownSlotPrefix starts the names of the physical slots that the agents create again by themselves.
+// ownSlotPrefix is the name prefix of the physical slots that pghad re-creates automatically.
 const ownSlotPrefix = "pghad_"
 
 // unreadNow returns the slots with unread changes on the running server, and the end of its WAL.
@@ -125,8 +125,8 @@ func (u *Upgrade) unreadNow(ctx context.Context, s *client.Session, slots []slot
 	return names, flushed, err
 }
 
-// unread returns the logical slots with unconfirmed changes before end. An invalidated slot has
-// lost its changes already, so the upgrade takes nothing from it.
+// unread returns the logical slots that have unconfirmed changes before the given position. It
+// ignores invalidated slots, which have already lost their changes regardless of the upgrade.
 func (u *Upgrade) unread(slots []slot, end pg.Position) (names []string, err error) {
 	for _, slot := range slots {
 		if !slot.logical() || slot.invalid || slot.Confirmed >= end.LSN {
@@ -145,8 +145,9 @@ func (u *Upgrade) unread(slots []slot, end pg.Position) (names []string, err err
 
 // StopWrites starts a smart shutdown, disconnects the clients, and waits up to 15 seconds for the
 // consumers of logical slots to confirm the last changes. It then disconnects the consumers, which
-// could otherwise delay the shutdown indefinitely. The caller must finish the shutdown and then call
-// Unread. If discard is true, slots that the upgrade carries over skip their unread changes.
+// could otherwise delay the shutdown indefinitely. The caller must finish the shutdown and then
+// call Unread. If the discard argument is true, the slots that the upgrade migrates are advanced
+// past their unread changes.
 func (u *Upgrade) StopWrites(ctx context.Context, discard bool) error {
 	s, err := u.connect(ctx)
 	if err != nil {
@@ -160,7 +161,8 @@ func (u *Upgrade) StopWrites(ctx context.Context, discard bool) error {
 	if err != nil || file.PID <= 0 {
 		return errors.Join(errors.New("could not find the postmaster"), err)
 	}
-	// This session keeps the server running, and PostgreSQL rejects new connections.
+	// Request a smart shutdown. PostgreSQL rejects new connections but keeps running while this
+	// session is open.
 	if err := syscall.Kill(file.PID, syscall.SIGTERM); err != nil {
 		return fmt.Errorf("could not stop PostgreSQL: %w", err)
 	}

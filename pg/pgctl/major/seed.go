@@ -18,8 +18,8 @@ import (
 )
 
 // SeedDir is a directory in the data directory of an upgraded primary. It holds every file of the
-// new data that pg_upgrade did not link from the old data, which is all that a replica with the old
-// data lacks. Base backups skip it.
+// new data that pg_upgrade did not link from the old data. These are the only files that a replica
+// needs in addition to its old data. Base backups skip the directory.
 const SeedDir = host.BesidePrefix + "seed"
 
 // seedList is the file in SeedDir that lists the contents of the new data.
@@ -46,9 +46,10 @@ type link struct {
 	Unused int64 `json:"unused,omitempty"`
 }
 
-// Seed creates SeedDir in data that pg_upgrade --link has built from oldDir. Only single-user servers
-// may have run on the new data. Data with tablespaces is not supported. ended is the old server's
-// last checkpoint before pg_upgrade, which starts that server again.
+// Seed creates SeedDir in a data directory that pg_upgrade --link has built from oldDir. The new
+// data must not have been started, except in single-user mode. Data with tablespaces is not
+// supported. The ended argument is the old server's last checkpoint before the upgrade. The caller
+// must supply it because pg_upgrade starts the old server again.
 func Seed(dataDir, oldDir, userName string, ended pg.LSN) error {
 	user, err := host.LookupUser(userName)
 	if err != nil {

@@ -44,7 +44,7 @@ type Upgrade struct {
 	user    host.User
 	scratch string
 
-	// These describe the old server.
+	// The following fields describe the old server.
 	of       Server
 	version  int
 	geometry datadir.Geometry
@@ -68,8 +68,8 @@ const serverQuery = `SELECT (SELECT rolname FROM pg_roles WHERE oid = 10), pg_en
  current_setting('server_version_num'), current_setting('wal_block_size')
  FROM pg_database d, to_jsonb(d) j WHERE datname = 'template0'`
 
-// limitsQuery returns the settings without which the new server could not load the schema, the
-// logical slots or the subscriptions.
+// limitsQuery returns the settings that the new server needs in order to load the schema, the
+// logical slots and the subscriptions.
 const limitsQuery = `SELECT name, setting FROM pg_settings WHERE name IN ('shared_preload_libraries', 'max_locks_per_transaction',
  'max_worker_processes', 'wal_level', 'max_replication_slots', 'max_active_replication_origins')`
 
@@ -143,7 +143,8 @@ func (u *Upgrade) inspect(ctx context.Context) error {
 	return errors.Join(err, errors.Join(errs[:]...))
 }
 
-// initArgs returns the arguments with which initdb of a version creates data that pg_upgrade accepts.
+// initArgs returns the initdb arguments that make the given PostgreSQL version create data that
+// pg_upgrade accepts.
 func (of Server) initArgs(dir string, version int) []string {
 	args := []string{
 		"-D", dir, "-U", of.User, "--auth=trust", "--no-sync", "--encoding=" + of.Encoding, "--locale=C",
@@ -186,8 +187,8 @@ func (u *Upgrade) Check(ctx context.Context, version int) error {
 	return u.run(ctx, nil, "--check")
 }
 
-// writeSettings writes the configuration of the new server during pg_upgrade. Command-line options
-// would pass through two shells, which expand a value such as $libdir.
+// writeSettings writes the configuration that the new server uses during pg_upgrade. It uses a file
+// because command-line options would pass through two shells, which expand a value such as $libdir.
 func (u *Upgrade) writeSettings(version int) error {
 	const originsVersion = 180000 // before it, max_replication_slots also limits replication origins
 	text := conf.Setting{Name: "include", Value: filepath.Join(u.cfg.NewDir, conf.MainFile)}.String()
@@ -263,7 +264,8 @@ func (u *Upgrade) run(ctx context.Context, line func(string), more ...string) er
 	return fmt.Errorf("%s (logs are in %s)", outputDirectory.ReplaceAllLiteralString(failure, u.cfg.LogDir+"/"), u.cfg.LogDir)
 }
 
-// outputDirectory matches the directory in which pg_upgrade writes its logs from version 15.
+// outputDirectory matches the directory in which pg_upgrade writes its logs in PostgreSQL 15 and
+// later.
 var outputDirectory = regexp.MustCompile(`/[^\s"]*pg_upgrade_output\.d/[^/\s]+/(log/)?`)
 
 // keepLogs copies the logs and reports to LogDir, because the caller deletes NewDir after a failure.
@@ -285,8 +287,8 @@ func (u *Upgrade) keepLogs(output string) error {
 	return u.user.WriteFile(filepath.Join(u.cfg.LogDir, "output.log"), []byte(output))
 }
 
-// failureOf extracts the cause of a failure from the output of pg_upgrade: the paragraph after the
-// step that failed, with the start of the report that it names.
+// failureOf extracts the cause of a failure from the output of pg_upgrade. The result is the
+// paragraph after the failed step, plus the beginning of any report file that the paragraph names.
 func failureOf(output string) string {
 	var parts []string
 	after := false
@@ -308,7 +310,7 @@ func failureOf(output string) string {
 	return strings.Join(parts, " ")
 }
 
-// excerpt returns the start of a report of pg_upgrade as one line.
+// excerpt returns the beginning of a pg_upgrade report file as one line.
 func excerpt(path string) string {
 	text, err := os.ReadFile(path) //nolint:gosec // pg_upgrade names the file
 	if err != nil {

@@ -87,7 +87,7 @@ func (c *Files) Write(s State) error {
 	for _, file := range []struct{ name, content string }{
 		{IdentFile, ident},
 		{HBAFile, c.hba(s.GateOpen)},
-		{ManagedFile, c.conf(s, user)}, // written last, because its revision covers all three files
+		{ManagedFile, c.conf(s, user)}, // written last, because its revision number also covers the other two files
 	} {
 		old, err := os.ReadFile(c.dataPath(file.name))
 		if err == nil && string(old) == file.content {
@@ -116,8 +116,9 @@ func (c *Files) conf(s State, user string) string {
 	return b.String()
 }
 
-// managed returns the settings that the controller manages. It omits the defaults for parameters in
-// chosen, which the user has set in postgresql.conf.
+// managed returns the settings that the controller manages. The chosen argument lists the
+// parameters that the user has set in postgresql.conf; the controller's defaults for those are
+// omitted.
 func (c *Files) managed(s State, chosen map[string]bool) []Setting {
 	lines := []Setting{
 		{"data_directory", c.DataDir},
@@ -344,10 +345,10 @@ func (c *Files) slotLimitValue() string {
 	return strconv.FormatUint(slotLimitFor(size), 10) + "MB"
 }
 
-// requiredSettings returns the parameters that must be raised on a standby to match the primary's
-// last known values. Without them, lowering such a parameter on all servers would prevent a standby
-// from starting while the primary still runs with the higher value. The file argument is the user's
-// configuration.
+// requiredSettings returns the parameters, such as max_connections, that must be raised on a
+// standby to match the primary's last known values. Otherwise, lowering such a parameter on all
+// servers would prevent a standby from starting while the primary still runs with the higher value.
+// The file argument is the user's configuration.
 func (c *Files) requiredSettings(file string) []Setting {
 	least, raised := c.leastForStandby(), []Setting(nil)
 	for _, r := range datadir.Required {
@@ -359,8 +360,8 @@ func (c *Files) requiredSettings(file string) []Setting {
 	return raised
 }
 
-// managedMark is the line that precedes the managed settings. Lowered searches for it, so its text
-// must not change.
+// managedMark is the line that precedes the managed settings. [Files.Lowered] searches for it, so
+// its text must not change.
 const managedMark = "# Managed: these win.\n"
 
 // Lowered returns the parameters that were raised on a standby to match a value that the primary no
@@ -389,8 +390,8 @@ func (c *Files) Lowered() (names []string) {
 	return names
 }
 
-// configured returns the configured value of an integer parameter, and false if the value is not a
-// plain number.
+// configured returns the configured value of an integer parameter. It returns false if the value is
+// not a plain number.
 func (c *Files) configured(name string, preset int, file string) (value int, known bool) {
 	text := c.wanted(name, file)
 	if limit, ok := boundedParameters[name]; ok && !c.userSets(name) && !userChoices(file)[name] {
@@ -500,9 +501,9 @@ type State struct {
 }
 
 // StateOf reconstructs a State from the content of a managed settings file. The result has the
-// file's synchronous setting, the next revision, no upstream, and client access closed. complete
-// reports whether the file still contains its revision line, which follows the other managed
-// settings.
+// file's synchronous setting, the next revision, no upstream, and client access closed. The
+// complete result reports whether the file still contains its revision line, which follows the
+// other managed settings.
 func StateOf(managed string) (next State, complete bool) {
 	for line := range strings.Lines(managed) {
 		switch name, value := SplitSetting(line); name {

@@ -10,9 +10,9 @@ import (
 // inspection.
 const damagedSuffix = ".damaged"
 
-// readUser reads a configuration file that contains user settings. A power failure can leave zero
-// bytes in a file, which PostgreSQL rejects. readUser drops the lines that contain them, sets
-// changed, and saves a copy of the corrupt file.
+// readUser reads a configuration file that contains user settings. A power failure can leave NUL
+// bytes in a file, which PostgreSQL rejects. In that case readUser drops the affected lines, saves
+// a copy of the corrupt file, and reports that it changed the text.
 func (c *Files) readUser(name string) (text string, changed bool, err error) {
 	path := c.dataPath(name)
 	old, err := host.ReadIfExists(path)

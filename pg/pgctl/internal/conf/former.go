@@ -17,9 +17,9 @@ const formerSuffix = ".old"
 
 // KeepFormer preserves the configuration that the server had under its previous manager, whether
 // that was another agent or an operator. If part of the configuration is outside the data
-// directory, it is merged into a single file there, so that clones carry it to other hosts.
-// configFile is the path of postgresql.conf if that is outside the data directory, and others lists
-// additional settings to comment out.
+// directory, everything is merged into a single file inside the data directory, so that clones
+// carry it to other hosts. The configFile argument is the path of postgresql.conf if that file is
+// outside the data directory. The remaining arguments name additional settings to comment out.
 func (c *Files) KeepFormer(configFile string, others ...string) error {
 	expanded, err := c.Former(configFile)
 	if err != nil {
@@ -49,9 +49,9 @@ func (c *Files) KeepFormer(configFile string, others ...string) error {
 	return nil
 }
 
-// Former returns the configuration that the server was previously run with. Unless ArchiveCommand
-// is set, it rejects a configuration that has its own archive command or library, because the
-// server would keep archiving after it lost the primary role.
+// Former returns the configuration that the server used before pghad managed it. Unless
+// ArchiveCommand is set, it rejects a configuration that has its own archive command or library,
+// because the server would keep archiving after it lost the primary role.
 func (c *Files) Former(configFile string) (Expanded, error) {
 	path := c.dataPath(MainFile)
 	main, err := host.ReadIfExists(path)

@@ -105,8 +105,8 @@ func (w *Expanded) included(dir, name, value string) ([]string, error) {
 	return nil, nil
 }
 
-// Complete returns an error if a required include does not exist. The file named by later may be
-// missing, because it is about to be written.
+// Complete returns an error if a required include file does not exist. The argument names one file
+// that may be missing, because it is about to be written.
 func (w *Expanded) Complete(later string) error {
 	for _, path := range w.missing {
 		if path != later {
@@ -154,7 +154,8 @@ func DataDirOf(configFile string) (string, error) {
 	return filepath.Clean(dir), nil
 }
 
-// WithoutLocations returns the configuration with locationParameters and others commented out.
+// WithoutLocations returns the configuration with locationParameters and any additionally named
+// settings commented out.
 func WithoutLocations(text string, others ...string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {

@@ -14,8 +14,8 @@ import (
 // from working.
 type override struct {
 	why string
-	// replacement returns the value to use, or "" to keep the user's value. wanted is "" if the
-	// user has not set one.
+	// replacement returns the value to use, or "" to keep the user's value. The wanted argument is
+	// the user's value, or "" if the user has not set one.
 	replacement func(cfg *Config, wanted string) string
 }
 

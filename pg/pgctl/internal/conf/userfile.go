@@ -39,8 +39,8 @@ func withoutInclude(text string) string {
 // userChoices returns the parameters for which the user's file has an acceptable value, so that the
 // controller does not write its own default. A numeric limit is acceptable only if it is at least
 // the controller's default, because the data may have been created with that default and a standby
-// does not start with less. Included files are not examined, so the controller's defaults override
-// them.
+// does not start with a lower value. Included files are not examined, so the controller's defaults
+// override their values.
 func userChoices(text string) map[string]bool {
 	chosen := make(map[string]bool)
 	for line := range strings.Lines(text) {

@@ -95,9 +95,10 @@ func (g Gap) String() string {
 }
 
 // FindArchiveBacklog searches a WAL directory for complete segments of the lineage's ancestor
-// timelines that need archiving. It selects every segment from unarchivedFrom onward, which the
-// former primary had not archived, and adds older segments until at least the newest resend bytes
-// are covered. unarchivedFrom is zero if the position is unknown.
+// timelines that need archiving. The unarchivedFrom argument is the position from which the former
+// primary had not archived its WAL, or zero if that is unknown. FindArchiveBacklog selects every
+// segment from that position onward. It then adds older segments until the selection covers at
+// least the number of bytes in the resend argument.
 func FindArchiveBacklog(directory string, lineage pg.Lineage, unarchivedFrom pg.LSN, resend uint64) (found ArchiveBacklog, _ error) {
 	entries, err := os.ReadDir(directory)
 	if err != nil {
@@ -154,9 +155,9 @@ func gapIn(ends map[pg.LSN]bool, from, to, size pg.LSN) (gap Gap) {
 // CopyLabel is the backup label of clones, which distinguishes them from real backups.
 const CopyLabel = "pghad copy"
 
-// BackedUp reports whether a base backup started at or after the segment that contains at. It
-// relies on the backup history files that PostgreSQL leaves in the primary's WAL directory, and
-// ignores clones.
+// BackedUp reports whether a base backup started in or after the segment that contains the given
+// LSN. It relies on the backup history files that PostgreSQL leaves in the primary's WAL directory,
+// and ignores clones.
 func BackedUp(dataDir string, at pg.LSN, segment uint64) bool {
 	names, _ := filepath.Glob(filepath.Join(EscapeGlob(dataDir), "pg_wal", "*.backup")) // Glob fails only on a malformed pattern
 	return slices.ContainsFunc(names, func(path string) bool {

@@ -52,10 +52,11 @@ func FindDamage(dataDir string) error {
 	return corrupt(fmt.Errorf("no WAL file contains the last checkpoint at %s on timeline %d", control.checkpoint, control.Timeline))
 }
 
-// FindMissingWAL returns a pg.ErrCorrupt error if a standby cannot reach a consistent state with the
-// WAL that it has: the last checkpoint record is missing or, if isolated is true, the WAL ends before
-// the minimum recovery point. PostgreSQL does not exit in these cases, but waits for the WAL forever.
-// It returns nil if the files prove neither.
+// FindMissingWAL returns a pg.ErrCorrupt error if a standby cannot reach a consistent state with
+// the WAL that it has. That is the case if the last checkpoint record is missing. If the isolated
+// argument is true, it is also the case if the WAL ends before the minimum recovery point.
+// PostgreSQL does not exit in these cases, but waits for the WAL forever. FindMissingWAL returns
+// nil if the files do not prove either problem.
 func FindMissingWAL(ctx context.Context, dataDir string, isolated bool) error {
 	corrupt := func(format string, args ...any) error {
 		return &pg.FaultError{Kind: pg.ErrCorrupt, Path: dataDir, Err: fmt.Errorf(format, args...), Remedy: CloneRemedy}
@@ -71,7 +72,7 @@ func FindMissingWAL(ctx context.Context, dataDir string, isolated bool) error {
 	}
 	switch label, err := host.Exists(filepath.Join(dataDir, "backup_label")); {
 	case err != nil || label: // a base backup or a rewound copy gets its WAL by streaming
-		return nil //nolint:nilerr // nothing is proven
+		return nil //nolint:nilerr // the check is inconclusive
 	case !hasCheckpoint(directory, entries, control):
 		return corrupt("the last checkpoint record, at %s, is missing or damaged", control.checkpoint)
 	case !isolated || control.minRecovery == 0:

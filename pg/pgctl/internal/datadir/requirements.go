@@ -9,7 +9,7 @@ import (
 
 // Required lists the parameters that must be at least as high on a standby as on its primary. With
 // a lower value, the standby fails to start or stops replaying. A standby records the primary's
-// latest values in its control file. Preset is PostgreSQL's default.
+// latest values in its control file. The Preset field is PostgreSQL's default value.
 var Required = []struct {
 	Name   string
 	at     int // offset in the control file; the same in PostgreSQL 13 to 18

@@ -66,9 +66,9 @@ func TimelineOf(directory string, geometry Geometry, end pg.LSN) (pg.Timeline, e
 	return 0, nil
 }
 
-// fileWith finds the WAL files that contain a position, as described for TimelineOf. It returns the
-// best file among the timelines that recovery knows, and the best among those whose history file is
-// missing.
+// fileWith finds the WAL files that contain a position, as described for TimelineOf. It returns two
+// candidates: the best file of a timeline that recovery knows, and the best file of a timeline
+// whose history file is missing.
 func fileWith(directory string, entries []os.DirEntry, geometry Geometry, at pg.LSN) (known, unknown walFile, err error) {
 	suffix := geometry.FileName(0, at)[8:]
 	for _, entry := range slices.Backward(entries) { // entries are sorted by name, so the highest timeline comes first
@@ -165,8 +165,8 @@ func ParseHexTimeline(digits string) (pg.Timeline, error) {
 	return pg.Timeline(timeline), nil
 }
 
-// ownerOf uses a timeline's history file to find the timeline that wrote the WAL just before end.
-// Without a history file, it returns the timeline itself.
+// ownerOf uses a timeline's history file to find the timeline that wrote the WAL just before the
+// given end position. Without a history file, it returns the given timeline.
 func ownerOf(directory string, timeline pg.Timeline, end pg.LSN) (pg.Timeline, error) {
 	history, err := ReadHistory(directory, timeline)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -209,11 +209,11 @@ func ReadHistory(directory string, timeline pg.Timeline) (pg.History, error) {
 const PlaceholderReason = "reserved by pghad, not a timeline"
 
 // FindPlaceholders returns the placeholder history files that an interrupted promotion left in
-// pg_wal, which are those with no real timeline above them.
+// pg_wal. These are the placeholders whose ID is higher than that of every real timeline.
 //
-// Placeholders below a real timeline must be kept forever. PostgreSQL finds the newest timeline by
-// probing consecutive IDs, and a standby requests every history file between its own timeline and
-// the new one from its upstream.
+// Placeholders with a lower ID than a real timeline must be kept forever. PostgreSQL finds the
+// newest timeline by probing consecutive IDs, and a standby requests every history file between its
+// own timeline and the new one from its upstream.
 func FindPlaceholders(walDir string) ([]string, error) {
 	paths, err := filepath.Glob(filepath.Join(EscapeGlob(walDir), "????????.history"))
 	if err != nil {

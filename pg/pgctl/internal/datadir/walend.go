@@ -53,7 +53,8 @@ type walScan struct {
 	buffer    []byte // consecutive pages of one file
 	buffered  uint64 // address of the first page in buffer
 
-	// missingPage is the unwritten page on which the last record read should have continued.
+	// missingPage is the address of the page on which the last record should have continued, if
+	// that page was never written.
 	missingPage uint64
 }
 

@@ -29,9 +29,9 @@ func SlotIsFree(ctx context.Context, s *client.Session, name string) error {
 	return nil
 }
 
-// FirstMissingWAL returns the first WAL segment between two positions that is neither in available
-// nor on the server, or "" if none is missing. Segments are identified by file name without the
-// timeline.
+// FirstMissingWAL returns the first WAL segment between two positions that is neither in the given
+// set of available segments nor on the server, or "" if none is missing. Segments are identified by
+// file name without the timeline.
 func FirstMissingWAL(ctx context.Context, s *client.Session, geometry datadir.Geometry, available map[string]bool, from, to pg.LSN) (string, error) {
 	rows, err := s.Rows(ctx, "SELECT pg_ls_dir('pg_wal', true, false)")
 	if err != nil {

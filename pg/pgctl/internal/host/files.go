@@ -122,7 +122,7 @@ func (u User) RemoveDurably(path string) error {
 	return SyncDir(filepath.Dir(path))
 }
 
-// Exists reports whether path exists. After an error, the answer is unknown.
+// Exists reports whether path exists. After an error, the file may or may not exist.
 func Exists(path string) (bool, error) {
 	_, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -191,7 +191,8 @@ func (u User) CopyFile(to, from string) error {
 	return u.WriteFile(to, data)
 }
 
-// StateFile is a small JSON file in the state directory. Its absence can be meaningful too.
+// StateFile is a small JSON file in the state directory. Callers may also use the file's absence as
+// information.
 type StateFile[T any] struct {
 	user   User
 	Path   string

@@ -43,8 +43,8 @@ func Open(pid int, dataDir string) (*Handle, error) {
 		return nil, fmt.Errorf("process %d: %w", pid, err)
 	}
 	h := &Handle{pid: pid, file: file}
-	// Check after opening the pidfd, so that the checked process is the opened one unless that has
-	// exited.
+	// Check the process after opening the pidfd. If the opened process is still alive, the check
+	// then applies to it rather than to another process that reused the PID.
 	is, err := IsServer(pid, dataDir)
 	if err == nil && !is {
 		err = fmt.Errorf("process %d: %w", pid, os.ErrProcessDone)

@@ -58,7 +58,7 @@ func List(dataDir string) ([]int, error) {
 }
 
 // IsServer reports whether pid is a live process of the server on dataDir. After an error, the
-// answer is unknown.
+// process may or may not belong to the server.
 func IsServer(pid int, dataDir string) (bool, error) {
 	data, err := os.Stat(dataDir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -209,7 +209,7 @@ func arguments(pid int) []string {
 
 // killOrphans kills the processes of user uid that inherited the lock from a controller that has
 // since been killed. It kills nothing while the controller whose PID is in the lock file still
-// holds the lock. It also spares processes that have the lock on a descriptor other than
+// holds the lock. It also skips processes that have the lock on a descriptor other than
 // inheritedLock, and processes that run the same executable as this process.
 func killOrphans(lock string, uid uint32) error {
 	held, err := os.Stat(lock)

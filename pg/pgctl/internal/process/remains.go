@@ -18,9 +18,9 @@ func InUse(dataDir, seen string) error {
 }
 
 // Remains returns the remaining processes of the server on dataDir. If it finds none but the
-// server's shared memory is still in use, it returns a pg.ErrDataInUse error in unseen, because
-// some processes are not visible. The shared memory may stay in use briefly after the last process
-// exits.
+// server's shared memory is still in use, some processes are not visible, and the second result
+// (unseen) is a pg.ErrDataInUse error. The shared memory may stay in use briefly after the last
+// process exits.
 func Remains(dataDir string) (left []int, unseen, err error) {
 	left, err = List(dataDir)
 	if err != nil || len(left) > 0 {

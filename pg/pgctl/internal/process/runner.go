@@ -61,7 +61,7 @@ type Config struct {
 	// Verify checks the command line of a postmaster started by Commands and returns an error if it
 	// has the wrong configuration.
 	Verify func(arguments []string, dataDir string) error
-	Poll   time.Duration // polling interval for conditions that have no event
+	Poll   time.Duration // polling interval for conditions that provide no notification
 	// KillAfter is how long a guard or a leftover server process may take to exit before it is
 	// killed.
 	KillAfter time.Duration

@@ -18,7 +18,8 @@ import (
 type Deadliner interface {
 	Runner
 	// SetDeadline sets the deadline for the running writable server, or for the next server to
-	// become writable, to the duration that left returns. It reports whether it set the deadline.
+	// become writable. The function argument returns the remaining time. SetDeadline reports
+	// whether it set the deadline.
 	SetDeadline(ctx context.Context, left func() time.Duration) (set bool, err error)
 	// ShortenDeadline is like SetDeadline, but applies only if a writable server has a later
 	// deadline.
@@ -41,8 +42,8 @@ func (r *guardRunner) SetDeadline(ctx context.Context, left func() time.Duration
 		return true, nil
 	}
 	if !r.served.declared {
-		// PostgreSQL removes standby.signal on promotion. If the file is missing, this may be a
-		// primary that has not been declared writable.
+		// PostgreSQL removes standby.signal on promotion. If the file is missing, the server may be
+		// a primary that the guard has not been told is writable.
 		standby, err := host.Exists(filepath.Join(r.cfg.DataDir, datadir.SignalFile))
 		if err != nil || standby {
 			return err == nil, err
@@ -149,8 +150,8 @@ func (r *guardRunner) sendDeadline(ctx context.Context) error {
 	if !r.served.declared && r.deadline.Left <= 0 {
 		return r.client.Stop(ctx, guard.StopImmediate) // an undeclared primary has no deadline to revoke
 	}
-	// Treat the server as declared even if the request fails, because the guard may have received
-	// it.
+	// Assume that the guard considers the server writable even if the request fails, because the
+	// guard may have received it.
 	r.served.declared = true
 	_, err := r.client.SetDeadline(ctx, *r.deadline)
 	if errors.Is(err, guard.ErrState) {

@@ -18,8 +18,8 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// GuardName is the name of the guard's executable, and the first argument of a program that is
-// started as its own guard.
+// GuardName is the name of the guard's executable. A program that starts itself as the guard uses
+// this name as argv[0].
 const GuardName = "pghad-guard"
 
 // Self is the path of the running executable. It remains valid after an upgrade has replaced or
@@ -144,7 +144,7 @@ func (r *guardRunner) Start(ctx context.Context, o Spec) (Process, error) {
 	p, err := r.startUnder(ctx, o)
 	started()
 	if err != nil {
-		// The kernel signals any server that the guard has started when the guard dies.
+		// When the guard dies, the kernel signals any server that the guard has started.
 		_ = cmd.Process.Kill() // the guard may already have exited
 		return nil, err
 	}
@@ -181,7 +181,8 @@ func (r *guardRunner) launch(ctx context.Context) (*exec.Cmd, error) {
 	}
 	ready := make(chan bool, 1)
 	go func() { // exits when the guard does
-		// In a program that is its own guard, a package initializer may print something first.
+		// If this program was started as the guard, a package initializer may have printed other
+		// lines first.
 		found := false
 		for lines := bufio.NewScanner(out); !found && lines.Scan(); {
 			found = lines.Text() == "ready"
@@ -430,9 +431,9 @@ func (r *guardRunner) handleDisconnect(server *serverState) error {
 	}
 }
 
-// stopOldGuard makes sure that the guard of a previous server has exited. It is called when no
-// server process known to the controller remains. If the guard still has a server, that server
-// comes from an interrupted start that no caller is waiting for. The caller must hold r.sem.
+// stopOldGuard makes sure that the guard of a previous server has exited. It is called when the
+// controller knows of no remaining server process. If the guard still has a server, that server is
+// left over from an interrupted start, and no caller is waiting for it. The caller must hold r.sem.
 func (r *guardRunner) stopOldGuard(ctx context.Context) error {
 	ctx, cancel := timectx.With(ctx, r.cfg.Clock, guardStartStopTimeout, "wait for the previous guard to exit")
 	defer cancel()
@@ -466,7 +467,8 @@ func (r *guardRunner) stopOldGuard(ctx context.Context) error {
 	}
 }
 
-// awaitGuardExit waits for a guard to exit, and kills it if it does not exit after its server has.
+// awaitGuardExit waits for a guard to exit. It kills a guard that keeps running after its server
+// has exited.
 func (r *guardRunner) awaitGuardExit(ctx context.Context, client *guard.Client) error {
 	requestCtx, cancel := timectx.With(ctx, r.cfg.Clock, r.cfg.KillAfter+guardRequestTimeout, "wait for the previous guard to exit")
 	defer cancel()

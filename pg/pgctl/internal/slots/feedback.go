@@ -17,9 +17,9 @@ const (
 	// standby forwards the xmin of its slots to the primary through hot_standby_feedback, so a slot
 	// left over from a role change would otherwise block vacuum forever.
 	standbyXminRetention = 10 * time.Second
-	// primaryXminRetention is the equivalent for a slot on a primary. A replica that is
-	// disconnected for less than this still finds the rows that its queries need. A replica that is
-	// down, or now streams from another server, does not need them.
+	// primaryXminRetention is how long an inactive physical slot on a primary may keep its xmin. A
+	// replica that reconnects within this time still finds the rows that its queries need. A
+	// replica that is down, or now streams from another server, does not need those rows.
 	primaryXminRetention = 5 * time.Minute
 )
 

@@ -427,9 +427,10 @@ func isUserFile(name string) bool {
 	return !slices.Contains(serverFiles, name) && !IsReserved(name) && !strings.HasPrefix(name, "pgsql_tmp")
 }
 
-// SaveOwnFiles saves this server's configuration files and the user's files outside the data
-// directory before a copy replaces it. After an interrupted copy it keeps the files that were
-// already saved, because the data directory may now contain the source's files.
+// SaveOwnFiles saves this node's configuration files and user files, such as certificates, outside
+// the data directory before a copy of another server replaces it. After an interrupted copy it
+// keeps the files that were already saved, because the data directory may now contain the source's
+// files.
 func (r *Replacement) SaveOwnFiles() error {
 	if _, interrupted, err := ReadUnfinished(r.User, r.StateDir); err != nil || interrupted {
 		return err
@@ -500,7 +501,8 @@ func (r *Replacement) HasOwnFiles() (bool, error) {
 	return host.Exists(r.statePath("own." + formerDataMarker))
 }
 
-// formerDataMarker is the marker for saved files that belong to data that was set aside.
+// formerDataMarker names the marker file which indicates that the saved files belong to a data
+// directory that was moved aside.
 const formerDataMarker = "former"
 
 // DropOwnFiles removes the files saved by SaveOwnFiles.

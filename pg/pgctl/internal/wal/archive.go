@@ -13,8 +13,9 @@ import (
 
 // A restore_command cannot list the archive, so files are found by requesting them by name.
 const (
-	// timelineSearch is the number of consecutive missing history files that ends the search for
-	// timelines. An election whose winner fails before promotion skips one number.
+	// timelineSearch is the number of consecutive missing history files after which the search for
+	// timelines ends. Gaps occur because a timeline ID is skipped whenever an election's winner
+	// fails before its promotion.
 	timelineSearch = 100
 	// segmentSearch is the number of segments after the end of recovery that are checked for a gap.
 	segmentSearch = 32
@@ -28,7 +29,7 @@ type Archive struct {
 	fetch  func(name string) ([]byte, error)
 	// paths has an entry for the backup's timeline and for each later timeline with a history file.
 	paths map[pg.Timeline]path
-	// used has the number of every history file, including placeholders.
+	// used contains the timeline ID of every history file, including placeholders.
 	used map[pg.Timeline]bool
 }
 
@@ -36,8 +37,8 @@ type Archive struct {
 type span struct {
 	timeline pg.Timeline
 	from, to pg.LSN
-	// rewound is true if a point-in-time recovery started the timeline. Such a timeline omits
-	// commits of its parent, whereas the timeline of a promotion continues them.
+	// rewound is true if a point-in-time recovery started the timeline. Such a timeline omits the
+	// later commits of its parent, whereas a timeline that a promotion started includes them.
 	rewound bool
 }
 
@@ -84,9 +85,10 @@ func (p path) spanAt(at pg.LSN) span {
 	return p[slices.IndexFunc(p, func(s span) bool { return at < s.to })]
 }
 
-// OpenArchive finds the timelines after that of a backup. Unlike PostgreSQL, it does not stop at
-// the first missing history file. fetch returns a file, or nil if the file does not exist. The
-// timeline known, which may be zero, is requested even if the search ends before it.
+// OpenArchive finds the timelines that follow the backup's timeline. Unlike PostgreSQL, it does not
+// stop at the first missing history file. The fetch function returns the content of a file, or nil
+// if the file does not exist. If the known argument is not zero, the history file of that timeline
+// is requested even if the search ends at a lower ID.
 func OpenArchive(backup Backup, known pg.Timeline, fetch func(name string) ([]byte, error)) (*Archive, error) {
 	base := backup.Checkpoint.Timeline
 	a := &Archive{backup: backup, fetch: fetch, paths: map[pg.Timeline]path{base: newPath(base, nil)}, used: map[pg.Timeline]bool{base: true}}
@@ -120,13 +122,14 @@ func (a *Archive) readHistory(timeline pg.Timeline) error {
 	return nil
 }
 
-// Newest returns the highest timeline number in use, which may be only reserved.
+// Newest returns the highest timeline ID in use. A placeholder history file counts as a use.
 func (a *Archive) Newest() pg.Timeline { return slices.Max(slices.Collect(maps.Keys(a.used))) }
 
-// Latest returns the highest timeline that exists.
+// Latest returns the highest ID of a real timeline, ignoring placeholders.
 func (a *Archive) Latest() pg.Timeline { return slices.Max(slices.Collect(maps.Keys(a.paths))) }
 
-// Skipped returns the numbers above a timeline and below Newest that have no history file.
+// Skipped returns the timeline IDs that have no history file and lie between the given timeline and
+// [Archive.Newest].
 func (a *Archive) Skipped(above pg.Timeline) (skipped []pg.Timeline) {
 	for timeline := above + 1; timeline < a.Newest(); timeline++ {
 		if !a.used[timeline] {
@@ -162,7 +165,8 @@ func (a *Archive) Branched() bool {
 func (a *Archive) reader(p path) *Reader {
 	geometry := a.backup.Geometry
 	return &Reader{Geometry: geometry, Load: func(start pg.LSN) ([]byte, error) {
-		// The first segment of a timeline also has the end of its parent, so the newest is tried first.
+		// The first segment of a timeline also contains the end of the parent timeline, so try the
+		// newest timeline first.
 		for _, s := range slices.Backward(p) {
 			if s.from >= start+pg.LSN(geometry.Segment) || s.to <= start {
 				continue
@@ -183,9 +187,9 @@ func (a *Archive) reader(p path) *Reader {
 	}}
 }
 
-// ContinuesAfter returns the position of a record of a timeline at or after end, or zero if it
-// finds none. If recovery without a target stopped at end, such a record proves that the archive
-// has a gap or that the restore command failed.
+// ContinuesAfter returns the position of a record on the given timeline at or after the end
+// argument, or zero if it finds none. If recovery without a target stopped at that end position,
+// such a record proves that the archive has a gap or that the restore command failed.
 func (a *Archive) ContinuesAfter(timeline pg.Timeline, end pg.LSN) (pg.LSN, error) {
 	p, size := a.paths[timeline], pg.LSN(a.backup.Geometry.Segment)
 	reader := a.reader(p)

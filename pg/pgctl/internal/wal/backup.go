@@ -42,8 +42,8 @@ func ReadBackup(dataDir string) (Backup, error) {
 		Checkpoint: pg.Position{Timeline: control.Timeline, LSN: control.Checkpoint()},
 		Time:       time.Unix(c.int64(), 0).UTC(), system: order.Uint64(content),
 	}
-	// The offset of the WAL sizes depends on the version, but they always follow the constant
-	// floatFormat and the two sizes of relation files.
+	// The offset of the WAL page and segment sizes depends on the version. They always follow the
+	// constant floatFormat and the block and segment sizes of relation files.
 	_, c, _ = bytes.Cut(content, order.AppendUint64(nil, math.Float64bits(1234567.0)))
 	c.skip(8)
 	backup.Geometry.Page, backup.Geometry.Segment = uint64(c.uint32()), uint64(c.uint32())

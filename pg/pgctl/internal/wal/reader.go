@@ -36,8 +36,8 @@ type Reader struct {
 	segment []byte
 }
 
-// Scan calls visit for each record, starting with the record at from, until visit returns false or
-// the valid WAL ends. It returns the end of the last record that it passed to visit.
+// Scan calls the visit function for each record from the given position onward, until the function
+// returns false or the valid WAL ends. It returns the end of the last visited record.
 func (r *Reader) Scan(from pg.LSN, visit func(Record) bool) (pg.LSN, error) {
 	for {
 		record, found, err := r.read(uint64(from))
@@ -92,7 +92,8 @@ func (r *Reader) headerSize(page uint64) uint64 {
 	return shortPageHeader
 }
 
-// remainder returns the number of bytes that a page still owes to a record of an earlier page.
+// remainder returns the number of remaining bytes of a record that began on an earlier page and
+// continues on this one.
 func remainder(page []byte) uint64 {
 	if order.Uint16(page[2:])&pageContinues == 0 {
 		return 0

@@ -32,7 +32,7 @@ const (
 	heap2MultiInsert = 0x50
 )
 
-// The values of XLOG_PAGE_MAGIC from which record formats differ.
+// These are the values of XLOG_PAGE_MAGIC at which record formats changed.
 const (
 	magic15 = 0xD110
 	magic18 = 0xD118
@@ -97,8 +97,8 @@ type completion struct {
 	at        time.Time
 	committed bool
 	database  uint32 // recorded only with wal_level=logical
-	// compound is true if the changes were logged under other transaction IDs or long before: the
-	// transaction has subtransactions or was prepared.
+	// compound is true if the transaction has subtransactions or was prepared. Its changes may then
+	// have been logged under other transaction IDs, or long before this record.
 	compound bool
 }
 

@@ -20,7 +20,7 @@ type Target struct {
 	Exclusive bool
 }
 
-// Errors of Locate.
+// These errors are returned by Locate.
 var (
 	ErrNotFound  = errors.New("recovery target not found")
 	ErrAmbiguous = errors.New("recovery target is ambiguous")
@@ -49,16 +49,17 @@ type stop struct {
 	span span        // the part of that path that has the record
 	lsn  pg.LSN
 	at   time.Time
-	// exact is true if the target LSN is a record boundary here.
+	// exact is true if the target LSN is a record boundary on this branch.
 	exact bool
 }
 
-// Locate returns the timeline on which recovery reaches the target. After a point-in-time recovery
-// the archive has several branches, and PostgreSQL would accept the target on any of them: on a
-// branch that started later, for example, every commit is after a target time.
+// Locate returns the timeline on which recovery reaches the target. After a point-in-time recovery,
+// the archive has several branches, and PostgreSQL would accept the target on any of them. For
+// example, on a branch that started after a target time, the very first commit satisfies that
+// target.
 //
-// A time belongs to the timeline that was in use at that time. Other targets must exist on exactly
-// one branch. Locate reads the WAL of each branch up to the target.
+// For a target time, Locate selects the timeline that was in use at that time. Other targets must
+// exist on exactly one branch. Locate reads the WAL of each branch up to the target.
 func (a *Archive) Locate(target Target) (pg.Timeline, error) {
 	stops, err := a.findStops(target)
 	if err != nil {
@@ -127,7 +128,8 @@ func (a *Archive) findStops(target Target) (stops []stop, err error) {
 			s := p.spanAt(r.Start)
 			at, stopped := target.stopsAt(r)
 			if stopped {
-				// The flush position of a busy server is often a page boundary, on any branch.
+				// A page boundary does not identify a branch, because the flush position of a busy
+				// server is often a page boundary on any branch.
 				exact := r.Start == target.LSN || previous == target.LSN && uint64(previous)%a.backup.Geometry.Page != 0
 				stops = append(stops, stop{via: timeline, span: s, lsn: r.Start, at: at, exact: exact})
 			}
@@ -141,8 +143,8 @@ func (a *Archive) findStops(target Target) (stops []stop, err error) {
 	return stops, nil
 }
 
-// atLSN selects the stops that an LSN identifies. Branches overlap in LSNs, but an LSN that came
-// from a server or from pg_waldump is a record boundary on its own branch.
+// atLSN selects the stopping points that match a target LSN. The LSN ranges of branches overlap,
+// but an LSN that came from a server or from pg_waldump is a record boundary on its own branch.
 func atLSN(stops []stop, lsn pg.LSN) []stop {
 	stops = prefer(stops, func(s stop) bool { return s.span.from < lsn })
 	return prefer(stops, func(s stop) bool { return s.exact })
@@ -156,8 +158,8 @@ func prefer(stops []stop, condition func(stop) bool) []stop {
 	return slices.DeleteFunc(stops, func(s stop) bool { return !condition(s) })
 }
 
-// atTime selects the stops that yield the data as of a time. It also returns the timeline that was
-// in use at that time.
+// atTime selects the stopping points at which recovery produces the data as of the target time. It
+// also returns the timeline that was in use at that time.
 func (a *Archive) atTime(stops []stop, target time.Time) (selected []stop, current pg.Timeline, err error) {
 	current = a.backup.Checkpoint.Timeline
 	existed := map[pg.Timeline]bool{current: true}
@@ -201,16 +203,17 @@ func (a *Archive) firstRecord(s span) (Record, bool, error) {
 	return Record{}, false, nil
 }
 
-// rewoundBetween reports whether a point-in-time recovery lies between an ancestor and a stop.
+// rewoundBetween reports whether a point-in-time recovery started any timeline between the given
+// ancestor and the stopping point.
 func (a *Archive) rewoundBetween(s stop, ancestor pg.Timeline) bool {
 	return slices.ContainsFunc(a.paths[s.via], func(between span) bool {
 		return between.rewound && between.timeline > ancestor && between.timeline <= s.span.timeline
 	})
 }
 
-// Consistent returns the timeline for a recovery that stops at the end of the backup: the one that
-// stays longest on the backup's timeline. The backup's timeline itself may lack its last segment,
-// which only a descendant archives.
+// Consistent returns the target timeline for a recovery that stops at the end of the backup. It
+// selects the timeline that branches off the backup's timeline last. The backup's own timeline may
+// lack its last segment, which only a descendant timeline archives.
 func (a *Archive) Consistent() pg.Timeline {
 	base := a.backup.Checkpoint.Timeline
 	best, leaves := base, pg.LSN(0)

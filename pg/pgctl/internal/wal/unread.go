@@ -22,9 +22,9 @@ const selfCheckPrefix = "pghad"
 
 // HasUnread reports whether the WAL of a primary contains a change that the slot's consumer has not
 // confirmed. It ignores other databases and transactions that changed only system catalogs, such as
-// ANALYZE. It returns an error if the WAL cannot be read up to end.
+// ANALYZE. It returns an error if the WAL cannot be read up to the given end position.
 //
-// Reading the WAL, unlike peeking into the slot, works for every output plugin, for a slot that is
+// Unlike peeking into the slot, reading the WAL works for every output plugin, for a slot that is
 // in use, and after the server has stopped.
 func HasUnread(dataDir string, geometry datadir.Geometry, slot Slot, end pg.Position) (bool, error) {
 	directory := filepath.Join(dataDir, "pg_wal")
@@ -47,14 +47,16 @@ func HasUnread(dataDir string, geometry datadir.Geometry, slot Slot, end pg.Posi
 		}
 		return !unread && r.End < end.LSN
 	})
-	// On a busy server, end can be a page boundary inside a record that is still being written.
+	// On a busy server, the end position can be a page boundary inside a record that is still being
+	// written.
 	if err == nil && !unread && reached < end.LSN && !reader.writtenUpTo(reached, end.LSN) {
 		err = fmt.Errorf("could not read the WAL between %s and %s", reached, end.LSN)
 	}
 	return unread, err
 }
 
-// writtenUpTo reports whether the record at from extends past end, and its pages exist that far.
+// writtenUpTo reports whether the record that starts at the first position extends past the second,
+// and whether its pages have been written that far.
 func (r *Reader) writtenUpTo(from, end pg.LSN) bool {
 	for address := uint64(from) - uint64(from)%r.Geometry.Page + r.Geometry.Page; address < uint64(end); address += r.Geometry.Page {
 		if page, err := r.page(address); err != nil || page == nil || remainder(page) <= r.Geometry.Page-r.headerSize(address) {
