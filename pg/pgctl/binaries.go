@@ -37,7 +37,7 @@ func FindBinDirOf(major int) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if dir := newest(dirs, major); dir != "" {
+	if dir := newestBinDir(dirs, major); dir != "" {
 		return dir, nil
 	}
 	which := ""
@@ -68,9 +68,9 @@ func candidateBinDirs() ([]string, error) {
 	return dirs, nil
 }
 
-// newest returns the directory with the newest binaries of a major version, or of any supported
-// version if major is 0. It returns "" if there is none.
-func newest(dirs []string, major int) string {
+// newestBinDir returns the directory with the newest binaries of a major version, or of any
+// supported version if major is 0. It returns "" if there is none.
+func newestBinDir(dirs []string, major int) string {
 	best, bestVersion := "", 0
 	for _, dir := range dirs {
 		version, err := Version(dir)

@@ -23,22 +23,23 @@ func fakeBinaries(t *testing.T, version string) string {
 	return dir
 }
 
-func TestNewest(t *testing.T) {
+func TestNewestBinDir(t *testing.T) {
 	t.Parallel()
 	old, fifteen, sixteen := fakeBinaries(t, "15.9"), fakeBinaries(t, "15.18 (Debian 15.18-0+deb12u1)"), fakeBinaries(t, "16.2")
 	client := fakeBinaries(t, "17.1")
 	require.NoError(t, os.Remove(filepath.Join(client, "initdb")))
 	dirs := []string{old, fifteen, sixteen, client, "/nowhere"}
-	require.Equal(t, sixteen, newest(dirs, 0), "a client-only installation must be ignored")
-	require.Equal(t, fifteen, newest(dirs, 15))
-	require.Empty(t, newest(dirs, 14))
+	require.Equal(t, sixteen, newestBinDir(dirs, 0), "a client-only installation must be ignored")
+	require.Equal(t, fifteen, newestBinDir(dirs, 15))
+	require.Empty(t, newestBinDir(dirs, 14))
 	later := fakeBinaries(t, "19.1")
-	require.Equal(t, sixteen, newest(append(dirs, later), 0), "a supported version must be preferred")
-	require.Equal(t, later, newest([]string{later}, 0))
+	require.Equal(t, sixteen, newestBinDir(append(dirs, later), 0), "a supported version must be preferred")
+	require.Equal(t, later, newestBinDir([]string{later}, 0))
 }
 
-// TestLaterVersion verifies that a newer major version, whose file formats may differ, is rejected.
-func TestLaterVersion(t *testing.T) {
+// TestNewerVersionIsRejected verifies that a newer major version, whose file formats may differ, is
+// rejected.
+func TestNewerVersionIsRejected(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	err := Check(Config{

@@ -181,12 +181,12 @@ func CheckInit(config Config) error {
 		if !ok || strings.Contains(failed.Output, "exists but is not empty") {
 			return nil
 		}
-		return &pg.FaultError{Kind: pg.ErrParameter, Path: cfg.BinDir, Err: errors.New(initComplaint(failed.Output)), Remedy: "correct InitArgs"}
+		return &pg.FaultError{Kind: pg.ErrParameter, Path: cfg.BinDir, Err: errors.New(initdbErrorMessage(failed.Output)), Remedy: "correct InitArgs"}
 	})
 }
 
-// initComplaint extracts initdb's error message from its output, without the program name.
-func initComplaint(output string) string {
+// initdbErrorMessage extracts initdb's error message from its output, without the program name.
+func initdbErrorMessage(output string) string {
 	for line := range strings.Lines(output) {
 		if _, said, found := strings.Cut(line, "initdb: "); found {
 			return strings.TrimPrefix(strings.TrimSpace(said), "error: ")

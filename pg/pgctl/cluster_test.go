@@ -67,7 +67,7 @@ func newNode(tb testing.TB, name string, edit ...func(*pgctl.Config)) *node {
 		HBA:                 []string{"local all client trust"},
 		Logger:              slog.New(slog.NewTextHandler(tb.Output(), &slog.HandlerOptions{Level: slog.LevelError + 1})),
 	}
-	quick(&cfg)
+	noInitSync(&cfg)
 	for _, change := range edit {
 		change(&cfg)
 	}

@@ -54,7 +54,7 @@ type template struct{ *node }
 
 func newTemplate(t *testing.T) template {
 	t.Helper()
-	n := newNode(t, "template", conforming)
+	n := newNode(t, "template", conformanceConfig)
 	require.NoError(t, n.Init(n.ctx()))
 	require.NoError(t, n.StartPrimary(n.ctx(), warrant{}, pg.SyncSetting{}))
 	n.sql(`CREATE ROLE client LOGIN; CREATE TABLE rows(id text COLLATE "C"); GRANT ALL ON rows TO client; CREATE TABLE held(i int)`)
@@ -67,9 +67,9 @@ func newTemplate(t *testing.T) template {
 	return template{n}
 }
 
-// conforming configures a server to match the suite's model: small WAL segments, checkpoints only
-// on request, WAL retained only by slots, and queries that can block replay indefinitely.
-func conforming(cfg *pgctl.Config) {
+// conformanceConfig configures a server to match the suite's model: small WAL segments, checkpoints
+// only on request, WAL retained only by slots, and queries that can block replay indefinitely.
+func conformanceConfig(cfg *pgctl.Config) {
 	cfg.InitArgs = []string{"--encoding=UTF8", "--locale=C", "--data-checksums", "--wal-segsize=1", "--no-sync"}
 	maps.Copy(cfg.Parameters, map[string]string{
 		"checkpoint_timeout": "1h", "max_wal_size": "8GB", "min_wal_size": "2MB", "wal_keep_size": "0",
@@ -87,7 +87,7 @@ func (source template) servers(t *testing.T, names []string) pgtest.Servers {
 	s := &realServers{t: t, names: names, nodes: map[string]*node{}, links: map[string]*link{}, clients: map[string]*client{}, outcomes: map[string]pgtest.Outcome{}}
 	t.Cleanup(s.close) // runs after the nodes' cleanups, which are registered later
 	for _, name := range names {
-		n := newNode(t, name, conforming)
+		n := newNode(t, name, conformanceConfig)
 		out, err := exec.CommandContext(t.Context(), "cp", "-a", source.cfg.DataDir, n.cfg.DataDir).CombinedOutput()
 		require.NoError(t, err, string(out))
 		s.nodes[name] = n

@@ -55,9 +55,9 @@ func TestBackendCrashStopsTheServer(t *testing.T) {
 	require.Equal(t, pg.ProcessCrashed, a.status().Process)
 }
 
-// TestUnreplayed verifies that OnDisk reports how much WAL a crashed primary must replay, and
-// reports zero after a clean shutdown.
-func TestUnreplayed(t *testing.T) {
+// TestOnDiskReportsUnreplayedWAL verifies that OnDisk reports how much WAL a crashed primary must
+// replay, and reports zero after a clean shutdown.
+func TestOnDiskReportsUnreplayedWAL(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	unreplayed := func() uint64 {
@@ -151,7 +151,7 @@ func TestImmediateStopOfAFrozenServer(t *testing.T) {
 	require.Equal(t, pg.HealthDead, a.status().Health)
 }
 
-func TestStopWinsOverAnOperation(t *testing.T) {
+func TestStopInterruptsOperation(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)

@@ -66,18 +66,18 @@ func (n *node) useRunner(by runnerKind) {
 	n.open()
 }
 
-// permit sets a distant deadline if the server runs under a guard.
-func permit(ctx context.Context, c *pgctl.Controller, cfg pgctl.Config) error {
+// setDeadlineIfGuarded sets a distant deadline if the server runs under a guard.
+func setDeadlineIfGuarded(ctx context.Context, c *pgctl.Controller, cfg pgctl.Config) error {
 	if cfg.Guard == nil {
 		return nil
 	}
-	return c.SetDeadline(ctx, lasting(time.Hour))
+	return c.SetDeadline(ctx, fixedDuration(time.Hour))
 }
 
 // lead starts the node's server as a primary.
 func (n *node) lead(setting pg.SyncSetting) {
 	n.tb.Helper()
-	require.NoError(n.tb, permit(n.ctx(), n.Controller, n.cfg))
+	require.NoError(n.tb, setDeadlineIfGuarded(n.ctx(), n.Controller, n.cfg))
 	require.NoError(n.tb, n.StartPrimary(n.ctx(), warrant{}, setting))
 }
 
@@ -229,8 +229,8 @@ func (n *node) requireNoTools() {
 // a new segment.
 func keepWAL(cfg *pgctl.Config) { cfg.Parameters["wal_keep_size"] = "8GB" }
 
-// quick disables fsync in initdb. newNode applies it to every node.
-func quick(cfg *pgctl.Config) {
+// noInitSync disables fsync in initdb. newNode applies it to every node.
+func noInitSync(cfg *pgctl.Config) {
 	cfg.InitArgs = []string{"--encoding=UTF8", "--locale=C", "--data-checksums", "--no-sync"}
 	cfg.ConnectTimeout = testTimeout / 3 // connecting can be slow on a busy host
 }
@@ -238,7 +238,7 @@ func quick(cfg *pgctl.Config) {
 func TestAgentKilledInInit(t *testing.T) {
 	t.Parallel()
 	forEachRunner(t, false, func(t *testing.T, by runnerKind) {
-		a := newNode(t, "a", quick)
+		a := newNode(t, "a", noInitSync)
 		a.useRunner(by)
 		killTest{n: a, by: by, agentJob: agentJob{Work: "init"}, finish: func() {
 			if disk, err := a.OnDisk(a.ctx()); err != nil {
@@ -258,7 +258,7 @@ func TestAgentKilledInStartAndStop(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
 	forEachRunner(t, true, func(t *testing.T, by runnerKind) {
-		a := newPrimary(t, "a", quick)
+		a := newPrimary(t, "a", noInitSync)
 		a.useRunner(by)
 		lead := func() {
 			if a.status().Role != pg.RolePrimary {
@@ -290,7 +290,7 @@ func TestAgentKilledInFenceAndFollow(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
 	forEachRunner(t, true, func(t *testing.T, by runnerKind) {
-		a := newPrimary(t, "a", quick)
+		a := newPrimary(t, "a", noInitSync)
 		b := newStandby(t, "b", a)
 		b.useRunner(by)
 		follow := func() { require.NoError(t, b.StartStandby(b.ctx(), a.up("b"))) }
@@ -314,12 +314,12 @@ func TestAgentKilledInPromote(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
 	forEachRunner(t, true, func(t *testing.T, by runnerKind) {
-		a := newPrimary(t, "a", quick)
+		a := newPrimary(t, "a", noInitSync)
 		b := newStandby(t, "b", a)
 		require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 		b.useRunner(by)
 		killTest{n: b, by: by, agentJob: agentJob{Work: "promote", Next: 4}, before: func() { require.NoError(t, b.Fence(b.ctx())) }, finish: func() {
-			require.NoError(t, permit(b.ctx(), b.Controller, b.cfg))
+			require.NoError(t, setDeadlineIfGuarded(b.ctx(), b.Controller, b.cfg))
 			b.await("the promotion completes", func() bool {
 				promotion, err := b.Promote(b.ctx(), warrant{}, 4, pg.Position{})
 				if errors.Is(err, pg.ErrNotFenced) || errors.Is(err, pg.ErrNotRunning) {
@@ -381,7 +381,7 @@ func TestAgentKilledInCloneBeside(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
 	forEachRunner(t, false, func(t *testing.T, by runnerKind) {
-		a, b := diverge(t, quick, keepWAL)
+		a, b := diverge(t, noInitSync, keepWAL)
 		a.useRunner(by)
 		again := func() {
 			_, err := a.OnDisk(a.ctx())
@@ -406,7 +406,7 @@ func TestAgentKilledInTakeBack(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
 	forEachRunner(t, false, func(t *testing.T, by runnerKind) {
-		a, b := diverge(t, quick, keepWAL)
+		a, b := diverge(t, noInitSync, keepWAL)
 		a.useRunner(by)
 		_, err := a.CloneBeside(a.ctx(), b.up("a"))
 		require.NoError(t, err)
@@ -440,7 +440,7 @@ func (n *node) requireNothingKept() {
 
 func killedInCopy(t *testing.T, by runnerKind, work string) {
 	t.Helper()
-	a, b := diverge(t, quick, keepWAL)
+	a, b := diverge(t, noInitSync, keepWAL)
 	a.useRunner(by)
 	killTest{n: a, by: by, agentJob: agentJob{Work: work, Up: b.up("a")}, finish: func() {
 		a.requireOldOrNew(b, "1000", "1")
@@ -453,7 +453,7 @@ func killedInCopy(t *testing.T, by runnerKind, work string) {
 func TestAgentKilledWhileToolRuns(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "servers")
-	a, b := diverge(t, quick, keepWAL)
+	a, b := diverge(t, noInitSync, keepWAL)
 	b.sql("CREATE TABLE big AS SELECT generate_series(1, 300000) i")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	start := a.image()
@@ -480,8 +480,8 @@ func TestAgentKilledWhileToolRuns(t *testing.T) {
 // started the tool is alive.
 func TestOrphanedToolChildrenAreKilled(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", quick)
-	b := newNode(t, "b", quick, func(cfg *pgctl.Config) {
+	a := newPrimary(t, "a", noInitSync)
+	b := newNode(t, "b", noInitSync, func(cfg *pgctl.Config) {
 		cfg.CloneCommand = []string{"sh", "-c", "setsid sleep 3600 & echo $! > {dir}/pid; wait"}
 	})
 	agent := b.startAgent(agentJob{Work: "clone", Up: a.up("b")})

@@ -92,13 +92,13 @@ func newGuardedPrimary(tb testing.TB, name string) *node {
 	tb.Helper()
 	n := newNode(tb, name, underGuard(tb), func(cfg *pgctl.Config) { cfg.ConnectTimeout = 2 * time.Second }) // some tests freeze the server
 	require.NoError(tb, n.Init(n.ctx()))
-	require.NoError(tb, n.SetDeadline(n.ctx(), lasting(time.Hour)))
+	require.NoError(tb, n.SetDeadline(n.ctx(), fixedDuration(time.Hour)))
 	require.NoError(tb, n.StartPrimary(n.ctx(), warrant{}, pg.SyncSetting{}))
 	return n
 }
 
-// lasting returns a function for SetDeadline that always returns d.
-func lasting(d time.Duration) func() time.Duration { return func() time.Duration { return d } }
+// fixedDuration returns a function for SetDeadline that always returns d.
+func fixedDuration(d time.Duration) func() time.Duration { return func() time.Duration { return d } }
 
 // guardOf returns the PID of the server's guard.
 func (n *node) guardOf() int {
@@ -120,13 +120,14 @@ func (n *node) awaitDead() {
 	n.await("all server processes exit", func() bool { return n.status().Health == pg.HealthDead })
 }
 
-// hold is the agent task that starts a primary and keeps extending a short deadline.
-func hold(ctx context.Context, c *pgctl.Controller, o agentJob) error {
+// leadWithShortDeadline is the agent task that starts a primary and keeps extending a short
+// deadline.
+func leadWithShortDeadline(ctx context.Context, c *pgctl.Controller, o agentJob) error {
 	if err := leadGuarded(ctx, c, o); err != nil {
 		return err
 	}
 	for pause := time.NewTicker(shortDeadline / 30); ; <-pause.C {
-		if err := c.SetDeadline(ctx, lasting(shortDeadline)); err != nil {
+		if err := c.SetDeadline(ctx, fixedDuration(shortDeadline)); err != nil {
 			return err
 		}
 		report("moved")
@@ -135,7 +136,7 @@ func hold(ctx context.Context, c *pgctl.Controller, o agentJob) error {
 
 // leadGuarded is the agent task that starts a primary with a distant deadline.
 func leadGuarded(ctx context.Context, c *pgctl.Controller, _ agentJob) error {
-	if err := c.SetDeadline(ctx, lasting(time.Hour)); err != nil {
+	if err := c.SetDeadline(ctx, fixedDuration(time.Hour)); err != nil {
 		return err
 	}
 	return c.StartPrimary(ctx, warrant{}, pg.SyncSetting{})
@@ -156,7 +157,7 @@ func TestProgramIsItsOwnGuard(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "pghad-guard\n", string(name))
 
-	require.NoError(t, a.SetDeadline(a.ctx(), lasting(shortDeadline)))
+	require.NoError(t, a.SetDeadline(a.ctx(), fixedDuration(shortDeadline)))
 	a.awaitDead()
 	a.await("the guard exits", func() bool { return !alive(guardPID) })
 }
@@ -167,12 +168,12 @@ func TestGuardedPrimary(t *testing.T) {
 	require.NoError(t, a.Init(a.ctx()))
 	for _, left := range []time.Duration{0, -time.Second, 1} {
 		require.ErrorIs(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}), pg.ErrNoWarrant)
-		require.NoError(t, a.SetDeadline(a.ctx(), lasting(left)))
+		require.NoError(t, a.SetDeadline(a.ctx(), fixedDuration(left)))
 	}
 	require.ErrorIs(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}), pg.ErrNoWarrant)
 	require.Equal(t, pg.HealthDead, a.status().Health)
 
-	require.NoError(t, a.SetDeadline(a.ctx(), lasting(time.Hour)))
+	require.NoError(t, a.SetDeadline(a.ctx(), fixedDuration(time.Hour)))
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, anyOf(1, "b")))
 	status := a.status()
 	require.Equal(t, pg.RolePrimary, status.Role)
@@ -181,7 +182,7 @@ func TestGuardedPrimary(t *testing.T) {
 	guardPID := a.guardOf()
 	require.NotEqual(t, os.Getpid(), guardPID)
 	require.Equal(t, os.Getpid(), a.parentOf(guardPID))
-	require.NoError(t, a.SetDeadline(a.ctx(), lasting(2*time.Hour)))
+	require.NoError(t, a.SetDeadline(a.ctx(), fixedDuration(2*time.Hour)))
 	require.NoError(t, a.OpenGate(a.ctx()))
 
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
@@ -192,11 +193,11 @@ func TestGuardedPrimary(t *testing.T) {
 	a.await("the guard exits", func() bool { return !alive(guardPID) })
 
 	// A standby needs no deadline and is not affected when the deadline is revoked.
-	require.NoError(t, a.SetDeadline(a.ctx(), lasting(0)))
+	require.NoError(t, a.SetDeadline(a.ctx(), fixedDuration(0)))
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 	pid := a.status().Postgres
-	require.NoError(t, a.SetDeadline(a.ctx(), lasting(0)))
-	require.NoError(t, a.SetDeadline(a.ctx(), lasting(1)))
+	require.NoError(t, a.SetDeadline(a.ctx(), fixedDuration(0)))
+	require.NoError(t, a.SetDeadline(a.ctx(), fixedDuration(1)))
 	require.Equal(t, pid, a.status().Postgres)
 	require.Equal(t, pg.HealthAlive, a.status().Health)
 
@@ -218,15 +219,15 @@ func TestShortenDeadline(t *testing.T) {
 			t.Parallel()
 			a := newNode(t, "a", underGuard(t))
 			require.NoError(t, a.Init(a.ctx()))
-			require.NoError(t, a.ShortenDeadline(a.ctx(), lasting(time.Hour)), "ShortenDeadline must succeed on a stopped server")
-			require.NoError(t, a.SetDeadline(a.ctx(), lasting(time.Hour)))
+			require.NoError(t, a.ShortenDeadline(a.ctx(), fixedDuration(time.Hour)), "ShortenDeadline must succeed on a stopped server")
+			require.NoError(t, a.SetDeadline(a.ctx(), fixedDuration(time.Hour)))
 			require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 			seen := a.status().Generation
-			require.NoError(t, a.SetDeadline(a.ctx(), lasting(known)))
-			require.NoError(t, a.ShortenDeadline(a.ctx(), lasting(2*time.Hour)))
+			require.NoError(t, a.SetDeadline(a.ctx(), fixedDuration(known)))
+			require.NoError(t, a.ShortenDeadline(a.ctx(), fixedDuration(2*time.Hour)))
 			if known > time.Minute {
 				require.Equal(t, pg.HealthAlive, a.status().Health)
-				require.NoError(t, a.ShortenDeadline(a.ctx(), lasting(time.Second)))
+				require.NoError(t, a.ShortenDeadline(a.ctx(), fixedDuration(time.Second)))
 			}
 			_, err := a.WaitChange(a.ctx(), seen)
 			require.NoError(t, err)
@@ -240,7 +241,7 @@ func TestShortenDeadline(t *testing.T) {
 // exit.
 func TestExitingGuard(t *testing.T) {
 	t.Parallel()
-	a := newNode(t, "a", quick, underGuard(t))
+	a := newNode(t, "a", noInitSync, underGuard(t))
 	require.NoError(t, a.Init(a.ctx()))
 	socket := filepath.Join(a.cfg.StateDir, "guard", "socket")
 	require.NoError(t, os.MkdirAll(filepath.Dir(socket), 0o700))
@@ -273,25 +274,25 @@ func TestGuardedPromotion(t *testing.T) {
 	require.NoError(t, b.Fence(b.ctx()))
 	_, err := b.Promote(b.ctx(), warrant{}, 3, pg.Position{})
 	require.ErrorIs(t, err, pg.ErrNoWarrant)
-	require.NoError(t, b.SetDeadline(b.ctx(), lasting(1)))
+	require.NoError(t, b.SetDeadline(b.ctx(), fixedDuration(1)))
 	_, err = b.Promote(b.ctx(), warrant{}, 3, pg.Position{})
 	require.ErrorIs(t, err, pg.ErrNoWarrant)
 	_, err = b.Position(b.ctx())
 	require.NoError(t, err, "an expired deadline must not affect a fenced standby")
 
-	require.NoError(t, b.SetDeadline(b.ctx(), lasting(time.Hour)))
+	require.NoError(t, b.SetDeadline(b.ctx(), fixedDuration(time.Hour)))
 	promotion, err := b.Promote(b.ctx(), warrant{}, 3, pg.Position{})
 	require.NoError(t, err)
 	require.Equal(t, pg.Timeline(3), promotion.Timeline)
 	_, err = b.Promote(b.ctx(), warrant{}, 3, pg.Position{})
 	require.NoError(t, err, "again")
 	seen := b.status().Generation
-	require.NoError(t, b.SetDeadline(b.ctx(), lasting(0)), "revoked")
+	require.NoError(t, b.SetDeadline(b.ctx(), fixedDuration(0)), "revoked")
 	_, err = b.WaitChange(b.ctx(), seen)
 	require.NoError(t, err)
 	b.awaitDead()
 	require.Equal(t, pg.ProcessCrashed, b.status().Process)
-	require.NoError(t, b.SetDeadline(b.ctx(), lasting(0)), "revoking the deadline of a stopped server must succeed")
+	require.NoError(t, b.SetDeadline(b.ctx(), fixedDuration(0)), "revoking the deadline of a stopped server must succeed")
 }
 
 // TestGuardStopsPrimaryOfFailedAgent verifies that the guard stops a primary when the deadline
@@ -361,17 +362,17 @@ func TestGuardedServerOutlivesItsAgents(t *testing.T) {
 	require.Equal(t, pg.RolePrimary, status.Role)
 	guardPID := a.guardOf()
 	for range 3 {
-		require.NoError(t, a.SetDeadline(a.ctx(), lasting(time.Hour)))
+		require.NoError(t, a.SetDeadline(a.ctx(), fixedDuration(time.Hour)))
 		require.NoError(t, a.SelfCheck(a.ctx()))
 		require.NoError(t, a.Close())
-		require.ErrorContains(t, a.SetDeadline(a.ctx(), lasting(time.Hour)), "closed")
+		require.ErrorContains(t, a.SetDeadline(a.ctx(), fixedDuration(time.Hour)), "closed")
 		a.open()
 		require.Equal(t, status.Postgres, a.status().Postgres)
 		require.Equal(t, guardPID, a.guardOf())
 	}
 	// The guard that the first agent started enforces a deadline from a later agent.
 	seen := a.status().Generation
-	require.NoError(t, a.SetDeadline(a.ctx(), lasting(time.Millisecond)))
+	require.NoError(t, a.SetDeadline(a.ctx(), fixedDuration(time.Millisecond)))
 	_, err := a.WaitChange(a.ctx(), seen)
 	require.NoError(t, err)
 	a.awaitDead()
@@ -466,7 +467,7 @@ func TestGuardIsFrozen(t *testing.T) {
 	require.NoError(t, syscall.Kill(guardPID, syscall.SIGSTOP))
 	short, cancel := context.WithTimeout(a.ctx(), 50*time.Millisecond)
 	defer cancel()
-	require.ErrorIs(t, a.SetDeadline(short, lasting(time.Hour)), context.DeadlineExceeded)
+	require.ErrorIs(t, a.SetDeadline(short, fixedDuration(time.Hour)), context.DeadlineExceeded)
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.Equal(t, pg.ProcessStopped, a.status().Process)
 	require.True(t, alive(guardPID))
@@ -527,7 +528,7 @@ func TestAgentsKilledInGuardedStarts(t *testing.T) {
 		a.open()
 		t.Logf("round %d: the next agent finds %s", round, a.status().Process)
 		stopPrimary := func() {
-			require.NoError(t, a.SetDeadline(a.ctx(), lasting(time.Hour)))
+			require.NoError(t, a.SetDeadline(a.ctx(), fixedDuration(time.Hour)))
 			require.NoError(t, a.Stop(a.ctx(), pg.StopImmediate))
 		}
 		if a.status().Process == pg.ProcessStarting || a.status().Process == pg.ProcessRunning {
@@ -548,7 +549,7 @@ func TestServerWithoutItsGuard(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
-	require.ErrorIs(t, a.SetDeadline(a.ctx(), lasting(time.Hour)), errors.ErrUnsupported)
+	require.ErrorIs(t, a.SetDeadline(a.ctx(), fixedDuration(time.Hour)), errors.ErrUnsupported)
 	program := needGuard(t)
 	for _, n := range []*node{a, b} {
 		require.NoError(t, n.Close())
@@ -556,8 +557,8 @@ func TestServerWithoutItsGuard(t *testing.T) {
 		n.open()
 		require.Equal(t, pg.HealthAlive, n.status().Health)
 	}
-	require.ErrorIs(t, a.SetDeadline(a.ctx(), lasting(time.Hour)), errors.ErrUnsupported)
-	require.NoError(t, b.SetDeadline(b.ctx(), lasting(time.Hour)), "a standby needs no deadline")
+	require.ErrorIs(t, a.SetDeadline(a.ctx(), fixedDuration(time.Hour)), errors.ErrUnsupported)
+	require.NoError(t, b.SetDeadline(b.ctx(), fixedDuration(time.Hour)), "a standby needs no deadline")
 	require.NoError(t, b.Fence(b.ctx()))
 	_, err := b.Promote(b.ctx(), warrant{}, 2, pg.Position{})
 	require.ErrorIs(t, err, pg.ErrUnguarded)
@@ -570,9 +571,9 @@ func TestServerWithoutItsGuard(t *testing.T) {
 	require.NoError(t, err)
 
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
-	require.NoError(t, a.SetDeadline(a.ctx(), lasting(time.Hour)), "the unguarded server has stopped")
+	require.NoError(t, a.SetDeadline(a.ctx(), fixedDuration(time.Hour)), "the unguarded server has stopped")
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
-	require.NoError(t, a.SetDeadline(a.ctx(), lasting(2*time.Hour)))
+	require.NoError(t, a.SetDeadline(a.ctx(), fixedDuration(2*time.Hour)))
 }
 
 func TestGuardedStartFailures(t *testing.T) {

@@ -43,7 +43,7 @@ func report(words ...any) { _, _ = fmt.Fprintln(os.Stdout, words...) } // the pa
 // agentTasks are the tasks that an agent can perform.
 var agentTasks = map[string]func(context.Context, *pgctl.Controller, agentJob) error{
 	"lead": func(ctx context.Context, c *pgctl.Controller, o agentJob) error {
-		if err := permit(ctx, c, o.Config); err != nil {
+		if err := setDeadlineIfGuarded(ctx, c, o.Config); err != nil {
 			return err
 		}
 		if err := c.StartPrimary(ctx, warrant{}, anyOf(1, "b")); err != nil {
@@ -54,7 +54,7 @@ var agentTasks = map[string]func(context.Context, *pgctl.Controller, agentJob) e
 	"follow": func(ctx context.Context, c *pgctl.Controller, o agentJob) error { return c.StartStandby(ctx, o.Up) },
 	"stop":   func(ctx context.Context, c *pgctl.Controller, _ agentJob) error { return c.Stop(ctx, pg.StopFast) },
 	"promote": func(ctx context.Context, c *pgctl.Controller, o agentJob) error {
-		if err := permit(ctx, c, o.Config); err != nil {
+		if err := setDeadlineIfGuarded(ctx, c, o.Config); err != nil {
 			return err
 		}
 		_, err := c.Promote(ctx, warrant{}, o.Next, pg.Position{})
@@ -77,7 +77,7 @@ var agentTasks = map[string]func(context.Context, *pgctl.Controller, agentJob) e
 	"take-back": func(ctx context.Context, c *pgctl.Controller, _ agentJob) error { return c.TakeBack(ctx) },
 	"give-up":   func(ctx context.Context, c *pgctl.Controller, _ agentJob) error { return c.GiveUp(ctx) },
 	"restore":   func(ctx context.Context, c *pgctl.Controller, o agentJob) error { return c.Restore(ctx, o.Backup) },
-	"hold":      hold,
+	"hold":      leadWithShortDeadline,
 	"lead-held": leadGuarded,
 	"change": func(ctx context.Context, c *pgctl.Controller, _ agentJob) error {
 		for i := 0; ; i++ {
@@ -238,8 +238,9 @@ func requireGone(tb testing.TB, pid int) {
 	}
 }
 
-// TestOrphanThatStarts covers a new agent that finds a server that does not accept connections yet.
-func TestOrphanThatStarts(t *testing.T) {
+// TestTakeOverStartingServer covers a new agent that finds a server that does not accept
+// connections yet.
+func TestTakeOverStartingServer(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newNode(t, "b")
@@ -275,8 +276,9 @@ func TestOrphanThatStarts(t *testing.T) {
 	require.Equal(t, pg.HealthDead, b.status().Health)
 }
 
-// TestOrphanThatStops covers an agent that was killed during a shutdown that a standby is delaying.
-func TestOrphanThatStops(t *testing.T) {
+// TestTakeOverStoppingServer covers an agent that was killed during a shutdown that a standby is
+// delaying.
+func TestTakeOverStoppingServer(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", noStreamTimeout)
 	b := newStandby(t, "b", a)
@@ -300,9 +302,9 @@ func TestOrphanThatStops(t *testing.T) {
 	require.Equal(t, pg.HealthDead, status.Health)
 }
 
-// TestOrphanThatIsPromoted verifies that the next agent completes a promotion during which the
+// TestTakeOverDuringPromotion verifies that the next agent completes a promotion during which the
 // previous agent was killed.
-func TestOrphanThatIsPromoted(t *testing.T) {
+func TestTakeOverDuringPromotion(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)

@@ -15,9 +15,9 @@ func (n *node) controllerWalsenders() string {
 	return n.sql("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'walsender' AND application_name = 'pghad'")
 }
 
-// TestIdentifyAgain verifies that the connection of one Identify is reused once, and is not
-// reported as a standby.
-func TestIdentifyAgain(t *testing.T) {
+// TestIdentifyReusesConnection verifies that the connection of one Identify is reused once, and is
+// not reported as a standby.
+func TestIdentifyReusesConnection(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
 	b := newNode(t, "b")

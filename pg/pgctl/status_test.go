@@ -128,7 +128,7 @@ func (w *wiretap) counts() (connections, flights, cancels int) {
 // TestStatusIsOneRoundTrip verifies that Status reuses its connection and needs one round trip.
 func TestStatusIsOneRoundTrip(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", quick)
+	a := newPrimary(t, "a", noInitSync)
 	require.NoError(t, a.Close())
 	a.open()
 	w := a.tap()
@@ -146,7 +146,7 @@ func TestStatusIsOneRoundTrip(t *testing.T) {
 // instead of sending a cancel request.
 func TestSessionsAreClosedNeverCanceled(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", quick)
+	a := newPrimary(t, "a", noInitSync)
 	blocker, err := a.connect("postgres")
 	require.NoError(t, err)
 	defer blocker.Close(a.ctx()) //nolint:errcheck // a failed close loses no data
@@ -169,7 +169,7 @@ func TestSessionsAreClosedNeverCanceled(t *testing.T) {
 // UnknownSince is the time of the first unanswered query.
 func TestStatusUnknownSince(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) { cfg.StatementTimeout = 200 * time.Millisecond })
+	a := newPrimary(t, "a", noInitSync, func(cfg *pgctl.Config) { cfg.StatementTimeout = 200 * time.Millisecond })
 	status := a.status()
 	require.Zero(t, status.UnknownSince)
 	require.False(t, status.AnsweredAt.Before(status.SampledAt))
@@ -193,7 +193,7 @@ func TestStatusUnknownSince(t *testing.T) {
 
 func TestStatusPendingRestart(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", quick)
+	a := newPrimary(t, "a", noInitSync)
 	require.Empty(t, a.status().Pending)
 	require.NoError(t, a.Close())
 	a.cfg.Parameters["max_connections"] = "31"
@@ -209,7 +209,7 @@ func TestStatusPendingRestart(t *testing.T) {
 // reached. Recycled segments must not count toward the total.
 func TestRecoveryProgress(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", quick)
+	a := newPrimary(t, "a", noInitSync)
 	a.sql("CHECKPOINT")
 	var files []string
 	for range 3 {
@@ -234,9 +234,9 @@ func TestRecoveryProgress(t *testing.T) {
 // TestStatusOfARecovery verifies that Status shows the current WAL file during a long recovery.
 func TestStatusOfARecovery(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", quick)
+	a := newPrimary(t, "a", noInitSync)
 	backup := a.baseBackup()
-	b := newNode(t, "b", quick)
+	b := newNode(t, "b", noInitSync)
 	out, err := exec.CommandContext(b.ctx(), "cp", "-a", backup, b.cfg.DataDir).CombinedOutput()
 	require.NoError(t, err, string(out))
 	segments, err := filepath.Glob(b.walFile("0*"))
@@ -262,7 +262,7 @@ func TestStatusOfARecovery(t *testing.T) {
 // although existing sessions can still write.
 func TestSelfCheckOfAStoppedPostmaster(t *testing.T) {
 	t.Parallel()
-	a := newPrimary(t, "a", quick, func(cfg *pgctl.Config) { cfg.SelfCheckTimeout = 300 * time.Millisecond })
+	a := newPrimary(t, "a", noInitSync, func(cfg *pgctl.Config) { cfg.SelfCheckTimeout = 300 * time.Millisecond })
 	require.NoError(t, a.SelfCheck(a.ctx()))
 	thaw := a.freeze(a.status().Postgres)
 	require.ErrorIs(t, a.SelfCheck(a.ctx()), context.DeadlineExceeded)
@@ -276,8 +276,8 @@ func TestSelfCheckOfAStoppedPostmaster(t *testing.T) {
 func TestStatusWithMonitoringRole(t *testing.T) {
 	t.Parallel()
 	monitored := func(cfg *pgctl.Config) { cfg.MonitorUser = "watcher" }
-	a := newPrimary(t, "a", quick, monitored)
-	b := newStandby(t, "b", a, quick, monitored)
+	a := newPrimary(t, "a", noInitSync, monitored)
+	b := newStandby(t, "b", a, noInitSync, monitored)
 	for _, n := range []*node{a, b} {
 		status := n.status()
 		require.Equal(t, pg.HealthAlive, status.Health)

@@ -235,8 +235,8 @@ func TestSwitchoversInARow(t *testing.T) {
 	}
 }
 
-// TestStopWinsOverYield verifies that an immediate shutdown interrupts a blocked Yield.
-func TestStopWinsOverYield(t *testing.T) {
+// TestStopInterruptsYield verifies that an immediate shutdown interrupts a blocked Yield.
+func TestStopInterruptsYield(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a", noStreamTimeout)
 	b := newStandby(t, "b", a)

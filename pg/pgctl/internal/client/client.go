@@ -122,7 +122,7 @@ func Dial(ctx context.Context, to Address, settings map[string]string) (*pgconn.
 	config.Password = to.Password
 	config.ValidateConnect = nil
 	config.RuntimeParams = settings
-	config.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler { return closer{conn.Conn()} }
+	config.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler { return closeOnCancel{conn.Conn()} }
 	var connected atomic.Bool
 	dialNet := config.DialFunc
 	config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -142,12 +142,12 @@ func Dial(ctx context.Context, to Address, settings map[string]string) (*pgconn.
 	return conn, nil
 }
 
-// closer interrupts a query whose context is done by closing its connection.
-type closer struct{ conn net.Conn }
+// closeOnCancel interrupts a query whose context is done by closing its connection.
+type closeOnCancel struct{ conn net.Conn }
 
-func (h closer) HandleCancel(context.Context) { _ = h.conn.Close() } // the query returns the error
+func (h closeOnCancel) HandleCancel(context.Context) { _ = h.conn.Close() } // the query returns the error
 
-func (h closer) HandleUnwatchAfterCancel() {}
+func (h closeOnCancel) HandleUnwatchAfterCancel() {}
 
 // Rows runs one statement with the simple query protocol, in one round trip.
 func (s *Session) Rows(ctx context.Context, sql string) ([][]string, error) {

@@ -141,17 +141,17 @@ func memoryInUse(file datadir.PidFile, dataDir string) (bool, error) {
 		}
 		// A creator outside this process's PID namespace is shown as 0.
 		if found == file.Memory && users > 0 && (creator == 0 || creator == file.Server()) {
-			elsewhere, err := worksElsewhere(creator, dataDir)
+			elsewhere, err := isNotServerOf(creator, dataDir)
 			return !elsewhere, err
 		}
 	}
 	return false, nil
 }
 
-// worksElsewhere reports whether a process is definitely not a server on dataDir, although it may
+// isNotServerOf reports whether a process is definitely not a server on dataDir, although it may
 // be a server on another directory. After a reboot, such a server can have the same PID and shared
 // memory ID as the previous server on dataDir.
-func worksElsewhere(pid int, dataDir string) (bool, error) {
+func isNotServerOf(pid int, dataDir string) (bool, error) {
 	data, err := os.Stat(dataDir)
 	if err != nil || pid == 0 {
 		return false, err

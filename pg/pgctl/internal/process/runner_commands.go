@@ -193,7 +193,7 @@ func (r *commandRunner) Adopt(_ context.Context, pid int) (Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &commanded{adopted: p, runner: r}, nil
+	return &commandProcess{adopted: p, runner: r}, nil
 }
 
 func (r *commandRunner) Close() error {
@@ -241,8 +241,8 @@ func (r *commandRunner) Run(ctx context.Context, name string, command []string) 
 	return nil
 }
 
-// commanded is a postmaster that is managed through user-supplied commands.
-type commanded struct {
+// commandProcess is a postmaster that is managed through user-supplied commands.
+type commandProcess struct {
 	*adopted
 	runner *commandRunner
 }
@@ -250,7 +250,7 @@ type commanded struct {
 // Stop uses the stop command for a fast shutdown, so that the service manager knows that the
 // shutdown is intentional. An immediate shutdown cannot wait for a command and signals the
 // postmaster directly.
-func (p *commanded) Stop(mode pg.StopMode) error {
+func (p *commandProcess) Stop(mode pg.StopMode) error {
 	if mode == pg.StopImmediate {
 		return p.adopted.Stop(mode)
 	}

@@ -157,11 +157,11 @@ func (t *tail) Write(data []byte) (int, error) {
 func (t *tail) String() string { return t.kept.String() }
 
 // ServerEnvironment returns the environment for a server process.
-func ServerEnvironment(user host.User) []string { return inEnglish(environment(user)) }
+func ServerEnvironment(user host.User) []string { return withEnglishMessages(environment(user)) }
 
-// inEnglish adjusts env so that the server logs in English even before it has read lc_messages. The
-// other locale categories are unchanged.
-func inEnglish(env []string) []string {
+// withEnglishMessages adjusts env so that the server logs in English even before it has read
+// lc_messages. The other locale categories are unchanged.
+func withEnglishMessages(env []string) []string {
 	all := ""
 	for _, entry := range env {
 		if value, ok := strings.CutPrefix(entry, "LC_ALL="); ok {

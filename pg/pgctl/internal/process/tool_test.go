@@ -29,7 +29,7 @@ func TestLastLine(t *testing.T) {
 func TestInEnglish(t *testing.T) {
 	t.Parallel()
 	require.Equal(t, []string{"A=1", "LANG=de_DE.UTF-8", "LC_TIME=C", "LC_MESSAGES=C"},
-		inEnglish([]string{"A=1", "LANG=de_DE.UTF-8", "LC_TIME=C", "LC_MESSAGES=fr_FR", "LANGUAGE=de"}))
+		withEnglishMessages([]string{"A=1", "LANG=de_DE.UTF-8", "LC_TIME=C", "LC_MESSAGES=fr_FR", "LANGUAGE=de"}))
 	require.Equal(t, []string{"A=1", "LANG=de_DE.UTF-8", "LC_MESSAGES=C"},
-		inEnglish([]string{"A=1", "LANG=fr_FR.UTF-8", "LC_TIME=C", "LC_ALL=de_DE.UTF-8"}))
+		withEnglishMessages([]string{"A=1", "LANG=fr_FR.UTF-8", "LC_TIME=C", "LC_ALL=de_DE.UTF-8"}))
 }

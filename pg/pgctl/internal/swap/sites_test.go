@@ -37,8 +37,8 @@ func crashBefore(c *Replacement, at int, work func()) (died bool) {
 	return false
 }
 
-// contentOf returns the content of each file below root. For a symlink, it returns the target path.
-func contentOf(t *testing.T, root string) map[string]string {
+// readTree returns the content of each file below root. For a symlink, it returns the target path.
+func readTree(t *testing.T, root string) map[string]string {
 	t.Helper()
 	found := map[string]string{}
 	require.NoError(t, filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
@@ -108,7 +108,7 @@ func TestInterruptedExchange(t *testing.T) {
 				for _, s := range sites[1:] {
 					require.NoError(t, os.Symlink(s.Target, filepath.Join(c.DataDir, s.Link)))
 				}
-				before := contentOf(t, root)
+				before := readTree(t, root)
 				journal := Journal{Phase: cloneCopying, From: "a", HadData: true, Sites: sites}
 				require.NoError(t, c.JournalFile().Write(journal))
 				put(t, sites[0].NewDir(), map[string]string{"PG_VERSION": "new", "base/2": "new"})
@@ -118,20 +118,20 @@ func TestInterruptedExchange(t *testing.T) {
 
 				died = crashBefore(c, first, func() { require.NoError(t, c.Exchange(&journal)) })
 				if !died {
-					require.Equal(t, "new", contentOf(t, c.DataDir)["PG_VERSION"])
-					require.Equal(t, "new", contentOf(t, sites[2].Dir)["PG_15/2"])
+					require.Equal(t, "new", readTree(t, c.DataDir)["PG_VERSION"])
+					require.Equal(t, "new", readTree(t, sites[2].Dir)["PG_15/2"])
 					journal.Phase = Removing
 					require.NoError(t, c.JournalFile().Write(journal))
 					require.NoError(t, c.Repair())
 					require.Equal(t, map[string]string{
 						"data/PG_VERSION": "new", "data/base/2": "new", "data/pg_wal": sites[1].Target, "data/pg_tblspc/7": sites[2].Target,
 						"disks/wal/01": "new", "disks/wal/03": "new", "disks/space/PG_15/2": "new", "disks/space/lost+found/1": "the file system's",
-					}, contentOf(t, root))
+					}, readTree(t, root))
 					break
 				}
 				again := crashBefore(c, second, func() { require.NoError(t, c.Repair()) })
 				require.NoError(t, c.Repair())
-				require.Equal(t, before, contentOf(t, root), "inside %t, crashed before effects %d and %d", inside, first, second)
+				require.Equal(t, before, readTree(t, root), "inside %t, crashed before effects %d and %d", inside, first, second)
 				if !again {
 					break
 				}

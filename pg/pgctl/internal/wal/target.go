@@ -146,12 +146,12 @@ func (a *Archive) findStops(target Target) (stops []stop, err error) {
 // atLSN selects the stopping points that match a target LSN. The LSN ranges of branches overlap,
 // but an LSN that came from a server or from pg_waldump is a record boundary on its own branch.
 func atLSN(stops []stop, lsn pg.LSN) []stop {
-	stops = prefer(stops, func(s stop) bool { return s.span.from < lsn })
-	return prefer(stops, func(s stop) bool { return s.exact })
+	stops = preferStops(stops, func(s stop) bool { return s.span.from < lsn })
+	return preferStops(stops, func(s stop) bool { return s.exact })
 }
 
-// prefer returns the stops that satisfy a condition, or all stops if none does.
-func prefer(stops []stop, condition func(stop) bool) []stop {
+// preferStops returns the stops that satisfy a condition, or all stops if none does.
+func preferStops(stops []stop, condition func(stop) bool) []stop {
 	if !slices.ContainsFunc(stops, condition) {
 		return stops
 	}
