@@ -25,8 +25,9 @@ func (n *Node) isUrgent(plan role.Plan, v observation) bool {
 	return now.Sub(n.urgentSince) < n.cfg.Timing.Observe
 }
 
-// backoff increases the pause up to the observation interval while the plan stays the same, so that
-// a node that waits for hours does not poll a hundred times per second.
+// backoff returns the pause before the next step. While the plan stays the same, the pause grows up
+// to the observation interval, so that a node that waits for hours does not poll a hundred times
+// per second.
 func (n *Node) backoff(same bool, wanted time.Duration) time.Duration {
 	if !same {
 		n.pause = 0

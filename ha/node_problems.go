@@ -73,7 +73,7 @@ func (n *Node) noteProblem(ctx context.Context, plan role.Plan, v observation, w
 	n.cfg.Logger.Log(ctx, kind.level, kind.begins, facts...) //nolint:sloglint // a constant problemKind message
 }
 
-// problemOf returns the most severe current problem, or nil. It returns known == false while the
+// problemOf returns the most severe current problem, or nil. Its second result is false while the
 // store is unavailable, in maintenance mode, and while rewinds or clones are failing, because those
 // conditions are logged separately.
 func (n *Node) problemOf(plan role.Plan, v observation, failed error) (kind *problemKind, known bool) {

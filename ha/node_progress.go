@@ -11,11 +11,11 @@ import (
 )
 
 // progress is a watchdog for the node's loop. The loop can hang, for example in a system call on a
-// failed disk, while another goroutine keeps renewing its locks and so prevents other nodes from
-// taking over. It is safe for concurrent use.
+// failed disk, while another goroutine keeps renewing the node's locks and so prevents other nodes
+// from taking over. The watchdog is safe for concurrent use.
 //
-// The watchdog uses only the monotonic clock, which stops while the host sleeps, so a suspended
-// agent does not count as hung.
+// It uses only the monotonic clock, which stops while the host sleeps, so a suspended agent does
+// not count as hung.
 type progress struct {
 	clock clock.Clock
 	// timeout is the longest allowed time without progress. It exceeds the duration of any step. It

@@ -47,7 +47,8 @@ func TestUnaware(t *testing.T) {
 	}
 }
 
-// The wait for a record has a time limit, and each new record starts a new wait.
+// TestWideningWaitIsBounded verifies that the wait for other nodes to save a quorum record has a
+// time limit, and that each new record starts a new wait.
 func TestWideningWaitIsBounded(t *testing.T) {
 	t.Parallel()
 	began := time.Unix(1, 0)

@@ -16,7 +16,8 @@ import (
 // between the nodes of a cluster while a change is being rolled out.
 type Settings struct {
 	// Mode is the desired replication mode, or "" to keep the recorded mode. The primary applies a
-	// change through the quorum tracker, which weakens the record before it weakens the setting.
+	// change through the quorum tracker, which relaxes the quorum record before it relaxes
+	// synchronous_standby_names.
 	Mode quorum.Mode
 	// MaxLag limits the data loss in async mode for elections that this node coordinates; see
 	// ElectorConfig. Zero means DefaultMaxLag.
@@ -114,10 +115,10 @@ type ConfigInfo struct {
 	Err error
 }
 
-// AppliesConfig reports whether the program around the node applies the cluster-wide configuration,
-// which it indicates by setting Events.Config or Settings.Config. The node does not apply that
-// configuration itself. If the program does not either, the node publishes every version as
-// rejected, and ha/api refuses changes.
+// AppliesConfig reports whether the program that embeds the node applies the cluster-wide
+// configuration. The program indicates this by setting Events.Config or Settings.Config. The node
+// never applies that configuration itself. If AppliesConfig is false, the node publishes every
+// version of the configuration as rejected, and ha/api refuses changes.
 func (n *Node) AppliesConfig() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -40,7 +40,7 @@ type NodeStatus struct {
 	Member   bool   // the node holds quorum/members/<host>
 	Tracker  string // the quorum tracker's last action or reason for waiting
 	// Namesake describes an inactive duplicate agent that was started with this node's name, and
-	// how to resolve that. It is "" if there is none.
+	// explains how to resolve the conflict. It is "" if there is no duplicate.
 	Namesake string
 	// Warnings lists problems that do not affect service yet, such as nodes that this node could
 	// not request promises from (see PeerProber) or could not replicate from (see AccessKeeper).
@@ -64,9 +64,9 @@ type NodeStatus struct {
 	AgentVersion string   // NodeConfig.Version
 	Settings     Settings // currently in effect
 	Timing       Timing
-	// Records contains the cluster's records as of ReadAt, the time by the node's clock at which
-	// a store that was not stale last returned or confirmed them. It is nil if the node has never
-	// read such a store. The caller must not modify it.
+	// Records contains the cluster's records as of ReadAt. ReadAt is the time, by the node's clock,
+	// at which the store last returned or confirmed them. Responses from a stale store are ignored,
+	// so Records is nil until the node has read a current store. The caller must not modify it.
 	Records *record.Cluster
 	ReadAt  time.Time
 }

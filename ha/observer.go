@@ -72,8 +72,9 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 		v.foreign, v.staleReason = true, safeguard.ForeignRecords(v.records).Error()
 		return v
 	}
-	// A node that was down may have seen nothing newer than the restored store, which may even name
-	// it as the primary. It therefore also checks what the other nodes have seen.
+	// A node that was down may have seen nothing newer than a store that was restored from a
+	// backup, and that store may even name it as the primary. The node therefore also checks what
+	// the other nodes have seen.
 	mine := o.staleReason(v.records)
 	v.staleReason = cmp.Or(mine, clusterstate.Stale(v.records))
 	v.misled = v.staleReason != "" && mine == ""
@@ -107,9 +108,9 @@ func (o *observer) onDisk(ctx context.Context) (pg.OnDisk, role.Data) {
 }
 
 // own returns the current acquisition of the leader lock and reports whether it belongs to this
-// node. It does if the node has saved it, or if the node acquired the lock in a transaction whose
-// response was lost. The node recognizes the latter by the term's number and nonce, which it chose
-// itself.
+// node. The acquisition belongs to this node if it is saved in the local state, or if the node
+// acquired the lock in a transaction whose response was lost. The node recognizes the second case
+// by the term's number and nonce, which it chose itself.
 func (v observation) own(local LocalState, name string) (OfficeMark, bool) {
 	leader, state := v.records.Leader, v.records.Failover.Value
 	stands := OfficeMark{Term: state.ID, Nonce: state.Nonce, Token: leader.Created}

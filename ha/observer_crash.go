@@ -13,8 +13,9 @@ func (v observation) crashedAsPrimary() bool {
 }
 
 // rememberCrash records on disk that the primary needs crash recovery, before anything starts the
-// server. If commits waited for standbys, the node's vote is doubtful until the recovered WAL has
-// been compared with theirs, also after a restart of the agent.
+// server. If commits waited for standbys, the node's vote is marked as possibly missing WAL until
+// the recovered WAL has been compared with that of the standbys. The mark survives a restart of the
+// agent.
 func (o *observer) rememberCrash(v observation) error {
 	local := o.memory.State()
 	if !v.crashedAsPrimary() || local.BelowFloor() || local.Crashed != (pg.Position{}) {

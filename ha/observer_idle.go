@@ -20,10 +20,10 @@ import (
 //
 // Any event that wakes the node forces a read. So does the passage of time, because a silent watch
 // may have lost its connection. The watch is trusted for RenewEvery + Observe after the latest of
-// the last read, the node's last write that the watch has delivered, and the watch's own AsOf time.
-// A node therefore does not need to read if it publishes once per RenewEvery, or if its store
-// confirms that the watch is current when it renews a session, as etcd and the single-object stores
-// do.
+// three times: the last read, the node's last write that the watch has delivered, and the watch's
+// own AsOf time. A node therefore does not need to read if it publishes once per RenewEvery. Nor
+// does it need to read if each session renewal confirms that the watch is current, as with etcd and
+// the single-object stores.
 type idleCache struct {
 	// Set by other goroutines.
 	watched atomic.Pointer[watched] // the last update from the watch; nil after an error

@@ -33,13 +33,13 @@ func (o *observer) diverged(v observation) (pg.Timeline, error) {
 	return timeline, fmt.Errorf("local data has diverged from the cluster's history: %s", why)
 }
 
-// promotedByHand checks whether the server is, or stopped as, a primary on a timeline on which this
-// node was never the leader. It returns the timeline and an explanation, or "". The node's saved
-// history is sufficient for this check, because the node saves its own terms before it promotes the
-// server.
+// promotedByHand checks whether the server is running as a primary, or was stopped as one, on a
+// timeline on which this node was never the leader. It returns the timeline and an explanation,
+// which is "" if that is not the case. The node's saved history is sufficient for this check,
+// because the node saves its own terms before it promotes the server.
 //
-// The control file can show an older timeline than the data is on. It is therefore ignored if the
-// server stopped during the term in which this node was to promote it.
+// The control file can show an older timeline than the data is on. The file is therefore ignored if
+// the server stopped during the term in which this node was about to promote it.
 func (v observation) promotedByHand(history record.History, name string, local LocalState) (pg.Timeline, string) {
 	ended := v.server.Ended() && !v.disk.Standby && v.disk.Timeline != 0 && (local.Office.Term == 0 || local.Pledge > local.Office.Term)
 	switch {

@@ -8,8 +8,9 @@ import (
 	"github.com/pghad/pghad/ha/record"
 )
 
-// replacement returns a node that could lead and commit without the primary of a term, according to
-// the probes that the replicas have published, or "". See lead.Replacement.
+// replacement returns a node that could become the primary and commit without the primary of the
+// given term, or "" if there is none. It uses the reachability results that the replicas have
+// published. See lead.Replacement.
 func replacement(records record.Cluster, term uint64) string {
 	if !slices.ContainsFunc(records.Members, func(h record.Host) bool { return h.Value.Unreachable == term }) {
 		return ""

@@ -88,9 +88,10 @@ func (s *server) stopWithin(ctx context.Context, limit time.Duration) error {
 	return err
 }
 
-// yield stops the primary once the standby with the application name to has received all WAL, and
-// returns the end of the WAL. If that fails or times out, it performs an immediate shutdown. The
-// exception is pg.ErrNotStopped, which means that the server is still serving clients.
+// yield stops the primary once a standby has received all WAL, and returns the end of the WAL. The
+// to argument is that standby's application name. If this fails or times out, yield performs an
+// immediate shutdown. The exception is pg.ErrNotStopped, which means that the server is still
+// serving clients.
 func (s *server) yield(ctx context.Context, limit time.Duration, to string) (end pg.Position, err error) {
 	bounded, cancel := timectx.With(ctx, s.cfg.Clock, limit, "stopping the primary")
 	defer cancel()

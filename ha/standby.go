@@ -116,8 +116,9 @@ func (s *standbyCluster) view(v observation) standby.View {
 	return view
 }
 
-// streamFrom works toward streaming from to, which is a node's server or, if it has no node name, a
-// server of the source cluster. If to is zero, why or unknown gives the reason.
+// streamFrom works toward streaming from the upstream in the to argument. The upstream is another
+// node's server or, if it has no node name, a server of the source cluster. If the upstream is
+// zero, the why or unknown argument gives the reason.
 func (s *standbyCluster) streamFrom(ctx context.Context, v observation, to follow.Pointed, why string, unknown error) (time.Duration, error) {
 	f, no := s.follower, followed{system: v.records.Initialize.Value}
 	view := f.view(v, no, to)

@@ -56,9 +56,9 @@ func (s *standbyCluster) demote(ctx context.Context, v observation, l *leader) (
 	}
 }
 
-// ship stops the server once the other cluster, which streams with the application name to, has
-// received all WAL, and confirms that with the other cluster. It returns the server's new status.
-// The server may also be stopped if ship returns an error.
+// ship stops the server once the other cluster has received all WAL, and confirms the receipt with
+// that cluster. The to argument is the application name with which the other cluster streams. ship
+// returns the server's new status. The server may be stopped even if ship returns an error.
 func (s *standbyCluster) ship(ctx context.Context, other *site.Site, to string) (pg.Status, error) {
 	s.cfg.Logger.WarnContext(ctx, "stopping PostgreSQL", "because", errDemoted, "receiver", to)
 	limit := s.cfg.Timing.ElectionTimeout / 2

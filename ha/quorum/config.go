@@ -117,9 +117,10 @@ func (c Config) Setting() pg.SyncSetting {
 	return pg.SyncSetting{Method: pg.SyncAny, K: c.K, Names: names}
 }
 
-// After returns the quorum for the winner's term, whose Setting the winner applies before its
-// promotion. D is unchanged, the winner is the primary, and the former primary becomes a member
-// with its recorded incarnation. K is unchanged unless there are fewer members than that.
+// After returns the quorum for the term of an election's winner. The winner applies the result's
+// Setting before its promotion. The set of voters (see [Config.D]) is unchanged: the winner becomes
+// the primary, and the former primary becomes a member with its recorded incarnation. K is
+// unchanged unless there are fewer than K members.
 func (c Config) After(winner Member) Config {
 	next := Config{Mode: c.Mode, Primary: winner, K: c.K}
 	for _, m := range c.D() {

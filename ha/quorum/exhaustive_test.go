@@ -81,8 +81,9 @@ func (u *universe) end(s state) string {
 	return ""
 }
 
-// exhaustive explores all faults in combination and to a greater depth. That takes two minutes and
-// several gigabytes, compared with seconds for a few faults at a time.
+// exhaustive makes the tests explore all faults in combination and to a greater depth. This takes
+// two minutes and several gigabytes of memory. By default, the tests explore a few faults at a time
+// and take seconds.
 var exhaustive = flag.Bool("exhaustive", false, "explore small clusters with all faults combined")
 
 // TestEveryStateOfSmallClusters explores all events for one and two standbys: commits, flushes,

@@ -19,7 +19,8 @@ func (v View) adds(s Step) bool {
 
 func (v View) lowers(s Step) bool { return s.Kind == WriteRecord && s.Record.K < v.Recorded.K }
 
-// instead returns a mutant that replaces the given kinds of steps with kind.
+// instead returns a mutant that changes the kind of every step whose kind is listed in the variadic
+// argument.
 func instead(kind Kind, of ...Kind) mutant {
 	return func(v View) Step {
 		s := Next(v)
@@ -68,7 +69,7 @@ func swapIncarnations(v View) Step {
 	return s
 }
 
-// plainRaise assumes that the K of an ANY setting is visible.
+// plainRaise is a mutant that wrongly assumes that walsenders show the K of an ANY setting.
 func plainRaise(v View) Step {
 	s := Next(v)
 	if s.Kind == WriteSetting && s.Proves {
@@ -77,7 +78,7 @@ func plainRaise(v View) Step {
 	return s
 }
 
-// oneDummy ignores the priorities that the walsenders already show.
+// oneDummy is a mutant that ignores the priorities that the walsenders already show.
 func oneDummy(v View) Step {
 	s := Next(v)
 	if s.Kind == WriteSetting && IsProbe(s.Setting) {
@@ -87,7 +88,8 @@ func oneDummy(v View) Step {
 	return s
 }
 
-// earlyBarrier reads the barrier before adoption.
+// earlyBarrier is a mutant that reads the barrier position before the walsenders have reloaded the
+// setting.
 func earlyBarrier(v View) Step {
 	waiting := v
 	waiting.Progress.Barrier = 0
@@ -111,7 +113,8 @@ func trustsFile(v View) Step {
 	return Next(v)
 }
 
-// unmarked repairs a setting without leaving a probe for a tracker that resumes after a crash.
+// unmarked is a mutant that repairs a setting without using a Probe, so that a tracker that resumes
+// after a crash cannot tell that the repair is unfinished.
 func unmarked(v View) Step {
 	s := Next(v)
 	if s.Kind == WriteSetting && s.Proves && s.Record.Equal(v.Recorded) {

@@ -67,7 +67,7 @@ func (v View) follow() Step {
 	return v.set(to, false, "the current setting differs from the record")
 }
 
-// widens reports whether the setting to releases commits that the setting from would block.
+// widens reports whether the second setting releases commits that the first setting would block.
 func widens(from, to pg.SyncSetting) bool {
 	if from.Empty() || to.Empty() {
 		return !from.Empty()
@@ -76,7 +76,8 @@ func widens(from, to pg.SyncSetting) bool {
 }
 
 // changeMode records a new mode. A change to async also sets k to 0 in the record, before the
-// setting changes. Any other change keeps k and therefore the record's claim.
+// setting changes. Any other change keeps k, so the record claims the same number of copies as
+// before.
 func (v View) changeMode() (Step, bool) {
 	if v.Mode == "" || v.Mode == v.Recorded.Mode {
 		return Step{}, false
@@ -92,9 +93,11 @@ func (v View) changeMode() (Step, bool) {
 	return Step{Kind: WriteRecord, Record: to, Why: fmt.Sprintf("changing to %s mode", v.Mode)}, true
 }
 
-// claim returns the next step of a change that strengthens the record. The order is setting,
-// adoption, checkpoints, barrier, record. If the record already makes the claim, an unsafe setting
-// is being repaired, and Next finishes by applying the recorded setting.
+// claim returns the next step of a change that makes the record claim more copies of each commit.
+// The steps are, in order: apply the setting, wait for the walsenders to reload it, run
+// checkpoints, wait for the members to flush the barrier position, and write the record. If the
+// record already makes the claim, an unsafe setting is being repaired, and Next finishes by
+// applying the recorded setting.
 func (v View) claim(goal target) Step {
 	to, p := goal.record, v.Progress
 	on := func(kind Kind, waits ...string) Step {
@@ -129,8 +132,8 @@ func (v View) claim(goal target) Step {
 	return on(WriteRecord)
 }
 
-// listed returns a setting with every name that a walsender may still consider listed. Its K is not
-// meaningful.
+// listed returns a setting with every name that a walsender may still consider part of
+// synchronous_standby_names. The K of the result is not meaningful.
 func (v View) listed() pg.SyncSetting {
 	all := pg.SyncSetting{Method: pg.SyncAny, K: max(1, v.Sync.Setting.K), Names: slices.Clone(v.Progress.Before)}
 	for _, m := range v.Recorded.Members {
@@ -139,9 +142,10 @@ func (v View) listed() pg.SyncSetting {
 	return all
 }
 
-// proof returns a setting for c whose adoption by the walsenders is visible. That is plain ANY if
-// possible, as after an empty setting, and a probe otherwise. A repair always uses a probe, which a
-// later tracker recognizes as unfinished work.
+// proof returns a setting for c such that pg_stat_replication shows when each walsender has
+// reloaded it. This is a plain ANY setting if possible, for example after an empty setting, and the
+// result of Probe otherwise. A repair always uses Probe, so that a later tracker recognizes the
+// work as unfinished.
 func (v View) proof(c Config) pg.SyncSetting {
 	repairing := v.Recorded.K > 0 && !v.sound()
 	if plain := c.Setting(); !repairing && visible(v.Sync, plain) {
@@ -150,8 +154,8 @@ func (v View) proof(c Config) pg.SyncSetting {
 	return Probe(c, v.Sync)
 }
 
-// target is the next desired record. It is either unchanged, weaker (it widens), or stronger (it
-// narrows).
+// target is the next desired record. It is either unchanged, claims fewer copies (it widens), or
+// claims more (it narrows).
 type target struct {
 	record  Config
 	changes bool
@@ -187,9 +191,9 @@ func (v View) with(m Member) target {
 	return target{record: to, changes: true, why: fmt.Sprintf("adding %s, which is streaming", m)}
 }
 
-// goal chooses the next change. If fewer than k members remain, it first lowers k, but to zero only
-// if no standby can be added and Strict is off. Otherwise it removes members, then adds members,
-// then adjusts k.
+// goal chooses the next change. If fewer than k members remain, it first lowers k. It lowers k to
+// zero only if no standby can be added and Strict is off. Otherwise it removes members, then adds
+// members, then adjusts k.
 func (v View) goal() target {
 	now := v.Recorded
 	leaving, admissible := v.leaving(), v.admissible()
@@ -221,8 +225,8 @@ func (v View) goal() target {
 	return v.adjustK()
 }
 
-// removal removes a member once the others can provide k acknowledgments. Until then, commits may
-// still need it.
+// removal returns the target that removes a member, once the other members can provide k
+// acknowledgments. Until then, commits may still need that member.
 func (v View) removal(m Member, why string) target {
 	to := v.without(m, why)
 	if streaming(v.Sync, to.record.Members) < v.Recorded.K {
@@ -373,7 +377,8 @@ func (v View) absent() []string {
 	return missed
 }
 
-// alarms reports walsenders that share a name in the form of a member's.
+// alarms reports application names that have the form of a member name and are used by more than
+// one walsender.
 func alarms(view pg.SyncView) []string {
 	count := map[string]int{}
 	var found []string

@@ -19,9 +19,10 @@ type Progress struct {
 	// valid only if Wrote is true.
 	Setting pg.SyncSetting
 	Wrote   bool
-	// Proves is true if Setting was chosen so that its adoption is visible.
+	// Proves is true if Setting was chosen so that each walsender's priority shows whether it has
+	// reloaded the setting.
 	Proves bool
-	// Before lists the names that a walsender may still consider listed.
+	// Before lists the names that a walsender may still consider part of synchronous_standby_names.
 	Before []string
 	// Sound is true if all acknowledged commits have the copies that the record claims. It is false
 	// while an unsafe setting is being repaired.
@@ -29,19 +30,21 @@ type Progress struct {
 	// Armed is true if the CHECKPOINTs finished while a non-empty setting was in effect, so that
 	// backends wait for standbys.
 	Armed bool
-	// Barrier is the flush position that was read after the adoption of Setting, or 0.
+	// Barrier is the primary's flush position, read after all walsenders had reloaded Setting, or
+	// 0.
 	Barrier pg.LSN
 }
 
 // ours reports whether this caller applied the current setting. If so, no other value is pending in
-// the configuration files. An earlier tracker may have written one without reloading.
+// the configuration files. Otherwise an earlier tracker may have written a value without reloading
+// it.
 func (v View) ours() bool {
 	return v.Progress.Wrote && v.Progress.Setting.Equal(v.Sync.Setting)
 }
 
-// sound returns Progress.Sound, or infers it for a new caller. That is possible because an
-// unfinished repair always leaves a probe, and the record never claims acknowledgments that commits
-// did not wait for.
+// sound returns Progress.Sound, or infers its value for a caller that has no progress yet. The
+// value can be inferred because an unfinished repair always leaves a Probe setting in effect, and
+// the record never claims acknowledgments that commits did not wait for.
 func (v View) sound() bool {
 	if v.ours() {
 		return v.Progress.Sound

@@ -41,7 +41,7 @@ func hasMember(members []Member, name string) bool {
 	return slices.ContainsFunc(members, func(m Member) bool { return strings.EqualFold(m.String(), name) })
 }
 
-// covers reports whether s lists exactly the members of c, apart from dummies, and waits for
+// covers reports whether s lists exactly the members of c, apart from dummy names, and waits for
 // exactly c.K of them.
 func covers(s pg.SyncSetting, c Config) bool {
 	if s.Empty() || c.K == 0 {
@@ -58,10 +58,10 @@ func IsProbe(s pg.SyncSetting) bool {
 	return s.Method == pg.SyncFirst && !s.Empty() && isDummy(s.Names[0])
 }
 
-// Probe returns a setting that waits for c.K of c's members and whose adoption by walsenders is
-// visible. It is FIRST K with enough leading dummy names that every walsender in view gets a
-// priority that differs from both its current one and the one under the current setting. c.K must
-// be at least 1.
+// Probe returns a setting that waits for c.K of c's members, and that makes it possible to see when
+// each walsender has reloaded it. The setting is FIRST K with leading dummy names. There are enough
+// of them to give every walsender in the view argument a priority that differs both from the
+// priority it shows now and from its priority under the current setting. c.K must be at least 1.
 //
 // FIRST waits for the first connected standbys, so the most advanced members are listed first.
 func Probe(c Config, view pg.SyncView) pg.SyncSetting {
@@ -120,12 +120,13 @@ func priority(s pg.SyncSetting, name string) int {
 	}
 }
 
-// Adopted reports whether view proves that every walsender has switched from the setting from to
-// the setting to, or to an equivalent one. If not, it returns what is missing. The proof requires
-// that the change is visible, which ANY 2 after ANY 1 with the same names never is.
+// Adopted reports whether the view argument proves that every walsender has switched from the old
+// setting (from) to the new setting (to), or to an equivalent one. If not, it also returns what is
+// missing. The proof requires that the change is visible in the walsenders' priorities. A change
+// from ANY 1 to ANY 2 with the same names never is.
 //
-// Backends are a separate matter. If from was empty, they wait only after two CHECKPOINTs have
-// finished.
+// Adopted says nothing about backends. If the old setting was empty, backends wait for standbys
+// only after two CHECKPOINTs have finished.
 func Adopted(view pg.SyncView, from, to pg.SyncSetting) (bool, []string) {
 	if !view.Setting.Equal(to) {
 		return false, []string{fmt.Sprintf("a new session shows '%s'", view.Setting)}
@@ -150,8 +151,9 @@ func Adopted(view pg.SyncView, from, to pg.SyncSetting) (bool, []string) {
 }
 
 // Passed reports whether c.K members of c have flushed lsn, according to the primary's walsenders.
-// If not, it lists the members that have not. Together with the primary's, these are the c.W()
-// copies that the record claims. Read lsn on the primary after the commits that it must cover.
+// If not, it lists the members that have not. The copies on these c.K members and on the primary
+// are the c.W() copies that the record claims. The caller must read lsn on the primary after the
+// commits that it is meant to cover.
 func Passed(view pg.SyncView, c Config, lsn pg.LSN) (bool, []string) {
 	var missing []string
 	for _, m := range c.Members {

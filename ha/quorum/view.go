@@ -67,7 +67,8 @@ type Step struct {
 	Record Config
 	// Setting is the setting to apply.
 	Setting pg.SyncSetting
-	// Proves is true for a WriteSetting whose adoption will be visible in every walsender.
+	// Proves is true for a WriteSetting step if every walsender will show when it has reloaded the
+	// setting.
 	Proves bool
 	// Why is the human-readable purpose of the step.
 	Why string
@@ -110,7 +111,7 @@ func senders(view pg.SyncView, m Member) []pg.Walsender {
 	return found
 }
 
-// sender returns m's walsender. If several have its name, none counts.
+// sender returns m's walsender. If several walsenders have m's name, it returns none of them.
 func sender(view pg.SyncView, m Member) (pg.Walsender, bool) {
 	found := senders(view, m)
 	if len(found) != 1 || found[0].Flush == 0 {

@@ -142,8 +142,8 @@ func (u *universe) view(s state) View {
 	return v
 }
 
-// releases returns the highest position up to which walsender e releases commits, if it counts the
-// walsenders for which counted is true.
+// releases returns the highest position up to which walsender e releases commits, given that it
+// counts only the walsenders that the counted function selects.
 func (u *universe) releases(s state, e int, counted func(i int) bool) uint8 {
 	k := u.settings.values[s.copies[e]].K
 	for level := s.pos[s.primary]; level > s.acked; level-- {

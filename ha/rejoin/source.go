@@ -14,9 +14,9 @@ type Source struct {
 // last published position. It allows for the two positions being published seconds apart.
 const MaxBehind = 16 << 20
 
-// CloneFrom chooses the node to clone from, given that the primary has published the position at.
-// It returns the most advanced source that is streaming and not too far behind, or the first in
-// sources if several are equal. It returns "" if the primary itself should be used.
+// CloneFrom chooses the node to clone from. The at argument is the primary's last published
+// position. CloneFrom returns the most advanced source that is streaming and not too far behind, or
+// the first such source if several are equal. It returns "" if the primary itself should be used.
 func CloneFrom(sources []Source, at pg.Position) string {
 	best := Source{}
 	for _, s := range sources {

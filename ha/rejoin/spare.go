@@ -14,29 +14,30 @@ type SpareView struct {
 	// read after it saw the question.
 	Flushed int
 	// Resting is the number of other recorded members that are isolated and have every commit from
-	// before this term. They are also asking in this term, and have consistent data.
+	// before this term. These members have consistent data, and have also asked in this term to
+	// discard it.
 	Resting int
 	// Admitted is true if the server has accepted client connections in this term. There may then
 	// be commits that isolated members do not have.
 	Admitted bool
-	// Rebuilding is true if another member has discarded its data in reliance on isolated members
-	// and is not streaming yet. If K is 0, it is true if any running member is being rewound or
-	// re-cloned.
+	// Rebuilding is true if another member was allowed to discard its data because isolated members
+	// have the commits, and is not streaming yet. If K is 0, Rebuilding is true if any running
+	// member is being rewound or re-cloned.
 	Rebuilding bool
 	// Streaming is the number of other recorded members that are streaming or have flushed the
 	// required position.
 	Streaming int
-	// Waited is how long the question has been open. Patience is how long to wait for members that
-	// are not streaming.
+	// Waited is how long the request to discard the data has been pending. Patience is how long to
+	// wait for members that are not streaming.
 	Waited, Patience time.Duration
 }
 
-// Spared reports whether the asking member may discard its data because the primary and k other
+// Spared reports whether the requesting member may discard its data because the primary and k other
 // members have every acknowledged commit.
 //
-// Isolated members count only until the server accepts client connections in this term, and only
-// for one member at a time. Without that rule, two diverged members would wait for each other
-// forever.
+// Isolated members count among those k, because two diverged members would otherwise wait for each
+// other forever. They count only until the server accepts client connections in this term, and only
+// for one requesting member at a time.
 //
 // If commits wait for no standby, no commit depends on any member's copy. Members are still rebuilt
 // one at a time, because otherwise the primary would have the only copy and could not be replaced.
@@ -66,8 +67,8 @@ func MustAcknowledge(v SpareView) bool {
 	return !Spared(v) && v.Streaming < max(v.K, 1) && v.Waited >= patience
 }
 
-// Holds reports whether a server with WAL up to own and the given lineage has all WAL of timeline
-// up to at.
+// Holds reports whether a server has all WAL of the given timeline up to the LSN in the last
+// argument. The own argument is the end of the server's WAL, and lineage is its timeline history.
 func Holds(own pg.Position, lineage pg.Lineage, timeline pg.Timeline, at pg.LSN) bool {
 	if own.Timeline == timeline {
 		return own.LSN >= at

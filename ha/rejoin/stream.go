@@ -4,7 +4,8 @@ import "fmt"
 
 // StreamView describes a server that follows a primary but receives no WAL.
 type StreamView struct {
-	// Restarts is the number of restarts for that reason, and Enough is the limit.
+	// Restarts is the number of times that the server was restarted because it did not stream.
+	// Enough is the limit for that number.
 	Restarts, Enough int
 	// Checked is true if the cause can be diagnosed. Found is the diagnosed cause, if only a new
 	// copy of the data can fix it.

@@ -35,7 +35,7 @@ const (
 type View struct {
 	Name string
 
-	// The store.
+	// These fields describe the store.
 	StoreErr    string // "" if the store was read
 	Unsaved     bool   // the store was read, but the node could not save its state; see StoreErr
 	Initialized string // the cluster's system identifier, or ""
@@ -52,7 +52,7 @@ type View struct {
 
 	Namesake string // describes another agent that owns this node's name, or ""
 
-	// This node.
+	// These fields describe this node.
 	Office    bool   // the node has a term with a valid write lease
 	Served    bool   // the server has accepted client connections in that term
 	Memory    string // the saved system identifier; "" if the node never joined a cluster
@@ -160,8 +160,8 @@ func Decide(v View) Plan {
 	}
 	if v.Forgotten != "" {
 		if v.Leader == v.Name && !v.Office && (v.stopped() || v.Role == pg.RoleStandby) {
-			// The store was restored quickly enough that the lock's session still exists, and this
-			// node keeps renewing it.
+			// The store was restored from a backup so quickly that the lock's session still exists,
+			// and this node keeps renewing it.
 			return Plan{Vacate, "an outdated copy of the store shows this node as the leader, but no primary of that term is running"}
 		}
 		if v.Office && v.Misled && !v.Served && !v.Maintenance {

@@ -82,8 +82,8 @@ func (c Candidate) fault() string {
 	}
 }
 
-// behind describes how the target lags, or returns "" if it is close enough to a primary that
-// writes speed bytes per second.
+// behind describes how the target lags, or returns "" if the target is close enough to the primary.
+// The speed argument is the primary's WAL rate in bytes per second.
 func (c Candidate) behind(speed uint64) string {
 	most := max(MaxLag, speed)
 	switch {
@@ -315,9 +315,9 @@ func Impossible(primary quorum.Member, candidates []Candidate, destination strin
 	return destination + " is not a quorum member; only a synchronous standby can take over"
 }
 
-// Choose returns the target, which is destination if that is not "". Otherwise it prefers streaming
-// candidates that have caught up, then the highest priority, then the lowest lag. It returns false
-// if no eligible candidate is streaming.
+// Choose returns the target of a switchover. If destination is not "", it is the target. Otherwise
+// Choose prefers streaming candidates that have caught up, then the highest priority, then the
+// lowest lag. It returns false if no eligible candidate is streaming.
 func Choose(candidates []Candidate, destination string) (quorum.Member, bool) {
 	possible := slices.DeleteFunc(slices.Clone(candidates), func(c Candidate) bool {
 		return c.fault() != "" || !c.Streams || destination != "" && c.Member.Node != destination

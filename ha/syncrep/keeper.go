@@ -40,8 +40,9 @@ type KeeperConfig struct {
 	Self     string
 	Standbys []string
 	// PlainNames allows names without an incarnation, such as node2 or db2.example.com, as repmgr
-	// and Patroni use them. Before re-cloning a standby, stop it for longer than RemovalDelay.
-	// Nothing else would reveal that it no longer has the commits that it acknowledged.
+	// and Patroni use them. With this option, stop a standby for longer than RemovalDelay before
+	// re-cloning it. Otherwise the Keeper cannot detect that the standby no longer has the commits
+	// that it acknowledged.
 	PlainNames bool
 
 	RemovalDelay time.Duration // how long a standby may be down before it is removed; defaults to timing.DefaultRemovalDelay
@@ -172,8 +173,8 @@ func (k *Keeper) step(ctx context.Context, lease *lock.Lease, tracker *QuorumTra
 
 var errStandby = errors.New("is a standby; promote it first")
 
-// write makes this server the recorded primary. The record claims no other copies, so it is true
-// for any setting.
+// write makes this server the recorded primary. The new record claims no copies on other servers,
+// so it is correct for any value of synchronous_standby_names.
 func (k *Keeper) write(ctx context.Context, lease *lock.Lease, before record.Rec[record.Quorum]) error {
 	view, err := k.cfg.Postgres.SyncView(ctx)
 	if err != nil {

@@ -91,8 +91,8 @@ type QuorumTrackerConfig struct {
 	Rand   io.Reader    // for nonces; defaults to crypto/rand
 	Logger *slog.Logger // if nil, nothing is logged, including the warnings about Strict
 
-	// HoldWidening, if not nil, can delay weakening the setting inForce to match rec. It returns
-	// the reason for the delay, or "" to proceed.
+	// HoldWidening, if not nil, can delay relaxing the current synchronous setting (inForce) to
+	// match the quorum record (rec). It returns the reason for the delay, or "" to proceed.
 	HoldWidening func(rec record.Quorum, inForce pg.SyncSetting) string
 	// OnStep, if not nil, is called from Step's goroutine before and after each change.
 	OnStep func(QuorumStepInfo)
@@ -176,8 +176,8 @@ func (t *QuorumTracker) warnIfRelaxed() {
 		"removal_delay", t.cfg.RemovalDelay)
 }
 
-// Forget discards the tracker's progress. It must be called when the server restarts, and is safe
-// at any time, because the tracker proves everything again.
+// Forget discards the tracker's progress. It must be called when the server restarts. Calling it at
+// any other time is safe, because the tracker then repeats its checks.
 func (t *QuorumTracker) Forget() { t.progress = quorum.Progress{} }
 
 // Want changes Mode and Strict, starting with the next Step. An empty mode keeps the recorded one.
@@ -443,7 +443,7 @@ type checkpointJob struct {
 }
 
 // checkpoint reports whether the CHECKPOINTs for the current setting have finished, and starts them
-// if necessary. Until then, waits describes what is pending.
+// if necessary. Until they finish, the waits result describes what is pending.
 func (t *QuorumTracker) checkpoint(ctx context.Context, lock LeaderLock) (returned bool, waits string, err error) {
 	if t.job != nil {
 		select {

@@ -128,8 +128,8 @@ type testFence struct {
 func (f *testFence) Guard() dcs.Guard { return dcs.Held(f.key, f.token) }
 func (f *testFence) Check() error     { return f.err }
 
-// losing is a store that can fail writes with an unknown outcome, and applies them when land is
-// called.
+// losing is a store that can fail writes with an unknown outcome. It applies those writes later,
+// when its land method is called.
 type losing struct {
 	dcs.Store
 	lose bool
