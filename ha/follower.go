@@ -61,8 +61,9 @@ func (f *follower) dataReplaced(fresh bool) {
 	f.replica.DataReplaced(fresh)
 }
 
-// followed is the term of the leader that this node follows. Its ID is zero in a standby cluster.
-type followed struct {
+// followedTerm is the term of the leader that this node follows. Its ID is zero in a standby
+// cluster.
+type followedTerm struct {
 	record.Term
 
 	nonce  string // the nonce of the term's election
@@ -70,9 +71,9 @@ type followed struct {
 }
 
 // currentTerm returns the current term, or an error if there is none.
-func (v observation) currentTerm() (followed, error) {
+func (v observation) currentTerm() (followedTerm, error) {
 	term, err := v.records.InOffice()
-	return followed{term, v.records.Failover.Value.Nonce, v.records.Initialize.Value}, err
+	return followedTerm{term, v.records.Failover.Value.Nonce, v.records.Initialize.Value}, err
 }
 
 // follow works toward streaming from the leader, as far as the recorded term, the leader's timeline
@@ -94,7 +95,7 @@ func (f *follower) follow(ctx context.Context, v observation, urgent bool) (time
 
 // step executes the plan of package follow. If the plan is a request for information, step adds the
 // result to the view and decides again. The term argument is zero in a standby cluster.
-func (f *follower) step(ctx context.Context, v observation, term followed, view follow.View, decide func(follow.View) follow.Plan) (time.Duration, error) {
+func (f *follower) step(ctx context.Context, v observation, term followedTerm, view follow.View, decide func(follow.View) follow.Plan) (time.Duration, error) {
 	for {
 		plan := decide(view)
 		to := view.Target()
@@ -179,7 +180,7 @@ func (f *follower) step(ctx context.Context, v observation, term followed, view 
 
 // continueFollowing saves the term as the node's promised term and records the upstream, without
 // affecting the server.
-func (f *follower) continueFollowing(ctx context.Context, term followed, to follow.Pointed) error {
+func (f *follower) continueFollowing(ctx context.Context, term followedTerm, to follow.Pointed) error {
 	if err := f.promiseTerm(term); err != nil {
 		return err
 	}
@@ -196,7 +197,7 @@ func (f *follower) setFollowing(to follow.Pointed) {
 }
 
 // keepFollowing performs the routine work of a replica that is streaming or about to stream.
-func (f *follower) keepFollowing(ctx context.Context, v observation, term followed) (time.Duration, error) {
+func (f *follower) keepFollowing(ctx context.Context, v observation, term followedTerm) (time.Duration, error) {
 	if v.server.StreamsFrom(f.server.following.Upstream) {
 		f.copiesWork(ctx)
 	}
@@ -278,7 +279,7 @@ func (f *follower) markConsistent() error {
 
 // startFollowing saves the term as the node's promised term and then points the server at its
 // upstream. The term is saved first so that the node can never return to an older term.
-func (f *follower) startFollowing(ctx context.Context, term followed, to follow.Pointed) error {
+func (f *follower) startFollowing(ctx context.Context, term followedTerm, to follow.Pointed) error {
 	if err := f.promiseTerm(term); err != nil {
 		return err
 	}
@@ -293,7 +294,7 @@ func (f *follower) startFollowing(ctx context.Context, term followed, to follow.
 
 // startAndFollow saves the term as the node's promised term and starts the stopped server as a
 // standby of its upstream.
-func (f *follower) startAndFollow(ctx context.Context, term followed, to follow.Pointed) error {
+func (f *follower) startAndFollow(ctx context.Context, term followedTerm, to follow.Pointed) error {
 	if err := f.promiseTerm(term); err != nil {
 		return err
 	}
@@ -305,18 +306,18 @@ func (f *follower) startAndFollow(ctx context.Context, term followed, to follow.
 	return nil
 }
 
-func (f *follower) reportFollowing(ctx context.Context, term followed, to follow.Pointed) {
+func (f *follower) reportFollowing(ctx context.Context, term followedTerm, to follow.Pointed) {
 	f.reportRejoin(RejoinInfo{Term: term.ID, Action: string(rejoin.Follow), From: sourceOf(term, to)})
 	f.cfg.Logger.InfoContext(ctx, "following", "term", term.ID, "primary", sourceOf(term, to), "timeline", term.Timeline, "as", to.Upstream.Name)
 }
 
 // sourceOf returns the name of the term's primary or, in a standby cluster, the address of the
 // upstream.
-func sourceOf(term followed, to follow.Pointed) string {
+func sourceOf(term followedTerm, to follow.Pointed) string {
 	return cmp.Or(term.Primary, to.Upstream.Address())
 }
 
-func (f *follower) promiseTerm(term followed) error {
+func (f *follower) promiseTerm(term followedTerm) error {
 	if term.ID == 0 {
 		return nil
 	}

@@ -18,7 +18,7 @@ import (
 // are two data directories. It saves the clone's minimum recovery point only after the clone is
 // complete. After a crash between these two writes, the node votes with the old data, wherever that
 // is located, and the clone is rolled back.
-func (f *follower) copyBeside(ctx context.Context, v observation, term followed, to follow.Pointed, why string) error {
+func (f *follower) copyBeside(ctx context.Context, v observation, term followedTerm, to follow.Pointed, why string) error {
 	now, err := f.recheck(ctx, term)
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ func (f *follower) copyBeside(ctx context.Context, v observation, term followed,
 // that maintenance mode is on. A clone can take hours, and must not delay the node's vote or
 // maintenance mode. An unavailable store does not cancel the context. The caller must call the
 // returned end function, which reports whether the clone was canceled for one of these reasons.
-func (f *follower) whileTermLasts(ctx context.Context, term followed) (_ context.Context, end func() (canceled bool)) {
+func (f *follower) whileTermLasts(ctx context.Context, term followedTerm) (_ context.Context, end func() (canceled bool)) {
 	watching, cancel := context.WithCancelCause(ctx)
 	over := make(chan error, 1)
 	go func() {
@@ -88,7 +88,7 @@ func (f *follower) whileTermLasts(ctx context.Context, term followed) (_ context
 }
 
 // checkTerm returns an error if the records in the store require the clone to be canceled.
-func (f *follower) checkTerm(ctx context.Context, term followed) error {
+func (f *follower) checkTerm(ctx context.Context, term followedTerm) error {
 	records, err := f.readAgain(ctx)
 	if err != nil {
 		return nil //nolint:nilerr // a store error does not mean that there is no leader

@@ -13,9 +13,9 @@ import (
 	"github.com/pghad/pghad/ha/internal/follow"
 )
 
-// TestCopiesThatFail verifies that a series of failed copies produces only two log messages: one
-// for the first failure and one when copying works again.
-func TestCopiesThatFail(t *testing.T) {
+// TestRepeatedCopyFailuresAreLoggedOnce verifies that a series of failed copies produces only two
+// log messages: one for the first failure and one when copying works again.
+func TestRepeatedCopyFailuresAreLoggedOnce(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	clk, broken := clock.NewMock(), errors.New("broken pipe")

@@ -40,13 +40,13 @@ func (f *follower) keep(ctx context.Context, v observation, why string) (time.Du
 
 // leaderOf returns the current term and the upstream to follow if another node is the leader.
 // Otherwise it returns false, which is not an error in maintenance mode.
-func (f *follower) leaderOf(v observation) (followed, follow.Pointed, bool) {
+func (f *follower) leaderOf(v observation) (followedTerm, follow.Pointed, bool) {
 	if v.storeErr != nil {
-		return followed{}, follow.Pointed{}, false
+		return followedTerm{}, follow.Pointed{}, false
 	}
 	term, err := v.currentTerm()
 	if err != nil || term.Primary == f.cfg.Name {
-		return followed{}, follow.Pointed{}, false
+		return followedTerm{}, follow.Pointed{}, false
 	}
 	to, _, err := f.chooseUpstream(v, term)
 	return term, to, err == nil && !to.Upstream.IsZero()

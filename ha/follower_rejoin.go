@@ -70,7 +70,7 @@ func (f *follower) isolated(ctx context.Context, v observation) *follow.Isolated
 
 // ask adds a request to the node's published record, which asks the primary whether this node may
 // discard its data.
-func (f *follower) ask(term followed) (err error) {
+func (f *follower) ask(term followedTerm) (err error) {
 	if !f.hasAsked(term) {
 		f.replica.Question, err = leadership.NewQuestion(term.ID, f.cfg.Rand)
 	}
@@ -79,13 +79,13 @@ func (f *follower) ask(term followed) (err error) {
 
 // hasAsked reports whether the pending request to discard the data (see ask) is addressed to the
 // primary of this term.
-func (f *follower) hasAsked(term followed) bool {
+func (f *follower) hasAsked(term followedTerm) bool {
 	return leadership.Asks(f.replica.Question, term.ID)
 }
 
 // rebuild rewinds or re-clones the local data. Before it changes anything, it rereads the records
 // and saves a marker that the data is not to be trusted.
-func (f *follower) rebuild(ctx context.Context, v observation, term followed, to follow.Pointed, plan follow.Plan) error {
+func (f *follower) rebuild(ctx context.Context, v observation, term followedTerm, to follow.Pointed, plan follow.Plan) error {
 	how := rejoin.Action(plan.Action)
 	if refuse := f.cfg.Policy.Rebuild; refuse != nil && !f.ordered(v) {
 		if why := refuse(rejoin.Plan{Action: how, Why: plan.Why}); why != "" {
@@ -166,7 +166,7 @@ func (f *follower) rebuild(ctx context.Context, v observation, term followed, to
 
 // recheck rereads the records immediately before data is destroyed. It verifies that the term is
 // still current, that no election is open, and that no other agent has taken this node's name.
-func (f *follower) recheck(ctx context.Context, term followed) (record.Cluster, error) {
+func (f *follower) recheck(ctx context.Context, term followedTerm) (record.Cluster, error) {
 	records, err := f.readAgain(ctx)
 	if err != nil {
 		return records, err
@@ -183,7 +183,7 @@ func (e *env) readAgain(ctx context.Context) (record.Cluster, error) {
 	return ReadRecords(asked, e.cfg.Store, e.keys)
 }
 
-func checkTermIsCurrent(records record.Cluster, term followed) error {
+func checkTermIsCurrent(records record.Cluster, term followedTerm) error {
 	if term.ID == 0 {
 		if !records.Follows() {
 			return errors.New("the cluster is no longer a standby cluster")
@@ -200,7 +200,7 @@ func checkTermIsCurrent(records record.Cluster, term followed) error {
 // beginCopy records in the local state that a clone or rewind is about to change the data. A clone
 // starts a new incarnation, whose promised term is set to the current term before it connects to
 // any primary. A rewind keeps the incarnation.
-func (f *follower) beginCopy(term followed, how rejoin.Action) error {
+func (f *follower) beginCopy(term followedTerm, how rejoin.Action) error {
 	incarnation := f.memory.State().Incarnation
 	if how == rejoin.Clone {
 		nonce, err := injected.Nonce(f.cfg.Rand)

@@ -10,7 +10,7 @@ import (
 
 // facts collects the inputs for the safety check that precedes a rewind or clone. The now argument
 // holds records that were read after the observation, immediately before the check.
-func (f *follower) facts(v observation, now record.Cluster, term followed) safeguard.Facts {
+func (f *follower) facts(v observation, now record.Cluster, term followedTerm) safeguard.Facts {
 	name, question, status := f.cfg.Name, f.replica.Question, v.records.Status.Value
 	return safeguard.Facts{
 		Node: name, State: f.memory.State(), Records: now, Ordered: f.ordered(v),

@@ -20,7 +20,7 @@ func (s Settings) barredFromLeading() bool { return s.NoFailover || s.cascades()
 // chooseUpstream returns the node and server to stream from in a term. If the choice differs from
 // the configured source, the result named why gives the reason. If the returned server is the zero
 // value, the node must wait.
-func (f *follower) chooseUpstream(v observation, term followed) (to follow.Pointed, why string, err error) {
+func (f *follower) chooseUpstream(v observation, term followedTerm) (to follow.Pointed, why string, err error) {
 	view := f.cascade(v, term)
 	plan := cascade.Decide(view)
 	if source := &f.replica.Source; source.Usable != plan.Usable {
@@ -43,7 +43,7 @@ func (f *follower) chooseUpstream(v observation, term followed) (to follow.Point
 }
 
 // cascade builds the input for cascade.Decide.
-func (f *follower) cascade(v observation, term followed) cascade.View {
+func (f *follower) cascade(v observation, term followedTerm) cascade.View {
 	now, wanted, source := f.cfg.Clock.Now(), f.settings.Tags.ReplicateFrom, &f.replica.Source
 	if source.Name != wanted || source.Term != term.ID {
 		*source = follow.Source{Name: wanted, Term: term.ID, Since: now}
@@ -77,7 +77,7 @@ func (f *follower) cascade(v observation, term followed) cascade.View {
 }
 
 // targets returns the running servers that this node may have to follow in the future.
-func (f *follower) targets(v observation, term followed) []reach.Target {
+func (f *follower) targets(v observation, term followedTerm) []reach.Target {
 	var targets []reach.Target
 	for _, h := range v.records.Members {
 		primary := h.Name == term.Primary

@@ -20,7 +20,7 @@ func TestTargets(t *testing.T) {
 		member.SetAddress(name, 5432)
 		shows.records.Members = append(shows.records.Members, record.Host{Name: name, Rec: record.Rec[record.Member]{Value: member}})
 	}
-	targets := f.targets(shows, followed{Term: record.Term{Primary: "b"}})
+	targets := f.targets(shows, followedTerm{Term: record.Term{Primary: "b"}})
 	require.Len(t, targets, 2)
 	require.Equal(t, "b", targets[0].Node)
 	require.True(t, targets[0].Primary)

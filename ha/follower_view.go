@@ -24,7 +24,7 @@ func (f *follower) replicaState(v observation) follow.Replica {
 }
 
 // view builds the decision input for following the leader of a term through the given upstream.
-func (f *follower) view(v observation, term followed, to follow.Pointed) follow.View {
+func (f *follower) view(v observation, term followedTerm, to follow.Pointed) follow.View {
 	local, state, published := f.memory.State(), v.records.Failover.Value, v.records.Status.Value
 	before, known := v.records.History.Value.Find(f.server.following.Term)
 	view := follow.View{
@@ -116,7 +116,7 @@ func (f *follower) dataUnchanged(v observation) bool {
 }
 
 // offers returns the nodes with the clonefrom tag, which can serve a clone instead of the primary.
-func (f *follower) offers(v observation, term followed) []rejoin.Source {
+func (f *follower) offers(v observation, term followedTerm) []rejoin.Source {
 	var offers []rejoin.Source
 	for _, h := range v.records.Members {
 		if h.Value.Tags.CloneFrom && h.Name != f.cfg.Name && h.Name != term.Primary {
@@ -131,7 +131,7 @@ func (f *follower) offers(v observation, term followed) []rejoin.Source {
 
 // streamsInTerm reports whether a node's record shows that it is streaming in the given term, on
 // that term's timeline, and with consistent data.
-func streamsInTerm(published record.Member, term followed) bool {
+func streamsInTerm(published record.Member, term followedTerm) bool {
 	return published.State == stateStreaming && published.Pledge == term.ID && published.Timeline == term.Timeline && published.Floor == nil
 }
 

@@ -70,9 +70,9 @@ func runKeepDeadline(t *testing.T, server PostgresController) testLease {
 	return w
 }
 
-// TestUnguarded verifies that a manually started primary causes a warning until it has a guard
-// again.
-func TestUnguarded(t *testing.T) {
+// TestUnguardedPrimaryCausesWarning verifies that a manually started primary causes a warning until
+// it has a guard again.
+func TestUnguardedPrimaryCausesWarning(t *testing.T) {
 	t.Parallel()
 	server := &guardedServer{fails: fmt.Errorf("%w: %w", pg.ErrUnguarded, errors.ErrUnsupported)}
 	w := newTestLease(t, 1)

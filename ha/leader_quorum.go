@@ -68,7 +68,7 @@ func (l *leader) newTracker() (*QuorumTracker, error) {
 		Clock: l.cfg.Clock, Rand: l.cfg.Rand, Logger: l.cfg.Logger,
 		HoldWidening: func(rec record.Quorum, inForce pg.SyncSetting) string {
 			o := l.activeTerm
-			missing := unaware(rec, inForce, l.memory.State(), o.others)
+			missing := nodesWithoutRecord(rec, inForce, l.memory.State(), o.others)
 			return o.widening.hold(rec, missing, l.cfg.Clock.Now(), l.cfg.Timing.TTL)
 		},
 		OnStep: func(info QuorumStepInfo) {
@@ -107,11 +107,11 @@ func (w *widening) hold(rec record.Quorum, missing []string, now time.Time, limi
 	return fmt.Sprintf("waiting for %s to save quorum version %d", strings.Join(missing, ", "), rec.Version)
 }
 
-// unaware returns the nodes that must still save rec before its setting may be applied. Among the
-// primary and the standbys in the current setting, k+1 nodes must have saved it, which is the
-// number of nodes that have each commit. Nodes that are down or do not publish their saved version
-// are not waited for, because their absence may be the reason for the weaker record.
-func unaware(rec record.Quorum, inForce pg.SyncSetting, primary LocalState, others []record.Host) []string {
+// nodesWithoutRecord returns the nodes that must still save rec before its setting may be applied.
+// Among the primary and the standbys in the current setting, k+1 nodes must have saved it, which is
+// the number of nodes that have each commit. Nodes that are down or do not publish their saved
+// version are not waited for, because their absence may be the reason for the weaker record.
+func nodesWithoutRecord(rec record.Quorum, inForce pg.SyncSetting, primary LocalState, others []record.Host) []string {
 	knows := func(version uint64, nonce string) bool {
 		return version > rec.Version || version == rec.Version && nonce == rec.Nonce
 	}

@@ -16,9 +16,10 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestProblemIsLoggedTwice verifies that a lasting problem is logged once when it starts and once
-// when it ends, even if its reason changes in every step, and that a brief problem is not logged.
-func TestProblemIsLoggedTwice(t *testing.T) {
+// TestProblemIsLoggedAtStartAndEnd verifies that a lasting problem is logged once when it starts
+// and once when it ends, even if its reason changes in every step, and that a brief problem is not
+// logged.
+func TestProblemIsLoggedAtStartAndEnd(t *testing.T) {
 	t.Parallel()
 	b := quorum.Member{Node: "b", Incarnation: "2"}
 	streams := observation{server: pg.Status{Receiver: &pg.Receiver{State: "streaming"}}}
@@ -72,9 +73,9 @@ func TestProblemIsLoggedTwice(t *testing.T) {
 	}
 }
 
-// TestProblemIsNotOver verifies that a problem is not reported as resolved while its state is
-// unknown, or because the node has stepped down.
-func TestProblemIsNotOver(t *testing.T) {
+// TestProblemIsNotResolvedPrematurely verifies that a problem is not reported as resolved while its
+// state is unknown, or because the node has stepped down.
+func TestProblemIsNotResolvedPrematurely(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	n := statusNode(slog.NewTextHandler(&log, nil))

@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-func TestUnaware(t *testing.T) {
+func TestNodesWithoutRecord(t *testing.T) {
 	t.Parallel()
 	rec := record.Quorum{Version: 13, Nonce: "n", Config: quorum.Config{Primary: quorum.Member{Node: "a", Incarnation: "1"}}}
 	primary := LocalState{SeenQuorum: 13, SeenQuorumNonce: "n"}
@@ -42,7 +42,7 @@ func TestUnaware(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			require.Equal(t, test.want, unaware(rec, test.inForce, test.primary, test.others))
+			require.Equal(t, test.want, nodesWithoutRecord(rec, test.inForce, test.primary, test.others))
 		})
 	}
 }

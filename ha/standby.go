@@ -120,7 +120,7 @@ func (s *standbyCluster) view(v observation) standby.View {
 // node's server or, if it has no node name, a server of the source cluster. If the upstream is
 // zero, the why or unknown argument gives the reason.
 func (s *standbyCluster) streamFrom(ctx context.Context, v observation, to follow.Pointed, why string, unknown error) (time.Duration, error) {
-	f, no := s.follower, followed{system: v.records.Initialize.Value}
+	f, no := s.follower, followedTerm{system: v.records.Initialize.Value}
 	view := f.view(v, no, to)
 	view.Why, view.Unknown = why, unknown
 	return f.step(ctx, v, no, view, f.replica.StepStandby)

@@ -425,7 +425,7 @@ func (v View) choose() Plan {
 	if plan, waits := v.awaitDoubtful(counted, missing); waits {
 		return plan
 	}
-	held := ranked(counted)
+	held := rankVotes(counted)
 	if len(held) == 0 {
 		return wait(CodeNoPosition, "no voter has a valid WAL position; missing: %s", names(missing)).without(missing)
 	}
@@ -436,7 +436,7 @@ func (v View) choose() Plan {
 	if v.yields(best, counted, missing) {
 		others := slices.Clone(held)
 		others[0].MayWin = false
-		if others = ranked(others); others[0].MayWin {
+		if others = rankVotes(others); others[0].MayWin {
 			best = others[0]
 		} else if plan := behind(others, missing); plan.Action == CatchUp {
 			plan.Why = fmt.Sprintf("the former primary %s may have lost WAL that %s received, so %s catches up from it and takes over",
@@ -550,10 +550,10 @@ func (p Plan) without(missing []quorum.Member) Plan {
 	return p
 }
 
-// ranked returns the votes that have a position, best first.
-func ranked(votes []Vote) []Vote {
+// rankVotes returns the votes that have a position, best first.
+func rankVotes(votes []Vote) []Vote {
 	held := slices.DeleteFunc(slices.Clone(votes), func(v Vote) bool { return !v.HasPosition })
-	slices.SortFunc(held, better)
+	slices.SortFunc(held, compareVotes)
 	return held
 }
 
@@ -608,8 +608,8 @@ func (v View) bounded(plan Plan, best Vote) Plan {
 	return plan
 }
 
-// better orders votes by timeline, LSN, eligibility, priority and name.
-func better(a, b Vote) int {
+// compareVotes orders votes by timeline, LSN, eligibility, priority and name.
+func compareVotes(a, b Vote) int {
 	return cmp.Or(
 		b.Position.Compare(a.Position),
 		cmp.Compare(btoi(b.MayWin), btoi(a.MayWin)),

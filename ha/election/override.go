@@ -49,7 +49,7 @@ func Overrule(v View, candidate string, known map[quorum.Member]pg.Position) (Ov
 		return Override{}, errors.New("no election is open")
 	}
 	counted, missing := count(v.Recorded, v.Votes)
-	winner, err := candidateOf(v, ranked(counted), candidate)
+	winner, err := candidateOf(v, rankVotes(counted), candidate)
 	if err != nil {
 		return Override{}, err
 	}

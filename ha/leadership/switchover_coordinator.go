@@ -267,7 +267,7 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 		Phase:   switchover.Phase(mark.phase),
 		Request: requested(asked), Now: c.cfg.Wall(),
 		Accepted: asked.Term, Target: asked.Target, Next: asked.Next,
-		Candidates: clusterstate.Candidates(now, seen.Server), Maintenance: seen.Maintenance, Busy: cmp.Or(seen.Busy, tooLong(now)),
+		Candidates: clusterstate.Candidates(now, seen.Server), Maintenance: seen.Maintenance, Busy: cmp.Or(seen.Busy, historySizeProblem(now)),
 		Prepared: c.prepared(elapsed < prepare/2), Trouble: c.trouble, Speed: c.walRate.speed,
 		Elapsed: elapsed, Prepare: prepare,
 	}
@@ -281,8 +281,9 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 // written after the primary has stopped, and ZooKeeper limits a request to 1 MiB.
 const maxHistorySize = 512 << 10
 
-// tooLong returns a reason if the store might reject the history of the next term, or "".
-func tooLong(now record.Cluster) string {
+// historySizeProblem returns a reason if the store might reject the history of the next term, or
+// "".
+func historySizeProblem(now record.Cluster) string {
 	size := len(record.Encode(now.History.Value))
 	if size <= maxHistorySize {
 		return ""

@@ -38,7 +38,7 @@ func TestFileDiskKeepsState(t *testing.T) {
 	require.Len(t, entries, 1, "no temporary file is left")
 }
 
-func TestFileDiskRefusesWhatItCannotRead(t *testing.T) {
+func TestFileDiskRejectsUnreadableState(t *testing.T) {
 	t.Parallel()
 	for name, content := range map[string]string{
 		"truncated":    `{"format": 1, "pledge`,

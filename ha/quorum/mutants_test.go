@@ -113,9 +113,9 @@ func trustsFile(v View) Step {
 	return Next(v)
 }
 
-// unmarked is a mutant that repairs a setting without using a Probe, so that a tracker that resumes
-// after a crash cannot tell that the repair is unfinished.
-func unmarked(v View) Step {
+// repairWithoutProbe is a mutant that repairs a setting without using a Probe, so that a tracker
+// that resumes after a crash cannot tell that the repair is unfinished.
+func repairWithoutProbe(v View) Step {
 	s := Next(v)
 	if s.Kind == WriteSetting && s.Proves && s.Record.Equal(v.Recorded) {
 		s.Setting, s.Proves = v.Recorded.Setting(), false
@@ -245,7 +245,7 @@ func TestWrongOrdersAreCaught(t *testing.T) {
 		"pending setting ignored":             {trustsFile, pending},
 		"walsender without position trusted":  {trustsUnreported, raised},
 		"incarnations swapped in one write":   {swapIncarnations, reincarnated},
-		"repair without a probe":              {unmarked, foreign},
+		"repair without a probe":              {repairWithoutProbe, foreign},
 		"setting before record, to async":     {settingFirst(View.toAsync), modal},
 		"k kept in async":                     {keepsK, modal},
 		"k claimed with the mode":             {modeWithK, returning},

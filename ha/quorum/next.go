@@ -240,17 +240,17 @@ func (v View) adjustK() target {
 	now, want := v.Recorded, v.wantK()
 	switch {
 	case now.K > want:
-		return v.toK(want, fmt.Sprintf("setting k = %d for %s", want, inWords(len(now.Members))))
+		return v.toK(want, fmt.Sprintf("setting k = %d for %s", want, formatMemberCount(len(now.Members))))
 	case now.K == want:
 		return v.stay("up to date", v.absent()...)
 	case streaming(v.Sync, now.Members) <= now.K:
 		return v.stay(fmt.Sprintf("will set k = %d once enough members are streaming", want), v.absent()...)
 	default:
-		return v.toK(now.K+1, fmt.Sprintf("setting k = %d for %s", want, inWords(len(now.Members))))
+		return v.toK(now.K+1, fmt.Sprintf("setting k = %d for %s", want, formatMemberCount(len(now.Members))))
 	}
 }
 
-func inWords(n int) string {
+func formatMemberCount(n int) string {
 	if n == 1 {
 		return "one member"
 	}
@@ -282,17 +282,17 @@ func (v View) minK() int {
 	return 0
 }
 
-type leaver struct {
+type memberRemoval struct {
 	member Member
 	why    string
 }
 
 // leaving returns the recorded members that must be removed, in the record's order.
-func (v View) leaving() []leaver {
-	var leavers []leaver
+func (v View) leaving() []memberRemoval {
+	var leavers []memberRemoval
 	for _, m := range v.Recorded.Members {
 		if why := v.leaves(m); why != "" {
-			leavers = append(leavers, leaver{m, why})
+			leavers = append(leavers, memberRemoval{m, why})
 		}
 	}
 	return leavers

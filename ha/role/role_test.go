@@ -125,8 +125,8 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// TestUnsavedIsNoOutage verifies that a full disk is not reported as an unavailable store.
-func TestUnsavedIsNoOutage(t *testing.T) {
+// TestFullDiskIsNotAStoreOutage verifies that a full disk is not reported as an unavailable store.
+func TestFullDiskIsNotAStoreOutage(t *testing.T) {
 	t.Parallel()
 	v := replica()
 	v.StoreErr = "disk full"

@@ -210,13 +210,13 @@ func Decide(v View) Plan {
 	}
 	// A primary that was killed in this phase may return after the target has failed.
 	if c, ok := v.target(); !ok || c.fault() != "" || !c.Streams {
-		return Plan{Action: Fail, Why: notNow(v)}
+		return Plan{Action: Fail, Why: targetProblem(v)}
 	}
 	return Plan{Action: HandOver, Target: v.Target}
 }
 
-// notNow returns the reason why the target cannot take over right now, or "".
-func notNow(v View) string {
+// targetProblem returns the reason why the target cannot take over right now, or "".
+func targetProblem(v View) string {
 	c, ok := v.target()
 	if !ok {
 		return fmt.Sprintf("%s is no longer a quorum member", v.Target)
@@ -263,7 +263,7 @@ func decideScheduled(v View) Plan {
 }
 
 func decidePreparing(v View) Plan {
-	why := notNow(v)
+	why := targetProblem(v)
 	if _, ok := v.target(); !ok {
 		return Plan{Action: Fail, Why: why}
 	}
@@ -327,7 +327,7 @@ func Choose(candidates []Candidate, destination string) (quorum.Member, bool) {
 	}
 	best := slices.MinFunc(possible, func(a, b Candidate) int {
 		return cmp.Or(
-			cmp.Compare(far(a), far(b)),
+			cmp.Compare(lagRank(a), lagRank(b)),
 			cmp.Compare(b.Priority, a.Priority),
 			cmp.Compare(a.Lag+a.ReplayLag, b.Lag+b.ReplayLag),
 			a.Member.Compare(b.Member),
@@ -336,7 +336,7 @@ func Choose(candidates []Candidate, destination string) (quorum.Member, bool) {
 	return best.Member, true
 }
 
-func far(c Candidate) int {
+func lagRank(c Candidate) int {
 	if c.behind(0) != "" {
 		return 1
 	}

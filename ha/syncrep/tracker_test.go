@@ -128,15 +128,15 @@ type testFence struct {
 func (f *testFence) Guard() dcs.Guard { return dcs.Held(f.key, f.token) }
 func (f *testFence) Check() error     { return f.err }
 
-// losing is a store that can fail writes with an unknown outcome. It applies those writes later,
-// when its land method is called.
-type losing struct {
+// delayedWriteStore is a store that can fail writes with an unknown outcome. It applies those
+// writes later, when its land method is called.
+type delayedWriteStore struct {
 	dcs.Store
 	lose bool
 	lost []dcs.Txn
 }
 
-func (l *losing) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
+func (l *delayedWriteStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 	if !l.lose {
 		return l.Store.Commit(ctx, txn)
 	}
@@ -145,7 +145,7 @@ func (l *losing) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) 
 }
 
 // land applies the delayed writes.
-func (l *losing) land(t *testing.T) (errs []error) {
+func (l *delayedWriteStore) land(t *testing.T) (errs []error) {
 	t.Helper()
 	for _, txn := range l.lost {
 		_, err := l.Store.Commit(t.Context(), txn)
@@ -157,7 +157,7 @@ func (l *losing) land(t *testing.T) (errs []error) {
 
 type trackerRig struct {
 	t       *testing.T
-	store   *losing
+	store   *delayedWriteStore
 	server  *syncServer
 	fence   *testFence
 	keys    record.Keys
@@ -180,7 +180,7 @@ func newTrackerRig(t *testing.T, server *syncServer, first quorum.Config) *track
 	t.Cleanup(cluster.Close)
 	keys, err := record.NewKeys("service", "test")
 	require.NoError(t, err)
-	r := &trackerRig{t: t, store: &losing{Store: cluster.Client("a")}, server: server, keys: keys}
+	r := &trackerRig{t: t, store: &delayedWriteStore{Store: cluster.Client("a")}, server: server, keys: keys}
 	token, err := dcs.Put(t.Context(), r.store, keys.Leader(), []byte("a"))
 	require.NoError(t, err)
 	r.fence = &testFence{key: keys.Leader(), token: token}
@@ -292,7 +292,7 @@ func TestQuorumTrackerGrowsAndShrinks(t *testing.T) {
 	})
 }
 
-func TestQuorumTrackerForgivesShortAbsence(t *testing.T) {
+func TestQuorumTrackerToleratesShortAbsence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newSyncServer("b.1", "c.1")
 		r := newTrackerRig(t, server, with(1, "b.1", "c.1"))
@@ -470,10 +470,10 @@ func TestQuorumTrackerServerRefuses(t *testing.T) {
 	})
 }
 
-// TestQuorumTrackerServerEndsAfterTheRecord verifies that Step reports a written record even if the
-// next query of the server fails. A primary that restarts during a store outage relies on that
+// TestQuorumTrackerReportsRecordIfServerExits verifies that Step reports a written record even if
+// the next query of the server fails. A primary that restarts during a store outage relies on that
 // report.
-func TestQuorumTrackerServerEndsAfterTheRecord(t *testing.T) {
+func TestQuorumTrackerReportsRecordIfServerExits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newSyncServer("b.1")
 		r := newTrackerRig(t, server, alone())

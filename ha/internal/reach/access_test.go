@@ -68,9 +68,9 @@ func accessOf(keeper pg.AccessKeeper, log *bytes.Buffer) *Access {
 	return &Access{Keeper: keeper, Timing: timing.Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.NewTextHandler(log, nil))}
 }
 
-// TestAccessIsTried verifies that a standby warns about nodes that it has been unable to connect to
-// for a while.
-func TestAccessIsTried(t *testing.T) {
+// TestStandbyWarnsAboutFailedConnections verifies that a standby warns about nodes that it has been
+// unable to connect to for a while.
+func TestStandbyWarnsAboutFailedConnections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer

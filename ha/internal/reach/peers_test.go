@@ -19,14 +19,14 @@ import (
 	"github.com/pghad/pghad/ha/timing"
 )
 
-// probed is a PeerProber whose connections can be made to fail.
-type probed struct {
+// fakeProber is a PeerProber whose connections can be made to fail.
+type fakeProber struct {
 	mu     sync.Mutex
 	broken map[string]bool
 	probes int
 }
 
-func (p *probed) ProbePeer(_ context.Context, peer leadership.Peer, cluster string) error {
+func (p *fakeProber) ProbePeer(_ context.Context, peer leadership.Peer, cluster string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.probes++
@@ -36,13 +36,13 @@ func (p *probed) ProbePeer(_ context.Context, peer leadership.Peer, cluster stri
 	return nil
 }
 
-func (p *probed) set(name string, broken bool) {
+func (p *fakeProber) set(name string, broken bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.broken[name] = broken
 }
 
-func (p *probed) count() int {
+func (p *fakeProber) count() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.probes
@@ -55,7 +55,7 @@ func TestBrokenPeerConnectionIsReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		peers := &probed{broken: map[string]bool{"b": true, "d": true}}
+		peers := &fakeProber{broken: map[string]bool{"b": true, "d": true}}
 		var shown atomic.Pointer[[]leadership.Peer]
 		p := &Peers{
 			Prober: peers, Prefix: "/service/orders/", Timing: timing.Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.NewTextHandler(&log, nil)),

@@ -388,8 +388,8 @@ func TestLeaseDoesNotCountWhileItIsWaived(t *testing.T) {
 	})
 }
 
-// enforced runs Enforce and returns a function that lists what it has done to the server so far.
-func enforced(t *testing.T, w *Lease, suspendErr error) func() []string {
+// runEnforce runs Enforce and returns a function that lists what it has done to the server so far.
+func runEnforce(t *testing.T, w *Lease, suspendErr error) func() []string {
 	t.Helper()
 	var mu sync.Mutex
 	var done []string
@@ -447,7 +447,7 @@ func TestServerIsSuspendedWhenPromisesExpire(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				w := waived(t)
-				actions := enforced(t, w, nil)
+				actions := runEnforce(t, w, nil)
 				time.Sleep(heartbeatWindow(w) - 1)
 				require.Empty(t, actions())
 				time.Sleep(1)
@@ -469,7 +469,7 @@ func TestServerIsStoppedIfItCannotBeSuspended(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := waived(t)
-		actions := enforced(t, w, errors.New("operation not permitted"))
+		actions := runEnforce(t, w, errors.New("operation not permitted"))
 		time.Sleep(heartbeatWindow(w))
 		require.Equal(t, []string{"suspend", "stop"}, actions())
 		require.Zero(t, w.Deadline())
