@@ -207,6 +207,12 @@ linters:
       - path: ^(agent|cmd|examples|internal/app|internal/guard/guardcmd)/
         linters: [errcheck]
         text: "fmt\\.Fprint"
+      # SQL repeats column names, and selects all columns of subqueries and of unnest.
+      - path: ^dcs/postgres/statements\.go$
+        linters: [dupword, unqueryvet]
+      # These tests are quoted in docs/library.md. They check the cluster's state instead of the loops' results.
+      - path: ^examples/pieces/pieces_test\.go$
+        linters: [errcheck]
       # Table tests and scenarios are long, repeat themselves and use numbers freely.
       - path: _test\.go$
         linters: [dupl, dupword, errname, gosec, nestif, unparam, forcetypeassert, noctx]

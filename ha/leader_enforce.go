@@ -14,7 +14,7 @@ import (
 func (l *leader) enforcement(ctx context.Context, o *activeTerm) writelease.Server {
 	suspender, _ := l.cfg.Postgres.(pg.Suspender) // without one, the lease is never waived
 	log := func(message string) {
-		o.background.Go(func() { l.cfg.Logger.WarnContext(ctx, message, "term", o.writeLease.Term()) })
+		o.background.Go(func() { l.cfg.Logger.WarnContext(ctx, message, "term", o.writeLease.Term()) }) //nolint:sloglint // the callers pass literals
 		l.notify()
 	}
 	return writelease.Server{

@@ -56,6 +56,7 @@ func TestManyLocks(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				cluster := memory.New(memory.Config{})
 				defer cluster.Close()

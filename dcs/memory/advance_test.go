@@ -34,7 +34,7 @@ func TestAdvance(t *testing.T) {
 		require.NoError(t, lease.Check())
 		require.ErrorIs(t, abandoned.Renew(t.Context()), dcs.ErrSessionLost)
 	}
-	t.Run("in real time", test)
-	t.Run("in a bubble", func(t *testing.T) { synctest.Test(t, test) })
+	test(t)
+	synctest.Test(t, test)
 	require.Panics(t, func() { memory.New(memory.Config{}).Advance(time.Second) })
 }

@@ -44,7 +44,7 @@ func (c *lockerClient) lock(ctx context.Context, key string) (func() error, erro
 
 func (c *lockerClient) shutDown(ctx context.Context) error {
 	for _, lease := range c.leases.Range {
-		if err := lease.(*lock.Lease).Check(); err != nil {
+		if err := lease.(*lock.Lease).Check(); err != nil { //nolint:errcheck // the map holds only leases
 			return err
 		}
 	}

@@ -102,11 +102,11 @@ func TestRestore(t *testing.T) {
 func (c client) backUp(t *testing.T, tables string) (restore func()) {
 	t.Helper()
 	forEachTable := func(sql string) string {
-		all := "LOCK " + tables + "_head;"
+		all := []string{"LOCK " + tables + "_head;"}
 		for _, suffix := range []string{"_head", "_sessions", "_keys"} {
-			all += strings.ReplaceAll(sql, "{}", tables+suffix)
+			all = append(all, strings.ReplaceAll(sql, "{}", tables+suffix))
 		}
-		return all
+		return strings.Join(all, "")
 	}
 	c.exec(t, forEachTable("CREATE TABLE {}_backup AS TABLE {};"))
 	return func() { c.exec(t, forEachTable("DELETE FROM {}; INSERT INTO {} TABLE {}_backup;")) }

@@ -52,7 +52,9 @@ func testSetupErrors(t *testing.T, dsn, tables string) {
 	// The statements in the error message must be sufficient.
 	err = app.store.Migrate(t.Context())
 	require.ErrorIs(t, err, dcs.ErrDenied)
-	owner.exec(t, err.Error()[strings.Index(err.Error(), "GRANT"):])
+	_, grants, found := strings.Cut(err.Error(), "GRANT")
+	require.True(t, found, err)
+	owner.exec(t, "GRANT"+grants)
 	require.NoError(t, app.store.Migrate(t.Context()))
 	lease := app.acquire(t, mailer)
 	require.NoError(t, app.fence(t.Context(), lease))

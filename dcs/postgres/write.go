@@ -182,7 +182,7 @@ func (s *Store) sendWrites(ctx context.Context, conn *pgx.Conn, requests []*writ
 		ops    opColumns
 	)
 	for i, r := range requests {
-		all = append(all, int32(i)) //nolint:gosec // at most maxBatchRequests
+		all = append(all, int32(i))
 		guards.add(i, r.txn.If, &s.owned)
 		ops.add(i, r.txn.Then)
 	}

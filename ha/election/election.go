@@ -296,8 +296,8 @@ func decideFencing(v View) Plan {
 	choice := Choose(v).of(v.ID)
 	// If the former primary lets another node win (see yields), that node's catch-up has its own
 	// time limit. Opening a new election would reset the limit.
-	yielded := slices.ContainsFunc(v.Votes, func(vote Vote) bool {
-		return vote.Member == choice.Source && vote.Member == v.Recorded.Primary && vote.MayWin && vote.Doubt != ""
+	yielded := choice.Source == v.Recorded.Primary && slices.ContainsFunc(v.Votes, func(vote Vote) bool {
+		return vote.Member == choice.Source && vote.MayWin && vote.Doubt != ""
 	})
 	switch {
 	case choice.Action == CatchUp && v.Overdue > v.Deadline+v.TTL && !yielded:

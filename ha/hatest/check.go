@@ -90,7 +90,7 @@ func (s Simulation) check(t *testing.T) (summary string, err error) {
 	}
 	seeds, failovers, excused := cmp.Or(s.Seeds, defaultSeeds), 0, 0
 	for n := range seeds {
-		plan := s.plan(uint64(n) + 1) //nolint:gosec // n is not negative
+		plan := s.plan(uint64(n) + 1)
 		result := s.run(t, plan)
 		if result.Violation != nil {
 			small := Shrink(t, result, maxShrinkRuns, s.run)

@@ -103,7 +103,7 @@
 //	F6  agent frozen                 pause-agent; hang-agent blocks only its main loop
 //	F7  host paused                  pause-host
 //	F8  host suspended               suspend (the monotonic clock stops)
-//	F9  host crash                   crash
+//	F9  host crashed                 crash
 //	F10 unflushed data lost          crash (an agent's pending disk write may or may not survive)
 //	F11 host and disk lost           lose-disk (at most k recorded nodes), core, leaves
 //	    host reverted to a snapshot  set-back

@@ -74,7 +74,7 @@ func (n *Net) Cut(ctx context.Context, cuts ...Cut) (heal func() error, err erro
 // ends resolves the host names of a cut. The caller must hold mu.
 func (n *Net) ends(from, to []string) (fromPlaces, toPlaces []place, err error) {
 	if len(from) == 0 && len(to) == 0 {
-		return nil, nil, errors.New("From and To cannot both be empty")
+		return nil, nil, errors.New("the From and To fields cannot both be empty")
 	}
 	if fromPlaces, err = n.places(from, to); err != nil {
 		return nil, nil, err

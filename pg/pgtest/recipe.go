@@ -135,7 +135,7 @@ func parseObservation(kind stepKind, words []string) (step, error) {
 	return s, fmt.Errorf("unknown question %q; valid questions: %s", s.text, forms(questions))
 }
 
-// matches matches words against a form and returns the placeholder values. An uppercase word in the
+// matches compares words with a form and returns the placeholder values. An uppercase word in the
 // form matches any one word. If it ends in "...", it matches all remaining words.
 func matches(form string, words []string) (args []string, ok bool) {
 	parts := strings.Fields(form)

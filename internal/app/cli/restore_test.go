@@ -17,8 +17,13 @@ func TestRecoveryTargetFlags(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, backup.Target)
 	for _, invalid := range []targetFlags{
-		{}, {latest: true, immediate: true}, {lsn: "0/1", name: "x"}, {lsn: "nowhere"}, {latest: true, timeline: "x"},
-		{time: "2026-12-25 19:04:45"}, {time: "2026-12-25 19:04:45.5 -0100"},
+		{},
+		{latest: true, immediate: true},
+		{lsn: "0/1", name: "x"},
+		{lsn: "nowhere"},
+		{latest: true, timeline: "x"},
+		{time: "2026-12-25 19:04:45"},
+		{time: "2026-12-25 19:04:45.5 -0100"},
 	} {
 		_, err := invalid.backup(now)
 		require.Error(t, err, "%+v", invalid)

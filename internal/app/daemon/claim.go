@@ -122,7 +122,7 @@ func awaitRecord(ctx context.Context, cfg *config.Config, store dcs.Store, node 
 			notifyWaiting(ctx, logger, work.Replacement.What+"; waiting: "+text)
 		}
 		if err := timectx.Pause(ctx, recordPollInterval); err != nil {
-			return nil //nolint:nilerr // the agent is shutting down
+			return nil // the agent is shutting down
 		}
 	}
 }

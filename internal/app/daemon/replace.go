@@ -117,7 +117,7 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 		// If an earlier restore took effect before the one that was just canceled, continue and
 		// undo that restore too.
 		if _, err := r.node.UndoTarget(false); work.Backup == nil || !r.node.Restored() || err != nil {
-			return nil //nolint:nilerr // the node has the data from before the first restore
+			return nil // the node has the data from before the first restore
 		}
 	}
 	back, err := r.node.UndoTarget(upgrade)

@@ -82,7 +82,9 @@ func Upgrade(ctx context.Context, cfg *config.Config, request UpgradeRequest) (r
 		return report, refused("upgrade", "an operation is unfinished ("+work.Replacement.What+"); start pghad to complete it")
 	}
 	own, err := u.readRecords(ctx)
-	defer own.Close()
+	if own != nil {
+		defer own.Close()
+	}
 	if err != nil {
 		return report, fmt.Errorf("could not read the records of cluster %s: %w", cfg.Cluster, err)
 	}

@@ -135,7 +135,7 @@ func (n *Node) Growth(now record.Cluster) (Growth, bool, error) {
 	case n.keeper.CanShare(last):
 		return Growth{Dir: last.Dir}, true, nil
 	case safeguard.Check(safeguard.ReuseRetired, f) != nil:
-		return Growth{}, false, nil
+		return Growth{}, false, nil //nolint:nilerr // the node is cloned instead
 	}
 	return Growth{Dir: last.Dir, Link: true}, true, n.keeper.MarkShared(last.Number)
 }

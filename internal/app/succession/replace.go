@@ -96,7 +96,7 @@ func (n *Node) StartWithoutStore(w Work) error { return write(n.path(workFile), 
 // because afterward a partial restore would look like the node's own data.
 func (n *Node) Prepare(w Work) (Work, error) {
 	if _, err := n.keeper.Inspect(); w.Backup == nil || !errors.Is(err, pg.ErrNoData) || !isEmpty(n.cfg.Postgres.DataDir) {
-		return w, nil //nolint:nilerr // there is data to retire
+		return w, nil // there is data to retire
 	}
 	w.Empty = true
 	return w, n.keeper.Disown()
@@ -288,11 +288,11 @@ func withLocalWAL(command string, directories []string) string {
 	if len(directories) == 0 {
 		return command
 	}
-	local := "for d in"
-	for _, dir := range directories {
-		local += " '" + strings.NewReplacer("'", `'\''`, "%", "%%").Replace(dir) + "'"
+	quoted := make([]string, len(directories))
+	for i, dir := range directories {
+		quoted[i] = "'" + strings.NewReplacer("'", `'\''`, "%", "%%").Replace(dir) + "'"
 	}
-	local += `; do [ -f "$d"/%f ] && exec cp "$d"/%f %p; done; exit 1`
+	local := "for d in " + strings.Join(quoted, " ") + `; do [ -f "$d"/%f ] && exec cp "$d"/%f %p; done; exit 1`
 	if command == "" {
 		return local
 	}

@@ -191,14 +191,15 @@ func (u *Upgrade) Check(ctx context.Context, version int) error {
 // because command-line options would pass through two shells, which expand a value such as $libdir.
 func (u *Upgrade) writeSettings(version int) error {
 	const originsVersion = 180000 // before it, max_replication_slots also limits replication origins
-	text := conf.Setting{Name: "include", Value: filepath.Join(u.cfg.NewDir, conf.MainFile)}.String()
+	var text strings.Builder
+	text.WriteString(conf.Setting{Name: "include", Value: filepath.Join(u.cfg.NewDir, conf.MainFile)}.String())
 	for _, setting := range u.limits {
-		text += setting.String()
+		text.WriteString(setting.String())
 		if setting.Name == "max_replication_slots" && u.version < originsVersion && version >= originsVersion {
-			text += conf.Setting{Name: "max_active_replication_origins", Value: setting.Value}.String()
+			text.WriteString(conf.Setting{Name: "max_active_replication_origins", Value: setting.Value}.String())
 		}
 	}
-	return u.user.WriteFile(u.scratchPath("new.conf"), []byte(text))
+	return u.user.WriteFile(u.scratchPath("new.conf"), []byte(text.String()))
 }
 
 var rejectedSetting = regexp.MustCompile(`(unrecognized configuration parameter|invalid value for parameter) "[^"]*"`)
