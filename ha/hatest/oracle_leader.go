@@ -152,6 +152,13 @@ func (o *oracle) elected(host string) {
 	s := o.sim
 	recorded := s.records.Quorum.Value
 	held := s.servers.cluster.Server(host).Held
+	if o.downWithLostWAL(host) {
+		for _, v := range s.records.ValidVotes() {
+			if v.Member == s.member(host) && v.HasPosition {
+				held = v.Position
+			}
+		}
+	}
 	votes, equal, byPrimary := 0, 0, false
 	for _, v := range s.records.ValidVotes() {
 		if !slices.Contains(recorded.D(), v.Member) {
@@ -241,6 +248,9 @@ func (o *oracle) checkHandover(host string, state record.FailoverState) {
 // checkHandoverWAL checks that the target of a handover has exactly the WAL of the old primary.
 func (o *oracle) checkHandoverWAL(host string, h record.Handover) {
 	s := o.sim
+	if o.downWithLostWAL(host) {
+		return
+	}
 	own := s.servers.cluster.Log(host)
 	if held := s.servers.cluster.Server(host).Held; held != h.Position {
 		s.violatef(ruleHandover, "%s stopped at %s, but its successor %s is at %s", h.From, h.Position, host, held)
@@ -331,4 +341,19 @@ func (o *oracle) trackOutage() {
 		o.longestOutage, o.outageEnd = gap, now
 	}
 	o.lastAck = now
+}
+
+// downWithLostWAL reports whether the host's server has crashed and a disk fault has erased some of
+// its WAL. This can happen while a transaction that makes it the leader is in flight, which no agent
+// can prevent. The server must then not be promoted, which the check for lost commits enforces.
+func (o *oracle) downWithLostWAL(host string) bool {
+	if o.sim.servers.cluster.Server(host).Process != pg.ProcessCrashed {
+		return false
+	}
+	for _, members := range o.erased {
+		if slices.Contains(members, o.sim.member(host)) {
+			return true
+		}
+	}
+	return false
 }

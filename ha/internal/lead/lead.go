@@ -221,6 +221,10 @@ func (s *State) promote(v View) Plan {
 // start decides how to bring back a server that has exited.
 func (s *State) start(v View) Plan {
 	switch {
+	case v.WasStandby && v.Server.Process == pg.ProcessCrashed && v.Quorum.K > 0:
+		// After a crash, the server may no longer have the WAL with which it won. A new election
+		// compares it with the other members again.
+		return Plan{Action: Resign, Why: "PostgreSQL crashed before its promotion"}
 	case v.WasStandby && s.failures >= MaxStarts:
 		return Plan{Action: Resign, Why: fmt.Sprintf("PostgreSQL could not be started for its promotion in %d attempts", s.failures)}
 	case v.WasStandby:
