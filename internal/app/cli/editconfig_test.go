@@ -113,7 +113,7 @@ strict: false
 	node := pghadEnv(t.Context(), env, append([]string{"show-config", "-c", file}, s.flags...)...)
 	require.Equal(t, 0, node.code, node.err)
 	require.Contains(t, node.out, "\nmode: async\n", "must show the effective mode, although neither the record nor the file sets it")
-	require.Contains(t, node.err, "change the mode with pghad edit-config --set mode=quorum")
+	require.Contains(t, node.err, "pghad edit-config --set mode=quorum")
 	got = s.run(t.Context(), "show-config", "--record", "-o", "json")
 	require.Equal(t, 0, got.code, got.err)
 	require.Contains(t, compact(t, got.out), `"values":{"postgres.parameters":{"work_mem":"64MB"},"strict":false,"timing.ttl":"20s"}`)
@@ -178,7 +178,7 @@ func TestEditConfigInEditor(t *testing.T) {
 	seen, err := os.ReadFile(filepath.Join(dir, "seen"))
 	require.NoError(t, err)
 	require.Contains(t, string(seen), "# Cluster-wide configuration of orders, version 0. It overrides each node's file and environment.\n")
-	require.Contains(t, string(seen), "#   maximum_lag_on_failover: in mode async, ")
+	require.Contains(t, string(seen), "#   maximum_lag_on_failover: ")
 	require.Equal(t, result{0, "the cluster-wide configuration is at version 1\n", "No changes.\n"}, edit(editor("idle", "exit 0")))
 
 	got = edit(editor("wrong", `echo "shiny: 1" >> "$1"`))

@@ -270,7 +270,7 @@ func TestNodeServesAPI(t *testing.T) {
 	require.NotContains(t, fmt.Sprint(err), "no answer", "the request must reach the node")
 	ask.Cluster = "/service/invoices/"
 	_, err = client.AskPromise(t.Context(), peer, ask)
-	require.ErrorContains(t, err, `status 503: "could not process promise request: promise: this node belongs to /service/orders/`)
+	require.ErrorContains(t, err, `status 503: "could not process promise request: promise: this node belongs to cluster /service/orders/`)
 
 	stop()
 	require.NoError(t, <-ended)
